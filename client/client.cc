@@ -12,6 +12,7 @@
 #include <condition_variable>
 #include <deque>
 #include <mutex>
+#include <thread>
 
 #include "absl/status/statusor.h"
 #include "storage/status.h"
@@ -95,11 +96,23 @@ std::string Reason(const grpc::Status& status) {
   for (std::string_view silent : {"handshaker shutdown", "connection attempt timed out"}) {
     if (text.find(silent) != std::string::npos) return "connection timed out";
   }
-  for (std::string_view before :
-       {"Failed to connect to remote host: ", "failed to connect to all addresses; last error: "}) {
-    if (size_t at = text.rfind(before); at != std::string::npos) {
-      return text.substr(at + before.size());
-    }
+  if (Contains(text, "Handshake read failed")) {
+    return "the server did not answer the TLS handshake; if it does not use TLS, write http:// "
+           "before the endpoint";
+  }
+  if (Contains(text, "Endpoint read failed")) {
+    return "the server ended the TLS handshake; if it wants a client certificate, set --cert and "
+           "--key";
+  }
+  if (Contains(text, "certificate verify failed")) {
+    return "the certificate of the server is not valid: it has expired, or no known CA has signed "
+           "it; set --cacert to the certificate of its CA";
+  }
+  // The reason is the last part, after the address and gRPC's own words.
+  for (std::string_view prefix : {"DNS resolution failed", "failed to connect to all addresses"}) {
+    if (!Contains(text, prefix)) continue;
+    const size_t at = text.rfind(": ");
+    return at == std::string::npos ? text : text.substr(at + 2);
   }
   if (status.error_code() == grpc::StatusCode::DEADLINE_EXCEEDED) return "request timed out";
   return text.empty() ? "no answer" : text;
@@ -538,13 +551,19 @@ Answer<std::string> Client::StreamBytesAndWait(
   const Clock::time_point begun_by =
       std::min<Clock::time_point>(deadline, Clock::now() + kBeginMax);
   Answer<std::string> answer;
-  while (true) {
+  std::string last_error;  // Of an attempt that was repeated.
+  const auto with_last_error = [&last_error](const absl::Status& status) {
+    if (status.code() != Code::kDeadlineExceeded || last_error.empty()) return status;
+    return absl::Status(status.code(), "context deadline exceeded; last error: " + last_error);
+  };
+  for (Clock::duration backoff = kBackoffMin;;
+       backoff = std::min<Clock::duration>(2 * backoff, kBackoffMax)) {
     // Finds an endpoint that answers, and gets a token if needed.
     CallOptions left = options;
     left.timeout = absl::FromChrono(begun_by - Clock::now());
     Answer<pb::StatusResponse> ready = CallAndWait(kStatus, pb::StatusRequest(), left);
     if (!ready.ok()) {
-      answer.status = ready.status;
+      answer.status = with_last_error(ready.status);
       answer.fate = Fate::kNotDone;
       answer.endpoint = ready.endpoint;
       return answer;
@@ -593,8 +612,13 @@ Answer<std::string> Client::StreamBytesAndWait(
     answer.fate = answer.ok() ? Fate::kDone : Fate::kNotDone;
     bool again = !arrived && Clock::now() < begun_by &&
                  Judge(Kind::kRead, answer.status.code(), status.error_message()).retry;
-    if (!again) return answer;
+    if (!again) {
+      answer.status = with_last_error(answer.status);
+      return answer;
+    }
+    last_error = std::string(Message(answer.status));
     state_->Failed(at);
+    std::this_thread::sleep_until(std::min(begun_by, Clock::now() + backoff));
   }
 }
 

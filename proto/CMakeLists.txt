@@ -1,5 +1,5 @@
-# Generates C++ code from the .proto files: messages (kv_proto), the stubs that members call each other
-# with (kv_proto_peer), and the stubs of the public services, for tests and examples (kv_proto_grpc).
+# Generates C++ code from the .proto files: messages (kv_proto), and the stubs of the public services,
+# for tests and examples (kv_proto_grpc).
 # Use it with `#include "proto/etcd/rpc.pb.h"`. Generated code is compiled without our warning flags,
 # and its headers are system headers, so that they cause no warnings elsewhere.
 set(gen ${CMAKE_BINARY_DIR}/gen/proto)
@@ -52,11 +52,8 @@ function(kv_stubs NAME)
   target_compile_options(${NAME} PRIVATE -O0)
 endfunction()
 
-if(KVD_GRPC)
-  kv_stubs(kv_proto_peer internal/peer)
-  if(KVD_TESTS)
-    kv_stubs(kv_proto_grpc etcd/rpc etcd/lock etcd/election kvd/v1/admin kvd/v1/kv)
-  endif()
+if(KVD_GRPC AND KVD_TESTS)
+  kv_stubs(kv_proto_grpc etcd/rpc etcd/lock etcd/election kvd/v1/admin kvd/v1/kv)
 endif()
 
 # With sanitizers, optimizing each of these files takes a minute, and tests run little of the code.

@@ -1,6 +1,6 @@
-# Composition: one member out of the rooms below. kv_config and kv_node link no gRPC, so that tests
-# and the simulation can hold many members in one process.
-foreach(room raft replica kv watch cluster kube http rpc admin services)
+# Composition: one member out of the rooms below. kv_config and kv_node need no sockets, so that
+# tests and the simulation can hold many members in one process.
+foreach(room raft replica kv watch cluster kube http peers rpc admin services)
   if(EXISTS ${CMAKE_CURRENT_SOURCE_DIR}/${room}/CMakeLists.txt)
     add_subdirectory(${room})
   endif()
@@ -16,10 +16,14 @@ kv_module(node
   DEPS kv_cluster kv_replica kv_kv kv_mvcc kv_storage kv_raft absl::status absl::statusor
        absl::time absl::any_invocable fmt::fmt RocksDB::rocksdb)
 
+kv_module(process_log
+  SRCS process_log.cc
+  DEPS kv_config kv_replica absl::time fmt::fmt spdlog::spdlog)
+
 if(KVD_GRPC)
   kv_module(server
     SRCS admin_handlers.cc platform.cc server.cc
-    DEPS kv_config kv_node kv_kube kv_grpc_network kv_services spdlog::spdlog)
+    DEPS kv_config kv_process_log kv_node kv_kube kv_peer_sockets kv_services spdlog::spdlog)
 
   add_executable(kvd main.cc)
   target_link_libraries(kvd PRIVATE kv_flags kv_server kv_allocator)

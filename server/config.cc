@@ -17,8 +17,12 @@
 namespace kv {
 namespace {
 
-constexpr uint64_t kDefaultMemoryBytes = MemoryShares{}.Sum();
 constexpr uint64_t kLeastMemoryBytes = uint64_t{48} << 20;
+// The default without a container: an eighth of the machine's memory, within these limits.
+constexpr uint64_t kLeastDefaultBytes = uint64_t{180} << 20;
+constexpr uint64_t kMostDefaultBytes = uint64_t{544} << 20;
+// Write buffers do not get more than this. Larger ones would write little less to the disk.
+constexpr uint64_t kMostWriteBytes = uint64_t{256} << 20;
 
 absl::Status Apply(const Flag& flag, const Given& given, Config& config) {
   const auto refuse = [&given](std::string_view why) {
@@ -81,7 +85,7 @@ void FillLimits(const ConfigSources& sources, Config& config) {
   config.memory_bytes =
       limits.memory_bytes
           ? std::max(*limits.memory_bytes / 100 * config.memory_limit_percent, kLeastMemoryBytes)
-          : kDefaultMemoryBytes;
+          : std::clamp(sources.memory_bytes / 8, kLeastDefaultBytes, kMostDefaultBytes);
 }
 
 absl::Status FillDefaults(const ConfigSources& sources, Config& config) {
@@ -153,19 +157,39 @@ absl::Status CheckListed(const Config& config) {
   return absl::OkStatus();
 }
 
+// Once the disk belongs to a member, the cluster knows its members without --initial-cluster. So an
+// address can change without a change of the list, as in etcd.
+absl::Status FillOwnEntry(const ConfigSources& sources, Config& config) {
+  absl::Status listed = CheckListed(config);
+  if (listed.ok() || !sources.read_file(config.data_dir + "/member/STATE").ok()) return listed;
+  config.warnings.push_back(
+      fmt::format("--initial-cluster is ignored, because {} has the data of a member, and the "
+                  "cluster knows its members; it differs from --initial-advertise-peer-urls",
+                  config.data_dir));
+  std::erase_if(config.initial_cluster,
+                [&config](const ListedMember& other) { return other.name == config.name; });
+  config.initial_cluster.push_back(
+      {.name = config.name, .peer_urls = config.initial_advertise_peer_urls});
+  std::ranges::sort(config.initial_cluster.back().peer_urls);
+  std::ranges::sort(config.initial_cluster, {}, &ListedMember::name);
+  return absl::OkStatus();
+}
+
 }  // namespace
 
 MemoryShares Config::Memory() const {
-  const MemoryShares standard;
-  const auto share = [this](uint64_t bytes) {
-    // In units of 4 KiB, because 2^40 (memory_bytes) times 2^26 (a share) overflows 64 bits.
-    return (bytes >> 12) * memory_bytes / (kDefaultMemoryBytes >> 12);
-  };
-  return {.log_bytes = share(standard.log_bytes),
-          .flush_log_bytes = share(standard.log_bytes) / 2,
-          .memtable_bytes = share(standard.memtable_bytes),
-          .block_cache_bytes = share(standard.block_cache_bytes),
-          .record_cache_bytes = share(standard.record_cache_bytes)};
+  // The log's database writes to a file what is still in the log when its memtable is full. So the
+  // larger that memtable is beside the log, the fewer entries are written twice.
+  const uint64_t writes = std::min(memory_bytes / 2, kMostWriteBytes);
+  // The log must hold some requests of the largest size, which may take a fifth of the memory.
+  const uint64_t log = std::max(writes / 4, std::min(4 * max_request_bytes, memory_bytes / 5));
+  const uint64_t caches = memory_bytes - writes / 4 * 3 - log;
+  return {.log_bytes = log,
+          .flush_log_bytes = log / 2,
+          .log_memtable_bytes = writes / 2,
+          .memtable_bytes = writes / 8,
+          .block_cache_bytes = caches / 6 * 5,
+          .record_cache_bytes = caches / 6};
 }
 
 int Config::ElectionTicks() const {
@@ -193,7 +217,6 @@ absl::Status Validate(const Config& config) {
       }
     }
   }
-  if (!config.discovery.on()) RETURN_IF_ERROR(CheckListed(config));
   const uint64_t log_bytes = config.Memory().log_bytes;
   if (log_bytes < 4 * config.max_request_bytes) {
     return Wrong(fmt::format(
@@ -250,6 +273,7 @@ absl::StatusOr<CommandLine> LoadConfig(const ConfigSources& sources) {
   }
   RETURN_IF_ERROR(FillDefaults(sources, config));
   RETURN_IF_ERROR(Validate(config));
+  if (!config.discovery.on()) RETURN_IF_ERROR(FillOwnEntry(sources, config));
   return line;
 }
 

@@ -26,17 +26,14 @@ struct ListedMember {
   friend bool operator==(const ListedMember&, const ListedMember&) = default;
 };
 
-// Shares of --memory-bytes. Their default values add up to its default.
+// Shares of --memory-bytes. The process takes memory as the data grows, not before.
 struct MemoryShares {
-  uint64_t log_bytes = uint64_t{32} << 20;        // Retained log entries.
-  uint64_t flush_log_bytes = uint64_t{16} << 20;  // Unflushed log at which the state is flushed.
-  uint64_t memtable_bytes = uint64_t{28} << 20;   // For each of two memtables.
-  uint64_t block_cache_bytes = uint64_t{40} << 20;
-  uint64_t record_cache_bytes = uint64_t{52} << 20;
-
-  constexpr uint64_t Sum() const {  // Without flush_log_bytes, which is a threshold.
-    return log_bytes + 2 * memtable_bytes + block_cache_bytes + record_cache_bytes;
-  }
+  uint64_t log_bytes = 0;           // Retained log entries.
+  uint64_t flush_log_bytes = 0;     // Unflushed log at which the state is flushed. No share.
+  uint64_t log_memtable_bytes = 0;  // Of the log's database.
+  uint64_t memtable_bytes = 0;      // Of the state. There may be two: one is being flushed.
+  uint64_t block_cache_bytes = 0;
+  uint64_t record_cache_bytes = 0;
 };
 
 // Automatic discovery of members, used instead of --initial-cluster. The slots for members are the
@@ -110,6 +107,7 @@ struct Config {
   // Raft.
   absl::Duration heartbeat_interval = absl::Milliseconds(100);
   absl::Duration election_timeout = absl::Milliseconds(1000);
+  bool lease_reads = false;
 
   // Limits.
   int64_t quota_backend_bytes = 0;  // 0 or less: no quota.
@@ -125,7 +123,7 @@ struct Config {
   absl::Duration grpc_keepalive_interval = absl::Hours(2);
   absl::Duration grpc_keepalive_timeout = absl::Seconds(20);
   absl::Duration watch_progress_notify_interval = absl::Minutes(10);
-  uint64_t memory_bytes = MemoryShares{}.Sum();
+  uint64_t memory_bytes = uint64_t{180} << 20;
   uint64_t memory_limit_percent = 50;  // --memory-limit-fraction
   uint64_t memory_limit_bytes = 0;     // Memory limit of the container; 0: unknown.
   uint64_t processors = 1;             // Available to this process.
@@ -154,8 +152,9 @@ struct ConfigSources {
   std::vector<std::string> arguments;  // Without the program's name.
   std::map<std::string, std::string, std::less<>> environment;
   std::function<absl::StatusOr<std::string>(const std::string& path)> read_file;
-  std::string host_name;    // Of this machine; identifies its entry in --join.
-  uint64_t processors = 1;  // Of this machine.
+  std::string host_name;      // Of this machine; identifies its entry in --join.
+  uint64_t processors = 1;    // Of this machine.
+  uint64_t memory_bytes = 0;  // Of this machine; 0: unknown.
 };
 
 struct CommandLine {

@@ -120,12 +120,12 @@ std::vector<Flag> UsedFlags() {
       {"listen-client-urls", kUsed, kList, "addresses on which to accept client requests", kMember,
        "http://localhost:2379",
        [](std::string_view text, Config& config) {
-         return ReadListenUrls(text, config.listen_client_urls);
+         return ReadListenUrls(text, config.listen_client_urls, UrlUse::kClients);
        }},
       {"advertise-client-urls", kUsed, kList, "addresses at which clients can reach this member",
        kMember, "same as --listen-client-urls",
        [](std::string_view text, Config& config) {
-         return ReadUrls(text, config.advertise_client_urls);
+         return ReadUrls(text, config.advertise_client_urls, UrlUse::kClients);
        }},
       {"listen-peer-urls", kUsed, kList,
        "addresses on which to accept connections from other members", kMember,
@@ -179,9 +179,15 @@ std::vector<Flag> UsedFlags() {
        [](std::string_view text, Config& config) {
          return ReadMilliseconds(text, 50000, config.election_timeout);
        }},
+      {"lease-reads", kUsed, kSwitch,
+       "answer linearizable reads without asking the other members; relies on clocks", kConsensus,
+       "false",
+       [](std::string_view text, Config& config) -> absl::Status {
+         ASSIGN_OR_RETURN(config.lease_reads, ReadBool(text));
+         return absl::OkStatus();
+       }},
       {"quota-backend-bytes", kUsed, kValue,
-       "maximum size of the store in bytes; 0: limited only by the free space of the disk", kLimits,
-       "0",
+       "maximum size of the data in bytes; 0: two fifths of the disk", kLimits, "0",
        [](std::string_view text, Config& config) {
          return ReadNumber<int64_t>(text, std::numeric_limits<int64_t>::min(),
                                     std::numeric_limits<int64_t>::max(), "bytes",
@@ -249,7 +255,7 @@ std::vector<Flag> UsedFlags() {
          return ReadDuration(text, absl::Milliseconds(1), config.watch_progress_notify_interval);
        }},
       {"memory-bytes", kUsed, kValue, "memory for the log, write buffers and caches, in bytes",
-       kLimits, "180 MiB, or see --memory-limit-fraction",
+       kLimits, "an eighth of the machine, 180 to 544 MiB; or see --memory-limit-fraction",
        [](std::string_view text, Config& config) {
          return ReadNumber<uint64_t>(text, uint64_t{32} << 20, uint64_t{1} << 40, "bytes",
                                      config.memory_bytes);

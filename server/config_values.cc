@@ -66,10 +66,10 @@ std::string NotReachable(const Url& url) {
                      url.Text());
 }
 
-absl::Status ReadUrls(std::string_view text, std::vector<Url>& target) {
+absl::Status ReadUrls(std::string_view text, std::vector<Url>& target, UrlUse use) {
   std::vector<Url> urls;
   for (const std::string& part : Split(text, ',')) {
-    ASSIGN_OR_RETURN(Url url, ReadUrl(Trim(part)));
+    ASSIGN_OR_RETURN(Url url, ReadUrl(Trim(part), use));
     if (std::ranges::find(urls, url) != urls.end()) {
       return Wrong(fmt::format("{} is listed twice", url.Text()));
     }
@@ -79,11 +79,11 @@ absl::Status ReadUrls(std::string_view text, std::vector<Url>& target) {
   return absl::OkStatus();
 }
 
-absl::Status ReadListenUrls(std::string_view text, std::vector<Url>& target) {
+absl::Status ReadListenUrls(std::string_view text, std::vector<Url>& target, UrlUse use) {
   std::vector<Url> urls;
-  RETURN_IF_ERROR(ReadUrls(text, urls));
+  RETURN_IF_ERROR(ReadUrls(text, urls, use));
   for (const Url& url : urls) {
-    if (url.host != "localhost" && !IsIp(url.host)) {
+    if (url.scheme != Url::Scheme::kUnix && url.host != "localhost" && !IsIp(url.host)) {
       return Wrong(
           fmt::format("\"{}\" must be localhost or an IP address of this machine, for example "
                       "http://127.0.0.1:{} or http://0.0.0.0:{}",
@@ -135,12 +135,14 @@ absl::StatusOr<bool> ReadBool(std::string_view text) {
   return Wrong("must be true or false");
 }
 
-absl::StatusOr<Url> ReadUrl(std::string_view text) {
+absl::StatusOr<Url> ReadUrl(std::string_view text, UrlUse use) {
   if (text.starts_with("https://")) {
     return Wrong(fmt::format("\"{}\": kvd does not support TLS yet; use http://", text));
   }
-  const absl::StatusOr<Url> url = ParseUrl(text);
-  if (url.ok() && url->scheme == Url::Scheme::kHttp) return url;
+  const absl::StatusOr<Url> url = use == UrlUse::kClients ? ParseClientUrl(text) : ParseUrl(text);
+  if (url.ok() && (url->scheme == Url::Scheme::kHttp || url->scheme == Url::Scheme::kUnix)) {
+    return url;
+  }
   const std::string_view what = url.ok() ? "is not an http URL" : Message(url.status());
   return Wrong(fmt::format("\"{}\" {}; write http://host:port", text, what));
 }

@@ -44,11 +44,14 @@ std::string_view Trim(std::string_view text);  // Removes spaces and newlines at
 
 // Whether the host is 0.0.0.0 or ::, to which nobody can connect.
 bool IsWildcard(const Url& url);
-std::string NotReachable(const Url& url);            // The error text for such a URL.
-absl::StatusOr<Url> ReadUrl(std::string_view text);  // http:// only.
-absl::Status ReadUrls(std::string_view text, std::vector<Url>& target);
+std::string NotReachable(const Url& url);  // The error text for such a URL.
+// URLs at which clients are served may name a Unix socket. Others begin with http://.
+enum class UrlUse { kAny, kClients };
+absl::StatusOr<Url> ReadUrl(std::string_view text, UrlUse use = UrlUse::kAny);
+absl::Status ReadUrls(std::string_view text, std::vector<Url>& target, UrlUse use = UrlUse::kAny);
 // Only accepts IP addresses and localhost, because a host name may resolve differently later.
-absl::Status ReadListenUrls(std::string_view text, std::vector<Url>& target);
+absl::Status ReadListenUrls(std::string_view text, std::vector<Url>& target,
+                            UrlUse use = UrlUse::kAny);
 // Refuses wildcard addresses, because other machines connect to these URLs.
 absl::Status ReadAdvertisedUrls(std::string_view text, std::vector<Url>& target);
 // Checks the name of a member.

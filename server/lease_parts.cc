@@ -11,7 +11,6 @@ LeaseKeeper::Parts LeaseParts(Runtime& runtime, const std::unique_ptr<KvMachine>
   parts.runtime = &runtime;
   parts.leases = [&machine] { return machine->Leases(); };
   parts.find_lease = [&machine](int64_t id) { return machine->FindLease(id); };
-  parts.lease_count = [&machine] { return machine->lease_count(); };
   parts.leadership = [&replica] {
     const bool leads = replica->leading();
     return LeaseKeeper::Leadership{.leads = leads, .term = replica->term()};
@@ -20,7 +19,7 @@ LeaseKeeper::Parts LeaseParts(Runtime& runtime, const std::unique_ptr<KvMachine>
     replica->Propose(std::move(command), deadline, std::move(done));
   };
   parts.confirm = [&replica](absl::Duration deadline, auto done) {
-    replica->Read(deadline, std::move(done));
+    replica->ReadByClock(deadline, std::move(done));
   };
   parts.ask_leader = [&replica](std::string request, absl::Duration deadline, auto done) {
     replica->AskLeader(kLeaseCall, std::move(request), deadline, std::move(done));

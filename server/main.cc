@@ -2,11 +2,14 @@
 //
 // Exit status: 0 after SIGTERM or SIGINT, or if the member was removed from its cluster; 1 if it
 // cannot start or continue; 2 for a wrong configuration, before anything on the disk changes.
+#include <fcntl.h>
+#include <fmt/format.h>
 #include <poll.h>
 #include <signal.h>
 #include <spdlog/spdlog.h>
 #include <sys/eventfd.h>
 #include <sys/signalfd.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
 #include <algorithm>
@@ -17,12 +20,15 @@
 #include <cstdio>
 #include <cstdlib>
 #include <cstring>
+#include <map>
 #include <optional>
 #include <string>
+#include <string_view>
 #include <thread>
 #include <utility>
 
 #include "server/config.h"
+#include "server/process_log.h"
 #include "server/server.h"
 #include "storage/standard_files.h"
 #include "storage/status.h"
@@ -33,29 +39,56 @@ const char* malloc_conf = "background_thread:true";
 
 namespace {
 
-// Some paths have no end, for example /dev/zero.
 constexpr size_t kFileBytesMax = size_t{1} << 20;
+constexpr int kPipeWait = 10'000;  // Milliseconds.
 
-absl::StatusOr<std::string> ReadWholeFile(const std::string& path) {
-  std::FILE* const file = std::fopen(path.c_str(), "re");
-  if (file == nullptr) {
-    return kv::MakeStatus(absl::StatusCode::kNotFound, "{}", std::strerror(errno));
+// Reads the files of the settings. Not every path is a regular file: /dev/zero has no end, a named
+// pipe may have no writer, and a pipe of the shell (`<(command)`) has its content only once.
+class SettingsFiles {
+ public:
+  absl::StatusOr<std::string> Read(const std::string& path) {
+    // Without O_NONBLOCK, opening a named pipe waits for its writer.
+    const int file = open(path.c_str(), O_RDONLY | O_CLOEXEC | O_NONBLOCK | O_NOCTTY);
+    if (file < 0) {
+      return kv::MakeStatus(absl::StatusCode::kNotFound, "{}", std::strerror(errno));
+    }
+    struct stat about{};
+    fstat(file, &about);
+    const bool regular = S_ISREG(about.st_mode);
+    const auto known = pipes_.find(path);
+    absl::StatusOr<std::string> text =
+        regular || known == pipes_.end() ? ReadAll(file, regular) : known->second;
+    close(file);
+    if (text.ok() && !regular) pipes_[path] = *text;
+    return text;
   }
-  std::string text(kFileBytesMax + 1, '\0');
-  text.resize(std::fread(text.data(), 1, text.size(), file));
-  const int error = std::ferror(file) != 0 ? errno : 0;  // For example, it is a directory.
-  std::fclose(file);
-  if (error != 0) {
-    return kv::MakeStatus(absl::StatusCode::kInvalidArgument, "{}", std::strerror(error));
-  }
-  if (text.size() > kFileBytesMax) {
-    return kv::MakeStatus(absl::StatusCode::kInvalidArgument, "it has more than {} bytes",
-                          kFileBytesMax);
-  }
-  return text;
-}
 
-kv::ConfigSources Sources(int argc, char** argv) {
+  // From now on, Read does not wait for the writer of a pipe.
+  void StopWaiting() { wait_ = 0; }
+
+ private:
+  absl::StatusOr<std::string> ReadAll(int file, bool regular) const {
+    const auto refuse = [](std::string_view why) {
+      return kv::MakeStatus(absl::StatusCode::kInvalidArgument, "{}", why);
+    };
+    std::string text;
+    std::array<char, 4096> part{};
+    while (text.size() <= kFileBytesMax) {
+      pollfd readable{file, POLLIN, 0};
+      if (!regular && poll(&readable, 1, wait_) == 0) return refuse("nobody writes to this pipe");
+      const ssize_t bytes = read(file, part.data(), part.size());
+      if (bytes < 0) return refuse(std::strerror(errno));  // For example, it is a directory.
+      if (bytes == 0) return text;
+      text.append(part.data(), static_cast<size_t>(bytes));
+    }
+    return refuse(fmt::format("it has more than {} bytes", kFileBytesMax));
+  }
+
+  std::map<std::string, std::string> pipes_;  // What was read from them.
+  int wait_ = kPipeWait;
+};
+
+kv::ConfigSources Sources(int argc, char** argv, SettingsFiles* files) {
   kv::ConfigSources sources;
   sources.arguments.assign(argv + 1, argv + argc);
   for (char** entry = environ; *entry != nullptr; ++entry) {
@@ -65,8 +98,9 @@ kv::ConfigSources Sources(int argc, char** argv) {
       sources.environment[text.substr(0, equals)] = text.substr(equals + 1);
     }
   }
-  sources.read_file = ReadWholeFile;
+  sources.read_file = [files](const std::string& path) { return files->Read(path); };
   sources.processors = std::max(1U, std::thread::hardware_concurrency());
+  sources.memory_bytes = static_cast<uint64_t>(sysconf(_SC_PHYS_PAGES) * sysconf(_SC_PAGE_SIZE));
   std::array<char, HOST_NAME_MAX + 1> host_name{};
   if (gethostname(host_name.data(), host_name.size() - 1) == 0) {
     sources.host_name = host_name.data();
@@ -77,6 +111,7 @@ kv::ConfigSources Sources(int argc, char** argv) {
 // Blocks the signals in all threads, so that the main thread can read them from the descriptor.
 int OpenSignals() {
   signal(SIGPIPE, SIG_IGN);
+  signal(SIGXFSZ, SIG_IGN);  // A write beyond `ulimit -f` then fails with an error.
   sigset_t set;
   sigemptyset(&set);
   sigaddset(&set, SIGTERM);
@@ -162,6 +197,7 @@ int Run(kv::Config config, kv::ConfigSources sources) {
       signaled = now;
       if (stopping && !server.SkipWaits()) {
         spdlog::warn("second signal: exiting at once; all acknowledged writes are durable");
+        kv::FlushProcessLog();
         std::_Exit(exit_status);
       }
       if (!stopping) spdlog::info("stopping: signal={}", info.ssi_signo);
@@ -182,7 +218,8 @@ int Run(kv::Config config, kv::ConfigSources sources) {
 KV_OPEN_STANDARD_FILES;
 
 int main(int argc, char** argv) {
-  kv::ConfigSources sources = Sources(argc, argv);
+  SettingsFiles files;
+  kv::ConfigSources sources = Sources(argc, argv, &files);
   absl::StatusOr<kv::CommandLine> line = kv::LoadConfig(sources);
   if (!line.ok()) {
     std::fprintf(stderr, "kvd: %s\n", std::string(kv::Message(line.status())).c_str());
@@ -193,5 +230,8 @@ int main(int argc, char** argv) {
     return 0;
   }
   setenv("GRPC_VERBOSITY", "NONE", /*overwrite=*/0);  // kvd logs connection errors itself.
-  return Run(std::move(line->config), std::move(sources));
+  files.StopWaiting();
+  const int exit_status = Run(std::move(line->config), std::move(sources));
+  kv::FlushProcessLog();
+  return exit_status;
 }

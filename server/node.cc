@@ -24,9 +24,7 @@ namespace {
 constexpr int kWorkThreads = 2;
 constexpr absl::Duration kLockRetry = absl::Seconds(1);
 constexpr absl::Duration kLockReport = absl::Seconds(10);
-// The log's database needs few buffers: only a start reads it.
-constexpr size_t kLogMemtableBytes = size_t{16} << 20;
-constexpr size_t kLogBlockCacheBytes = size_t{1} << 20;
+constexpr size_t kLogBlockCacheBytes = size_t{1} << 20;  // Only a start reads the log's database.
 // Where the log of every new member begins (raft::Found).
 constexpr Position kFoundingPosition{.index = 1, .term = 1};
 // The same for a member that begins with a backup. It is later than the first position of a blank
@@ -377,6 +375,7 @@ absl::StatusOr<Node::OpenLog> Node::OpenData() {
                     Path("member"), identity_.member_id));
   }
   ASSIGN_OR_RETURN(log.found, Recover(std::move(contents), *log.store, *log.floor, *machine_));
+  log.found.first_start = identity_.boot_epoch == 1;
   Log(LineLevel::kInfo, fmt::format("log and state are open: log={} term={} state={} took={}ms",
                                     last.index, log.found.hard_state.term, log.found.applied,
                                     absl::ToInt64Milliseconds(runtime_.Uptime() - begun)));
@@ -406,6 +405,8 @@ absl::Status Node::CreateData() {
   FAILPOINT("member.log_laid", true);
   RETURN_IF_ERROR(CreateState(at));
   FAILPOINT("member.state_laid", true);
+  const std::optional<MemberRecord> record = RecordOf(FirstMembers(), identity_.member_id);
+  if (record) identity_.published_urls = record->peer_urls;
   identity_.data_laid = true;
   RETURN_IF_ERROR(cluster::WriteIdentity(env_, Path("identity"), identity_));
   FAILPOINT("member.data_laid", true);
@@ -418,8 +419,10 @@ absl::Status Node::CreateState(Position at) {
   if (!restore_) return KvMachine::Create(MachineOptions(), at, FirstMembers());
   ASSIGN_OR_RETURN(const Snapshot snapshot, VerifySnapshot(env_, restore_->snapshot));
   raft::Members members = FirstMembers();
-  // Members of the old cluster that come back learn that they were removed.
-  if (const auto before = raft::DecodeMembers(snapshot.manifest.members)) {
+  // Members of a cluster that was given up for this one learn it when they come back. A cluster
+  // that began with any other backup says nothing to them: theirs may still be in use.
+  const auto before = raft::DecodeMembers(snapshot.manifest.members);
+  if (before && identity_.supersedes != 0) {
     members.removed = before->removed;
     std::ranges::copy(before->All(), std::back_inserter(members.removed));
     std::erase_if(members.removed, [&members](MemberId id) { return members.IsMember(id); });
@@ -450,7 +453,7 @@ raft::Members Node::FirstMembers() const {
 absl::StatusOr<std::unique_ptr<LogStore>> Node::OpenLogStore(bool create) {
   DatabaseOptions options{
       .write_ahead_log = true,
-      .memtable_bytes = kLogMemtableBytes,
+      .memtable_bytes = config_.log_memtable_bytes,
       .block_cache_bytes = kLogBlockCacheBytes,
       .create_if_missing = create,
       .on_background_error = [this](const absl::Status& status) {
@@ -469,6 +472,7 @@ KvMachineOptions Node::MachineOptions() {
           .memtable_bytes = config_.memtable_bytes,
           .block_cache_bytes = config_.block_cache_bytes,
           .record_cache_bytes = config_.record_cache_bytes,
+          .record_cache_hash = KeyedHash{runtime_.Random(), runtime_.Random()},
           .work = [this](absl::AnyInvocable<void()&&> task) { work_loop_->Post(std::move(task)); },
           .on_background_error =
               [this](const absl::Status& status) {
@@ -487,7 +491,8 @@ void Node::StartReplica(OpenLog log) {
                      .name = config_.name,
                      .node_uuid = identity_.node_uuid,
                      .boot_epoch = identity_.boot_epoch,
-                     .machine_version = kMachineVersion};
+                     .machine_version = kMachineVersion,
+                     .peer_urls = config_.peer_urls};
   ReplicaOptions options;
   options.tick = config_.tick;
   options.raft = config_.raft;

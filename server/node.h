@@ -83,6 +83,7 @@ struct NodeConfig {
   raft::Options raft;
   size_t inflight_bytes_max = size_t{64} << 20;
   size_t flush_log_bytes = size_t{16} << 20;
+  size_t log_memtable_bytes = size_t{16} << 20;
   size_t memtable_bytes = size_t{28} << 20;
   size_t block_cache_bytes = size_t{40} << 20;
   size_t record_cache_bytes = size_t{52} << 20;
@@ -204,7 +205,8 @@ class Node {
   void TickMembership() KV_NODE_LOOP;
   void TickMembershipLater() KV_NODE_LOOP;
   void LogMissingLeader(const ReplicaStatus& status) KV_NODE_LOOP;
-  void Publish(const raft::Members& members) KV_NODE_LOOP;
+  void Publish(const raft::CoreStatus& core) KV_NODE_LOOP;
+  void NotePublished() KV_NODE_LOOP;
   std::string OwnRecord(const raft::Members& members) const KV_NODE_LOOP;
   void GiveVote(const raft::Members& members) KV_NODE_LOOP;
   void Change(raft::MemberChange change, std::string_view what) KV_NODE_LOOP;
@@ -262,8 +264,7 @@ class Node {
   absl::AnyInvocable<void(absl::Status) &&> started_;
   absl::AnyInvocable<void() &&> stopped_;
   bool stopping_ = false;
-  bool changing_ = false;   // This node has proposed a change of the members; no result yet.
-  bool published_ = false;  // The log has this start's name and addresses.
+  bool changing_ = false;  // This node has proposed a change of the members; no result yet.
   std::optional<PendingRestore> restore_;  // The backup that the new state is made from.
   bool halted_ = false;
   bool ports_open_ = false;

@@ -32,7 +32,7 @@ void Node::TickMembership() {
   if (stopping_) return;
   const ReplicaStatus status = replica_->Status();
   if (status.core.removed) return EndAsRemoved();
-  if (!changing_ && status.core.leader != 0) Publish(status.core.members);
+  if (!changing_ && status.core.leader != 0) Publish(status.core);
   if (!changing_ && status.core.role == raft::Role::kLeader) GiveVote(status.core.members);
   if (!changing_) keeper_->Tick();
   LogMissingLeader(status);
@@ -49,13 +49,14 @@ void Node::LogMissingLeader(const ReplicaStatus& status) {
 }
 
 // Name and URLs may have changed since the last start. The other members learn it from the log.
-void Node::Publish(const raft::Members& members) {
+void Node::Publish(const raft::CoreStatus& core) {
+  const raft::Members& members = core.members;
   const MemberId self = identity_.member_id;
   if (!members.IsMember(self) || members.IsJoint()) return;
   const auto known = members.records.find(self);
   std::string record = OwnRecord(members);
   if (known != members.records.end() && known->second == record) {
-    published_ = true;
+    if (core.members_committed) NotePublished();
     return;
   }
   const raft::MemberFate fate =
@@ -68,15 +69,25 @@ void Node::Publish(const raft::Members& members) {
          fmt::format("publishing this member's name and addresses: name={}", config_.name));
 }
 
-// This member's record. Its own peer URLs are written once a start: after that, an operator may
-// have changed them in the log for the next start.
+void Node::NotePublished() {
+  if (identity_.published_urls == config_.peer_urls) return;
+  cluster::Identity noted = identity_;
+  noted.published_urls = config_.peer_urls;
+  // If this fails, the next tick tries again.
+  if (cluster::WriteIdentity(env_, Path("identity"), noted).ok()) identity_ = std::move(noted);
+}
+
+// This member's record. It gets the peer URLs of the settings only if they have changed. Otherwise
+// the record may have newer ones, which an operator wrote before moving this member.
 std::string Node::OwnRecord(const raft::Members& members) const {
   std::optional<MemberRecord> record = RecordOf(members, identity_.member_id);
   if (!record) record.emplace();
   record->name = config_.name;
   record->client_urls = config_.client_urls;
   record->node_uuid = identity_.node_uuid;
-  if (!published_) record->peer_urls = config_.peer_urls;
+  bool moved = identity_.published_urls != config_.peer_urls;
+  if (MUTANT("node.old_address_comes_back")) moved = true;
+  if (moved) record->peer_urls = config_.peer_urls;
   return Encode(*record);
 }
 

@@ -3,8 +3,6 @@
 #include <fmt/format.h>
 #include <fmt/ranges.h>
 #include <google/protobuf/stubs/logging.h>
-#include <rocksdb/env.h>
-#include <spdlog/sinks/stdout_sinks.h>
 #include <spdlog/spdlog.h>
 #include <sys/resource.h>
 
@@ -22,12 +20,15 @@
 #include "server/cluster/stopping_driver.h"
 #include "server/http/listen_url.h"
 #include "server/node.h"
+#include "server/peers/peer_network.h"
+#include "server/peers/tcp_transport.h"
 #include "server/platform.h"
-#include "server/replica/grpc_network.h"
+#include "server/process_log.h"
 #include "server/replica/thread_runtime.h"
 #include "server/services/services.h"
 #include "server/services/waiting_port.h"
-#include "storage/check.h"
+#include "storage/descriptors.h"
+#include "storage/disk_watch.h"
 #include "storage/mutex.h"
 #include "storage/status.h"
 
@@ -40,7 +41,10 @@ constexpr absl::Duration kReadyAttempt = absl::Seconds(5);
 constexpr absl::Duration kWaitingPortDelay = absl::Seconds(2);
 // Space for what surrounds a client's request in a message between members.
 constexpr size_t kEnvelopeBytes = size_t{4} << 20;
-constexpr char kNotifySocket[] = "NOTIFY_SOCKET";  // Set by systemd.
+constexpr int kFewDescriptors = 1024;
+constexpr absl::Duration kDiskLook = absl::Seconds(1);     // Between two looks at the disk.
+constexpr absl::Duration kDiskReport = absl::Seconds(10);  // Between two log lines about it.
+constexpr char kNotifySocket[] = "NOTIFY_SOCKET";          // Set by systemd.
 
 std::vector<std::string> Texts(const std::vector<Url>& urls) {
   std::vector<std::string> texts;
@@ -59,44 +63,6 @@ std::string MembersSetting(const Config& config) {
     names.push_back(listed.name);
   }
   return fmt::format("{}={}", joins ? "join" : "initial-cluster", fmt::join(names, ","));
-}
-
-spdlog::level::level_enum SpdlogLevel(LogLevel level) {
-  switch (level) {
-    case LogLevel::kDebug:
-      return spdlog::level::debug;
-    case LogLevel::kInfo:
-      return spdlog::level::info;
-    case LogLevel::kWarn:
-      return spdlog::level::warn;
-    case LogLevel::kError:
-      return spdlog::level::err;
-  }
-  return spdlog::level::info;
-}
-
-void OpenLog(const Config& config) {
-  std::shared_ptr<spdlog::logger> logger;
-  if (config.log_output == LogOutput::kStdout) {
-    logger =
-        std::make_shared<spdlog::logger>("kvd", std::make_shared<spdlog::sinks::stdout_sink_mt>());
-  } else {
-    logger =
-        std::make_shared<spdlog::logger>("kvd", std::make_shared<spdlog::sinks::stderr_sink_mt>());
-  }
-  logger->set_level(SpdlogLevel(config.log_level));
-  logger->flush_on(spdlog::level::debug);
-  logger->set_pattern("%Y-%m-%dT%H:%M:%S.%eZ %l %v", spdlog::pattern_time_type::utc);
-  spdlog::set_default_logger(std::move(logger));
-  // kvd itself rejects, counts and logs malformed messages.
-  google::protobuf::SetLogHandler(nullptr);
-  TheCheckHook() = [](std::string_view failure) { spdlog::critical("{}", failure); };
-}
-
-// Loses no acknowledged write, because the log on the disk is synced.
-[[noreturn]] void EndProcess(std::string_view sentence) {
-  spdlog::critical("{}", sentence);
-  std::_Exit(1);
 }
 
 std::string EnvironmentVariable(const char* name) {
@@ -133,12 +99,20 @@ cluster::Deployment MakeDeployment(const Config& config) {
           .kubernetes_namespace = config.discovery.kubernetes_namespace};
 }
 
-// Many client connections need more open files than the default limit allows.
+// The default limit is for programs with few connections.
 void RaiseFileLimit() {
   rlimit limit{};
-  if (getrlimit(RLIMIT_NOFILE, &limit) != 0 || limit.rlim_cur == limit.rlim_max) return;
-  limit.rlim_cur = limit.rlim_max;
-  if (setrlimit(RLIMIT_NOFILE, &limit) != 0) spdlog::debug("cannot raise the limit of open files");
+  if (getrlimit(RLIMIT_NOFILE, &limit) == 0 && limit.rlim_cur != limit.rlim_max) {
+    limit.rlim_cur = limit.rlim_max;
+    setrlimit(RLIMIT_NOFILE, &limit);
+  }
+  KeepDescriptors();
+  const DescriptorShares shares = ShareDescriptors();
+  if (shares.limit >= kFewDescriptors) return;
+  spdlog::warn(
+      "the process may open only {} files and connections; raise the limit to {} or more (ulimit "
+      "-n, or LimitNOFILE in a systemd unit)",
+      shares.limit, kFewDescriptors);
 }
 
 }  // namespace
@@ -157,7 +131,7 @@ class Server::Running {
   api::AdminOptions MakeAdminOptions();
   NodeConfig MakeNodeConfig();
   void AddDiscovery(NodeConfig& node) const;
-  GrpcNetworkOptions MakeNetworkOptions();
+  PeerNetworkOptions MakeNetworkOptions();
   api::Options MakeApiOptions() const;
   void OpenWaitingPort();
   std::string Waits() const;
@@ -172,14 +146,20 @@ class Server::Running {
   void StopBeingReady();
   void ShutDown();
   void StopAll();
+  void WatchDisk();
 
   const Config config_;
   const std::function<void(int exit_status)> ended_;
   LogLevel log_level_;  // Used by Reload only.
+  std::atomic<bool> failed_ = false;
+  std::atomic<bool> shutting_down_ = false;
   ThreadRuntime runtime_;
+  // Works on when all other loops wait for the disk, also while the members below are destroyed.
+  absl::Duration disk_reported_ = -absl::InfiniteDuration();
+  const std::unique_ptr<Loop> disk_loop_ = runtime_.NewLoop("disk-watch");
   api::Metrics metrics_;
   api::AdminServer admin_;
-  GrpcNetwork network_;
+  PeerNetwork network_;
   const absl::StatusOr<std::unique_ptr<Platform>> platform_;
   std::atomic<bool> removed_ = false;
   Node node_;
@@ -202,9 +182,9 @@ Server::Running::Running(Config config, std::function<void(int exit_status)> end
       ended_(std::move(ended)),
       log_level_(config_.log_level),
       admin_(&runtime_, MakeAdminOptions(), &metrics_),
-      network_(&runtime_, MakeNetworkOptions()),
+      network_(&runtime_, std::make_unique<TcpTransport>(), MakeNetworkOptions()),
       platform_(Platform::Open(&runtime_, config_.discovery, EnvironmentVariable)),
-      node_(runtime_, network_, rocksdb::Env::Default(), MakeNodeConfig()),
+      node_(runtime_, network_, WatchedDisk(), MakeNodeConfig()),
       quota_bytes_(config_.quota_backend_bytes),
       loop_(runtime_.NewLoop("server")) {}
 
@@ -220,16 +200,25 @@ api::AdminOptions Server::Running::MakeAdminOptions() {
   return options;
 }
 
-GrpcNetworkOptions Server::Running::MakeNetworkOptions() {
-  GrpcNetworkOptions options;
+PeerNetworkOptions Server::Running::MakeNetworkOptions() {
+  PeerNetworkOptions options;
   options.listen_urls = Texts(config_.listen_peer_urls);
   options.data_dir = config_.data_dir + "/member";
-  options.env = rocksdb::Env::Default();
+  options.env = WatchedDisk();
+  options.outbox_bytes_max = config_.Memory().log_bytes;
   options.message_bytes_max =
       std::max(options.message_bytes_max, config_.max_request_bytes + kEnvelopeBytes);
   options.version = std::string(api::kKvdVersion);
   options.sent = [this](MemberId peer, uint64_t bytes) { metrics_.PeerSent(peer, bytes); };
   options.received = [this](MemberId peer, uint64_t bytes) { metrics_.PeerReceived(peer, bytes); };
+  options.send_failed = [this](MemberId peer) { metrics_.PeerSendFailed(peer); };
+  options.receive_failed = [this](MemberId peer) { metrics_.PeerReceiveFailed(peer); };
+  options.round_trip = [this](MemberId peer, absl::Duration took) {
+    metrics_.PeerRoundTrip(peer, took);
+  };
+  options.connected = [this](MemberId peer, bool connected) {
+    metrics_.PeerConnected(peer, connected);
+  };
   return options;
 }
 
@@ -253,7 +242,10 @@ NodeConfig Server::Running::MakeNodeConfig() {
   node.tick = config_.heartbeat_interval;
   node.raft.election_ticks = config_.ElectionTicks();
   node.raft.max_log_bytes = shares.log_bytes;
+  node.raft.max_inflight_bytes = std::min(node.raft.max_inflight_bytes, shares.log_bytes / 2);
+  node.raft.lease_reads = config_.lease_reads;
   node.flush_log_bytes = shares.flush_log_bytes;
+  node.log_memtable_bytes = shares.log_memtable_bytes;
   node.memtable_bytes = shares.memtable_bytes;
   node.block_cache_bytes = shares.block_cache_bytes;
   node.record_cache_bytes = shares.record_cache_bytes;
@@ -305,7 +297,7 @@ void Server::Running::AddDiscovery(NodeConfig& node) const {
 api::Options Server::Running::MakeApiOptions() const {
   api::Options options;
   options.listen_client_urls = Texts(config_.listen_client_urls);
-  options.data_dir = config_.data_dir;
+  options.measure_disk = [directory = config_.data_dir] { return MeasureDiskSpace(directory); };
   options.election_timeout = config_.election_timeout;
   options.request_bytes_max = config_.max_request_bytes;
   options.txn_ops_max = config_.max_txn_ops;
@@ -319,15 +311,30 @@ api::Options Server::Running::MakeApiOptions() const {
   options.keepalive_timeout = config_.grpc_keepalive_timeout;
   options.processors = config_.processors;
   if (const uint64_t limit = config_.memory_limit_bytes; limit != 0) {
-    options.memory_bytes_max = std::min<size_t>(options.memory_bytes_max, limit / 8);
-    options.range_bytes_max = std::min<size_t>(options.range_bytes_max, limit / 8);
+    options.memory_bytes_max = limit / 4;
+    options.range_bytes_max = std::min(options.range_bytes_max, options.memory_bytes_max / 2);
     options.deletion_bytes_max = std::min<size_t>(options.deletion_bytes_max, limit / 4);
   }
   options.watch_progress_interval = config_.watch_progress_notify_interval;
   return options;
 }
 
+// Says what the process waits for while it waits: nothing else may be able to.
+void Server::Running::WatchDisk() {
+  KeepDescriptors();
+  const std::optional<DiskHang> hang = FindDiskHang();
+  const absl::Duration now = runtime_.Uptime();
+  if (hang && now - disk_reported_ >= kDiskReport) {
+    disk_reported_ = now;
+    spdlog::warn(
+        "slow disk: {}{}", hang->text,
+        shutting_down_ ? "; the shutdown waits for it, and another signal ends kvd at once" : "");
+  }
+  disk_loop_->PostAfter(kDiskLook, [this] { WatchDisk(); });
+}
+
 absl::Status Server::Running::Start() {
+  disk_loop_->Post([this] { WatchDisk(); });
   RETURN_IF_ERROR(platform_.status());
   // The client port opens much later. Check it now, because the process must not create a cluster
   // if the port is not available.
@@ -409,6 +416,7 @@ void Server::Running::AwaitLeader() {
 }
 
 void Server::Running::End(std::string_view sentence) {
+  failed_ = true;
   spdlog::critical("{}", sentence);
   ended_(1);
 }
@@ -443,6 +451,8 @@ void Server::Running::Stop(std::function<void()> stopped) {
 }
 
 void Server::Running::ShutDown() {
+  shutting_down_ = true;
+  disk_loop_->Post([this] { disk_reported_ = -absl::InfiniteDuration(); });  // Report it again.
   {
     const MutexLock held(mutex_);
     stopping_ = true;
@@ -533,11 +543,12 @@ void Server::Running::StopAll() {
   services.reset();
   network_.Stop();
   admin_.Stop();
-  spdlog::info("stopped");
+  if (!failed_) spdlog::info("stopped");  // Otherwise the last line is the reason.
 }
 
 Server::Server(Config config, std::function<void(int exit_status)> ended) {
-  OpenLog(config);
+  OpenProcessLog(config.log_output, config.log_level);
+  google::protobuf::SetLogHandler(nullptr);  // kvd rejects, counts and logs malformed messages.
   RaiseFileLimit();
   for (const std::string& warning : config.warnings) spdlog::warn("{}", warning);
   spdlog::info("kvd {}: name={} data-dir={} client={} peer={} admin={} {}", api::kKvdVersion,

@@ -2,23 +2,47 @@
 #include <utility>
 
 #include "storage/check.h"
+#include "storage/disk_error.h"
 #include "storage/mark.h"
 #include "storage/mvcc.h"
 #include "storage/status.h"
+#include "storage/values.h"
 
 namespace kv {
 namespace {
+
+// Memory for each change besides its bytes, in all the forms that it takes until it is written.
+constexpr uint64_t kChangeCost = 1024;
+// About the size of the rows of a change, without its value.
+constexpr size_t kRowsBytes = 256;
 
 KeyRecordPtr NewestOf(const PendingKey& pending) {
   if (pending.versions.empty()) return pending.base;
   return pending.versions.back()->tombstone ? nullptr : pending.versions.back();
 }
 
-bool IsLiveAt(const PendingKey& pending, Revision at) {
+KeyRecordPtr VersionAt(const PendingKey& pending, Revision at) {
   for (auto version = pending.versions.rbegin(); version != pending.versions.rend(); ++version) {
-    if ((*version)->mod <= at) return !(*version)->tombstone;
+    if ((*version)->mod <= at) return (*version)->tombstone ? nullptr : *version;
   }
-  return pending.base != nullptr;
+  return pending.base;
+}
+
+void WriteLeases(const std::map<int64_t, std::optional<Lease>>& leases, WriteSet& writes) {
+  for (const auto& [id, lease] : leases) {
+    if (lease) {
+      writes.Put(LeaseKey(id), EncodeLease(*lease));
+    } else {
+      writes.Delete(LeaseKey(id));
+    }
+  }
+}
+
+template <typename Change>
+void ReserveLargeValues(const std::vector<Change>& changes, WriteSet& writes) {
+  size_t large = 0;
+  for (const Change& change : changes) large += change.record->apart.bytes;
+  if (large > 0) writes.Reserve(large + changes.size() * kRowsBytes);
 }
 
 }  // namespace
@@ -33,7 +57,7 @@ Batch::Batch(Mvcc& store) : store_(store) {
 
 KeyRecordPtr Batch::ReadBase(std::string_view key) const {
   absl::StatusOr<std::optional<std::string>> bytes = store_.database_->Get(CurrentKey(key));
-  KV_CHECK(bytes.ok(), Describe(bytes.status()));
+  RequireDisk(bytes.status());
   if (!*bytes) return nullptr;
   RecordView record;
   KV_CHECK(DecodeKeyRecord(**bytes, record), "the current record of a key is malformed");
@@ -46,8 +70,14 @@ KeyRecordPtr Batch::Get(std::string_view key) {
   if (const auto at = pending_.find(key); at != pending_.end()) return NewestOf(at->second);
   if (auto found = store_.cache_.Find(key)) return std::move(found->record);
   KeyRecordPtr record = ReadBase(key);
-  store_.cache_.Offer(key, record, base_revision_);
+  if (record == nullptr || record->has_value()) store_.cache_.Offer(key, record, base_revision_);
   return record;
+}
+
+KeyRecordPtr Batch::WithValue(KeyRecordPtr record) const {
+  absl::StatusOr<KeyRecordPtr> complete = kv::WithValue(*base_, std::move(record));
+  RequireDisk(complete.status());
+  return *std::move(complete);
 }
 
 PendingKeys::value_type& Batch::PendingFor(std::string_view key) {
@@ -60,7 +90,9 @@ PendingKeys::value_type& Batch::PendingFor(std::string_view key) {
 }
 
 Walk Batch::NewWalk(const KeyRange& range, Direction direction, Revision at) const {
-  return Walk(base_, range, direction, at, base_revision_, &pending_);
+  Walk walk(base_, range, direction, at, base_revision_, &pending_);
+  walk.rows_left_ = rows_left_;
+  return walk;
 }
 
 int64_t Batch::Count(const KeyRange& range, Revision at) const {
@@ -69,7 +101,8 @@ int64_t Batch::Count(const KeyRange& range, Revision at) const {
   if (at < base_revision_) {
     Walk walk = NewWalk(range, Direction::kAscending, at);
     while (walk.Next()) ++count;
-    KV_CHECK(walk.status().ok(), Describe(walk.status()));
+    const bool limited = rows_left_ != nullptr && *rows_left_ == 0;
+    if (!limited) RequireDisk(walk.status());
     return count;
   }
   Counts::Sum sum;
@@ -78,14 +111,15 @@ int64_t Batch::Count(const KeyRange& range, Revision at) const {
     sum = store_.counts_.SumOf(range);
   }
   count = sum.whole;
-  for (const KeyRange& end : sum.ends) {
-    Walk walk(base_, end, Direction::kAscending, base_revision_, base_revision_, nullptr);
-    while (walk.Next()) ++count;
-    KV_CHECK(walk.status().ok(), Describe(walk.status()));
+  for (const Counts::Part& end : sum.ends) {
+    const absl::StatusOr<int64_t> counted = CountPart(*base_, end);
+    RequireDisk(counted.status());
+    count += *counted;
   }
   const auto last = range.unbounded() ? pending_.end() : pending_.lower_bound(range.end);
   for (auto key = pending_.lower_bound(range.first); key != last; ++key) {
-    count += (IsLiveAt(key->second, at) ? 1 : 0) - (key->second.base != nullptr ? 1 : 0);
+    count +=
+        (VersionAt(key->second, at) != nullptr ? 1 : 0) - (key->second.base != nullptr ? 1 : 0);
   }
   return count;
 }
@@ -99,6 +133,9 @@ void Batch::Put(std::string_view key, std::string value, int64_t lease) {
   record->mod = revision;
   record->version = old == nullptr ? 1 : old->version + 1;
   record->lease = lease;
+  if (stores_values_apart_ && value.size() >= kApartBytesMin) {
+    record->apart = {.bytes = static_cast<uint32_t>(value.size()), .checksum = Crc32c(value)};
+  }
   record->value = std::move(value);
   Write(pending, std::move(record));
 }
@@ -119,7 +156,7 @@ std::vector<Batch::Deleted> Batch::DeleteRange(const KeyRange& range) {
     while (walk.Next()) {
       deleted.push_back({.key = std::string(walk.key()), .record = CopyKeyRecord(walk.record())});
     }
-    KV_CHECK(walk.status().ok(), Describe(walk.status()));
+    RequireDisk(walk.status());
   }
   for (const Deleted& each : deleted) {
     // For a key that is not pending, the walk returned the record in the database.
@@ -141,10 +178,11 @@ void Batch::Write(PendingKeys::value_type& key, std::shared_ptr<KeyRecord> recor
   const KeyRecordPtr old = NewestOf(key.second);
   if (record->lease != 0) attached_[record->lease].push_back(&key);
   head_.keys += (record->tombstone ? 0 : 1) - (old == nullptr ? 0 : 1);
+  cost_ += kChangeCost + key.first.size() + record->value.size() +
+           (old == nullptr ? 0 : old->value_bytes());
   const bool again = !versions.empty() && versions.back()->mod == record->mod;
-  if (again) {
-    // A revision has one version of each key. Requests that change a key twice are refused earlier.
-    // If one gets here, the last change wins and keeps the history position of the first one.
+  if (again && !keep_each_change_) {
+    // The last change wins and keeps the history position of the first one.
     const auto change = std::find_if(changes_.rbegin(), changes_.rend(),
                                      [&key](const Change& each) { return each.key == &key; });
     record->sub = change->record->sub;
@@ -189,7 +227,7 @@ std::vector<std::string> Batch::Attached(int64_t lease, size_t max) const {
       keys.emplace_back(key);
     }
   }
-  KV_CHECK(rows->status().ok(), Describe(rows->status()));
+  RequireDisk(rows->status());
   if (const auto at = attached_.find(lease); at != attached_.end()) {
     for (const PendingKeys::value_type* key : at->second) add_pending(*key);
   }
@@ -215,27 +253,54 @@ std::vector<RevisionEvents> Batch::Events() const {
       revisions.push_back({.revision = change.record->mod, .events = {}});
     }
     KeyRecordPtr previous = change.previous;
+    if (previous != nullptr && previous->mod == change.record->mod) {
+      previous = VersionAt(change.key->second, change.record->mod - 1);
+    }
     if (MUTANT("mvcc.event_previous_of_another")) previous = change.key->second.base;
-    revisions.back().events.push_back(
-        {.key = change.key->first, .record = change.record, .previous = std::move(previous)});
+    revisions.back().events.push_back({.key = change.key->first,
+                                       .record = change.record,
+                                       .previous = WithValue(std::move(previous))});
   }
   return revisions;
 }
 
+// A revision has one milestone of each key: the first one. From there a read finds the version
+// before the revision.
+bool Batch::HasMilestone(const Change& change) {
+  if (!IsMilestone(*change.record)) return false;
+  if (MUTANT("mvcc.milestone_of_the_last_change")) return true;
+  const std::vector<KeyRecordPtr>& versions = change.key->second.versions;
+  return std::none_of(versions.rbegin(), versions.rend(), [&change](const KeyRecordPtr& version) {
+    return version->mod == change.record->mod && version->sub < change.record->sub &&
+           IsMilestone(*version);
+  });
+}
+
 // The rows are sorted within each table, because a memtable uses the position of the previous row
 // of the same table as a hint for the next one.
-WriteSet Batch::Writes() const {
-  WriteSet writes;
+Batch::Rows Batch::EncodeRows() const {
+  Rows rows;
+  WriteSet& writes = rows.writes;
+  ReserveLargeValues(changes_, writes);
   std::string row;
   std::string bytes;
+  const auto put = [&rows](std::string_view key, std::string_view value) {
+    rows.writes.Put(key, value);
+    rows.grown += static_cast<int64_t>(key.size() + value.size());
+  };
+  const auto replace = [&rows](size_t replaced) {
+    rows.grown -= static_cast<int64_t>(replaced);
+    rows.replaced += replaced;
+  };
   for (const auto& [key, pending] : pending_) {
     if (pending.versions.empty()) continue;
     row.clear();
     AppendCurrentKey(row, key);
+    if (pending.base != nullptr) replace(row.size() + EncodedBytes(ViewOf(*pending.base)));
     if (!pending.versions.back()->tombstone) {
       bytes.clear();
       AppendKeyRecord(bytes, ViewOf(*pending.versions.back()));
-      writes.Put(row, bytes);
+      put(row, bytes);
     } else if (pending.base != nullptr) {
       writes.Delete(row);
     }
@@ -248,16 +313,14 @@ WriteSet Batch::Writes() const {
     bool detaches = before != 0;
     if (MUTANT("mvcc.detachment_forgotten") && after == 0) detaches = false;
     if (MUTANT("mvcc.attachment_not_moved") && after != 0) detaches = false;
-    if (detaches) writes.Delete(AttachedKey(before, key));
-    if (after != 0) writes.Put(AttachedKey(after, key), {});
-  }
-  for (const auto& [id, lease] : leases_) {
-    if (lease) {
-      writes.Put(LeaseKey(id), EncodeLease(*lease));
-    } else {
-      writes.Delete(LeaseKey(id));
+    if (detaches) {
+      const std::string detached = AttachedKey(before, key);
+      writes.Delete(detached);
+      replace(detached.size());
     }
+    if (after != 0) put(AttachedKey(after, key), {});
   }
+  WriteLeases(leases_, writes);
   for (const Change& change : changes_) {
     const KeyRecord& record = *change.record;
     row.clear();
@@ -266,20 +329,24 @@ WriteSet Batch::Writes() const {
     AppendHistoryRow(bytes,
                      {.was_live = change.previous != nullptr,
                       .is_live = !record.tombstone,
-                      .milestone = IsMilestone(record),
-                      .value_bytes = record.value.size(),
+                      .milestone = HasMilestone(change),
+                      .value_bytes = record.value_bytes(),
                       .key = change.key->first,
                       .previous = change.previous ? ViewOf(*change.previous) : RecordView{}});
-    writes.Put(row, bytes);
+    put(row, bytes);
   }
   for (const Change& change : changes_) {
     const KeyRecord& record = *change.record;
     if (MUTANT("mvcc.milestone_not_written")) continue;
-    if (!IsMilestone(record)) continue;
-    writes.Put(MilestoneKey(change.key->first, record.mod), EncodeMilestone(record.sub));
+    if (!HasMilestone(change)) continue;
+    put(MilestoneKey(change.key->first, record.mod), EncodeMilestone(record.sub));
+  }
+  for (const Change& change : changes_) {
+    const KeyRecord& record = *change.record;
+    if (record.apart) put(ValueKey(record.mod, record.sub), record.value);
   }
   for (const auto& [name, value] : notes_) writes.Put(NoteKey(name), value);
-  return writes;
+  return rows;
 }
 
 }  // namespace kv

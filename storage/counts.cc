@@ -5,6 +5,7 @@
 
 #include "storage/check.h"
 #include "storage/files.h"
+#include "storage/status.h"
 
 namespace kv {
 namespace {
@@ -67,11 +68,42 @@ Counts::Sum Counts::SumOf(const KeyRange& range) const {
     if (begins_inside && ends_inside) {
       sum.whole += bucket->second;
     } else if (bucket->second > 0) {
-      sum.ends.push_back({.first = begins_inside ? bucket->first : range.first,
-                          .end = ends_inside ? (last ? "" : next->first) : range.end});
+      const std::string& first = bucket->first;
+      const std::string end = last ? "" : next->first;
+      Part part{.range = {.first = begins_inside ? first : range.first,
+                          .end = ends_inside ? end : range.end},
+                .rest = std::nullopt,
+                .bucket_keys = bucket->second};
+      if (begins_inside) part.rest = {.first = range.end, .end = end};
+      if (ends_inside) part.rest = {.first = first, .end = range.first};
+      sum.ends.push_back(std::move(part));
     }
   }
   return sum;
+}
+
+absl::StatusOr<int64_t> CountPart(const DatabaseView& data, const Counts::Part& part) {
+  const auto open = [&data](const KeyRange& range) {
+    std::unique_ptr<Cursor> keys = data.NewCursor(CurrentLower(range), CurrentUpper(range));
+    keys->Seek(CurrentLower(range));
+    return keys;
+  };
+  const std::unique_ptr<Cursor> inside = open(part.range);
+  const std::unique_ptr<Cursor> outside = part.rest ? open(*part.rest) : nullptr;
+  // Every row of this table is a live key, so there is no need to decode them.
+  for (int64_t passed = 0;; ++passed) {
+    if (!inside->Valid()) {
+      RETURN_IF_ERROR(inside->status());
+      return passed;
+    }
+    inside->Next();
+    if (outside == nullptr) continue;
+    if (!outside->Valid()) {
+      RETURN_IF_ERROR(outside->status());
+      return part.bucket_keys - passed;
+    }
+    outside->Next();
+  }
 }
 
 std::optional<Counts::Oversized> Counts::FindOversized() const {

@@ -1,8 +1,8 @@
 // Counts live keys without scanning them all. The key space is divided into buckets of neighbouring
-// keys, and each bucket knows its number of keys. A count of a range adds up whole buckets; the
-// caller scans the at most two buckets that the range covers in part. The result is exact.
+// keys, and each bucket knows its number of keys. A count of a range adds up whole buckets, and
+// CountPart scans the at most two buckets that the range covers in part. The result is exact.
 //
-// Not thread-safe. Memory: one small map node per thousand keys or so.
+// Not thread-safe. Memory: one small map node for a few hundred keys.
 #pragma once
 
 #include <cstdint>
@@ -20,7 +20,7 @@ namespace kv {
 
 class Counts {
  public:
-  static constexpr int64_t kBucketKeysMax = 2048;
+  static constexpr int64_t kBucketKeysMax = 512;
 
   // One empty bucket that covers all keys.
   Counts();
@@ -32,9 +32,15 @@ class Counts {
   // these keys.
   bool Add(std::string_view key, int64_t delta);
 
+  // A part of a bucket.
+  struct Part {
+    KeyRange range;
+    std::optional<KeyRange> rest;  // The rest of the bucket, if that is one range.
+    int64_t bucket_keys = 0;       // In the whole bucket.
+  };
   struct Sum {
-    int64_t whole = 0;           // Keys in the buckets that lie within the range.
-    std::vector<KeyRange> ends;  // Parts that the caller must scan; at most two.
+    int64_t whole = 0;       // Keys in the buckets that lie within the range.
+    std::vector<Part> ends;  // At most two. See CountPart.
   };
   Sum SumOf(const KeyRange& range) const;
 
@@ -70,5 +76,9 @@ class Counts {
   std::set<std::string> oversized_;
   std::set<std::string> dirty_;  // First keys of buckets to write, or to delete if they are gone.
 };
+
+// The number of live keys in a part of a bucket. `data` must be as old as the counts. Scans the
+// part or the rest of the bucket, whichever has fewer keys.
+absl::StatusOr<int64_t> CountPart(const DatabaseView& data, const Counts::Part& part);
 
 }  // namespace kv

@@ -35,6 +35,12 @@ class WriteSet {
     std::string_view upper = {};            // Not empty: delete [key, upper); `value` is not set.
   };
   void Put(std::string_view key, std::string_view value) { Add(Kind::kPut, key, value); }
+  // The value is `head` and then `rest`.
+  void Put(std::string_view key, std::string_view head, std::string_view rest) {
+    Add(Kind::kPut, key, head);
+    rows_.back().rest_bytes += rest.size();
+    bytes_.append(rest);
+  }
   void Delete(std::string_view key) { Add(Kind::kDelete, key, {}); }
   // Only for ranges that no cursor crosses afterwards, such as a dropped prefix of the log. The
   // write is cheap, but cursors are slow in the range until a compaction has removed it. Do not use
@@ -42,7 +48,13 @@ class WriteSet {
   void DeleteRange(std::string_view lower, std::string_view upper) {
     Add(Kind::kDeleteRange, lower, upper);
   }
+  // Makes room for this size of keys and values, so that large ones are copied only once.
+  void Reserve(size_t bytes) { bytes_.reserve(bytes); }
   std::vector<Change> changes() const;  // Valid until the set changes.
+  void Clear() {                        // Keeps its memory for the next use.
+    rows_.clear();
+    bytes_.clear();
+  }
   size_t size() const { return rows_.size(); }
   size_t bytes() const { return bytes_.size(); }  // Size of keys and values.
   bool empty() const { return rows_.empty(); }
@@ -57,7 +69,7 @@ class WriteSet {
   void Add(Kind kind, std::string_view key, std::string_view rest) {
     if (rows_.empty()) {  // One allocation is enough for most sets.
       rows_.reserve(8);
-      bytes_.reserve(512);
+      if (bytes_.capacity() < 512) bytes_.reserve(512);
     }
     rows_.push_back({.kind = kind, .key_bytes = key.size(), .rest_bytes = rest.size()});
     bytes_.append(key).append(rest);
@@ -86,9 +98,24 @@ class DatabaseView {
  public:
   virtual ~DatabaseView() = default;
   virtual absl::StatusOr<std::optional<std::string>> Get(std::string_view key) const = 0;
+  // The same, but never waits for the disk: fails with Unavailable if it would have to.
+  virtual absl::StatusOr<std::optional<std::string>> GetFromMemory(std::string_view key) const {
+    return Get(key);
+  }
   // Iterates over [lower, upper). An empty `upper` means no bound. The cursor may outlive the view.
   virtual std::unique_ptr<Cursor> NewCursor(std::string_view lower,
                                             std::string_view upper) const = 0;
+};
+
+// Whether a file of a database with this name contains rows or values. Such files never change.
+inline bool IsDataFile(std::string_view name) {
+  return name.ends_with(".sst") || name.ends_with(".blob");
+}
+
+// The memory that a database uses, in bytes.
+struct DatabaseMemory {
+  uint64_t write_buffers = 0;  // What is not in its files yet; 0 after a flush.
+  uint64_t caches = 0;
 };
 
 enum class Sync { kNo, kYes };
@@ -109,27 +136,30 @@ class Database {
   virtual absl::Status Write(const WriteSet& writes, Sync sync) = 0;
   // Makes everything written before durable. Any thread.
   virtual absl::Status Flush() = 0;
+  // Begins to write the buffers to files, which frees their memory. For idle databases. Any thread.
+  virtual absl::Status ReleaseBuffers() = 0;
   // Copies the durable state to the new directory `path` (which must not exist) and syncs it. Uses
   // hard links where possible and does not block writes. Returns a view of the copy. Only for
   // databases without a write-ahead log.
   virtual absl::StatusOr<std::shared_ptr<const DatabaseView>> Checkpoint(
       const std::string& path) = 0;
-  virtual uint64_t SizeOnDisk() const = 0;      // Size of the live files, in bytes.
-  virtual uint64_t UnflushedBytes() const = 0;  // Bytes that are only in memory.
+  // Frees disk space that deleted rows still take: flushes, then compacts them in the background,
+  // one level further down at each call. False: a compaction is running, so nothing was begun. Only
+  // for databases without a write-ahead log.
+  virtual absl::StatusOr<bool> Reclaim() = 0;
+  virtual uint64_t SizeOnDisk() const = 0;  // Size of the live files, in bytes.
+  virtual DatabaseMemory Memory() const = 0;
 };
 
 struct DatabaseOptions {
   // If false, only a prefix of the writes survives a power loss: at least those before the last
   // flush.
   bool write_ahead_log = true;
-  size_t memtable_bytes = size_t{32} << 20;    // Size of each of the two memtables.
+  size_t memtable_bytes = size_t{32} << 20;    // One is filled while another is flushed.
   size_t block_cache_bytes = size_t{8} << 20;  // For blocks, indexes and filters.
   int open_files_max = 512;
   int background_jobs = 2;  // One flush; the others are compactions.
-  // Limits the write rate of flushes and compactions together. An unthrottled flush delays every
-  // concurrent sync by tens of milliseconds. The limit must be higher than the steady rate of new
-  // data times its write amplification.
-  uint64_t background_bytes_per_second = uint64_t{64} << 20;
+
   bool create_if_missing = true;
   // Called once, from any thread, when a background write fails. The owner must end the process.
   std::function<void(const absl::Status&)> on_background_error;

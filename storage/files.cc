@@ -7,6 +7,7 @@
 #include <memory>
 
 #include "storage/check.h"
+#include "storage/disk_error.h"
 #include "storage/entry.h"
 #include "storage/mark.h"
 #include "storage/status.h"
@@ -73,12 +74,13 @@ absl::Status FromRocks(const rocksdb::Status& status, std::string_view what) {
   } else if (status.IsCorruption()) {
     code = absl::StatusCode::kDataLoss;
   } else if (status.IsNoSpace()) {
-    return MakeStatus(absl::StatusCode::kResourceExhausted,
-                      "{}: the disk is full; free some space and try again ({})", what, text);
+    return DiskError(MakeStatus(absl::StatusCode::kResourceExhausted,
+                                "{}: the disk is full; free some space and try again ({})", what,
+                                text));
   } else if (status.IsInvalidArgument() || status.IsNotSupported()) {
     code = absl::StatusCode::kFailedPrecondition;
   }
-  return MakeStatus(code, "{}: {}", what, text);
+  return DiskError(MakeStatus(code, "{}: {}", what, text));
 }
 
 absl::StatusOr<std::optional<std::string>> ReadFile(rocksdb::Env* env, const std::string& path,

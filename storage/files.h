@@ -27,8 +27,8 @@ namespace kv {
 inline constexpr std::string_view kReplaceMemberStep =
     "check the disk, then remove this member and add it again with an empty data directory; if no "
     "other member has the data, restore a backup with \"kvctl snapshot restore\"";
-// Converts a RocksDB status. The message is "<what>: <RocksDB's text>", so `what` must name the
-// file and the failed action.
+// Converts a RocksDB status to a disk error (disk_error.h). The message is "<what>: <RocksDB's
+// text>", so `what` must name the file and the failed action.
 absl::Status FromRocks(const rocksdb::Status& status, std::string_view what);
 
 // Returns the whole file, or nothing if it does not exist. Refuses files larger than `bytes_max`.

@@ -1,5 +1,7 @@
 #include "storage/key_record.h"
 
+#include <bit>
+
 namespace kv {
 namespace {
 
@@ -13,6 +15,10 @@ void PutVarint(std::string& out, uint64_t value) {
     value >>= 7;
   }
   out.push_back(static_cast<char>(value));
+}
+
+size_t VarintBytes(uint64_t value) {
+  return (static_cast<size_t>(std::bit_width(value | 1)) + 6) / 7;
 }
 
 bool TakeVarint(std::string_view& bytes, uint64_t& value) {
@@ -41,48 +47,71 @@ bool TakeVarint(std::string_view& bytes, uint32_t& value) {
   return true;
 }
 
-}  // namespace
-
-RecordView ViewOf(const KeyRecord& record) {
-  return {.create = record.create,
-          .mod = record.mod,
-          .sub = record.sub,
-          .version = record.version,
-          .lease = record.lease,
-          .tombstone = record.tombstone,
-          .value = record.value};
+template <typename To, typename From>
+VersionOf<To> Convert(const VersionOf<From>& from) {
+  return {.create = from.create,
+          .mod = from.mod,
+          .sub = from.sub,
+          .version = from.version,
+          .lease = from.lease,
+          .tombstone = from.tombstone,
+          .apart = from.apart,
+          .value = To(from.value)};
 }
 
+}  // namespace
+
+RecordView ViewOf(const KeyRecord& record) { return Convert<std::string_view>(record); }
+
+KeyRecordPtr CopyKeyRecord(const RecordView& view) {
+  return std::make_shared<const KeyRecord>(Convert<std::string>(view));
+}
+
+// A live version has at least the number 1. So a 0 in its place says that the value is apart.
 void AppendKeyRecord(std::string& out, const RecordView& record) {
   PutVarint(out, static_cast<uint64_t>(record.mod));
   PutVarint(out, record.sub);
   PutVarint(out, static_cast<uint64_t>(record.create));
+  if (record.apart) PutVarint(out, 0);
   PutVarint(out, static_cast<uint64_t>(record.version));
   PutVarint(out, static_cast<uint64_t>(record.lease));
-  out.append(record.value);
+  if (record.apart) {
+    PutVarint(out, record.apart.bytes);
+    PutVarint(out, record.apart.checksum);
+  } else {
+    out.append(record.value);
+  }
+}
+
+size_t EncodedBytes(const RecordView& record) {
+  const size_t value =
+      record.apart ? 1 + VarintBytes(record.apart.bytes) + VarintBytes(record.apart.checksum)
+                   : record.value.size();
+  return VarintBytes(static_cast<uint64_t>(record.mod)) + VarintBytes(record.sub) +
+         VarintBytes(static_cast<uint64_t>(record.create)) +
+         VarintBytes(static_cast<uint64_t>(record.version)) +
+         VarintBytes(static_cast<uint64_t>(record.lease)) + value;
+}
+
+uint64_t ApartRowBytes(const RecordView& record) {
+  return record.apart ? kValueKeyBytes + record.apart.bytes : 0;
 }
 
 bool DecodeKeyRecord(std::string_view bytes, RecordView& record) {
   record = {};
   if (!TakeVarint(bytes, record.mod) || !TakeVarint(bytes, record.sub) ||
-      !TakeVarint(bytes, record.create) || !TakeVarint(bytes, record.version) ||
-      !TakeVarint(bytes, record.lease)) {
+      !TakeVarint(bytes, record.create) || !TakeVarint(bytes, record.version)) {
     return false;
   }
-  record.value = bytes;
-  return true;
-}
-
-KeyRecordPtr CopyKeyRecord(const RecordView& view) {
-  auto record = std::make_shared<KeyRecord>();
-  record->create = view.create;
-  record->mod = view.mod;
-  record->sub = view.sub;
-  record->version = view.version;
-  record->lease = view.lease;
-  record->tombstone = view.tombstone;
-  record->value = view.value;
-  return record;
+  const bool apart = record.version == 0;
+  if (apart && !TakeVarint(bytes, record.version)) return false;
+  if (!TakeVarint(bytes, record.lease)) return false;
+  if (!apart) {
+    record.value = bytes;
+    return true;
+  }
+  return TakeVarint(bytes, record.apart.bytes) && TakeVarint(bytes, record.apart.checksum) &&
+         bytes.empty() && record.apart.bytes > 0;
 }
 
 std::string EncodeLease(const Lease& lease) {

@@ -12,33 +12,46 @@
 
 namespace kv {
 
+// A value of at least this size is stored apart from the key: it has a row of its own in the table
+// `w`, and the record refers to it. So the value is not copied when its key changes, or when the
+// database merges its files.
+inline constexpr size_t kApartBytesMin = 1024;
+
+// What a record knows about its value if that is stored apart; else all zero.
+struct ApartValue {
+  uint32_t bytes = 0;
+  uint32_t checksum = 0;  // CRC-32C.
+  explicit operator bool() const { return bytes > 0; }
+};
+
 // One version of a key: the result of a put or a delete.
-struct KeyRecord {
+template <typename Value>
+struct VersionOf {
   Revision create = 0;  // Revision of the put that created the key.
   Revision mod = 0;     // Revision that wrote this version.
   uint32_t sub = 0;     // Number of the change within that revision.
   int64_t version = 0;  // Number of puts since the key was created; 0 in a tombstone.
   int64_t lease = 0;    // Attached lease; 0: none.
   bool tombstone = false;
-  std::string value;
-};
-using KeyRecordPtr = std::shared_ptr<const KeyRecord>;
+  ApartValue apart = {};
+  Value value = {};  // Empty if the value is stored apart and was not read.
 
-// The same without a copy of the value. Valid as long as the bytes that it was decoded from.
-struct RecordView {
-  Revision create = 0;
-  Revision mod = 0;
-  uint32_t sub = 0;
-  int64_t version = 0;
-  int64_t lease = 0;
-  bool tombstone = false;
-  std::string_view value;
+  uint64_t value_bytes() const { return apart ? apart.bytes : value.size(); }
+  bool has_value() const { return value.size() == value_bytes(); }
 };
+using KeyRecord = VersionOf<std::string>;
+using KeyRecordPtr = std::shared_ptr<const KeyRecord>;
+// The same without a copy of the value. Valid as long as the bytes that it was decoded from.
+using RecordView = VersionOf<std::string_view>;
 
 RecordView ViewOf(const KeyRecord& record);
-void AppendKeyRecord(std::string& out, const RecordView& record);  // Not for tombstones.
+// Only for live versions. If the value is stored apart, the record has its size and checksum.
+void AppendKeyRecord(std::string& out, const RecordView& record);
 bool DecodeKeyRecord(std::string_view bytes, RecordView& record);  // False if malformed.
 KeyRecordPtr CopyKeyRecord(const RecordView& view);
+// The size of the row that contains the value, if it is stored apart; else 0.
+uint64_t ApartRowBytes(const RecordView& record);
+size_t EncodedBytes(const RecordView& record);  // What AppendKeyRecord appends.
 
 // A row of the history: one change of one key, with the version that it replaced. No other row has
 // that version. The version that the change wrote is the `previous` of the key's next change, or

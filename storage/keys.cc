@@ -6,6 +6,7 @@ namespace {
 constexpr char kCurrentTable = 'k';
 constexpr char kMilestoneTable = 'v';
 constexpr char kHistoryTable = 'h';
+constexpr char kValueTable = 'w';
 constexpr char kNoteTable = 'm';
 constexpr char kBucketTable = 'n';
 constexpr char kLeaseTable = 'l';
@@ -48,6 +49,12 @@ std::string TablePrefix(char table, size_t reserve) {
 
 std::string AfterTable(char table) { return std::string(1, static_cast<char>(table + 1)); }
 
+std::optional<ChangeId> ParseChangeKey(char table, std::string_view bytes) {
+  if (bytes.size() != kValueKeyBytes || bytes.front() != table) return std::nullopt;
+  return ChangeId{.revision = static_cast<Revision>(ReadBigEndian(bytes.substr(1, 8))),
+                  .sub = static_cast<uint32_t>(ReadBigEndian(bytes.substr(9, 4)))};
+}
+
 }  // namespace
 
 KeyRange KeyRange::FromRequest(std::string_view key, std::string_view range_end) {
@@ -71,6 +78,12 @@ void AppendHistoryKey(std::string& out, Revision revision, uint32_t sub) {
   out.push_back(kHistoryTable);
   AppendBigEndian(out, static_cast<uint64_t>(revision), 8);
   AppendBigEndian(out, sub, 4);
+}
+
+std::string ValueKey(Revision revision, uint32_t sub) {
+  std::string out = HistoryKey(revision, sub);  // The same change, in another table.
+  out.front() = kValueTable;
+  return out;
 }
 
 std::string CurrentKey(std::string_view key) {
@@ -147,6 +160,7 @@ std::string MilestonesEnd(std::string_view key) {
 
 std::string HistoryLower(Revision first) { return HistoryKey(first, 0); }
 std::string HistoryUpper(Revision last) { return HistoryKey(last + 1, 0); }
+std::string ValueUpper() { return AfterTable(kValueTable); }
 std::string BucketLower() { return BucketKey({}); }
 std::string BucketUpper() { return AfterTable(kBucketTable); }
 
@@ -179,9 +193,10 @@ std::optional<MilestoneId> ParseMilestoneKey(std::string_view bytes) {
 }
 
 std::optional<ChangeId> ParseHistoryKey(std::string_view bytes) {
-  if (bytes.size() != 13 || bytes.front() != kHistoryTable) return std::nullopt;
-  return ChangeId{.revision = static_cast<Revision>(ReadBigEndian(bytes.substr(1, 8))),
-                  .sub = static_cast<uint32_t>(ReadBigEndian(bytes.substr(9, 4)))};
+  return ParseChangeKey(kHistoryTable, bytes);
+}
+std::optional<ChangeId> ParseValueKey(std::string_view bytes) {
+  return ParseChangeKey(kValueTable, bytes);
 }
 
 std::optional<int64_t> ParseLeaseKey(std::string_view bytes) {

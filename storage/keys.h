@@ -4,6 +4,7 @@
 //     k <key>            the current record of a live key
 //     h <rev> <sub>      history: each change of a revision, with the version that it replaced
 //     v <key> <~rev>     milestones: some changes of each key, newest first; see past.h
+//     w <rev> <sub>      the value that a change wrote, if it is large; see key_record.h
 //     l <lease>          a lease
 //     a <lease> <key>    a live key that is attached to a lease
 //     u r                users, roles (reserved)
@@ -47,6 +48,8 @@ void AppendHistoryKey(std::string& out, Revision revision, uint32_t sub);
 std::string CurrentKey(std::string_view key);
 std::string MilestoneKey(std::string_view key, Revision revision);
 std::string HistoryKey(Revision revision, uint32_t sub);
+inline constexpr size_t kValueKeyBytes = 13;  // Also the size of a history key.
+std::string ValueKey(Revision revision, uint32_t sub);
 std::string NoteKey(std::string_view name);
 std::string BucketKey(std::string_view first);
 std::string LeaseKey(int64_t lease);
@@ -60,6 +63,7 @@ std::string MilestoneUpper(const KeyRange& range);
 std::string MilestonesEnd(std::string_view key);  // After the oldest milestone of `key`.
 std::string HistoryLower(Revision first);
 std::string HistoryUpper(Revision last);  // `last` included.
+std::string ValueUpper();
 std::string BucketLower();
 std::string BucketUpper();
 std::string LeaseLower();
@@ -79,6 +83,7 @@ struct ChangeId {
   uint32_t sub = 0;
 };
 std::optional<ChangeId> ParseHistoryKey(std::string_view bytes);
+std::optional<ChangeId> ParseValueKey(std::string_view bytes);
 std::optional<int64_t> ParseLeaseKey(std::string_view bytes);
 std::string_view KeyOfAttached(std::string_view bytes);
 

@@ -35,14 +35,13 @@ std::optional<Index> IndexOf(std::string_view key) {
   return index;
 }
 
-std::string EncodeEntry(const Entry& entry) {
-  std::string value;
-  value.reserve(kEntryHeadBytes + entry.data.size());
-  PutU64(value, entry.term);
-  PutU8(value, static_cast<uint8_t>(entry.kind));
-  PutU32(value, entry.checksum);
-  value.append(entry.data);
-  return value;
+// What comes before the data of an entry.
+std::string EncodeHeadOf(const Entry& entry) {
+  std::string head;
+  PutU64(head, entry.term);
+  PutU8(head, static_cast<uint8_t>(entry.kind));
+  PutU32(head, entry.checksum);
+  return head;
 }
 
 // Two integers and their checksum. Used for the hard state, the base and the adopted position.
@@ -181,7 +180,8 @@ absl::StatusOr<LogStore::Contents> LogStore::Load() {
 
 absl::Status LogStore::Commit(std::span<const LogUpdate> updates) {
   if (updates.size() > 1) MARK("storage.many_updates_in_one_batch");
-  Draft draft{.writes = {}, .hard_state = hard_state_, .base = base_, .last = last_};
+  Draft draft{
+      .writes = std::exchange(spare_, {}), .hard_state = hard_state_, .base = base_, .last = last_};
   for (const LogUpdate& update : updates) {
     if (update.hard_state) {
       const HardState& next = *update.hard_state;
@@ -240,10 +240,13 @@ void LogStore::Append(Draft& draft, std::span<const EntryPtr> entries) const {
   Position previous = first == draft.last.index + 1
                           ? draft.last
                           : Position{.index = first - 1, .term = draft.base.term};
+  size_t bytes = draft.writes.bytes();
+  for (const EntryPtr& entry : entries) bytes += entry->data.size() + kEntryHeadBytes + 16;
+  draft.writes.Reserve(bytes);
   for (const EntryPtr& entry : entries) {
     KV_CHECK(entry->index == previous.index + 1, "the log would have a gap");
     KV_CHECK(entry->term >= previous.term, "the term would decrease");
-    draft.writes.Put(EntryKey(entry->index), EncodeEntry(*entry));
+    draft.writes.Put(EntryKey(entry->index), EncodeHeadOf(*entry), entry->data);
     previous = entry->position();
   }
   // Delete the old suffix in the same batch. If it survived a crash, it would come back as entries
@@ -270,6 +273,8 @@ absl::Status LogStore::Write(Draft draft, Sync sync) {
   hard_state_ = draft.hard_state;
   base_ = draft.base;
   last_ = draft.last;
+  draft.writes.Clear();
+  spare_ = std::move(draft.writes);
   return absl::OkStatus();
 }
 

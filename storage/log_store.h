@@ -54,11 +54,15 @@ class LogStore {
   // Records durably that the snapshot at `position` is about to replace the state.
   absl::Status BeginAdopting(Position position);
 
+  // Gives the memory of the database's buffers back. For an idle log. Any thread.
+  absl::Status ReleaseBuffers() { return database_->ReleaseBuffers(); }
+
   // The durable content, as of Load or the last Commit.
   const HardState& hard_state() const { return hard_state_; }
   Position base() const { return base_; }
   Position last() const { return last_; }
   uint64_t SizeOnDisk() const { return database_->SizeOnDisk(); }  // Any thread.
+  DatabaseMemory Memory() const { return database_->Memory(); }    // Any thread.
 
  private:
   // A batch under construction: its writes, and the log as it will be after them.
@@ -68,6 +72,7 @@ class LogStore {
   absl::Status Write(Draft draft, Sync sync);
 
   const std::unique_ptr<Database> database_;
+  WriteSet spare_;  // Empty. Its memory is for the next Commit.
   bool loaded_ = false;
   bool formatted_ = false;  // Whether the format record is on disk.
   HardState hard_state_;

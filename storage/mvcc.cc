@@ -1,5 +1,6 @@
 #include "storage/mvcc.h"
 
+#include <array>
 #include <utility>
 
 #include "storage/check.h"
@@ -12,10 +13,14 @@ namespace {
 
 constexpr std::string_view kFormatNote = "format";
 constexpr std::string_view kCompactionNote = "compaction";
+constexpr std::string_view kSizeNote = "size";
 
 // After a crash, opening replays the history since the counts were last persisted. This limits its
 // length. A larger limit applies if persisting the counts would write many rows.
 constexpr size_t kChangesUnpersistedMin = 16384;
+
+// A lease's row in the database, and a little more: leases also take memory.
+constexpr uint64_t kLeaseBytes = 32;
 
 bool IsLive(const KeyRecordPtr& record) { return record != nullptr && !record->tombstone; }
 
@@ -90,6 +95,13 @@ absl::StatusOr<Mvcc::Compaction> Mvcc::DecodeCompaction(std::string_view bytes) 
   return compaction;
 }
 
+std::string Mvcc::EncodeSize(uint64_t row_bytes, const Head& head, const Compaction& compaction) {
+  std::string out;
+  PutU64(out, row_bytes);
+  PutU64(out, head.applied.index);
+  return out + EncodeCompaction(compaction);
+}
+
 absl::Status Mvcc::Create(Database& database, Position applied,
                           const std::map<std::string, std::string, std::less<>>& notes) {
   WriteSet writes;
@@ -129,6 +141,7 @@ absl::StatusOr<std::shared_ptr<Mvcc>> Mvcc::Open(std::shared_ptr<Database> datab
   ASSIGN_OR_RETURN(const bool loaded, LoadCounts(found));
   if (!loaded) RETURN_IF_ERROR(RebuildCounts(found));
   RETURN_IF_ERROR(LoadLeases(found));
+  RETURN_IF_ERROR(LoadSize(found));
 
   // No make_shared: the constructor is private.
   std::shared_ptr<Mvcc> store(new Mvcc(std::move(database), options, std::move(found)));
@@ -140,13 +153,15 @@ absl::StatusOr<std::shared_ptr<Mvcc>> Mvcc::Open(std::shared_ptr<Database> datab
 
 Mvcc::Mvcc(std::shared_ptr<Database> database, const MvccOptions& options, Found found)
     : database_(std::move(database)),
-      cache_(options.cache_bytes),
+      cache_(options.cache_bytes, options.cache_hash),
       data_(std::move(found.data)),
       head_(found.head),
       counts_(std::move(found.counts)),
       leases_(std::move(found.leases)),
       compaction_(found.compaction),
-      revision_(found.head.revision) {}
+      revision_(found.head.revision),
+      row_bytes_(found.row_bytes),
+      lease_bytes_(kLeaseBytes * leases_.size()) {}
 
 Mvcc::~Mvcc() = default;
 
@@ -208,6 +223,49 @@ absl::Status Mvcc::LoadLeases(Found& found) {
   return rows->status();
 }
 
+// Reads all rows if the note is missing or does not fit: after an older release, and after a
+// restore.
+absl::Status Mvcc::LoadSize(Found& found) {
+  ASSIGN_OR_RETURN(const std::optional<std::string> note, found.data->Get(NoteKey(kSizeNote)));
+  if (note) {
+    found.row_bytes = ByteReader(*note).U64();
+    if (*note == EncodeSize(found.row_bytes, found.head, found.compaction)) return absl::OkStatus();
+  }
+  // An older release kept the values that the compacted revision replaced. Compact that one again.
+  Compaction& compaction = found.compaction;
+  if (compaction.finished > 0 && compaction.finished == compaction.target) --compaction.finished;
+  found.row_bytes = 0;
+  const KeyRange all = KeyRange::Everything();
+  // Values that are stored apart count where a record refers to them. Their table is not read.
+  const auto none = [](std::string_view) { return uint64_t{0}; };
+  const auto of_current = [](std::string_view bytes) {
+    RecordView record;
+    return DecodeKeyRecord(bytes, record) ? ApartRowBytes(record) : 0;
+  };
+  const auto of_history = [](std::string_view bytes) {
+    const std::optional<HistoryRow> row = DecodeHistoryRow(bytes);
+    return row ? ApartRowBytes(row->previous) : 0;
+  };
+  struct Table {
+    std::string lower;
+    std::string upper;
+    std::function<uint64_t(std::string_view)> apart;
+  };
+  const std::array<Table, 4> tables = {
+      {{CurrentLower(all), CurrentUpper(all), of_current},
+       {MilestoneLower(all), MilestoneUpper(all), none},
+       {HistoryLower(0), HistoryUpper(found.head.revision), of_history},
+       {AttachedLower(0), AttachedUpper(-1), none}}};
+  for (const Table& table : tables) {
+    const std::unique_ptr<Cursor> rows = found.data->NewCursor(table.lower, table.upper);
+    for (rows->Seek(table.lower); rows->Valid(); rows->Next()) {
+      found.row_bytes += rows->key().size() + rows->value().size() + table.apart(rows->value());
+    }
+    RETURN_IF_ERROR(rows->status());
+  }
+  return absl::OkStatus();
+}
+
 std::optional<Lease> Mvcc::FindLease(int64_t id) const {
   const MutexLock lock(state_mutex_);
   const auto at = leases_.find(id);
@@ -261,7 +319,7 @@ absl::StatusOr<View> Mvcc::At(Revision revision, const KeyRange* counted) const 
   return view;
 }
 
-std::optional<Mvcc::Current> Mvcc::FindCurrent(std::string_view key) const {
+std::optional<Mvcc::Current> Mvcc::FindCached(std::string_view key) const {
   const Revision revision = revision_.load(std::memory_order_acquire);
   // Commit updates the cache first and revision_ last. So an entry that is valid since `revision`
   // or earlier is the state at `revision`. A newer entry belongs to a commit that is still being
@@ -271,8 +329,24 @@ std::optional<Mvcc::Current> Mvcc::FindCurrent(std::string_view key) const {
   return Current{.record = std::move(found->record), .revision = revision};
 }
 
+std::optional<Mvcc::Current> Mvcc::FindCurrent(std::string_view key) const {
+  if (std::optional<Current> known = FindCached(key)) return known;
+  const View view = Latest();
+  const absl::StatusOr<std::optional<std::string>> bytes =
+      view.data_->GetFromMemory(CurrentKey(key));
+  if (!bytes.ok()) return std::nullopt;
+  Current current{.record = nullptr, .revision = view.revision()};
+  if (*bytes) {
+    RecordView record;
+    if (!DecodeKeyRecord(**bytes, record) || !record.has_value()) return std::nullopt;
+    current.record = CopyKeyRecord(record);
+  }
+  cache_.Offer(key, current.record, current.revision);
+  return current;
+}
+
 absl::StatusOr<Mvcc::Current> Mvcc::GetCurrent(std::string_view key) const {
-  if (std::optional<Current> known = FindCurrent(key)) return *std::move(known);
+  if (std::optional<Current> known = FindCached(key)) return *std::move(known);
   const View view = Latest();
   ASSIGN_OR_RETURN(KeyRecordPtr record, view.Get(key));
   return Current{.record = std::move(record), .revision = view.revision()};
@@ -294,7 +368,7 @@ absl::Status Mvcc::Commit(Batch batch, Position applied, uint64_t digest) {
   KV_CHECK(batch.sub_ == 0, "a command of the batch has no Finish");
   batch.head_.applied = applied;
   batch.head_.digest = digest;
-  WriteSet writes = batch.Writes();
+  auto [writes, grown, replaced] = batch.EncodeRows();
   bool with_head = true;
   if (MUTANT("mvcc.head_written_late")) with_head = applied.index % 2 == 0;
   if (with_head) writes.Put(NoteKey(kHeadNote), EncodeHead(batch.head_));
@@ -305,7 +379,14 @@ absl::Status Mvcc::Commit(Batch batch, Position applied, uint64_t digest) {
     early.Put(NoteKey(kHeadNote), EncodeHead(batch.head_));
     RETURN_IF_ERROR(database_->Write(early, Sync::kNo));
   }
+  const uint64_t row_bytes = row_bytes_ + static_cast<uint64_t>(grown);
+  deleted_bytes_ += replaced;
+  {
+    const MutexLock state_lock(state_mutex_);
+    writes.Put(NoteKey(kSizeNote), EncodeSize(row_bytes, batch.head_, compaction_));
+  }
   RETURN_IF_ERROR(database_->Write(writes, Sync::kNo));
+  row_bytes_ = row_bytes;
   const bool compacts = head().compacted != batch.head_.compacted;
   Publish(batch);
   changes_since_persisted_ += batch.changes_.size();
@@ -348,6 +429,7 @@ void Mvcc::Publish(const Batch& batch) {
       leases_.erase(id);
     }
   }
+  lease_bytes_ = kLeaseBytes * leases_.size();
   revision_.store(head_.revision, std::memory_order_release);
 }
 
@@ -386,6 +468,14 @@ absl::Status Mvcc::PersistCounts() {
     writes.Put(NoteKey(kCountsNote), std::move(revision));
   }
   return database_->Write(writes, Sync::kNo);
+}
+
+uint64_t Mvcc::data_bytes() const { return row_bytes_ + lease_bytes_; }
+
+DatabaseMemory Mvcc::Memory() const {
+  DatabaseMemory memory = database_->Memory();
+  memory.caches += cache_.bytes();
+  return memory;
 }
 
 absl::Status Mvcc::Flush() {

@@ -77,7 +77,8 @@ class Walk {
   // Moves to the first or next key. Returns false at the end and after an error.
   bool Next();
   std::string_view key() const { return key_; }
-  const RecordView& record() const { return record_; }
+  const RecordView& record() const { return record_; }  // May lack a value that is stored apart.
+  bool ReadValue();  // Completes record() with its value. Returns false after an error.
   absl::Status status() const;
 
  private:
@@ -94,6 +95,7 @@ class Walk {
   void Start();
   const PendingKeys::value_type* PendingKeyHere() const;
   void ReadMilestone();
+  bool TakeRows(uint64_t rows);
   bool Resolve(bool in_current, const PendingKey* pending);
   bool ResolvePast(std::optional<ChangeId> latest);
 
@@ -105,7 +107,8 @@ class Walk {
   std::unique_ptr<Cursor> current_;
   // Only for a revision below the head: finds the keys that were deleted since.
   std::unique_ptr<Cursor> milestones_;
-  MilestoneId milestone_;  // The position of milestones_.
+  MilestoneId milestone_;          // The position of milestones_.
+  uint64_t* rows_left_ = nullptr;  // See Batch::LimitRows.
   // The pending keys that are left. The walk takes them from the front, or from the back if
   // descending.
   PendingKeys::const_iterator pending_begin_;
@@ -115,14 +118,16 @@ class Walk {
   std::string key_;
   RecordView record_;
   KeyRecordPtr past_;  // Owner of the data of record_, if that is an old version.
+  std::string value_;  // The value of record_, if ReadValue had to read it.
   absl::Status status_;
 };
 
 // One change of a key, as watchers see it.
 struct KeyEvent {
   std::string key;
-  KeyRecordPtr record;    // The new version; a tombstone for a deletion.
-  KeyRecordPtr previous;  // Null: the key did not exist, or that version is compacted.
+  KeyRecordPtr record;  // The new version; a tombstone for a deletion.
+  // The version before this revision. Null: the key did not exist, or that version is compacted.
+  KeyRecordPtr previous;
 };
 size_t BytesOf(const KeyEvent& event);  // Size of keys and values.
 
@@ -164,9 +169,11 @@ class View {
   absl::StatusOr<std::vector<RevisionEvents>> History(Revision first, size_t events_max,
                                                       size_t bytes_max = SIZE_MAX) const;
 
-  // A hash of all versions that can be read between the compacted revision and the view's. It is
-  // the same on every member, even if their compactions have deleted different amounts. Reads the
-  // whole map.
+  // A hash of the keys at the view's revision. A compaction up to this revision does not change it.
+  // Reads the whole map.
+  absl::StatusOr<uint32_t> HashKeys() const;
+  // The same with all versions that can be read between the compacted revision and the view's. It
+  // is the same on every member, even if their compactions have deleted different amounts.
   absl::StatusOr<uint32_t> Hash() const;
 
  private:
@@ -206,15 +213,32 @@ class Batch {
   void Prefetch(std::span<const std::string_view> keys) const;
   // The revision at which the current command reads.
   Revision read_revision() const { return head_.revision + (changed() ? 1 : 0); }
+  // What the commands cost so far, in bytes: for each change its key, the new and the replaced
+  // value, and one KiB. The batch needs a few times as much memory until it is written. AddCost
+  // counts work that changes nothing.
+  uint64_t cost() const { return cost_; }
+  void AddCost(uint64_t bytes) { cost_ += bytes; }
 
-  KeyRecordPtr Get(std::string_view key);  // At read_revision(). Null: the key does not exist.
+  // At read_revision(). Null: the key does not exist. The record may lack a value that is stored
+  // apart.
+  KeyRecordPtr Get(std::string_view key);
+  KeyRecordPtr WithValue(KeyRecordPtr record) const;  // Returns the record with its value.
   Walk NewWalk(const KeyRange& range, Direction direction, Revision at) const;
   int64_t Count(const KeyRange& range, Revision at) const;
+  // Limits the rows of the database that reads may pass from now on, also those of keys that are
+  // not live. When `*left` is 0, walks fail with ResourceExhausted, and counts are too small. Null:
+  // no limit.
+  void LimitRows(uint64_t* left) { rows_left_ = left; }
 
+  // Whether a command that changes a key twice makes two events, as in etcd. Otherwise the last
+  // change replaces the first.
+  void KeepEachChange(bool keep) { keep_each_change_ = keep; }
+  // Whether to store the large values of the following puts apart from their keys (key_record.h).
+  void StoreValuesApart(bool apart) { stores_values_apart_ = apart; }
   void Put(std::string_view key, std::string value, int64_t lease);
   struct Deleted {
     std::string key;
-    KeyRecordPtr record;  // The last version before the deletion.
+    KeyRecordPtr record;  // The last version before the deletion. See Get.
   };
   // Returns the deleted keys in order. Their events have the same order.
   std::vector<Deleted> DeleteRange(const KeyRange& range);
@@ -241,18 +265,29 @@ class Batch {
     KeyRecordPtr record;    // The new version; may be a tombstone.
     KeyRecordPtr previous;  // The replaced version. Null: the key did not exist.
   };
+  static bool HasMilestone(const Change& change);
+
+  struct Rows {
+    WriteSet writes;
+    int64_t grown = 0;      // The change of Mvcc::data_bytes.
+    uint64_t replaced = 0;  // Bytes of the rows that this batch overwrites or deletes.
+  };
 
   KeyRecordPtr ReadBase(std::string_view key) const;
   PendingKeys::value_type& PendingFor(std::string_view key);
   void Delete(PendingKeys::value_type& key);
   void Write(PendingKeys::value_type& key, std::shared_ptr<KeyRecord> record);
-  WriteSet Writes() const;
+  Rows EncodeRows() const;
 
   Mvcc& store_;
   std::shared_ptr<const DatabaseView> base_;
   Revision base_revision_ = 0;
   Head head_;
   uint32_t sub_ = 0;
+  uint64_t cost_ = 0;
+  uint64_t* rows_left_ = nullptr;
+  bool keep_each_change_ = false;
+  bool stores_values_apart_ = false;
   PendingKeys pending_;
   std::vector<Change> changes_;
   std::map<std::string, std::string, std::less<>> notes_;
@@ -264,6 +299,7 @@ class Batch {
 
 struct MvccOptions {
   size_t cache_bytes = size_t{32} << 20;
+  KeyedHash cache_hash = KeyedHash();  // With a random secret, because clients choose the keys.
 };
 
 class Mvcc : public std::enable_shared_from_this<Mvcc> {
@@ -302,7 +338,7 @@ class Mvcc : public std::enable_shared_from_this<Mvcc> {
     Revision revision = 0;  // The record is current at this revision.
   };
   absl::StatusOr<Current> GetCurrent(std::string_view key) const;
-  // The same from memory only: nothing if it is not cached. Never waits for the disk.
+  // The same from memory only: nothing if it is not there. Never waits for the disk.
   std::optional<Current> FindCurrent(std::string_view key) const;
   // The number of live keys in the range, or less by up to two buckets (Counts). Never waits for
   // the disk.
@@ -316,14 +352,20 @@ class Mvcc : public std::enable_shared_from_this<Mvcc> {
   // Copies the database to the new directory `path` and returns a view of the copy. It includes at
   // least everything committed before. Commits continue meanwhile.
   absl::StatusOr<View> Checkpoint(const std::string& path);
+  // Bytes of all keys, with their values, old versions and leases. Members that are equally far
+  // with their compaction have the same number. What the database needs besides does not count.
+  uint64_t data_bytes() const;
   uint64_t SizeOnDisk() const { return database_->SizeOnDisk(); }
-  uint64_t UnflushedBytes() const { return database_->UnflushedBytes(); }
-  size_t cache_bytes() const { return cache_.bytes(); }
+  DatabaseMemory Memory() const;  // With the record cache.
 
   // Deletes versions that no allowed read can see: a step of at most `rows_max` rows. Returns true
   // if there is more to delete.
   absl::StatusOr<bool> CompactStep(size_t rows_max);
   Revision compaction_finished() const;  // Everything below it is deleted.
+  // Begins to free disk space if deleted data takes much of it. Call it about once a second. It may
+  // wait for a flush. If the disk is short of space, it does more work to free the same.
+  enum class Space { kEnough, kShort };
+  absl::Status Reclaim(Space space);
 
   // Only for the apply loop. Writes the batch together with `applied` and `digest`.
   absl::Status Commit(Batch batch, Position applied, uint64_t digest);
@@ -339,6 +381,9 @@ class Mvcc : public std::enable_shared_from_this<Mvcc> {
   };
   static std::string EncodeCompaction(const Compaction& compaction);
   static absl::StatusOr<Compaction> DecodeCompaction(std::string_view bytes);
+  // The note with row_bytes_. It is valid only for this head and this progress of compaction,
+  // because an older release changes the state without updating it.
+  static std::string EncodeSize(uint64_t row_bytes, const Head& head, const Compaction& compaction);
 
   // The content of the database when it was opened.
   struct Found {
@@ -347,11 +392,16 @@ class Mvcc : public std::enable_shared_from_this<Mvcc> {
     Compaction compaction;
     Counts counts;
     std::map<int64_t, Lease> leases;
+    uint64_t row_bytes = 0;
   };
   Mvcc(std::shared_ptr<Database> database, const MvccOptions& options, Found found);
   static absl::StatusOr<bool> LoadCounts(Found& found);
   static absl::Status RebuildCounts(Found& found);
   static absl::Status LoadLeases(Found& found);
+  static absl::Status LoadSize(Found& found);
+  // Returns the number of bytes that it wrote; 0 if there is no value that is stored apart.
+  absl::StatusOr<uint64_t> MoveValues() ABSL_EXCLUSIVE_LOCKS_REQUIRED(cleaning_mutex_);
+  std::optional<Current> FindCached(std::string_view key) const;  // In the record cache.
   void Publish(const Batch& batch);
   absl::Status SplitOversized() ABSL_EXCLUSIVE_LOCKS_REQUIRED(write_mutex_);
   absl::Status PersistCounts() ABSL_EXCLUSIVE_LOCKS_REQUIRED(write_mutex_);
@@ -360,10 +410,25 @@ class Mvcc : public std::enable_shared_from_this<Mvcc> {
   const std::shared_ptr<Database> database_;
   mutable RecordCache cache_;
 
+  // Held during a step of a compaction or of Reclaim, also while it reads. Lock it before
+  // write_mutex_.
+  Mutex cleaning_mutex_;
+  // Whether Reclaim writes large values again: until enough space is free, or all were written.
+  bool moving_ ABSL_GUARDED_BY(cleaning_mutex_) = false;
+  bool may_move_ ABSL_GUARDED_BY(cleaning_mutex_) = true;  // Since then, more data was deleted.
+  ChangeId next_moved_ ABSL_GUARDED_BY(cleaning_mutex_);   // The next value to write again.
+  uint64_t moved_bytes_ ABSL_GUARDED_BY(cleaning_mutex_) =
+      0;  // Since the last merge was asked for.
+
   // Held while the database and the values that must agree with it are written. Lock it before
   // state_mutex_.
   Mutex write_mutex_;
   size_t changes_since_persisted_ ABSL_GUARDED_BY(write_mutex_) = 0;
+  uint64_t deleted_bytes_ ABSL_GUARDED_BY(write_mutex_) = 0;  // Since Reclaim last looked.
+  // The levels of files that deletions pass on their way to what they delete. After a start there
+  // may be something left to do.
+  static constexpr int kReclaimLevels = 6;
+  int reclaims_left_ ABSL_GUARDED_BY(write_mutex_) = kReclaimLevels;
 
   // The values that readers copy. Invariant: data_, head_, counts_ and leases_ have the same
   // position.
@@ -374,6 +439,10 @@ class Mvcc : public std::enable_shared_from_this<Mvcc> {
   std::map<int64_t, Lease> leases_ ABSL_GUARDED_BY(state_mutex_);
   Compaction compaction_ ABSL_GUARDED_BY(state_mutex_);
   std::atomic<Revision> revision_{0};  // Equal to head_.revision, for reads that need nothing else.
+  // data_bytes(): the rows of the tables k, h, v, w and a, written under write_mutex_; and the
+  // leases.
+  std::atomic<uint64_t> row_bytes_{0};
+  std::atomic<uint64_t> lease_bytes_{0};
 };
 
 }  // namespace kv

@@ -1,7 +1,6 @@
 #include "storage/record_cache.h"
 
 #include <algorithm>
-#include <functional>
 #include <new>
 #include <utility>
 
@@ -41,8 +40,8 @@ struct RecordCache::Entry {
   }
 };
 
-RecordCache::RecordCache(size_t bytes_max)
-    : shard_bytes_max_(bytes_max / kShards), shards_(kShards) {
+RecordCache::RecordCache(size_t bytes_max, KeyedHash hash)
+    : shard_bytes_max_(bytes_max / kShards), hash_(hash), shards_(kShards) {
   for (Shard& shard : shards_) {
     const MutexLock lock(shard.mutex);
     shard.slots.resize(kSlotsMin);
@@ -55,8 +54,6 @@ RecordCache::~RecordCache() {
     for (Entry* entry : shard.queue) Entry::Drop(entry);
   }
 }
-
-uint64_t RecordCache::HashOf(std::string_view key) { return std::hash<std::string_view>{}(key); }
 
 // The table within a shard uses the low bits of the hash.
 RecordCache::Shard& RecordCache::ShardOf(uint64_t hash) { return shards_[(hash >> 48) % kShards]; }
@@ -87,7 +84,7 @@ void RecordCache::Grow(Shard& shard) {
 }
 
 std::optional<RecordCache::Found> RecordCache::Find(std::string_view key) {
-  const uint64_t hash = HashOf(key);
+  const uint64_t hash = hash_(key);
   Shard& shard = ShardOf(hash);
   const MutexLock lock(shard.mutex);
   Entry* const entry = shard.slots[PlaceOf(shard, hash, key)].entry;
@@ -102,7 +99,7 @@ void RecordCache::Prefetch(std::span<const std::string_view> keys) const {
   constexpr size_t kLine = 64;
   constexpr size_t kValueBytesMax = 1024;
   std::vector<uint64_t> hashes(keys.size());
-  std::ranges::transform(keys, hashes.begin(), HashOf);
+  std::ranges::transform(keys, hashes.begin(), hash_);
   enum class Link { kSlot, kEntry, kRecord, kValue };
   for (const Link link : {Link::kSlot, Link::kEntry, Link::kRecord, Link::kValue}) {
     for (const uint64_t hash : hashes) {
@@ -131,7 +128,7 @@ void RecordCache::Prefetch(std::span<const std::string_view> keys) const {
 }
 
 void RecordCache::Set(std::string_view key, KeyRecordPtr record, Revision since) {
-  const uint64_t hash = HashOf(key);
+  const uint64_t hash = hash_(key);
   Shard& shard = ShardOf(hash);
   const MutexLock lock(shard.mutex);
   shard.changed = since;
@@ -139,7 +136,7 @@ void RecordCache::Set(std::string_view key, KeyRecordPtr record, Revision since)
 }
 
 void RecordCache::Offer(std::string_view key, KeyRecordPtr record, Revision as_of) {
-  const uint64_t hash = HashOf(key);
+  const uint64_t hash = hash_(key);
   Shard& shard = ShardOf(hash);
   const MutexLock lock(shard.mutex);
   // Hazard: the key may have been set and evicted since the view was made. Without this check the

@@ -20,6 +20,7 @@
 
 #include "absl/base/thread_annotations.h"
 #include "storage/key_record.h"
+#include "storage/keyed_hash.h"
 #include "storage/keys.h"
 #include "storage/mutex.h"
 
@@ -27,7 +28,7 @@ namespace kv {
 
 class RecordCache {
  public:
-  explicit RecordCache(size_t bytes_max);
+  explicit RecordCache(size_t bytes_max, KeyedHash hash = KeyedHash());
   ~RecordCache();
 
   struct Found {
@@ -63,7 +64,6 @@ class RecordCache {
     Revision changed ABSL_GUARDED_BY(mutex) = 0;  // Revision of the latest Set.
   };
 
-  static uint64_t HashOf(std::string_view key);
   // The slot of the key, or the free slot where it would go.
   static size_t PlaceOf(const Shard& shard, uint64_t hash, std::string_view key)
       ABSL_SHARED_LOCKS_REQUIRED(shard.mutex);
@@ -77,6 +77,7 @@ class RecordCache {
   static void Erase(Shard& shard, Entry* entry) ABSL_EXCLUSIVE_LOCKS_REQUIRED(shard.mutex);
 
   const size_t shard_bytes_max_;
+  const KeyedHash hash_;
   std::vector<Shard> shards_;
 };
 

@@ -2,13 +2,14 @@
 #include <rocksdb/convenience.h>
 #include <rocksdb/db.h>
 #include <rocksdb/env.h>
+#include <rocksdb/experimental.h>
 #include <rocksdb/filter_policy.h>
 #include <rocksdb/listener.h>
 #include <rocksdb/options.h>
-#include <rocksdb/rate_limiter.h>
 #include <rocksdb/slice_transform.h>
 #include <rocksdb/table.h>
 #include <rocksdb/utilities/checkpoint.h>
+#include <rocksdb/utilities/table_properties_collectors.h>
 #include <rocksdb/write_batch.h>
 
 #include <algorithm>
@@ -17,6 +18,8 @@
 
 #include "storage/check.h"
 #include "storage/database.h"
+#include "storage/descriptors.h"
+#include "storage/disk_error.h"
 #include "storage/files.h"
 #include "storage/status.h"
 
@@ -65,6 +68,15 @@ class NoLog : public rocksdb::Logger {
 constexpr char kHistoryTable = 'h';
 const std::string kHistoryFamily = "history";
 
+// A value that is stored apart (key_record.h) may go to a file for large values, but no record of
+// table `k` may: one such record would keep a file whose other values are deleted. So this is more
+// than kApartBytesMin and the rest of a record.
+constexpr uint64_t kBlobBytesMin = 1024 + 64;
+// A larger batch gives its memory back.
+constexpr size_t kBatchBytesKept = size_t{8} << 20;
+// A file is merged soon if half of so many neighbouring rows are deletions.
+constexpr size_t kDeletionWindow = 8192;
+
 rocksdb::BlockBasedTableOptions TableOptions(const DatabaseOptions& options) {
   rocksdb::BlockBasedTableOptions table;
   // The newest format that RocksDB 7.8 can read. 9.x would write format 6 by default.
@@ -82,6 +94,32 @@ rocksdb::BlockBasedTableOptions TableOptions(const DatabaseOptions& options) {
   table.cache_index_and_filter_blocks_with_high_priority = true;
   table.pin_l0_filter_and_index_blocks_in_cache = true;
   return table;
+}
+
+void SetOptionsOfState(const DatabaseOptions& options, rocksdb::Options& rocks) {
+  // For both families and both memtables of each.
+  rocks.db_write_buffer_size = 2 * options.memtable_bytes;
+  rocks.memtable_prefix_bloom_size_ratio = 0.1;
+  rocks.memtable_whole_key_filtering = true;
+  // A batch is sorted within each table. The insert position of the previous row of the same table
+  // is therefore a good hint for the next one.
+  rocks.memtable_insert_with_hint_prefix_extractor.reset(rocksdb::NewFixedPrefixTransform(1));
+
+  // Large values go to files of their own. Compactions of the tables do not copy them. Such a file
+  // is removed when the tables refer to none of its values any more; Mvcc::Reclaim sees to that.
+  rocks.enable_blob_files = true;
+  rocks.min_blob_size = kBlobBytesMin;
+  rocks.blob_compression_type = rocksdb::kLZ4Compression;
+
+  // A merge of new files also writes the old rows between them again. So they wait until they have
+  // 256 MiB (max_bytes_for_level_base), or until there are many. If values are large, files are
+  // tiny.
+  rocks.level0_file_num_compaction_trigger = 24;
+  rocks.level0_slowdown_writes_trigger = 48;
+  rocks.level0_stop_writes_trigger = 72;
+  // After the deletion of a large range, reads there are slow until its files are merged.
+  rocks.table_properties_collector_factories.push_back(
+      rocksdb::NewCompactOnDeletionCollectorFactory(kDeletionWindow, kDeletionWindow / 2));
 }
 
 rocksdb::Options RocksOptions(rocksdb::Env* env, const DatabaseOptions& options,
@@ -114,16 +152,17 @@ rocksdb::Options RocksOptions(rocksdb::Env* env, const DatabaseOptions& options,
   rocks.allow_concurrent_memtable_write = false;
   // Both families of the state are flushed together, so that they survive a crash at the same
   // point.
-  rocks.write_buffer_size = options.memtable_bytes / (options.write_ahead_log ? 1 : 2);
+  rocks.write_buffer_size = options.memtable_bytes;
   rocks.atomic_flush = !options.write_ahead_log;
   rocks.max_write_buffer_number = 2;
   rocks.max_background_jobs = options.background_jobs;
   rocks.max_subcompactions = 1;
-  rocks.rate_limiter.reset(rocksdb::NewGenericRateLimiter(
-      static_cast<int64_t>(options.background_bytes_per_second), 10'000 /* us */));
+  // Flushes and compactions take what the disk gives. They wait for the disk after each MiB,
+  // because a sync of the log also waits for what they have written and not synced.
   rocks.bytes_per_sync = 1 << 20;
+  rocks.strict_bytes_per_sync = true;
   rocks.wal_bytes_per_sync = 0;
-  rocks.max_open_files = options.open_files_max;
+  rocks.max_open_files = std::min(options.open_files_max, ShareDescriptors().database);
   rocks.skip_stats_update_on_db_open = true;
   rocks.avoid_unnecessary_blocking_io = true;
 
@@ -132,12 +171,11 @@ rocksdb::Options RocksOptions(rocksdb::Env* env, const DatabaseOptions& options,
   rocks.compression = options.write_ahead_log ? rocksdb::kNoCompression : rocksdb::kLZ4Compression;
   rocks.bottommost_compression = rocksdb::kDisableCompressionOption;
   rocks.table_factory.reset(rocksdb::NewBlockBasedTableFactory(table));
-  if (!options.write_ahead_log) {
-    rocks.memtable_prefix_bloom_size_ratio = 0.1;
-    rocks.memtable_whole_key_filtering = true;
-    // A batch is sorted within each table. The insert position of the previous row of the same
-    // table is therefore a good hint for the next one.
-    rocks.memtable_insert_with_hint_prefix_extractor.reset(rocksdb::NewFixedPrefixTransform(1));
+  if (options.write_ahead_log) {
+    // Most of what the log writes to files is dropped soon.
+    rocks.level0_file_num_compaction_trigger = 2;
+  } else {
+    SetOptionsOfState(options, rocks);
   }
 
   rocks.allow_data_in_errors = false;
@@ -157,6 +195,7 @@ rocksdb::ColumnFamilyOptions HistoryOptions(const rocksdb::Options& options,
   history.memtable_prefix_bloom_size_ratio = 0;
   history.memtable_whole_key_filtering = false;
   history.memtable_insert_with_hint_prefix_extractor = nullptr;
+  history.enable_blob_files = false;
   return history;
 }
 
@@ -181,9 +220,9 @@ struct OpenDatabase {
   absl::Status Failed(const rocksdb::Status& status, std::string_view action) const {
     if (status.ok()) return absl::OkStatus();  // Fast path: this is called for every row.
     if (status.IsCorruption()) {
-      return MakeStatus(absl::StatusCode::kDataLoss,
-                        "cannot {} the database {}: it is damaged; {} ({})", action, path,
-                        kReplaceMemberStep, status.ToString());
+      return DiskError(MakeStatus(absl::StatusCode::kDataLoss,
+                                  "cannot {} the database {}: it is damaged; {} ({})", action, path,
+                                  kReplaceMemberStep, status.ToString()));
     }
     return FromRocks(status, fmt::format("cannot {} the database {}", action, path));
   }
@@ -192,10 +231,16 @@ struct OpenDatabase {
     std::string value;
     const rocksdb::Status status = db->Get(options, FamilyOf(key), key, &value);
     if (status.IsNotFound()) return std::nullopt;
+    if (status.IsIncomplete()) return absl::UnavailableError("not in memory");
     RETURN_IF_ERROR(Failed(status, "read"));
     return value;
   }
 };
+
+// All databases of a process share the threads of their Env: one for flushes and one for
+// compactions, unless there are more. With these, no database waits for another one: the log, the
+// state, a state that replaces it, and a copy for a backup.
+constexpr int kDatabasesMax = 4;
 
 enum class Access { kAll, kReadOnly };
 
@@ -306,6 +351,14 @@ class RocksView : public DatabaseView {
   absl::StatusOr<std::optional<std::string>> Get(std::string_view key) const override {
     return pinned_->database->Get(pinned_->ReadOptions(), key);
   }
+  absl::StatusOr<std::optional<std::string>> GetFromMemory(std::string_view key) const override {
+    rocksdb::ReadOptions options = pinned_->ReadOptions();
+    options.read_tier = rocksdb::kBlockCacheTier;
+    absl::StatusOr<std::optional<std::string>> value = pinned_->database->Get(options, key);
+    // If the file is not open, RocksDB 7.8 returns an empty value and no error.
+    if (value.ok() && *value && (*value)->empty()) return absl::UnavailableError("not in memory");
+    return value;
+  }
   std::unique_ptr<Cursor> NewCursor(std::string_view lower, std::string_view upper) const override {
     return std::make_unique<RocksCursor>(pinned_, lower, upper);
   }
@@ -335,8 +388,8 @@ class RocksDatabase : public Database {
 
   absl::Status Write(const WriteSet& writes, Sync sync) override {
     KV_CHECK(sync == Sync::kNo || write_ahead_log_, "a synced write needs a write-ahead log");
-    // 12 bytes of header. Per change: a tag, two lengths and possibly a checksum.
-    rocksdb::WriteBatch batch(12 + writes.bytes() + writes.size() * 12);
+    rocksdb::WriteBatch& batch = batch_;
+    batch.Clear();
     for (const WriteSet::Change& change : writes.changes()) {
       rocksdb::Status added;
       rocksdb::ColumnFamilyHandle* const family = open_->FamilyOf(change.key);
@@ -352,12 +405,20 @@ class RocksDatabase : public Database {
     rocksdb::WriteOptions options;
     options.disableWAL = !write_ahead_log_;
     options.sync = sync == Sync::kYes;
-    return open_->Failed(open_->db->Write(options, &batch), "write to");
+    const rocksdb::Status written = open_->db->Write(options, &batch);
+    if (batch.GetDataSize() > kBatchBytesKept) batch_ = rocksdb::WriteBatch();
+    return open_->Failed(written, "write to");
   }
 
   absl::Status Flush() override {
     if (write_ahead_log_) return open_->Failed(open_->db->SyncWAL(), "sync");
     return open_->Failed(open_->db->Flush(rocksdb::FlushOptions(), open_->families), "flush");
+  }
+
+  absl::Status ReleaseBuffers() override {
+    rocksdb::FlushOptions options;
+    options.wait = false;
+    return open_->Failed(open_->db->Flush(options, open_->families), "flush");
   }
 
   absl::StatusOr<std::shared_ptr<const DatabaseView>> Checkpoint(const std::string& path) override {
@@ -379,8 +440,22 @@ class RocksDatabase : public Database {
     return std::make_shared<RocksView>(std::make_shared<const PinnedSnapshot>(std::move(copy)));
   }
 
+  absl::StatusOr<bool> Reclaim() override {
+    if (Property(rocksdb::DB::Properties::kNumRunningCompactions) > 0) return false;
+    RETURN_IF_ERROR(Flush());  // A deletion in memory frees nothing.
+    // Not CompactRange: with atomic_flush and without a write-ahead log, it can lose rows of one
+    // family after a power loss (before RocksDB 8.1). It also holds one thread until all is done.
+    for (rocksdb::ColumnFamilyHandle* family : open_->families) {
+      RETURN_IF_ERROR(open_->Failed(
+          rocksdb::experimental::SuggestCompactRange(open_->db.get(), family, nullptr, nullptr),
+          "compact"));
+    }
+    return true;
+  }
+
   uint64_t SizeOnDisk() const override {
-    uint64_t bytes = Property(rocksdb::DB::Properties::kLiveSstFilesSize);
+    uint64_t bytes = Property(rocksdb::DB::Properties::kLiveSstFilesSize) +
+                     Property(rocksdb::DB::Properties::kLiveBlobFileSize);
     const absl::StatusOr<std::vector<std::string>> names = ListDirectory(env_, open_->path);
     if (!names.ok()) return bytes;
     for (const std::string& name : *names) {
@@ -392,14 +467,17 @@ class RocksDatabase : public Database {
     return bytes;
   }
 
-  uint64_t UnflushedBytes() const override {
+  DatabaseMemory Memory() const override {
+    DatabaseMemory memory;
+    // All families share one cache.
+    open_->db->GetIntProperty(rocksdb::DB::Properties::kBlockCacheUsage, &memory.caches);
     // An empty memtable still counts its filter and first block.
     if (Property(rocksdb::DB::Properties::kNumEntriesActiveMemTable) +
-            Property(rocksdb::DB::Properties::kNumEntriesImmMemTables) ==
+            Property(rocksdb::DB::Properties::kNumEntriesImmMemTables) >
         0) {
-      return 0;
+      memory.write_buffers = Property(rocksdb::DB::Properties::kCurSizeAllMemTables);
     }
-    return Property(rocksdb::DB::Properties::kCurSizeAllMemTables);
+    return memory;
   }
 
  private:
@@ -411,6 +489,7 @@ class RocksDatabase : public Database {
   const std::shared_ptr<OpenDatabase> open_;
   rocksdb::Env* const env_;
   const bool write_ahead_log_;
+  rocksdb::WriteBatch batch_;  // Of the only writer. It keeps its memory from write to write.
 };
 
 absl::Status DescribeOpenFailure(const std::string& path, const rocksdb::Status& status) {
@@ -452,7 +531,7 @@ absl::Status CheckPresence(rocksdb::Env* env, const std::string& path, bool crea
   if (directory) {
     ASSIGN_OR_RETURN(const std::vector<std::string> names, ListDirectory(env, path));
     for (const std::string& name : names) {
-      if (!name.ends_with(".sst") && !name.ends_with(".log")) continue;
+      if (!IsDataFile(name) && !name.ends_with(".log")) continue;
       uint64_t size = 0;
       if (!env->GetFileSize(fmt::format("{}/{}", path, name), &size).ok() || size == 0) continue;
       return MakeStatus(
@@ -500,6 +579,9 @@ absl::StatusOr<std::unique_ptr<Database>> OpenRocksDatabase(rocksdb::Env* env,
   RETURN_IF_ERROR(CheckPresence(env, path, options.create_if_missing));
   RETURN_IF_ERROR(CreateDirectory(env, path));
   RETURN_IF_ERROR(SyncWhatRecoveryReads(env, path));
+  env->IncBackgroundThreadsIfNeeded(kDatabasesMax, rocksdb::Env::Priority::HIGH);
+  env->IncBackgroundThreadsIfNeeded(kDatabasesMax * (options.background_jobs - 1),
+                                    rocksdb::Env::Priority::LOW);
   auto open = std::make_shared<OpenDatabase>();
   open->path = path;
   const rocksdb::Status status = Open(env, options, Access::kAll, *open);

@@ -6,6 +6,7 @@
 #include <memory>
 #include <utility>
 
+#include "storage/database.h"
 #include "storage/status.h"
 
 namespace kv {
@@ -177,8 +178,8 @@ absl::Status LinkSnapshot(rocksdb::Env* env, const Snapshot& snapshot, const std
   for (const SnapshotFile& file : snapshot.manifest.files) {
     const std::string from = snapshot.path + "/" + file.name;
     const std::string to = target + "/" + file.name;
-    // Only tables never change. The database may write to its other files.
-    if (file.name.ends_with(".sst") && env->LinkFile(from, to).ok()) {
+    // Files with data never change. The database may write to its other files.
+    if (IsDataFile(file.name) && env->LinkFile(from, to).ok()) {
       RETURN_IF_ERROR(SyncFile(env, from));
     } else {
       RETURN_IF_ERROR(CopyFile(env, from, to));

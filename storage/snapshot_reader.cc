@@ -5,6 +5,7 @@
 #include <algorithm>
 #include <utility>
 
+#include "storage/disk_error.h"
 #include "storage/files.h"
 #include "storage/status.h"
 
@@ -33,9 +34,9 @@ absl::StatusOr<std::string> SnapshotReader::Next() {
   rocksdb::Slice read;
   RETURN_IF_ERROR(FromRocks(open_->Read(piece.size(), &read, piece.data()), "cannot read " + path));
   if (read.empty()) {
-    return MakeStatus(absl::StatusCode::kDataLoss,
-                      "{} is damaged: it ends after {} of {} bytes; take a new snapshot", path,
-                      offset_, file.bytes);
+    return DiskError(MakeStatus(absl::StatusCode::kDataLoss,
+                                "{} is damaged: it ends after {} of {} bytes; take a new snapshot",
+                                path, offset_, file.bytes));
   }
   offset_ += read.size();
   if (read.data() != piece.data()) return read.ToString();

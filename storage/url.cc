@@ -11,6 +11,8 @@
 namespace kv {
 namespace {
 
+constexpr std::string_view kUnixScheme = "unix://";
+
 absl::Status Malformed(std::string_view what) {
   return MakeStatus(absl::StatusCode::kInvalidArgument, "{}", what);
 }
@@ -23,6 +25,7 @@ std::string Url::HostPort() const {
 }
 
 std::string Url::Text() const {
+  if (scheme == Scheme::kUnix) return std::string(kUnixScheme) + host;
   return (scheme == Scheme::kHttps ? "https://" : "http://") + HostPort();
 }
 
@@ -65,6 +68,13 @@ absl::StatusOr<Url> ParseUrl(std::string_view text, uint16_t port_min) {
     return Malformed("has no valid IPv6 address in its brackets");
   }
   return url;
+}
+
+absl::StatusOr<Url> ParseClientUrl(std::string_view text, uint16_t port_min) {
+  if (!text.starts_with(kUnixScheme)) return ParseUrl(text, port_min);
+  text.remove_prefix(kUnixScheme.size());
+  if (!text.starts_with('/')) return Malformed("has no absolute path, as in unix:///run/kvd.sock");
+  return Url{.host = std::string(text), .port = 0, .scheme = Url::Scheme::kUnix};
 }
 
 }  // namespace kv

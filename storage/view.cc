@@ -1,3 +1,4 @@
+#include <atomic>
 #include <utility>
 
 #include "storage/check.h"
@@ -5,6 +6,7 @@
 #include "storage/mvcc.h"
 #include "storage/past.h"
 #include "storage/status.h"
+#include "storage/values.h"
 
 namespace kv {
 namespace {
@@ -12,77 +14,116 @@ namespace {
 // Size of a key in a response besides its bytes: tag and length.
 constexpr uint64_t kKeyFrameBytes = 8;
 constexpr size_t kMovesBetweenChecks = 4096;
+constexpr size_t kBytesPerMove = 1024;  // To read these takes as long as a move.
 
 absl::Status MalformedRow(std::string_view table) {
   return DamagedStateError(fmt::format("has a malformed row in the {} table", table));
 }
 
-// A view whose cursors stop as soon as `wanted` returns false.
+// Asks now and then whether somebody still wants the result of a long read.
+class CancelCheck {
+ public:
+  explicit CancelCheck(std::function<bool()> wanted) : wanted_(std::move(wanted)) {}
+
+  void CountMoves(size_t moves) {
+    const size_t passed = moves_ += moves;
+    if (passed < kMovesBetweenChecks) return;
+    moves_ = 0;
+    if (!wanted_()) cancelled_ = true;
+  }
+  void CountBytes(size_t bytes) { moves_ += bytes / kBytesPerMove; }
+  bool cancelled() const { return cancelled_; }
+  static absl::Status Error() {
+    return MakeStatus(absl::StatusCode::kCancelled, "the read was cancelled");
+  }
+
+ private:
+  const std::function<bool()> wanted_;
+  std::atomic<size_t> moves_ = 0;  // Since the last check.
+  std::atomic<bool> cancelled_ = false;
+};
+
+// A view that stops to answer after a cancellation.
 class CancellableView final : public DatabaseView {
  public:
-  using Wanted = std::function<bool()>;
-
-  CancellableView(std::shared_ptr<const DatabaseView> data, Wanted wanted)
-      : data_(std::move(data)), wanted_(std::make_shared<const Wanted>(std::move(wanted))) {}
+  CancellableView(std::shared_ptr<const DatabaseView> data, std::function<bool()> wanted)
+      : data_(std::move(data)), check_(std::make_shared<CancelCheck>(std::move(wanted))) {}
 
   absl::StatusOr<std::optional<std::string>> Get(std::string_view key) const override {
-    return data_->Get(key);
+    absl::StatusOr<std::optional<std::string>> value = data_->Get(key);
+    if (value.ok() && *value) check_->CountBytes((*value)->size());
+    check_->CountMoves(1);
+    if (check_->cancelled()) return CancelCheck::Error();
+    return value;
   }
   std::unique_ptr<Cursor> NewCursor(std::string_view lower, std::string_view upper) const override {
-    return std::make_unique<CancellableCursor>(data_->NewCursor(lower, upper), wanted_);
+    return std::make_unique<CancellableCursor>(data_->NewCursor(lower, upper), check_);
   }
 
  private:
   class CancellableCursor final : public Cursor {
    public:
-    CancellableCursor(std::unique_ptr<Cursor> rows, std::shared_ptr<const Wanted> wanted)
-        : rows_(std::move(rows)), wanted_(std::move(wanted)) {}
+    CancellableCursor(std::unique_ptr<Cursor> rows, std::shared_ptr<CancelCheck> check)
+        : rows_(std::move(rows)), check_(std::move(check)) {}
 
     void Seek(std::string_view key) override {
       rows_->Seek(key);
-      CountMove();
+      check_->CountMoves(1);
     }
     void SeekForPrev(std::string_view key) override {
       rows_->SeekForPrev(key);
-      CountMove();
+      check_->CountMoves(1);
     }
     void Next() override {
       rows_->Next();
-      CountMove();
+      check_->CountMoves(1);
     }
     void Prev() override {
       rows_->Prev();
-      CountMove();
+      check_->CountMoves(1);
     }
-    bool Valid() const override { return !cancelled_ && rows_->Valid(); }
+    bool Valid() const override { return !check_->cancelled() && rows_->Valid(); }
     std::string_view key() const override { return rows_->key(); }
-    std::string_view value() const override { return rows_->value(); }
+    std::string_view value() const override {
+      const std::string_view value = rows_->value();
+      check_->CountBytes(value.size());
+      return value;
+    }
     absl::Status status() const override {
-      if (!cancelled_) return rows_->status();
-      return MakeStatus(absl::StatusCode::kCancelled, "the read was cancelled");
+      return check_->cancelled() ? CancelCheck::Error() : rows_->status();
     }
 
    private:
-    void CountMove() {
-      if (++moves_ % kMovesBetweenChecks == 0 && !(*wanted_)()) cancelled_ = true;
-    }
-
     const std::unique_ptr<Cursor> rows_;
-    const std::shared_ptr<const Wanted> wanted_;
-    size_t moves_ = 0;
-    bool cancelled_ = false;
+    const std::shared_ptr<CancelCheck> check_;
   };
 
   const std::shared_ptr<const DatabaseView> data_;
-  const std::shared_ptr<const Wanted> wanted_;
+  const std::shared_ptr<CancelCheck> check_;
+};
+
+// A checksum over versions of keys, in the order that they are added.
+class VersionHash {
+ public:
+  explicit VersionHash(uint32_t begin = 0) : value_(begin) {}
+  void Add(std::string_view key, const RecordView& record) {
+    frame_.clear();
+    PutBytes(frame_, key);
+    AppendKeyRecord(frame_, record);
+    value_ = Crc32c(frame_, value_);
+  }
+  uint32_t value() const { return value_; }
+
+ private:
+  uint32_t value_;
+  std::string frame_;
 };
 
 absl::StatusOr<KeyRecordPtr> ReadRecord(const DatabaseView& data, const std::string& row) {
-  absl::StatusOr<std::optional<std::string>> bytes = data.Get(row);
-  if (!bytes.ok()) return bytes.status();
-  if (!*bytes) return nullptr;
+  ASSIGN_OR_RETURN(const std::optional<std::string> bytes, data.Get(row));
+  if (!bytes) return nullptr;
   RecordView record;
-  if (!DecodeKeyRecord(**bytes, record)) return MalformedRow("key");
+  if (!DecodeKeyRecord(*bytes, record)) return MalformedRow("key");
   return CopyKeyRecord(record);
 }
 
@@ -110,16 +151,15 @@ absl::StatusOr<KeyRecordPtr> View::Get(std::string_view key) const {
   if (auto found = store_->cache_.Find(key); found && found->since <= revision_) {
     return std::move(found->record);
   }
-  absl::StatusOr<KeyRecordPtr> current = ReadRecord(*data_, CurrentKey(key));
-  if (!current.ok()) return current;
-  if (revision_ == head_.revision) {
-    store_->cache_.Offer(key, *current, revision_);
-    return current;
+  ASSIGN_OR_RETURN(KeyRecordPtr record, ReadRecord(*data_, CurrentKey(key)));
+  if (revision_ < head_.revision && (record == nullptr || record->mod > revision_)) {
+    std::optional<ChangeId> latest;
+    if (record != nullptr) latest = {.revision = record->mod, .sub = record->sub};
+    ASSIGN_OR_RETURN(record, ReadPast(*data_, key, latest, revision_));
   }
-  if (*current != nullptr && (*current)->mod <= revision_) return current;
-  std::optional<ChangeId> latest;
-  if (*current != nullptr) latest = {.revision = (*current)->mod, .sub = (*current)->sub};
-  return ReadPast(*data_, key, latest, revision_);
+  ASSIGN_OR_RETURN(record, WithValue(*data_, std::move(record)));
+  if (revision_ == head_.revision) store_->cache_.Offer(key, record, revision_);
+  return record;
 }
 
 absl::StatusOr<std::optional<std::string>> View::Note(std::string_view name) const {
@@ -154,9 +194,9 @@ absl::StatusOr<int64_t> View::Count(const KeyRange& range) const {
     return CountByIteration(range, revision_);
   }
   int64_t count = prepared_->sum.whole;
-  for (const KeyRange& end : prepared_->sum.ends) {
-    ASSIGN_OR_RETURN(const int64_t passed, CountByIteration(end, head_.revision));
-    count += passed;
+  for (const Counts::Part& end : prepared_->sum.ends) {
+    ASSIGN_OR_RETURN(const int64_t counted, CountPart(*data_, end));
+    count += counted;
   }
   if (revision_ == head_.revision) return count;
   // Start from the current count and undo the changes since the view's revision.
@@ -220,7 +260,7 @@ absl::StatusOr<std::vector<RevisionEvents>> View::History(Revision first, size_t
       event.record = std::move(tombstone);
     }
     if (row->was_live && at->revision > head_.compacted) {
-      event.previous = CopyKeyRecord(row->previous);
+      ASSIGN_OR_RETURN(event.previous, WithValue(*data_, CopyKeyRecord(row->previous)));
     }
     bytes += BytesOf(event) + row->value_bytes;
     ++events;
@@ -235,51 +275,67 @@ absl::StatusOr<std::vector<RevisionEvents>> View::History(Revision first, size_t
 // last one. So go through the events backwards.
 absl::Status View::FillNewRecords(std::vector<RevisionEvents>& revisions) const {
   const View end = AtRevision(revisions.back().revision);
-  std::map<std::string_view, KeyRecordPtr> replaced;  // By each key's change after the current one.
+  struct Later {
+    KeyRecordPtr replaced;      // By the key's change after the current one.
+    KeyEvent* event = nullptr;  // The last change of the key in the latest revision seen.
+  };
+  std::map<std::string_view, Later> keys;
   for (auto revision = revisions.rbegin(); revision != revisions.rend(); ++revision) {
-    for (KeyEvent& event : revision->events) {
-      const auto [next, last] = replaced.try_emplace(event.key);
-      if (event.record == nullptr) {
+    for (auto event = revision->events.rbegin(); event != revision->events.rend(); ++event) {
+      const auto [key, last] = keys.try_emplace(event->key);
+      Later& later = key->second;
+      const bool again = !last && later.event->record->mod == revision->revision;
+      if (again && revision->revision == head_.compacted) {
+        event->record = nullptr;  // Compacted, as in etcd.
+        continue;
+      }
+      if (event->record == nullptr) {
         if (last) {
-          ASSIGN_OR_RETURN(event.record, end.Get(event.key));
+          ASSIGN_OR_RETURN(event->record, end.Get(event->key));
         } else {
-          event.record = next->second;
+          event->record = later.replaced;
         }
-        if (event.record == nullptr || event.record->mod != revision->revision) {
+        if (event->record == nullptr || event->record->mod != revision->revision) {
           return MalformedRow("history");
         }
       }
-      next->second = event.previous;
+      later.replaced = event->previous;
+      if (!again) {
+        later.event = &*event;
+      } else if (later.event->record->tombstone) {
+        // It replaced a version of its own revision.
+        later.event->previous = event->previous;
+      }
     }
   }
+  std::erase_if(revisions.front().events,
+                [](const KeyEvent& event) { return event.record == nullptr; });
   return absl::OkStatus();
 }
 
-// Covers every readable version: the current ones at the view's revision, those replaced since the
-// compacted revision, and deletions.
-absl::StatusOr<uint32_t> View::Hash() const {
-  uint32_t hash = 0;
-  std::string frame;
-  const auto add = [&hash, &frame](std::string_view key, const RecordView& record) {
-    frame.clear();
-    PutBytes(frame, key);
-    AppendKeyRecord(frame, record);
-    hash = Crc32c(frame, hash);
-  };
+absl::StatusOr<uint32_t> View::HashKeys() const {
+  VersionHash hash;
   Walk walk = NewWalk(KeyRange::Everything(), Direction::kAscending);
-  while (walk.Next()) add(walk.key(), walk.record());
+  while (walk.Next()) hash.Add(walk.key(), walk.record());
   RETURN_IF_ERROR(walk.status());
+  return hash.value();
+}
+
+// Adds the versions that were replaced since the compacted revision, and deletions.
+absl::StatusOr<uint32_t> View::Hash() const {
+  ASSIGN_OR_RETURN(const uint32_t keys, HashKeys());
+  VersionHash hash(keys);
   const std::string lower = HistoryLower(head_.compacted + 1);
   const std::unique_ptr<Cursor> history = data_->NewCursor(lower, HistoryUpper(revision_));
   for (history->Seek(lower); history->Valid(); history->Next()) {
     const std::optional<ChangeId> at = ParseHistoryKey(history->key());
     const std::optional<HistoryRow> row = DecodeHistoryRow(history->value());
     if (!at || !row) return MalformedRow("history");
-    if (row->was_live) add(row->key, row->previous);
-    if (!row->is_live) add(row->key, {.mod = at->revision, .sub = at->sub, .value = {}});
+    if (row->was_live) hash.Add(row->key, row->previous);
+    if (!row->is_live) hash.Add(row->key, {.mod = at->revision, .sub = at->sub, .value = {}});
   }
   RETURN_IF_ERROR(history->status());
-  return hash;
+  return hash.value();
 }
 
 }  // namespace kv

@@ -1,11 +1,19 @@
+#include <algorithm>
 #include <iterator>
 #include <utility>
 
 #include "storage/mvcc.h"
 #include "storage/past.h"
 #include "storage/status.h"
+#include "storage/values.h"
 
 namespace kv {
+namespace {
+
+// To find an old version takes about as long as to pass this many rows.
+constexpr uint64_t kPastRows = 25;
+
+}  // namespace
 
 Walk::Walk(std::shared_ptr<const DatabaseView> view, KeyRange range, Direction direction,
            Revision at, Revision head, const PendingKeys* pending)
@@ -72,7 +80,7 @@ bool Walk::Next() {
     started_ = true;
     Start();
   }
-  while (status_.ok()) {
+  while (TakeRows(1)) {
     const bool has_current = current_->Valid();
     const bool has_milestone = milestones_ != nullptr && milestones_->Valid();
     const PendingKeys::value_type* const pending = PendingKeyHere();
@@ -87,6 +95,27 @@ bool Walk::Next() {
     if (Resolve(in_current, in_pending ? &pending->second : nullptr)) return true;
     SkipKey();
   }
+  return false;
+}
+
+bool Walk::ReadValue() {
+  if (record_.has_value()) return true;
+  absl::StatusOr<std::string> value = kv::ReadValue(*view_, record_);
+  if (!value.ok()) {
+    status_ = value.status();
+    return false;
+  }
+  value_ = *std::move(value);
+  record_.value = value_;
+  return true;
+}
+
+// Returns false after an error, too.
+bool Walk::TakeRows(uint64_t rows) {
+  if (rows_left_ == nullptr || !status_.ok()) return status_.ok();
+  *rows_left_ -= std::min(*rows_left_, rows);
+  if (*rows_left_ > 0) return true;
+  status_ = MakeStatus(absl::StatusCode::kResourceExhausted, "the read passes too many rows");
   return false;
 }
 
@@ -139,6 +168,7 @@ bool Walk::Resolve(bool in_current, const PendingKey* pending) {
 }
 
 bool Walk::ResolvePast(std::optional<ChangeId> latest) {
+  if (!TakeRows(kPastRows)) return false;
   absl::StatusOr<KeyRecordPtr> found = ReadPast(*view_, key_, latest, at_);
   if (!found.ok()) {
     status_ = found.status();

@@ -17,17 +17,18 @@ Row ClusterRow(const ClusterSurvey& cluster, const MemberSurvey& line) {
     row.insert(row.end(),
                {std::string(Role(s)), std::to_string(s.raftterm()), std::to_string(s.raftindex()),
                 std::to_string(s.raftappliedindex()), std::to_string(Lag(cluster, s)),
-                HumanBytes(static_cast<uint64_t>(s.dbsize())), s.version()});
+                HumanBytes(static_cast<uint64_t>(s.dbsize())),
+                line.memory ? HumanBytes(line.memory->resident()) : "-", s.version()});
   } else {
     row.insert(row.end(), {line.node_status ? StateOf(*line.node_status) : "down", "-", "-", "-",
-                           "-", "-", line.node_status ? line.node_status->version() : "-"});
+                           "-", "-", "-", line.node_status ? line.node_status->version() : "-"});
   }
   row.push_back(Errors(line));
   return row;
 }
 
-const Row kClusterHead = {"endpoint", "name", "id",      "role",    "term",  "index",
-                          "applied",  "lag",  "db size", "version", "errors"};
+const Row kClusterHead = {"endpoint", "name", "id",      "role",   "term",    "index",
+                          "applied",  "lag",  "db size", "memory", "version", "errors"};
 
 constexpr size_t kClusterLeft = 4;  // The first columns are text, the others numbers.
 
@@ -56,15 +57,22 @@ std::string ClusterJson(const ClusterSurvey& cluster) {
           s.raftterm(), s.raftindex(), s.raftappliedindex(), Lag(cluster, s), s.dbsize(),
           GoJsonString(s.version()));
     }
+    if (line.memory) {
+      out += fmt::format(
+          ",\"memory\":{{\"resident\":{},\"log\":{},\"write_buffers\":{},\"caches\":{},\"clients\":"
+          "{}}}",
+          line.memory->resident(), line.memory->log(), line.memory->write_buffers(),
+          line.memory->caches(), line.memory->clients());
+    }
     out += fmt::format(",\"errors\":{}}}", GoJsonString(Errors(line)));
   }
   return out + "]}\n";
 }
 
 std::string ClusterFields(const std::vector<Row>& rows) {
-  static const std::vector<std::string_view> names = {"Endpoint", "Name",    "ID",      "Role",
-                                                      "Term",     "Index",   "Applied", "Lag",
-                                                      "DBSize",   "Version", "Errors"};
+  static const std::vector<std::string_view> names = {"Endpoint", "Name",   "ID",      "Role",
+                                                      "Term",     "Index",  "Applied", "Lag",
+                                                      "DBSize",   "Memory", "Version", "Errors"};
   std::string out;
   for (const Row& row : rows) {
     for (size_t i = 0; i < row.size(); ++i) {

@@ -39,6 +39,9 @@ MemberSurvey AskMember(const Session& session, const std::string& endpoint) {
     line.node_status = std::move(node_status.response);
     return line;
   }
+  if (node_status.ok() && node_status.response.has_memory()) {
+    line.memory = node_status.response.memory();
+  }
   absl::Status status = node_status.status;
   if (status.code() != absl::StatusCode::kUnavailable) {
     auto answer = member->CallAndWait(client::kStatus, pb::StatusRequest(), call);
@@ -124,6 +127,7 @@ class Surveyor {
       if (MemberSurvey* seen = Seen(member.id())) {
         line.endpoint = seen->endpoint;
         line.status = seen->status;
+        line.memory = seen->memory;
       } else {
         for (const std::string& url : member.clienturls()) {
           for (const MemberSurvey& tried : lines_) {

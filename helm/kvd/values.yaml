@@ -66,9 +66,9 @@ membership:
 raft: {heartbeatInterval: 100, electionTimeout: 1000}
 
 storage:
-  # -- Maximum size of the store, in bytes or with a unit (`4Gi`). Above it, writes are refused.
-  # Default: two fifths of persistence.size. 0: no limit until a tenth of the disk is left. Changes
-  # apply without a restart.
+  # -- Maximum size of the data, in bytes or with a unit (`4Gi`). Above it, writes are refused until an
+  # operator has deleted keys, compacted, and ended the alarm. Default: two fifths of the volume, and
+  # the alarm ends by itself. Changes apply without a restart.
   quotaBackendBytes: ""
   # -- The part of the container's memory limit that kvd uses for its log, write buffers and caches.
   memoryLimitFraction: 0.5

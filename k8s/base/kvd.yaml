@@ -159,7 +159,7 @@ metadata:
     helm.sh/chart: kvd-0.1.0
 data:
   kvd.yaml: |
-    quota-backend-bytes: 4294967296
+    quota-backend-bytes: 0
     log-level: info
 
 ---

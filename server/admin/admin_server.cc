@@ -3,10 +3,14 @@
 #include <fmt/format.h>
 
 #include <algorithm>
+#include <cstdint>
+#include <optional>
+#include <string>
 #include <string_view>
 #include <utility>
 
 #include "server/admin/version.h"
+#include "storage/disk_watch.h"
 #include "storage/status.h"
 
 namespace kv::api {
@@ -30,6 +34,22 @@ std::string_view NameOf(ProbeKind kind) { return kind == ProbeKind::kLive ? "liv
 bool Excludes(const HttpRequest& request, std::string_view name) {
   const auto [at, end] = request.query.equal_range("exclude");
   return std::any_of(at, end, [name](const auto& entry) { return entry.second == name; });
+}
+
+// What is wrong with the machine, for /readyz?verbose. It does not make the member unready: the
+// probes tell whether clients are served in spite of it.
+std::string Remarks() {
+  std::string lines;
+  if (const std::optional<DiskHang> hang = FindDiskHang()) {
+    lines += fmt::format("[ ]disk is slow: {}\n", hang->text);
+  }
+  if (const uint64_t shortages = DescriptorShortages(); shortages > 0) {
+    lines += fmt::format(
+        "[ ]connections: too many files and connections were open {} times since the start; raise "
+        "the limit (ulimit -n)\n",
+        shortages);
+  }
+  return lines;
 }
 
 }  // namespace
@@ -108,6 +128,7 @@ void AdminServer::AnswerProbes(ProbeKind kind, const HttpRequest& request, HttpR
           lines += ok ? fmt::format("[+]{} ok\n", answer.name)
                       : fmt::format("[-]{} failed: {}\n", answer.name, Message(answer.status));
         }
+        if (kind == ProbeKind::kReady) lines += Remarks();
         if (!stopping.empty()) lines += fmt::format("[ ]stopping waits for: {}\n", stopping);
         if (!good) {
           std::move(respond)({503, lines + "\n"});

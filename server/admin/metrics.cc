@@ -23,6 +23,7 @@
 
 #include "absl/base/thread_annotations.h"
 #include "server/admin/version.h"
+#include "server/http/server.h"
 #include "storage/mutex.h"
 
 namespace kv::api {
@@ -130,7 +131,7 @@ double Number(const std::vector<std::string>& fields, size_t field) {
 void AddProcess(std::vector<MetricFamily>* page) {
   const std::vector<std::string> stat = ProcessStat();
   const auto ticks = static_cast<double>(sysconf(_SC_CLK_TCK));
-  const auto page_bytes = static_cast<double>(sysconf(_SC_PAGESIZE));
+
   const auto files = static_cast<double>(CountOpenFiles());
   rlimit limit{};
   getrlimit(RLIMIT_NOFILE, &limit);
@@ -143,10 +144,13 @@ void AddProcess(std::vector<MetricFamily>* page) {
                       BootTime() + Number(stat, 19) / ticks));
   page->push_back(
       One("process_virtual_memory_bytes", "Address space in use.", gauge, Number(stat, 20)));
-  page->push_back(
-      One("process_resident_memory_bytes", "Memory in use.", gauge, Number(stat, 21) * page_bytes));
+  page->push_back(One("process_resident_memory_bytes", "Memory in use.", gauge,
+                      static_cast<double>(ResidentBytes())));
   page->push_back(One("process_open_fds", "Open file descriptors.", gauge, files));
   page->push_back(One("process_max_fds", "Limit of open file descriptors.", gauge, files_max));
+  page->push_back(One("kvd_descriptor_shortages_total",
+                      "New connections that found too many files and connections open.",
+                      MetricType::Counter, static_cast<double>(DescriptorShortages())));
   page->push_back(One("os_fd_used", "Open file descriptors.", gauge, files));
   page->push_back(One("os_fd_limit", "Limit of open file descriptors.", gauge, files_max));
 }
@@ -169,12 +173,16 @@ void AddGauges(const Gauges& g, std::vector<MetricFamily>* page) {
         number(g.replica.applied.index));
   gauge("etcd_server_proposals_pending", "Proposals waiting to be committed and applied.",
         number(g.replica.proposals_pending));
-  gauge("etcd_server_quota_backend_bytes", "Limit of the database's size; 0: none.",
-        g.quota_bytes > 0 ? number(g.quota_bytes) : 0);
-  gauge("etcd_mvcc_db_total_size_in_bytes", "Size of the database on disk and in memory.",
-        number(g.db_bytes));
+  gauge("etcd_server_quota_backend_bytes",
+        "Maximum size of the data: the quota or what the disk allows, whichever is less.",
+        number(g.db_bytes_max));
+  gauge("etcd_mvcc_db_total_size_in_bytes",
+        "Size of the data: keys with their values and old versions.", number(g.db_bytes));
   gauge("etcd_mvcc_db_total_size_in_use_in_bytes",
-        "Part of the database size that holds live data.", number(g.db_bytes_in_use));
+        "The same. There is nothing that a defragmentation would free.", number(g.db_bytes));
+  gauge("kvd_storage_state_file_bytes",
+        "Size of the files that hold the data, with what is deleted and not cleaned up yet.",
+        number(g.db_file_bytes));
   gauge("etcd_debugging_mvcc_current_revision", "Current revision of the store.",
         number(g.revision));
   gauge("etcd_debugging_mvcc_compact_revision", "Revision that the store is compacted to.",
@@ -192,9 +200,52 @@ void AddGauges(const Gauges& g, std::vector<MetricFamily>* page) {
   gauge("kvd_raft_durable_index", "Index of the last entry synced to this member's disk.",
         number(g.replica.stable_index));
   gauge("kvd_raft_log_bytes", "Size of the log kept in memory.", number(g.replica.log_bytes));
+  MetricFamily memory = {
+      "kvd_memory_bytes", "What the process uses memory for.", MetricType::Gauge, {}};
+  for (const auto& [use, bytes] :
+       {std::pair{"log", g.replica.log_bytes + g.replica.log_buffer_bytes},
+        {"write_buffers", g.db_memory.write_buffers},
+        {"caches", g.db_memory.caches},
+        {"clients", g.client_bytes}}) {
+    memory.metric.push_back(
+        std::move(One({}, {}, MetricType::Gauge, number(bytes), {{"use", use}}).metric.front()));
+  }
+  page->push_back(std::move(memory));
   gauge("kvd_inflight_bytes", "Bytes of proposals in progress.", number(g.replica.inflight_bytes));
   gauge("kvd_leaderless_seconds", "Seconds since this member last knew a leader.",
         absl::ToDoubleSeconds(g.replica.leaderless));
+}
+
+// The connections to a peer.
+struct PeerConnection {
+  bool active = false;
+  uint64_t lost = 0;  // How often it broke.
+};
+
+void AddPeers(const Gauges& g, const std::map<MemberId, PeerConnection>& peers,
+              std::vector<MetricFamily>* page) {
+  MetricFamily known = {
+      "etcd_network_known_peers", "Members of the cluster.", MetricType::Gauge, {}};
+  MetricFamily active = {
+      "etcd_network_active_peers", "1 if this member is connected to the peer.", known.type, {}};
+  MetricFamily lost = {"etcd_network_disconnected_peers_total",
+                       "Lost connections to a peer.",
+                       MetricType::Counter,
+                       {}};
+  const auto add = [&g](MetricFamily& family, MemberId peer, double value) {
+    MetricFamily one =
+        One({}, {}, family.type, value, {{"Local", Hex(g.member_id)}, {"Remote", Hex(peer)}});
+    family.metric.push_back(std::move(one.metric.front()));
+  };
+  for (const MemberId member : g.replica.core.members.All()) {
+    add(known, member, 1);
+    if (member == g.member_id) continue;
+    const auto peer = peers.find(member);
+    const PeerConnection connection = peer == peers.end() ? PeerConnection() : peer->second;
+    add(active, member, connection.active ? 1 : 0);
+    add(lost, member, static_cast<double>(connection.lost));
+  }
+  for (MetricFamily* family : {&known, &active, &lost}) page->push_back(std::move(*family));
 }
 
 // A counter or histogram for each peer, made when the peer is first met.
@@ -217,6 +268,11 @@ class PerPeer {
 };
 
 }  // namespace
+
+uint64_t ResidentBytes() {
+  return static_cast<uint64_t>(Number(ProcessStat(), 21)) *
+         static_cast<uint64_t>(sysconf(_SC_PAGESIZE));
+}
 
 // The registry owns all metrics. Families are created at once, their metrics when a label first
 // occurs.
@@ -276,11 +332,14 @@ struct Metrics::State {
       NewCounter("etcd_network_peer_received_bytes_total", "Bytes received from a peer.");
   Family<Counter>& peer_failed = NewCounter("etcd_network_peer_sent_failures_total",
                                             "Messages that could not be sent to a peer.");
+  Family<Counter>& peer_receive_failed =
+      NewCounter("etcd_network_peer_received_failures_total", "Malformed messages from a peer.");
   Family<Histogram>& peer_took =
       NewHistogram("etcd_network_peer_round_trip_time_seconds", "Round-trip time to a peer.");
   PerPeer<Counter> peers_sent;
   PerPeer<Counter> peers_received;
   PerPeer<Counter> peers_failed;
+  PerPeer<Counter> peers_receive_failed;
   PerPeer<Histogram> peers_took;
 
   Counter& ranges = NewCounter("etcd_mvcc_range_total", "Range requests from clients.").Add({});
@@ -314,6 +373,8 @@ struct Metrics::State {
 
   Mutex rpcs_mutex;
   std::map<std::string, std::unique_ptr<RpcMetrics>> rpcs ABSL_GUARDED_BY(rpcs_mutex);
+  Mutex connections_mutex;
+  std::map<MemberId, PeerConnection> connections ABSL_GUARDED_BY(connections_mutex);
   Mutex gauges_mutex;
   std::function<Gauges()> gauges ABSL_GUARDED_BY(gauges_mutex);
 };
@@ -458,6 +519,17 @@ void Metrics::PeerSendFailed(MemberId to) {
   state_->peers_failed.Of(state_->peer_failed, "To", to).Increment();
 }
 
+void Metrics::PeerReceiveFailed(MemberId from) {
+  state_->peers_receive_failed.Of(state_->peer_receive_failed, "From", from).Increment();
+}
+
+void Metrics::PeerConnected(MemberId peer, bool connected) {
+  MutexLock lock(state_->connections_mutex);
+  PeerConnection& connection = state_->connections[peer];
+  connection.active = connected;
+  if (!connected) ++connection.lost;
+}
+
 void Metrics::PeerRoundTrip(MemberId to, absl::Duration took) {
   state_->peers_took.Of(state_->peer_took, "To", to, RoundTripBuckets())
       .Observe(absl::ToDoubleSeconds(took));
@@ -506,9 +578,18 @@ void Metrics::CountHealth(bool ok) { (ok ? state_->health_good : state_->health_
 
 std::string Metrics::Scrape() {
   std::vector<MetricFamily> page = state_->registry.Collect();
+  std::map<MemberId, PeerConnection> connections;
+  {
+    MutexLock lock(state_->connections_mutex);
+    connections = state_->connections;
+  }
   {
     MutexLock lock(state_->gauges_mutex);
-    if (state_->gauges) AddGauges(state_->gauges(), &page);
+    if (state_->gauges) {
+      const Gauges gauges = state_->gauges();
+      AddGauges(gauges, &page);
+      AddPeers(gauges, connections, &page);
+    }
   }
   AddProcess(&page);
   return prometheus::TextSerializer().Serialize(page);

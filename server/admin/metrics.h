@@ -18,6 +18,7 @@
 #include "server/replica/replica.h"
 #include "server/rpc/rpc_metrics.h"
 #include "server/watch/watch_hub.h"
+#include "storage/database.h"
 #include "storage/entry.h"
 
 namespace kv::api {
@@ -27,13 +28,17 @@ struct Gauges {
   ReplicaStatus replica;
   uint64_t member_id = 0;
   bool learner = false;
-  uint64_t db_bytes = 0;
-  uint64_t db_bytes_in_use = 0;
-  int64_t quota_bytes = 0;
+  uint64_t db_bytes = 0;       // Of the data.
+  uint64_t db_file_bytes = 0;  // Of the files that hold it.
+  DatabaseMemory db_memory;
+  uint64_t client_bytes = 0;  // The memory that clients use.
+  int64_t db_bytes_max = 0;   // 0: no limit.
   int64_t revision = 0;
   int64_t compact_revision = 0;
   WatchHub::Counts watch;
 };
+
+uint64_t ResidentBytes();  // The memory of this process.
 
 class Metrics {
  public:
@@ -49,7 +54,9 @@ class Metrics {
   void PeerSent(MemberId to, size_t bytes);
   void PeerReceived(MemberId from, size_t bytes);
   void PeerSendFailed(MemberId to);
+  void PeerReceiveFailed(MemberId from);
   void PeerRoundTrip(MemberId to, absl::Duration took);
+  void PeerConnected(MemberId peer, bool connected);  // At each change.
 
   RpcMetrics* ForRpc(std::string_view service, std::string_view method, RpcType type);
 

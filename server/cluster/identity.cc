@@ -12,9 +12,11 @@ namespace {
 constexpr char kKind[] = "identity";
 // The oldest reader of what EncodeIdentity writes.
 constexpr uint32_t kMinimumReader = 1;
-// The first format ends before `formed`, the second before `supersedes`.
+// The first format ends before `formed`, the second before `supersedes`, the third before
+// `published_urls`.
 constexpr uint32_t kFirstFormat = 1;
 constexpr uint32_t kSecondFormat = 2;
+constexpr uint32_t kThirdFormat = 3;
 
 bool IsUuid(std::string_view text) {
   return text.size() == 32 && std::ranges::all_of(text, [](char c) {
@@ -136,6 +138,7 @@ std::string EncodeIdentity(const Identity& identity) {
   PutBytes(body, identity.next_uuid);
   PutU64(body, identity.supersedes);
   PutU64(body, identity.superseded_by);
+  PutStrings(body, identity.published_urls);
   return EncodeRecord(record);
 }
 
@@ -160,6 +163,7 @@ absl::StatusOr<Identity> DecodeIdentity(std::string_view bytes, std::string_view
     identity.supersedes = reader.U64();
     identity.superseded_by = reader.U64();
   }
+  if (record.format > kThirdFormat) identity.published_urls = TakeStrings(reader);
   std::string_view fault;
   // A newer format may append fields that this reader need not know.
   if (!reader.ok() || (record.format <= kIdentityFormat && !reader.AtEnd())) {

@@ -83,10 +83,13 @@ struct Identity {
   // REMOVED and STALE, under discovery: the uuid of the blank disk that this one becomes. It is
   // written before any data is moved, so that a start after a crash uses the same one.
   std::string next_uuid;
+  // MEMBER: the peer URLs of this process that the cluster has recorded. If the process gets
+  // others, it publishes them once. After that, only `member update` changes the record.
+  std::vector<std::string> published_urls{};
   friend bool operator==(const Identity&, const Identity&) = default;
 };
 
-inline constexpr uint32_t kIdentityFormat = 3;
+inline constexpr uint32_t kIdentityFormat = 4;
 
 std::string EncodeIdentity(const Identity& identity);
 // `origin` is the path, for errors.

@@ -8,13 +8,17 @@
 namespace kv::api {
 namespace {
 
-// Memory of a call besides its messages.
-constexpr size_t kCallBytes = 1 << 10;
+// Memory of a call besides its messages, in the transport and in its service.
+constexpr size_t kCallBytes = 2 << 10;
+constexpr size_t kProgressBytes = 64 << 10;
 
 }  // namespace
 
-Http2Call::Http2Call(HttpLoop* loop, Http2Session* session, int32_t stream)
-    : loop_(loop), queue_(loop->queue()), stream_(stream), session_(session) {}
+Http2Call::Http2Call(HttpLoop* loop, Http2Session* session, int32_t stream,
+                     std::shared_ptr<ConnectionMemory> memory)
+    : loop_(loop), queue_(loop->queue()), stream_(stream), session_(session) {
+  memory_.connection = std::move(memory);
+}
 
 void Http2Call::Send(Outgoing outgoing) {
   if (queue_->IsCurrent()) {
@@ -74,9 +78,18 @@ void Http2Call::Deliver(Outgoing outgoing) {
 
 void Http2Call::Recount() {
   size_t bytes = in_.bytes();
-  if (out_.message && out_.hold == nullptr) bytes += out_.message->size();
+  if (out_.message) bytes += out_.message->size();
+  if (running_) bytes += request_bytes_;
+  if (open_) bytes += status_bytes_;
   if (running_ || open_) bytes += kCallBytes;
-  loop_->Recount(std::exchange(held_bytes_, bytes), bytes);
+  loop_->Recount(*memory_.connection, std::exchange(held_bytes_, bytes), bytes);
+}
+
+void Http2Call::Progress(size_t bytes) {
+  progress_bytes_ += bytes;
+  if (progress_bytes_ < kProgressBytes) return;
+  progress_bytes_ = 0;
+  last_progress_ = loop_->now();
 }
 
 }  // namespace kv::api

@@ -16,6 +16,7 @@
 #include "absl/status/status.h"
 #include "absl/time/time.h"
 #include "server/http/call_context.h"
+#include "server/http/client_memory.h"
 #include "server/http/grpc_wire.h"
 
 namespace kv::api {
@@ -45,9 +46,6 @@ using RpcMethods = std::unordered_map<std::string, RpcMethod, PathHash, std::equ
 // The next part of a call's response: a message, the final status, or both in this order.
 struct Outgoing {
   std::optional<std::string> message;
-  // Destroyed when the message has been sent or dropped. If it is set, the service accounts for the
-  // memory of the message.
-  std::shared_ptr<void> hold;
   absl::AnyInvocable<void(bool) &&>
       ready;  // Called once: true if sent, false if the client is gone.
   std::optional<absl::Status> status;
@@ -62,7 +60,8 @@ class Http2Call final : public std::enable_shared_from_this<Http2Call> {
   using Next = absl::AnyInvocable<void(std::optional<std::string>) &&>;
   using Task = absl::AnyInvocable<void() &&>;
 
-  Http2Call(HttpLoop* loop, Http2Session* session, int32_t stream);
+  Http2Call(HttpLoop* loop, Http2Session* session, int32_t stream,
+            std::shared_ptr<ConnectionMemory> memory);
 
   const Call& call() const { return call_; }
 
@@ -83,6 +82,10 @@ class Http2Call final : public std::enable_shared_from_this<Http2Call> {
   void RunOnLoop(Task task);
   void Deliver(Outgoing outgoing);
   void Recount();  // Updates the memory that the loop counts for this call.
+  // The client has sent or taken so many bytes.
+  void Progress(size_t bytes);
+  // All memory of the call, including what its service holds.
+  int64_t bytes() const { return static_cast<int64_t>(held_bytes_) + memory_.service_bytes; }
 
   HttpLoop* const loop_;  // Outlives all running calls. Only for the loop's thread.
   const std::shared_ptr<LoopQueue> queue_;
@@ -93,21 +96,24 @@ class Http2Call final : public std::enable_shared_from_this<Http2Call> {
   const RpcMethod* method_ = nullptr;
 
   std::atomic<bool> cancelled_ = false;  // Set by the loop: the client gets nothing more.
+  CallMemory memory_;
 
   // Of the loop's thread.
   Http2Session* session_;                      // Null once it is gone.
   size_t index_ = 0;                           // In the session's calls.
   bool open_ = true;                           // The stream is.
   std::optional<absl::Duration> deadline_at_;  // Uptime.
-  absl::Duration last_progress_;               // When the client last sent or took a part of it.
+  absl::Duration last_progress_;  // When the client last sent or took a message or 64 KiB.
+  size_t progress_bytes_ = 0;     // Since then.
   size_t header_bytes_ = 0;
   bool is_post_ = false;
   bool is_grpc_ = false;
-  bool is_encoded_ = false;
-  absl::Status refusal_;   // Why the call cannot start.
-  size_t held_bytes_ = 0;  // As counted by the loop.
-  bool running_ = false;   // The service has started and has not sent its status.
-  bool ended_ = false;     // The client's status is decided.
+  absl::Status refusal_;      // Why the call cannot start.
+  size_t held_bytes_ = 0;     // As counted by the loop.
+  size_t request_bytes_ = 0;  // Of the message that the service works on.
+  size_t status_bytes_ = 0;   // Of the final headers, until they are sent.
+  bool running_ = false;      // The service has started and has not sent its status.
+  bool ended_ = false;        // The client's status is decided.
 
   MessageDeframer in_;
   size_t unconsumed_bytes_ = 0;  // Received, but the stream's window is not yet opened for them.

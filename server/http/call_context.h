@@ -2,6 +2,8 @@
 #pragma once
 
 #include <atomic>
+#include <compare>
+#include <cstdint>
 #include <memory>
 #include <string>
 #include <utility>
@@ -9,6 +11,8 @@
 #include "absl/time/time.h"
 
 namespace kv::api {
+
+struct CallMemory;
 
 // Tells whether a client still waits for the response: false once it has disconnected, has
 // cancelled the call, or its deadline has passed. Lets long work stop early. Copies may be called
@@ -28,6 +32,13 @@ class ClientWaits {
   std::weak_ptr<const std::atomic<bool>> cancelled_;  // Exists until the service has responded.
 };
 
+// Tells clients apart, so that they can take turns.
+struct ConnectionId {
+  uint64_t address = 0;           // See Peer.
+  const void* session = nullptr;  // Never dereferenced.
+  friend auto operator<=>(const ConnectionId&, const ConnectionId&) = default;
+};
+
 struct Call {
   absl::Duration deadline = absl::InfiniteDuration();  // Time left when the call arrived.
   std::string token;            // Metadata `token`: will identify the user once there are users.
@@ -35,6 +46,8 @@ struct Call {
   bool local = false;           // From this machine, over its loopback interface.
   bool api_version_ok = true;   // Metadata `client-api-version` is absent or UTF-8.
   ClientWaits client_waits;
+  ConnectionId connection;
+  std::weak_ptr<CallMemory> memory;  // To count what a service holds (client_memory.h).
 };
 
 }  // namespace kv::api

@@ -1,6 +1,8 @@
 #include "server/http/connection.h"
 
+#include <linux/sockios.h>
 #include <sys/epoll.h>
+#include <sys/ioctl.h>
 #include <sys/socket.h>
 
 #include <algorithm>
@@ -18,6 +20,16 @@ namespace {
 constexpr int kReadsMax = 4;               // Per connection and turn.
 constexpr size_t kSendBytesMax = 1 << 20;  // Likewise.
 constexpr absl::Duration kClosingTime = absl::Seconds(1);
+// The size of reads grows as long as their requests cost little, and shrinks when they cost much.
+constexpr size_t kReadBytesMin = 1 << 10;
+// Of socket, HttpConnection and session.
+constexpr size_t kConnectionBytes = 16 << 10;
+// The kernel is asked for the size of its buffers each time that so many bytes were sent.
+constexpr size_t kUncheckedBytes = 64 << 10;
+// A client that takes nothing for this long does not read.
+constexpr absl::Duration kReadingPause = absl::Seconds(1);
+// The socket's buffers are the heaviest part of a connection if they are this fraction (1/8).
+constexpr int64_t kHeavyPart = 8;
 
 std::string_view View(const std::vector<uint8_t>& bytes, size_t size) {
   return {reinterpret_cast<const char*>(bytes.data()), size};
@@ -30,18 +42,42 @@ std::shared_ptr<HttpSession> NewSession(HttpLoop* loop, HttpConnection* connecti
   return std::make_shared<Http1Session>(loop, connection);
 }
 
+size_t BytesIn(int socket, unsigned long queue) {  // NOLINT(google-runtime-int): as ioctl has it.
+  int bytes = 0;
+  return ioctl(socket, queue, &bytes) == 0 ? static_cast<size_t>(bytes) : 0;
+}
+
 }  // namespace
 
 HttpConnection::HttpConnection(HttpLoop* loop, Descriptor socket)
     : loop_(loop),
       socket_(std::move(socket)),
+      peer_(PeerOf(fd())),
+      memory_(std::make_shared<ConnectionMemory>(
+          loop->budget(), peer_.address,
+          [this, queue = loop->queue()](std::shared_ptr<ConnectionMemory> memory) {
+            queue->Post([this, memory = std::move(memory)] {
+              // Otherwise the connection may be destroyed.
+              if (memory->open()) Shed();
+            });
+          })),
+      read_bytes_(kReadBytesMin),
+      last_taken_(loop->now()),
       events_(EPOLLIN),
-      close_at_(loop->now() + loop->options().handshake_timeout) {}
+      close_at_(loop->now() + loop->options().handshake_timeout) {
+  Recount();
+}
 
 void HttpConnection::OnEvent(uint32_t events) {
   if (stage_ == Stage::kClosed) return;
   if ((events & EPOLLERR) != 0) return Close();
-  if ((events & (EPOLLIN | EPOLLHUP)) != 0) Receive();
+  if ((events & (EPOLLIN | EPOLLHUP)) != 0) {
+    if (has_more_input_) {
+      ContinueLater();
+    } else {
+      Receive();
+    }
+  }
   if ((events & EPOLLOUT) != 0) SendSoon();
 }
 
@@ -49,11 +85,24 @@ bool HttpConnection::WantsInput() const {
   return stage_ == Stage::kClosing || session_ == nullptr || session_->wants_input();
 }
 
+void HttpConnection::ContinueLater() {
+  if (!std::exchange(continues_later_, true)) loop_->ContinueLater(this);
+}
+
+void HttpConnection::Continue() {
+  continues_later_ = false;
+  if (stage_ == Stage::kClosed) return;
+  if (std::exchange(has_more_input_, false)) Receive();
+  if (std::exchange(has_more_output_, false)) Send();
+}
+
 void HttpConnection::Receive() {
   std::vector<uint8_t>& buffer = loop_->in_buffer();
+  const absl::Duration began = loop_->Clock();
   int reads = 0;
   do {
-    const ssize_t got = recv(fd(), buffer.data(), buffer.size(), 0);
+    const size_t room = read_bytes_;
+    const ssize_t got = recv(fd(), buffer.data(), room, 0);
     if (got < 0 && (errno == EAGAIN || errno == EINTR)) return;
     if (got <= 0) return Close();
     if (stage_ == Stage::kClosing) continue;
@@ -61,34 +110,37 @@ void HttpConnection::Receive() {
     SendSoon();
     const auto size = static_cast<size_t>(got);
     if (!session_->Receive(View(buffer, size))) return Close();
-    if (size < buffer.size()) return;
-  } while (++reads < kReadsMax && WantsInput());
+    if (size < room || !WantsInput()) return;
+    has_more_input_ = loop_->ShareIsUsed(began);
+    read_bytes_ =
+        has_more_input_ ? std::max(room / 4, kReadBytesMin) : std::min(room * 2, buffer.size());
+  } while (++reads < kReadsMax && !has_more_input_);
 }
 
 void HttpConnection::SendSoon() {
-  if (std::exchange(sending_soon_, true)) return;
+  if (has_more_output_ || std::exchange(sending_soon_, true)) return;
   loop_->SendSoon(this);
 }
 
-bool HttpConnection::Send() {
+void HttpConnection::Send() {
   sending_soon_ = false;
-  if (stage_ != Stage::kOpen || session_ == nullptr) return true;
+  if (stage_ != Stage::kOpen || session_ == nullptr) return;
   std::vector<uint8_t>& out = loop_->out_buffer();
+  const absl::Duration began = loop_->Clock();
   size_t total = 0;
   bool blocked = false;
-  while (!blocked && total < kSendBytesMax) {
-    out.clear();
-    if (unsent_.empty() && !session_->FillOutput()) {
-      Close();
-      return true;
+  while (!blocked) {
+    has_more_output_ = total >= kSendBytesMax || (total > 0 && loop_->ShareIsUsed(began));
+    if (has_more_output_) {
+      ContinueLater();
+      break;
     }
+    out.clear();
+    if (unsent_.empty() && !session_->FillOutput()) return Close();
     const std::string_view bytes = unsent_.empty() ? View(out, out.size()) : unsent_;
     if (bytes.empty()) break;
     const ssize_t sent = send(fd(), bytes.data(), bytes.size(), MSG_NOSIGNAL);
-    if (sent < 0 && errno != EAGAIN && errno != EINTR) {
-      Close();
-      return true;
-    }
+    if (sent < 0 && errno != EAGAIN && errno != EINTR) return Close();
     const auto taken = static_cast<size_t>(std::max<ssize_t>(sent, 0));
     total += taken;
     blocked = taken < bytes.size();
@@ -99,15 +151,51 @@ bool HttpConnection::Send() {
     CloseAt(loop_->now() + kClosingTime);
     shutdown(fd(), SHUT_WR);
   }
+  if (unread_bytes_ + sent_bytes_ == 0) last_taken_ = loop_->now();
+  sent_bytes_ += total;
+  if (blocked || sent_bytes_ >= kUncheckedBytes) CheckSocket();
+  Recount();
   const uint32_t events = (WantsInput() ? EPOLLIN : 0U) | (blocked ? EPOLLOUT : 0U);
   if (events != std::exchange(events_, events)) loop_->SetEvents(this, events);
-  sending_soon_ = !blocked && total >= kSendBytesMax;
-  return !sending_soon_;
+}
+
+void HttpConnection::CheckSocket() {
+  const size_t unread = BytesIn(fd(), SIOCOUTQ);
+  if (unread == 0 || unread < unread_bytes_ + sent_bytes_) last_taken_ = loop_->now();
+  unread_bytes_ = unread;
+  sent_bytes_ = 0;
+  waiting_bytes_ = WantsInput() ? 0 : BytesIn(fd(), SIOCINQ);
+}
+
+void HttpConnection::Recount() {
+  const size_t bytes = kConnectionBytes + unsent_.size() + unread_bytes_ + waiting_bytes_ +
+                       sent_bytes_ + (session_ == nullptr ? 0 : session_->bytes());
+  loop_->Recount(*memory_, std::exchange(held_bytes_, bytes), bytes);
 }
 
 void HttpConnection::Tick() {
-  if (loop_->now() >= close_at_) return Close();
-  if (stage_ == Stage::kOpen && session_ != nullptr) session_->Tick();
+  if (loop_->now() >= close_at_) return stage_ == Stage::kClosing ? Close() : Abort();
+  if (stage_ != Stage::kOpen || session_ == nullptr) return;
+  if (unread_bytes_ + sent_bytes_ > 0 || !WantsInput()) {
+    CheckSocket();
+    Recount();
+  }
+  const absl::Duration pause = loop_->now() - last_taken_;
+  const bool waits = unread_bytes_ > 0 && pause >= kReadingPause;
+  if (waits && pause >= loop_->options().unread_stream_timeout) return Abort();
+  const bool reads = session_->Tick();
+  memory_->SetReads(reads && !waits);
+}
+
+void HttpConnection::Shed() {
+  if (!loop_->budget()->crowded()) return memory_->OnShed();  // It has freed enough by itself.
+  const auto buffered = static_cast<int64_t>(unsent_.size() + unread_bytes_);
+  const bool by_socket = buffered >= memory_->bytes() / kHeavyPart;
+  if (by_socket || stage_ != Stage::kOpen || session_ == nullptr || !session_->Shed()) {
+    return Abort();
+  }
+  SendSoon();
+  memory_->OnShed();
 }
 
 void HttpConnection::Drain() {
@@ -122,7 +210,15 @@ void HttpConnection::Close() {
   stage_ = Stage::kClosed;
   shutdown(fd(), SHUT_RDWR);
   if (session_ != nullptr) session_->OnClose();
+  loop_->Recount(*memory_, std::exchange(held_bytes_, 0), 0);
+  memory_->Close();
   loop_->ConnectionClosed();
+}
+
+void HttpConnection::Abort() {
+  constexpr linger kDropUnread{.l_onoff = 1, .l_linger = 0};
+  setsockopt(fd(), SOL_SOCKET, SO_LINGER, &kDropUnread, sizeof kDropUnread);
+  Close();
 }
 
 }  // namespace kv::api

@@ -13,7 +13,9 @@
 #include <string_view>
 
 #include "absl/time/time.h"
-#include "server/http/descriptor.h"
+#include "server/http/client_memory.h"
+#include "server/http/listen_url.h"
+#include "storage/descriptor.h"
 
 namespace kv::api {
 
@@ -29,10 +31,18 @@ class HttpSession {
   // none. False: the connection must close at once.
   virtual bool FillOutput() = 0;
   virtual bool wants_input() const = 0;
+  // Memory besides that of calls, which count themselves.
+  virtual size_t bytes() const = 0;
   // There will be no more input or output.
   virtual bool finished() const = 0;
-  // Checks time limits. Called a few times during the shortest of them.
-  virtual void Tick() = 0;
+  // The client waits for nothing.
+  virtual bool idle() const { return false; }
+  // Checks time limits. Called a few times during the shortest of them. False: the client does not
+  // read its responses.
+  virtual bool Tick() = 0;
+  // The clients hold too much memory, and this one the most: frees the heaviest part. False: the
+  // connection must close at once.
+  virtual bool Shed() = 0;
   // Accepts no more requests; finishes after the last response.
   virtual void Drain() = 0;
   // The connection is closed.
@@ -44,12 +54,13 @@ class HttpConnection {
   HttpConnection(HttpLoop* loop, Descriptor socket);
 
   void OnEvent(uint32_t events);
-  // Sends until there is no more output or the socket is full. False: the connection has sent its
-  // share of this turn and has more.
-  bool Send();
+  // Sends until there is no more output, the socket is full, or the connection is busy.
+  void Send();
+  void Continue();  // The turn of a busy connection has come.
   void Tick();
   void Drain();  // Closes after the last response.
-  void Close();  // At once.
+  void Close();  // At once. The kernel still sends what the socket has taken.
+  void Abort();  // At once, and drops what the client has not received.
 
   // For the session.
   void SendSoon();
@@ -57,22 +68,47 @@ class HttpConnection {
   // handshake timeout.
   void CloseAt(absl::Duration uptime) { close_at_ = uptime; }
 
+  // Whether the client has sent nothing yet, waits for nothing, or waits for an answer.
+  enum class Use { kSilent, kIdle, kBusy };
+  Use use() const {
+    if (session_ == nullptr) return Use::kSilent;
+    return session_->idle() ? Use::kIdle : Use::kBusy;
+  }
   int fd() const { return socket_.get(); }
+  const Peer& peer() const { return peer_; }
+  const std::shared_ptr<ConnectionMemory>& memory() const { return memory_; }
   bool closed() const { return stage_ == Stage::kClosed; }
 
  private:
   enum class Stage { kOpen, kClosing, kClosed };
 
   void Receive();
+  void ContinueLater();
   bool WantsInput() const;
+  void CheckSocket();  // Asks the kernel how much its buffers hold.
+  void Recount();      // Updates the memory that is counted for the connection itself.
+  void Shed();
 
   HttpLoop* const loop_;
   const Descriptor socket_;
+  const Peer peer_;
+  const std::shared_ptr<ConnectionMemory> memory_;
   Stage stage_ = Stage::kOpen;
   std::shared_ptr<HttpSession> session_;  // Null until the first byte: idle sockets are cheap.
+  size_t read_bytes_;                     // At most, in the next read.
   std::string unsent_;                    // Output that the socket did not take.
-  uint32_t events_;                       // That epoll reports.
+  // Of the socket's buffers in the kernel, as CheckSocket found them.
+  size_t unread_bytes_ = 0;    // Sent, but the client has not received them.
+  size_t waiting_bytes_ = 0;   // Received, while the session takes no input.
+  size_t sent_bytes_ = 0;      // Sent since then.
+  absl::Duration last_taken_;  // When the client last received some, or had all.
+  size_t held_bytes_ = 0;      // As counted by the loop.
+  uint32_t events_;            // That epoll reports.
   bool sending_soon_ = false;
+  // Busy: the loop continues these later, but has not yet.
+  bool continues_later_ = false;
+  bool has_more_input_ = false;
+  bool has_more_output_ = false;
   absl::Duration close_at_;
 };
 

@@ -6,10 +6,12 @@ namespace kv::api {
 namespace {
 
 constexpr int kPingStrikesMax = 2;
+constexpr size_t kSettingBytes = 6;
+constexpr double kStreamCost = 1.0 / 16;  // To change the window of one stream.
 
 }  // namespace
 
-bool FloodGuard::AllowFrames(std::string_view bytes, absl::Duration now) {
+bool FloodGuard::AllowFrames(std::string_view bytes, size_t open_streams, absl::Duration now) {
   frame_budget_ =
       std::min<double>(kFrameBudget, frame_budget_ + absl::ToDoubleSeconds(now - counted_at_) *
                                                          kFrameBudgetPerSecond);
@@ -25,24 +27,26 @@ bool FloodGuard::AllowFrames(std::string_view bytes, absl::Duration now) {
     frame_header_bytes_ = 0;
     bytes_to_skip_ =
         size_t{frame_header_[0]} << 16 | size_t{frame_header_[1]} << 8 | frame_header_[2];
-    if (UsesBudget(frame_header_[3], frame_header_[4], bytes_to_skip_)) frame_budget_ -= 1;
+    frame_budget_ -= CostOf(frame_header_[3], frame_header_[4], bytes_to_skip_, open_streams);
   }
   return frame_budget_ >= 0;
 }
 
 // Frames that do not use the budget have limits of their own.
-bool FloodGuard::UsesBudget(uint8_t type, uint8_t flags, size_t length) {
+double FloodGuard::CostOf(uint8_t type, uint8_t flags, size_t length, size_t open_streams) {
   switch (type) {
     case NGHTTP2_HEADERS:
     case NGHTTP2_CONTINUATION:
     case NGHTTP2_PING:
     case NGHTTP2_GOAWAY:
     case NGHTTP2_WINDOW_UPDATE:
-      return false;
+      return 0;
     case NGHTTP2_DATA:
-      return length == 0 && (flags & NGHTTP2_FLAG_END_STREAM) == 0;
+      return length == 0 && (flags & NGHTTP2_FLAG_END_STREAM) == 0 ? 1 : 0;
+    case NGHTTP2_SETTINGS:
+      return 1 + kStreamCost * static_cast<double>(length / kSettingBytes * open_streams);
     default:
-      return true;
+      return 1;
   }
 }
 

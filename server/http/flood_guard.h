@@ -16,7 +16,8 @@ class FloodGuard {
  public:
   // A token bucket for frames that cost the server work and the client nothing: resets, SETTINGS,
   // PRIORITY, empty DATA and unknown types. The budget is generous because clients whose deadlines
-  // expire reset many streams. Floods consist of millions of frames.
+  // expire reset many streams. Floods consist of millions of frames. SETTINGS cost more if many
+  // streams are open, because each change of the initial window size changes all their windows.
   static constexpr int kFrameBudget = 4096;
   static constexpr int kFrameBudgetPerSecond = 512;
 
@@ -24,7 +25,7 @@ class FloodGuard {
 
   // Takes all bytes of the connection as they arrive. False: the budget is exhausted. It parses the
   // frame headers itself because nghttp2 does not report all of these frames.
-  bool AllowFrames(std::string_view bytes, absl::Duration now);
+  bool AllowFrames(std::string_view bytes, size_t open_streams, absl::Duration now);
 
   // etcd's rule: at least `interval` between two pings, and the third that comes too early is too
   // many. False: this was it.
@@ -32,7 +33,7 @@ class FloodGuard {
   void ResetPingStrikes() { ping_strikes_ = 0; }  // Whenever the server sends headers or data.
 
  private:
-  static bool UsesBudget(uint8_t type, uint8_t flags, size_t length);
+  static double CostOf(uint8_t type, uint8_t flags, size_t length, size_t open_streams);
 
   double frame_budget_ = kFrameBudget;
   absl::Duration counted_at_;

@@ -1,7 +1,10 @@
 #include "server/http/grpc_wire.h"
 
+#include <zlib.h>
+
 #include <algorithm>
 #include <charconv>
+#include <memory>
 #include <utility>
 
 #include "storage/status.h"
@@ -98,11 +101,46 @@ absl::Status MessageDeframer::Add(std::string_view bytes, size_t bytes_max) {
     bytes.remove_prefix(part);
     missing_ -= part;
     if (missing_ > 0) continue;
+    if (prefix_[0] != 0) {
+      ASSIGN_OR_RETURN(message_, Gunzip(message_, bytes_max));
+    }
     bytes_ += message_.size() + sizeof(std::string);
     messages_.push_back(std::exchange(message_, {}));
     prefix_bytes_ = 0;
   }
   return absl::OkStatus();
+}
+
+absl::StatusOr<std::string> Gunzip(std::string_view compressed, size_t bytes_max) {
+  constexpr int kGzipFormat = 16 + MAX_WBITS;
+  constexpr size_t kPartBytes = 16 << 10;
+  z_stream stream{};
+  if (inflateInit2(&stream, kGzipFormat) != Z_OK) {
+    return MakeStatus(absl::StatusCode::kResourceExhausted, "no memory to decompress a message");
+  }
+  const std::unique_ptr<z_stream, int (*)(z_stream*)> end(&stream, inflateEnd);
+  stream.next_in = reinterpret_cast<Bytef*>(const_cast<char*>(compressed.data()));
+  stream.avail_in = static_cast<uInt>(compressed.size());
+  std::string message;
+  int result = Z_OK;
+  while (result == Z_OK && message.size() <= bytes_max) {
+    const size_t before = message.size();
+    message.resize(before + kPartBytes);
+    stream.next_out = reinterpret_cast<Bytef*>(message.data() + before);
+    stream.avail_out = static_cast<uInt>(kPartBytes);
+    result = inflate(&stream, Z_NO_FLUSH);
+    message.resize(message.size() - stream.avail_out);
+  }
+  if (message.size() > bytes_max) {
+    return MakeStatus(absl::StatusCode::kResourceExhausted,
+                      "grpc: received message after decompression larger than max {}", bytes_max);
+  }
+  if (result != Z_STREAM_END) {
+    return MakeStatus(absl::StatusCode::kInternal,
+                      "cannot decompress a message: its {} bytes are not valid gzip data",
+                      compressed.size());
+  }
+  return message;
 }
 
 std::string MessageDeframer::Take() {
@@ -116,14 +154,14 @@ std::string MessageDeframer::Take() {
 }
 
 absl::Status MessageDeframer::BeginMessage(size_t bytes_max) {
-  if (prefix_[0] != 0) {
+  if (prefix_[0] != 0 && !accepts_gzip_) {
     return MakeStatus(absl::StatusCode::kInternal,
                       "a message is compressed, but the request has no grpc-encoding");
   }
   for (size_t i = 1; i < kPrefixBytes; ++i) missing_ = missing_ << 8 | prefix_[i];
   if (missing_ > bytes_max) {
     return MakeStatus(absl::StatusCode::kResourceExhausted,
-                      "received message larger than max ({} vs. {})", missing_, bytes_max);
+                      "grpc: received message larger than max ({} vs. {})", missing_, bytes_max);
   }
   message_.reserve(std::min(missing_, kReservedMax));
   return absl::OkStatus();

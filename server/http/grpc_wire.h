@@ -11,6 +11,7 @@
 #include <vector>
 
 #include "absl/status/status.h"
+#include "absl/status/statusor.h"
 #include "absl/time/time.h"
 
 namespace kv::api {
@@ -26,15 +27,22 @@ std::string PercentEncode(std::string_view text);
 
 bool IsUtf8(std::string_view text);
 
-// Precedes each message: a compression flag, which is always 0 here, and the message's length.
+// Precedes each message: a compression flag, which is 0 in responses, and the message's length.
 constexpr size_t kPrefixBytes = 5;
 using MessagePrefix = std::array<uint8_t, kPrefixBytes>;
 MessagePrefix PrefixOf(size_t message_bytes);
 
+// Fails if the bytes are not in the format of gzip or contain more than `bytes_max`.
+absl::StatusOr<std::string> Gunzip(std::string_view compressed, size_t bytes_max);
+
 // Reassembles the messages of a stream from its bytes, in whatever pieces they arrive.
 class MessageDeframer {
  public:
-  // Fails if a message is compressed or longer than `bytes_max`. No further Add may follow.
+  // The request has the header `grpc-encoding: gzip`, so its messages may be compressed.
+  void AcceptGzip() { accepts_gzip_ = true; }
+
+  // Fails if a message is longer than `bytes_max`, before or after decompression, or is compressed
+  // although the request has no encoding. No further Add may follow.
   absl::Status Add(std::string_view bytes, size_t bytes_max);
 
   // The complete messages that were not taken yet; Take returns the oldest.
@@ -47,6 +55,7 @@ class MessageDeframer {
  private:
   absl::Status BeginMessage(size_t bytes_max);
 
+  bool accepts_gzip_ = false;
   MessagePrefix prefix_{};
   size_t prefix_bytes_ = 0;  // Received. 0 again once the message is complete.
   size_t missing_ = 0;       // Bytes of `message_` that have not arrived.

@@ -130,10 +130,12 @@ bool Http1Session::FillOutput() {
   return true;
 }
 
-void Http1Session::Tick() {
-  if (stage_ != Stage::kHandling || loop_->now() < respond_by_) return;
-  Respond({503, fmt::format("no response within {}\n",
-                            absl::FormatDuration(loop_->options().handler_timeout))});
+bool Http1Session::Tick() {
+  if (stage_ == Stage::kHandling && loop_->now() >= respond_by_) {
+    Respond({503, fmt::format("no response within {}\n",
+                              absl::FormatDuration(loop_->options().handler_timeout))});
+  }
+  return true;
 }
 
 void Http1Session::Drain() {

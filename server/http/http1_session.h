@@ -25,7 +25,10 @@ class Http1Session final : public HttpSession, public std::enable_shared_from_th
   bool FillOutput() override;
   bool wants_input() const override { return stage_ == Stage::kReading; }
   bool finished() const override { return stage_ == Stage::kWriting && output_.size() == sent_; }
-  void Tick() override;
+  bool idle() const override { return stage_ == Stage::kReading; }
+  size_t bytes() const override { return input_.size() + output_.size(); }
+  bool Tick() override;
+  bool Shed() override { return false; }
   void Drain() override;
   void OnClose() override {}
 

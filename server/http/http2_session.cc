@@ -4,6 +4,7 @@
 #include <array>
 #include <utility>
 
+#include "server/http/error_text.h"
 #include "server/http/listen_url.h"
 #include "server/http/loop.h"
 #include "storage/check.h"
@@ -16,16 +17,27 @@ using absl::StatusCode;
 namespace {
 
 constexpr int32_t kWindowBytes = 1 << 20;  // Of each stream, and of the connection.
-constexpr size_t kHeaderListBytesMax = 8 << 10;
+constexpr size_t kHeaderListBytesMax = 64 << 10;
 constexpr size_t kHeaderOverhead = 32;  // Per header, as HTTP/2 counts the size of a header list.
 constexpr size_t kQueuedFramesMax = 10'000;
-constexpr uint32_t kAbandonedCallsMax = 1000;  // Per connection.
+constexpr size_t kQueuedFrameBytes = 256;        // Memory of such a frame, without its payload.
+constexpr size_t kOneHeaderBytesMax = 64 << 10;  // That nghttp2 keeps of an incomplete header.
+constexpr int kFramesPerTurn = 1000;
+// Longer error texts, such as those that repeat a part of the request, are cut. Clients refuse long
+// headers.
+constexpr size_t kStatusBytesMax = 2 << 10;
+// A call that holds at least this fraction (1/64) of its connection's memory is dropped alone. So a
+// client with large requests and many watches keeps its watches.
+constexpr int64_t kHeavyCall = 64;
+constexpr absl::Duration kReadingPause = absl::Seconds(1);  // A longer one counts as not reading.
+constexpr uint32_t kAbandonedCallsMax = 1000;               // Per connection.
 constexpr absl::Duration kFloodClosingTime = absl::Seconds(1);
 
 // Between two pings of a client that has no open calls. The value is that of etcd's server.
 constexpr absl::Duration kIdlePingTime = absl::Hours(2);
 
 constexpr std::string_view kContentType = "application/grpc";
+constexpr std::string_view kEncodings = "identity,gzip";
 
 std::string_view Text(const uint8_t* bytes, size_t size) {
   return {reinterpret_cast<const char*>(bytes), size};
@@ -48,12 +60,20 @@ std::string_view CodeText(StatusCode code) {
   return number < kCodes.size() ? kCodes[number] : "2";
 }
 
+absl::Status Shortened(const absl::Status& status) {
+  const std::string_view text = Message(status);
+  if (text.size() <= kStatusBytesMax) return status;
+  size_t size = kStatusBytesMax;
+  while (size > 0 && (text[size] & 0xC0) == 0x80) --size;  // Keeps characters of UTF-8 whole.
+  return MakeStatus(status.code(), "{}...", text.substr(0, size));
+}
+
 // The headers grpc-status and, unless it is empty, grpc-message. Messages rarely repeat, so they
 // are kept out of HPACK's table of recent headers.
 class StatusHeaders {
  public:
   explicit StatusHeaders(const absl::Status& status)
-      : message_(PercentEncode(Message(status))),
+      : message_(PercentEncode(TextForClients(status))),
         headers_{Literal("grpc-status", CodeText(status.code())),
                  Header("grpc-message", message_, NGHTTP2_NV_FLAG_NO_INDEX)},
         count_(message_.empty() ? 1 : 2) {}
@@ -97,6 +117,7 @@ struct Http2Callbacks {
       if ((frame->hd.flags & NGHTTP2_FLAG_ACK) == 0) Self(self).OnPing();
     }
     if (frame->hd.type != NGHTTP2_HEADERS && frame->hd.type != NGHTTP2_DATA) return 0;
+    Self(self).in_headers_ = false;
     Http2Call* call = CallOf(session, frame->hd.stream_id);
     if (call == nullptr) return 0;
     if (frame->hd.type == NGHTTP2_HEADERS && frame->headers.cat == NGHTTP2_HCAT_REQUEST) {
@@ -138,8 +159,8 @@ struct Http2Callbacks {
   }
 
   static ssize_t Put(nghttp2_session*, const uint8_t* bytes, size_t size, int, void* self) {
+    if (!Self(self).HasRoomFor(size)) return NGHTTP2_ERR_WOULDBLOCK;
     std::vector<uint8_t>& out = Self(self).loop_->out_buffer();
-    if (out.size() + size > out.capacity()) return NGHTTP2_ERR_WOULDBLOCK;
     out.insert(out.end(), bytes, bytes + size);
     return static_cast<ssize_t>(size);
   }
@@ -173,8 +194,9 @@ struct Http2Callbacks {
     Http2Call* found = CallOf(session, frame->hd.stream_id);
     if (found == nullptr || !found->out_.message) return NGHTTP2_ERR_TEMPORAL_CALLBACK_FAILURE;
     Http2Call& call = *found;
+    if (!Self(self).HasRoomFor(kFrameHeadBytes + size)) return NGHTTP2_ERR_WOULDBLOCK;
     std::vector<uint8_t>& out = Self(self).loop_->out_buffer();
-    if (out.size() + kFrameHeadBytes + size > out.capacity()) return NGHTTP2_ERR_WOULDBLOCK;
+    call.Progress(size);
     out.insert(out.end(), head, head + kFrameHeadBytes);
     call.framed_bytes_ = 0;
     const std::string& message = *call.out_.message;
@@ -190,7 +212,6 @@ struct Http2Callbacks {
         reinterpret_cast<const uint8_t*>(message.data()) + (call.sent_bytes_ - kPrefixBytes);
     if (size > 0) out.insert(out.end(), from, from + size);
     call.sent_bytes_ += size;
-    call.last_progress_ = Self(self).loop_->now();
     if (call.sent_bytes_ == kPrefixBytes + message.size()) Self(self).OnMessageSent(call);
     return 0;
   }
@@ -221,6 +242,9 @@ struct Http2Callbacks {
       // nghttp2's own limits are above those of FloodGuard, which tells the client the reason.
       nghttp2_option_set_max_outbound_ack(made, size_t{2} * FloodGuard::kFrameBudget);
       nghttp2_option_set_max_settings(made, 32);
+      // nghttp2 would refuse values of :authority that real clients send: Go's etcd client 3.5.0
+      // sends "#initially=[...]". The session checks the headers that it uses.
+      nghttp2_option_set_no_http_messaging(made, 1);
       nghttp2_option_set_stream_reset_rate_limit(made, uint64_t{1} << 32, uint64_t{1} << 32);
       return made;
     }();
@@ -229,11 +253,7 @@ struct Http2Callbacks {
 };
 
 Http2Session::Http2Session(HttpLoop* loop, HttpConnection* connection)
-    : loop_(loop),
-      connection_(connection),
-      local_(IsFromLoopback(connection->fd())),
-      last_input_(loop->now()),
-      flood_guard_(loop->now()) {
+    : loop_(loop), connection_(connection), last_input_(loop->now()), flood_guard_(loop->now()) {
   KV_CHECK(nghttp2_session_server_new2(&session_, Http2Callbacks::Table(), this,
                                        Http2Callbacks::Options()) == 0,
            "out of memory: cannot create an HTTP/2 session");
@@ -249,7 +269,7 @@ Http2Session::~Http2Session() { nghttp2_session_del(session_); }
 
 bool Http2Session::Receive(std::string_view bytes) {
   last_input_ = loop_->now();
-  if (!flood_guard_.AllowFrames(bytes, last_input_)) {
+  if (!flood_guard_.AllowFrames(bytes, calls_.size(), last_input_)) {
     RejectFlood("too many resets or control frames");
   }
   if (flooded_) return true;
@@ -261,6 +281,21 @@ bool Http2Session::Receive(std::string_view bytes) {
 // A client that does not read what it asked for may not ask for more.
 bool Http2Session::wants_input() const {
   return nghttp2_session_get_outbound_queue_size(session_) <= kQueuedFramesMax;
+}
+
+size_t Http2Session::bytes() const {
+  return nghttp2_session_get_outbound_queue_size(session_) * kQueuedFrameBytes +
+         (in_headers_ ? kOneHeaderBytesMax : 0);
+}
+
+bool Http2Session::FillOutput() {
+  frames_left_ = kFramesPerTurn;
+  return nghttp2_session_send(session_) == 0;
+}
+
+bool Http2Session::HasRoomFor(size_t bytes) {
+  const std::vector<uint8_t>& out = loop_->out_buffer();
+  return out.size() + bytes <= out.capacity() && frames_left_-- > 0;
 }
 
 bool Http2Session::finished() const {
@@ -290,18 +325,16 @@ void Http2Session::OnSettings() {  // The handshake is complete.
   if (!flooded_) connection_->CloseAt(absl::InfiniteDuration());
 }
 
-void Http2Session::Tick() {
+bool Http2Session::Tick() {
   const absl::Duration now = loop_->now();
   const HttpOptions& options = loop_->options();
+  bool reads = true;
   // From the back, because a call that ends may be removed.
   for (size_t i = calls_.size(); i-- > 0;) {
     Http2Call& call = *calls_[i];
-    if (!IsOverdue(call)) continue;
-    if (call.ended_) {
-      ResetStream(call);
-    } else {
-      Fail(call, MakeStatus(StatusCode::kDeadlineExceeded, "the deadline of the call has passed"));
-    }
+    if (call.out_.message && now >= call.last_progress_ + kReadingPause) reads = false;
+    const absl::Status status = CheckTime(call);
+    if (!status.ok()) Drop(call, status);
   }
   if (last_input_ > pinged_at_) awaits_pong_ = false;
   if (awaits_pong_) {
@@ -312,15 +345,65 @@ void Http2Session::Tick() {
     awaits_pong_ = true;
     SendSoon();
   }
+  return reads;
 }
 
-// Whether the call has passed its deadline, or holds memory for a client that makes no progress:
-// it neither completes its request nor takes the response.
-bool Http2Session::IsOverdue(const Http2Call& call) const {
-  if (!call.open_ || (call.ended_ && !call.out_.message)) return false;
-  if (call.deadline_at_ && loop_->now() >= *call.deadline_at_) return true;
-  const bool clients_turn = call.ended_ || !call.running_;
-  return clients_turn && loop_->now() >= call.last_progress_ + loop_->options().idle_call_timeout;
+absl::Status Http2Session::CheckTime(const Http2Call& call) const {
+  if (!call.open_) return absl::OkStatus();
+  const HttpOptions& options = loop_->options();
+  const absl::Duration now = loop_->now();
+  if (call.deadline_at_ && now >= *call.deadline_at_) {
+    return MakeStatus(StatusCode::kDeadlineExceeded, "the deadline of the call has passed");
+  }
+  const bool sends = !call.ended_ && (!call.running_ || call.in_.within_message());
+  if (sends && now >= call.last_progress_ + options.idle_call_timeout) {
+    return MakeStatus(StatusCode::kDeadlineExceeded,
+                      "the server received only a part of the request within {}",
+                      absl::FormatDuration(options.idle_call_timeout));
+  }
+  const bool reads = call.ended_ || call.out_.message;
+  const absl::Duration timeout =
+      call.ended_ ? options.idle_call_timeout : options.unread_stream_timeout;
+  if (reads && now >= call.last_progress_ + timeout) {
+    return MakeStatus(StatusCode::kDeadlineExceeded, "the client did not read the response for {}",
+                      absl::FormatDuration(timeout));
+  }
+  return absl::OkStatus();
+}
+
+void Http2Session::Drop(Http2Call& call, const absl::Status& status) {
+  if (call.ended_) {
+    ResetStream(call);
+  } else {
+    Fail(call, status);
+  }
+}
+
+bool Http2Session::Shed() {
+  if (flooded_) return false;
+  Http2Call* heaviest = nullptr;
+  int64_t dropped_bytes = 0;  // Their services are about to free them.
+  for (const auto& call : calls_) {
+    if (call->cancelled_) {
+      dropped_bytes += call->bytes();
+    } else if (heaviest == nullptr || call->bytes() > heaviest->bytes()) {
+      heaviest = call.get();
+    }
+  }
+  const int64_t bytes = connection_->memory()->bytes();
+  if (heaviest != nullptr && heaviest->bytes() >= bytes / kHeavyCall) {
+    // A running write may have been done, as after a deadline. Not UNAVAILABLE: etcd's clients
+    // would repeat a read at once.
+    Drop(*heaviest,
+         MakeStatus(
+             heaviest->running_ ? StatusCode::kDeadlineExceeded : StatusCode::kResourceExhausted,
+             "the server has no memory left for clients, and this request holds the most, "
+             "{} bytes; ask for less at a time",
+             heaviest->bytes()));
+  } else if (dropped_bytes < bytes / 2) {
+    RejectFlood("the server has no memory left for clients, and this connection holds the most");
+  }
+  return true;
 }
 
 void Http2Session::OnPing() {
@@ -330,6 +413,7 @@ void Http2Session::OnPing() {
 }
 
 void Http2Session::OnBeginHeaders(int32_t stream) {
+  in_headers_ = true;
   if (draining_) return;
   // Calls count until their service has ended, so that a client cannot pass the limit by resetting
   // streams.
@@ -338,9 +422,10 @@ void Http2Session::OnBeginHeaders(int32_t stream) {
     nghttp2_submit_rst_stream(session_, NGHTTP2_FLAG_NONE, stream, NGHTTP2_REFUSED_STREAM);
     return;
   }
-  auto call = std::make_shared<Http2Call>(loop_, this, stream);
+  auto call = std::make_shared<Http2Call>(loop_, this, stream, connection_->memory());
   call->index_ = calls_.size();
-  call->call_.local = local_;
+  call->call_.local = connection_->peer().local;
+  call->call_.connection = {.address = connection_->peer().address, .session = this};
   call->last_progress_ = loop_->now();
   nghttp2_session_set_stream_user_data(session_, stream, call.get());
   call->Recount();
@@ -370,7 +455,14 @@ void Http2Session::OnHeader(Http2Call& call, std::string_view name, std::string_
       call.refusal_ = MakeStatus(StatusCode::kInternal, "malformed grpc-timeout: {}", value);
     }
   } else if (name == "grpc-encoding") {
-    call.is_encoded_ = value != "identity";
+    if (value == "gzip") {
+      call.in_.AcceptGzip();
+    } else if (value != "identity") {
+      call.refusal_ = MakeStatus(StatusCode::kUnimplemented,
+                                 "this server cannot decompress messages with grpc-encoding {}; "
+                                 "it accepts {}",
+                                 value, kEncodings);
+    }
   } else if (name == "hasleader") {
     call.call_.require_leader = value == "true";
   } else if (name == "token") {
@@ -388,34 +480,27 @@ void Http2Session::OnHeaders(Http2Call& call) {
   }
   if (!call.is_post_) return SubmitHttpError(call, "405");
   if (!call.is_grpc_) return SubmitHttpError(call, "415");
-  if (!call.refusal_.ok()) return Fail(call, call.refusal_);
-  if (call.is_encoded_) {
-    return Fail(call, MakeStatus(StatusCode::kUnimplemented,
-                                 "this server takes messages without compression only"));
-  }
-  if (loop_->full()) {
-    return Fail(call, MakeStatus(StatusCode::kResourceExhausted,
-                                 "the server has no memory left for requests; try again later"));
+  if (!call.refusal_.ok()) return Fail(call, std::exchange(call.refusal_, absl::OkStatus()));
+  if (call.method_ == nullptr) {
+    return Fail(call, MakeStatus(StatusCode::kUnimplemented, "the request has no :path"));
   }
   if (call.method_->takes_stream) Start(call, {});
 }
 
 void Http2Session::OnData(Http2Call& call, std::string_view bytes) {
   if (call.ended_) return;
-  call.last_progress_ = loop_->now();
-  if (loop_->full()) {
-    return Fail(call, MakeStatus(StatusCode::kResourceExhausted,
-                                 "the server has no memory left for requests; try again later"));
+  // The first bytes of a message on an idle stream.
+  if (call.running_ && !call.in_.within_message() && !call.out_.message) {
+    call.last_progress_ = loop_->now();
   }
+  call.Progress(bytes.size());
   absl::Status status = call.in_.Add(bytes, loop_->options().message_bytes_max);
   if (status.ok() && !call.method_->takes_stream &&
       call.in_.count() + (call.in_.within_message() ? 1 : 0) > 1) {
     status = MakeStatus(StatusCode::kUnimplemented, "this method takes one message, not several");
   }
   if (!status.ok()) return Fail(call, status);
-  if (call.next_ && call.in_.count() > 0) {
-    loop_->Defer(std::exchange(call.next_, nullptr), call.in_.Take());
-  }
+  if (call.next_ && call.in_.count() > 0) PassMessage(call, std::exchange(call.next_, nullptr));
   call.Recount();
 }
 
@@ -429,8 +514,16 @@ void Http2Session::OnEndOfStream(Http2Call& call) {
   } else if (call.in_.count() == 0) {
     Fail(call, MakeStatus(StatusCode::kUnimplemented, "this method takes one message, not none"));
   } else {
-    Start(call, call.in_.Take());
+    std::string message = call.in_.Take();
+    call.request_bytes_ = message.size();
+    Start(call, std::move(message));
   }
+}
+
+void Http2Session::PassMessage(Http2Call& call, Http2Call::Next next) {
+  std::string message = call.in_.Take();
+  call.request_bytes_ = message.size();
+  loop_->Defer(std::move(next), std::move(message));
 }
 
 void Http2Session::Start(Http2Call& call, std::string message) {
@@ -441,6 +534,7 @@ void Http2Session::Start(Http2Call& call, std::string message) {
   const std::shared_ptr<Http2Call> self = call.shared_from_this();
   call.call_.client_waits =
       ClientWaits(std::shared_ptr<const std::atomic<bool>>(self, &call.cancelled_));
+  call.call_.memory = std::shared_ptr<CallMemory>(self, &call.memory_);
   call.method_->start(self, std::move(message));
 }
 
@@ -457,11 +551,12 @@ void Http2Session::Deliver(Http2Call& call, Outgoing outgoing) {
     return;
   }
   call.ended_ = ends;
+  if (ends) outgoing.status = Shortened(*outgoing.status);
+  call.last_progress_ = loop_->now();
   if (outgoing.message) {
     KV_CHECK(!call.out_.message, "a service wrote a message before the previous one was sent");
     call.out_ = std::move(outgoing);
     call.sent_bytes_ = 0;
-    call.last_progress_ = loop_->now();
     SubmitHeaders(call);
   } else if (ends) {
     SubmitStatus(call, *outgoing.status);
@@ -484,6 +579,7 @@ void Http2Session::SubmitHeaders(Http2Call& call) {
 
 void Http2Session::SubmitStatus(Http2Call& call, const absl::Status& status) {
   call.out_.status = status;
+  call.status_bytes_ = 2 * Message(status).size();  // It is copied into the headers.
   if (call.headers_sent_) {
     nghttp2_session_resume_data(session_, call.stream_);
     return;
@@ -492,7 +588,9 @@ void Http2Session::SubmitStatus(Http2Call& call, const absl::Status& status) {
   const StatusHeaders end(status);
   std::vector<nghttp2_nv> headers = {Literal(":status", "200"),
                                      Literal("content-type", kContentType)};
-  if (call.is_encoded_) headers.push_back(Literal("grpc-accept-encoding", "identity"));
+  if (status.code() == StatusCode::kUnimplemented) {
+    headers.push_back(Literal("grpc-accept-encoding", kEncodings));
+  }
   headers.insert(headers.end(), end.data(), end.data() + end.size());
   nghttp2_submit_response(session_, call.stream_, headers.data(), headers.size(), nullptr);
 }
@@ -506,16 +604,24 @@ void Http2Session::SubmitHttpError(Http2Call& call, std::string_view code) {
 
 void Http2Session::Fail(Http2Call& call, const absl::Status& status) {
   if (std::exchange(call.ended_, true)) return;
-  // A part of a message has been sent. No status can follow it.
-  if (call.sent_bytes_ > 0 || call.framed_bytes_ > 0) return ResetStream(call);
+  call.last_progress_ = loop_->now();
+  // No status can follow a part of a message, or pass a window that the client keeps closed.
+  const bool blocked = call.headers_sent_ &&
+                       (nghttp2_session_get_remote_window_size(session_) <= 0 ||
+                        nghttp2_session_get_stream_remote_window_size(session_, call.stream_) <= 0);
+  if (call.sent_bytes_ > 0 || call.framed_bytes_ > 0 || blocked) return ResetStream(call);
   Cancel(call);
-  SubmitStatus(call, status);
+  SubmitStatus(call, Shortened(status));
   call.Recount();
   SendSoon();
 }
 
 void Http2Session::ResetStream(Http2Call& call) {
   Cancel(call);
+  // The stream stays open until the socket takes the frame. CheckTime must not add one at each
+  // tick.
+  call.deadline_at_.reset();
+  call.last_progress_ = loop_->now();
   nghttp2_submit_rst_stream(session_, NGHTTP2_FLAG_NONE, call.stream_, NGHTTP2_CANCEL);
   call.Recount();
   SendSoon();
@@ -564,7 +670,6 @@ void Http2Session::OnClose() {
 
 void Http2Session::OnMessageSent(Http2Call& call) {
   call.out_.message.reset();
-  call.out_.hold = nullptr;
   call.sent_bytes_ = 0;
   if (call.out_.ready) loop_->Defer(std::exchange(call.out_.ready, nullptr), true);
   call.Recount();
@@ -573,7 +678,7 @@ void Http2Session::OnMessageSent(Http2Call& call) {
 void Http2Session::Read(Http2Call& call, Http2Call::Next next) {
   KV_CHECK(!call.next_, "a service began a read before its previous one was answered");
   if (call.in_.count() > 0) {
-    loop_->Defer(std::move(next), call.in_.Take());
+    PassMessage(call, std::move(next));
     call.Recount();
     OpenWindow(call);
     SendSoon();

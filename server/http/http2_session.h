@@ -25,10 +25,13 @@ class Http2Session final : public HttpSession {
   Http2Session& operator=(const Http2Session&) = delete;
 
   bool Receive(std::string_view bytes) override;
-  bool FillOutput() override { return nghttp2_session_send(session_) == 0; }
+  bool FillOutput() override;
   bool wants_input() const override;
+  size_t bytes() const override;
   bool finished() const override;
-  void Tick() override;
+  bool idle() const override { return calls_.empty(); }
+  bool Tick() override;
+  bool Shed() override;
   void Drain() override;
   void OnClose() override;
 
@@ -45,6 +48,7 @@ class Http2Session final : public HttpSession {
   void OnPing();
   // Sends GOAWAY with ENHANCE_YOUR_CALM and the reason. The connection closes soon after.
   void RejectFlood(std::string_view reason);
+  bool HasRoomFor(size_t bytes);  // In the output. Counts a frame.
 
   // The steps of a call, in order.
   void OnBeginHeaders(int32_t stream);
@@ -53,13 +57,17 @@ class Http2Session final : public HttpSession {
   void OnData(Http2Call& call, std::string_view bytes);
   void OnEndOfStream(Http2Call& call);
   void Start(Http2Call& call, std::string message);
+  void PassMessage(Http2Call& call, Http2Call::Next next);
   void SubmitHeaders(Http2Call& call);
   void SubmitStatus(Http2Call& call, const absl::Status& status);
   void SubmitHttpError(Http2Call& call, std::string_view code);
   void OnMessageSent(Http2Call& call);
   void OnStreamClose(Http2Call& call);
 
-  bool IsOverdue(const Http2Call& call) const;
+  // Fails if the call has passed its deadline, or if it waits too long for its client.
+  absl::Status CheckTime(const Http2Call& call) const;
+  // Ends the call for the client, with this status if one can still be sent.
+  void Drop(Http2Call& call, const absl::Status& status);
   void ResetStream(Http2Call& call);  // Ends a call in the middle of a message.
   void Cancel(Http2Call& call);       // Tells the service that the client is gone.
   void Remove(Http2Call& call);
@@ -68,14 +76,15 @@ class Http2Session final : public HttpSession {
 
   HttpLoop* const loop_;
   HttpConnection* const connection_;
-  const bool local_;  // The client is on this machine.
   nghttp2_session* session_ = nullptr;
   // Calls whose stream is open or whose service is running.
   std::vector<std::shared_ptr<Http2Call>> calls_;
   uint32_t running_calls_ = 0;
   uint32_t abandoned_calls_ = 0;  // Running, but the client has reset the stream.
   bool draining_ = false;
-  bool flooded_ = false;  // Further input is dropped.
+  bool flooded_ = false;     // Further input is dropped.
+  int frames_left_ = 0;      // Of this turn's output.
+  bool in_headers_ = false;  // A header block is incomplete.
 
   absl::Duration last_input_;
   absl::Duration pinged_at_;  // When the server last sent a ping.

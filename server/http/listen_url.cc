@@ -3,6 +3,9 @@
 #include <netdb.h>
 #include <netinet/in.h>
 #include <sys/socket.h>
+#include <sys/stat.h>
+#include <sys/un.h>
+#include <unistd.h>
 
 #include <cerrno>
 #include <cstring>
@@ -20,14 +23,6 @@ constexpr int kBacklog = 1024;
 struct FreeAddresses {
   void operator()(addrinfo* list) const { freeaddrinfo(list); }
 };
-
-void SetPort(sockaddr* address, uint16_t port) {
-  if (address->sa_family == AF_INET6) {
-    reinterpret_cast<sockaddr_in6*>(address)->sin6_port = htons(port);
-  } else {
-    reinterpret_cast<sockaddr_in*>(address)->sin_port = htons(port);
-  }
-}
 
 uint16_t PortOf(int socket) {
   sockaddr_storage address{};
@@ -54,16 +49,54 @@ int Listen(const addrinfo& address, std::vector<Descriptor>* sockets) {
 bool IsAbsent(int error) { return error == EAFNOSUPPORT || error == EADDRNOTAVAIL; }
 
 absl::Status CannotListen(const Url& url, int error) {
-  const char* advice = error == EADDRINUSE
-                           ? "; another process has this port: stop it, or choose another port"
-                       : error == EADDRNOTAVAIL ? "; this machine has no such address"
-                       : error == EACCES        ? "; ports below 1024 need privileges"
-                                                : "";
-  return MakeStatus(absl::StatusCode::kUnavailable, "cannot listen on http://{}: {}{}",
-                    url.HostPort(), std::strerror(error), advice);
+  const char* advice =
+      error == EADDRINUSE      ? "; another process has this port: stop it, or choose another port"
+      : error == EADDRNOTAVAIL ? "; this machine has no such address"
+      : error == EACCES && url.scheme != Url::Scheme::kUnix ? "; ports below 1024 need privileges"
+                                                            : "";
+  return MakeStatus(absl::StatusCode::kUnavailable, "cannot listen on {}: {}{}", url.Text(),
+                    std::strerror(error), advice);
+}
+
+absl::StatusOr<Listeners> OpenUnixSocket(const Url& url) {
+  sockaddr_un path{.sun_family = AF_UNIX, .sun_path = {}};
+  if (url.host.size() >= sizeof path.sun_path) return CannotListen(url, ENAMETOOLONG);
+  url.host.copy(path.sun_path, sizeof path.sun_path - 1);
+  const auto* address = reinterpret_cast<const sockaddr*>(&path);
+  const auto open = [] { return socket(AF_UNIX, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0); };
+  const Descriptor probe(open());
+  struct stat file{};
+  if (lstat(path.sun_path, &file) == 0) {
+    const bool left_behind = S_ISSOCK(file.st_mode) &&
+                             connect(probe.get(), address, sizeof path) != 0 &&
+                             errno == ECONNREFUSED;
+    if (!left_behind) {
+      return MakeStatus(
+          absl::StatusCode::kUnavailable,
+          "cannot listen on {}: the file exists, and another process uses it or it is "
+          "no socket; stop that process, or choose another path",
+          url.Text());
+    }
+    unlink(path.sun_path);
+  }
+  Descriptor listener(open());
+  if (bind(listener.get(), address, sizeof path) != 0 || listen(listener.get(), kBacklog) != 0) {
+    return CannotListen(url, errno);
+  }
+  Listeners listeners;
+  listeners.sockets.push_back(std::move(listener));
+  return listeners;
 }
 
 }  // namespace
+
+void SetPort(sockaddr* address, uint16_t port) {
+  if (address->sa_family == AF_INET6) {
+    reinterpret_cast<sockaddr_in6*>(address)->sin6_port = htons(port);
+  } else {
+    reinterpret_cast<sockaddr_in*>(address)->sin_port = htons(port);
+  }
+}
 
 absl::StatusOr<Url> ParseListenUrl(std::string_view text) {
   if (text.starts_with("https://")) {
@@ -72,15 +105,19 @@ absl::StatusOr<Url> ParseListenUrl(std::string_view text) {
                       "keep the port within a trusted network",
                       text);
   }
-  absl::StatusOr<Url> url = ParseUrl(text, 0);
-  if (url.ok() && url->scheme == Url::Scheme::kHttp) return url;
-  return MakeStatus(absl::StatusCode::kInvalidArgument,
-                    "cannot listen on {}: a URL to listen on is http://HOST:PORT, for example "
-                    "http://127.0.0.1:2379",
-                    text);
+  absl::StatusOr<Url> url = ParseClientUrl(text, 0);
+  if (url.ok() && (url->scheme == Url::Scheme::kHttp || url->scheme == Url::Scheme::kUnix)) {
+    return url;
+  }
+  return MakeStatus(
+      absl::StatusCode::kInvalidArgument,
+      "cannot listen on {}: a URL to listen on is http://HOST:PORT or unix:///PATH, for example "
+      "http://127.0.0.1:2379",
+      text);
 }
 
 absl::StatusOr<Listeners> OpenListeners(const Url& url) {
+  if (url.scheme == Url::Scheme::kUnix) return OpenUnixSocket(url);
   addrinfo hints{};
   hints.ai_socktype = SOCK_STREAM;
   hints.ai_flags = AI_PASSIVE;
@@ -111,16 +148,20 @@ absl::StatusOr<Listeners> OpenListeners(const Url& url) {
   return listeners;
 }
 
-bool IsFromLoopback(int socket) {
+Peer PeerOf(int socket) {
   sockaddr_storage address{};
   socklen_t length = sizeof address;
-  if (getpeername(socket, reinterpret_cast<sockaddr*>(&address), &length) != 0) return false;
+  if (getpeername(socket, reinterpret_cast<sockaddr*>(&address), &length) != 0) return {};
   if (address.ss_family == AF_INET6) {
-    return IN6_IS_ADDR_LOOPBACK(&reinterpret_cast<sockaddr_in6*>(&address)->sin6_addr);
+    const in6_addr& host = reinterpret_cast<sockaddr_in6*>(&address)->sin6_addr;
+    Peer peer{.address = 0, .local = IN6_IS_ADDR_LOOPBACK(&host)};
+    std::memcpy(&peer.address, host.s6_addr, sizeof peer.address);
+    return peer;
   }
+  if (address.ss_family != AF_INET) return {.address = 0, .local = address.ss_family == AF_UNIX};
   constexpr uint32_t kLoopbackNet = 127;
-  return address.ss_family == AF_INET &&
-         ntohl(reinterpret_cast<sockaddr_in*>(&address)->sin_addr.s_addr) >> 24 == kLoopbackNet;
+  const uint32_t host = ntohl(reinterpret_cast<sockaddr_in*>(&address)->sin_addr.s_addr);
+  return {.address = host, .local = host >> 24 == kLoopbackNet};
 }
 
 absl::Status CheckListenUrls(const std::vector<std::string>& urls) {

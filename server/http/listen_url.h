@@ -1,30 +1,40 @@
 // Opens the listening sockets for URLs of the command line.
 #pragma once
 
+#include <sys/socket.h>
+
 #include <cstdint>
 #include <string>
 #include <string_view>
 #include <vector>
 
 #include "absl/status/statusor.h"
-#include "server/http/descriptor.h"
+#include "storage/descriptor.h"
 #include "storage/url.h"
 
 namespace kv::api {
 
-// Parses http://host:port. Fails for anything else, also for https. Port 0 lets the system choose.
+// Parses http://host:port or unix:///path. Fails for anything else, also for https. Port 0 lets the
+// system choose.
 absl::StatusOr<Url> ParseListenUrl(std::string_view text);
 
+void SetPort(sockaddr* address, uint16_t port);  // Of an IPv4 or IPv6 address.
+
 // Sockets that listen on all addresses of `url.host`. They do not block and share no port with
-// other processes. If the port is 0, all get the port that the kernel chose for the first.
+// other processes. If the port is 0, all get the port that the kernel chose for the first. A Unix
+// socket replaces the file that a process left behind, but not that of a running one.
 struct Listeners {
   std::vector<Descriptor> sockets;
   uint16_t port = 0;
 };
 absl::StatusOr<Listeners> OpenListeners(const Url& url);
 
-// Whether the peer of a connected socket has a loopback address.
-bool IsFromLoopback(int socket);
+// The client of a connected socket.
+struct Peer {
+  uint64_t address = 0;  // An IPv4 address, the network (/64) of an IPv6 address, or 0.
+  bool local = false;    // On this machine, over a loopback address.
+};
+Peer PeerOf(int socket);
 
 // Opens the listening sockets and closes them again: an early check for ports that are in use.
 absl::Status CheckListenUrls(const std::vector<std::string>& urls);

@@ -1,23 +1,35 @@
 #include "server/http/loop.h"
 
+#include <fmt/format.h>
+#include <fmt/ranges.h>
 #include <netinet/in.h>
 #include <netinet/tcp.h>
+#include <spdlog/spdlog.h>
 #include <sys/epoll.h>
 #include <sys/socket.h>
 #include <unistd.h>
 
 #include <algorithm>
 #include <array>
+#include <atomic>
 #include <cerrno>
+#include <cstring>
+#include <unordered_map>
 
 #include "server/http/connection.h"
 
 namespace kv::api {
 namespace {
 
-constexpr size_t kInBytes = 64 << 10;
+constexpr size_t kInBytes = 16 << 10;
 constexpr size_t kOutBytes = 256 << 10;
 constexpr absl::Duration kStoppingTick = absl::Milliseconds(20);
+constexpr absl::Duration kBusyShare = absl::Milliseconds(5);  // Of a turn, for busy connections.
+constexpr absl::Duration kReportEvery = absl::Minutes(1);
+
+// Of all loops of the process.
+std::atomic<int> open_connections = 0;
+std::atomic<uint64_t> shortages = 0;
 
 // Time limits are checked once per tick, so a client may overrun the shortest by a sixteenth.
 absl::Duration TickOf(const HttpOptions& options) {
@@ -29,7 +41,7 @@ absl::Duration TickOf(const HttpOptions& options) {
 
 }  // namespace
 
-thread_local const LoopQueue* LoopQueue::current = nullptr;
+uint64_t DescriptorShortages() { return shortages.load(std::memory_order_relaxed); }
 
 template <typename Add>
 void LoopQueue::PostAndWake(Add add) {
@@ -37,12 +49,35 @@ void LoopQueue::PostAndWake(Add add) {
     MutexLock lock(mutex_);
     if (closed_) return;
     add(items_);
+    if (!asleep_) return;
+  }
+  if (!Turn::Owe(shared_from_this())) Wake();
+}
+
+void LoopQueue::Wake() {
+  {
+    MutexLock lock(mutex_);
     if (!std::exchange(asleep_, false)) return;
   }
   const uint64_t one = 1;
   // The write fails only if the counter is at its maximum, which takes 2^64 posts. epoll reports
   // each write (EPOLLET), so the loop never reads the counter.
   [[maybe_unused]] const ssize_t written = write(wake_.get(), &one, sizeof one);
+}
+
+void LoopQueue::Enter() {
+  running_.Lock();
+  MutexLock lock(mutex_);
+  asleep_ = false;
+}
+
+void LoopQueue::Leave() { running_.Unlock(); }
+
+void LoopQueue::RunOrWake() {
+  if (!running_.TryLock()) return Wake();
+  const bool more = loop_ != nullptr && loop_->RunForOthers();
+  running_.Unlock();
+  if (more) Wake();
 }
 
 void LoopQueue::Post(Task task) {
@@ -62,7 +97,6 @@ bool LoopQueue::PrepareToSleep() {
 
 void LoopQueue::Take(Items* items) {
   MutexLock lock(mutex_);
-  asleep_ = false;
   std::swap(*items, items_);
 }
 
@@ -74,12 +108,12 @@ void LoopQueue::Close() {
 }
 
 HttpLoop::HttpLoop(Runtime* runtime, const HttpOptions& options, const RpcMethods* methods,
-                   const HttpRoutes* routes)
+                   const HttpRoutes* routes, std::shared_ptr<MemoryBudget> budget)
     : runtime_(runtime),
       options_(options),
       methods_(methods),
       routes_(routes),
-      held_bytes_max_(options.memory_bytes_max / static_cast<size_t>(options.loops)),
+      budget_(std::move(budget)),
       tick_(TickOf(options)),
       epoll_(epoll_create1(EPOLL_CLOEXEC)),
       in_buffer_(kInBytes) {
@@ -101,15 +135,46 @@ void HttpLoop::Start(std::vector<Descriptor> listeners, OnAccept on_accept) {
 void HttpLoop::Adopt(Descriptor socket) {
   queue_->Post([this, socket = std::move(socket)]() mutable {
     if (stopping_) return;
-    if (connections_.size() >= options_.connections_max) RemoveClosed();
-    if (connections_.size() >= options_.connections_max) connections_.front()->Close();
+    MakeRoom();
     const int on = 1;
     setsockopt(socket.get(), IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);
     const int fd = socket.get();
     connections_.push_back(std::make_unique<HttpConnection>(this, std::move(socket)));
+    ++open_connections;
     epoll_event event{.events = EPOLLIN, .data = {.ptr = connections_.back().get()}};
     epoll_ctl(epoll_.get(), EPOLL_CTL_ADD, fd, &event);
   });
+}
+
+void HttpLoop::MakeRoom() {
+  // A server with a limit of its own, such as that of the admin port, is not there to make room for
+  // clients.
+  const auto is_full = [this] {
+    return options_.connections_max != SIZE_MAX ? connections_.size() >= options_.connections_max
+                                                : open_connections >= descriptors_.clients;
+  };
+  if (is_full()) RemoveClosed();
+  if (!is_full() || connections_.empty()) return;
+  // Close one of those that no client needs now. Of these, the larger group loses. So silent
+  // connections do not push out clients that pause, and clients that pause do not push out a new
+  // one that is about to send its first request. Within the group, the address with the most
+  // connections loses its oldest.
+  using Use = HttpConnection::Use;
+  const auto use = [](const auto& connection) { return connection->use(); };
+  const auto silent = std::ranges::count(connections_, Use::kSilent, use);
+  const auto idle = std::ranges::count(connections_, Use::kIdle, use);
+  const Use loses = silent > idle ? Use::kSilent : idle > 0 ? Use::kIdle : Use::kBusy;
+  std::unordered_map<uint64_t, int> counts;
+  HttpConnection* closed = nullptr;
+  for (const auto& connection : connections_) {
+    if (connection->use() == loses) ++counts[connection->peer().address];
+  }
+  for (const auto& connection : connections_) {
+    if (connection->use() != loses) continue;
+    const int count = counts[connection->peer().address];
+    if (closed == nullptr || count > counts[closed->peer().address]) closed = connection.get();
+  }
+  closed->Close();
 }
 
 void HttpLoop::BeginStop(absl::Duration grace) {
@@ -125,21 +190,39 @@ void HttpLoop::Stop(absl::Duration grace) {
 }
 
 void HttpLoop::Run() {
-  queue_->SetCurrent();
+  queue_->Enter();
+  queue_->Open(this);
   next_tick_ = runtime_->Uptime();
   while (!stopping_ || !connections_.empty() || running_calls_ > 0) {
+    Turn turn;
     Wait();
+    turn.Finish();  // Other loops need not wait until this one has sent everything.
+    ContinueBusy();
     RunQueued();
     if (now_ >= next_tick_) Tick();
     RunDeferredAndSend();
+    turn.Finish();
+    RunDeferredAndSend();  // Requests that waited for nothing have their responses now.
     if (stopping_ && now_ >= stop_at_) {
       for (const auto& connection : connections_) connection->Close();
       RunDeferredAndSend();
     }
     if (has_closed_) RemoveClosed();
+    removed_.clear();
   }
   RunDeferredAndSend();
+  queue_->Open(nullptr);
   queue_->Close();
+  queue_->Leave();
+}
+
+bool HttpLoop::RunForOthers() {
+  const bool was_empty = connections_.empty();
+  now_ = runtime_->Uptime();
+  RunQueued();
+  RunDeferredAndSend();
+  return !busy_.empty() || has_closed_ || !removed_.empty() || stopping_ ||
+         (was_empty && !connections_.empty());
 }
 
 void HttpLoop::Wait() {
@@ -150,9 +233,13 @@ void HttpLoop::Wait() {
         (stopping_ ? std::min(next_tick_, stop_at_) : next_tick_) - runtime_->Uptime();
     timeout = static_cast<int>(absl::ToInt64Milliseconds(std::max(left, absl::ZeroDuration()))) + 1;
   }
-  if (!sending_.empty() || !queue_->PrepareToSleep()) timeout = 0;
+  // Loops that ran at the end of the turn may have answered requests.
+  const bool has_work = !busy_.empty() || !deferred_.empty() || !sending_.empty();
+  if (has_work || !queue_->PrepareToSleep()) timeout = 0;
+  queue_->Leave();
   const int ready =
       epoll_wait(epoll_.get(), events.data(), static_cast<int>(events.size()), timeout);
+  queue_->Enter();
   now_ = runtime_->Uptime();
   for (int i = 0; i < ready; ++i) {
     const epoll_event& event = events[static_cast<size_t>(i)];
@@ -165,27 +252,53 @@ void HttpLoop::Wait() {
 }
 
 void HttpLoop::Accept(int listener) {
-  for (;;) {
+  while (true) {
     Descriptor socket(accept4(listener, nullptr, nullptr, SOCK_NONBLOCK | SOCK_CLOEXEC));
-    if (socket.get() >= 0) {
-      on_accept_(std::move(socket));
-      continue;
+    if (socket.get() < 0) {
+      if (errno == ECONNABORTED || errno == EINTR) continue;
+      if (errno == EAGAIN) return;
+      ReportShortage(std::strerror(errno));
+      return PauseAccepting();
     }
-    // The process is out of file descriptors or memory. The client stays in the kernel's backlog.
-    // An immediate retry would spin.
-    if (errno != EAGAIN && errno != ECONNABORTED && errno != EINTR && now_ >= accept_again_at_) {
-      accept_again_at_ = now_ + absl::Milliseconds(100);
-      next_tick_ = std::min(next_tick_, accept_again_at_);
-      SetAccepting(false);
+    if (open_connections >= descriptors_.clients) {
+      ReportShortage(fmt::format("{} are open", open_connections.load()));
     }
-    if (errno != ECONNABORTED && errno != EINTR) return;
+    on_accept_(std::move(socket));
   }
+}
+
+// The process is out of file descriptors or memory. Clients wait in the kernel's queue. An
+// immediate retry would spin.
+void HttpLoop::PauseAccepting() {
+  if (now_ < accept_again_at_) return;
+  accept_again_at_ = now_ + absl::Milliseconds(100);
+  next_tick_ = std::min(next_tick_, accept_again_at_);
+  SetAccepting(false);
+}
+
+void HttpLoop::ReportShortage(std::string_view what) {
+  shortages.fetch_add(1, std::memory_order_relaxed);
+  if (now_ - shortage_reported_ < kReportEvery) return;
+  shortage_reported_ = now_;
+  spdlog::warn(
+      "too many connections on {}: {}; connections without requests are closed for new ones; raise "
+      "the limit of open files (ulimit -n, or LimitNOFILE in a systemd unit)",
+      fmt::join(options_.listen_urls, ","), what);
 }
 
 void HttpLoop::SetAccepting(bool on) {
   for (const Descriptor& listener : listeners_) {
     epoll_event event{.events = EPOLLIN, .data = {.ptr = this}};
     epoll_ctl(epoll_.get(), on ? EPOLL_CTL_ADD : EPOLL_CTL_DEL, listener.get(), &event);
+  }
+}
+
+void HttpLoop::ContinueBusy() {
+  const absl::Duration began = Clock();
+  for (size_t left = busy_.size(); left > 0 && Clock() - began < kBusyShare; --left) {
+    HttpConnection* const connection = busy_.front();
+    busy_.pop_front();
+    connection->Continue();
   }
 }
 
@@ -197,18 +310,15 @@ void HttpLoop::RunQueued() {
   queued_.outgoing.clear();
 }
 
-// Returns when nothing is deferred and the sockets have taken all that they can in this turn.
+// Returns when nothing is deferred and each connection has sent what it can in this turn.
 void HttpLoop::RunDeferredAndSend() {
   while (!deferred_.empty() || !sending_.empty()) {
     for (auto& task : std::exchange(deferred_, {})) std::move(task)();
     if (!deferred_.empty()) continue;
     std::swap(sending_now_, sending_);
-    for (HttpConnection* connection : sending_now_) {
-      if (!connection->Send()) sending_next_turn_.push_back(connection);
-    }
+    for (HttpConnection* connection : sending_now_) connection->Send();
     sending_now_.clear();
   }
-  std::swap(sending_, sending_next_turn_);
 }
 
 void HttpLoop::Tick() {
@@ -216,7 +326,13 @@ void HttpLoop::Tick() {
     accept_again_at_ = absl::ZeroDuration();
     SetAccepting(true);
   }
-  for (const auto& connection : connections_) connection->Tick();
+  // Connections with many open streams take long. The rest gets its tick in the next turns.
+  const absl::Duration began = Clock();
+  while (ticked_ < connections_.size()) {
+    connections_[ticked_++]->Tick();
+    if (ShareIsUsed(began)) return;
+  }
+  ticked_ = 0;
   next_tick_ = now_ + (stopping_ ? kStoppingTick : tick_);
 }
 
@@ -227,8 +343,13 @@ void HttpLoop::SetEvents(HttpConnection* connection, uint32_t events) const {
 
 void HttpLoop::RemoveClosed() {
   has_closed_ = false;
-  std::erase_if(sending_, [](const auto* connection) { return connection->closed(); });
-  std::erase_if(connections_, [](const auto& connection) { return connection->closed(); });
+  const auto closed = [](const auto& connection) { return connection->closed(); };
+  std::erase_if(busy_, closed);
+  std::erase_if(sending_, closed);
+  for (auto& connection : connections_) {
+    if (connection->closed()) removed_.push_back(std::move(connection));
+  }
+  open_connections -= static_cast<int>(std::erase(connections_, nullptr));
 }
 
 }  // namespace kv::api

@@ -1,15 +1,19 @@
 // One thread of an HTTP server: an epoll loop over the connections that belong to it.
 //
 // Each turn of the loop reads and dispatches what the sockets received, runs what other threads
-// have queued, and then sends all output of each connection at once.
+// have queued, and then sends all output of each connection at once. A connection with more work
+// than fits into its share of a turn is busy. Busy connections wait in a queue, and all together
+// get a few milliseconds of each turn. So they do not delay the others, however many they are.
 #pragma once
 
 #include <sys/eventfd.h>
 
 #include <cstddef>
 #include <cstdint>
+#include <deque>
 #include <functional>
 #include <memory>
+#include <string_view>
 #include <utility>
 #include <vector>
 
@@ -17,9 +21,12 @@
 #include "absl/functional/any_invocable.h"
 #include "absl/time/time.h"
 #include "server/http/call.h"
-#include "server/http/descriptor.h"
+#include "server/http/client_memory.h"
 #include "server/http/server.h"
 #include "server/replica/runtime.h"
+#include "server/replica/turn.h"
+#include "storage/descriptor.h"
+#include "storage/descriptors.h"
 #include "storage/mutex.h"
 
 namespace kv::api {
@@ -27,8 +34,9 @@ namespace kv::api {
 class HttpConnection;
 
 // Tasks and responses from other threads for a loop. Thread-safe. Services that have yet to respond
-// share it, so it may outlive the loop. A post wakes the loop only if it sleeps, and only once.
-class LoopQueue {
+// share it, so it may outlive the loop. A post wakes the loop only if it sleeps, and only once. A
+// thread with a Turn runs the loop itself instead.
+class LoopQueue final : public NimbleLoop, public std::enable_shared_from_this<LoopQueue> {
  public:
   using Task = absl::AnyInvocable<void() &&>;
   struct Items {
@@ -39,11 +47,15 @@ class LoopQueue {
 
   void Post(Task task);
   void Post(std::shared_ptr<Http2Call> call, Outgoing outgoing);
-  // Whether the calling thread is the loop's.
-  bool IsCurrent() const { return current == this; }
+  // Whether the calling thread runs the loop.
+  bool IsCurrent() const { return running_.is_mine(); }
+  void RunOrWake() override;
+  void Wake() override;
 
-  // For the loop only.
-  void SetCurrent() const { current = this; }
+  // For the loop only. Its thread runs it between Enter and Leave.
+  void Enter();
+  void Leave();
+  void Open(HttpLoop* loop) { loop_ = loop; }
   bool PrepareToSleep();    // False if something is queued. Otherwise the next post wakes the loop.
   void Take(Items* items);  // Swaps with `items`, which are empty, to reuse their memory.
   void Close();             // Drops what is queued and all later posts.
@@ -53,9 +65,9 @@ class LoopQueue {
   template <typename Add>
   void PostAndWake(Add add);
 
-  static thread_local const LoopQueue* current;
-
   const Descriptor wake_{eventfd(0, EFD_NONBLOCK | EFD_CLOEXEC)};
+  LoopMutex running_;
+  HttpLoop* loop_ = nullptr;  // Null: it has ended. Only for that thread.
   Mutex mutex_;
   bool asleep_ ABSL_GUARDED_BY(mutex_) = false;
   bool closed_ ABSL_GUARDED_BY(mutex_) = false;
@@ -68,7 +80,7 @@ class HttpLoop {
   using OnAccept = std::function<void(Descriptor)>;
 
   HttpLoop(Runtime* runtime, const HttpOptions& options, const RpcMethods* methods,
-           const HttpRoutes* routes);
+           const HttpRoutes* routes, std::shared_ptr<MemoryBudget> budget);
   ~HttpLoop();  // After Join, if it was started.
   HttpLoop(const HttpLoop&) = delete;
   HttpLoop& operator=(const HttpLoop&) = delete;
@@ -85,7 +97,11 @@ class HttpLoop {
   const RpcMethods& methods() const { return *methods_; }
   const HttpRoutes& routes() const { return *routes_; }
   const std::shared_ptr<LoopQueue>& queue() const { return queue_; }
+  const std::shared_ptr<MemoryBudget>& budget() const { return budget_; }
   absl::Duration now() const { return now_; }  // Uptime at the beginning of this turn.
+  absl::Duration Clock() const { return runtime_->Uptime(); }
+  // Whether a connection that has worked since `began` has used up its share of this turn.
+  bool ShareIsUsed(absl::Duration began) const { return Clock() - began >= kShare; }
   std::vector<uint8_t>& in_buffer() { return in_buffer_; }
   std::vector<uint8_t>& out_buffer() { return out_buffer_; }
 
@@ -99,20 +115,39 @@ class HttpLoop {
     });
   }
   void SendSoon(HttpConnection* connection) { sending_.push_back(connection); }
+  // The connection is busy: calls its Continue when its turn comes. Once at a time.
+  void ContinueLater(HttpConnection* connection) { busy_.push_back(connection); }
   void SetEvents(HttpConnection* connection, uint32_t events) const;
   void ConnectionClosed() { has_closed_ = true; }
 
-  // Memory of this loop's calls, which has a limit: replaces `before` bytes by `after`.
-  void Recount(size_t before, size_t after) { held_bytes_ = held_bytes_ - before + after; }
-  bool full() const { return held_bytes_ >= held_bytes_max_; }
+  // The connection now holds `after` bytes for something that held `before`. The budget, which all
+  // loops share, is told about larger changes only.
+  void Recount(ConnectionMemory& memory, size_t before, size_t after) {
+    const int64_t more = static_cast<int64_t>(after) - static_cast<int64_t>(before);
+    memory.AddOnLoop(more);
+    unreported_bytes_ += more;
+    if (unreported_bytes_ >= kReportedBytes || unreported_bytes_ <= -kReportedBytes) {
+      budget_->Add(std::exchange(unreported_bytes_, 0));
+    }
+  }
+  // Does what is queued, on a thread that has entered the loop in place of its own. Returns whether
+  // something is left to do for that one.
+  bool RunForOthers();
   void CallStarted() { ++running_calls_; }
   void CallEnded() { --running_calls_; }
 
  private:
+  static constexpr absl::Duration kShare = absl::Milliseconds(1);
+  static constexpr int64_t kReportedBytes = 128 << 10;
+
   void Run();
   void Wait();
   void Accept(int listener);
+  void PauseAccepting();
+  void ReportShortage(std::string_view what);
   void SetAccepting(bool on);
+  void MakeRoom();
+  void ContinueBusy();
   void RunQueued();
   void RunDeferredAndSend();
   void Tick();
@@ -124,8 +159,9 @@ class HttpLoop {
   const HttpOptions options_;
   const RpcMethods* const methods_;
   const HttpRoutes* const routes_;
-  const size_t held_bytes_max_;
+  const std::shared_ptr<MemoryBudget> budget_;
   const absl::Duration tick_;
+  const DescriptorShares descriptors_ = ShareDescriptors();
   const std::shared_ptr<LoopQueue> queue_ = std::make_shared<LoopQueue>();
   const Descriptor epoll_;
   OnAccept on_accept_;
@@ -133,17 +169,20 @@ class HttpLoop {
   // Of the loop's thread.
   std::vector<Descriptor> listeners_;
   std::vector<std::unique_ptr<HttpConnection>> connections_;  // Oldest first.
+  std::vector<std::unique_ptr<HttpConnection>> removed_;      // Until no event refers to them.
   std::vector<HttpConnection*> sending_;
   std::vector<HttpConnection*> sending_now_;
-  std::vector<HttpConnection*> sending_next_turn_;  // They have sent their share of this turn.
+  std::deque<HttpConnection*> busy_;
   std::vector<LoopQueue::Task> deferred_;
   std::vector<uint8_t> in_buffer_;
   std::vector<uint8_t> out_buffer_;
   LoopQueue::Items queued_;
   absl::Duration now_;
   absl::Duration next_tick_;
+  size_t ticked_ = 0;  // So many of `connections_` had their tick, if one is in progress.
   absl::Duration accept_again_at_ = absl::ZeroDuration();  // Set after accept failed.
-  size_t held_bytes_ = 0;
+  absl::Duration shortage_reported_ = -absl::InfiniteDuration();
+  int64_t unreported_bytes_ = 0;
   size_t running_calls_ = 0;  // Including calls whose connection is gone.
   bool has_closed_ = false;   // Some of `connections_` are closed.
   bool stopping_ = false;

@@ -4,6 +4,7 @@
 #include <iterator>
 #include <utility>
 
+#include "server/http/client_memory.h"
 #include "server/http/connection.h"
 #include "server/http/listen_url.h"
 #include "server/http/loop.h"
@@ -29,8 +30,9 @@ absl::Status HttpServer::Start(Runtime* runtime, const HttpOptions& options, Rpc
   }
   methods_ = std::move(methods);
   routes_ = std::move(routes);
+  budget_ = std::make_shared<MemoryBudget>(options.memory_bytes_max);
   for (int i = 0; i < options.loops; ++i) {
-    loops_.push_back(std::make_unique<HttpLoop>(runtime, options, &methods_, &routes_));
+    loops_.push_back(std::make_unique<HttpLoop>(runtime, options, &methods_, &routes_, budget_));
   }
   // The first loop accepts for all loops. If each loop had listeners of its own, the kernel would
   // leave some loops idle when there are few connections.
@@ -40,6 +42,8 @@ absl::Status HttpServer::Start(Runtime* runtime, const HttpOptions& options, Rpc
   });
   return absl::OkStatus();
 }
+
+uint64_t HttpServer::client_bytes() const { return static_cast<uint64_t>(budget_->held_bytes()); }
 
 void HttpServer::Stop(absl::Duration grace) {
   for (const auto& loop : loops_) loop->BeginStop(grace);

@@ -7,6 +7,7 @@
 //   Http2Session    HTTP/2 on a connection: streams, flow control, floods, keepalive
 //   Http2Call       one gRPC call on a stream; its service may answer from any thread
 //   Http1Session    HTTP/1 on a connection: one request, one response
+//   MemoryBudget    what clients make this process hold
 //
 // kvd does not use gRPC's own server on the client port: it costs 16-60 us of CPU per call, this
 // one 3-6 us, and the distribution's version has known CVEs.
@@ -30,11 +31,16 @@ struct HttpOptions {
   std::vector<std::string> listen_urls = {};
   std::string thread_name = "front";
   int loops = 1;
-  size_t connections_max = SIZE_MAX;  // Per loop. One more closes the oldest.
+  // Per loop. One more closes another, if possible one on which no client waits for an answer.
+  size_t connections_max = SIZE_MAX;
   // From accept until the client has sent its HTTP/2 settings or a whole HTTP/1 request.
   absl::Duration handshake_timeout = absl::Seconds(10);
-  // How long a client may neither continue a request nor take any part of the response.
+  // How long a client may take for the next 64 KiB of a request or of its only response, or for all
+  // of it if that is less.
   absl::Duration idle_call_timeout = absl::Minutes(1);
+  // The same for a message of a stream, and for what the socket has buffered. A stream without
+  // messages may stay open without limit.
+  absl::Duration unread_stream_timeout = absl::Minutes(5);
 
   // HTTP/1 only: how long a handler may take to respond. Then the client gets status 503.
   absl::Duration handler_timeout = absl::Minutes(1);
@@ -42,14 +48,19 @@ struct HttpOptions {
   // HTTP/2 only.
   size_t message_bytes_max = size_t{2} << 20;  // Of one received message.
   uint32_t concurrent_streams_max = 1024;      // Per connection.
-  // Of received requests and small responses, all connections together.
+  // What all clients together may make this process hold (client_memory.h).
   size_t memory_bytes_max = size_t{512} << 20;
   absl::Duration keepalive_min_time = absl::Seconds(5);  // Between two pings of a client.
   absl::Duration keepalive_interval = absl::Hours(2);    // Without input, before the server pings.
   absl::Duration keepalive_timeout = absl::Seconds(20);  // For the answer to that ping.
 };
 
+// New connections that found too many files and connections open, since the process started, on all
+// ports (storage/descriptors.h).
+uint64_t DescriptorShortages();
+
 class HttpLoop;
+class MemoryBudget;
 
 class HttpServer {
  public:
@@ -68,10 +79,12 @@ class HttpServer {
   void Stop(absl::Duration grace);
 
   int port() const { return port_; }  // Of the first URL.
+  uint64_t client_bytes() const;      // The memory that clients use. Only after Start.
 
  private:
   RpcMethods methods_;
   HttpRoutes routes_;
+  std::shared_ptr<MemoryBudget> budget_;
   std::vector<std::unique_ptr<HttpLoop>> loops_;
   int port_ = 0;
 };

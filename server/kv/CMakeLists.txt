@@ -4,3 +4,8 @@ kv_module(kv
        state_directory.cc kv_machine.cc maintenance.cc
   DEPS kv_mvcc kv_storage kv_raft kv_proto absl::status absl::statusor absl::any_invocable
        fmt::fmt)
+# The lease keeper takes turns with other commands (server/replica/turn.h).
+target_link_libraries(kv_kv INTERFACE $<LINK_ONLY:kv_replica>)
+if(KVD_TESTS AND NOT KVD_SANITIZE)
+  target_link_libraries(kv_kv_sim INTERFACE $<LINK_ONLY:kv_replica_sim>)
+endif()

@@ -1,6 +1,7 @@
 #include "server/kv/kv_machine.h"
 
 #include <algorithm>
+#include <atomic>
 #include <optional>
 #include <string_view>
 #include <utility>
@@ -10,6 +11,7 @@
 #include "server/kv/errors.h"
 #include "server/kv/txn.h"
 #include "storage/check.h"
+#include "storage/disk_error.h"
 #include "storage/files.h"
 #include "storage/mark.h"
 #include "storage/status.h"
@@ -81,6 +83,40 @@ std::optional<Request> Parse(std::string_view body) {
 // The member that proposed the command did not check it. All members refuse it alike.
 Reply MalformedBody(std::string_view what) { return Refused(MalformedCommandError(what)); }
 
+// Up to this machine version, earlier releases applied a command whatever version the cluster had.
+constexpr uint32_t kUncheckedVersion = 3;
+
+// Returns an error if no member applies the command. The decision depends only on the log, so all
+// members agree: a command that needs a newer version follows the entry that raises the cluster to
+// it, and a member that is too old stops at that entry.
+absl::Status CheckFormat(const std::optional<CommandView>& command, uint32_t cluster_version) {
+  if (!command) {
+    return MakeStatus(absl::StatusCode::kInvalidArgument,
+                      "malformed command: it cannot be decoded; nothing was changed");
+  }
+  if (command->min_version > std::max(cluster_version, kUncheckedVersion)) {
+    return MakeStatus(absl::StatusCode::kInvalidArgument,
+                      "malformed command: it needs machine version {}, but the cluster runs "
+                      "version {}; nothing was changed",
+                      command->min_version, cluster_version);
+  }
+  return absl::OkStatus();
+}
+
+absl::Status UnknownKindError(uint32_t kind) {
+  return MakeStatus(absl::StatusCode::kInvalidArgument,
+                    "malformed command: its kind {} is unknown; nothing was changed", kind);
+}
+
+// A state of a newer release may contain what this build cannot read.
+absl::Status CheckVersion(uint32_t version) {
+  if (version <= kMachineVersion) return absl::OkStatus();
+  return MakeStatus(absl::StatusCode::kFailedPrecondition,
+                    "the state needs machine version {}, but this kvd supports only {}; start the "
+                    "newer release that wrote it",
+                    version, kMachineVersion);
+}
+
 // Most commands are puts, and a put spends most of its time on loading the record that it replaces.
 void PrefetchKeys(const Batch& batch, std::span<const Committed> run) {
   std::vector<std::string_view> keys;
@@ -145,6 +181,17 @@ class KvMachine::Compactions : public std::enable_shared_from_this<Compactions> 
     PostStep();
   }
 
+  // Does nothing if the last call is not finished.
+  void Reclaim(Mvcc::Space space) {
+    if (reclaiming_.exchange(true)) return;
+    work_([weak = weak_from_this(), space] {
+      const std::shared_ptr<Compactions> self = weak.lock();
+      if (self == nullptr) return;
+      if (const std::shared_ptr<Mvcc> store = self->store()) self->FailIf(store->Reclaim(space));
+      self->reclaiming_ = false;
+    });
+  }
+
   void Await(Revision revision, CompactionDone done) {
     Waiter waiter{.revision = revision, .done = std::move(done)};
     if (!Keep(waiter)) return std::move(waiter.done)(Stopped());
@@ -198,11 +245,7 @@ class KvMachine::Compactions : public std::enable_shared_from_this<Compactions> 
       }
     }
     const absl::StatusOr<bool> more = store->CompactStep(kCompactionRows);
-    if (!more.ok()) {
-      KV_CHECK(failed_, Describe(more.status()));
-      failed_(more.status());
-      return;
-    }
+    if (FailIf(more.status())) return;
     AnswerWaiters();
     {
       const MutexLock lock(mutex_);
@@ -212,12 +255,21 @@ class KvMachine::Compactions : public std::enable_shared_from_this<Compactions> 
     PostStep();
   }
 
+  std::shared_ptr<Mvcc> store() {
+    const MutexLock lock(mutex_);
+    return store_;
+  }
+
+  // Reports the error, if it is one.
+  bool FailIf(const absl::Status& status) {
+    if (status.ok()) return false;
+    KV_CHECK(failed_, Describe(status));
+    failed_(status);
+    return true;
+  }
+
   void AnswerWaiters() {
-    std::shared_ptr<Mvcc> store;
-    {
-      const MutexLock lock(mutex_);
-      store = store_;
-    }
+    const std::shared_ptr<Mvcc> store = this->store();
     if (store == nullptr) return;
     const Revision finished = store->compaction_finished();
     std::vector<Waiter> ready;
@@ -235,6 +287,7 @@ class KvMachine::Compactions : public std::enable_shared_from_this<Compactions> 
   // Constant after construction.
   const std::function<void(absl::AnyInvocable<void() &&>)> work_;
   const std::function<void(const absl::Status&)> failed_;
+  std::atomic<bool> reclaiming_ = false;
 
   Mutex mutex_;
   std::shared_ptr<Mvcc> store_ ABSL_GUARDED_BY(mutex_);  // Null: closed.
@@ -257,6 +310,7 @@ absl::StatusOr<KvMachine::Notes> KvMachine::ReadNotes(const View& view) {
   notes.maintenance = *std::move(maintenance);
   ASSIGN_OR_RETURN(const std::optional<std::string> version, view.Note(kClusterVersionNote));
   if (version) notes.cluster_version = ByteReader(*version).U32();
+  RETURN_IF_ERROR(CheckVersion(notes.cluster_version));
   return notes;
 }
 
@@ -289,13 +343,7 @@ absl::Status KvMachine::CreateFromSnapshot(const KvMachineOptions& options, Posi
                   .notes = {{std::string(kMembersNote), raft::Encode(members)}}}));
   ASSIGN_OR_RETURN(const std::shared_ptr<Mvcc> store,
                    Mvcc::Open(database, {.cache_bytes = options.record_cache_bytes}));
-  ASSIGN_OR_RETURN(const Notes notes, ReadNotes(store->Latest()));
-  if (notes.cluster_version > kMachineVersion) {
-    return MakeStatus(absl::StatusCode::kFailedPrecondition,
-                      "the backup needs machine version {}, but this kvd supports only {}; start "
-                      "the newer release that made the backup",
-                      notes.cluster_version, kMachineVersion);
-  }
+  RETURN_IF_ERROR(ReadNotes(store->Latest()).status());
   // Opening the store wrote to it. Make that durable before the switch.
   RETURN_IF_ERROR(store->Flush());
   return directory.Switch();
@@ -306,7 +354,8 @@ absl::StatusOr<std::unique_ptr<KvMachine>> KvMachine::Open(KvMachineOptions opti
   StateDirectory directory = DirectoryOf(options);
   ASSIGN_OR_RETURN(std::shared_ptr<Database> database, directory.Open());
   ASSIGN_OR_RETURN(std::shared_ptr<Mvcc> store,
-                   Mvcc::Open(std::move(database), {.cache_bytes = options.record_cache_bytes}));
+                   Mvcc::Open(std::move(database), {.cache_bytes = options.record_cache_bytes,
+                                                    .cache_hash = options.record_cache_hash}));
   ASSIGN_OR_RETURN(Notes notes, ReadNotes(store->Latest()));
   return std::unique_ptr<KvMachine>(
       new KvMachine(std::move(options), std::move(directory), std::move(store), std::move(notes)));
@@ -353,8 +402,10 @@ std::vector<Reply> KvMachine::Apply(std::span<const Committed> run) {
   std::vector<Reply> replies;
   replies.reserve(run.size());
 
+  // What a command costs does not depend on its length: a few bytes can write a large value again.
+  // So the batch ends when it has cost enough, and not after a number of commands.
   Batch batch(*store);
-  for (size_t i = 0; i < run.size(); ++i) {
+  for (size_t i = 0; i < run.size() && batch.cost() < options_.batch_cost_max; ++i) {
     if (i % kPrefetchedCommands == 0 && i + 1 < run.size()) {
       PrefetchKeys(batch, run.subspan(i, std::min(kPrefetchedCommands, run.size() - i)));
     }
@@ -366,12 +417,10 @@ std::vector<Reply> KvMachine::Apply(std::span<const Committed> run) {
     Reply reply;
     if (entry.kind == EntryKind::kCommand) {
       const std::optional<CommandView> command = ReadCommand(entry.data);
-      KV_CHECK(command, fmt::format("entry {} has a malformed command", entry.index));
-      KV_CHECK(command->min_version <= kMachineVersion,
-               fmt::format("entry {} needs machine version {}, but this kvd supports only {}; "
-                           "start the newer release that the other members run",
-                           entry.index, command->min_version, kMachineVersion));
-      reply = Execute(batch, *command, committed, lease_changes);
+      absl::Status sound = CheckFormat(command, pending_cluster_version_);
+      batch.StoreValuesApart(pending_cluster_version_ >= kApartValuesVersion);
+      reply = sound.ok() ? Execute(batch, *command, committed, lease_changes)
+                         : Refused(std::move(sound));
       batch.Finish();
     } else if (entry.kind == EntryKind::kMembers) {
       members = raft::DecodeMembers(entry.data);
@@ -382,6 +431,7 @@ std::vector<Reply> KvMachine::Apply(std::span<const Committed> run) {
                fmt::format("entry {} has a kind that this kvd does not know", entry.index));
     }
     replies.push_back(committed.wants_reply ? std::move(reply) : Reply{});
+    batch.AddCost(replies.back().body.size());
     applied = entry.position();
     digest = FoldEntry(digest, entry, batch);
   }
@@ -393,7 +443,7 @@ std::vector<Reply> KvMachine::Apply(std::span<const Committed> run) {
     revisions.events = batch.Events();
   }
   const absl::Status status = store->Commit(std::move(batch), applied, digest);
-  KV_CHECK(status.ok(), Describe(status));
+  RequireDisk(status);
   {
     const MutexLock lock(mutex_);
     if (members) members_ = *std::move(members);
@@ -427,12 +477,13 @@ Reply KvMachine::Execute(Batch& batch, const CommandView& command, const Committ
     }
     case kvd::internal::DELETE_RANGE: {
       const auto request = Parse<etcdserverpb::DeleteRangeRequest>(command.body);
-      return request ? DoDeleteRange(batch, *request, wants_reply)
+      return request ? DoDeleteRange(batch, *request, command.min_version, wants_reply)
                      : MalformedBody("DeleteRangeRequest");
     }
     case kvd::internal::TXN: {
       const auto request = Parse<etcdserverpb::TxnRequest>(command.body);
-      return request ? DoTxn(batch, *request, wants_reply) : MalformedBody("TxnRequest");
+      return request ? DoTxn(batch, *request, command.min_version, wants_reply)
+                     : MalformedBody("TxnRequest");
     }
     case kvd::internal::COMPACT:
       return ExecuteCompaction(batch, command, wants_reply);
@@ -452,11 +503,19 @@ Reply KvMachine::Execute(Batch& batch, const CommandView& command, const Committ
     case kvd::internal::ACKNOWLEDGED:
       return ExecuteMaintenance<kvd::internal::Acknowledged>(batch, command, DoAcknowledged);
     default:
-      FailCheck(__FILE__, __LINE__, "the command is known",
-                fmt::format("a command has the kind {}, which machine version {} does not know; "
-                            "start the newer release that the other members run",
-                            command.kind, kMachineVersion));
+      return Refused(UnknownKindError(command.kind));
   }
+}
+
+absl::Status KvMachine::CheckCommand(std::string_view bytes) const {
+  const std::optional<CommandView> command = ReadCommand(bytes);
+  // The member that forwards it may already have applied a higher cluster version than this one.
+  RETURN_IF_ERROR(CheckFormat(command, kMachineVersion));
+  // Members that are too old stop at this command, so only the leader itself proposes it.
+  const bool raises = command->kind == kvd::internal::CLUSTER_VERSION;
+  const bool known = command->kind != kvd::internal::UNSPECIFIED &&
+                     kvd::internal::Kind_IsValid(static_cast<int>(command->kind));
+  return known && !raises ? absl::OkStatus() : UnknownKindError(command->kind);
 }
 
 Reply KvMachine::ExecuteClusterVersion(Batch& batch, const CommandView& command) {
@@ -548,7 +607,8 @@ absl::StatusOr<KvMachine::Copied> KvMachine::CopyWith(std::span<const EntryPtr> 
 absl::Status KvMachine::Adopt(const Snapshot& snapshot) {
   ASSIGN_OR_RETURN(std::shared_ptr<Database> database, directory_.Place(snapshot));
   ASSIGN_OR_RETURN(std::shared_ptr<Mvcc> next,
-                   Mvcc::Open(std::move(database), {.cache_bytes = options_.record_cache_bytes}));
+                   Mvcc::Open(std::move(database), {.cache_bytes = options_.record_cache_bytes,
+                                                    .cache_hash = options_.record_cache_hash}));
   const Position applied = next->head().applied;
   if (applied != snapshot.manifest.position) {
     return MakeStatus(absl::StatusCode::kDataLoss,
@@ -604,10 +664,12 @@ absl::StatusOr<etcdserverpb::RangeResponse> KvMachine::Range(
 }
 
 absl::StatusOr<std::unique_ptr<RangePages>> KvMachine::OpenRange(etcdserverpb::RangeRequest request,
-                                                                 uint64_t page_bytes) const {
+                                                                 uint64_t page_bytes,
+                                                                 Wanted wanted) const {
   const KeyRange range = KeyRange::FromRequest(request.key(), request.range_end());
-  ASSIGN_OR_RETURN(View view, store()->At(request.revision(), &range));
-  return std::make_unique<RangePages>(std::move(view), std::move(request), page_bytes);
+  ASSIGN_OR_RETURN(const View view, store()->At(request.revision(), &range));
+  return std::make_unique<RangePages>(view.WithCancel(std::move(wanted)), std::move(request),
+                                      page_bytes);
 }
 
 absl::StatusOr<etcdserverpb::TxnResponse> KvMachine::ReadTxn(
@@ -622,7 +684,7 @@ absl::StatusOr<etcdserverpb::HashKVResponse> KvMachine::HashKv(Revision revision
                                                                Wanted wanted) const {
   ASSIGN_OR_RETURN(const View view, At(revision));
   etcdserverpb::HashKVResponse response;
-  ASSIGN_OR_RETURN(const uint32_t hash, view.WithCancel(std::move(wanted)).Hash());
+  ASSIGN_OR_RETURN(const uint32_t hash, view.WithCancel(std::move(wanted)).HashKeys());
   response.set_hash(hash);
   response.set_compact_revision(view.head().compacted);
   response.set_hash_revision(view.revision());
@@ -662,8 +724,10 @@ Maintenance KvMachine::maintenance() const {
   return maintenance_;
 }
 
+uint64_t KvMachine::data_bytes() const { return store()->data_bytes(); }
+void KvMachine::Reclaim(Mvcc::Space space) { compactions_->Reclaim(space); }
 uint64_t KvMachine::SizeOnDisk() const { return store()->SizeOnDisk(); }
-uint64_t KvMachine::UnflushedBytes() const { return store()->UnflushedBytes(); }
+DatabaseMemory KvMachine::Memory() const { return store()->Memory(); }
 View KvMachine::Latest() const { return store()->Latest(); }
 absl::StatusOr<View> KvMachine::At(Revision revision) const { return store()->At(revision); }
 

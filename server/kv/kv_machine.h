@@ -11,6 +11,7 @@
 #include <optional>
 #include <span>
 #include <string>
+#include <string_view>
 #include <vector>
 
 #include "absl/base/thread_annotations.h"
@@ -38,9 +39,12 @@ class TxnResponse;
 
 namespace kv {
 
-// The newest machine version that this build supports. A command with a higher min_version stops
-// the member.
-inline constexpr uint32_t kMachineVersion = 3;
+// The newest machine version that this build supports. A member stops if the cluster needs a newer
+// one.
+inline constexpr uint32_t kMachineVersion = 5;
+// Since this version, large values are stored apart from their keys (storage/key_record.h). Older
+// releases cannot read such a state.
+inline constexpr uint32_t kApartValuesVersion = 5;
 // Revision of users and roles, as in etcd. It is constant until authentication is implemented.
 inline constexpr uint64_t kAuthRevision = 1;
 
@@ -50,6 +54,9 @@ struct KvMachineOptions {
   size_t memtable_bytes = size_t{28} << 20;
   size_t block_cache_bytes = size_t{40} << 20;
   size_t record_cache_bytes = size_t{52} << 20;
+  // Apply ends its batch after the command that brings Batch::cost() to this.
+  uint64_t batch_cost_max = uint64_t{8} << 20;
+  KeyedHash record_cache_hash = KeyedHash();  // With a random secret.
   // Runs a task on a thread that may wait for the disk. Tasks may run in any order, and also after
   // the machine is destroyed; then they do nothing.
   std::function<void(absl::AnyInvocable<void() &&>)> work;
@@ -81,6 +88,7 @@ class KvMachine : public Machine {
   ~KvMachine() override;
 
   std::vector<Reply> Apply(std::span<const Committed> run) override;
+  absl::Status CheckCommand(std::string_view command) const override;
   Position applied() const override;
   absl::StatusOr<Position> Durable() const override;
   raft::Members members() const override;
@@ -111,12 +119,14 @@ class KvMachine : public Machine {
       const etcdserverpb::RangeRequest& request, uint64_t bytes_max) const;
   // The same response in pages with at most `page_bytes` of key-values each, or with one key-value.
   absl::StatusOr<std::unique_ptr<RangePages>> OpenRange(etcdserverpb::RangeRequest request,
-                                                        uint64_t page_bytes) const;
+                                                        uint64_t page_bytes,
+                                                        Wanted wanted = {}) const;
   // Answers a transaction that contains only ranges.
   absl::StatusOr<etcdserverpb::TxnResponse> ReadTxn(const etcdserverpb::TxnRequest& request,
                                                     uint64_t bytes_max = kResponseBytesMax,
                                                     Wanted wanted = {}) const;
-  // Computes a hash of the whole state at `revision`; 0 means the current one.
+  // Computes a hash of the keys at `revision`; 0 means the current one. It is the same before and
+  // after a compaction.
   absl::StatusOr<etcdserverpb::HashKVResponse> HashKv(Revision revision, Wanted wanted = {}) const;
 
   int64_t CountAtLeast(const KeyRange& range) const;  // See Mvcc.
@@ -137,8 +147,12 @@ class KvMachine : public Machine {
   // The machine version that all members support; 1 until a command raises it.
   uint32_t cluster_version() const;
   Maintenance maintenance() const;  // Alarms and downgrade, as of applied().
-  uint64_t SizeOnDisk() const;      // Size of the state's files, in bytes.
-  uint64_t UnflushedBytes() const;  // Bytes of the state that are only in memory.
+  uint64_t data_bytes() const;      // Size of the data, for the quota. See Mvcc.
+  // Begins to free disk space if deleted data takes much of it. Call it about once a second.
+  // Returns at once.
+  void Reclaim(Mvcc::Space space);
+  uint64_t SizeOnDisk() const;  // Size of the state's files, in bytes.
+  DatabaseMemory Memory() const;
   // Views for other reads. They may outlive the machine for a short time.
   View Latest() const;
   absl::StatusOr<View> At(Revision revision) const;  // 0: the current revision.

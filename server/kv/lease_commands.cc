@@ -41,7 +41,7 @@ bool End(Batch& batch, Lease lease, uint64_t& budget) {
     }
     uint64_t bytes = kEndedKeyBytes;
     for (const Batch::Deleted& deleted : batch.DeleteRange(KeyRange::FromRequest(key, {}))) {
-      bytes += deleted.key.size() + deleted.record->value.size();
+      bytes += deleted.key.size() + deleted.record->value_bytes();
     }
     budget -= std::min(budget, bytes);
     if (MUTANT("lease.ends_in_pieces")) batch.Finish();

@@ -5,6 +5,7 @@
 
 #include "proto/internal/command.pb.h"
 #include "proto/internal/peer.pb.h"
+#include "server/replica/turn.h"
 #include "storage/mark.h"
 #include "storage/status.h"
 
@@ -113,12 +114,13 @@ bool LeaseKeeper::LeadsIn(uint64_t term) const {
   return leadership.leads && leadership.term == term;
 }
 
-// Does nothing while there are no leases. The first grant calls it again.
+// A new leader does this even without leases. Otherwise the first lease that it grants would count
+// as one of an earlier leader, and live an election timeout too long.
 void LeaseKeeper::CheckLeadership() {
   const Leadership leadership = parts_.leadership();
   if (!leadership.leads) return StopLeading();
   listening_.store(true);
-  if (leadership.term == term_ || parts_.lease_count() == 0) return;
+  if (leadership.term == term_) return;
   StopLeading();
   listening_.store(true);
   term_ = leadership.term;
@@ -183,7 +185,7 @@ void LeaseKeeper::Tick() {
   CheckLeadership();
   if (term_ == 0) {
     // The leadership could not be confirmed yet. Try again.
-    if (parts_.leadership().leads && parts_.lease_count() > 0) ScheduleTick();
+    if (parts_.leadership().leads) ScheduleTick();
     return;
   }
   if (!established_) return;
@@ -277,6 +279,7 @@ void LeaseKeeper::Begin(RequestKind kind, int64_t id, absl::Duration deadline, b
       .caller = Caller<LeaseAnswer>(std::move(done), {.error = ReplicaError::kStopped})};
   handle_->Post([this, request = std::move(request)]() mutable {
     loop_->AssertCurrent();
+    const Turn turn;  // Sends the response.
     Handle(std::move(request));
   });
 }
@@ -293,6 +296,7 @@ void LeaseKeeper::Handle(Request request) {
   parts_.confirm(left, OnLoop(handle_, [this, term = leadership.term,
                                         request = std::move(request)](ReadResult result) mutable {
                    loop_->AssertCurrent();
+                   const Turn turn;
                    OnConfirmed(std::move(request), result, term);
                  }));
 }

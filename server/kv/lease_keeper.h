@@ -60,8 +60,7 @@ class LeaseKeeper {
     // From this member's state machine.
     std::function<std::vector<Lease>()> leases;
     std::function<std::optional<Lease>(int64_t id)> find_lease;
-    std::function<size_t()> lease_count;
-    // From this member's replica: leading() before term(), Propose, Read, AskLeader.
+    // From this member's replica: leading() before term(), Propose, ReadByClock, AskLeader.
     std::function<Leadership()> leadership;
     std::function<void(std::string command, absl::Duration deadline,
                        absl::AnyInvocable<void(ProposalResult) &&> done)>

@@ -11,6 +11,8 @@ namespace {
 // needs no checkpoint. The minimum keeps abandoned leases from filling the log.
 constexpr absl::Duration kCheckpointMin = absl::Seconds(5);
 constexpr absl::Duration kCheckpointMax = absl::Minutes(5);
+// Two clocks differ by less than one part in so many.
+constexpr int64_t kClockAccuracy = 200;
 
 absl::Duration CheckpointInterval(const Lease& lease) {
   return std::clamp(absl::Seconds(lease.ttl) / 2, kCheckpointMin, kCheckpointMax);
@@ -20,11 +22,14 @@ int64_t SecondsUp(absl::Duration time) {
   return absl::ToInt64Seconds(absl::Ceil(time, absl::Seconds(1)));
 }
 
+// The inverse of Stretched: the time that has passed on every clock after this wait.
+absl::Duration Shrunk(absl::Duration wait) { return wait * kClockAccuracy / (kClockAccuracy + 1); }
+
 }  // namespace
 
 absl::Duration Stretched(absl::Duration time) {
   if (MUTANT("lease.clocks_are_trusted")) return time;
-  return time + time / 4;
+  return time + time / kClockAccuracy;
 }
 
 int64_t LeaseTtlMin(absl::Duration election_timeout) {
@@ -35,16 +40,15 @@ void Lessor::Begin(const std::vector<Lease>& leases, absl::Duration now) {
   Clear();
   for (const Lease& lease : leases) {
     Granted(lease, now);
-    if (lease.remaining == 0 || lease.remaining >= lease.ttl) continue;
     Entry& entry = leases_.at(lease.id);
-    entry.checkpoints = 1;
-    Set(entry, absl::Seconds(lease.remaining), now);
-  }
-  // The log may be behind the promises of the previous leader by up to an election timeout.
-  for (auto& [id, entry] : leases_) {
-    absl::Duration left = entry.promised - now;
-    if (MUTANT("lease.time_lost_at_promotion")) left = absl::ZeroDuration();
-    Set(entry, left + election_timeout_, now);
+    int64_t left = lease.ttl;
+    if (lease.remaining > 0 && lease.remaining < lease.ttl) {
+      left = lease.remaining;
+      entry.checkpoints = 1;
+    }
+    if (MUTANT("lease.time_lost_at_promotion")) left = 0;
+    // The log may be behind the promises of the previous leader by up to an election timeout.
+    Set(entry, absl::Seconds(left) + election_timeout_, now);
   }
 }
 
@@ -91,7 +95,7 @@ void Lessor::Cleared(const Lease& lease, uint64_t after) {
 std::optional<int64_t> Lessor::SecondsLeft(int64_t id, absl::Duration now) const {
   const auto at = leases_.find(id);
   if (at == leases_.end() || at->second.taken || at->second.ends <= now) return std::nullopt;
-  return std::max<int64_t>(absl::ToInt64Seconds(at->second.promised - now), 0);
+  return absl::ToInt64Seconds(Shrunk(at->second.ends - now));
 }
 
 std::vector<int64_t> Lessor::InOrder() const {
@@ -133,8 +137,7 @@ std::vector<Lease> Lessor::TakeCheckpoints(absl::Duration now, size_t max) {
   while (due.size() < max && !checkpoints_.empty() && checkpoints_.begin()->first <= now) {
     Entry& entry = leases_.at(checkpoints_.begin()->second);
     Lease lease = entry.lease;
-    // Convert back from the time with the margin, and round up: a lease must not end early.
-    lease.remaining = SecondsUp((entry.ends - now) * 4 / 5);
+    lease.remaining = SecondsUp(Shrunk(entry.ends - now));  // Up: a lease must not end early.
     ScheduleCheckpoint(entry, now);
     if (lease.remaining <= 0 || lease.remaining >= lease.ttl) continue;
     MARK("lease.checkpoint");
@@ -146,7 +149,6 @@ std::vector<Lease> Lessor::TakeCheckpoints(absl::Duration now, size_t max) {
 
 void Lessor::Set(Entry& entry, absl::Duration left, absl::Duration now) {
   ends_.erase({entry.ends, entry.lease.id});
-  entry.promised = now + left;
   entry.ends = now + Stretched(left);
   ends_.emplace(entry.ends, entry.lease.id);
   ScheduleCheckpoint(entry, now);

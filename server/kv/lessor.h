@@ -5,8 +5,10 @@
 // So a change of leader never ends a lease early, and long leases do not restart from their full
 // TTL each time.
 //
-// A lease never ends early, even if the leader's clock runs up to 25 % too fast or too slow: the
-// leader waits 5/4 seconds for each second of a TTL. Clients see the time without this margin.
+// A lease never ends early for its client, if the clocks of leader and client differ by 0.5 % at
+// most: the leader waits 0.5 % longer than each TTL (server/README.md, "Leases").
+// If a clock is worse than that, a lease that is not renewed ends early by the rest of the
+// difference. Leases that are renewed in time, and the data, do not depend on clocks.
 //
 // Times are those of Runtime::Uptime. Not thread-safe; LeaseKeeper owns it.
 #pragma once
@@ -24,7 +26,7 @@
 
 namespace kv {
 
-// The time to wait by the local clock until `time` has certainly passed.
+// The time to wait by the local clock until `time` has certainly passed on every clock.
 absl::Duration Stretched(absl::Duration time);
 // The smallest TTL that is granted, in seconds: 3/2 election timeouts, as in etcd.
 int64_t LeaseTtlMin(absl::Duration election_timeout);
@@ -54,7 +56,7 @@ class Lessor {
   std::optional<Renewal> Renew(int64_t id, absl::Duration now);
   // The checkpoint `clears` of a renewal is in the log, after all earlier checkpoints of the lease.
   void Cleared(const Lease& lease, uint64_t after);
-  // The remaining time as clients see it, rounded down. Nothing if the lease does not exist or has
+  // The time that the lease certainly has left, rounded down. Nothing if it does not exist or has
   // expired.
   std::optional<int64_t> SecondsLeft(int64_t id, absl::Duration now) const;
   // All ids ordered by remaining time, including expired leases.
@@ -73,8 +75,7 @@ class Lessor {
   using Times = std::set<std::pair<absl::Duration, int64_t>>;
   struct Entry {
     Lease lease;
-    absl::Duration promised = absl::ZeroDuration();  // End of the lease as clients see it.
-    absl::Duration ends = absl::ZeroDuration();      // End with the margin. In ends_ unless taken.
+    absl::Duration ends = absl::ZeroDuration();  // With the margin. In ends_ unless taken.
     absl::Duration checkpoint = absl::InfiniteDuration();  // In checkpoints_, unless infinite.
     bool taken = false;                                    // Returned by TakeExpired.
     uint64_t checkpoints = 0;  // Number of checkpoints with less than the full TTL.

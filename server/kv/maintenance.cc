@@ -55,6 +55,14 @@ void SetAcknowledged(const std::map<MemberId, Index>& acknowledged,
   }
 }
 
+std::string AlarmCommand(const RaisedAlarm& alarm, AlarmRequest::AlarmAction action) {
+  AlarmRequest request;
+  request.set_action(action);
+  request.set_memberid(alarm.member);
+  request.set_alarm(static_cast<etcdserverpb::AlarmType>(alarm.type));
+  return EncodeCommand(kvd::internal::ALARM, request.SerializeAsString(), kMaintenanceVersion);
+}
+
 std::map<MemberId, Index> GetAcknowledged(const kvd::internal::Acknowledged& message) {
   std::map<MemberId, Index> acknowledged;
   for (const auto& member : message.members()) acknowledged[member.member_id()] = member.index();
@@ -73,11 +81,10 @@ bool Maintenance::Raised(const RaisedAlarm& alarm) const {
 }
 
 std::string RaiseAlarmCommand(const RaisedAlarm& alarm) {
-  AlarmRequest request;
-  request.set_action(AlarmRequest::ACTIVATE);
-  request.set_memberid(alarm.member);
-  request.set_alarm(static_cast<etcdserverpb::AlarmType>(alarm.type));
-  return EncodeCommand(kvd::internal::ALARM, request.SerializeAsString(), kMaintenanceVersion);
+  return AlarmCommand(alarm, AlarmRequest::ACTIVATE);
+}
+std::string EndAlarmCommand(const RaisedAlarm& alarm) {
+  return AlarmCommand(alarm, AlarmRequest::DEACTIVATE);
 }
 
 std::string Encode(const Maintenance& state) {

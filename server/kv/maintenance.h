@@ -66,8 +66,9 @@ struct Maintenance {
 std::string Encode(const Maintenance& state);
 std::optional<Maintenance> DecodeMaintenance(std::string_view bytes);
 
-// Makes a command that raises the alarm.
+// Make a command that raises or ends the alarm.
 std::string RaiseAlarmCommand(const RaisedAlarm& alarm);
+std::string EndAlarmCommand(const RaisedAlarm& alarm);
 
 // Makes a command that takes the permit, or gives it back.
 std::string StopPermitCommand(const StopPermit& permit, bool given_back);

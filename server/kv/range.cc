@@ -5,6 +5,7 @@
 #include <vector>
 
 #include "proto/etcd/rpc.pb.h"
+#include "storage/check.h"
 #include "storage/status.h"
 
 namespace kv {
@@ -44,6 +45,7 @@ class ResponseBuilder {
       : request_(request), bytes_max_(bytes_max), effect_(effect), response_(response) {}
 
   absl::Status Add(std::string_view key, const RecordView& record) {
+    KV_CHECK(request_.keys_only() || record.has_value(), "a value was not read for a response");
     const uint64_t value_bytes = request_.keys_only() ? 0 : record.value.size();
     bytes_ += key.size() + value_bytes + kKeyValueFrameBytes;
     RETURN_IF_ERROR(CheckRoomFor(bytes_));
@@ -126,6 +128,7 @@ absl::Status AnswerByKey(const ReadSource& source, const RangeRequest& request,
       response.set_more(true);
       break;
     }
+    if (!request.keys_only() && !walk.ReadValue()) break;
     RETURN_IF_ERROR(builder.Add(walk.key(), walk.record()));
     ++taken;
   }
@@ -163,7 +166,10 @@ absl::Status AnswerSorted(const ReadSource& source, const RangeRequest& request,
     ++matching;
     SortEntry next{.key = std::string(walk.key()), .record = walk.record(), .value = {}};
     next.record.value = {};
-    if (with_value) next.value = walk.record().value;
+    if (with_value) {
+      if (!walk.ReadValue()) break;
+      next.value = walk.record().value;
+    }
     bytes += cost(next);
     entries.push_back(std::move(next));
     if (limit > 0) {
@@ -193,12 +199,16 @@ absl::Status AnswerSorted(const ReadSource& source, const RangeRequest& request,
 
 }  // namespace
 
+KeyRecordPtr ReadSource::WithValue(KeyRecordPtr record) const {
+  return batch_ == nullptr ? record : batch_->WithValue(std::move(record));
+}
+
 absl::StatusOr<KeyRecordPtr> ReadSource::Get(std::string_view key) const {
   if (view_ != nullptr) return view_->Get(key);
   if (at_ == 0) return batch_->Get(key);
   KeyRange single = KeyRange::FromRequest(key, {});
   Walk walk = batch_->NewWalk(single, Direction::kAscending, at_);
-  if (walk.Next()) return CopyKeyRecord(walk.record());
+  if (walk.Next() && walk.ReadValue()) return CopyKeyRecord(walk.record());
   RETURN_IF_ERROR(walk.status());
   return nullptr;
 }
@@ -233,7 +243,8 @@ absl::Status AnswerOneKey(const KeyRecord* record, const RangeRequest& request, 
 absl::Status AnswerRange(const ReadSource& source, const RangeRequest& request, uint64_t bytes_max,
                          Effect effect, RangeResponse& response) {
   if (request.range_end().empty()) {
-    ASSIGN_OR_RETURN(const KeyRecordPtr record, source.Get(request.key()));
+    ASSIGN_OR_RETURN(KeyRecordPtr record, source.Get(request.key()));
+    if (!request.keys_only()) record = source.WithValue(std::move(record));
     return AnswerOneKey(record.get(), request, bytes_max, effect, response);
   }
   const KeyRange range = KeyRange::FromRequest(request.key(), request.range_end());
@@ -272,6 +283,7 @@ absl::StatusOr<bool> RangePages::Next(RangeResponse& page) {
         rest_.first = walk.key();
         return false;
       }
+      if (!request_->keys_only() && !walk.ReadValue()) break;
       RETURN_IF_ERROR(builder.Add(walk.key(), walk.record()));
       ++sent_;
     }

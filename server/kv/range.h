@@ -32,7 +32,9 @@ class ReadSource {
   explicit ReadSource(const View& view) : view_(&view) {}
   ReadSource(Batch& batch, Revision at) : batch_(&batch), at_(at) {}
 
+  // The record may lack a value that is stored apart.
   absl::StatusOr<KeyRecordPtr> Get(std::string_view key) const;
+  KeyRecordPtr WithValue(KeyRecordPtr record) const;  // Returns the record with its value.
   Walk NewWalk(const KeyRange& range, Direction direction) const;
   absl::StatusOr<int64_t> Count(const KeyRange& range) const;
   // Only needed for puts, so not implemented for views.

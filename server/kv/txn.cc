@@ -6,6 +6,7 @@
 
 #include "proto/etcd/rpc.pb.h"
 #include "storage/check.h"
+#include "storage/disk_error.h"
 #include "storage/mark.h"
 #include "storage/status.h"
 
@@ -24,6 +25,46 @@ using etcdserverpb::TxnResponse;
 // The limit for the response to a write. The response is held in memory, and the leader may have to
 // forward it. Clients can read the changed keys in smaller ranges.
 constexpr uint64_t kReplyBytesMax = uint64_t{32} << 20;
+// To open a range takes about as long as to read this many keys.
+constexpr int64_t kRangeKeys = 16;
+// The cost (Batch::cost) of reading a key.
+constexpr uint64_t kReadKeyCost = 64;
+
+// The work that a command asks for besides what it contains. Refuses the command above the limits.
+class CommandWork {
+ public:
+  explicit CommandWork(bool limited) : limited_(limited) {}
+
+  bool limited() const { return limited_; }
+  bool exceeded() const { return exceeded_; }
+  uint64_t cost() const { return static_cast<uint64_t>(keys_) * kReadKeyCost; }
+
+  absl::Status AddKeys(int64_t keys) {
+    keys_ += keys;
+    if (!limited_ || keys_ <= kCommandKeysMax) return absl::OkStatus();
+    exceeded_ = true;
+    return MakeStatus(absl::StatusCode::kResourceExhausted,
+                      "the request compares and deletes more than {} keys, the limit for one "
+                      "request; nothing was changed; use smaller ranges, or delete them with "
+                      "\"kvctl del --in-parts\"",
+                      kCommandKeysMax);
+  }
+  absl::Status KeepValue(const KeyRecord& record) {
+    kept_bytes_ += record.value_bytes();
+    if (!limited_ || kept_bytes_ <= kKeptBytesMax) return absl::OkStatus();
+    exceeded_ = true;
+    return MakeStatus(absl::StatusCode::kResourceExhausted,
+                      "the transaction keeps values of more than {} bytes with ignore_value, the "
+                      "limit for one transaction; nothing was changed; split it into smaller ones",
+                      kKeptBytesMax);
+  }
+
+ private:
+  const bool limited_;
+  bool exceeded_ = false;
+  int64_t keys_ = 0;
+  uint64_t kept_bytes_ = 0;
+};
 
 int Sign(int64_t a, int64_t b) { return a < b ? -1 : (a > b ? 1 : 0); }
 
@@ -67,17 +108,21 @@ bool HoldsForMissingKey(const Compare& compare) {
   return compare.target() != Compare::VALUE && Holds(compare, RecordView{});
 }
 
-absl::StatusOr<bool> Holds(const ReadSource& source, const Compare& compare) {
+absl::StatusOr<bool> Holds(const ReadSource& source, const Compare& compare, CommandWork& work) {
   if (compare.range_end().empty()) {
-    ASSIGN_OR_RETURN(const KeyRecordPtr record, source.Get(compare.key()));
+    ASSIGN_OR_RETURN(KeyRecordPtr record, source.Get(compare.key()));
     if (record == nullptr) return HoldsForMissingKey(compare);
+    if (compare.target() == Compare::VALUE) record = source.WithValue(std::move(record));
     return Holds(compare, ViewOf(*record));
   }
   Walk walk = source.NewWalk(KeyRange::FromRequest(compare.key(), compare.range_end()),
                              Direction::kAscending);
+  RETURN_IF_ERROR(work.AddKeys(kRangeKeys));
   bool any = false;
   while (walk.Next()) {
     any = true;
+    RETURN_IF_ERROR(work.AddKeys(1));
+    if (compare.target() == Compare::VALUE && !walk.ReadValue()) break;
     if (!Holds(compare, walk.record())) return false;
   }
   RETURN_IF_ERROR(walk.status());
@@ -88,15 +133,17 @@ absl::StatusOr<bool> Holds(const ReadSource& source, const Compare& compare) {
 // depth first.
 using Path = std::vector<bool>;
 
-absl::Status EvaluateCompares(const ReadSource& source, const TxnRequest& request, Path& path) {
+absl::Status EvaluateCompares(const ReadSource& source, const TxnRequest& request,
+                              CommandWork& work, Path& path) {
   bool succeeded = true;
   for (const Compare& compare : request.compare()) {
-    ASSIGN_OR_RETURN(succeeded, Holds(source, compare));
+    ASSIGN_OR_RETURN(succeeded, Holds(source, compare, work));
     if (!succeeded) break;
   }
   path.push_back(succeeded);
   for (const RequestOp& op : succeeded ? request.success() : request.failure()) {
-    if (op.has_request_txn()) RETURN_IF_ERROR(EvaluateCompares(source, op.request_txn(), path));
+    if (!op.has_request_txn()) continue;
+    RETURN_IF_ERROR(EvaluateCompares(source, op.request_txn(), work, path));
   }
   return absl::OkStatus();
 }
@@ -115,44 +162,63 @@ class PathReader {
   size_t at_ = 0;
 };
 
+// The revisions that a range may read.
 struct Bounds {
   Revision revision = 0;
   Revision compacted = 0;
+  bool negative = false;  // Accepts every negative revision, as before kTxnRulesVersion.
 };
 
+// As in etcd, a negative revision means the newest one, unless the history was compacted up to it.
 absl::Status CheckRead(const RangeRequest& request, const Bounds& bounds) {
-  if (request.revision() <= 0) return absl::OkStatus();
+  if (request.revision() == 0) return absl::OkStatus();
+  if (request.revision() < 0 && bounds.negative) return absl::OkStatus();
   if (request.revision() > bounds.revision) return FutureRevisionError();
   if (request.revision() < bounds.compacted) return CompactedError();
   return absl::OkStatus();
 }
 
-absl::Status CheckPut(const ReadSource& source, std::string_view key, int64_t lease,
-                      bool needs_old) {
-  if (lease != 0 && !source.HasLease(lease)) return LeaseNotFoundError();
-  if (!needs_old) return absl::OkStatus();
-  ASSIGN_OR_RETURN(const KeyRecordPtr record, source.Get(key));
-  return record == nullptr ? KeyNotFoundError() : absl::OkStatus();
+absl::Status CheckPut(const ReadSource& source, const PutView& put, CommandWork& work) {
+  if (put.lease != 0 && !source.HasLease(put.lease)) return LeaseNotFoundError();
+  if (!put.ignore_value && !put.ignore_lease) return absl::OkStatus();
+  ASSIGN_OR_RETURN(const KeyRecordPtr record, source.Get(put.key));
+  if (record == nullptr) return KeyNotFoundError();
+  return put.ignore_value ? work.KeepValue(*record) : absl::OkStatus();
+}
+
+absl::Status CheckDeletion(const ReadSource& source, const DeleteRangeRequest& request,
+                           CommandWork& work) {
+  if (!work.limited() || request.range_end().empty()) return absl::OkStatus();
+  ASSIGN_OR_RETURN(const int64_t keys,
+                   source.Count(KeyRange::FromRequest(request.key(), request.range_end())));
+  return work.AddKeys(kRangeKeys + keys);
+}
+
+PutView ViewOf(const etcdserverpb::PutRequest& put) {
+  return {.key = put.key(),
+          .value = put.value(),
+          .lease = put.lease(),
+          .prev_kv = put.prev_kv(),
+          .ignore_value = put.ignore_value(),
+          .ignore_lease = put.ignore_lease()};
 }
 
 // Checks the operations in order and returns the first error.
 absl::Status Check(const ReadSource& source, const Bounds& bounds, const TxnRequest& request,
-                   PathReader& path) {
+                   PathReader& path, CommandWork& work) {
   for (const RequestOp& op : path.Next() ? request.success() : request.failure()) {
     switch (op.request_case()) {
       case RequestOp::kRequestRange:
         RETURN_IF_ERROR(CheckRead(op.request_range(), bounds));
         break;
-      case RequestOp::kRequestPut: {
-        const auto& put = op.request_put();
-        RETURN_IF_ERROR(
-            CheckPut(source, put.key(), put.lease(), put.ignore_value() || put.ignore_lease()));
-        break;
-      }
-      case RequestOp::kRequestTxn:
-        RETURN_IF_ERROR(Check(source, bounds, op.request_txn(), path));
+      case RequestOp::kRequestPut:
+        RETURN_IF_ERROR(CheckPut(source, ViewOf(op.request_put()), work));
         break;
       case RequestOp::kRequestDeleteRange:
+        RETURN_IF_ERROR(CheckDeletion(source, op.request_delete_range(), work));
+        break;
+      case RequestOp::kRequestTxn:
+        RETURN_IF_ERROR(Check(source, bounds, op.request_txn(), path, work));
         break;
       case RequestOp::REQUEST_NOT_SET:
         return KeyNotFoundError();
@@ -164,12 +230,15 @@ absl::Status Check(const ReadSource& source, const Bounds& bounds, const TxnRequ
 // The space that is left in a response. When it is used up, the command continues without filling
 // it.
 struct ReplyBudget {
-  bool wanted = true;
-  uint64_t bytes = 0;
+  explicit ReplyBudget(bool is_wanted) : wanted(is_wanted) {}
+
+  const bool wanted;
+  uint64_t bytes = kReplyBytesMax;
+  uint64_t rows = kReadRowsMax;
   absl::Status refusal;
 
   bool TakeKeyValue(std::string_view key, const KeyRecord& record) {
-    return Take(key.size() + record.value.size() + kKeyValueFrameBytes);
+    return Take(key.size() + record.value_bytes() + kKeyValueFrameBytes);
   }
   bool Take(uint64_t more) {
     if (!wanted || !refusal.ok()) return false;
@@ -187,11 +256,12 @@ void Put(Batch& batch, const PutView& put, ReplyBudget& budget, PutResponse& res
   if (put.prev_kv || put.ignore_value || put.ignore_lease) old = batch.Get(put.key);
   const bool keeps_value = put.ignore_value && old != nullptr;
   const int64_t lease = put.ignore_lease && old != nullptr ? old->lease : put.lease;
+  if (keeps_value) old = batch.WithValue(std::move(old));
   batch.Put(put.key, keeps_value ? old->value : std::string(put.value), lease);
   if (!budget.wanted) return;
   response.mutable_header()->set_revision(batch.read_revision());
   if (put.prev_kv && old != nullptr && budget.TakeKeyValue(put.key, *old)) {
-    FillKeyValue(put.key, *old, *response.mutable_prev_kv());
+    FillKeyValue(put.key, *batch.WithValue(std::move(old)), *response.mutable_prev_kv());
   }
 }
 
@@ -205,7 +275,7 @@ void DeleteRange(Batch& batch, const DeleteRangeRequest& request, ReplyBudget& b
   if (!request.prev_kv()) return;
   for (const Batch::Deleted& each : deleted) {
     if (!budget.TakeKeyValue(each.key, *each.record)) return;
-    FillKeyValue(each.key, *each.record, *response.add_prev_kvs());
+    FillKeyValue(each.key, *batch.WithValue(each.record), *response.add_prev_kvs());
   }
 }
 
@@ -215,23 +285,24 @@ void Range(Batch& batch, const RangeRequest& request, ReplyBudget& budget,
   if (!budget.wanted || !budget.refusal.ok()) return;
   const ReadSource source(batch, std::max(request.revision(), Revision{0}));
   response.mutable_header()->set_revision(batch.read_revision());
+  if (!request.range_end().empty()) budget.rows -= std::min(budget.rows, uint64_t{kRangeKeys});
+  batch.LimitRows(&budget.rows);
   const absl::Status status =
       AnswerRange(source, request, budget.bytes, Effect::kApplied, response);
+  batch.LimitRows(nullptr);
+  if (budget.rows == 0) {
+    budget.refusal = MakeStatus(
+        absl::StatusCode::kResourceExhausted,
+        "the request was applied, but its ranges pass more than {} keys; read them with Range",
+        kReadRowsMax);
+    return;
+  }
   if (!status.ok()) {
-    KV_CHECK(status.code() == absl::StatusCode::kResourceExhausted, Describe(status));
+    if (status.code() != absl::StatusCode::kResourceExhausted) RequireDisk(status);
     budget.refusal = status;
     return;
   }
   budget.Take(std::min<uint64_t>(budget.bytes, response.ByteSizeLong()));
-}
-
-PutView ViewOf(const etcdserverpb::PutRequest& put) {
-  return {.key = put.key(),
-          .value = put.value(),
-          .lease = put.lease(),
-          .prev_kv = put.prev_kv(),
-          .ignore_value = put.ignore_value(),
-          .ignore_lease = put.ignore_lease()};
 }
 
 void Execute(Batch& batch, const TxnRequest& request, PathReader& path, ReplyBudget& budget,
@@ -273,42 +344,55 @@ Reply Replied(const ReplyBudget& budget, const Response& response) {
 }  // namespace
 
 Reply DoPut(Batch& batch, const PutView& put, bool wants_reply) {
-  const ReadSource source(batch, 0);
-  if (absl::Status status =
-          CheckPut(source, put.key, put.lease, put.ignore_value || put.ignore_lease);
-      !status.ok()) {
+  CommandWork work(/*limited=*/false);
+  if (absl::Status status = CheckPut(ReadSource(batch, 0), put, work); !status.ok()) {
     return Refused(std::move(status));
   }
-  ReplyBudget budget{.wanted = wants_reply, .bytes = kReplyBytesMax, .refusal = {}};
+  ReplyBudget budget(wants_reply);
   PutResponse response;
   Put(batch, put, budget, response);
   return Replied(budget, response);
 }
 
-Reply DoDeleteRange(Batch& batch, const DeleteRangeRequest& request, bool wants_reply) {
-  ReplyBudget budget{.wanted = wants_reply, .bytes = kReplyBytesMax, .refusal = {}};
+Reply DoDeleteRange(Batch& batch, const DeleteRangeRequest& request, uint32_t version,
+                    bool wants_reply) {
+  CommandWork work(/*limited=*/version >= kTxnRulesVersion);
+  if (absl::Status status = CheckDeletion(ReadSource(batch, 0), request, work); !status.ok()) {
+    return Refused(std::move(status));
+  }
+  ReplyBudget budget(wants_reply);
   DeleteRangeResponse response;
   DeleteRange(batch, request, budget, response);
   return Replied(budget, response);
 }
 
-Reply DoTxn(Batch& batch, const TxnRequest& request, bool wants_reply) {
+Reply DoTxn(Batch& batch, const TxnRequest& request, uint32_t version, bool wants_reply) {
+  bool new_rules = version >= kTxnRulesVersion;
+  if (MUTANT("kv.new_rules_for_old_commands")) new_rules = true;
   const ReadSource source(batch, 0);
+  CommandWork work(/*limited=*/new_rules);
   Path path;
-  absl::Status status = EvaluateCompares(source, request, path);
-  KV_CHECK(status.ok(), Describe(status));
-  PathReader checked(path);
-  status = Check(source, {.revision = batch.revision(), .compacted = batch.compacted()}, request,
-                 checked);
+  absl::Status status = EvaluateCompares(source, request, work, path);
+  if (!work.exceeded()) RequireDisk(status);
+  if (status.ok()) {
+    PathReader checked(path);
+    status = Check(
+        source,
+        {.revision = batch.revision(), .compacted = batch.compacted(), .negative = !new_rules},
+        request, checked, work);
+  }
+  batch.AddCost(work.cost());
   if (!status.ok()) {
     MARK("kv.txn_refused_whole");
     return Refused(std::move(status));
   }
 
-  ReplyBudget budget{.wanted = wants_reply, .bytes = kReplyBytesMax, .refusal = {}};
+  ReplyBudget budget(wants_reply);
   TxnResponse response;
   PathReader taken(path);
+  batch.KeepEachChange(new_rules);
   Execute(batch, request, taken, budget, response);
+  batch.AddCost((kReadRowsMax - budget.rows) * kReadKeyCost);
   response.mutable_header()->set_revision(batch.read_revision());
   return Replied(budget, response);
 }
@@ -316,11 +400,12 @@ Reply DoTxn(Batch& batch, const TxnRequest& request, bool wants_reply) {
 absl::Status AnswerTxn(const View& view, const TxnRequest& request, uint64_t bytes_max,
                        TxnResponse& response) {
   const ReadSource now(view);
+  CommandWork work(/*limited=*/false);  // Does not delay others, and can be cancelled.
   Path path;
-  RETURN_IF_ERROR(EvaluateCompares(now, request, path));
+  RETURN_IF_ERROR(EvaluateCompares(now, request, work, path));
   PathReader checked(path);
   RETURN_IF_ERROR(Check(now, {.revision = view.revision(), .compacted = view.head().compacted},
-                        request, checked));
+                        request, checked, work));
   response.set_succeeded(path.front());
   response.mutable_header()->set_revision(view.revision());
   for (const RequestOp& op : path.front() ? request.success() : request.failure()) {

@@ -3,6 +3,10 @@
 // Each command is checked completely before it changes anything, so a refused command has no
 // effect. All comparisons and checks, including those of nested transactions, see the state before
 // the command.
+//
+// A short command can ask for much work, and every member does that work while all later commands
+// wait, again after each restart. So the work of a command has limits. They depend only on the
+// command and the keys, because all members must refuse the same commands.
 #pragma once
 
 #include <cstdint>
@@ -23,13 +27,27 @@ class TxnResponse;
 
 namespace kv {
 
-// Apply a command to the batch. The caller must call Finish(). If `wants_reply` is false, the
-// response is not built. If the response is too large, the command still takes effect, and the
-// error says so.
+// Since this machine version, DELETE_RANGE and TXN have the limits below. Also, a transaction
+// refuses a range at a compacted negative revision, and a key that it changes twice has two events,
+// as in etcd. Commands with a lower min_version keep the result that older members gave them.
+inline constexpr uint32_t kTxnRulesVersion = 4;
+
+// Keys that one command may compare and delete. A key counts once for each range that it is in.
+inline constexpr int64_t kCommandKeysMax = 100'000;
+// Bytes of the values that one transaction may write again with `ignore_value`.
+inline constexpr uint64_t kKeptBytesMax = uint64_t{16} << 20;
+// Rows that the ranges of one transaction with writes may pass. Only the member with the client
+// reads them, so this limits the response and not the effect.
+inline constexpr uint64_t kReadRowsMax = 200'000;
+
+// Apply a command to the batch. `version` is the command's min_version. The caller must call
+// Finish(). If `wants_reply` is false, the response is not built. If the response is too large, the
+// command still takes effect, and the error says so.
 Reply DoPut(Batch& batch, const PutView& put, bool wants_reply);
-Reply DoDeleteRange(Batch& batch, const etcdserverpb::DeleteRangeRequest& request,
+Reply DoDeleteRange(Batch& batch, const etcdserverpb::DeleteRangeRequest& request, uint32_t version,
                     bool wants_reply);
-Reply DoTxn(Batch& batch, const etcdserverpb::TxnRequest& request, bool wants_reply);
+Reply DoTxn(Batch& batch, const etcdserverpb::TxnRequest& request, uint32_t version,
+            bool wants_reply);
 
 // Answers a transaction that contains only ranges, from a view. Any thread.
 absl::Status AnswerTxn(const View& view, const etcdserverpb::TxnRequest& request,

@@ -35,7 +35,10 @@ bool IsSoundAppend(const Append& append, Term term) {
     if (entry == nullptr || entry->index != previous.index + 1) return false;
     if (entry->term < previous.term || entry->term > term || entry->term == 0) return false;
     if (!IsKnown(entry->kind)) return false;
-    if (entry->kind == EntryKind::kMembers && !DecodeMembers(entry->data)) return false;
+    if (entry->kind == EntryKind::kMembers) {
+      const std::optional<Members> members = DecodeMembers(entry->data);
+      if (!members || members->voters.empty()) return false;
+    }
     previous = entry->position();
   }
   return true;
@@ -99,12 +102,15 @@ Core::Core(MemberId self, const Options& options, Found found, uint64_t seed)
            "the machine's applied index is not in the log");
   forwarded_.number = random_.Next();
   ResetElectionTimer();
+  if (!found.first_start) silent_ticks_ = options_.silent_ticks;
+  if (MUTANT("raft.vote_right_after_a_restart")) silent_ticks_ = 0;
   status_.self = self_;
   if (log_.members().IsSoleVoter(self_)) StartPreVote();
   RefreshStatus();
 }
 
 void Core::Tick() {
+  if (silent_ticks_ > 0) --silent_ticks_;
   if (auto* leader = std::get_if<Leader>(&role_)) {
     TickLeader(*leader);
   } else {
@@ -434,7 +440,7 @@ const CoreStatus& Core::status() const { return status_; }
 void Core::RefreshStatus() {
   const auto* leader = std::get_if<Leader>(&role_);
   const bool committed = log_.members_index() <= commit_;
-  if (log_.MembersAt(commit_).IsRemoved(self_)) removed_ = true;
+  if (WasRemoved(self_)) removed_ = true;
   const bool established = leader != nullptr && commit_ >= leader->term_start;
   const MemberId successor = leader != nullptr ? leader->successor : 0;
   const Role role = static_cast<Role>(role_.index());

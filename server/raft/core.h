@@ -29,6 +29,8 @@
 namespace kv::raft {
 
 using ReadId = uint64_t;  // Chosen by the shell.
+// Nanoseconds on a clock that never stops or goes back, not even while the machine is suspended.
+using Time = int64_t;
 
 // Pre-vote and check-quorum are always on.
 struct Options {
@@ -36,10 +38,21 @@ struct Options {
   int election_ticks = 10;
   int heartbeat_ticks = 1;  // Interval of the leader's heartbeats; < election_ticks.
   uint64_t max_append_bytes = uint64_t{1} << 20;  // Entries in one append; one entry always fits.
-  size_t max_inflight_appends = 64;               // Unanswered appends to one follower.
+  // Unanswered appends to one follower: their number, and the bytes of their entries. The last one
+  // may exceed the limit.
+  size_t max_inflight_appends = 64;
+  uint64_t max_inflight_bytes = uint64_t{8} << 20;
   // The log in memory. A leader whose log is this long refuses proposals.
   uint64_t max_log_bytes = uint64_t{32} << 20;
   uint64_t max_backlog_bytes = uint64_t{1} << 30;  // The backlog on disk (Output::keep).
+  // After a restart a member votes for nobody for so many ticks, because it has forgotten which
+  // heartbeats it had answered. At least as long as the longest lease (SetLease).
+  int silent_ticks = 0;
+  // While a leader has a lease, it grants reads without a round of heartbeats.
+  bool lease_reads = false;
+  // Followers learn of a commit with the next append, or after this time. At once if one of them
+  // forwarded the command or a read: it has a client that waits.
+  Time commit_notice_delay = 0;
 };
 
 // The state that a member recovered from its disk at startup. A new member starts with base {1, 1}
@@ -50,6 +63,8 @@ struct Found {
   Members base_members;  // As of `base`.
   std::vector<EntryPtr> entries;
   Index applied = 0;  // By the machine. From base.index to the last entry's index.
+  // No process has run on this disk before, so none has answered a heartbeat.
+  bool first_start = false;
 };
 
 enum class Role : uint8_t { kFollower, kPreCandidate, kCandidate, kLeader };
@@ -190,9 +205,18 @@ class Core {
   Core(MemberId self, const Options& options, Found found, uint64_t seed);
 
   // Inputs. Call any number of them, then TakeOutput.
+
+  // The time, for leases and commit_notice_delay. Call it before Tick and before TakeOutput.
+  void SetTime(Time now) { now_ = now; }
+  // A leader whose heartbeat was answered by a majority leads alone for this long after it was
+  // sent, so it need not ask before each read. At most half as long as any voter, once it has
+  // answered a heartbeat, refuses to vote for others: election_ticks less one, of its own. 0: no
+  // leases, every read is confirmed by a round of heartbeats.
+  void SetLease(Time length) { lease_length_ = length; }
   void Tick();
   void Step(Envelope received);
-  ProposeResult Propose(std::vector<std::string> commands);  // Appends all or none; not empty.
+  // Appends all or none; not empty. `forwarded`: followers wait for the commit of some.
+  ProposeResult Propose(std::vector<std::string> commands, bool forwarded = false);
   ChangeResult ChangeMembers(const MemberChange& change);
   // Requests a linearizable read. `id` must differ from those of all open reads. A follower
   // forwards the request to the leader.
@@ -216,6 +240,19 @@ class Core {
   // until the next input.
   bool AwaitsDisk() const;
 
+  // Some followers do not know of a commit yet: call TakeOutput again after commit_notice_delay.
+  bool TellsLater() const {
+    const auto* leader = std::get_if<Leader>(&role_);
+    return leader != nullptr && leader->untold_since > 0;
+  }
+
+  // This member is the only leader before this time; 0: it may not be. Before the messages of an
+  // Output are sent, nobody may rely on an earlier answer any more.
+  Time lease_end() const {
+    const auto* leader = std::get_if<Leader>(&role_);
+    return leader == nullptr ? 0 : leader->lease_end;
+  }
+
   // Always current, unlike the copy in an Output.
   const CoreStatus& status() const;
   MemberId self() const { return self_; }
@@ -225,6 +262,8 @@ class Core {
   Index applied() const { return applied_; }
   const Log& log() const { return log_; }
   const Members& members() const { return log_.members(); }
+  // Whether the removal of a member is committed.
+  bool WasRemoved(MemberId id) const { return log_.MembersAt(commit_).IsRemoved(id); }
   std::vector<FollowerStatus> Followers() const;  // Sorted by id. Empty if this is not the leader.
   uint64_t refused_messages() const {
     return refused_messages_;
@@ -258,14 +297,22 @@ class Core {
     Index stable_seen = 0;  // log_.stable() at the last check of the own disk.
     int disk_elapsed = 0;   // Ticks without progress of the own disk, while others committed.
     ReadRound round = 1;    // The latest round. The first one serves no read.
-    std::vector<OpenRead> confirming;  // These wait for `round`. Empty: no round is in progress.
-    Index confirming_index = 0;        // The commit index at the start of `round`.
+    std::vector<OpenRead> confirming;  // These wait for a round. Empty: none is in progress.
+    ReadRound confirming_round = 1;    // That round,
+    Index confirming_index = 0;        // and the commit index at its start.
     std::vector<OpenRead> gathering;   // These wait for the next round.
+    // When the rounds were sent that a majority has not answered yet. Only with leases.
+    std::deque<std::pair<ReadRound, Time>> sent;
+    Time lease_end = 0;
+    Index awaited = 0;                    // Followers wait for the commit of entries through here.
+    Time untold_since = 0;                // Some follower does not know of a commit; 0: all do.
+    bool has_asked_for_election = false;  // It has sent a TimeoutNow, so it has no lease.
   };
   // Reads that this follower forwards to the leader.
   struct ForwardedReads {
     uint64_t number = 0;            // The latest ReadRequest::number. The next is one higher.
-    std::vector<ReadId> asked;      // These wait for the reply to `number`. Empty: none is open.
+    uint64_t first = 0;             // The first request for the reads in `asked`.
+    std::vector<ReadId> asked;      // A reply since `first` grants these. Empty: none is open.
     int elapsed = 0;                // Ticks since the request was sent.
     std::vector<ReadId> gathering;  // These wait for the next request.
   };
@@ -300,6 +347,7 @@ class Core {
   void ResetElectionTimer();
   bool MayCampaign() const;
   bool HearsFromLeader() const;
+  bool IsSilent() const;  // It votes for nobody now, because a leader may rely on that.
   bool IsUpToDate(Position last) const;
   bool AnswerRemoved(MemberId from);
   void StartPreVote();
@@ -331,6 +379,7 @@ class Core {
   void AppendOwn(EntryKind kind, std::string data);
   void FollowMembers(Leader& leader);  // Makes leader.followers match the configuration.
   void SendAppends(Leader& leader);
+  bool MaySendEntries(const Progress& follower) const;
   void SendAppendsTo(MemberId to, Progress& follower);
   void SendAppend(MemberId to, Progress& follower, Index last);
   void SendAppend(MemberId to, Progress& follower, Append append);
@@ -343,6 +392,9 @@ class Core {
   void HandOver(Leader& leader);
   void TickDisk(Leader& leader);
   void StartReadRound(Leader& leader);
+  void BeginRound(Leader& leader);
+  void ExtendLease(Leader& leader);
+  void AskForElection(Leader& leader, MemberId successor);
   void GrantReads(const std::vector<OpenRead>& reads, Index index);
   void On(MemberId from, const AppendReply& reply);
   void Take(MemberId from, Leader& leader, Progress& follower, const Accepted& accepted);
@@ -355,12 +407,15 @@ class Core {
   const MemberId self_;
   const Options options_;
   SplitMix64 random_;
+  Time now_ = 0;
+  Time lease_length_ = 0;
 
   HardState hard_state_;
   std::variant<Follower, PreCandidate, Candidate, Leader> role_;
   MemberId leader_ = 0;       // Leader of this term; 0: not known.
   int election_elapsed_ = 0;  // Ticks since the leader's last message or the last campaign.
   int election_timeout_ = 0;
+  int silent_ticks_ = 0;  // Votes for nobody for so many more ticks.
   bool removed_ = false;
 
   Log log_;

@@ -10,6 +10,7 @@ namespace kv::raft {
 void Core::TickElection() {
   if (++election_elapsed_ < election_timeout_) return;
   ResetElectionTimer();
+  if (IsSilent()) return;
   if (MayCampaign()) {
     StartPreVote();
   } else {
@@ -42,8 +43,11 @@ bool Core::MayCampaign() const {
 
 bool Core::HearsFromLeader() const {
   if (IsLeader()) return true;  // Its quorum check would have made it step down otherwise.
-  return leader_ != 0 && election_elapsed_ < options_.election_ticks;
+  return IsSilent() || (leader_ != 0 && election_elapsed_ < options_.election_ticks);
 }
+
+// A sole voter decides for itself.
+bool Core::IsSilent() const { return silent_ticks_ > 0 && !log_.members().IsSoleVoter(self_); }
 
 bool Core::IsUpToDate(Position last) const {
   if (MUTANT("raft.vote_for_any_log")) return true;
@@ -55,7 +59,7 @@ bool Core::IsUpToDate(Position last) const {
 // §4.2.3: a removed member may not receive the entry that removes it, so it is told when it asks
 // for votes. Returns whether `from` was removed.
 bool Core::AnswerRemoved(MemberId from) {
-  if (!log_.MembersAt(commit_).IsRemoved(from)) return false;
+  if (!WasRemoved(from)) return false;
   MARK("raft.tell_removed_member");
   Send(from, Removed{});
   return true;
@@ -146,6 +150,11 @@ void Core::On(MemberId from, const PreVoteReply& reply) {
 
 void Core::On(MemberId from, const VoteRequest& request) {
   if (AnswerRemoved(from)) return;
+  // The term may be newer than that of the leader whose heartbeat was answered.
+  if (request.cause != Cause::kTransfer && IsSilent()) {
+    MARK("raft.silent_voter_in_a_newer_term");
+    return;
+  }
   bool free = hard_state_.vote == from || (hard_state_.vote == 0 && leader_ == 0);
   if (MUTANT("raft.second_vote_in_a_term") && !IsLeader()) free = true;
   if (!free) MARK("raft.deny_second_vote");

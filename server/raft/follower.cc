@@ -82,6 +82,8 @@ void Core::On(MemberId from, const Heartbeat& heartbeat) {
     CommitThrough(heartbeat.commit);
   }
   if (heartbeat.round > 0) {
+    silent_ticks_ = std::max(silent_ticks_, options_.election_ticks);
+    if (MUTANT("raft.answered_heartbeat_forgotten")) silent_ticks_ = 0;
     Send(from, HeartbeatReply{.round = heartbeat.round, .flow = FlowHere()});
   }
 }
@@ -139,7 +141,8 @@ void Core::SnapshotAdopted(Position at, Members members) {
 }
 
 void Core::On(MemberId from, const ReadReply& reply) {
-  bool late = reply.number != forwarded_.number;
+  // Every request since `first` was sent after these reads began.
+  bool late = reply.number - forwarded_.first > forwarded_.number - forwarded_.first;
   if (late) MARK("raft.late_read_reply");
   if (MUTANT("raft.late_read_reply_counts")) late = false;
   if (late || from != leader_ || forwarded_.asked.empty()) return;
@@ -153,16 +156,16 @@ void Core::TickForwardedReads() {
   // Wait long enough for a lost round of heartbeats to be repeated.
   if (++forwarded_.elapsed < 2 * options_.heartbeat_ticks + 1) return;
   MARK("raft.repeat_read_request");
-  forwarded_.gathering.insert(forwarded_.gathering.begin(), forwarded_.asked.begin(),
-                              forwarded_.asked.end());
-  forwarded_.asked.clear();
+  forwarded_.elapsed = 0;
+  Send(leader_, ReadRequest{.number = ++forwarded_.number});
 }
 
 void Core::AskLeader() {
   if (!forwarded_.asked.empty() || forwarded_.gathering.empty()) return;
   forwarded_.asked = std::exchange(forwarded_.gathering, {});
   forwarded_.elapsed = 0;
-  Send(leader_, ReadRequest{.number = ++forwarded_.number});
+  forwarded_.first = ++forwarded_.number;
+  Send(leader_, ReadRequest{.number = forwarded_.number});
 }
 
 }  // namespace kv::raft

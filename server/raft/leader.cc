@@ -52,10 +52,13 @@ void Core::TickLeader(Leader& leader) {
   TickDisk(leader);
   if (++leader.heartbeat_elapsed < options_.heartbeat_ticks) return;
   leader.heartbeat_elapsed = 0;
+  // A heartbeat with the number of an earlier one would extend no lease.
+  if (lease_length_ > 0) BeginRound(leader);
   for (auto& [id, follower] : leader.followers) {
     follower.nudge = true;
     SendHeartbeat(id, follower, leader.round);
   }
+  ExtendLease(leader);  // Only a sole voter need not wait for an answer.
   if (leader.successor != 0) MARK("raft.transfer_asked_again");
   HandOver(leader);
 }
@@ -86,9 +89,9 @@ void Core::AppendOwn(EntryKind kind, std::string data) {
   log_.Append(MakeEntry(log_.last_index() + 1, hard_state_.term, kind, std::move(data)));
 }
 
-ProposeResult Core::Propose(std::vector<std::string> commands) {
+ProposeResult Core::Propose(std::vector<std::string> commands, bool forwarded) {
   KV_CHECK(!commands.empty());
-  const auto* leader = std::get_if<Leader>(&role_);
+  auto* leader = std::get_if<Leader>(&role_);
   if (leader == nullptr) return {.refusal = ProposeRefusal::kNotLeader, .first = {}};
   if (leader->successor != 0) return {.refusal = ProposeRefusal::kTransferring, .first = {}};
   if (log_.bytes() >= options_.max_log_bytes || commands.size() >= kIndexMax - log_.last_index()) {
@@ -96,6 +99,7 @@ ProposeResult Core::Propose(std::vector<std::string> commands) {
   }
   const Position first = {.index = log_.last_index() + 1, .term = hard_state_.term};
   for (std::string& command : commands) AppendOwn(EntryKind::kCommand, std::move(command));
+  if (forwarded) leader->awaited = log_.last_index();
   return {.refusal = ProposeRefusal::kNone, .first = first};
 }
 
@@ -124,6 +128,7 @@ ChangeResult Core::ChangeMembers(const MemberChange& change) {
 }
 
 void Core::FollowMembers(Leader& leader) {
+  leader.lease_end = 0;  // Until a majority of these members has answered.
   const std::vector<MemberId> all = log_.members().All();
   std::erase_if(leader.followers, [&](const auto& follower) {
     if (std::binary_search(all.begin(), all.end(), follower.first)) return false;
@@ -138,12 +143,28 @@ void Core::FollowMembers(Leader& leader) {
 }
 
 void Core::SendAppends(Leader& leader) {
+  const Time delay = options_.commit_notice_delay;
+  const bool due = delay == 0 || (leader.untold_since > 0 && now_ - leader.untold_since >= delay);
+  bool untold = false;
   for (auto& [id, follower] : leader.followers) {
     SendAppendsTo(id, follower);
-    if (std::min(follower.match(), commit_) > follower.commit_told) {
+    if (std::min(follower.match(), commit_) <= follower.commit_told) continue;
+    if (due || follower.commit_told < leader.awaited) {
       SendHeartbeat(id, follower, /*round=*/0);
+    } else {
+      MARK("raft.commit_told_later");
+      untold = true;
     }
   }
+  if (!untold) {
+    leader.untold_since = 0;
+  } else if (leader.untold_since == 0) {
+    leader.untold_since = now_;
+  }
+}
+
+bool Core::MaySendEntries(const Progress& follower) const {
+  return follower.MaySend(options_.max_inflight_appends, options_.max_inflight_bytes);
 }
 
 void Core::SendAppendsTo(MemberId to, Progress& follower) {
@@ -151,8 +172,7 @@ void Core::SendAppendsTo(MemberId to, Progress& follower) {
   if (follower.next() <= log_.base().index) {
     if (backlog_ && follower.next() > backlog_->index) return FetchFor(to, follower);
     // No snapshot is made for a follower that does not answer (R62).
-    const bool probing = follower.state() == Progress::State::kProbe &&
-                         !follower.MaySend(options_.max_inflight_appends);
+    const bool probing = follower.state() == Progress::State::kProbe && !MaySendEntries(follower);
     if (probing || !follower.responsive) return;
     MARK("raft.need_snapshot");
     follower.BecomeSnapshot(applied_);
@@ -161,7 +181,7 @@ void Core::SendAppendsTo(MemberId to, Progress& follower) {
   }
   if (follower.flow == Flow::kHold) MARK("raft.follower_holds");
   while (follower.flow == Flow::kOpen && follower.next() <= log_.last_index() &&
-         follower.MaySend(options_.max_inflight_appends)) {
+         MaySendEntries(follower)) {
     SendAppend(to, follower, log_.last_index());
   }
   if (follower.append_due) SendAppend(to, follower, follower.next() - 1);
@@ -179,7 +199,9 @@ void Core::SendAppend(MemberId to, Progress& follower, Index last) {
 
 void Core::SendAppend(MemberId to, Progress& follower, Append append) {
   const Index end = append.prev.index + append.entries.size();
-  follower.Sent(end);
+  uint64_t bytes = 0;
+  for (const EntryPtr& entry : append.entries) bytes += EntryBytes(*entry);
+  follower.Sent(end, bytes);
   follower.append_due = false;
   if (follower.state() == Progress::State::kReplicate) {
     follower.commit_told = std::max(follower.commit_told, std::min(commit_, end));
@@ -188,7 +210,7 @@ void Core::SendAppend(MemberId to, Progress& follower, Append append) {
 }
 
 void Core::FetchFor(MemberId to, Progress& follower) {
-  const bool more = follower.flow == Flow::kOpen && follower.MaySend(options_.max_inflight_appends);
+  const bool more = follower.flow == Flow::kOpen && MaySendEntries(follower);
   if (follower.fetching || (!more && !follower.append_due)) return;
   follower.fetching = follower.recovering = true;
   fetches_.push_back(
@@ -205,7 +227,7 @@ void Core::Fetched(MemberId to, Position prev, std::vector<EntryPtr> entries) {
   follower.fetching = false;
   // The follower may need other entries by now. Then those are fetched next.
   if (follower.state() == Progress::State::kSnapshot || follower.next() != prev.index + 1) return;
-  if (!entries.empty() && !follower.MaySend(options_.max_inflight_appends)) return;
+  if (!entries.empty() && !MaySendEntries(follower)) return;
   MARK("raft.send_from_the_backlog");
   SendAppend(to, follower, Append{.prev = prev, .entries = std::move(entries), .commit = commit_});
 }
@@ -262,7 +284,7 @@ bool Core::IsDismissed(const Leader& leader) const {
 // The successor already knows of the commit, so it need not wait for an election timeout.
 void Core::StepDownDismissed(Leader& leader) {
   MARK("raft.dismissed_leader_steps_down");
-  if (const MemberId successor = BestSuccessor(leader)) Send(successor, TimeoutNow{});
+  if (const MemberId successor = BestSuccessor(leader)) AskForElection(leader, successor);
   BecomeFollower(hard_state_.term, 0);
   RefreshStatus();
 }
@@ -308,7 +330,17 @@ void Core::HandOver(Leader& leader) {
     leader.successor = 0;
     return;
   }
-  if (successor->second.match() == log_.last_index()) Send(successor->first, TimeoutNow{});
+  if (successor->second.match() == log_.last_index()) AskForElection(leader, successor->first);
+}
+
+// Members vote in this election in spite of the leader's heartbeats, perhaps long after the
+// transfer was given up.
+void Core::AskForElection(Leader& leader, MemberId successor) {
+  leader.has_asked_for_election = true;
+  if (MUTANT("raft.lease_during_a_transfer")) leader.has_asked_for_election = false;
+  if (leader.has_asked_for_election) leader.lease_end = 0;
+  if (leader.has_asked_for_election) leader.sent.clear();
+  Send(successor, TimeoutNow{});
 }
 
 void Core::Read(ReadId id) {
@@ -331,16 +363,23 @@ void Core::StartReadRound(Leader& leader) {
   const auto confirmed = [this, &leader] {
     if (MUTANT("raft.read_without_asking")) return true;
     return IsQuorum(log_.members(), [this, &leader](MemberId id) {
-      return id == self_ || leader.followers.at(id).round >= leader.round;
+      return id == self_ || leader.followers.at(id).round >= leader.confirming_round;
     });
   };
+  if (options_.lease_reads && now_ < leader.lease_end) {
+    MARK("raft.read_by_lease");
+    for (auto* reads : {&leader.confirming, &leader.gathering}) {
+      GrantReads(std::exchange(*reads, {}), commit_);
+    }
+    return;
+  }
   if (!leader.confirming.empty() && confirmed()) {
     GrantReads(std::exchange(leader.confirming, {}), leader.confirming_index);
   }
   if (!leader.confirming.empty() || leader.gathering.empty()) return;
-  ++leader.round;
-  if (MUTANT("raft.read_round_used_again")) --leader.round;
+  BeginRound(leader);
   leader.confirming = std::exchange(leader.gathering, {});
+  leader.confirming_round = leader.round;
   leader.confirming_index = commit_;
   if (confirmed()) {
     GrantReads(std::exchange(leader.confirming, {}), leader.confirming_index);
@@ -351,12 +390,37 @@ void Core::StartReadRound(Leader& leader) {
   }
 }
 
+void Core::BeginRound(Leader& leader) {
+  ++leader.round;
+  if (MUTANT("raft.read_round_used_again")) --leader.round;
+  if (lease_length_ > 0 && !leader.has_asked_for_election) {
+    leader.sent.emplace_back(leader.round, now_);
+  }
+}
+
+// A voter that answered a heartbeat votes for nobody else for a while. So if a majority has
+// answered one, there is no other leader until some time after it was sent.
+void Core::ExtendLease(Leader& leader) {
+  if (commit_ < leader.term_start || !log_.members().IsVoter(self_)) return;
+  const ReadRound answered = QuorumIndex(log_.members(), [this, &leader](MemberId id) {
+    return id == self_ ? leader.round : leader.followers.at(id).round;
+  });
+  while (!leader.sent.empty() && leader.sent.front().first <= answered) {
+    Time since = leader.sent.front().second;
+    if (MUTANT("raft.lease_since_the_answer")) since = now_;
+    if (lease_length_ > 0) leader.lease_end = since + lease_length_;
+    leader.sent.pop_front();
+  }
+}
+
 void Core::GrantReads(const std::vector<OpenRead>& reads, Index index) {
   for (const OpenRead& read : reads) {
     if (read.from == self_) {
       grants_.push_back({.id = read.number, .index = index});
     } else {
       Send(read.from, ReadReply{.number = read.number, .index = index});
+      Index& awaited = std::get<Leader>(role_).awaited;
+      awaited = std::max(awaited, index);
     }
   }
 }
@@ -403,6 +467,7 @@ void Core::On(MemberId from, const HeartbeatReply& reply) {
   follower.active = follower.responsive = true;
   follower.flow = reply.flow;
   follower.round = std::max(follower.round, reply.round);
+  ExtendLease(*leader);
   // Once per heartbeat interval, so that many rounds of reads do not cause many probes.
   if (!std::exchange(follower.nudge, false)) return;
   follower.HeardFrom();

@@ -91,7 +91,7 @@ struct MemberTarget {
 enum class MemberGuard : uint8_t {
   kNone,
   kAllActive,     // Every voter answers the leader.
-  kQuorumActive,  // If a target answers: a majority of the other voters answers, too.
+  kQuorumActive,  // A majority of the voters that the change does not name answers.
   kCaughtUp,      // Every target that becomes a voter has nine tenths of the leader's log.
 };
 

@@ -7,19 +7,19 @@
 
 namespace kv::raft {
 
-bool Progress::MaySend(size_t in_flight_max) const {
+bool Progress::MaySend(size_t appends_max, uint64_t bytes_max) const {
   switch (state_) {
     case State::kProbe:
       return !probe_sent_;
     case State::kReplicate:
-      return window_.size() < in_flight_max;
+      return window_.size() < appends_max && window_bytes_ < bytes_max;
     case State::kSnapshot:
       break;
   }
   return false;
 }
 
-void Progress::Sent(Index last) {
+void Progress::Sent(Index last, uint64_t bytes) {
   KV_CHECK(state_ != State::kSnapshot && last + 1 >= next_);
   if (state_ == State::kProbe) {
     probe_sent_ = true;
@@ -27,7 +27,8 @@ void Progress::Sent(Index last) {
   }
   if (last < next_) return;
   next_ = last + 1;
-  window_.push_back(last);
+  window_.push_back({.last = last, .bytes = bytes});
+  window_bytes_ += bytes;
 }
 
 bool Progress::Accepted(Index match) {
@@ -36,14 +37,15 @@ bool Progress::Accepted(Index match) {
   match_ = std::max(match_, match);
   if (MUTANT("raft.match_goes_back")) match_ = match;
   next_ = std::max(next_, match_ + 1);
-  while (!window_.empty() && window_.front() <= match) {
+  while (!window_.empty() && window_.front().last <= match) {
     if (MUTANT("raft.window_leaks")) break;
+    window_bytes_ -= window_.front().bytes;
     window_.pop_front();
   }
   if (state_ == State::kProbe || (state_ == State::kSnapshot && match_ >= floor_)) {
     state_ = State::kReplicate;
     next_ = match_ + 1;
-    window_.clear();
+    ClearWindow();
     probe_sent_ = false;
   }
   return news;
@@ -65,14 +67,14 @@ void Progress::BecomeProbe() {
   if (state_ == State::kReplicate) next_ = match_ + 1;
   state_ = State::kProbe;
   probe_sent_ = false;
-  window_.clear();
+  ClearWindow();
 }
 
 void Progress::BecomeSnapshot(Index floor) {
   state_ = State::kSnapshot;
   floor_ = floor;
   recovering = true;
-  window_.clear();
+  ClearWindow();
   probe_sent_ = false;
 }
 
@@ -81,6 +83,11 @@ void Progress::SnapshotEnded(Index at) {
   state_ = State::kProbe;
   next_ = std::max(match_, at) + 1;
   probe_sent_ = true;
+}
+
+void Progress::ClearWindow() {
+  window_.clear();
+  window_bytes_ = 0;
 }
 
 void Progress::HeardFrom() {
@@ -93,8 +100,9 @@ void Progress::CheckInvariants() const {
   KV_CHECK(match_ < next_);
   KV_CHECK(state_ == State::kReplicate || window_.empty());
   KV_CHECK(state_ == State::kProbe || !probe_sent_);
-  KV_CHECK(std::is_sorted(window_.begin(), window_.end()));
-  KV_CHECK(window_.empty() || (window_.front() > match_ && window_.back() < next_));
+  KV_CHECK(std::ranges::is_sorted(window_, {}, &Unanswered::last));
+  KV_CHECK(window_.empty() || (window_.front().last > match_ && window_.back().last < next_));
+  KV_CHECK(!window_.empty() || window_bytes_ == 0);
 }
 
 }  // namespace kv::raft

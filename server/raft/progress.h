@@ -5,8 +5,8 @@
 //     ▲    rejected, lost ◀┘              ▲    sent or failed ◀┘
 //
 // PROBE sends one append and waits for any message from the follower before the next. REPLICATE
-// sends appends without waiting for replies, up to a window. SNAPSHOT sends nothing until the shell
-// reports the end of the transfer.
+// sends appends without waiting for replies, up to a window of appends and bytes. SNAPSHOT sends
+// nothing until the shell reports the end of the transfer.
 #pragma once
 
 #include <cstddef>
@@ -30,11 +30,12 @@ class Progress {
   Index next() const { return next_; }    // The next entry to send.
   size_t in_flight() const { return window_.size(); }
 
-  // Returns whether an append with entries may be sent. An empty one always may.
-  bool MaySend(size_t in_flight_max) const;
+  // Returns whether an append with entries may be sent, given the window. An empty one always may.
+  bool MaySend(size_t appends_max, uint64_t bytes_max) const;
 
-  // An append of entries [next, last] was sent; last == next - 1 for an empty one.
-  void Sent(Index last);
+  // An append of entries [next, last] was sent; last == next - 1 for an empty one. Its entries have
+  // so many bytes.
+  void Sent(Index last, uint64_t bytes);
   // Returns whether match() grew. It never shrinks.
   bool Accepted(Index match);
   // The follower does not have `rejected`: continue at `next`. Returns false if the reply is
@@ -67,8 +68,14 @@ class Progress {
   Index match_ = 0;
   Index next_ = 1;
   bool probe_sent_ = false;
-  Index floor_ = 0;           // The least index of the requested snapshot.
-  std::deque<Index> window_;  // The last index of each unanswered append with entries.
+  Index floor_ = 0;    // The least index of the requested snapshot.
+  struct Unanswered {  // An append with entries.
+    Index last = 0;
+    uint64_t bytes = 0;
+  };
+  void ClearWindow();
+  std::deque<Unanswered> window_;
+  uint64_t window_bytes_ = 0;
 };
 
 }  // namespace kv::raft

@@ -2,19 +2,20 @@
 
 #include <spdlog/spdlog.h>
 
+#include <algorithm>
 #include <iterator>
 #include <string>
 #include <utility>
 
+#include "server/replica/turn.h"
 #include "storage/check.h"
 #include "storage/status.h"
 
 namespace kv {
 namespace {
 
-// Limits of one run. They bound the machine's batch and the time that the first entry waits.
+// Bounds the time that the first entry of a run waits. The machine bounds the memory.
 constexpr size_t kRunEntriesMax = 1024;
-constexpr size_t kRunBytesMax = size_t{4} << 20;
 constexpr absl::Duration kSlowApply = absl::Seconds(1);
 
 }  // namespace
@@ -38,43 +39,38 @@ void Applier::Submit(std::vector<Work> work) {
 }
 
 void Applier::ApplyQueued() {
-  std::vector<Work> work = std::move(queued_);
-  queued_.clear();
-  std::vector<Work> run;
-  size_t bytes = 0;
-  for (Work& next : work) {
-    bytes += next.entry->data.size();
-    run.push_back(std::move(next));
-    if (run.size() < kRunEntriesMax && bytes < kRunBytesMax) continue;
-    ApplyRun(std::exchange(run, {}));
-    bytes = 0;
+  std::vector<Work> work = std::exchange(queued_, {});
+  std::span<Work> rest = work;
+  while (!rest.empty() && !failed_) {
+    rest = rest.subspan(ApplySome(rest.first(std::min(rest.size(), kRunEntriesMax))));
   }
-  if (!run.empty()) ApplyRun(std::move(run));
 }
 
-void Applier::ApplyRun(std::vector<Work> run) {
-  if (failed_) return;
-  Position last = run.back().entry->position();
+size_t Applier::ApplySome(std::span<Work> run) {
   std::vector<Committed> committed;
   committed.reserve(run.size());
-  for (Work& work : run) {
+  for (const Work& work : run) {
     committed.push_back({.entry = work.entry, .wants_reply = static_cast<bool>(work.caller)});
   }
   absl::Duration begun = runtime_->Uptime();
   std::vector<Reply> replies = machine_->Apply(committed);
-  KV_CHECK(replies.size() == run.size(), "one reply an entry");
+  KV_CHECK(!replies.empty() && replies.size() <= run.size(), "one reply for each applied entry");
+  run = run.first(replies.size());
   absl::Duration took = runtime_->Uptime() - begun;
   if (measured_) measured_(took, run.size());
   if (took > kSlowApply) {
     spdlog::warn("slow apply: applying {} log entries took {} ms", run.size(),
                  absl::ToInt64Milliseconds(took));
   }
-  applied_(last);
+  const Turn turn;  // Sends the responses.
+  applied_(run.back().entry->position());
   for (size_t i = 0; i < run.size(); ++i) {
-    run[i].caller.Answer({.error = ReplicaError::kNone,
-                          .reply = std::move(replies[i]),
-                          .position = run[i].entry->position()});
+    Work done = std::move(run[i]);  // Frees the entry before the next run.
+    done.caller.Answer({.error = ReplicaError::kNone,
+                        .reply = std::move(replies[i]),
+                        .position = done.entry->position()});
   }
+  return run.size();
 }
 
 void Applier::Adopt(Snapshot snapshot, Loop::Task adopted) {

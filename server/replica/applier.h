@@ -1,12 +1,14 @@
 // Applies committed entries to the machine and passes its replies to the callers.
 //
-// All entries that are queued when the apply loop wakes form one run: the machine writes them as
-// one batch. Only the apply loop writes to the machine.
+// The entries that are queued when the apply loop wakes are offered to the machine together. It
+// applies as many of them as it can in one batch. Their callers get the replies before the next
+// batch begins. Only the apply loop writes to the machine.
 #pragma once
 
 #include <cstddef>
 #include <functional>
 #include <memory>
+#include <span>
 #include <string_view>
 #include <vector>
 
@@ -48,7 +50,8 @@ class Applier {
 
  private:
   void ApplyQueued() ABSL_EXCLUSIVE_LOCKS_REQUIRED(*loop_);
-  void ApplyRun(std::vector<Work> run) ABSL_EXCLUSIVE_LOCKS_REQUIRED(*loop_);
+  // Applies the first entries of `run`, and returns their number.
+  size_t ApplySome(std::span<Work> run) ABSL_EXCLUSIVE_LOCKS_REQUIRED(*loop_);
 
   // Guarded by loop_.
   std::vector<Work> queued_ ABSL_GUARDED_BY(*loop_);

@@ -1,5 +1,6 @@
-// Requests that a member forwards to the leader for its own clients: the calls "propose",
-// "change-members" and "transfer-leadership" of proto/internal/peer.proto. Also the member record.
+// Calls between the replicas of a cluster: "propose", "change-members" and "transfer-leadership",
+// with which a member forwards requests of its own clients to the leader, and "verify"
+// (proto/internal/peer.proto). Also the member record.
 //
 // Converts between the replica's types and messages. Decode functions accept any input: they return
 // nothing if it is malformed or contains a value that this build does not know. Stateless.
@@ -27,6 +28,7 @@ namespace kv {
 inline constexpr char kProposeCall[] = "propose";
 inline constexpr char kChangeMembersCall[] = "change-members";
 inline constexpr char kTransferLeadershipCall[] = "transfer-leadership";
+inline constexpr char kVerifyCall[] = "verify";
 
 // Deadlines are sent as the time left, in whole milliseconds: 0 if the deadline has passed, one day
 // at most.
@@ -38,13 +40,14 @@ const absl::Status& OutcomeUnknown();
 // The error for a request that certainly had no effect (UNAVAILABLE): another member may serve it.
 const absl::Status& NotServed();
 
-// A request of type Request from `self` to `leader`. Request is a message with a ForwardHeader.
+// A request of type Request from `self` to the member `to`. Request is a message with a
+// ForwardHeader.
 template <typename Request>
-Request NewForward(const LocalIdentity& self, MemberId leader) {
+Request NewForward(const LocalIdentity& self, MemberId to) {
   Request request;
   request.mutable_header()->set_cluster_id(self.cluster_id);
   request.mutable_header()->set_from_member_id(self.member_id);
-  request.mutable_header()->set_to_member_id(leader);
+  request.mutable_header()->set_to_member_id(to);
   return request;
 }
 

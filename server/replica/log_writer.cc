@@ -5,6 +5,7 @@
 #include <string>
 #include <utility>
 
+#include "server/replica/turn.h"
 #include "storage/mark.h"
 #include "storage/status.h"
 
@@ -71,7 +72,10 @@ void LogWriter::CommitQueued() {
                    absl::ToInt64Milliseconds(took));
     }
   }
-  done_(std::move(writes));
+  {
+    const Turn turn;  // The raft loop may be waiting for this write.
+    done_(std::move(writes));
+  }
   RaiseFloorLater();
   if (!queued_.empty()) loop_->Post([] {});  // The next beat writes the rest.
 }
@@ -109,6 +113,13 @@ void LogWriter::DropThrough(Position position) {
     // After the queued writes, because the core counts them as part of the log already.
     while (!queued_.empty() && !failed_) CommitQueued();
     if (!failed_) Succeeded(store_->DropThrough(position), "deleting old entries of the log");
+  });
+}
+
+void LogWriter::Rest() {
+  loop_->Post([this] {
+    loop_->AssertCurrent();
+    if (!failed_) Succeeded(store_->ReleaseBuffers(), "writing the buffers of the log");
   });
 }
 

@@ -42,12 +42,18 @@ class LogWriter {
   // `commit` is the current commit index, to which the floor is raised periodically.
   void Submit(raft::Write write, Index commit);
 
+  // The memory of the log's database. Any thread.
+  DatabaseMemory Memory() const ABSL_NO_THREAD_SAFETY_ANALYSIS { return store_->Memory(); }
+
   // Records durably that the snapshot at `position` is about to become the machine's state. Then
   // calls `noted` on the log loop.
   void BeginAdopting(Position position, Loop::Task noted);
 
   // Deletes the log up to and including `position`. Not synced.
   void DropThrough(Position position);
+
+  // Gives memory back, because nothing was written for a while.
+  void Rest();
 
   // Syncs all submitted writes and the floor. Then calls `closed` on the log loop.
   void Close(Index commit, Loop::Task closed);

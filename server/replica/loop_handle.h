@@ -31,6 +31,13 @@ class LoopHandle {
     MutexLock lock(mutex_);
     if (loop_ != nullptr) loop_->Post(std::move(task));
   }
+  // Calls `use` with the loop at once, on the calling thread. False: the handle is closed.
+  template <typename Use>
+  bool With(Use use) {
+    MutexLock lock(mutex_);
+    if (loop_ != nullptr) use(*loop_);
+    return loop_ != nullptr;
+  }
   // Runs `question` at once, on the calling thread, unless the handle is closed. What it reads
   // stays valid until it returns.
   template <typename Question>

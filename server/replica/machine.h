@@ -7,6 +7,7 @@
 #include <functional>
 #include <span>
 #include <string>
+#include <string_view>
 #include <utility>
 #include <vector>
 
@@ -35,10 +36,16 @@ class Machine {
  public:
   virtual ~Machine() = default;
 
-  // Applies committed entries in order, as one atomic batch that includes the new applied position.
-  // Returns one Reply for each entry, empty where none was wanted. Ends the process if a write
-  // fails or if this build does not know an entry's format.
+  // Applies the first entries of `run` in order, as one atomic batch with the new applied position.
+  // Returns a Reply for each applied entry, at least one; empty where none was wanted. The machine
+  // stops early if the batch would take too much memory. All members refuse a malformed command
+  // alike. Ends the process if a write fails, or if the cluster needs a newer build.
   virtual std::vector<Reply> Apply(std::span<const Committed> run) = 0;
+
+  // Returns an error if no member should append this command. The leader asks before it appends a
+  // command that another member forwarded, because that member may have a defect or run another
+  // release. Checks the format only, not the state. Any thread.
+  virtual absl::Status CheckCommand(std::string_view command) const = 0;
 
   virtual Position applied() const = 0;  // Any thread.
   // The position up to which the state survives a power loss. The log may drop entries through it.

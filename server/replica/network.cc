@@ -2,7 +2,19 @@
 
 #include <fmt/format.h>
 
+#include <algorithm>
+
 namespace kv {
+
+std::vector<std::string> PeerAddress::AllUrls() const {
+  std::vector<std::string> all = urls;
+  all.insert(all.end(), named_urls.begin(), named_urls.end());
+  return all;
+}
+
+bool PeerAddress::IsBelievedAt(const std::string& url) const {
+  return urls.empty() || std::ranges::find(urls, url) != urls.end();
+}
 
 std::string StaleEvidence(const PeerKnowledge& known, Index last_index, uint64_t boot_epoch) {
   if (last_index < known.acknowledged) {

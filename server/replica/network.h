@@ -7,6 +7,7 @@
 
 #include <cstdint>
 #include <functional>
+#include <memory>
 #include <string>
 #include <vector>
 
@@ -18,11 +19,22 @@
 
 namespace kv {
 
-// The address of a member, from its record in the cluster's configuration.
+class LoopHandle;
+
+// Where a member can be reached.
 struct PeerAddress {
   MemberId id = 0;
-  std::string node_uuid;          // Identifies the member's disk; 32 hex digits.
-  std::vector<std::string> urls;  // Peer URLs. They are tried in turn.
+  std::string node_uuid;  // Identifies the member's disk; 32 hex digits.
+  // Peer URLs in this member's configuration. Empty if the configuration does not have the member,
+  // because it joined after the end of the log here.
+  std::vector<std::string> urls;
+  // Other URLs, which the member named when it connected. It may not have moved to `urls` yet, or
+  // have moved away. Messages may go there, but a known member is believed only at `urls`, because
+  // anybody can connect in its name.
+  std::vector<std::string> named_urls{};
+
+  std::vector<std::string> AllUrls() const;  // In the order in which to try them.
+  bool IsBelievedAt(const std::string& url) const;
   friend bool operator==(const PeerAddress&, const PeerAddress&) = default;
 };
 
@@ -44,8 +56,11 @@ struct LocalIdentity {
   MemberId member_id = 0;
   std::string name{};
   std::string node_uuid{};
-  uint64_t boot_epoch = 0;       // Counts the starts on this disk.
-  uint32_t machine_version = 1;  // The newest machine version that this build supports.
+  uint64_t boot_epoch = 0;               // Counts the starts on this disk.
+  uint32_t machine_version = 1;          // The newest machine version that this build supports.
+  std::vector<std::string> peer_urls{};  // At which other members reach this process.
+  // After it has answered a heartbeat, the member votes for nobody else for at least so long.
+  absl::Duration silence = absl::ZeroDuration();
 };
 
 class Network {
@@ -55,21 +70,29 @@ class Network {
   using Receive = std::function<void(raft::Envelope)>;
   // A snapshot was received and verified. It is in incoming/, and belongs to the callee now.
   using ReceiveSnapshot = std::function<void(raft::Envelope offer, Snapshot snapshot)>;
-  // The connection to a peer was lost. Messages in flight may be lost.
+  // A connection to the peer was lost, or messages to it were dropped.
   using PeerLost = std::function<void(MemberId)>;
-  // A handshake with a peer succeeded. `machine_version` is the newest that the peer supports.
-  using PeerMet = std::function<void(MemberId, uint32_t machine_version)>;
+  // A handshake with a peer succeeded. `peer` is what it says about itself.
+  using PeerMet = std::function<void(LocalIdentity peer)>;
+  // Finds out whether the member `from` itself sends the snapshot that arrives in its name, and not
+  // another process. The snapshot is refused otherwise.
+  using VerifySnapshot = std::function<void(MemberId from, absl::AnyInvocable<void(bool) &&> done)>;
   // Returns the last index of this member's log, for handshakes.
   using LastIndex = std::function<Index()>;
   // Returns the last committed index that a peer is known to have acknowledged. A peer is refused,
   // and told why, if its log ends before that index or if a later start of it was seen: its disk
   // has lost data.
   using AcknowledgedBy = std::function<Index(MemberId)>;
-  // This member's own disk has lost data. `evidence` says which member knows that, and how.
+  // This member's own disk has lost data. `evidence` says which member knows that, and how. Only
+  // the answer of a member that this one has called at its own address counts.
   using FoundStale = std::function<void(std::string evidence)>;
   struct Handlers {
+    // The loop to which `receive` posts. The network may read the members' connections there, which
+    // saves a switch between threads. May be null.
+    std::shared_ptr<LoopHandle> loop{};
     Receive receive;
     ReceiveSnapshot receive_snapshot;
+    VerifySnapshot verify_snapshot;  // May be empty.
     PeerLost peer_lost;
     PeerMet peer_met;                // May be empty.
     LastIndex last_index;            // May be empty.
@@ -79,11 +102,12 @@ class Network {
   // Starts to exchange Raft messages as the member `self`. At most once.
   virtual void Start(const LocalIdentity& self, Handlers handlers) = 0;
   // Sets the addresses of all members; this member may be among them. Closes connections to others.
+  // If only the URLs of a member change, its connection stays until it breaks.
   virtual void SetPeers(std::vector<PeerAddress> peers) = 0;
 
-  // Drops the envelope if too many wait for the peer. A member that is not in SetPeers can be
-  // answered while it is connected: a log that lags does not contain the newest members.
-  virtual void Send(raft::Envelope envelope) = 0;
+  // Envelopes to one member travel together, in their order. They are dropped if too many wait for
+  // the member. Until it is reached at its address, the connection that it has opened is used.
+  virtual void Send(std::vector<raft::Envelope> envelopes) = 0;
 
   // Sends the snapshot's files to the member `offer.to`, which verifies them before it handles
   // `offer`. Calls `done(true)` after the receiver has accepted them. The caller keeps the

@@ -5,9 +5,11 @@
 #include <algorithm>
 #include <utility>
 
+#include "proto/internal/peer.pb.h"
 #include "server/replica/applier.h"
 #include "server/replica/log_writer.h"
 #include "server/replica/loop_handle.h"
+#include "server/replica/turn.h"
 #include "storage/check.h"
 #include "storage/files.h"
 #include "storage/mark.h"
@@ -17,6 +19,24 @@ namespace kv {
 namespace {
 
 constexpr int kWorkThreads = 2;
+constexpr absl::Duration kLeaseMax = absl::Milliseconds(300);
+// After a restart a member votes for nobody for so long (raft::Options::silent_ticks): more than a
+// lease lasts.
+constexpr absl::Duration kSilence = absl::Milliseconds(600);
+// A client that waits for each response sends its next command earlier. Its append tells followers
+// of the commit, and they wake up once for each command, not twice.
+constexpr absl::Duration kCommitNotice = absl::Milliseconds(1);
+
+LocalIdentity WithSilence(LocalIdentity self, const ReplicaOptions& options) {
+  // The first tick may come at once.
+  self.silence = (options.raft.election_ticks - 1) * options.tick;
+  return self;
+}
+ReplicaOptions WithTimes(ReplicaOptions options) {
+  options.raft.commit_notice_delay = absl::ToInt64Nanoseconds(kCommitNotice);
+  options.raft.silent_ticks = 1 + static_cast<int>(kSilence / options.tick);
+  return options;
+}
 
 void EndProcess(std::string_view sentence) {
   spdlog::critical("{}", sentence);
@@ -50,8 +70,8 @@ std::string_view Describe(ReplicaError error) {
 }
 
 Replica::Replica(LocalIdentity self, ReplicaOptions options, Parts parts, raft::Found found)
-    : self_(std::move(self)),
-      options_(std::move(options)),
+    : self_(WithSilence(std::move(self), options)),
+      options_(WithTimes(std::move(options))),
       runtime_(parts.runtime),
       network_(parts.network),
       machine_(parts.machine),
@@ -63,6 +83,7 @@ Replica::Replica(LocalIdentity self, ReplicaOptions options, Parts parts, raft::
       metrics_(std::move(parts.metrics)),
       handle_(std::make_shared<LoopHandle>()),
       core_(self_.member_id, options_.raft, std::move(found), runtime_->Random()),
+      pacer_(options_.raft.max_log_bytes),
       backlog_(env_, options_.data_dir + "/outgoing/backlog") {
   EmptyDirectory(env_, options_.data_dir + "/outgoing");
   EmptyDirectory(env_, options_.data_dir + "/incoming");
@@ -86,9 +107,7 @@ Replica::Replica(LocalIdentity self, ReplicaOptions options, Parts parts, raft::
   log.synced = metrics_.log_synced;
   // Send promises from the log loop, which saves a hop through the raft loop.
   log.done = [this](std::vector<raft::Write> writes) {
-    for (raft::Write& write : writes) {
-      for (raft::Envelope& promise : write.promises) network_->Send(std::move(promise));
-    }
+    for (raft::Write& write : writes) Send(std::move(write.promises));
     if (log_progress_.Advance(writes.back().id)) ToRaft([] {});
   };
   log_ = std::make_unique<LogWriter>(std::move(log));
@@ -105,8 +124,9 @@ Replica::Replica(LocalIdentity self, ReplicaOptions options, Parts parts, raft::
   backlog_loop_ = runtime_->NewLoop("kvd-backlog");
   copy_loop_ = runtime_->NewLoop("kvd-copy");
   work_loop_ = runtime_->NewUnorderedLoop("kvd-work", kWorkThreads);
-  raft_loop_ = runtime_->NewLoop("kvd-raft", [this] {
+  raft_loop_ = runtime_->NewNimbleLoop("kvd-raft", [this] {
     raft_loop_->AssertCurrent();
+    const Turn turn;
     if (!closed_) OnBeat();
   });
   handle_->Open(raft_loop_.get());
@@ -127,24 +147,38 @@ Replica::~Replica() {
 
 void Replica::Start() {
   Network::Handlers handlers;
+  handlers.loop = handle_;
   handlers.receive = OnLoop(handle_, [this](raft::Envelope envelope) {
     raft_loop_->AssertCurrent();
-    if (!closed_) core_.Step(std::move(envelope));
+    if (closed_) return;
+    if (std::holds_alternative<raft::Removed>(envelope.message)) {
+      return OnToldRemoved(std::move(envelope));
+    }
+    // An offer arrives with its files (receive_snapshot). Without them it could not be adopted.
+    if (std::holds_alternative<raft::SnapshotOffer>(envelope.message)) return;
+    core_.Step(std::move(envelope));
   });
   handlers.receive_snapshot = OnLoop(handle_, [this](raft::Envelope offer, Snapshot snapshot) {
     raft_loop_->AssertCurrent();
     if (!closed_) OnSnapshotReceived(std::move(offer), std::move(snapshot));
   });
+  handlers.verify_snapshot = [this, handle = handle_](MemberId from, auto done) {
+    handle->Post([this, from, caller = Caller<bool>(std::move(done), false)]() mutable {
+      raft_loop_->AssertCurrent();
+      if (closed_) return;
+      Verify(from, &kvd::internal::VerifyResponse::sends_snapshot,
+             [caller = std::move(caller)](bool sends) mutable { caller.Answer(sends); });
+    });
+  };
   handlers.peer_lost = OnLoop(handle_, [this](MemberId peer) {
     raft_loop_->AssertCurrent();
     if (closed_) return;
     core_.Unreachable(peer);
     PublishFollowers();
   });
-  handlers.peer_met = OnLoop(handle_, [this](MemberId peer, uint32_t version) {
+  handlers.peer_met = OnLoop(handle_, [this](LocalIdentity peer) {
     raft_loop_->AssertCurrent();
-    machine_versions_[peer] = version;
-    RaiseClusterVersion();
+    if (!closed_) OnPeerMet(std::move(peer));
   });
   handlers.acknowledged_by = [this, handle = handle_](MemberId peer) {
     return handle->Ask([this, peer] { return AcknowledgedBy(peer); }).value_or(0);
@@ -178,6 +212,7 @@ absl::Duration Replica::TimeLeft(absl::Duration deadline) const {
 }
 
 void Replica::OnBeat() {
+  core_.SetTime(absl::ToInt64Nanoseconds(runtime_->Uptime()));
   UpdateProgress();
   ProposeGathered();
   ReadGathered();
@@ -189,9 +224,19 @@ void Replica::OnBeat() {
     more = output.write && output.write->update.empty();
     HandleOutput(std::move(output));
   }
+  if (core_.TellsLater()) TellLater();
   Publish();
   CloseIfDrained();
   RequestWakeUp();
+}
+
+// The beat after the task tells the followers.
+void Replica::TellLater() {
+  if (std::exchange(telling_, true)) return;
+  raft_loop_->PostAfter(kCommitNotice, [this] {
+    raft_loop_->AssertCurrent();
+    telling_ = false;
+  });
 }
 
 void Replica::UpdateProgress() {
@@ -210,24 +255,26 @@ void Replica::RequestWakeUp() {
 }
 
 void Replica::HandleOutput(raft::Output&& output) {
-  for (raft::Envelope& message : output.messages) network_->Send(std::move(message));
+  PublishLease();
+  // First what clients wait for.
+  if (!output.committed.empty()) OnCommitted(std::move(output.committed));
+  for (const raft::ReadGrant& grant : output.reads) OnGranted(grant);
+  // The write before the messages: the log loop syncs while this one sends.
   if (output.write) {
     written_ = output.write->id;
     if (output.write->update.empty() && persisted_ + 1 == written_) {
       // There is nothing to sync, and no earlier write to wait for.
-      for (raft::Envelope& promise : output.write->promises) network_->Send(std::move(promise));
+      Send(std::move(output.write->promises));
       persisted_ = written_;
       core_.Persisted(written_);
     } else {
       if (MUTANT("replica.promises_before_write")) {
-        for (raft::Envelope& promise : output.write->promises) network_->Send(std::move(promise));
-        output.write->promises.clear();
+        Send(std::exchange(output.write->promises, {}));
       }
       log_->Submit(*std::move(output.write), core_.commit());
     }
   }
-  if (!output.committed.empty()) OnCommitted(std::move(output.committed));
-  for (const raft::ReadGrant& grant : output.reads) OnGranted(grant);
+  Send(std::move(output.messages));
   // Before OnCoreStatus, which lets them be requested again at once if the leader changed.
   for (raft::ReadId dropped : output.dropped_reads) OnDropped(dropped);
   if (output.status) OnCoreStatus(*output.status);
@@ -242,24 +289,57 @@ void Replica::HandleOutput(raft::Output&& output) {
   }
 }
 
+void Replica::Send(std::vector<raft::Envelope> envelopes) {
+  if (!envelopes.empty()) network_->Send(std::move(envelopes));
+}
+
 void Replica::ScheduleBeat() {
   raft_loop_->Post([] {});
 }
 
 void Replica::OnTick() {
+  core_.SetTime(absl::ToInt64Nanoseconds(runtime_->Uptime()));
   core_.Tick();
   tick_passed_ = true;
   SweepDeadlines();
   hold_ = log_full_ = hold_reads_ = false;
   RaiseClusterVersion();
+  RestIfIdle();
   FlushIfDue();
   PublishFollowers();
 }
 
 void Replica::PublishFollowers() {
   std::vector<raft::FollowerStatus> followers = core_.Followers();
+  const Index commit = core_.commit();
   MutexLock lock(status_mutex_);
   status_.followers = std::move(followers);
+  followers_commit_ = commit;
+}
+
+// Before anything is sent: the messages may help another member to lead, or tell a follower of a
+// commit, whose client then reads here.
+void Replica::PublishLease() {
+  raft::Time end = core_.lease_end();
+  if (MUTANT("replica.lease_not_withdrawn") && end == 0) end = lease_end_.load();
+  lease_commit_.store(core_.commit());
+  lease_end_.store(end);
+}
+
+// Half of the shortest time for which a voter is silent, because clocks may differ.
+void Replica::UpdateLeaseLength(const raft::Members& members) {
+  absl::Duration length = kLeaseMax;
+  for (const std::vector<MemberId>* voters : {&members.voters, &members.outgoing}) {
+    for (const MemberId id : *voters) {
+      const auto met = met_.find(id);
+      const absl::Duration silence = id == self_.member_id ? self_.silence
+                                     : met == met_.end()   ? absl::ZeroDuration()
+                                                           : met->second.silence;
+      length = std::min(length, silence / 2);
+    }
+  }
+  if (MUTANT("replica.lease_too_long")) length *= 6;
+  core_.SetLease(absl::ToInt64Nanoseconds(length));
 }
 
 void Replica::OnCoreStatus(const raft::CoreStatus& core) {
@@ -276,6 +356,11 @@ void Replica::OnCoreStatus(const raft::CoreStatus& core) {
   term_.store(core.term, std::memory_order_relaxed);
   MemberId before = leader_.exchange(core.leader, std::memory_order_relaxed);
   if (before != core.leader) {
+    // Destroying these answers that the outcome is unknown. The old leader may hang.
+    std::erase_if(leader_calls_, [&core](const auto& call) {
+      if (MUTANT("replica.old_leader_is_awaited")) return false;
+      return call.second.to != core.leader;
+    });
     if (core.leader == 0) {
       spdlog::warn("raft: no leader at term {}: requests wait for an election", core.term);
       leaderless_since_.store(absl::ToInt64Nanoseconds(runtime_->Uptime()));
@@ -311,7 +396,8 @@ Index Replica::AcknowledgedBy(MemberId member) const {
   MutexLock lock(status_mutex_);
   for (const raft::FollowerStatus& follower : status_.followers) {
     if (follower.id != member) continue;
-    acknowledged = std::max(acknowledged, std::min(follower.match, status_.commit));
+    // Not today's commit index: if another member leads by now, it has committed other entries.
+    acknowledged = std::max(acknowledged, std::min(follower.match, followers_commit_));
   }
   return acknowledged;
 }
@@ -323,6 +409,7 @@ ReplicaStatus Replica::Status() const {
     status = status_;
   }
   status.applied = machine_->applied();
+  status.log_buffer_bytes = log_->Memory().write_buffers;
   status.inflight_bytes = inflight_proposals_.bytes.load(std::memory_order_relaxed);
   status.proposals_pending = inflight_proposals_.requests.load(std::memory_order_relaxed);
   status.leaderless = leaderless();
@@ -344,6 +431,7 @@ void Replica::Stop(absl::Duration drain, absl::AnyInvocable<void() &&> stopped) 
     stopped_ = std::move(stopped);
     // Propose what has been gathered, so that it finishes within `drain`.
     tick_passed_ = true;
+    hold_ = false;
     ProposeGathered();
     for (Proposal& proposal : proposals_) Fail(proposal.caller, ReplicaError::kStopped);
     proposals_.clear();
@@ -371,6 +459,7 @@ void Replica::AnswerAll() {
   proposals_.clear();
   waiters_.clear();
   forwards_.clear();
+  leader_calls_.clear();
   std::multimap<Index, Parked> parked = std::exchange(parked_, {});
   for (auto& [index, waiting] : parked) std::move(waiting.answer)();
   reads_.clear();
@@ -390,7 +479,8 @@ void Replica::SweepDeadlines() {
   for (Proposal& proposal : proposals_) {
     if (!over(proposal)) continue;
     MARK("replica.no_leader_in_time");
-    Fail(proposal.caller, log_full_ ? ReplicaError::kOverloaded : ReplicaError::kNoLeader);
+    const bool full = log_full_ || paced_;
+    Fail(proposal.caller, full ? ReplicaError::kOverloaded : ReplicaError::kNoLeader);
   }
   std::erase_if(proposals_, over);
   for (auto it = waiters_.begin(); it != waiters_.end();) {

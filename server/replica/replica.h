@@ -28,6 +28,7 @@
 #include "server/replica/loop_progress.h"
 #include "server/replica/machine.h"
 #include "server/replica/network.h"
+#include "server/replica/pacer.h"
 #include "server/replica/result.h"
 #include "server/replica/runtime.h"
 #include "storage/floor.h"
@@ -38,6 +39,8 @@ namespace kvd::internal {
 class ChangeMembersRequest;
 class ProposeRequest;
 class TransferLeadershipRequest;
+class VerifyRequest;
+class VerifyResponse;
 }  // namespace kvd::internal
 
 namespace rocksdb {
@@ -71,7 +74,8 @@ struct ReplicaStatus {
   Position applied;
   Position last;                                     // The last entry of the log.
   Index stable_index = 0;                            // The log is durable through here.
-  uint64_t log_bytes = 0;                            // The log in memory.
+  uint64_t log_bytes = 0;                            // The log in memory,
+  uint64_t log_buffer_bytes = 0;                     // and the buffers of its database.
   uint64_t inflight_bytes = 0;                       // Proposals that are not answered yet: bytes,
   uint64_t proposals_pending = 0;                    // and number.
   absl::Duration leaderless = absl::ZeroDuration();  // Time without a leader; 0 if there is one.
@@ -145,6 +149,9 @@ class Replica {
 
   // Returns when this member has applied everything that any member acknowledged before the call.
   void Read(absl::Duration deadline, ReadDone done);
+  // The same for a request that relies on the members' clocks anyway, such as the renewal of a
+  // lease. While this member leads by a lease (raft::Core::SetLease), the answer comes at once.
+  void ReadByClock(absl::Duration deadline, ReadDone done);
 
   // Returns when the change is complete and the leader has applied it: no joint configuration is
   // left. A change waits for an earlier one to finish.
@@ -156,7 +163,9 @@ class Replica {
 
   // Calls `method` on the leader, which may be this member. The error UNAVAILABLE means that the
   // call certainly had no effect. AnswerAsLeader registers the function that serves such calls.
-  // `serve` runs on any thread and must check itself whether this member is the leader.
+  // `serve` runs on any thread and must check itself whether this member is the leader. If the
+  // leader changes before it has answered, the call ends with an unknown outcome, so that the
+  // caller can ask the new leader.
   void AskLeader(const char* method, std::string body, absl::Duration deadline,
                  Network::CallDone done);
   void AnswerAsLeader(const char* method, Network::Serve serve);
@@ -168,6 +177,10 @@ class Replica {
   Term term() const { return term_.load(std::memory_order_relaxed); }
   MemberId leader() const { return leader_.load(std::memory_order_relaxed); }  // 0: not known.
   bool leading() const { return leader() == id(); }
+  // Size of the proposals that this member took and has not answered yet.
+  uint64_t inflight_bytes() const {
+    return inflight_proposals_.bytes.load(std::memory_order_relaxed);
+  }
   absl::Duration leaderless() const;  // Time without a leader; 0 if there is one.
   // Only for tests that run all loops in one thread.
   const raft::Core& core() const ABSL_NO_THREAD_SAFETY_ANALYSIS { return core_; }
@@ -188,6 +201,10 @@ class Replica {
   struct Forward {  // One call that forwards proposals to the leader `to`.
     MemberId to = 0;
     std::vector<Proposal> proposals;
+  };
+  struct LeaderCall {  // One call of AskLeader to the leader `to`.
+    MemberId to = 0;
+    Caller<absl::StatusOr<std::string>> caller;
   };
   struct Parked {  // A leader's answer that waits until this member has applied the entry, too.
     absl::Duration deadline;
@@ -224,11 +241,15 @@ class Replica {
   void TickLater() KV_RAFT_LOOP;
   void OnTick() KV_RAFT_LOOP;
   void PublishFollowers() KV_RAFT_LOOP;
+  void PublishLease() KV_RAFT_LOOP;
+  void UpdateLeaseLength(const raft::Members& members) KV_RAFT_LOOP;
   void SweepDeadlines() KV_RAFT_LOOP;
 
   // Proposals.
   void Admit(Proposal proposal) KV_RAFT_LOOP;
   void ProposeGathered() KV_RAFT_LOOP;
+  void ProposeLater() KV_RAFT_LOOP;
+  void TellLater() KV_RAFT_LOOP;
   void ForwardGathered(MemberId leader) KV_RAFT_LOOP;
   void OnForwardAnswered(uint64_t number, absl::StatusOr<std::string> answer) KV_RAFT_LOOP;
   void OnCommitted(std::vector<EntryPtr> entries) KV_RAFT_LOOP;
@@ -237,6 +258,7 @@ class Replica {
   void Fail(Caller<ProposalResult>& caller, ReplicaError error);
 
   // Reads.
+  void BeginRead(absl::Duration deadline, Caller<ReadResult> caller);
   void ReadGathered() KV_RAFT_LOOP;
   void OnGranted(const raft::ReadGrant& grant) KV_RAFT_LOOP;
   void OnDropped(raft::ReadId id) KV_RAFT_LOOP;
@@ -245,6 +267,13 @@ class Replica {
   // Membership and leadership.
   void OnCoreStatus(const raft::CoreStatus& core) KV_RAFT_LOOP;
   void SetPeers(const raft::Members& members) KV_RAFT_LOOP;
+  void OnPeerMet(LocalIdentity peer) KV_RAFT_LOOP;
+  // Asks `member`, at its own address, whether something is true that arrived in its name.
+  using Claim = bool (kvd::internal::VerifyResponse::*)() const;
+  void Verify(MemberId member, Claim claim, absl::AnyInvocable<void(bool) &&> done) KV_RAFT_LOOP;
+  void AskAt(std::vector<std::string> urls, std::string request, Claim claim,
+             absl::AnyInvocable<void(bool) &&> done) KV_RAFT_LOOP;
+  void OnToldRemoved(raft::Envelope envelope) KV_RAFT_LOOP;
   void ServeChanges() KV_RAFT_LOOP;
   void ServeTransfers() KV_RAFT_LOOP;
   bool ServeChange(Change& change) KV_RAFT_LOOP;  // True: answered or forwarded.
@@ -267,6 +296,7 @@ class Replica {
   void Adopt(const raft::SnapshotOffer& offer) KV_RAFT_LOOP;
   void DropSnapshot(Position at) KV_RAFT_LOOP;
   void FlushIfDue() KV_RAFT_LOOP;
+  void RestIfIdle() KV_RAFT_LOOP;
   void RemoveLater(std::string path);
 
   // Stopping.
@@ -286,9 +316,12 @@ class Replica {
       ABSL_EXCLUSIVE_LOCKS_REQUIRED(*raft_loop_);
   void ServeForwardedTransfer(kvd::internal::TransferLeadershipRequest& request, CallCaller caller)
       ABSL_EXCLUSIVE_LOCKS_REQUIRED(*raft_loop_);
+  void ServeVerify(kvd::internal::VerifyRequest& request, CallCaller caller)
+      ABSL_EXCLUSIVE_LOCKS_REQUIRED(*raft_loop_);
   void CallLeader(MemberId leader, const char* method, std::string request, absl::Duration deadline,
                   Network::CallDone done) ABSL_EXCLUSIVE_LOCKS_REQUIRED(*raft_loop_);
 
+  void Send(std::vector<raft::Envelope> envelopes);  // Any thread.
   void ToRaft(Loop::Task task);  // Posts to the raft loop; drops the task during destruction.
   absl::Duration TimeLeft(absl::Duration deadline) const;
   void Publish() ABSL_EXCLUSIVE_LOCKS_REQUIRED(*raft_loop_);
@@ -316,8 +349,13 @@ class Replica {
   std::atomic<bool> stopping_ = false;
   LoopProgress log_progress_;    // The id of the last durable write.
   LoopProgress apply_progress_;  // The last applied index.
+  // For reads that need no other thread: this member leads alone until this uptime, in nanoseconds,
+  // and nobody was told of a higher commit index.
+  std::atomic<raft::Time> lease_end_ = 0;
+  std::atomic<Index> lease_commit_ = 0;
   mutable Mutex status_mutex_;
   ReplicaStatus status_ ABSL_GUARDED_BY(status_mutex_);
+  Index followers_commit_ ABSL_GUARDED_BY(status_mutex_) = 0;  // When status_.followers was made.
 
   // Guarded by raft_loop_.
   raft::Core core_ ABSL_GUARDED_BY(*raft_loop_);
@@ -329,9 +367,13 @@ class Replica {
   std::vector<Proposal> proposals_ ABSL_GUARDED_BY(*raft_loop_);  // Not proposed yet.
   std::map<Index, Waiter> waiters_ ABSL_GUARDED_BY(*raft_loop_);
   std::map<uint64_t, Forward> forwards_ ABSL_GUARDED_BY(*raft_loop_);
+  std::map<uint64_t, LeaderCall> leader_calls_ ABSL_GUARDED_BY(*raft_loop_);
   std::multimap<Index, Parked> parked_ ABSL_GUARDED_BY(*raft_loop_);
-  bool hold_ ABSL_GUARDED_BY(*raft_loop_) = false;      // Do not propose until something changes,
-  bool log_full_ ABSL_GUARDED_BY(*raft_loop_) = false;  // because the log is full.
+  bool hold_ ABSL_GUARDED_BY(*raft_loop_) = false;      // Do not propose until something changes.
+  bool log_full_ ABSL_GUARDED_BY(*raft_loop_) = false;  // hold_ is set because the log is full.
+  bool telling_ ABSL_GUARDED_BY(*raft_loop_) = false;   // TellLater was called, and is not over.
+  bool paced_ ABSL_GUARDED_BY(*raft_loop_) = false;     // hold_ is set to slow proposals down.
+  Pacer pacer_ ABSL_GUARDED_BY(*raft_loop_);
 
   std::vector<PendingRead> reads_ ABSL_GUARDED_BY(*raft_loop_);  // For the next round.
   std::map<raft::ReadId, std::vector<PendingRead>> read_rounds_ ABSL_GUARDED_BY(*raft_loop_);
@@ -344,7 +386,10 @@ class Replica {
   std::map<uint64_t, Transfer> forwarded_transfers_ ABSL_GUARDED_BY(*raft_loop_);
 
   std::map<MemberId, PeerAddress> peers_ ABSL_GUARDED_BY(*raft_loop_);
-  std::map<MemberId, uint32_t> machine_versions_ ABSL_GUARDED_BY(*raft_loop_);
+  std::map<MemberId, LocalIdentity> met_ ABSL_GUARDED_BY(*raft_loop_);  // By their handshakes.
+  // Calls to the leader that did not reach it. Another of its URLs is used after each.
+  const std::shared_ptr<std::atomic<size_t>> unreached_ = std::make_shared<std::atomic<size_t>>(0);
+  bool verifying_removal_ ABSL_GUARDED_BY(*raft_loop_) = false;
   uint32_t raised_to_ ABSL_GUARDED_BY(*raft_loop_) = 0;  // During this leadership.
 
   std::set<MemberId> snapshots_under_way_ ABSL_GUARDED_BY(*raft_loop_);
@@ -352,6 +397,9 @@ class Replica {
   std::map<Position, Snapshot> received_ ABSL_GUARDED_BY(*raft_loop_);
   bool flushing_ ABSL_GUARDED_BY(*raft_loop_) = false;
   Index flushed_ ABSL_GUARDED_BY(*raft_loop_) = 0;  // The machine's files contain this index.
+  // Since when the log has ended at this index. RestIfIdle has acted if the time is infinite.
+  Index idle_at_ ABSL_GUARDED_BY(*raft_loop_) = 0;
+  absl::Duration idle_since_ ABSL_GUARDED_BY(*raft_loop_) = absl::InfiniteDuration();
 
   uint64_t next_number_ ABSL_GUARDED_BY(*raft_loop_) = 1;  // For reads, forwards and directories.
   std::optional<absl::Duration> stop_by_ ABSL_GUARDED_BY(*raft_loop_);

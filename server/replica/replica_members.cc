@@ -2,6 +2,7 @@
 #include <spdlog/spdlog.h>
 
 #include <algorithm>
+#include <iterator>
 #include <set>
 #include <string>
 #include <utility>
@@ -19,6 +20,11 @@ namespace {
 namespace pb = kvd::internal;
 
 constexpr absl::Duration kRaiseDeadline = absl::Seconds(10);
+constexpr absl::Duration kVerifyDeadline = absl::Seconds(3);
+// The first machine version whose members answer kVerifyCall.
+constexpr uint32_t kVerifyVersion = 4;
+constexpr absl::Duration kVerifyPause = absl::Seconds(1);  // After a message that was not true.
+constexpr size_t kStrangersMax = 8;  // Members that are met but not in the configuration.
 
 bool Names(const raft::MemberChange& change, MemberId id) {
   return std::ranges::find(change.targets, id, &raft::MemberTarget::id) != change.targets.end();
@@ -49,10 +55,8 @@ raft::ChangeRefusal CheckGuard(const raft::MemberChange& change, MemberId self, 
       return std::ranges::all_of(members.voters, active) ? raft::ChangeRefusal::kNone
                                                          : raft::ChangeRefusal::kInactive;
     case raft::MemberGuard::kQuorumActive: {
-      // Members that do not answer may go: they do not count for the quorum now.
-      const bool none_answers = std::ranges::none_of(
-          members.voters, [&](MemberId id) { return Names(change, id) && active(id); });
-      if (none_answers) return raft::ChangeRefusal::kNone;
+      // Also if the targets do not answer: they may return just in time to commit the change, and
+      // without them there would be no quorum.
       size_t rest = 0;
       size_t answer = 0;
       for (const MemberId id : members.voters) {
@@ -78,6 +82,7 @@ raft::ChangeRefusal CheckGuard(const raft::MemberChange& change, MemberId self, 
 }  // namespace
 
 void Replica::SetPeers(const raft::Members& members) {
+  UpdateLeaseLength(members);
   std::map<MemberId, PeerAddress> peers;
   std::set<std::string> urls;  // Of the current members.
   for (MemberId member : members.All()) {
@@ -91,11 +96,21 @@ void Replica::SetPeers(const raft::Members& members) {
       peer.node_uuid = std::move(record->node_uuid);
     }
   }
+  for (const auto& [member, met] : met_) {
+    if (members.IsRemoved(member)) continue;
+    PeerAddress& peer = peers[member];
+    if (peer.id == 0) peer = {.id = member, .node_uuid = met.node_uuid, .urls = {}};
+    if (!peer.node_uuid.empty() && peer.node_uuid != met.node_uuid) continue;
+    std::ranges::copy_if(met.peer_urls, std::back_inserter(peer.named_urls),
+                         [&peer](const std::string& url) {
+                           return std::ranges::find(peer.urls, url) == peer.urls.end();
+                         });
+  }
   // Keep the address of a removed member, so that it can be told of its removal, unless another
   // member uses that address now.
   for (const auto& [member, peer] : peers_) {
     const bool replaced = std::ranges::any_of(
-        peer.urls, [&urls](const std::string& url) { return urls.contains(url); });
+        peer.AllUrls(), [&urls](const std::string& url) { return urls.contains(url); });
     if (members.IsRemoved(member) && !replaced) peers.emplace(member, peer);
   }
   if (peers == peers_) return;
@@ -105,16 +120,107 @@ void Replica::SetPeers(const raft::Members& members) {
   network_->SetPeers(std::move(addresses));
 }
 
+void Replica::OnPeerMet(LocalIdentity peer) {
+  const MemberId id = peer.member_id;
+  const raft::Members& members = core_.members();
+  std::erase_if(met_, [&](const auto& met) { return members.IsRemoved(met.first); });
+  const auto strangers = std::ranges::count_if(
+      met_, [&](const auto& met) { return !members.IsMember(met.first) && met.first != id; });
+  if (!members.IsMember(id) && static_cast<size_t>(strangers) >= kStrangersMax) return;
+  met_.insert_or_assign(id, std::move(peer));
+  SetPeers(members);
+  RaiseClusterVersion();
+}
+
+void Replica::Verify(MemberId member, Claim claim, absl::AnyInvocable<void(bool) &&> done) {
+  const auto peer = peers_.find(member);
+  if (peer == peers_.end()) return std::move(done)(false);
+  std::vector<std::string> urls = peer->second.urls;
+  // A member that was away may not know a new address of the others yet: the snapshot tells it.
+  // Nobody is believed at a new address who says that this member was removed.
+  // NOLINTNEXTLINE(bugprone-compare-pointer-to-member-virtual-function): it is not virtual.
+  const bool snapshot = claim == &pb::VerifyResponse::sends_snapshot;
+  if (snapshot || urls.empty()) urls = peer->second.AllUrls();
+  // Older releases do not serve the call.
+  const auto met = met_.find(member);
+  if (snapshot && met != met_.end() && met->second.machine_version < kVerifyVersion) {
+    return std::move(done)(true);
+  }
+  AskAt(std::move(urls), NewForward<pb::VerifyRequest>(self_, member).SerializeAsString(), claim,
+        std::move(done));
+}
+
+// Asks at the next URL if nobody answers at one.
+void Replica::AskAt(std::vector<std::string> urls, std::string request, Claim claim,
+                    absl::AnyInvocable<void(bool) &&> done) {
+  if (urls.empty()) return std::move(done)(false);
+  const std::string url = std::move(urls.front());
+  urls.erase(urls.begin());
+  network_->Call(
+      url, kVerifyCall, request, kVerifyDeadline,
+      OnLoop(handle_, [this, urls = std::move(urls), request, claim,
+                       done = std::move(done)](absl::StatusOr<std::string> answer) mutable {
+        raft_loop_->AssertCurrent();
+        if (closed_) return;
+        const bool absent = answer.status().code() == absl::StatusCode::kUnavailable;
+        if (absent && !urls.empty()) {
+          return AskAt(std::move(urls), std::move(request), claim, std::move(done));
+        }
+        std::optional<pb::VerifyResponse> response;
+        if (answer.ok()) response = ParseMessage<pb::VerifyResponse>(*answer);
+        std::move(done)(response && ((*response).*claim)());
+      }));
+}
+
+void Replica::ServeVerify(pb::VerifyRequest& request, CallCaller caller) {
+  const MemberId asks = request.header().from_member_id();
+  pb::VerifyResponse response;
+  response.set_removed(core_.WasRemoved(asks));
+  response.set_sends_snapshot(snapshots_under_way_.contains(asks));
+  caller.Answer(response.SerializeAsString());
+}
+
+// A member that believes it was removed never starts again from its disk, so it asks first.
+void Replica::OnToldRemoved(raft::Envelope envelope) {
+  if (MUTANT("replica.removal_not_verified")) return core_.Step(std::move(envelope));
+  if (std::exchange(verifying_removal_, true)) return;
+  const MemberId from = envelope.from;
+  Verify(from, &pb::VerifyResponse::removed,
+         OnLoop(handle_, [this, envelope = std::move(envelope)](bool removed) mutable {
+           raft_loop_->AssertCurrent();
+           if (closed_) return;
+           if (removed) return core_.Step(std::move(envelope));
+           spdlog::warn(
+               "ignored the message that this member was removed from the cluster: its sender, "
+               "member {:x}, does not confirm it at its peer URL",
+               envelope.from);
+           raft_loop_->PostAfter(kVerifyPause, [this] {
+             raft_loop_->AssertCurrent();
+             verifying_removal_ = false;
+           });
+         }));
+}
+
 void Replica::CallLeader(MemberId leader, const char* method, std::string request,
                          absl::Duration deadline, Network::CallDone done) {
-  auto peer = peers_.find(leader);
-  if (peer == peers_.end() || peer->second.urls.empty()) {
+  const auto peer = peers_.find(leader);
+  const std::vector<std::string> urls =
+      peer == peers_.end() ? std::vector<std::string>() : peer->second.AllUrls();
+  if (urls.empty()) {
     return std::move(done)(MakeStatus(absl::StatusCode::kUnavailable,
                                       "the address of member {:x} is not known", leader));
   }
-  const std::vector<std::string>& urls = peer->second.urls;
-  network_->Call(urls[next_number_ % urls.size()], method, std::move(request), deadline,
-                 std::move(done));
+  const size_t used = unreached_->load(std::memory_order_relaxed);
+  network_->Call(urls[used % urls.size()], method, std::move(request), deadline,
+                 [unreached = unreached_, used,
+                  done = std::move(done)](absl::StatusOr<std::string> answer) mutable {
+                   if (answer.status().code() == absl::StatusCode::kUnavailable) {
+                     // Several calls may have failed together: move on by one URL.
+                     size_t expected = used;
+                     unreached->compare_exchange_strong(expected, used + 1);
+                   }
+                   std::move(done)(std::move(answer));
+                 });
 }
 
 void Replica::AskLeader(const char* method, std::string body, absl::Duration deadline,
@@ -129,10 +235,14 @@ void Replica::AskLeader(const char* method, std::string body, absl::Duration dea
     caller.Otherwise(OutcomeUnknown());
     auto call = NewForward<pb::LeaderCall>(self_, leader);
     call.set_body(std::move(body));
+    const uint64_t number = next_number_++;
+    leader_calls_.emplace(number, LeaderCall{.to = leader, .caller = std::move(caller)});
     CallLeader(leader, method, call.SerializeAsString(), TimeLeft(until),
-               [caller = std::move(caller)](absl::StatusOr<std::string> answer) mutable {
-                 caller.Answer(std::move(answer));
-               });
+               OnLoop(handle_, [this, number](absl::StatusOr<std::string> answer) {
+                 raft_loop_->AssertCurrent();
+                 auto asked = leader_calls_.extract(number);
+                 if (asked) asked.mapped().caller.Answer(std::move(answer));
+               }));
   });
 }
 
@@ -416,9 +526,9 @@ void Replica::RaiseClusterVersion() {
   uint32_t least = self_.machine_version;
   for (MemberId member : core.members.All()) {
     if (member == id()) continue;
-    auto version = machine_versions_.find(member);
-    if (version == machine_versions_.end()) return;
-    least = std::min(least, version->second);
+    const auto met = met_.find(member);
+    if (met == met_.end()) return;
+    least = std::min(least, met->second.machine_version);
   }
   if (least <= raised_to_) return;
   raised_to_ = least;

@@ -20,11 +20,12 @@ namespace {
 
 namespace pb = kvd::internal;
 
-constexpr size_t kProposalOverhead = 256;             // Memory besides the command.
-constexpr size_t kReadsMax = 100'000;                 // Waiting at the same time.
-constexpr std::ptrdiff_t kForwardsMax = 4;            // Unanswered batches to the leader.
-constexpr size_t kWritesInFlight = 2;                 // Log writes before proposals gather.
-constexpr size_t kForwardBytesMax = size_t{4} << 20;  // One batch.
+constexpr size_t kProposalOverhead = 256;                // Memory besides the command.
+constexpr size_t kReadsMax = 100'000;                    // Waiting at the same time.
+constexpr std::ptrdiff_t kForwardsMax = 4;               // Unanswered batches to the leader.
+constexpr size_t kWritesInFlight = 2;                    // Log writes before proposals gather.
+constexpr size_t kForwardBytesMax = size_t{4} << 20;     // One batch.
+constexpr absl::Duration kPace = absl::Milliseconds(5);  // Between proposals that are slowed down.
 
 // Collects the results of all proposals in one forwarded call, and answers it after the last one.
 class AnswerTogether {
@@ -102,19 +103,33 @@ void Replica::ProposeGathered() {
   // limit inflight_bytes_max.
   std::vector<std::string> commands;
   uint64_t bytes = core_.log().bytes();
+
+  const absl::Duration now = runtime_->Uptime();
+  bool paced = false;
+  bool forwarded = false;
   for (Proposal& proposal : proposals_) {
     if (bytes >= options_.raft.max_log_bytes) break;
-    bytes += proposal.command.size() + sizeof(Entry);
+    paced = !stop_by_ && !pacer_.Admits(bytes, now);
+    if (paced) break;
+    const uint64_t size = proposal.command.size() + sizeof(Entry);
+    bytes += size;
+    pacer_.Took(size);
+    forwarded = forwarded || proposal.forwarded;
     commands.push_back(std::move(proposal.command));
   }
   if (commands.size() < proposals_.size()) {
-    MARK("replica.log_full");
-    hold_ = log_full_ = true;
-    FlushIfDue();
+    hold_ = true;
+    if (paced) {
+      ProposeLater();
+    } else {
+      MARK("replica.log_full");
+      log_full_ = true;
+      FlushIfDue();
+    }
   }
   if (commands.empty()) return;
   size_t taken = commands.size();
-  raft::ProposeResult result = core_.Propose(std::move(commands));
+  raft::ProposeResult result = core_.Propose(std::move(commands), forwarded);
   std::vector<Proposal> proposals(
       std::make_move_iterator(proposals_.begin()),
       std::make_move_iterator(proposals_.begin() + static_cast<std::ptrdiff_t>(taken)));
@@ -131,6 +146,14 @@ void Replica::ProposeGathered() {
                                      .deadline = proposal.deadline,
                                      .caller = std::move(proposal.caller)});
   }
+}
+
+void Replica::ProposeLater() {
+  if (std::exchange(paced_, true)) return;
+  raft_loop_->PostAfter(kPace, [this] {
+    raft_loop_->AssertCurrent();
+    hold_ = paced_ = false;
+  });
 }
 
 void Replica::ForwardGathered(MemberId leader) {
@@ -266,7 +289,26 @@ void Replica::OnApplied(Index applied) {
 }
 
 void Replica::Read(absl::Duration deadline, ReadDone done) {
+  if (options_.raft.lease_reads) return ReadByClock(deadline, std::move(done));
+  BeginRead(deadline, Caller<ReadResult>(std::move(done), {.error = ReplicaError::kStopped}));
+}
+
+void Replica::ReadByClock(absl::Duration deadline, ReadDone done) {
   Caller<ReadResult> caller(std::move(done), {.error = ReplicaError::kStopped});
+  if (stopping_.load()) return;
+  // In this order: the commit index may be read after the lease has ended, but not before it began.
+  if (const raft::Time end = lease_end_.load();
+      end > 0 && absl::ToInt64Nanoseconds(runtime_->Uptime()) < end) {
+    const Index applied = apply_progress_.Get();
+    if (applied >= lease_commit_.load()) {
+      MARK("replica.read_at_once");
+      return caller.Answer({.error = ReplicaError::kNone, .index = applied});
+    }
+  }
+  BeginRead(deadline, std::move(caller));
+}
+
+void Replica::BeginRead(absl::Duration deadline, Caller<ReadResult> caller) {
   if (stopping_.load()) return;
   if (inflight_reads_.requests.load(std::memory_order_relaxed) >= kReadsMax) {
     if (metrics_.read_failed) metrics_.read_failed();
@@ -362,6 +404,7 @@ void Replica::ServeCalls() {
   ServeCall(kProposeCall, &Replica::ServeProposals);
   ServeCall(kChangeMembersCall, &Replica::ServeForwardedChange);
   ServeCall(kTransferLeadershipCall, &Replica::ServeForwardedTransfer);
+  ServeCall(kVerifyCall, &Replica::ServeVerify);
 }
 
 void Replica::ServeProposals(pb::ProposeRequest& request, CallCaller caller) {
@@ -378,6 +421,12 @@ void Replica::ServeProposals(pb::ProposeRequest& request, CallCaller caller) {
         [together, slot](ProposalResult result) { together->Answer(slot, std::move(result)); },
         {.error = ReplicaError::kStopped});
     ++slot;
+    absl::Status sound = machine_->CheckCommand(forwarded.command());
+    if (MUTANT("replica.forwarded_command_unchecked")) sound = absl::OkStatus();
+    if (!sound.ok()) {
+      proposal.caller.Answer({.error = ReplicaError::kNone, .reply = Refused(std::move(sound))});
+      continue;
+    }
     size_t bytes = forwarded.command().size() + kProposalOverhead;
     if (inflight_proposals_.bytes.load(std::memory_order_relaxed) + bytes >
         options_.inflight_bytes_max) {

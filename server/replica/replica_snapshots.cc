@@ -18,6 +18,9 @@ namespace kv {
 namespace {
 
 constexpr int kFailuresCounted = 9;  // The longest pause: 2^9 ticks.
+// A member is idle when its log has not grown for this long. Smaller buffers are not worth a write.
+constexpr absl::Duration kIdle = absl::Seconds(10);
+constexpr uint64_t kIdleBufferBytes = uint64_t{8} << 20;
 
 }  // namespace
 
@@ -183,6 +186,18 @@ void Replica::RemoveLater(std::string path) {
   });
 }
 
+// After a load, the buffers of both databases are full. An idle member gives that memory back.
+void Replica::RestIfIdle() {
+  const absl::Duration now = runtime_->Uptime();
+  if (core_.log().last_index() != idle_at_) {
+    idle_at_ = core_.log().last_index();
+    idle_since_ = now;
+  } else if (now - idle_since_ >= kIdle) {
+    idle_since_ = absl::InfiniteDuration();
+    if (log_->Memory().write_buffers >= kIdleBufferBytes) log_->Rest();
+  }
+}
+
 // The log can only drop entries that the machine's files contain, because the machine has no log of
 // its own.
 void Replica::FlushIfDue() {
@@ -190,13 +205,16 @@ void Replica::FlushIfDue() {
   Index flushed = std::max(flushed_, core_.log().base().index);
   if (applied_ <= flushed) return;
   uint64_t due = core_.log().BytesIn(flushed, std::min(applied_, core_.log().last_index()));
-  if (due < options_.flush_log_bytes && !log_full_) return;
+  const bool rests = idle_since_ == absl::InfiniteDuration() && due >= options_.flush_log_bytes / 8;
+  if (due < options_.flush_log_bytes && !log_full_ && !rests) return;
   flushing_ = true;
+  pacer_.FlushBegins(due, runtime_->Uptime());
   auto flushed_through = [this](Position position) {
     ToRaft([this, position] {
       raft_loop_->AssertCurrent();
       if (closed_) return;
       flushing_ = false;
+      pacer_.FlushEnds(runtime_->Uptime());
       if (position.index > flushed_) {
         flushed_ = position.index;
         core_.DropThrough(position);

@@ -9,6 +9,7 @@
 #include <functional>
 #include <memory>
 #include <string_view>
+#include <utility>
 
 #include "absl/base/thread_annotations.h"
 #include "absl/functional/any_invocable.h"
@@ -38,12 +39,17 @@ class ABSL_LOCKABLE Loop {
 class Runtime {
  public:
   virtual ~Runtime() = default;
-  virtual absl::Duration Uptime() = 0;  // Monotonic. No decision depends on wall time.
+  // Monotonic, and goes on while the machine is suspended. No decision depends on wall time.
+  virtual absl::Duration Uptime() = 0;
   virtual uint64_t Random() = 0;
   std::unique_ptr<Loop> NewLoop(std::string_view name) { return NewLoop(name, nullptr); }
   // `beat` is called on the loop after each batch of queued tasks. So tasks can collect work, and
   // the beat does all of it at once. May be null.
   virtual std::unique_ptr<Loop> NewLoop(std::string_view name, Loop::Beat beat) = 0;
+  // The same for tasks that never block. Other threads may run the loop, one at a time (turn.h).
+  virtual std::unique_ptr<Loop> NewNimbleLoop(std::string_view name, Loop::Beat beat) {
+    return NewLoop(name, std::move(beat));
+  }
   // A thread pool: tasks run in parallel and in any order. AssertCurrent() checks nothing.
   virtual std::unique_ptr<Loop> NewUnorderedLoop(std::string_view name, int threads) = 0;
 };

@@ -1,4 +1,4 @@
-// The Runtime for production: threads, the monotonic clock and the kernel's random numbers.
+// The Runtime for production: threads, a monotonic clock and the kernel's random numbers.
 //
 // No other code of the server starts threads or reads a clock. A loop is one thread with one queue:
 // it takes all queued tasks at once, and a post to a loop that is awake costs no system call.
@@ -6,13 +6,23 @@
 // while handles its peers' messages before its own election timeout.
 #pragma once
 
-#include <chrono>
+#include <functional>
 #include <memory>
 #include <string_view>
 
 #include "server/replica/runtime.h"
 
 namespace kv {
+
+// Each ordered loop of a ThreadRuntime is one.
+class ABSL_LOCKABLE SocketLoop : public Loop {
+ public:
+  // Calls `ready` on this loop when `socket` has received bytes, takes bytes again after it was
+  // full, or was closed: once for each change, and once at the beginning. Ends when the returned
+  // value is destroyed, which may happen on any thread, but must happen before the socket is
+  // closed. A call that has begun then still ends. Thread-safe.
+  [[nodiscard]] virtual std::shared_ptr<void> Watch(int socket, std::function<void()> ready) = 0;
+};
 
 class ThreadRuntime final : public Runtime {
  public:
@@ -23,10 +33,11 @@ class ThreadRuntime final : public Runtime {
   using Runtime::NewLoop;
   // `name` is the thread's name, cut to 15 characters.
   std::unique_ptr<Loop> NewLoop(std::string_view name, Loop::Beat beat) override;
+  std::unique_ptr<Loop> NewNimbleLoop(std::string_view name, Loop::Beat beat) override;
   std::unique_ptr<Loop> NewUnorderedLoop(std::string_view name, int threads) override;
 
  private:
-  const std::chrono::steady_clock::time_point start_;
+  const absl::Duration start_;  // Since the machine was started, including the time of suspension.
 };
 
 }  // namespace kv

@@ -3,7 +3,6 @@
 // A service function must not block the calling thread. It responds exactly once, from any thread.
 #pragma once
 
-#include <memory>
 #include <optional>
 #include <string>
 #include <utility>
@@ -22,12 +21,10 @@ struct Received {
   std::string bytes;
 };
 
-// A response that is already encoded. `hold` is destroyed when the transport has sent or dropped
-// the bytes, and so tracks the memory that they use.
+// A response that is already encoded.
 template <typename Message>
 struct Encoded {
   std::string bytes;
-  std::shared_ptr<void> hold;
 };
 
 template <typename Response>

@@ -1,7 +1,7 @@
 // Converts between the bytes of a call and protobuf messages, for all adapters.
 #pragma once
 
-#include <google/protobuf/message_lite.h>
+#include <google/protobuf/message.h>
 
 #include <string>
 #include <utility>
@@ -13,7 +13,7 @@
 namespace kv::api {
 
 // Fails with Internal, as gRPC libraries do, if `bytes` cannot be parsed.
-absl::Status Decode(const std::string& bytes, google::protobuf::MessageLite* message);
+absl::Status Decode(const std::string& bytes, google::protobuf::Message* message);
 
 // A service function takes its request as a message, or as Received<Message> with its bytes.
 template <typename Request>
@@ -38,7 +38,6 @@ template <typename Message>
 Outgoing Encode(Encoded<Message> response) {
   Outgoing outgoing;
   outgoing.message = std::move(response.bytes);
-  outgoing.hold = std::move(response.hold);
   return outgoing;
 }
 

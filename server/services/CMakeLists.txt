@@ -2,14 +2,15 @@
 #
 # kv_edge is what the simulation asks members through: no port, no metrics.
 kv_module(edge
-  SRCS cluster_service.cc edge.cc errors.cc member_changes.cc validate.cc
+  SRCS cluster_service.cc edge.cc errors.cc member_changes.cc read_turns.cc space_guard.cc
+       validate.cc
   DEPS kv_kv kv_replica kv_raft kv_entry kv_url kv_proto absl::status absl::statusor absl::time
        absl::any_invocable fmt::fmt)
 
 if(KVD_GRPC)
   kv_module(services
-    SRCS admin_service.cc auto_compactor.cc backups.cc election_service.cc health_service.cc
-         inner_calls.cc key_watch.cc kv_service.cc lease_service.cc lock_service.cc
+    SRCS admin_service.cc auto_compactor.cc backups.cc command_turns.cc election_service.cc
+         health_service.cc inner_calls.cc key_watch.cc kv_service.cc lease_service.cc lock_service.cc
          maintenance_service.cc reflection_service.cc rpc_service.cc services.cc small_kv_service.cc
          lock_queue.cc waiting_calls.cc waiting_port.cc watch_service.cc
     DEPS kv_admin kv_edge kv_rpc kv_kv kv_watch kv_replica kv_raft kv_entry kv_proto absl::status

@@ -22,7 +22,13 @@ void AdminService::AddTo(RpcService& rpcs) {
 
 void AdminService::NodeStatus(const Call&, kvd::v1::NodeStatusRequest,
                               Done<kvd::v1::NodeStatusResponse> done) {
-  handlers_.node_status ? handlers_.node_status(std::move(done)) : std::move(done)(NoHandler());
+  if (!handlers_.node_status) return std::move(done)(NoHandler());
+  if (!handlers_.memory) return handlers_.node_status(std::move(done));
+  handlers_.node_status([memory = handlers_.memory(), done = std::move(done)](
+                            absl::StatusOr<kvd::v1::NodeStatusResponse> response) mutable {
+    if (response.ok()) *response->mutable_memory() = std::move(memory);
+    std::move(done)(std::move(response));
+  });
 }
 
 void AdminService::RecoverPlan(const Call&, kvd::v1::RecoverPlanRequest,

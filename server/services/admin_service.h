@@ -15,6 +15,7 @@ class RpcService;
 // Each handler may be called from any thread, does not block, and calls its `Done` once.
 struct AdminHandlers {
   std::function<void(Done<kvd::v1::NodeStatusResponse>)> node_status;
+  std::function<kvd::v1::Memory()> memory = {};  // For the status; may be empty.
   std::function<void(Done<kvd::v1::RecoverPlanResponse>)> plan;
   std::function<void(uint64_t cluster_id, Done<kvd::v1::ForgetClusterResponse>)> forget;
 };

@@ -2,9 +2,7 @@
 // from the response of another service.
 #pragma once
 
-#include <cstddef>
 #include <cstdint>
-#include <memory>
 #include <string>
 #include <utility>
 
@@ -21,28 +19,25 @@ namespace kv::api {
 // Proposes the command and responds with the machine's reply, after filling in its header.
 template <typename Response>
 void Propose(Edge* edge, const Call& call, std::string command, Done<Encoded<Response>> done) {
-  edge->replica().Propose(std::move(command), edge->TimeFor(call),
-                          [edge, done = std::move(done)](ProposalResult result) mutable {
-                            if (result.error != ReplicaError::kNone) {
-                              std::move(done)(ToStatus(result.error));
-                            } else if (!result.reply.status.ok()) {
-                              std::move(done)(std::move(result.reply.status));
-                            } else {
-                              std::string bytes = edge->WithHeader(std::move(result.reply.body));
-                              auto hold = edge->HoldAnswer(bytes.size());
-                              std::move(done)(Encoded<Response>{std::move(bytes), std::move(hold)});
-                            }
-                          });
+  edge->replica().Propose(
+      std::move(command), edge->TimeFor(call),
+      [edge, done = std::move(done)](ProposalResult result) mutable {
+        if (result.error != ReplicaError::kNone) {
+          std::move(done)(ToStatus(result.error));
+        } else if (!result.reply.status.ok()) {
+          std::move(done)(std::move(result.reply.status));
+        } else {
+          std::move(done)(Encoded<Response>{edge->WithHeader(std::move(result.reply.body))});
+        }
+      });
 }
 
 template <typename Response>
 absl::StatusOr<Encoded<Response>> EncodeAnswer(const Edge& edge,
                                                absl::StatusOr<Response> response) {
-  if (!response.ok()) return response.status();
+  if (!response.ok()) return OfRead(response.status());
   edge.FillHeader(response->mutable_header());
-  const size_t bytes = response->ByteSizeLong();
-  auto hold = edge.HoldAnswer(bytes);
-  return Encoded<Response>{response->SerializeAsString(), std::move(hold)};
+  return Encoded<Response>{response->SerializeAsString()};
 }
 
 // Sends the only message of a call, then ends the call.

@@ -16,13 +16,12 @@
 #include "server/replica/replica.h"
 #include "server/replica/runtime.h"
 #include "server/rpc/call.h"
-#include "server/rpc/held_bytes.h"
+#include "server/services/read_turns.h"
 #include "server/services/services.h"
+#include "server/services/space_guard.h"
 
 namespace etcdserverpb {
-class DeleteRangeRequest;
 class ResponseHeader;
-class TxnRequest;
 }  // namespace etcdserverpb
 
 namespace kv::api {
@@ -33,7 +32,7 @@ class Edge {
   // Thread pools for reads that may block on the disk. Both outlive the edge.
   struct Readers {
     Loop* brief = nullptr;  // For a few keys, so that they never queue behind long reads.
-    Loop* long_ones = nullptr;
+    ReadTurns* long_ones = nullptr;
   };
   Edge(const Options& options, const Services::Parts& parts, Readers readers);
 
@@ -57,20 +56,16 @@ class Edge {
   // The same for an encoded response of the machine. Its first field must be the header.
   std::string WithHeader(std::string response) const;
 
-  // Maximum size of the database. 0 or less: no quota, writes stop when the disk is nearly full.
-  int64_t quota_bytes() const { return quota_bytes_.load(std::memory_order_relaxed); }
-  void SetQuota(int64_t bytes) { quota_bytes_ = bytes; }
-  // Whether the database may grow by `bytes` (QuotaCost). Always true for 0 bytes.
-  bool HasRoom(int64_t bytes);
-  // Refuses a deletion of more keys than the members have memory for. The command is small, but all
-  // members hold several copies of the deleted keys while they apply it, again after a restart.
-  absl::Status CheckDeletion(const etcdserverpb::DeleteRangeRequest& request) const;
-  absl::Status CheckDeletions(const etcdserverpb::TxnRequest& request) const;
-  // Refuses a write because the quota is exhausted. As etcd, it raises this member's NOSPACE alarm
-  // first, then passes the contract's error to `then`. Without a quota it raises no alarm, because
-  // writes resume by themselves when the disk has space again.
+  SpaceGuard& space() { return space_; }
+  const SpaceGuard& space() const { return space_; }
+  // Refuses a request that deletes more keys than the members have memory for. The command is
+  // small, but all members hold several copies of the deleted keys while they apply it, again after
+  // a restart. `keys`: the number of keys, or a little less.
+  absl::Status CheckDeletion(int64_t keys) const;
+  // Refuses a write because there is no space. As etcd, it raises this member's NOSPACE alarm
+  // first, then passes the contract's error to `then`.
   using Then = absl::AnyInvocable<void(absl::Status) &&>;
-  void RaiseNoSpace(const Call& call, Then then);
+  void RaiseNoSpace(const Call& call, int64_t bytes, Then then);
 
   // Prepares a read. `then` runs on any thread: with OK when this member has applied everything
   // that the read must see, or with the contract's error.
@@ -79,17 +74,16 @@ class Edge {
     return serializable ? Consistency::kSerializable : Consistency::kLinearizable;
   }
   void Read(const Call& call, Consistency consistency, Then then) const;
-  // Runs `work`, which may block on the disk, on a reading thread. Fails if too many reads are
-  // queued.
+  // Runs `work`, which may block on the disk, on a reading thread. Connections take turns for long
+  // reads. Fails if too many of them are queued.
   enum class Length { kBrief, kLong };
-  absl::Status ReadLater(Length length, Loop::Task work);
+  absl::Status ReadLater(Length length, const ConnectionId& connection, Loop::Task work);
+  // For KvMachine::Wanted: ends a long read if its client is gone, and lets other connections have
+  // their turn.
+  static std::function<bool()> TakingTurns(ClientWaits client_waits);
   void After(absl::Duration delay, Loop::Task task) {
     readers_.brief->PostAfter(delay, std::move(task));
   }
-
-  // Limits the memory for large responses. Fails while clients have yet to receive too many bytes.
-  absl::Status CheckAnswerRoom() const;
-  std::shared_ptr<void> HoldAnswer(size_t bytes) const;  // Null for small ones.
 
   // Shutdown has begun: calls without a time limit end themselves.
   void BeginStop() { stopping_ = true; }
@@ -98,8 +92,7 @@ class Edge {
   bool learner() const { return learner_.load(std::memory_order_relaxed); }
   // There has been no leader for so long that streams with `hasleader` must end.
   bool LeaderLost() const;
-  // Refreshes cached values that are too expensive to compute for every request. Called about once
-  // a second.
+  // Call it about once a second. Updates what is too expensive to find out for every request.
   void Refresh();
 
  private:
@@ -108,14 +101,9 @@ class Edge {
   const Services::Parts parts_;
   const Readers readers_;
 
-  std::atomic<int64_t> quota_bytes_;
+  SpaceGuard space_;
   std::atomic<bool> stopping_ = false;
   std::atomic<bool> learner_ = false;
-  std::atomic<bool> disk_full_ = false;
-  std::atomic<uint64_t> db_bytes_ = 0;
-  std::atomic<int64_t> grown_bytes_ = 0;  // Writes admitted since the last Refresh.
-  std::atomic<size_t> waiting_reads_ = 0;
-  const HeldBytes answer_bytes_;
 };
 
 }  // namespace kv::api

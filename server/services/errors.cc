@@ -156,4 +156,8 @@ absl::Status ToStatus(ReplicaError error) {
   KV_CHECK(false, "unknown replica error");
 }
 
+absl::Status OfRead(absl::Status status) {
+  return absl::IsCancelled(status) ? ToStatus(Error::kTooManyRequests) : status;
+}
+
 }  // namespace kv::api

@@ -92,4 +92,8 @@ absl::Status ToStatus(Error error);
 // happened; no client retries a write automatically on that text.
 absl::Status ToStatus(ReplicaError error);
 
+// The client's error for a failed read. A read that was cancelled although its client still waits
+// had to end for the reads of other connections.
+absl::Status OfRead(absl::Status status);
+
 }  // namespace kv::api

@@ -2,6 +2,7 @@
 
 #include <utility>
 
+#include "server/http/error_text.h"
 #include "server/services/answers.h"
 #include "storage/status.h"
 
@@ -74,7 +75,7 @@ void InnerCalls::WithLease(const Call& call, int64_t lease, Done<int64_t> done) 
   lease_->Grant(call, request, Decoded(std::move(granted)));
 }
 
-absl::Status Inner(const absl::Status& status) { return Inner(Message(status)); }
+absl::Status Inner(const absl::Status& status) { return Inner(TextForClients(status)); }
 absl::Status Inner(std::string_view text) {
   return absl::Status(absl::StatusCode::kUnknown, std::string(text));
 }

@@ -7,7 +7,11 @@
 #include <string>
 #include <utility>
 
+#include "server/http/client_memory.h"
+#include "server/kv/errors.h"
 #include "server/kv/kv_machine.h"
+#include "server/kv/range.h"
+#include "server/kv/txn.h"
 #include "server/services/answers.h"
 #include "server/services/errors.h"
 #include "server/services/page_stream.h"
@@ -33,6 +37,8 @@ using Consistency = Edge::Consistency;
 using OnLearner = Edge::OnLearner;
 
 constexpr int kBriefOpsMax = 8;  // Per transaction, comparisons included.
+constexpr uint64_t kAtOnceBytesMax = uint64_t{64} << 10;
+constexpr uint64_t kPageBytes = uint64_t{1} << 20;
 
 bool IsBrief(const TxnRequest& txn) {
   auto one_key = [](const RequestOp& op) { return ReadsOneCurrentKey(op.request_range()); };
@@ -50,32 +56,89 @@ RangeStreamResponse ToStreamed(const Edge& edge, RangeResponse page, Revision, b
   return response;
 }
 
+// Responses that cannot be read in pages are in memory twice: as a message, and encoded.
+size_t UnpagedBytesMax(const Edge& edge) { return edge.options().range_bytes_max / 2; }
+
+// About what the values of a range take in memory before a response can be built from them.
+size_t ExpectedBytes(const Edge& edge, const RangeRequest& request) {
+  if (request.range_end().empty() || request.count_only()) return 0;
+  const KvMachine& machine = edge.machine();
+  const int64_t keys =
+      machine.CountAtLeast(KeyRange::FromRequest(request.key(), request.range_end()));
+  const auto all = static_cast<uint64_t>(std::max<int64_t>(machine.head().keys, 1));
+  return std::min<uint64_t>(UnpagedBytesMax(edge),
+                            static_cast<uint64_t>(keys) * (machine.data_bytes() / all));
+}
+
+absl::Status CanceledError() {
+  return MakeStatus(absl::StatusCode::kCancelled, "the client canceled the request");
+}
+
 // The read of a request. TxnWork has the same members.
 struct RangeWork {
   Edge* edge;
   RangeRequest request;
+  std::weak_ptr<CallMemory> memory;
 
   Edge::Length length() const {
     return ReadsOneCurrentKey(request) ? Edge::Length::kBrief : Edge::Length::kLong;
   }
-  // Nothing if the read may have to wait for the disk.
+  // Nothing if the read may have to wait for the disk, or copies much.
   std::optional<absl::StatusOr<RangeResponse>> AtOnce() const {
-    return edge->machine().RangeAtOnce(request, edge->options().range_bytes_max);
+    auto response = edge->machine().RangeAtOnce(request, kAtOnceBytesMax);
+    if (response && !response->ok()) return std::nullopt;
+    return response;
   }
-  absl::StatusOr<RangeResponse> Read(KvMachine::Wanted wanted) const {
-    return edge->machine().Range(request, edge->options().range_bytes_max, std::move(wanted));
+  absl::StatusOr<Encoded<RangeResponse>> Read(const KvMachine::Wanted& wanted) const {
+    // Pages have the order of the keys and no filters.
+    const bool in_pages = !request.range_end().empty() && !request.count_only() &&
+                          request.sort_target() == RangeRequest::KEY &&
+                          CheckRangeStream(request).ok();
+    if (!in_pages) {
+      const HeldMemory held(memory, ExpectedBytes(*edge, request));
+      return EncodeAnswer(*edge, edge->machine().Range(request, UnpagedBytesMax(*edge), wanted));
+    }
+    absl::StatusOr<Encoded<RangeResponse>> response = ReadPages(wanted);
+    if (!response.ok()) return OfRead(response.status());
+    return response;
+  }
+
+ private:
+  // Encodes one page after the other, so that a long list is in memory only once.
+  absl::StatusOr<Encoded<RangeResponse>> ReadPages(const KvMachine::Wanted& wanted) const {
+    const size_t bytes_max = edge->options().range_bytes_max;
+    HeldMemory held(memory);
+    ASSIGN_OR_RETURN(const std::unique_ptr<RangePages> pages,
+                     edge->machine().OpenRange(request, kPageBytes, wanted));
+    Encoded<RangeResponse> response;
+    for (bool last = false; !last;) {
+      RangeResponse page;
+      ASSIGN_OR_RETURN(last, pages->Next(page));
+      if (last) edge->FillHeader(page.mutable_header());
+      page.AppendToString(&response.bytes);
+      if (response.bytes.size() > bytes_max) return TooLargeError(bytes_max, Effect::kNone);
+      held.Resize(response.bytes.size());
+      if (!wanted()) return CanceledError();
+    }
+    return response;
   }
 };
 struct TxnWork {
   Edge* edge;
   TxnRequest request;
+  std::weak_ptr<CallMemory> memory;
 
   Edge::Length length() const {
     return IsBrief(request) ? Edge::Length::kBrief : Edge::Length::kLong;
   }
   std::optional<absl::StatusOr<TxnResponse>> AtOnce() const { return std::nullopt; }
-  absl::StatusOr<TxnResponse> Read(KvMachine::Wanted wanted) const {
-    return edge->machine().ReadTxn(request, edge->options().range_bytes_max, std::move(wanted));
+  absl::StatusOr<Encoded<TxnResponse>> Read(const KvMachine::Wanted& wanted) const {
+    size_t bytes = 0;
+    for (const auto* ops : {&request.success(), &request.failure()}) {
+      for (const RequestOp& op : *ops) bytes += ExpectedBytes(*edge, op.request_range());
+    }
+    const HeldMemory held(memory, std::min(bytes, UnpagedBytesMax(*edge)));
+    return EncodeAnswer(*edge, edge->machine().ReadTxn(request, UnpagedBytesMax(*edge), wanted));
   }
 };
 
@@ -85,29 +148,86 @@ template <typename Response, typename Work>
 void Answer(Edge* edge, const Call& call, Consistency consistency, Work work,
             Done<Encoded<Response>> done) {
   edge->Read(call, consistency,
-             [edge, client_waits = call.client_waits, work = std::move(work),
-              done = std::move(done)](absl::Status status) mutable {
+             [edge, connection = call.connection, client_waits = call.client_waits,
+              work = std::move(work), done = std::move(done)](absl::Status status) mutable {
                if (status.ok()) {
                  if (auto known = work.AtOnce()) {
                    return std::move(done)(EncodeAnswer<Response>(*edge, *std::move(known)));
                  }
                }
                const Edge::Length length = work.length();
-               if (status.ok() && length == Edge::Length::kLong) status = edge->CheckAnswerRoom();
                if (!status.ok()) return std::move(done)(std::move(status));
                // Shared, because ReadLater destroys a refused task together with its captures.
                auto shared = std::make_shared<Done<Encoded<Response>>>(std::move(done));
-               status =
-                   edge->ReadLater(length, [edge, client_waits, work = std::move(work), shared] {
+               status = edge->ReadLater(
+                   length, connection, [client_waits, work = std::move(work), shared] {
                      // Skip requests whose client has disconnected or timed out.
-                     if (!client_waits()) {
-                       return std::move(*shared)(MakeStatus(absl::StatusCode::kCancelled,
-                                                            "the client canceled the request"));
-                     }
-                     std::move (*shared)(EncodeAnswer<Response>(*edge, work.Read(client_waits)));
+                     if (!client_waits()) return std::move(*shared)(CanceledError());
+                     std::move (*shared)(work.Read(Edge::TakingTurns(client_waits)));
                    });
                if (!status.ok()) std::move (*shared)(std::move(status));
              });
+}
+
+// What a command costs the members besides what its length shows.
+struct Cost {
+  uint64_t bytes = 0;  // See CommandTurns.
+  int64_t deleted_keys = 0;
+};
+
+// The cost of a value that is written again. To look up its size could take a read from the disk.
+constexpr uint64_t kKeptValueCost = uint64_t{256} << 10;
+// The cost of a range and of each key that CountAtLeast knows of. That of the range is high because
+// of keys that were deleted lately: a read passes them until the database has removed them, and
+// nothing counts them.
+struct RangeCost {
+  uint64_t range = 0;
+  uint64_t key = 0;
+};
+constexpr RangeCost kReadCost = {.range = uint64_t{256} << 10, .key = 64};
+constexpr RangeCost kDeletionCost = {.range = uint64_t{1} << 20, .key = 1024};
+// The ranges of a transaction that costs this much already are not counted any more.
+constexpr uint64_t kCountedMax = uint64_t{100} << 20;
+
+// Returns the number of keys that it counted.
+int64_t AddRange(const KvMachine& machine, const std::string& key, const std::string& range_end,
+                 const RangeCost& rate, Cost& cost) {
+  if (range_end.empty() || cost.bytes >= kCountedMax) return 0;
+  const int64_t keys = machine.CountAtLeast(KeyRange::FromRequest(key, range_end));
+  cost.bytes += rate.range + static_cast<uint64_t>(keys) * rate.key;
+  return keys;
+}
+
+void AddCost(const KvMachine& machine, const DeleteRangeRequest& request, Cost& cost) {
+  cost.deleted_keys += AddRange(machine, request.key(), request.range_end(), kDeletionCost, cost);
+}
+
+void AddCost(const KvMachine& machine, const TxnRequest& request, Cost& cost) {
+  for (const etcdserverpb::Compare& compare : request.compare()) {
+    AddRange(machine, compare.key(), compare.range_end(), kReadCost, cost);
+  }
+  // Only one branch deletes its keys.
+  const int64_t deleted_before = cost.deleted_keys;
+  int64_t deleted = deleted_before;
+  for (const auto* ops : {&request.success(), &request.failure()}) {
+    cost.deleted_keys = deleted_before;
+    for (const RequestOp& op : *ops) {
+      if (op.has_request_put() && op.request_put().ignore_value()) cost.bytes += kKeptValueCost;
+      if (op.has_request_delete_range()) AddCost(machine, op.request_delete_range(), cost);
+      if (op.has_request_txn()) AddCost(machine, op.request_txn(), cost);
+      if (op.has_request_range()) {
+        const RangeRequest& range = op.request_range();
+        AddRange(machine, range.key(), range.range_end(), kReadCost, cost);
+      }
+    }
+    deleted = std::max(deleted, cost.deleted_keys);
+  }
+  cost.deleted_keys = deleted;
+}
+
+// The version of a command whose rules changed with kTxnRulesVersion.
+uint32_t RulesVersion(const KvMachine& machine) {
+  return machine.cluster_version() >= kTxnRulesVersion ? kTxnRulesVersion : 1;
 }
 
 // Responds to a physical compaction once the compacted revisions are deleted. That can take long,
@@ -154,17 +274,45 @@ void KvService::Range(const Call& call, RangeRequest request, Done<Encoded<Range
   if (!status.ok()) return std::move(done)(std::move(status));
   edge_->metrics().CountRange();
   const Consistency consistency = Edge::ConsistencyOf(request.serializable());
-  Answer<RangeResponse>(edge_, call, consistency,
-                        RangeWork{.edge = edge_, .request = std::move(request)}, std::move(done));
+  Answer<RangeResponse>(
+      edge_, call, consistency,
+      RangeWork{.edge = edge_, .request = std::move(request), .memory = call.memory},
+      std::move(done));
+}
+
+template <typename Response>
+void KvService::ProposeInTurn(const Call& call, uint64_t cost, std::string command,
+                              Done<Encoded<Response>> done) {
+  if (cost == 0) return Propose(edge_, call, std::move(command), std::move(done));
+  const absl::Duration deadline = edge_->runtime().Uptime() + edge_->TimeFor(call);
+  const size_t bytes = command.size();
+  turns_.Take(call.connection, cost, bytes,
+              [edge = edge_, call = call, deadline, command = std::move(command),
+               done = std::move(done)](CommandTurns::Turn turn) mutable {
+                call.deadline = deadline - edge->runtime().Uptime();
+                if (turn == nullptr || call.deadline <= absl::ZeroDuration()) {
+                  return std::move(done)(ToStatus(Error::kTooManyRequests));
+                }
+                if (!call.client_waits()) {
+                  return std::move(done)(CanceledError());
+                }
+                Propose<Response>(edge, call, std::move(command),
+                                  [turn = std::move(turn), done = std::move(done)](
+                                      absl::StatusOr<Encoded<Response>> response) mutable {
+                                    turn.reset();
+                                    std::move(done)(std::move(response));
+                                  });
+              });
 }
 
 void KvService::Put(const Call& call, Received<PutRequest> request,
                     Done<Encoded<PutResponse>> done) {
   absl::Status status = edge_->Admit(call, OnLearner::kRefused);
-  if (status.ok() && !edge_->HasRoom(QuotaCost(request.message))) {
-    return edge_->RaiseNoSpace(call, [done = std::move(done)](absl::Status refused) mutable {
-      std::move(done)(std::move(refused));
-    });
+  if (status.ok() && !edge_->space().HasRoom(QuotaCost(request.message))) {
+    return edge_->RaiseNoSpace(call, QuotaCost(request.message),
+                               [done = std::move(done)](absl::Status refused) mutable {
+                                 std::move(done)(std::move(refused));
+                               });
   }
   if (status.ok()) status = CheckPut(request.message);
   if (status.ok()) {
@@ -172,50 +320,64 @@ void KvService::Put(const Call& call, Received<PutRequest> request,
   }
   if (!status.ok()) return std::move(done)(std::move(status));
   edge_->metrics().CountPut(request.message.key().size() + request.message.value().size());
-  Propose(edge_, call, EncodeCommand(kvd::internal::PUT, std::move(request.bytes)),
-          std::move(done));
+  ProposeInTurn(call, request.message.ignore_value() ? kKeptValueCost : 0,
+                EncodeCommand(kvd::internal::PUT, std::move(request.bytes)), std::move(done));
 }
 
 void KvService::DeleteRange(const Call& call, Received<DeleteRangeRequest> request,
                             Done<Encoded<DeleteRangeResponse>> done) {
   absl::Status status = edge_->Admit(call, OnLearner::kRefused);
   if (status.ok()) status = CheckDeleteRange(request.message);
-  if (status.ok()) status = edge_->CheckDeletion(request.message);
+  Cost cost;
+  if (status.ok()) {
+    AddCost(edge_->machine(), request.message, cost);
+    status = edge_->CheckDeletion(cost.deleted_keys);
+  }
   if (status.ok()) {
     status = CheckEntryBytes(request.bytes.size(), edge_->options().request_bytes_max);
   }
   if (!status.ok()) return std::move(done)(std::move(status));
   edge_->metrics().CountDelete();
-  Propose(edge_, call, EncodeCommand(kvd::internal::DELETE_RANGE, std::move(request.bytes)),
-          std::move(done));
+  ProposeInTurn(call, cost.bytes,
+                EncodeCommand(kvd::internal::DELETE_RANGE, std::move(request.bytes),
+                              RulesVersion(edge_->machine())),
+                std::move(done));
 }
 
 void KvService::Txn(const Call& call, Received<TxnRequest> request,
                     Done<Encoded<TxnResponse>> done) {
   absl::Status status = edge_->Admit(call, OnLearner::kRefused);
-  if (status.ok() && !edge_->HasRoom(QuotaCost(request.message))) {
-    return edge_->RaiseNoSpace(call, [done = std::move(done)](absl::Status refused) mutable {
-      std::move(done)(std::move(refused));
-    });
+  if (status.ok() && !edge_->space().HasRoom(QuotaCost(request.message))) {
+    return edge_->RaiseNoSpace(call, QuotaCost(request.message),
+                               [done = std::move(done)](absl::Status refused) mutable {
+                                 std::move(done)(std::move(refused));
+                               });
   }
   if (status.ok()) status = CheckTxn(request.message, edge_->options().txn_ops_max);
-  if (status.ok()) status = edge_->CheckDeletions(request.message);
   if (!status.ok()) return std::move(done)(std::move(status));
   edge_->metrics().CountTxn();
   CountOps(request.message);
   if (OnlyReads(request.message)) {
     return ReadTxn(call, std::move(request.message), std::move(done));
   }
-  status = CheckEntryBytes(request.bytes.size(), edge_->options().request_bytes_max);
+  Cost cost;
+  AddCost(edge_->machine(), request.message, cost);
+  status = edge_->CheckDeletion(cost.deleted_keys);
+  if (status.ok()) {
+    status = CheckEntryBytes(request.bytes.size(), edge_->options().request_bytes_max);
+  }
   if (!status.ok()) return std::move(done)(std::move(status));
-  Propose(edge_, call, EncodeCommand(kvd::internal::TXN, std::move(request.bytes)),
-          std::move(done));
+  ProposeInTurn(
+      call, cost.bytes,
+      EncodeCommand(kvd::internal::TXN, std::move(request.bytes), RulesVersion(edge_->machine())),
+      std::move(done));
 }
 
 void KvService::ReadTxn(const Call& call, TxnRequest request, Done<Encoded<TxnResponse>> done) {
   const Consistency consistency = Edge::ConsistencyOf(OnlySerializable(request));
   Answer<TxnResponse>(edge_, call, consistency,
-                      TxnWork{.edge = edge_, .request = std::move(request)}, std::move(done));
+                      TxnWork{.edge = edge_, .request = std::move(request), .memory = call.memory},
+                      std::move(done));
 }
 
 void KvService::Compact(const Call& call, Received<CompactionRequest> request,

@@ -5,8 +5,12 @@
 // is in memory, the current thread responds; otherwise a reading thread does.
 #pragma once
 
+#include <cstdint>
+#include <string>
+
 #include "proto/etcd/rpc.pb.h"
 #include "server/rpc/call.h"
+#include "server/services/command_turns.h"
 #include "server/services/edge.h"
 
 namespace kv::api {
@@ -32,8 +36,13 @@ class KvService {
   void ReadTxn(const Call& call, etcdserverpb::TxnRequest request,
                Done<Encoded<etcdserverpb::TxnResponse>> done);
   void CountOps(const etcdserverpb::TxnRequest& request) const;
+  // Proposes the command when it is its turn. `cost`: see CommandTurns; 0: at once.
+  template <typename Response>
+  void ProposeInTurn(const Call& call, uint64_t cost, std::string command,
+                     Done<Encoded<Response>> done);
 
   Edge* const edge_;
+  CommandTurns turns_;
 };
 
 }  // namespace kv::api

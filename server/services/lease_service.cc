@@ -1,6 +1,7 @@
 #include "server/services/lease_service.h"
 
 #include <algorithm>
+#include <future>
 #include <limits>
 #include <memory>
 #include <optional>
@@ -121,10 +122,11 @@ LeaseService::LeaseService(Edge* edge, WaitingCalls* waiting)
 void LeaseService::Grant(const Call& call, const LeaseGrantRequest& request,
                          Done<Encoded<LeaseGrantResponse>> done) {
   absl::Status status = edge_->Admit(call, OnLearner::kRefused);
-  if (status.ok() && !edge_->HasRoom(kLeaseCost)) {
-    return edge_->RaiseNoSpace(call, [done = std::move(done)](absl::Status refused) mutable {
-      std::move(done)(std::move(refused));
-    });
+  if (status.ok() && !edge_->space().HasRoom(kLeaseCost)) {
+    return edge_->RaiseNoSpace(call, kLeaseCost,
+                               [done = std::move(done)](absl::Status refused) mutable {
+                                 std::move(done)(std::move(refused));
+                               });
   }
   if (status.ok() && request.ttl() > kLeaseTtlMax) status = ToStatus(Error::kLeaseTtlTooLarge);
   if (!status.ok()) return std::move(done)(std::move(status));
@@ -228,48 +230,60 @@ void LeaseService::TimeToLive(const Call& call, const LeaseTimeToLiveRequest& re
     }
     return EncodeAnswer<LeaseTimeToLiveResponse>(*edge, std::move(response));
   };
-  edge_->Read(call, Edge::Consistency::kLinearizable,
-              [edge = edge_, request, answer, time = edge_->TimeFor(call),
-               done = std::move(done)](absl::Status read) mutable {
-                if (!read.ok()) return std::move(done)(std::move(read));
-                edge->leases().TimeLeft(
-                    request.id(), time,
-                    [edge, request, answer, done = std::move(done)](LeaseAnswer left) mutable {
-                      if (left.error != ReplicaError::kNone)
-                        return std::move(done)(ToStatus(left.error));
-                      if (!left.seconds) {
-                        return std::move(done)(EncodeAnswer<LeaseTimeToLiveResponse>(
-                            *edge, NoSuchLease(request.id(), edge->machine().head().revision)));
-                      }
-                      // Shared, because ReadLater destroys a refused task with its captures.
-                      auto shared =
-                          std::make_shared<Done<Encoded<LeaseTimeToLiveResponse>>>(std::move(done));
-                      absl::Status room = edge->CheckAnswerRoom();
-                      if (room.ok()) {
-                        room = edge->ReadLater(Edge::Length::kLong,
-                                               [shared, answer, seconds = *left.seconds] {
-                                                 std::move (*shared)(answer(seconds));
-                                               });
-                      }
-                      if (!room.ok()) std::move (*shared)(std::move(room));
-                    });
-              });
+  edge_->Read(
+      call, Edge::Consistency::kLinearizable,
+      [edge = edge_, connection = call.connection, request, answer, time = edge_->TimeFor(call),
+       done = std::move(done)](absl::Status read) mutable {
+        if (!read.ok()) return std::move(done)(std::move(read));
+        edge->leases().TimeLeft(
+            request.id(), time,
+            [edge, connection, request, answer, done = std::move(done)](LeaseAnswer left) mutable {
+              if (left.error != ReplicaError::kNone) return std::move(done)(ToStatus(left.error));
+              if (!left.seconds) {
+                return std::move(done)(EncodeAnswer<LeaseTimeToLiveResponse>(
+                    *edge, NoSuchLease(request.id(), edge->machine().head().revision)));
+              }
+              // Shared, because ReadLater destroys a refused task with its captures.
+              auto shared =
+                  std::make_shared<Done<Encoded<LeaseTimeToLiveResponse>>>(std::move(done));
+              absl::Status posted =
+                  edge->ReadLater(request.keys() ? Edge::Length::kLong : Edge::Length::kBrief,
+                                  connection, [shared, answer, seconds = *left.seconds] {
+                                    std::move (*shared)(answer(seconds));
+                                  });
+              if (!posted.ok()) std::move (*shared)(std::move(posted));
+            });
+      });
 }
 
+// On a reading thread, of which each connection has few: to sort a million leases takes the lease
+// loop a while, and renewals wait for it.
 void LeaseService::Leases(const Call& call, Done<Encoded<LeaseLeasesResponse>> done) {
   absl::Status status = edge_->Admit(call, OnLearner::kRefused);
   if (!status.ok()) return std::move(done)(std::move(status));
-  edge_->Read(call, Edge::Consistency::kLinearizable,
-              [edge = edge_, done = std::move(done)](absl::Status read) mutable {
-                if (!read.ok()) return std::move(done)(std::move(read));
-                edge->leases().InOrder([edge, done = std::move(done)](
-                                           const std::vector<int64_t>& ids) mutable {
-                  LeaseLeasesResponse response;
-                  response.mutable_header()->set_revision(edge->machine().head().revision);
-                  for (const int64_t id : ids) response.add_leases()->set_id(id);
-                  std::move(done)(EncodeAnswer<LeaseLeasesResponse>(*edge, std::move(response)));
-                });
-              });
+  edge_->Read(
+      call, Edge::Consistency::kLinearizable,
+      [edge = edge_, connection = call.connection, client_waits = call.client_waits,
+       done = std::move(done)](absl::Status read) mutable {
+        if (!read.ok()) return std::move(done)(std::move(read));
+        // Shared, because ReadLater destroys a refused task with its captures.
+        auto shared = std::make_shared<Done<Encoded<LeaseLeasesResponse>>>(std::move(done));
+        absl::Status posted =
+            edge->ReadLater(Edge::Length::kLong, connection, [edge, client_waits, shared] {
+              std::promise<std::vector<int64_t>> ids;
+              if (client_waits()) {
+                edge->leases().InOrder(
+                    [&ids](std::vector<int64_t> sorted) { ids.set_value(std::move(sorted)); });
+              } else {
+                ids.set_value({});
+              }
+              LeaseLeasesResponse response;
+              response.mutable_header()->set_revision(edge->machine().head().revision);
+              for (const int64_t id : ids.get_future().get()) response.add_leases()->set_id(id);
+              std::move (*shared)(EncodeAnswer<LeaseLeasesResponse>(*edge, std::move(response)));
+            });
+        if (!posted.ok()) std::move (*shared)(std::move(posted));
+      });
 }
 
 }  // namespace kv::api

@@ -4,6 +4,7 @@
 
 #include <algorithm>
 #include <memory>
+#include <optional>
 #include <string>
 #include <utility>
 
@@ -13,6 +14,7 @@
 #include "server/services/errors.h"
 #include "server/services/validate.h"
 #include "storage/backup.h"
+#include "storage/disk_watch.h"
 #include "storage/files.h"
 #include "storage/status.h"
 
@@ -77,7 +79,7 @@ Encoded<DowngradeResponse> Answer(const Edge& edge) {
   response.mutable_header()->set_revision(edge.machine().head().revision);
   edge.FillHeader(response.mutable_header());
   response.set_version(std::string(kApiMinorVersion));
-  return {.bytes = response.SerializeAsString(), .hold = nullptr};
+  return {.bytes = response.SerializeAsString()};
 }
 
 }  // namespace
@@ -92,8 +94,7 @@ void MaintenanceService::Status(const Call& call, StatusRequest, Done<StatusResp
   if (!admitted.ok()) return std::move(done)(std::move(admitted));
   const ReplicaStatus replica = edge_->replica().Status();
   const Head head = edge_->machine().head();
-  const auto bytes =
-      static_cast<int64_t>(edge_->machine().SizeOnDisk() + edge_->machine().UnflushedBytes());
+  const auto bytes = static_cast<int64_t>(edge_->machine().data_bytes());
   StatusResponse response;
   response.mutable_header()->set_revision(head.revision);
   edge_->FillHeader(response.mutable_header());
@@ -106,12 +107,15 @@ void MaintenanceService::Status(const Call& call, StatusRequest, Done<StatusResp
   if (response.leader() == 0) {
     response.add_errors(std::string(Message(ToStatus(Error::kNoLeader))));
   }
+  if (const std::optional<DiskHang> hang = FindDiskHang()) {
+    response.add_errors(fmt::format("slow disk: {}", hang->text));
+  }
   const Maintenance maintenance = edge_->machine().maintenance();
   for (const RaisedAlarm& alarm : maintenance.alarms) response.add_errors(AlarmText(alarm));
-  response.set_dbsizeinuse(bytes);  // The store has no free pages, unlike etcd's.
+  response.set_dbsizeinuse(bytes);  // There is nothing that a defragmentation would free.
   response.set_islearner(edge_->learner());
   response.set_storageversion(std::string(kClusterVersion));
-  response.set_dbsizequota(std::max<int64_t>(edge_->quota_bytes(), 0));
+  response.set_dbsizequota(edge_->space().limit());
   response.mutable_downgradeinfo()->set_enabled(!maintenance.downgrade_target.empty());
   response.mutable_downgradeinfo()->set_targetversion(maintenance.downgrade_target);
   std::move(done)(std::move(response));
@@ -149,7 +153,7 @@ void MaintenanceService::ListAlarms(const Call& call, int32_t type,
                   member->set_memberid(alarm.member);
                   member->set_alarm(static_cast<etcdserverpb::AlarmType>(alarm.type));
                 }
-                std::move(done)(Encoded<AlarmResponse>{response.SerializeAsString(), nullptr});
+                std::move(done)(Encoded<AlarmResponse>{response.SerializeAsString()});
               });
 }
 
@@ -159,13 +163,19 @@ void MaintenanceService::HashLater(const Call& call, Compute compute, Done<Respo
   if (!status.ok()) return std::move(done)(std::move(status));
   auto shared = std::make_shared<Done<Response>>(std::move(done));
   // Stop when the client gives up. Otherwise its retries would find all reading threads busy.
-  const auto wanted = [edge = edge_, client_waits = call.client_waits] {
-    return !edge->stopping() && client_waits();
+  const auto wanted = [edge = edge_, go_on = Edge::TakingTurns(call.client_waits)] {
+    return !edge->stopping() && go_on();
   };
-  status = edge_->ReadLater(Edge::Length::kLong,
+  status = edge_->ReadLater(Edge::Length::kLong, call.connection,
                             [edge = edge_, compute = std::move(compute), wanted, shared] {
                               absl::StatusOr<Response> response = compute(*edge, wanted);
-                              if (response.ok()) edge->FillHeader(response->mutable_header());
+                              if (response.ok()) {
+                                edge->FillHeader(response->mutable_header());
+                              } else if (edge->stopping()) {
+                                response = ToStatus(Error::kStopped);
+                              } else {
+                                response = OfRead(response.status());
+                              }
                               std::move (*shared)(std::move(response));
                             });
   if (!status.ok()) std::move (*shared)(std::move(status));

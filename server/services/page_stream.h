@@ -27,8 +27,8 @@ class PageStream {
   static void Begin(Edge* edge, const Call& call, etcdserverpb::RangeRequest request, Shape shape,
                     Writer<Response>* writer) {
     const Edge::Consistency consistency = Edge::ConsistencyOf(request.serializable());
-    auto stream = std::unique_ptr<PageStream>(
-        new PageStream(edge, call.require_leader, std::move(request), shape, writer));
+    auto stream =
+        std::unique_ptr<PageStream>(new PageStream(edge, call, std::move(request), shape, writer));
     edge->Read(call, consistency, [stream = std::move(stream)](absl::Status status) mutable {
       if (!status.ok()) {
         stream->writer_->Finish(std::move(status));
@@ -39,10 +39,10 @@ class PageStream {
   }
 
  private:
-  PageStream(Edge* edge, bool require_leader, etcdserverpb::RangeRequest request, Shape shape,
+  PageStream(Edge* edge, Call call, etcdserverpb::RangeRequest request, Shape shape,
              Writer<Response>* writer)
       : edge_(edge),
-        require_leader_(require_leader),
+        call_(std::move(call)),
         request_(std::move(request)),
         shape_(shape),
         writer_(writer) {}
@@ -50,20 +50,23 @@ class PageStream {
   static void ReadPage(std::unique_ptr<PageStream> self) {
     Edge* edge = self->edge_;
     Writer<Response>* writer = self->writer_;
-    absl::Status posted = edge->ReadLater(Edge::Length::kLong, [self = std::move(self)]() mutable {
-      PageStream* stream = self.get();
-      absl::Status status = stream->SendPage(std::move(self));
-      if (!status.ok()) stream->writer_->Finish(std::move(status));
-    });
+    const ConnectionId connection = self->call_.connection;
+    absl::Status posted =
+        edge->ReadLater(Edge::Length::kLong, connection, [self = std::move(self)]() mutable {
+          PageStream* stream = self.get();
+          absl::Status status = stream->SendPage(std::move(self));
+          if (!status.ok()) stream->writer_->Finish(OfRead(std::move(status)));
+        });
     if (!posted.ok()) writer->Finish(std::move(posted));
   }
 
   // Takes ownership of `self` only if it returns OK.
   absl::Status SendPage(std::unique_ptr<PageStream>&& self) {
-    if (require_leader_ && edge_->LeaderLost()) return ToStatus(Error::kNoLeader);
+    if (call_.require_leader && edge_->LeaderLost()) return ToStatus(Error::kNoLeader);
     if (pages_ == nullptr) {
       ASSIGN_OR_RETURN(pages_, edge_->machine().OpenRange(std::move(request_),
-                                                          edge_->options().request_bytes_max));
+                                                          edge_->options().request_bytes_max,
+                                                          Edge::TakingTurns(call_.client_waits)));
     }
     etcdserverpb::RangeResponse page;
     ASSIGN_OR_RETURN(const bool last, pages_->Next(page));
@@ -82,7 +85,7 @@ class PageStream {
   }
 
   Edge* const edge_;
-  const bool require_leader_;
+  const Call call_;
   etcdserverpb::RangeRequest request_;
   const Shape shape_;
   Writer<Response>* const writer_;

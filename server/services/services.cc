@@ -30,6 +30,7 @@
 #include "server/services/lock_queue.h"
 #include "server/services/lock_service.h"
 #include "server/services/maintenance_service.h"
+#include "server/services/read_turns.h"
 #include "server/services/reflection_service.h"
 #include "server/services/rpc_service.h"
 #include "server/services/small_kv_service.h"
@@ -117,9 +118,11 @@ class Services::Running {
   Running(Options options, Parts parts)
       : parts_(parts),
         brief_readers_(parts.runtime->NewUnorderedLoop("brief", kBriefReadThreads)),
-        long_readers_(parts.runtime->NewUnorderedLoop("read", options.read_threads)),
+        long_readers_(std::make_unique<ReadTurns>(parts.runtime, options.read_threads)),
         edge_(options, parts, {.brief = brief_readers_.get(), .long_ones = long_readers_.get()}),
-        hub_(parts.runtime, parts.machine, brief_readers_.get(), {}),
+        hub_(parts.runtime, parts.machine, brief_readers_.get(),
+             // Never reached, because the same clients run out of the client port's memory first.
+             {.watcher_bytes_max = options.memory_bytes_max}),
         compactor_(options.auto_compaction),
         loop_(parts.runtime->NewLoop("edge")) {}
   ~Running() { Stop(absl::ZeroDuration()); }
@@ -148,7 +151,7 @@ class Services::Running {
   }
 
   void Drain() { draining_ = true; }
-  void SetQuota(int64_t bytes) { edge_.SetQuota(bytes); }
+  void SetQuota(int64_t bytes) { edge_.space().SetQuota(bytes); }
 
   void Stop(absl::Duration grace) {
     if (!started_) return;
@@ -310,6 +313,7 @@ class Services::Running {
       edge_.Refresh();
       Compact();
     }
+    edge_.space().KeepAlarm();
     const bool serving = !draining_ && parts_.replica->leader() != 0;
     if (serving != serving_) health_.SetServing(serving);
     serving_ = serving;
@@ -335,15 +339,32 @@ class Services::Running {
                             RequestTimeout(edge_.options()), [](const ProposalResult&) {});
   }
 
+  AdminHandlers WithMemory(AdminHandlers handlers) const {
+    handlers.memory = [this] {
+      // Runs on a front loop, so it must not touch the disk.
+      const ReplicaStatus replica = parts_.replica->Status();
+      const DatabaseMemory state = parts_.machine->Memory();
+      kvd::v1::Memory memory;
+      memory.set_resident(ResidentBytes());
+      memory.set_log(replica.log_bytes + replica.log_buffer_bytes);
+      memory.set_write_buffers(state.write_buffers);
+      memory.set_caches(state.caches);
+      memory.set_clients(server_.client_bytes());
+      return memory;
+    };
+    return handlers;
+  }
+
   Gauges ReadGauges() const {
     const Head head = parts_.machine->head();
-    const uint64_t bytes = parts_.machine->SizeOnDisk() + parts_.machine->UnflushedBytes();
     return {.replica = parts_.replica->Status(),
             .member_id = parts_.replica->id(),
             .learner = edge_.learner(),
-            .db_bytes = bytes,
-            .db_bytes_in_use = bytes,
-            .quota_bytes = edge_.quota_bytes(),
+            .db_bytes = parts_.machine->data_bytes(),
+            .db_file_bytes = parts_.machine->SizeOnDisk(),
+            .db_memory = parts_.machine->Memory(),
+            .client_bytes = server_.client_bytes(),
+            .db_bytes_max = edge_.space().limit(),
             .revision = head.revision,
             .compact_revision = head.compacted,
             .watch = hub_.counts()};
@@ -444,13 +465,13 @@ class Services::Running {
   const Parts parts_;
   const std::shared_ptr<Probes> probes_ = std::make_shared<Probes>();
   std::unique_ptr<Loop> brief_readers_;  // Also read history for watchers, and serve probes.
-  std::unique_ptr<Loop> long_readers_;
+  std::unique_ptr<ReadTurns> long_readers_;
   Edge edge_;
   WatchHub hub_;
   AutoCompactor compactor_;  // Only for the edge loop.
   KvService kv_{&edge_};
   SmallKvService small_kv_{&edge_, &kv_};
-  AdminService admin_{parts_.admin};
+  AdminService admin_{WithMemory(parts_.admin)};
   WaitingCalls waiting_;
   LeaseService lease_{&edge_, &waiting_};
   MaintenanceService maintenance_{&edge_};

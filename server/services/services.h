@@ -9,6 +9,7 @@
 #include <cstdint>
 #include <functional>
 #include <memory>
+#include <optional>
 #include <string>
 #include <vector>
 
@@ -20,6 +21,7 @@
 #include "server/replica/runtime.h"
 #include "server/services/admin_service.h"
 #include "server/services/auto_compactor.h"
+#include "storage/disk_space.h"
 
 namespace kv {
 class KvMachine;
@@ -30,8 +32,9 @@ namespace kv::api {
 
 struct Options {
   std::vector<std::string> listen_client_urls =
-      {};                     // http://host:port; an IP, a name or localhost.
-  std::string data_dir = {};  // Writes stop when its disk is nearly full (decision 14).
+      {};  // http://host:port; an IP, a name or localhost.
+  // The disk of the data directory (space_guard.h). Empty: it has no limit.
+  std::function<std::optional<DiskSpace>()> measure_disk = {};
   absl::Duration election_timeout = absl::Seconds(1);
   size_t request_bytes_max = 1536 << 10;  // --max-request-bytes
   size_t txn_ops_max = 128;               // --max-txn-ops
@@ -44,9 +47,10 @@ struct Options {
   absl::Duration keepalive_interval = absl::Hours(2);    // Between two pings of the server.
   absl::Duration keepalive_timeout = absl::Seconds(20);
   absl::Duration watch_progress_interval =
-      absl::Minutes(10);                        // Between two progress notifications.
-  size_t memory_bytes_max = size_t{512} << 20;  // For the client port's buffers, all connections.
-  size_t range_bytes_max = size_t{256} << 20;   // For responses to Range, being built or sent.
+      absl::Minutes(10);  // Between two progress notifications.
+  // What all clients together may make this member hold (server/http/client_memory.h).
+  size_t memory_bytes_max = size_t{512} << 20;
+  size_t range_bytes_max = size_t{256} << 20;  // Of one response. At most half of that memory.
   // Memory that each member may need to apply one deletion of many keys.
   size_t deletion_bytes_max = size_t{4} << 30;
   uint64_t processors = 1;  // That the process may use.
@@ -75,7 +79,7 @@ class Services {
   // Opens the client port. Fails if a URL is invalid or cannot be listened on.
   absl::Status Start();
 
-  // Replaces Options::quota_bytes. A NOSPACE alarm stays until it is disarmed.
+  // Replaces Options::quota_bytes.
   void SetQuota(int64_t bytes);
 
   // Reports "not ready" to probes and grpc.health.v1, but keeps serving requests.

@@ -178,9 +178,11 @@ absl::Status CheckRange(const RangeRequest& request) {
 
 absl::Status CheckRangeStream(const RangeRequest& request) {
   RETURN_IF_ERROR(CheckRange(request));
-  // etcd accepts another sort target if no order is given, and then sorts each page separately. kvd
-  // refuses it.
-  if (request.sort_order() == RangeRequest::DESCEND || request.sort_target() != RangeRequest::KEY) {
+  // As in etcd, a sort target without an order is accepted. etcd then sorts each page by it and may
+  // miss keys, so kvd ignores it.
+  const bool by_key = request.sort_target() == RangeRequest::KEY;
+  if (request.sort_order() == RangeRequest::DESCEND ||
+      (request.sort_order() != RangeRequest::NONE && !by_key)) {
     return MakeStatus(absl::StatusCode::kUnimplemented,
                       "RangeStream does not support custom sort orders");
   }

@@ -9,6 +9,8 @@
 #include <utility>
 #include <vector>
 
+#include "server/http/client_memory.h"
+#include "server/http/error_text.h"
 #include "server/services/errors.h"
 #include "storage/status.h"
 
@@ -22,10 +24,10 @@ using etcdserverpb::WatchResponse;
 // number. The queue may exceed the limit by one message.
 constexpr size_t kFullBytes = size_t{64} << 10;
 constexpr size_t kRoomBytes = size_t{16} << 10;
-// Smaller messages are counted by the HTTP server.
-constexpr size_t kHeldBytesMin = size_t{16} << 10;
-// All streams together may queue this fraction (1/4) of the client port's memory.
-constexpr size_t kQueuedPart = 4;
+// The size of the queue is counted in these steps, because that costs more than to queue an event.
+constexpr size_t kCountedBytes = size_t{4} << 10;
+// Memory of a watcher in the hub, besides two copies of its range.
+constexpr size_t kWatcherBytes = 512;
 // A fragment may exceed the maximum request size by this much, as in etcd.
 constexpr size_t kFragmentOverhead = size_t{512} << 10;
 constexpr int64_t kNoId = -1;
@@ -71,10 +73,11 @@ WatchSpec OrderOf(const WatchCreateRequest& request) {
 
 class WatchService::Stream final : public WatchSink, public std::enable_shared_from_this<Stream> {
  public:
-  Stream(WatchService* service, bool needs_leader, Reader<Request>* reader,
-         Writer<Response>* writer)
+  Stream(WatchService* service, const Call& call, Reader<Request>* reader, Writer<Response>* writer)
       : service_(service),
-        needs_leader_(needs_leader),
+        needs_leader_(call.require_leader),
+        memory_(call.memory),
+        queued_(call.memory),
         request_bytes_max_(service->edge_->options().request_bytes_max),
         reader_(reader),
         writer_(writer) {}
@@ -98,6 +101,7 @@ class WatchService::Stream final : public WatchSink, public std::enable_shared_f
       const MutexLock lock(mutex_);
       if (std::exchange(ended_, true)) return;
       waiting_.clear();
+      CountWaiting(0);
       writer_->Finish(std::move(status));
     }
     service_->hub_->Close(id_);
@@ -107,7 +111,7 @@ class WatchService::Stream final : public WatchSink, public std::enable_shared_f
 
   bool full() const override {
     if (full_) return true;
-    if (!service_->QueuesFull()) return false;
+    if (!queued_.crowded()) return false;
     held_back_ = true;
     // OnTaken clears writing_ and then reads held_back_; this function does the reverse. So at
     // least one of them sees the change of the other, and the hub is always resumed.
@@ -148,7 +152,7 @@ class WatchService::Stream final : public WatchSink, public std::enable_shared_f
     WatchResponse response;
     response.set_watch_id(id);
     response.set_canceled(true);
-    response.set_cancel_reason(std::string(Message(status)));
+    response.set_cancel_reason(std::string(TextForClients(status)));
     Send(response, 0);
   }
   void Progress(std::optional<int64_t> id, Revision revision) override {
@@ -206,8 +210,13 @@ class WatchService::Stream final : public WatchSink, public std::enable_shared_f
   void OnRequest(const Request& request) {
     WatchHub* const hub = service_->hub_;
     switch (request.request_union_case()) {
-      case Request::kCreateRequest:
-        return hub->CreateWatcher(id_, OrderOf(request.create_request()));
+      case Request::kCreateRequest: {
+        const WatchCreateRequest& create = request.create_request();
+        const size_t range_bytes = create.key().size() + create.range_end().size();
+        WatchSpec order = OrderOf(create);
+        order.hold = std::make_shared<HeldMemory>(memory_, kWatcherBytes + 2 * range_bytes);
+        return hub->CreateWatcher(id_, std::move(order));
+      }
       case Request::kCancelRequest:
         return hub->Cancel(id_, request.cancel_request().watch_id());
       case Request::kProgressRequest:
@@ -228,15 +237,19 @@ class WatchService::Stream final : public WatchSink, public std::enable_shared_f
   void Put(std::string bytes) {
     const MutexLock lock(mutex_);
     if (ended_) return;
-    auto hold = bytes.size() < kHeldBytesMin ? nullptr : service_->queued_.Hold(bytes.size());
-    Response response{.bytes = std::move(bytes), .hold = std::move(hold)};
+    Response response{.bytes = std::move(bytes)};
     if (writing_) {
-      waiting_bytes_ += response.bytes.size();
+      CountWaiting(waiting_bytes_ + response.bytes.size());
       waiting_.push_back(std::move(response));
       if (waiting_bytes_ >= kFullBytes) full_ = true;
     } else {
       Write(std::move(response));
     }
+  }
+
+  void CountWaiting(size_t bytes) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_) {
+    waiting_bytes_ = bytes;
+    queued_.Resize(bytes / kCountedBytes * kCountedBytes);
   }
 
   void Write(Response response) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_) {
@@ -255,7 +268,7 @@ class WatchService::Stream final : public WatchSink, public std::enable_shared_f
       if (!ended_ && !waiting_.empty()) {
         Response next = std::move(waiting_.front());
         waiting_.pop_front();
-        waiting_bytes_ -= next.bytes.size();
+        CountWaiting(waiting_bytes_ - next.bytes.size());
         Write(std::move(next));
         if (full_ && waiting_bytes_ <= kRoomBytes) {
           room = true;
@@ -271,13 +284,15 @@ class WatchService::Stream final : public WatchSink, public std::enable_shared_f
 
   WatchService* const service_;
   const bool needs_leader_;
+  const std::weak_ptr<CallMemory> memory_;
+  HeldMemory queued_;  // Resized under the mutex.
   const size_t request_bytes_max_;
   WatchHub::StreamId id_ = 0;  // Constant once it is open.
 
   // Written under the mutex.
   std::atomic<bool> full_ = false;
   std::atomic<bool> writing_ = false;
-  mutable std::atomic<bool> held_back_ = false;  // The queues of all streams were full.
+  mutable std::atomic<bool> held_back_ = false;  // Clients held much of the server's memory.
 
   Mutex mutex_;
   // Both live until Finish.
@@ -289,13 +304,12 @@ class WatchService::Stream final : public WatchSink, public std::enable_shared_f
   size_t waiting_bytes_ ABSL_GUARDED_BY(mutex_) = 0;
 };
 
-WatchService::WatchService(Edge* edge, WatchHub* hub)
-    : edge_(edge), hub_(hub), queued_max_(edge->options().memory_bytes_max / kQueuedPart) {}
+WatchService::WatchService(Edge* edge, WatchHub* hub) : edge_(edge), hub_(hub) {}
 
 void WatchService::Watch(const Call& call, Reader<Request>* reader, Writer<Response>* writer) {
   absl::Status status = edge_->Admit(call, Edge::OnLearner::kRefused);
   if (!status.ok()) return writer->Finish(std::move(status));
-  const auto stream = std::make_shared<Stream>(this, call.require_leader, reader, writer);
+  const auto stream = std::make_shared<Stream>(this, call, reader, writer);
   stream->Open();
   {
     const MutexLock lock(mutex_);

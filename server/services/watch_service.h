@@ -2,12 +2,10 @@
 //
 // WatchHub selects the events for each watch; this service encodes and sends them. Each stream
 // queues a limited number of bytes for its client. When the queue is full, the hub sends it no more
-// events and the stream reads no more requests. If the queues of all streams together are too
-// large, for example after a large value with many watchers, each stream may only queue one
-// message.
+// events and the stream reads no more requests. If clients hold much of the server's memory, for
+// example after a large value with many watchers, each stream may only queue one message.
 #pragma once
 
-#include <cstddef>
 #include <memory>
 #include <set>
 
@@ -15,7 +13,6 @@
 #include "absl/status/status.h"
 #include "proto/etcd/rpc.pb.h"
 #include "server/rpc/call.h"
-#include "server/rpc/held_bytes.h"
 #include "server/services/edge.h"
 #include "server/watch/watch_hub.h"
 #include "storage/mutex.h"
@@ -41,14 +38,11 @@ class WatchService {
   class Stream;
 
   void End(const std::shared_ptr<Stream>& stream, absl::Status status);
-  bool QueuesFull() const { return queued_.now() >= queued_max_; }
   // The interval plus up to 10 %, so that the streams do not all report progress at once.
   absl::Duration ProgressInterval() const;
 
   Edge* const edge_;
   WatchHub* const hub_;
-  const size_t queued_max_;
-  const HeldBytes queued_;  // Bytes of large messages that clients have not taken, all streams.
 
   Mutex mutex_;
   bool stopped_ ABSL_GUARDED_BY(mutex_) = false;

@@ -1,9 +1,11 @@
 #include "server/watch/watch_hub.h"
 
 #include <algorithm>
+#include <map>
 #include <utility>
 
 #include "storage/check.h"
+#include "storage/disk_error.h"
 #include "storage/mark.h"
 
 namespace kv {
@@ -34,7 +36,7 @@ struct WatchStream {
   int64_t next_id = 0;
   // The newest revision in a response header. Later headers must not have an older one.
   Revision header_revision = 0;
-  std::unordered_map<int64_t, std::unique_ptr<Watcher>> watchers;
+  std::map<int64_t, std::unique_ptr<Watcher>> watchers;  // No hash table: clients choose the ids.
   WatcherList blocked;  // Watchers that wait until the sink accepts events.
 };
 
@@ -84,6 +86,7 @@ WatchHub::WatchHub(Runtime* runtime, KvMachine* machine, Loop* work, const Watch
       work_(work),
       options_(options),
       inbox_(std::make_shared<Inbox>(this, options.inbox_bytes_max)),
+      synced_(KeyedHash{runtime->Random(), runtime->Random()}),
       loop_(runtime->NewLoop("watch")) {
   inbox_->handle.Open(loop_.get());
   machine_->SetApplyListener(inbox_);
@@ -180,6 +183,7 @@ void WatchHub::OnCreateWatcher(WatchStream& stream, WatchSpec spec) {
   watcher.range = std::move(spec.range);
   if (watcher.one_key) watcher.range.end = {};
   watcher.stream = &stream;
+  watcher.hold = std::move(spec.hold);
   watcher.begun = spec.start <= head.revision;
   watcher.next = spec.start == 0 ? head.revision + 1 : spec.start;
   watcher.previous = spec.previous;
@@ -369,7 +373,7 @@ void WatchHub::CatchUp() {
   ReadPage(revision_ + 1, applied_, [this](Page page) {
     loop_->AssertCurrent();
     hub_reads_ = false;
-    KV_CHECK(page.status.ok(), "the history of the keys cannot be read");
+    RequireDisk(page.status);
     if (page.compacted > revision_ + 1) {
       SkipCompacted(page.compacted);
     } else if (page.compacted == 0 && page.through > revision_) {

@@ -48,6 +48,7 @@ struct WatchSpec {
   bool deletions = true;
   bool fragments = false;
   bool reports = false;
+  std::shared_ptr<void> hold = nullptr;  // Destroyed with the watcher.
 };
 
 enum class WatchRefusal : uint8_t { kCompacted, kEmptyRange, kDuplicateId, kTooMany };

@@ -5,6 +5,7 @@
 
 #include <cstddef>
 #include <cstdint>
+#include <memory>
 #include <string_view>
 
 #include "storage/key_record.h"
@@ -23,6 +24,7 @@ struct Watcher {
   Revision next = 0;  // The first revision that was not delivered yet.
   int64_t id = 0;
   WatchStream* stream = nullptr;
+  std::shared_ptr<void> hold;  // As in WatchSpec.
 
   // Links of the list that the watcher is in.
   Watcher* before = nullptr;

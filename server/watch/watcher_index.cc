@@ -6,18 +6,6 @@
 #include "storage/check.h"
 
 namespace kv {
-namespace {
-
-// Makes pseudorandom priorities from a counter. They are the same in every run, and clients cannot
-// influence them to unbalance the tree.
-uint64_t Scatter(uint64_t value) {
-  value *= 0x9e3779b97f4a7c15;
-  value = (value ^ (value >> 30)) * 0xbf58476d1ce4e5b9;
-  value = (value ^ (value >> 27)) * 0x94d049bb133111eb;
-  return value ^ (value >> 31);
-}
-
-}  // namespace
 
 void WatcherIndex::Add(Watcher& watcher) {
   if (watcher.one_key) {
@@ -29,7 +17,8 @@ void WatcherIndex::Add(Watcher& watcher) {
     auto made = std::make_unique<Node>();
     node = made.get();
     node->range = watcher.range;
-    node->priority = Scatter(++drawn_);
+    ++drawn_;
+    node->priority = hash_({reinterpret_cast<const char*>(&drawn_), sizeof(drawn_)});
     Refresh(*node);
     Insert(root_, std::move(made));
   }

@@ -5,19 +5,20 @@
 
 #include <cstddef>
 #include <cstdint>
-#include <functional>
 #include <memory>
 #include <string>
 #include <string_view>
 #include <unordered_map>
 
 #include "server/watch/watcher.h"
+#include "storage/keyed_hash.h"
 
 namespace kv {
 
 class WatcherIndex {
  public:
-  WatcherIndex() = default;
+  // `hash` needs a random secret, because clients choose the keys.
+  explicit WatcherIndex(KeyedHash hash = KeyedHash()) : hash_(hash), keys_(0, hash) {}
   ~WatcherIndex() = default;
   WatcherIndex(const WatcherIndex&) = delete;
   WatcherIndex& operator=(const WatcherIndex&) = delete;
@@ -37,8 +38,8 @@ class WatcherIndex {
 
  private:
   // The ranges, without duplicates, in a binary search tree ordered by their first keys. It is an
-  // interval tree: each node knows the last end of the ranges below it. It is also a treap:
-  // pseudorandom priorities keep it balanced for any input.
+  // interval tree: each node knows the last end of the ranges below it. It is also a treap: random
+  // priorities keep it balanced for any input, because no client can guess them.
   struct Node {
     KeyRange range;
     const std::string* last_end = nullptr;  // Over this node and its subtrees.
@@ -72,10 +73,11 @@ class WatcherIndex {
     }
   }
 
+  const KeyedHash hash_;
   // By key. Each map key points into the first watcher of its list. Never iterated over.
-  std::unordered_map<std::string_view, WatcherList> keys_;
+  std::unordered_map<std::string_view, WatcherList, KeyedHash> keys_;
   NodePtr root_;
-  uint64_t drawn_ = 0;
+  uint64_t drawn_ = 0;  // Priorities so far.
 };
 
 }  // namespace kv

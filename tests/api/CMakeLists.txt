@@ -1,5 +1,7 @@
+kv_test(api_client_memory_test SRCS client_memory_test.cc DEPS kv_client_memory_sim LABELS unit)
 kv_test(api_http2_server_test SRCS http2_server_test.cc http2_client.cc DEPS kv_rpc kv_replica
         LABELS unit)
+kv_test(api_read_turns_test SRCS read_turns_test.cc DEPS kv_edge kv_replica LABELS unit)
 if(KVD_GRPC)
   add_library(kv_contract_rows STATIC contract_rows.cc)
   target_include_directories(kv_contract_rows PUBLIC ${PROJECT_SOURCE_DIR})
@@ -11,6 +13,7 @@ if(KVD_GRPC)
 
   kv_test(api_errors_test SRCS errors_test.cc DEPS kv_services LABELS unit)
   kv_test(api_auto_compactor_test SRCS auto_compactor_test.cc DEPS kv_services LABELS unit)
+  kv_test(api_command_turns_test SRCS command_turns_test.cc DEPS kv_services LABELS unit)
   kv_test(api_member_changes_test SRCS member_changes_test.cc DEPS kv_services LABELS unit)
   kv_test(api_validate_test SRCS validate_test.cc DEPS kv_services kv_contract_rows LABELS unit)
   kv_test(api_admin_server_test SRCS admin_server_test.cc DEPS kv_admin LABELS unit)

@@ -178,6 +178,7 @@ TEST_CASE("a backup during writes has one revision and ends with its checksum") 
   // Each transaction writes both keys, so they are equal in every consistent copy.
   std::atomic<bool> begun = false;
   std::atomic<bool> ended = false;
+  std::atomic<int> failed = 0;  // Only one thread may use CHECK.
   std::thread writer([&] {
     for (int i = 0; !ended; ++i) {
       grpc::ClientContext context;
@@ -188,7 +189,7 @@ TEST_CASE("a backup during writes has one revision and ends with its checksum") 
         put->set_value(std::to_string(i));
       }
       etcdserverpb::TxnResponse response;
-      CHECK(member.kv().Txn(&context, txn, &response).ok());
+      if (!member.kv().Txn(&context, txn, &response).ok()) ++failed;
       begun = true;
     }
   });
@@ -237,6 +238,7 @@ TEST_CASE("a backup during writes has one revision and ends with its checksum") 
   }
   ended = true;
   writer.join();
+  CHECK(failed == 0);
   AwaitNothingOutgoing(member);
 }
 

@@ -4,6 +4,7 @@
 #include <fmt/format.h>
 #include <google/protobuf/wrappers.pb.h>
 #include <unistd.h>
+#include <zlib.h>
 
 #include <algorithm>
 #include <atomic>
@@ -44,6 +45,20 @@ StringValue Value(std::string text) {
   return value;
 }
 std::string Bytes(const std::string& text) { return Value(text).SerializeAsString(); }
+
+std::string Gzip(std::string text) {
+  std::string compressed(text.size() + 100, '\0');
+  z_stream stream{};
+  REQUIRE(deflateInit2(&stream, 9, Z_DEFLATED, 16 + MAX_WBITS, 8, Z_DEFAULT_STRATEGY) == Z_OK);
+  stream.next_in = reinterpret_cast<Bytef*>(text.data());
+  stream.avail_in = static_cast<uInt>(text.size());
+  stream.next_out = reinterpret_cast<Bytef*>(compressed.data());
+  stream.avail_out = static_cast<uInt>(compressed.size());
+  REQUIRE(deflate(&stream, Z_FINISH) == Z_STREAM_END);
+  compressed.resize(stream.total_out);
+  deflateEnd(&stream);
+  return compressed;
+}
 // The messages of a reply, decoded.
 std::vector<std::string> Texts(const Reply& reply) {
   MessageDeframer cutter;
@@ -248,12 +263,15 @@ TEST_CASE("malformed requests get precise errors") {
   CHECK(ask(CallHeaders("/t/Echo"), Framed("x", /*compressed=*/true)).Status().starts_with("13 "));
   CHECK(ask(CallHeaders("/t/Echo"), Framed("\xff\xff")).Status().starts_with("13 "));
   CHECK(ask(CallHeaders("/t/Echo"), Framed(std::string(1001, 'x'))).Status() ==
-        "8 received message larger than max (1001 vs. 1000)");
-  const Reply encoded = ask(with("grpc-encoding", "gzip"), good);
+        "8 grpc: received message larger than max (1001 vs. 1000)");
+  const Reply encoded = ask(with("grpc-encoding", "deflate"), good);
   CHECK(encoded.Status().starts_with("12 "));
-  CHECK(encoded.headers.at("grpc-accept-encoding") == "identity");
+  CHECK(encoded.headers.at("grpc-accept-encoding") == "identity,gzip");
   CHECK(ask(with("grpc-encoding", "identity"), good).Status() == "0");
-  CHECK(ask(with("x", std::string(9000, 'x')), good).Status().starts_with("8 "));
+  CHECK(ask(with("x", std::string(10'000, 'x')), good).Status() == "0");
+  // Clients refuse long headers, so the error repeats only the beginning.
+  CHECK(ask(CallHeaders("/t/" + std::string(10'000, 'x')), good).Status() ==
+        "12 unknown method /t/" + std::string(2030, 'x') + "...");
   CHECK(ask(CallHeaders("/t/Fail"), Framed(Bytes("50 % of \xc3\xa4\n"))).Status() ==
         "5 50 %25 of %C3%A4%0A");
   for (const char* type : {"text/html", "application/grpc-web", "application/grpc+json", ""}) {
@@ -270,6 +288,64 @@ TEST_CASE("malformed requests get precise errors") {
   get.front().second = "GET";
   CHECK(ask(get, good).headers.at(":status") == "405");
   CHECK(ask(CallHeaders("/t/Echo"), good).Status() == "0");  // The connection still works.
+}
+
+TEST_CASE("messages may be compressed with gzip") {
+  Port port({.message_bytes_max = 1000});
+  Http2Client client(port.port());
+  HeaderList headers = CallHeaders("/t/Echo");
+  headers.emplace_back("grpc-encoding", "gzip");
+  int32_t stream = -1;
+  const auto ask = [&](const std::string& body) {
+    stream += 2;
+    client.Send(Headers(stream, headers) + Data(stream, body, true));
+    return client.Await(stream);
+  };
+  const std::string text(900, 'x');
+  CHECK(Texts(ask(Framed(Gzip(Bytes(text)), /*compressed=*/true))).at(0) == text);
+  CHECK(Texts(ask(Framed(Bytes(text)))).at(0) == text);
+  CHECK(ask(Framed(Gzip(Bytes(std::string(100'000, 'x'))), true)).Status() ==
+        "8 grpc: received message after decompression larger than max 1000");
+  CHECK(ask(Framed(Gzip(Bytes(text)).substr(0, 20), true)).Status().starts_with("13 "));
+  CHECK(ask(Framed("no gzip data", true)).Status().starts_with("13 "));
+}
+
+TEST_CASE("any :authority is accepted") {
+  Port port;
+  Http2Client client(port.port());
+  int32_t stream = -1;
+  for (const char* authority : {"#initially=[127.0.0.1:2379]", "", "a/b", "a b", "user@host"}) {
+    stream += 2;
+    HeaderList headers = CallHeaders("/t/Echo");
+    headers[3].second = authority;
+    client.Send(Headers(stream, headers) + Data(stream, Framed(Bytes("x")), true));
+    CHECK(client.Await(stream).Status() == "0");
+  }
+  stream += 2;
+  HeaderList no_path = CallHeaders("/t/Echo");
+  no_path.erase(no_path.begin() + 2);
+  client.Send(Headers(stream, no_path) + Data(stream, Framed(Bytes("x")), true));
+  CHECK(client.Await(stream).Status() == "12 the request has no :path");
+}
+
+// Each byte stands for a header of 4 kB that was sent once.
+TEST_CASE("headers are limited after decompression, too") {
+  Port port;
+  Http2Client client(port.port());
+  const std::string name = "x";
+  const std::string value(4000, 'x');
+  // Literal with incremental indexing: name, then the value's length 4000 with a 7-bit prefix.
+  const std::string indexed = "\x40\x01" + name + "\x7f\xa1\x1e" + value;
+  const std::string first = Headers(1, CallHeaders("/t/Echo"));
+  client.Send(Frame(NGHTTP2_HEADERS, NGHTTP2_FLAG_END_HEADERS, 1, first.substr(9) + indexed) +
+              Data(1, Framed(Bytes("x")), true));
+  CHECK(client.Await(1).Status() == "0");
+  client.Send(Frame(NGHTTP2_HEADERS, NGHTTP2_FLAG_END_HEADERS, 3,
+                    first.substr(9) + std::string(10'000, '\xbe')) +
+              Data(3, Framed(Bytes("x")), true));
+  CHECK(client.Await(3).Status() == "8 the headers of the request are larger than 65536 bytes");
+  client.Send(Unary(5, "/t/Echo", Bytes("x")));
+  CHECK(client.Await(5).Status() == "0");
 }
 
 TEST_CASE("the service receives metadata and deadline") {
@@ -345,6 +421,30 @@ TEST_CASE("a call without progress by its client times out, a running one does n
   port.AnswerParked();
   client.Send(Frame(NGHTTP2_WINDOW_UPDATE, 0, 0, std::string("\0\x10\0\0", 4)));
   CHECK(client.Await(1).Status() == "0");
+}
+
+TEST_CASE("a request in very small pieces times out") {
+  Port port({.idle_call_timeout = absl::Milliseconds(200)});
+  Http2Client client(port.port());
+  const std::string request = Framed(std::string(50'000, 'x'));
+  client.Send(Headers(1, CallHeaders("/t/Echo")));
+  for (size_t i = 0; !client.reply(1).ended; ++i) {
+    REQUIRE(client.Send(Data(1, request.substr(i, 1), false)));
+    client.ReadFrame(10);
+  }
+  CHECK(client.reply(1).Status().starts_with("4 "));
+}
+
+TEST_CASE("an unread message of a stream times out, an idle stream does not") {
+  Port port({.handshake_timeout = absl::Milliseconds(100),
+             .unread_stream_timeout = absl::Milliseconds(200)});
+  Http2Client client(port.port());
+  client.Send(Unary(1, "/t/Wait", "") + Headers(3, CallHeaders("/t/Chat")));
+  client.Send(Unary(5, "/t/Pour", ""));
+  CHECK(client.Await(5).reset == NGHTTP2_CANCEL);
+  CHECK(port.gone == 0);
+  CHECK_FALSE(client.reply(1).reset);
+  CHECK_FALSE(client.reply(3).reset);
 }
 
 TEST_CASE("messages flow both ways, and a disconnect is reported") {
@@ -467,6 +567,19 @@ TEST_CASE("a flood closes its own connection only") {
     CHECK(client.goaway == NGHTTP2_ENHANCE_YOUR_CALM);
   }
   {
+    // Each change of the initial window size changes the windows of all streams.
+    Http2Client client(port.port());
+    std::string streams;
+    for (int32_t stream = 1; stream < 2000; stream += 2) streams += Unary(stream, "/t/Wait", "");
+    client.Send(streams);
+    for (int i = 0; i < 200; ++i) {
+      const std::string size = {'\0', '\4', '\0', '\0', '\0', static_cast<char>(i % 2)};
+      if (!client.Send(Frame(NGHTTP2_SETTINGS, 0, 0, size))) break;
+    }
+    client.Drain();
+    CHECK(client.goaway == NGHTTP2_ENHANCE_YOUR_CALM);
+  }
+  {
     Http2Client client(port.port());
     for (int i = 0; i < 4; ++i) client.Send(Frame(NGHTTP2_PING, 0, 0, "12345678"));
     client.Drain();
@@ -522,6 +635,91 @@ TEST_CASE("memory for incomplete requests is limited") {
   while (std::count_if(clients.begin(), clients.end(), refused) < 11) std::this_thread::yield();
   clients.clear();
   while (!Serves(port)) std::this_thread::yield();
+}
+
+TEST_CASE("requests count until their service has responded") {
+  Port port({.memory_bytes_max = 8 << 20});
+  Http2Client client(port.port());
+  for (int32_t stream = 1; stream < 40; stream += 2) {
+    client.Send(Unary(stream, "/t/Park", Bytes(std::string(900'000, 'x'))));
+  }
+  // 8 MiB are enough for nine of them.
+  const auto refused = [&client] {
+    int count = 0;
+    for (int32_t stream = 1; stream < 40; stream += 2) {
+      if (client.reply(stream).ended) ++count;
+    }
+    return count;
+  };
+  while (refused() < 11) REQUIRE(client.ReadFrame());
+  CHECK(Serves(port));
+  port.AnswerParked();
+}
+
+TEST_CASE("clients give back all memory, however their calls end") {
+  Port port({.memory_bytes_max = 8 << 20});
+  const std::string text = Framed(Bytes(std::string(40'000, 'x')));
+  for (int i = 0; i < 200; ++i) {
+    Http2Client client(port.port());
+    client.Send(Headers(1, CallHeaders("/t/Echo")) + Data(1, text, true));
+    CHECK(client.Await(1).Status() == "0");
+    client.Send(Unary(3, "/t/Pour", ""));
+    client.Send(Headers(5, CallHeaders("/t/Echo")) + Data(5, text.substr(0, 30'000), false));
+    client.Send(Headers(7, CallHeaders("/t/Chat")) + Data(7, text, false));
+    client.Send(Headers(9, CallHeaders("/t/Park")) + Data(9, text, true) + Reset(9));
+    client.Send(Headers(11, CallHeaders("/t/Fail")) + Data(11, text, true));
+    CHECK(client.Await(11).Status().starts_with("5 "));
+  }
+  port.AwaitParked(200);
+  port.AnswerParked();
+  // Nearly everything is free again.
+  Http2Client client(port.port());
+  for (int32_t stream = 1; stream < 17; stream += 2) {
+    client.Send(Unary(stream, "/t/Park", Bytes(std::string(900'000, 'x'))));
+  }
+  port.AwaitParked(8);
+  port.AnswerParked();
+  for (int32_t stream = 1; stream < 17; stream += 2) CHECK(client.Await(stream).Status() == "0");
+}
+
+TEST_CASE("unknown fields of large requests are dropped") {
+  Port port;
+  Http2Client client(port.port());
+  std::string unknown;
+  for (int i = 0; i < 5000; ++i) unknown += "\x78\x01";  // Field 15, a varint.
+  client.Send(Unary(1, "/t/Echo", Bytes("x") + unknown));
+  CHECK(client.Await(1).bytes == Framed(Bytes("x")));
+}
+
+TEST_CASE("when memory is used up, only the clients that hold the most lose") {
+  Port port({.memory_bytes_max = 8 << 20});
+  Http2Client honest(port.port());
+  honest.Send(Unary(1, "/t/Wait", ""));
+  int32_t stream = 1;
+  std::vector<std::unique_ptr<Http2Client>> attackers;
+  for (int i = 0; i < 30; ++i) {
+    // 100 responses of 100 kB that are never read.
+    attackers.push_back(std::make_unique<Http2Client>(port.port()));
+    std::string calls;
+    for (int32_t other = 1; other < 200; other += 2) calls += Unary(other, "/t/Pour", "");
+    attackers.back()->Send(calls);
+    stream += 2;
+    honest.Send(Unary(stream, "/t/Echo", Bytes("x")));
+    REQUIRE(honest.Await(stream).Status() == "0");
+  }
+  CHECK(port.gone == 0);
+  // Each loses its connection, or single calls if the server had begun only a few of them.
+  for (const auto& attacker : attackers) {
+    const auto has_lost = [&attacker] {
+      for (int32_t other = 1; other < 200; other += 2) {
+        if (attacker->reply(other).reset || attacker->reply(other).ended) return true;
+      }
+      return attacker->closed;
+    };
+    while (!has_lost() && attacker->ReadFrame()) {
+    }
+    CHECK(has_lost());
+  }
 }
 
 TEST_CASE("a stop lets running calls finish and accepts no new ones") {

@@ -6,7 +6,6 @@
 #include <rocksdb/env.h>
 
 #include <atomic>
-#include <fstream>
 #include <future>
 #include <stdexcept>
 
@@ -78,7 +77,7 @@ class LoneMember::Nobody final : public Network {
  public:
   void Start(const LocalIdentity&, Handlers) override {}
   void SetPeers(std::vector<PeerAddress>) override {}
-  void Send(raft::Envelope) override {}
+  void Send(std::vector<raft::Envelope>) override {}
   void SendSnapshot(raft::Envelope, Snapshot, SnapshotDone done) override {
     std::move(done)(false);
   }
@@ -148,7 +147,6 @@ LoneMember::LoneMember(Options options, Cluster cluster)
     RaiseClusterVersion();
   }
 
-  options_.data_dir = directory_.path();
   if (options_.listen_client_urls.empty()) options_.listen_client_urls = {"http://127.0.0.1:0"};
   services_ = std::make_unique<Services>(options_, Services::Parts{.runtime = &runtime_,
                                                                    .replica = replica_.get(),
@@ -198,14 +196,6 @@ grpc::Status LoneMember::Put(const std::string& key, const std::string& value) {
   request.set_value(value);
   etcdserverpb::PutResponse response;
   return kv_->Put(&context, request, &response);
-}
-
-size_t ResidentBytes() {
-  std::ifstream statm("/proc/self/statm");
-  size_t total = 0;
-  size_t resident = 0;
-  statm >> total >> resident;
-  return resident * static_cast<size_t>(sysconf(_SC_PAGESIZE));
 }
 
 }  // namespace kv::api

@@ -88,10 +88,12 @@ grpc::Status AskHealth(const std::shared_ptr<grpc::Channel>& channel, const std:
 }  // namespace
 
 TEST_CASE("requests are answered as by etcd") {
-  LoneMember member;
-  for (const ContractRow& row : LoadContractRows("tests/api/contract_rows.txt")) {
-    CAPTURE(row.line, row.method, row.request);
-    CHECK(AskContractRow(member.channel(), row) == row.answer);
+  for (const std::string file : {"tests/api/contract_rows.txt", "tests/api/random_rows.txt"}) {
+    LoneMember member;
+    for (const ContractRow& row : LoadContractRows(file)) {
+      CAPTURE(file, row.line, row.method, row.request);
+      CHECK(AskContractRow(member.channel(), row) == row.answer);
+    }
   }
 }
 
@@ -296,7 +298,7 @@ TEST_CASE("a lease reports its TTL, can be renewed, and deletes its keys when re
   LeaseTimeToLiveResponse told;
   REQUIRE(ask(&etcdserverpb::Lease::Stub::LeaseTimeToLive, left, &told).ok());
   CHECK(told.grantedttl() == 1000);
-  CHECK(told.ttl() <= 1000);
+  CHECK(told.ttl() < 1000);  // As in etcd: whole seconds that are left, so 999 at most.
   CHECK(told.ttl() > 900);
   REQUIRE(told.keys_size() == 1);
   CHECK(told.keys(0) == "k");
@@ -591,7 +593,7 @@ TEST_CASE("a deletion that needs too much memory fails and deletes nothing") {
     const grpc::Status status = member.kv().DeleteRange(&context, request, &response);
     return status.ok() ? fmt::format("{}", response.deleted()) : Show(status);
   };
-  CHECK(erase("l").find("delete it in parts") != std::string::npos);
+  CHECK(erase("l").find("delete them in parts") != std::string::npos);
   CHECK(member.machine().head().keys == 8000);
   CHECK(erase("k1") == "1000");
 }

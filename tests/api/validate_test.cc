@@ -119,14 +119,14 @@ TEST_CASE("if a request has two errors, the one that etcd reports wins") {
 }
 
 TEST_CASE("RangeStream does not support sorting") {
-  for (const char* sort :
-       {"sort_order:DESCEND", "sort_target:MOD", "sort_order:ASCEND sort_target:MOD",
-        "sort_target:VALUE min_mod_revision:1"}) {
+  for (const char* sort : {"sort_order:DESCEND", "sort_order:ASCEND sort_target:MOD",
+                           "sort_order:ASCEND sort_target:VALUE min_mod_revision:1"}) {
     CAPTURE(sort);
     const absl::Status status = Check("KV/RangeStream", std::string("key:'a' ") + sort);
     CHECK(Describe(status) == "UNIMPLEMENTED: RangeStream does not support custom sort orders");
   }
   CHECK(Check("KV/RangeStream", "key:'a' sort_order:ASCEND").ok());
+  CHECK(Check("KV/RangeStream", "key:'a' sort_target:MOD").ok());
 }
 
 TEST_CASE("the size limit applies to the log entry of a request") {

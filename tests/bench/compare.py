@@ -39,9 +39,10 @@ def find_etcd():
 class Servers:
     """A new cluster of `count` members of one kind ("kvd" or "etcd"), with empty directories."""
 
-    def __init__(self, kind, program, count, folder):
+    def __init__(self, kind, program, count, folder, flags=()):
         self.kind = kind
         self.program = program
+        self.flags = flags
         self.folder = pathlib.Path(tempfile.mkdtemp(prefix=f"kvd-bench-{kind}-", dir=folder))
         ports = free_ports(2 * count)
         self.client, self.peer = ports[:count], ports[count:]
@@ -57,7 +58,7 @@ class Servers:
             f"--advertise-client-urls=http://127.0.0.1:{self.client[number]}",
             f"--listen-peer-urls=http://127.0.0.1:{self.peer[number]}",
             f"--initial-advertise-peer-urls=http://127.0.0.1:{self.peer[number]}",
-            f"--initial-cluster={cluster}", "--quota-backend-bytes=8589934592",
+            f"--initial-cluster={cluster}", f"--quota-backend-bytes={64 << 30}", *self.flags,
         ]
         log = open(self.folder / f"m{number}.log", "ab")
         self.processes[number] = subprocess.Popen(command, stdout=log, stderr=log)
@@ -130,7 +131,7 @@ def loads(seconds):
 
 
 def figure(result, name):
-    return result["latency_ms"]["p99"] if name == "p99" else result[name]
+    return result["latency_ms"][name] if name in ("p50", "p99") else result[name]
 
 
 def fill(servers, keys):
@@ -147,6 +148,19 @@ def ordinary_round(servers, seconds):
     servers.await_serving()
     fill(servers, KEYS)
     return {name: row(servers.bench(*arguments), which) for name, which, arguments in loads(seconds)}
+
+
+def one_round(servers, seconds):
+    """Measures one client that waits for each answer."""
+    servers.await_serving()
+    fill(servers, KEYS)
+    timed = ["--target=leader", f"--duration={seconds}", f"--warmup={min(2, seconds / 4)}"]
+    keys = [*timed, f"--key-space={KEYS}"]
+    return {f"{name}, p50 ms": row(servers.bench(*arguments), "p50") for name, arguments in [
+        ("linearizable get", ["range", *keys]),
+        ("serializable get", ["range", "--serializable", *keys]),
+        ("put", ["put", *keys]),
+        ("lease keep-alive", ["lease-keepalive", *timed])]}
 
 
 def api_round(servers, seconds):
@@ -201,6 +215,10 @@ def big_round(servers, seconds, idle):
     rss = statistics.median(
         servers.bench("range", "--total=1", "--serializable")["rss_bytes"]) / (1 << 20)
     answers[f"RSS with {MEMORY_KEYS} keys, MiB"] = (rss, None, None, {})
+    gets = ["range", "--conns=10", "--streams=10", "--target=leader", f"--key-space={MEMORY_KEYS}",
+            f"--duration={seconds}"]
+    servers.bench(*gets)  # Fills the caches.
+    answers[f"linearizable get of {MEMORY_KEYS} keys"] = row(servers.bench(*gets), "per_second")
     number = len(servers.processes) - 1
     servers.processes[number].kill()
     servers.processes[number].wait()
@@ -217,15 +235,69 @@ def big_round(servers, seconds, idle):
     return answers
 
 
+def bytes_written(servers):
+    """What the members have written to the disk, in bytes."""
+    lines = (line for process in servers.processes for line in open(f"/proc/{process.pid}/io"))
+    return sum(int(line.split()[1]) for line in lines if line.startswith("write_bytes"))
+
+
+def settled_bytes_written(servers):
+    """The same once they write nothing any more, after a minute at most. An idle kvd writes its
+    buffers after 10 s."""
+    last, since, deadline = bytes_written(servers), time.monotonic(), time.monotonic() + 60
+    while time.monotonic() < min(since + 12, deadline):
+        time.sleep(0.2)
+        now = bytes_written(servers)
+        if now > last + 1_000_000:
+            last, since = now, time.monotonic()
+    return bytes_written(servers)
+
+
+def large_round(servers, gigabytes, value_sizes):
+    """Puts random values of several sizes, a third of them over older ones, in parts of 2 GB."""
+    servers.await_serving()
+    answers = {}
+    for number, value_bytes in enumerate(value_sizes):
+        key_bytes = 20 + number  # Each size has its own keys.
+        parts = max(1, round(gigabytes / 2))
+        puts = int(gigabytes * 1e9 / parts / value_bytes)
+        written = settled_bytes_written(servers)
+        results = [servers.bench(
+            "put", "--conns=10", "--streams=10", "--target=leader", f"--total={puts}",
+            f"--value-bytes={value_bytes}", f"--key-bytes={key_bytes}",
+            f"--key-space={int(1.14 * puts * parts)}", f"--seed={part + 1}") for part in range(parts)]
+        written = settled_bytes_written(servers) - written
+        rates = [result["per_second"] * value_bytes / 1e6 for result in results]
+        statuses = {code: 1 for result in results for code in result["answers"]}
+        size = f"{value_bytes} B"
+        answers[f"{size}, MB/s"] = (statistics.mean(rates), None, None, statuses)
+        if parts > 1:
+            answers[f"{size}, last 2 GB / first"] = (rates[-1] / rates[0], None, None, {})
+        answers[f"{size}, longest wait, ms"] = (
+            max(result["latency_ms"]["max"] for result in results), None, None, {})
+        answers[f"{size}, written / value bytes"] = (
+            written / len(servers.processes) / (parts * puts * value_bytes), None, None, {})
+        reads = servers.bench("range", "--conns=10", "--streams=10", "--target=leader", "--duration=5",
+                              f"--key-bytes={key_bytes}",
+                              f"--key-space={int(1.14 * puts * parts)}")
+        answers[f"{size}, linearizable gets"] = row(reads, "per_second")
+    return answers
+
+
 def compare_once(number, kinds, options):
     order = kinds if number % 2 == 0 else kinds[::-1]
     answers = {}
     for kind, program in order:
         stolen, all_ticks = steal()
-        servers = Servers(kind, program, options.members, options.dir)
+        servers = Servers(kind, program, options.members, options.dir,
+                          options.kvd_flag if kind == "kvd" else ())
         try:
-            if options.big:
+            if options.large:
+                answers[kind] = large_round(servers, options.gigabytes, options.value_bytes)
+            elif options.big:
                 answers[kind] = big_round(servers, options.seconds, options.idle)
+            elif options.one:
+                answers[kind] = one_round(servers, options.seconds)
             elif options.api:
                 answers[kind] = api_round(servers, options.seconds)
             else:
@@ -248,11 +320,21 @@ def main():
     kind = parser.add_mutually_exclusive_group()
     kind.add_argument("--big", action="store_true",
                       help="measure a store of a million keys instead: ranges, memory, restart")
+    kind.add_argument("--one", action="store_true",
+                      help="measure one client that waits for each answer instead")
     kind.add_argument("--api", action="store_true",
                       help="measure watchers, leases, transactions and backups instead")
+    kind.add_argument("--large", action="store_true",
+                      help="measure large values instead: throughput, waits, bytes written")
+    parser.add_argument("--gigabytes", type=float, default=1,
+                        help="with --large: how much to write of each size (default: 1)")
+    parser.add_argument("--value-bytes", type=int, nargs="+", default=[16384, 4096, 256],
+                        help="with --large: sizes of the values (default: 16384 4096 256)")
     parser.add_argument("--idle", type=float, default=60,
                         help="with --big: seconds to wait before memory is measured (default: 60)")
     parser.add_argument("--only-kvd", action="store_true", help="do not measure etcd")
+    parser.add_argument("--kvd-flag", action="append", default=[], metavar="FLAG",
+                        help="a flag for kvd, for example --kvd-flag=--lease-reads")
     parser.add_argument("--dir", default=None, help="parent of the data directories (default: temp folder)")
     parser.add_argument("--json", default=None, help="write all results to this file")
     options = parser.parse_args()

@@ -46,6 +46,8 @@ struct Options {
   std::string watched = "others";  // Watch the keys that the load writes ("written"), or others.
 };
 
+constexpr int64_t kRenewedLease = 4711;
+
 struct Usage {
   double cpu_seconds = 0;
   uint64_t rss_bytes = 0;
@@ -99,6 +101,7 @@ class Workload {
     if (name_ == "range") return Range();
     if (name_ == "txn") return Txn();
     if (name_ == "lease-grant") return LeaseGrant();
+    if (name_ == "lease-keepalive") return LeaseKeepAlive();
     if (name_ == "snapshot") return {.path = "/etcdserverpb.Maintenance/Snapshot", .message = {}};
     const double draw =
         static_cast<double>(random_() >> 11) / static_cast<double>(uint64_t{1} << 53);
@@ -157,10 +160,16 @@ class Workload {
     return {.path = "/etcdserverpb.Lease/LeaseGrant", .message = grant.SerializeAsString()};
   }
 
-  // Random bytes, some of them new for each request, so that no store can deduplicate or compress
-  // them.
+  // A stream of its own for each request, as etcd's client does it (KeepAliveOnce).
+  static Request LeaseKeepAlive() {
+    etcdserverpb::LeaseKeepAliveRequest renewal;
+    renewal.set_id(kRenewedLease);
+    return {.path = "/etcdserverpb.Lease/LeaseKeepAlive", .message = renewal.SerializeAsString()};
+  }
+
+  // Random bytes, new for each request, so that no store can compress them, not even together.
   const std::string& Value() {
-    for (size_t i = 0; i + 8 <= value_.size() && i < 16; i += 8) {
+    for (size_t i = 0; i + 8 <= value_.size(); i += 8) {
       const uint64_t fresh = random_();
       value_.replace(i, 8, reinterpret_cast<const char*>(&fresh), 8);
     }
@@ -208,6 +217,13 @@ int Measure(const std::string& name, Options& options) {
     std::fprintf(stderr, "kvbench: no endpoint matches --target=%s; check --endpoints\n",
                  options.target.c_str());
     return 1;
+  }
+  if (name == "lease-keepalive") {
+    etcdserverpb::LeaseGrantRequest grant;
+    grant.set_id(kRenewedLease);
+    grant.set_ttl(options.ttl);
+    CallOnce(options.plan.endpoints.front(),
+             {.path = "/etcdserverpb.Lease/LeaseGrant", .message = grant.SerializeAsString()});
   }
   options.plan.watch.key = [&options](int watcher) {
     const auto number = static_cast<uint64_t>(watcher);
@@ -307,7 +323,8 @@ int Main(int argc, char** argv) {
   app.require_subcommand(1);
   Options options;
   int result = 0;
-  for (const char* name : {"put", "range", "txn", "mixed", "lease-grant", "snapshot"}) {
+  for (const char* name :
+       {"put", "range", "txn", "mixed", "lease-grant", "lease-keepalive", "snapshot"}) {
     CLI::App* command = app.add_subcommand(name);
     AddOptions(*command, options);
     if (std::string_view(name) == "range" || std::string_view(name) == "mixed") {

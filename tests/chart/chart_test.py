@@ -240,12 +240,10 @@ class ChartTest(unittest.TestCase):
             settings = settings_of(self.render({"compaction": values}))
             self.assertEqual(settings["auto-compaction-retention"], retention)
 
-    def test_the_default_quota_is_two_fifths_of_the_volume(self):
-        for values, bytes_ in (({}, 4 * 2**30), ({"persistence": {"size": "1Ti"}}, 2**40 * 2 // 5),
-                               ({"storage": {"quotaBackendBytes": "4Gi"}}, 4 * 2**30),
+    def test_by_default_the_volume_is_the_limit_and_not_a_quota(self):
+        for values, bytes_ in (({}, 0), ({"storage": {"quotaBackendBytes": "4Gi"}}, 4 * 2**30),
                                ({"storage": {"quotaBackendBytes": 0}}, 0),
-                               ({"storage": {"quotaBackendBytes": 2**32}}, 2**32),
-                               ({"persistence": {"enabled": False}}, 0)):
+                               ({"storage": {"quotaBackendBytes": 2**32}}, 2**32)):
             self.assertEqual(runtime_settings_of(self.render(values))["quota-backend-bytes"], bytes_,
                              values)
 

@@ -43,6 +43,23 @@ if not IPV6:
 
 
 class BasicsTest(unittest.TestCase):
+    def test_a_unix_socket(self):
+        with Cluster(1) as cluster:
+            member = cluster.members[0]
+            url = f"unix://{member.folder}/socket"
+            urls = f"--listen-client-urls=http://{member.endpoint},{url}"
+            member.start(urls)
+            cluster.await_healthy()
+            cluster.kvctl("put", "key", "value", endpoints=url)
+            member.kill()  # It leaves the file.
+            member.start(urls)
+            cluster.await_healthy()
+            self.assertEqual(cluster.kvctl("get", "key", endpoints=url).stdout, "key\nvalue\n")
+            second = subprocess.run([*map(str, (BIN / "kvd", f"--data-dir={member.folder}/other")),
+                                     f"--listen-client-urls={url}"], capture_output=True, text=True)
+            self.assertEqual(second.returncode, 1)
+            self.assertIn("another process uses it", second.stderr)
+
     def test_three_members_serve_and_keep_all_data_over_restarts(self):
         with Cluster(3) as cluster:
             cluster.start()
@@ -269,10 +286,10 @@ class BasicsTest(unittest.TestCase):
             self.assertEqual(quota(), 1)
             # Without SIGHUP the file is read again after some seconds.
             settings.write_text("")
-            await_condition("the quota to be removed", lambda: quota() == 0)
+            await_condition("the disk to be the limit", lambda: quota() > 1)
             self.assertIn("log-level changed from info to debug", member.log())
-            cluster.kvctl("alarm", "disarm")
-            cluster.kvctl("put", "k", "v")
+            await_condition("the alarm to end by itself", lambda: cluster.kvctl(
+                "put", "k", "v", check=False).returncode == 0)
             self.assertEqual(member.stop(), 0)
 
     def test_a_second_signal_ends_a_shutdown_that_waits(self):

@@ -40,23 +40,24 @@ def await_condition(what, condition, patience=PATIENCE):
         time.sleep(0.05)
 
 
-given_ports = set()
+given_ports = {}  # Each with a socket that reserves it among all tests of this machine.
 
 
 def free_ports(count):
-    """Returns ports that this process has not used yet. They are below the kernel's range for
+    """Returns ports that no running test has used yet. They are below the kernel's range for
     outgoing connections."""
     ports = []
     while len(ports) < count:
         port = random.randrange(10000, 32000)
-        if port in given_ports:
-            continue
-        with socket.socket() as sock:
-            try:
+        reservation = socket.socket(socket.AF_UNIX)
+        try:
+            reservation.bind(f"\0kvd test port {port}")  # Free again when this process ends.
+            with socket.socket() as sock:
                 sock.bind(("127.0.0.1", port))
-            except OSError:
-                continue
-        given_ports.add(port)
+        except OSError:
+            reservation.close()
+            continue
+        given_ports[port] = reservation
         ports.append(port)
     return ports
 
@@ -66,6 +67,7 @@ class Member:
         self.cluster = cluster
         self.name = name
         self.client_port, self.peer_port, self.admin_port = free_ports(3)
+        self.advertised_peer_port = None  # If it differs from the port that the member opens.
         self.folder = cluster.folder / name
         self.folder.mkdir()
         self.process = None
@@ -73,6 +75,10 @@ class Member:
     @property
     def endpoint(self):
         return f"127.0.0.1:{self.client_port}"
+
+    @property
+    def peer_url(self):
+        return f"http://127.0.0.1:{self.advertised_peer_port or self.peer_port}"
 
     @property
     def data_dir(self):
@@ -85,7 +91,7 @@ class Member:
             f"--listen-client-urls=http://{self.endpoint}",
             f"--advertise-client-urls=http://{self.endpoint}",
             f"--listen-peer-urls=http://127.0.0.1:{self.peer_port}",
-            f"--initial-advertise-peer-urls=http://127.0.0.1:{self.peer_port}",
+            f"--initial-advertise-peer-urls={self.peer_url}",
             f"--listen-metrics-urls=http://127.0.0.1:{self.admin_port}",
             f"--initial-cluster={self.cluster.initial_cluster()}",
             *self.cluster.flags,
@@ -154,7 +160,7 @@ class Cluster:
         self.passed = False
 
     def initial_cluster(self):
-        return ",".join(f"{m.name}=http://127.0.0.1:{m.peer_port}" for m in self.members)
+        return ",".join(f"{m.name}={m.peer_url}" for m in self.members)
 
     @property
     def endpoints(self):
@@ -210,7 +216,8 @@ class Cluster:
 
     def hashes(self):
         answer = self.kvctl("endpoint", "hashkv", "-w", "json")
-        return [entry["HashKV"]["hash"] for entry in json.loads(answer.stdout)]
+        # JSON omits 0, the hash of a store without keys.
+        return [entry["HashKV"].get("hash", 0) for entry in json.loads(answer.stdout)]
 
     def await_caught_up(self):
         """Waits until all members have the same revision."""

@@ -42,6 +42,9 @@ MISSING = {
 MASKS = [
     (r'"(raft_term|raftIndex|raftAppliedIndex|raftTerm|dbSize|dbSizeInUse)":\d+', r'"\1":N'),
     (r'"(RaftTerm|RaftIndex|RaftAppliedIndex|DBSize|DBSizeInUse)" : \d+', r'"\1" : N'),
+    # The size of the disk decides it.
+    (r',"dbSizeQuota":\d+', ""),
+    (r'"DBSizeQuota" : \d+', '"DBSizeQuota" : 0'),
     (r'"(ttl)":\d+', r'"\1":N'),  # The remaining time.
     (r'"(TTL)" : \d+', r'"\1" : N'),
     (r"remaining\(\d+s\)", "remaining(Ns)"),

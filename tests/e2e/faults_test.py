@@ -4,10 +4,14 @@ Run: python3 tests/e2e/faults_test.py (see cluster.py). The test of a full disk 
 """
 
 import os
+import pathlib
+import re
 import signal
 import subprocess
 import threading
 import unittest
+import urllib.error
+import urllib.request
 
 from cluster import Cluster, await_condition, kvctl
 
@@ -42,7 +46,93 @@ def assert_acknowledged(test, cluster, acknowledged):
     test.assertEqual(missing, set(), "acknowledged writes are missing")
 
 
+class DiskFaults:
+    """Makes the disk of one member hang or fail, with a library that its process loads."""
+
+    def __init__(self, member):
+        self.member = member
+        self.folder = member.folder / "faults"
+        self.folder.mkdir()
+        self.library = member.folder / "disk_faults.so"
+        source = pathlib.Path(__file__).with_name("disk_faults.c")
+        subprocess.run(["cc", "-shared", "-fPIC", "-o", self.library, source], check=True)
+
+    def start_member(self):
+        self.member.start(
+            prefix=["env", f"LD_PRELOAD={self.library}", f"DISK_FAULTS={self.folder}"])
+
+    def begin(self, fault):
+        (self.folder / fault).touch()
+
+    def end(self, fault):
+        (self.folder / fault).unlink()
+
+
+def readyz(member):
+    url = f"http://127.0.0.1:{member.admin_port}/readyz?verbose"
+    try:
+        with urllib.request.urlopen(url) as answer:
+            return answer.read().decode()
+    except urllib.error.HTTPError as error:  # Not ready. The body is the same.
+        return error.read().decode()
+
+
 class FaultsTest(unittest.TestCase):
+    def test_a_disk_that_hangs_is_reported_while_it_hangs(self):
+        with Cluster(3) as cluster:
+            slow, *rest = cluster.members
+            disk = DiskFaults(slow)
+            disk.start_member()
+            for member in rest:
+                member.start()
+            cluster.await_healthy()
+            disk.begin("hang")
+            # If the member with this disk is the leader, it first hands over the leadership.
+            cluster.kvctl("put", "k", "v", endpoints=rest[0].endpoint, check=False, timeout="2s")
+            hangs = r"syncing the log has taken \d+ s so far"
+            await_condition("a log line about the disk",
+                            lambda: re.search(f"slow disk: {hangs}", slow.log()))
+            self.assertRegex(cluster.kvctl("status", check=False).stdout, f"slow disk: {hangs}")
+            self.assertRegex(readyz(slow), rf"\[ \]disk is slow: {hangs}")
+            slow.signal(signal.SIGTERM)
+            await_condition("a log line about the shutdown",
+                            lambda: re.search(f"{hangs}; the shutdown waits for it", slow.log()))
+            disk.end("hang")
+            self.assertEqual(slow.await_exit(), 0)
+
+    def test_a_disk_that_cannot_be_read_ends_the_member_but_clients_see_no_paths(self):
+        with Cluster(1) as cluster:
+            member = cluster.members[0]
+            disk = DiskFaults(member)
+            disk.start_member()
+            cluster.await_healthy()
+            for number in range(20):
+                value = os.urandom(50_000).hex()
+                cluster.kvctl("put", f"k{number:02}", value)
+            backup = str(member.folder / "backup")
+            cluster.kvctl("snapshot", "save", backup)  # Writes the values into files.
+            self.assertEqual(member.stop(), 0)
+            disk.start_member()
+            cluster.await_healthy()
+            disk.begin("eio")
+            for command in (["get", "k10"], ["get", "k", "--prefix"], ["get", "k10", "--stream"],
+                            ["get", "k10", "--rev=12"]):
+                result = cluster.kvctl(*command, check=False, timeout="2s")
+                self.assertNotEqual(result.returncode, 0, command)
+                self.assertIn("this member has an error of its disk", result.stderr + result.stdout)
+                self.assertNotIn(str(member.data_dir), result.stderr + result.stdout)
+            self.assertRegex(member.log(), "disk error 1 in requests of clients: .*Input/output error")
+            self.assertIsNone(member.process.poll())
+            # The member cannot apply a write that needs the value.
+            put = cluster.kvctl("put", "k19", "--ignore-value", check=False, timeout="2s")
+            self.assertNotIn(str(member.data_dir), put.stderr)
+            self.assertEqual(member.await_exit(), 1)
+            self.assertRegex(member.log().splitlines()[-1], "critical disk error: .*Input/output error")
+            disk.end("eio")
+            disk.start_member()
+            cluster.await_healthy()
+            self.assertEqual(cluster.kvctl("get", "k19", "--print-value-only").stdout, value + "\n")
+
     def test_killed_leaders_lose_no_acknowledged_write(self):
         with Cluster(3) as cluster:
             cluster.start()

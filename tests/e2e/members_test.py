@@ -224,6 +224,117 @@ class MembersTest(unittest.TestCase):
             self.assertIn(f"http://127.0.0.1:{moved.peer_port}", urls)
             self.assertNotIn(f"http://127.0.0.1:{old}", urls)
 
+    def test_the_leader_gets_a_new_address_and_moves_there_later(self):
+        with Cluster(3) as cluster:
+            cluster.start()
+            leader = cluster.leader()
+            others = [m for m in cluster.members if m is not leader]
+            before = leader.arguments()
+            new_port = Member(cluster, "spare").peer_port
+            new_url = f"http://127.0.0.1:{new_port}"
+            # Before the first second has passed: the members must not write their old URLs again.
+            cluster.kvctl("member", "update", f"{ids_by_name(cluster)[leader.name]:x}",
+                          f"--peer-urls={new_url}", endpoints=leader.endpoint, timeout="5s")
+            term = leader.status()["raftTerm"]
+
+            def serve():
+                for member in cluster.members:
+                    cluster.kvctl("put", member.name, "v", endpoints=member.endpoint)
+                listed = {m["name"]: m["peerURLs"] for m in members(cluster)}
+                self.assertEqual(listed[leader.name], [new_url])
+
+            serve()
+            self.assertEqual(leader.status()["raftTerm"], term)
+            # A member that starts now has never seen the old address, except from the leader itself.
+            for member in others:
+                member.kill()
+                member.start()
+                cluster.await_healthy()
+                serve()
+            # The leader, too, may start again before it moves.
+            self.assertEqual(leader.stop(), 0)
+            leader.arguments = lambda: before
+            leader.start()
+            cluster.await_healthy()
+            serve()
+            self.assertEqual(leader.stop(), 0)
+            del leader.arguments
+            leader.peer_port = new_port
+            leader.start()
+            cluster.await_healthy()
+            serve()
+
+    def test_a_member_with_a_new_address_starts_with_the_old_list(self):
+        with Cluster(3) as cluster:
+            cluster.start()
+            old_list = cluster.initial_cluster()
+            cluster.initial_cluster = lambda: old_list
+            moved = next(m for m in cluster.members if m is not cluster.leader())
+            self.assertEqual(moved.stop(), 0)
+            moved.peer_port = Member(cluster, "spare").peer_port
+            moved.start()
+            cluster.await_healthy()
+            self.assertIn("--initial-cluster is ignored, because", moved.log())
+            # Nobody ran `member update`: the member has told the others.
+            await_condition("the new address in the list", lambda: [
+                f"http://127.0.0.1:{moved.peer_port}"] in [m["peerURLs"] for m in members(cluster)])
+
+    def test_a_copy_of_a_disk_that_runs_beside_the_original_is_refused(self):
+        with Cluster(3) as cluster:
+            cluster.start()
+            leader = cluster.leader()
+            original = next(m for m in cluster.members if m is not leader)
+            # A copy that lacks an entry is refused for another reason. So nothing may follow this put.
+            await_condition("the cluster's version", lambda: "raising the cluster to it" in leader.log())
+            cluster.kvctl("put", "k", "v", endpoints=original.endpoint)
+            self.assertEqual(original.stop(), 0)
+            copy = Member(cluster, "copy")
+            shutil.copytree(original.data_dir, copy.data_dir)
+            original.start()
+            cluster.await_healthy()
+            listed = cluster.initial_cluster()
+            copy.name = original.name
+            cluster.initial_cluster = lambda: listed
+            copy.start()
+            try:
+                others = [m for m in cluster.members if m is not original]
+                await_condition("the others to refuse the copy", lambda: all(
+                    "one of them runs on a copy of the disk" in m.log() for m in others))
+                cluster.await_healthy()
+                for member in cluster.members:
+                    cluster.kvctl("put", "k", "v", endpoints=member.endpoint)
+            finally:
+                copy.kill()
+            self.assertEqual(original.stop(), 0)
+            original.start()
+            cluster.await_healthy()
+
+    def test_the_metrics_of_peers_are_alive(self):
+        with Cluster(3) as cluster:
+            cluster.start()
+            ids = {name: f"{number:x}" for name, number in ids_by_name(cluster).items()}
+            asked = cluster.leader()  # Certainly sends messages to both others.
+            lost, third = (member for member in cluster.members if member is not asked)
+            third_up = f'Local="{ids[asked.name]}",Remote="{ids[third.name]}"'
+            lost_up = f'Local="{ids[asked.name]}",Remote="{ids[lost.name]}"'
+
+            def value(metric, labels):
+                page = urllib.request.urlopen(f"http://127.0.0.1:{asked.admin_port}/metrics").read().decode()
+                line = re.search(rf"^etcd_network_{metric}{{{labels}}} (\S+)$", page, re.MULTILINE)
+                return float(line.group(1)) if line else None
+
+            for peer in (lost, third):
+                await_condition("a round trip to be measured", lambda: value(
+                    "peer_round_trip_time_seconds_count", f'To="{ids[peer.name]}"'))
+            self.assertEqual(value("active_peers", lost_up), 1)
+            self.assertEqual(value("known_peers", lost_up), 1)
+            lost.kill()
+            await_condition("messages to fail", lambda: value(
+                "peer_sent_failures_total", f'To="{ids[lost.name]}"'))
+            self.assertEqual(value("active_peers", lost_up), 0)
+            self.assertGreaterEqual(value("disconnected_peers_total", lost_up), 1)
+            self.assertEqual(value("active_peers", third_up), 1)
+
 
 if __name__ == "__main__":
     unittest.main()

@@ -23,7 +23,8 @@ class ProcessTest(unittest.TestCase):
                     systemd.settimeout(PATIENCE)
                     member.start(prefix=["env", f"NOTIFY_SOCKET={name}"])
                     self.assertEqual(systemd.recv(100), b"READY=1")
-                    self.assertIn("ready to serve client requests", member.log())
+                    await_condition("a line about it",  # A thread of its own writes the log.
+                                    lambda: "ready to serve client requests" in member.log())
                     cluster.kvctl("put", "k", "v")
                     self.assertEqual(member.stop(), 0)
                     self.assertEqual(systemd.recv(100), b"STOPPING=1")
@@ -75,6 +76,65 @@ class ProcessTest(unittest.TestCase):
                 r"configuration not reloaded: .*runtime.yaml.*: it has more than", member.log()))
             self.assertNotIn("log-level changed", member.log())
             self.assertEqual(member.stop(), 0)
+
+    def test_a_settings_file_that_is_a_pipe_blocks_nothing(self):
+        with Cluster(1) as cluster:
+            member = cluster.members[0]
+            settings = member.folder / "runtime.yaml"
+            settings.write_text("log-level: info\n")
+            # A pipe of the shell has its content only once, and kvd reads the file again and again.
+            member.start(prefix=["bash", "-c", """exec "$@" --config-file <(echo 'log-level: debug')""",
+                                 "bash"])
+            cluster.await_healthy()
+            member.signal(signal.SIGHUP)
+            self.assertEqual(member.stop(), 0)
+            self.assertNotIn("log-level changed", member.log())
+
+            member.start(f"--runtime-config-file={settings}")
+            cluster.await_healthy()
+            settings.unlink()
+            os.mkfifo(settings)
+            member.signal(signal.SIGHUP)
+            await_condition("an error in the log", lambda: re.search(
+                r"configuration not reloaded: .*runtime.yaml.*: nobody writes to this pipe", member.log()))
+            self.assertEqual(member.stop(), 0)
+
+    def test_a_log_that_nobody_reads_stops_nothing(self):
+        with Cluster(3) as cluster:
+            outputs = []
+            for member in cluster.members:
+                path = member.folder / "output"
+                os.mkfifo(path)
+                outputs.append(os.open(path, os.O_RDWR | os.O_NONBLOCK))
+                member.start(prefix=["sh", "-c", 'exec "$@" >"$0" 2>&1', str(path)])
+            cluster.await_healthy()
+            for output in outputs:
+                try:
+                    while os.write(output, b"x" * 512):
+                        pass
+                except BlockingIOError:
+                    pass  # The pipe is full now.
+            leader = cluster.leader()
+            follower = next(m for m in cluster.members if m is not leader)
+            follower.kill()
+            cluster.kvctl("put", "k", "v", endpoints=leader.endpoint)
+            follower.start()
+            cluster.await_healthy()
+            cluster.await_caught_up()
+            for member in cluster.members:
+                self.assertEqual(member.stop(), 0)
+            for output in outputs:
+                os.close(output)
+
+    def test_a_limit_of_file_sizes_ends_kvd_with_its_reason(self):
+        with Cluster(1) as cluster:
+            member = cluster.members[0]
+            member.start(prefix=["prlimit", f"--fsize={1 << 20}"])
+            cluster.await_healthy()
+            for number in range(3):
+                cluster.kvctl("put", f"k{number}", stdin="x" * 500_000, check=False, timeout="2s")
+            self.assertEqual(member.await_exit(), 1)
+            self.assertRegex(member.log().splitlines()[-1], "critical .*File too large")
 
     def test_a_configuration_file_without_an_end_is_refused(self):
         result = subprocess.run([BIN / "kvd", "--config-file=/dev/zero"], capture_output=True,

@@ -10,12 +10,13 @@ import os
 import pathlib
 import re
 import shutil
+import socket
 import stat
 import subprocess
 import tempfile
 import unittest
 
-from cluster import BIN, Cluster, await_condition
+from cluster import BIN, Cluster, await_condition, kvctl
 
 
 def base64_of(text):
@@ -118,6 +119,23 @@ class ToolsTest(unittest.TestCase):
                 self.assertNotEqual(result.returncode, 0, command)
                 self.assertIn(text, result.stderr, command)
                 self.assertNotIn("is healthy", result.stdout)
+
+    def test_the_error_says_what_kvctl_met(self):
+        member = self.cluster.members[0]
+        silent = self.enterContext(socket.create_server(("127.0.0.1", 0)))
+        plain = "if it does not use TLS, write http:// before the endpoint"
+        for endpoint, words in {
+                f"https://{member.endpoint}": plain,
+                f"https://127.0.0.1:{member.admin_port}": plain,
+                f"https://127.0.0.1:{silent.getsockname()[1]}": plain,
+                f"127.0.0.1:{silent.getsockname()[1]}": "connection timed out",
+                "no-such-host.invalid:2379": "no-such-host.invalid:2379: Domain name not found",
+                "unix:///no/such/socket": "unix:///no/such/socket: No such file or directory",
+        }.items():
+            for command in (["get", "k"], ["put", "k", "v"]):
+                result = kvctl(*command, endpoints=endpoint, check=False)
+                self.assertNotEqual(result.returncode, 0, endpoint)
+                self.assertIn(words, result.stderr, f"{command} with {endpoint}")
 
     def test_a_mirror_into_its_own_range_is_refused(self):
         cluster = self.cluster

@@ -52,18 +52,20 @@ TEST_CASE("the least TTL is three halves of an election, in whole seconds") {
   CHECK(LeaseTtlMin(absl::Milliseconds(50)) == 1);
 }
 
-TEST_CASE("a lease ends a quarter of its TTL late, but clients see the time without this margin") {
+TEST_CASE("a lease ends half a percent late, and clients are told what is certainly left") {
   Lessor lessor(kElection);
   const absl::Duration start = absl::Hours(3);
   lessor.Granted(MakeLease(1, 100), start);
   CHECK(lessor.SecondsLeft(1, start) == 100);
-  CHECK(lessor.SecondsLeft(1, start + absl::Milliseconds(500)) == 99);
-  CHECK(lessor.SecondsLeft(1, start + absl::Seconds(110)) == 0);
+  CHECK(lessor.SecondsLeft(1, start + absl::Nanoseconds(1)) == 99);  // As etcd.
+  CHECK(lessor.SecondsLeft(1, start + absl::Milliseconds(99'500)) == 0);
   CHECK(lessor.SecondsLeft(2, start) == std::nullopt);
-  CHECK(lessor.TakeExpired(start + absl::Milliseconds(124'999), 10).empty());
-  CHECK(Ids(lessor.TakeExpired(start + absl::Seconds(125), 10)) == std::vector<int64_t>{1});
+  const absl::Duration end = start + absl::Milliseconds(100'500);
+  CHECK(lessor.TakeExpired(end - absl::Milliseconds(1), 10).empty());
+  CHECK(lessor.SecondsLeft(1, end) == std::nullopt);
+  CHECK(Ids(lessor.TakeExpired(end, 10)) == std::vector<int64_t>{1});
   CHECK(lessor.TakeExpired(start + absl::Seconds(999), 10).empty());
-  CHECK(lessor.SecondsLeft(1, start + absl::Seconds(125)) == std::nullopt);
+  CHECK(lessor.SecondsLeft(1, end) == std::nullopt);
 }
 
 TEST_CASE("an expired lease cannot be renewed, even before it is deleted") {
@@ -114,8 +116,8 @@ TEST_CASE("long leases are checkpointed, rounded up, and a renewal overwrites th
   CHECK(lessor.TakeCheckpoints(absl::Seconds(299), 10).empty());
   const std::vector<Lease> first = lessor.TakeCheckpoints(absl::Seconds(301), 10);
   REQUIRE(Ids(first) == std::vector<int64_t>{1});
-  // By the slowest good clock 301 s here are 240.8 s, so up to 3359.2 s may be left.
-  CHECK(first[0].remaining == 3360);
+  // By the slowest good clock 301 s here are 299.5 s, so up to 3300.5 s may be left.
+  CHECK(first[0].remaining == 3301);
   CHECK(lessor.TakeCheckpoints(absl::Seconds(302), 10).empty());
   auto renewal = lessor.Renew(1, absl::Seconds(310));
   REQUIRE(renewal);
@@ -141,10 +143,10 @@ TEST_CASE("a lease that is renewed in time is never checkpointed") {
   }
 }
 
-// Leaders change at random, every few minutes. Their clocks run up to 25 % too fast or too slow.
+// Leaders change at random, every few minutes. Their clocks run up to 0.5 % too fast or too slow.
 // Only the test knows the true time. No lease may end before its TTL since the last renewal, and
 // every lease that is not renewed must end.
-TEST_CASE("with clocks up to 25 % wrong no lease ends early, and every lease ends") {
+TEST_CASE("with clocks up to 0.5 % wrong no lease ends early, and every lease ends") {
   Dice dice(SeedFrom("KVD_SEED"));
   for (int round = 0; round < 300; ++round) {
     const int64_t ttl = 2 + static_cast<int64_t>(dice.Below(2000));
@@ -157,9 +159,9 @@ TEST_CASE("with clocks up to 25 % wrong no lease ends early, and every lease end
     while (!ended) {
       CAPTURE(round, ttl, leaders, absl::FormatDuration(lead));
       REQUIRE(now < absl::Hours(200));
-      const int64_t percent = 75 + static_cast<int64_t>(dice.Below(51));
+      const int64_t permille = 995 + static_cast<int64_t>(dice.Below(11));
       const absl::Duration began = now;
-      const auto clock = [&] { return absl::Hours(1) + (now - began) * percent / 100; };
+      const auto clock = [&] { return absl::Hours(1) + (now - began) * permille / 1000; };
       Lessor lessor(kElection);
       if (leaders++ == 0) {
         lessor.Granted(stored, clock());

@@ -91,7 +91,9 @@ class Bench {
         run.push_back({.entry = NextEntry(kvd::internal::PUT, put), .wants_reply = true});
       }
       const double before = Micros();
-      machine_->Apply(run);
+      for (std::span<const Committed> rest = run; !rest.empty();) {
+        rest = rest.subspan(machine_->Apply(rest).size());
+      }
       spent += Micros() - before;
       log_bytes_ += run.size() * value_bytes_;
       // As a replica does past 16 MiB of log, beside the apply loop.

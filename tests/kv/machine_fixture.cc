@@ -27,10 +27,11 @@ uint64_t Dice::Next() {
   return mixed ^ (mixed >> 31);
 }
 
-std::string EncodeCommand(kvd::internal::Kind kind, const google::protobuf::MessageLite& body) {
+std::string EncodeCommand(kvd::internal::Kind kind, const google::protobuf::MessageLite& body,
+                          uint32_t min_version) {
   kvd::internal::Command command;
   command.set_kind(kind);
-  command.set_min_version(1);
+  command.set_min_version(min_version);
   command.set_body(body.SerializeAsString());
   return command.SerializeAsString();
 }
@@ -40,6 +41,7 @@ MachineFixture::MachineFixture(size_t record_cache_bytes, rocksdb::Env* env) {
   options_.data_dir = path();
   options_.memtable_bytes = size_t{4} << 20;
   options_.record_cache_bytes = record_cache_bytes;
+  options_.batch_cost_max = uint64_t{16} << 10;
   options_.work = [this](absl::AnyInvocable<void()&&> task) { work_.push_back(std::move(task)); };
   raft::Members members;
   members.voters = {1};
@@ -70,9 +72,9 @@ EntryPtr MachineFixture::Append(EntryKind kind, std::string data) {
 
 std::vector<Reply> MachineFixture::Apply(const std::vector<EntryPtr>& entries, size_t run) {
   std::vector<Reply> replies;
-  for (size_t at = 0; at < entries.size(); at += run) {
+  while (replies.size() < entries.size()) {
     std::vector<Committed> committed;
-    for (size_t i = at; i < std::min(at + run, entries.size()); ++i) {
+    for (size_t i = replies.size(); i < std::min(replies.size() + run, entries.size()); ++i) {
       committed.push_back({.entry = entries[i], .wants_reply = true});
     }
     for (Reply& reply : machine_->Apply(committed)) replies.push_back(std::move(reply));
@@ -80,8 +82,15 @@ std::vector<Reply> MachineFixture::Apply(const std::vector<EntryPtr>& entries, s
   return replies;
 }
 
-Reply MachineFixture::Do(kvd::internal::Kind kind, const google::protobuf::MessageLite& body) {
-  return Apply({Append(EntryKind::kCommand, EncodeCommand(kind, body))}).front();
+Reply MachineFixture::Do(kvd::internal::Kind kind, const google::protobuf::MessageLite& body,
+                         uint32_t min_version) {
+  return Apply({Append(EntryKind::kCommand, EncodeCommand(kind, body, min_version))}).front();
+}
+
+void MachineFixture::RaiseClusterVersion() {
+  kvd::internal::ClusterVersion version;
+  version.set_version(kMachineVersion);
+  REQUIRE(Do(kvd::internal::CLUSTER_VERSION, version).status.ok());
 }
 
 bool MachineFixture::WorkOnce() {

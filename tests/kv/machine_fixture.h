@@ -37,7 +37,8 @@ class Dice {
   uint64_t state_;
 };
 
-std::string EncodeCommand(kvd::internal::Kind kind, const google::protobuf::MessageLite& body);
+std::string EncodeCommand(kvd::internal::Kind kind, const google::protobuf::MessageLite& body,
+                          uint32_t min_version = 1);
 
 class MachineFixture {
  public:
@@ -53,9 +54,13 @@ class MachineFixture {
 
   // Makes the next entry of the log and keeps it, but does not apply it.
   EntryPtr Append(EntryKind kind, std::string data);
-  // Applies entries in runs of at most `run` and returns the replies.
+  // Applies entries in runs of at most `run` and returns the replies. Batches end early, because
+  // batch_cost_max is small.
   std::vector<Reply> Apply(const std::vector<EntryPtr>& entries, size_t run = 64);
-  Reply Do(kvd::internal::Kind kind, const google::protobuf::MessageLite& body);
+  Reply Do(kvd::internal::Kind kind, const google::protobuf::MessageLite& body,
+           uint32_t min_version = 1);
+  // As if all members of the cluster had this release: commands of its version are accepted.
+  void RaiseClusterVersion();
 
   // Runs all tasks that the machine posted to the work loop, including those that they post.
   void Work();

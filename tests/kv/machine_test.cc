@@ -12,6 +12,7 @@
 #include "proto/etcd/rpc.pb.h"
 #include "server/kv/errors.h"
 #include "server/kv/lease_commands.h"
+#include "server/kv/txn.h"
 #include "storage/check.h"
 #include "storage/status.h"
 #include "tests/kv/machine_fixture.h"
@@ -149,11 +150,11 @@ TEST_CASE(
   const Head head = one_by_one.machine().head();
   CHECK(head == in_runs.machine().head());
   CHECK(head == by_snapshot.machine().head());
-  const uint32_t hash = one_by_one.machine().HashKv(0)->hash();
-  CHECK(hash == in_runs.machine().HashKv(0)->hash());
-  CHECK(hash == by_snapshot.machine().HashKv(0)->hash());
+  const uint32_t hash = one_by_one.machine().Latest().Hash().value();
+  CHECK(hash == in_runs.machine().Latest().Hash().value());
+  CHECK(hash == by_snapshot.machine().Latest().Hash().value());
   by_snapshot.Work();
-  CHECK(hash == by_snapshot.machine().HashKv(0)->hash());
+  CHECK(hash == by_snapshot.machine().Latest().Hash().value());
 }
 
 TEST_CASE("a different entry gives another digest") {
@@ -294,62 +295,208 @@ TEST_CASE("the cluster version never goes down") {
   CHECK(fixture.machine().cluster_version() == kMachineVersion);
 }
 
-TEST_CASE("a command that this build does not understand stops the member") {
+// Another member may have appended these. If they stopped a member, they would stop it again at
+// each start, because they are in the log.
+TEST_CASE(
+    "malformed commands are refused by all members, and by the leader before they are appended") {
+  kvd::internal::Command unknown;
+  unknown.set_kind(static_cast<kvd::internal::Kind>(77));
+  kvd::internal::Command early;
+  early.set_kind(PUT);
+  early.set_min_version(kMachineVersion + 1);
+  for (const std::string& command : {std::string("\xff\xff"), std::string(),
+                                     unknown.SerializeAsString(), early.SerializeAsString()}) {
+    MachineFixture fixture;
+    const std::vector<Reply> replies =
+        fixture.Apply({fixture.Append(EntryKind::kCommand, command),
+                       fixture.Append(EntryKind::kCommand, EncodeCommand(PUT, PutOf("a", "1")))});
+    CHECK(Describe(replies[0].status).starts_with("INVALID_ARGUMENT: malformed command: "));
+    CHECK(replies[1].status.ok());
+    CHECK(fixture.machine().head().revision == 2);
+    CHECK(fixture.machine().CheckCommand(command).code() == absl::StatusCode::kInvalidArgument);
+  }
+  MachineFixture fixture;
+  CHECK(fixture.machine().CheckCommand(EncodeCommand(PUT, PutOf("a", "1"))).ok());
+  // It stops members that are too old, so only the leader decides about it.
+  kvd::internal::ClusterVersion version;
+  version.set_version(kMachineVersion);
+  CHECK_FALSE(fixture.machine().CheckCommand(EncodeCommand(CLUSTER_VERSION, version)).ok());
+}
+
+TEST_CASE("a damaged body ends no member") {
+  Dice dice(SeedFrom("KVD_SEED"));
+  MachineFixture fixture;
+  for (std::string& command : RandomCommands(dice, 3000)) {
+    kvd::internal::Command damaged;
+    REQUIRE(damaged.ParseFromString(command));
+    std::string& body = *damaged.mutable_body();
+    for (uint64_t changes = dice.Below(4); changes > 0 && !body.empty(); --changes) {
+      body[dice.Below(body.size())] = static_cast<char>(dice.Next());
+    }
+    if (dice.OneIn(4)) damaged.set_kind(static_cast<kvd::internal::Kind>(dice.Below(25)));
+    if (damaged.kind() == CLUSTER_VERSION) continue;
+    fixture.Apply({fixture.Append(EntryKind::kCommand, damaged.SerializeAsString())});
+  }
+  fixture.CrashAndRecover();
+}
+
+TEST_CASE("a member stops when the cluster needs a newer machine version") {
   struct Stopped {
     std::string why;
   };
   TheCheckHook() = [](std::string_view failure) { throw Stopped{std::string(failure)}; };
-  const auto why = [](const kvd::internal::Command& command) {
-    MachineFixture fixture;
-    try {
-      fixture.Apply({fixture.Append(EntryKind::kCommand, command.SerializeAsString())});
-    } catch (const Stopped& stopped) {
-      return stopped.why;
-    }
-    return std::string("nothing");
-  };
-  kvd::internal::Command command;
-  command.set_kind(static_cast<kvd::internal::Kind>(77));
-  CHECK(why(command).find("a command has the kind 77") != std::string::npos);
-  command.set_kind(PUT);
-  command.set_min_version(kMachineVersion + 1);
-  CHECK(why(command).find("needs machine version") != std::string::npos);
-  command.Clear();
   kvd::internal::ClusterVersion version;
   version.set_version(kMachineVersion + 1);
-  command.set_kind(CLUSTER_VERSION);
-  command.set_body(version.SerializeAsString());
-  CHECK(why(command).find("the cluster needs machine version") != std::string::npos);
+  std::string why;
+  {
+    MachineFixture fixture;
+    try {
+      fixture.Do(CLUSTER_VERSION, version);
+    } catch (const Stopped& stopped) {
+      why = stopped.why;
+    }
+  }
   TheCheckHook() = nullptr;
+  CHECK(why.find("the cluster needs machine version") != std::string::npos);
+}
+
+TEST_CASE("a run ends early when its commands write much, and a crash there loses nothing") {
+  MachineFixture fixture;
+  fixture.Do(PUT, PutOf("large", std::string(100'000, 'x')));
+  etcdserverpb::PutRequest again;
+  again.set_key("large");
+  again.set_ignore_value(true);
+  std::vector<Committed> run;
+  for (int i = 0; i < 100; ++i) {
+    run.push_back({.entry = fixture.Append(EntryKind::kCommand, EncodeCommand(PUT, again)),
+                   .wants_reply = true});
+  }
+  CHECK(fixture.machine().Apply(run).size() == 1);
+  CHECK(fixture.machine().applied() == run[0].entry->position());
+  REQUIRE(fixture.machine().Flush().ok());
+  fixture.CrashAndRecover();
+  CHECK(fixture.machine().applied() == run.back().entry->position());
+  CHECK(fixture.machine().head().revision == 102);
+  CHECK(Value(fixture.machine(), "large").size() == 100'000);
+}
+
+// Puts `count` keys in order, a thousand in each transaction.
+void PutKeys(MachineFixture& fixture, int count) {
+  for (int first = 0; first < count; first += 1000) {
+    etcdserverpb::TxnRequest txn;
+    for (int i = first; i < std::min(first + 1000, count); ++i) {
+      *txn.add_success()->mutable_request_put() = PutOf(fmt::format("k{:06}", i), "v");
+    }
+    REQUIRE(fixture.Do(TXN, txn).status.ok());
+  }
+}
+
+etcdserverpb::DeleteRangeRequest DeletionOf(int first, int end) {
+  etcdserverpb::DeleteRangeRequest request;
+  request.set_key(fmt::format("k{:06}", first));
+  request.set_range_end(fmt::format("k{:06}", end));
+  return request;
+}
+
+TEST_CASE(
+    "a command that compares, deletes or reads too many keys is refused, but not an old one") {
+  constexpr int kCount = static_cast<int>(kCommandKeysMax) + 1000;
+  MachineFixture fixture;
+  fixture.RaiseClusterVersion();
+  PutKeys(fixture, kCount);
+  const auto refusal = [&fixture](kvd::internal::Kind kind, const auto& request, uint32_t version) {
+    const int64_t keys = fixture.machine().head().keys;
+    const Reply reply = fixture.Do(kind, request, version);
+    if (!reply.status.ok()) CHECK(fixture.machine().head().keys == keys);
+    return Describe(reply.status);
+  };
+  constexpr std::string_view kTooMany =
+      "RESOURCE_EXHAUSTED: the request compares and deletes more than 100000 keys";
+
+  CHECK(refusal(DELETE_RANGE, DeletionOf(0, kCount), kTxnRulesVersion).starts_with(kTooMany));
+  etcdserverpb::TxnRequest compare;
+  etcdserverpb::Compare& all = *compare.add_compare();
+  all.set_key("k");
+  all.set_range_end("l");
+  all.set_target(etcdserverpb::Compare::VERSION);
+  all.set_result(etcdserverpb::Compare::GREATER);
+  compare.add_success()->mutable_request_delete_range()->set_key("none");
+  CHECK(refusal(TXN, compare, kTxnRulesVersion).starts_with(kTooMany));
+  CHECK(refusal(TXN, compare, 1) == "OK");
+
+  // The whole transaction counts, nested ones too.
+  etcdserverpb::TxnRequest parts;
+  *parts.add_success()->mutable_request_delete_range() = DeletionOf(0, 60'000);
+  *parts.add_success()->mutable_request_txn()->add_success()->mutable_request_delete_range() =
+      DeletionOf(60'000, kCount);
+  CHECK(refusal(TXN, parts, kTxnRulesVersion).starts_with(kTooMany));
+
+  // The effect of a read does not depend on the client, so only its response is refused.
+  etcdserverpb::TxnRequest reads;
+  for (int i = 0; i < 5; ++i) {
+    etcdserverpb::RangeRequest& range = *reads.add_success()->mutable_request_range();
+    range.set_key("k");
+    range.set_range_end("l");
+    range.set_min_mod_revision(1 << 30);
+  }
+  *reads.add_success()->mutable_request_put() = PutOf("put", "beside");
+  CHECK(Describe(fixture.Do(TXN, reads, kTxnRulesVersion).status).find("was applied, but") !=
+        std::string::npos);
+  CHECK(Value(fixture.machine(), "put") == "beside");
+
+  CHECK(refusal(DELETE_RANGE, DeletionOf(0, 60'000), kTxnRulesVersion) == "OK");
+  CHECK(fixture.machine().head().keys == kCount - 60'000 + 1);
+  PutKeys(fixture, 60'000);
+  CHECK(refusal(TXN, parts, 1) == "OK");
+  CHECK(fixture.machine().head().keys == 1);
+}
+
+TEST_CASE("a transaction that writes too many old values again is refused, but not an old one") {
+  MachineFixture fixture;
+  fixture.RaiseClusterVersion();
+  etcdserverpb::TxnRequest txn;
+  for (uint64_t bytes = 0; bytes <= kKeptBytesMax; bytes += uint64_t{1} << 20) {
+    const std::string key = "k" + std::to_string(bytes);
+    fixture.Do(PUT, PutOf(key, std::string(size_t{1} << 20, 'x')));
+    etcdserverpb::PutRequest& put = *txn.add_success()->mutable_request_put();
+    put.set_key(key);
+    put.set_ignore_value(true);
+  }
+  const Revision revision = fixture.machine().head().revision;
+  const Reply refused = fixture.Do(TXN, txn, kTxnRulesVersion);
+  CHECK(Describe(refused.status).find("with ignore_value, the limit") != std::string::npos);
+  CHECK(fixture.machine().head().revision == revision);
+  CHECK(fixture.Do(TXN, txn, 1).status.ok());
+  txn.mutable_success()->RemoveLast();
+  CHECK(fixture.Do(TXN, txn, kTxnRulesVersion).status.ok());
 }
 
 TEST_CASE("Durable() advances with a flush") {
   MachineFixture fixture;
   fixture.Do(PUT, PutOf("k", "v"));
   CHECK(fixture.machine().Durable()->index == 1);
-  CHECK(fixture.machine().UnflushedBytes() > 0);
+  CHECK(fixture.machine().Memory().write_buffers > 0);
   REQUIRE(fixture.machine().Flush().ok());
   CHECK(*fixture.machine().Durable() == Position{.index = 2, .term = 1});
 }
 
 TEST_CASE("RangeAtOnce answers only from memory") {
   MachineFixture fixture;
-  etcdserverpb::PutRequest put;
-  put.set_key("k");
-  put.set_value("v");
-  fixture.Do(kvd::internal::PUT, put);
+  fixture.RaiseClusterVersion();
+  const std::string large(kApartBytesMin, 'v');
+  fixture.Do(PUT, PutOf("k", large));
   etcdserverpb::RangeRequest get;
   get.set_key("k");
-  REQUIRE(fixture.machine().RangeAtOnce(get, 1000));
-  CHECK(fixture.machine().RangeAtOnce(get, 1000)->value().kvs(0).value() == "v");
+  REQUIRE(fixture.machine().RangeAtOnce(get, 10'000));
+  CHECK(fixture.machine().RangeAtOnce(get, 10'000)->value().kvs(0).value() == large);
   REQUIRE(fixture.machine().Flush().ok());
   fixture.Close();
   fixture.Open();
-  CHECK_FALSE(fixture.machine().RangeAtOnce(get, 1000));
-  CHECK(fixture.machine().Range(get)->kvs(0).value() == "v");
-  CHECK(fixture.machine().RangeAtOnce(get, 1000));  // From then on.
+  CHECK_FALSE(fixture.machine().RangeAtOnce(get, 10'000));
+  CHECK(fixture.machine().Range(get)->kvs(0).value() == large);
+  CHECK(fixture.machine().RangeAtOnce(get, 10'000));  // From then on.
   get.set_range_end("l");
-  CHECK_FALSE(fixture.machine().RangeAtOnce(get, 1000));
+  CHECK_FALSE(fixture.machine().RangeAtOnce(get, 10'000));
 }
 
 TEST_CASE("callers that wait for a compaction get an error when the machine is destroyed") {

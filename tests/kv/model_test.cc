@@ -40,8 +40,10 @@ class Workload {
         return Key();
     }
   }
+  // Some are so large that they may be stored apart from their keys.
   std::string Value() {
-    return std::string(dice_.Below(6), static_cast<char>('p' + dice_.Below(4)));
+    const uint64_t base = dice_.OneIn(6) ? kApartBytesMin - 2 : 0;
+    return std::string(base + dice_.Below(6), static_cast<char>('p' + dice_.Below(4)));
   }
   int64_t Revision(int64_t current) {
     if (dice_.OneIn(2)) return 0;
@@ -329,16 +331,18 @@ TEST_CASE("the machine and the model answer random commands and reads alike") {
       }
       CheckReads(workload, fixture.machine(), model);
       CheckLeases(fixture.machine(), model);
+      // From then on, large values are stored apart.
+      if (workload.dice().OneIn(30)) fixture.RaiseClusterVersion();
       if (workload.dice().OneIn(3)) fixture.WorkOnce();
       if (workload.dice().OneIn(10)) REQUIRE(fixture.machine().Flush().ok());
       if (workload.dice().OneIn(20)) fixture.CrashAndRecover();
     }
     CheckHistory(fixture.machine(), model);
-    const auto before = fixture.machine().HashKv(0);
+    const auto before = fixture.machine().Latest().Hash();
     REQUIRE(before.ok());
     fixture.Work();
     CheckHistory(fixture.machine(), model);
-    CHECK(fixture.machine().HashKv(0)->hash() == before->hash());
+    CHECK(fixture.machine().Latest().Hash().value() == *before);
     CheckReads(workload, fixture.machine(), model);
   }
 }

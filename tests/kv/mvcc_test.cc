@@ -5,6 +5,8 @@
 #include <algorithm>
 #include <atomic>
 #include <catch2/catch_test_macros.hpp>
+#include <catch2/generators/catch_generators.hpp>
+#include <chrono>
 #include <set>
 #include <string>
 #include <thread>
@@ -91,6 +93,207 @@ class CountingView : public DatabaseView {
 };
 
 }  // namespace
+
+// The bytes of all rows that data_bytes() counts, read from the database.
+uint64_t CountRowBytes(Database& database) {
+  uint64_t bytes = 0;
+  for (const std::string_view table : {"a", "h", "k", "v", "w"}) {
+    const std::string upper(1, static_cast<char>(table.front() + 1));
+    const std::shared_ptr<const DatabaseView> view = database.View();
+    const std::unique_ptr<Cursor> rows = view->NewCursor(table, upper);
+    for (rows->Seek(table); rows->Valid(); rows->Next()) {
+      bytes += rows->key().size() + rows->value().size();
+    }
+    REQUIRE(rows->status().ok());
+  }
+  return bytes;
+}
+
+void CompactAll(Mvcc& store) {
+  Batch batch(store);
+  batch.SetCompacted(batch.revision());
+  batch.Finish();
+  Commit(store, std::move(batch));
+  for (absl::StatusOr<bool> more = true; *more;) {
+    more = store.CompactStep(7);
+    REQUIRE(more.ok());
+  }
+}
+
+TEST_CASE("the size of the data is exact, and survives a restart") {
+  const test::TemporaryDirectory directory;
+  const uint64_t seed = SeedFrom("KVD_KV_SEED");
+  INFO("KVD_KV_SEED=" << seed);
+  Dice dice(seed);
+  std::shared_ptr<Database> database = OpenDatabaseAt(directory.path("db"));
+  REQUIRE(Mvcc::Create(*database, {.index = 1, .term = 1}, {}).ok());
+  std::shared_ptr<Mvcc> store = OpenMvcc(database);
+  for (int round = 0; round < 300; ++round) {
+    Batch batch(*store);
+    batch.StoreValuesApart(round > 100);
+    for (uint64_t commands = 1 + dice.Below(4); commands > 0; --commands) {
+      const std::string key = Key(dice.Below(40));
+      if (dice.OneIn(4)) {
+        batch.DeleteRange({.first = key, .end = Key(dice.Below(40))});
+      } else {
+        const auto lease = static_cast<int64_t>(dice.Below(3));
+        batch.Put(key, std::string(dice.OneIn(3) ? dice.Below(3000) : dice.Below(300), 'v'), lease);
+      }
+      batch.Finish();
+    }
+    Commit(*store, std::move(batch));
+    if (dice.OneIn(20)) CompactAll(*store);
+    REQUIRE(store->data_bytes() == CountRowBytes(*database));
+    if (dice.OneIn(30)) {
+      const uint64_t before = store->data_bytes();
+      store = OpenMvcc(database);
+      REQUIRE(store->data_bytes() == before);
+    }
+  }
+  // An older release writes without updating the size. Then opening the store counts all rows.
+  WriteSet writes;
+  Head head = store->head();
+  ++head.applied.index;
+  writes.Put(NoteKey(kHeadNote), EncodeHead(head));
+  writes.Put(CurrentKey("unknown"), "");
+  writes.Delete(CurrentKey("unknown"));
+  REQUIRE(database->Write(writes, Sync::kNo).ok());
+  const uint64_t before = store->data_bytes();
+  store = OpenMvcc(database);
+  CHECK(store->data_bytes() == before);
+
+  // Nothing is left of deleted values.
+  Batch batch(*store);
+  batch.DeleteRange(KeyRange::Everything());
+  batch.Finish();
+  Commit(*store, std::move(batch));
+  CompactAll(*store);
+  const std::unique_ptr<Cursor> values = database->View()->NewCursor(ValueKey(0, 0), ValueUpper());
+  values->Seek(ValueKey(0, 0));
+  CHECK(!values->Valid());
+}
+
+// The disk space follows a compaction, although nobody writes.
+void AwaitSize(Mvcc& store, uint64_t bytes_max, Mvcc::Space space = Mvcc::Space::kEnough) {
+  const auto until = std::chrono::steady_clock::now() + std::chrono::minutes(2);
+  while (store.SizeOnDisk() > bytes_max) {
+    INFO(store.SizeOnDisk() << " bytes on the disk for " << store.data_bytes());
+    REQUIRE(std::chrono::steady_clock::now() < until);
+    REQUIRE(store.Reclaim(space).ok());
+    std::this_thread::sleep_for(std::chrono::milliseconds(20));
+  }
+}
+
+TEST_CASE("a compaction frees the values that the compacted revision deleted") {
+  const bool apart = GENERATE(false, true);
+  CAPTURE(apart);
+  const test::TemporaryDirectory directory;
+  const std::shared_ptr<Mvcc> store = CreateMvcc(directory.path("db"));
+  // 60 MB, which is more than the database holds in memory.
+  constexpr int kKeys = 600;
+  std::string value(100'000, 'x');
+  Dice dice(7);
+  for (int i = 0; i < kKeys; ++i) {
+    for (char& byte : value) byte = static_cast<char>(dice.Below(256));
+    Batch batch(*store);
+    batch.StoreValuesApart(apart);
+    batch.Put(Key(static_cast<uint64_t>(i)), value, 0);
+    batch.Finish();
+    Commit(*store, std::move(batch));
+  }
+  Batch batch(*store);
+  REQUIRE(batch.DeleteRange(KeyRange::Everything()).size() == kKeys);
+  batch.Finish();
+  Commit(*store, std::move(batch));
+  CHECK(store->data_bytes() > kKeys * value.size());
+  CompactAll(*store);
+  CHECK(store->data_bytes() < uint64_t{100} * kKeys);
+  AwaitSize(*store, size_t{32} << 20);
+  // A watch from the compacted revision still gets its deletions.
+  const absl::StatusOr<std::vector<RevisionEvents>> events =
+      store->Latest().History(store->head().revision, 1000);
+  REQUIRE(events.ok());
+  CHECK(events->front().events.size() == kKeys);
+}
+
+TEST_CASE("files of which some large values are left make room") {
+  const test::TemporaryDirectory directory;
+  const std::shared_ptr<Mvcc> store = CreateMvcc(directory.path("db"));
+  constexpr uint64_t kKeys = 12'000;  // 120 MB.
+  Dice dice(7);
+  std::string value(10'000, 'x');
+  for (char& byte : value) byte = static_cast<char>(dice.Below(256));
+  const auto value_of = [&value](uint64_t key) { return std::to_string(key) + value; };
+  for (uint64_t key = 0; key < kKeys; ++key) {
+    Batch batch(*store);
+    batch.StoreValuesApart(true);
+    batch.Put(Key(key), value_of(key), 0);
+    batch.Finish();
+    Commit(*store, std::move(batch));
+  }
+  // Every file keeps a tenth of its values.
+  for (uint64_t key = 0; key < kKeys; ++key) {
+    if (key % 10 == 0) continue;
+    Batch batch(*store);
+    batch.DeleteRange(KeyRange::FromRequest(Key(key), {}));
+    batch.Finish();
+    Commit(*store, std::move(batch));
+  }
+  CompactAll(*store);
+  const uint64_t data = store->data_bytes();
+  CHECK(data < kKeys / 10 * (value.size() + 200) + kKeys * 10);
+  AwaitSize(*store, 2 * data + (size_t{32} << 20));
+  AwaitSize(*store, data / 2 * 3 + (size_t{32} << 20), Mvcc::Space::kShort);
+  for (uint64_t key = 0; key < kKeys; key += 10) {
+    const absl::StatusOr<KeyRecordPtr> record = store->Latest().Get(Key(key));
+    REQUIRE(record.ok());
+    REQUIRE((*record)->value == value_of(key));
+  }
+}
+
+TEST_CASE("the events of a batch are those of the history, also of keys that change twice") {
+  test::TemporaryDirectory directory;
+  const std::shared_ptr<Mvcc> store = CreateMvcc(directory.path());
+  const auto told = [](const std::vector<RevisionEvents>& revisions) {
+    std::string out;
+    for (const RevisionEvents& at : revisions) {
+      for (const KeyEvent& event : at.events) {
+        out += fmt::format("{} {}{} was {}\n", at.revision, event.key,
+                           event.record->tombstone ? " deleted" : "=" + event.record->value,
+                           event.previous == nullptr ? "-" : event.previous->value);
+      }
+    }
+    return out;
+  };
+  Batch batch(*store);
+  batch.KeepEachChange(true);
+  batch.Put("a", "1", 0);
+  batch.Finish();
+  batch.Put("b", "2", 0);
+  batch.DeleteRange(KeyRange::Everything());
+  batch.Put("a", "3", 0);
+  batch.DeleteRange(KeyRange::Everything());
+  batch.Finish();
+  batch.Put("b", "4", 0);
+  batch.Finish();
+  const std::string events = told(batch.Events());
+  CHECK(events ==
+        "2 a=1 was -\n3 b=2 was -\n3 a deleted was 1\n3 b deleted was -\n3 a=3 was -\n"
+        "3 a deleted was 1\n4 b=4 was -\n");
+  Commit(*store, std::move(batch));
+  CHECK(told(*store->Latest().History(2, 100)) == events);
+  // Reads of old revisions step over the versions between.
+  CHECK(store->At(2)->Get("a").value()->value == "1");
+  CHECK(store->At(3)->Get("a").value() == nullptr);
+  CHECK(store->At(2)->Get("b").value() == nullptr);
+  CHECK(store->At(3)->Get("b").value() == nullptr);
+
+  Batch compaction(*store);
+  compaction.SetCompacted(3);
+  Commit(*store, std::move(compaction));
+  CHECK(told(*store->Latest().History(3, 100)) ==
+        "3 b deleted was -\n3 a deleted was -\n4 b=4 was -\n");
+}
 
 TEST_CASE("a copy made during commits is consistent, and its view tells its revision") {
   const test::TemporaryDirectory directory;
@@ -450,6 +653,15 @@ TEST_CASE("the cache returns the latest record of a key or nothing") {
       }
     }
   }
+}
+
+TEST_CASE("a keyed hash depends on its secret") {
+  // Python's hash() of the same bytes, with PYTHONHASHSEED=0.
+  CHECK(KeyedHash()("a") == 0x407448d2b89b1813);
+  CHECK(KeyedHash()("12345678") == 0x3489982430560a87);
+  CHECK(KeyedHash()("registry/pods/default/x") == 0xd4322243d7fb2e0a);
+  CHECK(KeyedHash(1, 2)("a") != KeyedHash(1, 3)("a"));
+  CHECK(KeyedHash(1, 2)("a") != KeyedHash(2, 2)("a"));
 }
 
 TEST_CASE("a record from an old view never replaces a newer one in the cache") {

@@ -71,6 +71,7 @@ BareMember::BareMember(MemberId id, const Options& options, BareDisk disk)
 void BareMember::Start(uint64_t seed) {
   KV_CHECK(!running());
   Found found = disk_.Recover();
+  found.first_start = !std::exchange(disk_.started, true);
   disk_.base = found.base;
   disk_.base_members = found.base_members;
   disk_.entries = found.entries;

@@ -22,6 +22,7 @@ struct BareDisk {
   Position applied;         // The machine's.
   Members applied_members;  // As of `applied`.
   Position adopting;        // The last snapshot whose adoption was begun.
+  bool started = false;     // A member has run on this disk.
 
   Index last_index() const { return base.index + entries.size(); }
   std::optional<Term> TermAt(Index index) const;

@@ -944,6 +944,9 @@ std::set<std::string> MarksInSources() {
       marks.insert((*it)[1]);
     }
   }
+  // These schedules have no time.
+  marks.erase("raft.read_by_lease");
+  marks.erase("raft.commit_told_later");
   return marks;
 }
 

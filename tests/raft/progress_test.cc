@@ -10,21 +10,23 @@ namespace {
 
 using State = Progress::State;
 
+constexpr uint64_t kBytes = 1000;  // Of the window.
+
 TEST_CASE("after a probe nothing is sent until the follower sends a message") {
   Progress progress(7);
   CHECK(progress.state() == State::kProbe);
-  CHECK(progress.MaySend(64));
-  progress.Sent(9);
-  CHECK_FALSE(progress.MaySend(64));
+  CHECK(progress.MaySend(64, kBytes));
+  progress.Sent(9, 10);
+  CHECK_FALSE(progress.MaySend(64, kBytes));
   CHECK(progress.next() == 7);  // A probe moves nothing on.
   progress.HeardFrom();
-  CHECK(progress.MaySend(64));
+  CHECK(progress.MaySend(64, kBytes));
   progress.CheckInvariants();
 }
 
 TEST_CASE("an accepted probe begins replication behind it") {
   Progress progress(7);
-  progress.Sent(6);
+  progress.Sent(6, 10);
   CHECK(progress.Accepted(6));
   CHECK(progress.state() == State::kReplicate);
   CHECK(progress.match() == 6);
@@ -34,15 +36,15 @@ TEST_CASE("an accepted probe begins replication behind it") {
 TEST_CASE("replication runs ahead as far as the window") {
   Progress progress(7);
   progress.Accepted(6);
-  progress.Sent(8);
-  progress.Sent(9);
+  progress.Sent(8, 10);
+  progress.Sent(9, 10);
   CHECK(progress.in_flight() == 2);
   CHECK(progress.next() == 10);
-  CHECK_FALSE(progress.MaySend(2));
-  CHECK(progress.MaySend(3));
+  CHECK_FALSE(progress.MaySend(2, kBytes));
+  CHECK(progress.MaySend(3, kBytes));
   CHECK(progress.Accepted(8));
   CHECK(progress.in_flight() == 1);
-  CHECK(progress.MaySend(2));
+  CHECK(progress.MaySend(2, kBytes));
   CHECK_FALSE(progress.Accepted(8));  // No news.
   CHECK_FALSE(progress.Accepted(3));
   CHECK(progress.match() == 8);
@@ -54,23 +56,23 @@ TEST_CASE("replication runs ahead as far as the window") {
 TEST_CASE("an empty append takes no room in the window") {
   Progress progress(7);
   progress.Accepted(6);
-  progress.Sent(6);
+  progress.Sent(6, 10);
   CHECK(progress.in_flight() == 0);
   CHECK(progress.next() == 7);
 }
 
 TEST_CASE("a rejection steps back and probes, but never below the match") {
   Progress progress(10);
-  progress.Sent(9);
+  progress.Sent(9, 10);
   CHECK(progress.Rejected(9, 5));
   CHECK(progress.state() == State::kProbe);
   CHECK(progress.next() == 5);
-  CHECK(progress.MaySend(1));
+  CHECK(progress.MaySend(1, kBytes));
   CHECK_FALSE(progress.Rejected(9, 2));  // An old answer.
   CHECK(progress.next() == 5);
   CHECK(progress.Accepted(4));
   CHECK_FALSE(progress.Rejected(4, 1));  // It acknowledged that.
-  progress.Sent(7);
+  progress.Sent(7, 10);
   CHECK(progress.Rejected(7, 2));
   CHECK(progress.state() == State::kProbe);
   CHECK(progress.next() == 5);
@@ -80,7 +82,7 @@ TEST_CASE("a rejection steps back and probes, but never below the match") {
 
 TEST_CASE("a rejection always moves back") {
   Progress progress(10);
-  progress.Sent(9);
+  progress.Sent(9, 10);
   CHECK(progress.Rejected(9, 30));  // A hint that points forward.
   CHECK(progress.next() <= 9);
 }
@@ -88,7 +90,7 @@ TEST_CASE("a rejection always moves back") {
 TEST_CASE("a rejection of an append that is not in flight is ignored") {
   Progress progress(7);
   progress.Accepted(6);
-  progress.Sent(8);
+  progress.Sent(8, 10);
   CHECK_FALSE(progress.Rejected(9, 1));
   CHECK_FALSE(progress.Rejected(20, 1));
   CHECK(progress.state() == State::kReplicate);
@@ -98,28 +100,28 @@ TEST_CASE("a rejection of an append that is not in flight is ignored") {
 TEST_CASE("an unreachable follower is probed after its match") {
   Progress progress(7);
   progress.Accepted(6);
-  progress.Sent(8);
+  progress.Sent(8, 10);
   progress.BecomeProbe();
   CHECK(progress.state() == State::kProbe);
   CHECK(progress.next() == 7);
   CHECK(progress.in_flight() == 0);
-  CHECK(progress.MaySend(1));
+  CHECK(progress.MaySend(1, kBytes));
 }
 
 TEST_CASE("a snapshot stops appends until it ended") {
   Progress progress(7);
   progress.BecomeSnapshot(20);
-  CHECK_FALSE(progress.MaySend(64));
+  CHECK_FALSE(progress.MaySend(64, kBytes));
   progress.HeardFrom();
-  CHECK_FALSE(progress.MaySend(64));
+  CHECK_FALSE(progress.MaySend(64, kBytes));
   CHECK_FALSE(progress.Rejected(6, 3));
   CHECK(progress.wanted() == 20);
   progress.SnapshotEnded(25);
   CHECK(progress.state() == State::kProbe);
   CHECK(progress.next() == 26);
-  CHECK_FALSE(progress.MaySend(64));  // It must be heard from first.
+  CHECK_FALSE(progress.MaySend(64, kBytes));  // It must be heard from first.
   progress.HeardFrom();
-  CHECK(progress.MaySend(64));
+  CHECK(progress.MaySend(64, kBytes));
   CHECK(progress.match() == 0);  // Nothing is known until it says so.
   progress.CheckInvariants();
 }
@@ -173,7 +175,7 @@ TEST_CASE("whatever happens, match never shrinks and next lies beyond it") {
           progress.HeardFrom();
           break;
         default:
-          if (progress.MaySend(4)) progress.Sent(progress.next() - 1 + chance.Below(5));
+          if (progress.MaySend(4, kBytes)) progress.Sent(progress.next() - 1 + chance.Below(5), 10);
       }
       progress.CheckInvariants();
       REQUIRE(progress.match() >= before);
@@ -181,6 +183,19 @@ TEST_CASE("whatever happens, match never shrinks and next lies beyond it") {
       REQUIRE(progress.in_flight() <= 4);
     }
   }
+}
+
+TEST_CASE("the window has room for bytes, too") {
+  Progress progress(7);
+  progress.Accepted(6);
+  progress.Sent(7, 999);
+  CHECK(progress.MaySend(64, kBytes));
+  progress.Sent(9, 5000);
+  CHECK_FALSE(progress.MaySend(64, kBytes));
+  progress.Accepted(7);
+  CHECK_FALSE(progress.MaySend(64, kBytes));
+  progress.Accepted(9);
+  CHECK(progress.MaySend(64, kBytes));
 }
 
 }  // namespace

@@ -1573,7 +1573,8 @@ TEST_CASE("84 a follower asks the leader, one request at a time, each under a ne
   }
   const uint64_t second = LastSent<ReadRequest>(cluster, 2).number;
   CHECK(second != first);
-  Hear(cluster, 1, 2, 2, ReadReply{.number = first, .index = 1});  // Late.
+  // The answer to a request before these reads.
+  Hear(cluster, 1, 2, 2, ReadReply{.number = first - 1, .index = 1});
   CHECK(cluster.record(2).reads.empty());
   cluster.Settle();
   REQUIRE(cluster.record(2).reads.size() == 2);
@@ -1634,6 +1635,153 @@ std::set<int> NumbersIn(const std::string& text, const std::regex& pattern) {
     numbers.insert(std::stoi((*it)[1]));
   }
   return numbers;
+}
+
+constexpr VoteRequest kAsks{.last = {.index = 100, .term = 8}, .cause = Cause::kTimeout};
+
+size_t VotesOf(BareCluster& cluster, MemberId id) {
+  FinishWrites(cluster, id);
+  return static_cast<size_t>(
+      std::ranges::count_if(cluster.record(id).sent, [](const Envelope& envelope) {
+        return envelope.message == Message(VoteReply{.vote = Vote::kGranted});
+      }));
+}
+
+TEST_CASE("89 a member that has answered a heartbeat votes for nobody for an election timeout") {
+  BareCluster cluster = Led();
+  cluster.Tick(1);
+  cluster.Settle();
+  cluster.ForgetRecords();
+  // A late answer to an old pre-vote moves it to a newer term, in which it knows no leader.
+  Hear(cluster, 3, 2, 8, PreVoteReply{.proposed = 5, .vote = Vote::kDenied});
+  REQUIRE(cluster.core(2).status().leader == 0);
+  Hear(cluster, 3, 2, 8, kAsks);
+  Hear(cluster, 3, 2, 9, kAsks);
+  CHECK(VotesOf(cluster, 2) == 0);
+  cluster.Tick(2, 9);
+  Hear(cluster, 3, 2, 9, kAsks);
+  CHECK(VotesOf(cluster, 2) == 0);
+  cluster.Tick(2);
+  Hear(cluster, 3, 2, 9, kAsks);
+  CHECK(VotesOf(cluster, 2) == 1);
+
+  Hear(cluster, 3, 2, 9, Heartbeat{.commit = 1, .round = 1});
+  VoteRequest transfer = kAsks;
+  transfer.cause = Cause::kTransfer;
+  Hear(cluster, 1, 2, 10, transfer);
+  CHECK(VotesOf(cluster, 2) == 2);
+}
+
+TEST_CASE("90 a member that has restarted neither votes nor campaigns for a while") {
+  Options options;
+  options.silent_ticks = 25;  // More than any election timeout.
+  BareCluster cluster = Led(options);
+  cluster.Crash(2);
+  cluster.Restart(2);
+  cluster.ForgetRecords();
+  cluster.Tick(2, 24);
+  Hear(cluster, 3, 2, 9, kAsks);
+  CHECK(VotesOf(cluster, 2) == 0);
+  CHECK(cluster.record(2).sent.empty());
+  cluster.Tick(2);
+  Hear(cluster, 3, 2, 9, kAsks);
+  CHECK(VotesOf(cluster, 2) == 1);
+
+  BareCluster alone(options);
+  alone.Found({.voters = {1}});
+  alone.Settle();
+  alone.Crash(1);
+  alone.Restart(1);
+  alone.Settle();
+  CHECK(alone.core(1).status().role == Role::kLeader);
+}
+
+// Member 1 leads since time 1000 and has a lease of 100.
+BareCluster Leased() {
+  Options options;
+  options.lease_reads = true;
+  BareCluster cluster = Led(options);
+  cluster.core(1).SetLease(100);
+  cluster.core(1).SetTime(1000);
+  cluster.Tick(1);
+  cluster.core(1).SetTime(1050);
+  cluster.Settle();
+  return cluster;
+}
+
+TEST_CASE("91 a lease counts from the heartbeat that a majority answered") {
+  BareCluster cluster = Leased();
+  REQUIRE(cluster.core(1).lease_end() == 1100);
+  cluster.core(1).SetTime(1099);
+  cluster.Read(1, 7);
+  CHECK(cluster.record(1).reads.back() == ReadGrant{.id = 7, .index = 2});
+  CHECK(cluster.network().empty());
+  cluster.core(1).SetTime(1100);
+  cluster.Read(1, 8);
+  CHECK(cluster.record(1).reads.back().id == 7);
+  CHECK(cluster.CountOnNetwork({.from = 1, .kind = "heartbeat"}) == 2);
+  // An answer to an earlier heartbeat is no news.
+  Hear(cluster, 2, 1, 2, HeartbeatReply{.round = 1, .flow = Flow::kOpen});
+  CHECK(cluster.core(1).lease_end() == 1100);
+  cluster.Settle();
+  CHECK(cluster.record(1).reads.back().id == 8);
+  CHECK(cluster.core(1).lease_end() == 1200);
+}
+
+TEST_CASE("92 a leader that asks for an election, or gets new members, loses its lease") {
+  BareCluster cluster = Leased();
+  CHECK(cluster.Change(1, {.targets = {{.id = 4, .fate = MemberFate::kVoter, .record = {}}}})
+            .refusal == ChangeRefusal::kNone);
+  CHECK(cluster.core(1).lease_end() == 0);
+
+  cluster = Leased();
+  CHECK(cluster.Transfer(1, 2) == TransferRefusal::kNone);
+  cluster.DropAll({});
+  CHECK(cluster.core(1).lease_end() == 0);
+  cluster.Tick(1, 12);  // The transfer has failed.
+  cluster.DropAll({.kind = "timeout-now"});
+  REQUIRE(cluster.core(1).status().successor == 0);
+  cluster.Tick(1);
+  cluster.Settle();
+  REQUIRE(cluster.core(1).status().role == Role::kLeader);
+  CHECK(cluster.core(1).lease_end() == 0);
+}
+
+TEST_CASE(
+    "93 followers learn of a commit with the next append, or later, or at once if one waits") {
+  Options options;
+  options.commit_notice_delay = 100;
+  BareCluster cluster = Led(options);
+  const auto wake = [&cluster](Time now) {
+    cluster.core(1).SetTime(now);
+    Hear(cluster, 2, 1, 2, HeartbeatReply{.round = 1, .flow = Flow::kOpen});
+    cluster.Settle();
+  };
+  wake(1000);
+  cluster.Propose(1, {"a"});
+  cluster.Settle();
+  CHECK(cluster.core(1).commit() == 3);
+  CHECK(cluster.core(2).commit() == 2);
+  CHECK(cluster.core(1).TellsLater());
+
+  cluster.Propose(1, {"b"});
+  cluster.Settle();
+  CHECK(cluster.core(2).commit() == 3);
+  wake(1099);
+  CHECK(cluster.core(2).commit() == 3);
+  wake(1100);
+  CHECK(cluster.core(2).commit() == 4);
+  CHECK(!cluster.core(1).TellsLater());
+
+  CHECK(cluster.core(1).Propose({"c"}, /*forwarded=*/true).refusal == ProposeRefusal::kNone);
+  wake(1101);
+  CHECK(cluster.core(2).commit() == 5);
+  cluster.Propose(1, {"d"});
+  cluster.Settle();
+  REQUIRE(cluster.core(2).commit() == 5);
+  cluster.Read(2, 7);
+  cluster.Settle();
+  CHECK(cluster.core(2).commit() == 6);
 }
 
 TEST_CASE("every rule of the README has its test") {

@@ -57,21 +57,20 @@ class FakeNetwork final : public Network {
 
   void Start(const LocalIdentity&, Handlers handlers) override { handlers_ = std::move(handlers); }
   void SetPeers(std::vector<PeerAddress> peers) override { peers_ = std::move(peers); }
-  void Send(raft::Envelope envelope) override {
-    ++board_->envelopes;
-    board_->wire_->PostAfter(Switchboard::kDelay, [board = board_, envelope]() mutable {
-      if (board->Cut(envelope.from, envelope.to)) return;
-      if (board->drop && board->drop(envelope)) return;
-      FakeNetwork* to = board->members_.at(envelope.to);
-      if (to->handlers_.receive) to->handlers_.receive(std::move(envelope));
-    });
+  void Send(std::vector<raft::Envelope> envelopes) override {
+    for (raft::Envelope& envelope : envelopes) Send(std::move(envelope));
   }
   void SendSnapshot(raft::Envelope offer, Snapshot snapshot, SnapshotDone done) override {
-    board_->wire_->PostAfter(Switchboard::kDelay,
-                             [board = board_, offer, snapshot, done = std::move(done)]() mutable {
-                               if (board->Cut(offer.from, offer.to)) return std::move(done)(false);
-                               std::move(done)(board->members_.at(offer.to)->Take(offer, snapshot));
-                             });
+    board_->wire_->PostAfter(Switchboard::kDelay, [board = board_, offer, snapshot,
+                                                   done = std::move(done)]() mutable {
+      if (board->Cut(offer.from, offer.to)) return std::move(done)(false);
+      FakeNetwork* to = board->members_.at(offer.to);
+      to->handlers_.verify_snapshot(
+          offer.from, [board, offer, snapshot, done = std::move(done)](bool sent_by_it) mutable {
+            const bool reached = sent_by_it && !board->Cut(offer.from, offer.to);
+            std::move(done)(reached && board->members_.at(offer.to)->Take(offer, snapshot));
+          });
+    });
   }
   void Call(const std::string& address, const std::string& method, std::string request,
             absl::Duration, CallDone done) override {
@@ -106,7 +105,16 @@ class FakeNetwork final : public Network {
   Handlers& handlers() { return handlers_; }
 
  private:
-  // Like GrpcNetwork: writes the pieces to incoming/, verifies them, and calls the handler.
+  void Send(raft::Envelope envelope) {
+    ++board_->envelopes;
+    board_->wire_->PostAfter(Switchboard::kDelay, [board = board_, envelope]() mutable {
+      if (board->Cut(envelope.from, envelope.to)) return;
+      if (board->drop && board->drop(envelope)) return;
+      FakeNetwork* to = board->members_.at(envelope.to);
+      if (to->handlers_.receive) to->handlers_.receive(std::move(envelope));
+    });
+  }
+  // Like PeerNetwork: writes the pieces to incoming/, verifies them, and calls the handler.
   bool Take(const raft::Envelope& offer, const Snapshot& snapshot) {
     rocksdb::Env* env = rocksdb::Env::Default();
     SnapshotReader reader(env, snapshot);

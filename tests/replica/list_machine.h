@@ -3,6 +3,7 @@
 
 #include <rocksdb/env.h>
 
+#include <algorithm>
 #include <string>
 #include <vector>
 
@@ -31,7 +32,7 @@ class ListMachine final : public Machine {
   std::vector<Reply> Apply(std::span<const Committed> run) override {
     MutexLock lock(mutex_);
     std::vector<Reply> replies;
-    for (const Committed& committed : run) {
+    for (const Committed& committed : run.first(std::min(run.size(), run_max_))) {
       const Entry& entry = *committed.entry;
       KV_CHECK(entry.index == state_.applied.index + 1, "applied in order");
       state_.applied = entry.position();
@@ -47,6 +48,9 @@ class ListMachine final : public Machine {
     }
     ++runs_;
     return replies;
+  }
+  absl::Status CheckCommand(std::string_view command) const override {
+    return command == "malformed" ? absl::InvalidArgumentError("as asked") : absl::OkStatus();
   }
   Position applied() const override {
     MutexLock lock(mutex_);
@@ -106,6 +110,11 @@ class ListMachine final : public Machine {
     MutexLock lock(mutex_);
     return runs_;
   }
+  // From now on, applies at most `max` entries at a time.
+  void LimitRuns(size_t max) {
+    MutexLock lock(mutex_);
+    run_max_ = max;
+  }
   // Loses everything that was not flushed.
   void Crash() {
     MutexLock lock(mutex_);
@@ -118,6 +127,7 @@ class ListMachine final : public Machine {
   State durable_ ABSL_GUARDED_BY(mutex_);
   int adopted_ ABSL_GUARDED_BY(mutex_) = 0;
   int runs_ ABSL_GUARDED_BY(mutex_) = 0;
+  size_t run_max_ ABSL_GUARDED_BY(mutex_) = SIZE_MAX;
 };
 
 }  // namespace kv::test

@@ -54,8 +54,10 @@ class MemoryDatabase final : public Database {
   absl::StatusOr<std::shared_ptr<const DatabaseView>> Checkpoint(const std::string&) override {
     return absl::UnimplementedError("no files here");
   }
+  absl::StatusOr<bool> Reclaim() override { return true; }
   uint64_t SizeOnDisk() const override { return 0; }
-  uint64_t UnflushedBytes() const override { return 0; }
+  DatabaseMemory Memory() const override { return {}; }
+  absl::Status ReleaseBuffers() override { return absl::OkStatus(); }
 
  private:
   using Map = std::map<std::string, std::string, std::less<>>;

@@ -109,6 +109,21 @@ TEST_CASE("many proposals become few writes and few runs of the machine") {
   for (size_t i = 0; i < 1000; ++i) CHECK(cluster.machine(1).commands()[i] == std::to_string(i));
 }
 
+TEST_CASE("a machine that applies a run in parts gets the rest, in order") {
+  Cluster cluster({1});
+  REQUIRE(cluster.AwaitLeader() == 1);
+  cluster.machine(1).LimitRuns(3);
+  std::vector<std::shared_ptr<Cluster::Outcome>> puts;
+  for (int i = 0; i < 100; ++i) puts.push_back(cluster.Propose(1, std::to_string(i)));
+  for (size_t i = 0; i < puts.size(); ++i) {
+    const auto put = cluster.Await(puts[i]);
+    CHECK(put->result.reply.body == "did " + std::to_string(i));
+    CHECK(cluster.machine(1).commands()[i] == std::to_string(i));
+    CHECK(cluster.machine(1).applied() >= put->result.position);
+  }
+  CHECK(cluster.machine(1).commands().size() == puts.size());
+}
+
 TEST_CASE("without a leader a proposal waits for one, and fails for certain at its deadline") {
   Cluster cluster({1, 2, 3});
   MemberId leader = cluster.AwaitLeader();
@@ -302,6 +317,38 @@ TEST_CASE("a read that was dropped is asked again under another number and then 
   CHECK(read->error == ReplicaError::kNone);
   std::sort(numbers.begin(), numbers.end());
   CHECK(std::adjacent_find(numbers.begin(), numbers.end()) == numbers.end());
+}
+
+TEST_CASE("a deposed leader does not take its followers' entries for those of the next leader") {
+  Cluster cluster({1, 2, 3, 4, 5});
+  const MemberId old = cluster.AwaitLeader();
+  const MemberId follower = cluster.FollowerOf(old);
+  MemberId next = 1;
+  while (next == old || next == follower) ++next;
+  REQUIRE(cluster.Await(cluster.Propose(old, "committed"))->result.error == ReplicaError::kNone);
+  cluster.runtime.RunFor(absl::Seconds(1));
+  const ReplicaStatus before = cluster.replica(old).Status();
+  // Only one follower gets the next entries, so they are not committed.
+  cluster.board.drop = [old, follower](const raft::Envelope& envelope) {
+    const auto* append = std::get_if<raft::Append>(&envelope.message);
+    return append != nullptr && !append->entries.empty() && envelope.from == old &&
+           envelope.to != follower;
+  };
+  for (int i = 0; i < 20; ++i) cluster.Propose(old, "lost");
+  cluster.runtime.RunFor(absl::Milliseconds(500));
+  REQUIRE(cluster.replica(old).leading());
+  // Another member has become the leader and has committed other entries.
+  const Term term = before.core.term + 1;
+  raft::Append append{.prev = before.last, .entries = {}, .commit = before.last.index + 20};
+  for (Index index = before.last.index + 1; index <= append.commit; ++index) {
+    append.entries.push_back(MakeEntry(index, term, EntryKind::kEmpty, ""));
+  }
+  const Index committed = append.commit;
+  Network::Handlers& handlers = cluster.members.at(old).network->handlers();
+  handlers.receive({.from = next, .to = old, .term = term, .message = std::move(append)});
+  REQUIRE(cluster.runtime.RunUntil(
+      [&] { return cluster.replica(old).Status().commit == committed; }, absl::Milliseconds(50)));
+  CHECK(handlers.acknowledged_by(follower) <= before.last.index);
 }
 
 TEST_CASE("a read without a leader fails at its deadline") {
@@ -500,7 +547,11 @@ TEST_CASE("the leader raises the cluster's version when all members have announc
   CHECK(asked.empty());
   for (MemberId from : kAll) {
     for (MemberId to : kAll) {
-      if (from != to) cluster.members.at(to).network->handlers().peer_met(from, from == 2 ? 5 : 6);
+      if (from == to) continue;
+      cluster.members.at(to).network->handlers().peer_met(
+          {.member_id = from,
+           .node_uuid = "uuid" + std::to_string(from),
+           .machine_version = from == 2 ? 5U : 6U});
     }
   }
   cluster.runtime.RunFor(absl::Seconds(2));
@@ -516,6 +567,82 @@ TEST_CASE("peers are those of the newest configuration") {
   REQUIRE(peers.size() == 2);
   CHECK(peers[0] == PeerAddress{.id = 1, .node_uuid = "uuid1", .urls = {"member:1"}});
   CHECK(peers[1] == PeerAddress{.id = 3, .node_uuid = "uuid3", .urls = {"member:3"}});
+}
+
+TEST_CASE("the leader appends no malformed command that another member forwards") {
+  Cluster cluster({1, 2, 3});
+  const MemberId leader = cluster.AwaitLeader();
+  auto put = cluster.Await(cluster.Propose(cluster.FollowerOf(leader), "malformed"));
+  CHECK(put->result.error == ReplicaError::kNone);
+  CHECK(put->result.reply.status == absl::InvalidArgumentError("as asked"));
+  cluster.runtime.RunFor(absl::Seconds(1));
+  for (const MemberId id : kAll) CHECK(cluster.machine(id).commands().empty());
+}
+
+TEST_CASE("a member believes others about itself only if they confirm it at their address") {
+  Cluster cluster({1, 2, 3});
+  const MemberId leader = cluster.AwaitLeader();
+  const MemberId follower = cluster.FollowerOf(leader);
+  Network::Handlers& handlers = cluster.members.at(follower).network->handlers();
+  const Term term = cluster.replica(leader).term();
+  for (const MemberId from : kAll) {
+    if (from == follower) continue;
+    handlers.receive({.from = from, .to = follower, .term = term, .message = raft::Removed{}});
+    cluster.runtime.RunFor(absl::Seconds(2));
+    CHECK_FALSE(cluster.replica(follower).Status().core.removed);
+    std::optional<bool> sends;
+    handlers.verify_snapshot(from, [&sends](bool answer) { sends = answer; });
+    REQUIRE(cluster.runtime.RunUntil([&] { return sends.has_value(); }));
+    CHECK_FALSE(*sends);
+  }
+  // The core would adopt this, but there are no files.
+  handlers.receive(
+      {.from = leader,
+       .to = follower,
+       .term = term,
+       .message = raft::SnapshotOffer{.at = {.index = 1000, .term = term},
+                                      .members = raft::Encode(test::FoundersOf(kAll))}});
+  CHECK(cluster.Await(cluster.Propose(follower, "a"))->result.reply.body == "did a");
+  CHECK(cluster.members.at(follower).fatal.empty());
+}
+
+TEST_CASE("a member that has not moved to its new address yet is reached at the old one") {
+  Cluster cluster({1, 2, 3});
+  const MemberId leader = cluster.AwaitLeader();
+  const MemberId follower = cluster.FollowerOf(leader);
+  const std::string url = test::Switchboard::AddressOf(leader);
+  Network::Handlers& handlers = cluster.members.at(follower).network->handlers();
+  handlers.peer_met(
+      {.member_id = leader, .node_uuid = "uuid" + std::to_string(leader), .peer_urls = {url}});
+  raft::MemberChange move;
+  move.targets.push_back(
+      {.id = leader,
+       .fate = raft::MemberFate::kVoter,
+       .record = Encode(MemberRecord{.name = "m",
+                                     .peer_urls = {"member:99"},
+                                     .client_urls = {},
+                                     .node_uuid = "uuid" + std::to_string(leader)})});
+  std::optional<MembersResult> moved;
+  cluster.replica(leader).ChangeMembers(std::move(move), absl::Seconds(5),
+                                        [&](MembersResult result) { moved = std::move(result); });
+  REQUIRE(cluster.runtime.RunUntil([&] { return moved.has_value(); }));
+  REQUIRE(moved->error == ReplicaError::kNone);
+  CHECK(cluster.Await(cluster.Propose(follower, "a"))->result.reply.body == "did a");
+  const auto address_of = [&](MemberId id) {
+    for (const PeerAddress& peer : cluster.members.at(follower).network->peers()) {
+      if (peer.id == id) return peer;
+    }
+    return PeerAddress();
+  };
+  CHECK(address_of(leader).AllUrls() == std::vector<std::string>{"member:99", url});
+  CHECK(address_of(leader).IsBelievedAt("member:99"));
+  CHECK_FALSE(address_of(leader).IsBelievedAt(url));
+  // A member that joined later than the log here ends.
+  handlers.peer_met({.member_id = 7, .node_uuid = "uuid7", .peer_urls = {"member:7"}});
+  cluster.runtime.RunFor(absl::Seconds(1));
+  CHECK(address_of(7) ==
+        PeerAddress{.id = 7, .node_uuid = "uuid7", .urls = {}, .named_urls = {"member:7"}});
+  CHECK(address_of(7).IsBelievedAt("member:7"));
 }
 
 TEST_CASE("the address of a removed member is kept until another member uses it") {

@@ -18,7 +18,7 @@ class NoNetwork final : public Network {
  public:
   void Start(const LocalIdentity&, Handlers handlers) override { handlers_ = std::move(handlers); }
   void SetPeers(std::vector<PeerAddress>) override {}
-  void Send(raft::Envelope) override {}
+  void Send(std::vector<raft::Envelope>) override {}
   void SendSnapshot(raft::Envelope, Snapshot, SnapshotDone done) override {
     std::move(done)(false);
   }

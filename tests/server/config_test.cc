@@ -27,6 +27,7 @@ absl::StatusOr<CommandLine> Load(std::vector<std::string> arguments, Environment
   sources.environment = std::move(environment);
   sources.host_name = "host2";
   sources.processors = 16;
+  sources.memory_bytes = uint64_t{2} << 30;
   files["/var/run/secrets/kubernetes.io/serviceaccount/namespace"] = "prod\n";
   files["kvd.yaml"] = file;
   sources.read_file = [files](const std::string& path) -> absl::StatusOr<std::string> {
@@ -151,6 +152,11 @@ TEST_CASE("valid settings") {
        "",
        "client",
        "http://127.0.0.1:1,http://[::1]:2"},
+      {{"--listen-client-urls=http://127.0.0.1:1,unix:///run/kvd.sock"},
+       {},
+       "",
+       "client",
+       "http://127.0.0.1:1,unix:///run/kvd.sock"},
       {{"--listen-client-urls=http://127.0.0.1:1"},
        {},
        "",
@@ -380,14 +386,14 @@ TEST_CASE("memory and threads depend on the limits of the container") {
   const std::string nested = "0::/pods/a\n";
   const std::string one = "9:name=systemd:/x\n4:memory:/pod\n3:cpu,cpuacct:/pod\n";
   const std::vector<Row> rows = {
-      {{}, {}, 180, 0, 16},
+      {{}, {}, 256, 0, 16},
       {{"--memory-bytes=67108864"}, {}, 64, 0, 16},
-      {{}, {{"/proc/self/cgroup", two}}, 180, 0, 16},
+      {{}, {{"/proc/self/cgroup", two}}, 256, 0, 16},
       {{},
        {{"/proc/self/cgroup", two},
         {"/sys/fs/cgroup/memory.max", "max\n"},
         {"/sys/fs/cgroup/cpu.max", "max 100000\n"}},
-       180,
+       256,
        0,
        16},
       {{},
@@ -431,7 +437,7 @@ TEST_CASE("memory and threads depend on the limits of the container") {
         {"/sys/fs/cgroup/memory/pod/memory.limit_in_bytes", "9223372036854771712\n"},
         {"/sys/fs/cgroup/cpu/pod/cpu.cfs_quota_us", "-1\n"},
         {"/sys/fs/cgroup/cpu/pod/cpu.cfs_period_us", "100000\n"}},
-       180,
+       256,
        0,
        16},
       // Too little to share out.
@@ -608,11 +614,11 @@ TEST_CASE("errors name the setting, the allowed values and the next step") {
        "",
        "--max-request-bytes=\"1023\": must be a whole number of bytes from 1024 to 67108864; "
        "correct it, or remove it to use the default (1572864)"},
-      {{"--max-request-bytes=10000000"},
+      {{"--max-request-bytes=20000000"},
        {},
        "",
-       "--max-request-bytes=10000000 is too large for --memory-bytes=188743680: the log gets "
-       "33554432 bytes of it and must hold 4 requests; raise --memory-bytes or lower "
+       "--max-request-bytes=20000000 is too large for --memory-bytes=268435456: the log gets "
+       "53687091 bytes of it and must hold 4 requests; raise --memory-bytes or lower "
        "--max-request-bytes"},
       {{"--max-txn-ops=0"},
        {},
@@ -643,7 +649,8 @@ TEST_CASE("errors name the setting, the allowed values and the next step") {
        {},
        "",
        "--memory-bytes=\"1000\": must be a whole number of bytes from 33554432 to 1099511627776; "
-       "correct it, or remove it to use the default (180 MiB, or see --memory-limit-fraction)"},
+       "correct it, or remove it to use the default (an eighth of the machine, "
+       "180 to 544 MiB; or see --memory-limit-fraction)"},
       {{"--initial-cluster-state=old"},
        {},
        "",
@@ -688,6 +695,18 @@ TEST_CASE("errors name the setting, the allowed values and the next step") {
        "",
        "--listen-peer-urls=\"http://::1:1\": \"http://::1:1\" has an IPv6 address without "
        "brackets; write http://host:port; correct it, or remove it to use the default "
+       "(http://localhost:2380)"},
+      {{"--listen-client-urls=unix://kvd.sock"},
+       {},
+       "",
+       "--listen-client-urls=\"unix://kvd.sock\": \"unix://kvd.sock\" has no absolute path, as in "
+       "unix:///run/kvd.sock; write http://host:port; correct it, or remove it to use the default "
+       "(http://localhost:2379)"},
+      {{"--listen-peer-urls=unix:///run/kvd.sock"},
+       {},
+       "",
+       "--listen-peer-urls=\"unix:///run/kvd.sock\": \"unix:///run/kvd.sock\" has an unknown "
+       "scheme; write http://host:port; correct it, or remove it to use the default "
        "(http://localhost:2380)"},
       {{"--listen-client-urls=http://127.0.0.1:1/path"},
        {},
@@ -918,6 +937,20 @@ tls-max-version: 'TLS1.3'
   CHECK(line->config.compact_before == absl::Hours(1));
 }
 
+TEST_CASE("--initial-cluster is ignored once the disk belongs to a member") {
+  const std::vector<std::string> arguments = {"--name=a", "--data-dir=/d",
+                                              "--initial-cluster=a=http://a:1,b=http://b:1",
+                                              "--initial-advertise-peer-urls=http://new:1"};
+  CHECK(Error(Load(arguments)).find("make them equal") != std::string::npos);
+  const absl::StatusOr<CommandLine> line = Load(arguments, {}, "", {{"/d/member/STATE", "x"}});
+  INFO(Error(line));
+  REQUIRE(line.ok());
+  CHECK(Join(line->config.initial_cluster) == "a=http://new:1 b=http://b:1");
+  REQUIRE(line->config.warnings.size() == 1);
+  CHECK(line->config.warnings[0].starts_with(
+      "--initial-cluster is ignored, because /d has the data of a member"));
+}
+
 TEST_CASE("a file that is not YAML is refused with its line") {
   const std::string error = Error(Load({"--config-file=kvd.yaml"}, {}, "name: a\n  b: [\n"));
   CHECK(error.starts_with("kvd.yaml:"));
@@ -945,22 +978,17 @@ TEST_CASE("--help and --version ignore all other arguments") {
   CHECK(line->print->starts_with("kvd version "));
 }
 
-TEST_CASE("the shares of --memory-bytes are proportional") {
-  const MemoryShares standard = Config{}.Memory();
-  CHECK(standard.log_bytes == 32 << 20);
-  CHECK(standard.flush_log_bytes == 16 << 20);
-  CHECK(standard.memtable_bytes == 28 << 20);
-  CHECK(standard.block_cache_bytes == 40 << 20);
-  CHECK(standard.record_cache_bytes == 52 << 20);
+TEST_CASE("the shares of --memory-bytes add up, and write buffers have a limit") {
   Config config;
   for (const uint64_t memory : {uint64_t{32} << 20, uint64_t{1} << 30, uint64_t{1} << 40}) {
     config.memory_bytes = memory;
     const MemoryShares shares = config.Memory();
-    const uint64_t sum = shares.log_bytes + 2 * shares.memtable_bytes + shares.block_cache_bytes +
-                         shares.record_cache_bytes;
+    const uint64_t sum = shares.log_bytes + shares.log_memtable_bytes + 2 * shares.memtable_bytes +
+                         shares.block_cache_bytes + shares.record_cache_bytes;
     CHECK(sum <= memory);
     CHECK(sum >= memory / 100 * 99);
     CHECK(shares.flush_log_bytes == shares.log_bytes / 2);
+    CHECK(shares.log_bytes <= 64 << 20);
   }
 }
 

@@ -54,7 +54,10 @@ class HubNetwork final : public Network {
     peers_.clear();
     for (PeerAddress& peer : peers) peers_[peer.id] = std::move(peer);
   }
-  void Send(raft::Envelope envelope) override {
+  void Send(std::vector<raft::Envelope> envelopes) override {
+    for (raft::Envelope& envelope : envelopes) Send(std::move(envelope));
+  }
+  void Send(raft::Envelope&& envelope) {
     const auto peer = peers_.find(envelope.to);
     if (peer == peers_.end()) return;
     hub_->wire_->PostAfter(Hub::kDelay, [hub = hub_, from = url_, to = peer->second.urls.front(),

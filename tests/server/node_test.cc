@@ -600,11 +600,12 @@ void RotOneValue(const std::string& member_dir) {
 
 // The hub carries no handshakes, by which members learn what all of them can run.
 void RaiseClusterVersion(Nodes& nodes) {
-  std::optional<ProposalResult> result;
-  nodes.node("a").replica().Propose(kv::RaiseClusterVersion(kMachineVersion), absl::Seconds(10),
-                                    [&](ProposalResult answer) { result = std::move(answer); });
-  REQUIRE(nodes.runtime().RunUntil([&] { return result.has_value(); }));
-  REQUIRE(nodes.node("a").machine().cluster_version() == kMachineVersion);
+  REQUIRE(nodes.runtime().RunUntil([&] { return nodes.Leader() != nullptr; }));
+  // Only the leader may propose it.
+  nodes.Leader()->replica().Propose(kv::RaiseClusterVersion(kMachineVersion), absl::Seconds(10),
+                                    [](const ProposalResult&) {});
+  REQUIRE(nodes.runtime().RunUntil(
+      [&] { return nodes.node("a").machine().cluster_version() == kMachineVersion; }));
 }
 
 TEST_CASE("members that hold different keys raise CORRUPT for the one that is alone") {

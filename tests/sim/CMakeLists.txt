@@ -1,12 +1,12 @@
 # Simulated clusters (README.md). Everything here links the _sim variants of the modules, which are
 # the product's code with MARK and MUTANT turned on.
 kv_batches(sources sim
-  scheduler.cc sim_disk.cc sim_network.cc history.cc search_order.cc invariants.cc cluster.cc client.cc
+  scheduler.cc sim_disk.cc sim_network.cc sim_transport.cc history.cc search_order.cc invariants.cc cluster.cc client.cc
   swarm.cc run.cc run_faults.cc run_api.cc operators.cc member_api.cc platform.cc pods.cc pods_run.cc
   watchers.cc)
 add_library(kv_sim STATIC ${sources})
 target_link_libraries(kv_sim PRIVATE kv_test_flags
-  PUBLIC kv_node_sim kv_watch_sim kv_edge_sim kv_fault_disk)
+  PUBLIC kv_node_sim kv_peers_sim kv_watch_sim kv_edge_sim kv_fault_disk)
 target_include_directories(kv_sim PUBLIC ${PROJECT_SOURCE_DIR})
 
 add_executable(kvsim kvsim.cc)

@@ -9,6 +9,7 @@
 #include "proto/internal/command.pb.h"
 #include "server/kv/lease_keeper.h"
 #include "server/kv/maintenance.h"
+#include "server/kv/txn.h"
 #include "server/services/validate.h"
 #include "storage/check.h"
 #include "storage/status.h"
@@ -50,7 +51,7 @@ void Encode(const Request& request, etcdserverpb::RangeRequest* range) {
   range->set_count_only(request.count_only);
   range->set_serializable(request.serializable);
 }
-void Encode(const Condition& condition, Compare* compare) {
+void Encode(const Condition& condition, etcdserverpb::Compare* compare) {
   compare->set_key(condition.key);
   switch (condition.relation) {
     case Condition::Relation::kEqual:
@@ -105,9 +106,9 @@ int64_t CostOf(const Request& request) {
   return api::QuotaCost(txn);
 }
 
-std::string EncodeCommand(const Request& request) {
+std::string EncodeCommand(const Request& request, uint32_t cluster_version) {
   kvd::internal::Command command;
-  command.set_min_version(1);
+  command.set_min_version(cluster_version >= kTxnRulesVersion ? kTxnRulesVersion : 1);
   switch (request.kind) {
     case Kind::kPut: {
       etcdserverpb::PutRequest put;
@@ -303,17 +304,18 @@ OperationId History::Issue(Host& host, Request request, absl::Duration deadline,
 void History::Propose(Host& host, OperationId id, absl::Duration deadline) {
   if (host.process->api != nullptr) {
     api::Edge& edge = host.process->api->edge();
-    if (!edge.HasRoom(CostOf(operation(id).request))) {
+    if (!edge.space().HasRoom(CostOf(operation(id).request))) {
       api::Call call;
       call.deadline = deadline;
-      return edge.RaiseNoSpace(call, [this, id](const absl::Status& refused) {
-        Finish(id, Outcome::kRefused, RefusalOf(refused));
-      });
+      return edge.RaiseNoSpace(call, CostOf(operation(id).request),
+                               [this, id](const absl::Status& refused) {
+                                 Finish(id, Outcome::kRefused, RefusalOf(refused));
+                               });
     }
   }
   const Kind kind = operation(id).request.kind;
   host.replica().Propose(
-      Tagged(EncodeCommand(operation(id).request), id), deadline,
+      Tagged(EncodeCommand(operation(id).request, host.machine().cluster_version()), id), deadline,
       [this, id, kind, number = host.number, life = host.process->number](ProposalResult result) {
         if (Alive(number, life) == nullptr || result.error == ReplicaError::kUnknown) {
           return Finish(id, Outcome::kUnknown, {});

@@ -2,6 +2,9 @@
 
 #include <fmt/format.h>
 #include <rocksdb/env.h>
+#include <spdlog/details/null_mutex.h>
+#include <spdlog/logger.h>
+#include <spdlog/sinks/base_sink.h>
 #include <spdlog/spdlog.h>
 
 #include <algorithm>
@@ -10,12 +13,14 @@
 
 #include "server/cluster/identity.h"
 #include "server/kv/kv_machine.h"
+#include "server/peers/peer_network.h"
 #include "server/raft/describe.h"
 #include "server/replica/forward.h"
 #include "storage/check.h"
 #include "storage/files.h"
 #include "storage/status.h"
 #include "tests/sim/member_api.h"
+#include "tests/sim/sim_transport.h"
 
 namespace kv::sim {
 
@@ -48,6 +53,53 @@ bool IsSafeToRefuse(const Host& host) {
   return host.rotten || host.retired || host.disk->full() || IsFinal(host.refusal);
 }
 
+// Puts the lines that members log into the timeline.
+class TimelineSink final : public spdlog::sinks::base_sink<spdlog::details::null_mutex> {
+ public:
+  explicit TimelineSink(Cluster* cluster) : cluster_(cluster) {}
+
+ private:
+  void sink_it_(const spdlog::details::log_msg& message) override {
+    const SimLoop* const loop = cluster_->scheduler().current();
+    const auto* process = loop == nullptr ? nullptr : static_cast<Process*>(loop->runtime().owner);
+    cluster_->Note(process == nullptr ? nullptr : process->host,
+                   std::string(message.payload.data(), message.payload.size()));
+  }
+  void flush_() override {}
+
+  Cluster* const cluster_;
+};
+
+// The network of production. The checks see its envelopes, too.
+class RealNetwork final : public Network {
+ public:
+  RealNetwork(Wire* wire, std::unique_ptr<PeerNetwork> network)
+      : wire_(wire), network_(std::move(network)) {}
+
+  void Start(const LocalIdentity& self, Handlers handlers) override {
+    network_->Start(self, std::move(handlers));
+  }
+  void SetPeers(std::vector<PeerAddress> peers) override { network_->SetPeers(std::move(peers)); }
+  void Send(std::vector<raft::Envelope> envelopes) override {
+    if (wire_->tap) std::erase_if(envelopes, wire_->tap);
+    network_->Send(std::move(envelopes));
+  }
+  void SendSnapshot(raft::Envelope offer, Snapshot snapshot, SnapshotDone done) override {
+    network_->SendSnapshot(std::move(offer), std::move(snapshot), std::move(done));
+  }
+  void Call(const std::string& address, const std::string& method, std::string request,
+            absl::Duration deadline, CallDone done) override {
+    network_->Call(address, method, std::move(request), deadline, std::move(done));
+  }
+  void Handle(const std::string& method, Serve serve) override {
+    network_->Handle(method, std::move(serve));
+  }
+
+ private:
+  Wire* const wire_;
+  const std::unique_ptr<PeerNetwork> network_;
+};
+
 }  // namespace
 
 Cluster::Cluster(const ClusterOptions& options)
@@ -57,7 +109,11 @@ Cluster::Cluster(const ClusterOptions& options)
       wire_(&scheduler_, options.wire),
       invariants_([this](MemberId id) { return DiskOf(id); }, options.thorough),
       platform_(&scheduler_) {
-  spdlog::set_level(spdlog::level::off);  // The timeline has these lines.
+  spdlog::set_level(spdlog::level::off);
+  if (options_.trace) {
+    spdlog::set_default_logger(
+        std::make_shared<spdlog::logger>("timeline", std::make_shared<TimelineSink>(this)));
+  }
   scheduler_.SetObserver([this](SimLoop& loop) { After(loop); });
   wire_.tap = [this](const raft::Envelope& envelope) {
     invariants_.Sent(envelope);
@@ -77,6 +133,7 @@ Cluster::Cluster(const ClusterOptions& options)
 }
 
 Cluster::~Cluster() {
+  if (options_.trace) spdlog::set_level(spdlog::level::off);
   for (Host& host : hosts_) {
     if (host.up()) End(host);
   }
@@ -139,6 +196,28 @@ NodeConfig Cluster::ConfigOf(const Host& host, Process* process) {
   return config;
 }
 
+void Cluster::Connect(const Host& host, Process& process) {
+  const std::string member_dir = kDataDir + "/member";
+  if (options_.real_links) {
+    auto transport = std::make_unique<SimTransport>(&wire_, host.url);
+    process.unplug = [plugged = transport.get()] { plugged->Close(); };
+    PeerNetworkOptions options;
+    options.listen_urls = {host.url};
+    options.data_dir = member_dir;
+    options.env = host.disk->env();
+    if (options_.wire.bytes_per_second > 0) options.ahead_bytes = 4 << 10;
+    auto network = std::make_unique<PeerNetwork>(process.runtime.get(), std::move(transport),
+                                                 std::move(options));
+    KV_CHECK(network->Listen().ok(), "a simulated port is always free");
+    process.network = std::make_unique<RealNetwork>(&wire_, std::move(network));
+  } else {
+    auto network =
+        std::make_unique<SimNetwork>(&wire_, host.url, host.disk->env(), member_dir + "/incoming");
+    process.unplug = [plugged = network.get()] { plugged->Close(); };
+    process.network = std::move(network);
+  }
+}
+
 void Cluster::Start(Host& host) {
   KV_CHECK(!host.up(), "this host already runs a process");
   if (tracing()) Note(&host, "starts");
@@ -150,8 +229,7 @@ void Cluster::Start(Host& host) {
   process->host = &host;
   process->runtime = std::make_unique<SimRuntime>(&scheduler_, scheduler_.Draw(), delays_);
   process->runtime->owner = process;
-  process->network = std::make_unique<SimNetwork>(&wire_, host.url, host.disk->env(),
-                                                  kDataDir + "/member/incoming");
+  Connect(host, *process);
   process->node = std::make_unique<Node>(*process->runtime, *process->network, host.disk->env(),
                                          ConfigOf(host, process));
   process->node->Start([this, process, number = host.number](absl::Status status) {
@@ -185,7 +263,7 @@ void Cluster::Start(Host& host) {
 
 // The disk already rejects this process, so destroying it changes nothing on the disk.
 void Cluster::End(Host& host) {
-  host.process->network->Close();
+  host.process->unplug();
   const std::unique_ptr<Process> ending = std::move(host.process);
   ending->terminating.reset();
   ending->hub.reset();
@@ -294,15 +372,28 @@ WatchHub& Cluster::HubOf(Host& host) {
 MemberApi& Cluster::ApiOf(Host& host) {
   Process& process = *host.process;
   if (process.api == nullptr) {
+    const auto measure = [&host]() -> std::optional<DiskSpace> {
+      if (host.disk_bytes == 0 || !host.serving()) return std::nullopt;
+      const uint64_t used = host.machine().SizeOnDisk();
+      return DiskSpace{.used = used, .free = host.disk_bytes - std::min(host.disk_bytes, used)};
+    };
     process.api = std::make_shared<MemberApi>(process.runtime.get(), process.node.get(),
-                                              absl::Nanoseconds(election_timeout()));
+                                              absl::Nanoseconds(election_timeout()), measure);
   }
   return *process.api;
 }
 
 void Cluster::SetQuota(Host& host, int64_t bytes) {
   if (bytes > 0) invariants_.MayRunOutOfSpace(host.id);
-  ApiOf(host).edge().SetQuota(bytes);
+  api::SpaceGuard& space = ApiOf(host).edge().space();
+  space.SetQuota(bytes);
+  space.Measure();
+}
+
+void Cluster::SetDiskSize(Host& host, uint64_t bytes) {
+  if (bytes > 0) invariants_.MayRunOutOfSpace(host.id);
+  host.disk_bytes = bytes;
+  ApiOf(host);
 }
 
 Host* Cluster::HostOf(MemberId id) {
@@ -367,6 +458,10 @@ void Cluster::FailWait(std::string_view what, Time limit) {
                     host.serving() ? fmt::format("applied={} {}", host.machine().applied().index,
                                                  raft::Describe(host.core().status()))
                                    : (host.up() ? "is starting" : "is down"));
+    if (!host.serving()) continue;
+    for (const raft::FollowerStatus& follower : host.core().Followers()) {
+      text += fmt::format(" [{}]", raft::Describe(follower));
+    }
   }
   FailRun(text);
 }

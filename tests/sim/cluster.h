@@ -40,6 +40,7 @@ struct ClusterOptions {
   Time note_interval = 10 * kSecond;  // Between notes of what members have acknowledged.
   uint64_t thorough = 64;  // One in so many checks of a core checks all of its invariants.
   bool real_rocksdb = false;
+  bool real_links = false;  // Members are connected by the code of server/peers.
   // Hosts are pods named kvd-0, kvd-1, …. They discover each other and manage their membership
   // themselves, as the simulated platform tells them. The cluster begins without hosts (pods.h).
   bool pods = false;
@@ -58,7 +59,8 @@ struct Process {
   std::unique_ptr<cluster::StoppingDriver> terminating;
   Host* host = nullptr;
   std::unique_ptr<SimRuntime> runtime;
-  std::unique_ptr<SimNetwork> network;
+  std::unique_ptr<Network> network;
+  std::function<void()> unplug;  // Nothing is sent or received any more.
   std::unique_ptr<Node> node;
   // For watchers. Null until the first one comes.
   std::unique_ptr<Loop> watch_work;
@@ -86,6 +88,7 @@ struct Host {
   bool dies_adopting = false;  // Crash it, once, when its state is ahead of its log.
   bool rotten = false;         // Its disk is damaged or old: it may refuse to start.
   bool retired = false;        // It never starts again.
+  uint64_t disk_bytes = 0;     // Size of its disk, as far as the API knows. 0: no limit.
 
   bool up() const { return process != nullptr; }
   bool serving() const { return process != nullptr && process->serving(); }
@@ -116,6 +119,8 @@ class Cluster {
   MemberApi& ApiOf(Host& host);  // `host` must be serving.
   // Sets the quota of the member on `host`, which must be serving. 0: no quota.
   void SetQuota(Host& host, int64_t bytes);
+  // The same for the size of its disk.
+  void SetDiskSize(Host& host, uint64_t bytes);
   // The leader with the newest term that has committed an entry in its term. Null: there is none.
   Host* Leader();
   Host& AwaitLeader(Time limit = 60 * kSecond);
@@ -166,6 +171,7 @@ class Cluster {
   std::string Timeline() const;
 
  private:
+  void Connect(const Host& host, Process& process);
   NodeConfig ConfigOf(const Host& host, Process* process);
   [[noreturn]] void FailWait(std::string_view what, Time limit);
   void End(Host& host);

@@ -271,6 +271,7 @@ std::vector<int64_t> Model::Expire(const std::vector<std::pair<int64_t, uint64_t
 
 std::vector<int64_t> Model::ApplyOwn(const CommittedCommand& command) {
   if (command.raised) alarms_.insert(*command.raised);
+  if (command.lifted) alarms_.erase(*command.lifted);
   return Expire(command.expired);
 }
 
@@ -570,9 +571,12 @@ Model Replayed(const Operations& history, const std::vector<CommittedCommand>& c
 
 std::optional<std::string> CheckLeases(const Operations& history,
                                        const std::vector<CommittedCommand>& committed,
-                                       const std::vector<Renewal>& renewals) {
+                                       const std::vector<Renewal>& renewals,
+                                       int64_t fastest_clock) {
   // Members report remaining times in whole units.
   constexpr Time kTolerance = kMillisecond;
+  constexpr int64_t kFastestGoodClock = 1005;
+  const Time second = kSecond * kFastestGoodClock / std::max(kFastestGoodClock, fastest_clock);
   struct Life {
     Time begun = 0;
     Time ended = INT64_MAX;
@@ -595,7 +599,7 @@ std::optional<std::string> CheckLeases(const Operations& history,
   }
   for (const auto& [lease, all] : lives) {
     for (const Life& life : all) {
-      if (life.revoked || life.ended >= life.begun + life.ttl * kSecond - kTolerance) continue;
+      if (life.revoked || life.ended >= life.begun + life.ttl * second - kTolerance) continue;
       return fmt::format("lease {} with a TTL of {} s ended {} ms after it was granted", lease,
                          life.ttl, (life.ended - life.begun) / kMillisecond);
     }
@@ -604,9 +608,9 @@ std::optional<std::string> CheckLeases(const Operations& history,
     // The lease may have been granted several times. The renewal belongs to a life that had begun
     // when it returned, and had not ended when it was sent.
     const std::vector<Life>& all = lives[renewal.lease];
-    const bool holds = std::any_of(all.begin(), all.end(), [&renewal](const Life& life) {
+    const bool holds = std::any_of(all.begin(), all.end(), [&renewal, second](const Life& life) {
       if (life.begun > renewal.returned || life.ended < renewal.invoked) return false;
-      return life.revoked || life.ended >= renewal.invoked + renewal.seconds * kSecond - kTolerance;
+      return life.revoked || life.ended >= renewal.invoked + renewal.seconds * second - kTolerance;
     });
     if (holds) continue;
     return fmt::format("lease {} ended too early: it was renewed for {} s between {} and {} ms",

@@ -131,7 +131,8 @@ struct CommittedCommand {
   Time at = 0;  // When it was first known to be committed.
   // Leases that the leader ended with it: the id, and the index of the command that granted it.
   std::vector<std::pair<int64_t, uint64_t>> expired{};
-  std::optional<Alarm> raised{};  // Raised by a member itself.
+  std::optional<Alarm> raised{};  // By a member itself.
+  std::optional<Alarm> lifted{};  // By a member itself.
 };
 
 // A successful renewal of a lease, as its client saw it.
@@ -206,10 +207,12 @@ std::optional<std::string> CheckHistory(const Operations& history,
                                         const std::vector<CommittedCommand>& committed);
 
 // Checks that no lease ended too early in true time, counted from its grant or from any renewal,
-// and that no lease was reported alive after it had ended. Returns the first violation, or nothing.
+// and that no lease was reported alive after it had ended. A member's clock may have run at up to
+// `fastest_clock` thousandths of true time. If that is more than leases are made for, they may end
+// early by the rest. Returns the first violation, or nothing.
 std::optional<std::string> CheckLeases(const Operations& history,
                                        const std::vector<CommittedCommand>& committed,
-                                       const std::vector<Renewal>& renewals);
+                                       const std::vector<Renewal>& renewals, int64_t fastest_clock);
 
 // A second, independent check that uses neither revisions nor the log. For each key on its own it
 // searches for an order of the operations that explains all answers (the algorithm of Wing and

@@ -282,11 +282,17 @@ std::vector<CommittedCommand> InvariantChecker::Log() const {
     if (command.kind() == kvd::internal::ALARM) {
       etcdserverpb::AlarmRequest alarm;
       if (!alarm.ParseFromString(command.body())) FailRun("an alarm command cannot be parsed");
+      const Alarm named{.type = static_cast<Alarm::Type>(alarm.alarm()),
+                        .member = alarm.memberid()};
+      if (alarm.action() == etcdserverpb::AlarmRequest::DEACTIVATE) {
+        committed.lifted = named;
+        continue;
+      }
       if (alarm.alarm() != etcdserverpb::NOSPACE) {
         FailRun("a member raised a CORRUPT alarm although no state is damaged");
       }
-      if (!bounded_.contains(alarm.memberid())) FailRun("a member without a quota raised NOSPACE");
-      committed.raised = {.type = Alarm::Type::kNoSpace, .member = alarm.memberid()};
+      if (!bounded_.contains(alarm.memberid())) FailRun("a member without a limit raised NOSPACE");
+      committed.raised = named;
     }
     kvd::internal::LeaseExpiry expiry;
     if (command.kind() != kvd::internal::LEASE_EXPIRE) continue;

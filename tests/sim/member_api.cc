@@ -5,24 +5,27 @@ namespace {
 
 constexpr absl::Duration kRefreshEvery = absl::Seconds(1);
 
-api::Options OptionsOf(absl::Duration election_timeout) {
+api::Options OptionsOf(absl::Duration election_timeout,
+                       std::function<std::optional<DiskSpace>()> measure_disk) {
   api::Options options;
   options.election_timeout = election_timeout;
+  options.measure_disk = std::move(measure_disk);
   options.learners_max = kLearnersMax;
   return options;
 }
 
 }  // namespace
 
-MemberApi::MemberApi(Runtime* runtime, Node* node, absl::Duration election_timeout)
+MemberApi::MemberApi(Runtime* runtime, Node* node, absl::Duration election_timeout,
+                     std::function<std::optional<DiskSpace>()> measure_disk)
     : readers_(runtime->NewUnorderedLoop("readers", 2)),
-      edge_(OptionsOf(election_timeout),
+      edge_(OptionsOf(election_timeout, std::move(measure_disk)),
             {.runtime = runtime,
              .replica = &node->replica(),
              .machine = &node->machine(),
              .metrics = nullptr,  // The simulation reads no metrics.
              .leases = &node->leases()},
-            {.brief = readers_.get(), .long_ones = readers_.get()}) {
+            {.brief = readers_.get(), .long_ones = nullptr}) {
   Beat();
 }
 
@@ -31,6 +34,7 @@ MemberApi::~MemberApi() { readers_->Stop(); }
 void MemberApi::Beat() {
   readers_->PostAfter(kRefreshEvery, [this] {
     edge_.Refresh();
+    edge_.space().KeepAlarm();
     Beat();
   });
 }

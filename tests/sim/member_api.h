@@ -17,7 +17,8 @@ inline constexpr size_t kLearnersMax = 2;
 class MemberApi {
  public:
   // `runtime` and `node` must outlive it. The node may end first if no more requests are sent.
-  MemberApi(Runtime* runtime, Node* node, absl::Duration election_timeout);
+  MemberApi(Runtime* runtime, Node* node, absl::Duration election_timeout,
+            std::function<std::optional<DiskSpace>()> measure_disk);
   ~MemberApi();
   MemberApi(const MemberApi&) = delete;
   MemberApi& operator=(const MemberApi&) = delete;

@@ -26,25 +26,38 @@ SEEDS = 6000
 # Random runs of kvsim rarely reach these bugs, so DIRECTED_TESTS are tried before kvsim.
 DIRECTED = {
     "acknowledged.unheeded",
+    "kv.new_rules_for_old_commands",
+    "lease.clocks_are_trusted",
+    "mvcc.compaction_leaves_values",
+    "mvcc.milestone_of_the_last_change",
+    "node.old_address_comes_back",
+    "peers.empty_appends_overtake",
     "raft.acknowledge_the_whole_log",
+    "raft.answered_heartbeat_forgotten",
     "raft.commit_of_an_old_term",
     "raft.commit_past_the_append",
+    "raft.lease_during_a_transfer",
+    "raft.lease_since_the_answer",
     "raft.match_goes_back",
     "raft.old_vote_replies_count",
     "raft.own_vote_before_durable",
     "raft.snapshot_forgets_outgoing",
     "raft.transfer_never_ends",
+    "raft.vote_right_after_a_restart",
+    "replica.forwarded_command_unchecked",
+    "replica.old_leader_is_awaited",
     "replica.recover_by_index_alone",
+    "replica.removal_not_verified",
 }
 # The same holds for automatic membership changes and for discovery: kvsim founds its clusters from
 # a list and without faults.
 EXPLORED_APART = ("join.", "upkeep.", "permit.", "founding.", "forming.", "force.",
-                  "lone_voter.")
+                  "lone_voter.", "budget.")
 
 # The fastest first.
 DIRECTED_TESTS = ("recovery_script_test", "raft_rules_test", "cluster_test", "sim_scenario_test",
                   "replica_test", "raft_explore_test", "upkeep_test", "kv_machine_test",
-                  "founding_explore_test")
+                  "founding_explore_test", "api_client_memory_test")
 
 
 def children_seconds():

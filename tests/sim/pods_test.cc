@@ -406,13 +406,14 @@ TEST_CASE("without a marker, pods found no cluster while other pods have a name"
   story.Check();
 }
 
-TEST_CASE("an abandoned pod that keeps running is replaced and does no harm") {
+// It serves its cluster as before while the others reach it. Its successor waits.
+TEST_CASE("an abandoned pod that keeps running does no harm, and is replaced when it ends") {
   PodStory story(3);
   story.Begin();
   for (const uint64_t slot : Numbers{1, 0}) {
     const std::vector<MemberId> before = story.Voters();
     story.pods().GiveUp(slot, 100 * kSecond);
-    story.AwaitAsWanted(90 * kSecond);
+    story.AwaitAsWanted(200 * kSecond);
     CHECK(story.Voters() != before);
   }
   story.Check();

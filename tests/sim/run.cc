@@ -81,6 +81,7 @@ void Run::Heal() {
   for (Host& host : cluster_.hosts()) {
     if (host.disk->full()) host.disk->SetFull(false);
     host.disk->FailNextSync(SyncFault::kNone);
+    host.disk_bytes = 0;
     if (!host.up()) continue;
     if (host.process->api != nullptr) cluster_.SetQuota(host, 0);
     SimRuntime& runtime = *host.process->runtime;
@@ -143,7 +144,7 @@ void Run::CheckProgress() {
   LiftAlarms();
   // The cluster accepts new requests.
   OperationId probe = 0;
-  cluster_.Await(
+  cluster_.AwaitCaughtUp(
       "a write to succeed",
       [&] {
         StartFallen();
@@ -206,8 +207,8 @@ void Run::LiftAlarms() {
       60 * kSecond);
 }
 
-// No client renews its lease any more. Each must end within 5/4 of its TTL by the leader's clock,
-// after an election timeout of extra time if the leader is new.
+// No client renews its lease any more. Each must end one percent after its TTL at the latest, and
+// an election timeout later if the leader is new.
 void Run::CheckLeasesEnd() {
   constexpr Time kLongest = 20 * kSecond;
   cluster_.Await(
@@ -217,7 +218,7 @@ void Run::CheckLeasesEnd() {
         Host* leader = cluster_.Leader();
         return leader != nullptr && leader->machine().lease_count() == 0;
       },
-      kLongest * 5 / 4 + 10 * cluster_.election_timeout() + 10 * kSecond);
+      kLongest + kLongest / 100 + 10 * cluster_.election_timeout() + 10 * kSecond);
 }
 
 void Run::CheckWatchers(const Model& model) {
@@ -295,7 +296,10 @@ Model Run::CheckContents() {
     FailRun(*fault);
   }
   if (const auto fault = CheckHistory(history, committed)) FailRun(*fault);
-  if (const auto fault = CheckLeases(history, committed, history_.renewals())) FailRun(*fault);
+  if (const auto fault =
+          CheckLeases(history, committed, history_.renewals(), scheduler_.fastest_clock())) {
+    FailRun(*fault);
+  }
   Model model = Replayed(history, committed);
   const std::vector<Row> rows = model.Rows();
   Host* leader = cluster_.AwaitLeader().up() ? cluster_.Leader() : nullptr;
@@ -323,10 +327,10 @@ Model Run::CheckContents() {
                       .lease = kv.lease()});
     }
     if (held != rows) FailRun(host->name + " has other keys than the log produces");
-    const auto hashed = host->machine().HashKv(0);
+    const auto hashed = host->machine().Latest().Hash();
     KV_CHECK(hashed.ok(), Describe(hashed.status()));
-    if (!hash) hash = hashed->hash();
-    if (*hash != hashed->hash()) FailRun(host->name + " has a different hash of its history");
+    if (!hash) hash = *hashed;
+    if (*hash != *hashed) FailRun(host->name + " has a different hash of its history");
   }
   return model;
 }

@@ -82,6 +82,7 @@ class Run {
   void Heal();
   void StartFallen();
   void CheckProgress();
+  Time TimeToJoin() const;  // The most that a new member may need.
   void AskUntil(const std::function<const MemberOperation&(Host&)>& ask,
                 const std::function<bool(const raft::Members&)>& are);
   void Remove(MemberId member);

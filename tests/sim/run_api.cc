@@ -8,6 +8,7 @@
 #include "proto/etcd/rpc.pb.h"
 #include "server/kv/maintenance.h"
 #include "server/replica/forward.h"
+#include "server/services/space_guard.h"
 #include "tests/sim/run.h"
 
 namespace kv::sim {
@@ -32,13 +33,25 @@ void Run::AskMembers() {
 void Run::SetQuota() {
   Host* host = DrawServing();
   if (host == nullptr) return;
-  const auto room = static_cast<int64_t>(scheduler_.Below(20'000));
-  if (cluster_.tracing()) cluster_.Note(host, fmt::format("gets a quota: {} more bytes", room));
-  cluster_.SetQuota(*host, static_cast<int64_t>(host->machine().SizeOnDisk()) + room);
+  const uint64_t room = scheduler_.Below(5'000);
+  const uint64_t bytes = host->machine().data_bytes() + room;
+  const bool small_disk = scheduler_.Below(2) == 0;
+  if (cluster_.tracing()) {
+    cluster_.Note(host, fmt::format("gets a {}: room for {} more bytes",
+                                    small_disk ? "small disk" : "quota", room));
+  }
+  if (small_disk) {
+    uint64_t disk = bytes;
+    while (api::SpaceGuard::LimitOf(disk) < static_cast<int64_t>(bytes)) disk += 1000;
+    cluster_.SetDiskSize(*host, disk);
+  } else {
+    cluster_.SetQuota(*host, static_cast<int64_t>(bytes));
+  }
   const Time span = scheduler_.Draw({.least = 500 * kMillisecond, .spread = 4 * kSecond});
   scheduler_.After(span, [this, number = host->number, life = host->process->number] {
     if (!faulty_) return;
     Host& bounded = cluster_.host(number);
+    bounded.disk_bytes = 0;
     if (bounded.up() && bounded.process->number == life) cluster_.SetQuota(bounded, 0);
     const RaisedAlarm raised{.type = etcdserverpb::NOSPACE, .member = bounded.id};
     Host* asked = DrawServing();
@@ -54,7 +67,7 @@ void Run::SetQuota() {
 void Run::AskUntil(const std::function<const MemberOperation&(Host&)>& ask,
                    const std::function<bool(const raft::Members&)>& are) {
   const MemberOperation* asked = nullptr;
-  cluster_.Await(
+  cluster_.AwaitCaughtUp(
       "a membership request to succeed",
       [&] {
         StartFallen();
@@ -66,9 +79,11 @@ void Run::AskUntil(const std::function<const MemberOperation&(Host&)>& ask,
         if (Host* leader = cluster_.Leader()) asked = &ask(*leader);
         return false;
       },
-      // A new member may have to fetch a long log, one entry at a time.
-      240 * kSecond + 40 * cluster_.election_timeout());
+      TimeToJoin());
 }
+
+// A new member may have to fetch a long log, one entry at a time.
+Time Run::TimeToJoin() const { return 240 * kSecond + 40 * cluster_.election_timeout(); }
 
 void Run::Remove(MemberId member) {
   AskUntil(
@@ -106,7 +121,7 @@ void Run::CheckMemberCalls() {
           return lives(id) && RecordOf(now, id)->joins_as_voter;
         });
       },
-      60 * kSecond);
+      TimeToJoin());
   const Time silence = 4 * cluster_.election_timeout();  // The leader notices a silent member.
   scheduler_.RunFor(silence);
   const MemberId leader = cluster_.AwaitLeader().id;
@@ -187,49 +202,58 @@ void Run::CheckMembersWhoNeverStart() {
 // A member must accept no more than its quota allows, and raise NOSPACE. Then all members must
 // refuse writes that need space, until the alarm is cleared.
 void Run::CheckQuota() {
-  Host& leader = cluster_.AwaitLeader();
   if (swarm_.weights[static_cast<size_t>(Fault::kQuota)] == 0) return;
-  if (leader.machine().cluster_version() < kMaintenanceVersion) return;
-  // Wait until the size is stable: it is measured once a second, and promotions still change it.
-  uint64_t bytes = 0;
-  while (std::exchange(bytes, leader.machine().SizeOnDisk()) != leader.machine().SizeOnDisk()) {
-    scheduler_.RunFor(2 * kSecond);
-  }
+  if (cluster_.AwaitLeader().machine().cluster_version() < kMaintenanceVersion) return;
+  // A member that had a limit may still have proposed an alarm.
+  scheduler_.RunFor(6 * kSecond);
+  LiftAlarms();
   Host* bounded = DrawServing();
-  if (bounded == nullptr || !leader.core().members().IsVoter(bounded->id)) return;
-  constexpr int64_t kPutCost = 256;  // Overhead of a put, besides key and value.
-  const auto room = static_cast<int64_t>(1 + scheduler_.Below(3000));
-  cluster_.SetQuota(*bounded, static_cast<int64_t>(bounded->machine().SizeOnDisk()) + room);
-  const Request put{.kind = sim::Kind::kPut, .key = "full", .value = "f"};
-  std::vector<OperationId> asked;
-  for (int64_t cost = 0; cost <= room + 4 * kPutCost; cost += kPutCost) {
-    asked.push_back(history_.Issue(*bounded, put, kDeadline));
-  }
+  if (bounded == nullptr || !cluster_.AwaitLeader().core().members().IsVoter(bounded->id)) return;
+  cluster_.Await(
+      "the member to catch up",
+      [&] {
+        StartFallen();
+        return bounded->serving() &&
+               bounded->machine().applied().index == cluster_.invariants().last_committed();
+      },
+      60 * kSecond);
+  const uint64_t quota = bounded->machine().data_bytes() + 1 + scheduler_.Below(3000);
+  cluster_.SetQuota(*bounded, static_cast<int64_t>(quota));
+  // A fault from before may still end it, and its quota with it. Then there is nothing to check.
+  const auto gone = [bounded, life = bounded->process->number] {
+    return !bounded->serving() || bounded->process->number != life;
+  };
+  const Request put{.kind = sim::Kind::kPut, .key = "full", .value = std::string(300, 'f')};
   const auto answered = [&](OperationId id) { return history_.operation(id).returned.has_value(); };
   const auto await = [&](OperationId id) -> const Operation& {
     cluster_.Await("a response", [&] { return answered(id); }, 30 * kSecond);
     return history_.operation(id);
   };
-  int64_t taken = 0;
-  for (const OperationId id : asked) {
-    if (await(id).outcome != Outcome::kRefused) taken += kPutCost;
+  const RaisedAlarm full{.type = etcdserverpb::NOSPACE, .member = bounded->id};
+  const auto raised = [&] {
+    const Host* now = cluster_.Leader();
+    return now != nullptr && now->machine().maintenance().Raised(full);
+  };
+  // Each put adds more than 300 bytes of history. A small log takes only a few puts at a time.
+  for (int taken = 0, tries = 0; !raised(); ++tries) {
+    if (taken > 60) FailRun(bounded->name + " accepts puts for ever, in spite of its quota");
+    if (tries > 600) FailRun(bounded->name + " refuses puts, but raises no NOSPACE alarm");
+    if (gone()) return LiftAlarms();
+    std::vector<OperationId> asked;
+    for (int i = 0; i < 20; ++i) asked.push_back(history_.Issue(*bounded, put, kDeadline));
+    for (const OperationId id : asked) taken += await(id).outcome == Outcome::kAnswered ? 1 : 0;
+    scheduler_.RunFor(100 * kMillisecond);
   }
-  if (taken > room + kPutCost) {  // The members' own notes may have grown meanwhile.
-    FailRun(fmt::format("{} accepted too much: its quota has room for {} bytes, it took {}",
-                        bounded->name, room, taken));
+  if (gone()) return LiftAlarms();
+  // Leases that end delete keys, which adds to the history.
+  if (bounded->machine().data_bytes() > quota + 1000) {
+    FailRun(fmt::format("{} has {} bytes of data, but its quota is {}", bounded->name,
+                        bounded->machine().data_bytes(), quota));
   }
-  const RaisedAlarm raised{.type = etcdserverpb::NOSPACE, .member = bounded->id};
-  cluster_.Await(
-      "the NOSPACE alarm of a full member",
-      [&] {
-        const Host* now = cluster_.Leader();
-        return now != nullptr && now->machine().maintenance().Raised(raised);
-      },
-      10 * kSecond);
   for (Host& host : cluster_.hosts()) {
     if (&host == bounded || !host.serving()) continue;
-    const Operation& refused = await(history_.Issue(host, put, kDeadline));
-    if (refused.outcome == Outcome::kAnswered && refused.answer.refusal != Refusal::kNoSpace) {
+    const Operation& next = await(history_.Issue(host, put, kDeadline));
+    if (next.outcome == Outcome::kAnswered && next.answer.refusal != Refusal::kNoSpace) {
       FailRun(host.name + " accepted a put in spite of a NOSPACE alarm");
     }
   }
@@ -241,7 +265,7 @@ void Run::CheckQuota() {
       },
       30 * kSecond);
   await(history_.Issue(*bounded, {.kind = sim::Kind::kDelete, .key = "full"}, kDeadline));
-  cluster_.SetQuota(*bounded, 0);
+  if (bounded->serving()) cluster_.SetQuota(*bounded, 0);  // It may have failed since.
   LiftAlarms();
 }
 
@@ -261,16 +285,19 @@ void Run::CheckRottenState() {
   Host& rotten = *holders[scheduler_.Below(holders.size())];
   if (!rotten.disk->RotKey("probe")) FailRun(rotten.name + " lost a key that was acknowledged");
   if (cluster_.tracing()) cluster_.Note(&rotten, "gets a damaged state");
-  const auto alarms = [this]() -> std::vector<RaisedAlarm> {
-    const Host* now = cluster_.Leader();
-    return now == nullptr ? std::vector<RaisedAlarm>() : now->machine().maintenance().alarms;
+  // A member whose disk is nearly full may have an alarm, too.
+  const auto corrupt = [this] {
+    std::vector<RaisedAlarm> alarms;
+    if (const Host* now = cluster_.Leader()) alarms = now->machine().maintenance().alarms;
+    std::erase_if(alarms, [](const RaisedAlarm& a) { return a.type != etcdserverpb::CORRUPT; });
+    return alarms;
   };
   cluster_.Await(
-      "a CORRUPT alarm for a damaged state", [&] { return !alarms().empty(); },
+      "a CORRUPT alarm for a damaged state", [&] { return !corrupt().empty(); },
       options.state_check_interval + 2 * kSecond);
   scheduler_.RunFor(2 * options.state_check_interval);
   const std::vector<RaisedAlarm> only = {{.type = etcdserverpb::CORRUPT, .member = rotten.id}};
-  if (alarms() != only) FailRun("the CORRUPT alarm names the wrong member");
+  if (corrupt() != only) FailRun("the CORRUPT alarm names the wrong member");
 }
 
 }  // namespace kv::sim

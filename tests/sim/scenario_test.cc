@@ -1,6 +1,9 @@
 // Scenarios of a simulated cluster. Each test causes one or two faults and checks what clients see.
+#include <fmt/format.h>
+
 #include <catch2/catch_test_macros.hpp>
 
+#include "server/replica/forward.h"
 #include "tests/sim/story.h"
 
 namespace kv::sim {
@@ -544,6 +547,33 @@ TEST_CASE("a cluster works with a log of four entries") {
   story.CheckHistory();
 }
 
+TEST_CASE("a follower that was away catches up over a narrow link while clients write") {
+  Story story(3, 7, [](ClusterOptions& options) {
+    options.real_links = true;
+    options.wire.bytes_per_second = 200'000;
+    options.raft.max_append_bytes = 10'000;
+  });
+  Host& leader = story.Leader();
+  Host& late = story.Follower();
+  const auto behind = [&] {
+    return story.cluster().invariants().last_committed() - late.machine().applied().index;
+  };
+  int written = 0;
+  const auto write = [&](Time time) {
+    for (; time > 0; time -= 20 * kMillisecond) {
+      story.AskPut(leader, "k" + std::to_string(++written % 50), std::string(1500, 'x'));
+      story.RunFor(20 * kMillisecond);
+    }
+  };
+  late.process->runtime->Pause();
+  write(10 * kSecond);
+  CHECK(behind() > 400);
+  late.process->runtime->Continue();
+  write(15 * kSecond);
+  CHECK(behind() < 20);
+  story.CheckHistory();
+}
+
 // ---- members
 
 TEST_CASE("a learner gets the log but does not count for the quorum") {
@@ -720,6 +750,55 @@ TEST_CASE("an old copy of a disk cannot vote, because all members know what it a
   story.CheckHistory();
 }
 
+TEST_CASE("a member ends as removed only if it was, whatever the others say") {
+  Story story(3);
+  Host& victim = story.Follower();
+  for (Host& confused : story.cluster().hosts()) {
+    if (&confused == &victim) continue;
+    confused.process->network->Send({{.from = confused.id,
+                                      .to = victim.id,
+                                      .term = confused.core().term(),
+                                      .message = raft::Removed{}}});
+    story.RunFor(3 * kSecond);
+  }
+  REQUIRE(victim.serving());
+  CHECK(Story::IsDone(story.Put(victim, "k", "v")));
+  REQUIRE(story.Change(story.Leader(), {story.Remove(victim)}).error == ReplicaError::kNone);
+  story.cluster().Await("the removed member to end", [&] { return !victim.up(); }, 30 * kSecond);
+  CHECK(victim.refusal.find("this member was removed") != std::string::npos);
+  story.CheckHistory();
+}
+
+TEST_CASE("the leader serves on while its record already has its next address") {
+  Story story(3);
+  Host& leader = story.Leader();
+  const std::string next = "http://next:2380";
+  MemberRecord record = *RecordOf(leader.machine().members(), leader.id);
+  record.peer_urls = {next};
+  REQUIRE(
+      story.Change(leader, {{.id = leader.id, .fate = kVoter, .record = Encode(record)}}).error ==
+      ReplicaError::kNone);
+  const Term term = leader.core().term();
+  for (Host& host : story.cluster().hosts()) {
+    story.PutMany(host, 3);
+    if (&host == &leader) continue;
+    story.cluster().Crash(host);
+    story.cluster().Start(host);
+    story.AwaitCaughtUp(host);
+    story.PutMany(host, 3);
+  }
+  CHECK(leader.core().term() == term);
+  // Also after a start with the old settings.
+  story.cluster().Crash(leader);
+  story.cluster().Start(leader);
+  story.AwaitCaughtUp(leader);
+  story.PutMany(leader, 3);
+  story.RunFor(5 * kSecond);
+  CHECK(RecordOf(leader.machine().members(), leader.id)->peer_urls ==
+        std::vector<std::string>{next});
+  story.CheckHistory();
+}
+
 TEST_CASE("an idle cluster writes no notes about acknowledged entries") {
   Story story(3);
   story.PutMany(story.Leader(), 10);
@@ -827,7 +906,31 @@ Request AlarmOf(Alarm::Type type, bool lifts) {
   return request;
 }
 
-TEST_CASE("a lease ends at one revision, and not too early even by the fastest clock") {
+TEST_CASE("a lease that nobody renews ends one percent and half a second late at most") {
+  Story story(3);
+  REQUIRE(Story::IsDone(story.Outcome(AskGrant(story, 7, 60))));
+  story.RunFor(59 * kSecond);
+  CHECK(story.Leader().machine().lease_count() == 1);
+  story.RunFor(kSecond + 1100 * kMillisecond);
+  CHECK(story.Leader().machine().lease_count() == 0);
+  story.CheckHistory();
+}
+
+TEST_CASE("a follower renews a lease at the new leader while the old one hangs") {
+  Story story(3);
+  REQUIRE(Story::IsDone(story.Outcome(AskGrant(story, 7, 4))));
+  Host& old = story.Leader();
+  Host& follower = story.Follower();
+  old.process->runtime->Pause();
+  const auto answer = story.AskRenewal(follower, 7);
+  story.AwaitOtherLeader(old);
+  story.cluster().Await("the renewal", [&] { return answer->has_value(); }, 500 * kMillisecond);
+  CHECK(**answer);
+  old.process->runtime->Continue();
+  story.CheckHistory();
+}
+
+TEST_CASE("a lease ends at one revision, and a clock that is too fast shortens it by no more") {
   for (const int64_t rate : {800, 1250}) {
     Story story(3);
     for (Host& host : story.cluster().hosts()) host.process->runtime->SetClockRate(rate);
@@ -927,6 +1030,61 @@ TEST_CASE("a full member raises NOSPACE once, and all members refuse puts until 
   lift.lifts = true;
   CHECK(story.Outcome(story.Ask(story.Leader(), lift)).answer.count == 1);
   CHECK(story.Put(bounded, "k", "v").answer.refusal == Refusal::kNone);
+  story.CheckHistory();
+}
+
+TEST_CASE(
+    "a small disk fills up, is emptied and fills up again, and the cluster needs no operator") {
+  Story story(3);
+  story.cluster().Await(
+      "alarms", [&] { return story.Leader().machine().cluster_version() >= kMaintenanceVersion; },
+      30 * kSecond);
+  Host& small = story.Follower();
+  story.cluster().SetDiskSize(small, 100'000);
+  const RaisedAlarm full{.type = 1, .member = small.id};
+  const auto raised = [&] { return story.Leader().machine().maintenance().Raised(full); };
+  for (int round = 0; round < 3; ++round) {
+    // Clients talk to the leader, whose disk is large. One key is overwritten in the last round.
+    int puts = 0;
+    while (
+        story.Put(story.Leader(), fmt::format("k{}", round < 2 ? puts : 0), std::string(900, 'x'))
+            .answer.refusal == Refusal::kNone) {
+      REQUIRE(++puts < 100);
+      if (puts % 5 == 0) story.cluster().scheduler().RunFor(2 * kSecond);
+    }
+    REQUIRE(raised());
+    CHECK(small.machine().data_bytes() < 50'000);
+    REQUIRE(Story::IsDone(
+        story.Outcome(story.Ask(story.Leader(), {.kind = Kind::kDelete, .key = "k", .end = "l"}))));
+    CHECK(small.machine().SizeOnDisk() < 100'000);
+    Request compact{.kind = Kind::kCompact};
+    compact.revision = story.Leader().machine().head().revision;
+    REQUIRE(Story::IsDone(story.Outcome(story.Ask(story.Leader(), compact))));
+    story.cluster().Await("the alarm to end", [&] { return !raised(); }, 30 * kSecond);
+  }
+  CHECK(story.Put(small, "k", "v").answer.refusal == Refusal::kNone);
+  story.CheckHistory();
+}
+
+TEST_CASE("the alarm of a removed member ends") {
+  Story story(4);
+  story.cluster().Await(
+      "alarms", [&] { return story.Leader().machine().cluster_version() >= kMaintenanceVersion; },
+      30 * kSecond);
+  Host& removed = story.Follower();
+  Request raise = AlarmOf(Alarm::Type::kNoSpace, false);
+  raise.alarm.member = removed.id;
+  REQUIRE(Story::IsDone(story.Outcome(story.Ask(story.Leader(), raise))));
+  REQUIRE(story
+              .Change(story.Leader(),
+                      {{.id = removed.id, .fate = raft::MemberFate::kRemoved, .record = {}}})
+              .error == ReplicaError::kNone);
+  for (Host& host : story.cluster().hosts()) {
+    if (&host != &removed) story.cluster().ApiOf(host);
+  }
+  story.cluster().Await(
+      "the alarm to end", [&] { return story.Leader().machine().maintenance().alarms.empty(); },
+      30 * kSecond);
   story.CheckHistory();
 }
 

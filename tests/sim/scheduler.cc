@@ -257,6 +257,7 @@ void SimRuntime::SetClockRate(int64_t permille) {
   uptime_then_ = absl::ToInt64Nanoseconds(Uptime());
   rate_since_ = scheduler_->now();
   rate_permille_ = permille;
+  scheduler_->fastest_clock_ = std::max(scheduler_->fastest_clock_, permille);
 }
 
 void SimRuntime::ResumeLoops() {

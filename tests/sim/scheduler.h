@@ -66,6 +66,10 @@ class Scheduler {
   using Observer = std::function<void(SimLoop&)>;
   void SetObserver(Observer observer) { observer_ = std::move(observer); }
 
+  // The fastest clock that any process has had, in thousandths of virtual time.
+  int64_t fastest_clock() const { return fastest_clock_; }
+
+  SimLoop* current() const { return current_; }  // Null between the events of loops.
   uint64_t events() const { return events_; }
   // A hash over all events so far, in their order. Equal digests mean equal runs.
   uint64_t digest() const { return digest_; }
@@ -73,6 +77,7 @@ class Scheduler {
 
  private:
   friend class SimLoop;
+  friend class SimRuntime;
   struct Slot {
     Loop::Task task;
     SimLoop* loop = nullptr;
@@ -109,6 +114,7 @@ class Scheduler {
   Time now_ = 0;
   uint64_t tickets_ = 0;
   uint64_t events_ = 0;
+  int64_t fastest_clock_ = 1000;
   uint64_t digest_ = 0;
   uint32_t loops_ = 0;
   std::vector<Slot> slots_;

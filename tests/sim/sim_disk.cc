@@ -418,9 +418,11 @@ class SimDatabase final : public Database {
     RETURN_IF_ERROR(SyncDirectory(disk_->env(), ParentDirectory(path)));
     return std::make_shared<SimView>(store_, durable);
   }
+  absl::StatusOr<bool> Reclaim() override { return true; }  // There are no files to clean up.
   // Includes rows that are only in memory.
   uint64_t SizeOnDisk() const override { return store_->Bytes(); }
-  uint64_t UnflushedBytes() const override { return 0; }
+  DatabaseMemory Memory() const override { return {}; }
+  absl::Status ReleaseBuffers() override { return absl::OkStatus(); }
 
  private:
   absl::StatusOr<std::optional<std::string>> At(std::string_view key, uint64_t at) const {

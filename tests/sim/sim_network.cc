@@ -122,16 +122,36 @@ SimNetwork* SimNetwork::Connect(MemberId to) {
     if (member == to) return network;
   }
   SimNetwork* const network = Find(to);
-  if (network != nullptr) reached_.emplace_back(to, network);
+  if (network == nullptr) return nullptr;
+  if (Believes(*network)) {
+    uint64_t& epoch = epochs_[network->self_->node_uuid];
+    if (epoch != network->self_->boot_epoch) ++wire_->turns_;
+    epoch = network->self_->boot_epoch;
+    ForgetFound();
+  }
+  reached_.emplace_back(to, network);
   return network;
 }
 
-SimNetwork* SimNetwork::Find(MemberId to) const {
+bool SimNetwork::Believes(const SimNetwork& peer) const {
+  const auto known = peers_.find(peer.self_->member_id);
+  return known != peers_.end() && known->second.IsBelievedAt(peer.url_) &&
+         wire_->At(peer.url_) == &peer;
+}
+
+SimNetwork* SimNetwork::AnswersAt(MemberId to) const {
   const auto peer = peers_.find(to);
-  SimNetwork* network = nullptr;
-  if (peer != peers_.end() && !peer->second.urls.empty()) {
-    network = wire_->At(peer->second.urls.front());
-  } else if (const auto session = sessions_.find(to); session != sessions_.end()) {
+  if (peer == peers_.end()) return nullptr;
+  for (const std::string& url : peer->second.AllUrls()) {
+    SimNetwork* const network = wire_->At(url);
+    if (network != nullptr && network->started_ && network->self_->member_id == to) return network;
+  }
+  return nullptr;
+}
+
+SimNetwork* SimNetwork::Find(MemberId to) const {
+  SimNetwork* network = AnswersAt(to);
+  if (const auto session = sessions_.find(to); network == nullptr && session != sessions_.end()) {
     network = wire_->Alive(session->second);
   }
   if (network == nullptr || !network->started_ || network->self_->member_id != to) return nullptr;
@@ -139,7 +159,8 @@ SimNetwork* SimNetwork::Find(MemberId to) const {
   return Accepts(*network->self_) && network->Accepts(*self_) ? network : nullptr;
 }
 
-// Checked once per connection. A peer whose disk is stale is sent the evidence.
+// Checked once per connection. A peer whose disk is stale gets the evidence when it connects, too:
+// it only believes members that it has called itself.
 bool SimNetwork::TrustsDiskOf(const SimNetwork& peer) const {
   if (!handlers_.acknowledged_by || !peer.handlers_.last_index) return true;
   const auto known = peers_.find(peer.self_->member_id);
@@ -151,13 +172,17 @@ bool SimNetwork::TrustsDiskOf(const SimNetwork& peer) const {
                      .newest_boot_epoch = epoch == epochs_.end() ? 0 : epoch->second},
                     peer.handlers_.last_index(), peer.self_->boot_epoch);
   if (evidence.empty()) return true;
-  scheduler_->After(kMillisecond,
-                    [wire = wire_, told = peer.serial_, evidence = std::move(evidence)]() mutable {
-                      const SimNetwork* network = wire->Alive(told);
-                      if (network != nullptr && network->handlers_.found_stale) {
-                        network->handlers_.found_stale(std::move(evidence));
-                      }
-                    });
+  scheduler_->After(kMillisecond, [wire = wire_, self = self_, by = serial_, told = peer.serial_,
+                                   evidence = std::move(evidence)]() mutable {
+    SimNetwork* const network = wire->Alive(told);
+    const SimNetwork* const knowing = wire->Alive(by);
+    if (network == nullptr || knowing == nullptr) return;
+    network->Meet(*self, by);
+    if (network->Believes(*knowing) && network->handlers_.found_stale &&
+        !wire->IsCut(network->url_, knowing->url_)) {
+      network->handlers_.found_stale(std::move(evidence));
+    }
+  });
   return false;
 }
 
@@ -173,7 +198,11 @@ void SimNetwork::Lost(MemberId peer) {
   });
 }
 
-void SimNetwork::Send(raft::Envelope envelope) {
+void SimNetwork::Send(std::vector<raft::Envelope> envelopes) {
+  for (raft::Envelope& envelope : envelopes) Send(std::move(envelope));
+}
+
+void SimNetwork::Send(raft::Envelope&& envelope) {
   if (!open_) return;
   ++wire_->messages_;
   if (wire_->tap && wire_->tap(envelope)) return;
@@ -209,13 +238,11 @@ void SimNetwork::Deliver(const LocalIdentity& from, uint64_t sender, raft::Envel
 bool SimNetwork::Meet(const LocalIdentity& from, uint64_t sender) {
   if (!Accepts(from)) return false;
   uint64_t& session = sessions_[from.member_id];
-  uint64_t& epoch = epochs_[from.node_uuid];
-  if (session != sender || epoch != from.boot_epoch) ++wire_->turns_;
+  if (session != sender) ++wire_->turns_;
   session = sender;
-  epoch = from.boot_epoch;
   if (uint64_t& met = met_[from.member_id]; met != from.boot_epoch) {
     met = from.boot_epoch;
-    if (handlers_.peer_met) handlers_.peer_met(from.member_id, from.machine_version);
+    if (handlers_.peer_met) handlers_.peer_met(from);
   }
   ForgetFound();
   met_before_.push_back(sender);
@@ -237,8 +264,19 @@ void SimNetwork::SendSnapshot(raft::Envelope offer, Snapshot snapshot, SnapshotD
     SimNetwork* there = wire->Alive(receiver);
     const bool connected =
         there != nullptr && !wire->IsCut(self->url_, there->url_) && there->Accepts(*self->self_);
-    const bool taken = connected && !cut_midway && there->TakeSnapshot(self->env_, offer, snapshot);
-    std::move(done)(taken && !end_unheard);
+    if (!connected || cut_midway) return std::move(done)(false);
+    there->Meet(*self->self_, sender);
+    const MemberId from = offer.from;
+    there->handlers_.verify_snapshot(
+        from, [wire, sender, receiver, end_unheard, offer = std::move(offer),
+               snapshot = std::move(snapshot), done = std::move(done)](bool sent_by_it) mutable {
+          SimNetwork* const origin = wire->Alive(sender);
+          if (origin == nullptr) return;
+          SimNetwork* const taker = wire->Alive(receiver);
+          const bool taken =
+              sent_by_it && taker != nullptr && taker->TakeSnapshot(origin->env_, offer, snapshot);
+          std::move(done)(taken && !end_unheard);
+        });
   });
 }
 

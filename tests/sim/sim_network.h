@@ -25,6 +25,7 @@ class Env;
 namespace kv::sim {
 
 class SimNetwork;
+class SimTransport;
 
 struct WireOptions {
   Delay delay{.least = 200 * kMicrosecond, .spread = kMillisecond};
@@ -34,6 +35,7 @@ struct WireOptions {
   Delay snapshot{.least = 5 * kMillisecond, .spread = 200 * kMillisecond};
   uint64_t snapshot_cut_permille = 0;
   uint64_t lost_answer_permille = 0;  // Responses of calls.
+  Time bytes_per_second = 0;          // Of each connection of a SimTransport. 0: no limit.
 };
 
 // All links of a cluster.
@@ -59,6 +61,7 @@ class Wire {
 
  private:
   friend class SimNetwork;
+  friend class SimTransport;
   struct Link {
     bool cut = false;
     Time clogged_until = 0;
@@ -84,6 +87,7 @@ class Wire {
   WireOptions options_;
   std::map<std::pair<std::string, std::string>, Link, ByEnds> links_;
   std::map<std::string, SimNetwork*> by_url_;
+  std::map<std::string, std::weak_ptr<SimTransport*>> transports_;  // By URL.
   std::vector<SimNetwork*> by_serial_ = {nullptr};  // Null: closed. Serials begin at 1.
   std::vector<std::string> urls_;                   // By serial, also of closed ones.
   uint64_t messages_ = 0;
@@ -98,7 +102,7 @@ class SimNetwork final : public Network {
 
   void Start(const LocalIdentity& self, Handlers handlers) override;
   void SetPeers(std::vector<PeerAddress> peers) override;
-  void Send(raft::Envelope envelope) override;
+  void Send(std::vector<raft::Envelope> envelopes) override;
   void SendSnapshot(raft::Envelope offer, Snapshot snapshot, SnapshotDone done) override;
   void Call(const std::string& address, const std::string& method, std::string request,
             absl::Duration deadline, CallDone done) override;
@@ -110,11 +114,15 @@ class SimNetwork final : public Network {
 
  private:
   friend class Wire;
+  void Send(raft::Envelope&& envelope);
   // The network of member `to`, if it can be reached and both sides accept the handshake; or null.
   SimNetwork* Connect(MemberId to);
   SimNetwork* Find(MemberId to) const;
   bool Accepts(const LocalIdentity& peer) const;
   bool TrustsDiskOf(const SimNetwork& peer) const;
+  // Whether this member has an address of `peer` at which it believes it (PeerAddress).
+  bool Believes(const SimNetwork& peer) const;
+  SimNetwork* AnswersAt(MemberId to) const;
   void Lost(MemberId peer);
   void Carry(const SimNetwork& to, raft::Envelope&& envelope);
   void Deliver(const LocalIdentity& from, uint64_t sender, raft::Envelope&& envelope);

@@ -149,7 +149,8 @@ class Story {
     cluster_.Await("all answers", [&] { return history_.open() == 0; }, 60 * kSecond);
     INFO("seed " << cluster_.options().seed);
     CHECK(sim::CheckHistory(history_.operations(), cluster_.invariants().Log()).value_or("") == "");
-    CHECK(CheckLeases(history_.operations(), cluster_.invariants().Log(), history_.renewals())
+    CHECK(CheckLeases(history_.operations(), cluster_.invariants().Log(), history_.renewals(),
+                      cluster_.scheduler().fastest_clock())
               .value_or("") == "");
     const bool plain = std::none_of(
         history_.operations().begin(), history_.operations().end(),

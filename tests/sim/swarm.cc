@@ -42,7 +42,8 @@ constexpr std::array<std::string_view, kFaults> kFaultNames = {
     "quota",
 };
 
-constexpr uint64_t kEntry = 160;  // Size of a small command in the log, in bytes.
+constexpr Time kNarrowLink = 200'000;  // Bytes per second. The clients can write more.
+constexpr uint64_t kEntry = 160;       // Size of a small command in the log, in bytes.
 
 class Draw {
  public:
@@ -106,7 +107,7 @@ void DrawWorkload(Draw& draw, WorkloadOptions& work) {
   work.clients = 1 + draw.Below(8);
   work.think.spread = draw.OneOf(10, 50, 200) * kMillisecond;
   work.keys = draw.OneOf(uint64_t{2}, uint64_t{6}, uint64_t{20}, uint64_t{60});
-  work.value_bytes = draw.OneOf(uint64_t{4}, uint64_t{20}, uint64_t{200});
+  work.value_bytes = draw.OneOf(uint64_t{4}, uint64_t{20}, uint64_t{200}, uint64_t{1100});
   work.deadline.least = draw.OneOf(100, 1000, 3000) * kMillisecond;
   work.puts = 10 + draw.Below(60);
   work.deletes = draw.Sometimes(20);
@@ -164,6 +165,15 @@ Swarm DrawSwarm(uint64_t seed) {
   ClusterOptions& cluster = swarm.cluster;
   DrawCluster(draw, cluster);
   DrawWire(draw, cluster.wire);
+  // Not drawn, because that would change all other settings of these seeds.
+  cluster.real_links = seed % 4 == 3;
+  cluster.raft.lease_reads = seed / 4 % 2 == 1;
+  if (seed % 16 == 3) {
+    cluster.wire.bytes_per_second = kNarrowLink;
+    // An append must need much less than an election timeout.
+    cluster.raft.max_append_bytes = std::min<uint64_t>(cluster.raft.max_append_bytes, 10'000);
+    cluster.tick = absl::Milliseconds(100);
+  }
   DrawWorkload(draw, swarm.workload);
   swarm.faults_for = draw.OneOf(8, 15, 25) * kSecond;
   swarm.between_faults.spread = draw.OneOf(200, 1000, 4000) * kMillisecond;

@@ -1,4 +1,4 @@
-kv_module(fault_disk SRCS fault_disk.cc DEPS RocksDB::rocksdb fmt::fmt)
+kv_module(fault_disk SRCS fault_disk.cc DEPS kv_prepared_logs RocksDB::rocksdb fmt::fmt)
 
 add_library(kv_crash STATIC crash.cc)
 target_link_libraries(kv_crash PRIVATE kv_test_flags PUBLIC kv_fault_disk Catch2::Catch2)

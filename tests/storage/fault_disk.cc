@@ -10,11 +10,13 @@
 #include <utility>
 
 #include "storage/check.h"
+#include "storage/prepared_logs.h"
 
 namespace kv::test {
 namespace {
 
 constexpr uint64_t kSectorBytes = 512;
+constexpr uint64_t kPreparedBytes = 3000;  // Less than in production, as the workloads are smaller.
 
 using Kind = DiskOperation::Kind;
 using rocksdb::IODebugContext;
@@ -683,6 +685,11 @@ class WritableFile : public rocksdb::FSWritableFile {
   }
   bool IsSyncThreadSafe() const override { return true; }
   uint64_t GetFileSize(const IOOptions&, IODebugContext*) override { return system_->Size(inode_); }
+  using FSWritableFile::PositionedAppend;
+  IOStatus PositionedAppend(const Slice& data, uint64_t offset, const IOOptions&,
+                            IODebugContext*) override {
+    return system_->WriteAt(inode_, path_, offset, data);
+  }
 
  private:
   System* const system_;
@@ -871,7 +878,8 @@ IOStatus FaultDisk::System::NewLogger(const std::string&, const IOOptions&,
 
 FaultDisk::FaultDisk(DiskImage image, Trace trace)
     : system_(std::make_shared<System>(std::move(image), trace)),
-      env_(std::make_unique<SleeplessEnv>(rocksdb::NewCompositeEnv(system_))) {
+      env_(std::make_unique<SleeplessEnv>(
+          rocksdb::NewCompositeEnv(std::make_shared<PreparedLogs>(system_, kPreparedBytes)))) {
   system_->next_inode_ = system_->image_.NextInode();
 }
 FaultDisk::~FaultDisk() = default;

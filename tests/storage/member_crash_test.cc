@@ -46,9 +46,15 @@ std::string Command(kvd::internal::Kind kind, const google::protobuf::MessageLit
 EntryPtr SomeEntry(Index index, Term term, Dice& dice) {
   const auto key = [&dice] { return fmt::format("key{:02}", dice.Below(30)); };
   const auto value = [&dice] {
-    return std::string(dice.Below(800), static_cast<char>('a' + dice.Below(26)));
+    return std::string(dice.Below(2 * kApartBytesMin), static_cast<char>('a' + dice.Below(26)));
   };
   std::string data;
+  if (index == kLast / 4) {  // From then on, large values are stored apart.
+    kvd::internal::ClusterVersion version;
+    version.set_version(kMachineVersion);
+    return MakeEntry(index, term, EntryKind::kCommand,
+                     Command(kvd::internal::CLUSTER_VERSION, version));
+  }
   const uint64_t draw = dice.Below(10);
   if (draw == 0) return MakeEntry(index, term, EntryKind::kEmpty, "");
   if (draw < 7) {
@@ -124,9 +130,9 @@ class OpenMachine {
 };
 
 std::string Describe(KvMachine& machine) {
-  const auto hash = machine.HashKv(0);
+  const auto hash = machine.Latest().Hash();
   return fmt::format("applied {}@{} revision {} hash {:08x}", machine.applied().index,
-                     machine.applied().term, machine.head().revision, hash.ok() ? hash->hash() : 0);
+                     machine.applied().term, machine.head().revision, hash.value_or(0));
 }
 
 // What the cluster committed, and the state after each entry.

@@ -171,13 +171,13 @@ TEST_CASE("GetPersisted returns the value that remains after a power loss") {
   CHECK(Value(database->GetPersisted("applied")) == "1");
   Put(*database, "applied", "2");
   CHECK(Value(database->GetPersisted("applied")) == "1");
-  CHECK(database->UnflushedBytes() > 0);
+  CHECK(database->Memory().write_buffers > 0);
 
   FaultDisk after(disk.image().AfterPowerLoss(PowerLoss::kDropAll, 1));
   CHECK(Value(Open(after, false)->Get("applied")) == "1");
 
   REQUIRE(database->Flush().ok());
-  CHECK(database->UnflushedBytes() == 0);
+  CHECK(database->Memory().write_buffers == 0);
   CHECK(Value(database->GetPersisted("applied")) == "2");
   database.reset();
   database = Open(disk, false);
@@ -250,12 +250,12 @@ TEST_CASE("a checkpoint contains the flushed data, and its view shows it") {
 TEST_CASE("the sizes tell flushed from unflushed") {
   FaultDisk disk;
   const auto database = Open(disk, false);
-  CHECK(database->UnflushedBytes() == 0);
+  CHECK(database->Memory().write_buffers == 0);
   CHECK(database->SizeOnDisk() == 0);
   Put(*database, "a", std::string(100'000, 'x'));
-  CHECK(database->UnflushedBytes() >= 100'000);
+  CHECK(database->Memory().write_buffers >= 100'000);
   REQUIRE(database->Flush().ok());
-  CHECK(database->UnflushedBytes() == 0);
+  CHECK(database->Memory().write_buffers == 0);
   CHECK(database->SizeOnDisk() > 0);
 }
 

@@ -16,7 +16,7 @@ ARROWS = {
     "server/raft": ["storage/entry.h", "storage/check.h", "storage/mark.h"],
     "server/replica": ["server/raft", "storage", "proto/internal"],
     "server/kv": [
-        *(f"server/replica/{part}.h" for part in ("caller", "loop_handle", "machine", "result", "runtime")),
+        *(f"server/replica/{part}.h" for part in ("caller", "loop_handle", "machine", "result", "runtime", "turn")),
         "server/raft/members.h",
         "storage",
         "proto",
@@ -30,7 +30,8 @@ ARROWS = {
     ],
     "server/cluster": ["server/raft", "server/replica", "storage", "proto/internal"],
     "server/kube": ["server/cluster/outside.h", "server/replica/runtime.h", "storage"],
-    "server/http": ["server/replica/runtime.h", "storage"],
+    "server/http": ["server/replica/runtime.h", "server/replica/turn.h", "storage"],
+    "server/peers": ["server/http", "server/raft", "server/replica", "storage", "proto/internal"],
     "server/rpc": ["server/http", "server/replica/runtime.h", "storage/status.h", "proto"],
     "server/admin": [
         "server/http",

@@ -66,6 +66,30 @@ TEST_CASE("the index finds exactly the watchers of a key") {
   }
 }
 
+// Priorities that a client can calculate would let it choose an order of ranges that turns the tree
+// into a list. These are the ones of older releases, which ran out of stack here.
+TEST_CASE("the tree of ranges stays flat for the worst order of an older release") {
+  constexpr uint64_t kRanges = 100'000;
+  const auto priority = [](uint64_t value) {
+    value *= 0x9e3779b97f4a7c15;
+    value = (value ^ (value >> 30)) * 0xbf58476d1ce4e5b9;
+    value = (value ^ (value >> 27)) * 0x94d049bb133111eb;
+    return value ^ (value >> 31);
+  };
+  WatcherIndex index(KeyedHash(1, 2));
+  std::vector<std::unique_ptr<Watcher>> watchers;
+  for (uint64_t i = 1; i <= kRanges; ++i) {
+    Watcher& watcher = *watchers.emplace_back(std::make_unique<Watcher>());
+    watcher.range.first = fmt::format("{:016x}", priority(i));
+    watcher.range.end = watcher.range.first + "1";
+    index.Add(watcher);
+  }
+  CHECK(Found(index, watchers[7]->range.first + "0") ==
+        std::set<const Watcher*>{watchers[7].get()});
+  for (const auto& watcher : watchers) index.Remove(*watcher);
+  CHECK(Found(index, watchers[7]->range.first + "0").empty());
+}
+
 TEST_CASE("a key's watchers are found after any of them is removed") {
   WatcherIndex index;
   std::vector<std::unique_ptr<Watcher>> watchers;

@@ -50,7 +50,7 @@ runtime-config-file: ""
 {{- define "kvd.freeSettings" -}}
 [max-request-bytes, max-txn-ops, compact-hash-check-time, max-learners, max-concurrent-streams,
  grpc-keepalive-min-time, grpc-keepalive-interval, grpc-keepalive-timeout,
- watch-progress-notify-interval, memory-bytes, log-outputs]
+ watch-progress-notify-interval, memory-bytes, lease-reads, log-outputs]
 {{- end -}}
 
 {{/* Numbers in a values file are floats. Printed directly, a large one would become 1e+07. */}}

@@ -98,8 +98,6 @@ annotations:
 {{- define "kvd.quota" -}}
 {{- if ne (toString .Values.storage.quotaBackendBytes) "" -}}
 {{- include "kvd.bytes" .Values.storage.quotaBackendBytes -}}
-{{- else if .Values.persistence.enabled -}}
-{{- div (mul (include "kvd.bytes" .Values.persistence.size | int64) 2) 5 -}}
 {{- else -}}
 0
 {{- end -}}

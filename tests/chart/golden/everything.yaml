@@ -205,7 +205,7 @@ metadata:
     note: x
 data:
   kvd.yaml: |
-    quota-backend-bytes: 42949672960
+    quota-backend-bytes: 0
     log-level: info
 
 ---

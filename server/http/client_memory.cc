@@ -1,0 +1,85 @@
+#include "server/http/client_memory.h"
+
+#include <algorithm>
+#include <unordered_map>
+#include <utility>
+#include <vector>
+
+#include "storage/mark.h"
+
+namespace kv::api {
+namespace {
+
+// How much more the bytes of a client count that does not read.
+constexpr int64_t kUnreadFactor = 8;
+
+}  // namespace
+
+void MemoryBudget::Add(int64_t bytes) {
+  const int64_t held = held_bytes_.fetch_add(bytes, std::memory_order_relaxed) + bytes;
+  if (bytes > 0 && held > bytes_max_) Relieve();
+}
+
+void MemoryBudget::Enter(ConnectionMemory* connection) {
+  const MutexLock lock(mutex_);
+  connections_.insert(connection);
+}
+
+void MemoryBudget::Leave(ConnectionMemory* connection) {
+  const MutexLock lock(mutex_);
+  connections_.erase(connection);
+}
+
+void MemoryBudget::Relieve() {
+  // Notified and released without the lock, because the destructor of a connection takes it.
+  std::vector<std::shared_ptr<ConnectionMemory>> losers;
+  {
+    const MutexLock lock(mutex_);
+    std::unordered_map<uint64_t, int64_t> clients;  // Their weights.
+    int64_t excess = -bytes_max_;
+    for (const ConnectionMemory* each : connections_) {
+      excess += each->bytes();
+      clients[each->client_] += each->Weight();
+    }
+    // A client with many small connections must lose before one with a single larger one.
+    if (MUTANT("budget.clients_not_counted")) clients.clear();
+    const auto weight = [&clients](const ConnectionMemory* each) {
+      return std::pair(clients[each->client_], each->Weight());
+    };
+    while (excess > 0 && !connections_.empty()) {
+      ConnectionMemory* const heaviest = *std::ranges::max_element(connections_, {}, weight);
+      connections_.erase(heaviest);
+      excess -= heaviest->bytes();
+      clients[heaviest->client_] -= heaviest->Weight();
+      if (auto loser = heaviest->weak_from_this().lock()) losers.push_back(std::move(loser));
+    }
+  }
+  for (auto& loser : losers) {
+    const ConnectionMemory& connection = *loser;
+    connection.shed_(std::move(loser));
+  }
+}
+
+ConnectionMemory::ConnectionMemory(std::shared_ptr<MemoryBudget> budget, uint64_t client, Shed shed)
+    : budget_(std::move(budget)), client_(client), shed_(std::move(shed)) {
+  budget_->Enter(this);
+}
+
+int64_t ConnectionMemory::Weight() const {
+  return reads_.load(std::memory_order_relaxed) ? bytes() : kUnreadFactor * bytes();
+}
+
+void ConnectionMemory::Add(int64_t bytes) {
+  service_bytes_.fetch_add(bytes, std::memory_order_relaxed);
+  budget_->Add(bytes);
+}
+
+void HeldMemory::Resize(size_t bytes) {
+  if (call_ == nullptr || bytes == bytes_) return;
+  const int64_t more = static_cast<int64_t>(bytes) - static_cast<int64_t>(bytes_);
+  bytes_ = bytes;
+  call_->service_bytes.fetch_add(more, std::memory_order_relaxed);
+  call_->connection->Add(more);
+}
+
+}  // namespace kv::api

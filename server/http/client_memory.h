@@ -1,0 +1,134 @@
+// Counts the memory that clients make this member hold, and decides which client loses when that is
+// too much.
+//
+//   MemoryBudget      all connections of a server together
+//   ConnectionMemory  one connection
+//   CallMemory        one call
+//   HeldMemory        what a service holds for a call
+//
+// The transport counts requests until their service has responded, responses until the client has
+// taken them, idle streams, and the socket's buffers in the kernel. A service counts what else it
+// holds with HeldMemory.
+//
+// No request is refused because other clients hold much. When the budget is used up, the client
+// address that holds the most loses its heaviest call or connection. A client that does not read
+// its responses counts several times. So clients that hold little are never affected.
+#pragma once
+
+#include <atomic>
+#include <cstddef>
+#include <cstdint>
+#include <functional>
+#include <memory>
+#include <unordered_set>
+
+#include "absl/base/thread_annotations.h"
+#include "storage/mutex.h"
+
+namespace kv::api {
+
+class ConnectionMemory;
+
+// Thread-safe.
+class MemoryBudget {
+ public:
+  explicit MemoryBudget(size_t bytes_max) : bytes_max_(static_cast<int64_t>(bytes_max)) {}
+
+  // Connections hold so many bytes more, or fewer if it is negative. If that is too much, lets the
+  // heaviest connections shed memory.
+  void Add(int64_t bytes);
+  int64_t held_bytes() const { return held_bytes_.load(std::memory_order_relaxed); }
+  // More than half of the budget is in use. Services that can wait should queue less.
+  bool crowded() const { return held_bytes_.load(std::memory_order_relaxed) > bytes_max_ / 2; }
+
+ private:
+  friend class ConnectionMemory;
+
+  void Enter(ConnectionMemory* connection);
+  void Leave(ConnectionMemory* connection);
+  void Relieve();
+
+  const int64_t bytes_max_;
+  std::atomic<int64_t> held_bytes_ = 0;
+  Mutex mutex_;
+  // Those that can be told to shed memory. The others are about to hold less.
+  std::unordered_set<ConnectionMemory*> connections_ ABSL_GUARDED_BY(mutex_);
+};
+
+class ConnectionMemory : public std::enable_shared_from_this<ConnectionMemory> {
+ public:
+  // Called from any thread, without a lock, when the connection must free the heaviest part of what
+  // it holds. It then calls OnShed or Close.
+  using Shed = std::function<void(std::shared_ptr<ConnectionMemory>)>;
+
+  // `client` identifies the client's address.
+  ConnectionMemory(std::shared_ptr<MemoryBudget> budget, uint64_t client, Shed shed);
+  ~ConnectionMemory() { budget_->Leave(this); }
+  ConnectionMemory(const ConnectionMemory&) = delete;
+  ConnectionMemory& operator=(const ConnectionMemory&) = delete;
+
+  // Only for the thread of the connection's loop, which also tells the budget. Costs no more than
+  // plain integers.
+  void AddOnLoop(int64_t bytes) {
+    loop_bytes_.store(loop_bytes_.load(std::memory_order_relaxed) + bytes,
+                      std::memory_order_relaxed);
+  }
+  // Whether the client reads its responses.
+  void SetReads(bool reads) { reads_.store(reads, std::memory_order_relaxed); }
+  void OnShed() { budget_->Enter(this); }
+  // The connection is closed. What it still holds goes when its services have ended.
+  void Close() {
+    open_ = false;
+    budget_->Leave(this);
+  }
+  bool open() const { return open_; }
+
+  // Thread-safe.
+  void Add(int64_t bytes);
+  int64_t bytes() const {
+    return loop_bytes_.load(std::memory_order_relaxed) +
+           service_bytes_.load(std::memory_order_relaxed);
+  }
+  bool crowded() const { return budget_->crowded(); }
+
+ private:
+  friend class MemoryBudget;
+
+  int64_t Weight() const;
+
+  const std::shared_ptr<MemoryBudget> budget_;
+  const uint64_t client_;
+  const Shed shed_;
+  bool open_ = true;  // Only for the loop.
+  std::atomic<int64_t> loop_bytes_ = 0;
+  std::atomic<int64_t> service_bytes_ = 0;
+  std::atomic<bool> reads_ = true;
+};
+
+// A part of the call (http/call.h), which it keeps alive.
+struct CallMemory {
+  std::shared_ptr<ConnectionMemory> connection;
+  std::atomic<int64_t> service_bytes = 0;
+};
+
+// Memory that a service holds for a call, besides the request and the messages that it has sent.
+// Counts until it is destroyed, on any thread, one at a time.
+class HeldMemory {
+ public:
+  explicit HeldMemory(const std::weak_ptr<CallMemory>& call, size_t bytes = 0)
+      : call_(call.lock()) {
+    Resize(bytes);
+  }
+  ~HeldMemory() { Resize(0); }
+  HeldMemory(const HeldMemory&) = delete;
+  HeldMemory& operator=(const HeldMemory&) = delete;
+
+  void Resize(size_t bytes);
+  bool crowded() const { return call_ != nullptr && call_->connection->crowded(); }
+
+ private:
+  const std::shared_ptr<CallMemory> call_;  // Null for calls that did not come from the network.
+  size_t bytes_ = 0;
+};
+
+}  // namespace kv::api

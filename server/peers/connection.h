@@ -1,0 +1,126 @@
+// A call between two processes: a pipe, the gRPC stream on it, and a handler for what arrives.
+//
+// One loop reads the connection and runs the handler. Any thread may send: the bytes go to the
+// socket on that thread, so that a message needs no thread switch at its sender.
+#pragma once
+
+#include <cstddef>
+#include <cstdint>
+#include <functional>
+#include <memory>
+#include <optional>
+#include <string>
+#include <string_view>
+
+#include "absl/status/status.h"
+#include "absl/time/time.h"
+#include "server/http/client_memory.h"
+#include "server/peers/grpc_stream.h"
+#include "server/peers/transport.h"
+#include "server/replica/loop_handle.h"
+#include "server/replica/runtime.h"
+#include "storage/mutex.h"
+
+namespace kv {
+
+class Connection final : public std::enable_shared_from_this<Connection> {
+ public:
+  // Runs on the connection's loop. It may call the connection.
+  class Handler {
+   public:
+    virtual ~Handler() = default;
+    virtual void OnAccepted() {}  // At the caller: the callee has accepted the call.
+    virtual void OnMessage(std::string message) = 0;
+    virtual void OnRoom() {}  // has_room() has become true.
+    // The last call. OK: the other end has closed its side of the call; at the caller, the call has
+    // succeeded. Otherwise the connection is lost, or the callee has refused.
+    virtual void OnEnd(const absl::Status& why) = 0;
+  };
+  // At the callee: returns the handler for a method; null if there is no such method.
+  using Answerer =
+      std::function<std::unique_ptr<Handler>(Connection& connection, const std::string& method)>;
+
+  struct Limits {
+    size_t message_bytes = 0;
+    // has_room() while fewer bytes wait for the socket. Send bulk only then, so that urgent
+    // messages can overtake it.
+    size_t ahead_bytes = size_t{128} << 10;
+  };
+
+  // The caller's end.
+  Connection(Runtime* runtime, std::unique_ptr<Pipe> pipe, std::string_view method,
+             const Limits& limits, std::unique_ptr<Handler> handler);
+  // The callee's end. Its memory counts in `budget`, which may cut it.
+  Connection(Runtime* runtime, std::unique_ptr<Pipe> pipe, const Limits& limits, Answerer answerer,
+             std::shared_ptr<api::MemoryBudget> budget);
+  ~Connection();
+  Connection(const Connection&) = delete;
+  Connection& operator=(const Connection&) = delete;
+
+  // Begins to read on `loop`, which keeps the connection alive until its end. The handler may call
+  // it again to continue on another loop. Returns false and does nothing if the loop has ended.
+  bool ReadOn(std::shared_ptr<LoopHandle> loop);
+
+  // Thread-safe.
+  void Send(std::string message);          // Dropped if the connection is lost.
+  void Close(const absl::Status& status);  // Nothing follows. At the callee: the call's result.
+  void Cut();                              // Ends the connection at once. OnEnd follows.
+  bool has_room() const;
+  size_t unsent_bytes() const;
+  // Until Resume, the handler gets no messages, and the other end is held back.
+  void Pause();
+  void Resume();
+  // Checks whether the other end still answers. Call it about once a second.
+  void Tick();
+
+  bool calls() const { return answerer_ == nullptr; }  // This is the caller's end.
+  const Pipe::Origin& origin() const { return origin_; }
+
+ private:
+  // What the handler must be told next.
+  struct Event {
+    enum class Kind : uint8_t { kMethod, kAccepted, kMessage, kRoom, kEnd };
+    Kind kind = Kind::kEnd;
+    std::string message{};
+    absl::Status why{};
+  };
+
+  void OnReady(uint64_t reader);
+  void Continue(uint64_t reader);  // Calls OnReady again, after the other tasks of the loop.
+  bool Receive(uint64_t reader);
+  std::optional<Event> Next(uint64_t reader);
+  void Handle(Event event);
+  void Recount(uint64_t reader);
+  size_t Unsent() const ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
+  void Flush() ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
+  void Lose(absl::Status why) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
+
+  Runtime* const runtime_;
+  const Answerer answerer_;  // Null at the caller.
+  const size_t ahead_bytes_;
+  const absl::Duration begun_;
+
+  mutable Mutex mutex_;
+  const std::unique_ptr<Pipe> pipe_ ABSL_PT_GUARDED_BY(mutex_);
+  const Pipe::Origin origin_;
+  GrpcStream stream_ ABSL_GUARDED_BY(mutex_);
+  std::string output_ ABSL_GUARDED_BY(mutex_);
+  size_t written_ ABSL_GUARDED_BY(mutex_) = 0;  // Of `output_`, to the pipe.
+  std::optional<absl::Status> lost_ ABSL_GUARDED_BY(mutex_);
+  bool wants_room_ ABSL_GUARDED_BY(mutex_) = false;  // OnRoom is due as soon as there is room.
+  bool paused_ ABSL_GUARDED_BY(mutex_) = false;
+  std::shared_ptr<LoopHandle> loop_ ABSL_GUARDED_BY(mutex_);
+  uint64_t reader_ ABSL_GUARDED_BY(mutex_) = 0;  // Counts the changes of `loop_`.
+  absl::Duration last_input_ ABSL_GUARDED_BY(mutex_);
+  bool pinged_ ABSL_GUARDED_BY(mutex_) = false;  // Since the last input.
+
+  // Only for the loop that reads.
+  std::unique_ptr<Handler> handler_;
+  std::shared_ptr<api::MemoryBudget> budget_;      // Null at the caller.
+  std::shared_ptr<api::ConnectionMemory> memory_;  // From the first ReadOn on.
+  int64_t counted_bytes_ = 0;                      // In `memory_`.
+  bool accepted_ = false;  // The handler knows, or, at the callee, there is one.
+  bool ended_ = false;     // The handler knows.
+};
+
+}  // namespace kv

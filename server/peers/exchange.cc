@@ -1,0 +1,369 @@
+#include "server/peers/exchange.h"
+
+#include <spdlog/spdlog.h>
+
+#include <utility>
+
+#include "server/replica/peer_codec.h"
+#include "storage/mark.h"
+#include "storage/status.h"
+
+namespace kv {
+namespace {
+
+namespace pb = kvd::internal;
+
+constexpr absl::Duration kRedial = absl::Milliseconds(100);
+constexpr absl::Duration kRedialRefused = absl::Milliseconds(300);
+constexpr absl::Duration kHandshakeTimeout = absl::Seconds(2);
+// Members that start together are not missed at once.
+constexpr absl::Duration kMissedAfter = absl::Seconds(5);
+
+// Moves envelopes from the front of `queue` to `batch`, until `bytes` has reached `enough`.
+void MoveSome(std::deque<raft::Envelope>& queue, size_t enough, pb::EnvelopeBatch& batch,
+              size_t& bytes) {
+  while (!queue.empty() && bytes < enough) {
+    bytes += EnvelopeBytes(queue.front());
+    EncodeEnvelope(queue.front(), batch.add_envelopes());
+    queue.pop_front();
+  }
+}
+
+}  // namespace
+
+class PeerLink::Stream final : public Connection::Handler {
+ public:
+  Stream(std::weak_ptr<PeerLink> link, uint64_t attempt)
+      : link_(std::move(link)), attempt_(attempt) {}
+
+  void OnMessage(std::string bytes) override {
+    const std::shared_ptr<PeerLink> link = link_.lock();
+    if (link == nullptr || !incoming_.ParseFromString(bytes)) return;
+    if (incoming_.has_handshake()) link->OnHandshake(attempt_, incoming_.handshake());
+    if (incoming_.has_batch() && link->connected()) {
+      link->port_->Deliver(link->id_, incoming_.batch());
+    }
+  }
+  void OnRoom() override {
+    if (const auto link = link_.lock()) link->Pump();
+  }
+  void OnEnd(const absl::Status& why) override {
+    if (const auto link = link_.lock()) link->OnEnd(attempt_, why);
+  }
+
+ private:
+  const std::weak_ptr<PeerLink> link_;
+  const uint64_t attempt_;
+  pb::FromPeer incoming_;
+};
+
+PeerLink::PeerLink(std::shared_ptr<PeerPort> port, PeerAddress peer)
+    : port_(std::move(port)),
+      id_(peer.id),
+      node_uuid_(peer.node_uuid),
+      peer_(std::move(peer)),
+      missed_since_(port_->runtime()->Uptime()) {}
+
+void PeerLink::Open() {
+  uint64_t attempt = 0;
+  std::string target;
+  {
+    MutexLock lock(mutex_);
+    if (closed_ || attempt_ != 0 || Url().empty() || port_->stopping()) return;
+    attempt = attempt_ = ++attempts_;
+    asked_ = peer_;
+    url_ = Url();
+    absl::StatusOr<std::string> found = HostAndPort(url_);
+    if (!found.ok()) {
+      Report(std::string(Message(found.status())));
+      return TryAnother(kRedialRefused);
+    }
+    target = *std::move(found);
+  }
+  port_->Begin(target, kExchangeMethod, std::make_unique<Stream>(weak_from_this(), attempt),
+               [self = weak_from_this(), attempt](auto connection) {
+                 if (const auto link = self.lock()) link->OnDialed(attempt, std::move(connection));
+               });
+}
+
+void PeerLink::OnDialed(uint64_t attempt, absl::StatusOr<std::shared_ptr<Connection>> connection) {
+  PeerAddress asked;
+  {
+    MutexLock lock(mutex_);
+    if (attempt_ != attempt) return;
+    if (!connection.ok()) return GiveUp(connection.status());
+    connection_ = *connection;
+    asked = asked_;
+  }
+  pb::ToPeer handshake;
+  port_->FillHandshake(&asked, handshake.mutable_handshake());
+  (*connection)->Send(handshake.SerializeAsString());
+  port_->ReadForReplica(**connection);
+  port_->loop().PostAfter(kHandshakeTimeout, [self = weak_from_this(), attempt] {
+    const std::shared_ptr<PeerLink> link = self.lock();
+    if (link == nullptr) return;
+    MutexLock lock(link->mutex_);
+    if (link->attempt_ == attempt && !link->accepted_) {
+      link->GiveUp(absl::UnavailableError("no answer to the handshake"));
+    }
+  });
+}
+
+void PeerLink::OnHandshake(uint64_t attempt, const pb::HandshakeAnswer& answer) {
+  PeerAddress asked;
+  std::string url;
+  {
+    MutexLock lock(mutex_);
+    if (attempt_ != attempt || accepted_) return;
+    asked = asked_;
+    url = url_;
+  }
+  const std::string refusal = port_->CheckAnswer(asked, url, answer);
+  if (refusal.empty()) {
+    bool replaced = false;
+    {
+      MutexLock lock(mutex_);
+      replaced = attempt_ != attempt;
+      if (!replaced) {
+        accepted_ = true;
+        reported_.clear();
+      }
+    }
+    if (replaced) return port_->LinkLost(id_);
+    spdlog::info("connected to member {:x} ({})", id_, answer.self().name());
+    return port_->PeerMet(answer.self());
+  }
+  MutexLock lock(mutex_);
+  if (attempt_ != attempt) return;
+  Report(refusal);
+  TryAnother(kRedialRefused);
+}
+
+void PeerLink::OnEnd(uint64_t attempt, const absl::Status& why) {
+  {
+    MutexLock lock(mutex_);
+    if (attempt_ != attempt) return;
+    if (!accepted_) return GiveUp(why);
+    Disconnect();
+    missed_since_ = port_->runtime()->Uptime();
+  }
+  spdlog::warn("lost the connection to member {:x}: {}", id_, Message(why));
+  port_->LinkLost(id_);
+  port_->PeerLost(id_);
+  DialLater(kRedial);
+}
+
+void PeerLink::GiveUp(const absl::Status& why) {
+  const bool missed = port_->runtime()->Uptime() - missed_since_ >= kMissedAfter;
+  if (missed) Report(std::string(Message(why)));
+  TryAnother(kRedial);
+}
+
+void PeerLink::TryAnother(absl::Duration delay) {
+  Disconnect();
+  ++next_url_;
+  DialLater(delay);
+}
+
+void PeerLink::DialLater(absl::Duration delay) {
+  port_->loop().PostAfter(delay, [self = weak_from_this()] {
+    if (const auto link = self.lock()) link->Open();
+  });
+}
+
+void PeerLink::Report(const std::string& why) {
+  if (reported_ == why) return;
+  reported_ = why;
+  port_->Warn(fmt::format("cannot connect to member {:x} at {}: {}", id_, url_, why));
+}
+
+void PeerLink::Move(const PeerAddress& peer) {
+  {
+    MutexLock lock(mutex_);
+    if (peer == peer_) return;
+    peer_ = peer;
+    next_url_ = 0;
+    if (accepted_) return;
+    Disconnect();
+  }
+  Open();
+}
+
+void PeerLink::Close() {
+  bool lost = false;
+  {
+    MutexLock lock(mutex_);
+    closed_ = true;
+    lost = accepted_;
+    Disconnect();
+  }
+  if (lost) port_->LinkLost(id_);
+}
+
+PeerAddress PeerLink::peer() const {
+  MutexLock lock(mutex_);
+  return peer_;
+}
+
+std::string PeerLink::url() const {
+  MutexLock lock(mutex_);
+  return accepted_ ? url_ : Url();
+}
+
+std::string PeerLink::Url() const {
+  const std::vector<std::string> urls = peer_.AllUrls();
+  return urls.empty() ? "" : urls[next_url_ % urls.size()];
+}
+
+bool PeerLink::connected() const {
+  MutexLock lock(mutex_);
+  return accepted_;
+}
+
+bool PeerLink::Send(std::vector<raft::Envelope>& envelopes) {
+  size_t dropped = 0;
+  bool overflowed = false;
+  {
+    MutexLock lock(mutex_);
+    if (!accepted_) return false;
+    for (raft::Envelope& envelope : envelopes) {
+      const size_t bytes = EnvelopeBytes(envelope);
+      if (bytes_ > 0 && bytes_ + bytes > port_->options().outbox_bytes_max) {
+        ++dropped;
+        continue;
+      }
+      bytes_ += bytes;
+      const auto* append = std::get_if<raft::Append>(&envelope.message);
+      if (MUTANT("peers.empty_appends_overtake") && append && append->entries.empty()) {
+        append = nullptr;
+      }
+      (append != nullptr ? appends_ : urgent_).push_back(std::move(envelope));
+    }
+    overflowed = dropped > 0 && !std::exchange(overflowed_, true);
+    SendQueued();
+  }
+  for (; dropped > 0; --dropped) {
+    if (port_->options().send_failed) port_->options().send_failed(id_);
+  }
+  if (overflowed) {
+    spdlog::warn("member {:x} or the network to it is too slow: dropping messages", id_);
+    port_->PeerLost(id_);
+  }
+  return true;
+}
+
+void PeerLink::Pump() {
+  MutexLock lock(mutex_);
+  SendQueued();
+}
+
+void PeerLink::SendQueued() {
+  while (accepted_ && bytes_ > 0 && connection_->has_room()) {
+    outgoing_.Clear();
+    // Bounds how long the next urgent envelope waits.
+    const size_t enough = port_->options().ahead_bytes;
+    size_t bytes = 0;
+    MoveSome(urgent_, enough, *outgoing_.mutable_batch(), bytes);
+    MoveSome(appends_, enough, *outgoing_.mutable_batch(), bytes);
+    bytes_ -= bytes;
+    std::string message = outgoing_.SerializeAsString();
+    if (port_->options().sent) port_->options().sent(id_, message.size());
+    connection_->Send(std::move(message));
+  }
+  if (bytes_ == 0) overflowed_ = false;
+}
+
+void PeerLink::Disconnect() {
+  attempt_ = 0;
+  accepted_ = false;
+  if (connection_ != nullptr) connection_->Cut();
+  connection_.reset();
+  urgent_.clear();
+  appends_.clear();
+  bytes_ = 0;
+}
+
+class PeerSessions::Session final : public Connection::Handler {
+ public:
+  Session(std::shared_ptr<PeerSessions> sessions, Connection& connection)
+      : sessions_(std::move(sessions)), connection_(connection) {}
+
+  void OnMessage(std::string bytes) override {
+    if (!incoming_.ParseFromString(bytes)) return connection_.Cut();
+    if (peer_ == 0) return OnHandshake();
+    if (incoming_.has_batch()) sessions_->port_->Deliver(peer_, incoming_.batch());
+  }
+  void OnEnd(const absl::Status&) override {
+    connection_.Close(absl::OkStatus());
+    {
+      MutexLock lock(sessions_->mutex_);
+      const auto newest = sessions_->sessions_.find(peer_);
+      if (newest == sessions_->sessions_.end() || newest->second.get() != &connection_) return;
+      sessions_->sessions_.erase(newest);
+    }
+    // Report this even if the link has reported it: later messages on this connection have made the
+    // peer look connected again.
+    sessions_->port_->PeerLost(peer_);
+  }
+
+ private:
+  void OnHandshake() {
+    PeerPort& port = *sessions_->port_;
+    pb::FromPeer reply;
+    pb::HandshakeAnswer* answer = reply.mutable_handshake();
+    port.FillHandshake(nullptr, answer->mutable_self());
+    port.FillKnowledge(incoming_.handshake(), answer);
+    answer->set_protocol(1);
+    answer->set_refusal(incoming_.has_handshake() ? port.CheckHandshake(incoming_.handshake())
+                                                  : "the first message must be a handshake");
+    connection_.Send(reply.SerializeAsString());
+    if (!answer->refusal().empty()) {
+      port.Warn(fmt::format("refused a connection from {}: {}", connection_.origin().text,
+                            answer->refusal()));
+      return connection_.Close(absl::OkStatus());
+    }
+    peer_ = incoming_.handshake().member_id();
+    std::shared_ptr<Connection> older = connection_.shared_from_this();
+    {
+      MutexLock lock(sessions_->mutex_);
+      older.swap(sessions_->sessions_[peer_]);
+    }
+    if (older != nullptr) older->Cut();
+    port.PeerMet(incoming_.handshake());
+    port.ReadForReplica(connection_);
+  }
+
+  const std::shared_ptr<PeerSessions> sessions_;
+  Connection& connection_;  // Owns this handler.
+  MemberId peer_ = 0;       // 0: no handshake was accepted.
+  pb::ToPeer incoming_;
+};
+
+std::unique_ptr<Connection::Handler> PeerSessions::Accept(Connection& connection) {
+  return std::make_unique<Session>(shared_from_this(), connection);
+}
+
+bool PeerSessions::Send(MemberId to, const std::vector<raft::Envelope>& envelopes) {
+  std::shared_ptr<Connection> connection;
+  {
+    MutexLock lock(mutex_);
+    const auto found = sessions_.find(to);
+    if (found == sessions_.end()) return false;
+    connection = found->second;
+  }
+  if (connection->unsent_bytes() > port_->options().outbox_bytes_max) return false;
+  pb::FromPeer message;
+  for (const raft::Envelope& envelope : envelopes) {
+    EncodeEnvelope(envelope, message.mutable_batch()->add_envelopes());
+  }
+  connection->Send(message.SerializeAsString());
+  return true;
+}
+
+void PeerSessions::Clear() {
+  std::map<MemberId, std::shared_ptr<Connection>> sessions;  // Destroyed without the mutex.
+  MutexLock lock(mutex_);
+  sessions.swap(sessions_);
+}
+
+}  // namespace kv

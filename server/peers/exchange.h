@@ -1,0 +1,105 @@
+// Raft envelopes. PeerLink is the connection that this member opens to a peer; PeerSessions are the
+// connections that peers open to this member. The loop of the replica reads both.
+#pragma once
+
+#include <deque>
+#include <map>
+#include <memory>
+#include <string>
+#include <vector>
+
+#include "proto/internal/peer.pb.h"
+#include "server/peers/connection.h"
+#include "server/peers/peer_port.h"
+#include "storage/mutex.h"
+
+namespace kv {
+
+inline constexpr std::string_view kExchangeMethod = "/kvd.internal.Peer/Exchange";
+
+// Sends envelopes to one peer. Opens a new connection whenever there is none, until Close. Drops
+// envelopes while there is none. Thread-safe.
+class PeerLink : public std::enable_shared_from_this<PeerLink> {
+ public:
+  PeerLink(std::shared_ptr<PeerPort> port, PeerAddress peer);
+
+  void Open();
+  void Close();  // Final.
+  // Sets other URLs of the same disk. An open connection stays, because the peer may not have moved
+  // yet.
+  void Move(const PeerAddress& peer);
+  // Returns false if there is no connection. Then the envelopes are unchanged.
+  bool Send(std::vector<raft::Envelope>& envelopes);
+  bool connected() const;
+  MemberId id() const { return id_; }
+  const std::string& node_uuid() const { return node_uuid_; }
+  PeerAddress peer() const;
+  std::string url() const;  // Of the connection, or the next to be tried. Empty: none is known.
+
+ private:
+  class Stream;
+
+  void DialLater(absl::Duration delay);
+  void OnDialed(uint64_t attempt, absl::StatusOr<std::shared_ptr<Connection>> connection);
+  void OnHandshake(uint64_t attempt, const kvd::internal::HandshakeAnswer& answer);
+  void OnEnd(uint64_t attempt, const absl::Status& why);
+  // The attempt has failed. Logs why if the peer has been missed for a while, and tries another.
+  void GiveUp(const absl::Status& why) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
+  // Tries the next URL, some time later.
+  void TryAnother(absl::Duration delay) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
+  // Logs why the peer cannot be reached, unless it was logged already.
+  void Report(const std::string& why) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
+  void Pump();
+  void SendQueued() ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
+  // Ends the connection or the attempt, and drops what waits.
+  void Disconnect() ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
+  std::string Url() const ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
+
+  const std::shared_ptr<PeerPort> port_;
+  const MemberId id_;
+  const std::string node_uuid_;
+
+  mutable Mutex mutex_;
+  PeerAddress peer_ ABSL_GUARDED_BY(mutex_);
+  bool closed_ ABSL_GUARDED_BY(mutex_) = false;
+  size_t next_url_ ABSL_GUARDED_BY(mutex_) = 0;  // Index of the next URL to be tried.
+  // The attempt to connect that is under way or has succeeded; 0: none.
+  uint64_t attempt_ ABSL_GUARDED_BY(mutex_) = 0;
+  uint64_t attempts_ ABSL_GUARDED_BY(mutex_) = 0;
+  PeerAddress asked_ ABSL_GUARDED_BY(mutex_);  // By that attempt,
+  std::string url_ ABSL_GUARDED_BY(mutex_);    // at this URL.
+  std::shared_ptr<Connection> connection_ ABSL_GUARDED_BY(mutex_);
+  bool accepted_ ABSL_GUARDED_BY(mutex_) = false;  // Both sides accepted the handshake.
+  // When the peer was last connected, or this link was opened.
+  absl::Duration missed_since_ ABSL_GUARDED_BY(mutex_);
+  std::string reported_ ABSL_GUARDED_BY(mutex_);  // Why it cannot be reached, as last logged.
+
+  std::deque<raft::Envelope> urgent_ ABSL_GUARDED_BY(mutex_);
+  std::deque<raft::Envelope> appends_ ABSL_GUARDED_BY(mutex_);  // In order, or they are rejected.
+  size_t bytes_ ABSL_GUARDED_BY(mutex_) = 0;                    // In both queues.
+  bool overflowed_ ABSL_GUARDED_BY(mutex_) = false;
+  kvd::internal::ToPeer outgoing_ ABSL_GUARDED_BY(mutex_);  // Reused.
+};
+
+// The connections that peers opened to this member. A new one of a peer replaces its older one.
+// Thread-safe.
+class PeerSessions : public std::enable_shared_from_this<PeerSessions> {
+ public:
+  explicit PeerSessions(std::shared_ptr<PeerPort> port) : port_(std::move(port)) {}
+
+  std::unique_ptr<Connection::Handler> Accept(Connection& connection);
+  // Sends envelopes on the connection that their receiver opened, because this member has none to
+  // the receiver's address. Returns false if they were dropped, because there is no such connection
+  // or too much waits for it.
+  bool Send(MemberId to, const std::vector<raft::Envelope>& envelopes);
+  void Clear();  // When the network stops.
+
+ private:
+  class Session;
+
+  const std::shared_ptr<PeerPort> port_;
+  Mutex mutex_;
+  std::map<MemberId, std::shared_ptr<Connection>> sessions_ ABSL_GUARDED_BY(mutex_);
+};
+
+}  // namespace kv

@@ -1,0 +1,94 @@
+// The Network implementation for production: gRPC over HTTP/2 between members, without the gRPC
+// library.
+//
+//   PeerNetwork     implements Network; owns everything below
+//   PeerPort        who this process is, whom it knows, and the checks of handshakes
+//   PeerLink        the connection that this member opens to a peer, and what waits for it
+//   PeerSessions    the connections that peers open to this member
+//   CallLink        calls by name to one address, on a connection of their own
+//   CallTable       the functions that other processes may call
+//   snapshots.h     snapshots, each on a connection of its own
+//   Connection      one call on one pipe: any thread sends, one loop reads
+//   GrpcStream      its bytes, as a value
+//   Pipe, Transport sockets, or their simulation
+//
+// Each member opens a connection to every other one and sends its envelopes on it in batches,
+// urgent ones first. The loop of the Raft core reads them. A handshake (version 1) binds each
+// connection to one process of one member of one cluster, or refuses it with a reason. If a peer
+// reads too slowly, messages to it are dropped after a limit. While there is no connection to a
+// peer, the next attempt begins within 0.3 s after the last one.
+//
+// Thread-safe.
+#pragma once
+
+#include <cstdint>
+#include <functional>
+#include <memory>
+#include <string>
+#include <vector>
+
+#include "absl/status/status.h"
+#include "server/peers/transport.h"
+#include "server/replica/network.h"
+#include "server/replica/runtime.h"
+
+namespace rocksdb {
+class Env;
+}
+
+namespace kv {
+
+struct PeerNetworkOptions {
+  std::vector<std::string> listen_urls;  // "http://host:port" or "host:port".
+  std::string data_dir;                  // Snapshots are received in its directory incoming/.
+  rocksdb::Env* env = nullptr;
+  size_t outbox_bytes_max = size_t{32} << 20;  // Per peer. One message always fits.
+  // One message on the wire. Must exceed the largest entry and raft::Options::max_append_bytes.
+  size_t message_bytes_max = size_t{64} << 20;
+  // Messages that may wait for the socket of a peer. Urgent ones overtake all others.
+  size_t ahead_bytes = size_t{128} << 10;
+  // What connections to the peer port may make this process hold. Beyond it, the machine that holds
+  // the most loses its largest connection.
+  size_t memory_bytes_max = size_t{256} << 20;
+  std::string version;  // The version of this build, for the peers' logs.
+  // For metrics. Called on any thread. Each may be empty.
+  std::function<void(MemberId peer, uint64_t bytes)> sent;
+  std::function<void(MemberId peer, uint64_t bytes)> received;
+  std::function<void(MemberId peer)> send_failed;     // A message was dropped.
+  std::function<void(MemberId peer)> receive_failed;  // The same, because it was malformed.
+  std::function<void(MemberId peer, absl::Duration took)> round_trip;  // Every few seconds.
+  std::function<void(MemberId peer, bool connected)> connected;        // At each change.
+};
+
+class PeerNetwork final : public Network {
+ public:
+  PeerNetwork(Runtime* runtime, std::unique_ptr<Transport> transport, PeerNetworkOptions options);
+  // Calls Stop.
+  ~PeerNetwork() override;
+  PeerNetwork(const PeerNetwork&) = delete;
+  PeerNetwork& operator=(const PeerNetwork&) = delete;
+
+  // Opens the peer port. An error contains the address.
+  absl::Status Listen();
+  // The port of the first listen URL, also if that says port 0 (any free port). Call Listen first.
+  int port() const;
+  // Closes all connections and answers all calls. No callback begins after it returns.
+  void Stop();
+
+  void Start(const LocalIdentity& self, Handlers handlers) override;
+  void SetPeers(std::vector<PeerAddress> peers) override;
+  void Send(std::vector<raft::Envelope> envelopes) override;
+  void SendSnapshot(raft::Envelope offer, Snapshot snapshot, SnapshotDone done) override;
+  void Call(const std::string& address, const std::string& method, std::string request,
+            absl::Duration deadline, CallDone done) override;
+  void Handle(const std::string& method, Serve serve) override;
+
+  // The peers to which this member is connected.
+  std::vector<MemberId> Connected() const;
+
+ private:
+  class Impl;
+  std::unique_ptr<Impl> impl_;
+};
+
+}  // namespace kv

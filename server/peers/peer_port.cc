@@ -1,0 +1,392 @@
+#include "server/peers/peer_port.h"
+
+#include <spdlog/spdlog.h>
+
+#include <algorithm>
+#include <utility>
+
+#include "server/replica/peer_codec.h"
+#include "storage/check.h"
+#include "storage/status.h"
+#include "storage/url.h"
+
+namespace kv {
+namespace {
+
+namespace pb = kvd::internal;
+
+constexpr uint32_t kProtocolMin = 1;
+constexpr uint32_t kProtocolMax = 1;
+constexpr int kDiskThreads = 2;
+constexpr absl::Duration kDialTimeout = absl::Seconds(2);
+constexpr absl::Duration kTick = absl::Milliseconds(500);
+constexpr size_t kAcceptedMax = 256;  // Connections that others have opened.
+constexpr absl::Duration kWarnAgain = absl::Seconds(10);
+constexpr size_t kWarnedMax = 100;  // Different warnings in that time. More are not logged.
+
+}  // namespace
+
+absl::StatusOr<std::string> HostAndPort(std::string_view text) {
+  const absl::StatusOr<Url> url = ParseUrl(text, 0);
+  if (url.ok() && url->scheme != Url::Scheme::kHttps) return url->HostPort();
+  if (text.find("://") != std::string_view::npos && !text.starts_with("http://")) {
+    return MakeStatus(absl::StatusCode::kInvalidArgument,
+                      "peer URL \"{}\": only http:// is supported", text);
+  }
+  return MakeStatus(absl::StatusCode::kInvalidArgument, "peer URL \"{}\" must be http://HOST:PORT",
+                    text);
+}
+
+PeerPort::PeerPort(Runtime* runtime, std::unique_ptr<Transport> transport,
+                   PeerNetworkOptions options)
+    : runtime_(runtime),
+      transport_(std::move(transport)),
+      process_(runtime->Random()),
+      options_(std::move(options)),
+      budget_(std::make_shared<api::MemoryBudget>(options_.memory_bytes_max)),
+      loop_(runtime->NewLoop("kvd-peers")),
+      disk_(runtime->NewUnorderedLoop("kvd-snapshot", kDiskThreads)) {
+  loop_handle_->Open(loop_.get());
+  TickLater();
+}
+
+void PeerPort::Start(const LocalIdentity& self, Network::Handlers handlers) {
+  MutexLock lock(mutex_);
+  KV_CHECK(!started_, "a network can be started only once");
+  started_ = true;
+  self_ = self;
+  handlers_ = std::make_shared<const Network::Handlers>(std::move(handlers));
+}
+
+void PeerPort::SetPeers(const std::vector<PeerAddress>& peers) {
+  MutexLock lock(mutex_);
+  uuids_.clear();
+  for (const PeerAddress& peer : peers) uuids_[peer.id] = peer.node_uuid;
+}
+
+void PeerPort::Stop() {
+  std::vector<std::weak_ptr<Connection>> connections;
+  {
+    MutexLock lock(mutex_);
+    stopping_ = true;
+    connections.swap(connections_);
+  }
+  for (const std::weak_ptr<Connection>& each : connections) {
+    if (const auto connection = each.lock()) connection->Cut();
+  }
+  loop_handle_->Close();
+  disk_->Stop();
+  loop_->Stop();
+  transport_->StopListening();
+}
+
+bool PeerPort::stopping() const {
+  MutexLock lock(mutex_);
+  return stopping_;
+}
+
+absl::StatusOr<int> PeerPort::Listen(const std::string& url, Connection::Answerer answerer) {
+  return transport_->Listen(url, *loop_,
+                            [this, answerer = std::move(answerer)](std::unique_ptr<Pipe> pipe) {
+                              Accept(std::move(pipe), answerer);
+                            });
+}
+
+Connection::Limits PeerPort::Limits() const {
+  return {.message_bytes = options_.message_bytes_max, .ahead_bytes = options_.ahead_bytes};
+}
+
+void PeerPort::Accept(std::unique_ptr<Pipe> pipe, const Connection::Answerer& answerer) {
+  MakeRoom();
+  auto connection =
+      std::make_shared<Connection>(runtime_, std::move(pipe), Limits(), answerer, budget_);
+  Add(connection);
+  connection->ReadOn(loop_handle_);
+}
+
+void PeerPort::Begin(const std::string& target, std::string_view method,
+                     std::unique_ptr<Connection::Handler> handler, Begun begun) {
+  transport_->Dial(target, kDialTimeout, *loop_,
+                   [this, method, handler = std::move(handler),
+                    begun = std::move(begun)](absl::StatusOr<std::unique_ptr<Pipe>> pipe) mutable {
+                     if (!pipe.ok()) return std::move(begun)(pipe.status());
+                     auto connection = std::make_shared<Connection>(
+                         runtime_, *std::move(pipe), method, Limits(), std::move(handler));
+                     Add(connection);
+                     std::move(begun)(std::move(connection));
+                   });
+}
+
+void PeerPort::ReadForReplica(Connection& connection) {
+  const auto now = handlers();
+  if (now != nullptr && now->loop != nullptr && connection.ReadOn(now->loop)) return;
+  connection.ReadOn(loop_handle_);
+}
+
+void PeerPort::Add(const std::shared_ptr<Connection>& connection) {
+  MutexLock lock(mutex_);
+  connections_.push_back(connection);
+}
+
+// Cuts one connection if too many are open: the oldest one of the machine that has opened the most.
+void PeerPort::MakeRoom() {
+  std::vector<std::shared_ptr<Connection>> accepted;
+  {
+    MutexLock lock(mutex_);
+    for (const auto& each : connections_) {
+      auto connection = each.lock();
+      if (connection != nullptr && !connection->calls()) accepted.push_back(std::move(connection));
+    }
+  }
+  if (accepted.size() < kAcceptedMax) return;
+  std::map<uint64_t, int> counts;
+  for (const auto& connection : accepted) ++counts[connection->origin().number];
+  const auto loser = std::ranges::max_element(accepted, {}, [&counts](const auto& connection) {
+    return counts[connection->origin().number];
+  });
+  (*loser)->Cut();
+  MutexLock lock(mutex_);
+  std::erase_if(connections_, [&](const auto& each) { return each.lock() == *loser; });
+}
+
+void PeerPort::TickLater() {
+  loop_->PostAfter(kTick, [this] {
+    std::vector<std::shared_ptr<Connection>> connections;
+    {
+      MutexLock lock(mutex_);
+      std::erase_if(connections_, [](const auto& connection) { return connection.expired(); });
+      for (const auto& each : connections_) {
+        if (auto connection = each.lock()) connections.push_back(std::move(connection));
+      }
+    }
+    for (const auto& connection : connections) connection->Tick();
+    TickLater();
+  });
+}
+
+std::shared_ptr<const Network::Handlers> PeerPort::handlers() const {
+  MutexLock lock(mutex_);
+  return stopping_ ? nullptr : handlers_;
+}
+
+void PeerPort::Warn(std::string_view sentence) {
+  const absl::Duration now = runtime_->Uptime();
+  {
+    MutexLock lock(mutex_);
+    std::erase_if(warned_, [now](const auto& said) { return now - said.second >= kWarnAgain; });
+    if (warned_.size() >= kWarnedMax || warned_.contains(sentence)) return;
+    warned_.emplace(sentence, now);
+  }
+  spdlog::warn("{}", sentence);
+}
+
+void PeerPort::FillHandshake(const PeerAddress* asked, pb::Handshake* handshake) const {
+  Index last_index = 0;
+  if (auto now = handlers(); now != nullptr && now->last_index) last_index = now->last_index();
+  MutexLock lock(mutex_);
+  handshake->set_protocol_min(kProtocolMin);
+  handshake->set_protocol_max(kProtocolMax);
+  handshake->set_cluster_id(self_.cluster_id);
+  handshake->set_member_id(self_.member_id);
+  handshake->set_name(self_.name);
+  handshake->set_node_uuid(self_.node_uuid);
+  handshake->set_boot_epoch(self_.boot_epoch);
+  handshake->set_machine_version(self_.machine_version);
+  handshake->mutable_peer_urls()->Assign(self_.peer_urls.begin(), self_.peer_urls.end());
+  handshake->set_last_index(last_index);
+  handshake->set_version(options_.version);
+  handshake->set_process(process_);
+  handshake->set_silence_ms(static_cast<uint64_t>(absl::ToInt64Milliseconds(self_.silence)));
+  if (asked != nullptr) {
+    handshake->set_to_member_id(asked->id);
+    handshake->set_to_node_uuid(asked->node_uuid);
+  }
+}
+
+// Calls the handler outside the mutex, like all handlers.
+Index PeerPort::AcknowledgedBy(MemberId member) const {
+  const auto now = handlers();
+  return now != nullptr && now->acknowledged_by ? now->acknowledged_by(member) : 0;
+}
+
+PeerKnowledge PeerPort::KnowledgeOf(MemberId member, const std::string& node_uuid) const {
+  PeerKnowledge known{.acknowledged = AcknowledgedBy(member)};
+  MutexLock lock(mutex_);
+  known.by = self_.member_id;
+  const auto newest = newest_.find(member);
+  if (newest != newest_.end() && newest->second.node_uuid == node_uuid) {
+    known.newest_boot_epoch = newest->second.boot_epoch;
+  }
+  return known;
+}
+
+std::string PeerPort::CheckIdentity(const pb::Handshake& theirs, Index acknowledged) const {
+  if (theirs.protocol_min() > kProtocolMax || theirs.protocol_max() < kProtocolMin) {
+    return fmt::format(
+        "incompatible versions: member {:x} (version {}) supports peer protocols {} to {}, this "
+        "member (version {}) supports {} to {}; upgrade the older one step by step",
+        theirs.member_id(), theirs.version(), theirs.protocol_min(), theirs.protocol_max(),
+        options_.version, kProtocolMin, kProtocolMax);
+  }
+  if (theirs.cluster_id() != self_.cluster_id) {
+    return fmt::format("{} belongs to cluster {:x}, but {} to cluster {:x}", theirs.name(),
+                       theirs.cluster_id(), self_.name, self_.cluster_id);
+  }
+  if (theirs.member_id() == 0 || theirs.member_id() == self_.member_id) {
+    return fmt::format("{} has the invalid member id {:x}", theirs.name(), theirs.member_id());
+  }
+  auto uuid = uuids_.find(theirs.member_id());
+  if (uuid != uuids_.end() && !uuid->second.empty() && uuid->second != theirs.node_uuid()) {
+    return fmt::format(
+        "member {:x} has disk {}, but {} connected with disk {}: its data was lost or replaced; "
+        "remove the member and add it again",
+        theirs.member_id(), uuid->second, theirs.name(), theirs.node_uuid());
+  }
+  const auto newest = newest_.find(theirs.member_id());
+  if (newest != newest_.end() && newest->second.node_uuid == theirs.node_uuid() &&
+      theirs.boot_epoch() < newest->second.boot_epoch) {
+    return fmt::format(
+        "this is start {} of {}, but start {} was already seen: an old process or an old copy of "
+        "its disk is running",
+        theirs.boot_epoch(), theirs.name(), newest->second.boot_epoch);
+  }
+  if (newest != newest_.end() && newest->second.connected &&
+      newest->second.process != theirs.process()) {
+    return fmt::format(
+        "the connection to another process of member {:x} ({}) is still open: if that process has "
+        "ended, this one is accepted within seconds; otherwise one of them runs on a copy of the "
+        "disk, so stop one",
+        theirs.member_id(), theirs.name());
+  }
+  if (theirs.last_index() < acknowledged) {
+    return fmt::format(
+        "the log of {} (member {:x}) ends at entry {}, but it has acknowledged entry {}: it runs "
+        "on an old copy of its disk, or the disk lost synced data",
+        theirs.name(), theirs.member_id(), theirs.last_index(), acknowledged);
+  }
+  return {};
+}
+
+std::string PeerPort::CheckHandshake(const pb::Handshake& theirs) const {
+  const Index acknowledged = AcknowledgedBy(theirs.member_id());
+  MutexLock lock(mutex_);
+  if (stopping_) return "the called member is shutting down";
+  if (!started_) return "the called member is still starting";
+  if (theirs.cluster_id() == self_.cluster_id &&
+      (theirs.to_member_id() != self_.member_id ||
+       (!theirs.to_node_uuid().empty() && theirs.to_node_uuid() != self_.node_uuid))) {
+    return fmt::format("expected member {:x} on disk {}, but this is member {:x} on disk {}",
+                       theirs.to_member_id(), theirs.to_node_uuid(), self_.member_id,
+                       self_.node_uuid);
+  }
+  return CheckIdentity(theirs, acknowledged);
+}
+
+std::string PeerPort::CheckAnswer(const PeerAddress& asked, const std::string& url,
+                                  const pb::HandshakeAnswer& answer) {
+  const pb::Handshake& theirs = answer.self();
+  bool believed = asked.IsBelievedAt(url) && theirs.member_id() == asked.id &&
+                  theirs.node_uuid() == asked.node_uuid;
+  {
+    MutexLock lock(mutex_);
+    believed = believed && theirs.cluster_id() == self_.cluster_id;
+  }
+  if (believed) {
+    CheckOwnDisk({.by = theirs.member_id(),
+                  .acknowledged = answer.acknowledged_index(),
+                  .newest_boot_epoch = answer.newest_boot_epoch()});
+  }
+  if (!answer.refusal().empty()) return answer.refusal();
+  const Index acknowledged = AcknowledgedBy(theirs.member_id());
+  {
+    MutexLock lock(mutex_);
+    if (theirs.cluster_id() == self_.cluster_id && theirs.member_id() != asked.id) {
+      return fmt::format("expected member {:x}, but this is {}, member {:x}", asked.id,
+                         theirs.name(), theirs.member_id());
+    }
+    std::string refusal = CheckIdentity(theirs, acknowledged);
+    if (!refusal.empty()) return refusal;
+    if (believed) {
+      newest_[asked.id] = {.node_uuid = theirs.node_uuid(),
+                           .boot_epoch = theirs.boot_epoch(),
+                           .process = theirs.process(),
+                           .connected = true};
+    }
+  }
+  if (options_.connected) options_.connected(asked.id, true);
+  return {};
+}
+
+void PeerPort::FillKnowledge(const pb::Handshake& theirs, pb::HandshakeAnswer* answer) const {
+  const PeerKnowledge known = KnowledgeOf(theirs.member_id(), theirs.node_uuid());
+  answer->set_acknowledged_index(known.acknowledged);
+  answer->set_newest_boot_epoch(known.newest_boot_epoch);
+}
+
+void PeerPort::CheckOwnDisk(const PeerKnowledge& known) {
+  const auto now = handlers();
+  if (now == nullptr || !now->last_index || !now->found_stale) return;
+  uint64_t boot_epoch = 0;
+  {
+    MutexLock lock(mutex_);
+    boot_epoch = self_.boot_epoch;
+  }
+  const std::string evidence = StaleEvidence(known, now->last_index(), boot_epoch);
+  if (!evidence.empty()) now->found_stale(evidence);
+}
+
+void PeerPort::Deliver(MemberId peer, const pb::EnvelopeBatch& batch) {
+  std::shared_ptr<const Network::Handlers> now = handlers();
+  if (now == nullptr) return;
+  if (options_.received) options_.received(peer, batch.ByteSizeLong());
+  for (const pb::Envelope& packed : batch.envelopes()) {
+    std::optional<raft::Envelope> envelope = DecodeEnvelope(packed);
+    if (!envelope || envelope->from != peer) {
+      // Raft tolerates the loss of any message.
+      Warn(fmt::format("dropped a malformed message from member {:x}", peer));
+      if (options_.receive_failed) options_.receive_failed(peer);
+      continue;
+    }
+    now->receive(*std::move(envelope));
+  }
+}
+
+void PeerPort::VerifySnapshot(MemberId from, absl::AnyInvocable<void(bool) &&> done) {
+  const auto now = handlers();
+  if (now == nullptr) return std::move(done)(false);
+  if (!now->verify_snapshot) return std::move(done)(true);
+  now->verify_snapshot(from, std::move(done));
+}
+
+void PeerPort::DeliverSnapshot(raft::Envelope offer, Snapshot snapshot) {
+  if (auto now = handlers()) now->receive_snapshot(std::move(offer), std::move(snapshot));
+}
+
+void PeerPort::PeerMet(const pb::Handshake& theirs) {
+  auto now = handlers();
+  if (now == nullptr || !now->peer_met) return;
+  now->peer_met({.cluster_id = theirs.cluster_id(),
+                 .member_id = theirs.member_id(),
+                 .name = theirs.name(),
+                 .node_uuid = theirs.node_uuid(),
+                 .boot_epoch = theirs.boot_epoch(),
+                 .machine_version = theirs.machine_version(),
+                 .peer_urls = {theirs.peer_urls().begin(), theirs.peer_urls().end()},
+                 .silence = absl::Milliseconds(static_cast<int64_t>(theirs.silence_ms()))});
+}
+
+void PeerPort::LinkLost(MemberId peer) {
+  {
+    MutexLock lock(mutex_);
+    const auto newest = newest_.find(peer);
+    if (newest != newest_.end()) newest->second.connected = false;
+  }
+  if (options_.connected) options_.connected(peer, false);
+}
+
+void PeerPort::PeerLost(MemberId peer) {
+  auto now = handlers();
+  if (now != nullptr && now->peer_lost) now->peer_lost(peer);
+}
+
+}  // namespace kv

@@ -1,0 +1,118 @@
+// What all connections of a PeerNetwork share: this process's identity, the known peers, the checks
+// of handshakes, and the loops. Thread-safe. Connections may outlive the network, so they share it.
+#pragma once
+
+#include <map>
+#include <memory>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "proto/internal/peer.pb.h"
+#include "server/http/client_memory.h"
+#include "server/peers/connection.h"
+#include "server/peers/peer_network.h"
+#include "server/peers/transport.h"
+#include "server/replica/loop_handle.h"
+#include "storage/mutex.h"
+
+namespace kv {
+
+class PeerPort {
+ public:
+  PeerPort(Runtime* runtime, std::unique_ptr<Transport> transport, PeerNetworkOptions options);
+
+  void Start(const LocalIdentity& self, Network::Handlers handlers);
+  void SetPeers(const std::vector<PeerAddress>& peers);
+  // Cuts all connections, and ends the loops. From now on stopping() is true.
+  void Stop();
+  bool stopping() const;
+
+  // Accepts calls at the URL. Returns the port.
+  absl::StatusOr<int> Listen(const std::string& url, Connection::Answerer answerer);
+  // Calls `method` of the process at "host:port", with a connection of its own. `begun` gets the
+  // connection, or the error why there is none, on loop(). Nothing has been sent by then, and
+  // nothing is read before ReadOn.
+  using Begun = absl::AnyInvocable<void(absl::StatusOr<std::shared_ptr<Connection>>) &&>;
+  void Begin(const std::string& target, std::string_view method,
+             std::unique_ptr<Connection::Handler> handler, Begun begun);
+  // Reads a connection for Raft messages on the loop of the replica, if there is one.
+  void ReadForReplica(Connection& connection);
+
+  // Logs a warning, but the same one at most every ten seconds.
+  void Warn(std::string_view sentence);
+
+  // Fills in this process's handshake for the peer `asked`; null: the peer is not known yet.
+  void FillHandshake(const PeerAddress* asked, kvd::internal::Handshake* handshake) const;
+  // Checks the handshake of a peer that opened a stream. Returns the reason to refuse it, or an
+  // empty string if it is accepted.
+  std::string CheckHandshake(const kvd::internal::Handshake& theirs) const;
+  // Fills in what this member knows about that peer's log and starts.
+  void FillKnowledge(const kvd::internal::Handshake& theirs,
+                     kvd::internal::HandshakeAnswer* answer) const;
+  // Checks the answer that this member's own handshake got at `url`. Returns as CheckHandshake
+  // does. If `asked` is believed there, remembers its latest start, and reports what it knows about
+  // the disk here. After an empty string, call LinkLost when the connection ends.
+  std::string CheckAnswer(const PeerAddress& asked, const std::string& url,
+                          const kvd::internal::HandshakeAnswer& answer);
+
+  // Passes a peer's envelopes to the replica. Drops malformed ones with a warning.
+  void Deliver(MemberId peer, const kvd::internal::EnvelopeBatch& batch);
+  void VerifySnapshot(MemberId from, absl::AnyInvocable<void(bool) &&> done);
+  void DeliverSnapshot(raft::Envelope offer, Snapshot snapshot);
+  void PeerMet(const kvd::internal::Handshake& theirs);
+  void PeerLost(MemberId peer);
+  void LinkLost(MemberId peer);  // The stream that CheckAnswer accepted has ended.
+
+  Runtime* runtime() const { return runtime_; }
+  const PeerNetworkOptions& options() const { return options_; }
+  Loop& loop() { return *loop_; }
+  const std::shared_ptr<LoopHandle>& loop_handle() const { return loop_handle_; }
+  Loop& disk() { return *disk_; }
+
+ private:
+  struct Incarnation {  // One start of a process on one disk.
+    std::string node_uuid;
+    uint64_t boot_epoch = 0;
+    uint64_t process = 0;    // Handshake::process.
+    bool connected = false;  // It still answers.
+  };
+
+  Index AcknowledgedBy(MemberId member) const;
+  PeerKnowledge KnowledgeOf(MemberId member, const std::string& node_uuid) const;
+  void CheckOwnDisk(const PeerKnowledge& known);
+  std::string CheckIdentity(const kvd::internal::Handshake& theirs, Index acknowledged) const
+      ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
+  std::shared_ptr<const Network::Handlers> handlers() const;
+  Connection::Limits Limits() const;
+  void Accept(std::unique_ptr<Pipe> pipe, const Connection::Answerer& answerer);
+  void MakeRoom();
+  void Add(const std::shared_ptr<Connection>& connection);
+  void TickLater();
+
+  Runtime* const runtime_;
+  const std::unique_ptr<Transport> transport_;
+  const uint64_t process_;  // Handshake::process.
+  const PeerNetworkOptions options_;
+  const std::shared_ptr<api::MemoryBudget> budget_;
+
+  mutable Mutex mutex_;
+  bool started_ ABSL_GUARDED_BY(mutex_) = false;
+  bool stopping_ ABSL_GUARDED_BY(mutex_) = false;
+  LocalIdentity self_ ABSL_GUARDED_BY(mutex_);
+  std::shared_ptr<const Network::Handlers> handlers_ ABSL_GUARDED_BY(mutex_);
+  std::map<MemberId, std::string> uuids_ ABSL_GUARDED_BY(mutex_);  // From the configuration.
+  // The latest start of each member that answered at its address.
+  std::map<MemberId, Incarnation> newest_ ABSL_GUARDED_BY(mutex_);
+  std::map<std::string, absl::Duration, std::less<>> warned_ ABSL_GUARDED_BY(mutex_);  // When.
+  std::vector<std::weak_ptr<Connection>> connections_ ABSL_GUARDED_BY(mutex_);  // Oldest first.
+
+  const std::shared_ptr<LoopHandle> loop_handle_ = std::make_shared<LoopHandle>();
+  std::unique_ptr<Loop> loop_;  // Connects, accepts, and reads calls and snapshots.
+  std::unique_ptr<Loop> disk_;  // Reads and writes snapshot files.
+};
+
+// Returns the "host:port" of a peer URL, or an error that says what is wrong with it.
+absl::StatusOr<std::string> HostAndPort(std::string_view url);
+
+}  // namespace kv

@@ -1,0 +1,243 @@
+#include "server/peers/snapshots.h"
+
+#include <spdlog/spdlog.h>
+
+#include <atomic>
+#include <optional>
+#include <utility>
+
+#include "server/replica/caller.h"
+#include "server/replica/peer_codec.h"
+#include "server/replica/snapshot_transfer.h"
+#include "storage/status.h"
+
+namespace kv {
+namespace {
+
+namespace pb = kvd::internal;
+
+// Reads a piece on a disk thread and sends it, then the next when there is room.
+class Upload : public std::enable_shared_from_this<Upload> {
+ public:
+  Upload(std::shared_ptr<PeerPort> port, MemberId to, Snapshot snapshot)
+      : port_(std::move(port)), to_(to), reader_(port_->options().env, std::move(snapshot)) {}
+
+  void Begin(const std::shared_ptr<Connection>& connection, std::string header) {
+    connection_ = connection;
+    connection->Send(std::move(header));
+    connection->ReadOn(port_->loop_handle());
+    Continue();
+  }
+  // Does nothing while a piece is being read.
+  void Continue() {
+    if (reading_.exchange(true)) return;
+    port_->disk().Post([self = shared_from_this()] { self->SendPieces(); });
+  }
+
+ private:
+  void SendPieces() {
+    while (const std::shared_ptr<Connection> connection = connection_.lock()) {
+      absl::StatusOr<std::string> piece = reader_.Next();
+      if (!piece.ok()) {
+        spdlog::error("cannot read the snapshot for member {:x}: {}", to_,
+                      Describe(piece.status()));
+        return connection->Cut();
+      }
+      if (piece->empty()) return connection->Close(absl::OkStatus());
+      if (port_->options().sent) port_->options().sent(to_, piece->size());
+      pb::SnapshotChunk chunk;
+      chunk.set_data(*std::move(piece));
+      connection->Send(chunk.SerializeAsString());
+      reading_ = false;
+      if (!connection->has_room()) return;  // OnRoom continues.
+      if (reading_.exchange(true)) return;
+    }
+  }
+
+  const std::shared_ptr<PeerPort> port_;
+  const MemberId to_;
+  std::weak_ptr<Connection> connection_;  // Owns this.
+  SnapshotReader reader_;
+  std::atomic<bool> reading_ = false;
+};
+
+class UploadStream final : public Connection::Handler {
+ public:
+  UploadStream(std::shared_ptr<PeerPort> port, MemberId to, std::shared_ptr<Upload> upload,
+               Caller<bool> caller)
+      : port_(std::move(port)), to_(to), upload_(std::move(upload)), caller_(std::move(caller)) {}
+
+  void OnMessage(std::string bytes) override {
+    pb::SnapshotTaken taken;
+    if (taken.ParseFromString(bytes)) refusal_ = taken.refusal();
+  }
+  void OnRoom() override { upload_->Continue(); }
+  void OnEnd(const absl::Status& why) override {
+    const bool delivered = why.ok() && refusal_.has_value() && refusal_->empty();
+    if (!delivered) {
+      port_->Warn(fmt::format("member {:x} did not accept the snapshot: {}", to_,
+                              why.ok() ? refusal_.value_or("") : Message(why)));
+    }
+    caller_.Answer(delivered);
+  }
+
+ private:
+  const std::shared_ptr<PeerPort> port_;
+  const MemberId to_;
+  const std::shared_ptr<Upload> upload_;
+  Caller<bool> caller_;
+  std::optional<std::string> refusal_;
+};
+
+}  // namespace
+
+void SendSnapshot(const std::shared_ptr<PeerPort>& port, const PeerAddress& to,
+                  const std::string& url, const raft::Envelope& offer, Snapshot snapshot,
+                  Network::SnapshotDone done) {
+  Caller<bool> caller(std::move(done), false);
+  const absl::StatusOr<std::string> target = HostAndPort(url);
+  if (!target.ok() || port->stopping()) return;
+  pb::SnapshotChunk first;
+  port->FillHandshake(&to, first.mutable_header()->mutable_handshake());
+  EncodeEnvelope(offer, first.mutable_header()->mutable_offer());
+  first.mutable_header()->set_manifest(EncodeManifest(snapshot.manifest));
+  auto upload = std::make_shared<Upload>(port, to.id, std::move(snapshot));
+  auto stream = std::make_unique<UploadStream>(port, to.id, upload, std::move(caller));
+  port->Begin(*target, kSnapshotMethod, std::move(stream),
+              [port, to = to.id, upload, header = first.SerializeAsString()](
+                  absl::StatusOr<std::shared_ptr<Connection>> connection) mutable {
+                if (connection.ok()) return upload->Begin(*connection, std::move(header));
+                port->Warn(fmt::format("cannot send a snapshot to member {:x}: {}", to,
+                                       Message(connection.status())));
+              });
+}
+
+// Writes the pieces on a disk thread, one after the other. Reads the next when one is written.
+class SnapshotReceivers::Download : public std::enable_shared_from_this<Download> {
+ public:
+  Download(std::shared_ptr<SnapshotReceivers> receivers, std::weak_ptr<Connection> connection)
+      : receivers_(std::move(receivers)), connection_(std::move(connection)) {}
+  ~Download() {
+    if (from_ == 0) return;
+    MutexLock lock(receivers_->mutex_);
+    receivers_->senders_.erase(from_);
+  }
+  Download(const Download&) = delete;
+  Download& operator=(const Download&) = delete;
+
+  void Take(Connection& connection, std::string bytes) {
+    connection.Pause();
+    port().disk().Post(
+        [self = shared_from_this(), bytes = std::move(bytes)] { self->Write(bytes); });
+  }
+  // The sender has finished, or the connection is lost.
+  void End(const absl::Status& why) {
+    port().disk().Post([self = shared_from_this(), why] { self->Finish(why); });
+  }
+
+ private:
+  PeerPort& port() const { return *receivers_->port_; }
+
+  void Write(const std::string& bytes) {
+    pb::SnapshotChunk chunk;
+    if (refused_) return Resume();
+    if (!chunk.ParseFromString(bytes)) return Refuse("a message is malformed");
+    if (receiver_ == nullptr) {
+      if (std::string refusal = Begin(chunk); !refusal.empty()) return Refuse(std::move(refusal));
+      return port().VerifySnapshot(from_, [self = shared_from_this()](bool sent_by_it) {
+        self->port().disk().Post([self, sent_by_it] {
+          if (sent_by_it) return self->Resume();
+          self->Refuse("it does not confirm at its peer URL that it sends one");
+        });
+      });
+    }
+    if (port().options().received) port().options().received(from_, chunk.data().size());
+    const absl::Status status = receiver_->Append(chunk.data());
+    if (!status.ok()) return Refuse(std::string(Message(status)));
+    Resume();
+  }
+
+  void Resume() {
+    if (const auto connection = connection_.lock()) connection->Resume();
+  }
+
+  std::string Begin(const pb::SnapshotChunk& chunk) {
+    if (!chunk.has_header()) return "the first message must be a snapshot header";
+    std::string refusal = port().CheckHandshake(chunk.header().handshake());
+    if (!refusal.empty()) return refusal;
+    const MemberId from = chunk.header().handshake().member_id();
+    offer_ = DecodeEnvelope(chunk.header().offer());
+    if (!offer_ || !std::holds_alternative<raft::SnapshotOffer>(offer_->message) ||
+        offer_->from != from) {
+      return "the snapshot header has no valid offer";
+    }
+    std::string path;
+    {
+      MutexLock lock(receivers_->mutex_);
+      if (!receivers_->senders_.insert(from).second) {
+        return "another snapshot from this member is still being received";
+      }
+      from_ = from;
+      path = fmt::format("{}/incoming/{}", port().options().data_dir, receivers_->next_++);
+    }
+    receiver_ = std::make_unique<SnapshotReceiver>(port().options().env, std::move(path));
+    const absl::Status status = receiver_->Begin(chunk.header().manifest());
+    return status.ok() ? std::string() : std::string(Message(status));
+  }
+
+  void Finish(const absl::Status& why) {
+    if (refused_) return;
+    if (receiver_ == nullptr) return Refuse("the stream ended without a snapshot");
+    if (!why.ok()) return Refuse(std::string(Message(why)));
+    absl::StatusOr<Snapshot> snapshot = receiver_->Finish();
+    if (!snapshot.ok()) return Refuse(std::string(Message(snapshot.status())));
+    port().DeliverSnapshot(*std::move(offer_), *std::move(snapshot));
+    Answer({});
+  }
+
+  void Refuse(std::string refusal) {
+    refused_ = true;
+    receiver_.reset();
+    if (from_ != 0) {
+      port().Warn(fmt::format("refused a snapshot from member {:x}: {}", from_, refusal));
+    }
+    Answer(std::move(refusal));
+    Resume();  // To learn when the sender has gone.
+  }
+
+  void Answer(std::string refusal) {
+    const auto connection = connection_.lock();
+    if (connection == nullptr) return;
+    pb::SnapshotTaken taken;
+    taken.set_refusal(std::move(refusal));
+    connection->Send(taken.SerializeAsString());
+    connection->Close(absl::OkStatus());
+  }
+
+  const std::shared_ptr<SnapshotReceivers> receivers_;
+  const std::weak_ptr<Connection> connection_;  // Owns this.
+  // Only for one disk thread at a time.
+  MemberId from_ = 0;
+  std::optional<raft::Envelope> offer_;
+  std::unique_ptr<SnapshotReceiver> receiver_;
+  bool refused_ = false;
+};
+
+class SnapshotReceivers::Stream final : public Connection::Handler {
+ public:
+  Stream(Connection& connection, std::shared_ptr<Download> download)
+      : connection_(connection), download_(std::move(download)) {}
+  void OnMessage(std::string bytes) override { download_->Take(connection_, std::move(bytes)); }
+  void OnEnd(const absl::Status& why) override { download_->End(why); }
+
+ private:
+  Connection& connection_;  // Owns this handler.
+  const std::shared_ptr<Download> download_;
+};
+
+std::unique_ptr<Connection::Handler> SnapshotReceivers::Accept(Connection& connection) {
+  return std::make_unique<Stream>(
+      connection, std::make_shared<Download>(shared_from_this(), connection.weak_from_this()));
+}
+
+}  // namespace kv

@@ -1,0 +1,306 @@
+#include "server/peers/tcp_transport.h"
+
+#include <ares.h>
+#include <arpa/inet.h>
+#include <netinet/in.h>
+#include <netinet/tcp.h>
+#include <sys/socket.h>
+
+#include <algorithm>
+#include <cerrno>
+#include <cstring>
+#include <map>
+#include <utility>
+
+#include "server/http/listen_url.h"
+#include "server/replica/thread_runtime.h"
+#include "storage/check.h"
+#include "storage/descriptor.h"
+#include "storage/status.h"
+#include "storage/url.h"
+
+namespace kv {
+namespace {
+
+constexpr absl::Duration kLookupTick = absl::Milliseconds(100);
+constexpr int kLookupTimeoutMs = 1000;  // For one name server. Then the next one is asked.
+constexpr int kLookupReads = 16;        // More than a long answer by TCP takes.
+constexpr absl::Duration kAcceptAgain = absl::Milliseconds(100);
+// Bytes that the kernel takes before it sends them. What waits in the link instead can be overtaken
+// by urgent messages.
+constexpr int kUnsentInKernel = 128 << 10;
+// The kernel gives up a connection whose other end has not acknowledged anything for so long.
+constexpr unsigned kUnacknowledgedMs = 10'000;
+
+SocketLoop& SocketsOf(Loop& loop) {
+  auto* sockets = dynamic_cast<SocketLoop*>(&loop);
+  KV_CHECK(sockets != nullptr, "the loop cannot wait for sockets");
+  return *sockets;
+}
+
+template <typename Value>
+void Set(int socket, int level, int option, Value value) {
+  setsockopt(socket, level, option, &value, sizeof value);
+}
+
+class TcpPipe final : public Pipe {
+ public:
+  explicit TcpPipe(Descriptor socket) : socket_(std::move(socket)) {
+    Set(socket_.get(), IPPROTO_TCP, TCP_NODELAY, 1);
+    Set(socket_.get(), IPPROTO_TCP, TCP_NOTSENT_LOWAT, kUnsentInKernel);
+    Set(socket_.get(), IPPROTO_TCP, TCP_USER_TIMEOUT, kUnacknowledgedMs);
+  }
+
+  bool Watch(const std::shared_ptr<LoopHandle>& loop, std::function<void()> ready) override {
+    return loop->With([&](Loop& open) {
+      watch_.reset();
+      watch_ = SocketsOf(open).Watch(socket_.get(), std::move(ready));
+    });
+  }
+  void Unwatch() override { watch_.reset(); }
+
+  std::optional<size_t> Read(char* to, size_t room) override {
+    const ssize_t got = recv(socket_.get(), to, room, 0);
+    return got == 0 ? std::nullopt : Moved(got);
+  }
+  std::optional<size_t> Write(std::string_view bytes) override {
+    return Moved(send(socket_.get(), bytes.data(), bytes.size(), MSG_NOSIGNAL));
+  }
+  void Shut() override { shutdown(socket_.get(), SHUT_RDWR); }
+
+  Origin origin() const override {
+    sockaddr_storage address{};
+    socklen_t length = sizeof address;
+    std::array<char, INET6_ADDRSTRLEN> text{};
+    getpeername(socket_.get(), reinterpret_cast<sockaddr*>(&address), &length);
+    const void* host = &reinterpret_cast<const sockaddr_in*>(&address)->sin_addr;
+    if (address.ss_family == AF_INET6) {
+      host = &reinterpret_cast<const sockaddr_in6*>(&address)->sin6_addr;
+    }
+    inet_ntop(address.ss_family, host, text.data(), text.size());
+    return {.text = text.data(), .number = api::PeerOf(socket_.get()).address};
+  }
+
+ private:
+  static std::optional<size_t> Moved(ssize_t result) {
+    if (result >= 0) return static_cast<size_t>(result);
+    if (errno == EAGAIN || errno == EINTR) return 0;
+    return std::nullopt;
+  }
+
+  const Descriptor socket_;
+  std::shared_ptr<void> watch_;  // Ends before the socket.
+};
+
+// One call of Dial: looks the host up, and connects to its addresses in turn. Its timer keeps it
+// alive. All of it runs on one loop.
+class Attempt final : public std::enable_shared_from_this<Attempt> {
+ public:
+  Attempt(SocketLoop* loop, Url url, absl::Duration timeout, Transport::Dialed dialed)
+      : loop_(loop), url_(std::move(url)), timeout_(timeout), dialed_(std::move(dialed)) {}
+  ~Attempt() { EndLookup(); }
+  Attempt(const Attempt&) = delete;
+  Attempt& operator=(const Attempt&) = delete;
+
+  void Begin() {
+    loop_->PostAfter(timeout_, [self = shared_from_this()] {
+      self->End(absl::UnavailableError(self->channel_ != nullptr ? "DNS lookup timed out"
+                                                                 : "connection timed out"));
+    });
+    LookUp();
+  }
+
+ private:
+  struct Address {
+    sockaddr_storage value{};
+    socklen_t size = 0;
+  };
+
+  void LookUp() {
+    ares_options options{};
+    options.timeout = kLookupTimeoutMs;
+    options.sock_state_cb_data = this;
+    options.sock_state_cb = [](void* self, ares_socket_t socket, int reads, int writes) {
+      static_cast<Attempt*>(self)->OnLookupSocket(socket, reads != 0 || writes != 0);
+    };
+    if (ares_init_options(&channel_, &options, ARES_OPT_TIMEOUTMS | ARES_OPT_SOCK_STATE_CB) !=
+        ARES_SUCCESS) {
+      channel_ = nullptr;
+      return End(absl::UnavailableError("DNS lookups cannot begin: out of memory"));
+    }
+    ares_addrinfo_hints hints{};
+    hints.ai_socktype = SOCK_STREAM;
+    ares_getaddrinfo(
+        channel_, url_.host.c_str(), nullptr, &hints,
+        [](void* self, int status, int, ares_addrinfo* found) {
+          static_cast<Attempt*>(self)->OnLookedUp(status, found);
+        },
+        this);
+    TickLookup();
+  }
+
+  void OnLookupSocket(ares_socket_t socket, bool used) {
+    if (!used) {
+      lookup_sockets_.erase(socket);
+    } else if (!lookup_sockets_.contains(socket)) {
+      lookup_sockets_[socket] = loop_->Watch(socket, [this, socket] { ReadLookup(socket); });
+    }
+  }
+
+  // c-ares reads only once each time, but Watch reports each change only once.
+  void ReadLookup(ares_socket_t socket) {
+    for (int reads = 0; reads < kLookupReads; ++reads) {
+      if (channel_ == nullptr || !lookup_sockets_.contains(socket)) return;
+      ares_process_fd(channel_, socket, socket);
+    }
+  }
+
+  // Lets c-ares see that a name server does not answer.
+  void TickLookup() {
+    loop_->PostAfter(kLookupTick, [self = shared_from_this()] {
+      if (self->channel_ == nullptr) return;
+      ares_process_fd(self->channel_, ARES_SOCKET_BAD, ARES_SOCKET_BAD);
+      self->TickLookup();
+    });
+  }
+
+  void OnLookedUp(int status, ares_addrinfo* found) {
+    const std::unique_ptr<ares_addrinfo, decltype(&ares_freeaddrinfo)> owner(found,
+                                                                             ares_freeaddrinfo);
+    if (channel_ == nullptr) return;  // It is being destroyed.
+    for (const ares_addrinfo_node* node = found == nullptr ? nullptr : found->nodes;
+         node != nullptr; node = node->ai_next) {
+      Address& address = addresses_.emplace_back();
+      address.size = node->ai_addrlen;
+      std::memcpy(&address.value, node->ai_addr, node->ai_addrlen);
+      api::SetPort(reinterpret_cast<sockaddr*>(&address.value), url_.port);
+    }
+    // c-ares must not be destroyed from within its own callback.
+    loop_->Post([self = shared_from_this(), status] {
+      self->EndLookup();
+      if (!self->addresses_.empty()) return self->Connect();
+      self->End(MakeStatus(absl::StatusCode::kUnavailable, "DNS lookup failed: {}",
+                           ares_strerror(status)));
+    });
+  }
+
+  void EndLookup() {
+    if (ares_channel channel = std::exchange(channel_, nullptr)) ares_destroy(channel);
+    lookup_sockets_.clear();
+  }
+
+  // To the next address.
+  void Connect() {
+    if (dialed_ == nullptr) return;
+    watch_.reset();
+    socket_ = Descriptor(-1);
+    if (next_ == addresses_.size()) {
+      return End(absl::UnavailableError(std::strerror(error_)));
+    }
+    const size_t number = next_++;
+    const Address& address = addresses_[number];
+    socket_ =
+        Descriptor(socket(address.value.ss_family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0));
+    if (connect(socket_.get(), reinterpret_cast<const sockaddr*>(&address.value), address.size) !=
+            0 &&
+        errno != EINPROGRESS) {
+      error_ = errno;
+      return Connect();
+    }
+    watch_ = loop_->Watch(socket_.get(), [this] { OnSocket(); });
+    loop_->PostAfter(timeout_ / static_cast<double>(addresses_.size()),
+                     [self = shared_from_this(), number] {
+                       self->error_ = ETIMEDOUT;
+                       if (self->next_ == number + 1) self->Connect();
+                     });
+  }
+
+  void OnSocket() {
+    socklen_t size = sizeof error_;
+    getsockopt(socket_.get(), SOL_SOCKET, SO_ERROR, &error_, &size);
+    if (error_ != 0) return Connect();
+    sockaddr_storage peer{};
+    socklen_t peer_size = sizeof peer;
+    if (getpeername(socket_.get(), reinterpret_cast<sockaddr*>(&peer), &peer_size) != 0) return;
+    watch_.reset();
+    End(std::make_unique<TcpPipe>(std::exchange(socket_, Descriptor(-1))));
+  }
+
+  void End(absl::StatusOr<std::unique_ptr<Pipe>> result) {
+    if (dialed_ == nullptr) return;
+    EndLookup();
+    watch_.reset();
+    socket_ = Descriptor(-1);
+    std::exchange(dialed_, nullptr)(std::move(result));
+  }
+
+  SocketLoop* const loop_;
+  const Url url_;
+  const absl::Duration timeout_;
+  Transport::Dialed dialed_;  // Null: answered.
+
+  ares_channel channel_ = nullptr;  // Only during the lookup.
+  std::map<ares_socket_t, std::shared_ptr<void>> lookup_sockets_;
+
+  std::vector<Address> addresses_;
+  size_t next_ = 0;
+  int error_ = 0;  // Of the last address that was tried.
+  Descriptor socket_{-1};
+  std::shared_ptr<void> watch_;
+};
+
+}  // namespace
+
+class TcpTransport::Listener final : public std::enable_shared_from_this<Listener> {
+ public:
+  Listener(Descriptor socket, Accept accept)
+      : socket_(std::move(socket)), accept_(std::move(accept)) {}
+
+  void Begin(SocketLoop& loop) {
+    watch_ = loop.Watch(socket_.get(), [this, &loop] { AcceptAll(loop); });
+  }
+
+ private:
+  void AcceptAll(SocketLoop& loop) {
+    while (true) {
+      Descriptor socket(accept4(socket_.get(), nullptr, nullptr, SOCK_NONBLOCK | SOCK_CLOEXEC));
+      if (socket.get() >= 0) {
+        accept_(std::make_unique<TcpPipe>(std::move(socket)));
+      } else if (errno == EAGAIN) {
+        return;
+      } else if (errno != ECONNABORTED && errno != EINTR) {
+        // The process is out of files or memory. Connections wait in the kernel's queue.
+        return loop.PostAfter(kAcceptAgain, [self = weak_from_this(), &loop] {
+          if (const auto listener = self.lock()) listener->AcceptAll(loop);
+        });
+      }
+    }
+  }
+
+  const Descriptor socket_;
+  const Accept accept_;
+  std::shared_ptr<void> watch_;
+};
+
+void TcpTransport::Dial(const std::string& target, absl::Duration timeout, Loop& loop,
+                        Dialed dialed) {
+  SocketLoop& sockets = SocketsOf(loop);
+  absl::StatusOr<Url> url = ParseUrl(target);
+  KV_CHECK(url.ok(), "not host:port: " + target);
+  auto attempt = std::make_shared<Attempt>(&sockets, *std::move(url), timeout, std::move(dialed));
+  loop.Post([attempt = std::move(attempt)] { attempt->Begin(); });
+}
+
+absl::StatusOr<int> TcpTransport::Listen(const std::string& text, Loop& loop, Accept accept) {
+  ASSIGN_OR_RETURN(const Url url, ParseUrl(text, 0));
+  ASSIGN_OR_RETURN(api::Listeners listeners, api::OpenListeners(url));
+  for (Descriptor& socket : listeners.sockets) {
+    listeners_.push_back(std::make_shared<Listener>(std::move(socket), accept));
+    listeners_.back()->Begin(SocketsOf(loop));
+  }
+  return listeners.port;
+}
+
+void TcpTransport::StopListening() { listeners_.clear(); }
+
+}  // namespace kv

@@ -1,0 +1,66 @@
+// Connections as streams of bytes: the interface between the link of two members and the sockets
+// below it. The simulation has its own implementation. TLS belongs between the two.
+#pragma once
+
+#include <cstddef>
+#include <cstdint>
+#include <functional>
+#include <memory>
+#include <optional>
+#include <string>
+#include <string_view>
+
+#include "absl/functional/any_invocable.h"
+#include "absl/status/status.h"
+#include "absl/status/statusor.h"
+#include "absl/time/time.h"
+#include "server/replica/loop_handle.h"
+#include "server/replica/runtime.h"
+
+namespace kv {
+
+// One end of a connection. The destructor closes it. Not thread-safe, but for Shut.
+class Pipe {
+ public:
+  virtual ~Pipe() = default;
+
+  // Calls `ready` on `loop` soon, and again whenever bytes have arrived, whenever the pipe takes
+  // bytes again after Write took fewer than offered, and when the connection has ended. Replaces an
+  // earlier call, which may have named another loop. Returns false and does nothing if the loop has
+  // ended.
+  virtual bool Watch(const std::shared_ptr<LoopHandle>& loop, std::function<void()> ready) = 0;
+  virtual void Unwatch() = 0;
+
+  // Move bytes without waiting, and return their number; 0 if there are none, or no room. Nothing:
+  // the connection has ended.
+  virtual std::optional<size_t> Read(char* to, size_t room) = 0;
+  virtual std::optional<size_t> Write(std::string_view bytes) = 0;
+
+  // Ends the connection. Both ends learn it by `ready`.
+  virtual void Shut() = 0;
+
+  // The other end's machine, for messages and to count what it uses.
+  struct Origin {
+    std::string text;
+    uint64_t number = 0;
+  };
+  virtual Origin origin() const = 0;
+};
+
+class Transport {
+ public:
+  virtual ~Transport() = default;
+
+  // Connects to "host:port". Calls `dialed` once, on `loop`, with the connection or the reason why
+  // there is none; not at all if the loop ends first. Thread-safe.
+  using Dialed = absl::AnyInvocable<void(absl::StatusOr<std::unique_ptr<Pipe>>) &&>;
+  virtual void Dial(const std::string& target, absl::Duration timeout, Loop& loop,
+                    Dialed dialed) = 0;
+
+  // Passes each connection to `url` to `accept`, on `loop`. Returns the port.
+  using Accept = std::function<void(std::unique_ptr<Pipe>)>;
+  virtual absl::StatusOr<int> Listen(const std::string& url, Loop& loop, Accept accept) = 0;
+  virtual void StopListening() = 0;  // After the end of that loop.
+};
+
+}  // namespace kv

@@ -1,0 +1,40 @@
+#include "server/replica/pacer.h"
+
+#include <algorithm>
+
+namespace kv {
+namespace {
+
+// The credit that idle clients leave is kept for this long.
+constexpr double kCreditSeconds = 0.02;
+constexpr double kLeastSeconds = 0.001;
+
+}  // namespace
+
+void Pacer::FlushBegins(uint64_t bytes, absl::Duration now) {
+  flushing_ = true;
+  flush_bytes_ = bytes;
+  flush_began_ = at_ = now;
+  credit_ = 0;
+}
+
+void Pacer::FlushEnds(absl::Duration now) {
+  flushing_ = false;
+  if (flush_bytes_ < log_bytes_max_ / 8) return;  // Too little to tell how fast the disk is.
+  const double seconds = std::max(absl::ToDoubleSeconds(now - flush_began_), kLeastSeconds);
+  flush_rate_ = static_cast<double>(flush_bytes_) / seconds;
+}
+
+bool Pacer::Admits(uint64_t log_bytes, absl::Duration now) {
+  if (!flushing_ || flush_rate_ == 0 || log_bytes >= log_bytes_max_) return true;
+  const double whole = static_cast<double>(flush_bytes_) / flush_rate_;
+  // A flush may take longer than the last one. Then the rate falls, but not to nothing.
+  const double left =
+      std::max({whole - absl::ToDoubleSeconds(now - flush_began_), whole / 4, kLeastSeconds});
+  const double rate = static_cast<double>(log_bytes_max_ - log_bytes) / left;
+  credit_ = std::min(credit_ + rate * absl::ToDoubleSeconds(now - at_), rate * kCreditSeconds);
+  at_ = now;
+  return credit_ >= 0;
+}
+
+}  // namespace kv

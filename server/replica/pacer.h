@@ -1,0 +1,44 @@
+// Slows proposals down before the log is full.
+//
+// The log can only drop entries that the machine has flushed. If the load is higher than the disk
+// can take, the log fills up during a flush, and every proposal waits until the flush ends. So
+// while a flush runs, the leader takes proposals at such a rate that the free part of the log lasts
+// until the end. All clients then wait a little, and none waits long. On a disk that is fast
+// enough, this rate is higher than the load.
+//
+// Pure logic; the owner passes the time. Not thread-safe.
+#pragma once
+
+#include <cstdint>
+
+#include "absl/time/time.h"
+
+namespace kv {
+
+class Pacer {
+ public:
+  explicit Pacer(uint64_t log_bytes_max) : log_bytes_max_(log_bytes_max) {}
+
+  // The machine flushes, or has flushed, this many bytes of the log.
+  void FlushBegins(uint64_t bytes, absl::Duration now);
+  void FlushEnds(absl::Duration now);
+
+  // Whether a proposal may be appended now, to a log of this size.
+  bool Admits(uint64_t log_bytes, absl::Duration now);
+  // A proposal of this size was appended.
+  void Took(uint64_t bytes) { credit_ -= static_cast<double>(bytes); }
+
+ private:
+  const uint64_t log_bytes_max_;
+  double flush_rate_ = 0;  // Bytes per second of the last large flush; 0: not known.
+
+  // The current flush, if there is one.
+  bool flushing_ = false;
+  uint64_t flush_bytes_ = 0;
+  absl::Duration flush_began_ = absl::ZeroDuration();
+
+  double credit_ = 0;                         // Bytes that may be appended now. Negative: wait.
+  absl::Duration at_ = absl::ZeroDuration();  // When credit_ was computed.
+};
+
+}  // namespace kv

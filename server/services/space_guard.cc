@@ -1,0 +1,133 @@
+#include "server/services/space_guard.h"
+
+#include <spdlog/spdlog.h>
+
+#include <algorithm>
+#include <limits>
+#include <string>
+#include <utility>
+
+#include "proto/etcd/rpc.pb.h"
+#include "server/kv/kv_machine.h"
+#include "server/replica/replica.h"
+#include "storage/mark.h"
+
+namespace kv::api {
+namespace {
+
+constexpr absl::Duration kProposalTimeout = absl::Seconds(5);
+constexpr int64_t kUnlimited = std::numeric_limits<int64_t>::max();
+// The alarm ends when the data takes less than this percentage of the limit.
+constexpr int64_t kPercentAgain = 90;
+// What the smallest put counts for.
+constexpr int64_t kLeastCost = 256;
+// The log may take this much of a disk, or a quarter of a small one.
+constexpr uint64_t kLogBytes = uint64_t{256} << 20;
+// Writes are refused when half of the disk is in use. Deleted data is cleaned up more eagerly from
+// this share on.
+constexpr uint64_t kCarefulShare = 3;
+// A value is written to the log, to its files, and to the files of the state.
+constexpr int64_t kCopies = 3;
+
+}  // namespace
+
+int64_t SpaceGuard::LimitOf(uint64_t disk_bytes) {
+  return static_cast<int64_t>((disk_bytes - std::min(kLogBytes, disk_bytes / 4)) / 5 * 2);
+}
+
+SpaceGuard::SpaceGuard(Parts parts, int64_t quota_bytes)
+    : parts_(std::move(parts)), quota_bytes_(quota_bytes) {
+  Measure();
+}
+
+// The data, with the writes on their way. Once they are answered, they are part of the data, or
+// were refused.
+uint64_t SpaceGuard::Written() const {
+  uint64_t bytes = parts_.machine->data_bytes();
+  if (!MUTANT("quota.growth_not_counted")) bytes += parts_.replica->inflight_bytes();
+  return bytes;
+}
+
+bool SpaceGuard::HasRoom(int64_t bytes) const {
+  if (bytes == 0) return true;
+  const int64_t written = static_cast<int64_t>(Written()) + bytes;
+  const int64_t limit = this->limit();
+  return (limit == 0 || written < limit) && written < disk_limit_.load(std::memory_order_relaxed);
+}
+
+void SpaceGuard::Measure() {
+  const int64_t quota = quota_bytes_;
+  int64_t limit = quota > 0 ? quota : kUnlimited;
+  int64_t disk_limit = kUnlimited;
+  auto space = Mvcc::Space::kEnough;
+  if (const auto disk = parts_.measure_disk ? parts_.measure_disk() : std::nullopt) {
+    limit = std::min(limit, LimitOf(disk->total()));
+    const auto members = static_cast<int64_t>(parts_.machine->members().All().size());
+    const int64_t room = static_cast<int64_t>(disk->free) - static_cast<int64_t>(disk->used);
+    disk_limit = static_cast<int64_t>(parts_.machine->data_bytes()) + room / kCopies / members;
+    if (room <= 0 && !was_short_) {
+      spdlog::warn(
+          "the disk is short of space: kvd uses {} bytes, and {} are free; this member refuses "
+          "writes that add data until more is free than used",
+          disk->used, disk->free);
+    }
+    was_short_ = room <= 0;
+    if (disk->used > disk->total() / kCarefulShare) space = Mvcc::Space::kShort;
+  }
+  limit_ = limit == kUnlimited ? 0 : limit;
+  disk_limit_ = disk_limit;
+  parts_.machine->Reclaim(space);
+}
+
+void SpaceGuard::RaiseAlarm(int64_t bytes, absl::Duration deadline,
+                            absl::AnyInvocable<void() &&> done) {
+  const RaisedAlarm alarm{.type = etcdserverpb::NOSPACE, .member = parts_.replica->id()};
+  const int64_t limit = this->limit();
+  // Without the writes on their way, which may come to nothing.
+  const bool fits =
+      limit == 0 || static_cast<int64_t>(parts_.machine->data_bytes()) + bytes < limit;
+  if (fits || parts_.machine->cluster_version() < kMaintenanceVersion ||
+      parts_.machine->maintenance().Raised(alarm)) {
+    return std::move(done)();
+  }
+  if (MUTANT("quota.refuses_in_silence")) return std::move(done)();
+  MARK("quota.member_without_space");
+  parts_.replica->Propose(
+      RaiseAlarmCommand(alarm), deadline,
+      [done = std::move(done)](const ProposalResult&) mutable { std::move(done)(); });
+}
+
+void SpaceGuard::KeepAlarm() {
+  KvMachine& machine = *parts_.machine;
+  if (machine.cluster_version() < kMaintenanceVersion || *proposing_) return;
+  if (MUTANT("quota.refuses_in_silence")) return;
+  const Maintenance state = machine.maintenance();
+  const RaisedAlarm mine{.type = etcdserverpb::NOSPACE, .member = parts_.replica->id()};
+  const int64_t limit = this->limit();
+  const auto data = static_cast<int64_t>(machine.data_bytes());
+  if (!state.Raised(mine) && limit != 0 && data + kLeastCost >= limit) {
+    spdlog::warn(
+        "no space: the store has {} bytes of data, and its limit is {}; all members refuse writes "
+        "that add data; delete keys and compact, or give the member more space",
+        data, limit);
+    return Propose(RaiseAlarmCommand(mine));
+  }
+  const bool fits = limit != 0 && data < limit / 100 * kPercentAgain && data < disk_limit_;
+  if (state.Raised(mine) && fits && quota_bytes_ <= 0) {
+    spdlog::info("there is space again: {} bytes of data, the limit is {}", data, limit);
+    return Propose(EndAlarmCommand(mine));
+  }
+  if (state.alarms.empty() || !parts_.replica->leading()) return;
+  const raft::Members members = machine.members();
+  for (const RaisedAlarm& alarm : state.alarms) {
+    if (members.IsRemoved(alarm.member)) return Propose(EndAlarmCommand(alarm));
+  }
+}
+
+void SpaceGuard::Propose(std::string command) {
+  *proposing_ = true;
+  parts_.replica->Propose(std::move(command), kProposalTimeout,
+                          [proposing = proposing_](const ProposalResult&) { *proposing = false; });
+}
+
+}  // namespace kv::api

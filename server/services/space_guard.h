@@ -1,0 +1,76 @@
+// Keeps a member from filling its disk or its quota.
+//
+// There are two rules, because quotas and disks may differ between members, and because files hold
+// more than data: what is deleted stays in them until the database has cleaned up.
+//
+//  1. When the data (Mvcc::data_bytes) of a member reaches its limit, the member raises its NOSPACE
+//     alarm. Then all members refuse writes that add data. Deletions and compactions always pass.
+//  2. A member refuses writes of its own clients while less of its disk is free than it uses. The
+//     space is needed to clean up: a deletion first writes the old versions once more, and a
+//     compaction needs space for its result. This raises no alarm, because it ends by itself, or is
+//     the fault of another program.
+#pragma once
+
+#include <atomic>
+#include <cstdint>
+#include <functional>
+#include <memory>
+#include <optional>
+
+#include "absl/functional/any_invocable.h"
+#include "absl/time/time.h"
+#include "storage/disk_space.h"
+
+namespace kv {
+class KvMachine;
+class Replica;
+}  // namespace kv
+
+namespace kv::api {
+
+// Thread-safe.
+class SpaceGuard {
+ public:
+  // What the data may take of a disk of this size: two fifths, after the log. The rest is for
+  // deleted data that is not cleaned up yet.
+  static int64_t LimitOf(uint64_t disk_bytes);
+
+  struct Parts {
+    Replica* replica = nullptr;
+    KvMachine* machine = nullptr;
+    std::function<std::optional<DiskSpace>()> measure_disk;  // Empty: the disk has no limit.
+  };
+  SpaceGuard(Parts parts, int64_t quota_bytes);
+
+  // Whether the member has space for a write that counts for `bytes` (QuotaCost). Always true for
+  // 0.
+  bool HasRoom(int64_t bytes) const;
+  // Maximum size of the data: the quota or what the disk allows, whichever is less. 0: no limit.
+  int64_t limit() const { return limit_.load(std::memory_order_relaxed); }
+  void SetQuota(int64_t bytes) { quota_bytes_ = bytes; }  // From the next Measure on. <= 0: none.
+
+  // After a refused write of `bytes`: raises this member's alarm if the data has no space for it.
+  // Then calls `done` in any case.
+  void RaiseAlarm(int64_t bytes, absl::Duration deadline, absl::AnyInvocable<void() &&> done);
+  // Raises this member's alarm, or ends it when there is space again. But if the member has a
+  // quota, an operator must end it, as with etcd. The leader also ends alarms of removed members.
+  // Call it a few times a second: other members may write at full speed until the alarm is raised.
+  void KeepAlarm();
+  // Measures the disk, and begins to clean up files if that is worthwhile. Call it about once a
+  // second, always from the same thread.
+  void Measure();
+
+ private:
+  uint64_t Written() const;
+  void Propose(std::string command);
+
+  const Parts parts_;
+  std::atomic<int64_t> quota_bytes_;
+  std::atomic<int64_t> limit_ = 0;
+  std::atomic<int64_t> disk_limit_ = 0;  // By the second rule: maximum of Written().
+  bool was_short_ = false;               // Only for Measure.
+  // A proposal of KeepAlarm is not answered yet. Shared, because the answer may come after the end.
+  const std::shared_ptr<std::atomic<bool>> proposing_ = std::make_shared<std::atomic<bool>>(false);
+};
+
+}  // namespace kv::api

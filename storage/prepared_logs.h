@@ -1,0 +1,42 @@
+// Makes the syncs of small writes to RocksDB's write-ahead logs faster.
+//
+// A write that makes a file longer also changes the file system's own records, and its sync waits
+// for their journal. A write over existing bytes does not. So when small writes reach the end of a
+// log, the file gets some zeros behind them, and the next writes replace these. Closing cuts off
+// the rest.
+//
+// Safety rule: a log has no unsynced writes except one batch and writes that may be lost. After a
+// power loss, the disk may have a later part of the file without an earlier one, and RocksDB skips
+// a block of zeros without an error. LogStore follows the rule: its only write without a sync is
+// DropThrough, which may be lost. The recovery mode must be kPointInTimeRecovery: two of the others
+// do not open a log that ends with zeros after a torn record. And only one thread may write to a
+// database, because a sync may write zeros.
+#pragma once
+
+#include <rocksdb/file_system.h>
+
+#include <cstdint>
+#include <memory>
+#include <string>
+
+namespace kv {
+
+class PreparedLogs final : public rocksdb::FileSystemWrapper {
+ public:
+  static constexpr uint64_t kStepBytes = 256 << 10;
+
+  // `step_bytes`: how many zeros a file gets at a time.
+  explicit PreparedLogs(const std::shared_ptr<rocksdb::FileSystem>& target,
+                        uint64_t step_bytes = kStepBytes)
+      : FileSystemWrapper(target), step_bytes_(step_bytes) {}
+  const char* Name() const override { return "kvd.PreparedLogs"; }
+
+  rocksdb::IOStatus NewWritableFile(const std::string& path, const rocksdb::FileOptions& options,
+                                    std::unique_ptr<rocksdb::FSWritableFile>* file,
+                                    rocksdb::IODebugContext* debug) override;
+
+ private:
+  const uint64_t step_bytes_;
+};
+
+}  // namespace kv

@@ -1,0 +1,27 @@
+#include "storage/values.h"
+
+#include <utility>
+
+#include "storage/files.h"
+#include "storage/mvcc.h"
+#include "storage/status.h"
+
+namespace kv {
+
+absl::StatusOr<std::string> ReadValue(const DatabaseView& data, const RecordView& record) {
+  ASSIGN_OR_RETURN(std::optional<std::string> value, data.Get(ValueKey(record.mod, record.sub)));
+  if (!value || value->size() != record.apart.bytes || Crc32c(*value) != record.apart.checksum) {
+    return DamagedStateError(
+        fmt::format("has no valid value for change {} of revision {}", record.sub, record.mod));
+  }
+  return *std::move(value);
+}
+
+absl::StatusOr<KeyRecordPtr> WithValue(const DatabaseView& data, KeyRecordPtr record) {
+  if (record == nullptr || record->has_value()) return record;
+  auto complete = std::make_shared<KeyRecord>(*record);
+  ASSIGN_OR_RETURN(complete->value, ReadValue(data, ViewOf(*record)));
+  return complete;
+}
+
+}  // namespace kv

@@ -1,0 +1,103 @@
+// Which client loses when the memory for clients is used up.
+#include "server/http/client_memory.h"
+
+#include <catch2/catch_test_macros.hpp>
+#include <memory>
+#include <utility>
+#include <vector>
+
+namespace kv::api {
+namespace {
+
+class Connections {
+ public:
+  explicit Connections(size_t bytes_max) : budget_(std::make_shared<MemoryBudget>(bytes_max)) {}
+
+  // Returns the number of the connection.
+  size_t Open(uint64_t client, int64_t bytes) {
+    const size_t number = connections_.size();
+    connections_.push_back(std::make_shared<ConnectionMemory>(
+        budget_, client, [this, number](const auto&) { losers.push_back(number); }));
+    connections_.back()->Add(bytes);
+    return number;
+  }
+  ConnectionMemory& operator[](size_t number) { return *connections_[number]; }
+  // The connections that were told to shed memory since the last call.
+  std::vector<size_t> TakeLosers() { return std::exchange(losers, {}); }
+
+ private:
+  const std::shared_ptr<MemoryBudget> budget_;
+  std::vector<std::shared_ptr<ConnectionMemory>> connections_;
+  std::vector<size_t> losers;
+};
+
+using Numbers = std::vector<size_t>;
+
+}  // namespace
+
+TEST_CASE("the largest holder loses, once") {
+  Connections connections(1000);
+  for (uint64_t client = 0; client < 9; ++client) connections.Open(client, 50);
+  const size_t large = connections.Open(9, 500);
+  CHECK(connections.TakeLosers().empty());
+  connections[3].Add(60);
+  CHECK(connections.TakeLosers() == Numbers{large});
+  connections[4].Add(10);  // The large one is about to free its memory.
+  CHECK(connections.TakeLosers().empty());
+  connections[large].Add(-100);
+  connections[large].OnShed();
+  connections[4].Add(100);
+  CHECK(connections.TakeLosers() == Numbers{large});
+}
+
+TEST_CASE("a client that does not read loses before a larger one that does") {
+  Connections connections(1000);
+  connections.Open(1, 500);
+  const size_t unread = connections.Open(2, 300);
+  connections[unread].SetReads(false);
+  connections.Open(3, 250);
+  CHECK(connections.TakeLosers() == Numbers{unread});
+}
+
+TEST_CASE("a client with many connections loses before one with a larger connection") {
+  Connections connections(1000);
+  const size_t large = connections.Open(1, 400);
+  Numbers small;
+  for (int i = 0; i < 10; ++i) small.push_back(connections.Open(2, 60));
+  CHECK(connections.TakeLosers().empty());
+  connections[large].Add(50);
+  const Numbers losers = connections.TakeLosers();
+  REQUIRE(losers.size() == 1);
+  CHECK(losers[0] != large);
+}
+
+TEST_CASE("a closed connection does not lose again") {
+  Connections connections(1000);
+  const size_t closed = connections.Open(1, 900);
+  connections[closed].Close();
+  const size_t other = connections.Open(2, 150);
+  CHECK(connections.TakeLosers().empty());
+  connections[other].Add(900);
+  CHECK(connections.TakeLosers() == Numbers{other});
+}
+
+TEST_CASE("what a service holds counts until it is destroyed") {
+  const auto budget = std::make_shared<MemoryBudget>(1000);
+  const auto call = std::make_shared<CallMemory>();
+  call->connection = std::make_shared<ConnectionMemory>(budget, 1, [](const auto&) {});
+  {
+    HeldMemory held(call, 400);
+    CHECK(call->service_bytes == 400);
+    CHECK_FALSE(held.crowded());
+    held.Resize(600);
+    CHECK(call->connection->bytes() == 600);
+    CHECK(held.crowded());
+  }
+  CHECK(call->service_bytes == 0);
+  CHECK(call->connection->bytes() == 0);
+  CHECK_FALSE(budget->crowded());
+  const HeldMemory internal({}, 400);  // For a request of the server to itself.
+  CHECK_FALSE(internal.crowded());
+}
+
+}  // namespace kv::api

@@ -1,0 +1,116 @@
+#include "server/services/command_turns.h"
+
+#include <algorithm>
+#include <catch2/catch_test_macros.hpp>
+#include <string>
+#include <utility>
+#include <vector>
+
+namespace kv::api {
+namespace {
+
+constexpr uint64_t kLarge = CommandTurns::kCostMax;
+
+// Commands that take their turns and keep them until the test ends them.
+struct Commands {
+  CommandTurns turns;
+  std::string begun;  // One letter each; in brackets: refused.
+  std::vector<CommandTurns::Turn> held;
+
+  Commands() = default;
+  ~Commands() {
+    while (!held.empty()) EndFirst();
+  }
+  Commands(const Commands&) = delete;
+  Commands& operator=(const Commands&) = delete;
+
+  void Take(char name, uint64_t cost, size_t bytes = 1) {
+    const ConnectionId connection{.address = static_cast<uint64_t>(name), .session = nullptr};
+    turns.Take(connection, cost, bytes, [this, name](CommandTurns::Turn turn) {
+      begun += turn == nullptr ? std::string{'(', name, ')'} : std::string(1, name);
+      if (turn != nullptr) held.push_back(std::move(turn));
+    });
+  }
+  void EndFirst() {
+    // Its end may begin others, which are added to `held`.
+    const CommandTurns::Turn ended = std::move(held.front());
+    held.erase(held.begin());
+  }
+};
+
+}  // namespace
+
+TEST_CASE("commands run together until they cost too much") {
+  Commands commands;
+  commands.Take('a', kLarge / 2);
+  commands.Take('b', kLarge / 2);
+  commands.Take('c', 1);
+  CHECK(commands.begun == "ab");
+  commands.EndFirst();
+  CHECK(commands.begun == "abc");
+}
+
+TEST_CASE("a command above the limit has its turn alone, and cheap ones overtake it") {
+  Commands commands;
+  commands.Take('a', 1);
+  commands.Take('b', 10 * kLarge);
+  commands.Take('c', 5 * kLarge);
+  commands.Take('d', 1);
+  CHECK(commands.begun == "ad");
+  commands.EndFirst();
+  CHECK(commands.begun == "ad");
+  commands.EndFirst();
+  CHECK(commands.begun == "adc");
+  commands.EndFirst();
+  CHECK(commands.begun == "adcb");
+  commands.EndFirst();
+  CHECK(commands.held.empty());
+}
+
+TEST_CASE("an expensive command gets its turn although cheaper ones keep coming") {
+  Commands commands;
+  commands.Take('a', kLarge);
+  commands.Take('X', 10 * kLarge);
+  int passed = 0;
+  while (commands.begun.find('X') == std::string::npos && passed < 100) {
+    commands.Take('c', kLarge);
+    commands.EndFirst();
+    ++passed;
+  }
+  CHECK(passed <= 11);
+}
+
+TEST_CASE("when the queue is full, it refuses expensive commands, and clients that sent many") {
+  Commands commands;
+  commands.Take('a', kLarge);
+  commands.Take('b', 3 * kLarge, CommandTurns::kWaitingBytesMax / 2);
+  commands.Take('c', kLarge, CommandTurns::kWaitingBytesMax / 2);
+  CHECK(commands.begun == "a");
+  commands.Take('d', 2 * kLarge);
+  CHECK(commands.begun == "a(b)");
+  for (size_t i = 0; i < CommandTurns::kWaitingMax; ++i) commands.Take('e', kLarge);
+  CHECK(commands.turns.waiting() == CommandTurns::kWaitingMax);
+  CHECK(commands.begun == "a(b)(e)(e)");
+}
+
+TEST_CASE("a long queue of commands that end at once needs no stack") {
+  CommandTurns turns;
+  CommandTurns::Turn first;
+  turns.Take({}, kLarge, 1, [&first](CommandTurns::Turn turn) { first = std::move(turn); });
+  size_t depth = 0;
+  size_t deepest = 0;
+  size_t begun = 0;
+  for (size_t i = 0; i < CommandTurns::kWaitingMax; ++i) {
+    turns.Take({}, kLarge, 1, [&](CommandTurns::Turn turn) {
+      deepest = std::max(deepest, ++depth);
+      ++begun;
+      turn.reset();
+      --depth;
+    });
+  }
+  first.reset();
+  CHECK(begun == CommandTurns::kWaitingMax);
+  CHECK(deepest == 1);
+}
+
+}  // namespace kv::api

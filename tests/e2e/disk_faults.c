@@ -1,0 +1,52 @@
+// Makes the disk of a process fail. A test loads this library into kvd with LD_PRELOAD, which works on
+// any machine and without root.
+//
+// $DISK_FAULTS is a folder. While it contains the file "hang", syncs wait. While it contains "eio",
+// reads of RocksDB's tables (*.sst) and of large values (*.blob) fail.
+#define _GNU_SOURCE
+#include <errno.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/syscall.h>
+#include <sys/types.h>
+#include <unistd.h>
+
+static int has(const char* fault) {
+  const char* folder = getenv("DISK_FAULTS");
+  char path[4096];
+  if (folder == NULL) return 0;
+  snprintf(path, sizeof path, "%s/%s", folder, fault);
+  return access(path, F_OK) == 0;
+}
+
+static int has_data(int file) {
+  char link[64];
+  char path[4096];
+  snprintf(link, sizeof link, "/proc/self/fd/%d", file);
+  const ssize_t length = readlink(link, path, sizeof path - 1);
+  return length > 5 && (memcmp(path + length - 4, ".sst", 4) == 0 ||
+                        memcmp(path + length - 5, ".blob", 5) == 0);
+}
+
+int fsync(int file) {
+  while (has("hang")) usleep(10000);
+  return (int)syscall(SYS_fsync, file);
+}
+
+int fdatasync(int file) {
+  while (has("hang")) usleep(10000);
+  return (int)syscall(SYS_fdatasync, file);
+}
+
+ssize_t pread64(int file, void* buffer, size_t bytes, off64_t offset) {
+  if (has("eio") && has_data(file)) {
+    errno = EIO;
+    return -1;
+  }
+  return syscall(SYS_pread64, file, buffer, bytes, offset);
+}
+
+ssize_t pread(int file, void* buffer, size_t bytes, off_t offset) {
+  return pread64(file, buffer, bytes, offset);
+}

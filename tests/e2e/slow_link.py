@@ -1,0 +1,78 @@
+"""A TCP proxy on 127.0.0.1 that delays bytes and limits their rate, as a long or narrow link does."""
+
+import collections
+import socket
+import threading
+import time
+
+PIECE = 16 << 10
+HELD = 256 << 10  # Bytes in one direction, besides those that the delay itself holds.
+
+
+class Direction:
+    """Carries the bytes of one connection from `source` to `target`."""
+
+    def __init__(self, source, target, link):
+        self.source, self.target, self.link = source, target, link
+        self.pieces = collections.deque()
+        self.held = 0
+        self.changed = threading.Condition()
+        for work in (self.read, self.write):
+            threading.Thread(target=work, daemon=True).start()
+
+    def read(self):
+        rate = self.link.bytes_per_second or 100e6
+        room = HELD + int(self.link.delay * rate)
+        data = b"-"
+        while data:
+            try:
+                data = self.source.recv(PIECE)
+            except OSError:
+                data = b""
+            with self.changed:
+                self.pieces.append((time.monotonic() + self.link.delay, data))
+                self.held += len(data)
+                self.changed.notify_all()
+                self.changed.wait_for(lambda: self.held < room)
+
+    def write(self):
+        free_at = 0.0
+        while True:
+            with self.changed:
+                self.changed.wait_for(lambda: self.pieces)
+                due, data = self.pieces.popleft()
+            if self.link.bytes_per_second:
+                free_at = max(free_at, due) + len(data) / self.link.bytes_per_second
+                due = free_at
+            time.sleep(max(0.0, due - time.monotonic()))
+            try:
+                self.target.sendall(data) if data else self.target.shutdown(socket.SHUT_WR)
+            except OSError:
+                data = b""
+            with self.changed:
+                self.held -= len(data)
+                self.changed.notify_all()
+            if not data:
+                return
+
+
+class SlowLink:
+    """Passes connections to `port` on to `target`, a port, until the process ends."""
+
+    def __init__(self, port, target, delay=0.0, bytes_per_second=0):
+        self.target, self.delay, self.bytes_per_second = target, delay, bytes_per_second
+        self.listener = socket.create_server(("127.0.0.1", port))
+        threading.Thread(target=self.accept, daemon=True).start()
+
+    def accept(self):
+        while True:
+            caller, _ = self.listener.accept()
+            try:
+                callee = socket.create_connection(("127.0.0.1", self.target))
+            except OSError:
+                caller.close()
+                continue
+            for end in (caller, callee):
+                end.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            Direction(caller, callee, self)
+            Direction(callee, caller, self)

@@ -1,0 +1,135 @@
+"""Attacks on the client port: connections, streams and headers.
+
+Run: python3 tests/hostile/connections_test.py (see siege.py).
+
+Each attack makes the member hold more memory than its budget, or costs it much more time than the
+attacker. The attackers stay connected until a request of another client was served.
+"""
+
+import contextlib
+import pathlib
+import unittest
+
+from grpc_client import (ACK, CONTINUATION, DATA, END_HEADERS, END_STREAM, HEADERS, INITIAL_WINDOW_SIZE,
+                         SETTINGS, Connection, envelope, field, fields_of, frame, header, settings)
+from siege import MIB, Siege
+
+MEGABYTE = "x" * 1_000_000
+KV = "/etcdserverpb.KV/"
+# HPACK references to the six headers that indexed_headers() sent first.
+REFERENCES = bytes(0x80 | number for number in range(67, 61, -1))
+
+
+def indexed_headers(path):
+    """The headers of a call. They enter the connection's table, so that REFERENCES can repeat them."""
+    fields = [(":method", "POST"), (":scheme", "http"), (":path", path), (":authority", "kvd"),
+              ("content-type", "application/grpc"), ("te", "trailers")]
+    return b"".join(header(name, value, indexed=True) for name, value in fields)
+
+
+def open_streams(path, count, message=None):
+    """The frames of `count` calls with few bytes each. Without a message, they stay open."""
+    out = []
+    for number in range(count):
+        stream = 2 * number + 1
+        out.append(frame(HEADERS, END_HEADERS, stream, REFERENCES if number else indexed_headers(path)))
+        if message is not None:
+            out.append(frame(DATA, END_STREAM, stream, envelope(message)))
+    return b"".join(out)
+
+
+def unread_in_kernel(port):
+    """The bytes that clients of this port have not received from its sockets."""
+    rows = [line.split() for line in pathlib.Path("/proc/net/tcp").read_text().splitlines()[1:]]
+    return sum(int(row[4].split(":")[0], 16) for row in rows if row[1].endswith(f":{port:04X}"))
+
+
+class ConnectionsTest(unittest.TestCase):
+    def setUp(self):
+        self.attackers = contextlib.ExitStack()
+        self.addCleanup(self.attackers.close)
+
+    def attack(self, siege, data, connections=1, window=0):
+        """Sends `data` on each of some new connections, and reads no response. The member may close them."""
+        for _ in range(connections):
+            attacker = self.attackers.enter_context(Connection(siege.cluster.endpoints, window, timeout=5))
+            with contextlib.suppress(OSError):
+                attacker.send(data)
+
+    def attack_with_large_requests(self, siege, path, messages, close=True):
+        attacker = self.attackers.enter_context(Connection(siege.cluster.endpoints, 0, timeout=5))
+        self.assertEqual(attacker.read_frame()[0], SETTINGS)
+        attacker.send(frame(SETTINGS, ACK, 0))  # Before, the member accepts 64 kB on each stream.
+        with contextlib.suppress(OSError):
+            for message in messages:
+                attacker.send(attacker.request(path, message, close))
+
+    def check_others_are_served(self, siege):
+        siege.cluster.kvctl("put", "other", "value")
+        self.assertIn("value", siege.cluster.kvctl("get", "other").stdout)
+
+    def test_unread_responses(self):
+        with Siege() as siege:
+            siege.cluster.kvctl("put", "large", stdin=MEGABYTE)
+            for method in "Range", "RangeStream":
+                self.attack(siege, open_streams(KV + method, 1000, field(1, "large")))
+                self.check_others_are_served(siege)
+
+    def test_unread_responses_in_the_kernel(self):
+        with Siege() as siege:
+            siege.cluster.kvctl("put", "large", stdin=MEGABYTE)
+            self.attack(siege, open_streams(KV + "Range", 8, field(1, "large")), 250, window=1 << 30)
+            self.check_others_are_served(siege)
+            self.assertLess(unread_in_kernel(siege.cluster.members[0].client_port), 512 * MIB)
+
+    def test_streams_that_are_never_used(self):
+        with Siege() as siege:
+            self.attack(siege, open_streams("/etcdserverpb.Watch/Watch", 1000), 300)
+            self.check_others_are_served(siege)
+
+    def test_long_paths_of_unknown_methods(self):
+        with Siege() as siege:
+            self.attack(siege, open_streams("/" + "x" * 3600, 1000, b""), 30)
+            self.check_others_are_served(siege)
+
+    def test_long_names_of_services(self):
+        with Siege() as siege:
+            self.attack_with_large_requests(siege, "/grpc.health.v1.Health/Check", [field(1, MEGABYTE)] * 1000)
+            self.check_others_are_served(siege)
+
+    def test_long_keys_of_watches(self):
+        with Siege() as siege:
+            # Shorter keys at the end, to use up a common limit.
+            sizes = [1_000_000] * 400 + [100_000] * 20 + [10_000] * 20 + [1000] * 20 + [1] * 20
+            self.attack_with_large_requests(siege, "/etcdserverpb.Watch/Watch",
+                                            (field(1, field(1, "x" * size)) for size in sizes), close=False)
+            self.check_others_are_served(siege)
+            with Connection(siege.cluster.endpoints) as client:
+                client.send(client.request("/etcdserverpb.Watch/Watch", field(1, field(1, "key")), close=False))
+                while (received := client.read_frame())[0] != DATA:
+                    pass
+                response = dict(fields_of(received[3][5:]))
+                self.assertEqual(response.get(3), 1, "the watch was not created")
+                self.assertNotIn(4, response, "the watch was refused")
+
+    def test_references_to_a_long_header(self):
+        with Siege() as siege:
+            first = indexed_headers(KV + "Range") + header("x", "x" * 3700, indexed=True)
+            block = bytes([0xBE]) * 16_000
+            data = frame(HEADERS, END_HEADERS | END_STREAM, 1, first)
+            for stream in range(3, 200, 2):
+                data += frame(HEADERS, END_STREAM, stream, block)
+                data += frame(CONTINUATION, 0, stream, block) * 2 + frame(CONTINUATION, END_HEADERS, stream)
+            self.attack(siege, data, 20)
+            self.check_others_are_served(siege)
+
+    def test_changes_of_the_initial_window_size(self):
+        """Each change concerns every open stream of the connection."""
+        with Siege() as siege:
+            changes = b"".join(settings({INITIAL_WINDOW_SIZE: number % 2}) for number in range(4000))
+            self.attack(siege, open_streams("/etcdserverpb.Watch/Watch", 1000) + changes, 100)
+            self.check_others_are_served(siege)
+
+
+if __name__ == "__main__":
+    unittest.main()

@@ -1,0 +1,49 @@
+"""A client that behaves: it puts and gets a key of its own, one request at a time, and waits for each
+answer. It runs as a process of its own, so that an attack in the test's process does not slow it.
+
+python3 honest_client.py ENDPOINT... runs until its standard input ends. Then it prints, as JSON, how
+many requests were answered, how many failed, and the longest time without an answer in seconds.
+"""
+
+import json
+import select
+import sys
+import time
+
+from grpc_client import Connection, field, fields_of
+
+
+def main():
+    endpoints = sys.argv[1:]
+    answered = failed = number = 0
+    longest = 0.0
+    last_answer = time.monotonic()
+    connection = None
+    # An attack may be over before the first answer.
+    while (answered == 0 and failed < 10) or not select.select([sys.stdin], [], [], 0.01)[0]:
+        try:
+            if connection is None:
+                connection = Connection(endpoints[failed % len(endpoints)], timeout=10)
+            number += 1
+            value = str(number)
+            put = connection.call("/etcdserverpb.KV/Put", field(1, "honest") + field(2, value))
+            got = connection.call("/etcdserverpb.KV/Range", field(1, "honest")) if put else None
+            if not got:
+                raise ConnectionError("the request was refused")
+            key_value = dict(fields_of(dict(fields_of(got))[2]))
+            assert key_value[5] == value.encode(), f"put {value}, but got {key_value[5]}"
+        except OSError:
+            failed += 1
+            if connection is not None:
+                connection.socket.close()
+            connection = None
+            continue
+        now = time.monotonic()
+        longest = max(longest, now - last_answer)
+        last_answer = now
+        answered += 1
+    longest = max(longest, time.monotonic() - last_answer)
+    print(json.dumps({"answered": answered, "failed": failed, "longest_wait": round(longest, 3)}))
+
+
+main()

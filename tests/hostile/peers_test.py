@@ -1,0 +1,138 @@
+"""A process that connects to the peer port in the name of a member: what it says must harm nobody.
+
+It knows all ids, because every member tells them to whoever asks. Who may speak on the peer port at
+all is a question of TLS.
+
+Run: python3 tests/hostile/peers_test.py (see siege.py).
+"""
+
+import json
+import unittest
+
+from grpc_client import ACK, DATA, END_STREAM, PING, SETTINGS, Connection, envelope, field, fields_of, frame
+from siege import Siege, await_condition
+
+EXCHANGE, ASK = "/kvd.internal.Peer/Exchange", "/kvd.internal.Peer/Ask"
+BATCH, REMOVED, SNAPSHOT_OFFER = 2, 16, 12  # Fields of proto/internal/peer.proto.
+HUGE = 1 << 40
+
+
+class Stream:
+    """One bidirectional stream to a peer port."""
+
+    def __init__(self, port, path, first):
+        self.connection = Connection(f"127.0.0.1:{port}")
+        self.connection.send(self.connection.request(path, first, close=False))
+        self.received = b""
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, *_):
+        self.connection.__exit__()
+
+    def send(self, message):
+        self.connection.send(frame(DATA, 0, 1, envelope(message)))
+
+    def read(self):
+        """Returns the next message as {field: value}, or None at the end."""
+        while len(self.received) < 5 or len(self.received) < 5 + int.from_bytes(self.received[1:5], "big"):
+            received = self.connection.read_frame()
+            if received is None:
+                return None
+            kind, flags, stream, payload = received
+            if kind == SETTINGS and not flags & ACK:
+                self.connection.send(frame(SETTINGS, ACK, 0))
+            elif kind == PING and not flags & ACK:
+                self.connection.send(frame(PING, ACK, 0, payload))
+            elif kind == DATA:
+                self.received += payload
+            elif stream != 0 and flags & END_STREAM:
+                return None
+        size = 5 + int.from_bytes(self.received[1:5], "big")
+        message, self.received = self.received[5:size], self.received[size:]
+        return dict(fields_of(message))
+
+
+def handshake(fields):
+    """A Handshake. `fields`: {number: value}."""
+    return field(1, b"".join(field(number, value) for number, value in fields.items()))
+
+
+def identity_of(member):
+    """What the member's own handshake says, as {field: value}."""
+    with Stream(member.peer_port, EXCHANGE, handshake({1: 1, 2: 1})) as stream:
+        return dict(fields_of(dict(fields_of(stream.read()[1]))[1]))
+
+
+class PeersTest(unittest.TestCase):
+    def pretend(self, siege, message=b"", more=()):
+        """Connects to a follower in the name of every other member. `message`: an envelope's content,
+        `more`: other fields of the handshake."""
+        cluster = siege.cluster
+        leader = cluster.leader()
+        victim = next(m for m in cluster.members if m is not leader)
+        to = identity_of(victim)
+        term = int(leader.status()["raftTerm"])
+        for other in cluster.members:
+            if other is victim:
+                continue
+            name = {**identity_of(other), 10: to[5], 11: to[7], **dict(more)}
+            with Stream(victim.peer_port, EXCHANGE, handshake(name)) as stream:
+                answer = dict(fields_of(stream.read()[1]))
+                if message:
+                    self.assertNotIn(3, answer, "the handshake was refused, so this tests nothing")
+                    about = field(1, name[5]) + field(2, to[5]) + field(3, term)
+                    # At once, because the real member soon connects again and replaces this stream.
+                    stream.send(field(BATCH, field(1, about + message)))
+                    cluster.kvctl("put", "k", "v", endpoints=victim.endpoint)
+        return victim
+
+    def test_somebody_says_that_a_member_was_removed(self):
+        with Siege(members=3) as siege:
+            victim = self.pretend(siege, field(REMOVED, b""))
+            await_condition("the message to be checked", lambda: "does not confirm it" in victim.log())
+
+    def test_somebody_offers_a_snapshot_without_files(self):
+        with Siege(members=3) as siege:
+            voter = (1).to_bytes(4, "little") + (5).to_bytes(8, "little")
+            members = b"\1" + voter + bytes(5 * 4)
+            position = field(1, 1000) + field(2, 1)
+            self.pretend(siege, field(SNAPSHOT_OFFER, field(1, position) + field(2, members)))
+
+    def test_somebody_knows_more_about_a_disk_than_the_disk_itself(self):
+        with Siege(members=3) as siege:
+            self.pretend(siege, more={15: HUGE, 16: HUGE}.items())
+
+    def test_somebody_says_that_a_member_has_started_again(self):
+        with Siege(members=3) as siege:
+            victim = self.pretend(siege, more={8: HUGE, 18: 1}.items())
+            for member in siege.cluster.members:
+                if member is victim:
+                    continue
+                self.assertEqual(member.stop(), 0)  # It must connect to the victim again.
+                member.start()
+                siege.cluster.await_healthy()
+
+    def test_malformed_commands(self):
+        with Siege(members=3) as siege:
+            cluster = siege.cluster
+            leader = cluster.leader()
+            to = identity_of(leader)
+            header = field(1, to[4]) + field(2, 1) + field(3, to[5])
+            commands = [b"\xff", b"", field(1, 77), field(1, 1) + field(2, 1000),
+                        field(1, 5) + field(2, 1) + field(4, field(1, 1000))]
+            proposals = b"".join(field(2, field(1, command) + field(2, 5000)) for command in commands)
+            call = field(1, 1) + field(2, "propose") + field(3, field(1, header) + proposals) + field(4, 5000)
+            with Stream(leader.peer_port, ASK, call) as stream:
+                answers = [dict(fields_of(value)) for _, value in fields_of(stream.read()[4])]
+            self.assertEqual([answer.get(2) for answer in answers], [3] * len(commands))  # INVALID_ARGUMENT
+            for member in cluster.members:
+                self.assertEqual(member.stop(), 0)
+                member.start()
+            cluster.await_healthy()
+            self.assertEqual(len(json.loads(cluster.kvctl("member", "list", "-w", "json").stdout)["members"]), 3)
+
+
+if __name__ == "__main__":
+    unittest.main()

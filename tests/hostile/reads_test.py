@@ -1,0 +1,59 @@
+"""Attacks with reads that take long.
+
+Run: python3 tests/hostile/reads_test.py (see siege.py).
+"""
+
+import contextlib
+import unittest
+
+from grpc_client import END_STREAM, HEADERS, Connection, field
+from siege import Siege
+
+KEYS = 100_000
+KEYS_PER_TXN = 125
+FOREVER = 1 << 60  # A revision that never comes.
+
+
+def put(key, value):
+    """A RequestOp of a transaction."""
+    return field(2, field(1, key) + field(2, value))
+
+
+def fill(endpoint):
+    """Writes many small keys, with all transactions in flight at once."""
+    with Connection(endpoint) as client:
+        count = KEYS // KEYS_PER_TXN
+        for number in range(count):
+            keys = range(number * KEYS_PER_TXN, (number + 1) * KEYS_PER_TXN)
+            txn = b"".join(field(2, put(f"many/{key:08}", "value")) for key in keys)
+            client.send(client.request("/etcdserverpb.KV/Txn", txn))
+        while count > 0:
+            kind, flags, _, _ = client.read_frame()
+            count -= kind == HEADERS and flags & END_STREAM
+
+
+class ReadsTest(unittest.TestCase):
+    def attack(self, path, message):
+        """Three connections keep the reading threads busy for half a minute. Another client lists a few
+        keys meanwhile."""
+        with Siege() as siege, contextlib.ExitStack() as attackers:
+            endpoint = siege.cluster.members[0].endpoint
+            fill(endpoint)
+            siege.cluster.kvctl("put", "few/1", "x")
+            for _ in range(3):
+                attacker = attackers.enter_context(Connection(endpoint))
+                attacker.send(b"".join(attacker.request(path, message) for _ in range(500)))
+            for _ in range(5):
+                listed = siege.cluster.kvctl("get", "few/", "--prefix", timeout="5s").stdout
+                self.assertEqual(listed, "few/1\nx\n")
+
+    def test_full_scans_that_find_nothing(self):
+        everything = field(1, b"\0") + field(2, b"\0")
+        self.attack("/etcdserverpb.KV/Range", everything + field(10, FOREVER))
+
+    def test_hashes_of_all_keys(self):
+        self.attack("/etcdserverpb.Maintenance/HashKV", b"")
+
+
+if __name__ == "__main__":
+    unittest.main()

@@ -1,0 +1,72 @@
+"""A cluster under attack, with an honest client beside the attacker.
+
+    with Siege(members=1) as siege:
+        … attack siege.cluster …
+
+At the end all members must still run, the honest client must be served, and no member may have used
+more memory than its budget allows. With KVD_HOSTILE_STRICT=1 (`./dev test hostile` sets it) the honest
+client must also never have waited longer than two seconds. That depends on the speed of the machine,
+so the default run does not check it.
+"""
+
+import json
+import os
+import pathlib
+import re
+import subprocess
+import sys
+
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent / "e2e"))
+
+from cluster import Cluster, await_condition, kvctl  # noqa: E402
+
+MIB = 1 << 20
+LONGEST_WAIT = 2.0  # Seconds.
+# What a member may use by default: log, write buffers and caches, the clients' budget, and the rest of
+# the process.
+MEMORY_MAX = (180 + 512 + 100) * MIB
+
+
+def peak_memory(member):
+    """The most memory that the process has used, in bytes."""
+    status = pathlib.Path(f"/proc/{member.process.pid}/status").read_text()
+    return int(re.search(r"VmHWM:\s+(\d+)", status).group(1)) * 1024
+
+
+class Siege:
+    def __init__(self, members=1, flags=(), memory_max=MEMORY_MAX):
+        self.cluster = Cluster(members, flags)
+        self.memory_max = memory_max
+        self.honest = None
+
+    def __enter__(self):
+        self.cluster.__enter__()
+        self.cluster.start()
+        script = pathlib.Path(__file__).resolve().parent / "honest_client.py"
+        endpoints = [member.endpoint for member in self.cluster.members]
+        self.honest = subprocess.Popen([sys.executable, str(script), *endpoints], stdin=subprocess.PIPE,
+                                       stdout=subprocess.PIPE, text=True)
+        return self
+
+    def __exit__(self, kind, error, trace):
+        try:
+            report = json.loads(self.honest.communicate("end\n")[0] or "{}")
+            if kind is None:
+                self.check(report)
+        except BaseException:
+            self.cluster.__exit__(*sys.exc_info())
+            raise
+        self.cluster.__exit__(kind, error, trace)
+
+    def check(self, report):
+        for member in self.cluster.members:
+            assert member.process.poll() is None, f"{member.name} has ended"
+            peak = peak_memory(member)
+            print(f"{member.name}: {peak // MIB} MiB at most; honest client: {report}", file=sys.stderr)
+            assert peak <= self.memory_max, (
+                f"{member.name} used {peak // MIB} MiB; its budget is {self.memory_max // MIB} MiB")
+            await_condition(f"{member.name} to serve", lambda: kvctl(
+                "put", "after", "attack", endpoints=member.endpoint, check=False).returncode == 0)
+        assert report["answered"] > 0, f"the honest client got no answer: {report}"
+        if os.environ.get("KVD_HOSTILE_STRICT"):
+            assert report["longest_wait"] <= LONGEST_WAIT, f"the honest client had to wait: {report}"

@@ -1,0 +1,94 @@
+"""Updates a cluster member by member, under load, from the release in KVD_OLD_BIN to this one.
+
+Run it as `./dev test upgrade`, which builds the commit that tests/upgrade/since names.
+"""
+
+import os
+import pathlib
+import subprocess
+import sys
+import threading
+import unittest
+
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent / "e2e"))
+from cluster import BIN, Cluster, await_condition, kvctl  # noqa: E402
+
+OLD = pathlib.Path(os.environ["KVD_OLD_BIN"]).resolve() / "kvd"
+NEW = BIN / "kvd"
+
+
+class Writer(threading.Thread):
+    """Puts one key after the other, on any member, and remembers the acknowledged ones."""
+
+    def __init__(self, cluster):
+        super().__init__(daemon=True)
+        self.cluster, self.acknowledged, self.ends = cluster, [], False
+
+    def run(self):
+        number = 0
+        while not self.ends:
+            number += 1
+            key = f"written/{number:06}"
+            if kvctl("put", key, str(number), endpoints=self.cluster.endpoints, check=False,
+                     timeout="5s").returncode == 0:
+                self.acknowledged.append(key)
+
+    def finish(self):
+        self.ends = True
+        self.join()
+        found = set(self.cluster.kvctl("get", "--prefix", "--keys-only", "written/").stdout.split())
+        return [key for key in self.acknowledged if key not in found]
+
+
+def fill(cluster, megabytes, but):
+    """Writes more than the log holds, so that a member that is down needs a snapshot."""
+    endpoints = ",".join(m.endpoint for m in cluster.members if m is not but)
+    subprocess.run([str(BIN / "kvbench"), "put", f"--endpoints={endpoints}", "--conns=4",
+                    "--streams=4", "--value-bytes=16000", f"--total={megabytes * 1000 // 16}",
+                    "--key-space=3000"], check=True, capture_output=True)
+
+
+class UpgradeTest(unittest.TestCase):
+    def replace(self, cluster, member, program):
+        self.assertEqual(member.stop(), 0)
+        cluster.program = program
+        member.start()
+        cluster.await_healthy()
+        for each in cluster.members:  # Also forwards between the releases.
+            cluster.kvctl("put", "through", each.name, endpoints=each.endpoint)
+            self.assertIn(each.name, cluster.kvctl("get", "through", endpoints=each.endpoint).stdout)
+
+    def test_a_cluster_is_updated_and_goes_back_under_load(self):
+        with Cluster(3) as cluster:
+            cluster.program = OLD
+            cluster.start()
+            writer = Writer(cluster)
+            writer.start()
+            for program in (NEW, OLD, NEW):
+                leader = cluster.leader()
+                order = [m for m in cluster.members if m is not leader] + [leader]
+                for member in order:
+                    self.replace(cluster, member, program)
+            self.assertEqual(writer.finish(), [])
+            self.assertGreater(len(writer.acknowledged), 100)
+
+    def test_snapshots_pass_between_the_releases(self):
+        for sender, receiver in ((OLD, NEW), (NEW, OLD)):
+            with self.subTest(sender=str(sender)), Cluster(3) as cluster:
+                cluster.program = sender
+                cluster.start()
+                leader = cluster.leader()
+                late = next(m for m in cluster.members if m is not leader)
+                self.assertEqual(late.stop(), 0)
+                fill(cluster, 200, but=late)
+                cluster.program = receiver
+                late.start()
+                await_condition("a snapshot", lambda: "installed a snapshot" in late.log())
+                cluster.await_healthy()
+                revision = leader.status()["header"]["revision"]
+                await_condition("the late member to have it all",
+                                lambda: late.status()["header"]["revision"] >= revision)
+
+
+if __name__ == "__main__":
+    unittest.main()

@@ -1,13 +1,14 @@
 # Composition: one member out of the rooms below. kv_config and kv_node need no sockets, so that
 # tests and the simulation can hold many members in one process.
-foreach(room raft replica kv watch cluster kube http peers rpc admin services)
+foreach(room raft replica kv watch cluster kube tls http peers rpc admin services)
   if(EXISTS ${CMAKE_CURRENT_SOURCE_DIR}/${room}/CMakeLists.txt)
     add_subdirectory(${room})
   endif()
 endforeach()
 
 kv_module(config SELDOM
-  SRCS cgroup.cc config.cc config_discovery.cc config_flags.cc config_sources.cc config_values.cc
+  SRCS cgroup.cc config.cc config_discovery.cc config_flags.cc config_security.cc config_sources.cc
+       config_values.cc
   DEPS kv_url absl::status absl::statusor absl::time absl::any_invocable fmt::fmt yaml-cpp)
 
 kv_module(node
@@ -22,7 +23,7 @@ kv_module(process_log
 
 if(KVD_GRPC)
   kv_module(server
-    SRCS admin_handlers.cc platform.cc server.cc
+    SRCS admin_handlers.cc platform.cc port_security.cc sealer.cc server.cc
     DEPS kv_config kv_process_log kv_node kv_kube kv_peer_sockets kv_services spdlog::spdlog)
 
   add_executable(kvd main.cc)

@@ -93,13 +93,17 @@ Caller<absl::StatusOr<Response>> Answered(api::Done<Response> done) {
 
 }  // namespace
 
-api::AdminHandlers MakeAdminHandlers(Node* node, cluster::Deployment deployment) {
+api::AdminHandlers MakeAdminHandlers(Node* node, const PortSecurity* security,
+                                     cluster::Deployment deployment) {
   api::AdminHandlers handlers;
-  handlers.node_status = [node](api::Done<kvd::v1::NodeStatusResponse> done) {
-    node->ReadNodeStatus(
-        [node, caller = Answered(std::move(done))](const cluster::NodeStatus& node_status) mutable {
-          caller.Answer(Own(*node, node_status));
-        });
+  handlers.node_status = [node, security](api::Done<kvd::v1::NodeStatusResponse> done) {
+    node->ReadNodeStatus([node, security, caller = Answered(std::move(done))](
+                             const cluster::NodeStatus& node_status) mutable {
+      kvd::v1::NodeStatusResponse response = Own(*node, node_status);
+      for (const std::string& warning : security->warnings()) response.add_warnings(warning);
+      response.set_has_peer_secret(security->peer() != nullptr && security->peer()->has_secret());
+      caller.Answer(std::move(response));
+    });
   };
   handlers.plan = [node, deployment =
                              std::move(deployment)](api::Done<kvd::v1::RecoverPlanResponse> done) {

@@ -3,11 +3,14 @@
 
 #include "server/cluster/recovery_plan.h"
 #include "server/node.h"
+#include "server/port_security.h"
 #include "server/services/admin_service.h"
 
 namespace kv {
 
-// `node` must outlive the handlers. Calls that it drops while it stops are answered with an error.
-api::AdminHandlers MakeAdminHandlers(Node* node, cluster::Deployment deployment);
+// Both pointers must outlive the handlers. Calls that the node drops while it stops are answered
+// with an error.
+api::AdminHandlers MakeAdminHandlers(Node* node, const PortSecurity* security,
+                                     cluster::Deployment deployment);
 
 }  // namespace kv

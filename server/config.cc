@@ -10,6 +10,7 @@
 #include "server/cgroup.h"
 #include "server/config_discovery.h"
 #include "server/config_flags.h"
+#include "server/config_security.h"
 #include "server/config_sources.h"
 #include "server/config_values.h"
 #include "storage/status.h"
@@ -47,9 +48,6 @@ absl::Status Apply(const Flag& flag, const Given& given, Config& config) {
     case FlagStance::kIgnored:
       config.warnings.push_back(fmt::format("{} is ignored: {}", given.origin, flag.help));
       return absl::OkStatus();
-    case FlagStance::kTls:
-      if (off) return absl::OkStatus();
-      return refuse("kvd does not support TLS yet; remove this setting and use http:// URLs");
     case FlagStance::kRefused:
       if (off || given.value == flag.fallback) return absl::OkStatus();
       return refuse(fmt::format("not supported; remove it and {}", flag.help));
@@ -93,8 +91,10 @@ absl::Status FillDefaults(const ConfigSources& sources, Config& config) {
   FillLimits(sources, config);
   if (config.name.empty()) config.name = Config().name;
   if (config.data_dir.empty()) config.data_dir = config.name + ".kvd";
-  if (config.listen_client_urls.empty()) config.listen_client_urls = {{"localhost", 2379}};
-  if (config.listen_peer_urls.empty()) config.listen_peer_urls = {{"localhost", 2380}};
+  if (config.listen_client_urls.empty())
+    config.listen_client_urls = {{"localhost", 2379, DefaultScheme(config.client_tls)}};
+  if (config.listen_peer_urls.empty())
+    config.listen_peer_urls = {{"localhost", 2380, DefaultScheme(config.peer_tls)}};
   RETURN_IF_ERROR(DeriveUrls("--advertise-client-urls", "--listen-client-urls",
                              config.listen_client_urls, config.advertise_client_urls));
   RETURN_IF_ERROR(DeriveUrls("--initial-advertise-peer-urls", "--listen-peer-urls",
@@ -273,6 +273,7 @@ absl::StatusOr<CommandLine> LoadConfig(const ConfigSources& sources) {
   }
   RETURN_IF_ERROR(FillDefaults(sources, config));
   RETURN_IF_ERROR(Validate(config));
+  RETURN_IF_ERROR(CheckSecurity(config));
   if (!config.discovery.on()) RETURN_IF_ERROR(FillOwnEntry(sources, config));
   return line;
 }

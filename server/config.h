@@ -16,6 +16,7 @@
 
 #include "absl/status/statusor.h"
 #include "absl/time/time.h"
+#include "server/tls/settings.h"
 #include "storage/url.h"
 
 namespace kv {
@@ -51,8 +52,9 @@ struct DiscoveryConfig {
   absl::Duration desired_poll_interval = absl::Seconds(10);
   bool marker = true;  // --bootstrap-marker=configmap
   std::string marker_name;
-  uint64_t max_founders = 3;  // Ignored when a backup is restored: one member then founds alone.
-  bool reinitialize = false;  // --bootstrap-on-total-loss=reinitialize
+  std::string peer_secret_name;  // The Secret in which the members keep their keys. Empty: none.
+  uint64_t max_founders = 3;     // Ignored when a backup is restored: one member then founds alone.
+  bool reinitialize = false;     // --bootstrap-on-total-loss=reinitialize
 
   absl::Duration stability_window = absl::Seconds(30);
   absl::Duration unreachable_before_remove = absl::Seconds(30);
@@ -93,6 +95,10 @@ struct Config {
   std::string initial_cluster_token = "kvd-cluster";
   bool initial_cluster_exists = false;  // --initial-cluster-state=existing
   bool initial_cluster_is_new = false;  // --initial-cluster-state=new was given explicitly.
+
+  tls::Settings client_tls;
+  tls::Settings peer_tls;
+  tls::Protocol tls_protocol;
 
   DiscoveryConfig discovery;
   StopConfig stop;
@@ -144,6 +150,9 @@ struct Config {
 
   MemoryShares Memory() const;
   int ElectionTicks() const;
+  bool HasPeerSecret() const {
+    return !peer_tls.secret_file.empty() || !discovery.peer_secret_name.empty();
+  }
 };
 
 // Inputs of LoadConfig. `read_file` reads --config-file and --runtime-config-file, the limits of

@@ -26,15 +26,18 @@ constexpr std::string_view kStopping = "Stopping";
 constexpr std::string_view kRecovery = "Recovery";
 
 // Reads host, host:port or a URL.
-absl::StatusOr<Url> ReadPeer(std::string_view text) {
+absl::StatusOr<Url> ReadPeer(std::string_view text, Url::Scheme scheme) {
   if (text.find("://") != std::string_view::npos) return ReadUrl(text);
   const bool port = text.rfind(':') != std::string_view::npos && !text.ends_with(']');
-  return ReadUrl(port ? fmt::format("http://{}", text)
-                      : fmt::format("http://{}:{}", text, kPeerPort));
+  ASSIGN_OR_RETURN(Url url,
+                   ParseUrl(port ? std::string(text) : fmt::format("{}:{}", text, kPeerPort)));
+  url.scheme = scheme;
+  return url;
 }
 
 // Reads [name=]peer,… The default name of a member is its host, or host:port if hosts repeat.
-absl::Status ReadJoin(std::string_view text, std::vector<ListedMember>& target) {
+absl::Status ReadJoin(std::string_view text, Url::Scheme scheme,
+                      std::vector<ListedMember>& target) {
   std::vector<ListedMember> list;
   std::set<Url> urls;
   std::map<std::string, int> hosts;
@@ -48,7 +51,7 @@ absl::Status ReadJoin(std::string_view text, std::vector<ListedMember>& target) 
       }
       entry.remove_prefix(equals + 1);
     }
-    const absl::StatusOr<Url> url = ReadPeer(entry);
+    const absl::StatusOr<Url> url = ReadPeer(entry, scheme);
     if (!url.ok()) {
       return Wrong(fmt::format(
           "\"{}\" must be host, host:port or http://host:port, with or without a name= before it",
@@ -152,15 +155,19 @@ const ListedMember* OwnSlot(const ConfigSources& sources, const Config& config) 
   return nullptr;
 }
 
-void ListenEverywhere(uint16_t peer_port, Config& config) {
-  if (config.listen_client_urls.empty()) config.listen_client_urls = {{"0.0.0.0", kClientPort}};
-  if (config.listen_peer_urls.empty()) config.listen_peer_urls = {{"0.0.0.0", peer_port}};
+void ListenEverywhere(uint16_t peer_port, Url::Scheme peer_scheme, Config& config) {
+  if (config.listen_client_urls.empty()) {
+    config.listen_client_urls = {{"0.0.0.0", kClientPort, DefaultScheme(config.client_tls)}};
+  }
+  if (config.listen_peer_urls.empty())
+    config.listen_peer_urls = {{"0.0.0.0", peer_port, peer_scheme}};
 }
 
 void AdvertiseClientsAt(const std::string& host, Config& config) {
   if (!config.advertise_client_urls.empty()) return;
   for (const Url& url : config.listen_client_urls) {
-    config.advertise_client_urls.push_back({IsWildcard(url) ? host : url.host, url.port});
+    config.advertise_client_urls.push_back(
+        {IsWildcard(url) ? host : url.host, url.port, url.scheme});
   }
 }
 
@@ -183,13 +190,14 @@ absl::Status FillJoin(const ConfigSources& sources, Config& config) {
             "--join does not list this member, and the machine has no host name; set "
             "--initial-advertise-peer-urls");
       }
-      config.initial_advertise_peer_urls = {{sources.host_name, kPeerPort}};
+      config.initial_advertise_peer_urls = {
+          {sources.host_name, kPeerPort, DefaultScheme(config.peer_tls)}};
     }
     const Url& own = config.initial_advertise_peer_urls.front();
     if (config.name.empty()) config.name = own.port == kPeerPort ? own.host : own.HostPort();
   }
   const Url& own = config.initial_advertise_peer_urls.front();
-  ListenEverywhere(own.port, config);
+  ListenEverywhere(own.port, own.scheme, config);
   AdvertiseClientsAt(own.host, config);
   return absl::OkStatus();
 }
@@ -217,11 +225,12 @@ absl::Status FillStatefulSet(const ConfigSources& sources, Config& config) {
   }
   if (discovery.peer_service.empty()) discovery.peer_service = discovery.statefulset + "-peer";
   if (discovery.marker_name.empty()) discovery.marker_name = discovery.statefulset + "-cluster";
-  ListenEverywhere(kPeerPort, config);
+  ListenEverywhere(kPeerPort, DefaultScheme(config.peer_tls), config);
   const std::string host = fmt::format("{}.{}.{}.svc", config.name, discovery.peer_service,
                                        discovery.kubernetes_namespace);
   if (config.initial_advertise_peer_urls.empty()) {
-    config.initial_advertise_peer_urls = {{host, config.listen_peer_urls.front().port}};
+    const Url& listens = config.listen_peer_urls.front();
+    config.initial_advertise_peer_urls = {{host, listens.port, listens.scheme}};
   }
   AdvertiseClientsAt(host, config);
   return absl::OkStatus();
@@ -237,7 +246,9 @@ std::vector<Flag> DiscoveryFlags() {
       {"join", kUsed, kList,
        "[name=]host[:port],...: the members that create the cluster; others join them",
        kDiscoveryGroup, "none",
-       [](std::string_view text, Config& config) { return ReadJoin(text, config.discovery.join); }},
+       [](std::string_view text, Config& config) {
+         return ReadJoin(text, DefaultScheme(config.peer_tls), config.discovery.join);
+       }},
       {"bootstrap-max-founders", kUsed, kValue,
        "maximum number of members that create the cluster; others join it", kDiscoveryGroup, "3",
        [](std::string_view text, Config& config) {
@@ -309,6 +320,12 @@ std::vector<Flag> DiscoveryFlags() {
        kKubernetes, "<statefulset>-cluster",
        [](std::string_view text, Config& config) {
          return ReadKubernetesName(text, config.discovery.marker_name);
+       }},
+      {"peer-secret-name", kUsed, kValue,
+       "Secret in which the members keep their keys for TLS; they fill it if it is empty",
+       kKubernetes, "none",
+       [](std::string_view text, Config& config) {
+         return ReadKubernetesName(text, config.discovery.peer_secret_name);
        }},
       {"bootstrap-on-total-loss", kUsed, kValue,
        "if all members lost their data: halt, or reinitialize: create a new, empty cluster",

@@ -8,6 +8,7 @@
 #include <utility>
 
 #include "server/config_discovery.h"
+#include "server/config_security.h"
 #include "server/config_values.h"
 #include "server/raft/members.h"
 #include "storage/status.h"
@@ -288,7 +289,6 @@ std::vector<Flag> ForeignFlags() {
   constexpr std::string_view kTracing = "kvd exports no traces";
   constexpr std::string_view kAlways = "this is always on";
   constexpr std::string_view kProxy = "kvd has no proxy mode";
-  constexpr std::string_view kTlsDetail = "kvd does not support TLS yet";
   constexpr std::string_view kDiscovery = "list the members in --initial-cluster instead";
   return {
       {"wal-dir", kIgnored, kValue, "the log is in --data-dir"},
@@ -341,11 +341,6 @@ std::vector<Flag> ForeignFlags() {
       {"proxy-dial-timeout", kIgnored, kValue, kProxy},
       {"proxy-write-timeout", kIgnored, kValue, kProxy},
       {"proxy-read-timeout", kIgnored, kValue, kProxy},
-      // These do not turn TLS on.
-      {"self-signed-cert-validity", kIgnored, kValue, kTlsDetail},
-      {"cipher-suites", kIgnored, kList, kTlsDetail},
-      {"tls-min-version", kIgnored, kValue, kTlsDetail},
-      {"tls-max-version", kIgnored, kValue, kTlsDetail},
 
       {"discovery", kRefused, kValue, kDiscovery},
       {"discovery-srv", kRefused, kValue, kDiscovery},
@@ -355,27 +350,6 @@ std::vector<Flag> ForeignFlags() {
       {"discovery-fallback", kRefused, kValue, kDiscovery, {}, "proxy"},
       {"discovery-proxy", kRefused, kValue, kDiscovery},
       {"proxy", kRefused, kValue, "start a member instead of a proxy", {}, "off"},
-
-      {"cert-file", kTls, kValue, {}},
-      {"key-file", kTls, kValue, {}},
-      {"client-cert-auth", kTls, kSwitch, {}},
-      {"client-cert-file", kTls, kValue, {}},
-      {"client-key-file", kTls, kValue, {}},
-      {"client-crl-file", kTls, kValue, {}},
-      {"client-cert-allowed-hostname", kTls, kValue, {}},
-      {"trusted-ca-file", kTls, kValue, {}},
-      {"auto-tls", kTls, kSwitch, {}},
-      {"peer-cert-file", kTls, kValue, {}},
-      {"peer-key-file", kTls, kValue, {}},
-      {"peer-client-cert-auth", kTls, kSwitch, {}},
-      {"peer-client-cert-file", kTls, kValue, {}},
-      {"peer-client-key-file", kTls, kValue, {}},
-      {"peer-trusted-ca-file", kTls, kValue, {}},
-      {"peer-cert-allowed-cn", kTls, kValue, {}},
-      {"peer-cert-allowed-hostname", kTls, kValue, {}},
-      {"peer-auto-tls", kTls, kSwitch, {}},
-      {"peer-crl-file", kTls, kValue, {}},
-      {"peer-skip-client-san-verification", kTls, kSwitch, {}},
   };
 }
 
@@ -384,6 +358,8 @@ std::vector<Flag> ForeignFlags() {
 const std::vector<Flag>& Flags() {
   static const std::vector<Flag> flags = [] {
     std::vector<Flag> all = UsedFlags();
+    // Flags are read in this order. The URLs of --join depend on the TLS flags.
+    std::ranges::move(SecurityFlags(), std::back_inserter(all));
     std::ranges::move(DiscoveryFlags(), std::back_inserter(all));
     std::ranges::move(ForeignFlags(), std::back_inserter(all));
     return all;

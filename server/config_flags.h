@@ -22,7 +22,6 @@ enum class FlagKind {
 enum class FlagStance {
   kUsed,
   kIgnored,  // Accepted with a warning; `help` is the reason.
-  kTls,      // Refused: TLS is not supported yet, and to ignore the flag would serve plain text.
   kRefused,  // Refused: kvd would otherwise do the wrong thing. `help` is the alternative. Empty
              // values and etcd's default, `fallback`, are accepted.
 };

@@ -102,29 +102,32 @@ absl::Status UnknownArgument(const std::string& argument) {
                     argument.substr(0, argument.find('=')), Suggest(name, "--"));
 }
 
-// Reads one of the maps that hold the TLS settings in a file of etcd.
-bool TurnsOnTls(const YAML::Node& section) {
-  if (!section.IsMap()) return !section.IsNull();
-  return std::ranges::any_of(section, [](const auto& entry) {
-    const YAML::Node& value = entry.second;
-    if (!value.IsScalar()) return !value.IsNull();
-    const absl::StatusOr<bool> on = ReadBool(value.Scalar());
-    return on.ok() ? *on : !value.Scalar().empty();
-  });
+// A file of etcd has the TLS settings of each port in a map. Returns the flag for one of its keys.
+std::string TlsFlagOf(const std::string& key, bool peer) {
+  if (key.starts_with("allowed-")) return (peer ? "peer-cert-" : "client-cert-") + key;
+  return peer ? "peer-" + key : key;
 }
 
-absl::Status ReadFileNode(const std::string& path, const YAML::Node& key, const YAML::Node& value,
-                          Settings& settings) {
+absl::Status ReadFileNode(const std::string& path, const std::string& name, const YAML::Node& key,
+                          const YAML::Node& value, Settings& settings) {
   const auto where = [&path](const YAML::Node& node) {
     return fmt::format("{}:{}", path, node.Mark().line + 1);
   };
-  const std::string name = key.IsScalar() ? key.Scalar() : "";
-  if (name == "client-transport-security" || name == "peer-transport-security") {
-    if (!TurnsOnTls(value)) return absl::OkStatus();
-    return MakeStatus(
-        absl::StatusCode::kInvalidArgument,
-        "{}: \"{}\": kvd does not support TLS yet; remove this key and use http:// URLs",
-        where(key), name);
+  const bool peer = name == "peer-transport-security";
+  if (peer || name == "client-transport-security") {
+    if (!value.IsMap() && !value.IsNull()) {
+      return MakeStatus(absl::StatusCode::kInvalidArgument, "{}: the key \"{}\" must be a map",
+                        where(key), name);
+    }
+    for (const auto& entry : value) {
+      const std::string flag = TlsFlagOf(entry.first.Scalar(), peer);
+      if (FindFlag(flag) == nullptr) {
+        return MakeStatus(absl::StatusCode::kInvalidArgument, "{}: unknown key \"{}\" in \"{}\"",
+                          where(entry.first), entry.first.Scalar(), name);
+      }
+      RETURN_IF_ERROR(ReadFileNode(path, flag, entry.first, entry.second, settings));
+    }
+    return absl::OkStatus();
   }
   const Flag* flag = FindFlag(name);
   if (flag == nullptr) {
@@ -242,7 +245,8 @@ absl::StatusOr<Settings> ReadConfigFile(const std::string& path, const std::stri
                         "{}: must contain lines of the form \"flag: value\"", path);
     }
     for (const auto& entry : root) {
-      RETURN_IF_ERROR(ReadFileNode(path, entry.first, entry.second, settings));
+      RETURN_IF_ERROR(
+          ReadFileNode(path, entry.first.Scalar(), entry.first, entry.second, settings));
     }
   } catch (const YAML::Exception& error) {
     return MakeStatus(absl::StatusCode::kInvalidArgument, "{}:{}: not valid YAML: {}", path,

@@ -61,6 +61,10 @@ std::string_view Trim(std::string_view text) {
 
 bool IsWildcard(const Url& url) { return url.host == "0.0.0.0" || url.host == "::"; }
 
+Url::Scheme DefaultScheme(const tls::Settings& port) {
+  return port.has_certificate() ? Url::Scheme::kHttps : Url::Scheme::kHttp;
+}
+
 std::string NotReachable(const Url& url) {
   return fmt::format("others cannot connect to {}; give the IP address or host name of the machine",
                      url.Text());
@@ -136,13 +140,8 @@ absl::StatusOr<bool> ReadBool(std::string_view text) {
 }
 
 absl::StatusOr<Url> ReadUrl(std::string_view text, UrlUse use) {
-  if (text.starts_with("https://")) {
-    return Wrong(fmt::format("\"{}\": kvd does not support TLS yet; use http://", text));
-  }
   const absl::StatusOr<Url> url = use == UrlUse::kClients ? ParseClientUrl(text) : ParseUrl(text);
-  if (url.ok() && (url->scheme == Url::Scheme::kHttp || url->scheme == Url::Scheme::kUnix)) {
-    return url;
-  }
+  if (url.ok() && url->scheme != Url::Scheme::kNone) return url;
   const std::string_view what = url.ok() ? "is not an http URL" : Message(url.status());
   return Wrong(fmt::format("\"{}\" {}; write http://host:port", text, what));
 }

@@ -45,7 +45,9 @@ std::string_view Trim(std::string_view text);  // Removes spaces and newlines at
 // Whether the host is 0.0.0.0 or ::, to which nobody can connect.
 bool IsWildcard(const Url& url);
 std::string NotReachable(const Url& url);  // The error text for such a URL.
-// URLs at which clients are served may name a Unix socket. Others begin with http://.
+// The scheme of the URLs that kvd chooses itself: https if the port has a certificate.
+Url::Scheme DefaultScheme(const tls::Settings& port);
+// URLs at which clients are served may name a Unix socket. Others begin with http:// or https://.
 enum class UrlUse { kAny, kClients };
 absl::StatusOr<Url> ReadUrl(std::string_view text, UrlUse use = UrlUse::kAny);
 absl::Status ReadUrls(std::string_view text, std::vector<Url>& target, UrlUse use = UrlUse::kAny);

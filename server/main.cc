@@ -229,7 +229,7 @@ int main(int argc, char** argv) {
     std::fputs(line->print->c_str(), stdout);
     return 0;
   }
-  setenv("GRPC_VERBOSITY", "NONE", /*overwrite=*/0);  // kvd logs connection errors itself.
+  umask(umask(0) | S_IRWXO);  // Other users of the machine must not read the data.
   files.StopWaiting();
   const int exit_status = Run(std::move(line->config), std::move(sources));
   kv::FlushProcessLog();

@@ -23,8 +23,8 @@ absl::StatusOr<std::unique_ptr<Platform>> Platform::Open(
     const std::function<std::string(const char* variable)>& environment) {
   std::unique_ptr<Platform> platform(new Platform);
   if (discovery.statefulset.empty()) return platform;
-  const bool asks_server =
-      discovery.desired_from == DiscoveryConfig::DesiredFrom::kApiServer || discovery.marker;
+  const bool asks_server = discovery.desired_from == DiscoveryConfig::DesiredFrom::kApiServer ||
+                           discovery.marker || !discovery.peer_secret_name.empty();
   if (asks_server) {
     absl::StatusOr<kube::ApiClientOptions> options = kube::InPod(environment);
     if (!options.ok()) {
@@ -50,6 +50,10 @@ absl::StatusOr<std::unique_ptr<Platform>> Platform::Open(
   if (discovery.marker) {
     platform->marker_ = std::make_unique<kube::ConfigMapMarker>(platform->client_.get(), name_space,
                                                                 discovery.marker_name);
+  }
+  if (!discovery.peer_secret_name.empty()) {
+    platform->peer_secret_ = std::make_unique<kube::Secret>(platform->client_.get(), name_space,
+                                                            discovery.peer_secret_name);
   }
   return platform;
 }

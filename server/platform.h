@@ -11,6 +11,7 @@
 #include "server/cluster/outside.h"
 #include "server/config.h"
 #include "server/kube/api_client.h"
+#include "server/kube/secret.h"
 #include "server/replica/runtime.h"
 
 namespace kv {
@@ -29,6 +30,8 @@ class Platform {
   cluster::NamesSource* names() const { return names_.get(); }
   // Null: there is no marker.
   cluster::MarkerStore* marker() const { return marker_.get(); }
+  // Null: the members do not keep their keys in a Secret.
+  kube::Secret* peer_secret() const { return peer_secret_.get(); }
 
  private:
   Platform() = default;
@@ -38,6 +41,7 @@ class Platform {
   std::unique_ptr<cluster::DesiredSource> desired_;
   std::unique_ptr<cluster::NamesSource> names_;
   std::unique_ptr<cluster::MarkerStore> marker_;
+  std::unique_ptr<kube::Secret> peer_secret_;
 };
 
 // Sends the state of this process, READY=1 or STOPPING=1, to systemd, which waits for it if the

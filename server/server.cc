@@ -12,6 +12,7 @@
 #include <cstdlib>
 #include <utility>
 
+#include <functional>
 #include "server/admin/admin_server.h"
 #include "server/admin/metrics.h"
 #include "server/admin/version.h"
@@ -23,6 +24,7 @@
 #include "server/peers/peer_network.h"
 #include "server/peers/tcp_transport.h"
 #include "server/platform.h"
+#include "server/port_security.h"
 #include "server/process_log.h"
 #include "server/replica/thread_runtime.h"
 #include "server/services/services.h"
@@ -79,11 +81,11 @@ std::optional<cluster::Discovery> MakeDiscovery(const Config& config) {
     discovery.slots.push_back({.name = listed.name, .peer_urls = Texts(listed.peer_urls)});
   }
   discovery.slot_prefix = settings.statefulset;
-  const uint16_t port = config.initial_advertise_peer_urls.front().port;
-  discovery.slot_urls = [&settings = config.discovery, port](const std::string& name) {
+  const Url own = config.initial_advertise_peer_urls.front();
+  discovery.slot_urls = [&settings = config.discovery, own](const std::string& name) {
     const Url url{
         fmt::format("{}.{}.{}.svc", name, settings.peer_service, settings.kubernetes_namespace),
-        port};
+        own.port, own.scheme};
     return std::vector<std::string>{url.Text()};
   };
   // Only one member restores the backup; the others replicate its data.
@@ -120,7 +122,10 @@ void RaiseFileLimit() {
 class Server::Running {
  public:
   Running(Config config, std::function<void(int exit_status)> ended);
-  ~Running() { network_.Stop(); }
+  ~Running() {
+    security_.Stop();
+    network_.Stop();
+  }
 
   absl::Status Start();
   void Reload(const Config& now);
@@ -158,6 +163,7 @@ class Server::Running {
   absl::Duration disk_reported_ = -absl::InfiniteDuration();
   const std::unique_ptr<Loop> disk_loop_ = runtime_.NewLoop("disk-watch");
   api::Metrics metrics_;
+  PortSecurity security_;
   api::AdminServer admin_;
   PeerNetwork network_;
   const absl::StatusOr<std::unique_ptr<Platform>> platform_;
@@ -181,8 +187,11 @@ Server::Running::Running(Config config, std::function<void(int exit_status)> end
     : config_(std::move(config)),
       ended_(std::move(ended)),
       log_level_(config_.log_level),
+      security_(&runtime_, config_,
+                std::bind_front(&api::Metrics::SetCertificateExpiry, &metrics_)),
       admin_(&runtime_, MakeAdminOptions(), &metrics_),
-      network_(&runtime_, std::make_unique<TcpTransport>(), MakeNetworkOptions()),
+      network_(&runtime_, std::make_unique<TcpTransport>(&runtime_, security_.peer()),
+               MakeNetworkOptions()),
       platform_(Platform::Open(&runtime_, config_.discovery, EnvironmentVariable)),
       node_(runtime_, network_, WatchedDisk(), MakeNodeConfig()),
       quota_bytes_(config_.quota_backend_bytes),
@@ -192,6 +201,7 @@ Server::Running::Running(Config config, std::function<void(int exit_status)> end
 api::AdminOptions Server::Running::MakeAdminOptions() {
   api::AdminOptions options;
   options.urls = Texts(config_.listen_metrics_urls);
+  options.tls = security_.client();
   options.idle = [this] { return !node_.membership_status().waits.empty(); };
   options.stopping = [this] {
     const MutexLock held(mutex_);
@@ -250,7 +260,10 @@ NodeConfig Server::Running::MakeNodeConfig() {
   node.block_cache_bytes = shares.block_cache_bytes;
   node.record_cache_bytes = shares.record_cache_bytes;
   node.state_check_interval = config_.hash_check_interval;
-  node.disk_taken = [this] { return network_.Listen(); };
+  node.disk_taken = [this] {
+    RETURN_IF_ERROR(security_.OnDiskTaken(node_.identity().node_uuid, platform_->get()));
+    return network_.Listen();
+  };
   node.log = [](LineLevel level, std::string_view line) {
     switch (level) {
       case LineLevel::kDebug:
@@ -297,6 +310,7 @@ void Server::Running::AddDiscovery(NodeConfig& node) const {
 api::Options Server::Running::MakeApiOptions() const {
   api::Options options;
   options.listen_client_urls = Texts(config_.listen_client_urls);
+  options.tls = security_.client();
   options.measure_disk = [directory = config_.data_dir] { return MeasureDiskSpace(directory); };
   options.election_timeout = config_.election_timeout;
   options.request_bytes_max = config_.max_request_bytes;
@@ -336,6 +350,7 @@ void Server::Running::WatchDisk() {
 absl::Status Server::Running::Start() {
   disk_loop_->Post([this] { WatchDisk(); });
   RETURN_IF_ERROR(platform_.status());
+  RETURN_IF_ERROR(security_.LoadFiles());
   // The client port opens much later. Check it now, because the process must not create a cluster
   // if the port is not available.
   RETURN_IF_ERROR(api::CheckListenUrls(Texts(config_.listen_client_urls)));
@@ -356,9 +371,10 @@ void Server::Running::OpenWaitingPort() {
     if (stopping_ || services_) return;
   }
   waiting_port_ = std::make_unique<api::WaitingPort>(
-      &runtime_, &metrics_, MakeAdminHandlers(&node_, MakeDeployment(config_)),
+      &runtime_, &metrics_, MakeAdminHandlers(&node_, &security_, MakeDeployment(config_)),
       [this] { return Waits(); });
-  const absl::Status status = waiting_port_->Start(Texts(config_.listen_client_urls));
+  const absl::Status status =
+      waiting_port_->Start(Texts(config_.listen_client_urls), security_.client());
   if (!status.ok())
     spdlog::warn("cannot answer status requests during startup: {}", Message(status));
 }
@@ -368,6 +384,7 @@ void Server::Running::OnStarted(absl::Status status) {
     End(fmt::format("cannot start: {}", Message(status)));
     return;
   }
+  security_.OnMember(&network_, &node_.replica());
   // Not on this loop, which belongs to the node: closing the waiting port waits for its calls, and
   // these wait for the node.
   loop_->Post([this] { Serve(); });
@@ -376,13 +393,13 @@ void Server::Running::OnStarted(absl::Status status) {
 void Server::Running::Serve() {
   waiting_port_.reset();
   auto services = std::make_unique<api::Services>(
-      MakeApiOptions(),
-      api::Services::Parts{.runtime = &runtime_,
-                           .replica = &node_.replica(),
-                           .machine = &node_.machine(),
-                           .metrics = &metrics_,
-                           .leases = &node_.leases(),
-                           .admin = MakeAdminHandlers(&node_, MakeDeployment(config_))});
+      MakeApiOptions(), api::Services::Parts{.runtime = &runtime_,
+                                             .replica = &node_.replica(),
+                                             .machine = &node_.machine(),
+                                             .metrics = &metrics_,
+                                             .leases = &node_.leases(),
+                                             .admin = MakeAdminHandlers(&node_, &security_,
+                                                                        MakeDeployment(config_))});
   absl::Status status;
   {
     const MutexLock held(mutex_);

@@ -1,5 +1,5 @@
 kv_module(entry SRCS entry.cc DEPS PkgConfig::isal)
-kv_module(url SRCS url.cc DEPS absl::status absl::statusor fmt::fmt)
+kv_module(url SRCS socket_address.cc url.cc DEPS absl::status absl::statusor fmt::fmt)
 kv_module(prepared_logs SRCS prepared_logs.cc DEPS RocksDB::rocksdb)
 # RocksDB is linked statically: its thread-local counters cost a call each across a shared library,
 # a tenth of every write and read.
@@ -7,6 +7,7 @@ kv_module(storage
   SRCS disk_space.cc disk_watch.cc files.cc rocks_database.cc log_store.cc floor.cc snapshot.cc
        snapshot_reader.cc sha256.cc backup.cc restore.cc
   DEPS kv_entry kv_prepared_logs RocksDB::rocksdb OpenSSL::Crypto absl::status absl::statusor fmt::fmt)
+kv_module(peer_key SELDOM SRCS peer_key.cc DEPS kv_storage absl::strings)
 if(EXISTS ${CMAKE_CURRENT_SOURCE_DIR}/mvcc.cmake)
   include(mvcc.cmake)
 endif()

@@ -1,18 +1,23 @@
 # A tier is a ctest label: unit scripts explore crash e2e compat chart (see README.md here).
 
 # Adds the tests SCRIPT_test.py of the current folder, which start real processes. ALONE: whether no
-# other test may run at the same time.
+# other test may run at the same time. SCRIPT+tls runs a script with TLS on all ports.
 function(kvd_process_tests TIER ALONE)
   if(NOT KVD_GRPC)
     return()
   endif()
-  foreach(script ${ARGN})
-    add_test(NAME ${TIER}_${script}
+  foreach(test ${ARGN})
+    string(REPLACE "+tls" "" script ${test})
+    string(REPLACE "+" "_with_" name ${TIER}_${test})
+    add_test(NAME ${name}
       COMMAND python3 ${CMAKE_CURRENT_SOURCE_DIR}/${script}_test.py -v
       WORKING_DIRECTORY ${PROJECT_SOURCE_DIR})
-    set_tests_properties(${TIER}_${script} PROPERTIES
+    set_tests_properties(${name} PROPERTIES
       LABELS ${TIER} RUN_SERIAL ${ALONE} TIMEOUT 1200 SKIP_RETURN_CODE 77
       ENVIRONMENT "KVD_BIN=${CMAKE_RUNTIME_OUTPUT_DIRECTORY};PYTHONDONTWRITEBYTECODE=1")
+    if(NOT test STREQUAL script)
+      set_property(TEST ${name} APPEND PROPERTY ENVIRONMENT KVD_E2E_TLS=1)
+    endif()
   endforeach()
 endfunction()
 

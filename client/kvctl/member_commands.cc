@@ -2,6 +2,7 @@
 
 #include <utility>
 
+#include "client/admin_methods.h"
 #include "client/kvctl/commands.h"
 #include "client/kvctl/requests.h"
 #include "client/kvctl/session.h"
@@ -70,15 +71,31 @@ int AddMember(const Arguments& arguments) {
                        });
 }
 
+bool HasPeerSecret(const Arguments& arguments) {
+  const absl::StatusOr<Session> session = Session::Open(arguments);
+  if (!session.ok()) return false;
+  return session->Connect()
+      ->CallAndWait(client::kNodeStatus, kvd::v1::NodeStatusRequest(), session->call_options())
+      .response.has_peer_secret();
+}
+
 int RemoveMember(const Arguments& arguments) {
   absl::StatusOr<uint64_t> id = MemberIdFrom(arguments);
   if (!id.ok()) return Fail(id.status());
   pb::MemberRemoveRequest request;
   request.set_id(*id);
-  return ChangeMembers(arguments, client::kMemberRemove, request, [&](const auto& response) {
-    return fmt::format("Member {:16x} removed from cluster {:16x}\n", *id,
-                       response.header().cluster_id());
-  });
+  const bool has_secret = HasPeerSecret(arguments);  // The endpoint may be the removed member.
+  const int result =
+      ChangeMembers(arguments, client::kMemberRemove, request, [&](const auto& response) {
+        return fmt::format("Member {:16x} removed from cluster {:16x}\n", *id,
+                           response.header().cluster_id());
+      });
+  if (result == kOk && has_secret) {
+    fmt::print(stderr,
+               "The removed member still knows the peer secret. If you no longer trust its "
+               "machine, change the key: see \"kvctl help peer-key\".\n");
+  }
+  return result;
 }
 
 int UpdateMember(const Arguments& arguments) {

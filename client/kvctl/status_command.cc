@@ -1,6 +1,7 @@
 #include <fmt/format.h>
 #include <unistd.h>
 
+#include <cstdio>
 #include "client/kvctl/commands.h"
 #include "client/kvctl/session.h"
 #include "client/kvctl/survey.h"
@@ -110,6 +111,12 @@ int ShowClusterStatus(const Arguments& arguments) {
     default:
       Print(Columns(kClusterHead, rows, kClusterLeft,
                     Fancy(STDOUT_FILENO) ? RowColours(rows) : Row()));
+  }
+  std::fflush(stdout);
+  for (const MemberSurvey& line : cluster->members) {
+    for (const std::string& warning : line.warnings) {
+      fmt::print(stderr, "Warning: {}: {}\n", line.name, warning);
+    }
   }
   if (cluster->leader == 0) return Fail(kNotHealthy, "the cluster has no leader");
   return all_well ? kOk : Fail(kNotHealthy, "the cluster has errors; see the last column");

@@ -33,6 +33,8 @@ MemberSurvey AskMember(const Session& session, const std::string& endpoint) {
   const std::unique_ptr<client::Client> member = session.Connect(endpoint);
   // A process that does not serve says why. Servers other than kvd do not have this method.
   auto node_status = member->CallAndWait(client::kNodeStatus, kvd::v1::NodeStatusRequest(), call);
+  line.warnings.assign(node_status.response.warnings().begin(),
+                       node_status.response.warnings().end());
   if (node_status.ok() && node_status.response.waits_size() > 0) {
     line.name = node_status.response.name();
     line.id = node_status.response.member_id();
@@ -128,12 +130,14 @@ class Surveyor {
         line.endpoint = seen->endpoint;
         line.status = seen->status;
         line.memory = seen->memory;
+        line.warnings = seen->warnings;
       } else {
         for (const std::string& url : member.clienturls()) {
           for (const MemberSurvey& tried : lines_) {
             if (Address(tried.endpoint) != Address(url)) continue;
             line.endpoint = tried.endpoint;
             line.node_status = tried.node_status;
+            line.warnings = tried.warnings;
             line.error = tried.status ? "another member answers at this address" : tried.error;
           }
         }

@@ -21,6 +21,7 @@ struct MemberSurvey {
   // Set instead of `status` if the process does not serve client requests.
   std::optional<kvd::v1::NodeStatusResponse> node_status;
   std::optional<kvd::v1::Memory> memory = {};  // Only kvd says it.
+  std::vector<std::string> warnings = {};      // Likewise.
   std::string error;  // Why both are missing, or what is wrong with the member.
 };
 

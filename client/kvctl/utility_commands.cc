@@ -4,12 +4,18 @@
 #include "client/kvctl/completion.h"
 #include "client/kvctl/recover_commands.h"
 #include "client/kvctl/session.h"
+#include "storage/peer_key.h"
 
 namespace kv::kvctl {
 namespace {
 
 int PrintVersion(const Arguments&) {
   Print("kvctl version: " KVD_VERSION "\nAPI version: 3.7\n");
+  return kOk;
+}
+
+int PrintPeerKey(const Arguments&) {
+  Print(NewPeerKey());
   return kOk;
 }
 
@@ -72,6 +78,20 @@ std::vector<Command> UtilityCommands() {
        .group = kGroup,
        .summary = "Lists the flags that all commands accept",
        .run = PrintOptions,
+       .offline = true},
+      {.name = "peer-key",
+       .group = kGroup,
+       .summary = "Prints a new random key for kvd's --peer-secret-file",
+       .text =
+           "All members of a cluster need the same key. Anybody who has it can act as a member.\n\n"
+           "To change the key, put the new one in the first line of the file on every member, and "
+           "keep\n"
+           "the old one in the second line. When all members have logged the new key, delete the "
+           "old\n"
+           "one. No member needs a restart.\n\n"
+           "Example:\n"
+           "  (umask 077; kvctl peer-key > peer.secret)",
+       .run = PrintPeerKey,
        .offline = true},
       {.name = "version",
        .group = kGroup,

@@ -1,4 +1,4 @@
-// The admin port: /livez /readyz /startupz /health /version /metrics over plain HTTP, for probes,
+// The admin port: /livez /readyz /startupz /health /version /metrics over HTTP/1, for probes,
 // Prometheus and people. The response bodies are etcd's (contract §3.2).
 //
 // It starts before the process is a member; then /readyz tells what the process waits for.
@@ -22,8 +22,9 @@
 namespace kv::api {
 
 struct AdminOptions {
-  std::vector<std::string> urls = {};  // --listen-metrics-urls. Empty: no admin port.
-  size_t connections_max = 256;        // One more closes the oldest.
+  std::vector<std::string> urls = {};     // --listen-metrics-urls. Empty: no admin port.
+  const tls::Credentials* tls = nullptr;  // For https:// URLs. Outlives the server.
+  size_t connections_max = 256;           // One more closes the oldest.
   absl::Duration request_timeout = absl::Seconds(5);  // To send a request; to take the response.
   absl::Duration probe_timeout = absl::Seconds(4);    // Below the usual timeout of a prober.
   // Both are called on the admin port's thread and may be empty.

@@ -342,6 +342,12 @@ struct Metrics::State {
   PerPeer<Counter> peers_receive_failed;
   PerPeer<Histogram> peers_took;
 
+  Family<prometheus::Gauge>& certificate_days =
+      prometheus::BuildGauge()
+          .Name("kvd_tls_certificate_expiry_days")
+          .Help("Days until the certificate of a port expires.")
+          .Register(registry);
+
   Counter& ranges = NewCounter("etcd_mvcc_range_total", "Range requests from clients.").Add({});
   Counter& puts = NewCounter("etcd_mvcc_put_total", "Put requests from clients.").Add({});
   Counter& put_bytes = NewCounter("etcd_debugging_mvcc_total_put_size_in_bytes",
@@ -533,6 +539,10 @@ void Metrics::PeerConnected(MemberId peer, bool connected) {
 void Metrics::PeerRoundTrip(MemberId to, absl::Duration took) {
   state_->peers_took.Of(state_->peer_took, "To", to, RoundTripBuckets())
       .Observe(absl::ToDoubleSeconds(took));
+}
+
+void Metrics::SetCertificateExpiry(const std::string& port, absl::Duration left) {
+  state_->certificate_days.Add({{"port", port}}).Set(absl::FDivDuration(left, absl::Hours(24)));
 }
 
 RpcMetrics* Metrics::ForRpc(std::string_view service, std::string_view method, RpcType type) {

@@ -58,6 +58,8 @@ class Metrics {
   void PeerRoundTrip(MemberId to, absl::Duration took);
   void PeerConnected(MemberId peer, bool connected);  // At each change.
 
+  void SetCertificateExpiry(const std::string& port, absl::Duration left);
+
   RpcMetrics* ForRpc(std::string_view service, std::string_view method, RpcType type);
 
   // Sets the function that each scrape calls. An empty one removes it. The previous function is not

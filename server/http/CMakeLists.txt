@@ -2,7 +2,7 @@
 kv_module(http
   SRCS call.cc connection.cc error_text.cc flood_guard.cc http1_session.cc
        http2_session.cc listen_url.cc loop.cc server.cc
-  DEPS kv_client_memory kv_grpc_wire kv_entry kv_url absl::status absl::statusor absl::time absl::any_invocable
+  DEPS kv_client_memory kv_grpc_wire kv_entry kv_tls kv_url absl::status absl::statusor absl::time absl::any_invocable
        fmt::fmt spdlog::spdlog PkgConfig::nghttp2 ZLIB::ZLIB)
 # Apart from the rest, so that its test can be built with mutants.
 kv_module(client_memory SRCS client_memory.cc DEPS absl::core_headers)

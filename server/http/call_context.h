@@ -34,7 +34,7 @@ class ClientWaits {
 
 // Tells clients apart, so that they can take turns.
 struct ConnectionId {
-  uint64_t address = 0;           // See Peer.
+  uint64_t address = 0;           // RemoteAddress::number.
   const void* session = nullptr;  // Never dereferenced.
   friend auto operator<=>(const ConnectionId&, const ConnectionId&) = default;
 };

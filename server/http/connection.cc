@@ -10,9 +10,11 @@
 #include <utility>
 #include <vector>
 
+#include <spdlog/spdlog.h>
 #include "server/http/http1_session.h"
 #include "server/http/http2_session.h"
 #include "server/http/loop.h"
+#include "storage/status.h"
 
 namespace kv::api {
 namespace {
@@ -49,12 +51,13 @@ size_t BytesIn(int socket, unsigned long queue) {  // NOLINT(google-runtime-int)
 
 }  // namespace
 
-HttpConnection::HttpConnection(HttpLoop* loop, Descriptor socket)
+HttpConnection::HttpConnection(HttpLoop* loop, tls::Established connection)
     : loop_(loop),
-      socket_(std::move(socket)),
-      peer_(PeerOf(fd())),
+      socket_(std::move(connection.socket)),
+      tls_(std::move(connection.stream)),
+      peer_(RemoteAddressOf(fd())),
       memory_(std::make_shared<ConnectionMemory>(
-          loop->budget(), peer_.address,
+          loop->budget(), peer_.number,
           [this, queue = loop->queue()](std::shared_ptr<ConnectionMemory> memory) {
             queue->Post([this, memory = std::move(memory)] {
               // Otherwise the connection may be destroyed.
@@ -106,15 +109,40 @@ void HttpConnection::Receive() {
     if (got < 0 && (errno == EAGAIN || errno == EINTR)) return;
     if (got <= 0) return Close();
     if (stage_ == Stage::kClosing) continue;
-    if (session_ == nullptr) session_ = NewSession(loop_, this);
-    SendSoon();
     const auto size = static_cast<size_t>(got);
-    if (!session_->Receive(View(buffer, size))) return Close();
+    if (!Consume(View(buffer, size))) return Close();
     if (size < room || !WantsInput()) return;
     has_more_input_ = loop_->ShareIsUsed(began);
     read_bytes_ =
         has_more_input_ ? std::max(room / 4, kReadBytesMin) : std::min(room * 2, buffer.size());
   } while (++reads < kReadsMax && !has_more_input_);
+}
+
+// False: the connection must close at once.
+bool HttpConnection::Consume(std::string_view received) {
+  std::string plain;
+  bool open = true;
+  if (tls_ != nullptr) {
+    open = tls_->Decrypt(received, plain);
+    received = plain;
+  }
+  if (received.empty()) return open;
+  if (session_ == nullptr) session_ = NewSession(loop_, this);
+  SendSoon();
+  return session_->Receive(received) && open;
+}
+
+// The next bytes for the socket; empty if there are none. Nothing: the connection must close.
+std::optional<std::string_view> HttpConnection::NextOutput() {
+  if (!unsent_.empty()) return unsent_;
+  std::vector<uint8_t>& out = loop_->out_buffer();
+  out.clear();
+  if (!session_->FillOutput()) return std::nullopt;
+  if (tls_ == nullptr) return View(out, out.size());
+  if (!tls_->Encrypt(View(out, out.size()))) return std::nullopt;
+  if (session_->finished()) tls_->Close();
+  unsent_ = tls_->TakeOutput();
+  return unsent_;
 }
 
 void HttpConnection::SendSoon() {
@@ -125,7 +153,6 @@ void HttpConnection::SendSoon() {
 void HttpConnection::Send() {
   sending_soon_ = false;
   if (stage_ != Stage::kOpen || session_ == nullptr) return;
-  std::vector<uint8_t>& out = loop_->out_buffer();
   const absl::Duration began = loop_->Clock();
   size_t total = 0;
   bool blocked = false;
@@ -135,16 +162,16 @@ void HttpConnection::Send() {
       ContinueLater();
       break;
     }
-    out.clear();
-    if (unsent_.empty() && !session_->FillOutput()) return Close();
-    const std::string_view bytes = unsent_.empty() ? View(out, out.size()) : unsent_;
+    const std::optional<std::string_view> next = NextOutput();
+    if (!next) return Close();
+    const std::string_view bytes = *next;
     if (bytes.empty()) break;
     const ssize_t sent = send(fd(), bytes.data(), bytes.size(), MSG_NOSIGNAL);
     if (sent < 0 && errno != EAGAIN && errno != EINTR) return Close();
     const auto taken = static_cast<size_t>(std::max<ssize_t>(sent, 0));
     total += taken;
     blocked = taken < bytes.size();
-    unsent_ = std::string(bytes.substr(taken));
+    std::string(bytes.substr(taken)).swap(unsent_);  // An assignment would keep the memory.
   }
   if (unsent_.empty() && session_->finished()) {
     stage_ = Stage::kClosing;
@@ -168,13 +195,21 @@ void HttpConnection::CheckSocket() {
 }
 
 void HttpConnection::Recount() {
-  const size_t bytes = kConnectionBytes + unsent_.size() + unread_bytes_ + waiting_bytes_ +
-                       sent_bytes_ + (session_ == nullptr ? 0 : session_->bytes());
+  const size_t bytes = kConnectionBytes + (tls_ == nullptr ? 0 : tls::Stream::kBytes) +
+                       unsent_.size() + unread_bytes_ + waiting_bytes_ + sent_bytes_ +
+                       (session_ == nullptr ? 0 : session_->bytes());
   loop_->Recount(*memory_, std::exchange(held_bytes_, bytes), bytes);
 }
 
 void HttpConnection::Tick() {
   if (loop_->now() >= close_at_) return stage_ == Stage::kClosing ? Close() : Abort();
+  if (tls_ != nullptr && stage_ == Stage::kOpen) {
+    if (const absl::Status trusted = tls_->Recheck(loop_->options().tls->context());
+        !trusted.ok()) {
+      spdlog::info("closed a connection of client {}: {}", peer_.text, Message(trusted));
+      return Abort();
+    }
+  }
   if (stage_ != Stage::kOpen || session_ == nullptr) return;
   if (unread_bytes_ + sent_bytes_ > 0 || !WantsInput()) {
     CheckSocket();

@@ -1,5 +1,6 @@
-// One client's connection: the socket, its buffers and its time limit. The bytes are the business
-// of an HttpSession, which is created when the first of them arrive. All of it belongs to one loop.
+// One client's connection: the socket, its encryption, its buffers and its time limit. The bytes
+// are the business of an HttpSession, which is created when the first of them arrive. All of it
+// belongs to one loop.
 //
 //   kOpen ──session finished, all sent──▶ kClosing ──client closed, or 1 s later──▶ kClosed
 //
@@ -12,10 +13,12 @@
 #include <string>
 #include <string_view>
 
+#include <optional>
 #include "absl/time/time.h"
 #include "server/http/client_memory.h"
-#include "server/http/listen_url.h"
+#include "server/tls/handshaker.h"
 #include "storage/descriptor.h"
+#include "storage/socket_address.h"
 
 namespace kv::api {
 
@@ -51,7 +54,7 @@ class HttpSession {
 
 class HttpConnection {
  public:
-  HttpConnection(HttpLoop* loop, Descriptor socket);
+  HttpConnection(HttpLoop* loop, tls::Established connection);
 
   void OnEvent(uint32_t events);
   // Sends until there is no more output, the socket is full, or the connection is busy.
@@ -75,7 +78,7 @@ class HttpConnection {
     return session_->idle() ? Use::kIdle : Use::kBusy;
   }
   int fd() const { return socket_.get(); }
-  const Peer& peer() const { return peer_; }
+  const RemoteAddress& peer() const { return peer_; }
   const std::shared_ptr<ConnectionMemory>& memory() const { return memory_; }
   bool closed() const { return stage_ == Stage::kClosed; }
 
@@ -83,6 +86,8 @@ class HttpConnection {
   enum class Stage { kOpen, kClosing, kClosed };
 
   void Receive();
+  bool Consume(std::string_view received);
+  std::optional<std::string_view> NextOutput();
   void ContinueLater();
   bool WantsInput() const;
   void CheckSocket();  // Asks the kernel how much its buffers hold.
@@ -91,7 +96,8 @@ class HttpConnection {
 
   HttpLoop* const loop_;
   const Descriptor socket_;
-  const Peer peer_;
+  const std::unique_ptr<tls::Stream> tls_;  // Null without TLS.
+  const RemoteAddress peer_;
   const std::shared_ptr<ConnectionMemory> memory_;
   Stage stage_ = Stage::kOpen;
   std::shared_ptr<HttpSession> session_;  // Null until the first byte: idle sockets are cheap.

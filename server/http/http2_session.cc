@@ -425,7 +425,7 @@ void Http2Session::OnBeginHeaders(int32_t stream) {
   auto call = std::make_shared<Http2Call>(loop_, this, stream, connection_->memory());
   call->index_ = calls_.size();
   call->call_.local = connection_->peer().local;
-  call->call_.connection = {.address = connection_->peer().address, .session = this};
+  call->call_.connection = {.address = connection_->peer().number, .session = this};
   call->last_progress_ = loop_->now();
   nghttp2_session_set_stream_user_data(session_, stream, call.get());
   call->Recount();

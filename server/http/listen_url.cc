@@ -99,21 +99,13 @@ void SetPort(sockaddr* address, uint16_t port) {
 }
 
 absl::StatusOr<Url> ParseListenUrl(std::string_view text) {
-  if (text.starts_with("https://")) {
-    return MakeStatus(absl::StatusCode::kInvalidArgument,
-                      "cannot listen on {}: this version of kvd serves no TLS; use http:// and "
-                      "keep the port within a trusted network",
-                      text);
-  }
   absl::StatusOr<Url> url = ParseClientUrl(text, 0);
-  if (url.ok() && (url->scheme == Url::Scheme::kHttp || url->scheme == Url::Scheme::kUnix)) {
-    return url;
-  }
-  return MakeStatus(
-      absl::StatusCode::kInvalidArgument,
-      "cannot listen on {}: a URL to listen on is http://HOST:PORT or unix:///PATH, for example "
-      "http://127.0.0.1:2379",
-      text);
+  if (url.ok() && url->scheme != Url::Scheme::kNone) return url;
+  return MakeStatus(absl::StatusCode::kInvalidArgument,
+                    "cannot listen on {}: a URL to listen on is http://HOST:PORT, "
+                    "https://HOST:PORT or unix:///PATH, for example "
+                    "http://127.0.0.1:2379",
+                    text);
 }
 
 absl::StatusOr<Listeners> OpenListeners(const Url& url) {
@@ -127,8 +119,8 @@ absl::StatusOr<Listeners> OpenListeners(const Url& url) {
   const char* host = every ? nullptr : url.host.c_str();
   if (const int error = getaddrinfo(host, every ? "0" : nullptr, &hints, &found); error != 0) {
     return MakeStatus(absl::StatusCode::kInvalidArgument,
-                      "cannot listen on http://{}: the host name cannot be resolved: {}",
-                      url.HostPort(), gai_strerror(error));
+                      "cannot listen on {}: the host name cannot be resolved: {}", url.Text(),
+                      gai_strerror(error));
   }
   const std::unique_ptr<addrinfo, FreeAddresses> addresses(found);
   Listeners listeners{.sockets = {}, .port = url.port};
@@ -146,22 +138,6 @@ absl::StatusOr<Listeners> OpenListeners(const Url& url) {
   }
   if (listeners.sockets.empty()) return CannotListen(url, absent);
   return listeners;
-}
-
-Peer PeerOf(int socket) {
-  sockaddr_storage address{};
-  socklen_t length = sizeof address;
-  if (getpeername(socket, reinterpret_cast<sockaddr*>(&address), &length) != 0) return {};
-  if (address.ss_family == AF_INET6) {
-    const in6_addr& host = reinterpret_cast<sockaddr_in6*>(&address)->sin6_addr;
-    Peer peer{.address = 0, .local = IN6_IS_ADDR_LOOPBACK(&host)};
-    std::memcpy(&peer.address, host.s6_addr, sizeof peer.address);
-    return peer;
-  }
-  if (address.ss_family != AF_INET) return {.address = 0, .local = address.ss_family == AF_UNIX};
-  constexpr uint32_t kLoopbackNet = 127;
-  const uint32_t host = ntohl(reinterpret_cast<sockaddr_in*>(&address)->sin_addr.s_addr);
-  return {.address = host, .local = host >> 24 == kLoopbackNet};
 }
 
 absl::Status CheckListenUrls(const std::vector<std::string>& urls) {

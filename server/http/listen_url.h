@@ -14,8 +14,7 @@
 
 namespace kv::api {
 
-// Parses http://host:port or unix:///path. Fails for anything else, also for https. Port 0 lets the
-// system choose.
+// Parses http://host:port, https://host:port or unix:///path. Port 0 lets the system choose.
 absl::StatusOr<Url> ParseListenUrl(std::string_view text);
 
 void SetPort(sockaddr* address, uint16_t port);  // Of an IPv4 or IPv6 address.
@@ -28,13 +27,6 @@ struct Listeners {
   uint16_t port = 0;
 };
 absl::StatusOr<Listeners> OpenListeners(const Url& url);
-
-// The client of a connected socket.
-struct Peer {
-  uint64_t address = 0;  // An IPv4 address, the network (/64) of an IPv6 address, or 0.
-  bool local = false;    // On this machine, over a loopback address.
-};
-Peer PeerOf(int socket);
 
 // Opens the listening sockets and closes them again: an early check for ports that are in use.
 absl::Status CheckListenUrls(const std::vector<std::string>& urls);

@@ -43,6 +43,12 @@ absl::Duration TickOf(const HttpOptions& options) {
 
 uint64_t DescriptorShortages() { return shortages.load(std::memory_order_relaxed); }
 
+size_t HandshakesMax(const HttpOptions& options) {
+  if (options.tls == nullptr) return 0;
+  return std::min({options.connections_max, static_cast<size_t>(ShareDescriptors().clients) / 4,
+                   options.memory_bytes_max / 4 / tls::Handshaker::kBytesMax});
+}
+
 template <typename Add>
 void LoopQueue::PostAndWake(Add add) {
   {
@@ -115,6 +121,7 @@ HttpLoop::HttpLoop(Runtime* runtime, const HttpOptions& options, const RpcMethod
       routes_(routes),
       budget_(std::move(budget)),
       tick_(TickOf(options)),
+      open_max_(ShareDescriptors().clients - static_cast<int>(HandshakesMax(options))),
       epoll_(epoll_create1(EPOLL_CLOEXEC)),
       in_buffer_(kInBytes) {
   out_buffer_.reserve(kOutBytes);
@@ -122,9 +129,8 @@ HttpLoop::HttpLoop(Runtime* runtime, const HttpOptions& options, const RpcMethod
 
 HttpLoop::~HttpLoop() = default;
 
-void HttpLoop::Start(std::vector<Descriptor> listeners, OnAccept on_accept) {
+void HttpLoop::Start(std::vector<Listener> listeners) {
   listeners_ = std::move(listeners);
-  on_accept_ = std::move(on_accept);
   epoll_event event{.events = EPOLLIN | EPOLLET, .data = {.ptr = nullptr}};
   epoll_ctl(epoll_.get(), EPOLL_CTL_ADD, queue_->wake_fd(), &event);
   SetAccepting(true);
@@ -132,14 +138,14 @@ void HttpLoop::Start(std::vector<Descriptor> listeners, OnAccept on_accept) {
   thread_->Post([this] { Run(); });
 }
 
-void HttpLoop::Adopt(Descriptor socket) {
-  queue_->Post([this, socket = std::move(socket)]() mutable {
+void HttpLoop::Adopt(tls::Established connection) {
+  queue_->Post([this, connection = std::move(connection)]() mutable {
     if (stopping_) return;
     MakeRoom();
     const int on = 1;
-    setsockopt(socket.get(), IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);
-    const int fd = socket.get();
-    connections_.push_back(std::make_unique<HttpConnection>(this, std::move(socket)));
+    const int fd = connection.socket.get();
+    setsockopt(fd, IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);
+    connections_.push_back(std::make_unique<HttpConnection>(this, std::move(connection)));
     ++open_connections;
     epoll_event event{.events = EPOLLIN, .data = {.ptr = connections_.back().get()}};
     epoll_ctl(epoll_.get(), EPOLL_CTL_ADD, fd, &event);
@@ -151,7 +157,7 @@ void HttpLoop::MakeRoom() {
   // clients.
   const auto is_full = [this] {
     return options_.connections_max != SIZE_MAX ? connections_.size() >= options_.connections_max
-                                                : open_connections >= descriptors_.clients;
+                                                : open_connections >= open_max_;
   };
   if (is_full()) RemoveClosed();
   if (!is_full() || connections_.empty()) return;
@@ -167,12 +173,12 @@ void HttpLoop::MakeRoom() {
   std::unordered_map<uint64_t, int> counts;
   HttpConnection* closed = nullptr;
   for (const auto& connection : connections_) {
-    if (connection->use() == loses) ++counts[connection->peer().address];
+    if (connection->use() == loses) ++counts[connection->peer().number];
   }
   for (const auto& connection : connections_) {
     if (connection->use() != loses) continue;
-    const int count = counts[connection->peer().address];
-    if (closed == nullptr || count > counts[closed->peer().address]) closed = connection.get();
+    const int count = counts[connection->peer().number];
+    if (closed == nullptr || count > counts[closed->peer().number]) closed = connection.get();
   }
   closed->Close();
 }
@@ -244,26 +250,27 @@ void HttpLoop::Wait() {
   for (int i = 0; i < ready; ++i) {
     const epoll_event& event = events[static_cast<size_t>(i)];
     if (event.data.ptr == this) {
-      for (const Descriptor& listener : listeners_) Accept(listener.get());
+      for (const Listener& listener : listeners_) Accept(listener);
     } else if (event.data.ptr != nullptr) {
       static_cast<HttpConnection*>(event.data.ptr)->OnEvent(event.events);
     }
   }
 }
 
-void HttpLoop::Accept(int listener) {
+void HttpLoop::Accept(const Listener& listener) {
   while (true) {
-    Descriptor socket(accept4(listener, nullptr, nullptr, SOCK_NONBLOCK | SOCK_CLOEXEC));
+    Descriptor socket(
+        accept4(listener.socket.get(), nullptr, nullptr, SOCK_NONBLOCK | SOCK_CLOEXEC));
     if (socket.get() < 0) {
       if (errno == ECONNABORTED || errno == EINTR) continue;
       if (errno == EAGAIN) return;
       ReportShortage(std::strerror(errno));
       return PauseAccepting();
     }
-    if (open_connections >= descriptors_.clients) {
+    if (open_connections >= open_max_) {
       ReportShortage(fmt::format("{} are open", open_connections.load()));
     }
-    on_accept_(std::move(socket));
+    listener.on_accept(std::move(socket));
   }
 }
 
@@ -287,9 +294,9 @@ void HttpLoop::ReportShortage(std::string_view what) {
 }
 
 void HttpLoop::SetAccepting(bool on) {
-  for (const Descriptor& listener : listeners_) {
+  for (const Listener& listener : listeners_) {
     epoll_event event{.events = EPOLLIN, .data = {.ptr = this}};
-    epoll_ctl(epoll_.get(), on ? EPOLL_CTL_ADD : EPOLL_CTL_DEL, listener.get(), &event);
+    epoll_ctl(epoll_.get(), on ? EPOLL_CTL_ADD : EPOLL_CTL_DEL, listener.socket.get(), &event);
   }
 }
 

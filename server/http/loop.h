@@ -25,6 +25,7 @@
 #include "server/http/server.h"
 #include "server/replica/runtime.h"
 #include "server/replica/turn.h"
+#include "server/tls/handshaker.h"
 #include "storage/descriptor.h"
 #include "storage/descriptors.h"
 #include "storage/mutex.h"
@@ -74,10 +75,16 @@ class LoopQueue final : public NimbleLoop, public std::enable_shared_from_this<L
   Items items_ ABSL_GUARDED_BY(mutex_);
 };
 
+// How many TLS handshakes of a server may be open. They get a quarter of the clients' file
+// descriptors, and a quarter as much memory as the clients have.
+size_t HandshakesMax(const HttpOptions& options);
+
 class HttpLoop {
  public:
-  // Called on this loop with each accepted connection.
-  using OnAccept = std::function<void(Descriptor)>;
+  struct Listener {
+    Descriptor socket;
+    std::function<void(Descriptor)> on_accept;  // Called on this loop with each new connection.
+  };
 
   HttpLoop(Runtime* runtime, const HttpOptions& options, const RpcMethods* methods,
            const HttpRoutes* routes, std::shared_ptr<MemoryBudget> budget);
@@ -85,9 +92,9 @@ class HttpLoop {
   HttpLoop(const HttpLoop&) = delete;
   HttpLoop& operator=(const HttpLoop&) = delete;
 
-  void Start(std::vector<Descriptor> listeners, OnAccept on_accept);
+  void Start(std::vector<Listener> listeners);
   // From any thread: serves the connection on this loop.
-  void Adopt(Descriptor socket);
+  void Adopt(tls::Established connection);
   void BeginStop(absl::Duration grace);
   // Blocks until everything is over; after BeginStop.
   void Join() { thread_.reset(); }
@@ -142,7 +149,7 @@ class HttpLoop {
 
   void Run();
   void Wait();
-  void Accept(int listener);
+  void Accept(const Listener& listener);
   void PauseAccepting();
   void ReportShortage(std::string_view what);
   void SetAccepting(bool on);
@@ -161,13 +168,12 @@ class HttpLoop {
   const HttpRoutes* const routes_;
   const std::shared_ptr<MemoryBudget> budget_;
   const absl::Duration tick_;
-  const DescriptorShares descriptors_ = ShareDescriptors();
+  const int open_max_;  // Connections of all loops of the process.
   const std::shared_ptr<LoopQueue> queue_ = std::make_shared<LoopQueue>();
   const Descriptor epoll_;
-  OnAccept on_accept_;
 
   // Of the loop's thread.
-  std::vector<Descriptor> listeners_;
+  std::vector<Listener> listeners_;
   std::vector<std::unique_ptr<HttpConnection>> connections_;  // Oldest first.
   std::vector<std::unique_ptr<HttpConnection>> removed_;      // Until no event refers to them.
   std::vector<HttpConnection*> sending_;

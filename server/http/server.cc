@@ -1,7 +1,6 @@
 #include "server/http/server.h"
 
 #include <algorithm>
-#include <iterator>
 #include <utility>
 
 #include "server/http/client_memory.h"
@@ -21,12 +20,28 @@ absl::Status HttpServer::Start(Runtime* runtime, const HttpOptions& options, Rpc
     return MakeStatus(absl::StatusCode::kInvalidArgument,
                       "no URL to serve clients on; set --listen-client-urls");
   }
-  std::vector<Descriptor> sockets;
+  std::vector<HttpLoop::Listener> listeners;
   for (const std::string& text : options.listen_urls) {
     ASSIGN_OR_RETURN(const Url url, ParseListenUrl(text));
-    ASSIGN_OR_RETURN(Listeners listeners, OpenListeners(url));
-    std::ranges::move(listeners.sockets, std::back_inserter(sockets));
-    if (port_ == 0) port_ = listeners.port;
+    const bool https = url.scheme == Url::Scheme::kHttps;
+    if (https && options.tls == nullptr) {
+      return MakeStatus(absl::StatusCode::kInvalidArgument,
+                        "cannot listen on {}: there is no certificate; set --cert-file", text);
+    }
+    const Url twin{url.host, url.port, https ? Url::Scheme::kHttp : Url::Scheme::kHttps};
+    const bool both = url.port != 0 && std::ranges::count(options.listen_urls, twin.Text()) > 0;
+    if (both && !https) continue;
+    ASSIGN_OR_RETURN(Listeners opened, OpenListeners(url));
+    for (Descriptor& socket : opened.sockets) {
+      listeners.push_back({std::move(socket), Acceptor(https, !https || both)});
+    }
+    if (port_ == 0) port_ = opened.port;
+    if (!https || handshaker_ != nullptr) continue;
+    handshaker_ = std::make_unique<tls::Handshaker>(
+        runtime, options.tls,
+        tls::Handshaker::Options{.open_max = HandshakesMax(options),
+                                 .timeout = options.handshake_timeout,
+                                 .http2 = !methods.empty()});
   }
   methods_ = std::move(methods);
   routes_ = std::move(routes);
@@ -36,11 +51,21 @@ absl::Status HttpServer::Start(Runtime* runtime, const HttpOptions& options, Rpc
   }
   // The first loop accepts for all loops. If each loop had listeners of its own, the kernel would
   // leave some loops idle when there are few connections.
-  for (size_t i = 1; i < loops_.size(); ++i) loops_[i]->Start({}, nullptr);
-  loops_[0]->Start(std::move(sockets), [this, next = size_t{0}](Descriptor socket) mutable {
-    loops_[next++ % loops_.size()]->Adopt(std::move(socket));
-  });
+  for (size_t i = 1; i < loops_.size(); ++i) loops_[i]->Start({});
+  loops_[0]->Start(std::move(listeners));
   return absl::OkStatus();
+}
+
+HttpLoop& HttpServer::NextLoop() { return *loops_[next_loop_++ % loops_.size()]; }
+
+std::function<void(Descriptor)> HttpServer::Acceptor(bool with_tls, bool without_tls) {
+  return [this, with_tls, without_tls](Descriptor socket) {
+    if (!with_tls) return NextLoop().Adopt({std::move(socket)});
+    handshaker_->Accept(std::move(socket), without_tls,
+                        [this](absl::StatusOr<tls::Established> connection) {
+                          if (connection.ok()) NextLoop().Adopt(*std::move(connection));
+                        });
+  };
 }
 
 uint64_t HttpServer::client_bytes() const { return static_cast<uint64_t>(budget_->held_bytes()); }
@@ -48,6 +73,7 @@ uint64_t HttpServer::client_bytes() const { return static_cast<uint64_t>(budget_
 void HttpServer::Stop(absl::Duration grace) {
   for (const auto& loop : loops_) loop->BeginStop(grace);
   for (const auto& loop : loops_) loop->Join();
+  handshaker_.reset();
   loops_.clear();
 }
 

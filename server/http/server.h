@@ -1,7 +1,8 @@
 // The HTTP server of the client port (gRPC over HTTP/2) and of the admin port (plain HTTP/1).
-// It serves no TLS and knows no method or path by name.
+// It knows no method or path by name.
 //
 //   HttpServer      opens the listening sockets and distributes connections over its loops
+//   tls::Handshaker for https:// URLs: the TLS handshake, before a loop gets the connection
 //   HttpLoop        one thread with an epoll set; a connection stays on its loop
 //   HttpConnection  one socket, its buffers and its time limit, whatever the protocol
 //   Http2Session    HTTP/2 on a connection: streams, flow control, floods, keepalive
@@ -19,16 +20,26 @@
 #include <string>
 #include <vector>
 
+#include <atomic>
+#include <functional>
 #include "absl/status/status.h"
 #include "absl/time/time.h"
 #include "server/http/call.h"
 #include "server/http/routes.h"
 #include "server/replica/runtime.h"
+#include "storage/descriptor.h"
+
+namespace kv::tls {
+class Credentials;
+class Handshaker;
+}  // namespace kv::tls
 
 namespace kv::api {
 
 struct HttpOptions {
+  // An address that is listed with http:// and with https:// serves both.
   std::vector<std::string> listen_urls = {};
+  const tls::Credentials* tls = nullptr;  // For https:// URLs. Outlives the server.
   std::string thread_name = "front";
   int loops = 1;
   // Per loop. One more closes another, if possible one on which no client waits for an answer.
@@ -82,10 +93,15 @@ class HttpServer {
   uint64_t client_bytes() const;      // The memory that clients use. Only after Start.
 
  private:
+  HttpLoop& NextLoop();
+  std::function<void(Descriptor)> Acceptor(bool with_tls, bool without_tls);
+
   RpcMethods methods_;
   HttpRoutes routes_;
   std::shared_ptr<MemoryBudget> budget_;
   std::vector<std::unique_ptr<HttpLoop>> loops_;
+  std::atomic<size_t> next_loop_ = 0;
+  std::unique_ptr<tls::Handshaker> handshaker_;  // Null without TLS.
   int port_ = 0;
 };
 

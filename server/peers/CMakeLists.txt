@@ -3,5 +3,5 @@ kv_module(peers
   SRCS calls.cc connection.cc exchange.cc grpc_stream.cc peer_network.cc peer_port.cc snapshots.cc
   DEPS kv_replica kv_grpc_wire kv_client_memory kv_url kv_proto PkgConfig::nghttp2)
 kv_module(peer_sockets
-  SRCS tcp_transport.cc
+  SRCS tcp_transport.cc tls_pipe.cc
   DEPS kv_peers kv_http PkgConfig::cares)

@@ -239,7 +239,9 @@ void Connection::Tick() {
   if (lost_) return;
   const absl::Duration now = runtime_->Uptime();
   const absl::Duration silence = now - last_input_;
-  if (silence >= (calls() ? kCalleeSilence : kCallerSilence)) {
+  if (absl::Status trusted = pipe_->Check(); !trusted.ok()) {
+    Lose(std::move(trusted));
+  } else if (silence >= (calls() ? kCalleeSilence : kCallerSilence)) {
     Lose(MakeStatus(absl::StatusCode::kUnavailable, "it has not answered for {}",
                     absl::FormatDuration(absl::Trunc(silence, absl::Seconds(1)))));
   } else if (!calls() && stream_.method().empty() && now - begun_ >= kMethodTimeout) {

@@ -74,7 +74,7 @@ class Connection final : public std::enable_shared_from_this<Connection> {
   void Tick();
 
   bool calls() const { return answerer_ == nullptr; }  // This is the caller's end.
-  const Pipe::Origin& origin() const { return origin_; }
+  const RemoteAddress& origin() const { return origin_; }
 
  private:
   // What the handler must be told next.
@@ -102,7 +102,7 @@ class Connection final : public std::enable_shared_from_this<Connection> {
 
   mutable Mutex mutex_;
   const std::unique_ptr<Pipe> pipe_ ABSL_PT_GUARDED_BY(mutex_);
-  const Pipe::Origin origin_;
+  const RemoteAddress origin_;
   GrpcStream stream_ ABSL_GUARDED_BY(mutex_);
   std::string output_ ABSL_GUARDED_BY(mutex_);
   size_t written_ ABSL_GUARDED_BY(mutex_) = 0;  // Of `output_`, to the pipe.

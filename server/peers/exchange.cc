@@ -73,7 +73,7 @@ void PeerLink::Open() {
     attempt = attempt_ = ++attempts_;
     asked_ = peer_;
     url_ = Url();
-    absl::StatusOr<std::string> found = HostAndPort(url_);
+    absl::StatusOr<std::string> found = DialTarget(url_);
     if (!found.ok()) {
       Report(std::string(Message(found.status())));
       return TryAnother(kRedialRefused);

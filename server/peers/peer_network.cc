@@ -155,7 +155,7 @@ void PeerNetwork::Impl::SendSnapshot(raft::Envelope offer, Snapshot snapshot, Sn
 
 void PeerNetwork::Impl::Call(const std::string& address, const std::string& method,
                              std::string request, absl::Duration deadline, CallDone done) {
-  absl::StatusOr<std::string> target = HostAndPort(address);
+  absl::StatusOr<std::string> target = DialTarget(address);
   if (!target.ok()) {
     return std::move(done)(
         MakeStatus(absl::StatusCode::kUnavailable, "{}", Message(target.status())));

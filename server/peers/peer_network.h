@@ -10,7 +10,7 @@
 //   snapshots.h     snapshots, each on a connection of its own
 //   Connection      one call on one pipe: any thread sends, one loop reads
 //   GrpcStream      its bytes, as a value
-//   Pipe, Transport sockets, or their simulation
+//   Pipe, Transport sockets with or without TLS, or their simulation
 //
 // Each member opens a connection to every other one and sends its envelopes on it in batches,
 // urgent ones first. The loop of the Raft core reads them. A handshake (version 1) binds each
@@ -39,7 +39,7 @@ class Env;
 namespace kv {
 
 struct PeerNetworkOptions {
-  std::vector<std::string> listen_urls;  // "http://host:port" or "host:port".
+  std::vector<std::string> listen_urls;  // Peer URLs, or "host:port".
   std::string data_dir;                  // Snapshots are received in its directory incoming/.
   rocksdb::Env* env = nullptr;
   size_t outbox_bytes_max = size_t{32} << 20;  // Per peer. One message always fits.

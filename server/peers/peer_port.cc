@@ -26,15 +26,11 @@ constexpr size_t kWarnedMax = 100;  // Different warnings in that time. More are
 
 }  // namespace
 
-absl::StatusOr<std::string> HostAndPort(std::string_view text) {
+absl::StatusOr<std::string> DialTarget(std::string_view text) {
   const absl::StatusOr<Url> url = ParseUrl(text, 0);
-  if (url.ok() && url->scheme != Url::Scheme::kHttps) return url->HostPort();
-  if (text.find("://") != std::string_view::npos && !text.starts_with("http://")) {
-    return MakeStatus(absl::StatusCode::kInvalidArgument,
-                      "peer URL \"{}\": only http:// is supported", text);
-  }
-  return MakeStatus(absl::StatusCode::kInvalidArgument, "peer URL \"{}\" must be http://HOST:PORT",
-                    text);
+  if (url.ok()) return url->scheme == Url::Scheme::kHttps ? url->Text() : url->HostPort();
+  return MakeStatus(absl::StatusCode::kInvalidArgument,
+                    "peer URL \"{}\" must be http://HOST:PORT or https://HOST:PORT", text);
 }
 
 PeerPort::PeerPort(Runtime* runtime, std::unique_ptr<Transport> transport,

@@ -30,7 +30,7 @@ class PeerPort {
 
   // Accepts calls at the URL. Returns the port.
   absl::StatusOr<int> Listen(const std::string& url, Connection::Answerer answerer);
-  // Calls `method` of the process at "host:port", with a connection of its own. `begun` gets the
+  // Calls `method` of the process at `target`, with a connection of its own. `begun` gets the
   // connection, or the error why there is none, on loop(). Nothing has been sent by then, and
   // nothing is read before ReadOn.
   using Begun = absl::AnyInvocable<void(absl::StatusOr<std::shared_ptr<Connection>>) &&>;
@@ -112,7 +112,7 @@ class PeerPort {
   std::unique_ptr<Loop> disk_;  // Reads and writes snapshot files.
 };
 
-// Returns the "host:port" of a peer URL, or an error that says what is wrong with it.
-absl::StatusOr<std::string> HostAndPort(std::string_view url);
+// Returns a peer URL as Transport::Dial takes it, or an error that says what is wrong with it.
+absl::StatusOr<std::string> DialTarget(std::string_view url);
 
 }  // namespace kv

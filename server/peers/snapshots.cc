@@ -95,7 +95,7 @@ void SendSnapshot(const std::shared_ptr<PeerPort>& port, const PeerAddress& to,
                   const std::string& url, const raft::Envelope& offer, Snapshot snapshot,
                   Network::SnapshotDone done) {
   Caller<bool> caller(std::move(done), false);
-  const absl::StatusOr<std::string> target = HostAndPort(url);
+  const absl::StatusOr<std::string> target = DialTarget(url);
   if (!target.ok() || port->stopping()) return;
   pb::SnapshotChunk first;
   port->FillHandshake(&to, first.mutable_header()->mutable_handshake());

@@ -1,7 +1,6 @@
 #include "server/peers/tcp_transport.h"
 
 #include <ares.h>
-#include <arpa/inet.h>
 #include <netinet/in.h>
 #include <netinet/tcp.h>
 #include <sys/socket.h>
@@ -13,6 +12,7 @@
 #include <utility>
 
 #include "server/http/listen_url.h"
+#include "server/peers/tls_pipe.h"
 #include "server/replica/thread_runtime.h"
 #include "storage/check.h"
 #include "storage/descriptor.h"
@@ -32,10 +32,9 @@ constexpr int kUnsentInKernel = 128 << 10;
 // The kernel gives up a connection whose other end has not acknowledged anything for so long.
 constexpr unsigned kUnacknowledgedMs = 10'000;
 
-SocketLoop& SocketsOf(Loop& loop) {
-  auto* sockets = dynamic_cast<SocketLoop*>(&loop);
-  KV_CHECK(sockets != nullptr, "the loop cannot wait for sockets");
-  return *sockets;
+absl::Status NoKeys() {
+  return absl::UnavailableError(
+      "https:// needs --peer-secret-file, or --peer-cert-file and --peer-key-file");
 }
 
 template <typename Value>
@@ -45,7 +44,8 @@ void Set(int socket, int level, int option, Value value) {
 
 class TcpPipe final : public Pipe {
  public:
-  explicit TcpPipe(Descriptor socket) : socket_(std::move(socket)) {
+  TcpPipe(Descriptor socket, const tls::Credentials* credentials)
+      : socket_(std::move(socket)), credentials_(credentials) {
     Set(socket_.get(), IPPROTO_TCP, TCP_NODELAY, 1);
     Set(socket_.get(), IPPROTO_TCP, TCP_NOTSENT_LOWAT, kUnsentInKernel);
     Set(socket_.get(), IPPROTO_TCP, TCP_USER_TIMEOUT, kUnacknowledgedMs);
@@ -68,18 +68,11 @@ class TcpPipe final : public Pipe {
   }
   void Shut() override { shutdown(socket_.get(), SHUT_RDWR); }
 
-  Origin origin() const override {
-    sockaddr_storage address{};
-    socklen_t length = sizeof address;
-    std::array<char, INET6_ADDRSTRLEN> text{};
-    getpeername(socket_.get(), reinterpret_cast<sockaddr*>(&address), &length);
-    const void* host = &reinterpret_cast<const sockaddr_in*>(&address)->sin_addr;
-    if (address.ss_family == AF_INET6) {
-      host = &reinterpret_cast<const sockaddr_in6*>(&address)->sin6_addr;
-    }
-    inet_ntop(address.ss_family, host, text.data(), text.size());
-    return {.text = text.data(), .number = api::PeerOf(socket_.get()).address};
+  absl::Status Check() override {
+    if (credentials_ == nullptr || !credentials_->sealed()) return absl::OkStatus();
+    return absl::UnauthenticatedError("it does not use TLS, and this member is sealed now");
   }
+  RemoteAddress origin() const override { return RemoteAddressOf(socket_.get()); }
 
  private:
   static std::optional<size_t> Moved(ssize_t result) {
@@ -89,14 +82,17 @@ class TcpPipe final : public Pipe {
   }
 
   const Descriptor socket_;
-  std::shared_ptr<void> watch_;  // Ends before the socket.
+  const tls::Credentials* const credentials_;  // May be null.
+  std::shared_ptr<void> watch_;                // Ends before the socket.
 };
 
-// One call of Dial: looks the host up, and connects to its addresses in turn. Its timer keeps it
-// alive. All of it runs on one loop.
+// Opens one TCP connection: looks the host up, and connects to its addresses in turn. Its timer
+// keeps it alive. All of it runs on one loop.
 class Attempt final : public std::enable_shared_from_this<Attempt> {
  public:
-  Attempt(SocketLoop* loop, Url url, absl::Duration timeout, Transport::Dialed dialed)
+  using Connected = absl::AnyInvocable<void(absl::StatusOr<Descriptor>) &&>;
+
+  Attempt(SocketLoop* loop, Url url, absl::Duration timeout, Connected dialed)
       : loop_(loop), url_(std::move(url)), timeout_(timeout), dialed_(std::move(dialed)) {}
   ~Attempt() { EndLookup(); }
   Attempt(const Attempt&) = delete;
@@ -223,10 +219,10 @@ class Attempt final : public std::enable_shared_from_this<Attempt> {
     socklen_t peer_size = sizeof peer;
     if (getpeername(socket_.get(), reinterpret_cast<sockaddr*>(&peer), &peer_size) != 0) return;
     watch_.reset();
-    End(std::make_unique<TcpPipe>(std::exchange(socket_, Descriptor(-1))));
+    End(std::exchange(socket_, Descriptor(-1)));
   }
 
-  void End(absl::StatusOr<std::unique_ptr<Pipe>> result) {
+  void End(absl::StatusOr<Descriptor> result) {
     if (dialed_ == nullptr) return;
     EndLookup();
     watch_.reset();
@@ -237,7 +233,7 @@ class Attempt final : public std::enable_shared_from_this<Attempt> {
   SocketLoop* const loop_;
   const Url url_;
   const absl::Duration timeout_;
-  Transport::Dialed dialed_;  // Null: answered.
+  Connected dialed_;  // Null: answered.
 
   ares_channel channel_ = nullptr;  // Only during the lookup.
   std::map<ares_socket_t, std::shared_ptr<void>> lookup_sockets_;
@@ -253,7 +249,7 @@ class Attempt final : public std::enable_shared_from_this<Attempt> {
 
 class TcpTransport::Listener final : public std::enable_shared_from_this<Listener> {
  public:
-  Listener(Descriptor socket, Accept accept)
+  Listener(Descriptor socket, std::function<void(Descriptor)> accept)
       : socket_(std::move(socket)), accept_(std::move(accept)) {}
 
   void Begin(SocketLoop& loop) {
@@ -265,7 +261,7 @@ class TcpTransport::Listener final : public std::enable_shared_from_this<Listene
     while (true) {
       Descriptor socket(accept4(socket_.get(), nullptr, nullptr, SOCK_NONBLOCK | SOCK_CLOEXEC));
       if (socket.get() >= 0) {
-        accept_(std::make_unique<TcpPipe>(std::move(socket)));
+        accept_(std::move(socket));
       } else if (errno == EAGAIN) {
         return;
       } else if (errno != ECONNABORTED && errno != EINTR) {
@@ -278,29 +274,104 @@ class TcpTransport::Listener final : public std::enable_shared_from_this<Listene
   }
 
   const Descriptor socket_;
-  const Accept accept_;
+  const std::function<void(Descriptor)> accept_;
   std::shared_ptr<void> watch_;
 };
 
+// One call of Dial. It may take several connections.
+struct TcpTransport::Dialing {
+  SocketLoop* loop;
+  Url url;
+  absl::Duration timeout;  // For each connection, and for each handshake.
+  Dialed dialed;
+  bool tls = false;  // How the next connection begins,
+  size_t key = 0;    // and with which key.
+};
+
+TcpTransport::TcpTransport(Runtime* runtime, const tls::Credentials* credentials)
+    : credentials_(credentials) {
+  if (credentials == nullptr) return;
+  handshaker_ = std::make_unique<tls::Handshaker>(runtime, credentials, tls::Handshaker::Options());
+}
+
+bool TcpTransport::UsesTls(const Url& url) const {
+  if (url.scheme == Url::Scheme::kHttps) return true;
+  return credentials_ != nullptr && (credentials_->has_secret() || credentials_->sealed());
+}
+
+std::unique_ptr<Pipe> TcpTransport::MakePipe(tls::Established connection) const {
+  auto pipe = std::make_unique<TcpPipe>(std::move(connection.socket), credentials_);
+  if (connection.stream == nullptr) return pipe;
+  return std::make_unique<TlsPipe>(std::move(pipe), std::move(connection.stream), credentials_);
+}
+
 void TcpTransport::Dial(const std::string& target, absl::Duration timeout, Loop& loop,
                         Dialed dialed) {
-  SocketLoop& sockets = SocketsOf(loop);
-  absl::StatusOr<Url> url = ParseUrl(target);
+  const absl::StatusOr<Url> url = ParseUrl(target, 0);
   KV_CHECK(url.ok(), "not host:port: " + target);
-  auto attempt = std::make_shared<Attempt>(&sockets, *std::move(url), timeout, std::move(dialed));
-  loop.Post([attempt = std::move(attempt)] { attempt->Begin(); });
+  auto dialing = std::make_shared<Dialing>(
+      Dialing{&SocketsOf(loop), *url, timeout, std::move(dialed), UsesTls(*url)});
+  loop.Post([this, dialing] { Connect(dialing); });
+}
+
+void TcpTransport::Connect(const std::shared_ptr<Dialing>& dialing) {
+  if (dialing->tls && credentials_ == nullptr) return std::move(dialing->dialed)(NoKeys());
+  if (dialing->tls && credentials_->context() == nullptr) {
+    return std::move(dialing->dialed)(
+        absl::UnavailableError("this process does not have the peer secret yet"));
+  }
+  const auto connected = [this, dialing](absl::StatusOr<Descriptor> socket) {
+    if (!socket.ok()) return std::move(dialing->dialed)(socket.status());
+    if (!dialing->tls) return std::move(dialing->dialed)(MakePipe({*std::move(socket)}));
+    handshaker_->Connect(
+        *std::move(socket), dialing->url.host, dialing->key, dialing->timeout,
+        [this, dialing](absl::StatusOr<tls::Established> connection) {
+          dialing->loop->Post([this, dialing, connection = std::move(connection)]() mutable {
+            OnHandshake(dialing, std::move(connection));
+          });
+        });
+  };
+  std::make_shared<Attempt>(dialing->loop, dialing->url, dialing->timeout, connected)->Begin();
+}
+
+void TcpTransport::OnHandshake(const std::shared_ptr<Dialing>& dialing,
+                               absl::StatusOr<tls::Established> connection) {
+  if (connection.ok()) return std::move(dialing->dialed)(MakePipe(*std::move(connection)));
+  dialing->tls = ++dialing->key < credentials_->context()->keys().size();
+  const bool plaintext_ok = dialing->url.scheme != Url::Scheme::kHttps && !credentials_->sealed();
+  if ((dialing->tls || plaintext_ok) && !absl::IsDeadlineExceeded(connection.status())) {
+    return Connect(dialing);
+  }
+  const bool closed = absl::IsUnavailable(connection.status());
+  std::move(dialing->dialed)(MakeStatus(absl::StatusCode::kUnavailable,
+                                        "TLS handshake failed: {}{}", Message(connection.status()),
+                                        closed ? "; check that it uses TLS, too" : ""));
 }
 
 absl::StatusOr<int> TcpTransport::Listen(const std::string& text, Loop& loop, Accept accept) {
   ASSIGN_OR_RETURN(const Url url, ParseUrl(text, 0));
+  if (UsesTls(url) && credentials_ == nullptr) return NoKeys();
+  const auto on_socket = [this, url, &loop, accept](Descriptor socket) {
+    if (!UsesTls(url)) return accept(MakePipe({std::move(socket)}));
+    handshaker_->Accept(std::move(socket), /*plaintext_ok=*/url.scheme != Url::Scheme::kHttps,
+                        [this, &loop, accept](absl::StatusOr<tls::Established> connection) {
+                          if (!connection.ok()) return;
+                          loop.Post([accept, pipe = MakePipe(*std::move(connection))]() mutable {
+                            accept(std::move(pipe));
+                          });
+                        });
+  };
   ASSIGN_OR_RETURN(api::Listeners listeners, api::OpenListeners(url));
   for (Descriptor& socket : listeners.sockets) {
-    listeners_.push_back(std::make_shared<Listener>(std::move(socket), accept));
+    listeners_.push_back(std::make_shared<Listener>(std::move(socket), on_socket));
     listeners_.back()->Begin(SocketsOf(loop));
   }
   return listeners.port;
 }
 
-void TcpTransport::StopListening() { listeners_.clear(); }
+void TcpTransport::StopListening() {
+  listeners_.clear();
+  handshaker_.reset();
+}
 
 }  // namespace kv

@@ -1,22 +1,43 @@
 // Connections over TCP, for production. The loops that are passed to it must come from a
 // ThreadRuntime.
+//
+// A connection uses TLS if its URL begins with https://, or if this member has a peer secret. A
+// caller tries the keys of the secret in turn. Until the member is sealed (server/sealer.h),
+// http:// URLs also work without TLS.
 #pragma once
 
 #include <string>
 #include <vector>
 
+#include <memory>
 #include "server/peers/transport.h"
+#include "server/tls/handshaker.h"
+#include "storage/url.h"
 
 namespace kv {
 
 class TcpTransport final : public Transport {
  public:
+  TcpTransport() = default;  // Without TLS.
+  // Both must outlive StopListening. `credentials` may be null.
+  TcpTransport(Runtime* runtime, const tls::Credentials* credentials);
+
   void Dial(const std::string& target, absl::Duration timeout, Loop& loop, Dialed dialed) override;
   absl::StatusOr<int> Listen(const std::string& url, Loop& loop, Accept accept) override;
   void StopListening() override;
 
  private:
   class Listener;
+  struct Dialing;
+
+  bool UsesTls(const Url& url) const;
+  std::unique_ptr<Pipe> MakePipe(tls::Established connection) const;
+  void Connect(const std::shared_ptr<Dialing>& dialing);
+  void OnHandshake(const std::shared_ptr<Dialing>& dialing,
+                   absl::StatusOr<tls::Established> connection);
+
+  const tls::Credentials* const credentials_ = nullptr;
+  std::unique_ptr<tls::Handshaker> handshaker_;  // Null without credentials.
   std::vector<std::shared_ptr<Listener>> listeners_;
 };
 

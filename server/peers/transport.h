@@ -1,5 +1,5 @@
 // Connections as streams of bytes: the interface between the link of two members and the sockets
-// below it. The simulation has its own implementation. TLS belongs between the two.
+// below it. The simulation has its own implementation.
 #pragma once
 
 #include <cstddef>
@@ -16,10 +16,11 @@
 #include "absl/time/time.h"
 #include "server/replica/loop_handle.h"
 #include "server/replica/runtime.h"
+#include "storage/socket_address.h"
 
 namespace kv {
 
-// One end of a connection. The destructor closes it. Not thread-safe, but for Shut.
+// One end of a connection. The destructor closes it. Not thread-safe.
 class Pipe {
  public:
   virtual ~Pipe() = default;
@@ -32,27 +33,25 @@ class Pipe {
   virtual void Unwatch() = 0;
 
   // Move bytes without waiting, and return their number; 0 if there are none, or no room. Nothing:
-  // the connection has ended.
+  // the connection has ended. The next Write must begin with the bytes that were not taken.
   virtual std::optional<size_t> Read(char* to, size_t room) = 0;
   virtual std::optional<size_t> Write(std::string_view bytes) = 0;
 
   // Ends the connection. Both ends learn it by `ready`.
   virtual void Shut() = 0;
 
-  // The other end's machine, for messages and to count what it uses.
-  struct Origin {
-    std::string text;
-    uint64_t number = 0;
-  };
-  virtual Origin origin() const = 0;
+  // Fails if the other end is no longer trusted. Call it about once a second.
+  virtual absl::Status Check() { return absl::OkStatus(); }
+
+  virtual RemoteAddress origin() const = 0;
 };
 
 class Transport {
  public:
   virtual ~Transport() = default;
 
-  // Connects to "host:port". Calls `dialed` once, on `loop`, with the connection or the reason why
-  // there is none; not at all if the loop ends first. Thread-safe.
+  // Connects to "host:port" or "https://host:port". Calls `dialed` once, on `loop`, with the
+  // connection or the reason why there is none; not at all if the loop ends first. Thread-safe.
   using Dialed = absl::AnyInvocable<void(absl::StatusOr<std::unique_ptr<Pipe>>) &&>;
   virtual void Dial(const std::string& target, absl::Duration timeout, Loop& loop,
                     Dialed dialed) = 0;

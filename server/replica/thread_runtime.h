@@ -11,6 +11,7 @@
 #include <string_view>
 
 #include "server/replica/runtime.h"
+#include "storage/check.h"
 
 namespace kv {
 
@@ -23,6 +24,12 @@ class ABSL_LOCKABLE SocketLoop : public Loop {
   // closed. A call that has begun then still ends. Thread-safe.
   [[nodiscard]] virtual std::shared_ptr<void> Watch(int socket, std::function<void()> ready) = 0;
 };
+
+inline SocketLoop& SocketsOf(Loop& loop) {
+  auto* sockets = dynamic_cast<SocketLoop*>(&loop);
+  KV_CHECK(sockets != nullptr, "the loop cannot wait for sockets");
+  return *sockets;
+}
 
 class ThreadRuntime final : public Runtime {
  public:

@@ -17,6 +17,7 @@
 #include "absl/time/time.h"
 #include "server/admin/metrics.h"
 #include "server/admin/probes.h"
+#include "server/http/server.h"
 #include "server/replica/replica.h"
 #include "server/replica/runtime.h"
 #include "server/services/admin_service.h"
@@ -31,8 +32,8 @@ class LeaseKeeper;
 namespace kv::api {
 
 struct Options {
-  std::vector<std::string> listen_client_urls =
-      {};  // http://host:port; an IP, a name or localhost.
+  std::vector<std::string> listen_client_urls = {};
+  const tls::Credentials* tls = nullptr;  // For https:// URLs. Outlives the services.
   // The disk of the data directory (space_guard.h). Empty: it has no limit.
   std::function<std::optional<DiskSpace>()> measure_disk = {};
   absl::Duration election_timeout = absl::Seconds(1);

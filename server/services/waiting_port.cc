@@ -18,7 +18,8 @@ WaitingPort::WaitingPort(Runtime* runtime, Metrics* metrics, AdminHandlers handl
 
 WaitingPort::~WaitingPort() { Stop(); }
 
-absl::Status WaitingPort::Start(const std::vector<std::string>& listen_urls) {
+absl::Status WaitingPort::Start(const std::vector<std::string>& listen_urls,
+                                const tls::Credentials* tls) {
   RpcMethods methods;
   RpcService rpcs(kvd::v1::NodeStatusRequest::descriptor()->file()->FindServiceByName("Admin"),
                   runtime_, metrics_, &methods);
@@ -32,6 +33,7 @@ absl::Status WaitingPort::Start(const std::vector<std::string>& listen_urls) {
                             }});
   HttpOptions options;
   options.listen_urls = listen_urls;
+  options.tls = tls;
   return server_.Start(runtime_, options, std::move(methods));
 }
 

@@ -30,7 +30,7 @@ class WaitingPort {
   WaitingPort(const WaitingPort&) = delete;
   WaitingPort& operator=(const WaitingPort&) = delete;
 
-  absl::Status Start(const std::vector<std::string>& listen_urls);
+  absl::Status Start(const std::vector<std::string>& listen_urls, const tls::Credentials* tls);
   // Cancels all calls and blocks until the handlers have responded. Must not be called on a thread
   // that the handlers need.
   void Stop();

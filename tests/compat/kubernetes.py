@@ -1,4 +1,5 @@
-"""Tests kvd as the store of a real kube-apiserver, and kills kvd's leader during the test.
+"""Tests kvd as the store of a real kube-apiserver, and kills kvd's leader during the test. The
+API server connects with a client certificate.
 
 KUBE_BIN names the folder with kube-apiserver and kubectl. By default they are searched in a cache
 folder and in PATH. Without them the test prints the reason and exits with 77 (skipped).
@@ -16,7 +17,7 @@ import tempfile
 HERE = pathlib.Path(__file__).resolve().parent
 sys.path.insert(0, str(HERE.parent / "e2e"))
 
-from cluster import Cluster, await_condition, free_ports  # noqa: E402
+from cluster import Cluster, await_condition, free_ports, use_tls  # noqa: E402
 from compat import skip  # noqa: E402
 
 BIN = os.environ.get("KUBE_BIN", pathlib.Path.home() / ".cache/kvd-kube/bin")
@@ -31,7 +32,7 @@ class ApiServer:
     def __init__(self, endpoints, folder):
         self.program, self.kubectl = tool("kube-apiserver"), tool("kubectl")
         self.folder = folder
-        self.endpoints = endpoints
+        self.endpoints = ",".join(f"https://{endpoint}" for endpoint in endpoints.split(","))
         self.port = free_ports(1)[0]
         self.token = secrets.token_hex(16)
         (folder / "tokens").write_text(f'{self.token},admin,1,"system:masters"\n')
@@ -43,6 +44,8 @@ class ApiServer:
         with open(self.folder / "log", "ab") as log:
             self.process = subprocess.Popen(
                 [self.program, f"--etcd-servers={self.endpoints}", "--bind-address=127.0.0.1",
+                 f"--etcd-cafile={os.environ['KVCTL_CACERT']}", f"--etcd-certfile={os.environ['KVCTL_CERT']}",
+                 f"--etcd-keyfile={os.environ['KVCTL_KEY']}",
                  f"--secure-port={self.port}", f"--cert-dir={self.folder / 'certificates'}",
                  f"--token-auth-file={self.folder / 'tokens'}", "--authorization-mode=RBAC",
                  "--service-account-issuer=https://kubernetes.default.svc", f"--service-account-key-file={key}",
@@ -117,6 +120,7 @@ def run(cluster, folder):
 
 if __name__ == "__main__":
     tool("kube-apiserver"), tool("kubectl")
+    use_tls()
     with tempfile.TemporaryDirectory(prefix="kvd-kubernetes-") as made, Cluster(3) as three:
         run(three.start(), pathlib.Path(made))
     print("kube-apiserver kept all objects while kvd's leader was killed")

@@ -2,7 +2,7 @@
 
 Run a test from the top of the source tree, after a build: python3 tests/e2e/NAME_test.py [-v]
 [TEST]. KVD_BIN names the folder of the binaries (default: build/release/bin), KVD_E2E_DIR the
-folder for data.
+folder for data. KVD_E2E_TLS=1 calls use_tls().
 
 A Cluster owns its processes, ports and data directories. At its end it kills exactly these
 processes. If a test fails, it keeps the data and the logs, and prints where they are. Tests wait
@@ -10,10 +10,12 @@ for conditions, never for a fixed time. The timeouts are generous, so that only 
 them.
 """
 
+import atexit
 import json
 import os
 import pathlib
 import random
+import re
 import shutil
 import signal
 import socket
@@ -22,11 +24,30 @@ import sys
 import tempfile
 import time
 
+from certificates import RSA, Authority, write_secret
+
 BIN = pathlib.Path(os.environ.get("KVD_BIN", "build/release/bin")).resolve()
 # Settings of the caller's shell must not change what the tests see.
 for name in [name for name in os.environ if name.startswith("KVCTL_")]:
     del os.environ[name]
 PATIENCE = 120.0  # Timeout of a condition, in seconds. Not a measure of speed.
+
+
+def use_tls():
+    """From now on, all members have a peer secret and accept only clients with a certificate. Members
+    and clients find their files in the environment."""
+    folder = pathlib.Path(tempfile.mkdtemp(prefix="kvd-tls-"))
+    atexit.register(shutil.rmtree, folder)
+    ca = Authority(folder / "ca")
+    server, client = ca.issue("server", "IP:127.0.0.1,DNS:localhost", kind=RSA), ca.issue("client")
+    files = {"KVD_CERT_FILE": server.cert, "KVD_KEY_FILE": server.key, "KVD_TRUSTED_CA_FILE": ca.cert,
+             "KVD_PEER_SECRET_FILE": write_secret(folder / "secret"),
+             "KVCTL_CACERT": ca.cert, "KVCTL_CERT": client.cert, "KVCTL_KEY": client.key}
+    os.environ.update({name: str(path) for name, path in files.items()})
+
+
+if os.environ.pop("KVD_E2E_TLS", None):
+    use_tls()
 
 
 def await_condition(what, condition, patience=PATIENCE):
@@ -70,6 +91,7 @@ class Member:
         self.advertised_peer_port = None  # If it differs from the port that the member opens.
         self.folder = cluster.folder / name
         self.folder.mkdir()
+        (self.folder / "log").touch()
         self.process = None
 
     @property
@@ -78,7 +100,7 @@ class Member:
 
     @property
     def peer_url(self):
-        return f"http://127.0.0.1:{self.advertised_peer_port or self.peer_port}"
+        return f"{self.cluster.peer_scheme}://127.0.0.1:{self.advertised_peer_port or self.peer_port}"
 
     @property
     def data_dir(self):
@@ -88,9 +110,9 @@ class Member:
         return [
             f"--name={self.name}",
             f"--data-dir={self.data_dir}",
-            f"--listen-client-urls=http://{self.endpoint}",
-            f"--advertise-client-urls=http://{self.endpoint}",
-            f"--listen-peer-urls=http://127.0.0.1:{self.peer_port}",
+            f"--listen-client-urls={self.cluster.client_scheme}://{self.endpoint}",
+            f"--advertise-client-urls={self.cluster.client_scheme}://{self.endpoint}",
+            f"--listen-peer-urls={self.cluster.peer_scheme}://127.0.0.1:{self.peer_port}",
             f"--initial-advertise-peer-urls={self.peer_url}",
             f"--listen-metrics-urls=http://127.0.0.1:{self.admin_port}",
             f"--initial-cluster={self.cluster.initial_cluster()}",
@@ -107,6 +129,12 @@ class Member:
 
     def log(self):
         return (self.folder / "log").read_text(errors="replace")
+
+    def await_log(self, pattern, times=1):
+        try:
+            await_condition(f"{self.name} to log {pattern!r}", lambda: len(re.findall(pattern, self.log())) >= times)
+        except AssertionError as error:
+            raise AssertionError(f"{error}; its log ends with:\n{self.log()[-3000:]}") from None
 
     def signal(self, number):
         self.process.send_signal(number)
@@ -153,6 +181,8 @@ class Cluster:
         base = os.environ.get("KVD_E2E_DIR")
         self.folder = pathlib.Path(tempfile.mkdtemp(prefix="kvd-e2e-", dir=base))
         self.flags = list(flags)
+        self.client_scheme = "https" if "KVD_CERT_FILE" in os.environ else "http"
+        self.peer_scheme = "http"
         self.program = BIN / "kvd"
         self.members = []
         for number in range(1, members + 1):

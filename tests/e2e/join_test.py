@@ -36,11 +36,6 @@ def identity(member):
     return said[-1] if said else None
 
 
-def await_said(member, pattern, times=1):
-    await_condition(f"{member.name} to log {pattern!r}",
-                    lambda: len(re.findall(pattern, member.log())) >= times)
-
-
 def voters(cluster):
     listed = cluster.kvctl("member", "list", "-w", "json", check=False, timeout="5s")
     if listed.returncode != 0:
@@ -71,8 +66,8 @@ class JoinTest(unittest.TestCase):
             first.start()
             second.start()
             missing = rf"waiting for: m3 \(http://127.0.0.1:{third.peer_port}\): \w"
-            await_said(first, missing, times=2)
-            await_said(second, missing, times=2)
+            first.await_log(missing, times=2)
+            second.await_log(missing, times=2)
             self.assertEqual((identity(first), identity(second)), (None, None))
             third.start()
             cluster.await_healthy()
@@ -89,13 +84,13 @@ class JoinTest(unittest.TestCase):
                 (member.folder / "log").unlink()
                 member.start()
             for member in cluster.members[:2]:
-                await_said(member, r"waiting for: m3 \(", times=2)
+                member.await_log(r"waiting for: m3 \(", times=2)
                 self.assertIsNone(identity(member))
             # The third member returns without a quorum. The others ask to join it and still found
             # nothing.
             cluster.members[2].start()
             for member in cluster.members[:2]:
-                await_said(member, r'waiting for: "m3"', times=1)
+                member.await_log(r'waiting for: "m3"', times=1)
                 self.assertIsNone(identity(member))
             self.assertEqual(identity(cluster.members[2])[0], founded)
 
@@ -160,7 +155,7 @@ class JoinTest(unittest.TestCase):
                 member.data_dir.rename(member.folder / "aside")
             (second.folder / "aside").rename(first.data_dir)
             first.start()
-            await_said(first, r'HALTED: .* holds the data of "m2", and this is "m1"', times=2)
+            first.await_log(r'HALTED: .* holds the data of "m2", and this is "m1"', times=2)
             self.assertIsNone(first.process.poll())
             self.assertEqual(first.stop(), 0)
             # With the right volumes both members recover.
@@ -174,7 +169,7 @@ class JoinTest(unittest.TestCase):
         with joiners(1) as cluster:
             alone = cluster.members[0]
             alone.start()
-            await_said(alone, r"would found alone.*start it once with --initial-cluster-state=new")
+            alone.await_log(r"would found alone.*start it once with --initial-cluster-state=new")
             self.assertIsNone(identity(alone))
             self.assertEqual(alone.stop(), 0)
             alone.start("--initial-cluster-state=new")

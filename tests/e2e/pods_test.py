@@ -4,19 +4,14 @@ Pods leave the cluster when it is scaled down, stay members when they restart, a
 second cluster. Run: python3 tests/e2e/pods_test.py (see statefulset.py).
 """
 
+import base64
 import json
-import re
 import shutil
 import signal
 import unittest
 
 import statefulset
 from cluster import await_condition
-
-
-def await_said(pod, pattern, times=1):
-    await_condition(f"{pod.name} to log {pattern!r}",
-                    lambda: len(re.findall(pattern, pod.log())) >= times)
 
 
 def ids(pods):
@@ -53,7 +48,7 @@ class PodsTest(unittest.TestCase):
             # Without a quorum a pod cannot serve, and logs what it needs.
             pods.scale(1)
             pods.tend()
-            await_said(pods.members[0], r"no leader for \d+ s; quorum needs 2 of kvd-0, kvd-1, kvd-2; "
+            pods.members[0].await_log(r"no leader for \d+ s; quorum needs 2 of kvd-0, kvd-1, kvd-2; "
                                         r"if the StatefulSet was scaled down, scale it to 2 or more")
             pods.scale(3)
             pods.await_members()
@@ -89,12 +84,12 @@ class PodsTest(unittest.TestCase):
             for pod in pods.members[1:]:
                 pod.signal(signal.SIGSTOP)
             pods.run(first)
-            await_said(first, r"does not become leader yet; .*no answer yet: kvd-1 \(.*kvd-2 \(")
+            first.await_log(r"does not become leader yet; .*no answer yet: kvd-1 \(.*kvd-2 \(")
             refused = pods.kvctl("get", "k", endpoints=first.endpoint, check=False, timeout="5s")
             self.assertIn("may be an old copy", refused.stderr)
             for pod in pods.members[1:]:
                 pod.signal(signal.SIGCONT)
-            await_said(first, r"this disk is older than what its member acknowledged: it does not know "
+            first.await_log(r"this disk is older than what its member acknowledged: it does not know "
                               r"member [0-9a-f]+")
             pods.await_members()
             self.assertNotEqual(ids(pods)["kvd-0"], before["kvd-0"])
@@ -118,7 +113,7 @@ class PodsTest(unittest.TestCase):
                 pod.signal(signal.SIGSTOP)
             count.write_text("1")
             pods.run(first)
-            await_said(first, r"waiting for: kvd-1 \(.*kvd-2 \(", times=2)
+            first.await_log(r"waiting for: kvd-1 \(.*kvd-2 \(", times=2)
             self.assertNotIn("member of the cluster", first.log())
             count.write_text("3")
             for pod in others:
@@ -127,6 +122,46 @@ class PodsTest(unittest.TestCase):
             after = ids(pods)
             self.assertNotEqual(after.pop("kvd-0"), before.pop("kvd-0"))
             self.assertEqual(after, before)
+
+    def test_the_members_keep_their_key_in_a_secret_and_on_their_volumes(self):
+        with statefulset.Pods(3) as pods:
+            pods.await_members()
+            filled = pods.secret["data"]
+            for pod in pods.members:
+                copy = pod.data_dir / "peer-secret"
+                self.assertEqual(copy.read_bytes(), base64.b64decode(filled["keys"]))
+                self.assertEqual(copy.stat().st_mode & 0o777, 0o600)
+                self.assertNotIn("still accepts connections without TLS", pod.log())
+            pods.secret = statefulset.empty_secret()
+            await_condition("the Secret to be filled again", lambda: pods.secret.get("data") == filled)
+
+            # Without the API server, members start, and a blank disk waits.
+            pods.api_refuses = 503
+            for pod in pods.members:
+                pod.kill()
+            shutil.rmtree(pods.members[0].data_dir)
+            pods.tend()
+            pods.await_healthy(pods.members[1:])
+            pods.members[0].await_log("cannot use the Secret kvd-peer: HTTP 503.*waits for its keys")
+            pods.api_refuses = 0
+            pods.await_members()
+            self.assertEqual(len(pods.cluster_ids()), 1)
+
+    def test_a_volume_is_lost_during_the_update_that_brings_the_secret(self):
+        with statefulset.Pods(3) as pods:
+            pods.secret = None
+            pods.await_members()
+            pods.secret = statefulset.empty_secret()
+            for pod in reversed(pods.members):
+                self.assertNotIn("sealed", pods.secret.get("data", {}))
+                pod.kill()
+                if pod.name == "kvd-2":
+                    shutil.rmtree(pod.data_dir)
+                pods.await_members()
+            for pod in pods.members:
+                pod.await_log("sealed: ")
+            await_condition("the seal in the Secret", lambda: "sealed" in pods.secret["data"])
+            self.assertEqual(len(pods.cluster_ids()), 1)
 
 
 if __name__ == "__main__":

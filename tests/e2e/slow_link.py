@@ -16,6 +16,7 @@ class Direction:
         self.source, self.target, self.link = source, target, link
         self.pieces = collections.deque()
         self.held = 0
+        self.recording = bytearray()
         self.changed = threading.Condition()
         for work in (self.read, self.write):
             threading.Thread(target=work, daemon=True).start()
@@ -29,6 +30,8 @@ class Direction:
                 data = self.source.recv(PIECE)
             except OSError:
                 data = b""
+            if self.link.records:
+                self.recording += data
             with self.changed:
                 self.pieces.append((time.monotonic() + self.link.delay, data))
                 self.held += len(data)
@@ -59,7 +62,9 @@ class Direction:
 class SlowLink:
     """Passes connections to `port` on to `target`, a port, until the process ends."""
 
-    def __init__(self, port, target, delay=0.0, bytes_per_second=0):
+    def __init__(self, port, target, delay=0.0, bytes_per_second=0, records=False):
+        self.records = records
+        self.recordings = []  # For each connection: the bytes of the caller, and those of the callee.
         self.target, self.delay, self.bytes_per_second = target, delay, bytes_per_second
         self.listener = socket.create_server(("127.0.0.1", port))
         threading.Thread(target=self.accept, daemon=True).start()
@@ -74,5 +79,5 @@ class SlowLink:
                 continue
             for end in (caller, callee):
                 end.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            Direction(caller, callee, self)
-            Direction(callee, caller, self)
+            self.recordings.append((Direction(caller, callee, self).recording,
+                                    Direction(callee, caller, self).recording))

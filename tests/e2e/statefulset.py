@@ -96,8 +96,7 @@ def encode(name):
 
 
 class Api(http.server.BaseHTTPRequestHandler):
-    """The API server. It has the two objects that the chart's Role allows: StatefulSet and
-    ConfigMap."""
+    """The API server. It has the objects that the chart's Role allows."""
     protocol_version = "HTTP/1.1"
 
     def answer(self, code, body):
@@ -107,14 +106,19 @@ class Api(http.server.BaseHTTPRequestHandler):
         self.end_headers()
         self.wfile.write(text)
 
+    def stored(self):
+        pods = self.server.pods
+        return {"configmaps/kvd-cluster": pods.marker, "secrets/kvd-peer": pods.secret}.get(
+            self.path.removeprefix("/api/v1/namespaces/default/"))
+
     def do_GET(self):
         pods = self.server.pods
         if pods.api_refuses:
             self.answer(pods.api_refuses, {"message": "not now"})
         elif self.path == "/apis/apps/v1/namespaces/default/statefulsets/kvd":
             self.answer(200, {"metadata": {"name": "kvd"}, "spec": {"replicas": pods.says}})
-        elif self.path == "/api/v1/namespaces/default/configmaps/kvd-cluster":
-            self.answer(200, pods.marker)
+        elif self.stored():
+            self.answer(200, self.stored())
         else:
             self.answer(404, {"message": f"no {self.path}"})
 
@@ -123,14 +127,19 @@ class Api(http.server.BaseHTTPRequestHandler):
         patch = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
         version = patch["metadata"]["resourceVersion"]
         with pods.lock:
-            if version != pods.marker["metadata"]["resourceVersion"]:
+            stored = self.stored()
+            if version != stored["metadata"]["resourceVersion"]:
                 return self.answer(409, {"message": "the object has been modified"})
-            pods.marker["data"] = {**pods.marker.get("data", {}), **patch["data"]}
-            pods.marker["metadata"]["resourceVersion"] = str(int(version) + 1)
-        return self.answer(200, pods.marker)
+            stored["data"] = {**stored.get("data", {}), **patch["data"]}
+            stored["metadata"]["resourceVersion"] = str(int(version) + 1)
+        return self.answer(200, stored)
 
     def log_message(self, *_):
         pass
+
+
+def empty_secret():
+    return {"metadata": {"resourceVersion": "1"}}
 
 
 class Pod(Member):
@@ -154,6 +163,7 @@ class Pod(Member):
                 "--shutdown-guard-max-wait=60s", "--termination-grace-period=100s",
                 "--membership-stability-window=3s", "--membership-unreachable-before-remove=3s",
                 "--membership-replace-after-inactive=3s", "--desired-replicas-poll-interval=1s",
+                *(["--peer-secret-name=kvd-peer"] if self.cluster.secret else []),
                 *self.cluster.flags]
 
     def end(self):
@@ -174,6 +184,7 @@ class Pods(Cluster):
         self.wanted = self.says = wanted
         self.api_refuses = 0  # An HTTP status that the API server returns for every GET. 0: none.
         self.marker = {"metadata": {"name": "kvd-cluster", "resourceVersion": "1"}}
+        self.secret = empty_secret()  # None: new processes do without, as older releases do.
         self.servers = contextlib.ExitStack()
 
     def __enter__(self):

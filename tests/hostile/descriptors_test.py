@@ -40,6 +40,8 @@ class DescriptorsTest(unittest.TestCase):
                             self.assertTrue(older.call("/etcdserverpb.KV/Put", put))
                         if port == member.client_port:  # New clients are served, too.
                             siege.cluster.kvctl("snapshot", "save", str(member.folder / "backup"))
+            if siege.cluster.client_scheme == "https":  # The connections never got past the handshake.
+                return self.assertIn("handshakes are open", member.log())
             admin = f"http://127.0.0.1:{member.admin_port}"
             with urllib.request.urlopen(f"{admin}/readyz?verbose") as ready:
                 self.assertIn("[ ]connections: too many", ready.read().decode())

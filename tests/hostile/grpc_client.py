@@ -5,7 +5,10 @@ Except in call(), it sends no window updates and does not answer pings.
 Protobuf messages are built by hand with field().
 """
 
+import functools
+import os
 import socket
+import ssl
 
 DATA, HEADERS, RST_STREAM, SETTINGS, PING, GOAWAY, WINDOW_UPDATE, CONTINUATION = 0, 1, 3, 4, 6, 7, 8, 9
 END_STREAM, ACK, END_HEADERS = 1, 1, 4
@@ -96,13 +99,30 @@ def envelope(message):
     return b"\0" + len(message).to_bytes(4, "big") + message
 
 
-class Connection:
-    """One HTTP/2 connection. `window`: the bytes that each stream may send to this client."""
+@functools.cache
+def tls_of_kvctl():
+    """The TLS settings that kvctl finds in the environment, or None."""
+    if "KVCTL_CACERT" not in os.environ:
+        return None
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.load_verify_locations(os.environ["KVCTL_CACERT"])
+    context.load_cert_chain(os.environ["KVCTL_CERT"], os.environ["KVCTL_KEY"])
+    return context
 
-    def __init__(self, endpoint, window=(1 << 31) - 1, timeout=60):
-        host, port = endpoint.rsplit(":", 1)
-        self.socket = socket.create_connection((host, int(port)), timeout=timeout)
-        self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+
+def connect(endpoint, timeout, tls):
+    host, port = endpoint.rsplit(":", 1)
+    raw = socket.create_connection((host, int(port)), timeout=timeout)
+    raw.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    return tls.wrap_socket(raw, server_hostname=host) if tls else raw
+
+
+class Connection:
+    """One HTTP/2 connection to host:port, or on a socket. `window`: the bytes that each stream may
+    send to this client."""
+
+    def __init__(self, endpoint, window=(1 << 31) - 1, timeout=60, tls=None):
+        self.socket = connect(endpoint, timeout, tls or tls_of_kvctl()) if isinstance(endpoint, str) else endpoint
         self.next_stream = 1
         self.received = b""
         first = PREFACE + settings({INITIAL_WINDOW_SIZE: window})
@@ -110,8 +130,8 @@ class Connection:
             first += frame(WINDOW_UPDATE, 0, 0, ((1 << 31) - 1 - 65535).to_bytes(4, "big"))
         self.send(first)
         # Until the server has this answer, it takes no more than 64 KiB for a call.
-        while self.read_frame()[0] != SETTINGS:
-            pass
+        if self.read_frame() is None:
+            raise ConnectionError("the server closed the connection")
         self.send(frame(SETTINGS, ACK, 0))
 
     def __enter__(self):

@@ -1,27 +1,45 @@
 """A process that connects to the peer port in the name of a member: what it says must harm nobody.
 
-It knows all ids, because every member tells them to whoever asks. Who may speak on the peer port at
-all is a question of TLS.
+It knows all ids, because every member tells them to whoever asks. With TLS, it is a removed member
+that still has the peer secret.
 
 Run: python3 tests/hostile/peers_test.py (see siege.py).
 """
 
 import json
+import os
+import pathlib
+import socket
+import subprocess
 import unittest
 
 from grpc_client import ACK, DATA, END_STREAM, PING, SETTINGS, Connection, envelope, field, fields_of, frame
 from siege import Siege, await_condition
+from certificates import call_with_key  # After siege, which sets the path.
 
 EXCHANGE, ASK = "/kvd.internal.Peer/Exchange", "/kvd.internal.Peer/Ask"
 BATCH, REMOVED, SNAPSHOT_OFFER = 2, 16, 12  # Fields of proto/internal/peer.proto.
 HUGE = 1 << 40
 
 
+def connect(port):
+    endpoint = f"127.0.0.1:{port}"
+    if "KVD_PEER_SECRET_FILE" not in os.environ:
+        return Connection(endpoint)
+    key = pathlib.Path(os.environ["KVD_PEER_SECRET_FILE"]).read_text().strip()
+    ours, theirs = socket.socketpair()
+    ours.settimeout(60)
+    with theirs:  # The program ends with its input.
+        subprocess.Popen([*call_with_key(endpoint, key), "-quiet", "-no_ign_eof"], stdin=theirs, stdout=theirs,
+                         stderr=subprocess.DEVNULL)
+    return Connection(ours)
+
+
 class Stream:
     """One bidirectional stream to a peer port."""
 
     def __init__(self, port, path, first):
-        self.connection = Connection(f"127.0.0.1:{port}")
+        self.connection = connect(port)
         self.connection.send(self.connection.request(path, first, close=False))
         self.received = b""
 

@@ -18,7 +18,7 @@ import sys
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent / "e2e"))
 
-from cluster import Cluster, await_condition, kvctl  # noqa: E402
+from cluster import Cluster, await_condition, kvctl, use_tls  # noqa: E402, F401
 
 MIB = 1 << 20
 LONGEST_WAIT = 2.0  # Seconds.

@@ -767,24 +767,26 @@ TEST_CASE("errors name the setting, the allowed values and the next step") {
       {{"--listen-client-urls=https://127.0.0.1:1"},
        {},
        "",
-       "--listen-client-urls=\"https://127.0.0.1:1\": \"https://127.0.0.1:1\": kvd does not "
-       "support TLS yet; use http://; correct it, or remove it to use the default "
-       "(http://localhost:2379)"},
-      {{"--cert-file=/x"},
-       {},
-       "",
-       "--cert-file=\"/x\": kvd does not support TLS yet; remove this setting and use http:// "
-       "URLs"},
+       "cannot listen on https://127.0.0.1:1 without keys; set --cert-file and --key-file, or "
+       "--auto-tls"},
+      {{"--cert-file=/x"}, {}, "", "--cert-file and --key-file belong together; set both"},
       {{"--client-cert-auth"},
        {},
        "",
-       "--client-cert-auth=\"true\": kvd does not support TLS yet; remove this setting and use "
-       "http:// URLs"},
+       "--trusted-ca-file is missing: --client-cert-auth, revocation lists and allowed names need "
+       "the CA that signs the certificates of callers"},
       {{},
-       {{"KVD_PEER_AUTO_TLS", "true"}},
+       {{"KVD_PEER_TRUSTED_CA_FILE", "/x"}},
        "",
-       "KVD_PEER_AUTO_TLS=\"true\": kvd does not support TLS yet; remove this setting and use "
-       "http:// URLs"},
+       "--peer-trusted-ca-file needs a certificate; set --peer-cert-file and --peer-key-file"},
+      {{"--tls-min-version=TLS1.3", "--tls-max-version=TLS1.2"},
+       {},
+       "",
+       "--tls-min-version=TLS1.3 is newer than --tls-max-version=TLS1.2; correct one"},
+      {{"--peer-secret-name=s"},
+       {},
+       "",
+       "--peer-secret-name needs --kubernetes-statefulset; use --peer-secret-file"},
       {{"--force-new-cluster"},
        {},
        "",
@@ -803,9 +805,8 @@ TEST_CASE("errors name the setting, the allowed values and the next step") {
        "the data directory with \"kvctl snapshot restore\""},
       {file,
        {},
-       "peer-transport-security: {cert-file: , auto-tls: true}",
-       "kvd.yaml:1: \"peer-transport-security\": kvd does not support TLS yet; remove this key and "
-       "use http:// URLs"},
+       "peer-transport-security: {cert-file: , auto-tsl: true}",
+       "kvd.yaml:1: unknown key \"auto-tsl\" in \"peer-transport-security\""},
       {{"--proxy=on"},
        {},
        "",
@@ -849,8 +850,7 @@ TEST_CASE("errors name the setting, the allowed values and the next step") {
       {file,
        {},
        "client-transport-security:\n  cert-file: /x\n",
-       "kvd.yaml:1: \"client-transport-security\": kvd does not support TLS yet; remove this key "
-       "and use http:// URLs"},
+       "--cert-file and --key-file belong together; set both"},
       {{"--runtime-config-file=kvd.yaml"},
        {},
        "log-level: warn\nname: x",
@@ -935,6 +935,22 @@ tls-max-version: 'TLS1.3'
   CHECK(Join(line->config.initial_cluster) == "default=http://localhost:2380");
   CHECK(line->config.initial_cluster_token == "etcd-cluster");
   CHECK(line->config.compact_before == absl::Hours(1));
+}
+
+TEST_CASE("a port with a certificate has https URLs by default") {
+  const absl::StatusOr<CommandLine> line =
+      Load({"--config-file=kvd.yaml", "--join=a,b", "--name=a"}, {},
+           "client-transport-security: {auto-tls: true}\n"
+           "peer-transport-security: {cert-file: c, key-file: k, trusted-ca-file: t, allowed-cn: "
+           "[x, y]}");
+  INFO(Error(line));
+  REQUIRE(line.ok());
+  const Config& config = line->config;
+  CHECK(Join(config.discovery.join) == "a=https://a:2380 b=https://b:2380");
+  CHECK(config.listen_peer_urls.at(0).Text() == "https://0.0.0.0:2380");
+  CHECK(config.advertise_client_urls.at(0).Text() == "https://a:2379");
+  CHECK(config.peer_tls.allowed_common_names == std::vector<std::string>{"x", "y"});
+  CHECK(config.warnings.empty());
 }
 
 TEST_CASE("--initial-cluster is ignored once the disk belongs to a member") {

@@ -128,7 +128,7 @@ class SimTransport::End final : public Pipe {
     if (!std::exchange(side_->ended, true)) side_->Send({});
     side_->Notify();
   }
-  Origin origin() const override { return {.text = side_->other_url, .number = 1}; }
+  RemoteAddress origin() const override { return {.number = 1, .text = side_->other_url}; }
 
  private:
   const std::shared_ptr<Side> side_;

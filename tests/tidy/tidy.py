@@ -30,8 +30,9 @@ ARROWS = {
     ],
     "server/cluster": ["server/raft", "server/replica", "storage", "proto/internal"],
     "server/kube": ["server/cluster/outside.h", "server/replica/runtime.h", "storage"],
-    "server/http": ["server/replica/runtime.h", "server/replica/turn.h", "storage"],
-    "server/peers": ["server/http", "server/raft", "server/replica", "storage", "proto/internal"],
+    "server/tls": ["server/replica/runtime.h", "server/replica/thread_runtime.h", "storage"],
+    "server/http": ["server/replica/runtime.h", "server/replica/turn.h", "server/tls", "storage"],
+    "server/peers": ["server/http", "server/raft", "server/replica", "server/tls", "storage", "proto/internal"],
     "server/rpc": ["server/http", "server/replica/runtime.h", "storage/status.h", "proto"],
     "server/admin": [
         "server/http",
@@ -55,7 +56,7 @@ ARROWS = {
     "server": ["server", "storage", "proto"],
     "client": [
         "proto",
-        *(f"storage/{part}.h" for part in ("backup", "restore", "standard_files", "status", "url")),
+        *(f"storage/{part}.h" for part in ("backup", "peer_key", "restore", "standard_files", "status", "url")),
     ],
     "tests": [""],
 }

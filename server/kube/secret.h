@@ -1,0 +1,38 @@
+// A Secret of Kubernetes that the members fill themselves.
+//
+// The Helm chart creates it without data, so that applying the chart again does not reset it. This
+// class never creates it. Callbacks run as those of ApiClient do. Errors never contain the data.
+#pragma once
+
+#include <map>
+#include <string>
+#include <string_view>
+
+#include "server/kube/api_client.h"
+
+namespace kv::kube {
+
+class Secret {
+ public:
+  struct Content {
+    std::map<std::string, std::string> data;
+    std::string version;  // Of the stored object.
+  };
+  using Done = absl::AnyInvocable<void(absl::StatusOr<Content>) &&>;
+
+  // `client` must outlive it.
+  Secret(ApiClient* client, std::string_view name_space, std::string_view name);
+
+  void Read(Done done);
+  // Sets these entries if the stored object still has this version, and returns its new content.
+  // ABORTED: it has another version.
+  void Write(const Content& content, Done done);
+  const std::string& name() const { return name_; }
+
+ private:
+  ApiClient* const client_;
+  const std::string name_;
+  const std::string path_;
+};
+
+}  // namespace kv::kube

@@ -1,0 +1,69 @@
+#include "server/sealer.h"
+
+#include <utility>
+
+#include "server/replica/forward.h"
+#include "server/replica/serve_on_loop.h"
+#include "storage/status.h"
+#include "storage/url.h"
+
+namespace kv {
+namespace {
+
+// The request is the decimal id of the callee. The answer is kSealedAnswer or empty.
+constexpr char kSealCall[] = "seal";
+constexpr char kSealedAnswer[] = "sealed";
+constexpr absl::Duration kSealCallTimeout = absl::Seconds(5);
+
+}  // namespace
+
+Sealer::Sealer(Parts parts) : parts_(std::move(parts)) {
+  const auto serve = [this](const std::string& request, absl::Duration, PeerCaller caller) {
+    if (request != std::to_string(parts_.self)) {
+      return caller.Answer(absl::NotFoundError("another member answers at its address"));
+    }
+    caller.Answer(std::string(parts_.sealed() ? kSealedAnswer : ""));
+  };
+  parts_.network->Handle(kSealCall, ServeOnLoop(parts_.loop, serve));
+}
+
+void Sealer::Tick() {
+  if (parts_.sealed() || awaited_ > 0) return;
+  asked_ = parts_.members();
+  for (const MemberId id : asked_.All()) {
+    const std::optional<MemberRecord> record = RecordOf(asked_, id);
+    // A member that has never started must bring the secret.
+    if (id == parts_.self || !record || record->node_uuid.empty()) continue;
+    failures_[record->name] = "it has no peer URL";
+    for (const std::string& text : record->peer_urls) {
+      Url url = ParseUrl(text).value_or(Url());
+      url.scheme = Url::Scheme::kHttps;  // Such a call is never repeated without TLS.
+      ++awaited_;
+      parts_.network->Call(url.Text(), kSealCall, std::to_string(id), kSealCallTimeout,
+                           OnLoop(parts_.loop, [this, name = record->name](const auto& answer) {
+                             OnAnswer(name, answer);
+                           }));
+    }
+  }
+  if (awaited_ == 0) EndRound();
+}
+
+void Sealer::OnAnswer(const std::string& name, const absl::StatusOr<std::string>& answer) {
+  if (answer.ok()) {
+    failures_.erase(name);
+    if (*answer == kSealedAnswer) parts_.seal();
+  } else if (failures_.contains(name)) {
+    failures_[name] = Message(answer.status());
+  }
+  if (--awaited_ == 0) EndRound();
+}
+
+void Sealer::EndRound() {
+  missing_.clear();
+  for (const auto& [name, why] : std::exchange(failures_, {})) {
+    missing_ += fmt::format("{}{} ({})", missing_.empty() ? "" : ", ", name, why);
+  }
+  if (missing_.empty() && parts_.leading() && parts_.members() == asked_) parts_.seal();
+}
+
+}  // namespace kv

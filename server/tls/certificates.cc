@@ -1,0 +1,188 @@
+#include "server/tls/certificates.h"
+
+#include <fcntl.h>
+#include <openssl/err.h>
+#include <openssl/pem.h>
+#include <openssl/rand.h>
+#include <openssl/ssl.h>
+#include <openssl/x509v3.h>
+#include <sys/stat.h>
+
+#include <cerrno>
+#include <cstring>
+#include <ctime>
+
+#include "storage/check.h"
+#include "storage/descriptor.h"
+#include "storage/disk_watch.h"
+#include "storage/files.h"
+#include "storage/status.h"
+
+namespace kv::tls {
+namespace {
+
+constexpr off_t kFileBytesMax = 16 << 20;
+
+Owned<BIO> Reader(const File& file) {
+  return Owned<BIO>(BIO_new_mem_buf(file.content.data(), static_cast<int>(file.content.size())));
+}
+
+// Without it, OpenSSL would ask at the terminal.
+int NoPassword(char*, int, int, void*) { return -1; }
+
+absl::Status Invalid(const File& file, std::string_view expected) {
+  return MakeStatus(absl::StatusCode::kInvalidArgument, "{} is not {} in PEM format ({})",
+                    file.path, expected, TakeError());
+}
+
+template <typename Object>
+absl::StatusOr<std::vector<Owned<Object>>> ParseAll(const File& file,
+                                                    Object* (*read)(BIO*, Object**,
+                                                                    pem_password_cb*, void*),
+                                                    std::string_view expected) {
+  ERR_clear_error();
+  const Owned<BIO> reader = Reader(file);
+  std::vector<Owned<Object>> objects;
+  while (Object* object = read(reader.get(), nullptr, NoPassword, nullptr)) {
+    objects.emplace_back(object);
+  }
+  const bool at_end = ERR_GET_REASON(ERR_peek_last_error()) == PEM_R_NO_START_LINE;
+  if (objects.empty() || !at_end) return Invalid(file, expected);
+  ERR_clear_error();
+  return objects;
+}
+
+void AddExtension(X509* certificate, int kind, const std::string& value) {
+  X509_EXTENSION* extension = X509V3_EXT_conf_nid(nullptr, nullptr, kind, value.c_str());
+  if (extension != nullptr) X509_add_ext(certificate, extension, -1);
+  X509_EXTENSION_free(extension);
+}
+
+}  // namespace
+
+void Free::operator()(BIO* object) const { BIO_free(object); }
+void Free::operator()(EVP_PKEY* object) const { EVP_PKEY_free(object); }
+void Free::operator()(SSL* object) const { SSL_free(object); }
+void Free::operator()(SSL_CTX* object) const { SSL_CTX_free(object); }
+void Free::operator()(X509* object) const { X509_free(object); }
+void Free::operator()(X509_CRL* object) const { X509_CRL_free(object); }
+
+std::string TakeError() {
+  const char* reason = ERR_reason_error_string(ERR_peek_error());
+  ERR_clear_error();
+  return reason == nullptr ? "unknown error" : reason;
+}
+
+absl::StatusOr<File> ReadKeyFile(const std::string& path) {
+  if (path.empty()) return File();
+  const auto refuse = [&path](std::string_view why) {
+    return MakeStatus(absl::StatusCode::kInvalidArgument, "cannot read {}: {}", path, why);
+  };
+  // Without O_NONBLOCK, opening a named pipe waits for its writer.
+  const Descriptor in(open(path.c_str(), O_RDONLY | O_CLOEXEC | O_NONBLOCK | O_NOCTTY));
+  struct stat about{};
+  if (in.get() < 0 || fstat(in.get(), &about) != 0) return refuse(std::strerror(errno));
+  if (!S_ISREG(about.st_mode)) return refuse("it is not a regular file");
+  if (about.st_size > kFileBytesMax) {
+    return refuse(fmt::format("it has more than {} bytes", kFileBytesMax));
+  }
+  File file{.path = path, .content = std::string(static_cast<size_t>(about.st_size), '\0')};
+  const ssize_t got = read(in.get(), file.content.data(), file.content.size());
+  if (got < 0) return refuse(std::strerror(errno));
+  file.content.resize(static_cast<size_t>(got));
+  return file;
+}
+
+absl::Status WriteKeyFile(const File& file) {
+  // WriteFileAtomically writes this file first, and keeps its mode.
+  const std::string first = file.path + ".tmp";
+  unlink(first.c_str());
+  const Descriptor out(open(first.c_str(), O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600));
+  if (out.get() >= 0) return WriteFileAtomically(WatchedDisk(), file.path, file.content);
+  return MakeStatus(absl::StatusCode::kUnavailable, "cannot create {}: {}", first,
+                    std::strerror(errno));
+}
+
+absl::StatusOr<std::vector<Owned<X509>>> ParseCertificates(const File& file) {
+  return ParseAll(file, PEM_read_bio_X509, "a complete list of certificates");
+}
+
+absl::StatusOr<std::vector<Owned<X509_CRL>>> ParseRevocationLists(const File& file) {
+  std::vector<Owned<X509_CRL>> lists;
+  if (lists.emplace_back(d2i_X509_CRL_bio(Reader(file).get(), nullptr)) != nullptr) return lists;
+  return ParseAll(file, PEM_read_bio_X509_CRL, "a complete revocation list in DER or");
+}
+
+absl::StatusOr<Owned<EVP_PKEY>> ParsePrivateKey(const File& file) {
+  Owned<EVP_PKEY> key(PEM_read_bio_PrivateKey(Reader(file).get(), nullptr, NoPassword, nullptr));
+  if (key == nullptr) return Invalid(file, "a complete private key without a password");
+  return key;
+}
+
+std::string CommonName(const X509& certificate) {
+  const X509_NAME* subject = X509_get_subject_name(&certificate);
+  std::string name;  // The last one counts, as in etcd.
+  for (int at = X509_NAME_get_index_by_NID(subject, NID_commonName, -1); at >= 0;
+       at = X509_NAME_get_index_by_NID(subject, NID_commonName, at)) {
+    unsigned char* text = nullptr;
+    const int size =
+        ASN1_STRING_to_UTF8(&text, X509_NAME_ENTRY_get_data(X509_NAME_get_entry(subject, at)));
+    if (size < 0) return {};
+    name.assign(text, text + size);
+    OPENSSL_free(text);
+  }
+  return name;
+}
+
+bool IsAddress(const std::string& host) {
+  ASN1_OCTET_STRING* address = a2i_IPADDRESS(host.c_str());
+  const bool valid = address != nullptr;
+  ASN1_OCTET_STRING_free(address);
+  return valid;
+}
+
+bool IsValidFor(X509& certificate, const std::string& host) {
+  if (IsAddress(host)) return X509_check_ip_asc(&certificate, host.c_str(), 0) == 1;
+  return X509_check_host(&certificate, host.data(), host.size(),
+                         X509_CHECK_FLAG_NEVER_CHECK_SUBJECT | X509_CHECK_FLAG_NO_PARTIAL_WILDCARDS,
+                         nullptr) == 1;
+}
+
+absl::Time TimeOf(const ASN1_TIME* time) {
+  std::tm parts{};
+  if (time == nullptr || ASN1_TIME_to_tm(time, &parts) != 1) return absl::InfiniteFuture();
+  return absl::FromTimeT(timegm(&parts));
+}
+
+std::string MakeSelfSigned(const std::vector<std::string>& hosts, int years) {
+  constexpr int kClockSkewSeconds = 3600;
+  const Owned<EVP_PKEY> key(EVP_PKEY_Q_keygen(nullptr, nullptr, "EC", "P-256"));
+  const Owned<X509> owner(X509_new());
+  X509* const certificate = owner.get();
+  uint64_t serial = 0;
+  RAND_bytes(reinterpret_cast<unsigned char*>(&serial), sizeof serial);
+  X509_set_version(certificate, X509_VERSION_3);
+  ASN1_INTEGER_set_uint64(X509_get_serialNumber(certificate), serial);
+  X509_time_adj_ex(X509_getm_notBefore(certificate), 0, -kClockSkewSeconds, nullptr);
+  X509_time_adj_ex(X509_getm_notAfter(certificate), 365 * years, 0, nullptr);
+  X509_NAME* subject = X509_get_subject_name(certificate);
+  X509_NAME_add_entry_by_txt(subject, "O", MBSTRING_ASC,
+                             reinterpret_cast<const unsigned char*>("kvd"), -1, -1, 0);
+  X509_set_issuer_name(certificate, subject);
+  std::string names = "DNS:localhost";
+  for (const std::string& host : hosts) names += (IsAddress(host) ? ",IP:" : ",DNS:") + host;
+  AddExtension(certificate, NID_subject_alt_name, names);
+  AddExtension(certificate, NID_ext_key_usage, "serverAuth,clientAuth");
+  const Owned<BIO> out(BIO_new(BIO_s_mem()));
+  const bool made =
+      X509_set_pubkey(certificate, key.get()) == 1 &&
+      X509_sign(certificate, key.get(), EVP_sha256()) > 0 &&
+      PEM_write_bio_X509(out.get(), certificate) == 1 &&
+      PEM_write_bio_PrivateKey(out.get(), key.get(), nullptr, nullptr, 0, nullptr, nullptr) == 1;
+  KV_CHECK(made, "OpenSSL cannot make a certificate: " + TakeError());
+  std::string text(BIO_ctrl_pending(out.get()), '\0');
+  BIO_read(out.get(), text.data(), static_cast<int>(text.size()));
+  return text;
+}
+
+}  // namespace kv::tls

@@ -1,0 +1,162 @@
+#include "server/tls/context.h"
+
+#include <openssl/err.h>
+#include <openssl/ssl.h>
+
+#include <algorithm>
+#include <utility>
+
+#include "server/tls/stream.h"
+#include "storage/status.h"
+
+namespace kv::tls {
+namespace {
+
+int NumberOf(Version version) {
+  return version == Version::kTls12 ? TLS1_2_VERSION : TLS1_3_VERSION;
+}
+
+// The cipher suites for TLS 1.2, in the syntax of OpenSSL.
+absl::StatusOr<std::string> CipherList(const std::vector<std::string>& suites) {
+  std::string list;
+  for (const std::string& suite : suites) {
+    // Go, and therefore etcd, has a short name for the suites with ChaCha20.
+    const std::string standard = suite.ends_with("POLY1305") ? suite + "_SHA256" : suite;
+    const std::string name = OPENSSL_cipher_name(standard.c_str());
+    if (name == "(NONE)") {
+      return MakeStatus(absl::StatusCode::kInvalidArgument,
+                        "--cipher-suites: {} is unknown; \"openssl ciphers -stdname\" lists the "
+                        "names",
+                        suite);
+    }
+    if (!name.starts_with("TLS_")) list += name + ":";  // The suites of TLS 1.3 are fixed.
+  }
+  return list.empty() ? "ECDHE+AESGCM:ECDHE+CHACHA20" : list + "!aNULL:!eNULL";
+}
+
+absl::StatusOr<Owned<SSL_CTX>> NewSide(const Protocol& protocol, bool has_keys) {
+  ASSIGN_OR_RETURN(const std::string ciphers, CipherList(protocol.cipher_suites));
+  Owned<SSL_CTX> owner(SSL_CTX_new(TLS_method()));
+  SSL_CTX* const side = owner.get();
+  if (side == nullptr || SSL_CTX_set_cipher_list(side, ciphers.c_str()) != 1) {
+    return MakeStatus(absl::StatusCode::kInvalidArgument, "cannot use the cipher suites {}: {}",
+                      ciphers, TakeError());
+  }
+  SSL_CTX_set_min_proto_version(side, NumberOf(protocol.min));
+  SSL_CTX_set_max_proto_version(side, NumberOf(has_keys ? Version::kTls13 : protocol.max));
+  // A pre-shared key is bound to one hash function. The default list begins with another one.
+  if (has_keys) SSL_CTX_set_ciphersuites(side, "TLS_AES_128_GCM_SHA256");
+  // Finite-field groups would let a stranger order a hundred times the work with one message.
+  SSL_CTX_ctrl(side, SSL_CTRL_SET_GROUPS_LIST, 0, std::string("X25519:P-256:P-384:P-521").data());
+  SSL_CTX_set_options(side, SSL_OP_NO_TICKET | SSL_OP_NO_RENEGOTIATION | SSL_OP_NO_COMPRESSION);
+  SSL_CTX_clear_options(side, SSL_OP_ALLOW_NO_DHE_KEX);
+  SSL_CTX_set_num_tickets(side, 0);
+  SSL_CTX_set_session_cache_mode(side, SSL_SESS_CACHE_OFF);
+  SSL_CTX_set_mode(side, SSL_MODE_RELEASE_BUFFERS | SSL_MODE_NO_AUTO_CHAIN);
+  // As in etcd, a trusted CA need not be a root.
+  X509_VERIFY_PARAM_set_flags(SSL_CTX_get0_param(side), X509_V_FLAG_PARTIAL_CHAIN);
+  Stream::SetCallbacks(side);
+  return owner;
+}
+
+}  // namespace
+
+absl::StatusOr<std::shared_ptr<const Context>> Context::Make(const Settings& settings,
+                                                             const Protocol& protocol,
+                                                             const Files& files) {
+  std::shared_ptr<Context> made(new Context(settings));
+  if (!files.secret.path.empty()) {
+    absl::StatusOr<std::vector<PeerKey>> keys = ParsePeerSecret(files.secret.content);
+    if (!keys.ok()) {
+      return MakeStatus(keys.status().code(), "{}: {}", files.secret.path, Message(keys.status()));
+    }
+    made->keys_ = *std::move(keys);
+  }
+  ASSIGN_OR_RETURN(made->callee_, NewSide(protocol, !made->keys_.empty()));
+  ASSIGN_OR_RETURN(made->caller_, NewSide(protocol, !made->keys_.empty()));
+  RETURN_IF_ERROR(made->Show(made->callee(), files.cert, files.key));
+  RETURN_IF_ERROR(files.client_cert.path.empty()
+                      ? made->Show(made->caller(), files.cert, files.key)
+                      : made->Show(made->caller(), files.client_cert, files.client_key));
+  RETURN_IF_ERROR(made->Trust(files.trusted_ca));
+  if (!files.crl.path.empty()) {
+    ASSIGN_OR_RETURN(made->revocation_lists_, ParseRevocationLists(files.crl));
+  }
+  return made;
+}
+
+absl::Status Context::Show(SSL_CTX* side, const File& cert, const File& key) {
+  if (cert.path.empty()) return absl::OkStatus();
+  ASSIGN_OR_RETURN(const std::vector<Owned<X509>> chain, ParseCertificates(cert));
+  ASSIGN_OR_RETURN(const Owned<EVP_PKEY> private_key, ParsePrivateKey(key));
+  if (X509_check_private_key(chain.front().get(), private_key.get()) != 1) {
+    ERR_clear_error();
+    return MakeStatus(absl::StatusCode::kInvalidArgument,
+                      "the private key in {} does not match the first certificate in {}", key.path,
+                      cert.path);
+  }
+  bool used =
+      SSL_CTX_use_cert_and_key(side, chain.front().get(), private_key.get(), nullptr, 1) == 1;
+  for (const Owned<X509>& each : chain) {
+    if (each != chain.front()) used &= SSL_CTX_ctrl(side, SSL_CTRL_CHAIN_CERT, 1, each.get()) == 1;
+    certificates_expire_ = std::min(certificates_expire_, TimeOf(X509_get0_notAfter(each.get())));
+  }
+  if (used) return absl::OkStatus();
+  return MakeStatus(absl::StatusCode::kInvalidArgument, "cannot use the certificate in {}: {}",
+                    cert.path, TakeError());
+}
+
+absl::Status Context::Trust(const File& trusted_ca) {
+  if (!trusted_ca.path.empty()) {
+    ASSIGN_OR_RETURN(const std::vector<Owned<X509>> authorities, ParseCertificates(trusted_ca));
+    for (const Owned<X509>& each : authorities) {
+      X509_STORE_add_cert(SSL_CTX_get_cert_store(callee()), each.get());
+      X509_STORE_add_cert(SSL_CTX_get_cert_store(caller()), each.get());
+      SSL_CTX_add_client_CA(callee(), each.get());  // Lets a client choose among its certificates.
+    }
+  }
+  // With keys, both sides verify certificates even if they trust no CA. Otherwise OpenSSL would
+  // accept any certificate in place of a key.
+  if (!trusted_ca.path.empty() || !keys_.empty()) {
+    SSL_CTX_set_verify(callee(), SSL_VERIFY_PEER | SSL_VERIFY_FAIL_IF_NO_PEER_CERT, nullptr);
+    SSL_CTX_set_verify(caller(), SSL_VERIFY_PEER, nullptr);
+  } else if (!settings_.auto_tls) {
+    SSL_CTX_set_default_verify_dir(caller());  // The CAs of the system.
+    SSL_CTX_set_verify(caller(), SSL_VERIFY_PEER, nullptr);
+  }
+  return absl::OkStatus();
+}
+
+const PeerKey* Context::FindKey(std::string_view id) const {
+  const auto key = std::ranges::find(keys_, id, &PeerKey::id);
+  return key == keys_.end() ? nullptr : &*key;
+}
+
+// OpenSSL's own check refuses every certificate once a list has expired.
+bool Context::IsRevoked(X509& certificate) const {
+  return std::ranges::any_of(revocation_lists_, [&certificate](const Owned<X509_CRL>& list) {
+    X509_REVOKED* entry = nullptr;
+    return X509_CRL_get0_by_cert(list.get(), &entry, &certificate) == 1;
+  });
+}
+
+bool Context::AllowsNameOf(X509& certificate) const {
+  const std::vector<std::string>& names = settings_.allowed_common_names;
+  if (!names.empty()) return std::ranges::count(names, CommonName(certificate)) > 0;
+  return settings_.allowed_hostnames.empty() ||
+         std::ranges::any_of(settings_.allowed_hostnames, [&certificate](const std::string& host) {
+           return IsValidFor(certificate, host);
+         });
+}
+
+X509* Context::certificate() const { return SSL_CTX_get0_certificate(callee()); }
+
+absl::Time Context::revocation_lists_expire() const {
+  absl::Time first = absl::InfiniteFuture();
+  for (const Owned<X509_CRL>& list : revocation_lists_) {
+    first = std::min(first, TimeOf(X509_CRL_get0_nextUpdate(list.get())));
+  }
+  return first;
+}
+
+}  // namespace kv::tls

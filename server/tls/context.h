@@ -1,0 +1,68 @@
+// The certificates, keys and rules of one port at one time. Immutable and thread-safe: when a file
+// changes, Credentials makes a new Context.
+//
+// Sessions are never resumed, because a ticket would outlive a revoked certificate or a dropped
+// key. There is no early data and no renegotiation.
+#pragma once
+
+#include <memory>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "absl/status/statusor.h"
+#include "absl/time/time.h"
+#include "server/tls/certificates.h"
+#include "server/tls/settings.h"
+#include "storage/peer_key.h"
+
+namespace kv::tls {
+
+// The files that Settings names.
+struct Files {
+  File cert = {};
+  File key = {};
+  File client_cert = {};
+  File client_key = {};
+  File trusted_ca = {};
+  File crl = {};
+  File secret = {};
+  friend bool operator==(const Files&, const Files&) = default;
+};
+
+class Context {
+ public:
+  // Fails if a file is invalid, or if a key does not belong to its certificate.
+  static absl::StatusOr<std::shared_ptr<const Context>> Make(const Settings& settings,
+                                                             const Protocol& protocol,
+                                                             const Files& files);
+
+  SSL_CTX* callee() const { return callee_.get(); }
+  SSL_CTX* caller() const { return caller_.get(); }
+
+  const std::vector<PeerKey>& keys() const { return keys_; }  // In the order in which to try them.
+  const PeerKey* FindKey(std::string_view id) const;          // Null: there is none.
+
+  // The checks of the other end's certificates that OpenSSL does not make.
+  bool IsRevoked(X509& certificate) const;
+  bool AllowsNameOf(X509& certificate) const;
+
+  X509* certificate() const;  // Of the port. Null: there is none.
+  // When the first certificate that this process shows expires, including intermediate CAs.
+  absl::Time certificates_expire() const { return certificates_expire_; }
+  absl::Time revocation_lists_expire() const;
+
+ private:
+  explicit Context(Settings settings) : settings_(std::move(settings)) {}
+  absl::Status Show(SSL_CTX* side, const File& cert, const File& key);
+  absl::Status Trust(const File& trusted_ca);
+
+  const Settings settings_;
+  Owned<SSL_CTX> callee_;
+  Owned<SSL_CTX> caller_;
+  std::vector<PeerKey> keys_;
+  std::vector<Owned<X509_CRL>> revocation_lists_;
+  absl::Time certificates_expire_ = absl::InfiniteFuture();
+};
+
+}  // namespace kv::tls

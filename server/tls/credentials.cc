@@ -1,0 +1,156 @@
+#include "server/tls/credentials.h"
+
+#include <openssl/x509.h>
+#include <spdlog/spdlog.h>
+#include <sys/stat.h>
+
+#include <algorithm>
+#include <utility>
+
+#include "absl/time/clock.h"
+#include "storage/status.h"
+
+namespace kv::tls {
+namespace {
+
+constexpr absl::Duration kRenewBefore = absl::Hours(24);
+
+std::string Date(absl::Time time) {
+  return absl::FormatTime("%Y-%m-%dT%H:%M:%SZ", time, absl::UTCTimeZone());
+}
+
+}  // namespace
+
+absl::Status Credentials::Load() {
+  RETURN_IF_ERROR(RenewSelfSigned());
+  RETURN_IF_ERROR(Use(Read()));
+  UpdateWarnings();
+  return absl::OkStatus();
+}
+
+void Credentials::Reload() {
+  const std::shared_ptr<const Context> current = context();
+  if (current == nullptr) return;
+  // If this fails, the warning about the expired certificate follows.
+  if (current->certificates_expire() < absl::Now() + kRenewBefore) RenewSelfSigned().IgnoreError();
+  const absl::StatusOr<Files> before = std::exchange(seen_, Read());
+  if (seen_ == before && seen_ != tried_) Use(seen_).IgnoreError();  // It becomes a warning.
+  UpdateWarnings();
+}
+
+absl::Status Credentials::RenewSelfSigned() const {
+  if (!options_.settings.auto_tls) return absl::OkStatus();
+  const std::string& path = options_.settings.cert_file;
+  const auto old = ParseCertificates(ReadKeyFile(path).value_or(File()));
+  const bool good = old.ok() &&
+                    TimeOf(X509_get0_notAfter(old->front().get())) >= absl::Now() + kRenewBefore &&
+                    std::ranges::all_of(options_.hosts, [&old](const std::string& host) {
+                      return IsValidFor(*old->front(), host);
+                    });
+  if (good) return absl::OkStatus();
+  return WriteKeyFile({path, MakeSelfSigned(options_.hosts, options_.protocol.self_signed_years)});
+}
+
+absl::StatusOr<Files> Credentials::Read() const {
+  const Settings& settings = options_.settings;
+  Files files;
+  ASSIGN_OR_RETURN(files.cert, ReadKeyFile(settings.cert_file));
+  ASSIGN_OR_RETURN(files.key, ReadKeyFile(settings.key_file));
+  ASSIGN_OR_RETURN(files.client_cert, ReadKeyFile(settings.client_cert_file));
+  ASSIGN_OR_RETURN(files.client_key, ReadKeyFile(settings.client_key_file));
+  ASSIGN_OR_RETURN(files.trusted_ca, ReadKeyFile(settings.trusted_ca_file));
+  ASSIGN_OR_RETURN(files.crl, ReadKeyFile(settings.crl_file));
+  ASSIGN_OR_RETURN(files.secret, ReadKeyFile(settings.secret_file));
+  return files;
+}
+
+absl::Status Credentials::Use(const absl::StatusOr<Files>& files) {
+  tried_ = files;
+  const absl::StatusOr<std::shared_ptr<const Context>> made =
+      files.ok() ? Context::Make(options_.settings, options_.protocol, *files) : files.status();
+  result_ = made.status();
+  RETURN_IF_ERROR(result_);
+  {
+    const MutexLock lock(mutex_);
+    context_ = *made;
+  }
+  std::string details;
+  if ((*made)->certificate() != nullptr) {
+    details = fmt::format(" certificate={} expires={}", files->cert.path,
+                          Date((*made)->certificates_expire()));
+  }
+  for (const PeerKey& key : (*made)->keys()) details += " key-id=" + key.id;
+  spdlog::info("loaded the TLS files of the {} port:{}", options_.port, details);
+  return absl::OkStatus();
+}
+
+std::vector<std::string> Credentials::FindWarnings() const {
+  const std::shared_ptr<const Context> current = context();
+  const Settings& settings = options_.settings;
+  const absl::Time now = absl::Now();
+  std::vector<std::string> found;
+  if (!result_.ok()) {
+    found.push_back(fmt::format("the {} port keeps its previous TLS files: {}", options_.port,
+                                Message(result_)));
+  }
+  if (current->certificates_expire() < now) {
+    found.push_back(fmt::format("certificate expired: that of the {} port ended at {}; replace it",
+                                options_.port, Date(current->certificates_expire())));
+  }
+  if (current->revocation_lists_expire() < now) {
+    found.push_back(fmt::format("the revocation list {} expired at {}; kvd still uses it",
+                                settings.crl_file, Date(current->revocation_lists_expire())));
+  }
+  for (const std::string& path :
+       {settings.key_file, settings.client_key_file, settings.secret_file}) {
+    struct stat about{};
+    if (path.empty() || stat(path.c_str(), &about) != 0 || (about.st_mode & S_IROTH) == 0) continue;
+    found.push_back(fmt::format("every user may read the key in {0}; run: chmod o-r {0}", path));
+  }
+  X509* const certificate = current->certificate();
+  if (certificate == nullptr) return found;
+  if (const absl::Time begins = TimeOf(X509_get0_notBefore(certificate)); begins > now) {
+    found.push_back(fmt::format("the certificate {} is not valid before {}; check the clock",
+                                settings.cert_file, Date(begins)));
+  }
+  for (const std::string& host : options_.hosts) {
+    if (IsValidFor(*certificate, host)) continue;
+    found.push_back(
+        fmt::format("the certificate {} is not valid for {}, which this member advertises; add it "
+                    "to the subject alternative names",
+                    settings.cert_file, host));
+  }
+  return found;
+}
+
+void Credentials::UpdateWarnings() {
+  const std::vector<std::string> before = warnings();
+  std::vector<std::string> found = FindWarnings();
+  for (const std::string& warning : found) {
+    if (std::ranges::count(before, warning) == 0) spdlog::warn("{}", warning);
+  }
+  const MutexLock lock(mutex_);
+  warnings_ = std::move(found);
+}
+
+std::shared_ptr<const Context> Credentials::context() const {
+  const MutexLock lock(mutex_);
+  return context_;
+}
+
+std::vector<std::string> Credentials::warnings() const {
+  const MutexLock lock(mutex_);
+  return warnings_;
+}
+
+void Credentials::SetDisk(std::string uuid) {
+  const MutexLock lock(mutex_);
+  disk_ = std::move(uuid);
+}
+
+std::string Credentials::disk() const {
+  const MutexLock lock(mutex_);
+  return disk_;
+}
+
+}  // namespace kv::tls

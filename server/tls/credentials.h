@@ -1,0 +1,69 @@
+// The current Context of one port. It follows the files that the settings name.
+//
+// context(), disk() and the seal are thread-safe. The other functions block on the disk, and only
+// one thread at a time may call them.
+#pragma once
+
+#include <atomic>
+#include <memory>
+#include <string>
+#include <vector>
+
+#include "absl/status/statusor.h"
+#include "server/tls/context.h"
+#include "server/tls/settings.h"
+#include "storage/mutex.h"
+
+namespace kv::tls {
+
+class Credentials {
+ public:
+  struct Options {
+    std::string port;  // For the log: "client" or "peer".
+    // With auto_tls, cert_file and key_file name the one file that this class writes.
+    Settings settings = {};
+    Protocol protocol = {};
+    std::vector<std::string> hosts = {};  // At which others reach the port with TLS.
+  };
+  explicit Credentials(Options options) : options_(std::move(options)) {}
+
+  // Reads the files and uses them. After an error the previous context stays.
+  absl::Status Load();
+  // Call it about once a second. It loads files that have changed and then stayed the same until
+  // the next call, because a certificate and its key are not replaced at the same moment. It logs
+  // each error and each new warning once.
+  void Reload();
+
+  std::shared_ptr<const Context> context() const;  // Null until Load has succeeded.
+  const Options& options() const { return options_; }
+  // What an operator should fix, such as an expired certificate. Thread-safe.
+  std::vector<std::string> warnings() const;
+
+  // For the peer port.
+  bool has_secret() const { return !options_.settings.secret_file.empty(); }
+  void SetDisk(std::string uuid);  // See Stream::Options.
+  std::string disk() const;
+  // A sealed member neither accepts nor opens connections without TLS (server/sealer.h).
+  void SetSealed(bool sealed) { sealed_ = sealed; }
+  bool sealed() const { return sealed_; }
+
+ private:
+  absl::Status RenewSelfSigned() const;
+  absl::StatusOr<Files> Read() const;
+  absl::Status Use(const absl::StatusOr<Files>& files);
+  std::vector<std::string> FindWarnings() const;
+  void UpdateWarnings();
+
+  const Options options_;
+  absl::StatusOr<Files> seen_;   // By the last call of Reload.
+  absl::StatusOr<Files> tried_;  // By the last call of Use,
+  absl::Status result_;          // and its result.
+  std::atomic<bool> sealed_ = false;
+
+  mutable Mutex mutex_;
+  std::shared_ptr<const Context> context_ ABSL_GUARDED_BY(mutex_);
+  std::string disk_ ABSL_GUARDED_BY(mutex_);
+  std::vector<std::string> warnings_ ABSL_GUARDED_BY(mutex_);
+};
+
+}  // namespace kv::tls

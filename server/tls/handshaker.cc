@@ -1,0 +1,189 @@
+#include "server/tls/handshaker.h"
+
+#include <netinet/in.h>
+#include <netinet/tcp.h>
+#include <spdlog/spdlog.h>
+#include <sys/socket.h>
+
+#include <algorithm>
+#include <array>
+#include <cerrno>
+#include <utility>
+#include <vector>
+
+#include "server/replica/thread_runtime.h"
+#include "storage/socket_address.h"
+#include "storage/status.h"
+
+namespace kv::tls {
+namespace {
+
+constexpr char kHandshakeRecord = 22;  // The first byte of TLS (RFC 8446 §5.1).
+constexpr size_t kReceivedMax = 64 << 10;
+constexpr absl::Duration kTick = absl::Milliseconds(100);
+constexpr absl::Duration kLogAgain = absl::Seconds(10);
+// The own calls of this process count as one address, so that callers cannot push them out.
+constexpr uint64_t kOwnCalls = UINT64_MAX;
+
+}  // namespace
+
+struct Handshaker::Handshake {
+  Established connection;  // A callee makes its stream when the first byte arrives.
+  Stream::Options options;
+  bool plaintext_ok = false;
+  absl::Duration deadline;
+  Done done;
+  RemoteAddress from = {.number = kOwnCalls};
+  uint64_t number = 0;
+  bool ready = false;
+  size_t received = 0;
+  std::string unsent = {};
+  std::shared_ptr<void> watch = nullptr;  // Ends before the socket.
+
+  bool calls() const { return !options.host.empty(); }
+};
+
+Handshaker::Handshaker(Runtime* runtime, const Credentials* credentials, const Options& options)
+    : runtime_(runtime),
+      credentials_(credentials),
+      options_(options),
+      loop_(runtime->NewLoop("tls-" + credentials->options().port)) {}
+
+Handshaker::~Handshaker() { loop_->Stop(); }
+
+void Handshaker::Accept(Descriptor socket, bool plaintext_ok, Done done) {
+  RemoteAddress from = RemoteAddressOf(socket.get());
+  Begin(std::make_unique<Handshake>(
+      Handshake{.connection = {std::move(socket)},
+                .options = {.disk = credentials_->disk(), .http2 = options_.http2},
+                .plaintext_ok = plaintext_ok,
+                .deadline = runtime_->Uptime() + options_.timeout,
+                .done = std::move(done),
+                .from = std::move(from)}));
+}
+
+void Handshaker::Connect(Descriptor socket, std::string host, size_t key, absl::Duration timeout,
+                         Done done) {
+  Begin(std::make_unique<Handshake>(
+      Handshake{.connection = {std::move(socket)},
+                .options = {.host = std::move(host), .key = key, .disk = credentials_->disk()},
+                .deadline = runtime_->Uptime() + timeout,
+                .done = std::move(done)}));
+}
+
+void Handshaker::Begin(std::unique_ptr<Handshake> handshake) {
+  loop_->Post([this, handshake = std::move(handshake)]() mutable {
+    const uint64_t number = handshake->number = ++last_number_;
+    const int socket = handshake->connection.socket.get();
+    const int on = 1;
+    setsockopt(socket, IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);
+    handshake->watch = SocketsOf(*loop_).Watch(socket, [this, number] { OnReady(number); });
+    addresses_[handshake->from.number].open.insert(number);
+    open_[number] = std::move(handshake);
+    if (!std::exchange(ticks_, true)) loop_->PostAfter(kTick, [this] { Tick(); });
+    if (open_.size() <= options_.open_max) return;
+    const auto loser = std::ranges::max_element(addresses_, {}, [](const auto& entry) {
+      const std::set<uint64_t>& open = entry.second.open;
+      return std::pair(entry.first == kOwnCalls ? 0 : open.size(), UINT64_MAX - *open.begin());
+    });
+    End(*loser->second.open.begin(),
+        MakeStatus(absl::StatusCode::kResourceExhausted,
+                   "{} handshakes are open, and its address has begun the most",
+                   options_.open_max));
+  });
+}
+
+void Handshaker::OnReady(uint64_t number) {
+  const auto found = open_.find(number);
+  if (found == open_.end() || std::exchange(found->second->ready, true)) return;
+  addresses_.at(found->second->from.number).ready.push_back(number);
+  if (!std::exchange(runs_, true)) loop_->Post([this] { RunNext(); });
+}
+
+// One step for each task, so that the loop sees new connections between two signatures.
+void Handshaker::RunNext() {
+  const auto is_ready = [](const auto& entry) { return !entry.second.ready.empty(); };
+  auto next = std::find_if(addresses_.upper_bound(last_address_), addresses_.end(), is_ready);
+  if (next == addresses_.end()) next = std::ranges::find_if(addresses_, is_ready);
+  runs_ = next != addresses_.end();
+  if (!runs_) return;
+  loop_->Post([this] { RunNext(); });
+  last_address_ = next->first;
+  Handshake& handshake = *open_.at(next->second.ready.front());
+  next->second.ready.pop_front();
+  handshake.ready = false;
+  const absl::StatusOr<bool> complete = Advance(handshake);
+  if (!complete.ok() || *complete) End(handshake.number, complete.status());
+}
+
+// Returns whether the handshake is complete.
+absl::StatusOr<bool> Handshaker::Advance(Handshake& handshake) {
+  auto& [socket, stream] = handshake.connection;
+  // Only peeks, because the bytes that follow the handshake must stay in the socket.
+  std::array<char, 16 << 10> buffer;
+  const ssize_t got = recv(socket.get(), buffer.data(), buffer.size(), MSG_PEEK);
+  if (got == 0 || (got < 0 && errno != EAGAIN)) {
+    return absl::UnavailableError("it has closed the connection");
+  }
+  std::string_view received(buffer.data(), static_cast<size_t>(std::max<ssize_t>(got, 0)));
+  if (stream == nullptr) {
+    if (!handshake.calls() && received.empty()) return false;
+    std::shared_ptr<const Context> context = credentials_->context();
+    if (context == nullptr) return absl::UnavailableError("this process has no TLS keys yet");
+    if (!handshake.calls() && received.front() != kHandshakeRecord) {
+      if (handshake.plaintext_ok && !credentials_->sealed()) return true;
+      handshake.received = received.size();
+      return absl::UnauthenticatedError("it does not use TLS");
+    }
+    stream = std::make_unique<Stream>(std::move(context), handshake.options);
+  }
+  const size_t offered = received.size();
+  const absl::Status status = stream->Handshake(received);
+  // After a failure, unread bytes would make the kernel reset the connection and drop the alert.
+  const size_t used = status.ok() ? offered - received.size() : offered;
+  if (used > 0) {
+    recv(socket.get(), buffer.data(), used, 0);
+    OnReady(handshake.number);  // The socket may hold more.
+  }
+  handshake.received += used;
+  std::string& unsent = handshake.unsent += stream->TakeOutput();
+  const ssize_t sent = send(socket.get(), unsent.data(), unsent.size(), MSG_NOSIGNAL);
+  if (sent > 0) unsent.erase(0, static_cast<size_t>(sent));
+  RETURN_IF_ERROR(status);
+  if (handshake.received <= kReceivedMax) return stream->established() && unsent.empty();
+  return MakeStatus(absl::StatusCode::kResourceExhausted, "it has sent more than {} bytes",
+                    kReceivedMax);
+}
+
+void Handshaker::End(uint64_t number, const absl::Status& result) {
+  const std::unique_ptr<Handshake> handshake = std::move(open_.extract(number).mapped());
+  handshake->watch.reset();
+  Address& address = addresses_.at(handshake->from.number);
+  address.open.erase(number);
+  if (handshake->ready) std::erase(address.ready, number);
+  if (address.open.empty()) addresses_.erase(handshake->from.number);
+  if (result.ok()) return std::move(handshake->done)(std::move(handshake->connection));
+
+  std::move(handshake->done)(result);
+  if (handshake->calls() || (handshake->received == 0 && !absl::IsResourceExhausted(result)))
+    return;
+  const absl::Duration now = runtime_->Uptime();
+  const auto [logged, first] = logged_.emplace(Message(result), now);
+  if (!first && now - logged->second < kLogAgain) return;
+  logged->second = now;
+  spdlog::warn("TLS handshake with {} {} failed: {}", credentials_->options().port,
+               handshake->from.text, Message(result));
+}
+
+void Handshaker::Tick() {
+  const absl::Duration now = runtime_->Uptime();
+  std::vector<uint64_t> late;
+  for (const auto& [number, handshake] : open_) {
+    if (now >= handshake->deadline) late.push_back(number);
+  }
+  for (const uint64_t number : late) End(number, absl::DeadlineExceededError("timeout"));
+  ticks_ = !open_.empty();
+  if (ticks_) loop_->PostAfter(kTick, [this] { Tick(); });
+}
+
+}  // namespace kv::tls

@@ -1,0 +1,85 @@
+// Runs the TLS handshakes of one port on a thread of its own, and hands over finished connections.
+// A signature takes milliseconds, which would delay all requests of a loop.
+//
+// The addresses of the other ends take turns. If too many handshakes are open, the address with the
+// most loses its oldest. Thread-safe. The destructor closes open handshakes without a callback.
+#pragma once
+
+#include <cstddef>
+#include <cstdint>
+#include <deque>
+#include <map>
+#include <memory>
+#include <set>
+#include <string>
+
+#include "absl/functional/any_invocable.h"
+#include "absl/status/statusor.h"
+#include "absl/time/time.h"
+#include "server/replica/runtime.h"
+#include "server/tls/credentials.h"
+#include "server/tls/stream.h"
+#include "storage/descriptor.h"
+
+namespace kv::tls {
+
+// A connection after its handshake. All later bytes are still in the socket.
+struct Established {
+  Descriptor socket;
+  std::unique_ptr<Stream> stream = nullptr;  // Null: the connection does not use TLS.
+};
+
+class Handshaker {
+ public:
+  // The memory that a hostile caller can make one handshake hold.
+  static constexpr size_t kBytesMax = 256 << 10;
+
+  struct Options {
+    size_t open_max = 128;                       // Handshakes that others have begun.
+    absl::Duration timeout = absl::Seconds(10);  // For each of them.
+    bool http2 = true;                           // See Stream::Options.
+  };
+  // `runtime` must be a ThreadRuntime. Both pointers must outlive the handshaker.
+  Handshaker(Runtime* runtime, const Credentials* credentials, const Options& options);
+  ~Handshaker();
+
+  // Runs once, on the handshaker's thread. DEADLINE_EXCEEDED means that the time was up.
+  using Done = absl::AnyInvocable<void(absl::StatusOr<Established>) &&>;
+
+  // Answers a caller. With `plaintext_ok`, a caller that does not begin with TLS is handed over as
+  // it is. A failure is logged, each reason at most every ten seconds. A caller that has sent
+  // nothing is not logged, because load balancers probe ports in this way.
+  void Accept(Descriptor socket, bool plaintext_ok, Done done);
+  // Calls `host`, and offers the key with this number if there are keys. Logs nothing.
+  void Connect(Descriptor socket, std::string host, size_t key, absl::Duration timeout, Done done);
+
+ private:
+  struct Handshake;
+  struct Address {
+    std::set<uint64_t> open;     // Numbers of handshakes; the oldest is first.
+    std::deque<uint64_t> ready;  // Their sockets have changed.
+  };
+
+  void Begin(std::unique_ptr<Handshake> handshake);
+  void OnReady(uint64_t number);
+  void RunNext();
+  absl::StatusOr<bool> Advance(Handshake& handshake);
+  void End(uint64_t number, const absl::Status& result);
+  void Tick();
+
+  Runtime* const runtime_;
+  const Credentials* const credentials_;
+  const Options options_;
+
+  // Of the loop.
+  uint64_t last_number_ = 0;
+  std::map<uint64_t, std::unique_ptr<Handshake>> open_;  // By number.
+  std::map<uint64_t, Address> addresses_;
+  uint64_t last_address_ = 0;                     // Its turn was the last one.
+  bool runs_ = false;                             // RunNext is posted.
+  bool ticks_ = false;                            // Tick is posted.
+  std::map<std::string, absl::Duration> logged_;  // When, by reason. There are few reasons.
+  const std::unique_ptr<Loop> loop_;
+};
+
+}  // namespace kv::tls

@@ -1,0 +1,39 @@
+// The TLS settings of one port. They have the names and the meaning of etcd's flags (contract
+// §3.1).
+#pragma once
+
+#include <string>
+#include <vector>
+
+namespace kv::tls {
+
+enum class Version { kTls12, kTls13 };
+
+// Settings that all ports share.
+struct Protocol {
+  Version min = Version::kTls12;
+  Version max = Version::kTls13;
+  std::vector<std::string> cipher_suites = {};  // IANA names, for TLS 1.2. Empty: the default.
+  int self_signed_years = 1;
+};
+
+// Files have the format PEM; a revocation list may also be DER. An empty name means no file.
+struct Settings {
+  std::string cert_file = {};  // The certificate of the port, followed by its intermediate CAs.
+  std::string key_file = {};
+  // The certificate that this process shows when it calls. Default: that of the port.
+  std::string client_cert_file = {};
+  std::string client_key_file = {};
+  std::string trusted_ca_file = {};  // If it is set, every caller needs a certificate.
+  std::string crl_file = {};
+  bool client_cert_auth = false;
+  bool auto_tls = false;  // A self-signed certificate; the certificate of a callee is not verified.
+  // The certificate of the other end must have one of these names. Empty: any name.
+  std::vector<std::string> allowed_common_names = {};
+  std::vector<std::string> allowed_hostnames = {};
+  std::string secret_file = {};  // Pre-shared keys (storage/peer_key.h). Only for the peer port.
+
+  bool has_certificate() const { return auto_tls || !cert_file.empty(); }
+};
+
+}  // namespace kv::tls

@@ -1,0 +1,250 @@
+#include "server/tls/stream.h"
+
+#include <openssl/err.h>
+#include <openssl/ssl.h>
+
+#include <array>
+
+#include "storage/check.h"
+#include "storage/status.h"
+
+namespace kv::tls {
+namespace {
+
+constexpr size_t kRecordBytes = 16 << 10;
+constexpr size_t kRecordOverhead = 32;
+// If OpenSSL verifies certificates, it accepts only pre-shared keys that have the name of the
+// context.
+constexpr std::string_view kApplication = "kvd";
+// Lists for ALPN: each name follows its length.
+constexpr std::string_view kOnlyHttp2 = "\2h2";
+constexpr std::string_view kOnlyHttp1 = "\10http/1.1";
+constexpr std::string_view kAnyHttp = "\2h2\10http/1.1";
+
+const unsigned char* Unsigned(std::string_view text) {
+  return reinterpret_cast<const unsigned char*>(text.data());
+}
+
+SSL_SESSION* SessionFor(SSL* ssl, const PeerKey& key) {
+  constexpr std::array<unsigned char, 2> kAes128GcmSha256 = {0x13, 0x01};
+  SSL_SESSION* session = SSL_SESSION_new();
+  SSL_SESSION_set1_master_key(session, Unsigned(key.bytes), key.bytes.size());
+  SSL_SESSION_set_cipher(session, SSL_CIPHER_find(ssl, kAes128GcmSha256.data()));
+  SSL_SESSION_set_protocol_version(session, TLS1_3_VERSION);
+  SSL_SESSION_set1_id_context(session, Unsigned(kApplication), kApplication.size());
+  return session;
+}
+
+bool AnyIsRevoked(const Context& context, STACK_OF(X509) * chain) {
+  for (int i = 0; i < sk_X509_num(chain); ++i) {
+    if (context.IsRevoked(*sk_X509_value(chain, i))) return true;
+  }
+  return false;
+}
+
+}  // namespace
+
+struct Stream::Callbacks {
+  static Stream& Of(const SSL* ssl) { return *static_cast<Stream*>(SSL_get_ex_data(ssl, 0)); }
+  static Stream& Of(BIO* bio) { return *static_cast<Stream*>(BIO_get_data(bio)); }
+
+  // Connects OpenSSL to `input_` and `output_`. Its own memory BIO would copy all bytes once more,
+  // and keep its largest buffer until the connection ends.
+  static const BIO_METHOD* Memory() {
+    static const BIO_METHOD* const method = [] {
+      BIO_METHOD* made = BIO_meth_new(BIO_get_new_index() | BIO_TYPE_SOURCE_SINK, "kvd");
+      BIO_meth_set_read_ex(made, Read);
+      BIO_meth_set_write_ex(made, Write);
+      BIO_meth_set_ctrl(made, [](BIO*, int command, long, void*) -> long {
+        return command == BIO_CTRL_FLUSH ? 1 : 0;
+      });
+      return made;
+    }();
+    return method;
+  }
+  static int Read(BIO* bio, char* to, size_t room, size_t* got) {
+    std::string_view& input = Of(bio).input_;
+    *got = input.copy(to, room);
+    input.remove_prefix(*got);
+    BIO_clear_retry_flags(bio);
+    if (*got > 0) return 1;
+    BIO_set_retry_read(bio);
+    return 0;
+  }
+  static int Write(BIO* bio, const char* from, size_t size, size_t* taken) {
+    Of(bio).output_.append(from, size);
+    *taken = size;
+    return 1;
+  }
+
+  static int OfferKey(SSL* ssl, const EVP_MD*, const unsigned char** identity, size_t* size,
+                      SSL_SESSION** session) {
+    Stream& self = Of(ssl);
+    *session = nullptr;
+    if (self.options_.key >= self.context_->keys().size()) return 1;
+    const PeerKey& key = self.context_->keys()[self.options_.key];
+    self.key_id_ = key.id;
+    self.key_identity_ = key.id + " " + self.options_.disk;
+    *identity = Unsigned(self.key_identity_);
+    *size = self.key_identity_.size();
+    *session = SessionFor(ssl, key);
+    return 1;
+  }
+
+  // Without a session, the handshake continues with certificates.
+  static int FindKey(SSL* ssl, const unsigned char* bytes, size_t size, SSL_SESSION** session) {
+    Stream& self = Of(ssl);
+    *session = nullptr;
+    if (self.context_->keys().empty()) return 1;
+    const std::string_view identity(reinterpret_cast<const char*>(bytes), size);
+    const PeerKey* key = self.context_->FindKey(identity.substr(0, identity.find(' ')));
+    if (key == nullptr) {
+      self.refusal_ = "its key is not in the peer secret of this member";
+      return 1;
+    }
+    if (identity == key->id + " " + self.options_.disk) {
+      self.refusal_ = "the caller is this member itself, or runs on a copy of its disk";
+      return 0;
+    }
+    self.key_id_ = key->id;
+    *session = SessionFor(ssl, *key);
+    return 1;
+  }
+
+  static int Verify(X509_STORE_CTX* store, void*) {
+    Stream& self = Of(
+        static_cast<SSL*>(X509_STORE_CTX_get_ex_data(store, SSL_get_ex_data_X509_STORE_CTX_idx())));
+    if (X509_verify_cert(store) != 1) return 0;
+    X509& leaf = *X509_STORE_CTX_get0_cert(store);
+    if (AnyIsRevoked(*self.context_, X509_STORE_CTX_get0_chain(store))) {
+      X509_STORE_CTX_set_error(store, X509_V_ERR_CERT_REVOKED);
+    } else if (!self.options_.host.empty() && !IsValidFor(leaf, self.options_.host)) {
+      X509_STORE_CTX_set_error(store, X509_V_ERR_HOSTNAME_MISMATCH);
+    } else if (!self.context_->AllowsNameOf(leaf)) {
+      X509_STORE_CTX_set_error(store, X509_V_ERR_CERT_REJECTED);
+    } else {
+      self.common_name_ = CommonName(leaf);
+      return 1;
+    }
+    return 0;
+  }
+
+  static int SelectProtocol(SSL* ssl, const unsigned char** chosen, unsigned char* size,
+                            const unsigned char* offered, unsigned offered_size, void*) {
+    const std::string_view ours = Of(ssl).options_.http2 ? kAnyHttp : kOnlyHttp1;
+    const int result =
+        SSL_select_next_proto(const_cast<unsigned char**>(chosen), size, Unsigned(ours),
+                              static_cast<unsigned>(ours.size()), offered, offered_size);
+    return result == OPENSSL_NPN_NEGOTIATED ? SSL_TLSEXT_ERR_OK : SSL_TLSEXT_ERR_ALERT_FATAL;
+  }
+};
+
+void Stream::SetCallbacks(SSL_CTX* side) {
+  SSL_CTX_set_session_id_context(side, Unsigned(kApplication), kApplication.size());
+  SSL_CTX_set_psk_use_session_callback(side, Callbacks::OfferKey);
+  SSL_CTX_set_psk_find_session_callback(side, Callbacks::FindKey);
+  SSL_CTX_set_cert_verify_callback(side, Callbacks::Verify, nullptr);
+  SSL_CTX_set_alpn_select_cb(side, Callbacks::SelectProtocol, nullptr);
+  SSL_CTX_set_alpn_protos(side, Unsigned(kOnlyHttp2), kOnlyHttp2.size());
+}
+
+Stream::Stream(std::shared_ptr<const Context> context, Options options)
+    : context_(std::move(context)),
+      options_(std::move(options)),
+      ssl_(SSL_new(options_.host.empty() ? context_->callee() : context_->caller())) {
+  BIO* bio = BIO_new(Callbacks::Memory());
+  KV_CHECK(ssl_ != nullptr && bio != nullptr, "OpenSSL is out of memory");
+  BIO_set_data(bio, this);
+  BIO_set_init(bio, 1);
+  SSL_set_bio(ssl_.get(), bio, bio);
+  SSL_set_ex_data(ssl_.get(), 0, this);
+  if (options_.host.empty()) {
+    SSL_set_accept_state(ssl_.get());
+    return;
+  }
+  SSL_set_connect_state(ssl_.get());
+  if (IsAddress(options_.host)) return;
+  // A proxy may choose the member by this name.
+  SSL_ctrl(ssl_.get(), SSL_CTRL_SET_TLSEXT_HOSTNAME, TLSEXT_NAMETYPE_host_name,
+           std::string(options_.host).data());
+}
+
+absl::Status Stream::Handshake(std::string_view& received) {
+  input_ = received;
+  ERR_clear_error();
+  const int result = SSL_do_handshake(ssl_.get());
+  received = std::exchange(input_, {});
+  if (result == 1 || SSL_get_error(ssl_.get(), result) == SSL_ERROR_WANT_READ)
+    return absl::OkStatus();
+  return absl::UnauthenticatedError(DescribeFailure());
+}
+
+std::string Stream::DescribeFailure() const {
+  const int code = ERR_GET_REASON(ERR_peek_error());
+  std::string reason = TakeError();
+  if (code == SSL_R_CERTIFICATE_VERIFY_FAILED) {
+    const long verdict = SSL_get_verify_result(ssl_.get());
+    if (verdict == X509_V_ERR_CERT_REJECTED) return "its certificate has none of the allowed names";
+    return fmt::format("its certificate is not valid: {}", X509_verify_cert_error_string(verdict));
+  }
+  if (!refusal_.empty()) return std::string(refusal_);
+  if (code == SSL_R_PEER_DID_NOT_RETURN_A_CERTIFICATE) return "it has sent no certificate";
+  if (code == SSL_R_WRONG_VERSION_NUMBER) return "it does not use TLS";
+  const bool alert = code >= SSL_AD_REASON_OFFSET && code <= SSL_AD_REASON_OFFSET + UINT8_MAX;
+  if (context_->certificate() == nullptr) {
+    return fmt::format("it does not have the peer secret of this member ({})", reason);
+  }
+  return alert ? fmt::format("it has refused the connection ({})", reason) : reason;
+}
+
+bool Stream::established() const { return SSL_is_init_finished(ssl_.get()) == 1; }
+
+bool Stream::Decrypt(std::string_view received, std::string& plain) {
+  input_ = received;
+  std::array<char, kRecordBytes> record;
+  bool open = true;
+  // OpenSSL takes one record at a time from the input, so it keeps no complete one.
+  while (open && !input_.empty()) {
+    size_t got = 0;
+    if (SSL_read_ex(ssl_.get(), record.data(), record.size(), &got) == 1) {
+      plain.append(record.data(), got);
+    } else {
+      open = input_.empty() && SSL_want_read(ssl_.get());
+    }
+  }
+  input_ = {};
+  if (!open) ERR_clear_error();
+  // Each attempt to renegotiate adds an alert to the output, which the other end need not read.
+  return open && output_.size() < kRecordBytes;
+}
+
+bool Stream::Encrypt(std::string_view plain) {
+  if (plain.empty()) return true;
+  output_.reserve(output_.size() + plain.size() +
+                  (plain.size() / kRecordBytes + 1) * kRecordOverhead);
+  size_t taken = 0;
+  if (SSL_write_ex(ssl_.get(), plain.data(), plain.size(), &taken) == 1) return true;
+  ERR_clear_error();
+  return false;
+}
+
+void Stream::Close() {
+  if ((SSL_get_shutdown(ssl_.get()) & SSL_SENT_SHUTDOWN) != 0) return;
+  if (SSL_shutdown(ssl_.get()) < 0) ERR_clear_error();
+}
+
+absl::Status Stream::Recheck(const std::shared_ptr<const Context>& newest) {
+  if (newest == context_) return absl::OkStatus();
+  const bool by_key = SSL_session_reused(ssl_.get()) == 1;
+  if (by_key && newest->FindKey(key_id_) == nullptr) {
+    return MakeStatus(absl::StatusCode::kUnauthenticated,
+                      "its key {} was dropped from the peer secret", key_id_);
+  }
+  if (AnyIsRevoked(*newest, SSL_get0_verified_chain(ssl_.get()))) {
+    return absl::UnauthenticatedError("its certificate was revoked");
+  }
+  context_ = newest;
+  return absl::OkStatus();
+}
+
+}  // namespace kv::tls

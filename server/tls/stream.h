@@ -1,0 +1,73 @@
+// One end of a TLS connection, without a socket: bytes go in, and bytes come out. Not thread-safe,
+// but it may move between threads.
+#pragma once
+
+#include <cstddef>
+#include <memory>
+#include <string>
+#include <string_view>
+#include <utility>
+
+#include "absl/status/status.h"
+#include "server/tls/context.h"
+
+namespace kv::tls {
+
+class Stream {
+ public:
+  // The memory of an established stream, with an incomplete record.
+  static constexpr size_t kBytes = 40 << 10;
+
+  struct Options {
+    // For the caller: the host that the certificate of the callee must be valid for. Empty: this is
+    // the callee.
+    std::string host = {};
+    size_t key = 0;  // For the caller: which of the context's keys it offers, if there are any.
+    // The uuid of this member's disk. A caller names it beside its key, and a callee refuses it. So
+    // an attacker cannot reflect a call back to its caller.
+    std::string disk = {};
+    bool http2 = true;  // For the callee: whether it accepts h2 besides http/1.1 (ALPN).
+  };
+  Stream(std::shared_ptr<const Context> context, Options options);
+  Stream(const Stream&) = delete;
+  Stream& operator=(const Stream&) = delete;
+
+  // Continues the handshake, and removes the bytes that belong to it from `received`. The text of
+  // an error contains nothing that the other end has chosen. Send the output also after an error.
+  absl::Status Handshake(std::string_view& received);
+  bool established() const;
+
+  // The rest is for an established stream.
+
+  // Appends the content of all complete records to `plain`. False: nothing will follow, because the
+  // other end has closed the stream or the bytes are invalid.
+  bool Decrypt(std::string_view received, std::string& plain);
+  // Appends as few records as possible to the output. False: the stream has failed.
+  bool Encrypt(std::string_view plain);
+  void Close();  // Appends close_notify to the output, once.
+  std::string TakeOutput() { return std::exchange(output_, {}); }
+
+  // Fails if `newest` revokes the certificate of the other end, or lacks the key of this stream.
+  // Cheap if the context has not changed.
+  absl::Status Recheck(const std::shared_ptr<const Context>& newest);
+  // Of the other end's verified certificate. Empty: there is none.
+  const std::string& common_name() const { return common_name_; }
+
+  static void SetCallbacks(SSL_CTX* side);  // For Context.
+
+ private:
+  struct Callbacks;
+  std::string DescribeFailure() const;
+
+  std::shared_ptr<const Context> context_;
+  const Options options_;
+  std::string_view input_;  // Only during a call.
+  std::string output_;
+  std::string key_id_;        // Of the key that the caller has offered.
+  std::string key_identity_;  // At the caller: "KEY-ID DISK".
+  std::string common_name_;
+  std::string_view refusal_;  // Why a callback has refused the other end. A literal.
+  const Owned<SSL> ssl_;
+};
+
+}  // namespace kv::tls

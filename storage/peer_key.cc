@@ -1,0 +1,81 @@
+#include "storage/peer_key.h"
+
+#include <openssl/rand.h>
+
+#include <algorithm>
+#include <set>
+
+#include "absl/strings/ascii.h"
+#include "absl/strings/escaping.h"
+#include "absl/strings/str_split.h"
+#include "storage/check.h"
+#include "storage/sha256.h"
+#include "storage/status.h"
+
+namespace kv {
+namespace {
+
+constexpr size_t kKeyBytes = 32;
+constexpr size_t kIdDigits = 16;
+constexpr size_t kKeysMax = 2;
+
+std::string Derive(std::string_view purpose, std::string_view key) {
+  Sha256 sum;
+  sum.Append(purpose);
+  sum.Append(key);
+  return sum.Finish();
+}
+
+// Finds repetitions, counters and encoded text. Fewer than one in 10^13 random keys fail.
+bool LooksRandom(std::string_view key) {
+  std::set<char> steps;
+  for (size_t i = 1; i < key.size(); ++i) steps.insert(static_cast<char>(key[i] - key[i - 1]));
+  return steps.size() >= kKeyBytes / 2 && !std::ranges::all_of(key, absl::ascii_isprint);
+}
+
+absl::StatusOr<PeerKey> ParseKey(absl::string_view line, size_t number) {
+  const auto refuse = [number](std::string_view why) {
+    return MakeStatus(absl::StatusCode::kInvalidArgument,
+                      "key {} {}; make a key with \"kvctl peer-key\"", number, why);
+  };
+  std::string key;
+  const bool hexadecimal = std::ranges::all_of(line, absl::ascii_isxdigit);
+  if (hexadecimal) {
+    key = absl::HexStringToBytes(line);
+  } else if (!absl::Base64Unescape(line, &key)) {
+    return refuse("is neither base64 nor hexadecimal");
+  }
+  if (key.size() < kKeyBytes) {
+    return refuse(fmt::format("has {} bytes, but needs {}", key.size(), kKeyBytes));
+  }
+  // Plain words are valid base64, too.
+  const bool words = !hexadecimal && std::ranges::none_of(line, absl::ascii_isupper);
+  if (words || !LooksRandom(key)) return refuse("is not random");
+  return PeerKey{.id = HexOf(Derive("kvd peer key id:", key)).substr(0, kIdDigits),
+                 .bytes = Derive("kvd peer key:", key)};
+}
+
+}  // namespace
+
+std::string NewPeerKey() {
+  std::string key(kKeyBytes, '\0');
+  KV_CHECK(RAND_priv_bytes(reinterpret_cast<unsigned char*>(key.data()), kKeyBytes) == 1,
+           "OpenSSL gave no random numbers");
+  return absl::BytesToHexString(key) + "\n";
+}
+
+absl::StatusOr<std::vector<PeerKey>> ParsePeerSecret(std::string_view text) {
+  std::vector<PeerKey> keys;
+  for (const absl::string_view line :
+       absl::StrSplit(absl::string_view(text.data(), text.size()), '\n', absl::SkipWhitespace())) {
+    ASSIGN_OR_RETURN(PeerKey key, ParseKey(absl::StripAsciiWhitespace(line), keys.size() + 1));
+    keys.push_back(std::move(key));
+  }
+  if (!keys.empty() && keys.size() <= kKeysMax) return keys;
+  return MakeStatus(absl::StatusCode::kInvalidArgument,
+                    "it has {} keys, but needs one or two, one per line; make a key with \"kvctl "
+                    "peer-key\"",
+                    keys.size());
+}
+
+}  // namespace kv

@@ -1,0 +1,206 @@
+"""Tests TLS between members. Run: python3 tests/e2e/peer_tls_test.py (see cluster.py)."""
+
+import base64
+import contextlib
+import json
+import re
+import secrets
+import socket
+import ssl
+import subprocess
+import unittest
+
+from certificates import PAST, Authority, call_with_key, key_id, write_secret
+from cluster import BIN, PATIENCE, Cluster, free_ports
+from slow_link import SlowLink
+
+PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\4\0\0\0\0\0"
+
+
+def answer_of(member, context=None):
+    """The first bytes of HTTP/2 that the peer port sends to a caller. Empty if it refuses it."""
+    with contextlib.suppress(ConnectionError, ssl.SSLError):
+        raw = socket.create_connection(("127.0.0.1", member.peer_port), PATIENCE)
+        with context.wrap_socket(raw, server_hostname="127.0.0.1") if context else raw as connection:
+            connection.sendall(PREFACE)
+            return connection.recv(9)
+    return b""
+
+
+def handshake(member, key, **options):
+    return subprocess.run(call_with_key(f"127.0.0.1:{member.peer_port}", key, **options), input=b"",
+                          capture_output=True)
+
+
+class PeerTlsTest(unittest.TestCase):
+    def setUp(self):
+        self.cluster = self.enterContext(Cluster(3))
+        self.members = self.cluster.members
+        self.key = subprocess.check_output([BIN / "kvctl", "peer-key"], text=True).strip()
+        self.ca = Authority(self.cluster.folder / "ca")
+
+    def secret(self, member, *keys):
+        return f"--peer-secret-file={write_secret(member.folder / 'secret', *keys or [self.key])}"
+
+    def certificate(self, pair):
+        return (f"--peer-cert-file={pair.cert}", f"--peer-key-file={pair.key}",
+                f"--peer-trusted-ca-file={self.ca.cert}")
+
+    def start_with_secret(self):
+        for member in self.members:
+            member.start(self.secret(member))
+        self.cluster.await_healthy()
+
+    def put_through_all(self):
+        self.cluster.await_healthy()
+        for member in self.members:
+            self.cluster.kvctl("put", "canary-key", "canary-value", endpoints=member.endpoint)
+
+    def test_a_recording_shows_no_data_and_replaying_it_does_nothing(self):
+        links = []
+        for member in self.members:
+            member.advertised_peer_port = free_ports(1)[0]
+            links.append(SlowLink(member.advertised_peer_port, member.peer_port, records=True))
+        self.start_with_secret()
+        self.put_through_all()
+        self.cluster.await_caught_up()
+        before = self.cluster.hashes()
+        for member, link in zip(self.members, links):
+            self.assertTrue(link.recordings)
+            for sent, answered in list(link.recordings):
+                for word in b"canary", b"HTTP/2", self.key.encode():
+                    self.assertNotIn(word, sent + answered)
+                with socket.create_connection(("127.0.0.1", member.peer_port), PATIENCE) as replay, \
+                        contextlib.suppress(ConnectionError):
+                    replay.sendall(bytes(sent))
+                    replay.makefile("rb").read()
+            member.await_log("TLS handshake with peer .*bad record mac")
+            self.assertNotIn(self.key, member.log())
+        self.assertEqual(self.cluster.hashes(), before)
+
+    def test_a_new_member_refuses_strangers_from_the_start(self):
+        member = self.members[0]
+        member.start(self.secret(member), "--peer-auto-tls")
+        member.await_log("connection refused|Connection refused")
+        self.assertEqual(answer_of(member), b"")
+        for pair in None, self.ca.issue("stranger"):
+            context = self.ca.context(pair)
+            context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+            self.assertEqual(answer_of(member, context), b"")
+        handshake(member, secrets.token_hex(32))
+        member.await_log("its key is not in the peer secret")
+        own = re.search(rb"[0-9a-f]{32}", (member.data_dir / "identity").read_bytes()).group().decode()
+        self.assertNotEqual(handshake(member, self.key, disk=own).returncode, 0)
+        member.await_log("the caller is this member itself")
+        accepted = handshake(member, self.key).stdout
+        self.assertIn(b"Reused, TLSv1.3, Cipher is TLS_AES_128_GCM_SHA256", accepted)
+        self.assertIn(b"X25519", accepted)
+
+    def test_a_caller_does_not_take_a_certificate_in_place_of_the_key(self):
+        pair = self.ca.issue("impostor")
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        context.load_cert_chain(pair.cert, pair.key)
+        with socket.create_server(("127.0.0.1", self.members[1].peer_port)) as impostor:
+            impostor.settimeout(PATIENCE)
+            self.members[0].start(self.secret(self.members[0]), prefix=("env", f"SSL_CERT_FILE={self.ca.cert}"))
+            for _ in range(2):  # Nor does it try again without TLS.
+                with self.assertRaisesRegex(ssl.SSLError, "UNKNOWN_CA"):
+                    context.wrap_socket(impostor.accept()[0], server_side=True)
+
+    def test_the_key_changes_without_a_restart(self):
+        self.start_with_secret()
+        new = secrets.token_hex(32)
+        self.members[0].stop()  # It will offer a key that no other member has.
+        self.members[0].start(self.secret(self.members[0], new, self.key))
+        for member in self.members:
+            self.secret(member, new, self.key)
+            member.await_log(f"key-id={key_id(new)} key-id={key_id(self.key)}")
+            self.put_through_all()
+        for member in self.members:
+            self.secret(member, new)
+        for member in self.members:
+            member.await_log(f"key-id={key_id(new)}\n")
+            member.await_log("lost the connection to member", 2)
+            self.assertNotEqual(handshake(member, self.key).returncode, 0)
+        self.cluster.await_healthy()
+        last = f"{self.members[2].status()['header']['member_id']:x}"
+        removed = self.cluster.kvctl("member", "remove", last, endpoints=self.members[0].endpoint)
+        self.assertIn("change the key", removed.stderr)
+
+    def test_a_running_cluster_gets_a_secret_and_is_sealed(self):
+        self.cluster.start()
+        for member in self.members:
+            self.assertTrue(all(answer_of(each) for each in self.members))
+            if member is not self.members[0]:
+                self.assertIn("m1: the peer port still accepts connections without TLS",
+                              self.cluster.kvctl("status").stderr)
+            member.stop()
+            member.start(self.secret(member))
+            self.put_through_all()
+        for member in self.members:
+            member.await_log("sealed: ")
+            self.assertEqual(answer_of(member), b"")
+        for member in self.members:
+            member.kill()
+        member.start()
+        self.assertEqual(member.await_exit(), 1)
+        self.assertIn("set --peer-secret-file again", member.log())
+        member.start(self.secret(member))
+        member.await_log("log and state are open", 3)
+        self.assertEqual(answer_of(member), b"")
+
+    def test_weak_keys_are_refused(self):
+        member = self.members[0]
+        for keys, error in (([""], "has 0 keys"), ([self.key] * 3, "has 3 keys"),
+                            ([self.key, self.key[:62]], "key 2 has 31 bytes"), (["my password!"], "neither"),
+                            (["ab" * 32], "not random"), ([bytes(range(32)).hex()], "not random"),
+                            (["correcthorsebatterystapleandsomemorewordstoo"], "not random"),
+                            ([base64.b64encode(b"The quick brown fox jumps over it").decode()], "not random")):
+            member.start(self.secret(member, *keys))
+            self.assertEqual(member.await_exit(), 1)
+            self.assertIn(error, member.log().splitlines()[-1])
+
+    def test_certificates(self):
+        self.cluster.peer_scheme = "https"
+        self.cluster.flags = [f"--peer-crl-file={self.ca.revoke()}", "--peer-cert-allowed-cn=m1,m2,m3,far,old"]
+        pairs = [self.ca.issue(member.name) for member in self.members]
+        for member, pair in zip(self.members, pairs):
+            member.start(*self.certificate(pair))
+        self.put_through_all()
+        first, _, last = self.members
+        self.assertEqual(answer_of(first), b"")
+        for pair in (None, self.ca.issue("app"), self.ca.issue("old", dates=PAST),
+                     Authority(self.cluster.folder / "other").issue("m1")):
+            self.assertEqual(answer_of(first, self.ca.context(pair)), b"")
+        far = self.ca.issue("far", "DNS:far.example")
+        self.assertTrue(answer_of(first, self.ca.context(far)))  # The source address does not count.
+        self.ca.revoke(pairs[2])
+        first.await_log("lost the connection to member .*: its certificate was revoked")
+        last.kill()
+        last.start(*self.certificate(far))
+        first.await_log("cannot connect to member .*hostname mismatch")
+
+    def test_either_a_key_or_a_certificate_opens(self):
+        self.cluster.peer_scheme = "https"
+        for member in self.members:
+            secret = [self.secret(member)] if member.name != "m3" else []
+            member.start(*self.certificate(self.ca.issue(member.name)), *secret)
+        self.put_through_all()
+        self.assertIn(b"Reused", handshake(self.members[0], self.key).stdout)
+        self.assertEqual(answer_of(self.members[0], self.ca.context()), b"")
+        self.assertIn("either one lets a caller in", self.members[0].log())
+
+    def test_a_port_that_authenticates_nobody_is_reported(self):
+        self.cluster.peer_scheme = "https"
+        for member in self.members:
+            host = "0.0.0.0" if member.name == "m1" else "127.0.0.1"
+            member.start("--peer-auto-tls", f"--listen-peer-urls=https://{host}:{member.peer_port}")
+        self.put_through_all()
+        status = self.cluster.kvctl("status", "-w", "json")
+        self.assertEqual(len(json.loads(status.stdout)["members"]), 3)
+        self.assertRegex(status.stderr, r"^Warning: m1: the peer port .* does not authenticate callers.*\n$")
+        self.assertIn("does not authenticate callers", self.members[0].log())
+
+
+if __name__ == "__main__":
+    unittest.main()

@@ -1,0 +1,199 @@
+"""Tests TLS on the client port. Run: python3 tests/e2e/tls_test.py (see cluster.py)."""
+
+import os
+import pathlib
+import re
+import shutil
+import socket
+import ssl
+import subprocess
+import sys
+import unittest
+import urllib.request
+
+from certificates import FUTURE, PAST, Authority
+from cluster import PATIENCE, Cluster, await_condition, free_ports
+
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent / "hostile"))
+from grpc_client import DATA, Connection, field  # noqa: E402
+
+PUT = ("/etcdserverpb.KV/Put", field(1, "k") + field(2, "v"))
+
+
+class TlsTest(unittest.TestCase):
+    def setUp(self):
+        self.cluster = self.enterContext(Cluster(1))
+        self.cluster.client_scheme = "https"
+        self.member = self.cluster.members[0]
+        self.ca = Authority(self.cluster.folder / "ca")
+        self.server, self.client = self.ca.issue("server"), self.ca.issue("client")
+
+    def start(self, *flags, own=True):
+        pair = (f"--cert-file={self.server.cert}", f"--key-file={self.server.key}")
+        starts = self.member.log().count("ready to serve")
+        self.member.start(*(pair if own else ()), *flags)
+        self.member.await_log("ready to serve", starts + 1)
+
+    def put(self, pair=None, *flags):
+        own = (f"--cert={pair.cert}", f"--key={pair.key}") if pair else ()
+        return self.cluster.kvctl("put", "k", "v", f"--cacert={self.ca.cert}", *own, *flags, check=False)
+
+    def connect(self, context=None, port=None):
+        raw = socket.create_connection(("127.0.0.1", port or self.member.client_port), PATIENCE)
+        return (context or self.ca.context(self.client)).wrap_socket(
+            raw, server_hostname="127.0.0.1", suppress_ragged_eofs=False)
+
+    def name_of_server(self):
+        with self.connect() as connection:
+            return connection.getpeercert()["subject"][0][0][1]
+
+    def test_only_valid_client_certificates_are_accepted(self):
+        middle = Authority(self.cluster.folder / "middle", self.ca)
+        revoked, without_chain = self.ca.issue("revoked"), middle.issue("lower")
+        self.start(f"--trusted-ca-file={self.ca.cert}", f"--client-crl-file={self.ca.revoke(revoked)}",
+                   "--client-cert-allowed-hostname=app.example,127.0.0.1")
+        for pair, reason in (
+                (None, "it has sent no certificate"),
+                (self.ca.issue("old", dates=PAST), "certificate has expired"),
+                (self.ca.issue("early", dates=FUTURE), "certificate is not yet valid"),
+                (revoked, "certificate revoked"),
+                (self.ca.issue("app.example", "DNS:other.example"), "none of the allowed names"),
+                (Authority(self.cluster.folder / "other").issue("x"), "unable to get local issuer"),
+                (without_chain, "unable to get local issuer")):
+            with self.subTest(reason):
+                with self.assertRaises(OSError):
+                    Connection(self.member.endpoint, tls=self.ca.context(pair))
+                self.member.await_log(f"TLS handshake with client 127.0.0.1 failed: .*{reason}")
+        self.assertIn("--cert", self.put().stderr)
+        without_chain.cert.write_text(without_chain.cert.read_text() + middle.cert.read_text())
+        for pair in self.client, without_chain:
+            self.assertEqual(self.put(pair).stdout, "OK\n")
+        for etcdctl in filter(None, (shutil.which("etcdctl"), os.environ.get("KVD_ETCDCTL"))):
+            self.assertEqual(subprocess.check_output(
+                [etcdctl, f"--endpoints=https://{self.member.endpoint}", f"--cacert={self.ca.cert}",
+                 f"--cert={self.client.cert}", f"--key={self.client.key}", "get", "k"]), b"k\nv\n")
+
+    def test_files_are_replaced_while_a_thousand_streams_are_open(self):
+        trusted = pathlib.Path(shutil.copy(self.ca.cert, self.cluster.folder / "trusted"))
+        self.start(f"--trusted-ca-file={trusted}")
+        watcher = self.enterContext(Connection(self.member.endpoint, tls=self.ca.context(self.client)))
+        watcher.send(b"".join(watcher.request("/etcdserverpb.Watch/Watch", field(1, field(1, "k")), close=False)
+                              for _ in range(1000)))
+
+        def await_message_on_each_stream():
+            streams = set()
+            while len(streams) < 1000:
+                kind, _, stream, _ = watcher.read_frame()
+                if kind == DATA:
+                    streams.add(stream)
+
+        await_message_on_each_stream()
+        newer = self.ca.issue("newer")
+        text = newer.cert.read_text()
+        for content, warning in ((text + text[:300], "is not a complete list"), (text, "does not match")):
+            self.server.cert.write_text(content)
+            self.member.await_log(f"keeps its previous TLS files: .*{warning}")
+            self.assertEqual(self.name_of_server(), "server")
+        other = Authority(self.cluster.folder / "other")
+        shutil.copy(newer.key, self.server.key)
+        await_condition("the new certificate", lambda: self.name_of_server() == "newer")
+        shutil.copy(other.cert, trusted)
+        self.member.await_log("loaded the TLS files", 3)
+        self.assertEqual(self.put(other.issue("app")).stdout, "OK\n")
+        self.assertNotEqual(self.put(self.client).returncode, 0)
+        await_message_on_each_stream()
+
+    def test_revoking_a_certificate_ends_its_connections_also_if_the_list_has_expired(self):
+        stolen = self.ca.issue("stolen")
+        self.ca.openssl("crl", "-in", self.ca.revoke(), "-outform", "DER", "-out", "der")
+        self.start(f"--trusted-ca-file={self.ca.cert}", f"--client-crl-file={self.ca.folder / 'der'}")
+        honest, thief = (self.enterContext(Connection(self.member.endpoint, tls=self.ca.context(pair)))
+                         for pair in (self.client, stolen))
+        self.assertTrue(thief.call(*PUT))
+        shutil.copy(self.ca.revoke(stolen, dates=PAST), self.ca.folder / "der")
+        self.member.await_log("closed a connection of client 127.0.0.1: its certificate was revoked")
+        self.member.await_log("the revocation list .* expired at 2021")
+        with self.assertRaises(OSError):
+            thief.call(*PUT)
+        self.assertTrue(honest.call(*PUT))
+        self.assertEqual(self.put(self.client).stdout, "OK\n")
+
+    def test_versions_cipher_suites_and_alpn(self):
+        older = self.ca.context()
+        older.maximum_version = ssl.TLSVersion.TLSv1_2
+        self.start("--tls-min-version=TLS1.3")
+        with self.assertRaisesRegex(ssl.SSLError, "PROTOCOL_VERSION"):
+            self.connect(older)
+        self.member.stop()
+        self.start("--tls-max-version=TLS1.2", "--cipher-suites=TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305")
+        for protocol in "h2", "http/1.1":
+            context = self.ca.context()
+            context.set_alpn_protocols([protocol])
+            with self.connect(context) as connection:
+                self.assertEqual(connection.cipher()[:2], ("ECDHE-ECDSA-CHACHA20-POLY1305", "TLSv1.2"))
+                self.assertEqual(connection.selected_alpn_protocol(), protocol)
+                self.assertFalse(connection.session.has_ticket)
+        with Connection(self.member.endpoint, tls=older) as connection:
+            self.assertTrue(connection.call(*PUT))
+
+    def test_probes_are_not_logged_and_a_stalled_handshake_ends(self):
+        self.start()
+        socket.create_connection(("127.0.0.1", self.member.client_port)).close()
+        with socket.create_connection(("127.0.0.1", self.member.client_port), PATIENCE) as stalled:
+            stalled.sendall(b"\x16\x03\x01\x02\x00\x01")
+            self.assertEqual(self.put().stdout, "OK\n")
+            self.assertEqual(stalled.recv(1), b"")
+        self.member.await_log("failed: timeout")
+        self.assertEqual(self.member.log().count("TLS handshake"), 1)
+        self.assertIn("write https://", self.cluster.kvctl("get", "k", check=False).stderr)
+        self.member.await_log("failed: it does not use TLS")
+
+    def test_http_and_https_beside_each_other(self):
+        endpoint, admin = self.member.endpoint, free_ports(1)[0]
+        self.start(f"--listen-client-urls=http://{endpoint},https://{endpoint}",
+                   f"--listen-metrics-urls=https://127.0.0.1:{admin}")
+        self.assertEqual(self.put().stdout, "OK\n")
+        self.assertEqual(self.cluster.kvctl("get", "k").stdout, "k\nv\n")
+        self.assertIn(f"http://{endpoint} does not use TLS", self.member.log())
+        with self.connect(port=admin) as connection:
+            connection.sendall(b"GET /metrics HTTP/1.0\r\n\r\n")
+            metrics = connection.makefile().read()  # Fails without close_notify.
+        days = re.search(r'kvd_tls_certificate_expiry_days{port="client"} (\S+)', metrics)
+        self.assertAlmostEqual(float(days.group(1)), 30, delta=0.1)
+
+    def test_a_doubtful_certificate_is_reported(self):
+        self.server = self.ca.issue("wrong", "DNS:db.example", PAST)
+        self.server.key.chmod(0o644)
+        self.start()
+        self.assertIn("certificate of the server is not valid", self.put().stderr)
+        status = self.cluster.kvctl("status", "--insecure-skip-tls-verify").stderr
+        for warning in "is not valid for 127.0.0.1", "certificate expired", "every user may read":
+            self.assertIn(warning, self.member.log())
+            self.assertIn(warning, status)
+
+    def test_invalid_files_end_the_start_before_the_disk_changes(self):
+        for flag, error in ((f"--key-file={self.client.key}", "does not match the first certificate"),
+                            ("--cert-file=/dev/zero", "it is not a regular file"),
+                            (f"--trusted-ca-file={self.client.key}", "not a complete list of certificates"),
+                            ("--cipher-suites=ROT13", "ROT13 is unknown")):
+            self.member.start(f"--cert-file={self.server.cert}", f"--key-file={self.server.key}", flag)
+            self.assertEqual(self.member.await_exit(), 1)
+            self.assertIn(error, self.member.log().splitlines()[-1])
+            self.assertFalse(self.member.data_dir.exists())
+
+    def test_a_self_signed_certificate_survives_a_restart(self):
+        self.start("--auto-tls", "--self-signed-cert-validity=2", own=False)
+        pinned = self.cluster.folder / "pinned"
+        pinned.write_text(ssl.get_server_certificate(("127.0.0.1", self.member.client_port)))
+        self.member.stop()
+        self.start("--auto-tls", own=False)
+        self.cluster.kvctl("put", "k", "v", f"--cacert={pinned}")
+        with urllib.request.urlopen(f"http://127.0.0.1:{self.member.admin_port}/metrics") as metrics:
+            self.assertIn('expiry_days{port="client"} 729.', metrics.read().decode())
+        self.assertEqual((self.member.data_dir / "client.pem").stat().st_mode & 0o777, 0o600)
+        for path in self.member.data_dir.rglob("*"):
+            self.assertEqual(path.stat().st_mode & 0o007, 0, path)
+
+
+if __name__ == "__main__":
+    unittest.main()

@@ -1,6 +1,6 @@
 # Composition: one member out of the rooms below. kv_config and kv_node need no sockets, so that
 # tests and the simulation can hold many members in one process.
-foreach(room raft replica kv watch cluster kube tls http peers rpc admin services)
+foreach(room raft replica kv watch cluster kube tls auth http peers rpc admin services)
   if(EXISTS ${CMAKE_CURRENT_SOURCE_DIR}/${room}/CMakeLists.txt)
     add_subdirectory(${room})
   endif()
@@ -23,7 +23,7 @@ kv_module(process_log
 
 if(KVD_GRPC)
   kv_module(server
-    SRCS admin_handlers.cc platform.cc port_security.cc sealer.cc server.cc
+    SRCS admin_handlers.cc login_sources.cc platform.cc port_security.cc sealer.cc server.cc
     DEPS kv_config kv_process_log kv_node kv_kube kv_peer_sockets kv_services spdlog::spdlog)
 
   add_executable(kvd main.cc)

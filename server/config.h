@@ -16,6 +16,7 @@
 
 #include "absl/status/statusor.h"
 #include "absl/time/time.h"
+#include "server/auth/settings.h"
 #include "server/tls/settings.h"
 #include "storage/url.h"
 
@@ -53,6 +54,7 @@ struct DiscoveryConfig {
   bool marker = true;  // --bootstrap-marker=configmap
   std::string marker_name;
   std::string peer_secret_name;  // The Secret in which the members keep their keys. Empty: none.
+  std::string auth_secret_name;  // The same for the password of root.
   uint64_t max_founders = 3;     // Ignored when a backup is restored: one member then founds alone.
   bool reinitialize = false;     // --bootstrap-on-total-loss=reinitialize
 
@@ -99,6 +101,7 @@ struct Config {
   tls::Settings client_tls;
   tls::Settings peer_tls;
   tls::Protocol tls_protocol;
+  auth::Settings auth;
 
   DiscoveryConfig discovery;
   StopConfig stop;

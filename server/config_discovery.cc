@@ -327,6 +327,12 @@ std::vector<Flag> DiscoveryFlags() {
        [](std::string_view text, Config& config) {
          return ReadKubernetesName(text, config.discovery.peer_secret_name);
        }},
+      {"auth-secret-name", kUsed, kValue,
+       "Secret that the members copy to --auth-root-password-file; they fill it if it is empty",
+       kKubernetes, "none",
+       [](std::string_view text, Config& config) {
+         return ReadKubernetesName(text, config.discovery.auth_secret_name);
+       }},
       {"bootstrap-on-total-loss", kUsed, kValue,
        "if all members lost their data: halt, or reinitialize: create a new, empty cluster",
        kKubernetes, "halt",

@@ -282,7 +282,6 @@ std::vector<Flag> UsedFlags() {
 std::vector<Flag> ForeignFlags() {
   using enum FlagStance;
   using enum FlagKind;
-  constexpr std::string_view kAuth = "kvd does not support users and roles yet";
   constexpr std::string_view kFrontend = "kvd does not support the JSON gateway yet";
   constexpr std::string_view kStorage = "kvd has another storage engine";
   constexpr std::string_view kLogLines = "kvd writes plain log lines to --log-outputs";
@@ -317,9 +316,6 @@ std::vector<Flag> ForeignFlags() {
       {"socket-reuse-address", kIgnored, kSwitch, "kvd always reuses addresses"},
       {"raft-read-timeout", kIgnored, kValue, "kvd has no such timeout"},
       {"raft-write-timeout", kIgnored, kValue, "kvd has no such timeout"},
-      {"auth-token", kIgnored, kValue, kAuth},
-      {"auth-token-ttl", kIgnored, kValue, kAuth},
-      {"bcrypt-cost", kIgnored, kValue, kAuth},
       {"enable-grpc-gateway", kIgnored, kSwitch, kFrontend},
       {"cors", kIgnored, kList, kFrontend},
       {"host-whitelist", kIgnored, kList, kFrontend},

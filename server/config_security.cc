@@ -11,6 +11,7 @@ namespace {
 constexpr std::string_view kClientTls = "TLS for clients";
 constexpr std::string_view kPeerTls = "TLS between members";
 constexpr std::string_view kAnyTls = "TLS on all ports";
+constexpr std::string_view kUsers = "Users";
 
 absl::Status ReadField(std::string_view text, std::string& target) {
   target = text;
@@ -99,6 +100,50 @@ absl::Status CheckSchemes(Config& config) {
   return absl::OkStatus();
 }
 
+// Reads "simple" or "jwt,OPTION=VALUE,…".
+absl::Status ReadTokenKind(std::string_view text, Config& config) {
+  if (text == "simple") return absl::OkStatus();
+  if (!text.starts_with("jwt,")) return Wrong("must be simple or jwt,sign-method=…,priv-key=FILE");
+  auth::JwtSettings& jwt = config.auth.jwt.emplace();
+  for (const std::string& option : Split(text.substr(4), ',')) {
+    const std::string value = option.substr(option.find('=') + 1);
+    if (option.starts_with("sign-method=")) {
+      jwt.sign_method = value;
+    } else if (option.starts_with("priv-key=")) {
+      jwt.private_key_file = value;
+    } else if (option.starts_with("pub-key=")) {
+      jwt.public_key_files.push_back(value);
+    } else if (option.starts_with("ttl=")) {
+      RETURN_IF_ERROR(ReadDuration(value, absl::Seconds(1), jwt.ttl));
+    } else {
+      return Wrong(fmt::format("\"{}\" must be sign-method=, priv-key=, pub-key= or ttl=", option));
+    }
+  }
+  constexpr std::string_view kMethods =
+      "RS256 RS384 RS512 PS256 PS384 PS512 ES256 ES384 ES512 HS256 HS384 HS512";
+  if (std::ranges::count(Split(kMethods, ' '), jwt.sign_method) == 0) {
+    return Wrong(fmt::format("sign-method must be one of {}", kMethods));
+  }
+  const bool has_key = !jwt.private_key_file.empty() || !jwt.public_key_files.empty();
+  return has_key ? absl::OkStatus() : Wrong("must have priv-key=FILE or pub-key=FILE");
+}
+
+absl::Status CheckUsers(const Config& config) {
+  const bool in_pod = !config.discovery.statefulset.empty();
+  if (!config.discovery.auth_secret_name.empty() &&
+      (!in_pod || config.auth.root_password_file.empty())) {
+    return Wrong("--auth-secret-name needs --kubernetes-statefulset and --auth-root-password-file");
+  }
+  if (config.auth.kubernetes_audience.empty()) return absl::OkStatus();
+  if (!in_pod) return Wrong("--auth-kubernetes needs --kubernetes-statefulset");
+  const Url* http = FindScheme(config.listen_client_urls, Url::Scheme::kHttp);
+  if (http == nullptr) return absl::OkStatus();
+  return Wrong(
+      fmt::format("--auth-kubernetes needs TLS, or others could read the tokens of pods on {}; set "
+                  "--cert-file and write https://",
+                  http->Text()));
+}
+
 }  // namespace
 
 // NOLINTNEXTLINE(readability-function-size): a table.
@@ -118,8 +163,8 @@ std::vector<Flag> SecurityFlags() {
       {"trusted-ca-file", kUsed, kValue, "accept only clients with a certificate from these CAs",
        kClientTls, "none", Sets<kClient, &Port::trusted_ca_file>},
       {"client-cert-auth", kUsed, kSwitch,
-       "authenticate clients by their certificates; needs --trusted-ca-file", kClientTls, "false",
-       Sets<kClient, &Port::client_cert_auth>},
+       "the common name of a client certificate is its user; needs --trusted-ca-file", kClientTls,
+       "false", Sets<kClient, &Port::client_cert_auth>},
       {"client-crl-file", kUsed, kValue, "list of revoked client certificates (PEM or DER)",
        kClientTls, "none", Sets<kClient, &Port::crl_file>},
       {"client-cert-allowed-hostname", kUsed, kList,
@@ -173,6 +218,29 @@ std::vector<Flag> SecurityFlags() {
        [](std::string_view text, Config& config) {
          return ReadNumber(text, 1, 1000, "years", config.tls_protocol.self_signed_years);
        }},
+
+      {"auth-root-password-file", kUsed, kValue,
+       "enable users for good, and give root the password in this file", kUsers, "none",
+       Sets<&Config::auth, &auth::Settings::root_password_file>},
+      {"auth-token", kUsed, kValue,
+       "simple, or jwt,sign-method=RS256,priv-key=FILE[,pub-key=FILE]...[,ttl=5m]", kUsers,
+       "simple", ReadTokenKind},
+      {"auth-token-ttl", kUsed, kValue, "seconds after its last use until a simple token ends",
+       kUsers, "300",
+       [](std::string_view text, Config& config) {
+         int seconds = 0;
+         RETURN_IF_ERROR(ReadNumber(text, 0, INT32_MAX, "seconds", seconds));
+         if (seconds > 0) config.auth.token_ttl = absl::Seconds(seconds);
+         return absl::OkStatus();
+       }},
+      {"bcrypt-cost", kUsed, kValue, "cost of new password hashes; each step doubles the time",
+       kUsers, "10",
+       [](std::string_view text, Config& config) {
+         return ReadNumber(text, 4, 31, "", config.auth.bcrypt_cost);
+       }},
+      {"auth-kubernetes", kUsed, kValue,
+       "let pods log in with a token of their service account for this audience", kUsers, "none",
+       Sets<&Config::auth, &auth::Settings::kubernetes_audience>},
   };
 }
 
@@ -203,6 +271,7 @@ absl::Status CheckSecurity(Config& config) {
         "the peer port has a secret and certificates, and either one lets a caller in; remove the "
         "one that you do not need");
   }
+  RETURN_IF_ERROR(CheckUsers(config));
   return CheckSchemes(config);
 }
 

@@ -1,4 +1,4 @@
-// The flags for TLS, and the rules between them.
+// The flags for TLS and for users, and the rules between them.
 #pragma once
 
 #include <vector>

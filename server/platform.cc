@@ -19,12 +19,15 @@
 namespace kv {
 
 absl::StatusOr<std::unique_ptr<Platform>> Platform::Open(
-    Runtime* runtime, const DiscoveryConfig& discovery,
+    Runtime* runtime, const Config& config,
     const std::function<std::string(const char* variable)>& environment) {
+  const DiscoveryConfig& discovery = config.discovery;
   std::unique_ptr<Platform> platform(new Platform);
   if (discovery.statefulset.empty()) return platform;
   const bool asks_server = discovery.desired_from == DiscoveryConfig::DesiredFrom::kApiServer ||
-                           discovery.marker || !discovery.peer_secret_name.empty();
+                           discovery.marker || !discovery.peer_secret_name.empty() ||
+                           !discovery.auth_secret_name.empty() ||
+                           !config.auth.kubernetes_audience.empty();
   if (asks_server) {
     absl::StatusOr<kube::ApiClientOptions> options = kube::InPod(environment);
     if (!options.ok()) {
@@ -51,10 +54,12 @@ absl::StatusOr<std::unique_ptr<Platform>> Platform::Open(
     platform->marker_ = std::make_unique<kube::ConfigMapMarker>(platform->client_.get(), name_space,
                                                                 discovery.marker_name);
   }
-  if (!discovery.peer_secret_name.empty()) {
-    platform->peer_secret_ = std::make_unique<kube::Secret>(platform->client_.get(), name_space,
-                                                            discovery.peer_secret_name);
-  }
+  const auto secret = [&](const std::string& name) {
+    return name.empty() ? nullptr
+                        : std::make_unique<kube::Secret>(platform->client_.get(), name_space, name);
+  };
+  platform->peer_secret_ = secret(discovery.peer_secret_name);
+  platform->root_secret_ = secret(discovery.auth_secret_name);
   return platform;
 }
 

@@ -21,7 +21,7 @@ class Platform {
   // Sends no requests yet. Fails if the API server is configured but unknown. `runtime` must
   // outlive the platform.
   static absl::StatusOr<std::unique_ptr<Platform>> Open(
-      Runtime* runtime, const DiscoveryConfig& discovery,
+      Runtime* runtime, const Config& config,
       const std::function<std::string(const char* variable)>& environment);
 
   // Null: there is no desired number of members.
@@ -32,6 +32,9 @@ class Platform {
   cluster::MarkerStore* marker() const { return marker_.get(); }
   // Null: the members do not keep their keys in a Secret.
   kube::Secret* peer_secret() const { return peer_secret_.get(); }
+  // Null: the same for the password of root.
+  kube::Secret* root_secret() const { return root_secret_.get(); }
+  kube::ApiClient* client() const { return client_.get(); }  // Null: no setting needs it.
 
  private:
   Platform() = default;
@@ -42,6 +45,7 @@ class Platform {
   std::unique_ptr<cluster::NamesSource> names_;
   std::unique_ptr<cluster::MarkerStore> marker_;
   std::unique_ptr<kube::Secret> peer_secret_;
+  std::unique_ptr<kube::Secret> root_secret_;
 };
 
 // Sends the state of this process, READY=1 or STOPPING=1, to systemd, which waits for it if the

@@ -20,6 +20,7 @@
 #include "server/cluster/slots.h"
 #include "server/cluster/stopping_driver.h"
 #include "server/http/listen_url.h"
+#include "server/login_sources.h"
 #include "server/node.h"
 #include "server/peers/peer_network.h"
 #include "server/peers/tcp_transport.h"
@@ -167,6 +168,7 @@ class Server::Running {
   api::AdminServer admin_;
   PeerNetwork network_;
   const absl::StatusOr<std::unique_ptr<Platform>> platform_;
+  LoginSources logins_{&runtime_, &config_.auth};
   std::atomic<bool> removed_ = false;
   Node node_;
 
@@ -192,7 +194,7 @@ Server::Running::Running(Config config, std::function<void(int exit_status)> end
       admin_(&runtime_, MakeAdminOptions(), &metrics_),
       network_(&runtime_, std::make_unique<TcpTransport>(&runtime_, security_.peer()),
                MakeNetworkOptions()),
-      platform_(Platform::Open(&runtime_, config_.discovery, EnvironmentVariable)),
+      platform_(Platform::Open(&runtime_, config_, EnvironmentVariable)),
       node_(runtime_, network_, WatchedDisk(), MakeNodeConfig()),
       quota_bytes_(config_.quota_backend_bytes),
       loop_(runtime_.NewLoop("server")) {}
@@ -323,6 +325,8 @@ api::Options Server::Running::MakeApiOptions() const {
   options.keepalive_min_time = config_.grpc_keepalive_min_time;
   options.keepalive_interval = config_.grpc_keepalive_interval;
   options.keepalive_timeout = config_.grpc_keepalive_timeout;
+  options.auth = config_.auth;
+  options.certificates_name_users = config_.client_tls.client_cert_auth;
   options.processors = config_.processors;
   if (const uint64_t limit = config_.memory_limit_bytes; limit != 0) {
     options.memory_bytes_max = limit / 4;
@@ -351,6 +355,7 @@ absl::Status Server::Running::Start() {
   disk_loop_->Post([this] { WatchDisk(); });
   RETURN_IF_ERROR(platform_.status());
   RETURN_IF_ERROR(security_.LoadFiles());
+  RETURN_IF_ERROR(logins_.Start(platform_->get()));
   // The client port opens much later. Check it now, because the process must not create a cluster
   // if the port is not available.
   RETURN_IF_ERROR(api::CheckListenUrls(Texts(config_.listen_client_urls)));
@@ -393,13 +398,15 @@ void Server::Running::OnStarted(absl::Status status) {
 void Server::Running::Serve() {
   waiting_port_.reset();
   auto services = std::make_unique<api::Services>(
-      MakeApiOptions(), api::Services::Parts{.runtime = &runtime_,
-                                             .replica = &node_.replica(),
-                                             .machine = &node_.machine(),
-                                             .metrics = &metrics_,
-                                             .leases = &node_.leases(),
-                                             .admin = MakeAdminHandlers(&node_, &security_,
-                                                                        MakeDeployment(config_))});
+      MakeApiOptions(),
+      api::Services::Parts{.runtime = &runtime_,
+                           .replica = &node_.replica(),
+                           .machine = &node_.machine(),
+                           .metrics = &metrics_,
+                           .leases = &node_.leases(),
+                           .admin = MakeAdminHandlers(&node_, &security_, MakeDeployment(config_)),
+                           .jwt = logins_.jwt(),
+                           .service_accounts = logins_.service_accounts()});
   absl::Status status;
   {
     const MutexLock held(mutex_);

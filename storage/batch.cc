@@ -210,14 +210,15 @@ void Batch::EraseLease(int64_t id) {
   leases_.insert_or_assign(id, std::nullopt);
 }
 
-std::vector<std::string> Batch::Attached(int64_t lease, size_t max) const {
+std::vector<std::string> Batch::Attached(int64_t lease, size_t max, std::string_view from) const {
   std::vector<std::string> keys;
-  const auto add_pending = [&keys, lease](const PendingKeys::value_type& key) {
+  const auto add_pending = [&keys, lease, from](const PendingKeys::value_type& key) {
+    if (key.first < from) return;
     const KeyRecordPtr newest = NewestOf(key.second);
     if (newest != nullptr && newest->lease == lease) keys.push_back(key.first);
   };
   // The upper bound keeps the cursor away from recently deleted rows of other leases.
-  const std::string lower = AttachedLower(lease);
+  const std::string lower = AttachedKey(lease, from);
   const std::unique_ptr<Cursor> rows = base_->NewCursor(lower, AttachedUpper(lease));
   for (rows->Seek(lower); rows->Valid() && keys.size() < max; rows->Next()) {
     const std::string_view key = KeyOfAttached(rows->key());
@@ -229,7 +230,10 @@ std::vector<std::string> Batch::Attached(int64_t lease, size_t max) const {
   }
   RequireDisk(rows->status());
   if (const auto at = attached_.find(lease); at != attached_.end()) {
-    for (const PendingKeys::value_type* key : at->second) add_pending(*key);
+    for (const PendingKeys::value_type* key : at->second) {
+      // Checks of rights ask for one key at each put, so they must not copy all keys.
+      if (max > 1 || keys.empty() || key->first < keys.back()) add_pending(*key);
+    }
   }
   std::ranges::sort(keys);
   keys.erase(std::ranges::unique(keys).begin(), keys.end());

@@ -159,6 +159,9 @@ class View {
   // take more than `bytes_max` bytes.
   absl::StatusOr<std::optional<std::vector<std::string>>> Attached(int64_t lease,
                                                                    uint64_t bytes_max) const;
+  // The first of them from `from` on, if there is one.
+  absl::StatusOr<std::optional<std::string>> FindAttached(int64_t lease,
+                                                          std::string_view from) const;
 
   // The note that a command left under this name (Batch::SetNote), when the view was made.
   absl::StatusOr<std::optional<std::string>> Note(std::string_view name) const;
@@ -247,8 +250,8 @@ class Batch {
   size_t leases() const { return lease_count_; }
   void SetLease(const Lease& lease);
   void EraseLease(int64_t id);
-  // The first `max` live keys of a lease, in order, at read_revision().
-  std::vector<std::string> Attached(int64_t lease, size_t max) const;
+  // The first `max` live keys of a lease from `from` on, in order, at read_revision().
+  std::vector<std::string> Attached(int64_t lease, size_t max, std::string_view from = {}) const;
 
   void SetCompacted(Revision revision) { head_.compacted = revision; }
   void SetNote(std::string_view name, std::string value);

@@ -228,6 +228,16 @@ absl::StatusOr<std::optional<std::vector<std::string>>> View::Attached(int64_t l
   return keys;
 }
 
+absl::StatusOr<std::optional<std::string>> View::FindAttached(int64_t lease,
+                                                              std::string_view from) const {
+  const std::string lower = AttachedKey(lease, from);
+  const std::unique_ptr<Cursor> rows = data_->NewCursor(lower, AttachedUpper(lease));
+  rows->Seek(lower);
+  if (rows->Valid()) return std::string(KeyOfAttached(rows->key()));
+  RETURN_IF_ERROR(rows->status());
+  return std::nullopt;
+}
+
 size_t BytesOf(const KeyEvent& event) {
   size_t bytes = event.key.size();
   if (event.record != nullptr) bytes += event.record->value.size();

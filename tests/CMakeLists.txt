@@ -21,7 +21,7 @@ function(kvd_process_tests TIER ALONE)
   endforeach()
 endfunction()
 
-foreach(folder raft storage kv watch replica peers cluster kube server api client sim e2e hostile compat chart bench tidy)
+foreach(folder raft storage kv auth watch replica peers cluster kube server api client sim fuzz e2e hostile compat chart bench tidy)
   if(EXISTS ${CMAKE_CURRENT_SOURCE_DIR}/${folder}/CMakeLists.txt)
     add_subdirectory(${folder})
   endif()

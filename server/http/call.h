@@ -64,6 +64,7 @@ class Http2Call final : public std::enable_shared_from_this<Http2Call> {
             std::shared_ptr<ConnectionMemory> memory);
 
   const Call& call() const { return call_; }
+  Call& call() { return call_; }  // Only on the loop, before the service has started.
 
   void Send(Outgoing outgoing);
   // Ends the call for the client. The service must still send its own status, which is dropped.
@@ -73,13 +74,13 @@ class Http2Call final : public std::enable_shared_from_this<Http2Call> {
   void Read(Next next);
   // Calls `task` when the client is gone, unless the service sends its status first.
   void OnGone(Task task);
+  void RunOnLoop(Task task);  // At once, if the calling thread runs the loop.
 
  private:
   friend struct Http2Callbacks;
   friend class Http2Session;
   friend class HttpLoop;
 
-  void RunOnLoop(Task task);
   void Deliver(Outgoing outgoing);
   void Recount();  // Updates the memory that the loop counts for this call.
   // The client has sent or taken so many bytes.

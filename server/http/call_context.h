@@ -9,6 +9,7 @@
 #include <utility>
 
 #include "absl/time/time.h"
+#include "server/kv/login.h"
 
 namespace kv::api {
 
@@ -45,6 +46,8 @@ struct Call {
   bool require_leader = false;  // Metadata `hasleader: true`.
   bool local = false;           // From this machine, over its loopback interface.
   bool api_version_ok = true;   // Metadata `client-api-version` is absent or UTF-8.
+  Login login;                  // Set before the service starts (server/services/authenticator.h).
+  std::string common_name;
   ClientWaits client_waits;
   ConnectionId connection;
   std::weak_ptr<CallMemory> memory;  // To count what a service holds (client_memory.h).

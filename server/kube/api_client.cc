@@ -82,6 +82,8 @@ class ApiClient::Running {
     watch_loop_->Stop();
   }
 
+  const ApiClientOptions& options() const { return options_; }
+
   void Ask(std::string path, std::string patch, Done done) {
     loop_->Post([this, path = std::move(path), patch = std::move(patch),
                  done = std::move(done)]() mutable { std::move(done)(AskNow(path, patch)); });
@@ -164,6 +166,10 @@ class ApiClient::Running {
 ApiClient::ApiClient(Runtime* runtime, ApiClientOptions options)
     : running_(std::make_unique<Running>(runtime, std::move(options))) {}
 ApiClient::~ApiClient() = default;
+
+absl::StatusOr<std::string> ApiClient::token() const {
+  return ReadToken(running_->options().token_file);
+}
 
 void ApiClient::Get(std::string path, Done done) {
   running_->Ask(std::move(path), "", std::move(done));

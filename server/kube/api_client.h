@@ -57,6 +57,7 @@ class ApiClient {
   void Get(std::string path, Done done);
   // A JSON merge patch (RFC 7396).
   void Patch(std::string path, std::string body, Done done);
+  absl::StatusOr<std::string> token() const;  // That the client sends. Reads its file.
 
  private:
   class Running;

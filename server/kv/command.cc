@@ -88,6 +88,16 @@ std::string EncodeCommand(kvd::internal::Kind kind, std::string body, uint32_t m
   return command.SerializeAsString();
 }
 
+std::string WithLogin(std::string_view command, const Login& login) {
+  kvd::internal::Command more;
+  more.set_user(login.user);
+  more.set_login_revision(login.revision);
+  std::string joined;
+  joined.reserve(command.size() + more.ByteSizeLong());  // The log keeps its whole capacity.
+  more.AppendToString(&joined.append(command));
+  return joined;
+}
+
 std::optional<CommandView> ReadCommand(std::string_view bytes) {
   CommandView command;
   Fields fields(bytes);
@@ -96,8 +106,10 @@ std::optional<CommandView> ReadCommand(std::string_view bytes) {
       command.kind = static_cast<uint32_t>(field->integer);
     } else if (field->number == 2 && field->is_varint) {
       command.min_version = static_cast<uint32_t>(field->integer);
-    } else if (field->number == 3 && field->is_varint) {
-      command.auth_revision = field->integer;
+    } else if (field->number == 5 && field->is_bytes) {
+      command.user = field->bytes;
+    } else if (field->number == 6 && field->is_varint) {
+      command.login_revision = field->integer;
     } else if (field->number == 4 && field->is_bytes) {
       command.body = field->bytes;
     }

@@ -6,6 +6,7 @@
 #include <optional>
 #include <string>
 #include <string_view>
+#include "server/kv/login.h"
 
 namespace kvd::internal {
 enum Kind : int;
@@ -16,12 +17,16 @@ namespace kv {
 // `min_version` is the lowest machine version that can apply the command.
 std::string EncodeCommand(kvd::internal::Kind kind, std::string body, uint32_t min_version = 1);
 
+// Marks an encoded command as the request of a client, whose rights the machine must check.
+std::string WithLogin(std::string_view command, const Login& login);
+
 // A decoded command. Its body points into the log entry.
 struct CommandView {
   uint32_t kind = 0;  // kvd.internal.Kind. Newer members may send kinds that are unknown here.
   uint32_t min_version = 0;
-  uint64_t auth_revision = 0;
   std::string_view body;
+  std::optional<std::string_view> user = {};  // Nothing: a member has proposed it by itself.
+  uint64_t login_revision = 0;
 };
 // Returns nothing if the bytes are not a Command.
 std::optional<CommandView> ReadCommand(std::string_view bytes);

@@ -27,9 +27,17 @@ absl::Status LeaseTtlTooLargeError() {
 absl::Status TooManyLeasesError() {
   return MakeStatus(absl::StatusCode::kResourceExhausted, "etcdserver: too many requests");
 }
-absl::Status AuthOldRevisionError() {
-  return MakeStatus(absl::StatusCode::kInvalidArgument,
-                    "etcdserver: revision of auth store is old");
+absl::Status UserEmptyError() {
+  return MakeStatus(absl::StatusCode::kInvalidArgument, "etcdserver: user name is empty");
+}
+absl::Status UserNotFoundError() {
+  return MakeStatus(absl::StatusCode::kFailedPrecondition, "etcdserver: user name not found");
+}
+absl::Status InvalidTokenError() {
+  return MakeStatus(absl::StatusCode::kUnauthenticated, "etcdserver: invalid auth token");
+}
+absl::Status PermissionDeniedError() {
+  return MakeStatus(absl::StatusCode::kPermissionDenied, "etcdserver: permission denied");
 }
 absl::Status NoSpaceError() {
   return MakeStatus(absl::StatusCode::kResourceExhausted,

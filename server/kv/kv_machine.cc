@@ -22,6 +22,8 @@ namespace {
 constexpr std::string_view kMembersNote = "members";
 constexpr std::string_view kClusterVersionNote = "cluster_version";
 constexpr std::string_view kMaintenanceNote = "maintenance";
+constexpr std::string_view kUsersNote = "users";
+constexpr std::string_view kTokensNote = "tokens";
 // History rows per compaction step. A step blocks commits for a few milliseconds.
 constexpr size_t kCompactionRows = 256;
 // Commands whose keys are prefetched together: few enough to stay in the processor's cache until
@@ -311,6 +313,13 @@ absl::StatusOr<KvMachine::Notes> KvMachine::ReadNotes(const View& view) {
   ASSIGN_OR_RETURN(const std::optional<std::string> version, view.Note(kClusterVersionNote));
   if (version) notes.cluster_version = ByteReader(*version).U32();
   RETURN_IF_ERROR(CheckVersion(notes.cluster_version));
+  ASSIGN_OR_RETURN(const std::optional<std::string> users_note, view.Note(kUsersNote));
+  ASSIGN_OR_RETURN(const std::optional<std::string> tokens_note, view.Note(kTokensNote));
+  std::optional<Users> users = users_note ? DecodeUsers(*users_note) : Users();
+  std::optional<TokenEnds> token_ends = DecodeTokenEnds(tokens_note.value_or(""));
+  if (!users || !token_ends) return DamagedStateError("has no valid list of users");
+  notes.users = std::make_shared<Users>(*std::move(users));
+  notes.token_ends = std::make_shared<TokenEnds>(*std::move(token_ends));
   return notes;
 }
 
@@ -368,10 +377,13 @@ KvMachine::KvMachine(KvMachineOptions options, StateDirectory directory,
       directory_(std::move(directory)),
       pending_cluster_version_(notes.cluster_version),
       pending_maintenance_(notes.maintenance),
+      pending_users_(notes.users),
       store_(std::move(store)),
       members_(std::move(notes.members)),
       cluster_version_(notes.cluster_version),
-      maintenance_(std::move(notes.maintenance)) {
+      maintenance_(std::move(notes.maintenance)),
+      users_(std::move(notes.users)),
+      token_ends_(std::move(notes.token_ends)) {
   compactions_->Use(this->store());
 }
 
@@ -399,6 +411,7 @@ std::vector<Reply> KvMachine::Apply(std::span<const Committed> run) {
   uint64_t digest = head.digest;
   std::optional<raft::Members> members;
   std::vector<LeaseChange> lease_changes;
+  const std::shared_ptr<const Users> users_before = pending_users_;
   std::vector<Reply> replies;
   replies.reserve(run.size());
 
@@ -444,6 +457,11 @@ std::vector<Reply> KvMachine::Apply(std::span<const Committed> run) {
   }
   const absl::Status status = store->Commit(std::move(batch), applied, digest);
   RequireDisk(status);
+  // After a restart the state is that of the last flush until a leader is heard, and serializable
+  // reads are served meanwhile. Rights that have ended must not be back then.
+  if (pending_users_ != users_before && !OnlyAddsRights(*users_before, *pending_users_)) {
+    RequireDisk(store->Flush());
+  }
   {
     const MutexLock lock(mutex_);
     if (members) members_ = *std::move(members);
@@ -464,8 +482,12 @@ void KvMachine::NotifyListener(AppliedRevisions applied) {
 Reply KvMachine::Execute(Batch& batch, const CommandView& command, const Committed& committed,
                          std::vector<LeaseChange>& lease_changes) {
   const bool wants_reply = committed.wants_reply;
-  if (command.auth_revision != 0 && command.auth_revision != kAuthRevision) {
-    return {.status = AuthOldRevisionError(), .body = {}};
+  if (absl::Status status = Authorize(batch, command); !status.ok())
+    return Refused(std::move(status));
+  // These change no key, so no alarm forbids them.
+  if (command.min_version >= kUsersVersion) {
+    if (ChangesUsers(command.kind)) return ExecuteUsers(batch, command);
+    if (command.kind == kvd::internal::TOKEN_EXTENSION) return ExecuteTokens(batch, command);
   }
   if (absl::Status status = CheckAlarms(pending_maintenance_, command); !status.ok()) {
     return {.status = std::move(status), .body = {}};
@@ -505,6 +527,55 @@ Reply KvMachine::Execute(Batch& batch, const CommandView& command, const Committ
     default:
       return Refused(UnknownKindError(command.kind));
   }
+}
+
+absl::Status KvMachine::Authorize(const Batch& batch, const CommandView& command) const {
+  if (!command.user || !pending_users_->enabled) return absl::OkStatus();
+  if (MUTANT("rights.not_checked_in_apply")) return absl::OkStatus();
+  if (MUTANT("rights.alarm_ends_checks") && !pending_maintenance_.alarms.empty())
+    return absl::OkStatus();
+  const auto find = [&batch](int64_t lease, std::string_view from) -> std::optional<std::string> {
+    std::vector<std::string> keys = batch.Attached(lease, 1, from);
+    if (keys.empty()) return std::nullopt;
+    return std::move(keys.front());
+  };
+  return Rights(pending_users_, {std::string(*command.user), command.login_revision}, find)
+      .Check(command);
+}
+
+Reply KvMachine::ExecuteUsers(Batch& batch, const CommandView& command) {
+  auto users = std::make_shared<Users>(*pending_users_);
+  if (absl::Status status = ChangeUsers(*users, command); !status.ok())
+    return Refused(std::move(status));
+  std::string note = Encode(*users);
+  // The members' own commands add little, and must not fail.
+  if (command.user && note.size() > kUsersBytesMax &&
+      note.size() > Encode(*pending_users_).size()) {
+    return Refused(MakeStatus(absl::StatusCode::kResourceExhausted,
+                              "users and roles may take {} bytes together; delete some of them",
+                              kUsersBytesMax));
+  }
+  batch.AddCost(note.size());
+  batch.SetNote(kUsersNote, std::move(note));
+  {
+    const MutexLock lock(mutex_);
+    users_ = users;
+  }
+  pending_users_ = std::move(users);
+  etcdserverpb::AuthEnableResponse response;  // All such responses have only a header.
+  response.mutable_header()->set_revision(batch.revision());
+  return {.status = absl::OkStatus(), .body = response.SerializeAsString()};
+}
+
+Reply KvMachine::ExecuteTokens(Batch& batch, const CommandView& command) {
+  const std::shared_ptr<const TokenEnds> before = token_ends();  // Is freed without the mutex.
+  auto ends = std::make_shared<TokenEnds>(*before);
+  if (absl::Status status = ExtendTokens(*ends, command); !status.ok())
+    return Refused(std::move(status));
+  batch.SetNote(kTokensNote, Encode(*ends));
+  const MutexLock lock(mutex_);
+  token_ends_ = std::move(ends);
+  return {};
 }
 
 absl::Status KvMachine::CheckCommand(std::string_view bytes) const {
@@ -627,6 +698,8 @@ absl::Status KvMachine::Adopt(const Snapshot& snapshot) {
   if (MUTANT("kv.adopted_alarms_forgotten")) adopted = pending_maintenance_;
   pending_maintenance_ = std::move(adopted);
   if (MUTANT("kv.adopted_members_forgotten")) notes.members = members();
+  if (MUTANT("rights.adopted_users_forgotten")) notes.users = pending_users_;
+  pending_users_ = notes.users;
   const Revision revision = next->head().revision;
   {
     const MutexLock lock(mutex_);
@@ -634,6 +707,8 @@ absl::Status KvMachine::Adopt(const Snapshot& snapshot) {
     members_ = std::move(notes.members);
     cluster_version_ = notes.cluster_version;
     maintenance_ = std::move(notes.maintenance);
+    users_.swap(notes.users);
+    token_ends_.swap(notes.token_ends);
   }
   NotifyListener({.before = 0, .after = revision, .events = {}});
   return absl::OkStatus();
@@ -710,6 +785,20 @@ absl::StatusOr<std::vector<std::string>> KvMachine::KeysOf(int64_t lease,
                    store()->Latest().Attached(lease, bytes_max));
   if (!keys) return TooLargeError(bytes_max, Effect::kNone);
   return *std::move(keys);
+}
+
+std::shared_ptr<const Users> KvMachine::users() const {
+  const MutexLock lock(mutex_);
+  return users_;
+}
+
+std::shared_ptr<const TokenEnds> KvMachine::token_ends() const {
+  const MutexLock lock(mutex_);
+  return token_ends_;
+}
+
+Rights KvMachine::RightsWithLeases(const Login& login) const {
+  return {users(), login, std::bind_front(&View::FindAttached, Latest())};
 }
 
 Head KvMachine::head() const { return store()->head(); }

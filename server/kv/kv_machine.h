@@ -23,6 +23,7 @@
 #include "server/kv/lease_commands.h"
 #include "server/kv/maintenance.h"
 #include "server/kv/range.h"
+#include "server/kv/rights.h"
 #include "server/kv/state_directory.h"
 #include "server/raft/members.h"
 #include "server/replica/machine.h"
@@ -41,12 +42,10 @@ namespace kv {
 
 // The newest machine version that this build supports. A member stops if the cluster needs a newer
 // one.
-inline constexpr uint32_t kMachineVersion = 5;
+inline constexpr uint32_t kMachineVersion = 6;
 // Since this version, large values are stored apart from their keys (storage/key_record.h). Older
 // releases cannot read such a state.
 inline constexpr uint32_t kApartValuesVersion = 5;
-// Revision of users and roles, as in etcd. It is constant until authentication is implemented.
-inline constexpr uint64_t kAuthRevision = 1;
 
 struct KvMachineOptions {
   rocksdb::Env* env = nullptr;
@@ -143,6 +142,13 @@ class KvMachine : public Machine {
   absl::StatusOr<std::vector<std::string>> KeysOf(int64_t lease,
                                                   uint64_t bytes_max = kResponseBytesMax) const;
 
+  // Users and roles. A change is visible here before any later change of a key is. So a reader that
+  // checks its rights after it has read never returns what was written after it lost them.
+  std::shared_ptr<const Users> users() const;
+  std::shared_ptr<const TokenEnds> token_ends() const;
+  // Its checks of leases read from the disk.
+  Rights RightsWithLeases(const Login& login) const;
+
   Head head() const;  // Applied position, revision, compacted revision, keys, digest.
   // The machine version that all members support; 1 until a command raises it.
   uint32_t cluster_version() const;
@@ -170,6 +176,8 @@ class KvMachine : public Machine {
     raft::Members members;
     uint32_t cluster_version = 1;
     Maintenance maintenance;
+    std::shared_ptr<const Users> users;
+    std::shared_ptr<const TokenEnds> token_ends;
   };
 
   KvMachine(KvMachineOptions options, StateDirectory directory, std::shared_ptr<Mvcc> store,
@@ -180,6 +188,9 @@ class KvMachine : public Machine {
   void NotifyListener(AppliedRevisions applied);
   Reply Execute(Batch& batch, const CommandView& command, const Committed& committed,
                 std::vector<LeaseChange>& lease_changes);
+  absl::Status Authorize(const Batch& batch, const CommandView& command) const;
+  Reply ExecuteUsers(Batch& batch, const CommandView& command);
+  Reply ExecuteTokens(Batch& batch, const CommandView& command);
   Reply ExecuteClusterVersion(Batch& batch, const CommandView& command);
   template <typename Request>
   Reply ExecuteMaintenance(Batch& batch, const CommandView& command,
@@ -193,6 +204,7 @@ class KvMachine : public Machine {
   StateDirectory directory_;
   uint32_t pending_cluster_version_ = 1;
   Maintenance pending_maintenance_;
+  std::shared_ptr<const Users> pending_users_;  // The same as `users_`, without the mutex.
 
   mutable Mutex mutex_;
   std::shared_ptr<Mvcc> store_ ABSL_GUARDED_BY(mutex_);
@@ -200,6 +212,8 @@ class KvMachine : public Machine {
   uint32_t cluster_version_ ABSL_GUARDED_BY(mutex_) = 1;
   std::shared_ptr<ApplyListener> apply_listener_ ABSL_GUARDED_BY(mutex_);
   Maintenance maintenance_ ABSL_GUARDED_BY(mutex_);
+  std::shared_ptr<const Users> users_ ABSL_GUARDED_BY(mutex_);
+  std::shared_ptr<const TokenEnds> token_ends_ ABSL_GUARDED_BY(mutex_);
 };
 
 }  // namespace kv

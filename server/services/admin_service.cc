@@ -15,9 +15,9 @@ absl::Status NoHandler() {
 }  // namespace
 
 void AdminService::AddTo(RpcService& rpcs) {
-  rpcs.AddUnary("NodeStatus", this, &AdminService::NodeStatus);
-  rpcs.AddUnary("RecoverPlan", this, &AdminService::RecoverPlan);
-  rpcs.AddUnary("ForgetCluster", this, &AdminService::ForgetCluster);
+  rpcs.AddUnary("Admin/NodeStatus", this, &AdminService::NodeStatus);
+  rpcs.AddUnary("Admin/RecoverPlan", this, &AdminService::RecoverPlan);
+  rpcs.AddUnary("Admin/ForgetCluster", this, &AdminService::ForgetCluster);
 }
 
 void AdminService::NodeStatus(const Call&, kvd::v1::NodeStatusRequest,

@@ -11,16 +11,19 @@
 #include "server/kv/command.h"
 #include "server/rpc/call.h"
 #include "server/rpc/wire.h"
+#include "server/services/command_turns.h"
 #include "server/services/edge.h"
 #include "server/services/errors.h"
+#include "storage/status.h"
 
 namespace kv::api {
 
-// Proposes the command and responds with the machine's reply, after filling in its header.
+// Proposes the command in the name of the client and responds with the machine's reply, after
+// filling in its header.
 template <typename Response>
 void Propose(Edge* edge, const Call& call, std::string command, Done<Encoded<Response>> done) {
   edge->replica().Propose(
-      std::move(command), edge->TimeFor(call),
+      WithLogin(command, call.login), edge->TimeFor(call),
       [edge, done = std::move(done)](ProposalResult result) mutable {
         if (result.error != ReplicaError::kNone) {
           std::move(done)(ToStatus(result.error));
@@ -30,6 +33,36 @@ void Propose(Edge* edge, const Call& call, std::string command, Done<Encoded<Res
           std::move(done)(Encoded<Response>{edge->WithHeader(std::move(result.reply.body))});
         }
       });
+}
+
+inline absl::Status CanceledError() {
+  return MakeStatus(absl::StatusCode::kCancelled, "the client canceled the request");
+}
+
+// The same when it is the command's turn. `cost`: see CommandTurns; 0: at once.
+template <typename Response>
+void ProposeInTurn(Edge* edge, CommandTurns& turns, const Call& call, uint64_t cost,
+                   std::string command, Done<Encoded<Response>> done) {
+  if (cost == 0) return Propose(edge, call, std::move(command), std::move(done));
+  const absl::Duration deadline = edge->runtime().Uptime() + edge->TimeFor(call);
+  const size_t bytes = command.size();
+  turns.Take(call.connection, cost, bytes,
+             [edge, call = call, deadline, command = std::move(command),
+              done = std::move(done)](CommandTurns::Turn turn) mutable {
+               call.deadline = deadline - edge->runtime().Uptime();
+               if (turn == nullptr || call.deadline <= absl::ZeroDuration()) {
+                 return std::move(done)(ToStatus(Error::kTooManyRequests));
+               }
+               if (!call.client_waits()) {
+                 return std::move(done)(CanceledError());
+               }
+               Propose<Response>(edge, call, std::move(command),
+                                 [turn = std::move(turn), done = std::move(done)](
+                                     absl::StatusOr<Encoded<Response>> response) mutable {
+                                   turn.reset();
+                                   std::move(done)(std::move(response));
+                                 });
+             });
 }
 
 template <typename Response>

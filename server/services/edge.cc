@@ -44,6 +44,33 @@ absl::Status Edge::Admit(const Call& call, OnLearner on_learner) const {
   return absl::OkStatus();
 }
 
+Rights Edge::RightsOf(const Login& login) const { return {machine().users(), login}; }
+
+absl::Status Edge::CheckUsersReady() const {
+  if (!users_required() || machine().users()->enabled) return absl::OkStatus();
+  // A cluster that is being updated from a release without users keeps serving.
+  if (machine().cluster_version() < kUsersVersion && machine().cluster_version() > 1)
+    return absl::OkStatus();
+  return absl::UnavailableError(
+      "users are not enabled yet, as --auth-root-password-file demands; try again");
+}
+
+void Edge::CatchUp(Then then) const {
+  if (LeaderLost()) return std::move(then)(ToStatus(Error::kNoLeader));
+  Call call;
+  call.deadline = options_.election_timeout;
+  Read(call, Consistency::kLinearizable, std::move(then));
+}
+
+void Edge::AwaitVersion(uint32_t version, absl::Duration timeout, Then then) {
+  constexpr absl::Duration kDelay = absl::Milliseconds(50);
+  if (machine().cluster_version() >= version) return std::move(then)(absl::OkStatus());
+  if (timeout <= kDelay || stopping()) return std::move(then)(ToStatus(Error::kNotCapable));
+  After(kDelay, [=, this, then = std::move(then)]() mutable {
+    AwaitVersion(version, timeout - kDelay, std::move(then));
+  });
+}
+
 absl::Duration Edge::TimeFor(const Call& call) const {
   return std::min(call.deadline, RequestTimeout(options_));
 }

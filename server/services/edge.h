@@ -13,6 +13,7 @@
 #include "absl/functional/any_invocable.h"
 #include "absl/status/status.h"
 #include "absl/time/time.h"
+#include "server/kv/rights.h"
 #include "server/replica/replica.h"
 #include "server/replica/runtime.h"
 #include "server/rpc/call.h"
@@ -48,6 +49,12 @@ class Edge {
   enum class OnLearner { kServed, kRefused };
   absl::Status Admit(const Call& call, OnLearner on_learner) const;
 
+  // By the users that this member has applied. The keys of leases are not checked.
+  Rights RightsOf(const Login& login) const;
+  bool users_required() const { return !options_.auth.root_password_file.empty(); }
+  // Fails while users are required and about to be enabled, so that no stranger comes first.
+  absl::Status CheckUsersReady() const;
+
   // The time left for the replica: the client's deadline or the request timeout, whichever is less.
   absl::Duration TimeFor(const Call& call) const;
 
@@ -74,6 +81,11 @@ class Edge {
     return serializable ? Consistency::kSerializable : Consistency::kLinearizable;
   }
   void Read(const Call& call, Consistency consistency, Then then) const;
+  // The same before a request is refused for lack of a right that may just have been granted. Gives
+  // up soon if there is no quorum.
+  void CatchUp(Then then) const;
+  // Waits until all members support the machine version. A new cluster needs a moment for that.
+  void AwaitVersion(uint32_t version, absl::Duration timeout, Then then);
   // Runs `work`, which may block on the disk, on a reading thread. Connections take turns for long
   // reads. Fails if too many of them are queued.
   enum class Length { kBrief, kLong };

@@ -25,8 +25,9 @@ class KeyWatch final : public WatchSink {
     }
   }
   void Refused(WatchRefusal refusal, Revision) override {
-    Lose(refusal == WatchRefusal::kCompacted ? absl::OkStatus()
-                                             : ToStatus(Error::kTooManyRequests));
+    if (refusal == WatchRefusal::kCompacted) return Lose(absl::OkStatus());
+    Lose(ToStatus(refusal == WatchRefusal::kTooMany ? Error::kTooManyRequests
+                                                    : Error::kPermissionDenied));
   }
   void Compacted(int64_t, Revision) override { Lose(absl::OkStatus()); }
   void Failed(int64_t, const absl::Status& status) override { Lose(status); }
@@ -54,10 +55,10 @@ class KeyWatch final : public WatchSink {
 
 }  // namespace
 
-WatchHub::StreamId WatchKeys(WatchHub* hub, WatchSpec order,
+WatchHub::StreamId WatchKeys(WatchHub* hub, const Login& login, WatchSpec order,
                              std::shared_ptr<KeyListener> listener) {
   const auto watch = std::make_shared<KeyWatch>(hub, std::move(listener));
-  const WatchHub::StreamId id = hub->Open(watch, absl::InfiniteDuration());
+  const WatchHub::StreamId id = hub->Open(watch, absl::InfiniteDuration(), login);
   watch->OpenedAs(id);
   hub->CreateWatcher(id, std::move(order));
   return id;

@@ -70,10 +70,6 @@ size_t ExpectedBytes(const Edge& edge, const RangeRequest& request) {
                             static_cast<uint64_t>(keys) * (machine.data_bytes() / all));
 }
 
-absl::Status CanceledError() {
-  return MakeStatus(absl::StatusCode::kCancelled, "the client canceled the request");
-}
-
 // The read of a request. TxnWork has the same members.
 struct RangeWork {
   Edge* edge;
@@ -144,29 +140,34 @@ struct TxnWork {
 
 // Responds to a read, once this member has applied what the read must see. The thread that reports
 // this may be the raft loop, so it only responds from memory; other reads go to a reading thread.
+// The rights are checked after the data was read (KvMachine::users), and also before a long read.
 template <typename Response, typename Work>
 void Answer(Edge* edge, const Call& call, Consistency consistency, Work work,
             Done<Encoded<Response>> done) {
-  edge->Read(call, consistency,
-             [edge, connection = call.connection, client_waits = call.client_waits,
-              work = std::move(work), done = std::move(done)](absl::Status status) mutable {
-               if (status.ok()) {
-                 if (auto known = work.AtOnce()) {
-                   return std::move(done)(EncodeAnswer<Response>(*edge, *std::move(known)));
-                 }
-               }
-               const Edge::Length length = work.length();
-               if (!status.ok()) return std::move(done)(std::move(status));
-               // Shared, because ReadLater destroys a refused task together with its captures.
-               auto shared = std::make_shared<Done<Encoded<Response>>>(std::move(done));
-               status = edge->ReadLater(
-                   length, connection, [client_waits, work = std::move(work), shared] {
-                     // Skip requests whose client has disconnected or timed out.
-                     if (!client_waits()) return std::move(*shared)(CanceledError());
-                     std::move (*shared)(work.Read(Edge::TakingTurns(client_waits)));
-                   });
-               if (!status.ok()) std::move (*shared)(std::move(status));
-             });
+  edge->Read(
+      call, consistency,
+      [edge, connection = call.connection, client_waits = call.client_waits, login = call.login,
+       work = std::move(work), done = std::move(done)](absl::Status status) mutable {
+        if (!status.ok()) return std::move(done)(std::move(status));
+        auto known = work.AtOnce();
+        status = edge->RightsOf(login).Check(work.request);
+        if (!status.ok()) return std::move(done)(std::move(status));
+        if (known) return std::move(done)(EncodeAnswer<Response>(*edge, *std::move(known)));
+        const Edge::Length length = work.length();
+        // Shared, because ReadLater destroys a refused task together with its captures.
+        auto shared = std::make_shared<Done<Encoded<Response>>>(std::move(done));
+        status = edge->ReadLater(
+            length, connection,
+            [client_waits, login = std::move(login), work = std::move(work), shared] {
+              // Skip requests whose client has disconnected or timed out.
+              if (!client_waits()) return std::move(*shared)(CanceledError());
+              auto response = work.Read(Edge::TakingTurns(client_waits));
+              absl::Status allowed = work.edge->RightsOf(login).Check(work.request);
+              if (!allowed.ok()) response = std::move(allowed);
+              std::move (*shared)(std::move(response));
+            });
+        if (!status.ok()) std::move (*shared)(std::move(status));
+      });
 }
 
 // What a command costs the members besides what its length shows.
@@ -280,34 +281,30 @@ void KvService::Range(const Call& call, RangeRequest request, Done<Encoded<Range
       std::move(done));
 }
 
-template <typename Response>
-void KvService::ProposeInTurn(const Call& call, uint64_t cost, std::string command,
-                              Done<Encoded<Response>> done) {
-  if (cost == 0) return Propose(edge_, call, std::move(command), std::move(done));
-  const absl::Duration deadline = edge_->runtime().Uptime() + edge_->TimeFor(call);
-  const size_t bytes = command.size();
-  turns_.Take(call.connection, cost, bytes,
-              [edge = edge_, call = call, deadline, command = std::move(command),
-               done = std::move(done)](CommandTurns::Turn turn) mutable {
-                call.deadline = deadline - edge->runtime().Uptime();
-                if (turn == nullptr || call.deadline <= absl::ZeroDuration()) {
-                  return std::move(done)(ToStatus(Error::kTooManyRequests));
-                }
-                if (!call.client_waits()) {
-                  return std::move(done)(CanceledError());
-                }
-                Propose<Response>(edge, call, std::move(command),
-                                  [turn = std::move(turn), done = std::move(done)](
-                                      absl::StatusOr<Encoded<Response>> response) mutable {
-                                    turn.reset();
-                                    std::move(done)(std::move(response));
-                                  });
-              });
+template <typename Request, typename Response>
+void KvService::RefuseOrRepeat(void (KvService::*method)(const Call&, Received<Request>,
+                                                         Done<Response>),
+                               const Call& call, Received<Request> request, Done<Response> done) {
+  edge_->CatchUp(
+      [=, this, request = std::move(request), done = std::move(done)](const absl::Status&) mutable {
+        // Not on the raft loop, because the request may be large.
+        edge_->After(absl::ZeroDuration(),
+                     [=, this, request = std::move(request), done = std::move(done)]() mutable {
+                       absl::Status status = edge_->RightsOf(call.login).Check(request.message);
+                       if (!status.ok()) return std::move(done)(std::move(status));
+                       (this->*method)(call, std::move(request), std::move(done));
+                     });
+      });
 }
 
 void KvService::Put(const Call& call, Received<PutRequest> request,
                     Done<Encoded<PutResponse>> done) {
   absl::Status status = edge_->Admit(call, OnLearner::kRefused);
+  if (status.ok() && !edge_->RightsOf(call.login).Check(request.message).ok()) {
+    status = CheckPut(request.message);
+    if (status.ok())
+      return RefuseOrRepeat(&KvService::Put, call, std::move(request), std::move(done));
+  }
   if (status.ok() && !edge_->space().HasRoom(QuotaCost(request.message))) {
     return edge_->RaiseNoSpace(call, QuotaCost(request.message),
                                [done = std::move(done)](absl::Status refused) mutable {
@@ -320,13 +317,18 @@ void KvService::Put(const Call& call, Received<PutRequest> request,
   }
   if (!status.ok()) return std::move(done)(std::move(status));
   edge_->metrics().CountPut(request.message.key().size() + request.message.value().size());
-  ProposeInTurn(call, request.message.ignore_value() ? kKeptValueCost : 0,
+  ProposeInTurn(edge_, turns_, call, request.message.ignore_value() ? kKeptValueCost : 0,
                 EncodeCommand(kvd::internal::PUT, std::move(request.bytes)), std::move(done));
 }
 
 void KvService::DeleteRange(const Call& call, Received<DeleteRangeRequest> request,
                             Done<Encoded<DeleteRangeResponse>> done) {
   absl::Status status = edge_->Admit(call, OnLearner::kRefused);
+  if (status.ok() && !edge_->RightsOf(call.login).Check(request.message).ok()) {
+    status = CheckDeleteRange(request.message);
+    if (status.ok())
+      return RefuseOrRepeat(&KvService::DeleteRange, call, std::move(request), std::move(done));
+  }
   if (status.ok()) status = CheckDeleteRange(request.message);
   Cost cost;
   if (status.ok()) {
@@ -338,7 +340,7 @@ void KvService::DeleteRange(const Call& call, Received<DeleteRangeRequest> reque
   }
   if (!status.ok()) return std::move(done)(std::move(status));
   edge_->metrics().CountDelete();
-  ProposeInTurn(call, cost.bytes,
+  ProposeInTurn(edge_, turns_, call, cost.bytes,
                 EncodeCommand(kvd::internal::DELETE_RANGE, std::move(request.bytes),
                               RulesVersion(edge_->machine())),
                 std::move(done));
@@ -347,6 +349,11 @@ void KvService::DeleteRange(const Call& call, Received<DeleteRangeRequest> reque
 void KvService::Txn(const Call& call, Received<TxnRequest> request,
                     Done<Encoded<TxnResponse>> done) {
   absl::Status status = edge_->Admit(call, OnLearner::kRefused);
+  if (status.ok() && !edge_->RightsOf(call.login).Check(request.message).ok()) {
+    status = CheckTxn(request.message, edge_->options().txn_ops_max);
+    if (status.ok())
+      return RefuseOrRepeat(&KvService::Txn, call, std::move(request), std::move(done));
+  }
   if (status.ok() && !edge_->space().HasRoom(QuotaCost(request.message))) {
     return edge_->RaiseNoSpace(call, QuotaCost(request.message),
                                [done = std::move(done)](absl::Status refused) mutable {
@@ -368,7 +375,7 @@ void KvService::Txn(const Call& call, Received<TxnRequest> request,
   }
   if (!status.ok()) return std::move(done)(std::move(status));
   ProposeInTurn(
-      call, cost.bytes,
+      edge_, turns_, call, cost.bytes,
       EncodeCommand(kvd::internal::TXN, std::move(request.bytes), RulesVersion(edge_->machine())),
       std::move(done));
 }

@@ -36,10 +36,11 @@ class KvService {
   void ReadTxn(const Call& call, etcdserverpb::TxnRequest request,
                Done<Encoded<etcdserverpb::TxnResponse>> done);
   void CountOps(const etcdserverpb::TxnRequest& request) const;
-  // Proposes the command when it is its turn. `cost`: see CommandTurns; 0: at once.
-  template <typename Response>
-  void ProposeInTurn(const Call& call, uint64_t cost, std::string command,
-                     Done<Encoded<Response>> done);
+  // For a write that the client has no right to, as far as this member knows: catches up, and then
+  // refuses it or calls `method` again. So a forbidden write never reaches the log.
+  template <typename Request, typename Response>
+  void RefuseOrRepeat(void (KvService::*method)(const Call&, Received<Request>, Done<Response>),
+                      const Call& call, Received<Request> request, Done<Response> done);
 
   Edge* const edge_;
   CommandTurns turns_;

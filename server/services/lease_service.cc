@@ -31,8 +31,6 @@ using OnLearner = Edge::OnLearner;
 
 // Bytes that a lease counts for against the quota, as in etcd.
 constexpr int64_t kLeaseCost = 64;
-// Between two checks whether all members support leases.
-constexpr absl::Duration kMachineRetryDelay = absl::Milliseconds(50);
 
 // One LeaseKeepAlive stream. It reads the next request when the response to the previous one is
 // sent. The client, an error, the loss of the leader, or a shutdown ends it.
@@ -44,6 +42,7 @@ class KeepAliveStream final : public WaitingCall,
       : WaitingCall(call.require_leader),
         edge_(edge),
         waiting_(waiting),
+        login_(call.login),
         reader_(reader),
         writer_(writer) {}
 
@@ -66,7 +65,18 @@ class KeepAliveStream final : public WaitingCall,
     const MutexLock lock(mutex_);
     if (ended_) return;
     reader_->Read([self = shared_from_this()](std::optional<LeaseKeepAliveRequest> request) {
-      request ? self->Renew(request->id()) : self->End(absl::OkStatus());
+      request ? self->Authorize(request->id()) : self->End(absl::OkStatus());
+    });
+  }
+
+  void Authorize(int64_t id) {
+    if (edge_->RightsOf(login_).unlimited()) return Renew(id);
+    // On a reading thread, because the keys of the lease are on the disk.
+    edge_->After(absl::ZeroDuration(), [self = shared_from_this(), id] {
+      absl::Status allowed = self->edge_->machine()
+                                 .RightsWithLeases(self->login_)
+                                 .CheckLease(Rights::Access::kWrite, id);
+      allowed.ok() ? self->Renew(id) : self->End(std::move(allowed));
     });
   }
 
@@ -95,6 +105,7 @@ class KeepAliveStream final : public WaitingCall,
 
   Edge* const edge_;
   WaitingCalls* const waiting_;
+  const Login login_;
 
   Mutex mutex_;
   // Both live until Finish.
@@ -133,27 +144,16 @@ void LeaseService::Grant(const Call& call, const LeaseGrantRequest& request,
   LeaseGrantRequest granted;
   granted.set_id(request.id());
   granted.set_ttl(std::max(request.ttl(), ttl_min_));
-  AwaitMachine(call, std::move(granted), std::move(done));
-}
-
-// A new cluster reaches the machine version with leases shortly after its members have connected.
-void LeaseService::AwaitMachine(Call call, LeaseGrantRequest request,
-                                Done<Encoded<LeaseGrantResponse>> done) {
-  if (edge_->machine().cluster_version() >= kLeaseMachineVersion) {
-    if (request.id() == 0) return GrantAny(std::move(call), std::move(request), std::move(done));
-    return Propose(edge_, call,
-                   EncodeCommand(kvd::internal::LEASE_GRANT, request.SerializeAsString(),
-                                 kLeaseMachineVersion),
-                   std::move(done));
-  }
-  call.deadline = edge_->TimeFor(call) - kMachineRetryDelay;
-  if (call.deadline <= absl::ZeroDuration() || edge_->stopping()) {
-    return std::move(done)(ToStatus(Error::kNotCapable));
-  }
-  edge_->After(kMachineRetryDelay, [this, call = std::move(call), request = std::move(request),
-                                    done = std::move(done)]() mutable {
-    AwaitMachine(std::move(call), std::move(request), std::move(done));
-  });
+  edge_->AwaitVersion(kLeaseMachineVersion, edge_->TimeFor(call),
+                      [this, call, granted, done = std::move(done)](absl::Status capable) mutable {
+                        if (!capable.ok()) return std::move(done)(std::move(capable));
+                        if (granted.id() == 0)
+                          return GrantAny(call, std::move(granted), std::move(done));
+                        Propose(edge_, call,
+                                EncodeCommand(kvd::internal::LEASE_GRANT,
+                                              granted.SerializeAsString(), kLeaseMachineVersion),
+                                std::move(done));
+                      });
 }
 
 // The id is positive, as in etcd.
@@ -211,8 +211,8 @@ void LeaseService::TimeToLive(const Call& call, const LeaseTimeToLiveRequest& re
                               Done<Encoded<LeaseTimeToLiveResponse>> done) {
   absl::Status status = edge_->Admit(call, OnLearner::kRefused);
   if (!status.ok()) return std::move(done)(std::move(status));
-  const auto answer =
-      [edge = edge_, request](int64_t seconds) -> absl::StatusOr<Encoded<LeaseTimeToLiveResponse>> {
+  const auto answer = [edge = edge_, request, login = call.login](
+                          int64_t seconds) -> absl::StatusOr<Encoded<LeaseTimeToLiveResponse>> {
     const int64_t revision = edge->machine().head().revision;
     const std::optional<Lease> lease = edge->machine().FindLease(request.id());
     if (!lease)
@@ -226,7 +226,11 @@ void LeaseService::TimeToLive(const Call& call, const LeaseTimeToLiveRequest& re
       absl::StatusOr<std::vector<std::string>> keys =
           edge->machine().KeysOf(request.id(), edge->options().range_bytes_max);
       if (!keys.ok()) return keys.status();
-      for (std::string& key : *keys) response.add_keys(std::move(key));
+      const Rights rights = edge->RightsOf(login);
+      for (std::string& key : *keys) {
+        RETURN_IF_ERROR(rights.CheckKeys(Rights::Access::kRead, key, {}));
+        response.add_keys(std::move(key));
+      }
     }
     return EncodeAnswer<LeaseTimeToLiveResponse>(*edge, std::move(response));
   };
@@ -264,12 +268,12 @@ void LeaseService::Leases(const Call& call, Done<Encoded<LeaseLeasesResponse>> d
   edge_->Read(
       call, Edge::Consistency::kLinearizable,
       [edge = edge_, connection = call.connection, client_waits = call.client_waits,
-       done = std::move(done)](absl::Status read) mutable {
+       login = call.login, done = std::move(done)](absl::Status read) mutable {
         if (!read.ok()) return std::move(done)(std::move(read));
         // Shared, because ReadLater destroys a refused task with its captures.
         auto shared = std::make_shared<Done<Encoded<LeaseLeasesResponse>>>(std::move(done));
         absl::Status posted =
-            edge->ReadLater(Edge::Length::kLong, connection, [edge, client_waits, shared] {
+            edge->ReadLater(Edge::Length::kLong, connection, [edge, client_waits, login, shared] {
               std::promise<std::vector<int64_t>> ids;
               if (client_waits()) {
                 edge->leases().InOrder(
@@ -279,7 +283,15 @@ void LeaseService::Leases(const Call& call, Done<Encoded<LeaseLeasesResponse>> d
               }
               LeaseLeasesResponse response;
               response.mutable_header()->set_revision(edge->machine().head().revision);
-              for (const int64_t id : ids.get_future().get()) response.add_leases()->set_id(id);
+              const std::vector<int64_t> sorted = ids.get_future().get();
+              const Rights rights = edge->machine().RightsWithLeases(login);
+              const auto wanted = Edge::TakingTurns(client_waits);
+              for (const int64_t id : sorted) {
+                absl::Status allowed = rights.CheckLease(Rights::Access::kRead, id);
+                if (!rights.unlimited() && !wanted()) allowed = CanceledError();
+                if (!allowed.ok()) return std::move(*shared)(OfRead(std::move(allowed)));
+                response.add_leases()->set_id(id);
+              }
               std::move (*shared)(EncodeAnswer<LeaseLeasesResponse>(*edge, std::move(response)));
             });
         if (!posted.ok()) std::move (*shared)(std::move(posted));

@@ -32,8 +32,6 @@ class LeaseService {
 
  private:
   // Waits until all members support leases, then grants the lease.
-  void AwaitMachine(Call call, etcdserverpb::LeaseGrantRequest request,
-                    Done<Encoded<etcdserverpb::LeaseGrantResponse>> done);
   // Grants the lease under an id that this member chooses.
   void GrantAny(Call call, etcdserverpb::LeaseGrantRequest request,
                 Done<Encoded<etcdserverpb::LeaseGrantResponse>> done);

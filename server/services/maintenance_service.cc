@@ -129,6 +129,8 @@ void MaintenanceService::Alarm(const Call& call, Received<AlarmRequest> request,
   if (request.message.action() == AlarmRequest::GET) {
     return ListAlarms(call, request.message.alarm(), std::move(done));
   }
+  status = edge_->RightsOf(call.login).CheckRoot();
+  if (!status.ok()) return std::move(done)(std::move(status));
   if (edge_->machine().cluster_version() < kMaintenanceVersion) {
     return std::move(done)(ToStatus(Error::kNotCapable));
   }

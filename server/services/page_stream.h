@@ -63,11 +63,14 @@ class PageStream {
   // Takes ownership of `self` only if it returns OK.
   absl::Status SendPage(std::unique_ptr<PageStream>&& self) {
     if (call_.require_leader && edge_->LeaderLost()) return ToStatus(Error::kNoLeader);
-    if (pages_ == nullptr) {
-      ASSIGN_OR_RETURN(pages_, edge_->machine().OpenRange(std::move(request_),
-                                                          edge_->options().request_bytes_max,
-                                                          Edge::TakingTurns(call_.client_waits)));
+    absl::StatusOr<std::unique_ptr<RangePages>> opened = std::move(pages_);
+    if (*opened == nullptr) {
+      opened = edge_->machine().OpenRange(request_, edge_->options().request_bytes_max,
+                                          Edge::TakingTurns(call_.client_waits));
     }
+    // After the view was made (KvMachine::users).
+    RETURN_IF_ERROR(edge_->RightsOf(call_.login).Check(request_));
+    ASSIGN_OR_RETURN(pages_, std::move(opened));
     etcdserverpb::RangeResponse page;
     ASSIGN_OR_RETURN(const bool last, pages_->Next(page));
     Response response = shape_(*edge_, std::move(page), pages_->revision(), last);
@@ -86,7 +89,7 @@ class PageStream {
 
   Edge* const edge_;
   const Call call_;
-  etcdserverpb::RangeRequest request_;
+  const etcdserverpb::RangeRequest request_;
   const Shape shape_;
   Writer<Response>* const writer_;
   std::unique_ptr<RangePages> pages_;

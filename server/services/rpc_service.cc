@@ -2,6 +2,7 @@
 
 #include <fmt/format.h>
 
+#include "server/services/authenticator.h"
 #include "storage/check.h"
 
 namespace kv::api {
@@ -20,47 +21,31 @@ RpcType TypeOf(const MethodDescriptor& method) {
 }  // namespace
 
 RpcService::RpcService(const google::protobuf::ServiceDescriptor* descriptor, Runtime* runtime,
-                       Metrics* metrics, RpcMethods* methods)
-    : descriptor_(descriptor), runtime_(runtime), metrics_(metrics), methods_(methods) {
+                       Metrics* metrics, RpcMethods* methods, const Authenticator* authenticator)
+    : descriptor_(descriptor),
+      runtime_(runtime),
+      metrics_(metrics),
+      methods_(methods),
+      authenticator_(authenticator) {
   KV_CHECK(descriptor != nullptr, "the .proto files do not define this service");
 }
 
-const MethodDescriptor& RpcService::Find(std::string_view method) const {
-  const MethodDescriptor* found = descriptor_->FindMethodByName(std::string(method));
-  KV_CHECK(found != nullptr, method);
+const MethodDescriptor& RpcService::Find(const Method& method) const {
+  const MethodDescriptor* found = descriptor_->FindMethodByName(std::string(method.name()));
+  KV_CHECK(found != nullptr && descriptor_->name() == method.service(), method.name());
   return *found;
 }
 
-RpcMetrics* RpcService::MetricsOf(std::string_view method) const {
-  return metrics_->ForRpc(descriptor_->full_name(), method, TypeOf(Find(method)));
+RpcMetrics* RpcService::MetricsOf(const Method& method) const {
+  return metrics_->ForRpc(descriptor_->full_name(), method.name(), TypeOf(Find(method)));
 }
 
-std::string RpcService::PathOf(std::string_view method) const {
-  return fmt::format("/{}/{}", descriptor_->full_name(), method);
-}
-
-void RpcService::Add(std::string_view method, RpcType type, RpcMethod rpc) {
-  KV_CHECK(TypeOf(Find(method)) == type, method);
-  KV_CHECK(methods_->emplace(PathOf(method), std::move(rpc)).second, "the method was added twice");
-}
-
-// takes_stream is set for unary methods too, so that the call fails before its message is read.
-void RpcService::RefuseTheRest(std::string_view reason) {
-  for (int i = 0; i < descriptor_->method_count(); ++i) {
-    const std::string& name = descriptor_->method(i)->name();
-    if (methods_->contains(PathOf(name))) continue;
-    RpcMetrics* metrics = MetricsOf(name);
-    const absl::Status status(absl::StatusCode::kUnimplemented, std::string(reason));
-    methods_->emplace(
-        PathOf(name),
-        RpcMethod{.takes_stream = true, .start = [metrics, status](const auto& call, const auto&) {
-                    metrics->Started();
-                    metrics->Handled(status.code(), absl::ZeroDuration());
-                    Outgoing refusal;
-                    refusal.status = status;
-                    call->Send(std::move(refusal));
-                  }});
-  }
+void RpcService::Add(const Method& method, RpcType type, RpcMethod rpc) {
+  KV_CHECK(TypeOf(Find(method)) == type, method.name());
+  if (authenticator_ != nullptr)
+    rpc = authenticator_->Guard(method.need(), MetricsOf(method), std::move(rpc));
+  const std::string path = fmt::format("/{}/{}", descriptor_->full_name(), method.name());
+  KV_CHECK(methods_->emplace(path, std::move(rpc)).second, "the method was added twice");
 }
 
 }  // namespace kv::api

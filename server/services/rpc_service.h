@@ -15,35 +15,39 @@
 #include "server/rpc/bidi_stream.h"
 #include "server/rpc/server_stream.h"
 #include "server/rpc/unary.h"
+#include "server/services/access.h"
 
 namespace kv::api {
+
+class Authenticator;
 
 // One protobuf service. Adds its methods to `methods`.
 class RpcService {
  public:
+  // Without an authenticator, everybody may call all methods.
   RpcService(const google::protobuf::ServiceDescriptor* descriptor, Runtime* runtime,
-             Metrics* metrics, RpcMethods* methods);
+             Metrics* metrics, RpcMethods* methods, const Authenticator* authenticator);
 
   // `method` must exist in the service and have this type.
   template <typename Request, typename Response, typename Function>
-  void AddUnary(std::string_view method, Function function) {
+  void AddUnary(const Method& method, Function function) {
     Add(method, RpcType::kUnary,
         Unary<Request, Response>(runtime_, MetricsOf(method), std::move(function)));
   }
   template <typename Request, typename Response, typename Function>
-  void AddServerStream(std::string_view method, Function function) {
+  void AddServerStream(const Method& method, Function function) {
     Add(method, RpcType::kServerStream,
         ServerStream<Request, Response>(runtime_, MetricsOf(method), std::move(function)));
   }
   template <typename Request, typename Response, typename Function>
-  void AddBidiStream(std::string_view method, Function function) {
+  void AddBidiStream(const Method& method, Function function) {
     Add(method, RpcType::kBidiStream,
         BidiStream<Request, Response>(runtime_, MetricsOf(method), std::move(function)));
   }
 
   // The same for a member function of `service`, which must outlive the methods.
   template <typename Service, typename Request, typename Response>
-  void AddUnary(std::string_view method, Service* service,
+  void AddUnary(const Method& method, Service* service,
                 void (Service::*function)(const Call&, Request, Done<Response>)) {
     using Value = std::remove_cvref_t<Request>;
     AddUnary<Value, Response>(
@@ -54,7 +58,7 @@ class RpcService {
   // A unary method that may wait without a time limit. Its service writes one message to a stream,
   // so that it is notified when the client disconnects.
   template <typename Service, typename Request, typename Response>
-  void AddWaiting(std::string_view method, Service* service,
+  void AddWaiting(const Method& method, Service* service,
                   void (Service::*function)(const Call&, Request, Writer<Response>*)) {
     Add(method, RpcType::kUnary,
         ServerStream<Request, Response>(
@@ -64,7 +68,7 @@ class RpcService {
             }));
   }
   template <typename Service, typename Request, typename Response>
-  void AddServerStream(std::string_view method, Service* service,
+  void AddServerStream(const Method& method, Service* service,
                        void (Service::*function)(const Call&, Request, Writer<Response>*)) {
     AddServerStream<Request, Response>(
         method, [service, function](const Call& call, Request request, Writer<Response>* writer) {
@@ -72,7 +76,7 @@ class RpcService {
         });
   }
   template <typename Service, typename Request, typename Response>
-  void AddBidiStream(std::string_view method, Service* service,
+  void AddBidiStream(const Method& method, Service* service,
                      void (Service::*function)(const Call&, Reader<Request>*, Writer<Response>*)) {
     AddBidiStream<Request, Response>(
         method,
@@ -81,19 +85,16 @@ class RpcService {
         });
   }
 
-  // Adds all remaining methods. They fail with UNIMPLEMENTED and this reason.
-  void RefuseTheRest(std::string_view reason);
-
  private:
-  const google::protobuf::MethodDescriptor& Find(std::string_view method) const;
-  RpcMetrics* MetricsOf(std::string_view method) const;
-  std::string PathOf(std::string_view method) const;
-  void Add(std::string_view method, RpcType type, RpcMethod rpc);
+  const google::protobuf::MethodDescriptor& Find(const Method& method) const;
+  RpcMetrics* MetricsOf(const Method& method) const;
+  void Add(const Method& method, RpcType type, RpcMethod rpc);
 
   const google::protobuf::ServiceDescriptor* const descriptor_;
   Runtime* const runtime_;
   Metrics* const metrics_;
   RpcMethods* const methods_;
+  const Authenticator* const authenticator_;
 };
 
 }  // namespace kv::api

@@ -19,6 +19,8 @@
 #include "server/http/server.h"
 #include "server/kv/kv_machine.h"
 #include "server/services/answers.h"
+#include "server/services/auth_service.h"
+#include "server/services/authenticator.h"
 #include "server/services/cluster_service.h"
 #include "server/services/edge.h"
 #include "server/services/election_service.h"
@@ -60,8 +62,6 @@ constexpr int kBriefReadThreads = 4;
 // The transport accepts messages larger than request_bytes_max by this much, so that clients get
 // the contract's error instead of the transport's.
 constexpr size_t kReceiveOverhead = size_t{512} << 10;
-
-constexpr std::string_view kNoUsers = "kvd does not support users and roles yet";
 
 const google::protobuf::ServiceDescriptor* Find(const std::string& name) {
   // One reference per .proto file keeps the linker from dropping its descriptors.
@@ -166,6 +166,7 @@ class Services::Running {
     maintenance_.Stop();
     waiting_.Stop();
     server_.Stop(grace);
+    auth_.Stop();
     running_probes_.AwaitNone();
     hub_.Stop();
     brief_readers_.reset();
@@ -180,25 +181,25 @@ class Services::Running {
   RpcService Add(const std::string& name) {
     health_.AddService(name);
     reflection_.AddService(name);
-    return {Find(name), parts_.runtime, parts_.metrics, &methods_};
+    return {Find(name), parts_.runtime, parts_.metrics, &methods_, &authenticator_};
   }
 
   void AddKv() {
     RpcService rpcs = Add("etcdserverpb.KV");
-    rpcs.AddUnary("Range", &kv_, &KvService::Range);
-    rpcs.AddUnary("Put", &kv_, &KvService::Put);
-    rpcs.AddUnary("DeleteRange", &kv_, &KvService::DeleteRange);
-    rpcs.AddUnary("Txn", &kv_, &KvService::Txn);
-    rpcs.AddUnary("Compact", &kv_, &KvService::Compact);
-    rpcs.AddServerStream("RangeStream", &kv_, &KvService::RangeStream);
+    rpcs.AddUnary("KV/Range", &kv_, &KvService::Range);
+    rpcs.AddUnary("KV/Put", &kv_, &KvService::Put);
+    rpcs.AddUnary("KV/DeleteRange", &kv_, &KvService::DeleteRange);
+    rpcs.AddUnary("KV/Txn", &kv_, &KvService::Txn);
+    rpcs.AddUnary("KV/Compact", &kv_, &KvService::Compact);
+    rpcs.AddServerStream("KV/RangeStream", &kv_, &KvService::RangeStream);
   }
 
   void AddSmallKv() {
     RpcService rpcs = Add("kvd.v1.KV");
-    rpcs.AddUnary("Put", &small_kv_, &SmallKvService::Put);
-    rpcs.AddUnary("Get", &small_kv_, &SmallKvService::Get);
-    rpcs.AddUnary("Delete", &small_kv_, &SmallKvService::Delete);
-    rpcs.AddServerStream("Scan", &small_kv_, &SmallKvService::Scan);
+    rpcs.AddUnary("KV/Put", &small_kv_, &SmallKvService::Put);
+    rpcs.AddUnary("KV/Get", &small_kv_, &SmallKvService::Get);
+    rpcs.AddUnary("KV/Delete", &small_kv_, &SmallKvService::Delete);
+    rpcs.AddServerStream("KV/Scan", &small_kv_, &SmallKvService::Scan);
   }
 
   void AddAdmin() {
@@ -208,83 +209,59 @@ class Services::Running {
 
   void AddLease() {
     RpcService rpcs = Add("etcdserverpb.Lease");
-    rpcs.AddUnary("LeaseGrant", &lease_, &LeaseService::Grant);
-    rpcs.AddUnary("LeaseRevoke", &lease_, &LeaseService::Revoke);
-    rpcs.AddBidiStream("LeaseKeepAlive", &lease_, &LeaseService::KeepAlive);
-    rpcs.AddUnary("LeaseTimeToLive", &lease_, &LeaseService::TimeToLive);
+    rpcs.AddUnary("Lease/LeaseGrant", &lease_, &LeaseService::Grant);
+    rpcs.AddUnary("Lease/LeaseRevoke", &lease_, &LeaseService::Revoke);
+    rpcs.AddBidiStream("Lease/LeaseKeepAlive", &lease_, &LeaseService::KeepAlive);
+    rpcs.AddUnary("Lease/LeaseTimeToLive", &lease_, &LeaseService::TimeToLive);
     rpcs.AddUnary<LeaseLeasesRequest, Encoded<LeaseLeasesResponse>>(
-        "LeaseLeases", [this](const Call& call, const LeaseLeasesRequest&, auto done) {
+        "Lease/LeaseLeases", [this](const Call& call, const LeaseLeasesRequest&, auto done) {
           lease_.Leases(call, std::move(done));
         });
   }
 
   void AddMaintenance() {
     RpcService rpcs = Add("etcdserverpb.Maintenance");
-    rpcs.AddUnary("Status", &maintenance_, &MaintenanceService::Status);
-    rpcs.AddUnary("Alarm", &maintenance_, &MaintenanceService::Alarm);
-    rpcs.AddUnary("HashKV", &maintenance_, &MaintenanceService::HashKv);
-    rpcs.AddUnary("Hash", &maintenance_, &MaintenanceService::Hash);
-    rpcs.AddUnary("Defragment", &maintenance_, &MaintenanceService::Defragment);
-    rpcs.AddUnary("MoveLeader", &maintenance_, &MaintenanceService::MoveLeader);
-    rpcs.AddUnary("Downgrade", &maintenance_, &MaintenanceService::Downgrade);
-    rpcs.AddServerStream("Snapshot", &maintenance_, &MaintenanceService::Snapshot);
+    rpcs.AddUnary("Maintenance/Status", &maintenance_, &MaintenanceService::Status);
+    rpcs.AddUnary("Maintenance/Alarm", &maintenance_, &MaintenanceService::Alarm);
+    rpcs.AddUnary("Maintenance/HashKV", &maintenance_, &MaintenanceService::HashKv);
+    rpcs.AddUnary("Maintenance/Hash", &maintenance_, &MaintenanceService::Hash);
+    rpcs.AddUnary("Maintenance/Defragment", &maintenance_, &MaintenanceService::Defragment);
+    rpcs.AddUnary("Maintenance/MoveLeader", &maintenance_, &MaintenanceService::MoveLeader);
+    rpcs.AddUnary("Maintenance/Downgrade", &maintenance_, &MaintenanceService::Downgrade);
+    rpcs.AddServerStream("Maintenance/Snapshot", &maintenance_, &MaintenanceService::Snapshot);
   }
 
   void AddCluster() {
     RpcService rpcs = Add("etcdserverpb.Cluster");
-    rpcs.AddUnary("MemberList", &cluster_, &ClusterService::MemberList);
-    rpcs.AddUnary("MemberAdd", &cluster_, &ClusterService::MemberAdd);
-    rpcs.AddUnary("MemberRemove", &cluster_, &ClusterService::MemberRemove);
-    rpcs.AddUnary("MemberUpdate", &cluster_, &ClusterService::MemberUpdate);
-    rpcs.AddUnary("MemberPromote", &cluster_, &ClusterService::MemberPromote);
+    rpcs.AddUnary("Cluster/MemberList", &cluster_, &ClusterService::MemberList);
+    rpcs.AddUnary("Cluster/MemberAdd", &cluster_, &ClusterService::MemberAdd);
+    rpcs.AddUnary("Cluster/MemberRemove", &cluster_, &ClusterService::MemberRemove);
+    rpcs.AddUnary("Cluster/MemberUpdate", &cluster_, &ClusterService::MemberUpdate);
+    rpcs.AddUnary("Cluster/MemberPromote", &cluster_, &ClusterService::MemberPromote);
   }
 
   void AddWatch() {
-    Add("etcdserverpb.Watch").AddBidiStream("Watch", &watch_, &WatchService::Watch);
+    Add("etcdserverpb.Watch").AddBidiStream("Watch/Watch", &watch_, &WatchService::Watch);
   }
 
   void AddLock() {
     RpcService rpcs = Add("v3lockpb.Lock");
-    rpcs.AddWaiting("Lock", &lock_, &LockService::Lock);
-    rpcs.AddUnary("Unlock", &lock_, &LockService::Unlock);
+    rpcs.AddWaiting("Lock/Lock", &lock_, &LockService::Lock);
+    rpcs.AddUnary("Lock/Unlock", &lock_, &LockService::Unlock);
   }
 
   void AddElection() {
     RpcService rpcs = Add("v3electionpb.Election");
-    rpcs.AddWaiting("Campaign", &election_, &ElectionService::Campaign);
-    rpcs.AddUnary("Proclaim", &election_, &ElectionService::Proclaim);
-    rpcs.AddUnary("Leader", &election_, &ElectionService::Leader);
-    rpcs.AddServerStream("Observe", &election_, &ElectionService::Observe);
-    rpcs.AddUnary("Resign", &election_, &ElectionService::Resign);
+    rpcs.AddWaiting("Election/Campaign", &election_, &ElectionService::Campaign);
+    rpcs.AddUnary("Election/Proclaim", &election_, &ElectionService::Proclaim);
+    rpcs.AddUnary("Election/Leader", &election_, &ElectionService::Leader);
+    rpcs.AddServerStream("Election/Observe", &election_, &ElectionService::Observe);
+    rpcs.AddUnary("Election/Resign", &election_, &ElectionService::Resign);
   }
 
-  // Answers as etcd does while authentication is disabled. Clients that have a user name ask for a
-  // token first, and continue without one only after this error of Authenticate.
   void AddAuth() {
     RpcService rpcs = Add("etcdserverpb.Auth");
-    rpcs.AddUnary<AuthenticateRequest, AuthenticateResponse>(
-        "Authenticate", [](const Call&, const AuthenticateRequest&, auto done) {
-          std::move(done)(ToStatus(Error::kAuthNotEnabled));
-        });
-    rpcs.AddUnary<AuthStatusRequest, AuthStatusResponse>(
-        "AuthStatus", [this](const Call&, const AuthStatusRequest&, auto done) {
-          AuthStatusResponse response;
-          FillAuthHeader(response.mutable_header());
-          response.set_authrevision(kAuthRevision);
-          std::move(done)(std::move(response));
-        });
-    rpcs.AddUnary<AuthDisableRequest, AuthDisableResponse>(
-        "AuthDisable", [this](const Call&, const AuthDisableRequest&, auto done) {
-          AuthDisableResponse response;
-          FillAuthHeader(response.mutable_header());
-          std::move(done)(std::move(response));
-        });
-    rpcs.RefuseTheRest(kNoUsers);
-  }
-
-  void FillAuthHeader(ResponseHeader* header) const {
-    edge_.FillHeader(header);
-    header->set_revision(parts_.machine->head().revision);
+    auth_.Start(rpcs);
   }
 
   void AddHealth() {
@@ -292,18 +269,18 @@ class Services::Running {
     using grpc::health::v1::HealthCheckResponse;
     RpcService rpcs = Add("grpc.health.v1.Health");
     rpcs.AddUnary<HealthCheckRequest, HealthCheckResponse>(
-        "Check", [this](const Call&, const HealthCheckRequest& request, auto done) {
+        "Health/Check", [this](const Call&, const HealthCheckRequest& request, auto done) {
           health_.Check(request, std::move(done));
         });
     rpcs.AddServerStream<HealthCheckRequest, HealthCheckResponse>(
-        "Watch", [this](const Call&, const HealthCheckRequest& request, auto* writer) {
+        "Health/Watch", [this](const Call&, const HealthCheckRequest& request, auto* writer) {
           health_.Watch(request, writer);
         });
   }
 
   void AddReflection(const std::string& name) {
     Add(name).AddBidiStream<ReflectionService::Request, ReflectionService::Response>(
-        "ServerReflectionInfo",
+        "ServerReflection/ServerReflectionInfo",
         [this](const Call&, auto* reader, auto* writer) { reflection_.Info(reader, writer); });
   }
 
@@ -315,6 +292,10 @@ class Services::Running {
       Compact();
     }
     edge_.space().KeepAlarm();
+    if (auto users = parts_.machine->users(); users != users_) {
+      users_ = std::move(users);
+      hub_.CheckRights();
+    }
     const bool serving = !draining_ && parts_.replica->leader() != 0;
     if (serving != serving_) health_.SetServing(serving);
     serving_ = serving;
@@ -436,6 +417,9 @@ class Services::Running {
       });
     });
     add(ProbeKind::kHealthSerializable, "health", local_read);
+    if (edge_.users_required())
+      add(ProbeKind::kReady, "users",
+          [this](Probe::Done done) { std::move(done)(edge_.CheckUsersReady()); });
     probes_->Open(std::move(set));
   }
 
@@ -469,7 +453,15 @@ class Services::Running {
   std::unique_ptr<ReadTurns> long_readers_;
   Edge edge_;
   WatchHub hub_;
-  AutoCompactor compactor_;  // Only for the edge loop.
+  AutoCompactor compactor_;             // Only for the edge loop.
+  std::shared_ptr<const Users> users_;  // Likewise: those that the hub was last told to check.
+  auth::Tokens tokens_{edge_.options().auth,
+                       {.machine = parts_.machine,
+                        .cluster_id = parts_.replica->cluster_id(),
+                        .jwt = parts_.jwt,
+                        .service_accounts = parts_.service_accounts}};
+  Authenticator authenticator_{&edge_, &tokens_};
+  AuthService auth_{&edge_, &tokens_};
   KvService kv_{&edge_};
   SmallKvService small_kv_{&edge_, &kv_};
   AdminService admin_{WithMemory(parts_.admin)};

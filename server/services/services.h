@@ -17,6 +17,7 @@
 #include "absl/time/time.h"
 #include "server/admin/metrics.h"
 #include "server/admin/probes.h"
+#include "server/auth/settings.h"
 #include "server/http/server.h"
 #include "server/replica/replica.h"
 #include "server/replica/runtime.h"
@@ -28,6 +29,11 @@ namespace kv {
 class KvMachine;
 class LeaseKeeper;
 }  // namespace kv
+
+namespace kv::auth {
+class JwtKeys;
+class ServiceAccounts;
+}  // namespace kv::auth
 
 namespace kv::api {
 
@@ -54,8 +60,10 @@ struct Options {
   size_t range_bytes_max = size_t{256} << 20;  // Of one response. At most half of that memory.
   // Memory that each member may need to apply one deletion of many keys.
   size_t deletion_bytes_max = size_t{4} << 30;
-  uint64_t processors = 1;  // That the process may use.
-  int read_threads = 2;     // For long reads.
+  auth::Settings auth = {};
+  bool certificates_name_users = false;  // --client-cert-auth
+  uint64_t processors = 1;               // That the process may use.
+  int read_threads = 2;                  // For long reads.
 };
 
 // The time limit of a request: 5 s and two election timeouts, as in etcd.
@@ -71,6 +79,9 @@ class Services {
     Metrics* metrics = nullptr;
     LeaseKeeper* leases = nullptr;
     AdminHandlers admin = {};
+    // Null unless Options::auth asks for them.
+    const auth::JwtKeys* jwt = nullptr;
+    auth::ServiceAccounts* service_accounts = nullptr;
   };
   Services(Options options, Parts parts);
   ~Services();  // Stops at once if it was not stopped.

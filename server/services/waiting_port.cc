@@ -22,7 +22,7 @@ absl::Status WaitingPort::Start(const std::vector<std::string>& listen_urls,
                                 const tls::Credentials* tls) {
   RpcMethods methods;
   RpcService rpcs(kvd::v1::NodeStatusRequest::descriptor()->file()->FindServiceByName("Admin"),
-                  runtime_, metrics_, &methods);
+                  runtime_, metrics_, &methods, /*authenticator=*/nullptr);
   admin_.AddTo(rpcs);
   methods.emplace(std::string(kAnyPath),
                   RpcMethod{.takes_stream = true, .start = [this](const auto& call, const auto&) {

@@ -48,6 +48,13 @@ std::string_view TextOf(WatchRefusal refusal) {
       return "mvcc: duplicate watch ID provided on the WatchStream";
     case WatchRefusal::kTooMany:
       return TextOf(Error::kTooManyRequests);
+    // Clients of etcd compare these texts, which its gRPC library has made.
+    case WatchRefusal::kNoLogin:
+      return "rpc error: code = InvalidArgument desc = etcdserver: user name is empty";
+    case WatchRefusal::kInvalidToken:
+      return "rpc error: code = Unauthenticated desc = etcdserver: invalid auth token";
+    case WatchRefusal::kPermissionDenied:
+      return "rpc error: code = PermissionDenied desc = etcdserver: permission denied";
   }
   return {};
 }
@@ -76,6 +83,7 @@ class WatchService::Stream final : public WatchSink, public std::enable_shared_f
   Stream(WatchService* service, const Call& call, Reader<Request>* reader, Writer<Response>* writer)
       : service_(service),
         needs_leader_(call.require_leader),
+        login_(call.login),
         memory_(call.memory),
         queued_(call.memory),
         request_bytes_max_(service->edge_->options().request_bytes_max),
@@ -83,7 +91,9 @@ class WatchService::Stream final : public WatchSink, public std::enable_shared_f
         writer_(writer) {}
 
   // Must be called first, after the constructor.
-  void Open() { id_ = service_->hub_->Open(shared_from_this(), service_->ProgressInterval()); }
+  void Open() {
+    id_ = service_->hub_->Open(shared_from_this(), service_->ProgressInterval(), login_);
+  }
 
   void Begin() {
     {
@@ -215,7 +225,13 @@ class WatchService::Stream final : public WatchSink, public std::enable_shared_f
         const size_t range_bytes = create.key().size() + create.range_end().size();
         WatchSpec order = OrderOf(create);
         order.hold = std::make_shared<HeldMemory>(memory_, kWatcherBytes + 2 * range_bytes);
-        return hub->CreateWatcher(id_, std::move(order));
+        if (service_->edge_->RightsOf(login_).CheckRead(order.range).ok())
+          return hub->CreateWatcher(id_, std::move(order));
+        return service_->edge_->CatchUp(
+            [self = shared_from_this(), order = std::move(order)](const absl::Status&) mutable {
+              const MutexLock lock(self->mutex_);  // The hub outlives the end of the stream.
+              if (!self->ended_) self->service_->hub_->CreateWatcher(self->id_, std::move(order));
+            });
       }
       case Request::kCancelRequest:
         return hub->Cancel(id_, request.cancel_request().watch_id());
@@ -284,6 +300,7 @@ class WatchService::Stream final : public WatchSink, public std::enable_shared_f
 
   WatchService* const service_;
   const bool needs_leader_;
+  const Login login_;
   const std::weak_ptr<CallMemory> memory_;
   HeldMemory queued_;  // Resized under the mutex.
   const size_t request_bytes_max_;

@@ -119,6 +119,15 @@ absl::StatusOr<Owned<EVP_PKEY>> ParsePrivateKey(const File& file) {
   return key;
 }
 
+absl::StatusOr<Owned<EVP_PKEY>> ParsePublicKey(const File& file) {
+  const auto certificates = ParseCertificates(file);
+  Owned<EVP_PKEY> key(certificates.ok()
+                          ? X509_get_pubkey(certificates->front().get())
+                          : PEM_read_bio_PUBKEY(Reader(file).get(), nullptr, NoPassword, nullptr));
+  if (key == nullptr) return Invalid(file, "a public key");
+  return key;
+}
+
 std::string CommonName(const X509& certificate) {
   const X509_NAME* subject = X509_get_subject_name(&certificate);
   std::string name;  // The last one counts, as in etcd.

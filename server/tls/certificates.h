@@ -41,6 +41,7 @@ absl::Status WriteKeyFile(const File& file);
 absl::StatusOr<std::vector<Owned<X509>>> ParseCertificates(const File& file);
 absl::StatusOr<std::vector<Owned<X509_CRL>>> ParseRevocationLists(const File& file);
 absl::StatusOr<Owned<EVP_PKEY>> ParsePrivateKey(const File& file);
+absl::StatusOr<Owned<EVP_PKEY>> ParsePublicKey(const File& file);  // Also from a certificate.
 
 std::string CommonName(const X509& certificate);  // Empty if it has none.
 bool IsAddress(const std::string& host);          // IPv4 or IPv6, not a host name.

@@ -4,6 +4,7 @@
 #include <map>
 #include <utility>
 
+#include "server/kv/errors.h"
 #include "storage/check.h"
 #include "storage/disk_error.h"
 #include "storage/mark.h"
@@ -32,6 +33,7 @@ struct WatchStream {
   WatchHub::StreamId id = 0;
   std::shared_ptr<WatchSink> sink;
   absl::Duration report_every;
+  std::optional<Login> login;
   bool reports = false;  // Whether the timer for progress notifications runs.
   int64_t next_id = 0;
   // The newest revision in a response header. Later headers must not have an older one.
@@ -122,14 +124,16 @@ Revision HeaderRevision(WatchStream& stream, Revision revision) {
 
 }  // namespace
 
-WatchHub::StreamId WatchHub::Open(std::shared_ptr<WatchSink> sink, absl::Duration report_every) {
+WatchHub::StreamId WatchHub::Open(std::shared_ptr<WatchSink> sink, absl::Duration report_every,
+                                  std::optional<Login> login) {
   const StreamId id = ++last_stream_;
-  Post([this, id, sink = std::move(sink), report_every]() mutable {
+  Post([this, id, sink = std::move(sink), report_every, login = std::move(login)]() mutable {
     loop_->AssertCurrent();
     auto stream = std::make_unique<WatchStream>();
     stream->id = id;
     stream->sink = std::move(sink);
     stream->report_every = report_every;
+    stream->login = std::move(login);
     streams_.emplace(id, std::move(stream));
     streams_open_ = streams_.size();
   });
@@ -151,6 +155,13 @@ void WatchHub::CreateWatcher(StreamId stream, WatchSpec spec) {
 std::optional<WatchRefusal> WatchHub::CheckSpec(const WatchStream& stream,
                                                 const WatchSpec& spec) const {
   if (spec.start < 0) return WatchRefusal::kCompacted;
+  if (stream.login) {
+    const Rights rights(users_, *stream.login);
+    if (!rights.CheckLogin().ok()) {
+      return stream.login->anonymous() ? WatchRefusal::kNoLogin : WatchRefusal::kInvalidToken;
+    }
+    if (!rights.CheckRead(spec.range).ok()) return WatchRefusal::kPermissionDenied;
+  }
   if (spec.range.empty()) return WatchRefusal::kEmptyRange;
   if (spec.id != 0 && stream.watchers.contains(spec.id)) return WatchRefusal::kDuplicateId;
   if (watcher_bytes_ + CostOf(spec.range) > options_.watcher_bytes_max) {
@@ -159,7 +170,37 @@ std::optional<WatchRefusal> WatchHub::CheckSpec(const WatchStream& stream,
   return std::nullopt;
 }
 
+void WatchHub::CheckRights() {
+  Post([this] {
+    loop_->AssertCurrent();
+    EndForbidden();
+  });
+}
+
+// Runs after events were read and before they are sent (KvMachine::users).
+void WatchHub::EndForbidden() {
+  std::shared_ptr<const Users> newest = machine_->users();
+  if (newest == users_) return;
+  users_ = std::move(newest);
+  if (MUTANT("rights.watchers_keep_them")) return;
+  for (const auto& [id, stream] : streams_) {
+    if (!stream->login) continue;
+    const Rights rights(users_, *stream->login);
+    if (rights.unlimited()) continue;
+    for (auto next = stream->watchers.begin(); next != stream->watchers.end();) {
+      Watcher& watcher = *next++->second;
+      const absl::Status allowed =
+          watcher.one_key ? rights.CheckKeys(Rights::Access::kRead, watcher.range.first, {})
+                          : rights.CheckRead(watcher.range);
+      if (allowed.ok()) continue;
+      stream->sink->Failed(watcher.id, PermissionDeniedError());
+      Erase(watcher);
+    }
+  }
+}
+
 void WatchHub::OnCreateWatcher(WatchStream& stream, WatchSpec spec) {
+  EndForbidden();
   // Before head() is read, so that the hub is notified of every later revision.
   SetWantsEvents(true);
   const Head head = machine_->head();
@@ -402,6 +443,7 @@ void WatchHub::SkipCompacted(Revision compacted) {
 }
 
 void WatchHub::Advance(std::vector<RevisionEvents> revisions, Revision through) {
+  EndForbidden();
   const Revision sent = revision_;
   gathering_ = 0;
   for (RevisionEvents& revision : revisions) {
@@ -517,6 +559,7 @@ void WatchHub::SendRecent(Watcher& watcher) {
 // Sends the page to all unsynced watchers that need it. The first in the list is the one that it
 // was read for, unless that one is gone.
 void WatchHub::SendPage(const Page& page) {
+  EndForbidden();
   std::deque<SharedEvent> shared;
   for (const RevisionEvents& revision : page.revisions) {
     for (const KeyEvent& event : revision.events) shared.emplace_back(revision.revision, event);

@@ -30,6 +30,7 @@
 #include "absl/time/time.h"
 #include "server/kv/apply_listener.h"
 #include "server/kv/kv_machine.h"
+#include "server/kv/users.h"
 #include "server/replica/loop_handle.h"
 #include "server/replica/runtime.h"
 #include "server/watch/shared_event.h"
@@ -51,7 +52,15 @@ struct WatchSpec {
   std::shared_ptr<void> hold = nullptr;  // Destroyed with the watcher.
 };
 
-enum class WatchRefusal : uint8_t { kCompacted, kEmptyRange, kDuplicateId, kTooMany };
+enum class WatchRefusal : uint8_t {
+  kCompacted,
+  kEmptyRange,
+  kDuplicateId,
+  kTooMany,
+  kNoLogin,
+  kInvalidToken,
+  kPermissionDenied
+};
 
 // Events for one watcher: complete revisions, in order.
 struct WatchEvents {
@@ -100,14 +109,20 @@ class WatchHub {
   WatchHub& operator=(const WatchHub&) = delete;
 
   // Opens a stream. Watchers with progress notifications get one every `report_every`, unless they
-  // had events.
-  StreamId Open(std::shared_ptr<WatchSink> sink, absl::Duration report_every);
+  // had events. With a `login`, a watcher needs the right to read its keys, and fails when it loses
+  // it.
+  StreamId Open(std::shared_ptr<WatchSink> sink, absl::Duration report_every,
+                std::optional<Login> login = std::nullopt);
   void CreateWatcher(StreamId stream, WatchSpec spec);
   void Cancel(StreamId stream, int64_t id);
   void AskProgress(StreamId stream);
   void Resume(StreamId stream);  // The sink accepts events again.
   // Removes the stream and its watchers. The sink may still get a few calls.
   void Close(StreamId stream);
+
+  // Ends watchers that have lost their right, even if no event arrives. Call it after the users
+  // have changed.
+  void CheckRights();
 
   // Stops all notifications. A page of the history may still be read in the background.
   void Stop();
@@ -143,6 +158,7 @@ class WatchHub {
   void OnCreateWatcher(WatchStream& stream, WatchSpec spec) KV_HUB_LOOP;
   std::optional<WatchRefusal> CheckSpec(const WatchStream& stream,
                                         const WatchSpec& spec) const KV_HUB_LOOP;
+  void EndForbidden() KV_HUB_LOOP;
   void OnAskProgress(WatchStream& stream) KV_HUB_LOOP;
   void OnClose(StreamId id) KV_HUB_LOOP;
   void ReportLater(StreamId id, absl::Duration every) KV_HUB_LOOP;
@@ -197,6 +213,7 @@ class WatchHub {
   bool hub_reads_ ABSL_GUARDED_BY(*loop_) = false;      // Reading a page for the hub itself.
   bool watchers_read_ ABSL_GUARDED_BY(*loop_) = false;  // Reading a page for unsynced watchers.
   bool step_posted_ ABSL_GUARDED_BY(*loop_) = false;
+  std::shared_ptr<const Users> users_ ABSL_GUARDED_BY(*loop_);  // They allow all watchers.
 
   const std::unique_ptr<Loop> loop_;
 };

@@ -114,7 +114,10 @@ TEST_CASE("error texts are unique") {
 TEST_CASE("errors of the machine are errors of the contract") {
   CHECK(KeyNotFoundError() == ToStatus(Error::kKeyNotFound));
   CHECK(LeaseNotFoundError() == ToStatus(Error::kLeaseNotFound));
-  CHECK(AuthOldRevisionError() == ToStatus(Error::kAuthOldRevision));
+  CHECK(UserEmptyError() == ToStatus(Error::kUserEmpty));
+  CHECK(UserNotFoundError() == ToStatus(Error::kUserNotFound));
+  CHECK(InvalidTokenError() == ToStatus(Error::kInvalidAuthToken));
+  CHECK(PermissionDeniedError() == ToStatus(Error::kPermissionDenied));
   CHECK(CompactedError() == ToStatus(Error::kCompacted));
   CHECK(FutureRevisionError() == ToStatus(Error::kFutureRevision));
 }

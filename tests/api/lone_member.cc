@@ -15,6 +15,7 @@
 #include "server/replica/recovery.h"
 #include "storage/database.h"
 #include "storage/status.h"
+#include "tests/replica/no_network.h"
 
 namespace kv::api {
 namespace {
@@ -72,25 +73,9 @@ void LayLog(const std::string& path) {
 
 }  // namespace
 
-// A network without peers.
-class LoneMember::Nobody final : public Network {
- public:
-  void Start(const LocalIdentity&, Handlers) override {}
-  void SetPeers(std::vector<PeerAddress>) override {}
-  void Send(std::vector<raft::Envelope>) override {}
-  void SendSnapshot(raft::Envelope, Snapshot, SnapshotDone done) override {
-    std::move(done)(false);
-  }
-  void Call(const std::string&, const std::string&, std::string, absl::Duration,
-            CallDone done) override {
-    std::move(done)(absl::UnavailableError("nobody is there"));
-  }
-  void Handle(const std::string&, Serve) override {}
-};
-
 LoneMember::LoneMember(Options options, Cluster cluster)
     : options_(std::move(options)),
-      network_(std::make_unique<Nobody>()),
+      network_(std::make_unique<test::NoNetwork>()),
       work_(runtime_.NewUnorderedLoop("work", 2)) {
   rocksdb::Env* env = rocksdb::Env::Default();
   KvMachineOptions machine;

@@ -48,8 +48,6 @@ class LoneMember {
   grpc::Status Put(const std::string& key, const std::string& value);
 
  private:
-  class Nobody;
-
   void RaiseClusterVersion();
   void Connect();
 

@@ -255,16 +255,8 @@ TEST_CASE("authentication is reported as disabled, so clients with a user name c
   CHECK(stub->AuthDisable(&context, etcdserverpb::AuthDisableRequest(), &response).ok());
 }
 
-TEST_CASE("methods that are not supported are refused with the reason, whatever their shape") {
+TEST_CASE("an unknown method is refused") {
   LoneMember member;
-  const std::vector<std::string> methods = {"etcdserverpb.Auth/AuthEnable",
-                                            "etcdserverpb.Auth/RoleList"};
-  for (const std::string& method : methods) {
-    CAPTURE(method);
-    const grpc::Status status = CallRaw(member.channel(), "/" + method, "");
-    CHECK(status.error_code() == grpc::StatusCode::UNIMPLEMENTED);
-    CHECK(status.error_message() == "kvd does not support users and roles yet");
-  }
   CHECK(CallRaw(member.channel(), "/no.such/Method", "").error_code() ==
         grpc::StatusCode::UNIMPLEMENTED);
 }

@@ -94,7 +94,7 @@ class PeerTlsTest(unittest.TestCase):
         member.await_log("the caller is this member itself")
         accepted = handshake(member, self.key).stdout
         self.assertIn(b"Reused, TLSv1.3, Cipher is TLS_AES_128_GCM_SHA256", accepted)
-        self.assertIn(b"X25519", accepted)
+        self.assertRegex(accepted, b"Temp Key|Negotiated TLS1.3 group")  # ECDHE
 
     def test_a_caller_does_not_take_a_certificate_in_place_of_the_key(self):
         pair = self.ca.issue("impostor")

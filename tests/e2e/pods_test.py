@@ -8,10 +8,14 @@ import base64
 import json
 import shutil
 import signal
+import subprocess
+import time
 import unittest
 
 import statefulset
+from certificates import RSA, Authority
 from cluster import await_condition
+from users import DENIED, INVALID, READ, Client, base64url, jwt, message
 
 
 def ids(pods):
@@ -85,8 +89,9 @@ class PodsTest(unittest.TestCase):
                 pod.signal(signal.SIGSTOP)
             pods.run(first)
             first.await_log(r"does not become leader yet; .*no answer yet: kvd-1 \(.*kvd-2 \(")
-            refused = pods.kvctl("get", "k", endpoints=first.endpoint, check=False, timeout="5s")
-            self.assertIn("may be an old copy", refused.stderr)
+            # The previous start may have logged that line too, so the client port need not be open yet.
+            await_condition("the refusal of a client", lambda: "may be an old copy" in pods.kvctl(
+                "get", "k", endpoints=first.endpoint, check=False, timeout="5s").stderr)
             for pod in pods.members[1:]:
                 pod.signal(signal.SIGCONT)
             first.await_log(r"this disk is older than what its member acknowledged: it does not know "
@@ -162,6 +167,49 @@ class PodsTest(unittest.TestCase):
                 pod.await_log("sealed: ")
             await_condition("the seal in the Secret", lambda: "sealed" in pods.secret["data"])
             self.assertEqual(len(pods.cluster_ids()), 1)
+
+    def test_root_gets_a_password_and_pods_log_in_as_their_service_accounts(self):
+        with statefulset.Pods(1) as pods:
+            pod, ca = pods.pod(0), Authority(pods.folder / "ca")
+            server = ca.issue("server", f"IP:{pod.address}")
+            first, second = ca.issue("first", kind=RSA).key, ca.issue("second", kind=RSA).key
+
+            def publish(key):
+                modulus = subprocess.check_output(["openssl", "rsa", "-in", key, "-noout", "-modulus"], text=True)
+                pods.key_set["keys"].append({"kty": "RSA", "alg": "RS256", "e": "AQAB",
+                                             "n": base64url(bytes.fromhex(modulus.partition("=")[2]))})
+
+            name = "system:serviceaccount:default:app"
+
+            def read(key, what="k", **changes):
+                claims = {"iss": "https://api", "aud": ["kvd"], "sub": name, "exp": time.time() + 3600} | changes
+                token = jwt({claim: value for claim, value in claims.items() if value}, "-sign", key)
+                answer = Client(pod, token, ca.context()).ask("KV/Range", what)
+                return answer if isinstance(answer, str) else "ok"
+
+            (statefulset.ACCOUNT / "token").write_text(jwt({"iss": "https://api", "aud": "api"}, "-sign", first))
+            publish(first)
+            pods.flags = [f"--listen-client-urls=https://{pod.endpoint}", f"--cert-file={server.cert}",
+                          f"--key-file={server.key}", "--auth-kubernetes=kvd", "--auth-secret-name=kvd-root",
+                          f"--auth-root-password-file={pod.folder / 'password'}"]
+            pods.tend()
+            pod.await_log("users are enabled")
+            root = Client(pod, tls=ca.context()).login("root", base64.b64decode(pods.root_secret["data"]["password"]))
+            root.do("Auth/UserAdd", name, "", message(True))
+            root.add_user("app", (READ, "k"))
+            root.do("Auth/UserGrantRole", name, "app")
+            await_condition("the first key", lambda: read(first) == "ok")
+            self.assertEqual(read(first, "other"), DENIED)
+            for changes in ({"aud": ["api"]}, {"aud": ["kvd", "api"]}, {"aud": None}, {"exp": None}, {"exp": 1},
+                            {"iss": "https://other"}, {"sub": "root"}, {"sub": name + "2"}):
+                self.assertEqual(read(first, **changes), INVALID, changes)
+            pods.api_refuses = 503
+            self.assertEqual(read(second), INVALID)
+            pod.await_log("cannot use /openid/v1/jwks")
+            self.assertEqual(read(first), "ok")
+            publish(second)
+            pods.api_refuses = 0
+            await_condition("the second key", lambda: read(second) == "ok")
 
 
 if __name__ == "__main__":

@@ -108,7 +108,8 @@ class Api(http.server.BaseHTTPRequestHandler):
 
     def stored(self):
         pods = self.server.pods
-        return {"configmaps/kvd-cluster": pods.marker, "secrets/kvd-peer": pods.secret}.get(
+        return {"configmaps/kvd-cluster": pods.marker, "secrets/kvd-peer": pods.secret,
+                "secrets/kvd-root": pods.root_secret, "/openid/v1/jwks": pods.key_set}.get(
             self.path.removeprefix("/api/v1/namespaces/default/"))
 
     def do_GET(self):
@@ -185,6 +186,8 @@ class Pods(Cluster):
         self.api_refuses = 0  # An HTTP status that the API server returns for every GET. 0: none.
         self.marker = {"metadata": {"name": "kvd-cluster", "resourceVersion": "1"}}
         self.secret = empty_secret()  # None: new processes do without, as older releases do.
+        self.root_secret = empty_secret()
+        self.key_set = {"keys": []}
         self.servers = contextlib.ExitStack()
 
     def __enter__(self):

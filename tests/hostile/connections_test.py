@@ -7,6 +7,7 @@ attacker. The attackers stay connected until a request of another client was ser
 """
 
 import contextlib
+import os
 import pathlib
 import unittest
 
@@ -14,6 +15,7 @@ from grpc_client import (ACK, CONTINUATION, DATA, END_HEADERS, END_STREAM, HEADE
                          SETTINGS, Connection, envelope, field, fields_of, frame, header, settings)
 from siege import MIB, Siege
 
+WITH_TLS = "KVCTL_CERT" in os.environ
 MEGABYTE = "x" * 1_000_000
 KV = "/etcdserverpb.KV/"
 # HPACK references to the six headers that indexed_headers() sent first.
@@ -69,36 +71,36 @@ class ConnectionsTest(unittest.TestCase):
         self.assertIn("value", siege.cluster.kvctl("get", "other").stdout)
 
     def test_unread_responses(self):
-        with Siege() as siege:
+        with Siege(users=WITH_TLS) as siege:
             siege.cluster.kvctl("put", "large", stdin=MEGABYTE)
             for method in "Range", "RangeStream":
                 self.attack(siege, open_streams(KV + method, 1000, field(1, "large")))
                 self.check_others_are_served(siege)
 
     def test_unread_responses_in_the_kernel(self):
-        with Siege() as siege:
+        with Siege(users=WITH_TLS) as siege:
             siege.cluster.kvctl("put", "large", stdin=MEGABYTE)
             self.attack(siege, open_streams(KV + "Range", 8, field(1, "large")), 250, window=1 << 30)
             self.check_others_are_served(siege)
             self.assertLess(unread_in_kernel(siege.cluster.members[0].client_port), 512 * MIB)
 
     def test_streams_that_are_never_used(self):
-        with Siege() as siege:
+        with Siege(users=WITH_TLS) as siege:
             self.attack(siege, open_streams("/etcdserverpb.Watch/Watch", 1000), 300)
             self.check_others_are_served(siege)
 
     def test_long_paths_of_unknown_methods(self):
-        with Siege() as siege:
+        with Siege(users=WITH_TLS) as siege:
             self.attack(siege, open_streams("/" + "x" * 3600, 1000, b""), 30)
             self.check_others_are_served(siege)
 
     def test_long_names_of_services(self):
-        with Siege() as siege:
+        with Siege(users=WITH_TLS) as siege:
             self.attack_with_large_requests(siege, "/grpc.health.v1.Health/Check", [field(1, MEGABYTE)] * 1000)
             self.check_others_are_served(siege)
 
     def test_long_keys_of_watches(self):
-        with Siege() as siege:
+        with Siege(users=WITH_TLS) as siege:
             # Shorter keys at the end, to use up a common limit.
             sizes = [1_000_000] * 400 + [100_000] * 20 + [10_000] * 20 + [1000] * 20 + [1] * 20
             self.attack_with_large_requests(siege, "/etcdserverpb.Watch/Watch",
@@ -113,7 +115,7 @@ class ConnectionsTest(unittest.TestCase):
                 self.assertNotIn(4, response, "the watch was refused")
 
     def test_references_to_a_long_header(self):
-        with Siege() as siege:
+        with Siege(users=WITH_TLS) as siege:
             first = indexed_headers(KV + "Range") + header("x", "x" * 3700, indexed=True)
             block = bytes([0xBE]) * 16_000
             data = frame(HEADERS, END_HEADERS | END_STREAM, 1, first)
@@ -125,7 +127,7 @@ class ConnectionsTest(unittest.TestCase):
 
     def test_changes_of_the_initial_window_size(self):
         """Each change concerns every open stream of the connection."""
-        with Siege() as siege:
+        with Siege(users=WITH_TLS) as siege:
             changes = b"".join(settings({INITIAL_WINDOW_SIZE: number % 2}) for number in range(4000))
             self.attack(siege, open_streams("/etcdserverpb.Watch/Watch", 1000) + changes, 100)
             self.check_others_are_served(siege)

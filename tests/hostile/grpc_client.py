@@ -5,10 +5,12 @@ Except in call(), it sends no window updates and does not answer pings.
 Protobuf messages are built by hand with field().
 """
 
+import ctypes
 import functools
 import os
 import socket
 import ssl
+import urllib.parse
 
 DATA, HEADERS, RST_STREAM, SETTINGS, PING, GOAWAY, WINDOW_UPDATE, CONTINUATION = 0, 1, 3, 4, 6, 7, 8, 9
 END_STREAM, ACK, END_HEADERS = 1, 1, 4
@@ -99,6 +101,28 @@ def envelope(message):
     return b"\0" + len(message).to_bytes(4, "big") + message
 
 
+class HeaderDecoder:
+    """Decodes the header blocks of one connection, with the libnghttp2 that kvd needs anyway."""
+
+    def __init__(self):
+        self.library, self.state = ctypes.CDLL("libnghttp2.so.14"), ctypes.c_void_p()
+        self.library.nghttp2_hd_inflate_new(ctypes.byref(self.state))
+
+    def decode(self, block):
+        final, emitted = 1, 2
+        headers, flags = {}, ctypes.c_int()
+        found = (ctypes.c_size_t * 5)()  # nghttp2_nv: name, value, and their sizes.
+        while not flags.value & final:
+            used = self.library.nghttp2_hd_inflate_hd2(self.state, found, ctypes.byref(flags), block,
+                                                       ctypes.c_size_t(len(block)), 1)
+            assert used >= 0, "malformed headers"
+            block = block[used:]
+            if flags.value & emitted:
+                headers[ctypes.string_at(found[0], found[2]).decode()] = ctypes.string_at(found[1], found[3]).decode()
+        self.library.nghttp2_hd_inflate_end_headers(self.state)
+        return headers
+
+
 @functools.cache
 def tls_of_kvctl():
     """The TLS settings that kvctl finds in the environment, or None."""
@@ -125,6 +149,7 @@ class Connection:
         self.socket = connect(endpoint, timeout, tls or tls_of_kvctl()) if isinstance(endpoint, str) else endpoint
         self.next_stream = 1
         self.received = b""
+        self.decoder, self.headers, self.body = None, {}, b""  # Of read_answer().
         first = PREFACE + settings({INITIAL_WINDOW_SIZE: window})
         if window > 0:  # The connection has a window of its own.
             first += frame(WINDOW_UPDATE, 0, 0, ((1 << 31) - 1 - 65535).to_bytes(4, "big"))
@@ -171,6 +196,20 @@ class Connection:
             if not more:
                 return None
             self.received += more
+
+    def read_answer(self):
+        """For a connection with one call: returns its next message, or at its end the text of its status."""
+        self.decoder = self.decoder or HeaderDecoder()
+        while len(self.body) < (size := 5 + int.from_bytes(self.body[1:5], "big")):
+            kind, flags, _, payload = self.read_frame()
+            if kind == DATA:
+                self.body += payload
+            elif kind == HEADERS:
+                self.headers |= self.decoder.decode(payload)
+                if flags & END_STREAM:
+                    return urllib.parse.unquote(self.headers.get("grpc-message", ""))
+        message, self.body = self.body[5:size], self.body[size:]
+        return message
 
     def call(self, path, message, **options):
         """Makes a call and returns its response message, or None if the call failed."""

@@ -16,9 +16,10 @@ from siege import Siege, use_tls
 
 
 def client_hello():
-    outgoing = ssl.MemoryBIO()
+    outgoing, context = ssl.MemoryBIO(), ssl.create_default_context()
+    context.set_ecdh_curve("prime256v1")
     with contextlib.suppress(ssl.SSLWantReadError):
-        ssl.create_default_context().wrap_bio(ssl.MemoryBIO(), outgoing, server_hostname="x").do_handshake()
+        context.wrap_bio(ssl.MemoryBIO(), outgoing, server_hostname="x").do_handshake()
     return outgoing.read()
 
 

@@ -6,6 +6,7 @@ many requests were answered, how many failed, and the longest time without an an
 """
 
 import json
+import os
 import select
 import sys
 import time
@@ -18,6 +19,7 @@ def main():
     answered = failed = number = 0
     longest = 0.0
     last_answer = time.monotonic()
+    login = [("token", os.environ["HONEST_TOKEN"])] if os.environ.get("HONEST_TOKEN") else []
     connection = None
     # An attack may be over before the first answer.
     while (answered == 0 and failed < 10) or not select.select([sys.stdin], [], [], 0.01)[0]:
@@ -26,8 +28,8 @@ def main():
                 connection = Connection(endpoints[failed % len(endpoints)], timeout=10)
             number += 1
             value = str(number)
-            put = connection.call("/etcdserverpb.KV/Put", field(1, "honest") + field(2, value))
-            got = connection.call("/etcdserverpb.KV/Range", field(1, "honest")) if put else None
+            put = connection.call("/etcdserverpb.KV/Put", field(1, "honest") + field(2, value), extra=login)
+            got = connection.call("/etcdserverpb.KV/Range", field(1, "honest"), extra=login) if put else None
             if not got:
                 raise ConnectionError("the request was refused")
             key_value = dict(fields_of(dict(fields_of(got))[2]))

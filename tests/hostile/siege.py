@@ -19,6 +19,7 @@ import sys
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent / "e2e"))
 
 from cluster import Cluster, await_condition, kvctl, use_tls  # noqa: E402, F401
+from users import READ, Client  # noqa: E402
 
 MIB = 1 << 20
 LONGEST_WAIT = 2.0  # Seconds.
@@ -34,18 +35,28 @@ def peak_memory(member):
 
 
 class Siege:
-    def __init__(self, members=1, flags=(), memory_max=MEMORY_MAX):
+    def __init__(self, members=1, flags=(), memory_max=MEMORY_MAX, users=False):
+        """With `users`, kvctl and the honest client are root. With TLS, the certificate of an attacker then
+        names a user that may only read the keys from "key" to "m"."""
+        self.users = users
         self.cluster = Cluster(members, flags)
+        if users and self.cluster.client_scheme == "https":
+            self.cluster.flags.append("--client-cert-auth")
         self.memory_max = memory_max
         self.honest = None
 
     def __enter__(self):
         self.cluster.__enter__()
         self.cluster.start()
+        token = ""
+        if self.users:
+            root = Client(self.cluster.members[0]).enable()
+            root.add_user("client", (READ, "key", "m"))
+            os.environ["KVCTL_USER"], token = "root:root-password", root.token.decode()
         script = pathlib.Path(__file__).resolve().parent / "honest_client.py"
         endpoints = [member.endpoint for member in self.cluster.members]
         self.honest = subprocess.Popen([sys.executable, str(script), *endpoints], stdin=subprocess.PIPE,
-                                       stdout=subprocess.PIPE, text=True)
+                                       stdout=subprocess.PIPE, text=True, env=os.environ | {"HONEST_TOKEN": token})
         return self
 
     def __exit__(self, kind, error, trace):
@@ -56,6 +67,8 @@ class Siege:
         except BaseException:
             self.cluster.__exit__(*sys.exc_info())
             raise
+        finally:
+            os.environ.pop("KVCTL_USER", None)
         self.cluster.__exit__(kind, error, trace)
 
     def check(self, report):

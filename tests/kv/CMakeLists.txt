@@ -7,6 +7,7 @@ target_link_libraries(kv_machine_fixture PRIVATE kv_test_flags PUBLIC kv_kv_sim 
 
 kv_test(kv_machine_test
   SRCS machine_test.cc maintenance_test.cc model_test.cc command_test.cc lessor_test.cc mvcc_test.cc
+       rights_test.cc
   DEPS kv_machine_fixture
   LABELS unit)
 

@@ -278,7 +278,6 @@ class Vocabulary {
     kvd::internal::Command command;
     command.set_kind(kind);
     command.set_min_version(line.Has("old") ? 1 : kMachineVersion);
-    command.set_auth_revision(static_cast<uint64_t>(NumberOf(line, "auth")));
     command.set_body(line.Has("broken") ? "\xff\xff" : request.SerializeAsString());
     queued_.push_back(fixture_.Append(EntryKind::kCommand, command.SerializeAsString()));
     told_.push_back(&ToldReply<Response>);

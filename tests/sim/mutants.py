@@ -52,10 +52,11 @@ DIRECTED = {
 # The same holds for automatic membership changes and for discovery: kvsim founds its clusters from
 # a list and without faults.
 EXPLORED_APART = ("join.", "upkeep.", "permit.", "founding.", "forming.", "force.",
-                  "lone_voter.", "budget.")
+                  "lone_voter.", "budget.", "rights.")
 
 # The fastest first.
-DIRECTED_TESTS = ("recovery_script_test", "raft_rules_test", "cluster_test", "sim_scenario_test",
+DIRECTED_TESTS = ("recovery_script_test", "raft_rules_test", "cluster_test", "sim_users_test",
+                  "sim_scenario_test",
                   "replica_test", "raft_explore_test", "upkeep_test", "kv_machine_test",
                   "founding_explore_test", "api_client_memory_test")
 

@@ -31,7 +31,8 @@ ARROWS = {
     "server/cluster": ["server/raft", "server/replica", "storage", "proto/internal"],
     "server/kube": ["server/cluster/outside.h", "server/replica/runtime.h", "storage"],
     "server/tls": ["server/replica/runtime.h", "server/replica/thread_runtime.h", "storage"],
-    "server/http": ["server/replica/runtime.h", "server/replica/turn.h", "server/tls", "storage"],
+    "server/auth": ["server/http/call_context.h", "server/kv", "server/replica/runtime.h", "server/tls", "storage", "proto"],
+    "server/http": ["server/kv/login.h", "server/replica/runtime.h", "server/replica/turn.h", "server/tls", "storage"],
     "server/peers": ["server/http", "server/raft", "server/replica", "server/tls", "storage", "proto/internal"],
     "server/rpc": ["server/http", "server/replica/runtime.h", "storage/status.h", "proto"],
     "server/admin": [
@@ -44,6 +45,8 @@ ARROWS = {
     ],
     "server/services": [
         "server/admin",
+        "server/auth",
+        "server/tls/certificates.h",
         "server/http",
         "server/rpc",
         "server/replica",

@@ -11,6 +11,7 @@ import threading
 import unittest
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent / "e2e"))
+from certificates import write_secret  # noqa: E402
 from cluster import BIN, Cluster, await_condition, kvctl  # noqa: E402
 
 OLD = pathlib.Path(os.environ["KVD_OLD_BIN"]).resolve() / "kvd"
@@ -52,34 +53,38 @@ class UpgradeTest(unittest.TestCase):
     def replace(self, cluster, member, program):
         self.assertEqual(member.stop(), 0)
         cluster.program = program
-        member.start()
+        member.start(*([f"--peer-secret-file={cluster.folder / 'secret'}"] if program == NEW else []))
         cluster.await_healthy()
         for each in cluster.members:  # Also forwards between the releases.
             cluster.kvctl("put", "through", each.name, endpoints=each.endpoint)
             self.assertIn(each.name, cluster.kvctl("get", "through", endpoints=each.endpoint).stdout)
 
-    def test_a_cluster_is_updated_and_goes_back_under_load(self):
+    def test_a_cluster_is_updated_and_gets_a_peer_secret_under_load(self):
         with Cluster(3) as cluster:
             cluster.program = OLD
             cluster.start()
             writer = Writer(cluster)
             writer.start()
-            for program in (NEW, OLD, NEW):
-                leader = cluster.leader()
-                order = [m for m in cluster.members if m is not leader] + [leader]
-                for member in order:
+            write_secret(cluster.folder / "secret")
+            # Members can go back until the last one is updated, which raises the machine version.
+            for program, members in (NEW, 2), (OLD, 2), (NEW, 3):
+                for member in cluster.members[:members]:
                     self.replace(cluster, member, program)
+            for member in cluster.members:
+                member.await_log("sealed: ")
             self.assertEqual(writer.finish(), [])
             self.assertGreater(len(writer.acknowledged), 100)
 
     def test_snapshots_pass_between_the_releases(self):
         for sender, receiver in ((OLD, NEW), (NEW, OLD)):
             with self.subTest(sender=str(sender)), Cluster(3) as cluster:
-                cluster.program = sender
-                cluster.start()
-                leader = cluster.leader()
-                late = next(m for m in cluster.members if m is not leader)
+                late = cluster.members[0]
+                for member in cluster.members:
+                    cluster.program = OLD if member is late else sender
+                    member.start()
+                cluster.await_healthy()
                 self.assertEqual(late.stop(), 0)
+                leader = cluster.leader()
                 fill(cluster, 200, but=late)
                 cluster.program = receiver
                 late.start()

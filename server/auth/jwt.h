@@ -1,0 +1,49 @@
+// JSON Web Tokens (RFC 7519), signed and verified by libcjose. Each key has one algorithm, so a
+// token cannot choose how it is verified. Immutable and thread-safe.
+#pragma once
+
+#include <cstdint>
+#include <memory>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "absl/status/statusor.h"
+#include "absl/time/time.h"
+#include "server/auth/settings.h"
+
+namespace kv::auth {
+
+// The claims of a token that kvd uses. Missing ones are empty.
+struct Claims {
+  std::string username = {};  // As in the tokens of etcd.
+  uint64_t revision = 0;      // Likewise.
+  absl::Time expires = absl::InfiniteFuture();
+  absl::Time not_before = absl::InfinitePast();
+  std::string issuer = {};
+  std::string subject = {};
+  std::vector<std::string> audiences = {};
+};
+
+// Reads the claims without verifying the token. Nothing if it is malformed.
+std::optional<Claims> PeekClaims(std::string_view token);
+
+class JwtKeys {
+ public:
+  // Reads the files of the settings. Errors name them.
+  static absl::StatusOr<JwtKeys> Load(const JwtSettings& settings);
+  // Takes the public keys of a JSON Web Key Set (RFC 7517).
+  static absl::StatusOr<JwtKeys> FromKeySet(const std::string& json);
+
+  // Signs `username`, `revision` and `expires`. Fails without a private key.
+  absl::StatusOr<std::string> Sign(const Claims& claims) const;
+  bool Verify(std::string_view token) const;  // Only the signature, by any key.
+
+ private:
+  struct Key;
+  std::vector<std::shared_ptr<const Key>> keys_;
+  bool signs_ = false;  // With the first key.
+};
+
+}  // namespace kv::auth

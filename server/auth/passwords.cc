@@ -1,0 +1,153 @@
+#include "server/auth/passwords.h"
+
+#include <crypt.h>
+
+#include <algorithm>
+#include <array>
+#include <utility>
+
+#include "absl/strings/numbers.h"
+#include "server/auth/secrets.h"
+#include "storage/check.h"
+#include "storage/status.h"
+
+namespace kv::auth {
+namespace {
+
+constexpr size_t kPasswordBytesMax = 72;
+constexpr size_t kHashBytes = 60;
+constexpr int kImportedCostMax = 14;  // About a second.
+constexpr size_t kRememberedMax = 50'000;
+constexpr size_t kJobsOfConnectionMax = 256;
+constexpr size_t kJobsOfAddressMax = 4096;
+constexpr size_t kJobsForShortcutMax = 8;  // Of an address.
+
+std::string NewSalt(int cost) {
+  std::array<char, CRYPT_GENSALT_OUTPUT_SIZE> salt{};
+  KV_CHECK(crypt_gensalt_rn("$2b$", static_cast<unsigned>(cost), nullptr, 0, salt.data(),
+                            salt.size()) != nullptr,
+           "libxcrypt cannot make a salt for bcrypt");
+  return salt.data();
+}
+
+// `salt` may be a whole hash. Empty if it is invalid.
+std::string Bcrypt(const std::string& password, const std::string& salt) {
+  const auto memory = std::make_unique<crypt_data>();
+  const char* hash = crypt_rn(password.c_str(), salt.c_str(), memory.get(), sizeof *memory);
+  return hash == nullptr ? "" : hash;
+}
+
+absl::Status WrongPassword() { return absl::UnauthenticatedError("wrong password"); }
+
+}  // namespace
+
+absl::Status CheckPassword(std::string_view password) {
+  if (password.size() > kPasswordBytesMax) {
+    return absl::UnknownError("bcrypt: password length exceeds 72 bytes");  // As etcd says it.
+  }
+  if (password.find('\0') == std::string_view::npos) return absl::OkStatus();
+  return absl::InvalidArgumentError(
+      "the password contains a NUL byte, and bcrypt would ignore the rest; choose another one");
+}
+
+Passwords::Passwords(Runtime* runtime, int cost, int threads)
+    : cost_(cost), key_(RandomSecret()), threads_(runtime->NewUnorderedLoop("bcrypt", threads)) {}
+
+absl::Status Passwords::CheckHash(const std::string& hash) const {
+  const int cost_max = std::max(cost_, kImportedCostMax);
+  int cost = 0;
+  if (hash.size() == kHashBytes && hash.starts_with("$2") &&
+      absl::SimpleAtoi(hash.substr(4, 2), &cost) && cost <= cost_max) {
+    return absl::OkStatus();
+  }
+  return MakeStatus(absl::StatusCode::kInvalidArgument,
+                    "hashedPassword must be a bcrypt hash in base64, with a cost of at most {}",
+                    cost_max);
+}
+
+void Passwords::Hash(const api::Call& call, std::string password, Done done) {
+  if (absl::Status valid = CheckPassword(password); !valid.ok()) return std::move(done)(valid);
+  Add(call.connection, {std::move(password), {}, call.client_waits, std::move(done)});
+}
+
+void Passwords::Verify(const api::Call& call, std::string password, std::string hash, Done done) {
+  if (!CheckPassword(password).ok()) return std::move(done)(WrongPassword());
+  if (hash.empty()) hash = NewSalt(cost_);  // No hash equals a bare salt.
+  Add(call.connection, {std::move(password), std::move(hash), call.client_waits, std::move(done)});
+}
+
+bool Passwords::WasRight(const Job& job) const {
+  const auto known = right_.find(job.hash);
+  return known != right_.end() && SameSecret(known->second, Hmac(key_, job.hash + job.password));
+}
+
+void Passwords::Add(const api::ConnectionId& client, Job job) {
+  absl::StatusOr<std::string> result = job.hash;
+  {
+    const MutexLock lock(mutex_);
+    size_t of_address = 0;
+    size_t of_connection = 0;
+    if (const auto address = addresses_.find(client.address); address != addresses_.end()) {
+      of_address = address->second.jobs;
+      const auto jobs = address->second.connections.find(client.session);
+      if (jobs != address->second.connections.end()) of_connection = jobs->second.size();
+    }
+    const bool shortcut = of_connection == 0 && of_address < kJobsForShortcutMax;
+    if (of_connection >= kJobsOfConnectionMax || of_address >= kJobsOfAddressMax) {
+      result = absl::ResourceExhaustedError("etcdserver: too many requests");
+    } else if (!shortcut || !WasRight(job)) {
+      // The delay tells the client that the password is wrong. It pays for that even if it leaves.
+      if (shortcut) job.client_waits = {};
+      Address& address = addresses_[client.address];
+      if (address.jobs++ == 0) turns_.push_back(client.address);
+      if (of_connection == 0) address.turns.push_back(client.session);
+      address.connections[client.session].push_back(std::move(job));
+      return threads_->Post([this] { RunNext(); });
+    }
+  }
+  std::move(job.done)(std::move(result));
+}
+
+void Passwords::RunNext() {
+  const auto take = [](auto& queue) {
+    auto first = std::move(queue.front());
+    queue.pop_front();
+    return first;
+  };
+  Job job;
+  {
+    const MutexLock lock(mutex_);
+    const uint64_t number = take(turns_);
+    Address& address = addresses_.at(number);
+    const void* connection = take(address.turns);
+    std::deque<Job>& jobs = address.connections.at(connection);
+    job = take(jobs);
+    if (jobs.empty()) {
+      address.connections.erase(connection);
+    } else {
+      address.turns.push_back(connection);
+    }
+    if (--address.jobs == 0) {
+      addresses_.erase(number);
+    } else {
+      turns_.push_back(number);
+    }
+  }
+  std::move(job.done)(Run(job));
+}
+
+absl::StatusOr<std::string> Passwords::Run(const Job& job) {
+  if (!job.client_waits()) return absl::CancelledError("the client canceled the request");
+  {
+    const MutexLock lock(mutex_);
+    if (WasRight(job)) return job.hash;
+  }
+  std::string hash = Bcrypt(job.password, job.hash.empty() ? NewSalt(cost_) : job.hash);
+  if (!job.hash.empty() && !SameSecret(hash, job.hash)) return WrongPassword();
+  const MutexLock lock(mutex_);
+  if (right_.size() >= kRememberedMax) right_.clear();
+  right_[hash] = Hmac(key_, hash + job.password);
+  return hash;
+}
+
+}  // namespace kv::auth

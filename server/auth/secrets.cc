@@ -1,0 +1,30 @@
+#include "server/auth/secrets.h"
+
+#include <openssl/hmac.h>
+#include <openssl/rand.h>
+
+#include "storage/check.h"
+
+namespace kv::auth {
+
+std::string RandomSecret() {
+  std::string secret(kSecretBytes, '\0');
+  KV_CHECK(RAND_priv_bytes(reinterpret_cast<unsigned char*>(secret.data()), kSecretBytes) == 1,
+           "OpenSSL gave no random numbers");
+  return secret;
+}
+
+std::string Hmac(std::string_view key, std::string_view bytes) {
+  std::string sum(kSecretBytes, '\0');
+  KV_CHECK(HMAC(EVP_sha256(), key.data(), static_cast<int>(key.size()),
+                reinterpret_cast<const unsigned char*>(bytes.data()), bytes.size(),
+                reinterpret_cast<unsigned char*>(sum.data()), nullptr) != nullptr,
+           "OpenSSL cannot compute an HMAC");
+  return sum;
+}
+
+bool SameSecret(std::string_view a, std::string_view b) {
+  return a.size() == b.size() && CRYPTO_memcmp(a.data(), b.data(), a.size()) == 0;
+}
+
+}  // namespace kv::auth

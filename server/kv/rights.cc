@@ -1,0 +1,158 @@
+#include "server/kv/rights.h"
+
+#include <algorithm>
+#include <utility>
+
+#include "proto/etcd/rpc.pb.h"
+#include "proto/internal/command.pb.h"
+#include "server/kv/errors.h"
+#include "storage/mark.h"
+#include "storage/status.h"
+
+namespace kv {
+namespace {
+
+// The least key that a request can name. As a range end it means "no end".
+constexpr std::string_view kLeastKey("\0", 1);
+
+template <typename Request>
+absl::StatusOr<Request> BodyOf(const CommandView& command) {
+  Request request;
+  if (request.ParseFromArray(command.body.data(), static_cast<int>(command.body.size()))) {
+    return request;
+  }
+  return MalformedCommandError(request.GetTypeName());
+}
+
+}  // namespace
+
+Rights::Rights(std::shared_ptr<const Users> state, const Login& login, FindAttached find_attached)
+    : state_(std::move(state)), find_attached_(std::move(find_attached)) {
+  unlimited_ = !state_->enabled;
+  if (unlimited_) return;
+  const User* user = state_->Find(login.user);
+  if (login.anonymous()) {
+    login_ = UserEmptyError();
+  } else if (user != nullptr &&
+             login.revision >= std::max(user->password_revision, state_->disabled_revision)) {
+    user_ = user;
+    unlimited_ = HasRole(kRoot);
+  } else if (login.revision != Login::kByCertificate) {
+    login_ = InvalidTokenError();
+  }
+}
+
+bool Rights::HasRole(std::string_view role) const {
+  return user_ != nullptr && user_->roles.contains(role);
+}
+
+absl::Status Rights::CheckRoot() const {
+  if (unlimited_ || !login_.ok()) return login_;
+  return user_ == nullptr ? UserNotFoundError() : PermissionDeniedError();
+}
+
+// Returns the first key from `from` on that no role of the user allows, if there is one.
+std::optional<std::string_view> Rights::FirstDenied(Access access, std::string_view from) const {
+  if (user_ == nullptr) return from;
+  // The ranges of several roles may continue each other. Ends when no role knows a further one.
+  size_t asked = 0;
+  for (auto name = user_->roles.begin(); asked++ < user_->roles.size(); ++name) {
+    if (name == user_->roles.end()) name = user_->roles.begin();
+    const auto role = state_->roles.find(*name);
+    if (role == state_->roles.end()) continue;
+    const auto& ranges = access == Access::kRead ? role->second.readable : role->second.writable;
+    auto range = std::ranges::upper_bound(ranges, from, std::less<>(), &KeyRange::first);
+    if (range == ranges.begin() || !(--range)->Contains(from)) continue;
+    if (range->unbounded()) return std::nullopt;
+    from = range->end;
+    asked = 1;
+  }
+  return from;
+}
+
+absl::Status Rights::CheckKeys(Access access, std::string_view key,
+                               std::string_view range_end) const {
+  if (unlimited_ || !login_.ok()) return login_;
+  if (MUTANT("rights.open_range_is_one_key") && range_end == kLeastKey) range_end = {};
+  const std::optional<std::string_view> denied = FirstDenied(access, key);
+  const bool allowed = !denied || (*denied > key && range_end != kLeastKey && *denied >= range_end);
+  return allowed ? absl::OkStatus() : PermissionDeniedError();
+}
+
+absl::Status Rights::CheckRead(const KeyRange& range) const {
+  return CheckKeys(Access::kRead, range.first, range.unbounded() ? kLeastKey : range.end);
+}
+
+absl::Status Rights::CheckLease(Access access, int64_t lease) const {
+  if (unlimited_ || !login_.ok() || lease == 0 || !find_attached_) return login_;
+  for (auto gap = FirstDenied(access, kLeastKey); gap;) {
+    ASSIGN_OR_RETURN(const std::optional<std::string> key, find_attached_(lease, *gap));
+    if (!key) break;
+    gap = FirstDenied(access, *key);
+    if (gap == key) return PermissionDeniedError();
+  }
+  return absl::OkStatus();
+}
+
+absl::Status Rights::CheckPut(std::string_view key, int64_t lease, bool prev_kv) const {
+  RETURN_IF_ERROR(CheckKeys(Access::kWrite, key, {}));
+  if (prev_kv) RETURN_IF_ERROR(CheckKeys(Access::kRead, key, {}));
+  return CheckLease(Access::kWrite, lease);
+}
+
+absl::Status Rights::Check(const etcdserverpb::RangeRequest& request) const {
+  return CheckKeys(Access::kRead, request.key(), request.range_end());
+}
+
+absl::Status Rights::Check(const etcdserverpb::PutRequest& request) const {
+  return CheckPut(request.key(), request.lease(), request.prev_kv());
+}
+
+absl::Status Rights::Check(const etcdserverpb::DeleteRangeRequest& request) const {
+  if (request.prev_kv())
+    RETURN_IF_ERROR(CheckKeys(Access::kRead, request.key(), request.range_end()));
+  return CheckKeys(Access::kWrite, request.key(), request.range_end());
+}
+
+absl::Status Rights::Check(const etcdserverpb::TxnRequest& request) const {
+  if (unlimited_ || !login_.ok()) return login_;
+  for (const etcdserverpb::Compare& compare : request.compare()) {
+    RETURN_IF_ERROR(CheckKeys(Access::kRead, compare.key(), compare.range_end()));
+  }
+  for (const auto* ops : {&request.success(), &request.failure()}) {
+    for (const etcdserverpb::RequestOp& op : *ops) {
+      if (op.has_request_range()) RETURN_IF_ERROR(Check(op.request_range()));
+      if (op.has_request_put()) RETURN_IF_ERROR(Check(op.request_put()));
+      if (op.has_request_delete_range()) RETURN_IF_ERROR(Check(op.request_delete_range()));
+      if (MUTANT("rights.nested_txn_unchecked")) continue;
+      if (op.has_request_txn()) RETURN_IF_ERROR(Check(op.request_txn()));
+    }
+  }
+  return absl::OkStatus();
+}
+
+absl::Status Rights::Check(const CommandView& command) const {
+  if (unlimited_ || !login_.ok()) return login_;
+  const auto check = [this](const auto& body) { return body.ok() ? Check(*body) : body.status(); };
+  switch (command.kind) {
+    case kvd::internal::PUT: {
+      const std::optional<PutView> put = ReadPut(command.body);
+      return put ? CheckPut(put->key, put->lease, put->prev_kv)
+                 : MalformedCommandError("PutRequest");
+    }
+    case kvd::internal::DELETE_RANGE:
+      return check(BodyOf<etcdserverpb::DeleteRangeRequest>(command));
+    case kvd::internal::TXN:
+      return check(BodyOf<etcdserverpb::TxnRequest>(command));
+    case kvd::internal::LEASE_GRANT:
+      return absl::OkStatus();
+    case kvd::internal::LEASE_REVOKE: {
+      ASSIGN_OR_RETURN(const auto revoke, BodyOf<etcdserverpb::LeaseRevokeRequest>(command));
+      return CheckLease(Access::kWrite, revoke.id());
+    }
+    default:
+      return CheckRoot();
+  }
+}
+
+}  // namespace kv

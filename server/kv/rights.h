@@ -1,0 +1,67 @@
+// What one login may do under one state of the users and roles. The rules and errors are those of
+// etcd (contract §1.4). While users are disabled, everything is allowed.
+//
+// The services ask before they propose a command, and the machine asks again when it applies it.
+#pragma once
+
+#include <cstdint>
+#include <functional>
+#include <memory>
+#include <optional>
+#include <string>
+#include <string_view>
+
+#include "absl/status/statusor.h"
+#include "server/kv/command.h"
+#include "server/kv/login.h"
+#include "server/kv/users.h"
+
+namespace etcdserverpb {
+class DeleteRangeRequest;
+class PutRequest;
+class RangeRequest;
+class TxnRequest;
+}  // namespace etcdserverpb
+
+namespace kv {
+
+class Rights {
+ public:
+  enum class Access { kRead, kWrite };
+  // Returns the first key from `from` on that is attached to the lease, if there is one.
+  using FindAttached = std::function<absl::StatusOr<std::optional<std::string>>(
+      int64_t lease, std::string_view from)>;
+
+  // Without `find_attached`, the keys of leases are not checked.
+  Rights(std::shared_ptr<const Users> state, const Login& login, FindAttached find_attached = {});
+
+  bool unlimited() const { return unlimited_; }
+  const absl::Status& CheckLogin() const { return login_; }  // Fails unless the login is valid.
+  absl::Status CheckRoot() const;
+  bool HasRole(std::string_view role) const;
+
+  // `key` and `range_end` are those of a request.
+  absl::Status CheckKeys(Access access, std::string_view key, std::string_view range_end) const;
+  absl::Status CheckRead(const KeyRange& range) const;
+  // Checks all keys that are attached to the lease. It looks once into each gap between the user's
+  // permissions, so the number of keys does not matter.
+  absl::Status CheckLease(Access access, int64_t lease) const;
+
+  absl::Status Check(const etcdserverpb::RangeRequest& request) const;
+  absl::Status Check(const etcdserverpb::PutRequest& request) const;
+  absl::Status Check(const etcdserverpb::DeleteRangeRequest& request) const;
+  absl::Status Check(const etcdserverpb::TxnRequest& request) const;  // Both branches.
+  absl::Status Check(const CommandView& command) const;
+
+ private:
+  std::optional<std::string_view> FirstDenied(Access access, std::string_view from) const;
+  absl::Status CheckPut(std::string_view key, int64_t lease, bool prev_kv) const;
+
+  const std::shared_ptr<const Users> state_;
+  const FindAttached find_attached_;
+  const User* user_ = nullptr;  // Null: the login is invalid, or a certificate names no user.
+  absl::Status login_;
+  bool unlimited_ = false;
+};
+
+}  // namespace kv

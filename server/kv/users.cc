@@ -1,0 +1,348 @@
+#include "server/kv/users.h"
+
+#include <algorithm>
+#include <utility>
+
+#include "proto/etcd/rpc.pb.h"
+#include "proto/internal/command.pb.h"
+#include "server/kv/errors.h"
+#include "storage/files.h"
+#include "storage/status.h"
+
+namespace kv {
+namespace {
+
+absl::Status RoleNotFound() {
+  return absl::FailedPreconditionError("etcdserver: role name not found");
+}
+absl::Status InvalidManagement() {
+  return absl::InvalidArgumentError("etcdserver: invalid auth management");
+}
+
+// The keys for which the role has the permission `type`.
+std::vector<KeyRange> RangesOf(const Role& role, int32_t type) {
+  std::vector<KeyRange> ranges;
+  for (const Permission& each : role.permissions) {
+    if (each.type != type && each.type != authpb::Permission::READWRITE) continue;
+    KeyRange next = KeyRange::FromRequest(each.key, each.range_end);
+    if (!ranges.empty() && ranges.back().unbounded()) break;
+    if (ranges.empty() || ranges.back().end < next.first) {
+      ranges.push_back(std::move(next));
+    } else if (next.unbounded() || next.end > ranges.back().end) {
+      ranges.back().end = std::move(next.end);
+    }
+  }
+  return ranges;
+}
+
+void UpdateRanges(Role& role) {
+  role.readable = RangesOf(role, authpb::Permission::READ);
+  role.writable = RangesOf(role, authpb::Permission::WRITE);
+}
+
+absl::Status Changed(Users& state) {
+  ++state.revision;
+  return absl::OkStatus();
+}
+
+absl::Status SetPassword(Users& state, User& user, const std::string& hash) {
+  if (!user.no_password) user.password_hash = hash;
+  user.password_revision = state.revision + 1;
+  return Changed(state);
+}
+
+absl::Status Enable(Users& state, const etcdserverpb::AuthEnableRequest&) {
+  const User* root = state.Find(kRoot);
+  if (root == nullptr) return absl::FailedPreconditionError("etcdserver: root user does not exist");
+  if (!root->roles.contains(kRoot)) {
+    return absl::FailedPreconditionError("etcdserver: root user does not have root role");
+  }
+  state.enabled = true;
+  return absl::OkStatus();
+}
+
+absl::Status Disable(Users& state, const etcdserverpb::AuthDisableRequest&) {
+  if (std::exchange(state.enabled, false)) state.disabled_revision = ++state.revision;
+  return absl::OkStatus();
+}
+
+absl::Status AddUser(Users& state, const kvd::internal::Password& request) {
+  if (request.user().empty()) return UserEmptyError();
+  const auto [user, added] = state.users.try_emplace(request.user());
+  if (!added) return absl::FailedPreconditionError("etcdserver: user name already exists");
+  user->second.no_password = request.no_password();
+  return SetPassword(state, user->second, request.hash());
+}
+
+absl::Status DeleteUser(Users& state, const etcdserverpb::AuthUserDeleteRequest& request) {
+  if (state.enabled && request.name() == kRoot) return InvalidManagement();
+  return state.users.erase(request.name()) == 0 ? UserNotFoundError() : Changed(state);
+}
+
+absl::Status ChangePassword(Users& state, const kvd::internal::Password& request) {
+  const auto user = state.users.find(request.user());
+  if (user == state.users.end()) return UserNotFoundError();
+  return SetPassword(state, user->second, request.hash());
+}
+
+absl::Status GrantRole(Users& state, const etcdserverpb::AuthUserGrantRoleRequest& request) {
+  const auto user = state.users.find(request.user());
+  if (user == state.users.end()) return UserNotFoundError();
+  if (request.role() != kRoot && !state.roles.contains(request.role())) return RoleNotFound();
+  return user->second.roles.insert(request.role()).second ? Changed(state) : absl::OkStatus();
+}
+
+absl::Status RevokeRole(Users& state, const etcdserverpb::AuthUserRevokeRoleRequest& request) {
+  if (state.enabled && request.name() == kRoot && request.role() == kRoot) {
+    return InvalidManagement();
+  }
+  const auto user = state.users.find(request.name());
+  if (user == state.users.end()) return UserNotFoundError();
+  if (user->second.roles.erase(request.role()) != 0) return Changed(state);
+  return absl::FailedPreconditionError("etcdserver: role is not granted to the user");
+}
+
+absl::Status AddRole(Users& state, const etcdserverpb::AuthRoleAddRequest& request) {
+  if (request.name().empty()) return absl::InvalidArgumentError("etcdserver: role name is empty");
+  if (state.roles.try_emplace(request.name()).second) return Changed(state);
+  return absl::FailedPreconditionError("etcdserver: role name already exists");
+}
+
+absl::Status DeleteRole(Users& state, const etcdserverpb::AuthRoleDeleteRequest& request) {
+  if (state.enabled && request.role() == kRoot) return InvalidManagement();
+  if (state.roles.erase(request.role()) == 0) return RoleNotFound();
+  for (auto& [name, user] : state.users) user.roles.erase(request.role());
+  return Changed(state);
+}
+
+absl::Status GrantPermission(Users& state,
+                             const etcdserverpb::AuthRoleGrantPermissionRequest& request) {
+  if (!request.has_perm()) return absl::InvalidArgumentError("etcdserver: permission not given");
+  Permission granted{request.perm().permtype(), request.perm().key(), request.perm().range_end()};
+  if (granted.key.empty() || KeyRange::FromRequest(granted.key, granted.range_end).empty()) {
+    return InvalidManagement();
+  }
+  const auto role = state.roles.find(request.name());
+  if (role == state.roles.end()) return RoleNotFound();
+  std::vector<Permission>& all = role->second.permissions;
+  const auto same_key = std::ranges::equal_range(all, granted.key, {}, &Permission::key);
+  const auto same = std::ranges::find(same_key, granted.range_end, &Permission::range_end);
+  if (same != same_key.end()) {
+    same->type = granted.type;
+  } else {
+    all.insert(same, std::move(granted));
+  }
+  UpdateRanges(role->second);
+  return Changed(state);
+}
+
+absl::Status RevokePermission(Users& state,
+                              const etcdserverpb::AuthRoleRevokePermissionRequest& request) {
+  const auto role = state.roles.find(request.role());
+  if (role == state.roles.end()) return RoleNotFound();
+  const size_t revoked = std::erase_if(role->second.permissions, [&](const Permission& each) {
+    return each.key == request.key() && each.range_end == request.range_end();
+  });
+  if (revoked == 0) {
+    return absl::FailedPreconditionError("etcdserver: permission is not granted to the role");
+  }
+  UpdateRanges(role->second);
+  return Changed(state);
+}
+
+absl::Status SetSigningKey(Users& state, const kvd::internal::SigningKey& request) {
+  if (state.signing_cluster_id == request.cluster_id()) return absl::OkStatus();
+  state.signing_cluster_id = request.cluster_id();
+  state.signing_key = request.key();
+  return absl::OkStatus();
+}
+
+absl::Status SetRootPassword(Users& state, const kvd::internal::Password& request) {
+  User& root = state.users[kRoot];
+  if (root.password_hash != request.replaced_hash()) {
+    return absl::AbortedError("another member has set the password of root");
+  }
+  root.no_password = false;
+  root.roles.insert(kRoot);
+  state.roles.try_emplace(kRoot);
+  state.enabled = true;
+  return SetPassword(state, root, request.hash());
+}
+
+template <typename State, typename Request>
+absl::Status With(State& state, std::string_view body,
+                  absl::Status (*change)(State&, const Request&)) {
+  Request request;
+  if (request.ParseFromArray(body.data(), static_cast<int>(body.size()))) {
+    return change(state, request);
+  }
+  return MalformedCommandError(request.GetTypeName());
+}
+
+absl::Status Extend(TokenEnds& ends, const kvd::internal::TokenExtension& request) {
+  const std::optional<TokenEnds> later = DecodeTokenEnds(request.ends());
+  if (!later) return MalformedCommandError(request.GetTypeName());
+  std::erase_if(ends, [&request](const auto& token) { return token.second < request.now(); });
+  for (const auto& [id, end] : *later) {
+    if (ends.size() < kTokenEndsMax || ends.contains(id)) ends[id] = std::max(ends[id], end);
+  }
+  return absl::OkStatus();
+}
+
+}  // namespace
+
+const User* Users::Find(std::string_view name) const {
+  const auto user = users.find(name);
+  return user == users.end() ? nullptr : &user->second;
+}
+
+std::string Encode(const Users& state) {
+  std::string out;
+  PutU8(out, state.enabled);
+  PutU64(out, state.revision);
+  PutU64(out, state.disabled_revision);
+  PutBytes(out, state.signing_key);
+  PutU64(out, state.signing_cluster_id);
+  PutU64(out, state.users.size());
+  for (const auto& [name, user] : state.users) {
+    PutBytes(out, name);
+    PutBytes(out, user.password_hash);
+    PutU8(out, user.no_password);
+    PutU64(out, user.password_revision);
+    PutU64(out, user.roles.size());
+    for (const std::string& role : user.roles) PutBytes(out, role);
+  }
+  PutU64(out, state.roles.size());
+  for (const auto& [name, role] : state.roles) {
+    PutBytes(out, name);
+    PutU64(out, role.permissions.size());
+    for (const Permission& each : role.permissions) {
+      PutU32(out, static_cast<uint32_t>(each.type));
+      PutBytes(out, each.key);
+      PutBytes(out, each.range_end);
+    }
+  }
+  return out;
+}
+
+std::optional<Users> DecodeUsers(std::string_view bytes) {
+  ByteReader in(bytes);
+  const auto repeat = [&in](const auto& read_one) {
+    for (uint64_t left = in.U64(); left > 0 && in.ok(); --left) read_one();
+  };
+  Users state;
+  state.enabled = in.U8() != 0;
+  state.revision = in.U64();
+  state.disabled_revision = in.U64();
+  state.signing_key = in.Bytes();
+  state.signing_cluster_id = in.U64();
+  repeat([&] {
+    User& user = state.users[std::string(in.Bytes())];
+    user.password_hash = in.Bytes();
+    user.no_password = in.U8() != 0;
+    user.password_revision = in.U64();
+    repeat([&] { user.roles.emplace(in.Bytes()); });
+  });
+  repeat([&] {
+    Role& role = state.roles[std::string(in.Bytes())];
+    repeat([&] {
+      role.permissions.push_back(
+          {static_cast<int32_t>(in.U32()), std::string(in.Bytes()), std::string(in.Bytes())});
+    });
+    UpdateRanges(role);
+  });
+  if (!in.AtEnd()) return std::nullopt;
+  return state;
+}
+
+bool OnlyAddsRights(const Users& before, const Users& after) {
+  if (!after.enabled) return true;
+  const auto user_stays = [&after](const auto& old) {
+    const User* user = after.Find(old.first);
+    return user != nullptr && user->password_revision == old.second.password_revision &&
+           std::ranges::includes(user->roles, old.second.roles);
+  };
+  const auto role_stays = [&after](const auto& old) {
+    const auto role = after.roles.find(old.first);
+    if (role == after.roles.end()) return false;
+    const std::vector<Permission>& now = role->second.permissions;
+    auto next = now.begin();  // Permissions keep their order.
+    return std::ranges::all_of(old.second.permissions, [&](const Permission& each) {
+      next = std::find(next, now.end(), each);
+      return next != now.end();
+    });
+  };
+  return before.enabled && before.disabled_revision == after.disabled_revision &&
+         before.signing_key == after.signing_key && std::ranges::all_of(before.users, user_stays) &&
+         std::ranges::all_of(before.roles, role_stays);
+}
+
+bool ChangesUsers(uint32_t kind) {
+  return kind >= kvd::internal::AUTH_ENABLE && kind <= kvd::internal::ROOT_PASSWORD;
+}
+
+absl::Status ChangeUsers(Users& state, const CommandView& command) {
+  const auto with = [&](auto change) { return With(state, command.body, change); };
+  switch (command.kind) {
+    case kvd::internal::AUTH_ENABLE:
+      return with(Enable);
+    case kvd::internal::AUTH_DISABLE:
+      return with(Disable);
+    case kvd::internal::USER_ADD:
+      return with(AddUser);
+    case kvd::internal::USER_DELETE:
+      return with(DeleteUser);
+    case kvd::internal::USER_CHANGE_PASSWORD:
+      return with(ChangePassword);
+    case kvd::internal::USER_GRANT_ROLE:
+      return with(GrantRole);
+    case kvd::internal::USER_REVOKE_ROLE:
+      return with(RevokeRole);
+    case kvd::internal::ROLE_ADD:
+      return with(AddRole);
+    case kvd::internal::ROLE_DELETE:
+      return with(DeleteRole);
+    case kvd::internal::ROLE_GRANT_PERMISSION:
+      return with(GrantPermission);
+    case kvd::internal::ROLE_REVOKE_PERMISSION:
+      return with(RevokePermission);
+    case kvd::internal::SIGNING_KEY:
+      return with(SetSigningKey);
+    case kvd::internal::ROOT_PASSWORD:
+      return with(SetRootPassword);
+    default:
+      return MalformedCommandError("change of users");
+  }
+}
+
+std::string Encode(const TokenEnds& ends) {
+  std::string out;
+  for (const auto& [id, end] : ends) {
+    PutU64(out, id);
+    PutU64(out, static_cast<uint64_t>(end));
+  }
+  return out;
+}
+
+std::optional<TokenEnds> DecodeTokenEnds(std::string_view bytes) {
+  TokenEnds ends;
+  for (ByteReader in(bytes); !in.AtEnd();) {
+    const uint64_t id = in.U64();
+    ends[id] = static_cast<int64_t>(in.U64());
+    if (!in.ok()) return std::nullopt;
+  }
+  return ends;
+}
+
+std::string ExtendTokensCommand(const TokenEnds& later, int64_t now) {
+  kvd::internal::TokenExtension body;
+  body.set_ends(Encode(later));
+  body.set_now(now);
+  return EncodeCommand(kvd::internal::TOKEN_EXTENSION, body.SerializeAsString(), kUsersVersion);
+}
+
+absl::Status ExtendTokens(TokenEnds& ends, const CommandView& command) {
+  return With(ends, command.body, Extend);
+}
+
+}  // namespace kv

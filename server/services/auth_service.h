@@ -1,0 +1,70 @@
+// The service etcdserverpb.Auth: logins, users and roles. Thread-safe.
+//
+// A password is hashed before its command is proposed, so it never reaches the log. A login writes
+// nothing, and works without a quorum: an operator needs it most then.
+#pragma once
+
+#include <atomic>
+#include <memory>
+#include <string>
+
+#include "proto/etcd/rpc.pb.h"
+#include "proto/internal/command.pb.h"
+#include "server/auth/passwords.h"
+#include "server/auth/tokens.h"
+#include "server/replica/loop_handle.h"
+#include "server/rpc/call.h"
+#include "server/services/command_turns.h"
+#include "server/services/edge.h"
+
+namespace kv::api {
+
+class RpcService;
+
+class AuthService {
+ public:
+  // Both outlive the service.
+  AuthService(Edge* edge, auth::Tokens* tokens);
+  ~AuthService() { Stop(); }
+
+  // Registers the methods. From now on the service shares the use of tokens with the other members,
+  // and keeps the password of root as --auth-root-password-file says.
+  void Start(RpcService& rpcs);
+  void Stop();  // After the last call.
+
+ private:
+  // The responses to all changes have only a header, so they are the same bytes.
+  using Changed = Done<Encoded<etcdserverpb::AuthEnableResponse>>;
+  using LoggedIn = Done<etcdserverpb::AuthenticateResponse>;
+
+  void Authenticate(const Call& call, etcdserverpb::AuthenticateRequest request, LoggedIn done);
+  void VerifyPassword(const Call& call, etcdserverpb::AuthenticateRequest request, LoggedIn done);
+  void IssueToken(Login login, LoggedIn done);
+
+  template <kvd::internal::Kind kKind, typename Request>
+  void Pass(const Call& call, Request request, Changed done);
+  void UserAdd(const Call& call, etcdserverpb::AuthUserAddRequest request, Changed done);
+  void ChangePassword(const Call& call, etcdserverpb::AuthUserChangePasswordRequest request,
+                      Changed done);
+  template <typename Request>
+  void ChangeWithHash(const Call& call, kvd::internal::Kind kind, Request request, Changed done);
+  void Change(const Call& call, kvd::internal::Kind kind, std::string body, Changed done);
+  template <typename Request, typename Response>
+  void Describe(const Call& call, Request request, Done<Response> done);
+  void FillHeader(etcdserverpb::ResponseHeader* header) const;
+
+  void ShareTokens();
+  void KeepRootPassword();
+  void SetRootPassword(std::string password, std::string replaced_hash);
+  void After(absl::Duration delay, void (AuthService::*step)());
+
+  Edge* const edge_;
+  auth::Tokens* const tokens_;
+  CommandTurns turns_;
+  absl::Status root_file_error_;  // The last one that was logged. Only for the loop.
+  const std::shared_ptr<LoopHandle> handle_ = std::make_shared<LoopHandle>();
+  const std::unique_ptr<Loop> loop_;
+  auth::Passwords passwords_;
+};
+
+}  // namespace kv::api

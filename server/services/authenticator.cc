@@ -1,0 +1,53 @@
+#include "server/services/authenticator.h"
+
+#include <memory>
+#include <utility>
+
+#include "absl/time/clock.h"
+#include "server/kv/kv_machine.h"
+
+namespace kv::api {
+
+Authenticator::Verdict Authenticator::Identify(Call& call, Need need) const {
+  std::shared_ptr<const Users> users = edge_->machine().users();
+  bool behind = false;
+  if (!call.token.empty()) {
+    call.login = tokens_->Use(call.token, absl::Now());
+    const uint64_t named =
+        call.login.user.empty() ? auth::Tokens::RevisionOf(call.token) : call.login.revision;
+    // AuthEnable does not count as a revision, but tokens exist only after it.
+    behind = named != Login::kByServiceAccount &&
+             (users->enabled ? named > users->revision : named >= users->revision);
+  } else if (edge_->options().certificates_name_users && !call.common_name.empty()) {
+    call.login = {call.common_name, Login::kByCertificate};
+  }
+  if (!users->enabled) return {edge_->CheckUsersReady(), behind};
+  const Rights rights(std::move(users), call.login);
+  return {need == Need::kRoot ? rights.CheckRoot() : rights.CheckLogin(), behind};
+}
+
+RpcMethod Authenticator::Guard(Need need, RpcMetrics* metrics, RpcMethod method) const {
+  if (need == Need::kNothing) return method;
+  auto start = std::make_shared<decltype(method.start)>(std::move(method.start));
+  method.start = [this, need, metrics, start](auto call, std::string message) {
+    const Verdict first = Identify(call->call(), need);
+    if (first.status.ok() && !first.behind) return (*start)(std::move(call), std::move(message));
+    auto decide = [=, this, message = std::move(message)](const absl::Status& caught_up) mutable {
+      auto [status, behind] = Identify(call->call(), need);
+      if (need == Need::kRightsForEachMessage) status = edge_->CheckUsersReady();
+      if (behind && !caught_up.ok()) status = caught_up;
+      if (status.ok()) return (*start)(std::move(call), std::move(message));
+      metrics->Started();
+      metrics->Handled(status.code(), absl::ZeroDuration());
+      Outgoing refusal;
+      refusal.status = std::move(status);
+      call->Send(std::move(refusal));
+    };
+    edge_->CatchUp([call, decide = std::move(decide)](absl::Status caught_up) mutable {
+      call->RunOnLoop(std::bind_front(std::move(decide), std::move(caught_up)));
+    });
+  };
+  return method;
+}
+
+}  // namespace kv::api

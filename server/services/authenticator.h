@@ -1,0 +1,36 @@
+// Finds out who has sent a call, before its service sees it, and enforces the table of access.h.
+// Thread-safe.
+//
+// This member may not have applied a change of the users that the client already knows of. So it
+// catches up before it refuses a call, and before it accepts a token that is newer than its state.
+#pragma once
+
+#include "absl/status/status.h"
+#include "server/auth/tokens.h"
+#include "server/http/call.h"
+#include "server/rpc/rpc_metrics.h"
+#include "server/services/access.h"
+#include "server/services/edge.h"
+
+namespace kv::api {
+
+class Authenticator {
+ public:
+  // Both outlive every call.
+  Authenticator(Edge* edge, auth::Tokens* tokens) : edge_(edge), tokens_(tokens) {}
+
+  // Returns a method that sets Call::login, and starts `method` if the caller has what it needs.
+  RpcMethod Guard(Need need, RpcMetrics* metrics, RpcMethod method) const;
+
+ private:
+  struct Verdict {
+    absl::Status status;
+    bool behind = false;  // The token is newer than the users of this member.
+  };
+  Verdict Identify(Call& call, Need need) const;
+
+  Edge* const edge_;
+  auth::Tokens* const tokens_;
+};
+
+}  // namespace kv::api

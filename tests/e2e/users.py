@@ -1,0 +1,75 @@
+"""A gRPC client for the tests of users and roles, and what they need to make tokens."""
+
+import base64
+import json
+import pathlib
+import subprocess
+import sys
+
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent / "hostile"))
+from grpc_client import Connection, field, fields_of  # noqa: E402
+
+READ, WRITE, READWRITE = range(3)
+DENIED = "etcdserver: permission denied"
+ANONYMOUS = "etcdserver: user name is empty"
+INVALID = "etcdserver: invalid auth token"
+
+
+def message(*values, **numbered):
+    """A protobuf message with these values as its fields 1, 2, …. f7=VALUE sets field 7."""
+    fields = [*enumerate(values, 1), *((int(name[1:]), value) for name, value in numbered.items())]
+    return b"".join(field(number, value) for number, value in fields)
+
+
+class Client:
+    def __init__(self, member, token=None, tls=None):
+        self.member, self.token, self.tls = member, token, tls
+
+    def at(self, member):
+        return Client(member, self.token, self.tls)
+
+    def open(self, method, request):
+        """Begins a call, and returns its connection. `method`: a path, or Service/Method of etcdserverpb."""
+        connection = Connection(self.member.endpoint, tls=self.tls)
+        path = method if method.startswith("/") else f"/etcdserverpb.{method}"
+        extra = [("token", self.token)] if self.token else []
+        connection.send(connection.request(path, request, close=not path.endswith("Watch/Watch"), extra=extra))
+        return connection
+
+    def ask(self, method, *values, **numbered):
+        """Returns the first answer: a message, or the text of an error."""
+        with self.open(method, message(*values, **numbered)) as connection:
+            return connection.read_answer()
+
+    def do(self, method, *values, **numbered):
+        answer = self.ask(method, *values, **numbered)
+        assert isinstance(answer, bytes), f"{method}: {answer}"
+        return dict(fields_of(answer))
+
+    def login(self, user, password=None):
+        return Client(self.member, self.do("Auth/Authenticate", user, password or f"{user}-password")[2], self.tls)
+
+    def add_user(self, name, *permissions):
+        """Adds a user and a role of this name. A permission is (type, key, range end)."""
+        self.do("Auth/UserAdd", name, f"{name}-password")
+        self.do("Auth/RoleAdd", name)
+        for permission in permissions:
+            self.do("Auth/RoleGrantPermission", name, message(*permission))
+        self.do("Auth/UserGrantRole", name, name)
+
+    def enable(self):
+        """Enables users, and returns a client for root."""
+        self.add_user("root")
+        self.do("Auth/AuthEnable")
+        return self.login("root")
+
+
+def base64url(data):
+    return base64.urlsafe_b64encode(data).rstrip(b"=").decode()
+
+
+def jwt(claims, *signer, algorithm="RS256"):
+    """`signer`: the options of `openssl dgst`, such as -sign FILE."""
+    text = ".".join(base64url(json.dumps(part).encode()) for part in ({"alg": algorithm}, claims))
+    command = ["openssl", "dgst", f"-sha{algorithm[2:]}", "-binary", *signer]
+    return f"{text}.{base64url(subprocess.check_output(command, input=text.encode())) if signer else ''}"

@@ -1,0 +1,48 @@
+"""Fuzzes with libFuzzer: run.py [TARGET...], by default all. `./dev test fuzz` builds and runs it.
+
+KVD_FUZZ_SECONDS is the time for each target (default: 60). corpus/TARGET.txt has one input per line, in
+base64. Inputs that reach new code are added to it, and so is one that fails: the default test run
+then fails too, until the bug is fixed.
+"""
+
+import base64
+import os
+import pathlib
+import subprocess
+import sys
+import tempfile
+
+CORPUS = pathlib.Path(__file__).resolve().parent / "corpus"
+SECONDS = os.environ.get("KVD_FUZZ_SECONDS", "60")
+
+
+def fuzz(target, folder):
+    """Returns whether the target has survived."""
+    file, kept, found = CORPUS / f"{target}.txt", folder / "kept", folder / "found"
+    kept.mkdir()
+    found.mkdir()
+    for number, line in enumerate(file.read_text().split()):
+        (kept / str(number)).write_bytes(base64.b64decode(line))
+
+    def kvfuzz(*arguments):
+        return subprocess.run(
+            ["build/fuzz/bin/kvfuzz", "-max_len=1024", "-timeout=60", f"-artifact_prefix={kept}/", *arguments],
+            env=os.environ | {"KVD_FUZZ_TARGET": target}, capture_output=True, text=True, errors="replace")
+
+    result = kvfuzz(f"-max_total_time={SECONDS}", found, kept)
+    survived = result.returncode == 0
+    print(f"{target}:", "\n".join(result.stderr.splitlines()[-1 if survived else -70:]), flush=True)
+    if survived:
+        kvfuzz("-set_cover_merge=1", "-use_counters=0", kept, found)
+    lines = {base64.b64encode(path.read_bytes()).decode() + "\n" for path in kept.iterdir()}
+    file.write_text("".join(sorted(lines)))
+    return survived
+
+
+if __name__ == "__main__":
+    results = []
+    for name in sys.argv[1:] or sorted(path.stem for path in CORPUS.iterdir()):
+        with tempfile.TemporaryDirectory(prefix="kvd-fuzz-") as made:
+            results.append(fuzz(name, pathlib.Path(made)))
+    print(f"{results.count(True)} passed, {results.count(False)} failed")
+    sys.exit(not all(results))

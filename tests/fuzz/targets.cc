@@ -1,0 +1,222 @@
+#include "tests/fuzz/targets.h"
+
+#include <google/protobuf/stubs/logging.h>
+#include <poll.h>
+#include <rocksdb/env.h>
+#include <spdlog/spdlog.h>
+#include <sys/socket.h>
+#include <sys/un.h>
+
+#include <array>
+#include <future>
+
+#include "proto/internal/peer.pb.h"
+#include "server/auth/tokens.h"
+#include "server/cluster/hello.h"
+#include "server/cluster/join.h"
+#include "server/config.h"
+#include "server/config_values.h"
+#include "server/node.h"
+#include "server/peers/grpc_stream.h"
+#include "server/replica/forward.h"
+#include "server/replica/peer_codec.h"
+#include "server/replica/thread_runtime.h"
+#include "server/services/services.h"
+#include "server/tls/stream.h"
+#include "storage/backup.h"
+#include "storage/check.h"
+#include "storage/descriptor.h"
+#include "storage/files.h"
+#include "storage/status.h"
+#include "tests/replica/no_network.h"
+#include "tests/temporary_directory.h"
+
+namespace kv::test {
+namespace {
+
+// A cluster of one. It has no network, so it calls nobody, whatever the requests say.
+class FuzzedMember {
+ public:
+  FuzzedMember() : node_(runtime_, network_, rocksdb::Env::Default(), MakeConfig()) {
+    spdlog::set_level(spdlog::level::off);
+    std::promise<absl::Status> started;
+    node_.Start([&started](absl::Status status) { started.set_value(std::move(status)); });
+    KV_CHECK(started.get_future().get().ok(), "the member does not start");
+    api::Options options{.listen_client_urls = {"unix://" + socket_path_}};
+    options.auth.bcrypt_cost = 4;
+    services_.emplace(options, api::Services::Parts{&runtime_, &node_.replica(), &node_.machine(),
+                                                    &metrics_, &node_.leases()});
+    KV_CHECK(services_->Start().ok(), "the client port does not open");
+    Propose(RaiseClusterVersion(kMachineVersion));
+  }
+  ~FuzzedMember() {
+    services_->Stop(absl::ZeroDuration());
+    std::promise<void> stopped;
+    node_.Stop(absl::ZeroDuration(), [&stopped] { stopped.set_value(); });
+    stopped.get_future().wait();
+  }
+
+  Descriptor Connect() const {
+    Descriptor connection(socket(AF_UNIX, SOCK_STREAM, 0));
+    sockaddr_un address{.sun_family = AF_UNIX, .sun_path = {}};
+    socket_path_.copy(address.sun_path, sizeof address.sun_path - 1);
+    KV_CHECK(connect(connection.get(), reinterpret_cast<sockaddr*>(&address), sizeof address) == 0,
+             "the client port refuses connections");
+    return connection;
+  }
+  void Propose(std::string command) {
+    std::promise<ReplicaError> applied;
+    node_.replica().Propose(
+        std::move(command), absl::Minutes(1),
+        [&applied](const ProposalResult& result) { applied.set_value(result.error); });
+    KV_CHECK(applied.get_future().get() == ReplicaError::kNone, "a command was not applied");
+  }
+  KvMachine& machine() { return node_.machine(); }
+
+ private:
+  NodeConfig MakeConfig() const {
+    NodeConfig config;
+    config.data_dir = directory_.path() + "/data";
+    config.peer_urls = {"http://127.0.0.1:1"};
+    config.initial_cluster = {{.name = config.name, .peer_urls = config.peer_urls}};
+    config.log = [](LineLevel, std::string_view) {};
+    config.fatal = [](std::string_view why) { KV_CHECK(false, why); };
+    return config;
+  }
+
+  const TemporaryDirectory directory_;
+  const std::string socket_path_ = directory_.path() + "/socket";
+  ThreadRuntime runtime_;
+  api::Metrics metrics_;
+  NoNetwork network_;
+  Node node_;
+  std::optional<api::Services> services_;
+};
+
+std::unique_ptr<FuzzedMember> member;
+
+// A new one from time to time, because alarms and users keep requests from most of the code.
+FuzzedMember& Member() {
+  static int uses = 0;
+  if (member == nullptr || ++uses % 2000 == 0) member = std::make_unique<FuzzedMember>();
+  return *member;
+}
+
+// Empty at the end of the connection, or after this time without input.
+std::string ReadSome(const Descriptor& connection, int milliseconds) {
+  pollfd readable{connection.get(), POLLIN, 0};
+  std::array<char, 16 << 10> bytes;
+  if (poll(&readable, 1, milliseconds) != 1) return {};
+  const ssize_t got = recv(connection.get(), bytes.data(), bytes.size(), 0);
+  return {bytes.data(), static_cast<size_t>(std::max<ssize_t>(got, 0))};
+}
+
+// The bytes of a connection to the client port: HTTP/2 or HTTP/1.
+void Frames(std::string_view input) {
+  const Descriptor connection = Member().Connect();
+  send(connection.get(), input.data(), input.size(), MSG_NOSIGNAL);
+  ReadSome(connection, 1);
+  shutdown(connection.get(), SHUT_WR);
+  while (!ReadSome(connection, 20).empty()) continue;
+}
+
+// The path of a method, a newline, and its request.
+void Requests(std::string_view input) {
+  const size_t newline = input.find('\n');
+  if (newline == 0 || newline == std::string_view::npos) return;
+  const Descriptor connection = Member().Connect();
+  GrpcStream call(input.substr(0, newline), 1 << 20);
+  call.Send(std::string(input.substr(newline + 1)));
+  call.Close(absl::OkStatus());
+  while (!call.closed() && !call.Take()) {
+    const std::string output = call.Output(1 << 20);
+    send(connection.get(), output.data(), output.size(), MSG_NOSIGNAL);
+    const std::string received = ReadSome(connection, 20);
+    if (received.empty() || !call.Receive(received).ok()) return;
+  }
+}
+
+// A command that another member forwards.
+void Commands(std::string_view input) {
+  FuzzedMember& leader = Member();
+  if (leader.machine().CheckCommand(input).ok()) leader.Propose(std::string(input));
+}
+
+// The bytes of a connection between members, or one of its messages.
+void Peers(std::string_view input) {
+  for (const std::string_view method : {GrpcStream::kAnswers, std::string_view("/a/b")}) {
+    GrpcStream stream(method, 1 << 10);
+    stream.Output(1 << 16);
+    if (!stream.Receive(input).ok()) continue;
+    while (stream.Take()) stream.Output(1 << 16);
+  }
+  namespace pb = kvd::internal;
+  if (const auto message = ParseMessage<pb::Envelope>(input)) DecodeEnvelope(*message);
+  if (const auto message = ParseMessage<pb::ChangeMembersRequest>(input)) DecodeChange(*message);
+  if (const auto message = ParseMessage<pb::ChangeMembersResponse>(input)) DecodeResult(*message);
+  const auto each = [input](auto... decode) { (static_cast<void>(decode(input)), ...); };
+  each(cluster::DecodeHello, cluster::DecodeHelloAnswer, cluster::DecodeRecordRequest,
+       cluster::DecodeRefusal, cluster::DecodeJoinRequest, cluster::DecodeJoinAnswer,
+       cluster::DecodeClaim, cluster::DecodeClaimAnswer, cluster::DecodeLeaveRequest,
+       cluster::DecodeLeaveAnswer, cluster::DecodePermitRequest, cluster::DecodePermitAnswer,
+       DecodeProposalResults, DecodeMemberRecord, raft::DecodeMembers, DecodeMaintenance,
+       DecodeUsers, DecodeTokenEnds);
+}
+
+// A backup file; and the manifest and files of one, because a fuzzer cannot guess checksums.
+void Backups(std::string_view input) {
+  std::string header(36, '\1');
+  const size_t cut = std::min(input.find('\n'), input.size());
+  PutBytes(header,
+           EncodeRecord({.kind = "kvd snapshot", .body = std::string(input.substr(0, cut))}));
+  std::string framed =
+      EncodeRecord({.kind = "kvd backup", .body = header}).append(input.substr(cut));
+  framed.append(BackupPadding(framed.size()) + Sha256::kBytes, '\0');
+  const std::unique_ptr<rocksdb::Env> env(rocksdb::NewMemEnv(rocksdb::Env::Default()));
+  for (const std::string_view file : {input, std::string_view(framed)}) {
+    KV_CHECK(rocksdb::WriteStringToFile(env.get(), file, "/backup").ok(), "cannot write to memory");
+    ReadBackup(env.get(), "/backup", SumCheck::kNo, "/target").IgnoreError();
+  }
+}
+
+// Arguments, one per line, and also the content of every file.
+void Settings(std::string_view input) {
+  ConfigSources sources;
+  sources.read_file = [input](const std::string&) { return std::string(input); };
+  for (const auto& arguments : {Split(input, '\n'), {"--config-file=f"}}) {
+    sources.arguments = arguments;
+    LoadConfig(sources).IgnoreError();
+  }
+}
+
+// A handshake at the peer port, a token, or a file with keys. None may be accepted as genuine.
+void Credentials(std::string_view input) {
+  static const auto context =
+      tls::Context::Make({}, {}, {.secret = {"secret", NewPeerKey()}}).value();
+  static const auto keys =
+      auth::JwtKeys::FromKeySet(R"({"keys": [{"kty": "RSA", "alg": "RS256", "e": "AQAB", "n": ")" +
+                                std::string(344, 'x') + "\"}]}")
+          .value();
+  const std::string text(input);
+  ParsePeerSecret(text).IgnoreError();
+  auth::JwtKeys::FromKeySet(text).IgnoreError();
+  auth::Tokens::RevisionOf(text);
+  KV_CHECK(!keys.Verify(text), "a forged token was accepted");
+  tls::Stream stream(context, {});
+  KV_CHECK(!stream.Handshake(input).ok() || !stream.established(), "a stranger was accepted");
+}
+
+}  // namespace
+
+const std::map<std::string, void (*)(std::string_view)>& FuzzTargets() {
+  google::protobuf::SetLogHandler(nullptr);
+  static const std::map<std::string, void (*)(std::string_view)> targets = {
+      {"backups", Backups},  {"commands", Commands}, {"credentials", Credentials},
+      {"frames", Frames},    {"peers", Peers},       {"requests", Requests},
+      {"settings", Settings}};
+  return targets;
+}
+
+void EndFuzzTargets() { member.reset(); }
+
+}  // namespace kv::test

@@ -1,0 +1,67 @@
+"""Attacks on logins, by a stranger and by a user with a single right.
+
+Run: python3 tests/hostile/logins_test.py (see siege.py).
+"""
+
+import os
+import socket
+import sys
+import threading
+import time
+import unittest
+
+from grpc_client import Connection, fields_of
+from siege import Siege
+from users import READ, Client, jwt, message  # After siege, which sets the path.
+
+
+class LoginsTest(unittest.TestCase):
+    def flood(self, member, method, request, token=""):
+        """Sends a thousand calls a second from another address, for five seconds. Returns the thread."""
+
+        def attack():
+            connections = [Connection(socket.create_connection(("127.0.0.1", member.client_port), 60, ("127.0.0.2", 0)))
+                           for _ in range(20)]
+            for _ in range(250):
+                for each in connections:
+                    each.send(each.request(f"/etcdserverpb.{method}", request, extra=[("token", token)]))
+                time.sleep(0.02)
+            for each in connections:
+                each.socket.close()
+
+        thread = threading.Thread(target=attack)
+        thread.start()
+        return thread
+
+    def test_a_thousand_wrong_passwords_a_second(self):
+        with Siege(users=True) as siege:
+            member = siege.cluster.members[0]
+            attack = self.flood(member, "Auth/Authenticate", message("root", "wrong"))
+            longest = 0
+            while attack.is_alive():
+                began = time.monotonic()
+                # A typo takes as long as the first login after a start.
+                self.assertIn("authentication failed", Client(member).ask("Auth/Authenticate", "root", "typo"))
+                Client(member).login("root")
+                longest = max(longest, time.monotonic() - began)
+            print(f"longest login: {longest:.2f} s", file=sys.stderr)
+            if os.environ.get("KVD_HOSTILE_STRICT"):
+                self.assertLess(longest, 1)
+
+    def test_forbidden_writes_and_forged_tokens_reach_neither_the_log_nor_the_quota(self):
+        with Siege(users=True, flags=["--quota-backend-bytes=1000000"]) as siege:
+            member = siege.cluster.members[0]
+            root = Client(member).login("root")
+            root.add_user("reader", (READ, "k"))
+            reader = root.login("reader")
+            reader.ask("KV/Put", "k", "x" * 1_000_000)
+            for attack in [self.flood(member, "KV/Put", message("k", "x" * 1000), token)
+                           for token in (reader.token, "A" * 100, jwt({"revision": 1e9}))]:
+                attack.join()
+            self.assertNotIn(2, root.do("Maintenance/Alarm"))
+            status = root.do("Maintenance/Status")
+            self.assertLess(status[5] - dict(fields_of(status[1]))[3], 100)  # Log entries without a revision.
+
+
+if __name__ == "__main__":
+    unittest.main()

@@ -1,0 +1,148 @@
+// Users and roles change while their clients write and watch, members crash and fall behind, and
+// alarms are raised. The law: nobody reads or changes what the roles at that point of the log
+// forbid.
+//
+// The commands skip the check of the services, as if the users had changed after it.
+#include <catch2/catch_test_macros.hpp>
+#include <cstdlib>
+
+#include "server/kv/errors.h"
+#include "tests/kv/rights_oracle.h"
+#include "tests/sim/story.h"
+
+namespace kv::sim {
+namespace {
+
+struct Action {
+  std::function<void(test::RightsOracle&)> effect = {};  // Of a change of the users.
+  std::string user = {};                                 // Of a request.
+  test::Needs needs = {};
+  std::optional<absl::Status> reply = {};
+};
+
+struct SeenEvent {
+  std::string user;
+  std::string key;
+  Index applied = 0;  // By the member when it sent the event.
+};
+
+class UserWatch final : public WatchSink {
+ public:
+  UserWatch(std::string user, const KvMachine* machine, std::vector<SeenEvent>* seen)
+      : user_(std::move(user)), machine_(machine), seen_(seen) {}
+  void OnEvents(const WatchEvents& events) override {
+    for (const SharedEvent* event : events.events) {
+      seen_->push_back({user_, std::string(event->key()), machine_->applied().index});
+    }
+  }
+  bool full() const override { return false; }
+  void Created(int64_t, Revision) override {}
+  void Refused(WatchRefusal, Revision) override {}
+  void Canceled(int64_t, Revision) override {}
+  void Compacted(int64_t, Revision) override {}
+  void Failed(int64_t, const absl::Status&) override {}
+  void Progress(std::optional<int64_t>, Revision) override {}
+  void Handled() override {}
+
+ private:
+  const std::string user_;
+  const KvMachine* const machine_;
+  std::vector<SeenEvent>* const seen_;
+};
+
+class UsersRun {
+ public:
+  explicit UsersRun(uint64_t seed)
+      : story_(3, seed, [](ClusterOptions& options) {
+          options.raft.max_log_bytes = 16 << 10;  // A member that was away needs a snapshot.
+          options.flush_log_bytes = 2 << 10;
+        }) {
+    cluster_.Await(
+        "the version with users",
+        [this] { return story_.Leader().machine().cluster_version() >= kUsersVersion; },
+        30 * kSecond);
+    for (const std::string& command : test::RightsDice::Setup()) {
+      Propose(story_.Leader(), command, {});
+      cluster_.Await("a reply", [this] { return actions_.back().reply.has_value(); }, 30 * kSecond);
+    }
+  }
+
+  void Step() {
+    cluster_.scheduler().RunFor(static_cast<Time>(Below(30)) * kMillisecond);
+    Host& host = cluster_.host(static_cast<int>(1 + Below(3)));
+    if (!host.up() && Below(60) == 0) cluster_.Start(host);
+    if (!host.serving()) return;
+    const uint64_t choice = Below(400);
+    if (choice == 0) return cluster_.LosePower(host);
+    if (choice < 12) {
+      const RaisedAlarm alarm{etcdserverpb::NOSPACE, 1};
+      return Propose(host, choice < 3 ? RaiseAlarmCommand(alarm) : EndAlarmCommand(alarm), {});
+    }
+    if (choice < 160) {
+      const test::RightsDice::Change change = draw_.DrawChange();
+      return Propose(host, change.command, {.effect = change.effect});
+    }
+    const Login login{draw_.Name(), Login::kByCertificate};
+    if (choice < 180) {
+      WatchHub& hub = cluster_.HubOf(host);
+      const test::Keys keys = draw_.Range();
+      const auto sink = std::make_shared<UserWatch>(login.user, &host.machine(), &seen_);
+      return hub.CreateWatcher(hub.Open(sink, absl::InfiniteDuration(), login),
+                               {.range = KeyRange::FromRequest(keys.key, keys.end)});
+    }
+    Action action{.user = login.user};
+    const std::string command = draw_.Command(kvd::internal::TXN, draw_.DrawTxn(action.needs, 0));
+    Propose(host, WithLogin(command, login), std::move(action));
+  }
+
+  // Replays the log on the oracle. Returns the number of events that watchers have got.
+  size_t Check() {
+    std::vector<test::RightsOracle> at_index(2);
+    for (const OperationId id : cluster_.invariants().CommittedOperations()) {
+      test::RightsOracle& oracle = at_index.emplace_back(at_index.back());
+      const Action& action = actions_.at(id);
+      if (action.effect) action.effect(oracle);
+      if (action.user.empty() || !action.reply) continue;
+      REQUIRE((*action.reply != PermissionDeniedError()) == oracle.May(action.user, action.needs));
+    }
+    for (const SeenEvent& event : seen_) {
+      CAPTURE(event.user, event.key, event.applied);
+      REQUIRE(at_index.at(event.applied).May(event.user, authpb::Permission::READ, {event.key}));
+    }
+    return seen_.size();
+  }
+
+ private:
+  uint64_t Below(uint64_t bound) { return cluster_.scheduler().Below(bound); }
+  void Propose(Host& host, const std::string& command, Action action) {
+    const OperationId id = actions_.size();
+    actions_.push_back(std::move(action));
+    host.replica().Propose(Tagged(command, id), absl::Seconds(2),
+                           [this, id](ProposalResult result) {
+                             if (result.error == ReplicaError::kNone)
+                               actions_[id].reply = result.reply.status;
+                           });
+  }
+
+  std::vector<Action> actions_{Action()};  // By id. The first stands for the members' own entries.
+  std::vector<SeenEvent> seen_;
+  Story story_;
+  Cluster& cluster_ = story_.cluster();
+  test::RightsDice draw_{[this](uint64_t bound) { return Below(bound); }};
+};
+
+TEST_CASE("nobody reads or changes what the roles forbid") {
+  const char* only = std::getenv("KVD_SEED");
+  const uint64_t first = only == nullptr ? 1 : std::stoull(only);
+  size_t events = 0;
+  for (uint64_t seed = first; seed <= (only == nullptr ? 40 : first); ++seed) {
+    CAPTURE(seed);
+    UsersRun run(seed);
+    for (int step = 0; step < 2000; ++step) run.Step();
+    events += run.Check();
+  }
+  CHECK(events > 0);
+}
+
+}  // namespace
+}  // namespace kv::sim

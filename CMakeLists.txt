@@ -27,6 +27,7 @@ pkg_check_modules(isal REQUIRED IMPORTED_TARGET libisal)
 pkg_check_modules(httplib REQUIRED IMPORTED_TARGET cpp-httplib)
 pkg_check_modules(cares REQUIRED IMPORTED_TARGET libcares)
 pkg_check_modules(nghttp2 REQUIRED IMPORTED_TARGET libnghttp2)
+find_library(KVD_HTTP_PARSER http_parser REQUIRED)
 # The allocator of what serves: faster than the C library's by a tenth of a put, and it gives memory
 # back. Statically where the distribution has it so, because its thread-local caches cost a call each
 # across a shared library. Sanitizers bring their own.

@@ -91,6 +91,9 @@ struct Config {
   std::vector<Url> listen_peer_urls;
   std::vector<Url> initial_advertise_peer_urls;
   std::vector<Url> listen_metrics_urls;  // The admin port; off when empty.
+  bool enable_grpc_gateway = true;
+  std::vector<std::string> cors = {"*"};
+  std::vector<std::string> host_whitelist;  // Empty: all hosts are allowed.
 
   // Cluster.
   std::vector<ListedMember> initial_cluster;  // Sorted by name; empty under discovery.

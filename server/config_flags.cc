@@ -73,6 +73,17 @@ absl::Status ReadLogOutput(std::string_view text, LogOutput& target) {
   return absl::OkStatus();
 }
 
+// An empty list allows everything, as in etcd. Then `target` becomes `all`.
+absl::Status ReadAllowList(std::string_view text, std::vector<std::string> all,
+                           std::vector<std::string>& target) {
+  target.clear();
+  for (const std::string& part : Split(text, ',')) {
+    if (!Trim(part).empty()) target.emplace_back(Trim(part));
+  }
+  if (target.empty() || std::ranges::count(target, "*") > 0) target = std::move(all);
+  return absl::OkStatus();
+}
+
 constexpr std::string_view kMember = "Member";
 constexpr std::string_view kCluster = "Cluster";
 constexpr std::string_view kConsensus = "Consensus";
@@ -142,6 +153,22 @@ std::vector<Flag> UsedFlags() {
            return absl::OkStatus();
          }
          return ReadListenUrls(text, config.listen_metrics_urls);
+       }},
+      {"enable-grpc-gateway", kUsed, kSwitch, "serve the API as JSON under /v3/ on the client port",
+       kMember, "true",
+       [](std::string_view text, Config& config) -> absl::Status {
+         ASSIGN_OR_RETURN(config.enable_grpc_gateway, ReadBool(text));
+         return absl::OkStatus();
+       }},
+      {"cors", kUsed, kList, "origins of web pages that may read responses of the client port",
+       kMember, "*",
+       [](std::string_view text, Config& config) {
+         return ReadAllowList(text, {"*"}, config.cors);
+       }},
+      {"host-whitelist", kUsed, kList,
+       "host names that HTTP requests without TLS may use; does not apply to gRPC", kMember, "*",
+       [](std::string_view text, Config& config) {
+         return ReadAllowList(text, {}, config.host_whitelist);
        }},
       {"initial-advertise-peer-urls", kUsed, kList,
        "addresses at which other members can reach this one", kCluster,
@@ -282,7 +309,6 @@ std::vector<Flag> UsedFlags() {
 std::vector<Flag> ForeignFlags() {
   using enum FlagStance;
   using enum FlagKind;
-  constexpr std::string_view kFrontend = "kvd does not support the JSON gateway yet";
   constexpr std::string_view kStorage = "kvd has another storage engine";
   constexpr std::string_view kLogLines = "kvd writes plain log lines to --log-outputs";
   constexpr std::string_view kTracing = "kvd exports no traces";
@@ -298,7 +324,7 @@ std::vector<Flag> ForeignFlags() {
        "only the sole voter of a cluster starts an election at once"},
       {"pre-vote", kIgnored, kSwitch, kAlways},
       {"strict-reconfig-check", kIgnored, kSwitch, kAlways},
-      {"listen-client-http-urls", kIgnored, kList, "HTTP is served on --listen-metrics-urls"},
+      {"listen-client-http-urls", kIgnored, kList, "HTTP is served on --listen-client-urls"},
       {"corrupt-check-time", kIgnored, kValue,
        "members compare their data every --compact-hash-check-time"},
       {"downgrade-check-time", kIgnored, kValue, "an enabled downgrade changes nothing in kvd"},
@@ -316,9 +342,6 @@ std::vector<Flag> ForeignFlags() {
       {"socket-reuse-address", kIgnored, kSwitch, "kvd always reuses addresses"},
       {"raft-read-timeout", kIgnored, kValue, "kvd has no such timeout"},
       {"raft-write-timeout", kIgnored, kValue, "kvd has no such timeout"},
-      {"enable-grpc-gateway", kIgnored, kSwitch, kFrontend},
-      {"cors", kIgnored, kList, kFrontend},
-      {"host-whitelist", kIgnored, kList, kFrontend},
       {"enable-pprof", kIgnored, kSwitch, "it profiles Go programs"},
       {"metrics", kIgnored, kValue, "kvd always exports all metrics"},
       {"logger", kIgnored, kValue, kLogLines},

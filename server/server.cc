@@ -138,7 +138,7 @@ class Server::Running {
   NodeConfig MakeNodeConfig();
   void AddDiscovery(NodeConfig& node) const;
   PeerNetworkOptions MakeNetworkOptions();
-  api::Options MakeApiOptions() const;
+  api::Options MakeApiOptions();
   void OpenWaitingPort();
   std::string Waits() const;
   void OnStarted(absl::Status status);
@@ -309,9 +309,13 @@ void Server::Running::AddDiscovery(NodeConfig& node) const {
                  .max_catching_up = discovery.max_catching_up};
 }
 
-api::Options Server::Running::MakeApiOptions() const {
+api::Options Server::Running::MakeApiOptions() {
   api::Options options;
   options.listen_client_urls = Texts(config_.listen_client_urls);
+  options.json_gateway = config_.enable_grpc_gateway;
+  options.allowed_origins = config_.cors;
+  options.allowed_hosts = config_.host_whitelist;
+  options.routes = admin_.RoutesForClientPort();
   options.tls = security_.client();
   options.measure_disk = [directory = config_.data_dir] { return MeasureDiskSpace(directory); };
   options.election_timeout = config_.election_timeout;

@@ -10,6 +10,7 @@
 #include <utility>
 
 #include "server/admin/version.h"
+#include "server/http/plain_http.h"
 #include "storage/disk_watch.h"
 #include "storage/status.h"
 
@@ -18,15 +19,7 @@ namespace {
 
 constexpr std::string_view kJson = "application/json";
 constexpr std::string_view kPrometheus = "text/plain; version=0.0.4; charset=utf-8";
-
-std::string QuoteJson(std::string_view text) {
-  std::string quoted = "\"";
-  for (const char c : text) {
-    if (c == '"' || c == '\\') quoted += '\\';
-    quoted += static_cast<unsigned char>(c) < 0x20 ? ' ' : c;
-  }
-  return quoted + '"';
-}
+constexpr int kOpenRequestsMax = 256;  // For each route of the client port.
 
 std::string_view NameOf(ProbeKind kind) { return kind == ProbeKind::kLive ? "livez" : "readyz"; }
 
@@ -54,8 +47,7 @@ std::string Remarks() {
 
 }  // namespace
 
-absl::Status AdminServer::Start() {
-  if (options_.urls.empty()) return absl::OkStatus();
+HttpRoutes AdminServer::Routes() {
   HttpRoutes routes;
   for (const ProbeKind kind : {ProbeKind::kLive, ProbeKind::kReady}) {
     const HttpHandler handler = [this, kind](const HttpRequest& request, HttpRespond respond) {
@@ -82,6 +74,38 @@ absl::Status AdminServer::Start() {
   routes["/metrics"] = [this](const HttpRequest&, HttpRespond respond) {
     std::move(respond)({200, metrics_->Scrape(), kPrometheus});
   };
+  return routes;
+}
+
+HttpRoutes AdminServer::RoutesForClientPort() {
+  HttpRoutes routes;
+  for (const auto& route : Routes()) {
+    routes[route.first] = [this, handler = route.second,
+                           open = std::make_shared<std::atomic<int>>(0)](const HttpRequest& request,
+                                                                         HttpRespond respond) {
+      if (*open >= kOpenRequestsMax) {
+        return std::move(respond)(
+            {429, "too many requests for this path; retry later, or use the admin port\n"});
+      }
+      ++*open;
+      routes_loop_->Post([handler, open, request, respond = std::move(respond)]() mutable {
+        handler(request, [open, respond = std::move(respond)](HttpResponse response) mutable {
+          --*open;
+          std::move(respond)(std::move(response));
+        });
+      });
+    };
+  }
+  return routes;
+}
+
+void AdminServer::Stop() {
+  routes_loop_->Stop();
+  server_.Stop(absl::ZeroDuration());
+}
+
+absl::Status AdminServer::Start() {
+  if (options_.urls.empty()) return absl::OkStatus();
   HttpOptions http;
   http.listen_urls = options_.urls;
   http.tls = options_.tls;
@@ -89,7 +113,7 @@ absl::Status AdminServer::Start() {
   http.connections_max = options_.connections_max;
   http.handshake_timeout = http.idle_call_timeout = options_.request_timeout;
   http.handler_timeout = options_.probe_timeout;
-  return server_.Start(runtime_, http, {}, std::move(routes));
+  return server_.Start(runtime_, http, {}, Routes());
 }
 
 void AdminServer::SetProbes(std::shared_ptr<Probes> probes) {

@@ -27,7 +27,7 @@ struct AdminOptions {
   size_t connections_max = 256;           // One more closes the oldest.
   absl::Duration request_timeout = absl::Seconds(5);  // To send a request; to take the response.
   absl::Duration probe_timeout = absl::Seconds(4);    // Below the usual timeout of a prober.
-  // Both are called on the admin port's thread and may be empty.
+  // Both are called from any thread and may be empty.
   //
   // Whether the process waits for something outside: other founders, a leader, a person. /startupz
   // then succeeds, because a restart would not help.
@@ -42,7 +42,11 @@ class AdminServer {
       : runtime_(runtime), options_(std::move(options)), metrics_(metrics) {}
 
   absl::Status Start();
-  void Stop() { server_.Stop(absl::ZeroDuration()); }
+  void Stop();
+
+  // The same routes for the client port, also if there is no admin port. They run on a thread of
+  // their own, because /metrics takes milliseconds and may wait for the disk.
+  HttpRoutes RoutesForClientPort();
 
   // Thread-safe. /startupz succeeds from now on: the storage is open and the ports listen.
   void SetStarted() { started_ = true; }
@@ -52,6 +56,7 @@ class AdminServer {
   int port() const { return server_.port(); }  // Of the first URL.
 
  private:
+  HttpRoutes Routes();
   std::shared_ptr<Probes> probes();
   void AnswerProbes(ProbeKind kind, const HttpRequest& request, HttpRespond respond);
   void AnswerHealth(const HttpRequest& request, HttpRespond respond);
@@ -62,6 +67,7 @@ class AdminServer {
   std::atomic<bool> started_ = false;
   Mutex probes_mutex_;
   std::shared_ptr<Probes> probes_ ABSL_GUARDED_BY(probes_mutex_) = std::make_shared<Probes>();
+  const std::unique_ptr<Loop> routes_loop_ = runtime_->NewLoop("routes");
   HttpServer server_;  // Last: its destructor ends the handlers, which use the rest.
 };
 

@@ -2,8 +2,9 @@
 
 #include <utility>
 
-#include "server/http/http2_session.h"
+#include "server/http/call_session.h"
 #include "server/http/loop.h"
+#include "server/http/plain_http.h"
 
 namespace kv::api {
 namespace {
@@ -14,13 +15,21 @@ constexpr size_t kProgressBytes = 64 << 10;
 
 }  // namespace
 
-Http2Call::Http2Call(HttpLoop* loop, Http2Session* session, int32_t stream,
-                     std::shared_ptr<ConnectionMemory> memory)
+HttpCall::HttpCall(HttpLoop* loop, CallSession* session, int32_t stream,
+                   std::shared_ptr<ConnectionMemory> memory)
     : loop_(loop), queue_(loop->queue()), stream_(stream), session_(session) {
   memory_.connection = std::move(memory);
 }
 
-void Http2Call::Send(Outgoing outgoing) {
+HttpCall::~HttpCall() = default;
+
+void HttpCall::Post(Task task) { queue_->Post(std::move(task)); }
+
+bool HttpCall::within_message() const {
+  return plain_ == nullptr ? in_.within_message() : plain_->splitter.bytes() > 0;
+}
+
+void HttpCall::Send(Outgoing outgoing) {
   if (queue_->IsCurrent()) {
     Deliver(std::move(outgoing));
   } else {
@@ -28,7 +37,7 @@ void Http2Call::Send(Outgoing outgoing) {
   }
 }
 
-void Http2Call::RunOnLoop(Task task) {
+void HttpCall::RunOnLoop(Task task) {
   if (queue_->IsCurrent()) {
     std::move(task)();
   } else {
@@ -36,7 +45,7 @@ void Http2Call::RunOnLoop(Task task) {
   }
 }
 
-void Http2Call::Read(Next next) {
+void HttpCall::Read(Next next) {
   RunOnLoop([self = shared_from_this(), next = std::move(next)]() mutable {
     if (self->session_ != nullptr) {
       self->session_->Read(*self, std::move(next));
@@ -46,13 +55,13 @@ void Http2Call::Read(Next next) {
   });
 }
 
-void Http2Call::Fail(absl::Status status) {
+void HttpCall::Fail(absl::Status status) {
   RunOnLoop([self = shared_from_this(), status = std::move(status)] {
     if (self->open_) self->session_->Fail(*self, status);
   });
 }
 
-void Http2Call::OnGone(Task task) {
+void HttpCall::OnGone(Task task) {
   RunOnLoop([self = shared_from_this(), task = std::move(task)]() mutable {
     if (!self->running_) return;
     if (self->open_ && !self->ended_) {
@@ -63,7 +72,7 @@ void Http2Call::OnGone(Task task) {
   });
 }
 
-void Http2Call::Deliver(Outgoing outgoing) {
+void HttpCall::Deliver(Outgoing outgoing) {
   const bool ends = outgoing.status.has_value();
   if (ends) {
     running_ = false;
@@ -76,16 +85,17 @@ void Http2Call::Deliver(Outgoing outgoing) {
   Recount();
 }
 
-void Http2Call::Recount() {
+void HttpCall::Recount() {
   size_t bytes = in_.bytes();
+  if (plain_ != nullptr) bytes += plain_->splitter.bytes();
   if (out_.message) bytes += out_.message->size();
   if (running_) bytes += request_bytes_;
   if (open_) bytes += status_bytes_;
-  if (running_ || open_) bytes += kCallBytes;
+  if (running_ || open_) bytes += kCallBytes + kept_header_bytes_;
   loop_->Recount(*memory_.connection, std::exchange(held_bytes_, bytes), bytes);
 }
 
-void Http2Call::Progress(size_t bytes) {
+void HttpCall::Progress(size_t bytes) {
   progress_bytes_ += bytes;
   if (progress_bytes_ < kProgressBytes) return;
   progress_bytes_ = 0;

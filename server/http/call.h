@@ -1,5 +1,5 @@
-// One gRPC call on an HTTP/2 stream, and the table of gRPC methods. The adapters of server/rpc
-// (unary.h, server_stream.h, bidi_stream.h) use nothing else of the transport.
+// One call of a client, and the table of methods. The adapters of server/rpc (unary.h,
+// server_stream.h, bidi_stream.h) use only RpcCall and RpcMethod.
 #pragma once
 
 #include <atomic>
@@ -21,18 +21,24 @@
 
 namespace kv::api {
 
-class Http2Call;
+class CallSession;
+class Http1Session;
 struct Http2Callbacks;
 class Http2Session;
 class HttpLoop;
 class LoopQueue;
+struct PlainHttp;
+class RpcCall;
 
 struct RpcMethod {
   // If true, the method starts when the request headers are complete, with an empty `message`, and
   // reads its messages from the call. Otherwise it starts when the client has sent one message and
   // closed its side of the stream.
   bool takes_stream = false;
-  std::function<void(std::shared_ptr<Http2Call> call, std::string message)> start;
+  std::function<void(std::shared_ptr<RpcCall> call, std::string message)> start;
+  // The messages of a JSON method are JSON texts. With kJsonLines, it may send more than one.
+  enum class Format { kGrpc, kJson, kJsonLines };
+  Format format = Format::kGrpc;
 };
 
 struct PathHash {
@@ -40,6 +46,7 @@ struct PathHash {
   size_t operator()(std::string_view path) const { return std::hash<std::string_view>()(path); }
 };
 // By path: /package.Service/Method. The method kAnyPath serves all paths that are not in the table.
+// A JSON method with a path such as /v3/ serves the unknown paths that begin with it.
 inline constexpr std::string_view kAnyPath = "*";
 using RpcMethods = std::unordered_map<std::string, RpcMethod, PathHash, std::equal_to<>>;
 
@@ -51,40 +58,66 @@ struct Outgoing {
   std::optional<absl::Status> status;
 };
 
-// The public functions may be called from any thread, also after the client, its connection or the
+// A call as its service sees it.
+//
+// The functions may be called from any thread, also after the client, its connection or the
 // whole server is gone. Callbacks run on the connection's loop, never from within the function that
 // they were passed to. A service must send exactly one status for each call; until then the call
 // counts as running and keeps the server from stopping.
-class Http2Call final : public std::enable_shared_from_this<Http2Call> {
+class RpcCall {
  public:
   using Next = absl::AnyInvocable<void(std::optional<std::string>) &&>;
   using Task = absl::AnyInvocable<void() &&>;
 
-  Http2Call(HttpLoop* loop, Http2Session* session, int32_t stream,
-            std::shared_ptr<ConnectionMemory> memory);
+  virtual ~RpcCall() = default;
 
   const Call& call() const { return call_; }
-  Call& call() { return call_; }  // Only on the loop, before the service has started.
+  // Only on the loop, before the service starts.
+  Call& call() { return call_; }
 
-  void Send(Outgoing outgoing);
+  virtual void Send(Outgoing outgoing) = 0;
   // Ends the call for the client. The service must still send its own status, which is dropped.
-  void Fail(absl::Status status);
+  virtual void Fail(absl::Status status) = 0;
   // Calls `next` with the next message, or with nothing if the client has closed its side or is
   // gone.
-  void Read(Next next);
+  virtual void Read(Next next) = 0;
   // Calls `task` when the client is gone, unless the service sends its status first.
-  void OnGone(Task task);
-  void RunOnLoop(Task task);  // At once, if the calling thread runs the loop.
+  virtual void OnGone(Task task) = 0;
+  // Runs `task` on the connection's loop. After the call's status, the task may be dropped.
+  virtual void Post(Task task) = 0;
+
+ protected:
+  Call call_;  // Constant once the service has started.
+};
+
+// One request and its response: an HTTP/2 stream, or one exchange on an HTTP/1 connection.
+class HttpCall final : public RpcCall, public std::enable_shared_from_this<HttpCall> {
+ public:
+  HttpCall(HttpLoop* loop, CallSession* session, int32_t stream,
+           std::shared_ptr<ConnectionMemory> memory);
+  ~HttpCall() override;
+
+  void Send(Outgoing outgoing) override;
+  void Fail(absl::Status status) override;
+  void Read(Next next) override;
+  void OnGone(Task task) override;
+  void Post(Task task) override;
 
  private:
+  friend class CallSession;
+  friend class Http1Session;
   friend struct Http2Callbacks;
   friend class Http2Session;
   friend class HttpLoop;
 
+  enum class Verb { kPost, kGet, kHead, kOptions, kOther };
+
+  void RunOnLoop(Task task);
   void Deliver(Outgoing outgoing);
   void Recount();  // Updates the memory that the loop counts for this call.
   // The client has sent or taken so many bytes.
   void Progress(size_t bytes);
+  bool within_message() const;  // The client has sent a part of a message.
   // All memory of the call, including what its service holds.
   int64_t bytes() const { return static_cast<int64_t>(held_bytes_) + memory_.service_bytes; }
 
@@ -93,21 +126,23 @@ class Http2Call final : public std::enable_shared_from_this<Http2Call> {
   const int32_t stream_;
 
   // Constant once the service has started.
-  Call call_;
   const RpcMethod* method_ = nullptr;
 
   std::atomic<bool> cancelled_ = false;  // Set by the loop: the client gets nothing more.
   CallMemory memory_;
 
   // Of the loop's thread.
-  Http2Session* session_;                      // Null once it is gone.
+  CallSession* session_;                       // Null once it is gone.
   size_t index_ = 0;                           // In the session's calls.
   bool open_ = true;                           // The stream is.
   std::optional<absl::Duration> deadline_at_;  // Uptime.
   absl::Duration last_progress_;  // When the client last sent or took a message or 64 KiB.
   size_t progress_bytes_ = 0;     // Since then.
   size_t header_bytes_ = 0;
-  bool is_post_ = false;
+  size_t kept_header_bytes_ = 0;      // Of the header values that the call has copied.
+  std::unique_ptr<PlainHttp> plain_;  // Null for gRPC.
+  Verb verb_ = Verb::kOther;
+  bool host_listed_ = false;  // In HttpOptions::allowed_hosts.
   bool is_grpc_ = false;
   absl::Status refusal_;      // Why the call cannot start.
   size_t held_bytes_ = 0;     // As counted by the loop.

@@ -37,13 +37,6 @@ std::string_view View(const std::vector<uint8_t>& bytes, size_t size) {
   return {reinterpret_cast<const char*>(bytes.data()), size};
 }
 
-// A port serves one protocol. For a port that serves both, the first bytes decide here: only HTTP/2
-// begins with "PRI ".
-std::shared_ptr<HttpSession> NewSession(HttpLoop* loop, HttpConnection* connection) {
-  if (loop->routes().empty()) return std::make_shared<Http2Session>(loop, connection);
-  return std::make_shared<Http1Session>(loop, connection);
-}
-
 size_t BytesIn(int socket, unsigned long queue) {  // NOLINT(google-runtime-int): as ioctl has it.
   int bytes = 0;
   return ioctl(socket, queue, &bytes) == 0 ? static_cast<size_t>(bytes) : 0;
@@ -127,7 +120,18 @@ bool HttpConnection::Consume(std::string_view received) {
     received = plain;
   }
   if (received.empty()) return open;
-  if (session_ == nullptr) session_ = NewSession(loop_, this);
+  if (session_ == nullptr) {
+    constexpr std::string_view kHttp2Start = "PRI ";
+    first_bytes_ += received;
+    if (first_bytes_.size() < kHttp2Start.size()) return open;
+    plain = std::exchange(first_bytes_, {});
+    received = plain;
+    if (received.starts_with(kHttp2Start) && !loop_->methods().empty()) {
+      session_ = std::make_shared<Http2Session>(loop_, this);
+    } else {
+      session_ = std::make_shared<Http1Session>(loop_, this);
+    }
+  }
   SendSoon();
   return session_->Receive(received) && open;
 }

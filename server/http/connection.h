@@ -78,6 +78,7 @@ class HttpConnection {
     return session_->idle() ? Use::kIdle : Use::kBusy;
   }
   int fd() const { return socket_.get(); }
+  const tls::Stream* tls() const { return tls_.get(); }  // Null without TLS.
   const RemoteAddress& peer() const { return peer_; }
   const std::shared_ptr<ConnectionMemory>& memory() const { return memory_; }
   bool closed() const { return stage_ == Stage::kClosed; }
@@ -101,6 +102,7 @@ class HttpConnection {
   const std::shared_ptr<ConnectionMemory> memory_;
   Stage stage_ = Stage::kOpen;
   std::shared_ptr<HttpSession> session_;  // Null until the first byte: idle sockets are cheap.
+  std::string first_bytes_;               // Too few to tell the protocol.
   size_t read_bytes_;                     // At most, in the next read.
   std::string unsent_;                    // Output that the socket did not take.
   // Of the socket's buffers in the kernel, as CheckSocket found them.

@@ -104,11 +104,15 @@ absl::Status MessageDeframer::Add(std::string_view bytes, size_t bytes_max) {
     if (prefix_[0] != 0) {
       ASSIGN_OR_RETURN(message_, Gunzip(message_, bytes_max));
     }
-    bytes_ += message_.size() + sizeof(std::string);
-    messages_.push_back(std::exchange(message_, {}));
+    AddWhole(std::exchange(message_, {}));
     prefix_bytes_ = 0;
   }
   return absl::OkStatus();
+}
+
+void MessageDeframer::AddWhole(std::string message) {
+  bytes_ += message.size() + sizeof(std::string);
+  messages_.push_back(std::move(message));
 }
 
 absl::StatusOr<std::string> Gunzip(std::string_view compressed, size_t bytes_max) {

@@ -44,6 +44,7 @@ class MessageDeframer {
   // Fails if a message is longer than `bytes_max`, before or after decompression, or is compressed
   // although the request has no encoding. No further Add may follow.
   absl::Status Add(std::string_view bytes, size_t bytes_max);
+  void AddWhole(std::string message);  // For messages that arrive in another framing.
 
   // The complete messages that were not taken yet; Take returns the oldest.
   size_t count() const { return messages_.size() - taken_; }

@@ -7,6 +7,7 @@
 #include "server/http/error_text.h"
 #include "server/http/listen_url.h"
 #include "server/http/loop.h"
+#include "server/http/plain_http.h"
 #include "storage/check.h"
 #include "storage/status.h"
 
@@ -23,21 +24,13 @@ constexpr size_t kQueuedFramesMax = 10'000;
 constexpr size_t kQueuedFrameBytes = 256;        // Memory of such a frame, without its payload.
 constexpr size_t kOneHeaderBytesMax = 64 << 10;  // That nghttp2 keeps of an incomplete header.
 constexpr int kFramesPerTurn = 1000;
-// Longer error texts, such as those that repeat a part of the request, are cut. Clients refuse long
-// headers.
-constexpr size_t kStatusBytesMax = 2 << 10;
-// A call that holds at least this fraction (1/64) of its connection's memory is dropped alone. So a
-// client with large requests and many watches keeps its watches.
-constexpr int64_t kHeavyCall = 64;
-constexpr absl::Duration kReadingPause = absl::Seconds(1);  // A longer one counts as not reading.
-constexpr uint32_t kAbandonedCallsMax = 1000;               // Per connection.
+constexpr uint32_t kAbandonedCallsMax = 1000;  // Per connection.
 constexpr absl::Duration kFloodClosingTime = absl::Seconds(1);
 
 // Between two pings of a client that has no open calls. The value is that of etcd's server.
 constexpr absl::Duration kIdlePingTime = absl::Hours(2);
 
 constexpr std::string_view kContentType = "application/grpc";
-constexpr std::string_view kEncodings = "identity,gzip";
 
 std::string_view Text(const uint8_t* bytes, size_t size) {
   return {reinterpret_cast<const char*>(bytes), size};
@@ -58,14 +51,6 @@ std::string_view CodeText(StatusCode code) {
       "0", "1", "2", "3", "4", "5", "6", "7", "8", "9", "10", "11", "12", "13", "14", "15", "16"};
   const auto number = static_cast<size_t>(code);
   return number < kCodes.size() ? kCodes[number] : "2";
-}
-
-absl::Status Shortened(const absl::Status& status) {
-  const std::string_view text = Message(status);
-  if (text.size() <= kStatusBytesMax) return status;
-  size_t size = kStatusBytesMax;
-  while (size > 0 && (text[size] & 0xC0) == 0x80) --size;  // Keeps characters of UTF-8 whole.
-  return MakeStatus(status.code(), "{}...", text.substr(0, size));
 }
 
 // The headers grpc-status and, unless it is empty, grpc-message. Messages rarely repeat, so they
@@ -90,12 +75,12 @@ class StatusHeaders {
 
 }  // namespace
 
-// The callbacks of nghttp2. `self` is the Http2Session. The user data of a stream is its Http2Call,
+// The callbacks of nghttp2. `self` is the Http2Session. The user data of a stream is its HttpCall,
 // or null if the stream was refused or is closed.
 struct Http2Callbacks {
   static Http2Session& Self(void* self) { return *static_cast<Http2Session*>(self); }
-  static Http2Call* CallOf(nghttp2_session* session, int32_t stream) {
-    return static_cast<Http2Call*>(nghttp2_session_get_stream_user_data(session, stream));
+  static HttpCall* CallOf(nghttp2_session* session, int32_t stream) {
+    return static_cast<HttpCall*>(nghttp2_session_get_stream_user_data(session, stream));
   }
 
   static int OnBeginHeaders(nghttp2_session*, const nghttp2_frame* frame, void* self) {
@@ -104,10 +89,13 @@ struct Http2Callbacks {
   }
   // NOLINTNEXTLINE(readability-function-size): as nghttp2 calls it.
   static int OnHeader(nghttp2_session* session, const nghttp2_frame* frame, const uint8_t* name,
-                      size_t name_size, const uint8_t* value, size_t value_size, uint8_t, void*) {
+                      size_t name_size, const uint8_t* value, size_t value_size, uint8_t,
+                      void* self) {
     if (frame->headers.cat != NGHTTP2_HCAT_REQUEST) return 0;
-    if (Http2Call* call = CallOf(session, frame->hd.stream_id)) {
-      Http2Session::OnHeader(*call, Text(name, name_size), Text(value, value_size));
+    if (HttpCall* call = CallOf(session, frame->hd.stream_id)) {
+      call->header_bytes_ += name_size + value_size + kHeaderOverhead;
+      if (call->header_bytes_ > kHeaderListBytesMax) return 0;  // Refused in OnHeaders.
+      Self(self).OnHeader(*call, Text(name, name_size), Text(value, value_size));
     }
     return 0;
   }
@@ -118,7 +106,7 @@ struct Http2Callbacks {
     }
     if (frame->hd.type != NGHTTP2_HEADERS && frame->hd.type != NGHTTP2_DATA) return 0;
     Self(self).in_headers_ = false;
-    Http2Call* call = CallOf(session, frame->hd.stream_id);
+    HttpCall* call = CallOf(session, frame->hd.stream_id);
     if (call == nullptr) return 0;
     if (frame->hd.type == NGHTTP2_HEADERS && frame->headers.cat == NGHTTP2_HCAT_REQUEST) {
       Self(self).OnHeaders(*call);
@@ -129,7 +117,7 @@ struct Http2Callbacks {
   static int OnData(nghttp2_session* session, uint8_t, int32_t stream, const uint8_t* bytes,
                     size_t size, void* self) {
     nghttp2_session_consume_connection(session, size);
-    if (Http2Call* call = CallOf(session, stream)) {
+    if (HttpCall* call = CallOf(session, stream)) {
       call->unconsumed_bytes_ += size;
       Self(self).OnData(*call, Text(bytes, size));
       Self(self).OpenWindow(*call);
@@ -137,19 +125,18 @@ struct Http2Callbacks {
     return 0;
   }
   static int OnStreamClose(nghttp2_session* session, int32_t stream, uint32_t, void* self) {
-    if (Http2Call* call = CallOf(session, stream)) {
+    if (HttpCall* call = CallOf(session, stream)) {
       nghttp2_session_set_stream_user_data(session, stream, nullptr);
       Self(self).OnStreamClose(*call);
     }
     return 0;
   }
   static int OnFrameSent(nghttp2_session* session, const nghttp2_frame* frame, void* self) {
-    if (frame->hd.type == NGHTTP2_HEADERS || frame->hd.type == NGHTTP2_DATA) {
-      Self(self).flood_guard_.ResetPingStrikes();
-    }
+    if (frame->hd.type != NGHTTP2_HEADERS && frame->hd.type != NGHTTP2_DATA) return 0;
+    Self(self).flood_guard_.ResetPingStrikes();
     // The call is over: RST_STREAM tells a client that is still sending to stop.
-    if (frame->hd.type == NGHTTP2_HEADERS && (frame->hd.flags & NGHTTP2_FLAG_END_STREAM) != 0) {
-      const Http2Call* call = CallOf(session, frame->hd.stream_id);
+    if ((frame->hd.flags & NGHTTP2_FLAG_END_STREAM) != 0) {
+      const HttpCall* call = CallOf(session, frame->hd.stream_id);
       if (call != nullptr && !call->in_closed_) {
         nghttp2_submit_rst_stream(session, NGHTTP2_FLAG_NONE, frame->hd.stream_id,
                                   NGHTTP2_NO_ERROR);
@@ -168,12 +155,14 @@ struct Http2Callbacks {
   // NOLINTNEXTLINE(readability-function-size): as nghttp2 calls it.
   static ssize_t NextData(nghttp2_session* session, int32_t stream, uint8_t*, size_t room,
                           uint32_t* flags, nghttp2_data_source*, void*) {
-    Http2Call* found = CallOf(session, stream);
+    HttpCall* found = CallOf(session, stream);
     if (found == nullptr) return NGHTTP2_ERR_TEMPORAL_CALLBACK_FAILURE;
-    Http2Call& call = *found;
+    HttpCall& call = *found;
     size_t part = 0;
     size_t left = 0;
     if (call.out_.message) {
+      // Only gRPC has a prefix.
+      if (call.plain_ != nullptr && call.sent_bytes_ == 0) call.sent_bytes_ = kPrefixBytes;
       left = kPrefixBytes + call.out_.message->size() - call.sent_bytes_;
       part = std::min(left, room);
       call.framed_bytes_ = part;
@@ -181,7 +170,10 @@ struct Http2Callbacks {
     } else if (!call.out_.status) {
       return NGHTTP2_ERR_DEFERRED;
     }
-    if (part == left && call.out_.status) {
+    const bool last = part == left && call.out_.status;
+    if (last && call.plain_ != nullptr) {
+      if (call.plain_->last_line.empty()) *flags |= NGHTTP2_DATA_FLAG_EOF;
+    } else if (last) {
       *flags |= NGHTTP2_DATA_FLAG_EOF | NGHTTP2_DATA_FLAG_NO_END_STREAM;
       const StatusHeaders status(*call.out_.status);
       nghttp2_submit_trailer(session, stream, status.data(), status.size());
@@ -191,9 +183,9 @@ struct Http2Callbacks {
   static int PutData(nghttp2_session* session, nghttp2_frame* frame, const uint8_t* head,
                      size_t size, nghttp2_data_source*, void* self) {
     constexpr size_t kFrameHeadBytes = 9;
-    Http2Call* found = CallOf(session, frame->hd.stream_id);
+    HttpCall* found = CallOf(session, frame->hd.stream_id);
     if (found == nullptr || !found->out_.message) return NGHTTP2_ERR_TEMPORAL_CALLBACK_FAILURE;
-    Http2Call& call = *found;
+    HttpCall& call = *found;
     if (!Self(self).HasRoomFor(kFrameHeadBytes + size)) return NGHTTP2_ERR_WOULDBLOCK;
     std::vector<uint8_t>& out = Self(self).loop_->out_buffer();
     call.Progress(size);
@@ -253,7 +245,7 @@ struct Http2Callbacks {
 };
 
 Http2Session::Http2Session(HttpLoop* loop, HttpConnection* connection)
-    : loop_(loop), connection_(connection), last_input_(loop->now()), flood_guard_(loop->now()) {
+    : CallSession(loop, connection), last_input_(loop->now()), flood_guard_(loop->now()) {
   KV_CHECK(nghttp2_session_server_new2(&session_, Http2Callbacks::Table(), this,
                                        Http2Callbacks::Options()) == 0,
            "out of memory: cannot create an HTTP/2 session");
@@ -328,14 +320,7 @@ void Http2Session::OnSettings() {  // The handshake is complete.
 bool Http2Session::Tick() {
   const absl::Duration now = loop_->now();
   const HttpOptions& options = loop_->options();
-  bool reads = true;
-  // From the back, because a call that ends may be removed.
-  for (size_t i = calls_.size(); i-- > 0;) {
-    Http2Call& call = *calls_[i];
-    if (call.out_.message && now >= call.last_progress_ + kReadingPause) reads = false;
-    const absl::Status status = CheckTime(call);
-    if (!status.ok()) Drop(call, status);
-  }
+  const bool reads = CallSession::Tick();
   if (last_input_ > pinged_at_) awaits_pong_ = false;
   if (awaits_pong_) {
     if (now >= pinged_at_ + options.keepalive_timeout) connection_->Close();
@@ -348,59 +333,9 @@ bool Http2Session::Tick() {
   return reads;
 }
 
-absl::Status Http2Session::CheckTime(const Http2Call& call) const {
-  if (!call.open_) return absl::OkStatus();
-  const HttpOptions& options = loop_->options();
-  const absl::Duration now = loop_->now();
-  if (call.deadline_at_ && now >= *call.deadline_at_) {
-    return MakeStatus(StatusCode::kDeadlineExceeded, "the deadline of the call has passed");
-  }
-  const bool sends = !call.ended_ && (!call.running_ || call.in_.within_message());
-  if (sends && now >= call.last_progress_ + options.idle_call_timeout) {
-    return MakeStatus(StatusCode::kDeadlineExceeded,
-                      "the server received only a part of the request within {}",
-                      absl::FormatDuration(options.idle_call_timeout));
-  }
-  const bool reads = call.ended_ || call.out_.message;
-  const absl::Duration timeout =
-      call.ended_ ? options.idle_call_timeout : options.unread_stream_timeout;
-  if (reads && now >= call.last_progress_ + timeout) {
-    return MakeStatus(StatusCode::kDeadlineExceeded, "the client did not read the response for {}",
-                      absl::FormatDuration(timeout));
-  }
-  return absl::OkStatus();
-}
-
-void Http2Session::Drop(Http2Call& call, const absl::Status& status) {
-  if (call.ended_) {
-    ResetStream(call);
-  } else {
-    Fail(call, status);
-  }
-}
-
 bool Http2Session::Shed() {
   if (flooded_) return false;
-  Http2Call* heaviest = nullptr;
-  int64_t dropped_bytes = 0;  // Their services are about to free them.
-  for (const auto& call : calls_) {
-    if (call->cancelled_) {
-      dropped_bytes += call->bytes();
-    } else if (heaviest == nullptr || call->bytes() > heaviest->bytes()) {
-      heaviest = call.get();
-    }
-  }
-  const int64_t bytes = connection_->memory()->bytes();
-  if (heaviest != nullptr && heaviest->bytes() >= bytes / kHeavyCall) {
-    // A running write may have been done, as after a deadline. Not UNAVAILABLE: etcd's clients
-    // would repeat a read at once.
-    Drop(*heaviest,
-         MakeStatus(
-             heaviest->running_ ? StatusCode::kDeadlineExceeded : StatusCode::kResourceExhausted,
-             "the server has no memory left for clients, and this request holds the most, "
-             "{} bytes; ask for less at a time",
-             heaviest->bytes()));
-  } else if (dropped_bytes < bytes / 2) {
+  if (!DropHeaviestCall()) {
     RejectFlood("the server has no memory left for clients, and this connection holds the most");
   }
   return true;
@@ -422,276 +357,98 @@ void Http2Session::OnBeginHeaders(int32_t stream) {
     nghttp2_submit_rst_stream(session_, NGHTTP2_FLAG_NONE, stream, NGHTTP2_REFUSED_STREAM);
     return;
   }
-  auto call = std::make_shared<Http2Call>(loop_, this, stream, connection_->memory());
-  call->index_ = calls_.size();
-  call->call_.local = connection_->peer().local;
-  call->call_.connection = {.address = connection_->peer().number, .session = this};
-  call->last_progress_ = loop_->now();
-  nghttp2_session_set_stream_user_data(session_, stream, call.get());
-  call->Recount();
-  calls_.push_back(std::move(call));
+  nghttp2_session_set_stream_user_data(session_, stream, &NewCall(stream));
 }
 
-void Http2Session::OnHeader(Http2Call& call, std::string_view name, std::string_view value) {
-  call.header_bytes_ += name.size() + value.size() + kHeaderOverhead;
-  if (call.header_bytes_ > kHeaderListBytesMax) return;  // Refused in OnHeaders.
-  if (name == ":path") {
-    auto found = call.loop_->methods().find(value);
-    if (found == call.loop_->methods().end()) found = call.loop_->methods().find(kAnyPath);
-    if (found != call.loop_->methods().end()) {
-      call.method_ = &found->second;
-    } else {
-      call.refusal_ = MakeStatus(StatusCode::kUnimplemented, "unknown method {}", value);
-    }
-  } else if (name == ":method") {
-    call.is_post_ = value == "POST";
-  } else if (name == "content-type") {
-    call.is_grpc_ = IsGrpc(value);
-  } else if (name == "grpc-timeout") {
-    if (const auto timeout = ParseTimeout(value)) {
-      call.call_.deadline = *timeout;
-      call.deadline_at_ = call.loop_->now() + *timeout;
-    } else {
-      call.refusal_ = MakeStatus(StatusCode::kInternal, "malformed grpc-timeout: {}", value);
-    }
-  } else if (name == "grpc-encoding") {
-    if (value == "gzip") {
-      call.in_.AcceptGzip();
-    } else if (value != "identity") {
-      call.refusal_ = MakeStatus(StatusCode::kUnimplemented,
-                                 "this server cannot decompress messages with grpc-encoding {}; "
-                                 "it accepts {}",
-                                 value, kEncodings);
-    }
-  } else if (name == "hasleader") {
-    call.call_.require_leader = value == "true";
-  } else if (name == "token") {
-    call.call_.token = value;
-  } else if (name == "client-api-version") {
-    call.call_.api_version_ok = IsUtf8(value);
-  }
-}
-
-void Http2Session::OnHeaders(Http2Call& call) {
+void Http2Session::OnHeaders(HttpCall& call) {
   if (call.header_bytes_ > kHeaderListBytesMax) {
+    if (call.is_grpc_) call.plain_.reset();
     return Fail(call, MakeStatus(StatusCode::kResourceExhausted,
                                  "the headers of the request are larger than {} bytes",
                                  kHeaderListBytesMax));
   }
-  if (!call.is_post_) return SubmitHttpError(call, "405");
+  if (call.plain_ != nullptr) {  // The path is not that of a gRPC method.
+    if (!call.is_grpc_) return OnPlainHeaders(call);
+    if (const auto any = loop_->methods().find(kAnyPath); any != loop_->methods().end()) {
+      call.method_ = &any->second;
+    } else {
+      call.refusal_ =
+          MakeStatus(StatusCode::kUnimplemented, "unknown method {}", call.plain_->target);
+    }
+    call.plain_.reset();
+  }
+  if (call.verb_ != HttpCall::Verb::kPost) return SubmitHttpError(call, "405");
   if (!call.is_grpc_) return SubmitHttpError(call, "415");
   if (!call.refusal_.ok()) return Fail(call, std::exchange(call.refusal_, absl::OkStatus()));
   if (call.method_ == nullptr) {
     return Fail(call, MakeStatus(StatusCode::kUnimplemented, "the request has no :path"));
   }
+  if (call.kept_header_bytes_ > 0) call.Recount();
   if (call.method_->takes_stream) Start(call, {});
 }
 
-void Http2Session::OnData(Http2Call& call, std::string_view bytes) {
-  if (call.ended_) return;
-  // The first bytes of a message on an idle stream.
-  if (call.running_ && !call.in_.within_message() && !call.out_.message) {
-    call.last_progress_ = loop_->now();
-  }
-  call.Progress(bytes.size());
-  absl::Status status = call.in_.Add(bytes, loop_->options().message_bytes_max);
-  if (status.ok() && !call.method_->takes_stream &&
-      call.in_.count() + (call.in_.within_message() ? 1 : 0) > 1) {
-    status = MakeStatus(StatusCode::kUnimplemented, "this method takes one message, not several");
-  }
-  if (!status.ok()) return Fail(call, status);
-  if (call.next_ && call.in_.count() > 0) PassMessage(call, std::exchange(call.next_, nullptr));
-  call.Recount();
-}
-
-void Http2Session::OnEndOfStream(Http2Call& call) {
-  call.in_closed_ = true;
-  if (call.ended_) return;
-  if (call.in_.within_message()) {
-    Fail(call, MakeStatus(StatusCode::kInternal, "the request ends within a message"));
-  } else if (call.method_->takes_stream) {
-    if (call.next_) loop_->Defer(std::exchange(call.next_, nullptr), std::nullopt);
-  } else if (call.in_.count() == 0) {
-    Fail(call, MakeStatus(StatusCode::kUnimplemented, "this method takes one message, not none"));
-  } else {
-    std::string message = call.in_.Take();
-    call.request_bytes_ = message.size();
-    Start(call, std::move(message));
-  }
-}
-
-void Http2Session::PassMessage(Http2Call& call, Http2Call::Next next) {
-  std::string message = call.in_.Take();
-  call.request_bytes_ = message.size();
-  loop_->Defer(std::move(next), std::move(message));
-}
-
-void Http2Session::Start(Http2Call& call, std::string message) {
-  call.running_ = true;
-  ++running_calls_;
-  loop_->CallStarted();
-  call.Recount();
-  const std::shared_ptr<Http2Call> self = call.shared_from_this();
-  call.call_.client_waits =
-      ClientWaits(std::shared_ptr<const std::atomic<bool>>(self, &call.cancelled_));
-  call.call_.memory = std::shared_ptr<CallMemory>(self, &call.memory_);
-  call.method_->start(self, std::move(message));
-}
-
-void Http2Session::Deliver(Http2Call& call, Outgoing outgoing) {
-  const bool ends = outgoing.status.has_value();
-  if (ends) {
-    --running_calls_;
-    if (!call.open_) --abandoned_calls_;
-  }
-  if (!call.open_ || call.ended_) {
-    if (outgoing.ready) loop_->Defer(std::move(outgoing.ready), false);
-    call.Recount();
-    if (ends && !call.open_) Remove(call);
-    return;
-  }
-  call.ended_ = ends;
-  if (ends) outgoing.status = Shortened(*outgoing.status);
-  call.last_progress_ = loop_->now();
-  if (outgoing.message) {
-    KV_CHECK(!call.out_.message, "a service wrote a message before the previous one was sent");
-    call.out_ = std::move(outgoing);
-    call.sent_bytes_ = 0;
-    SubmitHeaders(call);
-  } else if (ends) {
-    SubmitStatus(call, *outgoing.status);
-  }
-  call.Recount();
-  SendSoon();
-}
-
-void Http2Session::SubmitHeaders(Http2Call& call) {
+void Http2Session::SubmitOutput(HttpCall& call) {
   if (std::exchange(call.headers_sent_, true)) {
     nghttp2_session_resume_data(session_, call.stream_);
     return;
   }
-  const std::array<nghttp2_nv, 2> headers = {Literal(":status", "200"),
-                                             Literal("content-type", kContentType)};
   nghttp2_data_provider body{};
   body.read_callback = Http2Callbacks::NextData;
+  if (call.plain_ != nullptr) {
+    const std::string code = std::to_string(call.plain_->code);
+    std::vector<nghttp2_nv> headers = {Header(":status", code, NGHTTP2_NV_FLAG_NONE)};
+    for (const auto& [name, value] : call.plain_->headers) {
+      headers.push_back(Header(name, value, NGHTTP2_NV_FLAG_NONE));
+      headers.back().flags = NGHTTP2_NV_FLAG_NONE;  // nghttp2 copies the name in lower case.
+    }
+    nghttp2_submit_response(session_, call.stream_, headers.data(), headers.size(),
+                            call.out_.message ? &body : nullptr);
+    return;
+  }
+  if (!call.out_.message) return SubmitOnlyStatus(call, *call.out_.status);
+  const std::array<nghttp2_nv, 2> headers = {Literal(":status", "200"),
+                                             Literal("content-type", kContentType)};
   nghttp2_submit_response(session_, call.stream_, headers.data(), headers.size(), &body);
 }
 
-void Http2Session::SubmitStatus(Http2Call& call, const absl::Status& status) {
-  call.out_.status = status;
-  call.status_bytes_ = 2 * Message(status).size();  // It is copied into the headers.
-  if (call.headers_sent_) {
-    nghttp2_session_resume_data(session_, call.stream_);
-    return;
-  }
-  call.headers_sent_ = true;
+// The response of a gRPC call that ends without a message.
+void Http2Session::SubmitOnlyStatus(HttpCall& call, const absl::Status& status) {
   const StatusHeaders end(status);
   std::vector<nghttp2_nv> headers = {Literal(":status", "200"),
                                      Literal("content-type", kContentType)};
   if (status.code() == StatusCode::kUnimplemented) {
-    headers.push_back(Literal("grpc-accept-encoding", kEncodings));
+    headers.push_back(Literal("grpc-accept-encoding", kGrpcEncodings));
   }
   headers.insert(headers.end(), end.data(), end.data() + end.size());
   nghttp2_submit_response(session_, call.stream_, headers.data(), headers.size(), nullptr);
 }
 
 // For clients that do not speak gRPC and could not read a gRPC status.
-void Http2Session::SubmitHttpError(Http2Call& call, std::string_view code) {
+void Http2Session::SubmitHttpError(HttpCall& call, std::string_view code) {
   call.ended_ = true;
   const nghttp2_nv header = Literal(":status", code);
   nghttp2_submit_response(session_, call.stream_, &header, 1, nullptr);
 }
 
-void Http2Session::Fail(Http2Call& call, const absl::Status& status) {
-  if (std::exchange(call.ended_, true)) return;
-  call.last_progress_ = loop_->now();
-  // No status can follow a part of a message, or pass a window that the client keeps closed.
-  const bool blocked = call.headers_sent_ &&
-                       (nghttp2_session_get_remote_window_size(session_) <= 0 ||
-                        nghttp2_session_get_stream_remote_window_size(session_, call.stream_) <= 0);
-  if (call.sent_bytes_ > 0 || call.framed_bytes_ > 0 || blocked) return ResetStream(call);
-  Cancel(call);
-  SubmitStatus(call, Shortened(status));
-  call.Recount();
-  SendSoon();
-}
-
-void Http2Session::ResetStream(Http2Call& call) {
-  Cancel(call);
-  // The stream stays open until the socket takes the frame. CheckTime must not add one at each
-  // tick.
-  call.deadline_at_.reset();
-  call.last_progress_ = loop_->now();
+void Http2Session::SubmitReset(HttpCall& call) {
   nghttp2_submit_rst_stream(session_, NGHTTP2_FLAG_NONE, call.stream_, NGHTTP2_CANCEL);
-  call.Recount();
-  SendSoon();
-}
-
-void Http2Session::Cancel(Http2Call& call) {
-  call.cancelled_.store(true, std::memory_order_relaxed);
-  if (call.out_.ready) loop_->Defer(std::move(call.out_.ready), false);
-  call.out_ = {};
-  call.in_ = {};
-  if (call.next_) loop_->Defer(std::exchange(call.next_, nullptr), std::nullopt);
-  if (call.on_gone_) loop_->Defer(std::exchange(call.on_gone_, nullptr));
-}
-
-void Http2Session::OnStreamClose(Http2Call& call) {
-  call.open_ = false;
-  Cancel(call);
-  call.Recount();
-  if (call.running_) {
-    ++abandoned_calls_;
-  } else {
-    Remove(call);
-  }
-}
-
-void Http2Session::Remove(Http2Call& call) {
-  const std::shared_ptr<Http2Call> removed = std::move(calls_[call.index_]);
-  removed->session_ = nullptr;
-  if (removed->index_ + 1 < calls_.size()) {
-    calls_.back()->index_ = removed->index_;
-    calls_[removed->index_] = std::move(calls_.back());
-  }
-  calls_.pop_back();
-  if (draining_) SendSoon();  // The session may be finished.
 }
 
 void Http2Session::OnClose() {
-  for (const auto& call : std::exchange(calls_, {})) {
+  for (const auto& call : calls_) {
     if (call->open_) nghttp2_session_set_stream_user_data(session_, call->stream_, nullptr);
-    call->open_ = false;
-    call->session_ = nullptr;
-    Cancel(*call);
-    call->Recount();
   }
+  CallSession::OnClose();
 }
 
-void Http2Session::OnMessageSent(Http2Call& call) {
-  call.out_.message.reset();
-  call.sent_bytes_ = 0;
-  if (call.out_.ready) loop_->Defer(std::exchange(call.out_.ready, nullptr), true);
-  call.Recount();
-}
-
-void Http2Session::Read(Http2Call& call, Http2Call::Next next) {
-  KV_CHECK(!call.next_, "a service began a read before its previous one was answered");
-  if (call.in_.count() > 0) {
-    PassMessage(call, std::move(next));
-    call.Recount();
-    OpenWindow(call);
-    SendSoon();
-  } else if (!call.open_ || call.in_closed_ || call.ended_) {
-    loop_->Defer(std::move(next), std::nullopt);
-  } else {
-    call.next_ = std::move(next);
-  }
+bool Http2Session::IsWindowClosed(const HttpCall& call) const {
+  return nghttp2_session_get_remote_window_size(session_) <= 0 ||
+         nghttp2_session_get_stream_remote_window_size(session_, call.stream_) <= 0;
 }
 
 // Opens the stream's window for received bytes, unless a message waits to be read: a client that
 // sends faster than the service reads is held back, on this stream only.
-void Http2Session::OpenWindow(Http2Call& call) {
+void Http2Session::OpenWindow(HttpCall& call) {
   const bool waits = call.method_ != nullptr && call.method_->takes_stream && call.in_.count() > 0;
   if (waits || call.unconsumed_bytes_ == 0) return;
   nghttp2_session_consume_stream(session_, call.stream_, std::exchange(call.unconsumed_bytes_, 0));

@@ -90,7 +90,7 @@ void LoopQueue::Post(Task task) {
   PostAndWake([&](Items& items) { items.tasks.push_back(std::move(task)); });
 }
 
-void LoopQueue::Post(std::shared_ptr<Http2Call> call, Outgoing outgoing) {
+void LoopQueue::Post(std::shared_ptr<HttpCall> call, Outgoing outgoing) {
   PostAndWake(
       [&](Items& items) { items.outgoing.emplace_back(std::move(call), std::move(outgoing)); });
 }

@@ -42,12 +42,12 @@ class LoopQueue final : public NimbleLoop, public std::enable_shared_from_this<L
   using Task = absl::AnyInvocable<void() &&>;
   struct Items {
     std::vector<Task> tasks;
-    std::vector<std::pair<std::shared_ptr<Http2Call>, Outgoing>> outgoing;
+    std::vector<std::pair<std::shared_ptr<HttpCall>, Outgoing>> outgoing;
     bool empty() const { return tasks.empty() && outgoing.empty(); }
   };
 
   void Post(Task task);
-  void Post(std::shared_ptr<Http2Call> call, Outgoing outgoing);
+  void Post(std::shared_ptr<HttpCall> call, Outgoing outgoing);
   // Whether the calling thread runs the loop.
   bool IsCurrent() const { return running_.is_mine(); }
   void RunOrWake() override;

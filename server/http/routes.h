@@ -1,4 +1,4 @@
-// Plain HTTP routes: a request comes in, a response goes out.
+// Plain HTTP routes: a GET or HEAD request comes in, a response goes out.
 #pragma once
 
 #include <functional>
@@ -12,7 +12,6 @@
 namespace kv::api {
 
 struct HttpRequest {
-  std::string method;
   std::string path;  // Without the query; percent encoding is decoded here and in the query.
   std::multimap<std::string, std::string, std::less<>> query;
 };

@@ -1,13 +1,14 @@
-// The HTTP server of the client port (gRPC over HTTP/2) and of the admin port (plain HTTP/1).
+// The HTTP server of the client port (gRPC, JSON, routes) and of the admin port (routes).
 // It knows no method or path by name.
 //
 //   HttpServer      opens the listening sockets and distributes connections over its loops
 //   tls::Handshaker for https:// URLs: the TLS handshake, before a loop gets the connection
 //   HttpLoop        one thread with an epoll set; a connection stays on its loop
 //   HttpConnection  one socket, its buffers and its time limit, whatever the protocol
-//   Http2Session    HTTP/2 on a connection: streams, flow control, floods, keepalive
-//   Http2Call       one gRPC call on a stream; its service may answer from any thread
-//   Http1Session    HTTP/1 on a connection: one request, one response
+//   CallSession     the calls of a connection, whatever the version of HTTP
+//   Http2Session    adds HTTP/2: streams, flow control, floods, keepalive
+//   Http1Session    adds HTTP/1: one call at a time
+//   HttpCall        one request and its response; its service may answer from any thread
 //   MemoryBudget    what clients make this process hold
 //
 // kvd does not use gRPC's own server on the client port: it costs 16-60 us of CPU per call, this
@@ -44,7 +45,8 @@ struct HttpOptions {
   int loops = 1;
   // Per loop. One more closes another, if possible one on which no client waits for an answer.
   size_t connections_max = SIZE_MAX;
-  // From accept until the client has sent its HTTP/2 settings or a whole HTTP/1 request.
+  // From accept until the client has sent its HTTP/2 settings or HTTP/1 headers. For later
+  // HTTP/1 requests, it counts from their first byte.
   absl::Duration handshake_timeout = absl::Seconds(10);
   // How long a client may take for the next 64 KiB of a request or of its only response, or for all
   // of it if that is less.
@@ -53,10 +55,14 @@ struct HttpOptions {
   // messages may stay open without limit.
   absl::Duration unread_stream_timeout = absl::Minutes(5);
 
-  // HTTP/1 only: how long a handler may take to respond. Then the client gets status 503.
+  // How long a route's handler may take to respond. Then the client gets status 503.
   absl::Duration handler_timeout = absl::Minutes(1);
 
-  // HTTP/2 only.
+  // For requests that are not gRPC.
+  bool reuse_connections = false;  // An HTTP/1 connection stays open after a response.
+  std::vector<std::string> allowed_origins = {};  // CORS. "*": all. Empty: none.
+  std::vector<std::string> allowed_hosts = {};    // For requests without TLS. Empty: all.
+
   size_t message_bytes_max = size_t{2} << 20;  // Of one received message.
   uint32_t concurrent_streams_max = 1024;      // Per connection.
   // What all clients together may make this process hold (client_memory.h).
@@ -80,7 +86,7 @@ class HttpServer {
   HttpServer(const HttpServer&) = delete;
   HttpServer& operator=(const HttpServer&) = delete;
 
-  // Serves gRPC methods over HTTP/2, or, if there are routes, these over HTTP/1. Fails if a URL is
+  // Serves methods and routes. A server without methods speaks only HTTP/1. Fails if a URL is
   // invalid or cannot be listened on.
   absl::Status Start(Runtime* runtime, const HttpOptions& options, RpcMethods methods,
                      HttpRoutes routes = {});

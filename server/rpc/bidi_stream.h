@@ -24,7 +24,7 @@ namespace kv::api {
 template <typename Request, typename Response>
 class BidiStreamer final : public StreamWriter<Response>, public Reader<Request> {
  public:
-  BidiStreamer(Runtime* runtime, RpcMetrics* metrics, const std::shared_ptr<Http2Call>& call)
+  BidiStreamer(Runtime* runtime, RpcMetrics* metrics, const std::shared_ptr<RpcCall>& call)
       : StreamWriter<Response>(runtime, metrics, call), metrics_(metrics), call_(call) {}
 
   void Read(absl::AnyInvocable<void(std::optional<Request>) &&> next) override {
@@ -43,13 +43,13 @@ class BidiStreamer final : public StreamWriter<Response>, public Reader<Request>
 
  private:
   RpcMetrics* const metrics_;
-  const std::shared_ptr<Http2Call> call_;
+  const std::shared_ptr<RpcCall> call_;
 };
 
 // `function` is called as function(const Call&, Reader<Request>*, Writer<Response>*).
 template <typename Request, typename Response, typename Function>
 RpcMethod BidiStream(Runtime* runtime, RpcMetrics* metrics, Function function) {
-  auto start = [runtime, metrics, function](const std::shared_ptr<Http2Call>& call,
+  auto start = [runtime, metrics, function](const std::shared_ptr<RpcCall>& call,
                                             const std::string&) {
     metrics->Started();
     auto* streamer = new BidiStreamer<Request, Response>(runtime, metrics, call);

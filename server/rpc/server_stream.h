@@ -22,7 +22,7 @@ namespace kv::api {
 template <typename Response>
 class StreamWriter : public Writer<Response> {
  public:
-  StreamWriter(Runtime* runtime, RpcMetrics* metrics, std::shared_ptr<Http2Call> call)
+  StreamWriter(Runtime* runtime, RpcMetrics* metrics, std::shared_ptr<RpcCall> call)
       : runtime_(runtime), metrics_(metrics), call_(std::move(call)), began_(runtime->Uptime()) {}
 
   void Write(Response response, absl::AnyInvocable<void(bool) &&> ready) override {
@@ -45,14 +45,14 @@ class StreamWriter : public Writer<Response> {
  private:
   Runtime* const runtime_;
   RpcMetrics* const metrics_;
-  const std::shared_ptr<Http2Call> call_;
+  const std::shared_ptr<RpcCall> call_;
   const absl::Duration began_;
 };
 
 // `function` is called as function(const Call&, Request, Writer<Response>*).
 template <typename Request, typename Response, typename Function>
 RpcMethod ServerStream(Runtime* runtime, RpcMetrics* metrics, Function function) {
-  auto start = [runtime, metrics, function](const std::shared_ptr<Http2Call>& call,
+  auto start = [runtime, metrics, function](const std::shared_ptr<RpcCall>& call,
                                             std::string bytes) {
     metrics->Started();
     metrics->Received(bytes.size());

@@ -19,7 +19,7 @@ namespace kv::api {
 // `function` is called as function(const Call&, Request, Done<Response>).
 template <typename Request, typename Response, typename Function>
 RpcMethod Unary(Runtime* runtime, RpcMetrics* metrics, Function function) {
-  auto start = [runtime, metrics, function](const std::shared_ptr<Http2Call>& call,
+  auto start = [runtime, metrics, function](const std::shared_ptr<RpcCall>& call,
                                             std::string bytes) {
     const absl::Duration began = runtime->Uptime();
     metrics->Started();

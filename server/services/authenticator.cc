@@ -44,7 +44,7 @@ RpcMethod Authenticator::Guard(Need need, RpcMetrics* metrics, RpcMethod method)
       call->Send(std::move(refusal));
     };
     edge_->CatchUp([call, decide = std::move(decide)](absl::Status caught_up) mutable {
-      call->RunOnLoop(std::bind_front(std::move(decide), std::move(caught_up)));
+      call->Post(std::bind_front(std::move(decide), std::move(caught_up)));
     });
   };
   return method;

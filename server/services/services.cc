@@ -18,6 +18,7 @@
 #include "proto/kvd/v1/kv.pb.h"
 #include "server/http/server.h"
 #include "server/kv/kv_machine.h"
+#include "server/rpc/json_gateway.h"
 #include "server/services/answers.h"
 #include "server/services/auth_service.h"
 #include "server/services/authenticator.h"
@@ -87,6 +88,9 @@ HttpOptions ClientPortOptions(const Options& options) {
   front.keepalive_min_time = options.keepalive_min_time;
   front.keepalive_interval = options.keepalive_interval;
   front.keepalive_timeout = options.keepalive_timeout;
+  front.reuse_connections = true;
+  front.allowed_origins = options.allowed_origins;
+  front.allowed_hosts = options.allowed_hosts;
   return front;
 }
 
@@ -142,8 +146,10 @@ class Services::Running {
     AddHealth();
     AddReflection("grpc.reflection.v1.ServerReflection");
     AddReflection("grpc.reflection.v1alpha.ServerReflection");
+    const HttpOptions http = ClientPortOptions(edge_.options());
+    if (edge_.options().json_gateway) json_.emplace(parts_.runtime, http).AddTo(methods_);
     RETURN_IF_ERROR(
-        server_.Start(parts_.runtime, ClientPortOptions(edge_.options()), std::move(methods_)));
+        server_.Start(parts_.runtime, http, std::move(methods_), edge_.options().routes));
     started_ = true;
     parts_.metrics->Watch([this] { return ReadGauges(); });
     OpenProbes();
@@ -477,6 +483,7 @@ class Services::Running {
   HealthService health_;
   ReflectionService reflection_;
   RpcMethods methods_;
+  std::optional<JsonGateway> json_;
   HttpServer server_;
   Pending running_probes_;
   bool started_ = false;

@@ -39,7 +39,11 @@ namespace kv::api {
 
 struct Options {
   std::vector<std::string> listen_client_urls = {};
-  const tls::Credentials* tls = nullptr;  // For https:// URLs. Outlives the services.
+  const tls::Credentials* tls = nullptr;          // For https:// URLs. Outlives the services.
+  bool json_gateway = true;                       // --enable-grpc-gateway
+  std::vector<std::string> allowed_origins = {};  // --cors
+  std::vector<std::string> allowed_hosts = {};    // --host-whitelist
+  HttpRoutes routes = {};                         // Probes, metrics and version.
   // The disk of the data directory (space_guard.h). Empty: it has no limit.
   std::function<std::optional<DiskSpace>()> measure_disk = {};
   absl::Duration election_timeout = absl::Seconds(1);

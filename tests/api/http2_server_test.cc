@@ -362,6 +362,10 @@ TEST_CASE("the service receives metadata and deadline") {
   };
   CHECK(ask({}) == "inf  false true");
   CHECK(ask({{"hasleader", "true"}, {"token", "abc"}}) == "inf abc true true");
+  CHECK(ask({{"authorization", "abc"}}) == "inf abc false true");
+  CHECK(ask({{"authorization", "Bearer abc"}}) == "inf abc false true");
+  CHECK(ask({{"authorization", "x"}, {"token", "abc"}}) == "inf abc false true");
+  CHECK(ask({{"token", "abc"}, {"authorization", "x"}}) == "inf abc false true");
   CHECK(ask({{"hasleader", "yes"}, {"client-api-version", "\xff"}}) == "inf  false false");
   CHECK(ask({{"grpc-timeout", "2H"}}) == "2h  false true");
   CHECK(ask({{"grpc-timeout", "99999999S"}}) == "27777h46m39s  false true");

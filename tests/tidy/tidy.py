@@ -34,7 +34,7 @@ ARROWS = {
     "server/auth": ["server/http/call_context.h", "server/kv", "server/replica/runtime.h", "server/tls", "storage", "proto"],
     "server/http": ["server/kv/login.h", "server/replica/runtime.h", "server/replica/turn.h", "server/tls", "storage"],
     "server/peers": ["server/http", "server/raft", "server/replica", "server/tls", "storage", "proto/internal"],
-    "server/rpc": ["server/http", "server/replica/runtime.h", "storage/status.h", "proto"],
+    "server/rpc": ["server/http", "server/replica/runtime.h", "storage/mutex.h", "storage/status.h", "proto"],
     "server/admin": [
         "server/http",
         "server/rpc/rpc_metrics.h",

@@ -1,0 +1,469 @@
+#include "server/http/call_session.h"
+
+#include <fmt/format.h>
+
+#include <utility>
+
+#include "server/http/loop.h"
+#include "server/http/plain_http.h"
+#include "storage/check.h"
+#include "storage/status.h"
+
+namespace kv::api {
+
+using absl::StatusCode;
+
+namespace {
+
+// Longer error texts, such as those that repeat a part of the request, are cut. Clients refuse long
+// headers.
+constexpr size_t kStatusBytesMax = 2 << 10;
+// A call that holds at least this fraction (1/64) of its connection's memory is dropped alone. So a
+// client with large requests and many watches keeps its watches.
+constexpr int64_t kHeavyCall = 64;
+constexpr absl::Duration kUnreadPause = absl::Seconds(1);  // A longer one counts as not reading.
+
+absl::Status Shortened(const absl::Status& status) {
+  const std::string_view text = Message(status);
+  if (text.size() <= kStatusBytesMax) return status;
+  size_t size = kStatusBytesMax;
+  while (size > 0 && (text[size] & 0xC0) == 0x80) --size;  // Keeps characters of UTF-8 whole.
+  return MakeStatus(status.code(), "{}...", text.substr(0, size));
+}
+
+const RpcMethod* FindMethod(const RpcMethods& methods, std::string_view path) {
+  const auto found = methods.find(path);
+  return found == methods.end() ? nullptr : &found->second;
+}
+
+}  // namespace
+
+HttpCall& CallSession::NewCall(int32_t stream) {
+  auto call = std::make_shared<HttpCall>(loop_, this, stream, connection_->memory());
+  call->index_ = calls_.size();
+  call->call_.local = connection_->peer().local;
+  call->call_.connection = {.address = connection_->peer().number, .session = this};
+  call->last_progress_ = loop_->now();
+  if (const tls::Stream* tls = connection_->tls()) call->call_.common_name = tls->common_name();
+  call->Recount();
+  calls_.push_back(std::move(call));
+  return *calls_.back();
+}
+
+void CallSession::OnHeader(HttpCall& call, std::string_view name, std::string_view value) {
+  if (name == ":path") {
+    OnPath(call, value);
+  } else if (name == ":method") {
+    using enum HttpCall::Verb;
+    call.verb_ = value == "POST"      ? kPost
+                 : value == "GET"     ? kGet
+                 : value == "HEAD"    ? kHead
+                 : value == "OPTIONS" ? kOptions
+                                      : kOther;
+  } else if (name == ":authority" || name == "host") {
+    const std::vector<std::string>& hosts = loop_->options().allowed_hosts;
+    call.host_listed_ = !hosts.empty() && IsHostAllowed(hosts, value);
+  } else if (name == "content-type") {
+    call.is_grpc_ = IsGrpc(value);
+  } else if (name == "grpc-timeout") {
+    if (const auto timeout = ParseTimeout(value)) {
+      call.call_.deadline = *timeout;
+      call.deadline_at_ = call.loop_->now() + *timeout;
+    } else {
+      call.refusal_ = MakeStatus(StatusCode::kInternal, "malformed grpc-timeout: {}", value);
+    }
+  } else if (name == "grpc-encoding") {
+    if (value == "gzip") {
+      call.in_.AcceptGzip();
+    } else if (value != "identity") {
+      call.refusal_ = MakeStatus(StatusCode::kUnimplemented,
+                                 "this server cannot decompress messages with grpc-encoding {}; "
+                                 "it accepts {}",
+                                 value, kGrpcEncodings);
+    }
+  } else if (name == "origin" && call.plain_ != nullptr) {
+    call.plain_->origin = value;
+    call.kept_header_bytes_ += value.size();
+  } else {
+    OnMetadata(call, name, value);
+  }
+}
+
+void CallSession::OnMetadata(HttpCall& call, std::string_view name, std::string_view value) {
+  constexpr std::string_view kJsonPrefix = "grpc-metadata-";
+  constexpr std::string_view kBearer = "bearer ";
+  if (call.plain_ != nullptr && name.starts_with(kJsonPrefix))
+    name.remove_prefix(kJsonPrefix.size());
+  if (name == "hasleader") {
+    call.call_.require_leader = value == "true";
+  } else if (name == "token" && !value.empty()) {
+    call.call_.token = value;
+    call.kept_header_bytes_ += value.size();
+  } else if (name == "authorization" && call.call_.token.empty()) {
+    if (ToLowerAscii(value.substr(0, kBearer.size())) == kBearer)
+      value.remove_prefix(kBearer.size());
+    call.call_.token = value;
+    call.kept_header_bytes_ += value.size();
+  } else if (name == "client-api-version") {
+    call.call_.api_version_ok = IsUtf8(value);
+  }
+}
+
+void CallSession::OnPath(HttpCall& call, std::string_view path) {
+  call.method_ = FindMethod(loop_->methods(), path);
+  if (call.method_ != nullptr && call.method_->format == RpcMethod::Format::kGrpc) return;
+  call.method_ = nullptr;
+  call.plain_ = std::make_unique<PlainHttp>();
+  call.plain_->target = path;
+  call.kept_header_bytes_ += path.size();
+}
+
+// Finds the JSON method. Other requests are answered after their body, so that an HTTP/1 connection
+// can be used again.
+void CallSession::OnPlainHeaders(HttpCall& call) {
+  PlainHttp& plain = *call.plain_;
+  const HttpOptions& options = loop_->options();
+  // Against DNS rebinding. With TLS, the browser has checked the name against the certificate.
+  if (!options.allowed_hosts.empty() && !call.host_listed_ && connection_->tls() == nullptr) {
+    return Respond(
+        call,
+        {421,
+         "the host name of the request is not allowed; add it to --host-whitelist, or use TLS\n"});
+  }
+  plain.AddCors(options.allowed_origins);
+  if (!call.refusal_.ok()) {
+    return Fail(call, absl::InvalidArgumentError(call.refusal_.message()));
+  }
+  const RpcMethods& methods = loop_->methods();
+  const std::string path = ParseTarget(plain.target).path;
+  const RpcMethod* method = FindMethod(methods, path);
+  if (method == nullptr || method->format == RpcMethod::Format::kGrpc) {
+    method = FindMethod(methods, path.substr(0, path.find('/', 1) + 1));
+    if (method == nullptr) method = FindMethod(methods, kAnyPath);
+  } else if (call.verb_ != HttpCall::Verb::kPost) {
+    call.refusal_ = absl::UnimplementedError("Method Not Allowed");
+    method = nullptr;
+  }
+  call.method_ = call.verb_ == HttpCall::Verb::kOptions ? nullptr : method;
+  call.Recount();
+  if (call.method_ == nullptr) return;
+  plain.streams = call.method_->format == RpcMethod::Format::kJsonLines;
+  if (!call.method_->takes_stream) return;
+  plain.splitter.AcceptMany();
+  Start(call, {});
+}
+
+void CallSession::Route(HttpCall& call) {
+  if (call.verb_ == HttpCall::Verb::kOptions) return Respond(call, {200, ""});
+  if (!call.refusal_.ok()) return Fail(call, call.refusal_);
+  const HttpRequest request = ParseTarget(call.plain_->target);
+  const HttpRoutes& routes = loop_->routes();
+  auto route = routes.find(request.path);
+  if (route == routes.end()) {
+    route = routes.find(request.path.substr(0, request.path.rfind('/') + 1));
+  }
+  if (route == routes.end()) return Respond(call, {404, "404 page not found\n"});
+  if (call.verb_ != HttpCall::Verb::kGet && call.verb_ != HttpCall::Verb::kHead) {
+    call.plain_->headers.emplace_back("Allow", "GET, HEAD");
+    return Respond(call, {405, "Method Not Allowed\n"});
+  }
+  call.plain_->respond_by = loop_->now() + loop_->options().handler_timeout;
+  route->second(request,
+                [queue = loop_->queue(), weak = call.weak_from_this()](HttpResponse response) {
+                  queue->Post([weak, response = std::move(response)]() mutable {
+                    const std::shared_ptr<HttpCall> self = weak.lock();
+                    if (self != nullptr && self->open_)
+                      self->session_->Respond(*self, std::move(response));
+                  });
+                });
+}
+
+void CallSession::Respond(HttpCall& call, HttpResponse response) {
+  if (std::exchange(call.ended_, true)) return;
+  call.last_progress_ = loop_->now();
+  call.plain_->code = response.code;
+  call.plain_->streams = false;
+  if (!response.body.empty()) {
+    call.plain_->headers.emplace_back("Content-Type", response.content_type);
+    call.plain_->headers.emplace_back("X-Content-Type-Options", "nosniff");
+    call.out_.message = std::move(response.body);
+  }
+  SubmitStatus(call, absl::OkStatus());
+  call.Recount();
+  SendSoon();
+}
+
+void CallSession::OnData(HttpCall& call, std::string_view bytes) {
+  if (call.ended_) return;
+  // The first bytes of a message on an idle stream.
+  if (call.running_ && !call.within_message() && !call.out_.message) {
+    call.last_progress_ = loop_->now();
+  }
+  call.Progress(bytes.size());
+  const size_t bytes_max = loop_->options().message_bytes_max;
+  // Base64 needs four bytes for three.
+  absl::Status status = call.plain_ == nullptr
+                            ? call.in_.Add(bytes, bytes_max)
+                            : call.plain_->splitter.Add(bytes, bytes_max / 3 * 4, call.in_);
+  if (status.ok() && call.plain_ == nullptr && !call.method_->takes_stream &&
+      call.in_.count() + (call.in_.within_message() ? 1 : 0) > 1) {
+    status = MakeStatus(StatusCode::kUnimplemented, "this method takes one message, not several");
+  }
+  if (!status.ok()) return Fail(call, status);
+  if (call.next_ && call.in_.count() > 0) PassMessage(call, std::exchange(call.next_, nullptr));
+  call.Recount();
+}
+
+void CallSession::OnEndOfStream(HttpCall& call) {
+  if (std::exchange(call.in_closed_, true) || call.ended_) return;
+  if (call.plain_ != nullptr) {
+    if (call.method_ == nullptr) return Route(call);
+    call.plain_->splitter.Finish(call.in_);
+    if (call.next_ && call.in_.count() > 0) PassMessage(call, std::exchange(call.next_, nullptr));
+  }
+  if (call.in_.within_message()) {
+    Fail(call, MakeStatus(StatusCode::kInternal, "the request ends within a message"));
+  } else if (call.method_->takes_stream) {
+    if (call.next_) loop_->Defer(std::exchange(call.next_, nullptr), std::nullopt);
+  } else if (call.in_.count() == 0) {
+    Fail(call, MakeStatus(StatusCode::kUnimplemented, "this method takes one message, not none"));
+  } else {
+    std::string message = call.in_.Take();
+    call.request_bytes_ = message.size();
+    Start(call, std::move(message));
+  }
+}
+
+void CallSession::PassMessage(HttpCall& call, HttpCall::Next next) {
+  std::string message = call.in_.Take();
+  call.request_bytes_ = message.size();
+  loop_->Defer(std::move(next), std::move(message));
+}
+
+void CallSession::Start(HttpCall& call, std::string message) {
+  call.running_ = true;
+  ++running_calls_;
+  loop_->CallStarted();
+  call.Recount();
+  const std::shared_ptr<HttpCall> self = call.shared_from_this();
+  call.call_.client_waits =
+      ClientWaits(std::shared_ptr<const std::atomic<bool>>(self, &call.cancelled_));
+  call.call_.memory = std::shared_ptr<CallMemory>(self, &call.memory_);
+  call.method_->start(self, std::move(message));
+}
+
+void CallSession::Read(HttpCall& call, HttpCall::Next next) {
+  KV_CHECK(!call.next_, "a service began a read before its previous one was answered");
+  if (call.in_.count() > 0) {
+    PassMessage(call, std::move(next));
+    call.Recount();
+    OpenWindow(call);
+    SendSoon();
+  } else if (!call.open_ || call.in_closed_ || call.ended_) {
+    loop_->Defer(std::move(next), std::nullopt);
+  } else {
+    call.next_ = std::move(next);
+  }
+}
+
+void CallSession::Deliver(HttpCall& call, Outgoing outgoing) {
+  const bool ends = outgoing.status.has_value();
+  if (ends) {
+    --running_calls_;
+    if (!call.open_) --abandoned_calls_;
+  }
+  if (!call.open_ || call.ended_) {
+    if (outgoing.ready) loop_->Defer(std::move(outgoing.ready), false);
+    call.Recount();
+    if (ends && !call.open_) Remove(call);
+    return;
+  }
+  call.ended_ = ends;
+  if (ends) outgoing.status = Shortened(*outgoing.status);
+  call.last_progress_ = loop_->now();
+  if (outgoing.message) {
+    KV_CHECK(!call.out_.message, "a service wrote a message before the previous one was sent");
+    call.out_ = std::move(outgoing);
+    call.sent_bytes_ = 0;
+    Submit(call);
+  } else if (ends) {
+    SubmitStatus(call, *outgoing.status);
+  }
+  call.Recount();
+  SendSoon();
+}
+
+void CallSession::SubmitStatus(HttpCall& call, const absl::Status& status) {
+  call.out_.status = status;
+  call.status_bytes_ = 2 * Message(status).size();  // It is copied into the headers.
+  Submit(call);
+}
+
+// A plain call has no trailers, so its error becomes the body, or the last line of a stream.
+void CallSession::Submit(HttpCall& call) {
+  if (call.plain_ == nullptr) return SubmitOutput(call);
+  PlainHttp& plain = *call.plain_;
+  std::optional<std::string>& message = call.out_.message;
+  const absl::Status status = call.out_.status.value_or(absl::OkStatus());
+  if (plain.code == 0) plain.BeginJson(message ? absl::OkStatus() : status);
+  if (!status.ok() && (plain.streams || plain.code != 200)) {
+    (message ? plain.last_line : message.emplace()) = plain.ErrorBody(status);
+  }
+  if (!call.headers_sent_ && !plain.streams) {
+    plain.headers.emplace_back("Content-Length", std::to_string(message ? message->size() : 0));
+  }
+  if (call.verb_ == HttpCall::Verb::kHead) message.reset();
+  SubmitOutput(call);
+}
+
+void CallSession::OnMessageSent(HttpCall& call) {
+  call.out_.message.reset();
+  if (call.plain_ != nullptr && !call.plain_->last_line.empty()) {
+    call.out_.message = std::exchange(call.plain_->last_line, {});
+  }
+  call.sent_bytes_ = 0;
+  if (call.out_.ready) loop_->Defer(std::exchange(call.out_.ready, nullptr), true);
+  call.Recount();
+}
+
+void CallSession::Fail(HttpCall& call, const absl::Status& status) {
+  if (std::exchange(call.ended_, true)) return;
+  call.last_progress_ = loop_->now();
+  // No status can follow a part of a message, or pass a window that the client keeps closed.
+  const bool blocked =
+      call.headers_sent_ && (IsWindowClosed(call) || (call.plain_ != nullptr && call.out_.message));
+  if (call.sent_bytes_ > 0 || call.framed_bytes_ > 0 || blocked) return ResetStream(call);
+  Cancel(call);
+  SubmitStatus(call, Shortened(status));
+  call.Recount();
+  SendSoon();
+}
+
+void CallSession::ResetStream(HttpCall& call) {
+  Cancel(call);
+  // The stream stays open until the socket takes the frame. CheckTime must not add one at each
+  // tick.
+  call.deadline_at_.reset();
+  call.last_progress_ = loop_->now();
+  SubmitReset(call);
+  call.Recount();
+  SendSoon();
+}
+
+void CallSession::Cancel(HttpCall& call) {
+  call.cancelled_.store(true, std::memory_order_relaxed);
+  if (call.out_.ready) loop_->Defer(std::move(call.out_.ready), false);
+  call.out_ = {};
+  call.in_ = {};
+  // An assignment would keep the memory.
+  if (call.plain_ != nullptr) std::exchange(call.plain_->splitter, {});
+  if (call.next_) loop_->Defer(std::exchange(call.next_, nullptr), std::nullopt);
+  if (call.on_gone_) loop_->Defer(std::exchange(call.on_gone_, nullptr));
+}
+
+void CallSession::OnStreamClose(HttpCall& call) {
+  call.open_ = false;
+  Cancel(call);
+  call.Recount();
+  if (call.running_) {
+    ++abandoned_calls_;
+  } else {
+    Remove(call);
+  }
+}
+
+void CallSession::Remove(HttpCall& call) {
+  const std::shared_ptr<HttpCall> removed = std::move(calls_[call.index_]);
+  removed->session_ = nullptr;
+  if (removed->index_ + 1 < calls_.size()) {
+    calls_.back()->index_ = removed->index_;
+    calls_[removed->index_] = std::move(calls_.back());
+  }
+  calls_.pop_back();
+  if (draining_) SendSoon();  // The session may be finished.
+}
+
+void CallSession::OnClose() {
+  for (const auto& call : std::exchange(calls_, {})) {
+    call->open_ = false;
+    call->session_ = nullptr;
+    Cancel(*call);
+    call->Recount();
+  }
+}
+
+bool CallSession::Tick() {
+  const absl::Duration now = loop_->now();
+  bool reads = true;
+  // From the back, because a call that ends may be removed.
+  for (size_t i = calls_.size(); i-- > 0;) {
+    HttpCall& call = *calls_[i];
+    if (call.out_.message && now >= call.last_progress_ + kUnreadPause) reads = false;
+    const absl::Status status = CheckTime(call);
+    if (!status.ok()) Drop(call, status);
+  }
+  return reads;
+}
+
+absl::Status CallSession::CheckTime(const HttpCall& call) const {
+  if (!call.open_) return absl::OkStatus();
+  const HttpOptions& options = loop_->options();
+  const absl::Duration now = loop_->now();
+  if (call.deadline_at_ && now >= *call.deadline_at_) {
+    return MakeStatus(StatusCode::kDeadlineExceeded, "the deadline of the call has passed");
+  }
+  if (call.plain_ != nullptr && call.plain_->respond_by && !call.ended_) {
+    if (now < *call.plain_->respond_by) return absl::OkStatus();
+    return MakeStatus(StatusCode::kUnavailable, "no response within {}",
+                      absl::FormatDuration(options.handler_timeout));
+  }
+  const bool sends = !call.ended_ && (!call.running_ || call.within_message());
+  if (sends && now >= call.last_progress_ + options.idle_call_timeout) {
+    return MakeStatus(StatusCode::kDeadlineExceeded,
+                      "the server received only a part of the request within {}",
+                      absl::FormatDuration(options.idle_call_timeout));
+  }
+  const bool reads = call.ended_ || call.out_.message;
+  const absl::Duration timeout =
+      call.ended_ ? options.idle_call_timeout : options.unread_stream_timeout;
+  if (reads && now >= call.last_progress_ + timeout) {
+    return MakeStatus(StatusCode::kDeadlineExceeded, "the client did not read the response for {}",
+                      absl::FormatDuration(timeout));
+  }
+  return absl::OkStatus();
+}
+
+void CallSession::Drop(HttpCall& call, const absl::Status& status) {
+  if (call.ended_) {
+    ResetStream(call);
+  } else {
+    Fail(call, status);
+  }
+}
+
+bool CallSession::DropHeaviestCall() {
+  HttpCall* heaviest = nullptr;
+  int64_t dropped_bytes = 0;  // Their services are about to free them.
+  for (const auto& call : calls_) {
+    if (call->cancelled_) {
+      dropped_bytes += call->bytes();
+    } else if (heaviest == nullptr || call->bytes() > heaviest->bytes()) {
+      heaviest = call.get();
+    }
+  }
+  const int64_t bytes = connection_->memory()->bytes();
+  if (heaviest != nullptr && heaviest->bytes() >= bytes / kHeavyCall) {
+    // A running write may have been done, as after a deadline. Not UNAVAILABLE: etcd's clients
+    // would repeat a read at once.
+    Drop(*heaviest,
+         MakeStatus(
+             heaviest->running_ ? StatusCode::kDeadlineExceeded : StatusCode::kResourceExhausted,
+             "the server has no memory left for clients, and this request holds the most, "
+             "{} bytes; ask for less at a time",
+             heaviest->bytes()));
+    return true;
+  }
+  return dropped_bytes >= bytes / 2;
+}
+
+}  // namespace kv::api

@@ -1,0 +1,83 @@
+// The calls of one connection: their headers, messages, memory and time limits. This is the part
+// that HTTP/1 and HTTP/2 share. Http1Session and Http2Session add the framing.
+#pragma once
+
+#include <cstddef>
+#include <cstdint>
+#include <memory>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "absl/status/status.h"
+#include "server/http/call.h"
+#include "server/http/connection.h"
+#include "server/http/routes.h"
+
+namespace kv::api {
+
+class CallSession : public HttpSession {
+ public:
+  CallSession(HttpLoop* loop, HttpConnection* connection) : loop_(loop), connection_(connection) {}
+  CallSession(const CallSession&) = delete;
+  CallSession& operator=(const CallSession&) = delete;
+
+  bool Tick() override;
+  void OnClose() override;
+
+  // For calls.
+  void Deliver(HttpCall& call, Outgoing outgoing);
+  void Read(HttpCall& call, HttpCall::Next next);
+  // Ends the call for the client with this status. A later status of its service is dropped.
+  void Fail(HttpCall& call, const absl::Status& status);
+
+ protected:
+  // The steps of a call, in order.
+  HttpCall& NewCall(int32_t stream);
+  void OnHeader(HttpCall& call, std::string_view name, std::string_view value);  // Lower-case name.
+  void OnPlainHeaders(HttpCall& call);
+  void OnData(HttpCall& call, std::string_view bytes);
+  void OnEndOfStream(HttpCall& call);
+  void Start(HttpCall& call, std::string message);
+  void Respond(HttpCall& call, HttpResponse response);  // Ends a plain call that has no service.
+  void OnMessageSent(HttpCall& call);
+  void OnStreamClose(HttpCall& call);
+
+  // Frees memory. False: no single call holds enough, so the connection must close.
+  bool DropHeaviestCall();
+  void SendSoon() { connection_->SendSoon(); }
+
+  // Sends the call's output, and the response headers if it is the first.
+  virtual void SubmitOutput(HttpCall& call) = 0;
+  virtual void SubmitReset(HttpCall& call) = 0;
+  virtual bool IsWindowClosed(const HttpCall&) const { return false; }
+  virtual void OpenWindow(HttpCall&) {}  // The service has taken a message.
+
+  HttpLoop* const loop_;
+  HttpConnection* const connection_;
+  // Calls whose stream is open or whose service is running.
+  std::vector<std::shared_ptr<HttpCall>> calls_;
+  uint32_t running_calls_ = 0;
+  uint32_t abandoned_calls_ = 0;  // Running, but the client has reset the stream.
+  bool draining_ = false;
+
+ private:
+  void OnPath(HttpCall& call, std::string_view path);
+  static void OnMetadata(HttpCall& call, std::string_view name, std::string_view value);
+  void Route(HttpCall& call);
+  void PassMessage(HttpCall& call, HttpCall::Next next);
+  void Submit(HttpCall& call);
+  void SubmitStatus(HttpCall& call, const absl::Status& status);
+
+  // Fails if the call has passed its deadline, or if it waits too long for its client.
+  absl::Status CheckTime(const HttpCall& call) const;
+  // Ends the call for the client, with this status if one can still be sent.
+  void Drop(HttpCall& call, const absl::Status& status);
+  void ResetStream(HttpCall& call);  // Ends a call in the middle of a message.
+  void Cancel(HttpCall& call);       // Tells the service that the client is gone.
+  void Remove(HttpCall& call);
+};
+
+inline constexpr std::string_view kGrpcEncodings = "identity,gzip";
+
+}  // namespace kv::api

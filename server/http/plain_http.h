@@ -1,0 +1,69 @@
+// Parsing and formatting for plain calls. A plain call is a request that is not gRPC: it goes to a
+// JSON method or to a route (routes.h), over HTTP/1 or HTTP/2. Status codes, headers and error
+// bodies are those of etcd's JSON gateway.
+#pragma once
+
+#include <cstddef>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <utility>
+#include <vector>
+
+#include "absl/status/status.h"
+#include "absl/time/time.h"
+#include "server/http/grpc_wire.h"
+#include "server/http/routes.h"
+
+namespace kv::api {
+
+// Splits a request body into JSON objects, in whatever pieces it arrives. It only counts brackets.
+// Invalid text also becomes a message, which the JSON parser then refuses.
+class JsonSplitter {
+ public:
+  // The body is a stream of objects. Otherwise the text after the first object is ignored.
+  void AcceptMany() { many_ = true; }
+  // Adds complete objects to `messages`. Fails after `bytes_max` bytes without the end of one.
+  absl::Status Add(std::string_view bytes, size_t bytes_max, MessageDeframer& messages);
+  void Finish(MessageDeframer& messages);  // An empty body counts as {}, except in a stream.
+  size_t bytes() const { return text_.empty() ? 0 : text_.capacity(); }  // Of an incomplete object.
+
+ private:
+  size_t Scan(std::string_view bytes);  // Returns how many belong to the current object.
+  void Emit(MessageDeframer& messages);
+
+  std::string text_;
+  size_t received_ = 0;  // Since the last object.
+  int depth_ = 0;
+  bool in_string_ = false;
+  bool escaped_ = false;
+  bool many_ = false;
+  bool done_ = false;  // The rest of the body is ignored.
+};
+
+// The state that a plain call has in addition to a gRPC call.
+struct PlainHttp {
+  // Sets `code` and `headers` for the first output of a JSON method.
+  void BeginJson(const absl::Status& status);
+  std::string ErrorBody(const absl::Status& status) const;
+  // Adds the CORS headers if `allowed` has the origin of the request, or "*".
+  void AddCors(const std::vector<std::string>& allowed);
+
+  std::string target;  // Path and query.
+  std::string origin;
+  JsonSplitter splitter;
+  std::optional<absl::Duration> respond_by;  // Uptime. Set when a route's handler starts.
+
+  int code = 0;                                                   // 0: the response has not begun.
+  std::vector<std::pair<std::string_view, std::string>> headers;  // The names are literals.
+  bool streams = false;   // The length of the response is not known in advance.
+  std::string last_line;  // An error that follows the message which is being sent.
+};
+
+HttpRequest ParseTarget(std::string_view target);
+// Whether `allowed` has the host of `authority`, which may end with a port.
+bool IsHostAllowed(const std::vector<std::string>& allowed, std::string_view authority);
+std::string ToLowerAscii(std::string_view text);
+std::string QuoteJson(std::string_view text);
+
+}  // namespace kv::api

@@ -11,7 +11,7 @@ kv_module(client
 kv_module(kvctl SELDOM
   SRCS
     kvctl/arguments.cc kvctl/completion.cc kvctl/discovery.cc kvctl/go_text.cc kvctl/table.cc kvctl/output.cc
-    kvctl/requests.cc kvctl/session.cc
+    kvctl/password.cc kvctl/requests.cc kvctl/session.cc
     kvctl/txn_syntax.cc kvctl/json_lines.cc kvctl/progress.cc
     kvctl/kv_commands.cc kvctl/txn_command.cc kvctl/watch_command.cc kvctl/lease_commands.cc
     kvctl/lock_commands.cc kvctl/program.cc
@@ -20,7 +20,7 @@ kv_module(kvctl SELDOM
     kvctl/pages.cc kvctl/recover_commands.cc kvctl/tree.cc kvctl/browse_commands.cc kvctl/edit.cc
     kvctl/load.cc kvctl/admin_port.cc kvctl/check_cluster.cc kvctl/check_command.cc kvctl/mirror_command.cc
     kvctl/import_command.cc kvctl/export_command.cc
-    kvctl/utility_commands.cc
+    kvctl/user_commands.cc kvctl/utility_commands.cc
   DEPS kv_client kv_peer_key kv_storage fmt::fmt nlohmann_json::nlohmann_json PkgConfig::httplib Threads::Threads
        resolv)
 target_compile_definitions(kv_kvctl PRIVATE KVD_VERSION="${PROJECT_VERSION}")

@@ -270,13 +270,17 @@ struct Client::State {
            text == "etcdserver: revision of auth store is old" ||
            text == "etcdserver: user name is empty";
   }
-  void ForgetToken() {
+  // Keeps a newer token that another call has requested in the meantime.
+  void ForgetToken(const std::string& rejected) {
     std::lock_guard lock(mutex);
-    token.clear();
+    if (token == rejected) token.clear();
+    authentication_off = false;
   }
-  void AddToken(grpc::ClientContext* context) {
-    const std::string known = options.token.empty() ? Token() : options.token;
+  // Returns the token that it added.
+  std::string AddToken(grpc::ClientContext* context) {
+    std::string known = options.token.empty() ? Token() : options.token;
     if (!known.empty()) context->AddMetadata("token", known);
+    return known;
   }
 };
 
@@ -349,6 +353,10 @@ class Client::Attempts : public std::enable_shared_from_this<Client::Attempts> {
           } else if (Contains(status.error_message(), "authentication is not enabled")) {
             std::lock_guard lock(state_->mutex);
             state_->authentication_off = true;
+          } else if (status.error_message().starts_with(kNoMemberHere) &&
+                     std::string_view(path_).starts_with("/kvd.v1.Admin/")) {
+            // A process that is not a member yet knows no users, but it answers this service.
+            return Send();
           } else if (Judge(Kind::kRead, ToStatus(status).code(), status.error_message()).retry) {
             return NotConnected(status);
           } else {
@@ -374,7 +382,7 @@ class Client::Attempts : public std::enable_shared_from_this<Client::Attempts> {
       }
       if (state_->TokenIsStale(status.error_message()) && !renewed_token_) {
         renewed_token_ = true;
-        state_->ForgetToken();
+        state_->ForgetToken(sent_->token);
         return Try();
       }
       if (verdict.retry) {
@@ -463,7 +471,7 @@ class Client::Attempts : public std::enable_shared_from_this<Client::Attempts> {
            Then then) {
     sent_ = std::make_unique<Sent>();
     sent_->context.set_deadline(WallTime(deadline));
-    state_->AddToken(&sent_->context);
+    sent_->token = state_->AddToken(&sent_->context);
     sent_->request = request;  // Shares the slices.
     endpoint().stub().UnaryCall(
         &sent_->context, path, grpc::StubOptions(), &sent_->request, &sent_->response,
@@ -482,6 +490,7 @@ class Client::Attempts : public std::enable_shared_from_this<Client::Attempts> {
   // What gRPC uses during an attempt.
   struct Sent {
     grpc::ClientContext context;
+    std::string token;
     grpc::ByteBuffer request;
     grpc::ByteBuffer response;
   };
@@ -637,6 +646,7 @@ struct Client::Stream::Call {
   }
 
   grpc::ClientContext context;
+  std::string token;
   grpc::CompletionQueue queue;
   std::unique_ptr<grpc::GenericClientAsyncReaderWriter> stream;
   grpc::ByteBuffer read;
@@ -695,7 +705,7 @@ absl::Status Client::Stream::Finish() {
   call_->queue.Shutdown();
   Await(-1);
   if (!call_->status.ok()) state_->Failed(endpoint_);
-  if (state_->TokenIsStale(call_->status.error_message())) state_->ForgetToken();
+  if (state_->TokenIsStale(call_->status.error_message())) state_->ForgetToken(call_->token);
   return ToStatus(call_->status);
 }
 
@@ -709,7 +719,7 @@ absl::StatusOr<std::unique_ptr<Client::Stream>> Client::OpenStream(
   if (!ready.ok()) return ready.status;
   const size_t at = state_->current.load();
   auto call = std::make_unique<Stream::Call>();
-  state_->AddToken(&call->context);
+  call->token = state_->AddToken(&call->context);
   for (const auto& [name, value] : metadata) call->context.AddMetadata(name, value);
   call->stream = state_->endpoints[at]->stub().PrepareCall(&call->context, path, &call->queue);
   call->stream->StartCall(Stream::Call::TagOf(Stream::Call::kStarted));

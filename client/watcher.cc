@@ -80,7 +80,10 @@ bool Watcher::Connect() {
   over_ = canceled_;
   if (over_) return false;
   if (!opened.ok()) {
-    if (!MayRetry(opened.status())) status_ = opened.status();
+    // OpenStream has already tried to replace an invalid token.
+    if (!MayRetry(opened.status()) || absl::IsUnauthenticated(opened.status())) {
+      status_ = opened.status();
+    }
     return false;
   }
   stream_ = *std::move(opened);
@@ -106,6 +109,11 @@ void Watcher::Pause() {
 
 // Returns what Next should deliver, if anything.
 std::optional<pb::WatchResponse> Watcher::Take(pb::WatchResponse response) {
+  if (response.canceled() && response.cancel_reason().ends_with("etcdserver: invalid auth token")) {
+    Disconnect();  // The next stream gets a new token.
+    Pause();
+    return std::nullopt;
+  }
   if (response.canceled()) {
     absl::Status why = WhyCanceled(response);
     return End(std::move(why), std::move(response));

@@ -24,6 +24,7 @@ Command CheckClusterCommand();               // check cluster
 Command MirrorCommand();                     // make-mirror
 Command ImportCommand();                     // import
 Command ExportCommand();                     // export
+std::vector<Command> UserCommands();         // auth user role
 std::vector<Command> UtilityCommands();      // version completion options help
 
 // The root of the command tree: kvctl itself.

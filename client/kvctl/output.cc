@@ -4,6 +4,8 @@
 
 #include <iterator>
 
+#include "client/kvctl/requests.h"
+
 namespace kv::kvctl {
 namespace {
 
@@ -282,9 +284,50 @@ std::optional<std::string> Show(const pb::AlarmResponse& response, const Style& 
   return style.format == Format::kSimple ? simple : fields;
 }
 
+std::string KeyRangeText(const std::string& key, const std::string& range_end) {
+  if (range_end.empty()) return key;
+  return "[" + key + ", " + (range_end == std::string(1, '\0') ? "<open ended>" : range_end + ")");
+}
+
+std::optional<std::string> Show(const NamedRole& role, const Style& style) {
+  if (style.format != Format::kSimple && style.format != Format::kFields) {
+    return ShowMessage(role.response, style);
+  }
+  const bool all_keys = role.name == "root" && role.response.perm().empty();
+  std::string reads = all_keys ? "\t[, <open ended>\n" : "";
+  std::string writes = reads;
+  std::string fields = FieldLines(role.response.header(), style.hex);
+  for (const authpb::Permission& permission : role.response.perm()) {
+    const std::string& key = permission.key();
+    const std::string& end = permission.range_end();
+    std::string line = "\t" + KeyRangeText(key, end);
+    if (!key.empty() && end == PrefixEnd(key)) line += " (prefix " + key + ")";
+    if (permission.permtype() != authpb::Permission::WRITE) reads += line + "\n";
+    if (permission.permtype() != authpb::Permission::READ) writes += line + "\n";
+    fields += fmt::format("\"PermType\" :  {}\n\"Key\" : {}\n\"RangeEnd\" : {}\n",
+                          authpb::Permission::Type_Name(permission.permtype()), GoQuoted(key),
+                          GoQuoted(end));
+  }
+  if (style.format == Format::kFields) return fields;
+  return fmt::format("Role {}\nKV Read:\n{}KV Write:\n{}", role.name, reads, writes);
+}
+
+std::optional<std::string> Show(const pb::AuthRoleListResponse& response, const Style& style) {
+  if (style.format != Format::kSimple && style.format != Format::kFields) {
+    return ShowMessage(response, style);
+  }
+  std::string simple;
+  std::string fields = FieldLines(response.header(), style.hex) + "\"Roles\" :";
+  for (const std::string& role : response.roles()) {
+    simple += role + "\n";
+    fields += " " + GoQuoted(role);
+  }
+  return style.format == Format::kSimple ? simple : fields + "\n";
+}
+
 std::optional<std::string> Show(const Change& change, const Style& style) {
   if (style.format == Format::kSimple) return change.text;
-  if (style.format == Format::kFields) return std::nullopt;
+  if (style.format == Format::kFields && !change.has_fields) return std::nullopt;
   const bool has_members = change.response.GetDescriptor()->FindFieldByName("members") != nullptr;
   return ShowMessage(change.response, style, style.hex && has_members);
 }

@@ -69,11 +69,20 @@ struct LeaseTimeLeft {
   pb::LeaseTimeToLiveResponse response;
 };
 
-// The response to a command that changes members or versions.
+// The response to a command about members, versions or users.
 struct Change {
   const google::protobuf::Message& response;  // Must outlive this struct.
   std::string text;                           // The simple format.
+  bool has_fields = false;                    // Whether the format "fields" is supported.
 };
+
+struct NamedRole {
+  std::string name;
+  pb::AuthRoleGetResponse response;
+};
+
+// The keys of a permission: "a", "[a, b)" or "[a, <open ended>".
+std::string KeyRangeText(const std::string& key, const std::string& range_end);
 
 // Formats a response. nullopt if the response does not support the format of `style`.
 std::optional<std::string> Show(const pb::PutResponse& response, const Style& style);
@@ -88,6 +97,8 @@ std::optional<std::string> Show(const pb::LeaseKeepAliveResponse& response, cons
 std::optional<std::string> Show(const pb::LeaseLeasesResponse& response, const Style& style);
 std::optional<std::string> Show(const pb::MemberListResponse& response, const Style& style);
 std::optional<std::string> Show(const pb::AlarmResponse& response, const Style& style);
+std::optional<std::string> Show(const NamedRole& role, const Style& style);
+std::optional<std::string> Show(const pb::AuthRoleListResponse& response, const Style& style);
 std::optional<std::string> Show(const Change& change, const Style& style);
 std::optional<std::string> Show(const std::vector<EndpointHealth>& list, const Style& style);
 std::optional<std::string> Show(const std::vector<EndpointStatus>& list, const Style& style);

@@ -1,7 +1,6 @@
 #include "client/kvctl/session.h"
 
 #include <fmt/format.h>
-#include <termios.h>
 #include <unistd.h>
 
 #include <cerrno>
@@ -14,6 +13,7 @@
 #include <thread>
 
 #include "client/kvctl/discovery.h"
+#include "client/kvctl/password.h"
 
 namespace kv::kvctl {
 namespace {
@@ -29,36 +29,14 @@ absl::StatusOr<std::string> ReadFlagFile(const Arguments& arguments, std::string
   return *std::move(content);
 }
 
-absl::StatusOr<std::string> AskPassword(std::string_view flag_prefix) {
-  FILE* terminal = std::fopen("/dev/tty", "r+");
-  if (terminal == nullptr) {
-    return Refused(fmt::format(
-        "cannot prompt for the password without a terminal; use --{0}user name:password or "
-        "--{0}password",
-        flag_prefix));
-  }
-  termios before{};
-  tcgetattr(fileno(terminal), &before);
-  termios silent = before;
-  silent.c_lflag &= ~static_cast<tcflag_t>(ECHO);
-  tcsetattr(fileno(terminal), TCSAFLUSH, &silent);
-  std::fputs("Password: ", terminal);
-  std::fflush(terminal);
-  std::string password;
-  for (int c = std::fgetc(terminal); c != EOF && c != '\n'; c = std::fgetc(terminal)) {
-    password += static_cast<char>(c);
-  }
-  tcsetattr(fileno(terminal), TCSAFLUSH, &before);
-  std::fputs("\n", terminal);
-  std::fclose(terminal);
-  return password;
-}
-
 // `prefix` is put before the names of the flags, for example "dest-".
 absl::Status AddUser(const Arguments& arguments, const std::string& prefix,
                      client::Options& options) {
   options.token = arguments.String(prefix + "auth-jwt-token");
   const std::string& user = arguments.String(prefix + "user");
+  if (!options.token.empty() || !user.empty() || arguments.Given(prefix + "password")) {
+    DisableCoreFiles();
+  }
   if (!options.token.empty() || user.empty()) return absl::OkStatus();
   options.user = user;
   options.password = arguments.String(prefix + "password");
@@ -68,8 +46,18 @@ absl::Status AddUser(const Arguments& arguments, const std::string& prefix,
     options.password = user.substr(colon + 1);
     return absl::OkStatus();
   }
-  absl::StatusOr<std::string> password = AskPassword(prefix);
-  if (!password.ok()) return password.status();
+  if (arguments.Given(prefix + "password-file")) {
+    absl::StatusOr<std::string> content = ReadFlagFile(arguments, prefix + "password-file");
+    if (content.ok()) options.password = WithoutLineEnd(*content);
+    return content.status();
+  }
+  std::optional<std::string> password = AskPassword("Password: ");
+  if (!password) {
+    return Refused(fmt::format(
+        "cannot prompt for the password without a terminal; use --{0}user name:password or "
+        "--{0}password",
+        prefix));
+  }
   options.password = *std::move(password);
   return absl::OkStatus();
 }
@@ -163,7 +151,13 @@ const std::vector<Flag>& GlobalFlags() {
       {.name = "user",
        .type = FlagType::kString,
        .help = "name[:password]; prompts if the password is missing"},
-      {.name = "password", .type = FlagType::kString, .help = "password of --user"},
+      {.name = "password",
+       .type = FlagType::kString,
+       .help = "password of --user",
+       .overridden_by = {"password-file"}},
+      {.name = "password-file",
+       .type = FlagType::kString,
+       .help = "file that contains the password of --user"},
       {.name = "auth-jwt-token",
        .type = FlagType::kString,
        .help = "authentication token, instead of --user",

@@ -122,6 +122,7 @@ const Command& Root() {
     for (Command& command : MaintenanceCommands()) made.children.push_back(std::move(command));
     made.children.push_back(CheckCommand());
     made.children.push_back(MirrorCommand());
+    for (Command& command : UserCommands()) made.children.push_back(std::move(command));
     for (Command& command : UtilityCommands()) made.children.push_back(std::move(command));
     return made;
   }();

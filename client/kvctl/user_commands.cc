@@ -1,0 +1,372 @@
+// The commands auth, user and role.
+#include <fmt/format.h>
+
+#include <iostream>
+
+#include "absl/strings/ascii.h"
+#include "client/auth_methods.h"
+#include "client/kvctl/commands.h"
+#include "client/kvctl/password.h"
+#include "client/kvctl/requests.h"
+#include "client/kvctl/session.h"
+
+namespace kv::kvctl {
+namespace {
+
+constexpr std::string_view kUsersGroup = "Users";
+
+// Sends a request that changes users or roles. `text` is the line of the simple format.
+template <typename Method>
+int ChangeUsers(const Arguments& arguments, const Method& method,
+                const typename Method::Request& request, const std::string& text) {
+  return CallAndShow(Session::Open(arguments), method, request, [&](const auto& response) {
+    return Change{.response = response, .text = text + "\n", .has_fields = true};
+  });
+}
+
+int EnableAuth(const Arguments& arguments) {
+  const absl::StatusOr<Session> session = Session::Open(arguments);
+  if (!session.ok()) return Fail(session.status());
+  const auto cluster = session->Connect();
+  const client::CallOptions call = session->call_options();
+  auto enabled = cluster->CallAndWait(client::kAuthEnable, {}, call);
+  if (enabled.status.message() == "etcdserver: root user does not have root role") {
+    pb::AuthRoleAddRequest role;
+    role.set_name("root");
+    const auto added = cluster->CallAndWait(client::kRoleAdd, role, call);
+    if (!added.ok()) return Fail(added);
+    pb::AuthUserGrantRoleRequest grant;
+    grant.set_user("root");
+    grant.set_role("root");
+    const auto granted = cluster->CallAndWait(client::kUserGrantRole, grant, call);
+    if (!granted.ok()) return Fail(granted);
+    enabled = cluster->CallAndWait(client::kAuthEnable, {}, call);
+  }
+  if (!enabled.ok()) return Fail(enabled);
+  Print("Authentication Enabled\n");
+  return kOk;
+}
+
+int DisableAuth(const Arguments& arguments) {
+  absl::StatusOr<Session> session = Session::Open(arguments);
+  if (session.ok()) session->style() = {};  // etcdctl ignores the format here.
+  return CallAndShow(session, client::kAuthDisable, {}, [](const auto& response) {
+    return Change{.response = response, .text = "Authentication Disabled\n"};
+  });
+}
+
+int ShowAuthStatus(const Arguments& arguments) {
+  return CallAndShow(Session::Open(arguments), client::kAuthStatus, {}, [](const auto& response) {
+    return Change{.response = response,
+                  .text = fmt::format("Authentication Status: {}\nAuthRevision: {}\n",
+                                      response.enabled(), response.authrevision())};
+  });
+}
+
+absl::StatusOr<std::string> ReadNewPassword(const Arguments& arguments) {
+  if (!arguments.Bool("interactive")) {
+    std::string line;
+    std::getline(std::cin, line);
+    line = WithoutLineEnd(std::move(line));
+    if (line.empty()) return Refused("standard input contains no password");
+    return line;
+  }
+  const std::string& name = arguments.rest[0];
+  const std::optional<std::string> password = AskPassword(fmt::format("Password of {}: ", name));
+  if (!password) {
+    return Refused(
+        "cannot prompt for the password without a terminal; use --interactive=false to read it "
+        "from standard input");
+  }
+  if (password->empty()) return Refused("the password is empty");
+  if (password != AskPassword(fmt::format("Type password of {} again for confirmation: ", name))) {
+    return Refused("the two passwords are different");
+  }
+  return *password;
+}
+
+int CreateUser(const Arguments& arguments) {
+  DisableCoreFiles();
+  const std::string& word = arguments.rest[0];
+  pb::AuthUserAddRequest request;
+  request.set_name(word);
+  if (arguments.Bool("no-password")) {
+    request.mutable_options()->set_no_password(true);
+  } else if (!arguments.String("new-user-password").empty()) {
+    request.set_password(arguments.String("new-user-password"));
+  } else if (word.starts_with("system:serviceaccount:")) {
+    // Read as name:password, this would create the user "system" with a password that is no secret.
+    return Fail(kBadArguments, "a ServiceAccount has no password; add --no-password");
+  } else if (const size_t colon = word.find(':'); colon != std::string::npos) {
+    if (colon == 0) return Fail(kBadArguments, "the user name is empty");
+    request.set_name(word.substr(0, colon));
+    request.set_password(word.substr(colon + 1));
+  } else {
+    const absl::StatusOr<std::string> password = ReadNewPassword(arguments);
+    if (!password.ok()) return Fail(password.status());
+    request.set_password(*password);
+  }
+  return ChangeUsers(arguments, client::kUserAdd, request, "User " + request.name() + " created");
+}
+
+int DeleteUser(const Arguments& arguments) {
+  pb::AuthUserDeleteRequest request;
+  request.set_name(arguments.rest[0]);
+  return ChangeUsers(arguments, client::kUserDelete, request,
+                     "User " + request.name() + " deleted");
+}
+
+int ChangePassword(const Arguments& arguments) {
+  DisableCoreFiles();
+  const absl::StatusOr<std::string> password = ReadNewPassword(arguments);
+  if (!password.ok()) return Fail(password.status());
+  pb::AuthUserChangePasswordRequest request;
+  request.set_name(arguments.rest[0]);
+  request.set_password(*password);
+  return ChangeUsers(arguments, client::kUserChangePassword, request, "Password updated");
+}
+
+int ShowRole(const absl::StatusOr<Session>& session, const std::string& name) {
+  pb::AuthRoleGetRequest request;
+  request.set_role(name);
+  return CallAndShow(session, client::kRoleGet, request, [&](const auto& response) {
+    return NamedRole{.name = name, .response = response};
+  });
+}
+
+int GetUser(const Arguments& arguments) {
+  const absl::StatusOr<Session> session = Session::Open(arguments);
+  if (!session.ok()) return Fail(session.status());
+  pb::AuthUserGetRequest request;
+  request.set_name(arguments.rest[0]);
+  const std::string title = "User: " + request.name() + "\n";
+  if (!arguments.Bool("detail")) {
+    return CallAndShow(session, client::kUserGet, request, [&](const auto& response) {
+      std::string text = title + "Roles:";
+      for (const std::string& role : response.roles()) text += " " + role;
+      return Change{.response = response, .text = text + "\n"};
+    });
+  }
+  const auto user =
+      session->Connect()->CallAndWait(client::kUserGet, request, session->call_options());
+  if (!user.ok()) return Fail(user);
+  Print(title);
+  for (const std::string& role : user.response.roles()) {
+    Print("\n");
+    if (const int code = ShowRole(session, role); code != kOk) return code;
+  }
+  return kOk;
+}
+
+int ListUsers(const Arguments& arguments) {
+  return CallAndShow(Session::Open(arguments), client::kUserList, {}, [](const auto& response) {
+    std::string text;
+    for (const std::string& user : response.users()) text += user + "\n";
+    return Change{.response = response, .text = text};
+  });
+}
+
+int GrantRole(const Arguments& arguments) {
+  pb::AuthUserGrantRoleRequest request;
+  request.set_user(arguments.rest[0]);
+  request.set_role(arguments.rest[1]);
+  return ChangeUsers(arguments, client::kUserGrantRole, request,
+                     "Role " + request.role() + " is granted to user " + request.user());
+}
+
+int RevokeRole(const Arguments& arguments) {
+  pb::AuthUserRevokeRoleRequest request;
+  request.set_name(arguments.rest[0]);
+  request.set_role(arguments.rest[1]);
+  return ChangeUsers(arguments, client::kUserRevokeRole, request,
+                     "Role " + request.role() + " is revoked from user " + request.name());
+}
+
+int CreateRole(const Arguments& arguments) {
+  pb::AuthRoleAddRequest request;
+  request.set_name(arguments.rest[0]);
+  return ChangeUsers(arguments, client::kRoleAdd, request, "Role " + request.name() + " created");
+}
+
+int DeleteRole(const Arguments& arguments) {
+  pb::AuthRoleDeleteRequest request;
+  request.set_role(arguments.rest[0]);
+  return ChangeUsers(arguments, client::kRoleDelete, request,
+                     "Role " + request.role() + " deleted");
+}
+
+int GetRole(const Arguments& arguments) {
+  return ShowRole(Session::Open(arguments), arguments.rest[0]);
+}
+
+int ListRoles(const Arguments& arguments) {
+  return CallAndShow(Session::Open(arguments), client::kRoleList, {});
+}
+
+// The keys of a permission. `at` is the position of the key among the arguments.
+absl::StatusOr<authpb::Permission> PermittedKeys(const Arguments& arguments, size_t at) {
+  const bool prefix = arguments.Bool("prefix");
+  const bool from_key = arguments.Bool("from-key");
+  const bool has_end = arguments.rest.size() > at + 1;
+  if (prefix + from_key + has_end > 1) {
+    return Refused("use only one of --prefix, --from-key and a range end");
+  }
+  auto keys = KeysBelow<authpb::Permission>(arguments.rest[at]);
+  if (from_key) {
+    keys.set_range_end(std::string(1, '\0'));
+  } else if (!prefix) {
+    keys.set_range_end(has_end ? arguments.rest[at + 1] : "");
+  }
+  return keys;
+}
+
+int GrantPermission(const Arguments& arguments) {
+  authpb::Permission::Type type{};
+  if (!authpb::Permission::Type_Parse(absl::AsciiStrToUpper(arguments.rest[1]), &type)) {
+    return Fail(kBadArguments,
+                fmt::format("invalid permission type {}; use read, write or readwrite",
+                            GoQuoted(arguments.rest[1])));
+  }
+  const absl::StatusOr<authpb::Permission> keys = PermittedKeys(arguments, 2);
+  if (!keys.ok()) return Fail(keys.status());
+  pb::AuthRoleGrantPermissionRequest request;
+  request.set_name(arguments.rest[0]);
+  *request.mutable_perm() = *keys;
+  request.mutable_perm()->set_permtype(type);
+  return ChangeUsers(arguments, client::kRoleGrantPermission, request,
+                     "Role " + request.name() + " updated");
+}
+
+int RevokePermission(const Arguments& arguments) {
+  const absl::StatusOr<authpb::Permission> keys = PermittedKeys(arguments, 1);
+  if (!keys.ok()) return Fail(keys.status());
+  pb::AuthRoleRevokePermissionRequest request;
+  request.set_role(arguments.rest[0]);
+  request.set_key(keys->key());
+  request.set_range_end(keys->range_end());
+  return ChangeUsers(
+      arguments, client::kRoleRevokePermission, request,
+      fmt::format("Permission of {} {} is revoked from role {}",
+                  keys->range_end().empty() ? "key" : "range",
+                  KeyRangeText(arguments.rest[1], keys->range_end()), request.role()));
+}
+
+// Calls `run` only with `required` arguments and at most `optional` more.
+std::function<int(const Arguments&)> WithArguments(int (*run)(const Arguments&), size_t required,
+                                                   size_t optional = 0) {
+  return [=](const Arguments& arguments) {
+    const size_t given = arguments.rest.size();
+    if (given >= required && given <= required + optional) return run(arguments);
+    return Fail(kBadArguments,
+                fmt::format("{} expects {}", arguments.path,
+                            required == 0 ? "no arguments" : arguments.command->arguments));
+  };
+}
+
+Command AuthCommand() {
+  return {.name = "auth",
+          .group = kUsersGroup,
+          .summary = "Enables or disables authentication",
+          .children = {{.name = "enable",
+                        .summary = "Makes all clients log in",
+                        .text = "The user root must exist. This command gives it the role root.\n\n"
+                                "Example:\n"
+                                "  kvctl user add root\n"
+                                "  kvctl auth enable",
+                        .run = WithArguments(EnableAuth, 0)},
+                       {.name = "disable",
+                        .summary = "Gives all clients all permissions; keeps users and roles",
+                        .run = WithArguments(DisableAuth, 0)},
+                       {.name = "status",
+                        .summary = "Shows whether authentication is enabled",
+                        .run = WithArguments(ShowAuthStatus, 0)}}};
+}
+
+Command UserCommand() {
+  const Flag interactive{.name = "interactive",
+                         .fallback = "true",
+                         .help = "prompt for the password; false: read it from standard input"};
+  return {.name = "user",
+          .group = kUsersGroup,
+          .summary = "Manages users and their roles",
+          .children = {
+              {.name = "add",
+               .summary = "Creates a user",
+               .arguments = "<name[:password]>",
+               .text = "A new user has no permissions until it gets a role.\n\n"
+                       "Examples:\n"
+                       "  kvctl user add ann\n"
+                       "  kvctl user add ann --interactive=false < password.txt",
+               .flags = {interactive,
+                         {.name = "new-user-password",
+                          .type = FlagType::kString,
+                          .help = "password of the new user"},
+                         {.name = "no-password",
+                          .help = "the user logs in with a certificate or a ServiceAccount"}},
+               .run = WithArguments(CreateUser, 1)},
+              {.name = "delete",
+               .summary = "Deletes a user",
+               .arguments = "<name>",
+               .run = WithArguments(DeleteUser, 1)},
+              {.name = "get",
+               .summary = "Shows the roles of a user",
+               .arguments = "<name>",
+               .flags = {{.name = "detail", .help = "also show the permissions of the roles"}},
+               .run = WithArguments(GetUser, 1)},
+              {.name = "list", .summary = "Lists all users", .run = WithArguments(ListUsers, 0)},
+              {.name = "passwd",
+               .summary = "Changes the password of a user",
+               .arguments = "<name>",
+               .flags = {interactive},
+               .run = WithArguments(ChangePassword, 1)},
+              {.name = "grant-role",
+               .summary = "Grants a role to a user",
+               .arguments = "<user> <role>",
+               .run = WithArguments(GrantRole, 2)},
+              {.name = "revoke-role",
+               .summary = "Revokes a role from a user",
+               .arguments = "<user> <role>",
+               .run = WithArguments(RevokeRole, 2)}}};
+}
+
+Command RoleCommand() {
+  const std::vector<Flag> range = {
+      {.name = "prefix", .help = "all keys that begin with the key"},
+      {.name = "from-key", .help = "all keys that are equal to or greater than the key"}};
+  return {.name = "role",
+          .group = kUsersGroup,
+          .summary = "Manages roles and their permissions",
+          .children = {
+              {.name = "add",
+               .summary = "Creates a role",
+               .arguments = "<role>",
+               .run = WithArguments(CreateRole, 1)},
+              {.name = "delete",
+               .summary = "Deletes a role and revokes it from all users",
+               .arguments = "<role>",
+               .run = WithArguments(DeleteRole, 1)},
+              {.name = "get",
+               .summary = "Shows the permissions of a role",
+               .arguments = "<role>",
+               .run = WithArguments(GetRole, 1)},
+              {.name = "list", .summary = "Lists all roles", .run = WithArguments(ListRoles, 0)},
+              {.name = "grant-permission",
+               .summary = "Lets a role read or write a key or a range of keys",
+               .arguments = "<role> <read|write|readwrite> <key> [range_end]",
+               .text = "Example:\n"
+                       "  kvctl role grant-permission shop readwrite /shop/ --prefix",
+               .flags = range,
+               .run = WithArguments(GrantPermission, 3, 1)},
+              {.name = "revoke-permission",
+               .summary = "Revokes a permission from a role",
+               .arguments = "<role> <key> [range_end]",
+               .text = "The key or range must be exactly the one that was granted.",
+               .flags = range,
+               .run = WithArguments(RevokePermission, 2, 1)}}};
+}
+
+}  // namespace
+
+std::vector<Command> UserCommands() { return {AuthCommand(), UserCommand(), RoleCommand()}; }
+
+}  // namespace kv::kvctl

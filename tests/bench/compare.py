@@ -16,8 +16,10 @@ import subprocess
 import sys
 import tempfile
 import time
+import urllib.request
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent / "e2e"))
+from certificates import Authority  # noqa: E402
 from cluster import free_ports  # noqa: E402
 
 BIN = pathlib.Path("build/release/bin").resolve()
@@ -39,11 +41,20 @@ def find_etcd():
 class Servers:
     """A new cluster of `count` members of one kind ("kvd" or "etcd"), with empty directories."""
 
-    def __init__(self, kind, program, count, folder, flags=()):
+    def __init__(self, kind, program, count, folder, flags=(), tls=False):
         self.kind = kind
         self.program = program
         self.flags = flags
         self.folder = pathlib.Path(tempfile.mkdtemp(prefix=f"kvd-bench-{kind}-", dir=folder))
+        self.scheme = "https" if tls else "http"
+        self.client_flags = []  # For kvctl and kvbench.
+        if tls:
+            ca = Authority(self.folder / "ca")
+            pair = ca.issue("member")
+            self.client_flags = [f"--cacert={ca.cert}"]
+            self.flags = [*flags, f"--cert-file={pair.cert}", f"--key-file={pair.key}",
+                          f"--peer-cert-file={pair.cert}", f"--peer-key-file={pair.key}",
+                          f"--peer-trusted-ca-file={ca.cert}", "--peer-client-cert-auth"]
         ports = free_ports(2 * count)
         self.client, self.peer = ports[:count], ports[count:]
         self.processes = [None] * count
@@ -51,13 +62,13 @@ class Servers:
             self.start(number)
 
     def start(self, number):
-        cluster = ",".join(f"m{n}=http://127.0.0.1:{p}" for n, p in enumerate(self.peer))
+        cluster = ",".join(f"m{n}={self.scheme}://127.0.0.1:{p}" for n, p in enumerate(self.peer))
         command = [
             self.program, f"--name=m{number}", f"--data-dir={self.folder}/m{number}",
-            f"--listen-client-urls=http://127.0.0.1:{self.client[number]}",
-            f"--advertise-client-urls=http://127.0.0.1:{self.client[number]}",
-            f"--listen-peer-urls=http://127.0.0.1:{self.peer[number]}",
-            f"--initial-advertise-peer-urls=http://127.0.0.1:{self.peer[number]}",
+            f"--listen-client-urls={self.scheme}://127.0.0.1:{self.client[number]}",
+            f"--advertise-client-urls={self.scheme}://127.0.0.1:{self.client[number]}",
+            f"--listen-peer-urls={self.scheme}://127.0.0.1:{self.peer[number]}",
+            f"--initial-advertise-peer-urls={self.scheme}://127.0.0.1:{self.peer[number]}",
             f"--initial-cluster={cluster}", f"--quota-backend-bytes={64 << 30}", *self.flags,
         ]
         log = open(self.folder / f"m{number}.log", "ab")
@@ -72,10 +83,13 @@ class Servers:
     def pids(self):
         return ",".join(str(p.pid) for p in self.processes)
 
+    def kvctl(self, *arguments, check=True):
+        return subprocess.run([BIN / "kvctl", f"--endpoints={self.endpoints}", *self.client_flags,
+                               *arguments], capture_output=True, check=check)
+
     def await_serving(self):
         deadline = time.monotonic() + 60
-        while subprocess.run([BIN / "kvctl", f"--endpoints={self.endpoints}", "--command-timeout=2s",
-                              "endpoint", "health"], capture_output=True).returncode != 0:
+        while self.kvctl("--command-timeout=2s", "endpoint", "health", check=False).returncode != 0:
             if time.monotonic() > deadline:
                 sys.exit(f"{self.kind} did not become healthy within 60 s; see {self.folder}")
             time.sleep(0.1)
@@ -83,7 +97,7 @@ class Servers:
     def spawn(self, *arguments):
         return subprocess.Popen(
             [BIN / "kvbench", arguments[0], f"--endpoints={self.endpoints}",
-             f"--pids={self.pids}", *map(str, arguments[1:])],
+             f"--pids={self.pids}", *self.client_flags, *map(str, arguments[1:])],
             stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
 
     def finish(self, process):
@@ -148,6 +162,36 @@ def ordinary_round(servers, seconds):
     servers.await_serving()
     fill(servers, KEYS)
     return {name: row(servers.bench(*arguments), which) for name, which, arguments in loads(seconds)}
+
+
+def wide_loads(servers, seconds, suffix, *flags, only="100x10"):
+    return {name + suffix: row(servers.bench(*arguments, *flags), which)
+            for name, which, arguments in loads(seconds) if name.endswith(only)}
+
+
+def tls_round(servers, seconds):
+    servers.await_serving()
+    fill(servers, KEYS)
+    return wide_loads(servers, seconds, ", TLS" if servers.scheme == "https" else "")
+
+
+def log_in_reader(servers):
+    """Enables authentication, and returns the token of a user who may read the keys of kvbench."""
+    for line in ("user add root:root", "user add reader:reader", "role add reader",
+                 "role grant-permission reader read k --prefix", "user grant-role reader reader",
+                 "auth enable"):
+        servers.kvctl(*line.split())
+    time.sleep(1)  # Lets all members apply the change.
+    with urllib.request.urlopen(f"http://127.0.0.1:{servers.client[0]}/v3/auth/authenticate",
+                                b'{"name": "reader", "password": "reader"}') as response:
+        return json.load(response)["token"]
+
+
+def users_round(servers, seconds, users):
+    servers.await_serving()
+    fill(servers, KEYS)
+    flags = [f"--token={log_in_reader(servers)}"] if users else []
+    return wide_loads(servers, seconds, ", users" if users else "", *flags, only="get 100x10")
 
 
 def one_round(servers, seconds):
@@ -285,14 +329,20 @@ def large_round(servers, gigabytes, value_sizes):
 
 
 def compare_once(number, kinds, options):
-    order = kinds if number % 2 == 0 else kinds[::-1]
-    answers = {}
-    for kind, program in order:
+    # --tls and --users start each server twice: without the feature and with it.
+    runs = [(kind, program, secured) for kind, program in kinds
+            for secured in ((False, True) if options.tls or options.users else (False,))]
+    answers = {kind: {} for kind, _ in kinds}
+    for kind, program, secured in runs if number % 2 == 0 else runs[::-1]:
         stolen, all_ticks = steal()
         servers = Servers(kind, program, options.members, options.dir,
-                          options.kvd_flag if kind == "kvd" else ())
+                          options.kvd_flag if kind == "kvd" else (), tls=options.tls and secured)
         try:
-            if options.large:
+            if options.tls:
+                answers[kind] |= tls_round(servers, options.seconds)
+            elif options.users:
+                answers[kind] |= users_round(servers, options.seconds, secured)
+            elif options.large:
                 answers[kind] = large_round(servers, options.gigabytes, options.value_bytes)
             elif options.big:
                 answers[kind] = big_round(servers, options.seconds, options.idle)
@@ -326,6 +376,10 @@ def main():
                       help="measure watchers, leases, transactions and backups instead")
     kind.add_argument("--large", action="store_true",
                       help="measure large values instead: throughput, waits, bytes written")
+    kind.add_argument("--tls", action="store_true",
+                      help="measure puts and gets without and with TLS on both ports instead")
+    kind.add_argument("--users", action="store_true",
+                      help="measure kvd's processor time per get without and with users instead")
     parser.add_argument("--gigabytes", type=float, default=1,
                         help="with --large: how much to write of each size (default: 1)")
     parser.add_argument("--value-bytes", type=int, nargs="+", default=[16384, 4096, 256],
@@ -339,6 +393,7 @@ def main():
     parser.add_argument("--json", default=None, help="write all results to this file")
     options = parser.parse_args()
     options.members = options.members or (1 if options.api else 3)
+    options.only_kvd |= options.users
 
     etcd = None if options.only_kvd else find_etcd()
     if etcd is None and not options.only_kvd:
@@ -352,6 +407,18 @@ def main():
         if not rounds:
             raise
     report(rounds, options)
+
+
+def report_cost(rounds):
+    """Compares each load with TLS or users to the same load without, in the same round."""
+    for kind, names in rounds[0].items():
+        for name in names:
+            plain, _, feature = name.partition(", ")
+            if feature:
+                rate, cpu = (statistics.median(r[kind][name][n] / r[kind][plain][n] for r in rounds)
+                             for n in (0, 1))
+                print(f"{kind}, {plain}: with {feature}, {rate:.1%} of the rate and {cpu:.1%} of the "
+                      "processor time per request")
 
 
 def report(rounds, options):
@@ -373,6 +440,8 @@ def report(rounds, options):
         bad = [code for r in rounds for kind in r for code in r[kind][name][3] if code != "0"]
         if bad:
             print(f"  requests failed, with gRPC status {sorted(set(bad))}")
+    if options.tls or options.users:
+        report_cost(rounds)
     if options.json:
         pathlib.Path(options.json).write_text(json.dumps(rounds, indent=1))
 

@@ -8,6 +8,8 @@
 #include <netinet/in.h>
 #include <netinet/tcp.h>
 #include <nghttp2/nghttp2.h>
+#include <openssl/err.h>
+#include <openssl/ssl.h>
 #include <sys/epoll.h>
 #include <sys/socket.h>
 #include <unistd.h>
@@ -94,16 +96,21 @@ class Connection {
  public:
   using Finished = std::function<void(Connection&, Stream&)>;
 
-  Connection(const std::string& endpoint, int streams, bool keep, Finished finished)
-      : authority_(endpoint), free_(streams), keep_(keep), finished_(std::move(finished)) {}
+  Connection(const std::string& endpoint, int streams, const LoadPlan& plan, Finished finished)
+      : authority_(endpoint),
+        token_(plan.credentials.token),
+        free_(streams),
+        keep_(plan.keep_messages),
+        finished_(std::move(finished)) {}
   Connection(const Connection&) = delete;
   ~Connection() {
     nghttp2_session_del(session_);
+    SSL_free(tls_);
     if (socket_ >= 0) close(socket_);
   }
 
-  // Returns an error, or an empty string.
-  std::string Open() {
+  // Returns an error, or an empty string. `tls` is null for a connection without TLS.
+  std::string Open(SSL_CTX* tls) {
     const size_t colon = authority_.rfind(':');
     if (colon == std::string::npos) return "endpoint '" + authority_ + "' is not host:port";
     addrinfo hints{};
@@ -119,6 +126,14 @@ class Connection {
     if (connected != 0) return "cannot connect to " + authority_ + ": " + std::strerror(errno);
     const int one = 1;
     setsockopt(socket_, IPPROTO_TCP, TCP_NODELAY, &one, sizeof one);
+    if (tls != nullptr) {
+      tls_ = SSL_new(tls);
+      SSL_set_fd(tls_, socket_);
+      if (SSL_connect(tls_) != 1) {
+        return "TLS handshake with " + authority_ +
+               " failed: " + ERR_error_string(ERR_get_error(), nullptr);
+      }
+    }
     fcntl(socket_, F_SETFL, O_NONBLOCK);
 
     nghttp2_session_callbacks* callbacks = nullptr;
@@ -152,17 +167,20 @@ class Connection {
   }
 
   bool Submit(std::string_view path, std::unique_ptr<Stream> stream) {
-    const std::array<nghttp2_nv, 6> headers = {Header(":method", "POST"),
-                                               Header(":scheme", "http"),
-                                               Header(":path", path),
-                                               Header(":authority", authority_),
-                                               Header("content-type", "application/grpc"),
-                                               Header("te", "trailers")};
+    const std::array<nghttp2_nv, 7> headers = {
+        Header(":method", "POST"),
+        Header(":scheme", tls_ == nullptr ? "http" : "https"),
+        Header(":path", path),
+        Header(":authority", authority_),
+        Header("content-type", "application/grpc"),
+        Header("te", "trailers"),
+        Header("token", token_)};
+    const size_t count = headers.size() - (token_.empty() ? 1 : 0);
     nghttp2_data_provider body{};
     body.source.ptr = stream.get();
     body.read_callback = &Connection::ReadBody;
-    const int32_t id = nghttp2_submit_request(session_, nullptr, headers.data(), headers.size(),
-                                              &body, stream.get());
+    const int32_t id =
+        nghttp2_submit_request(session_, nullptr, headers.data(), count, &body, stream.get());
     if (id < 0) return false;
     std::ignore = stream.release();  // OnClose destroys it.
     --free_;
@@ -185,7 +203,7 @@ class Connection {
         if (made < 0) return false;
         if (out_.empty()) return true;
       }
-      const ssize_t wrote = write(socket_, out_.data() + out_sent_, out_.size() - out_sent_);
+      const ssize_t wrote = Write(out_.data() + out_sent_, out_.size() - out_sent_);
       if (wrote < 0) return errno == EAGAIN;
       out_sent_ += static_cast<size_t>(wrote);
     }
@@ -194,14 +212,16 @@ class Connection {
   bool Receive() {
     static thread_local std::array<uint8_t, 1 << 18> buffer;
     while (true) {
-      const ssize_t got = read(socket_, buffer.data(), buffer.size());
+      const ssize_t got = Read(buffer.data(), buffer.size());
       if (got < 0) return errno == EAGAIN;
       if (got == 0) return false;
       if (nghttp2_session_mem_recv(session_, buffer.data(), static_cast<size_t>(got)) < 0) {
         return false;
       }
       dirty_ = true;  // There may be window updates to send, or data that was blocked.
-      if (static_cast<size_t>(got) < buffer.size()) return true;
+      const bool more =
+          tls_ == nullptr ? static_cast<size_t>(got) == buffer.size() : SSL_has_pending(tls_) == 1;
+      if (!more) return true;
     }
   }
 
@@ -213,6 +233,22 @@ class Connection {
   bool awaits_room = false;  // Whether epoll waits for EPOLLOUT. Maintained by Load.
 
  private:
+  // These three return what read(2) and write(2) return, and set errno.
+  ssize_t Read(void* bytes, size_t size) {
+    if (tls_ == nullptr) return read(socket_, bytes, size);
+    return TlsResult(SSL_read(tls_, bytes, static_cast<int>(size)));
+  }
+  ssize_t Write(const void* bytes, size_t size) {
+    if (tls_ == nullptr) return write(socket_, bytes, size);
+    return TlsResult(SSL_write(tls_, bytes, static_cast<int>(size)));
+  }
+  ssize_t TlsResult(int result) const {
+    if (result > 0) return result;
+    const int error = SSL_get_error(tls_, result);
+    errno = error == SSL_ERROR_WANT_READ || error == SSL_ERROR_WANT_WRITE ? EAGAIN : EIO;
+    return -1;
+  }
+
   static nghttp2_nv Header(std::string_view name, std::string_view value) {
     // nghttp2 never writes through these pointers. The flags tell it not to copy the strings.
     return {reinterpret_cast<uint8_t*>(const_cast<char*>(name.data())),
@@ -268,10 +304,12 @@ class Connection {
   }
 
   const std::string authority_;
+  const std::string token_;
   int free_;
   const bool keep_;
   Finished finished_;
   int socket_ = -1;
+  SSL* tls_ = nullptr;
   nghttp2_session* session_ = nullptr;
   std::string out_;
   size_t out_sent_ = 0;
@@ -287,9 +325,12 @@ class Load {
   Load(const Load&) = delete;
   ~Load() {
     if (epoll_ >= 0) close(epoll_);
+    SSL_CTX_free(tls_);
   }
 
   LoadOutcome Run() {
+    const std::string& ca_file = plan_.credentials.ca_file;
+    if (!ca_file.empty() && !PrepareTls(ca_file)) return {.error = "cannot read " + ca_file};
     epoll_ = epoll_create1(EPOLL_CLOEXEC);
     std::string error = Connect(plan_.connections, plan_.streams, connections_);
     if (error.empty() && plan_.watch.watchers > 0) error = StartWatchers();
@@ -316,13 +357,22 @@ class Load {
  private:
   using Connections = std::vector<std::unique_ptr<Connection>>;
 
+  bool PrepareTls(const std::string& ca_file) {
+    constexpr std::array<uint8_t, 3> kHttp2 = {2, 'h', '2'};
+    tls_ = SSL_CTX_new(TLS_client_method());
+    SSL_CTX_set_alpn_protos(tls_, kHttp2.data(), kHttp2.size());
+    SSL_CTX_set_read_ahead(tls_, 1);  // Saves a system call for each record.
+    SSL_CTX_set_verify(tls_, SSL_VERIFY_PEER, nullptr);
+    return SSL_CTX_load_verify_file(tls_, ca_file.c_str()) == 1;
+  }
+
   // Returns an error, or an empty string.
   std::string Connect(int count, int streams, Connections& to) {
     for (int i = 0; i < count; ++i) {
       auto connection = std::make_unique<Connection>(
-          plan_.endpoints[static_cast<size_t>(i) % plan_.endpoints.size()], streams,
-          plan_.keep_messages, [this](Connection&, Stream& stream) { Finish(stream); });
-      if (std::string error = connection->Open(); !error.empty()) return error;
+          plan_.endpoints[static_cast<size_t>(i) % plan_.endpoints.size()], streams, plan_,
+          [this](Connection&, Stream& stream) { Finish(stream); });
+      if (std::string error = connection->Open(tls_); !error.empty()) return error;
       epoll_event event{.events = EPOLLIN, .data = {.ptr = connection.get()}};
       epoll_ctl(epoll_, EPOLL_CTL_ADD, connection->socket(), &event);
       to.push_back(std::move(connection));
@@ -446,6 +496,7 @@ class Load {
   const LoadMoments& moments_;
   std::mt19937_64 random_;
   int epoll_ = -1;
+  SSL_CTX* tls_ = nullptr;
   WatchCount watched_;  // Declared before the connections, which point to it.
   Connections connections_;
   Connections watching_;
@@ -468,9 +519,11 @@ LoadOutcome RunLoad(const LoadPlan& plan, const std::function<Request()>& next,
   return Load(plan, next, answered, moments).Run();
 }
 
-Response CallOnce(const std::string& endpoint, const Request& request) {
+Response CallOnce(const std::string& endpoint, const Credentials& credentials,
+                  const Request& request) {
   Response got;
-  const LoadPlan plan{.endpoints = {endpoint}, .total = 1, .keep_messages = true};
+  const LoadPlan plan{
+      .endpoints = {endpoint}, .total = 1, .keep_messages = true, .credentials = credentials};
   const LoadOutcome outcome = RunLoad(
       plan, [&] { return request; }, [&](uint64_t, const Response& response) { got = response; },
       {});

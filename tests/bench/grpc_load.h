@@ -1,4 +1,4 @@
-// A gRPC load generator with low CPU cost: one thread with epoll and nghttp2, without TLS.
+// A gRPC load generator with low CPU cost: one thread with epoll, nghttp2 and OpenSSL.
 //
 // An ordinary gRPC client uses several times the CPU of the server. On a small machine that would
 // hide the difference between two servers. Only for measurements.
@@ -30,6 +30,11 @@ struct WatchPlan {
   std::function<std::string(int watcher)> key;
 };
 
+struct Credentials {
+  std::string ca_file;  // Not empty: use TLS. The host name of the server is not checked.
+  std::string token;    // Not empty: sent with every request.
+};
+
 // One measurement.
 struct LoadPlan {
   std::vector<std::string> endpoints;  // host:port. Connections are distributed evenly.
@@ -43,6 +48,7 @@ struct LoadPlan {
   uint64_t seed = 1;
   bool keep_messages = false;
   WatchPlan watch = {};
+  Credentials credentials = {};
 };
 
 struct LoadOutcome {
@@ -69,6 +75,7 @@ LoadOutcome RunLoad(const LoadPlan& plan, const std::function<Request()>& next,
                     const OnAnswer& answered, const LoadMoments& moments);
 
 // Sends one request and waits for its response.
-Response CallOnce(const std::string& endpoint, const Request& request);
+Response CallOnce(const std::string& endpoint, const Credentials& credentials,
+                  const Request& request);
 
 }  // namespace kv::bench

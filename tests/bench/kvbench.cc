@@ -184,13 +184,12 @@ class Workload {
 };
 
 // Returns the endpoints that match --target.
-std::vector<std::string> Select(const std::vector<std::string>& endpoints,
-                                const std::string& target) {
-  if (target == "all") return endpoints;
+std::vector<std::string> Select(const LoadPlan& plan, const std::string& target) {
+  if (target == "all") return plan.endpoints;
   std::vector<std::string> selected;
-  for (const std::string& endpoint : endpoints) {
-    const Response answer =
-        CallOnce(endpoint, {.path = "/etcdserverpb.Maintenance/Status", .message = {}});
+  for (const std::string& endpoint : plan.endpoints) {
+    const Response answer = CallOnce(endpoint, plan.credentials,
+                                     {.path = "/etcdserverpb.Maintenance/Status", .message = {}});
     etcdserverpb::StatusResponse status;
     if (answer.grpc_status != 0 || !status.ParseFromString(answer.message)) continue;
     const bool leads = status.leader() == status.header().member_id();
@@ -211,20 +210,22 @@ Json Milliseconds(const Histogram& latency) {
   return out;
 }
 
+void GrantRenewedLease(const Options& options) {
+  etcdserverpb::LeaseGrantRequest grant;
+  grant.set_id(kRenewedLease);
+  grant.set_ttl(options.ttl);
+  CallOnce(options.plan.endpoints.front(), options.plan.credentials,
+           {.path = "/etcdserverpb.Lease/LeaseGrant", .message = grant.SerializeAsString()});
+}
+
 int Measure(const std::string& name, Options& options) {
-  options.plan.endpoints = Select(options.plan.endpoints, options.target);
+  options.plan.endpoints = Select(options.plan, options.target);
   if (options.plan.endpoints.empty()) {
     std::fprintf(stderr, "kvbench: no endpoint matches --target=%s; check --endpoints\n",
                  options.target.c_str());
     return 1;
   }
-  if (name == "lease-keepalive") {
-    etcdserverpb::LeaseGrantRequest grant;
-    grant.set_id(kRenewedLease);
-    grant.set_ttl(options.ttl);
-    CallOnce(options.plan.endpoints.front(),
-             {.path = "/etcdserverpb.Lease/LeaseGrant", .message = grant.SerializeAsString()});
-  }
+  if (name == "lease-keepalive") GrantRenewedLease(options);
   options.plan.watch.key = [&options](int watcher) {
     const auto number = static_cast<uint64_t>(watcher);
     return options.watched == "written" ? KeyOf(options, 'k', number % options.key_space)
@@ -289,6 +290,8 @@ void AddOptions(CLI::App& app, Options& options) {
   app.add_option("--endpoints", options.plan.endpoints, "host:port of the servers, comma-separated")
       ->delimiter(',')
       ->required();
+  app.add_option("--cacert", options.plan.credentials.ca_file, "Use TLS, and trust this CA");
+  app.add_option("--token", options.plan.credentials.token, "Token of a user, from Authenticate");
   app.add_option("--target", options.target, "Which of the endpoints to use")
       ->check(CLI::IsMember({"all", "leader", "followers"}));
   app.add_option("--conns", options.plan.connections, "Number of connections")

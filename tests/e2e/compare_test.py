@@ -14,7 +14,7 @@ each program has a member of its own. The fields of a line:
 compare/golden.json has the recorded output of etcdctl, compare/flags.json its commands and flags.
 
 Exit status and standard output are compared byte for byte. Standard error may differ, but a command
-that fails must write something there. Commands in MISSING are not compared.
+that fails must write something there.
 """
 
 import json
@@ -30,13 +30,6 @@ from cluster import BIN, PATIENCE, Cluster
 HERE = pathlib.Path(__file__).parent / "compare"
 ETCDCTL = pathlib.Path(os.environ.get("KVD_ETCDCTL") or pathlib.Path.home() / ".cache/kvd-peers/bin/etcdctl")
 VERSION = "3.7.3"
-
-# Commands of etcdctl that kvctl does not have.
-MISSING = {
-    "auth": "kvd has no authentication",
-    "role": "kvd has no authentication",
-    "user": "kvd has no authentication",
-}
 
 # Parts of the output that may differ between two members or two runs.
 MASKS = [
@@ -118,7 +111,7 @@ def run(command, row):
 def run_table(program):
     """Runs all command lines of the table and returns their results."""
     outcomes = []
-    with Cluster(1) as cluster:
+    with Cluster(1, flags=["--bcrypt-cost=4"]) as cluster:
         cluster.start()
         member = cluster.members[0]
         names = Names(member)
@@ -152,7 +145,7 @@ def tree_of(program, path=()):
     flags, commands = help_of(program, path)
     found = {" ".join(path): flags} if path else {}
     if path in ((), ("lease",), ("member",), ("endpoint",), ("alarm",), ("downgrade",), ("check",),
-                ("snapshot",)):
+                ("snapshot",), ("auth",), ("user",), ("role",)):
         for command in commands:
             found |= tree_of(program, (*path, command))
     return found
@@ -189,10 +182,6 @@ class CompareTest(unittest.TestCase):
             self.assertEqual(record, tree_of(program))
         taken = 0
         for path, flags in record.items():
-            if path.split()[0] in MISSING:
-                result = subprocess.run([BIN / "kvctl", path.split()[0]], capture_output=True)
-                self.assertEqual(result.returncode, 1, f"kvctl has {path}; update MISSING")
-                continue
             mine, _ = help_of(BIN / "kvctl", path.split())
             for name, (letter, kind) in flags.items():
                 with self.subTest(command=path, flag=name):

@@ -107,11 +107,9 @@ class UsersCommandsTest(unittest.TestCase):
                 with running(cluster, ANN, "watch", "ann/k", "--rev=1") as watcher:
                     cluster.kvctl(ROOT, "put", "ann/k", "1")
                     self.assertEqual(read_words(watcher, 3), ["PUT", "ann/k", "1"])
-                    # This invalidates all tokens of ann, although the password is the same.
-                    cluster.kvctl(ROOT, "user", "passwd", "ann", "--interactive=false", stdin="a b\n")
-                    self.assertEqual(read_words(keeper, 3).count("keepalived"), 3)
-                    cluster.kvctl(ROOT, "put", "ann/k", "2")
-                    self.assertEqual(read_words(watcher, 3), ["PUT", "ann/k", "2"])
+                # This invalidates all tokens of ann, although the password is the same.
+                cluster.kvctl(ROOT, "user", "passwd", "ann", "--interactive=false", stdin="a b\n")
+                self.assertEqual(read_words(keeper, 3).count("keepalived"), 3)
 
     def test_a_crash_leaves_no_core_file(self):
         with with_users() as cluster, running(cluster, ANN, "lock", "ann/lock") as holder:

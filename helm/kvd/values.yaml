@@ -41,6 +41,39 @@ bootstrap:
   # -- An existing Secret that contains the token. Replaces `token`.
   tokenSecret: {name: "", key: token}
 
+peer:
+  # -- Members always encrypt and authenticate their connections with a shared key. By default, they
+  # create it and keep it in the Secret <name>-peer. To use your own, name a Secret whose entry `keys`
+  # is the output of `kvctl peer-key`. For a running cluster, it must contain the current key.
+  secretName: ""
+
+tls:
+  # -- TLS on the client port. Set either secretName or issuerRef. A renewed certificate is used
+  # without a restart. The admin port (probes and metrics) has no TLS and needs no login.
+  client:
+    # -- A Secret with the entries tls.crt, tls.key and ca.crt. The certificate must be valid for
+    # <name>.<namespace>.svc, *.<name>-peer.<namespace>.svc and localhost.
+    secretName: ""
+    # -- An issuer of cert-manager, such as `{name: my-ca, kind: ClusterIssuer}`. It must provide
+    # ca.crt. The certificate goes into the Secret <name>-tls.
+    issuerRef: {}
+    # -- Further names for the certificate from issuerRef, such as `kvd.kvd.svc.cluster.local`.
+    extraDnsNames: []
+    # -- Accepts only clients with a certificate from ca.crt. With auth.enabled, its common name is a
+    # user. kvctl in the pods uses the server's certificate, which must then be valid for clients too.
+    requireCertificates: false
+
+auth:
+  # -- The members create the user root and make all clients log in. Setting this back to false does
+  # not disable authentication. kvctl in the pods logs in as root, through KVCTL_USER and
+  # KVCTL_PASSWORD_FILE. So everybody who may run `kubectl exec` there is root.
+  enabled: false
+  # -- A Secret whose entry `password` is root's password. By default, the members create a password
+  # and keep it in the Secret <name>-root. To change the password, change the Secret.
+  secretName: ""
+  # -- Lets pods log in with a ServiceAccount token for this audience, such as `kvd`. Needs TLS.
+  serviceAccountAudience: ""
+
 membership:
   # -- How members learn the wanted number of members.
   # apiserver: they read `replicas` of the StatefulSet from the API server.
@@ -156,8 +189,9 @@ service:
 clientHeadlessService: {enabled: true}
 
 networkPolicy:
-  # -- Only members can connect to the peer port. The client and admin ports are open to all, unless
-  # the lists below restrict them.
+  # -- Only members can connect to the peer port. The client port is open to the release's
+  # namespace, and with tls.client to all. The admin port is open to all. The lists below replace
+  # these defaults.
   enabled: true
   # -- NetworkPolicyPeers, such as `{namespaceSelector: {}}`.
   allowClientsFrom: []
@@ -165,7 +199,7 @@ networkPolicy:
 
 serviceAccount: {create: true, name: "", annotations: {}}
 # -- Creates a Role that lets members read the StatefulSet, and read and patch the ConfigMap
-# <name>-cluster.
+# <name>-cluster and the Secrets <name>-peer and <name>-root. Without it, set peer.secretName.
 rbac: {create: true}
 
 # -- Objects for the Prometheus operator. Enable one of them.

@@ -32,6 +32,9 @@ spec:
         - {port: client, protocol: TCP}
     - ports:
         - {port: client, protocol: TCP}
+      from:
+        # Without TLS, only pods of this namespace.
+        - podSelector: {}
     - ports:
         - {port: admin, protocol: TCP}
 
@@ -75,6 +78,24 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     helm.sh/chart: kvd-0.1.0
 automountServiceAccountToken: false
+
+---
+# Source: kvd/templates/secrets-generated.yaml
+# The members fill this Secret with a random value. It has no data here, so that helm and kubectl
+# apply never overwrite that value.
+apiVersion: v1
+kind: Secret
+metadata:
+  name: kvd-peer
+  namespace: kvd
+  labels:
+    app.kubernetes.io/name: kvd
+    app.kubernetes.io/instance: kvd
+    app.kubernetes.io/component: server
+    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: kvd-0.1.0
+type: Opaque
 
 ---
 # Source: kvd/templates/configmap-cluster.yaml
@@ -134,13 +155,13 @@ data:
     membership-stability-window: 30s
     membership-unreachable-before-remove: 30s
     memory-limit-fraction: 0.5
+    peer-secret-name: kvd-peer
     shutdown-delay: 5s
     shutdown-drain-timeout: 15s
     shutdown-guard-max-wait: 120s
     shutdown-leave-timeout: 45s
     standby-learners: false
     termination-grace-period: 180s
-
 ---
 # Source: kvd/templates/configmap.yaml
 # Settings that members read again while they run. Changes reach them within two minutes, without a
@@ -164,7 +185,7 @@ data:
 
 ---
 # Source: kvd/templates/role.yaml
-# Access to two named objects. No permission to create or list objects.
+# Access to named objects only. No permission to create or list objects.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -185,6 +206,10 @@ rules:
   - apiGroups: [""]
     resources: ["configmaps"]
     resourceNames: ["kvd-cluster"]
+    verbs: ["get", "patch"]
+  - apiGroups: [""]
+    resources: ["secrets"]
+    resourceNames: ["kvd-peer"]
     verbs: ["get", "patch"]
 
 ---
@@ -335,7 +360,7 @@ spec:
   template:
     metadata:
       annotations:
-        checksum/config: 86786cec72ac1f618d033f11a864bc58185509a8d890597ef1db6c7e5da0d4c1
+        checksum/config: c2ef57867fcc6d23f15afeff2ad6d11b73ddfb3ca05b18569c8299a85fa88528
       labels:
         app.kubernetes.io/component: server
         app.kubernetes.io/instance: kvd

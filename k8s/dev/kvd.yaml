@@ -41,6 +41,24 @@ metadata:
 automountServiceAccountToken: false
 
 ---
+# Source: kvd/templates/secrets-generated.yaml
+# The members fill this Secret with a random value. It has no data here, so that helm and kubectl
+# apply never overwrite that value.
+apiVersion: v1
+kind: Secret
+metadata:
+  name: kvd-peer
+  namespace: kvd
+  labels:
+    app.kubernetes.io/name: kvd
+    app.kubernetes.io/instance: kvd
+    app.kubernetes.io/component: server
+    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: kvd-0.1.0
+type: Opaque
+
+---
 # Source: kvd/templates/configmap-cluster.yaml
 # Records which cluster the volumes belong to. The members write it. It has no data here, so that
 # helm and kubectl apply never overwrite what the members wrote.
@@ -98,13 +116,13 @@ data:
     membership-stability-window: 30s
     membership-unreachable-before-remove: 30s
     memory-limit-fraction: 0.5
+    peer-secret-name: kvd-peer
     shutdown-delay: 5s
     shutdown-drain-timeout: 15s
     shutdown-guard-max-wait: 120s
     shutdown-leave-timeout: 45s
     standby-learners: false
     termination-grace-period: 180s
-
 ---
 # Source: kvd/templates/configmap.yaml
 # Settings that members read again while they run. Changes reach them within two minutes, without a
@@ -128,7 +146,7 @@ data:
 
 ---
 # Source: kvd/templates/role.yaml
-# Access to two named objects. No permission to create or list objects.
+# Access to named objects only. No permission to create or list objects.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -149,6 +167,10 @@ rules:
   - apiGroups: [""]
     resources: ["configmaps"]
     resourceNames: ["kvd-cluster"]
+    verbs: ["get", "patch"]
+  - apiGroups: [""]
+    resources: ["secrets"]
+    resourceNames: ["kvd-peer"]
     verbs: ["get", "patch"]
 
 ---
@@ -299,7 +321,7 @@ spec:
   template:
     metadata:
       annotations:
-        checksum/config: d639f6557f8cf23ab3c84294eca1d1c917f0ab85ed85e4d86bcfc1985b342402
+        checksum/config: 8564d9ed0499833e1b5c1f3eef1c774298262c4d725522c2b879e5b9923c0876
       labels:
         app.kubernetes.io/component: server
         app.kubernetes.io/instance: kvd

@@ -77,6 +77,41 @@ metadata:
 automountServiceAccountToken: false
 
 ---
+# Source: kvd/templates/secrets-generated.yaml
+# The members fill this Secret with a random value. It has no data here, so that helm and kubectl
+# apply never overwrite that value.
+apiVersion: v1
+kind: Secret
+metadata:
+  name: kvd-peer
+  namespace: kvd
+  labels:
+    app.kubernetes.io/name: kvd
+    app.kubernetes.io/instance: kvd
+    app.kubernetes.io/component: server
+    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: kvd-0.1.0
+type: Opaque
+---
+# Source: kvd/templates/secrets-generated.yaml
+# The members fill this Secret with a random value. It has no data here, so that helm and kubectl
+# apply never overwrite that value.
+apiVersion: v1
+kind: Secret
+metadata:
+  name: kvd-root
+  namespace: kvd
+  labels:
+    app.kubernetes.io/name: kvd
+    app.kubernetes.io/instance: kvd
+    app.kubernetes.io/component: server
+    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: kvd-0.1.0
+type: Opaque
+
+---
 # Source: kvd/templates/configmap-cluster.yaml
 # Records which cluster the volumes belong to. The members write it. It has no data here, so that
 # helm and kubectl apply never overwrite what the members wrote.
@@ -109,12 +144,15 @@ metadata:
     helm.sh/chart: kvd-0.1.0
 data:
   kvd.yaml: |
+    auth-root-password-file: /run/kvd/root/password
+    auth-secret-name: kvd-root
     auto-compaction-mode: periodic
     auto-compaction-retention: 1h
     bootstrap-marker: configmap
     bootstrap-marker-name: kvd-cluster
     bootstrap-max-founders: 3
     bootstrap-on-total-loss: halt
+    cert-file: /run/kvd/tls/tls.crt
     data-dir: /var/lib/kvd/data
     desired-replicas-file: /etc/kvd/topology/replicas
     desired-replicas-poll-interval: 10s
@@ -122,10 +160,11 @@ data:
     election-timeout: 1000
     heartbeat-interval: 100
     initial-cluster-token: kvd/kvd
+    key-file: /run/kvd/tls/tls.key
     kubernetes-namespace: kvd
     kubernetes-peer-service: kvd-peer
     kubernetes-statefulset: kvd
-    listen-client-urls: http://0.0.0.0:2379
+    listen-client-urls: https://0.0.0.0:2379
     listen-metrics-urls: http://0.0.0.0:2381
     listen-peer-urls: http://0.0.0.0:2380
     max-catching-up: 2
@@ -134,13 +173,13 @@ data:
     membership-stability-window: 30s
     membership-unreachable-before-remove: 30s
     memory-limit-fraction: 0.5
+    peer-secret-name: kvd-peer
     shutdown-delay: 5s
     shutdown-drain-timeout: 15s
     shutdown-guard-max-wait: 600s
     shutdown-leave-timeout: 45s
     standby-learners: false
     termination-grace-period: 660s
-
 ---
 # Source: kvd/templates/configmap.yaml
 # Settings that members read again while they run. Changes reach them within two minutes, without a
@@ -164,7 +203,7 @@ data:
 
 ---
 # Source: kvd/templates/role.yaml
-# Access to two named objects. No permission to create or list objects.
+# Access to named objects only. No permission to create or list objects.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -185,6 +224,14 @@ rules:
   - apiGroups: [""]
     resources: ["configmaps"]
     resourceNames: ["kvd-cluster"]
+    verbs: ["get", "patch"]
+  - apiGroups: [""]
+    resources: ["secrets"]
+    resourceNames: ["kvd-peer"]
+    verbs: ["get", "patch"]
+  - apiGroups: [""]
+    resources: ["secrets"]
+    resourceNames: ["kvd-root"]
     verbs: ["get", "patch"]
 
 ---
@@ -235,7 +282,7 @@ spec:
     - name: client
       port: 2379
       targetPort: client
-      appProtocol: grpc
+      appProtocol: tls
 
 ---
 # Source: kvd/templates/service-peer.yaml
@@ -299,7 +346,7 @@ spec:
     - name: client
       port: 2379
       targetPort: client
-      appProtocol: grpc
+      appProtocol: tls
 
 ---
 # Source: kvd/templates/statefulset.yaml
@@ -335,7 +382,7 @@ spec:
   template:
     metadata:
       annotations:
-        checksum/config: ec53c72315961a9b38e1fbcb0533b58282727b724601500eaab796216175fad7
+        checksum/config: 0c930561853d86002322f78d482c956b8331e964a8ca2d25849463142c9f9e90
       labels:
         app.kubernetes.io/component: server
         app.kubernetes.io/instance: kvd
@@ -360,6 +407,14 @@ spec:
           valueFrom:
             fieldRef:
               fieldPath: metadata.name
+        - name: KVCTL_ENDPOINTS
+          value: https://localhost:2379
+        - name: KVCTL_CACERT
+          value: /run/kvd/tls/ca.crt
+        - name: KVCTL_USER
+          value: root
+        - name: KVCTL_PASSWORD_FILE
+          value: /run/kvd/root/password
         image: kvd:0.1.0
         imagePullPolicy: IfNotPresent
         livenessProbe:
@@ -414,6 +469,10 @@ spec:
         - mountPath: /var/run/secrets/kubernetes.io/serviceaccount
           name: apiserver
           readOnly: true
+        - mountPath: /run/kvd/tls
+          name: tls
+        - mountPath: /run/kvd/root
+          name: root
       enableServiceLinks: false
       securityContext:
         fsGroup: 65532
@@ -471,6 +530,21 @@ spec:
               - fieldRef:
                   fieldPath: metadata.namespace
                 path: namespace
+      - name: tls
+        secret:
+          defaultMode: 288
+          items:
+          - key: ca.crt
+            path: ca.crt
+          - key: tls.crt
+            path: tls.crt
+          - key: tls.key
+            path: tls.key
+          secretName: kvd-tls
+      - emptyDir:
+          medium: Memory
+          sizeLimit: 1Mi
+        name: root
   volumeClaimTemplates:
     - apiVersion: v1
       kind: PersistentVolumeClaim

@@ -7,7 +7,7 @@ CASES = {
     "dev": ({}, [CHART / "values-dev.yaml"]),
     "production": ({}, [CHART / "values-production.yaml"]),
     "file-source": ({"membership": {"desiredReplicas": {"source": "file"}},
-                     "rbac": {"create": False}}, ()),
+                     "rbac": {"create": False}, "peer": {"secretName": "my-keys"}}, ()),
     "everything": ({
         "replicaCount": 5, "commonLabels": {"team": "storage"}, "commonAnnotations": {"note": "x"},
         "image": {"registry": "registry.example", "tag": "1.2.3"}, "bootstrap": {"token": "secret"},
@@ -20,6 +20,9 @@ CASES = {
         "metrics": {"serviceMonitor": {"enabled": True, "labels": {"release": "prometheus"}},
                     "podMonitor": {"enabled": True}},
         "config": {"max-txn-ops": 256}, "persistence": {"storageClass": "fast", "size": "100Gi"},
+        "tls": {"client": {"issuerRef": {"name": "my-ca", "kind": "ClusterIssuer"},
+                           "extraDnsNames": ["kvd.example"], "requireCertificates": True}},
+        "auth": {"enabled": True, "secretName": "my-password", "serviceAccountAudience": "kvd"},
         "probes": {"readiness": {"periodSeconds": 2}},
         "podTemplate": {"merge": {"spec": {"hostNetwork": False}}},
         "extraObjects": [{"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "mine"}}],

@@ -72,18 +72,33 @@ class ChartTest(unittest.TestCase):
         for service in ("kvd", "kvd-headless"):
             self.assertNotIn("publishNotReadyAddresses", objects["Service", service]["spec"])
 
-    def test_the_role_grants_access_to_two_named_objects(self):
+    def test_the_role_grants_access_to_three_named_objects(self):
         rules = self.render()["Role", "kvd"]["rules"]
         self.assertEqual(rules, [
             {"apiGroups": ["apps"], "resources": ["statefulsets"], "resourceNames": ["kvd"],
              "verbs": ["get"]},
             {"apiGroups": [""], "resources": ["configmaps"], "resourceNames": ["kvd-cluster"],
+             "verbs": ["get", "patch"]},
+            {"apiGroups": [""], "resources": ["secrets"], "resourceNames": ["kvd-peer"],
              "verbs": ["get", "patch"]}])
+
+    def test_members_can_write_only_the_empty_secrets_that_they_fill(self):
+        for values, files in CASES.values():
+            objects = self.render(values, files=files)
+            filled = {name for flag, name in settings_of(objects).items() if flag.endswith("-secret-name")}
+            self.assertEqual(filled, {name for rule in objects.get(("Role", "kvd"), {}).get("rules", [])
+                                      if rule["resources"] == ["secrets"] for name in rule["resourceNames"]})
+            for name in filled:
+                self.assertEqual(set(objects["Secret", name]), {"apiVersion", "kind", "metadata", "type"})
+
+    def test_a_generated_password_stays_in_memory(self):
+        volumes = pod_of(self.render({"auth": {"enabled": True}}))["spec"]["volumes"]
+        self.assertEqual(next(v for v in volumes if v["name"] == "root")["emptyDir"]["medium"], "Memory")
 
     def test_pods_without_api_access_get_no_token(self):
         for source in ("file", "none"):
             objects = self.render({"membership": {"desiredReplicas": {"source": source}},
-                                   "rbac": {"create": False}})
+                                   "rbac": {"create": False}, "peer": {"secretName": "mine"}})
             self.assertNotIn("serviceAccountToken", yaml.dump(pod_of(objects)))
             self.assertFalse([key for key in objects if key[0] in ("Role", "RoleBinding")])
         objects = self.render()
@@ -180,9 +195,12 @@ class ChartTest(unittest.TestCase):
         allowed = [peer for rule in objects["NetworkPolicy", "kvd"]["spec"]["ingress"]
                    for peer in rule.get("from", [])]
         self.assertIn({"podSelector": {"matchLabels": labels}}, allowed)
-        everybody = self.render()["NetworkPolicy", "kvd"]["spec"]["ingress"]
-        self.assertIn([{"port": "client", "protocol": "TCP"}],
-                      [rule["ports"] for rule in everybody if "from" not in rule])
+
+    def test_without_tls_only_the_own_namespace_reaches_the_client_port(self):
+        rule = {"ports": [{"port": "client", "protocol": "TCP"}]}
+        for values, wanted in (({}, rule | {"from": [{"podSelector": {}}]}),
+                               ({"tls": {"client": {"secretName": "mine"}}}, rule)):
+            self.assertIn(wanted, self.render(values)["NetworkPolicy", "kvd"]["spec"]["ingress"])
 
     def test_the_namespace_can_be_another(self):
         for (kind, name), thing in self.render({"namespaceOverride": "other"}).items():
@@ -316,7 +334,7 @@ class ChartTest(unittest.TestCase):
     def test_the_manifests_need_no_custom_resources(self):
         for path in (ROOT / "k8s").glob("*/kvd.yaml"):
             for thing in yaml.safe_load_all(path.read_text()):
-                self.assertNotIn("monitoring.coreos.com", thing["apiVersion"], path)
+                self.assertNotRegex(thing["apiVersion"], "monitoring.coreos.com|cert-manager.io", path)
 
     def test_the_manifests_are_up_to_date(self):
         result = subprocess.run([sys.executable, ROOT / "k8s/render.py", "--check"],

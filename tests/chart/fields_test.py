@@ -7,7 +7,7 @@ from cases import CASES
 from helm import PEERS, ROOT, Helm, skip, tool
 
 # Kinds that are not part of Kubernetes, so there is no schema for them.
-FOREIGN = "ServiceMonitor,PodMonitor,Kustomization"
+FOREIGN = "ServiceMonitor,PodMonitor,Certificate,Kustomization"
 
 
 class FieldsTest(unittest.TestCase):

@@ -42,6 +42,27 @@ log-level: logLevel
 force-new-cluster: recovery.forceNewCluster
 restore-from: restore.source
 restore-bump-revision: restore.bumpRevision
+peer-secret-file: peer.secretName
+peer-secret-name: peer.secretName
+peer-cert-file: peer.secretName
+peer-key-file: peer.secretName
+peer-client-cert-file: peer.secretName
+peer-client-key-file: peer.secretName
+peer-trusted-ca-file: peer.secretName
+peer-client-cert-auth: peer.secretName
+peer-crl-file: peer.secretName
+peer-cert-allowed-cn: peer.secretName
+peer-cert-allowed-hostname: peer.secretName
+peer-auto-tls: peer.secretName
+cert-file: tls.client
+key-file: tls.client
+auto-tls: tls.client
+self-signed-cert-validity: tls.client
+trusted-ca-file: tls.client.requireCertificates
+client-cert-auth: tls.client.requireCertificates
+auth-root-password-file: auth.secretName
+auth-secret-name: auth.enabled
+auth-kubernetes: auth.serviceAccountAudience
 config-file: ""
 runtime-config-file: ""
 {{- end -}}
@@ -50,7 +71,9 @@ runtime-config-file: ""
 {{- define "kvd.freeSettings" -}}
 [max-request-bytes, max-txn-ops, compact-hash-check-time, max-learners, max-concurrent-streams,
  grpc-keepalive-min-time, grpc-keepalive-interval, grpc-keepalive-timeout,
- watch-progress-notify-interval, memory-bytes, lease-reads, log-outputs]
+ watch-progress-notify-interval, memory-bytes, lease-reads, log-outputs, tls-min-version,
+ tls-max-version, cipher-suites, client-crl-file, client-cert-allowed-hostname, auth-token,
+ auth-token-ttl, bcrypt-cost, cors, host-whitelist, enable-grpc-gateway]
 {{- end -}}
 
 {{/* Numbers in a values file are floats. Printed directly, a large one would become 1e+07. */}}
@@ -75,7 +98,7 @@ force-new-cluster: {{ printf "%s=%s" .pod .cluster }}
 {{- $loss := $v.bootstrap.onTotalLoss | default (ternary "halt" "reinitialize" $v.persistence.enabled) -}}
 {{- $config := dict
   "data-dir" "/var/lib/kvd/data"
-  "listen-client-urls" "http://0.0.0.0:2379"
+  "listen-client-urls" (printf "%s://0.0.0.0:2379" (include "kvd.scheme" .))
   "listen-peer-urls" "http://0.0.0.0:2380"
   "listen-metrics-urls" "http://0.0.0.0:2381"
   "kubernetes-statefulset" $name
@@ -112,5 +135,5 @@ force-new-cluster: {{ printf "%s=%s" .pod .cluster }}
 {{- $_ := set $config "restore-from" (printf "/restore/%s" $v.restore.source.pvc.file) -}}
 {{- $_ := set $config "restore-bump-revision" (int64 $v.restore.bumpRevision) -}}
 {{- end -}}
-{{- toYaml (mergeOverwrite $config (deepCopy $v.config)) -}}
+{{- toYaml (mergeOverwrite $config (include "kvd.securityConfig" . | fromYaml) (deepCopy $v.config)) -}}
 {{- end -}}

@@ -78,7 +78,7 @@ annotations:
 
 {{/* Not empty if the pods use the API server. */}}
 {{- define "kvd.usesApiServer" -}}
-{{- if or (eq .Values.membership.desiredReplicas.source "apiserver") .Values.rbac.create -}}yes{{- end -}}
+{{- if or (eq .Values.membership.desiredReplicas.source "apiserver") .Values.rbac.create .Values.auth.serviceAccountAudience -}}yes{{- end -}}
 {{- end -}}
 
 {{/* Converts a size such as 10Gi to bytes. */}}

@@ -87,6 +87,10 @@ spec:
               name: {{ $v.bootstrap.tokenSecret.name | default (printf "%s-bootstrap" $name) }}
               key: {{ ternary $v.bootstrap.tokenSecret.key "token" (ne $v.bootstrap.tokenSecret.name "") }}
         {{- end }}
+        {{- if include "kvd.tlsSecret" . }}
+        - {name: KVCTL_ENDPOINTS, value: "https://localhost:2379"}
+        {{- end }}
+        {{- include "kvd.kvctlEnv" . | nindent 8 }}
         {{- with $v.extraEnv }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
@@ -114,6 +118,7 @@ spec:
         {{- if include "kvd.usesApiServer" . }}
         - {name: apiserver, mountPath: /var/run/secrets/kubernetes.io/serviceaccount, readOnly: true}
         {{- end }}
+        {{- include "kvd.memberSecretVolumes" . | include "kvd.secretMounts" | nindent 8 }}
         {{- with $v.extraVolumeMounts }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
@@ -156,6 +161,7 @@ spec:
                 - path: namespace
                   fieldRef: {fieldPath: metadata.namespace}
     {{- end }}
+    {{- include "kvd.memberSecretVolumes" . | nindent 4 }}
     {{- with $v.extraVolumes }}
     {{- toYaml . | nindent 4 }}
     {{- end }}

@@ -38,6 +38,27 @@
 {{- if and $v.restore.enabled (not $v.rbac.create) -}}
 {{- fail "restore.enabled=true needs rbac.create=true: members must read the ConfigMap that records whether there was a cluster before" -}}
 {{- end -}}
+{{- if and (not $v.rbac.create) (not $v.peer.secretName) -}}
+{{- fail "rbac.create=false needs peer.secretName, because the members cannot store a key themselves; create a Secret whose entry \"keys\" is the output of \"kvctl peer-key\"" -}}
+{{- end -}}
+{{- if and (not $v.rbac.create) $v.auth.enabled (not $v.auth.secretName) -}}
+{{- fail "rbac.create=false needs auth.secretName, because the members cannot store root's password themselves; create a Secret with the entry \"password\"" -}}
+{{- end -}}
+{{- if or (eq $v.peer.secretName (print $name "-peer")) (eq $v.auth.secretName (print $name "-root")) -}}
+{{- fail (printf "the Secrets %s-peer and %s-root belong to the chart, and helm may delete them; use another name in peer.secretName and auth.secretName" $name $name) -}}
+{{- end -}}
+{{- if and $v.tls.client.secretName $v.tls.client.issuerRef -}}
+{{- fail "tls.client.secretName and tls.client.issuerRef are both set; set one of them to an empty value" -}}
+{{- end -}}
+{{- if and $v.tls.client.extraDnsNames (not $v.tls.client.issuerRef) -}}
+{{- fail "tls.client.extraDnsNames needs tls.client.issuerRef; without it, put the names into your own certificate" -}}
+{{- end -}}
+{{- if and (or $v.tls.client.requireCertificates $v.auth.serviceAccountAudience) (not (include "kvd.tlsSecret" .)) -}}
+{{- fail "tls.client.requireCertificates and auth.serviceAccountAudience need TLS; set tls.client.secretName or tls.client.issuerRef" -}}
+{{- end -}}
+{{- if and (or $v.auth.secretName $v.auth.serviceAccountAudience) (not $v.auth.enabled) -}}
+{{- fail "auth.secretName and auth.serviceAccountAudience need auth.enabled=true" -}}
+{{- end -}}
 {{- $force := $v.recovery.forceNewCluster -}}
 {{- if ne (empty $force.pod) (empty $force.cluster) -}}
 {{- fail "recovery.forceNewCluster needs both pod and cluster; \"kvctl recover plan\" prints them" -}}

@@ -18,13 +18,17 @@ spec:
         - {port: client, protocol: TCP}
     - ports:
         - {port: client, protocol: TCP}
-      {{- with .Values.networkPolicy.allowClientsFrom }}
+      {{- if .Values.networkPolicy.allowClientsFrom }}
       from:
-        {{- toYaml . | nindent 8 }}
+        {{- toYaml .Values.networkPolicy.allowClientsFrom | nindent 8 }}
         # The pod of `helm test`.
         - podSelector:
             matchLabels:
-              {{- include "kvd.testLabels" $ | nindent 14 }}
+              {{- include "kvd.testLabels" . | nindent 14 }}
+      {{- else if not (include "kvd.tlsSecret" .) }}
+      from:
+        # Without TLS, only pods of this namespace.
+        - podSelector: {}
       {{- end }}
     - ports:
         - {port: admin, protocol: TCP}

@@ -1,5 +1,5 @@
 {{- if .Values.rbac.create }}
-# Access to two named objects. No permission to create or list objects.
+# Access to named objects only. No permission to create or list objects.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -13,4 +13,10 @@ rules:
     resources: ["configmaps"]
     resourceNames: [{{ printf "%s-cluster" (include "kvd.fullname" .) | quote }}]
     verbs: ["get", "patch"]
+  {{- range include "kvd.generatedSecrets" . | fromYamlArray }}
+  - apiGroups: [""]
+    resources: ["secrets"]
+    resourceNames: [{{ print (include "kvd.fullname" $) . | quote }}]
+    verbs: ["get", "patch"]
+  {{- end }}
 {{- end }}

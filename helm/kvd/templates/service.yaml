@@ -20,4 +20,4 @@ spec:
     - name: client
       port: {{ .Values.service.port }}
       targetPort: client
-      appProtocol: grpc
+      appProtocol: {{ if include "kvd.tlsSecret" . }}tls{{ else }}grpc{{ end }}

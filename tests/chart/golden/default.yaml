@@ -31,6 +31,9 @@ spec:
         - {port: client, protocol: TCP}
     - ports:
         - {port: client, protocol: TCP}
+      from:
+        # Without TLS, only pods of this namespace.
+        - podSelector: {}
     - ports:
         - {port: admin, protocol: TCP}
 
@@ -74,6 +77,24 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     helm.sh/chart: kvd-0.1.0
 automountServiceAccountToken: false
+
+---
+# Source: kvd/templates/secrets-generated.yaml
+# The members fill this Secret with a random value. It has no data here, so that helm and kubectl
+# apply never overwrite that value.
+apiVersion: v1
+kind: Secret
+metadata:
+  name: kvd-peer
+  namespace: default
+  labels:
+    app.kubernetes.io/name: kvd
+    app.kubernetes.io/instance: kvd
+    app.kubernetes.io/component: server
+    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: kvd-0.1.0
+type: Opaque
 
 ---
 # Source: kvd/templates/configmap-cluster.yaml
@@ -133,13 +154,13 @@ data:
     membership-stability-window: 30s
     membership-unreachable-before-remove: 30s
     memory-limit-fraction: 0.5
+    peer-secret-name: kvd-peer
     shutdown-delay: 5s
     shutdown-drain-timeout: 15s
     shutdown-guard-max-wait: 120s
     shutdown-leave-timeout: 45s
     standby-learners: false
     termination-grace-period: 180s
-
 ---
 # Source: kvd/templates/configmap.yaml
 # Settings that members read again while they run. Changes reach them within two minutes, without a
@@ -163,7 +184,7 @@ data:
 
 ---
 # Source: kvd/templates/role.yaml
-# Access to two named objects. No permission to create or list objects.
+# Access to named objects only. No permission to create or list objects.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -184,6 +205,10 @@ rules:
   - apiGroups: [""]
     resources: ["configmaps"]
     resourceNames: ["kvd-cluster"]
+    verbs: ["get", "patch"]
+  - apiGroups: [""]
+    resources: ["secrets"]
+    resourceNames: ["kvd-peer"]
     verbs: ["get", "patch"]
 
 ---
@@ -334,7 +359,7 @@ spec:
   template:
     metadata:
       annotations:
-        checksum/config: ccf1d7ef95c59420db05704876459fc884c3b198ded854c343b887a70b07b21c
+        checksum/config: b7327e86baface29ce468e59b1e518df7511190f0ba9ce3a9ca5dfab40e0af82
       labels:
         app.kubernetes.io/component: server
         app.kubernetes.io/instance: kvd

@@ -40,6 +40,24 @@ metadata:
 automountServiceAccountToken: false
 
 ---
+# Source: kvd/templates/secrets-generated.yaml
+# The members fill this Secret with a random value. It has no data here, so that helm and kubectl
+# apply never overwrite that value.
+apiVersion: v1
+kind: Secret
+metadata:
+  name: kvd-peer
+  namespace: default
+  labels:
+    app.kubernetes.io/name: kvd
+    app.kubernetes.io/instance: kvd
+    app.kubernetes.io/component: server
+    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: kvd-0.1.0
+type: Opaque
+
+---
 # Source: kvd/templates/configmap-cluster.yaml
 # Records which cluster the volumes belong to. The members write it. It has no data here, so that
 # helm and kubectl apply never overwrite what the members wrote.
@@ -97,13 +115,13 @@ data:
     membership-stability-window: 30s
     membership-unreachable-before-remove: 30s
     memory-limit-fraction: 0.5
+    peer-secret-name: kvd-peer
     shutdown-delay: 5s
     shutdown-drain-timeout: 15s
     shutdown-guard-max-wait: 120s
     shutdown-leave-timeout: 45s
     standby-learners: false
     termination-grace-period: 180s
-
 ---
 # Source: kvd/templates/configmap.yaml
 # Settings that members read again while they run. Changes reach them within two minutes, without a
@@ -127,7 +145,7 @@ data:
 
 ---
 # Source: kvd/templates/role.yaml
-# Access to two named objects. No permission to create or list objects.
+# Access to named objects only. No permission to create or list objects.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -148,6 +166,10 @@ rules:
   - apiGroups: [""]
     resources: ["configmaps"]
     resourceNames: ["kvd-cluster"]
+    verbs: ["get", "patch"]
+  - apiGroups: [""]
+    resources: ["secrets"]
+    resourceNames: ["kvd-peer"]
     verbs: ["get", "patch"]
 
 ---
@@ -298,7 +320,7 @@ spec:
   template:
     metadata:
       annotations:
-        checksum/config: 6a78a4aea5995a993cd71e25e654f43142dc9af923d2e0b45638d10700df1df3
+        checksum/config: d84e95e8d155298c41b2788d49a2b8d2365786482192e0a98c60937a226e28fe
       labels:
         app.kubernetes.io/component: server
         app.kubernetes.io/instance: kvd

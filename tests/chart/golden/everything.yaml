@@ -114,6 +114,27 @@ stringData:
   token: "secret"
 
 ---
+# Source: kvd/templates/secrets-generated.yaml
+# The members fill this Secret with a random value. It has no data here, so that helm and kubectl
+# apply never overwrite that value.
+apiVersion: v1
+kind: Secret
+metadata:
+  name: kvd-peer
+  namespace: default
+  labels:
+    app.kubernetes.io/name: kvd
+    app.kubernetes.io/instance: kvd
+    app.kubernetes.io/component: server
+    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: kvd-0.1.0
+    team: storage
+  annotations:
+    note: x
+type: Opaque
+
+---
 # Source: kvd/templates/configmap-cluster.yaml
 # Records which cluster the volumes belong to. The members write it. It has no data here, so that
 # helm and kubectl apply never overwrite what the members wrote.
@@ -152,22 +173,27 @@ metadata:
     note: x
 data:
   kvd.yaml: |
+    auth-kubernetes: kvd
+    auth-root-password-file: /run/kvd/root/password
     auto-compaction-mode: periodic
     auto-compaction-retention: 1h
     bootstrap-marker: configmap
     bootstrap-marker-name: kvd-cluster
     bootstrap-max-founders: 3
     bootstrap-on-total-loss: halt
+    cert-file: /run/kvd/tls/tls.crt
+    client-cert-auth: true
     data-dir: /var/lib/kvd/data
     desired-replicas-file: /etc/kvd/topology/replicas
     desired-replicas-poll-interval: 10s
     desired-replicas-source: apiserver
     election-timeout: 1000
     heartbeat-interval: 100
+    key-file: /run/kvd/tls/tls.key
     kubernetes-namespace: default
     kubernetes-peer-service: kvd-peer
     kubernetes-statefulset: kvd
-    listen-client-urls: http://0.0.0.0:2379
+    listen-client-urls: https://0.0.0.0:2379
     listen-metrics-urls: http://0.0.0.0:2381
     listen-peer-urls: http://0.0.0.0:2380
     max-catching-up: 2
@@ -177,13 +203,14 @@ data:
     membership-stability-window: 30s
     membership-unreachable-before-remove: 30s
     memory-limit-fraction: 0.5
+    peer-secret-name: kvd-peer
     shutdown-delay: 5s
     shutdown-drain-timeout: 15s
     shutdown-guard-max-wait: 120s
     shutdown-leave-timeout: 45s
     standby-learners: false
     termination-grace-period: 180s
-
+    trusted-ca-file: /run/kvd/tls/ca.crt
 ---
 # Source: kvd/templates/configmap.yaml
 # Settings that members read again while they run. Changes reach them within two minutes, without a
@@ -217,7 +244,7 @@ metadata:
 
 ---
 # Source: kvd/templates/role.yaml
-# Access to two named objects. No permission to create or list objects.
+# Access to named objects only. No permission to create or list objects.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -241,6 +268,10 @@ rules:
   - apiGroups: [""]
     resources: ["configmaps"]
     resourceNames: ["kvd-cluster"]
+    verbs: ["get", "patch"]
+  - apiGroups: [""]
+    resources: ["secrets"]
+    resourceNames: ["kvd-peer"]
     verbs: ["get", "patch"]
 
 ---
@@ -300,7 +331,7 @@ spec:
     - name: client
       port: 2379
       targetPort: client
-      appProtocol: grpc
+      appProtocol: tls
 
 ---
 # Source: kvd/templates/service-peer.yaml
@@ -378,7 +409,7 @@ spec:
     - name: client
       port: 2379
       targetPort: client
-      appProtocol: grpc
+      appProtocol: tls
 
 ---
 # Source: kvd/templates/statefulset.yaml
@@ -417,7 +448,7 @@ spec:
   template:
     metadata:
       annotations:
-        checksum/config: e94d09eccf1fb9994ecff527cbbf6227320f4f0b3955b51643eb3b45310d8b30
+        checksum/config: fdf73907d3f115cb76fbe9acf035899aed28a68e841795fb156973590d92efc0
         pod: annotation
       labels:
         app.kubernetes.io/component: server
@@ -441,6 +472,18 @@ spec:
             secretKeyRef:
               key: token
               name: kvd-bootstrap
+        - name: KVCTL_ENDPOINTS
+          value: https://localhost:2379
+        - name: KVCTL_CACERT
+          value: /run/kvd/tls/ca.crt
+        - name: KVCTL_CERT
+          value: /run/kvd/tls/tls.crt
+        - name: KVCTL_KEY
+          value: /run/kvd/tls/tls.key
+        - name: KVCTL_USER
+          value: root
+        - name: KVCTL_PASSWORD_FILE
+          value: /run/kvd/root/password
         - name: A
           value: b
         image: registry.example/kvd:1.2.3
@@ -497,6 +540,10 @@ spec:
         - mountPath: /var/run/secrets/kubernetes.io/serviceaccount
           name: apiserver
           readOnly: true
+        - mountPath: /run/kvd/tls
+          name: tls
+        - mountPath: /run/kvd/root
+          name: root
       enableServiceLinks: false
       hostNetwork: false
       nodeSelector:
@@ -560,6 +607,24 @@ spec:
               - fieldRef:
                   fieldPath: metadata.namespace
                 path: namespace
+      - name: tls
+        secret:
+          defaultMode: 288
+          items:
+          - key: ca.crt
+            path: ca.crt
+          - key: tls.crt
+            path: tls.crt
+          - key: tls.key
+            path: tls.key
+          secretName: kvd-tls
+      - name: root
+        secret:
+          defaultMode: 288
+          items:
+          - key: password
+            path: password
+          secretName: my-password
   volumeClaimTemplates:
     - apiVersion: v1
       kind: PersistentVolumeClaim
@@ -572,6 +637,41 @@ spec:
         resources:
           requests:
             storage: 100Gi
+
+---
+# Source: kvd/templates/certificate.yaml
+apiVersion: cert-manager.io/v1
+kind: Certificate
+metadata:
+  name: kvd
+  namespace: default
+  labels:
+    app.kubernetes.io/name: kvd
+    app.kubernetes.io/instance: kvd
+    app.kubernetes.io/component: server
+    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: kvd-0.1.0
+    team: storage
+  annotations:
+    note: x
+spec:
+  secretName: kvd-tls
+  issuerRef:
+    kind: ClusterIssuer
+    name: my-ca
+  privateKey: {algorithm: ECDSA, size: 256, rotationPolicy: Always}
+  usages:
+    - digital signature
+    - server auth
+    - client auth
+  dnsNames:
+    - "kvd"
+    - kvd.default.svc
+    - kvd-headless.default.svc
+    - "*.kvd-peer.default.svc"
+    - localhost
+    - "kvd.example"
 
 ---
 # Source: kvd/templates/podmonitor.yaml
@@ -676,4 +776,28 @@ spec:
           drop:
           - ALL
         readOnlyRootFilesystem: true
+      env:
+        - {name: KVCTL_CACERT, value: /run/kvd/tls/ca.crt}
+        - {name: KVCTL_CERT, value: /run/kvd/tls/tls.crt}
+        - {name: KVCTL_KEY, value: /run/kvd/tls/tls.key}
+        - {name: KVCTL_USER, value: root}
+        - {name: KVCTL_PASSWORD_FILE, value: /run/kvd/root/password}
+      volumeMounts:
+        - {name: tls, mountPath: /run/kvd/tls}
+        - {name: root, mountPath: /run/kvd/root}
+  volumes:
+    - name: tls
+      secret:
+        secretName: "kvd-tls"
+        defaultMode: 288
+        items:
+          - {key: ca.crt, path: ca.crt}
+          - {key: tls.crt, path: tls.crt}
+          - {key: tls.key, path: tls.key}
+    - name: root
+      secret:
+        secretName: "my-password"
+        defaultMode: 288
+        items:
+          - {key: password, path: password}
 

@@ -31,6 +31,9 @@ spec:
         - {port: client, protocol: TCP}
     - ports:
         - {port: client, protocol: TCP}
+      from:
+        # Without TLS, only pods of this namespace.
+        - podSelector: {}
     - ports:
         - {port: admin, protocol: TCP}
 
@@ -135,13 +138,13 @@ data:
     membership-stability-window: 30s
     membership-unreachable-before-remove: 30s
     memory-limit-fraction: 0.5
+    peer-secret-file: /run/kvd/peer/keys
     shutdown-delay: 5s
     shutdown-drain-timeout: 15s
     shutdown-guard-max-wait: 120s
     shutdown-leave-timeout: 45s
     standby-learners: false
     termination-grace-period: 180s
-
 ---
 # Source: kvd/templates/configmap.yaml
 # Settings that members read again while they run. Changes reach them within two minutes, without a
@@ -288,7 +291,7 @@ spec:
   template:
     metadata:
       annotations:
-        checksum/config: ccf28aaf49c8d6628e1a667543038b23ab2e8063c0e6aca196176b785659e9a4
+        checksum/config: 21bbabec646f195a01433f353efc1e7286c4335682da8e5500018ebb4e54c797
       labels:
         app.kubernetes.io/component: server
         app.kubernetes.io/instance: kvd
@@ -355,6 +358,8 @@ spec:
           readOnly: true
         - mountPath: /tmp
           name: tmp
+        - mountPath: /run/kvd/peer
+          name: peer
       enableServiceLinks: false
       securityContext:
         fsGroup: 65532
@@ -401,6 +406,13 @@ spec:
               name: kvd-topology
       - emptyDir: {}
         name: tmp
+      - name: peer
+        secret:
+          defaultMode: 288
+          items:
+          - key: keys
+            path: keys
+          secretName: my-keys
   volumeClaimTemplates:
     - apiVersion: v1
       kind: PersistentVolumeClaim

@@ -31,3 +31,11 @@ spec:
         - cluster
       securityContext:
         {{- toYaml .Values.containerSecurityContext | nindent 8 }}
+  {{- with include "kvd.testSecretVolumes" . }}
+      env:
+        {{- include "kvd.kvctlEnv" $ | trim | nindent 8 }}
+      volumeMounts:
+        {{- include "kvd.secretMounts" . | trim | nindent 8 }}
+  volumes:
+    {{- trim . | nindent 4 }}
+  {{- end }}

@@ -1,9 +1,12 @@
-"""Tests kvd with official client libraries of etcd: compat.py go|python|node
+"""Tests kvd with official client libraries of etcd: compat.py go|python|node|java
 
-Starts a cluster of three members and runs the program in go/, python/ or node/. The program uses
+Starts a cluster of three members and runs the program in the language's folder. The program uses
 its library as applications do, and fails if it gets other results than from etcd. When it prints
 `kill`, this script kills the leader and then sends it an empty line. If the toolchain or the
 packages are not available, the test prints the reason and exits with 77 (skipped).
+
+The Node.js client connects without TLS and without a user. The others need a client certificate and
+a password, which they find in kvctl's environment variables. Java is not part of `./dev test`.
 """
 
 import os
@@ -16,7 +19,7 @@ import tempfile
 HERE = pathlib.Path(__file__).resolve().parent
 sys.path.insert(0, str(HERE.parent / "e2e"))
 
-from cluster import Cluster  # noqa: E402
+from cluster import Cluster, use_tls  # noqa: E402
 
 SKIPPED = 77
 
@@ -64,12 +67,26 @@ def prepare_node(folder):
     return [node, str(source / "client.js")], {}
 
 
-PREPARE = {"go": prepare_go, "python": prepare_python, "node": prepare_node}
+def prepare_java(folder):
+    java, maven = tool("java"), tool("mvn")
+    source = shutil.copytree(HERE / "java", folder / "java")
+    prepare([maven, "--batch-mode", "--quiet", "dependency:build-classpath", "-Dmdep.outputFile=classpath"],
+            source, "the libraries of pom.xml")
+    return [java, "-enableassertions", "-cp", (source / "classpath").read_text(), source / "Main.java"], {}
 
 
-def run(command, environment):
+PREPARE = {"go": prepare_go, "python": prepare_python, "node": prepare_node, "java": prepare_java}
+
+
+def run(command, environment, secured):
+    if secured:
+        use_tls()
     with Cluster(3) as cluster:
         cluster.start()
+        if secured:
+            cluster.kvctl("user", "add", "root:secret")
+            cluster.kvctl("auth", "enable")
+            os.environ.update(KVCTL_USER="root", KVCTL_PASSWORD="secret")
         client = subprocess.Popen(
             command,
             env=os.environ | environment | {"KVD_ENDPOINTS": cluster.endpoints},
@@ -95,4 +112,4 @@ def run(command, environment):
 
 if __name__ == "__main__":
     with tempfile.TemporaryDirectory(prefix="kvd-compat-") as made:
-        run(*PREPARE[sys.argv[1]](pathlib.Path(made)))
+        run(*PREPARE[sys.argv[1]](pathlib.Path(made)), secured=sys.argv[1] != "node")

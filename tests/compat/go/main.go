@@ -5,6 +5,8 @@ package main
 import (
 	"bufio"
 	"context"
+	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"os"
@@ -35,9 +37,20 @@ func check(holds bool, format string, values ...any) {
 	}
 }
 
+func certificates() *tls.Config {
+	pair, err := tls.LoadX509KeyPair(os.Getenv("KVCTL_CERT"), os.Getenv("KVCTL_KEY"))
+	must(err)
+	ca, err := os.ReadFile(os.Getenv("KVCTL_CACERT"))
+	must(err)
+	trusted := x509.NewCertPool()
+	trusted.AppendCertsFromPEM(ca)
+	return &tls.Config{Certificates: []tls.Certificate{pair}, RootCAs: trusted}
+}
+
 func connect(to ...string) *clientv3.Client {
 	client, err := clientv3.New(clientv3.Config{
-		Endpoints: to, DialTimeout: 10 * time.Second, Logger: zap.NewNop()})
+		Endpoints: to, DialTimeout: 10 * time.Second, Logger: zap.NewNop(), TLS: certificates(),
+		Username: os.Getenv("KVCTL_USER"), Password: os.Getenv("KVCTL_PASSWORD")})
 	must(err)
 	return client
 }

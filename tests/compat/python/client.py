@@ -7,6 +7,7 @@ import threading
 import time
 
 import etcd3
+import grpc
 
 ENDPOINTS = os.environ["KVD_ENDPOINTS"].split(",")
 PATIENCE = 90.0
@@ -14,7 +15,9 @@ PATIENCE = 90.0
 
 def connect(endpoint=ENDPOINTS[0]):
     host, port = endpoint.rsplit(":", 1)
-    return etcd3.client(host=host, port=int(port), timeout=10)
+    return etcd3.client(host=host, port=int(port), timeout=10, ca_cert=os.environ["KVCTL_CACERT"],
+                        cert_cert=os.environ["KVCTL_CERT"], cert_key=os.environ["KVCTL_KEY"],
+                        user=os.environ["KVCTL_USER"], password=os.environ["KVCTL_PASSWORD"])
 
 
 def patiently(ask):
@@ -24,7 +27,7 @@ def patiently(ask):
         for endpoint in ENDPOINTS:
             try:
                 return ask(connect(endpoint))
-            except (etcd3.exceptions.Etcd3Exception, ValueError):
+            except (etcd3.exceptions.Etcd3Exception, grpc.RpcError, ValueError):
                 assert time.monotonic() < deadline, "no member responds"
 
 
@@ -84,7 +87,8 @@ def members_and_maintenance(client):
     assert list(client.list_alarms()) == []
     last = client.put("maintenance", "x").header.revision
     client.compact(last)
-    assert client.hash() is not None
+    # client.hash() does not send the token.
+    client.maintenancestub.Hash(etcd3.etcdrpc.HashRequest(), metadata=client.metadata)
     client.defragment()
 
 

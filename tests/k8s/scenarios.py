@@ -1,15 +1,21 @@
 """The scenarios, each in a namespace of its own; see README.md for what each is to show."""
 
+import base64
 import contextlib
 import json
 import pathlib
 import re
+import secrets
 import subprocess
+import sys
 import tempfile
 import time
 
 from load import Load, Pressure, ROOT, kvctl
 from prober import Prober
+
+sys.path.append(str(ROOT / "tests/e2e"))
+from certificates import Authority, key_id  # noqa: E402
 
 CHART = ROOT / "helm/kvd"
 # Small, so that five fit beside each other.
@@ -85,9 +91,9 @@ class Release:
         repository, tag = self.options.image.rsplit(":", 1)
         return json.dumps({**VALUES, "image": {"repository": repository, "tag": tag}, **overrides})
 
-    def install(self, *flags, wait=True, **overrides):
+    def install(self, *flags, wait=True, chart=CHART, **overrides):
         waits = ("--wait", "--timeout", "5m") if wait else ()
-        sh(self.helm, "upgrade", "--install", "kvd", CHART, "-n", self.namespace, "-f", "-", *waits,
+        sh(self.helm, "upgrade", "--install", "kvd", chart, "-n", self.namespace, "-f", "-", *waits,
            *flags, stdin=self.values(overrides))
         return self
 
@@ -1190,6 +1196,163 @@ def keep_in_claim(release, file):
     release.k("delete", "pod", "keeper", "--grace-period=0", "--force")
 
 
+def read_secret(release, name):
+    return {key: base64.b64decode(value).decode()
+            for key, value in release.get("secret", name).get("data", {}).items()}
+
+
+def write_secret(release, name, **entries):
+    release.k("patch", "secret", name, "-p", json.dumps({"stringData": entries}))
+
+
+def await_kvctl(release, pod, *command):
+    def succeeds():
+        result = in_pod(release, pod, *command, check=False)
+        return result.returncode == 0 and "Warning" not in result.stderr or result.stdout + result.stderr
+    await_condition(f"kvctl {' '.join(command)} in {pod}", succeeds)
+
+
+def await_sealed(release):
+    await_condition("a sealed Secret", lambda: "sealed" in read_secret(release, "kvd-peer"))
+    await_kvctl(release, "kvd-0", "status")  # Warns about each member that is not sealed.
+
+
+def s23(options):
+    """a plain install is sealed; a new peer key, 3->5->3, a lost volume"""
+    with Release(options, "kvd-s23") as release:
+        release.install()
+        cluster = release.cluster_id()
+        await_sealed(release)
+        old, new = read_secret(release, "kvd-peer")["keys"], secrets.token_hex(32)
+        with release.load() as load:
+            write_secret(release, "kvd-peer", keys=f"{new}\n{old}")
+            await_condition("all members to log the new key", lambda: all(
+                key_id(new) in release.log(pod) for pod in release.pods()))
+            write_secret(release, "kvd-peer", keys=new)
+            scale_steps(release, load, (5, 3), lambda count: release.install(replicaCount=count, wait=False))
+            lose_volume(release, "kvd-0")
+            release.ready(3)
+            settle(load)
+        judge(release, load, cluster, 3)
+        await_sealed(release)
+        if read_secret(release, "kvd-peer")["keys"] != new:
+            raise Failed("helm or a new member has replaced the key")
+        return [load.report()]
+
+
+def s24(options):
+    """rolling update from a chart without the peer secret"""
+    if not options.old_chart:
+        raise Skipped("needs --old-chart")
+    with Release(options, "kvd-s24") as release:
+        release.install(chart=options.old_chart)
+        cluster, ids = release.cluster_id(), release.ids()
+        await_condition("a warning about the peer port", lambda: "does not authenticate" in in_pod(
+            release, "kvd-0", "status", check=False).stderr)
+        with release.load() as load:
+            settle(load)
+            release.install()
+            await_sealed(release)
+            settle(load)
+        judge(release, load, cluster, 3)
+        if release.ids() != ids or release.restarts():
+            raise Failed("a member was replaced or has crashed")
+        return [load.report()]
+
+
+def create_tls_secret(release):
+    domain = f"{release.namespace}.svc"
+    with tempfile.TemporaryDirectory() as folder:
+        ca = Authority(pathlib.Path(folder) / "ca")
+        pair = ca.issue("tls", f"DNS:kvd.{domain},DNS:*.kvd-peer.{domain},DNS:localhost")
+        release.k("create", "secret", "generic", "kvd-tls", f"--from-file={ca.cert},{pair.cert},{pair.key}")
+
+
+def expect_refusal(release, words, *command):
+    result = in_pod(release, "kvd-0", *command, check=False)
+    if result.returncode == 0 or words not in result.stderr:
+        raise Failed(f"kvctl {command[0]} was not refused with {words!r}: {result.stderr}")
+
+
+def check_secured(release, anonymous="user name is empty"):
+    expect_refusal(release, anonymous, "get", "k", "--user=")
+    expect_refusal(release, "", "get", "k", "--endpoints=http://localhost:2379")
+    expect_refusal(release, "", "auth", "disable")
+    await_kvctl(release, "kvd-1", "status")
+    sh(release.helm, "test", "kvd", "-n", release.namespace)
+    in_pod(release, "kvd-2", "snapshot", "save", "/tmp/backup")
+    in_pod(release, "kvd-2", "snapshot", "status", "/tmp/backup")
+    if not release.resident_bytes("kvd-0"):
+        raise Failed("kvd-0 has no metrics")
+
+
+def check_service_account(release):
+    user = f"system:serviceaccount:{release.namespace}:default"
+    for line in ("role add app", "role grant-permission app readwrite app/ --prefix",
+                 f"user add {user} --no-password", f"user grant-role {user} app"):
+        in_pod(release, "kvd-0", *line.split())
+    pod = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "app"}, "spec": {
+        "terminationGracePeriodSeconds": 0,
+        "volumes": [{"name": "kvd-token", "projected": {
+            "sources": [{"serviceAccountToken": {"audience": "kvd", "path": "token"}}]}}],
+        "containers": [{"name": "app", "image": release.options.hand_image,
+                        "imagePullPolicy": "IfNotPresent", "command": ["sleep", "3600"],
+                        "volumeMounts": [{"name": "kvd-token", "mountPath": "/kvd"}]}]}}
+    sh("kubectl", "-n", release.namespace, "create", "-f", "-", stdin=json.dumps(pod))
+    release.k("wait", "pod/app", "--for=condition=Ready", "--timeout=5m")
+    for_kvd, for_api_server = (
+        "--auth-jwt-token=" + release.k("exec", "app", "--", "cat", f"{folder}/token").stdout
+        for folder in ("/kvd", "/var/run/secrets/kubernetes.io/serviceaccount"))
+    for member in release.pods():
+        in_pod(release, member, "put", "app/k", "v", for_kvd)
+    expect_refusal(release, "permission denied", "get", "other", for_kvd)
+    expect_refusal(release, "invalid auth token", "get", "app/k", for_api_server)
+
+
+def s25(options):
+    """TLS and users: helm test, kvctl, backup, metrics, a ServiceAccount, a new password, lost volumes"""
+    with Release(options, "kvd-s25") as release:
+        create_tls_secret(release)
+        release.install(tls={"client": {"secretName": "kvd-tls"}},
+                        auth={"enabled": True, "serviceAccountAudience": "kvd"})
+        check_secured(release)
+        check_service_account(release)
+        old = read_secret(release, "kvd-root")["password"].strip()
+        write_secret(release, "kvd-root", password="changed")
+        await_kvctl(release, "kvd-0", "get", "k", "--password=changed")
+        lose_volume(release, "kvd-1")
+        release.ready(3)
+        await_kvctl(release, "kvd-1", "check", "cluster")
+        expect_refusal(release, "authentication failed", "get", "k", f"--password={old}")
+
+        header = json.loads(in_pod(release, "kvd-0", "get", "k", "-w", "json").stdout)["header"]
+        pods = sorted(release.pods())
+        lose_volumes(release, pods)
+        await_said(release, pods, "no disk holds data, but cluster")
+        in_pod(release, "kvd-0", "recover", "plan")
+        in_pod(release, "kvd-0", "cluster", "forget", f"{header['cluster_id']:x}")
+        release.ready(3)
+        check_secured(release)
+        return []
+
+
+def s26(options):
+    """your own peer key and password, client certificates, no access to the API server"""
+    with Release(options, "kvd-s26") as release:
+        create_tls_secret(release)
+        release.k("create", "secret", "generic", "mine", f"--from-literal=keys={secrets.token_hex(32)}",
+                  "--from-literal=password=secret\n")
+        release.install(rbac={"create": False}, membership={"desiredReplicas": {"source": "file"}},
+                        peer={"secretName": "mine"}, auth={"enabled": True, "secretName": "mine"},
+                        tls={"client": {"secretName": "kvd-tls", "requireCertificates": True}})
+        # Without a password, kvctl is the user "tls", the common name of its certificate.
+        check_secured(release, anonymous="permission denied")
+        in_pod(release, "kvd-0", "user", "add", "tls", "--no-password", "--password=secret")
+        in_pod(release, "kvd-0", "user", "grant-role", "tls", "root")
+        in_pod(release, "kvd-0", "get", "k", "--user=")
+        return []
+
+
 def not_yet(reason):
     def scenario(_):
         raise Skipped(reason)
@@ -1211,6 +1374,7 @@ ALL = {
     "S16-twin": s16_twin, "S16-oom": s16_oom,
     "S17": s17, "S18": s18, "S19": s19,
     "S20": s20, "S21": s21, "S22": s22,
+    "S23": s23, "S24": s24, "S25": s25, "S26": s26,
 }
 
 

@@ -2,6 +2,7 @@
 
 #include <fmt/format.h>
 
+#include <algorithm>
 #include <utility>
 
 #include "server/http/loop.h"
@@ -129,6 +130,12 @@ void CallSession::OnPlainHeaders(HttpCall& call) {
         call,
         {421,
          "the host name of the request is not allowed; add it to --host-whitelist, or use TLS\n"});
+  }
+  // A browser presents its certificate for any page, without asking the server first.
+  if (!plain.origin.empty() && !call.call_.common_name.empty() &&
+      std::ranges::count(options.allowed_origins, plain.origin) == 0) {
+    return Respond(
+        call, {403, "this web page may not use a client certificate; add its origin to --cors\n"});
   }
   plain.AddCors(options.allowed_origins);
   if (!call.refusal_.ok()) {

@@ -29,6 +29,8 @@ constexpr size_t kSmallJsonBytes = 4 << 10;
 constexpr size_t kMediumJsonBytes = 256 << 10;
 // The memory of a conversion, as a multiple of its input: parsed message, copies and result.
 constexpr size_t kConversionFactor = 6;
+// An element costs far more time and memory than its few bytes of text, and needs no login.
+constexpr ptrdiff_t kJsonElementsMax = 50'000;
 
 std::unique_ptr<pb::Message> NewMessage(const pb::Descriptor* type) {
   return std::unique_ptr<pb::Message>(
@@ -55,6 +57,14 @@ absl::Status InvalidJson(const pb::Descriptor& type, std::string_view error) {
 
 Converted RequestFromJson(const pb::MethodDescriptor& method, std::string json) {
   if (!json.starts_with('{')) return InvalidJson(*method.input_type(), "");
+  // Keys and values are base64, which has none of these characters.
+  const auto begins_element = [](char c) { return c == ',' || c == '{' || c == '['; };
+  if (std::ranges::count_if(json, begins_element) > kJsonElementsMax) {
+    return MakeStatus(
+        absl::StatusCode::kInvalidArgument,
+        "the request has more than {} fields and list elements; split it, or use gRPC",
+        kJsonElementsMax);
+  }
   const auto message = NewMessage(method.input_type());
   pb::util::JsonParseOptions options;
   options.ignore_unknown_fields = true;

@@ -17,10 +17,11 @@ class Backups::Stream : public std::enable_shared_from_this<Stream> {
       : loop_(loop), writer_(writer), slot_(std::move(slot)) {}
   ~Stream() { End(MakeStatus(absl::StatusCode::kUnavailable, "etcdserver: server stopped")); }
 
-  void Begin(const Open& open) {
+  void Begin(const Open& open, const Check& check) {
     absl::StatusOr<std::unique_ptr<BackupSource>> source = open();
     if (!source.ok()) return End(source.status());
     source_ = *std::move(source);
+    if (absl::Status allowed = check(); !allowed.ok()) return End(std::move(allowed));
     WatchProgress();
     SendNext();
   }
@@ -78,7 +79,7 @@ Backups::Backups(Runtime* runtime, Open open)
 
 Backups::~Backups() = default;
 
-void Backups::Send(Writer<SnapshotResponse>* writer) {
+void Backups::Send(Writer<SnapshotResponse>* writer, Check check) {
   if (streams_->fetch_add(1) >= kStreamsMax) {
     --*streams_;
     writer->Finish(ToStatus(Error::kTooManyRequests));
@@ -86,7 +87,9 @@ void Backups::Send(Writer<SnapshotResponse>* writer) {
   }
   std::shared_ptr<void> slot(nullptr, [streams = streams_](void*) { --*streams; });
   auto stream = std::make_shared<Stream>(loop_.get(), writer, std::move(slot));
-  loop_->Post([this, stream = std::move(stream)] { stream->Begin(open_); });
+  loop_->Post([this, stream = std::move(stream), check = std::move(check)] {
+    stream->Begin(open_, check);
+  });
 }
 
 void Backups::Stop() { loop_->Stop(); }

@@ -33,7 +33,10 @@ class Backups {
   Backups(Runtime* runtime, Open open);
   ~Backups();
 
-  void Send(Writer<etcdserverpb::SnapshotResponse>* writer);
+  // `check` may refuse the client after the copy is made. The copy can be newer than the rights
+  // that admitted the call.
+  using Check = std::function<absl::Status()>;
+  void Send(Writer<etcdserverpb::SnapshotResponse>* writer, Check check = absl::OkStatus);
   // Ends all streams and refuses new ones. May be called twice.
   void Stop();
 

@@ -97,6 +97,9 @@ class MembersCall : public std::enable_shared_from_this<MembersCall> {
 
  private:
   void Propose() {
+    // This member may have been behind when it admitted the call.
+    absl::Status allowed = edge_->RightsOf(call_.login).CheckRoot();
+    if (!allowed.ok()) return std::move(done_)(std::move(allowed));
     const raft::Members members = edge_->machine().members();
     if (members.IsJoint()) {
       MARK("members.asked_while_joint");

@@ -184,7 +184,8 @@ void LeaseService::Revoke(const Call& call, Received<LeaseRevokeRequest> request
     status = ToStatus(Error::kLeaseNotFound);
   }
   if (!status.ok()) return std::move(done)(std::move(status));
-  RevokeAll(call, std::move(request.bytes), std::move(done));
+  request.message.DiscardUnknownFields();  // Any user could fill the log with them.
+  RevokeAll(call, request.message.SerializeAsString(), std::move(done));
 }
 
 void LeaseService::RevokeAll(const Call& call, std::string request,

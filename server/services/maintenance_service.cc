@@ -217,7 +217,8 @@ void MaintenanceService::Snapshot(const Call& call, SnapshotRequest,
                                   Writer<SnapshotResponse>* writer) {
   absl::Status admitted = edge_->Admit(call, Edge::OnLearner::kServed);
   if (!admitted.ok()) return writer->Finish(std::move(admitted));
-  backups_.Send(writer);
+  backups_.Send(writer,
+                [edge = edge_, login = call.login] { return edge->RightsOf(login).CheckRoot(); });
 }
 
 void MaintenanceService::MoveLeader(const Call& call, MoveLeaderRequest request,

@@ -152,6 +152,7 @@ int64_t PutCost(const Ops& ops) {
   int64_t cost = 0;
   for (const RequestOp& op : ops) {
     if (op.has_request_put()) cost += QuotaCost(op.request_put());
+    if (op.has_request_txn()) cost += QuotaCost(op.request_txn());
   }
   return cost;
 }

@@ -40,7 +40,8 @@ absl::Status CheckEntryBytes(size_t request_bytes, size_t bytes_max);
 absl::StatusOr<std::string> DowngradeTarget(std::string_view version);
 
 // Bytes that a write counts for against the quota, as in etcd: 256 + key + value for a put, the
-// puts of the larger branch for a transaction without its nested ones, nothing for a delete.
+// puts of the larger branch for a transaction, nothing for a delete. Unlike in etcd, nested
+// transactions count, because they could otherwise fill the disk.
 int64_t QuotaCost(const etcdserverpb::PutRequest& request);
 int64_t QuotaCost(const etcdserverpb::TxnRequest& request);
 

@@ -185,7 +185,7 @@ TEST_CASE("the quota only counts the puts of the larger branch") {
   CHECK(QuotaCost(Parse<TxnRequest>("@3{success{request_put{key:'#'}}} "
                                     "failure{request_put{key:'a' value:'b'}}")) ==
         int64_t{3} * 257);
-  CHECK(QuotaCost(Parse<TxnRequest>("success{request_txn{success{request_put{key:'a'}}}}")) == 0);
+  CHECK(QuotaCost(Parse<TxnRequest>("success{request_txn{success{request_put{key:'a'}}}}")) == 257);
 }
 
 TEST_CASE("a transaction enters the log unless it only reads") {

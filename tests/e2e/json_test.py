@@ -151,12 +151,14 @@ class JsonTest(unittest.TestCase):
         cluster.client_scheme = "https"
         ca, member = Authority(cluster.folder / "ca"), cluster.members[0]
         pair = ca.issue("server")
-        member.start(f"--cert-file={pair.cert}", f"--key-file={pair.key}", "--host-whitelist=other.example")
+        member.start(f"--cert-file={pair.cert}", f"--key-file={pair.key}", "--host-whitelist=other.example",
+                     f"--trusted-ca-file={ca.cert}", "--cors=https://good.example")
         member.await_log("ready to serve")
         for version in "2", "1.1":
             def curl(status, path, body=None, *flags):
                 output = subprocess.run(
                     ["curl", "-sS", "--noproxy", "*", f"--http{version}", "--cacert", ca.cert, *flags,
+                     "--cert", pair.cert, "--key", pair.key,
                      "-w", "|%{http_version} %{http_code}", *([] if body is None else ["-d", "@-"]),
                      f"https://{member.endpoint}{path}"],
                     input=json.dumps(body), stdout=subprocess.PIPE, text=True, check=True, timeout=PATIENCE).stdout
@@ -175,6 +177,8 @@ class JsonTest(unittest.TestCase):
             self.assertIn("etcd_server_has_leader 1", curl(200, "/metrics"))
             curl(200, "/version", None, "--head")
             curl(404, "/other")
+            curl(200, "/v3/kv/range", key, "-H", "Origin: https://good.example")
+            curl(403, "/v3/kv/range", key, "-H", "Origin: https://evil.example")
 
 
 if __name__ == "__main__":

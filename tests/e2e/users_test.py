@@ -16,6 +16,7 @@ import urllib.request
 
 from certificates import RSA, Authority
 from cluster import Cluster, Member, await_condition
+from json_client import JsonClient, b64, next_result
 from users import ANONYMOUS, DENIED, INVALID, READ, READWRITE, WRITE, Client, fields_of, jwt, message
 
 HERE = pathlib.Path(__file__).resolve().parent
@@ -34,7 +35,8 @@ BY_KEYS = {
     "Txn": message(f3=message(f4=message(f2=message(message("k"))))),
     "Watch": message(message("k")), "LeaseTimeToLive": message(7, True), "LeaseLeases": b"",
 }
-OTHER_REQUESTS = {"Alarm": message(2), "LeaseGrant": message(1000), "UserGet": message("root")}
+OTHER_REQUESTS = {"Alarm": message(2), "LeaseGrant": message(1000), "UserGet": message("root"),
+                  "UserAdd": message("root", "x")}
 
 
 def all_methods():
@@ -216,6 +218,23 @@ class UsersTest(unittest.TestCase):
             alone.await_log("waiting for a leader")
             self.assertEqual(Client(alone).ask("KV/Range", "secret", f7=True), ANONYMOUS)
 
+    def test_a_member_that_is_behind_lets_no_stranger_change_the_members(self):
+        with Cluster(3, FLAGS) as cluster:
+            leader = cluster.start().leader()
+            late = next(member for member in cluster.members if member is not leader)
+            others = [member for member in cluster.members if member is not late]
+            late.stop()
+            Client(leader).enable()
+            for member in others:
+                member.signal(signal.SIGSTOP)
+            late.start()
+            await_condition("the client port", lambda: cluster.kvctl(
+                "get", "k", "--consistency=s", endpoints=late.endpoint, check=False).returncode == 0)
+            with Client(late).open("Cluster/MemberAdd", message("http://127.0.0.1:1", True)) as connection:
+                for member in others:
+                    member.signal(signal.SIGCONT)
+                self.assertIsInstance(connection.read_answer(), str)  # Refused, or no leader yet.
+
     def test_a_watch_ends_when_its_user_loses_the_right(self):
         with Cluster(3, FLAGS) as cluster:
             root = Client(cluster.start().members[0]).enable()
@@ -232,6 +251,21 @@ class UsersTest(unittest.TestCase):
             self.assertIn(b"later", kept.read_answer())
             root.do("Auth/UserDelete", "ann")  # Also without an event.
             self.assertEqual(dict(fields_of(kept.read_answer()))[6].decode(), DENIED)
+
+    def test_json_needs_the_same_rights(self):
+        with Cluster(1, FLAGS) as cluster:
+            member = cluster.start().members[0]
+            Client(member).enable().add_user("ann", (READ, "k"))
+            client = self.enterContext(JsonClient(member.endpoint))
+            ann = client.call("auth/authenticate", name="ann", password="ann-password")["token"]
+            for token, path, expected in (
+                    ("", "kv/range", (400, ANONYMOUS)), ("x", "kv/range", (401, INVALID)),
+                    (ann, "kv/range", (200, None)), (f"Bearer {ann}", "kv/range", (200, None)),
+                    (ann, "kv/put", (403, DENIED)), (ann, "auth/user/list", (403, DENIED))):
+                response = client.ask(f"/v3/{path}", {"key": b64("k")}, headers={"Authorization": token})
+                self.assertEqual((response.status, json.load(response).get("message")), expected)
+            watch = client.ask("/v3/watch", {"create_request": {"key": b64("k")}})
+            self.assertIn(ANONYMOUS, next_result(watch)["cancel_reason"])
 
     def test_jwt(self):
         with Cluster(1, FLAGS) as cluster:

@@ -71,6 +71,7 @@ class JsonAttacksTest(unittest.TestCase):
             for body in (b'{"compare":' + b"[" * 1_000_000 + b"]" * 1_000_000 + b"}",
                          b'{"success":[{"request_txn":' * 50_000 + b"{}" + b"}]}" * 50_000,
                          b'{"compare":[' + b"{}," * 300_000 + b"{}]}",
+                         b'{"unknown":[' + b"1," * 50_000 + b"1]}",
                          b'{"compare":[{"version":' + b"9" * 2_000_000 + b"}]}"):
                 response = client.ask("/v3/kv/txn", body)
                 self.assertEqual(response.status, 400, response.read())

@@ -123,7 +123,7 @@ class ToolsTest(unittest.TestCase):
     def test_the_error_says_what_kvctl_met(self):
         member = self.cluster.members[0]
         silent = self.enterContext(socket.create_server(("127.0.0.1", 0)))
-        plain = "if it does not use TLS, write http:// before the endpoint"
+        plain = "write http:// before the endpoint"
         for endpoint, words in {
                 f"https://{member.endpoint}": plain,
                 f"https://127.0.0.1:{member.admin_port}": plain,

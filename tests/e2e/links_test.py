@@ -48,7 +48,7 @@ class LinksTest(unittest.TestCase):
                     await_condition("the others to be ahead", lambda: applied(leader) >= behind)
                     late.signal(signal.SIGCONT)
                     await_condition("the follower to catch up under load",
-                                    lambda: 0 < applied(leader) - applied(late) < 100)
+                                    lambda: behind <= applied(leader) < applied(late) + 100)
                     self.assertIsNone(load.poll())
                 finally:
                     load.kill()

@@ -11,7 +11,7 @@ import subprocess
 import unittest
 
 from certificates import PAST, Authority, call_with_key, key_id, write_secret
-from cluster import BIN, PATIENCE, Cluster, free_ports
+from cluster import BIN, PATIENCE, Cluster, await_condition, free_ports
 from slow_link import SlowLink
 
 PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\4\0\0\0\0\0"
@@ -124,8 +124,9 @@ class PeerTlsTest(unittest.TestCase):
             self.assertNotEqual(handshake(member, self.key).returncode, 0)
         self.cluster.await_healthy()
         last = f"{self.members[2].status()['header']['member_id']:x}"
-        removed = self.cluster.kvctl("member", "remove", last, endpoints=self.members[0].endpoint)
-        self.assertIn("change the key", removed.stderr)
+        # The cluster refuses a removal until its members have been connected for a while.
+        await_condition("the removal, with its advice", lambda: "change the key" in self.cluster.kvctl(
+            "member", "remove", last, endpoints=self.members[0].endpoint, check=False).stderr)
 
     def test_a_running_cluster_gets_a_secret_and_is_sealed(self):
         self.cluster.start()

@@ -141,22 +141,27 @@ void Run::CheckProgress() {
         return history_.open() == 0;
       },
       kDecided);
-  LiftAlarms();
-  // The cluster accepts new requests.
-  OperationId probe = 0;
-  cluster_.AwaitCaughtUp(
-      "a write to succeed",
-      [&] {
-        StartFallen();
-        if (probe != 0 && !history_.operation(probe).returned) return false;
-        if (probe != 0 && history_.operation(probe).outcome == Outcome::kAnswered) return true;
-        Host* leader = cluster_.Leader();
-        if (leader == nullptr) return false;
-        probe = history_.Issue(*leader, {.kind = Kind::kPut, .key = "probe", .value = "p"},
-                               absl::Nanoseconds(20 * timeout));
-        return false;
-      },
-      100 * timeout);
+  // The cluster accepts new requests. An alarm whose request has failed may still be committed, and
+  // then refuses the write.
+  for (int tries = 0; tries < 5; ++tries) {
+    LiftAlarms();
+    OperationId probe = 0;
+    cluster_.AwaitCaughtUp(
+        "a write to succeed",
+        [&] {
+          StartFallen();
+          if (probe != 0 && !history_.operation(probe).returned) return false;
+          if (probe != 0 && history_.operation(probe).outcome == Outcome::kAnswered) return true;
+          Host* leader = cluster_.Leader();
+          if (leader == nullptr) return false;
+          probe = history_.Issue(*leader, {.kind = Kind::kPut, .key = "probe", .value = "p"},
+                                 absl::Nanoseconds(20 * timeout));
+          return false;
+        },
+        100 * timeout);
+    if (history_.operation(probe).answer.refusal == Refusal::kNone) return;
+  }
+  FailRun("the cluster refuses writes after the faults stopped");
 }
 
 // Restarts dead members with an old copy of their disk. If all serving members know that the member

@@ -33,15 +33,16 @@ constexpr uint64_t kReadKeyCost = 64;
 // The work that a command asks for besides what it contains. Refuses the command above the limits.
 class CommandWork {
  public:
-  explicit CommandWork(bool limited) : limited_(limited) {}
+  CommandWork() = default;  // Without limits.
+  explicit CommandWork(uint32_t version) : version_(version) {}
 
-  bool limited() const { return limited_; }
+  bool limited() const { return version_ >= kTxnRulesVersion; }
   bool exceeded() const { return exceeded_; }
-  uint64_t cost() const { return static_cast<uint64_t>(keys_) * kReadKeyCost; }
+  uint64_t cost() const { return static_cast<uint64_t>(keys_) * kReadKeyCost + compared_bytes_; }
 
   absl::Status AddKeys(int64_t keys) {
     keys_ += keys;
-    if (!limited_ || keys_ <= kCommandKeysMax) return absl::OkStatus();
+    if (!limited() || keys_ <= kCommandKeysMax) return absl::OkStatus();
     exceeded_ = true;
     return MakeStatus(absl::StatusCode::kResourceExhausted,
                       "the request compares and deletes more than {} keys, the limit for one "
@@ -51,22 +52,40 @@ class CommandWork {
   }
   absl::Status KeepValue(const KeyRecord& record) {
     kept_bytes_ += record.value_bytes();
-    if (!limited_ || kept_bytes_ <= kKeptBytesMax) return absl::OkStatus();
+    if (!limited() || kept_bytes_ <= kKeptBytesMax) return absl::OkStatus();
     exceeded_ = true;
     return MakeStatus(absl::StatusCode::kResourceExhausted,
                       "the transaction keeps values of more than {} bytes with ignore_value, the "
                       "limit for one transaction; nothing was changed; split it into smaller ones",
                       kKeptBytesMax);
   }
+  absl::Status CompareValue(uint64_t bytes) {
+    compared_bytes_ += bytes;
+    if (version_ < kComparedBytesVersion || compared_bytes_ <= kComparedBytesMax) {
+      return absl::OkStatus();
+    }
+    exceeded_ = true;
+    return MakeStatus(absl::StatusCode::kResourceExhausted,
+                      "the transaction compares values of more than {} bytes, the limit for one "
+                      "transaction; nothing was changed; compare revisions instead",
+                      kComparedBytesMax);
+  }
 
  private:
-  const bool limited_;
+  const uint32_t version_ = 0;
   bool exceeded_ = false;
   int64_t keys_ = 0;
   uint64_t kept_bytes_ = 0;
+  uint64_t compared_bytes_ = 0;
 };
 
 int Sign(int64_t a, int64_t b) { return a < b ? -1 : (a > b ? 1 : 0); }
+
+// Values of different lengths are not equal, whatever they contain.
+bool NeedsValue(const Compare& compare, const RecordView& record) {
+  return OrdersValues(compare) ||
+         (compare.target() == Compare::VALUE && record.value_bytes() == compare.value().size());
+}
 
 // As in etcd, a missing target value counts as zero, and an unknown result type is true.
 bool Holds(const Compare& compare, const RecordView& record) {
@@ -82,7 +101,7 @@ bool Holds(const Compare& compare, const RecordView& record) {
       order = Sign(record.mod, compare.mod_revision());
       break;
     case Compare::VALUE:
-      order = record.value.compare(compare.value());
+      order = NeedsValue(compare, record) ? record.value.compare(compare.value()) : 1;
       break;
     case Compare::LEASE:
       order = Sign(record.lease, compare.lease());
@@ -112,7 +131,10 @@ absl::StatusOr<bool> Holds(const ReadSource& source, const Compare& compare, Com
   if (compare.range_end().empty()) {
     ASSIGN_OR_RETURN(KeyRecordPtr record, source.Get(compare.key()));
     if (record == nullptr) return HoldsForMissingKey(compare);
-    if (compare.target() == Compare::VALUE) record = source.WithValue(std::move(record));
+    if (NeedsValue(compare, ViewOf(*record))) {
+      RETURN_IF_ERROR(work.CompareValue(record->value_bytes()));
+      record = source.WithValue(std::move(record));
+    }
     return Holds(compare, ViewOf(*record));
   }
   Walk walk = source.NewWalk(KeyRange::FromRequest(compare.key(), compare.range_end()),
@@ -122,7 +144,10 @@ absl::StatusOr<bool> Holds(const ReadSource& source, const Compare& compare, Com
   while (walk.Next()) {
     any = true;
     RETURN_IF_ERROR(work.AddKeys(1));
-    if (compare.target() == Compare::VALUE && !walk.ReadValue()) break;
+    if (NeedsValue(compare, walk.record())) {
+      RETURN_IF_ERROR(work.CompareValue(walk.record().value_bytes()));
+      if (!walk.ReadValue()) break;
+    }
     if (!Holds(compare, walk.record())) return false;
   }
   RETURN_IF_ERROR(walk.status());
@@ -343,8 +368,13 @@ Reply Replied(const ReplyBudget& budget, const Response& response) {
 
 }  // namespace
 
+bool OrdersValues(const Compare& compare) {
+  return compare.target() == Compare::VALUE &&
+         (compare.result() == Compare::GREATER || compare.result() == Compare::LESS);
+}
+
 Reply DoPut(Batch& batch, const PutView& put, bool wants_reply) {
-  CommandWork work(/*limited=*/false);
+  CommandWork work;
   if (absl::Status status = CheckPut(ReadSource(batch, 0), put, work); !status.ok()) {
     return Refused(std::move(status));
   }
@@ -356,7 +386,7 @@ Reply DoPut(Batch& batch, const PutView& put, bool wants_reply) {
 
 Reply DoDeleteRange(Batch& batch, const DeleteRangeRequest& request, uint32_t version,
                     bool wants_reply) {
-  CommandWork work(/*limited=*/version >= kTxnRulesVersion);
+  CommandWork work(version);
   if (absl::Status status = CheckDeletion(ReadSource(batch, 0), request, work); !status.ok()) {
     return Refused(std::move(status));
   }
@@ -367,10 +397,10 @@ Reply DoDeleteRange(Batch& batch, const DeleteRangeRequest& request, uint32_t ve
 }
 
 Reply DoTxn(Batch& batch, const TxnRequest& request, uint32_t version, bool wants_reply) {
-  bool new_rules = version >= kTxnRulesVersion;
-  if (MUTANT("kv.new_rules_for_old_commands")) new_rules = true;
+  if (MUTANT("kv.new_rules_for_old_commands")) version = kComparedBytesVersion;
+  const bool new_rules = version >= kTxnRulesVersion;
   const ReadSource source(batch, 0);
-  CommandWork work(/*limited=*/new_rules);
+  CommandWork work(version);
   Path path;
   absl::Status status = EvaluateCompares(source, request, work, path);
   if (!work.exceeded()) RequireDisk(status);
@@ -400,7 +430,7 @@ Reply DoTxn(Batch& batch, const TxnRequest& request, uint32_t version, bool want
 absl::Status AnswerTxn(const View& view, const TxnRequest& request, uint64_t bytes_max,
                        TxnResponse& response) {
   const ReadSource now(view);
-  CommandWork work(/*limited=*/false);  // Does not delay others, and can be cancelled.
+  CommandWork work;  // Does not delay others, and can be cancelled.
   Path path;
   RETURN_IF_ERROR(EvaluateCompares(now, request, work, path));
   PathReader checked(path);

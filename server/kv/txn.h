@@ -20,6 +20,7 @@
 #include "storage/mvcc.h"
 
 namespace etcdserverpb {
+class Compare;
 class DeleteRangeRequest;
 class TxnRequest;
 class TxnResponse;
@@ -31,11 +32,21 @@ namespace kv {
 // refuses a range at a compacted negative revision, and a key that it changes twice has two events,
 // as in etcd. Commands with a lower min_version keep the result that older members gave them.
 inline constexpr uint32_t kTxnRulesVersion = 4;
+// Since this machine version, kComparedBytesMax holds, too.
+inline constexpr uint32_t kComparedBytesVersion = 7;
+
+// The min_version for a new DELETE_RANGE or TXN.
+constexpr uint32_t TxnVersionFor(uint32_t cluster_version) {
+  if (cluster_version >= kComparedBytesVersion) return kComparedBytesVersion;
+  return cluster_version >= kTxnRulesVersion ? kTxnRulesVersion : 1;
+}
 
 // Keys that one command may compare and delete. A key counts once for each range that it is in.
 inline constexpr int64_t kCommandKeysMax = 100'000;
 // Bytes of the values that one transaction may write again with `ignore_value`.
 inline constexpr uint64_t kKeptBytesMax = uint64_t{16} << 20;
+// Bytes of the values that the comparisons of one transaction may read.
+inline constexpr uint64_t kComparedBytesMax = uint64_t{32} << 20;
 // Rows that the ranges of one transaction with writes may pass. Only the member with the client
 // reads them, so this limits the response and not the effect.
 inline constexpr uint64_t kReadRowsMax = 200'000;
@@ -48,6 +59,9 @@ Reply DoDeleteRange(Batch& batch, const etcdserverpb::DeleteRangeRequest& reques
                     bool wants_reply);
 Reply DoTxn(Batch& batch, const etcdserverpb::TxnRequest& request, uint32_t version,
             bool wants_reply);
+
+// Whether the comparison applies < or > to values, and so reads them whatever their length.
+bool OrdersValues(const etcdserverpb::Compare& compare);
 
 // Answers a transaction that contains only ranges, from a view. Any thread.
 absl::Status AnswerTxn(const View& view, const etcdserverpb::TxnRequest& request,

@@ -176,8 +176,9 @@ struct Cost {
   int64_t deleted_keys = 0;
 };
 
-// The cost of a value that is written again. To look up its size could take a read from the disk.
-constexpr uint64_t kKeptValueCost = uint64_t{256} << 10;
+// The cost of a stored value that is compared or written again. To look up its size could take a
+// read from the disk.
+constexpr uint64_t kValueCost = uint64_t{256} << 10;
 // The cost of a range and of each key that CountAtLeast knows of. That of the range is high because
 // of keys that were deleted lately: a read passes them until the database has removed them, and
 // nothing counts them.
@@ -206,6 +207,7 @@ void AddCost(const KvMachine& machine, const DeleteRangeRequest& request, Cost& 
 void AddCost(const KvMachine& machine, const TxnRequest& request, Cost& cost) {
   for (const etcdserverpb::Compare& compare : request.compare()) {
     AddRange(machine, compare.key(), compare.range_end(), kReadCost, cost);
+    if (OrdersValues(compare)) cost.bytes += kValueCost;
   }
   // Only one branch deletes its keys.
   const int64_t deleted_before = cost.deleted_keys;
@@ -213,7 +215,7 @@ void AddCost(const KvMachine& machine, const TxnRequest& request, Cost& cost) {
   for (const auto* ops : {&request.success(), &request.failure()}) {
     cost.deleted_keys = deleted_before;
     for (const RequestOp& op : *ops) {
-      if (op.has_request_put() && op.request_put().ignore_value()) cost.bytes += kKeptValueCost;
+      if (op.has_request_put() && op.request_put().ignore_value()) cost.bytes += kValueCost;
       if (op.has_request_delete_range()) AddCost(machine, op.request_delete_range(), cost);
       if (op.has_request_txn()) AddCost(machine, op.request_txn(), cost);
       if (op.has_request_range()) {
@@ -224,11 +226,6 @@ void AddCost(const KvMachine& machine, const TxnRequest& request, Cost& cost) {
     deleted = std::max(deleted, cost.deleted_keys);
   }
   cost.deleted_keys = deleted;
-}
-
-// The version of a command whose rules changed with kTxnRulesVersion.
-uint32_t RulesVersion(const KvMachine& machine) {
-  return machine.cluster_version() >= kTxnRulesVersion ? kTxnRulesVersion : 1;
 }
 
 // Responds to a physical compaction once the compacted revisions are deleted. That can take long,
@@ -317,7 +314,7 @@ void KvService::Put(const Call& call, Received<PutRequest> request,
   }
   if (!status.ok()) return std::move(done)(std::move(status));
   edge_->metrics().CountPut(request.message.key().size() + request.message.value().size());
-  ProposeInTurn(edge_, turns_, call, request.message.ignore_value() ? kKeptValueCost : 0,
+  ProposeInTurn(edge_, turns_, call, request.message.ignore_value() ? kValueCost : 0,
                 EncodeCommand(kvd::internal::PUT, std::move(request.bytes)), std::move(done));
 }
 
@@ -342,7 +339,7 @@ void KvService::DeleteRange(const Call& call, Received<DeleteRangeRequest> reque
   edge_->metrics().CountDelete();
   ProposeInTurn(edge_, turns_, call, cost.bytes,
                 EncodeCommand(kvd::internal::DELETE_RANGE, std::move(request.bytes),
-                              RulesVersion(edge_->machine())),
+                              TxnVersionFor(edge_->machine().cluster_version())),
                 std::move(done));
 }
 
@@ -374,10 +371,10 @@ void KvService::Txn(const Call& call, Received<TxnRequest> request,
     status = CheckEntryBytes(request.bytes.size(), edge_->options().request_bytes_max);
   }
   if (!status.ok()) return std::move(done)(std::move(status));
-  ProposeInTurn(
-      edge_, turns_, call, cost.bytes,
-      EncodeCommand(kvd::internal::TXN, std::move(request.bytes), RulesVersion(edge_->machine())),
-      std::move(done));
+  ProposeInTurn(edge_, turns_, call, cost.bytes,
+                EncodeCommand(kvd::internal::TXN, std::move(request.bytes),
+                              TxnVersionFor(edge_->machine().cluster_version())),
+                std::move(done));
 }
 
 void KvService::ReadTxn(const Call& call, TxnRequest request, Done<Encoded<TxnResponse>> done) {

@@ -451,6 +451,32 @@ TEST_CASE(
   CHECK(fixture.machine().head().keys == 1);
 }
 
+TEST_CASE("a transaction that compares too many bytes is refused, but not an old one") {
+  using etcdserverpb::Compare;
+  MachineFixture fixture;
+  fixture.RaiseClusterVersion();
+  fixture.Do(PUT, PutOf("k", std::string(kComparedBytesMax / 32, 'x')));
+  for (const std::string end : {"", "l"}) {
+    const auto succeeds = [&](int count, Compare::CompareResult result, uint32_t version) {
+      etcdserverpb::TxnRequest txn;
+      for (int i = 0; i < count; ++i) {
+        Compare& compare = *txn.add_compare();
+        compare.set_key("k");
+        compare.set_range_end(end);
+        compare.set_target(Compare::VALUE);
+        compare.set_result(result);
+      }
+      etcdserverpb::TxnResponse response;
+      return response.ParseFromString(fixture.Do(TXN, txn, version).body) && response.succeeded();
+    };
+    CHECK(succeeds(32, Compare::GREATER, kComparedBytesVersion));
+    CHECK_FALSE(succeeds(33, Compare::GREATER, kComparedBytesVersion));
+    CHECK(succeeds(33, Compare::GREATER, kTxnRulesVersion));
+    CHECK(succeeds(33, Compare::NOT_EQUAL, kComparedBytesVersion));  // Reads no value.
+    CHECK_FALSE(succeeds(1, Compare::EQUAL, kComparedBytesVersion));
+  }
+}
+
 TEST_CASE("a transaction that writes too many old values again is refused, but not an old one") {
   MachineFixture fixture;
   fixture.RaiseClusterVersion();

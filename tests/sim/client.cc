@@ -108,7 +108,7 @@ int64_t CostOf(const Request& request) {
 
 std::string EncodeCommand(const Request& request, uint32_t cluster_version) {
   kvd::internal::Command command;
-  command.set_min_version(cluster_version >= kTxnRulesVersion ? kTxnRulesVersion : 1);
+  command.set_min_version(TxnVersionFor(cluster_version));
   switch (request.kind) {
     case Kind::kPut: {
       etcdserverpb::PutRequest put;

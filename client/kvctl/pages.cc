@@ -5,6 +5,7 @@
 #include <algorithm>
 #include <utility>
 
+#include "absl/strings/match.h"
 #include "client/kvctl/session.h"
 
 namespace kv::kvctl {
@@ -92,17 +93,22 @@ client::Answer<pb::DeleteRangeResponse> DeleteInParts(client::Client* client,
     more = found.response.more() && found.response.kvs_size() > 0;
     pb::DeleteRangeRequest part = request;
     part.set_key(first.key());
-    if (more) {
-      first.set_key(found.response.kvs(found.response.kvs_size() - 1).key() + std::string(1, '\0'));
-      part.set_range_end(first.key());
-    }
+    if (more) part.set_range_end(found.response.kvs().rbegin()->key() + '\0');
     pb::DeleteRangeResponse so_far = std::move(whole.response);
     whole = client->CallAndWait(client::kDeleteRange, part, call);
     const int64_t deleted = so_far.deleted() + whole.response.deleted();
     so_far.MergeFrom(whole.response);
     so_far.set_deleted(deleted);
     whole.response = std::move(so_far);
-    if (!whole.ok()) return whole;
+    if (whole.ok()) {
+      first.set_key(part.range_end());
+    } else if (found.response.kvs_size() > 1 &&
+               absl::StrContains(whole.status.message(), "--in-parts")) {
+      first.set_limit(found.response.kvs_size() / 2);  // The values are large.
+      more = true;
+    } else {
+      break;
+    }
   }
   return whole;
 }

@@ -15,10 +15,7 @@ namespace kv::api {
 namespace {
 
 constexpr int kLeaderlessElections = 3;  // Election timeouts until LeaderLost.
-// Memory per deleted key during apply, besides copies of its bytes: a pending change, rows of two
-// tables, and an event.
-constexpr uint64_t kDeletedKeyBytes = 1300;
-constexpr uint64_t kDeletedCopies = 5;
+
 }  // namespace
 
 absl::Duration RequestTimeout(const Options& options) {
@@ -97,19 +94,6 @@ std::string Edge::WithHeader(std::string response) const {
   header.AppendToString(&filled);
   response.replace(0, header_bytes, filled);
   return response;
-}
-
-absl::Status Edge::CheckDeletion(int64_t keys) const {
-  if (keys == 0) return absl::OkStatus();
-  const auto all = static_cast<uint64_t>(std::max<int64_t>(machine().head().keys, 1));
-  const uint64_t each = kDeletedKeyBytes + kDeletedCopies * (machine().data_bytes() / all);
-  const uint64_t keys_max = options_.deletion_bytes_max / each;
-  if (static_cast<uint64_t>(keys) <= keys_max) return absl::OkStatus();
-  return MakeStatus(
-      absl::StatusCode::kResourceExhausted,
-      "the request deletes at least {} keys, but this member has memory for {} at a time: delete "
-      "them in parts, for example with \"kvctl del --in-parts\"",
-      keys, keys_max);
 }
 
 void Edge::RaiseNoSpace(const Call& call, int64_t bytes, Then then) {

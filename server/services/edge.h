@@ -65,10 +65,6 @@ class Edge {
 
   SpaceGuard& space() { return space_; }
   const SpaceGuard& space() const { return space_; }
-  // Refuses a request that deletes more keys than the members have memory for. The command is
-  // small, but all members hold several copies of the deleted keys while they apply it, again after
-  // a restart. `keys`: the number of keys, or a little less.
-  absl::Status CheckDeletion(int64_t keys) const;
   // Refuses a write because there is no space. As etcd, it raises this member's NOSPACE alarm
   // first, then passes the contract's error to `then`.
   using Then = absl::AnyInvocable<void(absl::Status) &&>;

@@ -13,6 +13,7 @@
 #include "server/kv/range.h"
 #include "server/kv/txn.h"
 #include "server/services/answers.h"
+#include "server/services/deletions.h"
 #include "server/services/errors.h"
 #include "server/services/page_stream.h"
 #include "server/services/validate.h"
@@ -172,8 +173,9 @@ void Answer(Edge* edge, const Call& call, Consistency consistency, Work work,
 
 // What a command costs the members besides what its length shows.
 struct Cost {
-  uint64_t bytes = 0;  // See CommandTurns.
-  int64_t deleted_keys = 0;
+  uint64_t bytes = 0;     // See CommandTurns.
+  int64_t deletions = 0;  // Of single keys.
+  bool deletes_range = false;
 };
 
 // The cost of a stored value that is compared or written again. To look up its size could take a
@@ -191,17 +193,20 @@ constexpr RangeCost kDeletionCost = {.range = uint64_t{1} << 20, .key = 1024};
 // The ranges of a transaction that costs this much already are not counted any more.
 constexpr uint64_t kCountedMax = uint64_t{100} << 20;
 
-// Returns the number of keys that it counted.
-int64_t AddRange(const KvMachine& machine, const std::string& key, const std::string& range_end,
-                 const RangeCost& rate, Cost& cost) {
-  if (range_end.empty() || cost.bytes >= kCountedMax) return 0;
+void AddRange(const KvMachine& machine, const std::string& key, const std::string& range_end,
+              const RangeCost& rate, Cost& cost) {
+  if (range_end.empty() || cost.bytes >= kCountedMax) return;
   const int64_t keys = machine.CountAtLeast(KeyRange::FromRequest(key, range_end));
   cost.bytes += rate.range + static_cast<uint64_t>(keys) * rate.key;
-  return keys;
 }
 
 void AddCost(const KvMachine& machine, const DeleteRangeRequest& request, Cost& cost) {
-  cost.deleted_keys += AddRange(machine, request.key(), request.range_end(), kDeletionCost, cost);
+  if (request.range_end().empty()) {
+    ++cost.deletions;
+  } else {
+    cost.deletes_range = true;
+  }
+  AddRange(machine, request.key(), request.range_end(), kDeletionCost, cost);
 }
 
 void AddCost(const KvMachine& machine, const TxnRequest& request, Cost& cost) {
@@ -209,11 +214,7 @@ void AddCost(const KvMachine& machine, const TxnRequest& request, Cost& cost) {
     AddRange(machine, compare.key(), compare.range_end(), kReadCost, cost);
     if (OrdersValues(compare)) cost.bytes += kValueCost;
   }
-  // Only one branch deletes its keys.
-  const int64_t deleted_before = cost.deleted_keys;
-  int64_t deleted = deleted_before;
   for (const auto* ops : {&request.success(), &request.failure()}) {
-    cost.deleted_keys = deleted_before;
     for (const RequestOp& op : *ops) {
       if (op.has_request_put() && op.request_put().ignore_value()) cost.bytes += kValueCost;
       if (op.has_request_delete_range()) AddCost(machine, op.request_delete_range(), cost);
@@ -223,9 +224,32 @@ void AddCost(const KvMachine& machine, const TxnRequest& request, Cost& cost) {
         AddRange(machine, range.key(), range.range_end(), kReadCost, cost);
       }
     }
-    deleted = std::max(deleted, cost.deleted_keys);
   }
-  cost.deleted_keys = deleted;
+}
+
+// Proposes a DELETE_RANGE or a TXN, unless it deletes too much.
+template <typename Request, typename Response>
+void ProposeChecked(Edge* edge, CommandTurns& turns, const Call& call, kvd::internal::Kind kind,
+                    Received<Request> request, Done<Encoded<Response>> done) {
+  Cost cost;
+  AddCost(edge->machine(), request.message, cost);
+  std::string command = EncodeCommand(kind, std::move(request.bytes),
+                                      TxnVersionFor(edge->machine().cluster_version()));
+  if (!cost.deletes_range && cost.deletions <= kBriefOpsMax) {
+    return ProposeInTurn(edge, turns, call, cost.bytes, std::move(command), std::move(done));
+  }
+  auto shared = std::make_shared<Done<Encoded<Response>>>(std::move(done));
+  auto check = [=, &turns, message = std::move(request.message),
+                command = std::move(command)]() mutable {
+    if (!call.client_waits()) return std::move(*shared)(CanceledError());
+    absl::Status fits =
+        CheckDeletions(edge->machine().Latest().WithCancel(Edge::TakingTurns(call.client_waits)),
+                       message, edge->options().deletion_bytes_max);
+    if (!fits.ok()) return std::move(*shared)(std::move(fits));
+    ProposeInTurn(edge, turns, call, cost.bytes, std::move(command), std::move(*shared));
+  };
+  absl::Status status = edge->ReadLater(Edge::Length::kLong, call.connection, std::move(check));
+  if (!status.ok()) std::move (*shared)(std::move(status));
 }
 
 // Responds to a physical compaction once the compacted revisions are deleted. That can take long,
@@ -327,20 +351,13 @@ void KvService::DeleteRange(const Call& call, Received<DeleteRangeRequest> reque
       return RefuseOrRepeat(&KvService::DeleteRange, call, std::move(request), std::move(done));
   }
   if (status.ok()) status = CheckDeleteRange(request.message);
-  Cost cost;
-  if (status.ok()) {
-    AddCost(edge_->machine(), request.message, cost);
-    status = edge_->CheckDeletion(cost.deleted_keys);
-  }
   if (status.ok()) {
     status = CheckEntryBytes(request.bytes.size(), edge_->options().request_bytes_max);
   }
   if (!status.ok()) return std::move(done)(std::move(status));
   edge_->metrics().CountDelete();
-  ProposeInTurn(edge_, turns_, call, cost.bytes,
-                EncodeCommand(kvd::internal::DELETE_RANGE, std::move(request.bytes),
-                              TxnVersionFor(edge_->machine().cluster_version())),
-                std::move(done));
+  ProposeChecked(edge_, turns_, call, kvd::internal::DELETE_RANGE, std::move(request),
+                 std::move(done));
 }
 
 void KvService::Txn(const Call& call, Received<TxnRequest> request,
@@ -364,17 +381,9 @@ void KvService::Txn(const Call& call, Received<TxnRequest> request,
   if (OnlyReads(request.message)) {
     return ReadTxn(call, std::move(request.message), std::move(done));
   }
-  Cost cost;
-  AddCost(edge_->machine(), request.message, cost);
-  status = edge_->CheckDeletion(cost.deleted_keys);
-  if (status.ok()) {
-    status = CheckEntryBytes(request.bytes.size(), edge_->options().request_bytes_max);
-  }
+  status = CheckEntryBytes(request.bytes.size(), edge_->options().request_bytes_max);
   if (!status.ok()) return std::move(done)(std::move(status));
-  ProposeInTurn(edge_, turns_, call, cost.bytes,
-                EncodeCommand(kvd::internal::TXN, std::move(request.bytes),
-                              TxnVersionFor(edge_->machine().cluster_version())),
-                std::move(done));
+  ProposeChecked(edge_, turns_, call, kvd::internal::TXN, std::move(request), std::move(done));
 }
 
 void KvService::ReadTxn(const Call& call, TxnRequest request, Done<Encoded<TxnResponse>> done) {

@@ -590,6 +590,24 @@ TEST_CASE("a deletion that needs too much memory fails and deletes nothing") {
   CHECK(erase("k1") == "1000");
 }
 
+TEST_CASE("the memory for a deletion follows from its own keys, not from the rest of the store") {
+  LoneMember member(Options{.deletion_bytes_max = size_t{4} << 20});
+  for (int i = 0; i < 5; ++i) {
+    REQUIRE(member.Put(fmt::format("large{}", i), std::string(1'000'000, 'x')).ok());
+    REQUIRE(member.Put(fmt::format("small{}", i), "x").ok());
+  }
+  TxnRequest txn;
+  DeleteRangeRequest& deletion = *txn.add_success()->mutable_request_delete_range();
+  const auto erase = [&](const std::string& prefix) {
+    deletion.set_key(prefix);
+    deletion.set_range_end(prefix + "z");
+    return CallRaw(member.channel(), "/etcdserverpb.KV/Txn", txn.SerializeAsString());
+  };
+  CHECK(erase("large").error_code() == grpc::StatusCode::RESOURCE_EXHAUSTED);
+  CHECK(erase("small").ok());
+  CHECK(member.machine().head().keys == 5);
+}
+
 TEST_CASE("a response above the size limit fails, but can be streamed") {
   LoneMember member(Options{.range_bytes_max = 1'000'000});
   for (int i = 0; i < 10; ++i) {

@@ -252,6 +252,17 @@ void ProposeChecked(Edge* edge, CommandTurns& turns, const Call& call, kvd::inte
   if (!status.ok()) std::move (*shared)(std::move(status));
 }
 
+// As in etcd, the error about space comes before the others. But only a valid request raises the
+// alarm, which stops the writes of all clients.
+template <typename Response>
+void RefuseForSpace(Edge* edge, const Call& call, int64_t bytes, const absl::Status& valid,
+                    Done<Encoded<Response>> done) {
+  if (!valid.ok()) return std::move(done)(ToStatus(Error::kNoSpace));
+  edge->RaiseNoSpace(call, bytes, [done = std::move(done)](absl::Status refused) mutable {
+    std::move(done)(std::move(refused));
+  });
+}
+
 // Responds to a physical compaction once the compacted revisions are deleted. That can take long,
 // so a shutdown ends the wait.
 class CompactionWait : public std::enable_shared_from_this<CompactionWait> {
@@ -321,20 +332,14 @@ void KvService::RefuseOrRepeat(void (KvService::*method)(const Call&, Received<R
 void KvService::Put(const Call& call, Received<PutRequest> request,
                     Done<Encoded<PutResponse>> done) {
   absl::Status status = edge_->Admit(call, OnLearner::kRefused);
+  if (!status.ok()) return std::move(done)(std::move(status));
+  status = CheckPut(request.message);
   if (status.ok() && !edge_->RightsOf(call.login).Check(request.message).ok()) {
-    status = CheckPut(request.message);
-    if (status.ok())
-      return RefuseOrRepeat(&KvService::Put, call, std::move(request), std::move(done));
+    return RefuseOrRepeat(&KvService::Put, call, std::move(request), std::move(done));
   }
-  if (status.ok() && !edge_->space().HasRoom(QuotaCost(request.message))) {
-    return edge_->RaiseNoSpace(call, QuotaCost(request.message),
-                               [done = std::move(done)](absl::Status refused) mutable {
-                                 std::move(done)(std::move(refused));
-                               });
-  }
-  if (status.ok()) status = CheckPut(request.message);
-  if (status.ok()) {
-    status = CheckEntryBytes(request.bytes.size(), edge_->options().request_bytes_max);
+  status.Update(CheckEntryBytes(request.bytes.size(), edge_->options().request_bytes_max));
+  if (const int64_t bytes = QuotaCost(request.message); !edge_->space().HasRoom(bytes)) {
+    return RefuseForSpace(edge_, call, bytes, status, std::move(done));
   }
   if (!status.ok()) return std::move(done)(std::move(status));
   edge_->metrics().CountPut(request.message.key().size() + request.message.value().size());
@@ -345,15 +350,11 @@ void KvService::Put(const Call& call, Received<PutRequest> request,
 void KvService::DeleteRange(const Call& call, Received<DeleteRangeRequest> request,
                             Done<Encoded<DeleteRangeResponse>> done) {
   absl::Status status = edge_->Admit(call, OnLearner::kRefused);
+  status.Update(CheckDeleteRange(request.message));
   if (status.ok() && !edge_->RightsOf(call.login).Check(request.message).ok()) {
-    status = CheckDeleteRange(request.message);
-    if (status.ok())
-      return RefuseOrRepeat(&KvService::DeleteRange, call, std::move(request), std::move(done));
+    return RefuseOrRepeat(&KvService::DeleteRange, call, std::move(request), std::move(done));
   }
-  if (status.ok()) status = CheckDeleteRange(request.message);
-  if (status.ok()) {
-    status = CheckEntryBytes(request.bytes.size(), edge_->options().request_bytes_max);
-  }
+  status.Update(CheckEntryBytes(request.bytes.size(), edge_->options().request_bytes_max));
   if (!status.ok()) return std::move(done)(std::move(status));
   edge_->metrics().CountDelete();
   ProposeChecked(edge_, turns_, call, kvd::internal::DELETE_RANGE, std::move(request),
@@ -363,26 +364,22 @@ void KvService::DeleteRange(const Call& call, Received<DeleteRangeRequest> reque
 void KvService::Txn(const Call& call, Received<TxnRequest> request,
                     Done<Encoded<TxnResponse>> done) {
   absl::Status status = edge_->Admit(call, OnLearner::kRefused);
+  if (!status.ok()) return std::move(done)(std::move(status));
+  status = CheckTxn(request.message, edge_->options().txn_ops_max);
   if (status.ok() && !edge_->RightsOf(call.login).Check(request.message).ok()) {
-    status = CheckTxn(request.message, edge_->options().txn_ops_max);
-    if (status.ok())
-      return RefuseOrRepeat(&KvService::Txn, call, std::move(request), std::move(done));
+    return RefuseOrRepeat(&KvService::Txn, call, std::move(request), std::move(done));
   }
-  if (status.ok() && !edge_->space().HasRoom(QuotaCost(request.message))) {
-    return edge_->RaiseNoSpace(call, QuotaCost(request.message),
-                               [done = std::move(done)](absl::Status refused) mutable {
-                                 std::move(done)(std::move(refused));
-                               });
+  const bool only_reads = OnlyReads(request.message);
+  if (!only_reads) {
+    status.Update(CheckEntryBytes(request.bytes.size(), edge_->options().request_bytes_max));
   }
-  if (status.ok()) status = CheckTxn(request.message, edge_->options().txn_ops_max);
+  if (const int64_t bytes = QuotaCost(request.message); !edge_->space().HasRoom(bytes)) {
+    return RefuseForSpace(edge_, call, bytes, status, std::move(done));
+  }
   if (!status.ok()) return std::move(done)(std::move(status));
   edge_->metrics().CountTxn();
   CountOps(request.message);
-  if (OnlyReads(request.message)) {
-    return ReadTxn(call, std::move(request.message), std::move(done));
-  }
-  status = CheckEntryBytes(request.bytes.size(), edge_->options().request_bytes_max);
-  if (!status.ok()) return std::move(done)(std::move(status));
+  if (only_reads) return ReadTxn(call, std::move(request.message), std::move(done));
   ProposeChecked(edge_, turns_, call, kvd::internal::TXN, std::move(request), std::move(done));
 }
 

@@ -15,6 +15,8 @@ namespace kv::api {
 namespace {
 
 constexpr int kLeaderlessElections = 3;  // Election timeouts until LeaderLost.
+// Probes and watchers use the same threads as brief reads, and wait behind at most this many reads.
+constexpr int kBriefTasksMax = 16;
 
 }  // namespace
 
@@ -114,11 +116,36 @@ void Edge::Read(const Call& call, Consistency consistency, Then then) const {
 
 absl::Status Edge::ReadLater(Length length, const ConnectionId& connection, Loop::Task work) {
   if (length == Length::kBrief) {
-    readers_.brief->Post(std::move(work));
+    const MutexLock lock(mutex_);
+    brief_reads_.emplace(connection, std::move(work));
+    if (brief_tasks_ < kBriefTasksMax) {
+      ++brief_tasks_;
+      readers_.brief->Post([this] { RunBriefRead(); });
+    }
     return absl::OkStatus();
   }
   return readers_.long_ones->Post(connection, std::move(work)) ? absl::OkStatus()
                                                                : ToStatus(Error::kTooManyRequests);
+}
+
+void Edge::RunBriefRead() {
+  Loop::Task read = NextBriefRead();
+  if (read == nullptr) return;
+  std::move(read)();
+  readers_.brief->Post([this] { RunBriefRead(); });
+}
+
+// The oldest read of the next connection. Null: there is none, and the task ends.
+Loop::Task Edge::NextBriefRead() {
+  const MutexLock lock(mutex_);
+  if (brief_reads_.empty()) {
+    --brief_tasks_;
+    return nullptr;
+  }
+  auto next = brief_reads_.upper_bound(last_reader_);
+  if (next == brief_reads_.end()) next = brief_reads_.begin();
+  last_reader_ = next->first;
+  return std::move(brief_reads_.extract(next).mapped());
 }
 
 std::function<bool()> Edge::TakingTurns(ClientWaits client_waits) {

@@ -6,6 +6,7 @@
 #include <cstddef>
 #include <cstdint>
 #include <functional>
+#include <map>
 #include <memory>
 #include <string>
 #include <utility>
@@ -20,6 +21,7 @@
 #include "server/services/read_turns.h"
 #include "server/services/services.h"
 #include "server/services/space_guard.h"
+#include "storage/mutex.h"
 
 namespace etcdserverpb {
 class ResponseHeader;
@@ -82,8 +84,8 @@ class Edge {
   void CatchUp(Then then) const;
   // Waits until all members support the machine version. A new cluster needs a moment for that.
   void AwaitVersion(uint32_t version, absl::Duration timeout, Then then);
-  // Runs `work`, which may block on the disk, on a reading thread. Connections take turns for long
-  // reads. Fails if too many of them are queued.
+  // Runs `work`, which may block on the disk, on a reading thread. Connections take turns. Fails if
+  // too many long reads are queued.
   enum class Length { kBrief, kLong };
   absl::Status ReadLater(Length length, const ConnectionId& connection, Loop::Task work);
   // For KvMachine::Wanted: ends a long read if its client is gone, and lets other connections have
@@ -104,6 +106,9 @@ class Edge {
   void Refresh();
 
  private:
+  void RunBriefRead();
+  Loop::Task NextBriefRead();
+
   // Constant after construction.
   const Options options_;
   const Services::Parts parts_;
@@ -112,6 +117,11 @@ class Edge {
   SpaceGuard space_;
   std::atomic<bool> stopping_ = false;
   std::atomic<bool> learner_ = false;
+
+  Mutex mutex_;
+  std::multimap<ConnectionId, Loop::Task> brief_reads_ ABSL_GUARDED_BY(mutex_);
+  ConnectionId last_reader_ ABSL_GUARDED_BY(mutex_);
+  int brief_tasks_ ABSL_GUARDED_BY(mutex_) = 0;  // Calls of RunBriefRead that are posted or run.
 };
 
 }  // namespace kv::api

@@ -175,6 +175,7 @@ class Services::Running {
     auth_.Stop();
     running_probes_.AwaitNone();
     hub_.Stop();
+    brief_readers_->Stop();
     brief_readers_.reset();
     long_readers_.reset();
     parts_.metrics->Watch(nullptr);
@@ -437,7 +438,7 @@ class Services::Running {
   }
 
   void ReadLocally(Probe::Done done) {
-    // Not through Edge::ReadLater, which refuses reads when many are queued.
+    // Not through Edge::ReadLater, where it would wait for the turns of all connections.
     brief_readers_->Post(
         [this, done = std::move(done)]() mutable { std::move(done)(ReadOneKey()); });
   }

@@ -3,6 +3,7 @@
 
 #include <atomic>
 #include <compare>
+#include <cstddef>
 #include <cstdint>
 #include <memory>
 #include <string>
@@ -42,12 +43,13 @@ struct ConnectionId {
 
 struct Call {
   absl::Duration deadline = absl::InfiniteDuration();  // Time left when the call arrived.
-  std::string token;            // Metadata `token`, or else `authorization` without "Bearer ".
-  std::string common_name;      // Of the verified client certificate. Empty: there is none.
-  bool require_leader = false;  // Metadata `hasleader: true`.
-  bool local = false;           // From this machine, over its loopback interface.
-  bool api_version_ok = true;   // Metadata `client-api-version` is absent or UTF-8.
-  Login login;                  // Set before the service starts (server/services/authenticator.h).
+  std::string token;             // Metadata `token`, or else `authorization` without "Bearer ".
+  std::string common_name;       // Of the verified client certificate. Empty: there is none.
+  bool require_leader = false;   // Metadata `hasleader: true`.
+  bool local = false;            // From this machine, over its loopback interface.
+  bool api_version_ok = true;    // Metadata `client-api-version` is absent or UTF-8.
+  Login login;                   // Set before the service starts (server/services/authenticator.h).
+  size_t fields_max = SIZE_MAX;  // Of one protobuf message from the client, with all nested ones.
   ClientWaits client_waits;
   ConnectionId connection;
   std::weak_ptr<CallMemory> memory;  // To count what a service holds (client_memory.h).

@@ -44,6 +44,7 @@ HttpCall& CallSession::NewCall(int32_t stream) {
   call->index_ = calls_.size();
   call->call_.local = connection_->peer().local;
   call->call_.connection = {.address = connection_->peer().number, .session = this};
+  call->call_.fields_max = loop_->options().message_fields_max;
   call->last_progress_ = loop_->now();
   if (const tls::Stream* tls = connection_->tls()) call->call_.common_name = tls->common_name();
   call->Recount();

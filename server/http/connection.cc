@@ -22,8 +22,9 @@ namespace {
 constexpr int kReadsMax = 4;               // Per connection and turn.
 constexpr size_t kSendBytesMax = 1 << 20;  // Likewise.
 constexpr absl::Duration kClosingTime = absl::Seconds(1);
-// The size of reads grows as long as their requests cost little, and shrinks when they cost much.
-constexpr size_t kReadBytesMin = 1 << 10;
+// The session gets its input in pieces of this size, so that a turn can end between them. With
+// gzip, one piece can hold a whole request of the largest size.
+constexpr size_t kPieceBytes = 2 << 10;
 // Of socket, HttpConnection and session.
 constexpr size_t kConnectionBytes = 16 << 10;
 // The kernel is asked for the size of its buffers each time that so many bytes were sent.
@@ -57,7 +58,6 @@ HttpConnection::HttpConnection(HttpLoop* loop, tls::Established connection)
               if (memory->open()) Shed();
             });
           })),
-      read_bytes_(kReadBytesMin),
       last_taken_(loop->now()),
       events_(EPOLLIN),
       close_at_(loop->now() + loop->options().handshake_timeout) {
@@ -95,24 +95,24 @@ void HttpConnection::Continue() {
 void HttpConnection::Receive() {
   std::vector<uint8_t>& buffer = loop_->in_buffer();
   const absl::Duration began = loop_->Clock();
+  if (!unprocessed_.empty()) {
+    if (!Process(std::exchange(unprocessed_, {}), began)) Close();
+    return;
+  }
   int reads = 0;
   do {
-    const size_t room = read_bytes_;
-    const ssize_t got = recv(fd(), buffer.data(), room, 0);
+    const ssize_t got = recv(fd(), buffer.data(), buffer.size(), 0);
     if (got < 0 && (errno == EAGAIN || errno == EINTR)) return;
     if (got <= 0) return Close();
     if (stage_ == Stage::kClosing) continue;
     const auto size = static_cast<size_t>(got);
-    if (!Consume(View(buffer, size))) return Close();
-    if (size < room || !WantsInput()) return;
-    has_more_input_ = loop_->ShareIsUsed(began);
-    read_bytes_ =
-        has_more_input_ ? std::max(room / 4, kReadBytesMin) : std::min(room * 2, buffer.size());
+    if (!Consume(View(buffer, size), began)) return Close();
+    if (size < buffer.size() || !WantsInput()) return;
   } while (++reads < kReadsMax && !has_more_input_);
 }
 
 // False: the connection must close at once.
-bool HttpConnection::Consume(std::string_view received) {
+bool HttpConnection::Consume(std::string_view received, absl::Duration began) {
   std::string plain;
   bool open = true;
   if (tls_ != nullptr) {
@@ -132,8 +132,23 @@ bool HttpConnection::Consume(std::string_view received) {
       session_ = std::make_shared<Http1Session>(loop_, this);
     }
   }
+  return Process(received, began) && open;
+}
+
+// Passes bytes to the session until the turn that began at `began` is over. False: as for Consume.
+bool HttpConnection::Process(std::string_view plain, absl::Duration began) {
+  if (stage_ != Stage::kOpen) return true;
   SendSoon();
-  return session_->Receive(received) && open;
+  do {
+    const std::string_view piece = plain.substr(0, kPieceBytes);
+    if (!session_->Receive(piece)) return false;
+    plain.remove_prefix(piece.size());
+    has_more_input_ = loop_->ShareIsUsed(began);
+    if (plain.empty() || closed()) return true;
+  } while (!has_more_input_);
+  unprocessed_ = plain;
+  ContinueLater();
+  return true;
 }
 
 // The next bytes for the socket; empty if there are none. Nothing: the connection must close.
@@ -200,8 +215,8 @@ void HttpConnection::CheckSocket() {
 
 void HttpConnection::Recount() {
   const size_t bytes = kConnectionBytes + (tls_ == nullptr ? 0 : tls::Stream::kBytes) +
-                       unsent_.size() + unread_bytes_ + waiting_bytes_ + sent_bytes_ +
-                       (session_ == nullptr ? 0 : session_->bytes());
+                       unprocessed_.size() + unsent_.size() + unread_bytes_ + waiting_bytes_ +
+                       sent_bytes_ + (session_ == nullptr ? 0 : session_->bytes());
   loop_->Recount(*memory_, std::exchange(held_bytes_, bytes), bytes);
 }
 

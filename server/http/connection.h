@@ -87,7 +87,8 @@ class HttpConnection {
   enum class Stage { kOpen, kClosing, kClosed };
 
   void Receive();
-  bool Consume(std::string_view received);
+  bool Consume(std::string_view received, absl::Duration began);
+  bool Process(std::string_view plain, absl::Duration began);
   std::optional<std::string_view> NextOutput();
   void ContinueLater();
   bool WantsInput() const;
@@ -103,7 +104,7 @@ class HttpConnection {
   Stage stage_ = Stage::kOpen;
   std::shared_ptr<HttpSession> session_;  // Null until the first byte: idle sockets are cheap.
   std::string first_bytes_;               // Too few to tell the protocol.
-  size_t read_bytes_;                     // At most, in the next read.
+  std::string unprocessed_;               // Input for the next turn, decrypted.
   std::string unsent_;                    // Output that the socket did not take.
   // Of the socket's buffers in the kernel, as CheckSocket found them.
   size_t unread_bytes_ = 0;    // Sent, but the client has not received them.

@@ -64,6 +64,7 @@ struct HttpOptions {
   std::vector<std::string> allowed_hosts = {};    // For requests without TLS. Empty: all.
 
   size_t message_bytes_max = size_t{2} << 20;  // Of one received message.
+  size_t message_fields_max = 20'000;          // Likewise. To parse so many takes up to 10 ms.
   uint32_t concurrent_streams_max = 1024;      // Per connection.
   // What all clients together may make this process hold (client_memory.h).
   size_t memory_bytes_max = size_t{512} << 20;

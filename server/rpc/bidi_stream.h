@@ -34,7 +34,7 @@ class BidiStreamer final : public StreamWriter<Response>, public Reader<Request>
       if (!bytes) return std::move(next)(std::nullopt);
       metrics->Received(bytes->size());
       Request request;
-      absl::Status decoded = RequestShape<Request>::Fill(*std::move(bytes), &request);
+      absl::Status decoded = RequestShape<Request>::Fill(call->call(), *std::move(bytes), &request);
       if (decoded.ok()) return std::move(next)(std::move(request));
       call->Fail(std::move(decoded));
       std::move(next)(std::nullopt);

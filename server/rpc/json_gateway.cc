@@ -60,10 +60,9 @@ Converted RequestFromJson(const pb::MethodDescriptor& method, std::string json) 
   // Keys and values are base64, which has none of these characters.
   const auto begins_element = [](char c) { return c == ',' || c == '{' || c == '['; };
   if (std::ranges::count_if(json, begins_element) > kJsonElementsMax) {
-    return MakeStatus(
-        absl::StatusCode::kInvalidArgument,
-        "the request has more than {} fields and list elements; split it, or use gRPC",
-        kJsonElementsMax);
+    return MakeStatus(absl::StatusCode::kInvalidArgument,
+                      "the request has more than {} fields and list elements; split it",
+                      kJsonElementsMax);
   }
   const auto message = NewMessage(method.input_type());
   pb::util::JsonParseOptions options;

@@ -58,7 +58,7 @@ RpcMethod ServerStream(Runtime* runtime, RpcMetrics* metrics, Function function)
     metrics->Received(bytes.size());
     Writer<Response>* writer = new StreamWriter<Response>(runtime, metrics, call);
     Request request;
-    absl::Status decoded = RequestShape<Request>::Fill(std::move(bytes), &request);
+    absl::Status decoded = RequestShape<Request>::Fill(call->call(), std::move(bytes), &request);
     if (!decoded.ok()) {
       writer->Finish(std::move(decoded));
     } else {

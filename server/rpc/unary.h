@@ -36,7 +36,7 @@ RpcMethod Unary(Runtime* runtime, RpcMetrics* metrics, Function function) {
       call->Send(std::move(outgoing));
     };
     Request request;
-    absl::Status decoded = RequestShape<Request>::Fill(std::move(bytes), &request);
+    absl::Status decoded = RequestShape<Request>::Fill(call->call(), std::move(bytes), &request);
     if (!decoded.ok()) {
       finish(std::move(decoded));
     } else {

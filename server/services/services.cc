@@ -83,6 +83,8 @@ HttpOptions ClientPortOptions(const Options& options) {
   front.tls = options.tls;
   front.loops = FrontLoops(options.processors);
   front.message_bytes_max = options.request_bytes_max + kReceiveOverhead;
+  constexpr size_t kFieldsPerOp = 40;  // A comparison, and a range in each branch.
+  front.message_fields_max = std::max(front.message_fields_max, kFieldsPerOp * options.txn_ops_max);
   front.concurrent_streams_max = options.concurrent_streams_max;
   front.memory_bytes_max = options.memory_bytes_max;
   front.keepalive_min_time = options.keepalive_min_time;

@@ -34,6 +34,11 @@ absl::Status Backlog::Append(const raft::Kept& kept) {
     return MakeStatus(absl::StatusCode::kInternal, "{} ends at entry {}, cannot append after {}",
                       path_, last_.index, kept.after.index);
   }
+  // The log and the state need the disk more.
+  if (uint64_t free = 0; env_->GetFreeSpace(path_, &free).ok() && bytes_ > free / 4) {
+    return MakeStatus(absl::StatusCode::kResourceExhausted,
+                      "{} has {} bytes, and only {} are free on its disk", path_, bytes_, free);
+  }
   std::string bytes;
   for (const EntryPtr& entry : kept.entries) {
     const uint64_t offset = bytes_ + bytes.size();

@@ -29,7 +29,8 @@ class Backlog {
   Backlog(const Backlog&) = delete;
   Backlog& operator=(const Backlog&) = delete;
 
-  // Adds entries at the end. They must follow the last ones.
+  // Adds entries at the end. They must follow the last ones. Fails if the file is larger than a
+  // quarter of the free disk space.
   absl::Status Append(const raft::Kept& kept);
 
   struct Part {

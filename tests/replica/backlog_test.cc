@@ -56,6 +56,20 @@ TEST_CASE("a backlog returns its entries in parts, from any index") {
   CHECK(backlog.Read(301, 1).status().code() == absl::StatusCode::kNotFound);
 }
 
+TEST_CASE("a backlog does not fill a small disk") {
+  struct SmallDisk : rocksdb::EnvWrapper {
+    using EnvWrapper::EnvWrapper;
+    rocksdb::Status GetFreeSpace(const std::string&, uint64_t* bytes) override {
+      *bytes = 1'000'000;
+      return rocksdb::Status::OK();
+    }
+  } disk(rocksdb::Env::Default());
+  const test::TemporaryDirectory place;
+  Backlog backlog(&disk, place.path("backlog"));
+  REQUIRE(backlog.Append(Entries({.index = 5, .term = 2}, 30)).ok());
+  CHECK(absl::IsResourceExhausted(backlog.Append(Entries({.index = 30, .term = 2}, 31))));
+}
+
 TEST_CASE("a backlog refuses gaps, can be cleared, and reports corruption") {
   const test::TemporaryDirectory place;
   Backlog backlog(rocksdb::Env::Default(), place.path("backlog"));

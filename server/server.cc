@@ -220,6 +220,10 @@ PeerNetworkOptions Server::Running::MakeNetworkOptions() {
   options.outbox_bytes_max = config_.Memory().log_bytes;
   options.message_bytes_max =
       std::max(options.message_bytes_max, config_.max_request_bytes + kEnvelopeBytes);
+  if (const uint64_t limit = config_.memory_limit_bytes; limit != 0) {
+    options.memory_bytes_max =
+        std::max(std::min(options.memory_bytes_max, limit / 4), 2 * options.message_bytes_max);
+  }
   options.version = std::string(api::kKvdVersion);
   options.sent = [this](MemberId peer, uint64_t bytes) { metrics_.PeerSent(peer, bytes); };
   options.received = [this](MemberId peer, uint64_t bytes) { metrics_.PeerReceived(peer, bytes); };

@@ -1,10 +1,12 @@
 # The HTTP server of the client port and the admin port. It knows neither services nor a store.
 kv_module(http
-  SRCS call.cc call_session.cc connection.cc error_text.cc flood_guard.cc http1_session.cc
+  SRCS call.cc call_session.cc connection.cc error_text.cc http1_session.cc
        http2_session.cc listen_url.cc loop.cc plain_http.cc server.cc
   DEPS kv_client_memory kv_grpc_wire kv_entry kv_tls kv_url absl::status absl::statusor absl::time absl::any_invocable
        fmt::fmt spdlog::spdlog PkgConfig::nghttp2 ZLIB::ZLIB ${KVD_HTTP_PARSER})
 # Apart from the rest, so that its test can be built with mutants.
 kv_module(client_memory SRCS client_memory.cc DEPS absl::core_headers)
 # The members' own connections use this, too.
-kv_module(grpc_wire SRCS grpc_wire.cc DEPS absl::status absl::statusor absl::time fmt::fmt ZLIB::ZLIB)
+kv_module(grpc_wire
+  SRCS flood_guard.cc grpc_wire.cc
+  DEPS absl::status absl::statusor absl::time fmt::fmt PkgConfig::nghttp2 ZLIB::ZLIB)

@@ -33,18 +33,19 @@ bool FloodGuard::AllowFrames(std::string_view bytes, size_t open_streams, absl::
 }
 
 // Frames that do not use the budget have limits of their own.
-double FloodGuard::CostOf(uint8_t type, uint8_t flags, size_t length, size_t open_streams) {
+double FloodGuard::CostOf(uint8_t type, uint8_t flags, size_t length, size_t open_streams) const {
   switch (type) {
     case NGHTTP2_HEADERS:
     case NGHTTP2_CONTINUATION:
     case NGHTTP2_PING:
     case NGHTTP2_GOAWAY:
+      return calls_ == Calls::kOne ? 1 : 0;
     case NGHTTP2_WINDOW_UPDATE:
       return 0;
     case NGHTTP2_DATA:
       return length == 0 && (flags & NGHTTP2_FLAG_END_STREAM) == 0 ? 1 : 0;
     case NGHTTP2_SETTINGS:
-      return 1 + kStreamCost * static_cast<double>(length / kSettingBytes * open_streams);
+      return 1 + kStreamCost * static_cast<double>(length * open_streams) / kSettingBytes;
     default:
       return 1;
   }

@@ -21,7 +21,10 @@ class FloodGuard {
   static constexpr int kFrameBudget = 4096;
   static constexpr int kFrameBudgetPerSecond = 512;
 
-  explicit FloodGuard(absl::Duration now) : counted_at_(now) {}
+  // On a connection for a single call, headers and pings use the budget, too.
+  enum class Calls { kMany, kOne };
+  explicit FloodGuard(absl::Duration now, Calls calls = Calls::kMany)
+      : calls_(calls), counted_at_(now) {}
 
   // Takes all bytes of the connection as they arrive. False: the budget is exhausted. It parses the
   // frame headers itself because nghttp2 does not report all of these frames.
@@ -33,8 +36,9 @@ class FloodGuard {
   void ResetPingStrikes() { ping_strikes_ = 0; }  // Whenever the server sends headers or data.
 
  private:
-  static double CostOf(uint8_t type, uint8_t flags, size_t length, size_t open_streams);
+  double CostOf(uint8_t type, uint8_t flags, size_t length, size_t open_streams) const;
 
+  const Calls calls_;
   double frame_budget_ = kFrameBudget;
   absl::Duration counted_at_;
   std::array<uint8_t, 9> frame_header_{};

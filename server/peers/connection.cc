@@ -16,6 +16,7 @@ constexpr absl::Duration kPingAfter = absl::Seconds(2);      // Without input, a
 constexpr absl::Duration kCalleeSilence = absl::Seconds(5);  // Then the callee is dead.
 constexpr absl::Duration kCallerSilence = absl::Seconds(10);
 constexpr absl::Duration kMethodTimeout = absl::Seconds(10);  // For the headers of the call.
+constexpr absl::Duration kMessageTimeout = absl::Minutes(1);  // For each kReadBytes of a message.
 
 }  // namespace
 
@@ -90,7 +91,7 @@ void Connection::Recount(uint64_t reader) {
   {
     MutexLock lock(mutex_);
     if (reader != reader_) return;
-    bytes = static_cast<int64_t>(stream_.bytes() + output_.size());
+    bytes = static_cast<int64_t>(stream_.bytes() + output_.size() + pipe_->bytes());
   }
   memory_->Add(bytes - std::exchange(counted_bytes_, bytes));
 }
@@ -108,7 +109,10 @@ bool Connection::Receive(uint64_t reader) {
   if (*got > 0) {
     last_input_ = runtime_->Uptime();
     pinged_ = false;
-    absl::Status valid = stream_.Receive({buffer.data(), *got});
+    const std::string_view input(buffer.data(), *got);
+    absl::Status valid = calls() || flood_guard_.AllowFrames(input, /*open_streams=*/1, last_input_)
+                             ? stream_.Receive(input)
+                             : absl::ResourceExhaustedError("it has sent too many control frames");
     if (!valid.ok()) Lose(std::move(valid));
   }
   Flush();
@@ -239,6 +243,11 @@ void Connection::Tick() {
   if (lost_) return;
   const absl::Duration now = runtime_->Uptime();
   const absl::Duration silence = now - last_input_;
+  if (calls() || paused_ || !stream_.within_message() ||
+      stream_.received_bytes() - progress_bytes_ >= kReadBytes) {
+    last_progress_ = now;
+    progress_bytes_ = stream_.received_bytes();
+  }
   if (absl::Status trusted = pipe_->Check(); !trusted.ok()) {
     Lose(std::move(trusted));
   } else if (silence >= (calls() ? kCalleeSilence : kCallerSilence)) {
@@ -247,6 +256,8 @@ void Connection::Tick() {
   } else if (!calls() && stream_.method().empty() && now - begun_ >= kMethodTimeout) {
     Lose(MakeStatus(absl::StatusCode::kDeadlineExceeded, "no request headers received within {}",
                     absl::FormatDuration(kMethodTimeout)));
+  } else if (now - last_progress_ >= kMessageTimeout) {
+    Lose(absl::DeadlineExceededError("it sends a message too slowly"));
   } else if (calls() && silence >= kPingAfter && !std::exchange(pinged_, true)) {
     stream_.Ping();
     Flush();

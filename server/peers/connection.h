@@ -15,6 +15,7 @@
 #include "absl/status/status.h"
 #include "absl/time/time.h"
 #include "server/http/client_memory.h"
+#include "server/http/flood_guard.h"
 #include "server/peers/grpc_stream.h"
 #include "server/peers/transport.h"
 #include "server/replica/loop_handle.h"
@@ -113,6 +114,10 @@ class Connection final : public std::enable_shared_from_this<Connection> {
   uint64_t reader_ ABSL_GUARDED_BY(mutex_) = 0;  // Counts the changes of `loop_`.
   absl::Duration last_input_ ABSL_GUARDED_BY(mutex_);
   bool pinged_ ABSL_GUARDED_BY(mutex_) = false;  // Since the last input.
+  api::FloodGuard flood_guard_ ABSL_GUARDED_BY(mutex_){begun_, api::FloodGuard::Calls::kOne};
+  // When the caller's message last made enough progress, and the bytes received until then.
+  absl::Duration last_progress_ ABSL_GUARDED_BY(mutex_) = begun_;
+  uint64_t progress_bytes_ ABSL_GUARDED_BY(mutex_) = 0;
 
   // Only for the loop that reads.
   std::unique_ptr<Handler> handler_;

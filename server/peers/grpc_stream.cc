@@ -69,6 +69,7 @@ struct GrpcStreamCallbacks {
     GrpcStream& stream = Self(self);
     if (id != stream.stream_) return 0;
     stream.unconsumed_bytes_ += size;
+    stream.received_bytes_ += size;
     stream.fault_ = stream.in_.Add(Text(bytes, size), stream.message_bytes_max_);
     if (!stream.fault_.ok()) return NGHTTP2_ERR_CALLBACK_FAILURE;
     stream.OpenWindow();

@@ -50,6 +50,8 @@ class GrpcStream {
   // The other end has closed its side of the call. At the caller, with this result.
   const std::optional<absl::Status>& closed() const { return closed_; }
 
+  bool within_message() const { return in_.within_message(); }  // Of the other end.
+  uint64_t received_bytes() const { return received_bytes_; }   // Of all its messages.
   size_t unsent_bytes() const { return unsent_bytes_; }
   size_t bytes() const { return unsent_bytes_ + in_.bytes(); }  // Memory in use.
 
@@ -75,6 +77,7 @@ class GrpcStream {
   absl::Status fault_;  // Why the connection must be closed.
 
   api::MessageDeframer in_;
+  uint64_t received_bytes_ = 0;
   size_t unconsumed_bytes_ = 0;  // Received, but the window is not yet opened for them.
 
   std::deque<std::string> out_;  // Prefixes and messages.

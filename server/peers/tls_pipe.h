@@ -25,6 +25,9 @@ class TlsPipe final : public Pipe {
   std::optional<size_t> Write(std::string_view bytes) override;
   void Shut() override;
   absl::Status Check() override { return stream_->Recheck(credentials_->context()); }
+  size_t bytes() const override {
+    return tls::Stream::kBytes + unread_.capacity() + unsent_.capacity();
+  }
   RemoteAddress origin() const override { return wire_->origin(); }
 
  private:

@@ -43,6 +43,7 @@ class Pipe {
   // Fails if the other end is no longer trusted. Call it about once a second.
   virtual absl::Status Check() { return absl::OkStatus(); }
 
+  virtual size_t bytes() const { return 0; }  // Memory in use.
   virtual RemoteAddress origin() const = 0;
 };
 

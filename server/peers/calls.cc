@@ -166,6 +166,11 @@ bool CallLink::Sweep(absl::Duration now) {
   return waiting;
 }
 
+bool CallLink::outdated() {
+  MutexLock lock(mutex_);
+  return connection_ != nullptr && connection_->outdated();
+}
+
 void CallLink::Close() {
   {
     MutexLock lock(mutex_);

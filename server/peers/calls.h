@@ -28,7 +28,8 @@ class CallLink : public std::enable_shared_from_this<CallLink> {
             Network::CallDone done);
   // Fails the calls whose deadline has passed. Returns whether others are still open.
   bool Sweep(absl::Duration now);
-  void Close();  // Fails all calls, also later ones.
+  void Close();     // Fails all calls, also later ones.
+  bool outdated();  // See Connection.
 
  private:
   class Stream;

@@ -17,6 +17,7 @@ constexpr absl::Duration kCalleeSilence = absl::Seconds(5);  // Then the callee 
 constexpr absl::Duration kCallerSilence = absl::Seconds(10);
 constexpr absl::Duration kMethodTimeout = absl::Seconds(10);  // For the headers of the call.
 constexpr absl::Duration kMessageTimeout = absl::Minutes(1);  // For each kReadBytes of a message.
+constexpr absl::Duration kTryNewKey = absl::Seconds(2);       // The callee may not have it yet.
 
 }  // namespace
 
@@ -236,6 +237,11 @@ void Connection::Resume() {
     reader = reader_;
   }
   Continue(reader);
+}
+
+bool Connection::outdated() const {
+  MutexLock lock(mutex_);
+  return pipe_->has_old_key() && runtime_->Uptime() - begun_ >= kTryNewKey;
 }
 
 void Connection::Tick() {

@@ -73,6 +73,8 @@ class Connection final : public std::enable_shared_from_this<Connection> {
   void Resume();
   // Checks whether the other end still answers. Call it about once a second.
   void Tick();
+  // The connection uses an old key, and it is time to try a new connection.
+  bool outdated() const;
 
   bool calls() const { return answerer_ == nullptr; }  // This is the caller's end.
   const RemoteAddress& origin() const { return origin_; }

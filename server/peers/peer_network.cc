@@ -1,6 +1,7 @@
 #include "server/peers/peer_network.h"
 
 #include <map>
+#include <set>
 #include <utility>
 
 #include "server/peers/calls.h"
@@ -71,6 +72,8 @@ class PeerNetwork::Impl {
   bool stopped_ ABSL_GUARDED_BY(mutex_) = false;
   std::map<MemberId, std::shared_ptr<PeerLink>> links_ ABSL_GUARDED_BY(mutex_);
   std::map<std::string, std::shared_ptr<CallLink>> calls_ ABSL_GUARDED_BY(mutex_);
+  // Links with an old key. They get no new calls, so no call fails when the key is dropped.
+  std::set<std::shared_ptr<CallLink>> retired_ ABSL_GUARDED_BY(mutex_);
   bool sweep_posted_ ABSL_GUARDED_BY(mutex_) = false;
 };
 
@@ -96,14 +99,17 @@ absl::Status PeerNetwork::Impl::Listen() {
 void PeerNetwork::Impl::Stop() {
   std::map<MemberId, std::shared_ptr<PeerLink>> links;
   std::map<std::string, std::shared_ptr<CallLink>> calls;
+  std::set<std::shared_ptr<CallLink>> retired;
   {
     MutexLock lock(mutex_);
     if (std::exchange(stopped_, true)) return;
     links.swap(links_);
     calls.swap(calls_);
+    retired.swap(retired_);
   }
   for (auto& [member, link] : links) link->Close();
   for (auto& [address, link] : calls) link->Close();
+  for (const auto& link : retired) link->Close();
   port_->Stop();
   sessions_->Clear();
 }
@@ -182,17 +188,30 @@ void PeerNetwork::Impl::SweepLater() {
 }
 
 void PeerNetwork::Impl::Sweep() {
-  std::vector<std::shared_ptr<CallLink>> links;
+  std::map<std::string, std::shared_ptr<CallLink>> links;
+  std::set<std::shared_ptr<CallLink>> retired;
   {
     MutexLock lock(mutex_);
     sweep_posted_ = false;
-    for (auto& [address, link] : calls_) links.push_back(link);
+    links = calls_;
+    retired = retired_;
+  }
+  const absl::Duration now = port_->runtime()->Uptime();
+  for (const std::shared_ptr<CallLink>& link : retired) {
+    if (link->Sweep(now)) continue;
+    link->Close();
+    MutexLock lock(mutex_);
+    retired_.erase(link);
   }
   bool waiting = false;
-  absl::Duration now = port_->runtime()->Uptime();
-  for (std::shared_ptr<CallLink>& link : links) waiting |= link->Sweep(now);
+  for (const auto& [address, link] : links) {
+    waiting |= link->Sweep(now);
+    if (!link->outdated()) continue;
+    MutexLock lock(mutex_);
+    if (calls_.erase(address) > 0) retired_.insert(link);
+  }
   MutexLock lock(mutex_);
-  if (waiting && !stopped_) SweepLater();
+  if ((waiting || !retired_.empty()) && !stopped_) SweepLater();
 }
 
 std::vector<std::shared_ptr<PeerLink>> PeerNetwork::Impl::Links() const {

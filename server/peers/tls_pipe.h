@@ -25,6 +25,7 @@ class TlsPipe final : public Pipe {
   std::optional<size_t> Write(std::string_view bytes) override;
   void Shut() override;
   absl::Status Check() override { return stream_->Recheck(credentials_->context()); }
+  bool has_old_key() const override { return stream_->has_old_key(); }
   size_t bytes() const override {
     return tls::Stream::kBytes + unread_.capacity() + unsent_.capacity();
   }

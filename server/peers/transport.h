@@ -42,6 +42,8 @@ class Pipe {
 
   // Fails if the other end is no longer trusted. Call it about once a second.
   virtual absl::Status Check() { return absl::OkStatus(); }
+  // The connection uses a key that is about to be dropped. Then Check will fail.
+  virtual bool has_old_key() const { return false; }
 
   virtual size_t bytes() const { return 0; }  // Memory in use.
   virtual RemoteAddress origin() const = 0;

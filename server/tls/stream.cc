@@ -233,6 +233,10 @@ void Stream::Close() {
   if (SSL_shutdown(ssl_.get()) < 0) ERR_clear_error();
 }
 
+bool Stream::has_old_key() const {
+  return SSL_session_reused(ssl_.get()) == 1 && context_->keys().front().id != key_id_;
+}
+
 absl::Status Stream::Recheck(const std::shared_ptr<const Context>& newest) {
   if (newest == context_) return absl::OkStatus();
   const bool by_key = SSL_session_reused(ssl_.get()) == 1;

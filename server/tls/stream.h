@@ -50,6 +50,8 @@ class Stream {
   // Fails if `newest` revokes the certificate of the other end, or lacks the key of this stream.
   // Cheap if the context has not changed.
   absl::Status Recheck(const std::shared_ptr<const Context>& newest);
+  // As of the last Recheck: the key of this stream is no longer the first one of the peer secret.
+  bool has_old_key() const;
   // Of the other end's verified certificate. Empty: there is none.
   const std::string& common_name() const { return common_name_; }
 

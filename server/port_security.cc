@@ -226,6 +226,8 @@ void PortSecurity::OnSecret(const absl::StatusOr<kube::Secret::Content>& content
 void PortSecurity::OnMarker(const absl::StatusOr<cluster::Marker>& marker) {
   if (!marker.ok()) return ReadSecretLater(marker.status());
   if (may_join_unsealed_ && marker->phase == cluster::Marker::Phase::kFormed) {
+    // Wait first. If somebody has only emptied the Secret, the members soon fill it again.
+    if (++unsealed_looks_ * kFileLook <= 2 * kSecretLook) return ReadSecretLater(absl::OkStatus());
     if (const absl::Status opened = WriteSeal(false); !opened.ok()) return ReadSecretLater(opened);
   }
   may_join_unsealed_ = false;

@@ -72,6 +72,7 @@ class PortSecurity {
   const Platform* platform_ = nullptr;
   // The disk is blank, and it is not known yet whether it will join a cluster that is not sealed.
   bool may_join_unsealed_ = false;
+  int unsealed_looks_ = 0;  // At a Secret without the seal, while a cluster exists.
   std::string secret_failure_;
   std::optional<Sealer> sealer_;
 

@@ -22,7 +22,7 @@ Sealer::Sealer(Parts parts) : parts_(std::move(parts)) {
     if (request != std::to_string(parts_.self)) {
       return caller.Answer(absl::NotFoundError("another member answers at its address"));
     }
-    caller.Answer(std::string(parts_.sealed() ? kSealedAnswer : ""));
+    caller.Answer(std::string(parts_.sealed() && parts_.leading() ? kSealedAnswer : ""));
   };
   parts_.network->Handle(kSealCall, ServeOnLoop(parts_.loop, serve));
 }

@@ -2,8 +2,9 @@
 // TLS. A member that refuses such connections is called sealed.
 //
 // Until it is sealed, a member calls all others over TLS once a second. The leader seals itself
-// when all have answered, because then all have the secret. Any member seals itself when another
-// one answers that it is sealed.
+// when all have answered, because then all have the secret. Any member seals itself when the leader
+// answers that it is sealed. The seal of a follower proves nothing, because a blank disk starts
+// sealed.
 //
 // The seal is a file of each member and not an entry of the log, for two reasons. A member must
 // know it before it opens its peer port, which is before it reads the log. And a cluster that is

@@ -70,6 +70,10 @@ absl::Status AddTls(const Arguments& arguments, const std::string& prefix,
     absl::StatusOr<std::string> read = ReadFlagFile(arguments, fmt::format("{}{}", prefix, flag));
     if (!read.ok()) return read.status();
     *content = *std::move(read);
+    // Otherwise the password would be sent without TLS.
+    if (content->empty() && arguments.Given(prefix + std::string(flag))) {
+      return Refused(fmt::format("--{}{}: the file is empty", prefix, flag));
+    }
   }
   if (options.cert_pem.empty() != options.key_pem.empty()) {
     return Refused(fmt::format("--{0}cert and --{0}key must be used together", prefix));

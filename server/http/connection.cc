@@ -261,6 +261,11 @@ void HttpConnection::Drain() {
 
 void HttpConnection::Close() {
   if (stage_ == Stage::kClosed) return;
+  if (tls_ != nullptr && stage_ == Stage::kOpen && unsent_.empty()) {
+    tls_->Close();
+    const std::string alert = tls_->TakeOutput();
+    send(fd(), alert.data(), alert.size(), MSG_NOSIGNAL);
+  }
   stage_ = Stage::kClosed;
   shutdown(fd(), SHUT_RDWR);
   if (session_ != nullptr) session_->OnClose();

@@ -152,7 +152,7 @@ bool IsAddress(const std::string& host) {
 
 bool IsValidFor(X509& certificate, const std::string& host) {
   if (IsAddress(host)) return X509_check_ip_asc(&certificate, host.c_str(), 0) == 1;
-  return X509_check_host(&certificate, host.data(), host.size(),
+  return X509_check_host(&certificate, host.data(), host.size() - (host.ends_with('.') ? 1 : 0),
                          X509_CHECK_FLAG_NEVER_CHECK_SUBJECT | X509_CHECK_FLAG_NO_PARTIAL_WILDCARDS,
                          nullptr) == 1;
 }

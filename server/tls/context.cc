@@ -121,7 +121,7 @@ absl::Status Context::Trust(const File& trusted_ca) {
     SSL_CTX_set_verify(callee(), SSL_VERIFY_PEER | SSL_VERIFY_FAIL_IF_NO_PEER_CERT, nullptr);
     SSL_CTX_set_verify(caller(), SSL_VERIFY_PEER, nullptr);
   } else if (!settings_.auto_tls) {
-    SSL_CTX_set_default_verify_dir(caller());  // The CAs of the system.
+    SSL_CTX_set_default_verify_paths(caller());  // The CAs of the system.
     SSL_CTX_set_verify(caller(), SSL_VERIFY_PEER, nullptr);
   }
   return absl::OkStatus();

@@ -13,6 +13,8 @@ namespace {
 
 constexpr size_t kRecordBytes = 16 << 10;
 constexpr size_t kRecordOverhead = 32;
+// A KeyUpdate has 27 bytes and costs a key derivation. Libraries send one in millions of records.
+constexpr int kKeyUpdatesMax = 100;
 // If OpenSSL verifies certificates, it accepts only pre-shared keys that have the name of the
 // context.
 constexpr std::string_view kApplication = "kvd";
@@ -63,10 +65,11 @@ struct Stream::Callbacks {
     return method;
   }
   static int Read(BIO* bio, char* to, size_t room, size_t* got) {
+    BIO_clear_retry_flags(bio);
+    if (Of(bio).key_updates_ > kKeyUpdatesMax) return 0;
     std::string_view& input = Of(bio).input_;
     *got = input.copy(to, room);
     input.remove_prefix(*got);
-    BIO_clear_retry_flags(bio);
     if (*got > 0) return 1;
     BIO_set_retry_read(bio);
     return 0;
@@ -75,6 +78,12 @@ struct Stream::Callbacks {
     Of(bio).output_.append(from, size);
     *taken = size;
     return 1;
+  }
+
+  // NOLINTNEXTLINE(readability-function-size): as OpenSSL calls it.
+  static void OnMessage(int sent, int, int type, const void* bytes, size_t size, SSL* ssl, void*) {
+    if (sent != 0 || type != SSL3_RT_HANDSHAKE || size == 0) return;
+    if (*static_cast<const unsigned char*>(bytes) == SSL3_MT_KEY_UPDATE) ++Of(ssl).key_updates_;
   }
 
   static int OfferKey(SSL* ssl, const EVP_MD*, const unsigned char** identity, size_t* size,
@@ -141,6 +150,7 @@ struct Stream::Callbacks {
 
 void Stream::SetCallbacks(SSL_CTX* side) {
   SSL_CTX_set_session_id_context(side, Unsigned(kApplication), kApplication.size());
+  SSL_CTX_set_msg_callback(side, Callbacks::OnMessage);
   SSL_CTX_set_psk_use_session_callback(side, Callbacks::OfferKey);
   SSL_CTX_set_psk_find_session_callback(side, Callbacks::FindKey);
   SSL_CTX_set_cert_verify_callback(side, Callbacks::Verify, nullptr);
@@ -215,7 +225,7 @@ bool Stream::Decrypt(std::string_view received, std::string& plain) {
   input_ = {};
   if (!open) ERR_clear_error();
   // Each attempt to renegotiate adds an alert to the output, which the other end need not read.
-  return open && output_.size() < kRecordBytes;
+  return open && key_updates_ <= kKeyUpdatesMax && output_.size() < kRecordBytes;
 }
 
 bool Stream::Encrypt(std::string_view plain) {

@@ -68,6 +68,7 @@ class Stream {
   std::string key_id_;        // Of the key that the caller has offered.
   std::string key_identity_;  // At the caller: "KEY-ID DISK".
   std::string common_name_;
+  int key_updates_ = 0;       // That the other end has sent.
   std::string_view refusal_;  // Why a callback has refused the other end. A literal.
   const Owned<SSL> ssl_;
 };

@@ -15,6 +15,8 @@ namespace {
 constexpr size_t kKnownBytesMax = size_t{16} << 20;
 constexpr size_t kKnownOverhead = 200;
 constexpr absl::Duration kIssuerClockAhead = absl::Minutes(1);
+// Kubernetes may withdraw the key that has signed a token.
+constexpr absl::Duration kVerifyAgain = absl::Seconds(10);
 
 bool IsJwt(const std::string& token) { return token.find('.') != std::string::npos; }
 
@@ -84,7 +86,7 @@ Login Tokens::Use(const std::string& token, absl::Time now) {
   std::optional<Known> verified = IsJwt(token) ? VerifyJwt(token, now) : VerifyOwn(token);
   if (!verified || now >= verified->end) return Login::Invalid();
   const MutexLock lock(mutex_);
-  known_bytes_ += 2 * token.size() + kKnownOverhead;
+  if (!known_.contains(token)) known_bytes_ += 2 * token.size() + kKnownOverhead;
   if (known_bytes_ > kKnownBytesMax) {
     known_.clear();
     known_bytes_ = 0;
@@ -121,7 +123,8 @@ std::optional<Tokens::Known> Tokens::VerifyJwt(const std::string& token, absl::T
   const std::optional<Claims> claims = PeekClaims(token);
   if (!claims || claims->not_before > now + kIssuerClockAhead) return std::nullopt;
   if (parts_.service_accounts != nullptr && parts_.service_accounts->Verify(token, *claims)) {
-    return Known{{claims->subject, Login::kByServiceAccount}, claims->expires};
+    return Known{{claims->subject, Login::kByServiceAccount},
+                 std::min(claims->expires, now + kVerifyAgain)};
   }
   if (parts_.jwt != nullptr && claims->revision != 0 && parts_.jwt->Verify(token)) {
     return Known{{claims->username, claims->revision}, claims->expires};

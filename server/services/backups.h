@@ -36,7 +36,7 @@ class Backups {
   // `check` may refuse the client after the copy is made. The copy can be newer than the rights
   // that admitted the call.
   using Check = std::function<absl::Status()>;
-  void Send(Writer<etcdserverpb::SnapshotResponse>* writer, Check check = absl::OkStatus);
+  void Send(Writer<etcdserverpb::SnapshotResponse>* writer, Check check);
   // Ends all streams and refuses new ones. May be called twice.
   void Stop();
 

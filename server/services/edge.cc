@@ -47,18 +47,25 @@ Rights Edge::RightsOf(const Login& login) const { return {machine().users(), log
 
 absl::Status Edge::CheckUsersReady() const {
   if (!users_required() || machine().users()->enabled) return absl::OkStatus();
-  // A cluster that is being updated from a release without users keeps serving.
-  if (machine().cluster_version() < kUsersVersion && machine().cluster_version() > 1)
-    return absl::OkStatus();
+  // A cluster that is being updated from a release without users keeps serving. But the others may
+  // have finished the update while this member was down.
+  const bool caught_up = *caught_up_;
+  const uint32_t version = machine().cluster_version();
+  if (caught_up && version > 1 && version < kUsersVersion) return absl::OkStatus();
   return absl::UnavailableError(
-      "users are not enabled yet, as --auth-root-password-file demands; try again");
+      "users are not enabled yet on this member, as --auth-root-password-file demands; it needs a "
+      "leader for that; try again");
 }
 
 void Edge::CatchUp(Then then) const {
   if (LeaderLost()) return std::move(then)(ToStatus(Error::kNoLeader));
   Call call;
   call.deadline = options_.election_timeout;
-  Read(call, Consistency::kLinearizable, std::move(then));
+  Read(call, Consistency::kLinearizable,
+       [caught_up = caught_up_, then = std::move(then)](absl::Status status) mutable {
+         if (status.ok()) *caught_up = true;
+         std::move(then)(std::move(status));
+       });
 }
 
 void Edge::AwaitVersion(uint32_t version, absl::Duration timeout, Then then) {
@@ -160,6 +167,7 @@ bool Edge::LeaderLost() const {
 void Edge::Refresh() {
   learner_ = machine().members().IsLearner(replica().id());
   space_.Measure();
+  if (users_required() && !*caught_up_) CatchUp([](const absl::Status&) {});
 }
 
 }  // namespace kv::api

@@ -117,6 +117,8 @@ class Edge {
   SpaceGuard space_;
   std::atomic<bool> stopping_ = false;
   std::atomic<bool> learner_ = false;
+  // CatchUp has succeeded since the start. Shared, because its answer may come after the end.
+  const std::shared_ptr<std::atomic<bool>> caught_up_ = std::make_shared<std::atomic<bool>>(false);
 
   Mutex mutex_;
   std::multimap<ConnectionId, Loop::Task> brief_reads_ ABSL_GUARDED_BY(mutex_);

@@ -91,7 +91,8 @@ TEST_CASE("a backup's copy exists as long as its stream; the number of copies is
   Copies copies;
   Backups backups(&runtime, [&copies] { return copies.Open(); });
   std::deque<Client> clients(Backups::kStreamsMax + 2);
-  for (size_t i = 0; i <= Backups::kStreamsMax; ++i) backups.Send(clients[i].NewWriter());
+  for (size_t i = 0; i <= Backups::kStreamsMax; ++i)
+    backups.Send(clients[i].NewWriter(), absl::OkStatus);
   runtime.RunFor(absl::Seconds(1));
   CHECK(copies.there() == Backups::kStreamsMax);
   Client& refused = clients[Backups::kStreamsMax];
@@ -115,7 +116,7 @@ TEST_CASE("a backup's copy exists as long as its stream; the number of copies is
 
   // The ended stream no longer counts towards the limit.
   Client& later = clients.back();
-  backups.Send(later.NewWriter());
+  backups.Send(later.NewWriter(), absl::OkStatus);
   runtime.RunFor(absl::Seconds(1));
   CHECK(later.waits());
   CHECK(copies.there() == Backups::kStreamsMax - 1);
@@ -133,8 +134,8 @@ TEST_CASE("a client that takes no data loses its backup, a slow one does not") {
   Backups backups(&runtime, [&copies] { return copies.Open(); });
   Client still;
   Client slow;
-  backups.Send(still.NewWriter());
-  backups.Send(slow.NewWriter());
+  backups.Send(still.NewWriter(), absl::OkStatus);
+  backups.Send(slow.NewWriter(), absl::OkStatus);
   for (int i = 0; i < 3; ++i) {
     runtime.RunFor(Backups::kIdleTimeout * 0.8);
     slow.Take(true);
@@ -151,6 +152,21 @@ TEST_CASE("a client that takes no data loses its backup, a slow one does not") {
   CHECK(copies.there() == 0);
 }
 
+TEST_CASE("a client that loses its right while the copy is made gets nothing") {
+  test::FakeRuntime runtime;
+  Copies copies;
+  Backups backups(&runtime, [&copies] { return copies.Open(); });
+  Client client;
+  backups.Send(client.NewWriter(), [&copies] {
+    return copies.there() == 0 ? absl::OkStatus() : absl::PermissionDeniedError("no");
+  });
+  runtime.RunFor(absl::Seconds(1));
+  REQUIRE(client.end().has_value());
+  CHECK(absl::IsPermissionDenied(*client.end()));
+  CHECK(client.bytes().empty());
+  CHECK(copies.there() == 0);
+}
+
 TEST_CASE("a failed copy ends its call and does not count towards the limit") {
   test::FakeRuntime runtime;
   Backups backups(&runtime, []() -> absl::StatusOr<std::unique_ptr<BackupSource>> {
@@ -158,7 +174,7 @@ TEST_CASE("a failed copy ends its call and does not count towards the limit") {
   });
   for (size_t i = 0; i < 2 * Backups::kStreamsMax; ++i) {
     Client client;
-    backups.Send(client.NewWriter());
+    backups.Send(client.NewWriter(), absl::OkStatus);
     runtime.RunFor(absl::Seconds(1));
     REQUIRE(client.end().has_value());
     CHECK(client.end()->code() == absl::StatusCode::kUnavailable);

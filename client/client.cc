@@ -553,6 +553,43 @@ void Client::CallBytes(const char* path, Kind kind, std::string request, const C
       ->Try();
 }
 
+namespace {
+
+// Makes one call, and passes its messages to `each` until that returns false.
+grpc::Status ReadStream(grpc::GenericStub& stub, grpc::ClientContext& context, const char* path,
+                        const std::string& request,
+                        const std::function<bool(const std::string&)>& each) {
+  grpc::CompletionQueue queue;
+  auto stream = stub.PrepareCall(&context, path, &queue);
+  auto finished = [&queue] {
+    void* tag = nullptr;
+    bool ok = false;
+    return queue.Next(&tag, &ok) && ok;
+  };
+  stream->StartCall(nullptr);
+  bool going = finished();
+  if (going) {
+    stream->WriteLast(ToBuffer(request), grpc::WriteOptions(), nullptr);
+    going = finished();
+  }
+  while (going) {
+    grpc::ByteBuffer buffer;
+    stream->Read(&buffer, nullptr);
+    if (!finished()) break;
+    going = each(ToString(buffer));
+    if (!going) context.TryCancel();
+  }
+  grpc::Status status;
+  stream->Finish(&status, nullptr);
+  finished();
+  queue.Shutdown();
+  while (finished()) {
+  }
+  return status;
+}
+
+}  // namespace
+
 Answer<std::string> Client::StreamBytesAndWait(
     const char* path, std::string request, const CallOptions& options,
     std::function<absl::Status(const std::string&)> each) {
@@ -584,39 +621,14 @@ Answer<std::string> Client::StreamBytesAndWait(
     grpc::ClientContext context;
     context.set_deadline(WallTime(deadline));
     state_->AddToken(&context);
-    grpc::CompletionQueue queue;
-    auto stream = endpoint.stub().PrepareCall(&context, path, &queue);
-    auto finished = [&queue] {
-      void* tag = nullptr;
-      bool ok = false;
-      return queue.Next(&tag, &ok) && ok;
-    };
-    stream->StartCall(nullptr);
-    bool going = finished();
-    if (going) {
-      stream->WriteLast(ToBuffer(request), grpc::WriteOptions(), nullptr);
-      going = finished();
-    }
     bool arrived = false;
     absl::Status refused;
-    while (going) {
-      grpc::ByteBuffer buffer;
-      stream->Read(&buffer, nullptr);
-      going = finished();
-      if (!going) break;
-      arrived = true;
-      refused = each(ToString(buffer));
-      if (!refused.ok()) {
-        context.TryCancel();
-        break;
-      }
-    }
-    grpc::Status status;
-    stream->Finish(&status, nullptr);
-    finished();
-    queue.Shutdown();
-    while (finished()) {
-    }
+    const grpc::Status status =
+        ReadStream(endpoint.stub(), context, path, request, [&](const std::string& message) {
+          arrived = true;
+          refused = each(message);
+          return refused.ok();
+        });
     answer.status = refused.ok() ? ToStatus(status) : refused;
     answer.fate = answer.ok() ? Fate::kDone : Fate::kNotDone;
     bool again = !arrived && Clock::now() < begun_by &&

@@ -62,6 +62,7 @@ if(KVD_SANITIZE)
   add_compile_options(-fsanitize=${KVD_SANITIZE} -fno-omit-frame-pointer -fno-sanitize-recover=all)
   add_link_options(-fsanitize=${KVD_SANITIZE})
 endif()
+add_link_options(LINKER:-z,relro,-z,now)
 
 # Most of a compiler's time goes into headers and templates, and each source file pays for them again.
 # Therefore up to KVD_BATCH source files of a target are compiled as one. This has two consequences:
@@ -132,6 +133,9 @@ function(kv_module NAME)
   add_library(kv_${NAME} STATIC ${sources})
   target_include_directories(kv_${NAME} PUBLIC ${PROJECT_SOURCE_DIR})
   target_link_libraries(kv_${NAME} PRIVATE kv_flags PUBLIC ${M_DEPS})
+  if(NOT KVD_SANITIZE)
+    target_compile_options(kv_${NAME} PRIVATE -fstack-protector-strong -U_FORTIFY_SOURCE -D_FORTIFY_SOURCE=2)
+  endif()
   if(M_SELDOM)
     target_compile_options(kv_${NAME} PRIVATE -O1)
   endif()

@@ -90,6 +90,9 @@ class Run {
   void CheckMemberCalls();
   void CheckMembersWhoNeverStart();
   void CheckQuota();
+  void FillQuota(Host& bounded, uint64_t quota, const std::function<bool()>& gone);
+  void EmptyQuota(Host& bounded, const std::function<bool()>& gone);
+  const Operation& AwaitResponse(OperationId id);
   void CheckOldDisks();
   void LiftAlarms();
   void CheckLeasesEnd();

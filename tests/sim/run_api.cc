@@ -199,8 +199,13 @@ void Run::CheckMembersWhoNeverStart() {
   }
 }
 
-// A member must accept no more than its quota allows, and raise NOSPACE. Then all members must
-// refuse writes that need space, until the alarm is cleared.
+const Operation& Run::AwaitResponse(OperationId id) {
+  cluster_.Await(
+      "a response", [&] { return history_.operation(id).returned.has_value(); }, 30 * kSecond);
+  return history_.operation(id);
+}
+
+// Gives one member a quota, which is reached, emptied and reached again.
 void Run::CheckQuota() {
   if (swarm_.weights[static_cast<size_t>(Fault::kQuota)] == 0) return;
   if (cluster_.AwaitLeader().machine().cluster_version() < kMaintenanceVersion) return;
@@ -217,56 +222,75 @@ void Run::CheckQuota() {
                bounded->machine().applied().index == cluster_.invariants().last_committed();
       },
       60 * kSecond);
-  const uint64_t quota = bounded->machine().data_bytes() + 1 + scheduler_.Below(3000);
+  const uint64_t quota = bounded->machine().data_bytes() + 1000 + scheduler_.Below(2000);
   cluster_.SetQuota(*bounded, static_cast<int64_t>(quota));
   // A fault from before may still end it, and its quota with it. Then there is nothing to check.
   const auto gone = [bounded, life = bounded->process->number] {
     return !bounded->serving() || bounded->process->number != life;
   };
-  const Request put{.kind = sim::Kind::kPut, .key = "full", .value = std::string(300, 'f')};
-  const auto answered = [&](OperationId id) { return history_.operation(id).returned.has_value(); };
-  const auto await = [&](OperationId id) -> const Operation& {
-    cluster_.Await("a response", [&] { return answered(id); }, 30 * kSecond);
-    return history_.operation(id);
-  };
-  const RaisedAlarm full{.type = etcdserverpb::NOSPACE, .member = bounded->id};
+  FillQuota(*bounded, quota, gone);
+  EmptyQuota(*bounded, gone);
+  FillQuota(*bounded, quota, gone);
+  if (!gone()) cluster_.SetQuota(*bounded, 0);
+  LiftAlarms();
+}
+
+// A member must accept no more than its quota allows, and raise NOSPACE. Then all members must
+// refuse writes that need space.
+void Run::FillQuota(Host& bounded, uint64_t quota, const std::function<bool()>& gone) {
+  if (gone()) return;
+  // About ten puts fill the room.
+  const uint64_t room = quota - std::min(quota, bounded.machine().data_bytes());
+  const Request put{.kind = sim::Kind::kPut,
+                    .key = "full",
+                    .value = std::string(std::max<uint64_t>(300, room / 10), 'f')};
+  const RaisedAlarm full{.type = etcdserverpb::NOSPACE, .member = bounded.id};
   const auto raised = [&] {
     const Host* now = cluster_.Leader();
     return now != nullptr && now->machine().maintenance().Raised(full);
   };
-  // Each put adds more than 300 bytes of history. A small log takes only a few puts at a time.
+  // A small log takes only a few puts at a time.
   for (int taken = 0, tries = 0; !raised(); ++tries) {
-    if (taken > 60) FailRun(bounded->name + " accepts puts for ever, in spite of its quota");
-    if (tries > 600) FailRun(bounded->name + " refuses puts, but raises no NOSPACE alarm");
-    if (gone()) return LiftAlarms();
+    if (taken > 60) FailRun(bounded.name + " accepts puts for ever, in spite of its quota");
+    if (tries > 600) FailRun(bounded.name + " refuses puts, but raises no NOSPACE alarm");
+    if (gone()) return;
     std::vector<OperationId> asked;
-    for (int i = 0; i < 20; ++i) asked.push_back(history_.Issue(*bounded, put, kDeadline));
-    for (const OperationId id : asked) taken += await(id).outcome == Outcome::kAnswered ? 1 : 0;
+    for (int i = 0; i < 20; ++i) asked.push_back(history_.Issue(bounded, put, kDeadline));
+    for (const OperationId id : asked)
+      taken += AwaitResponse(id).outcome == Outcome::kAnswered ? 1 : 0;
     scheduler_.RunFor(100 * kMillisecond);
   }
-  if (gone()) return LiftAlarms();
+  if (gone()) return;
   // Leases that end delete keys, which adds to the history.
-  if (bounded->machine().data_bytes() > quota + 1000) {
-    FailRun(fmt::format("{} has {} bytes of data, but its quota is {}", bounded->name,
-                        bounded->machine().data_bytes(), quota));
+  if (bounded.machine().data_bytes() > quota + 1000) {
+    FailRun(fmt::format("{} has {} bytes of data, but its quota is {}", bounded.name,
+                        bounded.machine().data_bytes(), quota));
   }
   for (Host& host : cluster_.hosts()) {
-    if (&host == bounded || !host.serving()) continue;
-    const Operation& next = await(history_.Issue(host, put, kDeadline));
+    if (&host == &bounded || !host.serving()) continue;
+    const Operation& next = AwaitResponse(history_.Issue(host, put, kDeadline));
     if (next.outcome == Outcome::kAnswered && next.answer.refusal != Refusal::kNoSpace) {
       FailRun(host.name + " accepted a put in spite of a NOSPACE alarm");
     }
   }
-  cluster_.Await(
-      "the full member to serve",
-      [&] {
-        StartFallen();
-        return bounded->serving();
-      },
-      30 * kSecond);
-  await(history_.Issue(*bounded, {.kind = sim::Kind::kDelete, .key = "full"}, kDeadline));
-  if (bounded->serving()) cluster_.SetQuota(*bounded, 0);  // It may have failed since.
-  LiftAlarms();
+}
+
+// After a deletion and a compaction, the member must accept writes again, with the same quota.
+void Run::EmptyQuota(Host& bounded, const std::function<bool()>& gone) {
+  const auto succeeds = [&](Request request) {
+    if (gone()) return false;
+    const Operation& done = AwaitResponse(history_.Issue(bounded, std::move(request), kDeadline));
+    return !gone() && done.outcome == Outcome::kAnswered && done.answer.refusal == Refusal::kNone;
+  };
+  for (int tries = 0; !gone(); ++tries) {
+    if (tries == 30) FailRun(bounded.name + " stays full after a deletion and a compaction");
+    if (succeeds({.kind = sim::Kind::kDelete, .key = "full"})) {
+      succeeds({.kind = sim::Kind::kCompact, .revision = bounded.machine().head().revision});
+    }
+    scheduler_.RunFor(500 * kMillisecond);
+    LiftAlarms();
+    if (succeeds({.kind = sim::Kind::kPut, .key = "full", .value = "again"})) return;
+  }
 }
 
 // The last check of a run: changes the value of one key on one member's disk. The next comparison

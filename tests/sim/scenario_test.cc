@@ -574,6 +574,29 @@ TEST_CASE("a follower that was away catches up over a narrow link while clients 
   story.CheckHistory();
 }
 
+TEST_CASE("a follower with the smallest disk stops all writes until there is space again") {
+  constexpr uint64_t kDiskBytes = 200'000;
+  Story story(3);
+  story.RunFor(2 * kSecond);
+  Host& leader = story.Leader();
+  Host& small = story.Follower();
+  story.cluster().SetDiskSize(leader, 10 * kDiskBytes);
+  story.cluster().SetDiskSize(small, kDiskBytes);
+  for (int round = 0; round < 2; ++round) {
+    while (story.Put(leader, "k", std::string(900, 'x')).answer.refusal != Refusal::kNoSpace) {
+      REQUIRE(small.machine().SizeOnDisk() < kDiskBytes);
+      story.RunFor(100 * kMillisecond);
+    }
+    CHECK(small.machine().data_bytes() > kDiskBytes / 4);
+    story.Outcome(
+        story.Ask(leader, {.kind = Kind::kCompact, .revision = leader.machine().head().revision}));
+    story.cluster().Await(
+        "the alarm to end", [&] { return leader.machine().maintenance().alarms.empty(); },
+        10 * kSecond);
+  }
+  story.CheckHistory();
+}
+
 // ---- members
 
 TEST_CASE("a learner gets the log but does not count for the quorum") {

@@ -155,12 +155,11 @@ TEST_CASE("the size of the data is exact, and survives a restart") {
   Head head = store->head();
   ++head.applied.index;
   writes.Put(NoteKey(kHeadNote), EncodeHead(head));
-  writes.Put(CurrentKey("unknown"), "");
-  writes.Delete(CurrentKey("unknown"));
+  writes.Put(AttachedKey(99, "unknown"), "");
   REQUIRE(database->Write(writes, Sync::kNo).ok());
   const uint64_t before = store->data_bytes();
   store = OpenMvcc(database);
-  CHECK(store->data_bytes() == before);
+  CHECK(store->data_bytes() == before + AttachedKey(99, "unknown").size());
 
   // Nothing is left of deleted values.
   Batch batch(*store);

@@ -51,6 +51,26 @@ std::string Walk(const DatabaseView& view, std::string_view lower, std::string_v
   return keys;
 }
 
+TEST_CASE("the log does not wait for the flushes and compactions of the state") {
+  FaultDisk disk(DiskImage(), FaultDisk::Trace::kNone);
+  DatabaseOptions options;
+  options.write_ahead_log = true;
+  options.memtable_bytes = size_t{64} << 10;
+  const auto log = OpenRocksDatabase(disk.env(), "/log", options);
+  REQUIRE(log.ok());
+  // Occupies as many background threads as the state may use. Static, because they outlive the
+  // test.
+  static std::atomic<bool> released = false;
+  const auto hang = [](void*) { released.wait(false); };
+  disk.env()->Schedule(hang, nullptr, rocksdb::Env::Priority::HIGH);
+  for (int job = 1; job < options.background_jobs; ++job) disk.env()->Schedule(hang, nullptr);
+  // Without a flush, writes stop after 2 memtables. Without a compaction, they stop after 36.
+  for (int i = 0; i < 100; ++i)
+    Put(**log, "k", std::string(options.memtable_bytes, 'x'), Sync::kYes);
+  released = true;
+  released.notify_all();
+}
+
 TEST_CASE("later changes of a write set win over earlier ones") {
   FaultDisk disk;
   const auto database = Open(disk, true);

@@ -164,9 +164,9 @@ def ordinary_round(servers, seconds):
     return {name: row(servers.bench(*arguments), which) for name, which, arguments in loads(seconds)}
 
 
-def wide_loads(servers, seconds, suffix, *flags, only="100x10"):
-    return {name + suffix: row(servers.bench(*arguments, *flags), which)
-            for name, which, arguments in loads(seconds) if name.endswith(only)}
+def wide_loads(servers, seconds, suffix):
+    return {name + suffix: row(servers.bench(*arguments), which)
+            for name, which, arguments in loads(seconds) if name.endswith("100x10")}
 
 
 def tls_round(servers, seconds):
@@ -175,23 +175,24 @@ def tls_round(servers, seconds):
     return wide_loads(servers, seconds, ", TLS" if servers.scheme == "https" else "")
 
 
-def log_in_reader(servers):
-    """Enables authentication, and returns the token of a user who may read the keys of kvbench."""
-    for line in ("user add root:root", "user add reader:reader", "role add reader",
-                 "role grant-permission reader read k --prefix", "user grant-role reader reader",
-                 "auth enable"):
-        servers.kvctl(*line.split())
-    time.sleep(1)  # Lets all members apply the change.
-    with urllib.request.urlopen(f"http://127.0.0.1:{servers.client[0]}/v3/auth/authenticate",
-                                b'{"name": "reader", "password": "reader"}') as response:
-        return json.load(response)["token"]
-
-
-def users_round(servers, seconds, users):
+def users_round(servers, seconds):
+    """Users cost less than the speed of a machine drifts, so they are turned on and off many times."""
     servers.await_serving()
     fill(servers, KEYS)
-    flags = [f"--token={log_in_reader(servers)}"] if users else []
-    return wide_loads(servers, seconds, ", users" if users else "", *flags, only="get 100x10")
+    for line in ("user add root:root", "user add reader:reader", "role add reader",
+                 "role grant-permission reader read k --prefix", "user grant-role reader reader"):
+        servers.kvctl(*line.split())
+    name, which, gets = next(load for load in loads(0.5) if load[0].endswith("get 100x10"))
+    results = {name: [], name + ", users": []}
+    for _ in range(round(2 * seconds)):
+        servers.kvctl("auth", "enable")
+        with urllib.request.urlopen(f"http://127.0.0.1:{servers.client[0]}/v3/auth/authenticate",
+                                    b'{"name": "reader", "password": "reader"}') as response:
+            results[name + ", users"].append(servers.bench(*gets, "--token=" + json.load(response)["token"]))
+        servers.kvctl("--user=root:root", "auth", "disable")
+        results[name].append(servers.bench(*gets))
+    return {name: row(sorted(runs, key=lambda run: run["server_cpu_us_per_op"])[len(runs) // 2], which)
+            for name, runs in results.items()}
 
 
 def one_round(servers, seconds):
@@ -329,19 +330,19 @@ def large_round(servers, gigabytes, value_sizes):
 
 
 def compare_once(number, kinds, options):
-    # --tls and --users start each server twice: without the feature and with it.
+    # --tls starts each server twice: without TLS and with it.
     runs = [(kind, program, secured) for kind, program in kinds
-            for secured in ((False, True) if options.tls or options.users else (False,))]
+            for secured in ((False, True) if options.tls else (False,))]
     answers = {kind: {} for kind, _ in kinds}
     for kind, program, secured in runs if number % 2 == 0 else runs[::-1]:
         stolen, all_ticks = steal()
         servers = Servers(kind, program, options.members, options.dir,
-                          options.kvd_flag if kind == "kvd" else (), tls=options.tls and secured)
+                          options.kvd_flag if kind == "kvd" else (), tls=secured)
         try:
             if options.tls:
                 answers[kind] |= tls_round(servers, options.seconds)
             elif options.users:
-                answers[kind] |= users_round(servers, options.seconds, secured)
+                answers[kind] = users_round(servers, options.seconds)
             elif options.large:
                 answers[kind] = large_round(servers, options.gigabytes, options.value_bytes)
             elif options.big:

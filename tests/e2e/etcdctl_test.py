@@ -188,6 +188,23 @@ class EtcdctlTest(unittest.TestCase):
                     disable = run(etcdctl, cluster.endpoints, "auth disable", None)
                     self.assertEqual(disable["stdout"], "Authentication Disabled\n", disable["stderr"])
 
+    def test_users_and_roles(self):
+        for version, etcdctl in programs().items():
+            with self.subTest(etcdctl=version), Cluster(1, ["--bcrypt-cost=4"]) as cluster:
+                cluster.start()
+                for line, expected in (
+                        ("user add root:secret", "created"), ("auth enable", "Authentication Enabled"),
+                        ("get k", "user name is empty"), ("--user root:wrong get k", "authentication failed"),
+                        ("--user root:secret user add ann:hers", "created"),
+                        ("--user root:secret role add reader", "created"),
+                        ("--user root:secret role grant-permission reader read k", "updated"),
+                        ("--user root:secret user grant-role ann reader", "granted"),
+                        ("--user root:secret put k value", "OK"), ("--user ann:hers get k", "value"),
+                        ("--user ann:hers put k v", "permission denied"),
+                        ("--user root:secret auth disable", "Authentication Disabled"), ("get k", "value")):
+                    result = run(etcdctl, cluster.endpoints, line, None)
+                    self.assertIn(expected, result["stdout"] + result["stderr"], line)
+
 
 if __name__ == "__main__":
     unittest.main()

@@ -165,8 +165,11 @@ class FaultsTest(unittest.TestCase):
                 cluster.await_healthy()
             assert_acknowledged(self, cluster, writer.finish())
 
-    def test_a_paused_leader_returns_no_stale_data(self):
-        with Cluster(3) as cluster:
+    def test_a_paused_leader_does_not_trust_its_old_lease(self):
+        self.test_a_paused_leader_returns_no_stale_data(["--lease-reads"])
+
+    def test_a_paused_leader_returns_no_stale_data(self, flags=()):
+        with Cluster(3, flags) as cluster:
             cluster.start()
             cluster.kvctl("put", "x", "old")
             paused = cluster.leader()

@@ -129,6 +129,23 @@ def apisix():
     yield row("watch", {"create_request": {**folder, "start_revision": 15, "progress_notify": True}}, lines=2)
 
 
+def users():
+    yield row("auth/user/add", {"name": "root", "password": "x"})
+    yield row("auth/user/add", {"name": "ann", "options": {"no_password": True}})
+    for name in "root", "reader":
+        yield row("auth/role/add", {"name": name})
+        yield row("auth/user/grant", {"user": "root", "role": name})
+    yield row("auth/role/grant", {"name": "reader", "perm": {"permType": "READWRITE", "key": b64("k")}})
+    for path in "user/get", "role/get", "user/list", "role/list", "role/revoke", "user/revoke", "role/delete":
+        yield row("auth/" + path, {"name": "root", "role": "reader", "key": b64("k")})
+    yield row("auth/user/changepw", {"name": "root", "password": "y"})
+    yield row("auth/user/delete", {"name": "ann"})
+    yield row("auth/enable")
+    for password in "xy":
+        yield row("auth/authenticate", {"name": "root", "password": password}, vary=["token"])
+    yield row("auth/disable")
+
+
 def exchange(endpoint, path, body, method, headers, lines, vary):
     def mask(fields):
         return {name: "*" if name in ("cluster_id", "member_id", "raft_term", *vary) else value
@@ -147,7 +164,8 @@ def responses(program=None):
         cluster.program = program or cluster.program
         cluster.start()
         return [exchange(cluster.endpoints, *request)
-                for part in (keys, invalid_requests, leases_and_locks, administration, apisix) for request in part()]
+                for part in (keys, invalid_requests, leases_and_locks, administration, apisix, users)
+                for request in part()]
 
 
 class JsonCompareTest(unittest.TestCase):

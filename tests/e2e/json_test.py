@@ -11,6 +11,7 @@ import unittest
 from certificates import Authority
 from cluster import PATIENCE, Cluster, await_condition
 from json_client import JsonClient, b64, next_result
+from users import DENIED, READWRITE, Client
 
 RANGE = b'POST /v3/kv/range HTTP/1.1\r\nContent-Length: 14\r\n\r\n{"key":"YQ=="}'
 LAST = b"GET /livez HTTP/1.1\r\nConnection: close\r\n\r\n"
@@ -152,8 +153,9 @@ class JsonTest(unittest.TestCase):
         ca, member = Authority(cluster.folder / "ca"), cluster.members[0]
         pair = ca.issue("server")
         member.start(f"--cert-file={pair.cert}", f"--key-file={pair.key}", "--host-whitelist=other.example",
-                     f"--trusted-ca-file={ca.cert}", "--cors=https://good.example")
+                     f"--trusted-ca-file={ca.cert}", "--cors=https://good.example", "--client-cert-auth")
         member.await_log("ready to serve")
+        Client(member, tls=ca.context(pair)).enable().add_user("server", (READWRITE, "k"))  # The common name.
         for version in "2", "1.1":
             def curl(status, path, body=None, *flags):
                 output = subprocess.run(
@@ -177,6 +179,7 @@ class JsonTest(unittest.TestCase):
             self.assertIn("etcd_server_has_leader 1", curl(200, "/metrics"))
             curl(200, "/version", None, "--head")
             curl(404, "/other")
+            self.assertIn(DENIED, curl(403, "/v3/kv/range", {"key": b64("other")}))
             curl(200, "/v3/kv/range", key, "-H", "Origin: https://good.example")
             curl(403, "/v3/kv/range", key, "-H", "Origin: https://evil.example")
 

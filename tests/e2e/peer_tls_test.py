@@ -5,12 +5,13 @@ import contextlib
 import json
 import re
 import secrets
+import shutil
 import socket
 import ssl
 import subprocess
 import unittest
 
-from certificates import PAST, Authority, call_with_key, key_id, write_secret
+from certificates import FUTURE, PAST, Authority, call_with_key, key_id, write_secret
 from cluster import BIN, PATIENCE, Cluster, await_condition, free_ports
 from slow_link import SlowLink
 
@@ -201,6 +202,57 @@ class PeerTlsTest(unittest.TestCase):
         self.assertEqual(len(json.loads(status.stdout)["members"]), 3)
         self.assertRegex(status.stderr, r"^Warning: m1: the peer port .* does not authenticate callers.*\n$")
         self.assertIn("does not authenticate callers", self.members[0].log())
+
+    def test_allowed_hosts_a_second_certificate_for_calls_and_new_files(self):
+        self.cluster.peer_scheme = "https"
+        own, calling = self.ca.issue("own"), self.ca.issue("calling", "DNS:member.example")
+        self.cluster.flags = [
+            *self.certificate(own), "--peer-client-cert-auth", "--peer-skip-client-san-verification",
+            f"--peer-client-cert-file={calling.cert}", f"--peer-client-key-file={calling.key}",
+            "--peer-cert-allowed-hostname=127.0.0.1,member.example"]
+        first = self.cluster.start().members[0]
+        for pair in (self.ca.issue("far", "DNS:far.example"), self.ca.issue("early", dates=FUTURE),
+                     Authority(self.cluster.folder / "middle", self.ca).issue("without-chain")):
+            self.assertEqual(answer_of(first, self.ca.context(pair)), b"")
+        other = Authority(self.cluster.folder / "other")
+        newer = other.issue("newer")
+        for pair in own, calling:
+            shutil.copy(newer.cert, pair.cert)
+            shutil.copy(newer.key, pair.key)
+        shutil.copy(other.cert, self.ca.cert)
+        await_condition("the new files", lambda: answer_of(first, other.context(newer)))
+        first.stop()
+        first.start()
+        self.put_through_all()
+
+    def test_a_follower_that_is_sealed_early_does_not_seal_the_others(self):
+        leader = self.cluster.start().leader()
+        early, updated = (member for member in self.members if member is not leader)
+        updated.stop()
+        updated.start(self.secret(updated))
+        self.cluster.await_healthy()
+        early.stop()
+
+        def awaited():
+            status = self.cluster.kvctl("status", check=False).stderr
+            return " ".join(re.findall(f"{updated.name}: the peer port still .* waiting for (.*)", status))
+
+        await_condition("the stopped member to be missed", lambda: f"{early.name} (" in awaited())
+        (early.data_dir / "sealed").touch()  # As a blank disk has it.
+        early.start(self.secret(early))
+        await_condition("its answer", lambda: f"{early.name} (" not in awaited())
+        self.assertTrue(answer_of(updated))
+
+    def test_members_call_with_a_new_key_before_the_old_one_is_dropped(self):
+        callee = self.members[0]
+        callee.advertised_peer_port = free_ports(1)[0]
+        link = SlowLink(callee.advertised_peer_port, callee.peer_port, records=True)
+        self.start_with_secret()
+        new = secrets.token_hex(32)
+        for member in self.members:
+            self.secret(member, new, self.key)
+        await_condition("a call with the new key", lambda: any(
+            key_id(new).encode() in sent for sent, _ in list(link.recordings)))
 
 
 if __name__ == "__main__":

@@ -137,8 +137,12 @@ class PodsTest(unittest.TestCase):
                 self.assertEqual(copy.read_bytes(), base64.b64decode(filled["keys"]))
                 self.assertEqual(copy.stat().st_mode & 0o777, 0o600)
                 self.assertNotIn("still accepts connections without TLS", pod.log())
+            # A blank disk that finds the Secret empty must not make a new key.
+            pod.kill()
+            shutil.rmtree(pod.data_dir)
             pods.secret = statefulset.empty_secret()
-            await_condition("the Secret to be filled again", lambda: pods.secret.get("data") == filled)
+            pods.await_members()
+            self.assertEqual(pods.secret["data"], filled)
 
             # Without the API server, members start, and a blank disk waits.
             pods.api_refuses = 503
@@ -180,9 +184,10 @@ class PodsTest(unittest.TestCase):
                                              "n": base64url(bytes.fromhex(modulus.partition("=")[2]))})
 
             name = "system:serviceaccount:default:app"
+            valid = {"iss": "https://api", "aud": ["kvd"], "sub": name, "exp": time.time() + 3600}
 
             def read(key, what="k", **changes):
-                claims = {"iss": "https://api", "aud": ["kvd"], "sub": name, "exp": time.time() + 3600} | changes
+                claims = valid | changes
                 token = jwt({claim: value for claim, value in claims.items() if value}, "-sign", key)
                 answer = Client(pod, token, ca.context()).ask("KV/Range", what)
                 return answer if isinstance(answer, str) else "ok"
@@ -207,9 +212,13 @@ class PodsTest(unittest.TestCase):
             self.assertEqual(read(second), INVALID)
             pod.await_log("cannot use /openid/v1/jwks")
             self.assertEqual(read(first), "ok")
+            known = Client(pod, jwt(valid, "-sign", first), ca.context())
+            known.do("KV/Range", "k")
+            pods.key_set["keys"].clear()
             publish(second)
             pods.api_refuses = 0
             await_condition("the second key", lambda: read(second) == "ok")
+            await_condition("the end of the first key", lambda: known.ask("KV/Range", "k") == INVALID)
 
 
 if __name__ == "__main__":

@@ -142,6 +142,12 @@ class ProcessTest(unittest.TestCase):
         self.assertEqual(result.returncode, 2, result.stderr)
         self.assertIn("/dev/zero", result.stderr)
 
+    def test_the_programs_are_hardened(self):
+        for program in "kvd", "kvctl":
+            elf = subprocess.check_output(["readelf", "-Wdl", "--dyn-syms", BIN / program], text=True)
+            for mark in "Flags: NOW PIE", "GNU_RELRO", "GNU_STACK .* RW ", "__stack_chk_fail":
+                self.assertTrue(re.search(mark, elf), f"{program} lacks {mark}")
+
 
 if __name__ == "__main__":
     unittest.main()

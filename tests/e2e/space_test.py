@@ -8,9 +8,11 @@ import contextlib
 import json
 import os
 import pathlib
+import re
 import subprocess
 import sys
 import unittest
+import urllib.request
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent / "hostile"))
 
@@ -58,8 +60,14 @@ class SpaceTest(unittest.TestCase):
         revision = max(entry["Status"]["header"]["revision"] for entry in status)
         cluster.kvctl("compact", str(revision))
 
-    def assert_put_works_again(self, cluster):
-        await_condition("a put", lambda: cluster.kvctl("put", "k", "v", check=False).returncode == 0)
+    def assert_put_works_again(self, cluster, disarm):
+        """Without a quota, the alarm must end by itself."""
+        def writable():
+            if disarm:
+                cluster.kvctl("alarm", "disarm")
+            return cluster.kvctl("put", "k", "v", check=False).returncode == 0
+
+        await_condition("a put", writable)
 
     def test_a_full_quota_is_free_again_after_deletion_and_compaction(self):
         quota = 40_000_000
@@ -74,12 +82,7 @@ class SpaceTest(unittest.TestCase):
                     self.assertIn(NO_SPACE, refused.stderr)
                     self.delete_and_compact(cluster, "bulk/")
                     cluster.kvctl("defrag")
-
-                    def disarmed_and_writable():
-                        cluster.kvctl("alarm", "disarm")
-                        return cluster.kvctl("put", "k", "v", check=False).returncode == 0
-
-                    await_condition("a put", disarmed_and_writable)
+                    self.assert_put_works_again(cluster, disarm=True)
 
     def test_the_quota_counts_data_and_not_buffers(self):
         with Cluster(1, flags=["--quota-backend-bytes=53248"]) as cluster:
@@ -94,14 +97,19 @@ class SpaceTest(unittest.TestCase):
         if mounted.returncode != 0:
             self.skipTest("SKIPPED: cannot mount a small file system (needs root)")
 
-    def check_small_disks(self, sizes, value_bytes, keys=None):
+    def check_small_disks(self, sizes, value_bytes, keys=None, flags=()):
         """Each member has a disk of its own size, in MB."""
-        with Cluster(len(sizes)) as cluster, contextlib.ExitStack() as mounts:
+        with Cluster(len(sizes), flags) as cluster, contextlib.ExitStack() as mounts:
             for member, size in zip(cluster.members, sizes):
                 self.small_disk(member, size)
                 mounts.callback(subprocess.run, ["umount", "-l", member.data_dir], check=False)
             cluster.start()
             member = cluster.members[0]
+            if cluster.leader() is not member:
+                cluster.kvctl("move-leader", f"{member.status()['header']['member_id']:x}")
+            with urllib.request.urlopen(f"http://127.0.0.1:{member.admin_port}/metrics") as metrics:
+                limit = re.search(rb"^etcd_server_quota_backend_bytes (\S+)", metrics.read(), re.M).group(1)
+            self.assertAlmostEqual(float(limit) / (sizes[0] << 20), 0.33, delta=0.05)
 
             def filled():
                 # Writes also pause while the database cleans up.
@@ -111,7 +119,7 @@ class SpaceTest(unittest.TestCase):
             for _ in range(3):
                 await_condition("data in a fifth of the smallest disk", filled)
                 self.delete_and_compact(cluster, "bulk/")
-                self.assert_put_works_again(cluster)  # Nobody disarms the alarm.
+                self.assert_put_works_again(cluster, disarm=bool(flags))
             for member in cluster.members:
                 self.assertIsNone(member.process.poll(), f"{member.name} has ended")
 
@@ -123,6 +131,9 @@ class SpaceTest(unittest.TestCase):
 
     def test_the_smallest_disk_counts(self):
         self.check_small_disks([2000, 1000, 2000], 200_000)
+
+    def test_a_quota_that_is_larger_than_the_disk(self):
+        self.check_small_disks([1000], 1_000_000, flags=["--quota-backend-bytes=8000000000"])
 
 
 if __name__ == "__main__":

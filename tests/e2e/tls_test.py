@@ -1,6 +1,5 @@
 """Tests TLS on the client port. Run: python3 tests/e2e/tls_test.py (see cluster.py)."""
 
-import os
 import pathlib
 import re
 import shutil
@@ -13,6 +12,7 @@ import urllib.request
 
 from certificates import FUTURE, PAST, Authority
 from cluster import PATIENCE, Cluster, await_condition, free_ports
+from etcdctl_test import programs
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent / "hostile"))
 from grpc_client import DATA, Connection, field  # noqa: E402
@@ -68,7 +68,7 @@ class TlsTest(unittest.TestCase):
         without_chain.cert.write_text(without_chain.cert.read_text() + middle.cert.read_text())
         for pair in self.client, without_chain:
             self.assertEqual(self.put(pair).stdout, "OK\n")
-        for etcdctl in filter(None, (shutil.which("etcdctl"), os.environ.get("KVD_ETCDCTL"))):
+        for etcdctl in programs().values():
             self.assertEqual(subprocess.check_output(
                 [etcdctl, f"--endpoints=https://{self.member.endpoint}", f"--cacert={self.ca.cert}",
                  f"--cert={self.client.cert}", f"--key={self.client.key}", "get", "k"]), b"k\nv\n")
@@ -193,6 +193,17 @@ class TlsTest(unittest.TestCase):
         self.assertEqual((self.member.data_dir / "client.pem").stat().st_mode & 0o777, 0o600)
         for path in self.member.data_dir.rglob("*"):
             self.assertEqual(path.stat().st_mode & 0o007, 0, path)
+
+    def test_an_empty_file_of_authorities_does_not_turn_tls_off(self):
+        self.ca.cert.write_text("")
+        self.assertIn("--cacert: the file is empty", self.put().stderr)
+
+    def test_tls_13_gives_no_ticket_and_answers_close_notify(self):
+        self.start()
+        with Connection(self.member.endpoint, tls=self.ca.context()) as connection:
+            self.assertTrue(connection.call(*PUT))
+            self.assertFalse(connection.socket.session.has_ticket)
+            connection.socket.unwrap()
 
 
 if __name__ == "__main__":

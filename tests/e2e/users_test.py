@@ -116,9 +116,17 @@ class UsersTest(unittest.TestCase):
         self.assertEqual([pair for pair in zip(lines, expected, strict=True) if pair[0] != pair[1]][:5], [])
 
     def test_every_method_for_every_role_login_member_and_alarm(self):
+        self.check_every_method(with_jwt=False)
+
+    def test_every_method_with_jwt(self):
+        self.check_every_method(with_jwt=True)
+
+    def check_every_method(self, with_jwt):
         with Cluster(2, FLAGS) as cluster:
             ca = Authority(cluster.folder / "ca")
             server = ca.issue("server")
+            if with_jwt:
+                cluster.flags.append(f"--auth-token=jwt,sign-method=ES256,priv-key={server.key},ttl=1h")
             cluster.flags += [f"--cert-file={server.cert}", f"--key-file={server.key}", "--client-cert-auth",
                               f"--trusted-ca-file={ca.cert}"]
 
@@ -136,9 +144,11 @@ class UsersTest(unittest.TestCase):
             await_condition("a learner", lambda: isinstance(root.ask("Cluster/MemberAdd", learner.peer_url, True), bytes))
             start(learner, "--initial-cluster-state=existing")
             learner.await_log("ready to serve")
-            logins = [("nobody", Client(None)), ("forger", Client(None, "x"))]
-            for user in "other", "owner", "root":
-                logins += [(user, root.login(user)), (user, Client(None, tls=ca.context(ca.issue(user))))]
+            users = "other", "owner", "root"
+            logins = [(user, root.login(user)) for user in users]
+            if not with_jwt:
+                logins += [("nobody", Client(None)), ("forger", Client(None, "x")),
+                           *((user, Client(None, tls=ca.context(ca.issue(user)))) for user in users)]
             self.assertGreater(len(list(all_methods())), 55)
             for alarm, member, (user, client), path in itertools.product((0, 1, 2), cluster.members, logins, all_methods()):
                 self.check_method(root, alarm, user, client.at(member), path)
@@ -337,6 +347,28 @@ class UsersTest(unittest.TestCase):
             stored = b"".join(path.read_bytes() for path in cluster.folder.rglob("*") if path.is_file())
             self.assertIn(b"canary-value", stored)
             self.assertNotIn(b"-password", stored)
+
+    def test_a_token_ends_unless_some_member_sees_it_used(self):
+        with Cluster(3, [*FLAGS, "--auth-token-ttl=8"]) as cluster:
+            root = Client(cluster.start().members[0]).enable()
+            root.add_user("ann", (READ, "k"))
+            unused = root.login("ann")
+            end = time.time() + 8 * 1.1
+            await_condition("the TTL to pass", lambda: root.do("KV/Range", "k") and time.time() > end)
+            for member in cluster.members:
+                root.at(member).do("KV/Range", "k")
+                self.assertEqual(unused.at(member).ask("KV/Range", "k"), INVALID)
+
+    def test_a_restore_keeps_the_users_and_ends_their_tokens(self):
+        with Cluster(1, FLAGS) as old, Cluster(1, FLAGS) as new:
+            root, member = Client(old.start().members[0]).enable(), new.members[0]
+            old.kvctl("--user=root:root-password", "snapshot", "save", old.folder / "backup")
+            new.kvctl("snapshot", "restore", old.folder / "backup", f"--data-dir={member.data_dir}")
+            member.start()
+            member.await_log("ready to serve")
+            self.assertEqual(Client(member).ask("KV/Range", "k"), ANONYMOUS)
+            Client(member).login("root").do("KV/Range", "k")
+            self.assertEqual(root.at(member).ask("KV/Range", "k"), INVALID)
 
 
 if __name__ == "__main__":

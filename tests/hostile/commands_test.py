@@ -11,7 +11,7 @@ from siege import Siege, peak_memory
 
 MIB = 1 << 20
 KEYS = 120_000  # More than one command may compare or delete.
-GREATER, VERSION = 1, 0  # Of a compare.
+GREATER, NOT_EQUAL, VERSION, VALUE = 1, 3, 0, 3  # Of a compare.
 BEGIN, END = "k", "l"  # The range of all keys that the tests put.
 
 
@@ -96,6 +96,27 @@ class CommandsTest(unittest.TestCase):
                 # One deletion of this size must pass.
                 self.assertTrue(attacker.call("/etcdserverpb.KV/DeleteRange", span(name(0), name(60_000))))
                 self.assertEqual(count(attacker), KEYS - 60_000)
+            self.restart(siege)
+
+    def test_transactions_that_compare_a_large_value_many_times(self):
+        with Siege() as siege:
+            siege.cluster.kvctl("put", "large", stdin="x" * MIB)
+            with Connection(siege.cluster.endpoints) as attacker:
+                for result in GREATER, NOT_EQUAL:
+                    inner = txn(compares=[field(1, result) + field(2, VALUE) + field(3, "large")] * 60)
+                    outer = field(2, field(4, inner)) * 60
+                    self.assertEqual(attacker.call("/etcdserverpb.KV/Txn", outer) is None, result == GREATER)
+                    attacker.send(b"".join(attacker.request("/etcdserverpb.KV/Txn", outer) for _ in range(15)))
+                    read_ends(attacker, 15)
+            self.restart(siege)
+
+    def test_refused_transactions_near_the_quota_raise_no_alarm(self):
+        with Siege(flags=["--quota-backend-bytes=1000000"]) as siege, Connection(siege.cluster.endpoints) as attacker:
+            unknown_lease = txn([put("k", "x" * 100_000) + field(3, 12345)])
+            invalid, too_large = txn([put("k", "x" * 600_000)] * 2), txn([put("k", "x" * 1_800_000)])
+            for request in [unknown_lease] * 200 + [invalid, too_large]:
+                self.assertIsNone(attacker.call("/etcdserverpb.KV/Txn", request))
+            self.assertEqual(siege.cluster.kvctl("alarm", "list").stdout, "")
 
 
 if __name__ == "__main__":

@@ -7,15 +7,15 @@ attacker. The attackers stay connected until a request of another client was ser
 """
 
 import contextlib
-import os
+import gzip
 import pathlib
+import subprocess
 import unittest
 
 from grpc_client import (ACK, CONTINUATION, DATA, END_HEADERS, END_STREAM, HEADERS, INITIAL_WINDOW_SIZE,
                          SETTINGS, Connection, envelope, field, fields_of, frame, header, settings)
-from siege import MIB, Siege
+from siege import MIB, WITH_TLS, Siege
 
-WITH_TLS = "KVCTL_CERT" in os.environ
 MEGABYTE = "x" * 1_000_000
 KV = "/etcdserverpb.KV/"
 # HPACK references to the six headers that indexed_headers() sent first.
@@ -44,6 +44,21 @@ def unread_in_kernel(port):
     """The bytes that clients of this port have not received from its sockets."""
     rows = [line.split() for line in pathlib.Path("/proc/net/tcp").read_text().splitlines()[1:]]
     return sum(int(row[4].split(":")[0], 16) for row in rows if row[1].endswith(f":{port:04X}"))
+
+
+def colliding_keys(count):
+    """Keys of 16 bytes with the same std::hash. In libstdc++ it is MurmurHash2, which can be inverted."""
+    size, factor = 1 << 64, 0xC6A4A7935BD1E995
+    inverse = pow(factor, -1, size)
+
+    def mix(word, by):
+        word = word * by % size
+        return (word ^ word >> 47) * by % size
+
+    for number in range(count):
+        first = number << 8 | ord("l")
+        state = (0xC70F6907 ^ 16 * factor ^ mix(first, factor)) * factor % size
+        yield first.to_bytes(8, "little") + mix(state, inverse).to_bytes(8, "little")
 
 
 class ConnectionsTest(unittest.TestCase):
@@ -130,6 +145,50 @@ class ConnectionsTest(unittest.TestCase):
         with Siege(users=WITH_TLS) as siege:
             changes = b"".join(settings({INITIAL_WINDOW_SIZE: number % 2}) for number in range(4000))
             self.attack(siege, open_streams("/etcdserverpb.Watch/Watch", 1000) + changes, 100)
+            self.check_others_are_served(siege)
+
+    def test_the_budget_follows_the_limit_of_a_container(self):
+        limit = 300 * MIB
+        container = ["unshare", "--mount", "sh", "-ec", f"""
+            mount -t tmpfs tmpfs /sys/fs/cgroup; cd /sys/fs/cgroup; mkdir memory
+            echo {limit} > memory.max; cp memory.max memory/memory.limit_in_bytes; exec "$@" """, "-"]
+        if subprocess.run([*container, "true"]).returncode != 0:
+            self.skipTest("SKIPPED: cannot imitate a container (needs root)")
+        with Siege(users=WITH_TLS, memory_max=limit, prefix=container) as siege:
+            for key in range(100):
+                siege.cluster.kvctl("put", f"large{key}", stdin=MEGABYTE)
+            self.attack(siege, open_streams(KV + "Range", 1000, field(1, "large0")))
+            self.check_others_are_served(siege)
+            self.assertIn("in parts", siege.cluster.kvctl("del", "--prefix", "large", check=False).stderr)
+            self.assertEqual(siege.cluster.kvctl("del", "--prefix", "large", "--in-parts").stdout, "100\n")
+
+    def test_unknown_fields(self):
+        with Siege(users=WITH_TLS) as siege:
+            for unknown in field(15, MEGABYTE), field(15, 1) * 500_000:
+                self.attack_with_large_requests(siege, KV + "Range", [field(1, "l") + field(2, "m") + unknown] * 500)
+                self.check_others_are_served(siege)
+
+    def test_compressed_requests_with_very_many_fields(self):
+        compares = field(1, b"") * 900_000
+        group = b"\x7b" + compares + b"\x7c"
+        with Siege(users=WITH_TLS) as siege:
+            for txn in compares, field(2, field(4, compares)), group:
+                attacker = self.attackers.enter_context(Connection(siege.cluster.endpoints))
+                small = gzip.compress(txn)
+                attacker.send(b"".join(attacker.request(KV + "Txn", small, compressed=True,
+                                                        extra=[("grpc-encoding", "gzip")]) for _ in range(100)))
+                self.assertIn("more than 20000 fields", attacker.read_answer())
+            self.check_others_are_served(siege)
+
+    def test_watches_of_keys_with_the_same_hash(self):
+        with Siege(users=WITH_TLS) as siege:
+            attacker = self.attackers.enter_context(Connection(siege.cluster.endpoints))
+            attacker.send(open_streams("/etcdserverpb.Watch/Watch", 300))
+            requests = [envelope(field(1, field(1, key))) for key in colliding_keys(150_000)]
+            for first in range(0, len(requests), 300):
+                attacker.send(b"".join(frame(DATA, 0, 2 * n + 1, requests[first + n]) for n in range(300)))
+                for _ in range(300):
+                    self.assertNotIn(4, dict(fields_of(attacker.read_answer())), "the watch was refused")
             self.check_others_are_served(siege)
 
 

@@ -97,8 +97,8 @@ def fields_of(message):
             at += size
 
 
-def envelope(message):
-    return b"\0" + len(message).to_bytes(4, "big") + message
+def envelope(message, compressed=False):
+    return bytes([compressed]) + len(message).to_bytes(4, "big") + message
 
 
 class HeaderDecoder:
@@ -168,13 +168,13 @@ class Connection:
     def send(self, data):
         self.socket.sendall(data)
 
-    def request(self, path, message, close=True, **options):
+    def request(self, path, message, close=True, compressed=False, **options):
         """The frames of a new call with one message. They are returned, not sent, so that a test can
         send many calls at once."""
         stream = self.next_stream
         self.next_stream += 2
         out = [frame(HEADERS, END_HEADERS, stream, request_headers(path, **options))]
-        body = envelope(message)
+        body = envelope(message, compressed)
         parts = [body[at:at + 16384] for at in range(0, len(body), 16384)]
         for number, part in enumerate(parts, 1):
             last = close and number == len(parts)

@@ -5,14 +5,18 @@ Run: python3 tests/hostile/handshakes_test.py (see siege.py).
 
 import collections
 import contextlib
+import os
+import pathlib
 import resource
 import socket
 import ssl
+import subprocess
 import time
 import unittest
 
 from grpc_client import PREFACE, Connection, field
 from siege import Siege, use_tls
+from certificates import call_with_key  # After siege, which sets the path.
 
 
 def client_hello():
@@ -61,6 +65,19 @@ class HandshakesTest(unittest.TestCase):
 
     def test_connections_without_tls(self):
         self.attack(PREFACE, 3000)
+
+    def test_a_flood_of_key_updates_ends_the_connection(self):
+        with Siege() as siege:
+            key = pathlib.Path(os.environ["KVD_PEER_SECRET_FILE"]).read_text().strip()
+            command = call_with_key(f"127.0.0.1:{siege.cluster.members[0].peer_port}", key)
+            command.remove("-nocommands")
+            ours, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)  # Each read is one command.
+            with subprocess.Popen(command, stdin=theirs, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL), ours:
+                theirs.close()
+                with self.assertRaises(ConnectionError):
+                    for sent in range(20_000):
+                        ours.send(b"k\n")
+            self.assertGreater(sent, 100)
 
 
 if __name__ == "__main__":

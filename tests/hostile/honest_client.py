@@ -1,8 +1,10 @@
 """A client that behaves: it puts and gets a key of its own, one request at a time, and waits for each
-answer. It runs as a process of its own, so that an attack in the test's process does not slow it.
+answer. The key has a lease, which the client renews. It runs as a process of its own, so that an
+attack in the test's process does not slow it.
 
-python3 honest_client.py ENDPOINT... runs until its standard input ends. Then it prints, as JSON, how
-many requests were answered, how many failed, and the longest time without an answer in seconds.
+python3 honest_client.py ENDPOINT... prints an empty line after its first answer. It ends with the first
+answer after its standard input has ended. Then it prints, as JSON, how many requests were answered,
+how many failed, and the longest time without an answer in seconds.
 """
 
 import json
@@ -13,6 +15,8 @@ import time
 
 from grpc_client import Connection, field, fields_of
 
+LEASE, TTL = 77, 30
+
 
 def main():
     endpoints = sys.argv[1:]
@@ -21,20 +25,27 @@ def main():
     last_answer = time.monotonic()
     login = [("token", os.environ["HONEST_TOKEN"])] if os.environ.get("HONEST_TOKEN") else []
     connection = None
-    # An attack may be over before the first answer.
-    while (answered == 0 and failed < 10) or not select.select([sys.stdin], [], [], 0.01)[0]:
+    last = False
+    while not last:
+        last = bool(select.select([sys.stdin], [], [], 0.01)[0])
         try:
             if connection is None:
                 connection = Connection(endpoints[failed % len(endpoints)], timeout=10)
             number += 1
             value = str(number)
-            put = connection.call("/etcdserverpb.KV/Put", field(1, "honest") + field(2, value), extra=login)
+            if answered == 0:
+                connection.call("/etcdserverpb.Lease/LeaseGrant", field(1, TTL) + field(2, LEASE), extra=login)
+            connection.call("/etcdserverpb.Lease/LeaseKeepAlive", field(1, LEASE), extra=login)
+            put = connection.call("/etcdserverpb.KV/Put", field(1, "honest") + field(2, value) + field(3, LEASE),
+                                  extra=login)
             got = connection.call("/etcdserverpb.KV/Range", field(1, "honest"), extra=login) if put else None
             if not got:
                 raise ConnectionError("the request was refused")
             key_value = dict(fields_of(dict(fields_of(got))[2]))
             assert key_value[5] == value.encode(), f"put {value}, but got {key_value[5]}"
         except OSError:
+            assert time.monotonic() - last_answer < 2 * TTL, "the honest client is not served any more"
+            last = False
             failed += 1
             if connection is not None:
                 connection.socket.close()
@@ -44,7 +55,8 @@ def main():
         longest = max(longest, now - last_answer)
         last_answer = now
         answered += 1
-    longest = max(longest, time.monotonic() - last_answer)
+        if answered == 1:
+            print(flush=True)
     print(json.dumps({"answered": answered, "failed": failed, "longest_wait": round(longest, 3)}))
 
 

@@ -9,7 +9,7 @@ import time
 import unittest
 
 from grpc_client import DATA, END_HEADERS, END_STREAM, HEADERS, Connection, connect, frame, header
-from siege import LONGEST_WAIT, Siege, await_condition
+from siege import LONGEST_WAIT, Siege
 
 from json_client import JsonClient, b64  # siege has added its folder to the path.
 
@@ -31,7 +31,6 @@ class JsonAttacksTest(unittest.TestCase):
     def setUp(self):
         self.attackers = self.enterContext(contextlib.ExitStack())
         self.cluster = self.enterContext(Siege()).cluster
-        await_condition("the honest client to write", lambda: self.cluster.members[0].status()["header"]["revision"] > 2)
 
     def attack(self, data, connections=1, http2=False):
         """Sends `data` on each of some new connections, and reads no response. The member may close them."""

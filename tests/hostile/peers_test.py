@@ -6,6 +6,7 @@ that still has the peer secret.
 Run: python3 tests/hostile/peers_test.py (see siege.py).
 """
 
+import contextlib
 import json
 import os
 import pathlib
@@ -13,12 +14,13 @@ import socket
 import subprocess
 import unittest
 
-from grpc_client import ACK, DATA, END_STREAM, PING, SETTINGS, Connection, envelope, field, fields_of, frame
+from grpc_client import (ACK, DATA, END_STREAM, INITIAL_WINDOW_SIZE, PING, SETTINGS, Connection, envelope, field,
+                         fields_of, frame, settings)
 from siege import Siege, await_condition
 from certificates import call_with_key  # After siege, which sets the path.
 
 EXCHANGE, ASK = "/kvd.internal.Peer/Exchange", "/kvd.internal.Peer/Ask"
-BATCH, REMOVED, SNAPSHOT_OFFER = 2, 16, 12  # Fields of proto/internal/peer.proto.
+BATCH, REMOVED, SNAPSHOT_OFFER, HEARTBEAT = 2, 16, 12, 10  # Fields of proto/internal/peer.proto.
 HUGE = 1 << 40
 
 
@@ -150,6 +152,35 @@ class PeersTest(unittest.TestCase):
                 member.start()
             cluster.await_healthy()
             self.assertEqual(len(json.loads(cluster.kvctl("member", "list", "-w", "json").stdout)["members"]), 3)
+
+    def test_a_removed_member_is_no_longer_heard(self):
+        with Siege(members=3) as siege:
+            cluster = siege.cluster
+            removed = next(m for m in reversed(cluster.members) if m is not cluster.leader())
+            name = identity_of(removed)
+            cluster.members.remove(removed)
+            removed.kill()
+            await_condition("the removal", lambda: cluster.kvctl(
+                "member", "remove", f"{name[5]:x}", check=False).returncode == 0)
+            leader = cluster.leader()
+            to = identity_of(leader)
+            with Stream(leader.peer_port, EXCHANGE, handshake({**name, 10: to[5], 11: to[7]})) as stream:
+                stream.read()
+                heartbeat = field(1, name[5]) + field(2, to[5]) + field(3, 1000) + field(HEARTBEAT, b"")
+                stream.send(field(BATCH, field(1, heartbeat)))
+                answer = dict(fields_of(dict(fields_of(stream.read()[BATCH]))[1]))
+                self.assertIn(REMOVED, answer)
+            self.assertLess(leader.status()["raftTerm"], 1000)
+
+    def test_answers_that_are_never_read_and_messages_that_never_end(self):
+        with Siege(members=3) as siege, contextlib.ExitStack() as attackers:
+            port = siege.cluster.leader().peer_port
+            echo = frame(DATA, 0, 1, envelope(field(1, 1) + field(2, "probe") + field(3, bytes(16_000))))
+            unfinished = frame(DATA, 0, 1, b"\0" + (60_000_000).to_bytes(4, "big"))
+            for first in [b"", unfinished] * 10:
+                stream = attackers.enter_context(Stream(port, ASK, b""))
+                with contextlib.suppress(OSError):
+                    stream.connection.send(settings({INITIAL_WINDOW_SIZE: 0}) + first + echo * 3000)
 
 
 if __name__ == "__main__":

@@ -7,7 +7,7 @@ import contextlib
 import unittest
 
 from grpc_client import END_STREAM, HEADERS, Connection, field
-from siege import Siege
+from siege import WITH_TLS, Siege
 
 KEYS = 100_000
 KEYS_PER_TXN = 125
@@ -19,14 +19,14 @@ def put(key, value):
     return field(2, field(1, key) + field(2, value))
 
 
-def fill(endpoint):
+def fill(endpoint, token):
     """Writes many small keys, with all transactions in flight at once."""
     with Connection(endpoint) as client:
         count = KEYS // KEYS_PER_TXN
         for number in range(count):
             keys = range(number * KEYS_PER_TXN, (number + 1) * KEYS_PER_TXN)
             txn = b"".join(field(2, put(f"many/{key:08}", "value")) for key in keys)
-            client.send(client.request("/etcdserverpb.KV/Txn", txn))
+            client.send(client.request("/etcdserverpb.KV/Txn", txn, extra=[("token", token)]))
         while count > 0:
             kind, flags, _, _ = client.read_frame()
             count -= kind == HEADERS and flags & END_STREAM
@@ -36,9 +36,9 @@ class ReadsTest(unittest.TestCase):
     def attack(self, path, message):
         """Three connections keep the reading threads busy for half a minute. Another client lists a few
         keys meanwhile."""
-        with Siege() as siege, contextlib.ExitStack() as attackers:
+        with Siege(users=WITH_TLS) as siege, contextlib.ExitStack() as attackers:
             endpoint = siege.cluster.members[0].endpoint
-            fill(endpoint)
+            fill(endpoint, siege.token)
             siege.cluster.kvctl("put", "few/1", "x")
             for _ in range(3):
                 attacker = attackers.enter_context(Connection(endpoint))
@@ -48,11 +48,20 @@ class ReadsTest(unittest.TestCase):
                 self.assertEqual(listed, "few/1\nx\n")
 
     def test_full_scans_that_find_nothing(self):
-        everything = field(1, b"\0") + field(2, b"\0")
+        everything = field(1, "m") + field(2, "n")
         self.attack("/etcdserverpb.KV/Range", everything + field(10, FOREVER))
 
     def test_hashes_of_all_keys(self):
         self.attack("/etcdserverpb.Maintenance/HashKV", b"")
+
+    def test_brief_reads_of_large_values_do_not_go_first(self):
+        with Siege(users=WITH_TLS) as siege, contextlib.ExitStack() as attackers:
+            siege.cluster.kvctl("put", "large", stdin="x" * 1_400_000)
+            has_a_version = field(1, field(1, 1) + field(3, "large"))
+            for _ in range(20):
+                attacker = attackers.enter_context(Connection(siege.cluster.endpoints))
+                attacker.send(b"".join(attacker.request("/etcdserverpb.KV/Txn", has_a_version * 8) for _ in range(1000)))
+            siege.cluster.kvctl("get", "large", timeout="5s")
 
 
 if __name__ == "__main__":

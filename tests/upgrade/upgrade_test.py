@@ -13,6 +13,7 @@ import unittest
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent / "e2e"))
 from certificates import write_secret  # noqa: E402
 from cluster import BIN, Cluster, await_condition, kvctl  # noqa: E402
+from users import Client  # noqa: E402
 
 OLD = pathlib.Path(os.environ["KVD_OLD_BIN"]).resolve() / "kvd"
 NEW = BIN / "kvd"
@@ -93,6 +94,27 @@ class UpgradeTest(unittest.TestCase):
                 revision = leader.status()["header"]["revision"]
                 await_condition("the late member to have it all",
                                 lambda: late.status()["header"]["revision"] >= revision)
+
+    def test_a_member_that_needs_users_serves_strangers_only_if_the_cluster_is_still_old(self):
+        with Cluster(3) as cluster:
+            cluster.program = OLD
+            first, second, _ = cluster.start().members
+            cluster.kvctl("lease", "grant", "100")  # Waits until the cluster has its machine version.
+            cluster.kvctl("put", "k", "secret", endpoints=first.endpoint)
+            cluster.kvctl("snapshot", "save", cluster.folder / "backup", endpoints=first.endpoint)  # Flushes.
+            for member in cluster.members:
+                member.kill()
+            cluster.program = NEW
+            first.start(f"--auth-root-password-file={write_secret(cluster.folder / 'password')}")
+            first.await_log("waiting for a leader")
+
+            def read():
+                return Client(first).ask("KV/Range", "k", f7=True)
+
+            self.assertIn("users are not enabled yet", str(read()))
+            cluster.program = OLD
+            second.start()
+            await_condition("the value", lambda: "secret" in str(read()))
 
 
 if __name__ == "__main__":

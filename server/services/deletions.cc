@@ -14,55 +14,56 @@ namespace {
 constexpr uint64_t kDeletedKeyBytes = 1300;
 constexpr uint64_t kDeletedCopies = 5;
 
-absl::StatusOr<uint64_t> MemoryToDelete(const View& view,
-                                        const etcdserverpb::DeleteRangeRequest& request) {
+// Both subtract the memory for the deletions from `left`. `bytes_max` is for the error text.
+absl::StatusOr<uint64_t> MemoryAfter(const View& view,
+                                     const etcdserverpb::DeleteRangeRequest& request, uint64_t left,
+                                     uint64_t bytes_max) {
   Walk walk = view.NewWalk(KeyRange::FromRequest(request.key(), request.range_end()),
                            Direction::kAscending);
-  uint64_t bytes = 0;
   // The machine refuses more keys than this.
   for (int64_t keys = 0; keys < kCommandKeysMax && walk.Next(); ++keys) {
-    bytes += kDeletedKeyBytes + walk.record().apart.bytes +
-             kDeletedCopies * (walk.key().size() + walk.record().value.size());
-  }
-  RETURN_IF_ERROR(walk.status());
-  return bytes;
-}
-
-absl::StatusOr<uint64_t> MemoryToDelete(const View& view, const etcdserverpb::TxnRequest& request) {
-  uint64_t most = 0;
-  for (const auto* ops : {&request.success(), &request.failure()}) {
-    uint64_t bytes = 0;
-    for (const etcdserverpb::RequestOp& op : *ops) {
-      ASSIGN_OR_RETURN(const uint64_t more, op.has_request_delete_range()
-                                                ? MemoryToDelete(view, op.request_delete_range())
-                                                : MemoryToDelete(view, op.request_txn()));
-      bytes += more;
+    const uint64_t bytes = kDeletedKeyBytes + walk.record().apart.bytes +
+                           kDeletedCopies * (walk.key().size() + walk.record().value.size());
+    if (bytes > left) {
+      return MakeStatus(absl::StatusCode::kResourceExhausted,
+                        "to delete these keys takes more than {} bytes of memory, the limit of "
+                        "this member: delete "
+                        "them in parts, for example with \"kvctl del --in-parts\"",
+                        bytes_max);
     }
-    most = std::max(most, bytes);
+    left -= bytes;
   }
-  return most;
+  if (!walk.status().ok()) return OfRead(walk.status());
+  return left;
 }
 
-absl::Status CheckMemoryToDelete(const absl::StatusOr<uint64_t>& bytes, uint64_t bytes_max) {
-  if (!bytes.ok()) return OfRead(bytes.status());
-  if (*bytes <= bytes_max) return absl::OkStatus();
-  return MakeStatus(
-      absl::StatusCode::kResourceExhausted,
-      "to delete these keys takes {} bytes of memory, but this member allows {} at a time: delete "
-      "them in parts, for example with \"kvctl del --in-parts\"",
-      *bytes, bytes_max);
+absl::StatusOr<uint64_t> MemoryAfter(const View& view, const etcdserverpb::TxnRequest& request,
+                                     uint64_t left, uint64_t bytes_max) {
+  uint64_t least = left;
+  for (const auto* ops : {&request.success(), &request.failure()}) {
+    uint64_t rest = left;
+    for (const etcdserverpb::RequestOp& op : *ops) {
+      if (op.has_request_delete_range()) {
+        ASSIGN_OR_RETURN(rest, MemoryAfter(view, op.request_delete_range(), rest, bytes_max));
+      } else if (op.has_request_txn()) {
+        ASSIGN_OR_RETURN(rest, MemoryAfter(view, op.request_txn(), rest, bytes_max));
+      }
+    }
+    least = std::min(least, rest);
+  }
+  return least;
 }
 
 }  // namespace
 
 absl::Status CheckDeletions(const View& view, const etcdserverpb::DeleteRangeRequest& request,
                             uint64_t bytes_max) {
-  return CheckMemoryToDelete(MemoryToDelete(view, request), bytes_max);
+  return MemoryAfter(view, request, bytes_max, bytes_max).status();
 }
 
 absl::Status CheckDeletions(const View& view, const etcdserverpb::TxnRequest& request,
                             uint64_t bytes_max) {
-  return CheckMemoryToDelete(MemoryToDelete(view, request), bytes_max);
+  return MemoryAfter(view, request, bytes_max, bytes_max).status();
 }
 
 }  // namespace kv::api

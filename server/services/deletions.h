@@ -11,7 +11,8 @@
 namespace kv::api {
 
 // Both walk over the keys of the ranges, so they may block on the disk. They read no large value.
-// Of a transaction, the branch counts that needs more.
+// For a transaction, the branch that needs more memory counts. Keys that are written after the view
+// was made do not count.
 absl::Status CheckDeletions(const View& view, const etcdserverpb::DeleteRangeRequest& request,
                             uint64_t bytes_max);
 absl::Status CheckDeletions(const View& view, const etcdserverpb::TxnRequest& request,

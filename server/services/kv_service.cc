@@ -239,17 +239,26 @@ void ProposeChecked(Edge* edge, CommandTurns& turns, const Call& call, kvd::inte
     return ProposeInTurn(edge, turns, call, cost.bytes, std::move(command), std::move(done));
   }
   auto shared = std::make_shared<Done<Encoded<Response>>>(std::move(done));
-  auto check = [=, &turns, message = std::move(request.message),
+  const absl::Duration deadline = edge->runtime().Uptime() + edge->TimeFor(call);
+  auto check = [=, &turns, call = call, message = std::move(request.message),
                 command = std::move(command)]() mutable {
     if (!call.client_waits()) return std::move(*shared)(CanceledError());
-    absl::Status fits =
+    absl::Status status =
         CheckDeletions(edge->machine().Latest().WithCancel(Edge::TakingTurns(call.client_waits)),
                        message, edge->options().deletion_bytes_max);
-    if (!fits.ok()) return std::move(*shared)(std::move(fits));
+    call.deadline = deadline - edge->runtime().Uptime();
+    if (call.deadline <= absl::ZeroDuration()) status.Update(ToStatus(Error::kTooManyRequests));
+    if (!status.ok()) return std::move(*shared)(std::move(status));
     ProposeInTurn(edge, turns, call, cost.bytes, std::move(command), std::move(*shared));
   };
-  absl::Status status = edge->ReadLater(Edge::Length::kLong, call.connection, std::move(check));
-  if (!status.ok()) std::move (*shared)(std::move(status));
+  // A member that is behind would see too few keys.
+  edge->Read(call, Consistency::kLinearizable,
+             [edge, shared, from = call.connection,
+              check = std::move(check)](absl::Status status) mutable {
+               if (status.ok())
+                 status = edge->ReadLater(Edge::Length::kLong, from, std::move(check));
+               if (!status.ok()) std::move (*shared)(std::move(status));
+             });
 }
 
 // As in etcd, the error about space comes before the others. But only a valid request raises the

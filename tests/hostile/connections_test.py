@@ -170,14 +170,15 @@ class ConnectionsTest(unittest.TestCase):
 
     def test_compressed_requests_with_very_many_fields(self):
         compares = field(1, b"") * 900_000
-        group = b"\x7b" + compares + b"\x7c"
+        nested, group = field(2, field(4, compares)), b"\x7b" + compares + b"\x7c"
         with Siege(users=WITH_TLS) as siege:
-            for txn in compares, field(2, field(4, compares)), group:
+            for txn, error in (compares, "20000 fields"), (nested, "20000 fields"), (group, "20000 fields"), \
+                    (nested[:-1], "cannot parse"):
                 attacker = self.attackers.enter_context(Connection(siege.cluster.endpoints))
                 small = gzip.compress(txn)
                 attacker.send(b"".join(attacker.request(KV + "Txn", small, compressed=True,
                                                         extra=[("grpc-encoding", "gzip")]) for _ in range(100)))
-                self.assertIn("more than 20000 fields", attacker.read_answer())
+                self.assertIn(error, attacker.read_answer())
             self.check_others_are_served(siege)
 
     def test_watches_of_keys_with_the_same_hash(self):

@@ -1151,12 +1151,7 @@ def s11(options):
         wrong = in_pod(release, "kvd-0", "cluster", "forget", "1", check=False)
         if wrong.returncode == 0:
             raise Failed("a cluster was forgotten by a wrong id")
-        restore = {"enabled": True, "source": {"pvc": {"claim": "backups", "file": "last.db"}}}
-        release.install(wait=False, replicaCount=1, restore=restore)
-        await_condition("one pod", lambda: len(release.pods()) == 1 or "more")
-        release.k("delete", "pod", "kvd-0", "--force", "--grace-period=0")
-        await_said(release, ["kvd-0"], "no disk holds data, but cluster")
-        in_pod(release, "kvd-0", "cluster", "forget", lost)
+        restore_first_pod(release, lost)
         release.await_members(1)
         release.install()
         release.await_members(3)
@@ -1174,6 +1169,16 @@ def s11(options):
             settle(load)
         judge(release, load, release.cluster_id(), 3)
         return [load.report()]
+
+
+def restore_first_pod(release, lost, **values):
+    """Gives up the cluster with the ID `lost`, and starts kvd-0 from the backup of keep_in_claim."""
+    restore = {"enabled": True, "source": {"pvc": {"claim": "backups", "file": "last.db"}}}
+    release.install(wait=False, replicaCount=1, restore=restore, **values)
+    await_condition("one pod", lambda: len(release.pods()) == 1 or "more")
+    release.k("delete", "pod", "kvd-0", "--force", "--grace-period=0")
+    await_said(release, ["kvd-0"], "no disk holds data, but cluster")
+    in_pod(release, "kvd-0", "cluster", "forget", lost)
 
 
 def keep_in_claim(release, file):
@@ -1353,6 +1358,35 @@ def s26(options):
         return []
 
 
+def s27(options):
+    """a certificate from cert-manager, and a restore with TLS and users"""
+    if sh("kubectl", "get", "crd", "certificates.cert-manager.io", check=False).returncode != 0:
+        raise Skipped("needs cert-manager")
+    with Release(options, "kvd-s27") as release, tempfile.TemporaryDirectory() as folder:
+        ca, backup = Authority(pathlib.Path(folder) / "ca"), pathlib.Path(folder) / "last.db"
+        release.k("create", "secret", "tls", "ca", f"--cert={ca.cert}", f"--key={ca.own.key}")
+        sh("kubectl", "-n", release.namespace, "create", "-f", "-", stdin=json.dumps({
+            "apiVersion": "cert-manager.io/v1", "kind": "Issuer", "metadata": {"name": "ca"},
+            "spec": {"ca": {"secretName": "ca"}}}))
+        secured = {"tls": {"client": {"issuerRef": {"name": "ca"}}}, "auth": {"enabled": True}}
+        release.install(**secured)
+        check_secured(release)
+        in_pod(release, "kvd-0", "user", "add", "ann:hers")
+        header = json.loads(in_pod(release, "kvd-0", "get", "k", "-w", "json").stdout)["header"]
+        password = read_secret(release, "kvd-root")["password"].strip()
+        saved = kvctl(release.endpoint(), "--insecure-skip-tls-verify", f"--user=root:{password}",
+                      "snapshot", "save", str(backup), timeout="60s")
+        if saved.returncode != 0:
+            raise Failed(f"no backup: {saved.stderr}")
+        keep_in_claim(release, backup)
+        lose_volumes(release, sorted(release.pods()))
+        restore_first_pod(release, f"{header['cluster_id']:x}", **secured)
+        await_kvctl(release, "kvd-0", "user", "get", "ann")
+        release.install(**secured)
+        check_secured(release)
+        return []
+
+
 def not_yet(reason):
     def scenario(_):
         raise Skipped(reason)
@@ -1374,7 +1408,7 @@ ALL = {
     "S16-twin": s16_twin, "S16-oom": s16_oom,
     "S17": s17, "S18": s18, "S19": s19,
     "S20": s20, "S21": s21, "S22": s22,
-    "S23": s23, "S24": s24, "S25": s25, "S26": s26,
+    "S23": s23, "S24": s24, "S25": s25, "S26": s26, "S27": s27,
 }
 
 

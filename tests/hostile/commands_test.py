@@ -92,11 +92,12 @@ class CommandsTest(unittest.TestCase):
                 slow = txn([put("never")], compares=[compare] * 120)
                 attacker.send(b"".join(attacker.request("/etcdserverpb.KV/Txn", slow) for _ in range(10)))
                 read_ends(attacker, 10)
+            self.restart(siege)
+            with Connection(siege.cluster.endpoints) as attacker:
                 self.assertEqual(count(attacker), KEYS)
                 # One deletion of this size must pass.
                 self.assertTrue(attacker.call("/etcdserverpb.KV/DeleteRange", span(name(0), name(60_000))))
                 self.assertEqual(count(attacker), KEYS - 60_000)
-            self.restart(siege)
 
     def test_transactions_that_compare_a_large_value_many_times(self):
         with Siege() as siege:

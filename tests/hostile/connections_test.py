@@ -12,8 +12,8 @@ import pathlib
 import subprocess
 import unittest
 
-from grpc_client import (ACK, CONTINUATION, DATA, END_HEADERS, END_STREAM, HEADERS, INITIAL_WINDOW_SIZE,
-                         SETTINGS, Connection, envelope, field, fields_of, frame, header, settings)
+from grpc_client import (CONTINUATION, DATA, END_HEADERS, END_STREAM, HEADERS, INITIAL_WINDOW_SIZE, Connection,
+                         envelope, field, fields_of, frame, header, settings)
 from siege import MIB, WITH_TLS, Siege
 
 MEGABYTE = "x" * 1_000_000
@@ -75,11 +75,12 @@ class ConnectionsTest(unittest.TestCase):
 
     def attack_with_large_requests(self, siege, path, messages, close=True):
         attacker = self.attackers.enter_context(Connection(siege.cluster.endpoints, 0, timeout=5))
-        self.assertEqual(attacker.read_frame()[0], SETTINGS)
-        attacker.send(frame(SETTINGS, ACK, 0))  # Before, the member accepts 64 kB on each stream.
+        sent = 0
         with contextlib.suppress(OSError):
             for message in messages:
                 attacker.send(attacker.request(path, message, close))
+                sent += 1
+        self.assertGreater(sent, 100, "the connection has ended early, so this tests nothing")
 
     def check_others_are_served(self, siege):
         siege.cluster.kvctl("put", "other", "value")
@@ -119,7 +120,7 @@ class ConnectionsTest(unittest.TestCase):
             # Shorter keys at the end, to use up a common limit.
             sizes = [1_000_000] * 400 + [100_000] * 20 + [10_000] * 20 + [1000] * 20 + [1] * 20
             self.attack_with_large_requests(siege, "/etcdserverpb.Watch/Watch",
-                                            (field(1, field(1, "x" * size)) for size in sizes), close=False)
+                                            (field(1, field(1, "l" * size)) for size in sizes), close=False)
             self.check_others_are_served(siege)
             with Connection(siege.cluster.endpoints) as client:
                 client.send(client.request("/etcdserverpb.Watch/Watch", field(1, field(1, "key")), close=False))

@@ -56,12 +56,15 @@ class ReadsTest(unittest.TestCase):
 
     def test_brief_reads_of_large_values_do_not_go_first(self):
         with Siege(users=WITH_TLS) as siege, contextlib.ExitStack() as attackers:
-            siege.cluster.kvctl("put", "large", stdin="x" * 1_400_000)
-            has_a_version = field(1, field(1, 1) + field(3, "large"))
+            keys = [f"large{number}" for number in range(80)]  # More than the cache of records holds.
+            for key in keys:
+                siege.cluster.kvctl("put", key, stdin="x" * 1_400_000)
+            exists = [field(1, field(1, 1) + field(3, key)) for key in keys]
+            txns = [b"".join(exists[first:first + 8]) for first in range(0, len(keys), 8)] * 100
             for _ in range(20):
                 attacker = attackers.enter_context(Connection(siege.cluster.endpoints))
-                attacker.send(b"".join(attacker.request("/etcdserverpb.KV/Txn", has_a_version * 8) for _ in range(1000)))
-            siege.cluster.kvctl("get", "large", timeout="5s")
+                attacker.send(b"".join(attacker.request("/etcdserverpb.KV/Txn", txn) for txn in txns))
+            siege.cluster.kvctl("get", keys[0], timeout="5s")
 
 
 if __name__ == "__main__":

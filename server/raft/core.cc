@@ -121,10 +121,17 @@ void Core::Tick() {
 }
 
 void Core::Step(Envelope received) {
-  if (IsSound(received)) {
+  const bool sound = IsSound(received);
+  // RULE 26. A leader that removes itself must still hand over, so it is heard until its term ends.
+  const bool heard = !WasRemoved(received.from) || received.term < hard_state_.term ||
+                     (received.term == hard_state_.term && received.from == leader_) ||
+                     std::holds_alternative<PreVoteRequest>(received.message) ||
+                     std::holds_alternative<VoteRequest>(received.message) ||
+                     std::holds_alternative<Removed>(received.message);
+  if (sound && heard) {
     Receive(std::move(received));
   } else {
-    ++refused_messages_;
+    if (!sound) ++refused_messages_;
     if (auto* offer = std::get_if<SnapshotOffer>(&received.message)) {
       refused_snapshots_.push_back(std::move(*offer));
     }

@@ -390,6 +390,10 @@ template <typename Request>
 void Replica::ServeCall(const char* method, void (Replica::*serve)(Request&, CallCaller)) {
   auto on_raft_loop = OnLoop(handle_, [this, serve](Request request, CallCaller caller) {
     raft_loop_->AssertCurrent();
+    // A removed member may only ask whether it was removed.
+    if (!std::is_same_v<Request, pb::VerifyRequest> &&
+        core_.WasRemoved(request.header().from_member_id()))
+      return;
     if (!closed_ && !stop_by_) (this->*serve)(request, std::move(caller));
   });
   network_->Handle(method, [self = self_, on_raft_loop](std::string bytes, absl::Duration,

@@ -20,7 +20,7 @@ from siege import Siege, await_condition
 from certificates import call_with_key  # After siege, which sets the path.
 
 EXCHANGE, ASK = "/kvd.internal.Peer/Exchange", "/kvd.internal.Peer/Ask"
-BATCH, REMOVED, SNAPSHOT_OFFER, HEARTBEAT = 2, 16, 12, 10  # Fields of proto/internal/peer.proto.
+BATCH, REMOVED, SNAPSHOT_OFFER, HEARTBEAT, PRE_VOTE = 2, 16, 12, 10, 4  # Fields of proto/internal/peer.proto.
 HUGE = 1 << 40
 
 
@@ -85,6 +85,13 @@ def identity_of(member):
         return dict(fields_of(dict(fields_of(stream.read()[1]))[1]))
 
 
+def forward(sender, to, commands):
+    """A call that proposes the commands to the member whose identity is `to`."""
+    header = field(1, to[4]) + field(2, sender) + field(3, to[5])
+    proposals = b"".join(field(2, field(1, command) + field(2, 5000)) for command in commands)
+    return field(1, 1) + field(2, "propose") + field(3, field(1, header) + proposals) + field(4, 5000)
+
+
 class PeersTest(unittest.TestCase):
     def pretend(self, siege, message=b"", more=()):
         """Connects to a follower in the name of every other member. `message`: an envelope's content,
@@ -139,12 +146,9 @@ class PeersTest(unittest.TestCase):
             cluster = siege.cluster
             leader = cluster.leader()
             to = identity_of(leader)
-            header = field(1, to[4]) + field(2, 1) + field(3, to[5])
             commands = [b"\xff", b"", field(1, 77), field(1, 1) + field(2, 1000),
                         field(1, 5) + field(2, 1) + field(4, field(1, 1000))]
-            proposals = b"".join(field(2, field(1, command) + field(2, 5000)) for command in commands)
-            call = field(1, 1) + field(2, "propose") + field(3, field(1, header) + proposals) + field(4, 5000)
-            with Stream(leader.peer_port, ASK, call) as stream:
+            with Stream(leader.peer_port, ASK, forward(1, to, commands)) as stream:
                 answers = [dict(fields_of(value)) for _, value in fields_of(stream.read()[4])]
             self.assertEqual([answer.get(2) for answer in answers], [3] * len(commands))  # INVALID_ARGUMENT
             for member in cluster.members:
@@ -166,11 +170,14 @@ class PeersTest(unittest.TestCase):
             to = identity_of(leader)
             with Stream(leader.peer_port, EXCHANGE, handshake({**name, 10: to[5], 11: to[7]})) as stream:
                 stream.read()
-                heartbeat = field(1, name[5]) + field(2, to[5]) + field(3, 1000) + field(HEARTBEAT, b"")
-                stream.send(field(BATCH, field(1, heartbeat)))
+                for term, kind in (leader.status()["raftTerm"], HEARTBEAT), (1000, HEARTBEAT), (1000, PRE_VOTE):
+                    about = field(1, name[5]) + field(2, to[5]) + field(3, term)
+                    stream.send(field(BATCH, field(1, about + field(kind, b""))))
                 answer = dict(fields_of(dict(fields_of(stream.read()[BATCH]))[1]))
                 self.assertIn(REMOVED, answer)
             self.assertLess(leader.status()["raftTerm"], 1000)
+            with Stream(leader.peer_port, ASK, forward(name[5], to, [b""])) as stream:
+                self.assertEqual(stream.read().get(2), 14)  # UNAVAILABLE
 
     def test_answers_that_are_never_read_and_messages_that_never_end(self):
         with Siege(members=3) as siege, contextlib.ExitStack() as attackers:

@@ -544,6 +544,20 @@ TEST_CASE("26 a removed member that asks for votes is told") {
   CHECK(CountSent(cluster, 1, "pre-vote-request") == asked);
 }
 
+TEST_CASE("26 a removed member cannot claim to lead") {
+  const Members joint{.voters = {2, 3}, .outgoing = {1, 2, 3}};
+  const Members last{.voters = {2, 3}, .removed = {1}};
+  BareCluster cluster = Three();
+  Hear(cluster, 3, 2, 2,
+       AppendOf({.index = 1, .term = 1}, {Configuration(2, 2, joint), Configuration(3, 2, last)},
+                3));
+  FinishWrites(cluster, 2);
+  Hear(cluster, 1, 2, 2, Heartbeat{});
+  Hear(cluster, 1, 2, 9, Heartbeat{});
+  CHECK(cluster.core(2).term() == 2);
+  CHECK(cluster.core(2).status().leader == 3);
+}
+
 TEST_CASE("27 a second leader in a term ends the process") {
   BareCluster leader = Led();
   CHECK(EndsTheProcess([&leader] { Hear(leader, 3, 1, 2, Heartbeat{}); }));

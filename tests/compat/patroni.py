@@ -94,7 +94,8 @@ def main():
         etcd3 = {"hosts": cluster.endpoints}
         if not arguments.no_users:
             enable_users(cluster)
-            etcd3.update(username=USER, password=PASSWORD)
+            # Without use_proxies, Patroni 3.0 lists the members before it logs in. etcd 3.7 refuses that, too.
+            etcd3.update(username=USER, password=PASSWORD, use_proxies=True)
         first = databases.enter_context(Database("first", programs, etcd3))
         await_condition("the primary", lambda: first.sql("create table t as select 1 as n"))
         second = databases.enter_context(Database("second", programs, etcd3))

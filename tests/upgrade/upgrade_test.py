@@ -71,10 +71,11 @@ class UpgradeTest(unittest.TestCase):
             for program, members in (NEW, 2), (OLD, 2), (NEW, 3):
                 for member in cluster.members[:members]:
                     self.replace(cluster, member, program)
+                    before = len(writer.acknowledged)
+                    await_condition("ten writes", lambda: len(writer.acknowledged) >= before + 10)
             for member in cluster.members:
                 member.await_log("sealed: ")
             self.assertEqual(writer.finish(), [])
-            self.assertGreater(len(writer.acknowledged), 100)
 
     def test_snapshots_pass_between_the_releases(self):
         for sender, receiver in ((OLD, NEW), (NEW, OLD)):

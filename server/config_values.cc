@@ -140,7 +140,7 @@ absl::StatusOr<bool> ReadBool(std::string_view text) {
 }
 
 absl::StatusOr<Url> ReadUrl(std::string_view text, UrlUse use) {
-  const absl::StatusOr<Url> url = use == UrlUse::kClients ? ParseClientUrl(text) : ParseUrl(text);
+  absl::StatusOr<Url> url = use == UrlUse::kClients ? ParseClientUrl(text) : ParseUrl(text);
   if (url.ok() && url->scheme != Url::Scheme::kNone) return url;
   const std::string_view what = url.ok() ? "is not an http URL" : Message(url.status());
   return Wrong(fmt::format("\"{}\" {}; write http://host:port", text, what));

@@ -113,6 +113,7 @@ volatile std::sig_atomic_t interrupted = 0;
 
 }  // namespace
 
+// NOLINTNEXTLINE(readability-function-size): a table.
 const std::vector<Flag>& GlobalFlags() {
   static const std::vector<Flag> flags = {
       {.name = "endpoints",

@@ -13,7 +13,7 @@ absl::StatusOr<Secret::Content> ContentOf(const absl::StatusOr<ApiAnswer>& answe
   RETURN_IF_ERROR(answer.status());
   if (answer->code == 409) return absl::AbortedError("another process has changed it");
   if (answer->code != 200) return absl::UnavailableError(Describe(*answer));
-  const absl::Status malformed = absl::UnavailableError("the API server did not return a Secret");
+  absl::Status malformed = absl::UnavailableError("the API server did not return a Secret");
   Secret::Content content;
   try {
     const nlohmann::json object = nlohmann::json::parse(answer->body);

@@ -62,7 +62,9 @@ std::optional<std::string_view> Rights::FirstDenied(Access access, std::string_v
     if (role == state_->roles.end()) continue;
     const auto& ranges = access == Access::kRead ? role->second.readable : role->second.writable;
     auto range = std::ranges::upper_bound(ranges, from, std::less<>(), &KeyRange::first);
-    if (range == ranges.begin() || !(--range)->Contains(from)) continue;
+    if (range == ranges.begin()) continue;
+    --range;
+    if (!range->Contains(from)) continue;
     if (range->unbounded()) return std::nullopt;
     from = range->end;
     asked = 1;

@@ -426,9 +426,10 @@ class Services::Running {
       });
     });
     add(ProbeKind::kHealthSerializable, "health", local_read);
-    if (edge_.users_required())
+    if (edge_.users_required()) {
       add(ProbeKind::kReady, "users",
           [this](Probe::Done done) { std::move(done)(edge_.CheckUsersReady()); });
+    }
     probes_->Open(std::move(set));
   }
 

@@ -17,18 +17,18 @@ class Connections {
   size_t Open(uint64_t client, int64_t bytes) {
     const size_t number = connections_.size();
     connections_.push_back(std::make_shared<ConnectionMemory>(
-        budget_, client, [this, number](const auto&) { losers.push_back(number); }));
+        budget_, client, [this, number](const auto&) { losers_.push_back(number); }));
     connections_.back()->Add(bytes);
     return number;
   }
   ConnectionMemory& operator[](size_t number) { return *connections_[number]; }
   // The connections that were told to shed memory since the last call.
-  std::vector<size_t> TakeLosers() { return std::exchange(losers, {}); }
+  std::vector<size_t> TakeLosers() { return std::exchange(losers_, {}); }
 
  private:
   const std::shared_ptr<MemoryBudget> budget_;
   std::vector<std::shared_ptr<ConnectionMemory>> connections_;
-  std::vector<size_t> losers;
+  std::vector<size_t> losers_;
 };
 
 using Numbers = std::vector<size_t>;

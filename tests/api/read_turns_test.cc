@@ -97,14 +97,15 @@ TEST_CASE("if all threads have paused reads, a new read takes the place of the o
   {
     ReadTurns turns(&runtime, 1);
     for (size_t i = 0; i < ended.size(); ++i) {
-      REQUIRE(turns.Post(Connection(i), [&, i] {
+      const auto read = [&, i] {
         begun.count_down();
         while (!stop && !ended[i]) {
           runtime.milliseconds += 10;
           ended[i] = !ReadTurns::Continue();
         }
         done.count_down();
-      }));
+      };
+      REQUIRE(turns.Post(Connection(i), read));
     }
     begun.wait();
     REQUIRE(turns.Post(Connection(4), [&] { last_done.count_down(); }));

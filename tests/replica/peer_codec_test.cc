@@ -141,7 +141,7 @@ TEST_CASE("random bytes decode to a message or to nothing") {
 
 TEST_CASE("forwarded requests and their answers are equal after encoding and decoding") {
   const LocalIdentity sender{.cluster_id = 1, .member_id = 2};
-  auto request = NewForward<pb::ChangeMembersRequest>(sender, /*leader=*/3);
+  auto request = NewForward<pb::ChangeMembersRequest>(sender, /*to=*/3);
   const raft::MemberChange change{
       .targets = {{.id = 4, .fate = raft::MemberFate::kLearner, .record = std::string("\0", 1)},
                   {.id = 5, .fate = raft::MemberFate::kRemoved, .record = {}}},

@@ -182,6 +182,7 @@ Host* PodsRun::ServingAt(uint64_t slot) {
   return host != nullptr && host->serving() ? host : nullptr;
 }
 
+// NOLINTNEXTLINE(readability-function-size): one short case for each kind of trouble.
 void PodsRun::Do(Trouble trouble) {
   const uint64_t slot = scheduler_.Below(pods_.count());
   Host* const host = ServingAt(slot);

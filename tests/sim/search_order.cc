@@ -163,8 +163,7 @@ void AddTxn(const Operation& operation, const std::set<std::string>& keys, Steps
     if (parts[i].kind != Kind::kRange) {
       Request blind = parts[i];
       blind.previous = false;
-      Operation open = operation;
-      AddPart(open, blind, nullptr, shared, steps);
+      AddPart(operation, blind, nullptr, shared, steps);
     }
   }
   // With a single condition, the response tells whether it held.

@@ -42,8 +42,10 @@ Rights::Rights(std::shared_ptr<const Users> state, const Login& login, FindAttac
   }
 }
 
+// A user has few roles, and most names differ in length. So this is faster than a search of the
+// tree.
 bool Rights::HasRole(std::string_view role) const {
-  return user_ != nullptr && user_->roles.contains(role);
+  return user_ != nullptr && std::ranges::find(user_->roles, role) != user_->roles.end();
 }
 
 absl::Status Rights::CheckRoot() const {
@@ -77,7 +79,8 @@ absl::Status Rights::CheckKeys(Access access, std::string_view key,
   if (unlimited_ || !login_.ok()) return login_;
   if (MUTANT("rights.open_range_is_one_key") && range_end == kLeastKey) range_end = {};
   const std::optional<std::string_view> denied = FirstDenied(access, key);
-  const bool allowed = !denied || (*denied > key && range_end != kLeastKey && *denied >= range_end);
+  const bool allowed =
+      !denied || (*denied != key && range_end != kLeastKey && *denied >= range_end);
   return allowed ? absl::OkStatus() : PermissionDeniedError();
 }
 

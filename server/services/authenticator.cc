@@ -7,12 +7,35 @@
 #include "server/kv/kv_machine.h"
 
 namespace kv::api {
+namespace {
+
+// The last token that this thread has accepted. The calls of a connection arrive together, so most
+// calls have the token of the one before.
+struct AcceptedToken {
+  std::shared_ptr<const Users> users;  // By which it was accepted.
+  int64_t millisecond = 0;             // When, in Unix time. Tokens end at whole milliseconds.
+  ConnectionId connection;  // So that the time of a comparison tells nothing about the token of
+                            // another client.
+  std::string token;
+  Login login;
+};
+thread_local AcceptedToken last_accepted;
+
+}  // namespace
 
 Authenticator::Verdict Authenticator::Identify(Call& call, Need need) const {
   std::shared_ptr<const Users> users = edge_->machine().users();
   bool behind = false;
+  int64_t millisecond = 0;
   if (!call.token.empty()) {
-    call.login = tokens_->Use(call.token, absl::Now());
+    millisecond = absl::GetCurrentTimeNanos() / 1'000'000;
+    if (need != Need::kRoot && last_accepted.users == users &&
+        last_accepted.millisecond == millisecond && last_accepted.connection == call.connection &&
+        last_accepted.token == call.token) {
+      call.login = last_accepted.login;
+      return {};
+    }
+    call.login = tokens_->Use(call.token, absl::FromUnixMillis(millisecond));
     const uint64_t named =
         call.login.user.empty() ? auth::Tokens::RevisionOf(call.token) : call.login.revision;
     // AuthEnable does not count as a revision, but tokens exist only after it.
@@ -22,7 +45,14 @@ Authenticator::Verdict Authenticator::Identify(Call& call, Need need) const {
     call.login = {call.common_name, Login::kByCertificate};
   }
   if (!users->enabled) return {edge_->CheckUsersReady(), behind};
-  const Rights rights(std::move(users), call.login);
+  const Rights rights(users, call.login);
+  if (!call.token.empty() && !behind && rights.CheckLogin().ok()) {
+    last_accepted.users = std::move(users);
+    last_accepted.millisecond = millisecond;
+    last_accepted.connection = call.connection;
+    last_accepted.token = call.token;
+    last_accepted.login = call.login;
+  }
   return {need == Need::kRoot ? rights.CheckRoot() : rights.CheckLogin(), behind};
 }
 

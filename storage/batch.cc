@@ -252,18 +252,22 @@ void Batch::Finish() {
 
 std::vector<RevisionEvents> Batch::Events() const {
   std::vector<RevisionEvents> revisions;
+  uint64_t previous_bytes = 0;
   for (const Change& change : changes_) {
     if (revisions.empty() || revisions.back().revision != change.record->mod) {
       revisions.push_back({.revision = change.record->mod, .events = {}});
+      previous_bytes = 0;
     }
     KeyRecordPtr previous = change.previous;
     if (previous != nullptr && previous->mod == change.record->mod) {
       previous = VersionAt(change.key->second, change.record->mod - 1);
     }
     if (MUTANT("mvcc.event_previous_of_another")) previous = change.key->second.base;
-    revisions.back().events.push_back({.key = change.key->first,
-                                       .record = change.record,
-                                       .previous = WithValue(std::move(previous))});
+    absl::StatusOr<KeyRecordPtr> read =
+        WithPreviousValue(*base_, std::move(previous), previous_bytes);
+    RequireDisk(read.status());
+    revisions.back().events.push_back(
+        {.key = change.key->first, .record = change.record, .previous = *std::move(read)});
   }
   return revisions;
 }

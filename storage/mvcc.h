@@ -127,6 +127,7 @@ struct KeyEvent {
   std::string key;
   KeyRecordPtr record;  // The new version; a tombstone for a deletion.
   // The version before this revision. Null: the key did not exist, or that version is compacted.
+  // It may lack a large value if the revision replaced very many (kPreviousBytesMax in values.h).
   KeyRecordPtr previous;
 };
 size_t BytesOf(const KeyEvent& event);  // Size of keys and values.

@@ -24,4 +24,11 @@ absl::StatusOr<KeyRecordPtr> WithValue(const DatabaseView& data, KeyRecordPtr re
   return complete;
 }
 
+absl::StatusOr<KeyRecordPtr> WithPreviousValue(const DatabaseView& data, KeyRecordPtr record,
+                                               uint64_t& bytes) {
+  if (record == nullptr || bytes >= kPreviousBytesMax) return record;
+  bytes += record->apart.bytes;
+  return WithValue(data, std::move(record));
+}
+
 }  // namespace kv

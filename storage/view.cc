@@ -251,6 +251,7 @@ absl::StatusOr<std::vector<RevisionEvents>> View::History(Revision first, size_t
   std::vector<RevisionEvents> revisions;
   size_t events = 0;
   size_t bytes = 0;
+  uint64_t previous_bytes = 0;
   const std::unique_ptr<Cursor> cursor =
       data_->NewCursor(HistoryLower(first), HistoryUpper(revision_));
   for (cursor->Seek(HistoryLower(first)); cursor->Valid(); cursor->Next()) {
@@ -260,6 +261,7 @@ absl::StatusOr<std::vector<RevisionEvents>> View::History(Revision first, size_t
     if (revisions.empty() || revisions.back().revision != at->revision) {
       if ((events >= events_max || bytes >= bytes_max) && !revisions.empty()) break;
       revisions.push_back({.revision = at->revision, .events = {}});
+      previous_bytes = 0;
     }
     KeyEvent event{.key = std::string(row->key), .record = nullptr, .previous = nullptr};
     if (!row->is_live) {
@@ -270,7 +272,8 @@ absl::StatusOr<std::vector<RevisionEvents>> View::History(Revision first, size_t
       event.record = std::move(tombstone);
     }
     if (row->was_live && at->revision > head_.compacted) {
-      ASSIGN_OR_RETURN(event.previous, WithValue(*data_, CopyKeyRecord(row->previous)));
+      ASSIGN_OR_RETURN(event.previous,
+                       WithPreviousValue(*data_, CopyKeyRecord(row->previous), previous_bytes));
     }
     bytes += BytesOf(event) + row->value_bytes;
     ++events;
@@ -303,7 +306,7 @@ absl::Status View::FillNewRecords(std::vector<RevisionEvents>& revisions) const 
         if (last) {
           ASSIGN_OR_RETURN(event->record, end.Get(event->key));
         } else {
-          event->record = later.replaced;
+          ASSIGN_OR_RETURN(event->record, WithValue(*data_, later.replaced));
         }
         if (event->record == nullptr || event->record->mod != revision->revision) {
           return MalformedRow("history");

@@ -10,7 +10,8 @@ namespace kv::api {
 namespace {
 
 // Memory per deleted key during apply, besides copies of its bytes: a pending change, rows of two
-// tables, and an event. A value that is stored apart is only in the event.
+// tables, and an event. Values that are stored apart do not count: they are not copied, and
+// the events of a revision hold few of them (storage/values.h).
 constexpr uint64_t kDeletedKeyBytes = 1300;
 constexpr uint64_t kDeletedCopies = 5;
 
@@ -22,8 +23,8 @@ absl::StatusOr<uint64_t> MemoryAfter(const View& view,
                            Direction::kAscending);
   // The machine refuses more keys than this.
   for (int64_t keys = 0; keys < kCommandKeysMax && walk.Next(); ++keys) {
-    const uint64_t bytes = kDeletedKeyBytes + walk.record().apart.bytes +
-                           kDeletedCopies * (walk.key().size() + walk.record().value.size());
+    const uint64_t bytes =
+        kDeletedKeyBytes + kDeletedCopies * (walk.key().size() + walk.record().value.size());
     if (bytes > left) {
       return MakeStatus(absl::StatusCode::kResourceExhausted,
                         "to delete these keys takes more than {} bytes of memory, the limit of "

@@ -63,7 +63,7 @@ struct Options {
   size_t memory_bytes_max = size_t{512} << 20;
   size_t range_bytes_max = size_t{256} << 20;  // Of one response. At most half of that memory.
   // Memory that each member may need to apply one deletion of many keys.
-  size_t deletion_bytes_max = size_t{4} << 30;
+  size_t deletion_bytes_max = size_t{1} << 30;
   auth::Settings auth = {};
   bool certificates_name_users = false;  // --client-cert-auth
   uint64_t processors = 1;               // That the process may use.

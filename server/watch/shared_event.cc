@@ -39,7 +39,7 @@ size_t MemoryOf(const KeyEvent& event) {
 }
 
 std::string_view SharedEvent::Field(bool previous) const {
-  previous = previous && event_.previous != nullptr;
+  previous = previous && event_.previous != nullptr && event_.previous->has_value();
   std::string& field = previous ? with_previous_ : plain_;
   if (field.empty()) field = Encode(event_, previous);
   return field;

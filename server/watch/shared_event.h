@@ -25,7 +25,7 @@ class SharedEvent {
   size_t memory() const { return sizeof(SharedEvent) + MemoryOf(event_) + bytes(); }
 
   // The encoded field `events` of a WatchResponse, with tag and length. Includes prev_kv if
-  // `previous` is set and there is a previous version.
+  // `previous` is set and the event has a previous version with its value.
   std::string_view Field(bool previous) const;
 
  private:

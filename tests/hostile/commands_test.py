@@ -82,6 +82,26 @@ class CommandsTest(unittest.TestCase):
                 self.assertIsNone(again(20))
                 self.assertTrue(again(10))
 
+    def test_small_commands_that_replace_many_large_values_beside_a_watch(self):
+        with Siege(flags=[f"--memory-bytes={64 * MIB}"], memory_max=300 * MIB) as siege, \
+                Connection(siege.cluster.endpoints) as attacker, Connection(siege.cluster.endpoints) as watcher:
+            keys = [name(key) for key in range(600)]
+            for key in keys:
+                self.assertTrue(attacker.call("/etcdserverpb.KV/Put", put(key, "x" * MIB)))
+            with_previous = span(keys[299], keys[301]) + field(6, True)
+            watcher.send(watcher.request("/etcdserverpb.Watch/Watch", field(1, with_previous), close=False))
+            watcher.read_answer()
+
+            def next_event_has_previous():
+                return 3 in dict(fields_of(dict(fields_of(watcher.read_answer()))[11]))
+
+            overwrite = b"".join(field(2, field(4, txn([put(key, "v") for key in keys[first:first + 60]])))
+                                 for first in range(0, 300, 60))
+            self.assertTrue(attacker.call("/etcdserverpb.KV/Txn", overwrite))
+            self.assertFalse(next_event_has_previous())  # The last change of its revision.
+            self.assertTrue(attacker.call("/etcdserverpb.KV/DeleteRange", span(keys[300], END)))
+            self.assertTrue(next_event_has_previous())  # The first one.
+
     def test_transactions_that_delete_or_compare_many_keys(self):
         with Siege() as siege:
             with Connection(siege.cluster.endpoints) as attacker:

@@ -160,8 +160,11 @@ class ConnectionsTest(unittest.TestCase):
                 siege.cluster.kvctl("put", f"large{key}", stdin=MEGABYTE)
             self.attack(siege, open_streams(KV + "Range", 1000, field(1, "large0")))
             self.check_others_are_served(siege)
-            self.assertIn("in parts", siege.cluster.kvctl("del", "--prefix", "large", check=False).stderr)
-            self.assertEqual(siege.cluster.kvctl("del", "--prefix", "large", "--in-parts").stdout, "100\n")
+            self.assertEqual(siege.cluster.kvctl("del", "--prefix", "large").stdout, "100\n")
+            for key in range(160):
+                siege.cluster.kvctl("put", f"long{key}".ljust(100_000, "x"), "value")
+            self.assertIn("in parts", siege.cluster.kvctl("del", "--prefix", "long", check=False).stderr)
+            self.assertEqual(siege.cluster.kvctl("del", "--prefix", "long", "--in-parts").stdout, "160\n")
 
     def test_unknown_fields(self):
         with Siege(users=WITH_TLS) as siege:

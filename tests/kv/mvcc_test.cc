@@ -294,6 +294,37 @@ TEST_CASE("the events of a batch are those of the history, also of keys that cha
         "3 b deleted was -\n3 a deleted was -\n4 b=4 was -\n");
 }
 
+TEST_CASE("the events of a revision hold a bounded amount of the values that it replaced") {
+  const test::TemporaryDirectory directory;
+  const std::shared_ptr<Mvcc> store = CreateMvcc(directory.path());
+  const std::string value(size_t{1} << 20, 'x');
+  const auto with_previous = [&value](const RevisionEvents& revision) {
+    return std::ranges::count_if(revision.events, [&value](const KeyEvent& event) {
+      return event.previous != nullptr && event.previous->value == value;
+    });
+  };
+  constexpr uint64_t kKeys = 40;
+  Batch puts(*store);
+  puts.StoreValuesApart(true);
+  for (uint64_t key = 0; key < kKeys; ++key) puts.Put(Key(key), value, 0);
+  puts.Finish();
+  Commit(*store, std::move(puts));
+  Batch deletion(*store);
+  deletion.DeleteRange(KeyRange::Everything());
+  deletion.Finish();
+  CHECK(with_previous(deletion.Events().front()) == 32);
+  Commit(*store, std::move(deletion));
+
+  const std::vector<RevisionEvents> history = store->Latest().History(2, 1000).value();
+  REQUIRE(history.size() == 2);
+  CHECK(history.back().events.size() == kKeys);
+  CHECK(with_previous(history.back()) == 32);
+  // The history has the values of the puts only as those that the deletion replaced.
+  CHECK(std::ranges::all_of(history.front().events, [&value](const KeyEvent& event) {
+    return event.record->value == value;
+  }));
+}
+
 TEST_CASE("a copy made during commits is consistent, and its view tells its revision") {
   const test::TemporaryDirectory directory;
   const std::shared_ptr<Mvcc> store = CreateMvcc(directory.path("state"));

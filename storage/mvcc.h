@@ -230,8 +230,8 @@ class Batch {
   Walk NewWalk(const KeyRange& range, Direction direction, Revision at) const;
   int64_t Count(const KeyRange& range, Revision at) const;
   // Limits the rows of the database that reads may pass from now on, also those of keys that are
-  // not live. When `*left` is 0, walks fail with ResourceExhausted, and counts are too small. Null:
-  // no limit.
+  // not live. A large value that a walk reads counts as many rows. When `*left` is 0, walks fail
+  // with ResourceExhausted, and counts are too small. Null: no limit.
   void LimitRows(uint64_t* left) { rows_left_ = left; }
 
   // Whether a command that changes a key twice makes two events, as in etcd. Otherwise the last

@@ -100,6 +100,8 @@ bool Walk::Next() {
 
 bool Walk::ReadValue() {
   if (record_.has_value()) return true;
+  constexpr uint64_t kBytesPerRow = 256;
+  if (!TakeRows(record_.apart.bytes / kBytesPerRow)) return false;
   absl::StatusOr<std::string> value = kv::ReadValue(*view_, record_);
   if (!value.ok()) {
     status_ = value.status();

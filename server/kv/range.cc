@@ -208,7 +208,7 @@ absl::StatusOr<KeyRecordPtr> ReadSource::Get(std::string_view key) const {
   if (at_ == 0) return batch_->Get(key);
   KeyRange single = KeyRange::FromRequest(key, {});
   Walk walk = batch_->NewWalk(single, Direction::kAscending, at_);
-  if (walk.Next() && walk.ReadValue()) return CopyKeyRecord(walk.record());
+  if (walk.Next()) return CopyKeyRecord(walk.record());
   RETURN_IF_ERROR(walk.status());
   return nullptr;
 }
@@ -244,7 +244,9 @@ absl::Status AnswerRange(const ReadSource& source, const RangeRequest& request, 
                          Effect effect, RangeResponse& response) {
   if (request.range_end().empty()) {
     ASSIGN_OR_RETURN(KeyRecordPtr record, source.Get(request.key()));
-    if (!request.keys_only()) record = source.WithValue(std::move(record));
+    const bool returned =
+        record != nullptr && !request.count_only() && Passes(request, ViewOf(*record));
+    if (returned && !request.keys_only()) record = source.WithValue(std::move(record));
     return AnswerOneKey(record.get(), request, bytes_max, effect, response);
   }
   const KeyRange range = KeyRange::FromRequest(request.key(), request.range_end());

@@ -316,10 +316,10 @@ void Range(Batch& batch, const RangeRequest& request, ReplyBudget& budget,
       AnswerRange(source, request, budget.bytes, Effect::kApplied, response);
   batch.LimitRows(nullptr);
   if (budget.rows == 0) {
-    budget.refusal = MakeStatus(
-        absl::StatusCode::kResourceExhausted,
-        "the request was applied, but its ranges pass more than {} keys; read them with Range",
-        kReadRowsMax);
+    budget.refusal = MakeStatus(absl::StatusCode::kResourceExhausted,
+                                "the request was applied, but its ranges pass more than {} keys, "
+                                "or too many large values; read them with Range",
+                                kReadRowsMax);
     return;
   }
   if (!status.ok()) {

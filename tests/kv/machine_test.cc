@@ -1,4 +1,5 @@
 #include <fmt/format.h>
+#include <rocksdb/perf_context.h>
 
 #include <algorithm>
 #include <atomic>
@@ -603,6 +604,38 @@ TEST_CASE("readers on other threads see only complete revisions") {
   done = true;
   for (std::thread& reader : readers) reader.join();
   CHECK(faults == 0);
+}
+
+TEST_CASE("a transaction reads a bounded amount of large values that it does not return") {
+  MachineFixture fixture;
+  fixture.RaiseClusterVersion();
+  constexpr uint64_t kMiB = 1 << 20;
+  for (int i = 0; i < 10; ++i) {
+    REQUIRE(fixture.Do(PUT, PutOf(fmt::format("k{}", i), std::string(kMiB, 'x'))).status.ok());
+  }
+  etcdserverpb::RangeRequest read;
+  const auto bytes_for_100_reads = [&] {
+    etcdserverpb::TxnRequest txn;
+    *txn.add_success()->mutable_request_put() = PutOf("other", "");
+    for (int i = 0; i < 100; ++i) *txn.add_success()->mutable_request_range() = read;
+    rocksdb::get_perf_context()->Reset();
+    fixture.Do(TXN, txn);
+    return rocksdb::get_perf_context()->get_read_bytes;
+  };
+  read.set_key("k0");
+  read.set_count_only(true);
+  CHECK(bytes_for_100_reads() < kMiB);
+  read.set_revision(2);
+  CHECK(bytes_for_100_reads() < kMiB);
+  read.set_revision(0);
+  read.set_count_only(false);
+  read.set_range_end("l");
+  read.set_limit(1);
+  read.set_sort_target(etcdserverpb::RangeRequest::VALUE);
+  read.set_sort_order(etcdserverpb::RangeRequest::ASCEND);
+  const uint64_t sorted = bytes_for_100_reads();
+  CHECK(sorted > 10 * kMiB);
+  CHECK(sorted < 60 * kMiB);
 }
 
 TEST_CASE("the keys that one command deletes with leases are limited") {

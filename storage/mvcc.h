@@ -156,10 +156,10 @@ class View {
   Walk NewWalk(const KeyRange& range, Direction direction) const;
   absl::StatusOr<int64_t> Count(const KeyRange& range) const;
 
-  // The live keys that are attached to a lease, in order, when the view was made. Nothing if they
-  // take more than `bytes_max` bytes.
-  absl::StatusOr<std::optional<std::vector<std::string>>> Attached(int64_t lease,
-                                                                   uint64_t bytes_max) const;
+  // Calls `visit` for the live keys that were attached to a lease when the view was made, in order.
+  // Stops at its first error, and returns that.
+  absl::Status VisitAttached(int64_t lease,
+                             const std::function<absl::Status(std::string_view key)>& visit) const;
   // The first of them from `from` on, if there is one.
   absl::StatusOr<std::optional<std::string>> FindAttached(int64_t lease,
                                                           std::string_view from) const;

@@ -11,8 +11,6 @@
 namespace kv {
 namespace {
 
-// Size of a key in a response besides its bytes: tag and length.
-constexpr uint64_t kKeyFrameBytes = 8;
 constexpr size_t kMovesBetweenChecks = 4096;
 constexpr size_t kBytesPerMove = 1024;  // To read these takes as long as a move.
 
@@ -212,20 +210,14 @@ absl::StatusOr<int64_t> View::Count(const KeyRange& range) const {
   return count;
 }
 
-absl::StatusOr<std::optional<std::vector<std::string>>> View::Attached(int64_t lease,
-                                                                       uint64_t bytes_max) const {
-  std::vector<std::string> keys;
-  uint64_t bytes = 0;
+absl::Status View::VisitAttached(
+    int64_t lease, const std::function<absl::Status(std::string_view key)>& visit) const {
   const std::string lower = AttachedLower(lease);
   const std::unique_ptr<Cursor> rows = data_->NewCursor(lower, AttachedUpper(lease));
   for (rows->Seek(lower); rows->Valid(); rows->Next()) {
-    const std::string_view key = KeyOfAttached(rows->key());
-    bytes += key.size() + kKeyFrameBytes;
-    if (bytes > bytes_max) return std::nullopt;
-    keys.emplace_back(key);
+    RETURN_IF_ERROR(visit(KeyOfAttached(rows->key())));
   }
-  RETURN_IF_ERROR(rows->status());
-  return keys;
+  return rows->status();
 }
 
 absl::StatusOr<std::optional<std::string>> View::FindAttached(int64_t lease,

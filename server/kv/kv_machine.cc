@@ -779,14 +779,6 @@ std::optional<Lease> KvMachine::FindLease(int64_t id) const { return store()->Fi
 std::vector<Lease> KvMachine::Leases() const { return store()->Leases(); }
 size_t KvMachine::lease_count() const { return store()->lease_count(); }
 
-absl::StatusOr<std::vector<std::string>> KvMachine::KeysOf(int64_t lease,
-                                                           uint64_t bytes_max) const {
-  ASSIGN_OR_RETURN(std::optional<std::vector<std::string>> keys,
-                   store()->Latest().Attached(lease, bytes_max));
-  if (!keys) return TooLargeError(bytes_max, Effect::kNone);
-  return *std::move(keys);
-}
-
 std::shared_ptr<const Users> KvMachine::users() const {
   const MutexLock lock(mutex_);
   return users_;

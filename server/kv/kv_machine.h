@@ -138,9 +138,6 @@ class KvMachine : public Machine {
   std::optional<Lease> FindLease(int64_t id) const;
   std::vector<Lease> Leases() const;  // Ordered by id.
   size_t lease_count() const;
-  // The keys that are attached to a lease, in order. Fails if they take more than `bytes_max`.
-  absl::StatusOr<std::vector<std::string>> KeysOf(int64_t lease,
-                                                  uint64_t bytes_max = kResponseBytesMax) const;
 
   // Users and roles. A change is visible here before any later change of a key is. So a reader that
   // checks its rights after it has read never returns what was written after it lost them.

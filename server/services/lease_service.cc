@@ -9,6 +9,7 @@
 #include <utility>
 #include <vector>
 
+#include "server/http/client_memory.h"
 #include "server/kv/kv_machine.h"
 #include "server/kv/lease_keeper.h"
 #include "server/services/answers.h"
@@ -122,6 +123,30 @@ LeaseTimeToLiveResponse NoSuchLease(int64_t id, int64_t revision) {
   return response;
 }
 
+// Appends the keys of a lease to an encoded LeaseTimeToLiveResponse. A long read.
+absl::Status AppendKeysOfLease(const Edge& edge, const Call& call, int64_t lease,
+                               std::string& response) {
+  constexpr size_t kStepBytes = size_t{64} << 10;
+  const size_t bytes_max = edge.options().range_bytes_max;
+  const View view = edge.machine().Latest();
+  const Rights rights = edge.RightsOf(call.login);  // After the view (KvMachine::users).
+  const auto wanted = Edge::TakingTurns(call.client_waits);
+  HeldMemory held(call.memory);
+  size_t counted = 0;
+  LeaseTimeToLiveResponse one;
+  one.add_keys();
+  return view.VisitAttached(lease, [&](std::string_view key) -> absl::Status {
+    RETURN_IF_ERROR(rights.CheckKeys(Rights::Access::kRead, key, {}));
+    one.mutable_keys(0)->assign(key);
+    one.AppendToString(&response);
+    if (response.size() > bytes_max) return TooLargeError(bytes_max, Effect::kNone);
+    if (response.size() < counted + kStepBytes) return absl::OkStatus();
+    counted = response.size();
+    held.Resize(counted);
+    return wanted() ? absl::OkStatus() : CanceledError();
+  });
+}
+
 }  // namespace
 
 LeaseService::LeaseService(Edge* edge, WaitingCalls* waiting)
@@ -212,8 +237,8 @@ void LeaseService::TimeToLive(const Call& call, const LeaseTimeToLiveRequest& re
                               Done<Encoded<LeaseTimeToLiveResponse>> done) {
   absl::Status status = edge_->Admit(call, OnLearner::kRefused);
   if (!status.ok()) return std::move(done)(std::move(status));
-  const auto answer = [edge = edge_, request, login = call.login](
-                          int64_t seconds) -> absl::StatusOr<Encoded<LeaseTimeToLiveResponse>> {
+  const auto answer = [edge = edge_, request,
+                       call](int64_t seconds) -> absl::StatusOr<Encoded<LeaseTimeToLiveResponse>> {
     const int64_t revision = edge->machine().head().revision;
     const std::optional<Lease> lease = edge->machine().FindLease(request.id());
     if (!lease)
@@ -223,17 +248,11 @@ void LeaseService::TimeToLive(const Call& call, const LeaseTimeToLiveRequest& re
     response.set_id(request.id());
     response.set_ttl(seconds);
     response.set_grantedttl(lease->ttl);
-    if (request.keys()) {
-      absl::StatusOr<std::vector<std::string>> keys =
-          edge->machine().KeysOf(request.id(), edge->options().range_bytes_max);
-      if (!keys.ok()) return keys.status();
-      const Rights rights = edge->RightsOf(login);
-      for (std::string& key : *keys) {
-        RETURN_IF_ERROR(rights.CheckKeys(Rights::Access::kRead, key, {}));
-        response.add_keys(std::move(key));
-      }
-    }
-    return EncodeAnswer<LeaseTimeToLiveResponse>(*edge, std::move(response));
+    auto encoded = EncodeAnswer<LeaseTimeToLiveResponse>(*edge, std::move(response));
+    if (!encoded.ok() || !request.keys()) return encoded;
+    const absl::Status listed = AppendKeysOfLease(*edge, call, request.id(), encoded->bytes);
+    if (!listed.ok()) return OfRead(listed);
+    return encoded;
   };
   edge_->Read(
       call, Edge::Consistency::kLinearizable,

@@ -11,17 +11,19 @@ from siege import WITH_TLS, Siege
 
 KEYS = 100_000
 KEYS_PER_TXN = 125
+LEASE = 5  # Of all keys.
 FOREVER = 1 << 60  # A revision that never comes.
 
 
 def put(key, value):
     """A RequestOp of a transaction."""
-    return field(2, field(1, key) + field(2, value))
+    return field(2, field(1, key) + field(2, value) + field(3, LEASE))
 
 
 def fill(endpoint, token):
     """Writes many small keys, with all transactions in flight at once."""
     with Connection(endpoint) as client:
+        assert client.call("/etcdserverpb.Lease/LeaseGrant", field(1, 3600) + field(2, LEASE), extra=[("token", token)])
         count = KEYS // KEYS_PER_TXN
         for number in range(count):
             keys = range(number * KEYS_PER_TXN, (number + 1) * KEYS_PER_TXN)
@@ -53,6 +55,9 @@ class ReadsTest(unittest.TestCase):
 
     def test_hashes_of_all_keys(self):
         self.attack("/etcdserverpb.Maintenance/HashKV", b"")
+
+    def test_all_keys_of_a_lease(self):
+        self.attack("/etcdserverpb.Lease/LeaseTimeToLive", field(1, LEASE) + field(2, True))
 
     def test_brief_reads_of_large_values_do_not_go_first(self):
         with Siege(users=WITH_TLS) as siege, contextlib.ExitStack() as attackers:

@@ -36,6 +36,16 @@ std::string EncodeCommand(kvd::internal::Kind kind, const google::protobuf::Mess
   return command.SerializeAsString();
 }
 
+std::vector<std::string> KeysOfLease(const KvMachine& machine, int64_t lease) {
+  std::vector<std::string> keys;
+  const absl::Status status = machine.Latest().VisitAttached(lease, [&keys](std::string_view key) {
+    keys.emplace_back(key);
+    return absl::OkStatus();
+  });
+  REQUIRE(status.ok());
+  return keys;
+}
+
 MachineFixture::MachineFixture(size_t record_cache_bytes, rocksdb::Env* env) {
   options_.env = env;
   options_.data_dir = path();

@@ -40,6 +40,8 @@ class Dice {
 std::string EncodeCommand(kvd::internal::Kind kind, const google::protobuf::MessageLite& body,
                           uint32_t min_version = 1);
 
+std::vector<std::string> KeysOfLease(const KvMachine& machine, int64_t lease);  // In order.
+
 class MachineFixture {
  public:
   // Creates a machine at entry 1 with one voter.

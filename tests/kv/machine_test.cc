@@ -651,11 +651,7 @@ TEST_CASE("the keys that one command deletes with leases are limited") {
     put.set_lease(id);
     REQUIRE(fixture.Do(PUT, put).status.ok());
   };
-  const auto keys = [&fixture](int64_t id) {
-    const auto attached = fixture.machine().KeysOf(id, 1 << 20);
-    REQUIRE(attached.ok());
-    return attached->size();
-  };
+  const auto keys = [&fixture](int64_t id) { return KeysOfLease(fixture.machine(), id).size(); };
   constexpr size_t kMiB = 1 << 20;
   constexpr size_t kFit = kLeaseEndBytesMax / kMiB;
   grant(1);

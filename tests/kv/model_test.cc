@@ -265,9 +265,7 @@ void CheckReads(Workload& workload, const KvMachine& machine, const Model& model
 void CheckLeases(const KvMachine& machine, const Model& model) {
   std::map<int64_t, std::vector<std::string>> leases;
   for (const Lease& lease : machine.Leases()) {
-    const auto keys = machine.KeysOf(lease.id);
-    REQUIRE(keys.ok());
-    leases[lease.id] = *keys;
+    leases[lease.id] = KeysOfLease(machine, lease.id);
   }
   REQUIRE(leases == model.Leases());
 }

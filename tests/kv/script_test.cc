@@ -379,11 +379,10 @@ class Vocabulary {
   std::string Leases() {
     std::string out;
     for (const Lease& lease : fixture_.machine().Leases()) {
-      const auto keys = fixture_.machine().KeysOf(lease.id);
-      REQUIRE(keys.ok());
       out += fmt::format("{} ttl={} remaining={} granted={}", lease.id, lease.ttl, lease.remaining,
                          lease.granted);
-      for (const std::string& key : *keys) out += " " + Quoted(key);
+      for (const std::string& key : KeysOfLease(fixture_.machine(), lease.id))
+        out += " " + Quoted(key);
       out += "\n";
     }
     return out.empty() ? "none" : out;

@@ -48,6 +48,14 @@ bool Rights::HasRole(std::string_view role) const {
   return user_ != nullptr && std::ranges::find(user_->roles, role) != user_->roles.end();
 }
 
+bool Rights::MayWriteAnyKey() const {
+  if (unlimited_ || user_ == nullptr) return unlimited_;
+  return std::ranges::any_of(user_->roles, [this](const std::string& name) {
+    const auto role = state_->roles.find(name);
+    return role != state_->roles.end() && !role->second.writable.empty();
+  });
+}
+
 absl::Status Rights::CheckRoot() const {
   if (unlimited_ || !login_.ok()) return login_;
   return user_ == nullptr ? UserNotFoundError() : PermissionDeniedError();

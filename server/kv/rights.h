@@ -39,6 +39,7 @@ class Rights {
   const absl::Status& CheckLogin() const { return login_; }  // Fails unless the login is valid.
   absl::Status CheckRoot() const;
   bool HasRole(std::string_view role) const;
+  bool MayWriteAnyKey() const;
 
   // `key` and `range_end` are those of a request.
   absl::Status CheckKeys(Access access, std::string_view key, std::string_view range_end) const;

@@ -30,6 +30,9 @@ using etcdserverpb::LeaseTimeToLiveRequest;
 using etcdserverpb::LeaseTimeToLiveResponse;
 using OnLearner = Edge::OnLearner;
 
+// As in etcd, every user may grant leases. But a user who cannot attach a key to them must not use
+// up the leases or the quota of the others. Such a user gets none if the cluster has this many.
+constexpr size_t kLeasesForReadersMax = 10'000;
 // Bytes that a lease counts for against the quota, as in etcd.
 constexpr int64_t kLeaseCost = 64;
 
@@ -158,6 +161,10 @@ LeaseService::LeaseService(Edge* edge, WaitingCalls* waiting)
 void LeaseService::Grant(const Call& call, const LeaseGrantRequest& request,
                          Done<Encoded<LeaseGrantResponse>> done) {
   absl::Status status = edge_->Admit(call, OnLearner::kRefused);
+  if (edge_->machine().lease_count() >= kLeasesForReadersMax &&
+      !edge_->RightsOf(call.login).MayWriteAnyKey()) {
+    status.Update(ToStatus(Error::kTooManyRequests));
+  }
   if (status.ok() && !edge_->space().HasRoom(kLeaseCost)) {
     return edge_->RaiseNoSpace(call, kLeaseCost,
                                [done = std::move(done)](absl::Status refused) mutable {

@@ -45,13 +45,6 @@ def count(connection):
     return answer.get(4, 0)
 
 
-def read_ends(connection, streams):
-    """Waits until the server has answered this many calls, well or not."""
-    while streams > 0:
-        _, flags, stream, _ = connection.read_frame()
-        streams -= stream != 0 and flags & 1
-
-
 class CommandsTest(unittest.TestCase):
     def restart(self, siege):
         """The commands are in the log, so a member that survived them once must do so again."""
@@ -68,7 +61,7 @@ class CommandsTest(unittest.TestCase):
             with Connection(siege.cluster.endpoints) as attacker:
                 attacker.send(b"".join(attacker.request("/etcdserverpb.KV/Put", put("large", ignore_value=True))
                                        for _ in range(1000)))
-                read_ends(attacker, 1000)
+                attacker.await_ends(1000)
             self.restart(siege)
 
     def test_a_transaction_that_writes_many_large_values_again(self):
@@ -111,7 +104,7 @@ class CommandsTest(unittest.TestCase):
                 compare = field(1, GREATER) + field(2, VERSION) + field(3, BEGIN) + field(64, END)
                 slow = txn([put("never")], compares=[compare] * 120)
                 attacker.send(b"".join(attacker.request("/etcdserverpb.KV/Txn", slow) for _ in range(10)))
-                read_ends(attacker, 10)
+                attacker.await_ends(10)
             self.restart(siege)
             with Connection(siege.cluster.endpoints) as attacker:
                 self.assertEqual(count(attacker), KEYS)
@@ -128,7 +121,7 @@ class CommandsTest(unittest.TestCase):
                     outer = field(2, field(4, inner)) * 60
                     self.assertEqual(attacker.call("/etcdserverpb.KV/Txn", outer) is None, result == GREATER)
                     attacker.send(b"".join(attacker.request("/etcdserverpb.KV/Txn", outer) for _ in range(15)))
-                    read_ends(attacker, 15)
+                    attacker.await_ends(15)
             self.restart(siege)
 
     def test_refused_transactions_near_the_quota_raise_no_alarm(self):

@@ -197,6 +197,12 @@ class Connection:
                 return None
             self.received += more
 
+    def await_ends(self, calls):
+        """Waits until the server has answered this many calls, well or not."""
+        while calls > 0:
+            _, flags, stream, _ = self.read_frame()
+            calls -= stream != 0 and flags & END_STREAM
+
     def read_answer(self):
         """For a connection with one call: returns its next message, or at its end the text of its status."""
         self.decoder = self.decoder or HeaderDecoder()

@@ -12,7 +12,7 @@ import unittest
 
 from grpc_client import Connection, fields_of
 from siege import Siege
-from users import READ, Client, jwt, message  # After siege, which sets the path.
+from users import READ, WRITE, Client, jwt, message  # After siege, which sets the path.
 
 
 class LoginsTest(unittest.TestCase):
@@ -61,6 +61,21 @@ class LoginsTest(unittest.TestCase):
             self.assertNotIn(2, root.do("Maintenance/Alarm"))
             status = root.do("Maintenance/Status")
             self.assertLess(status[5] - dict(fields_of(status[1]))[3], 100)  # Log entries without a revision.
+
+    def test_a_reader_cannot_use_up_the_leases(self):
+        with Siege(users=True, flags=["--quota-backend-bytes=1000000"]) as siege:
+            member = siege.cluster.members[0]
+            root = Client(member).login("root")
+            root.add_user("reader", (READ, "k"))
+            root.add_user("writer", (WRITE, "k"))
+            reader = root.login("reader")
+            with Connection(member.endpoint) as attacker:
+                for _ in range(80):  # Enough to fill the quota.
+                    attacker.send(b"".join(attacker.request("/etcdserverpb.Lease/LeaseGrant", message(3600),
+                                                            extra=[("token", reader.token)]) for _ in range(500)))
+                    attacker.await_ends(500)
+            self.assertEqual(reader.ask("Lease/LeaseGrant", 3600), "etcdserver: too many requests")
+            root.login("writer").do("Lease/LeaseGrant", 3600)
 
 
 if __name__ == "__main__":

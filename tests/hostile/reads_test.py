@@ -6,7 +6,7 @@ Run: python3 tests/hostile/reads_test.py (see siege.py).
 import contextlib
 import unittest
 
-from grpc_client import END_STREAM, HEADERS, Connection, field
+from grpc_client import Connection, field
 from siege import WITH_TLS, Siege
 
 KEYS = 100_000
@@ -29,9 +29,7 @@ def fill(endpoint, token):
             keys = range(number * KEYS_PER_TXN, (number + 1) * KEYS_PER_TXN)
             txn = b"".join(field(2, put(f"many/{key:08}", "value")) for key in keys)
             client.send(client.request("/etcdserverpb.KV/Txn", txn, extra=[("token", token)]))
-        while count > 0:
-            kind, flags, _, _ = client.read_frame()
-            count -= kind == HEADERS and flags & END_STREAM
+        client.await_ends(count)
 
 
 class ReadsTest(unittest.TestCase):

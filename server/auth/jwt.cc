@@ -109,6 +109,7 @@ std::optional<Claims> PeekClaims(std::string_view token) {
                   .revision = static_cast<uint64_t>(
                       std::clamp(all.value("revision", 0.0), 0.0, kRevisionMax)),
                   .expires = time("exp", absl::InfiniteFuture()),
+                  .cluster = all.value("kvd_cluster", ""),
                   .not_before = time("nbf", absl::InfinitePast()),
                   .issuer = all.value("iss", ""),
                   .subject = all.value("sub", "")};
@@ -161,10 +162,11 @@ absl::StatusOr<JwtKeys> JwtKeys::FromKeySet(const std::string& text) {
 absl::StatusOr<std::string> JwtKeys::Sign(const Claims& claims) const {
   if (!signs_) return absl::UnknownError("auth: token signing attempted with verify-only key");
   const Key& key = *keys_.front();
-  const std::string payload = json{{"username", claims.username},
-                                   {"revision", claims.revision},
-                                   {"exp", absl::ToUnixSeconds(claims.expires)}}
-                                  .dump();
+  const json all = {{"username", claims.username},
+                    {"revision", claims.revision},
+                    {"exp", absl::ToUnixSeconds(claims.expires)},
+                    {"kvd_cluster", claims.cluster}};
+  const std::string payload = all.dump();
   cjose_header_t* header = cjose_header_new(nullptr);
   cjose_header_set(header, CJOSE_HDR_ALG, key.method.c_str(), nullptr);
   cjose_header_set(header, "typ", "JWT", nullptr);

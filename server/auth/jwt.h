@@ -20,6 +20,7 @@ struct Claims {
   std::string username = {};  // As in the tokens of etcd.
   uint64_t revision = 0;      // Likewise.
   absl::Time expires = absl::InfiniteFuture();
+  std::string cluster = {};  // The id of the cluster that has issued it. Only in kvd's tokens.
   absl::Time not_before = absl::InfinitePast();
   std::string issuer = {};
   std::string subject = {};
@@ -36,7 +37,7 @@ class JwtKeys {
   // Takes the public keys of a JSON Web Key Set (RFC 7517).
   static absl::StatusOr<JwtKeys> FromKeySet(const std::string& json);
 
-  // Signs `username`, `revision` and `expires`. Fails without a private key.
+  // Signs `username`, `revision`, `expires` and `cluster`. Fails without a private key.
   absl::StatusOr<std::string> Sign(const Claims& claims) const;
   bool Verify(std::string_view token) const;  // Only the signature, by any key.
 

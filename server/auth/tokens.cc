@@ -20,6 +20,8 @@ constexpr absl::Duration kVerifyAgain = absl::Seconds(10);
 
 bool IsJwt(const std::string& token) { return token.find('.') != std::string::npos; }
 
+std::string ClusterClaim(uint64_t cluster_id) { return fmt::format("{:x}", cluster_id); }
+
 struct OwnToken {
   std::string signature;
   std::string body;
@@ -72,7 +74,8 @@ absl::StatusOr<std::string> Tokens::Issue(const Login& login, absl::Time now) {
     if (const auto token = signed_.find(who); token != signed_.end()) return token->second;
   }
   ASSIGN_OR_RETURN(const std::string token,
-                   parts_.jwt->Sign({login.user, login.revision, now + settings_.jwt->ttl}));
+                   parts_.jwt->Sign({login.user, login.revision, now + settings_.jwt->ttl,
+                                     ClusterClaim(parts_.cluster_id)}));
   const MutexLock lock(mutex_);
   return signed_[who] = token;
 }
@@ -126,6 +129,10 @@ std::optional<Tokens::Known> Tokens::VerifyJwt(const std::string& token, absl::T
     return Known{{claims->subject, Login::kByServiceAccount},
                  std::min(claims->expires, now + kVerifyAgain)};
   }
+  // A restored cluster has the same key, but counts revisions again from those of its backup. A
+  // token of the old cluster would outlive a new password.
+  if (!claims->cluster.empty() && claims->cluster != ClusterClaim(parts_.cluster_id))
+    return std::nullopt;
   if (parts_.jwt != nullptr && claims->revision != 0 && parts_.jwt->Verify(token)) {
     return Known{{claims->username, claims->revision}, claims->expires};
   }

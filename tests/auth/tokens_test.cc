@@ -1,6 +1,7 @@
 #include "server/auth/tokens.h"
 
 #include <catch2/catch_test_macros.hpp>
+#include <fstream>
 
 #include "tests/kv/machine_fixture.h"
 
@@ -59,6 +60,20 @@ TEST_CASE("a token that was changed, or comes from before a restore, proves noth
   cluster.Commit(restored.MissingKeyCommand());
   CHECK(restored.Use(token, At(0)).user.empty());
   CHECK(restored.Use(restored.Issue({"ann", 7}, At(0)).value(), At(0)).user == "ann");
+}
+
+TEST_CASE("a JWT from before a restore proves nothing") {
+  TokenCluster cluster;
+  const JwtSettings settings{.sign_method = "HS256", .private_key_file = cluster.path() + "/key"};
+  std::ofstream(settings.private_key_file) << std::string(32, 'k');
+  const JwtKeys keys = JwtKeys::Load(settings).value();
+  const auto member_of = [&](uint64_t cluster_id) {
+    return Tokens({.jwt = settings},
+                  {.machine = &cluster.machine(), .cluster_id = cluster_id, .jwt = &keys});
+  };
+  const std::string token = member_of(1).Issue({"ann", 7}, At(0)).value();
+  CHECK(member_of(1).Use(token, At(1)).user == "ann");
+  CHECK(member_of(2).Use(token, At(1)).user.empty());
 }
 
 }  // namespace

@@ -417,6 +417,11 @@ class Mvcc : public std::enable_shared_from_this<Mvcc> {
   // Held during a step of a compaction or of Reclaim, also while it reads. Lock it before
   // write_mutex_.
   Mutex cleaning_mutex_;
+  // The levels of files that deletions pass on their way to what they delete. After a start there
+  // may be something left to do.
+  static constexpr int kReclaimLevels = 6;
+  int reclaims_left_ ABSL_GUARDED_BY(cleaning_mutex_) = kReclaimLevels;
+  bool merged_ ABSL_GUARDED_BY(cleaning_mutex_) = false;  // A round of merges has just ended.
   // Whether Reclaim writes large values again: until enough space is free, or all were written.
   bool moving_ ABSL_GUARDED_BY(cleaning_mutex_) = false;
   bool may_move_ ABSL_GUARDED_BY(cleaning_mutex_) = true;  // Since then, more data was deleted.
@@ -429,10 +434,6 @@ class Mvcc : public std::enable_shared_from_this<Mvcc> {
   Mutex write_mutex_;
   size_t changes_since_persisted_ ABSL_GUARDED_BY(write_mutex_) = 0;
   uint64_t deleted_bytes_ ABSL_GUARDED_BY(write_mutex_) = 0;  // Since Reclaim last looked.
-  // The levels of files that deletions pass on their way to what they delete. After a start there
-  // may be something left to do.
-  static constexpr int kReclaimLevels = 6;
-  int reclaims_left_ ABSL_GUARDED_BY(write_mutex_) = kReclaimLevels;
 
   // The values that readers copy. Invariant: data_, head_, counts_ and leases_ have the same
   // position.

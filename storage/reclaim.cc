@@ -6,6 +6,7 @@
 // when nothing refers to it any more. So one live value can keep a file with thousands of deleted
 // ones, and the live values have to be written again.
 #include <algorithm>
+#include <utility>
 
 #include "storage/mvcc.h"
 #include "storage/status.h"
@@ -35,26 +36,25 @@ absl::Status Mvcc::Reclaim(Space space) {
   }
   // A merge costs as much for little deleted data as for much.
   const uint64_t worth_it = std::max(kReclaimMin, data / (space == Space::kShort ? 16 : 4));
-  bool compacts = false;
-  {
+  // To free a byte costs up to a byte that is written again. So wait until there is as much to free
+  // as there is data, unless the space is needed.
+  const bool worth_moving = may_move_ && (space == Space::kShort || files > 2 * data + kReclaimMin);
+  if (std::exchange(merged_, false) && worth_moving) moving_ = true;
+  // Merges and moves take turns. Otherwise steady deletions would keep values from ever moving.
+  if (reclaims_left_ == 0 && !moving_) {
     const MutexLock lock(write_mutex_);
     if (deleted_bytes_ >= worth_it) {
       deleted_bytes_ = 0;
       reclaims_left_ = kReclaimLevels;
       may_move_ = true;
     }
-    compacts = reclaims_left_ > 0;
   }
-  if (compacts) {
+  if (reclaims_left_ > 0) {
     ASSIGN_OR_RETURN(const bool begun, database_->Reclaim());
-    if (!begun) return absl::OkStatus();
-    const MutexLock lock(write_mutex_);
-    --reclaims_left_;
+    if (begun) merged_ = --reclaims_left_ == 0;
     return absl::OkStatus();
   }
-  // To free a byte costs up to a byte that is written again. So wait until there is as much to free
-  // as there is data, unless the space is needed.
-  if (may_move_ && (space == Space::kShort || files > 2 * data + kReclaimMin)) moving_ = true;
+  if (worth_moving) moving_ = true;
   for (uint64_t moved = 0; moving_ && moved < kMovedAtOnce;) {
     ASSIGN_OR_RETURN(const uint64_t bytes, MoveValues());
     moved += bytes;
@@ -62,7 +62,6 @@ absl::Status Mvcc::Reclaim(Space space) {
   }
   if (moved_bytes_ < kMovedBetweenMerges && (moving_ || moved_bytes_ == 0)) return absl::OkStatus();
   moved_bytes_ = 0;
-  const MutexLock lock(write_mutex_);
   reclaims_left_ = kReclaimLevels;
   return absl::OkStatus();
 }

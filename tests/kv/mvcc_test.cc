@@ -172,12 +172,15 @@ TEST_CASE("the size of the data is exact, and survives a restart") {
   CHECK(!values->Valid());
 }
 
-// The disk space follows a compaction, although nobody writes.
-void AwaitSize(Mvcc& store, uint64_t bytes_max, Mvcc::Space space = Mvcc::Space::kEnough) {
+// The disk space follows a compaction, even if nobody writes.
+void AwaitSize(
+    Mvcc& store, uint64_t bytes_max, Mvcc::Space space = Mvcc::Space::kEnough,
+    const std::function<void()>& meanwhile = [] {}) {
   const auto until = std::chrono::steady_clock::now() + std::chrono::minutes(2);
   while (store.SizeOnDisk() > bytes_max) {
     INFO(store.SizeOnDisk() << " bytes on the disk for " << store.data_bytes());
     REQUIRE(std::chrono::steady_clock::now() < until);
+    meanwhile();
     REQUIRE(store.Reclaim(space).ok());
     std::this_thread::sleep_for(std::chrono::milliseconds(20));
   }
@@ -241,7 +244,19 @@ TEST_CASE("files of which some large values are left make room") {
   CompactAll(*store);
   const uint64_t data = store->data_bytes();
   CHECK(data < kKeys / 10 * (value.size() + 200) + kKeys * 10);
-  AwaitSize(*store, 2 * data + (size_t{32} << 20));
+  // Other values come and go meanwhile, more often than the database is merged through all levels.
+  int calls = 0;
+  AwaitSize(*store, 2 * data + (size_t{32} << 20), Mvcc::Space::kEnough, [&] {
+    if (++calls % 4 != 0) return;
+    Batch batch(*store);
+    batch.StoreValuesApart(true);
+    batch.Put("hot", std::string(size_t{33} << 20, 'x'), 0);
+    batch.Finish();
+    batch.Put("hot", "", 0);
+    batch.Finish();
+    Commit(*store, std::move(batch));
+    CompactAll(*store);
+  });
   AwaitSize(*store, data / 2 * 3 + (size_t{32} << 20), Mvcc::Space::kShort);
   for (uint64_t key = 0; key < kKeys; key += 10) {
     const absl::StatusOr<KeyRecordPtr> record = store->Latest().Get(Key(key));

@@ -118,6 +118,12 @@ struct DatabaseMemory {
   uint64_t caches = 0;
 };
 
+// How much of its configured size a cache may use.
+enum class CacheSize { kFull, kQuarter };
+constexpr size_t CacheBytes(size_t configured, CacheSize size) {
+  return size == CacheSize::kFull ? configured : configured / 4;
+}
+
 enum class Sync { kNo, kYes };
 
 class Database {
@@ -149,6 +155,7 @@ class Database {
   virtual absl::StatusOr<bool> Reclaim() = 0;
   virtual uint64_t SizeOnDisk() const = 0;  // Size of the live files, in bytes.
   virtual DatabaseMemory Memory() const = 0;
+  virtual void SetCacheSize(CacheSize) {}  // Evicts at once. Any thread.
 };
 
 struct DatabaseOptions {

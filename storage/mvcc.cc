@@ -153,6 +153,7 @@ absl::StatusOr<std::shared_ptr<Mvcc>> Mvcc::Open(std::shared_ptr<Database> datab
 
 Mvcc::Mvcc(std::shared_ptr<Database> database, const MvccOptions& options, Found found)
     : database_(std::move(database)),
+      cache_bytes_(options.cache_bytes),
       cache_(options.cache_bytes, options.cache_hash),
       data_(std::move(found.data)),
       head_(found.head),
@@ -476,6 +477,11 @@ DatabaseMemory Mvcc::Memory() const {
   DatabaseMemory memory = database_->Memory();
   memory.caches += cache_.bytes();
   return memory;
+}
+
+void Mvcc::SetCacheSize(CacheSize size) {
+  database_->SetCacheSize(size);
+  cache_.SetLimit(CacheBytes(cache_bytes_, size));
 }
 
 absl::Status Mvcc::Flush() {

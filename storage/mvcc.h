@@ -360,7 +360,8 @@ class Mvcc : public std::enable_shared_from_this<Mvcc> {
   // with their compaction have the same number. What the database needs besides does not count.
   uint64_t data_bytes() const;
   uint64_t SizeOnDisk() const { return database_->SizeOnDisk(); }
-  DatabaseMemory Memory() const;  // With the record cache.
+  DatabaseMemory Memory() const;      // With the record cache.
+  void SetCacheSize(CacheSize size);  // Of both caches.
 
   // Deletes versions that no allowed read can see: a step of at most `rows_max` rows. Returns true
   // if there is more to delete.
@@ -412,6 +413,7 @@ class Mvcc : public std::enable_shared_from_this<Mvcc> {
 
   // Constant after construction.
   const std::shared_ptr<Database> database_;
+  const size_t cache_bytes_;
   mutable RecordCache cache_;
 
   // Held during a step of a compaction or of Reclaim, also while it reads. Lock it before

@@ -40,12 +40,12 @@ struct RecordCache::Entry {
   }
 };
 
-RecordCache::RecordCache(size_t bytes_max, KeyedHash hash)
-    : shard_bytes_max_(bytes_max / kShards), hash_(hash), shards_(kShards) {
+RecordCache::RecordCache(size_t bytes_max, KeyedHash hash) : hash_(hash), shards_(kShards) {
   for (Shard& shard : shards_) {
     const MutexLock lock(shard.mutex);
     shard.slots.resize(kSlotsMin);
   }
+  SetLimit(bytes_max);
 }
 
 RecordCache::~RecordCache() {
@@ -150,7 +150,7 @@ void RecordCache::Offer(std::string_view key, KeyRecordPtr record, Revision as_o
 void RecordCache::Keep(Shard& shard, uint64_t hash, std::string_view key, Found found) {
   const size_t cost = Cost(key, found.record);
   Slot& slot = shard.slots[PlaceOf(shard, hash, key)];
-  if (cost > shard_bytes_max_) {
+  if (cost > shard.bytes_max) {
     // It can never fit, and evicting the other entries would not help. An older record of the key
     // is outdated, so remove it.
     if (Entry* const outdated = slot.entry) {
@@ -169,7 +169,7 @@ void RecordCache::Keep(Shard& shard, uint64_t hash, std::string_view key, Found 
     if (2 * shard.queue.size() > shard.slots.size()) Grow(shard);
   }
   shard.bytes += cost;
-  while (shard.bytes > shard_bytes_max_) EvictOne(shard);
+  while (shard.bytes > shard.bytes_max) EvictOne(shard);
 }
 
 void RecordCache::EvictOne(Shard& shard) {
@@ -196,6 +196,14 @@ void RecordCache::Erase(Shard& shard, Entry* entry) {
   }
   shard.slots[hole] = {};
   Entry::Drop(entry);
+}
+
+void RecordCache::SetLimit(size_t bytes_max) {
+  for (Shard& shard : shards_) {
+    const MutexLock lock(shard.mutex);
+    shard.bytes_max = bytes_max / kShards;
+    while (shard.bytes > shard.bytes_max) EvictOne(shard);
+  }
 }
 
 size_t RecordCache::bytes() const {

@@ -46,6 +46,7 @@ class RecordCache {
   void Offer(std::string_view key, KeyRecordPtr record, Revision as_of);
 
   size_t bytes() const;
+  void SetLimit(size_t bytes_max);  // Evicts at once.
 
  private:
   struct Entry;
@@ -61,6 +62,7 @@ class RecordCache {
     // instead. This approximates LRU, and a hit changes only its own entry.
     std::deque<Entry*> queue ABSL_GUARDED_BY(mutex);
     size_t bytes ABSL_GUARDED_BY(mutex) = 0;
+    size_t bytes_max ABSL_GUARDED_BY(mutex) = 0;
     Revision changed ABSL_GUARDED_BY(mutex) = 0;  // Revision of the latest Set.
   };
 
@@ -76,7 +78,6 @@ class RecordCache {
   // Removes an entry that is not in the queue any more.
   static void Erase(Shard& shard, Entry* entry) ABSL_EXCLUSIVE_LOCKS_REQUIRED(shard.mutex);
 
-  const size_t shard_bytes_max_;
   const KeyedHash hash_;
   std::vector<Shard> shards_;
 };

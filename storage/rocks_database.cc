@@ -204,6 +204,8 @@ struct OpenDatabase {
   std::string path;
   std::unique_ptr<rocksdb::DB> db;
   std::vector<rocksdb::ColumnFamilyHandle*> families;  // The second one, if any, is the history.
+  std::shared_ptr<rocksdb::Cache> cache;
+  size_t cache_bytes = 0;  // As configured.
 
   OpenDatabase() = default;
   ~OpenDatabase() {
@@ -258,6 +260,8 @@ rocksdb::Status Open(rocksdb::Env* env, const DatabaseOptions& options, Access a
           ? rocksdb::DB::OpenForReadOnly(rocks, open.path, families, &open.families, &opened)
           : rocksdb::DB::Open(rocks, open.path, families, &open.families, &opened);
   open.db.reset(opened);
+  open.cache = table.block_cache;
+  open.cache_bytes = options.block_cache_bytes;
   return status;
 }
 
@@ -478,6 +482,10 @@ class RocksDatabase : public Database {
       memory.write_buffers = Property(rocksdb::DB::Properties::kCurSizeAllMemTables);
     }
     return memory;
+  }
+
+  void SetCacheSize(CacheSize size) override {
+    open_->cache->SetCapacity(CacheBytes(open_->cache_bytes, size));
   }
 
  private:

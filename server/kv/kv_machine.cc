@@ -809,6 +809,7 @@ uint64_t KvMachine::data_bytes() const { return store()->data_bytes(); }
 void KvMachine::Reclaim(Mvcc::Space space) { compactions_->Reclaim(space); }
 uint64_t KvMachine::SizeOnDisk() const { return store()->SizeOnDisk(); }
 DatabaseMemory KvMachine::Memory() const { return store()->Memory(); }
+void KvMachine::SetCacheSize(CacheSize size) { store()->SetCacheSize(size); }
 View KvMachine::Latest() const { return store()->Latest(); }
 absl::StatusOr<View> KvMachine::At(Revision revision) const { return store()->At(revision); }
 

@@ -156,6 +156,7 @@ class KvMachine : public Machine {
   void Reclaim(Mvcc::Space space);
   uint64_t SizeOnDisk() const;  // Size of the state's files, in bytes.
   DatabaseMemory Memory() const;
+  void SetCacheSize(CacheSize size);  // Until a snapshot replaces the state.
   // Views for other reads. They may outlive the machine for a short time.
   View Latest() const;
   absl::StatusOr<View> At(Revision revision) const;  // 0: the current revision.

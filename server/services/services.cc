@@ -33,6 +33,7 @@
 #include "server/services/lock_queue.h"
 #include "server/services/lock_service.h"
 #include "server/services/maintenance_service.h"
+#include "server/services/memory_guard.h"
 #include "server/services/read_turns.h"
 #include "server/services/reflection_service.h"
 #include "server/services/rpc_service.h"
@@ -131,6 +132,7 @@ class Services::Running {
              // Never reached, because the same clients run out of the client port's memory first.
              {.watcher_bytes_max = options.memory_bytes_max}),
         compactor_(options.auto_compaction),
+        memory_guard_(parts.machine),
         loop_(parts.runtime->NewLoop("edge")) {}
   ~Running() { Stop(absl::ZeroDuration()); }
 
@@ -298,6 +300,7 @@ class Services::Running {
   void Beat(int count) {
     if (count % kRefreshEvery == 0) {
       edge_.Refresh();
+      memory_guard_.Measure();
       Compact();
     }
     edge_.space().KeepAlarm();
@@ -464,6 +467,7 @@ class Services::Running {
   Edge edge_;
   WatchHub hub_;
   AutoCompactor compactor_;             // Only for the edge loop.
+  MemoryGuard memory_guard_;            // Likewise.
   std::shared_ptr<const Users> users_;  // Likewise: those that the hub was last told to check.
   auth::Tokens tokens_{edge_.options().auth,
                        {.machine = parts_.machine,

@@ -289,7 +289,7 @@ void Core::CommitThrough(Index index) {
 // D2: only committed entries count towards a hold. They are applied and become durable without new
 // messages, so the hold always ends. Uncommitted entries must keep coming in order to be committed.
 Flow Core::FlowHere() const {
-  if (adopting_) return Flow::kHold;
+  if (adopting_ || flow_ == Flow::kHold) return Flow::kHold;
   return log_.BytesIn(log_.base().index, commit_) >= options_.max_log_bytes ? Flow::kHold
                                                                             : Flow::kOpen;
 }

@@ -232,6 +232,9 @@ class Core {
   void BacklogLost();
   void SnapshotAdopted(Position at, Members members);
   void Unreachable(MemberId peer);  // Messages in flight to `peer` may be lost.
+  // kHold: this follower asks for no more entries, although its log has room. It must be followed
+  // by kOpen, even if no message arrives.
+  void SetFlow(Flow flow);
 
   // Returns all actions requested since the last call.
   Output TakeOutput();
@@ -417,6 +420,7 @@ class Core {
   int election_timeout_ = 0;
   int silent_ticks_ = 0;  // Votes for nobody for so many more ticks.
   bool removed_ = false;
+  Flow flow_ = Flow::kOpen;  // By SetFlow.
 
   Log log_;
   // Invariant: base <= applied_ <= given_ <= commit_ <= last index, and given_ <= stable.

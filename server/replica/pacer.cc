@@ -8,8 +8,15 @@ namespace {
 // The credit that idle clients leave is kept for this long.
 constexpr double kCreditSeconds = 0.02;
 constexpr double kLeastSeconds = 0.001;
+// Until a flush has shown otherwise, the disk counts as so slow that a whole log takes this long.
+// On a fast disk that flush is short, so the wrong guess costs little.
+constexpr double kFirstGuessSeconds = 8;
 
 }  // namespace
+
+Pacer::Pacer(uint64_t log_bytes_max)
+    : log_bytes_max_(log_bytes_max),
+      flush_rate_(static_cast<double>(log_bytes_max) / kFirstGuessSeconds) {}
 
 void Pacer::FlushBegins(uint64_t bytes, absl::Duration now) {
   flushing_ = true;
@@ -26,7 +33,7 @@ void Pacer::FlushEnds(absl::Duration now) {
 }
 
 bool Pacer::Admits(uint64_t log_bytes, absl::Duration now) {
-  if (!flushing_ || flush_rate_ == 0 || log_bytes >= log_bytes_max_) return true;
+  if (!flushing_ || log_bytes >= log_bytes_max_) return true;
   const double whole = static_cast<double>(flush_bytes_) / flush_rate_;
   // A flush may take longer than the last one. Then the rate falls, but not to nothing.
   const double left =

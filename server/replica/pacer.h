@@ -1,10 +1,14 @@
-// Slows proposals down before the log is full.
+// Slows the growth of the log down before it is full.
 //
 // The log can only drop entries that the machine has flushed. If the load is higher than the disk
 // can take, the log fills up during a flush, and every proposal waits until the flush ends. So
-// while a flush runs, the leader takes proposals at such a rate that the free part of the log lasts
-// until the end. All clients then wait a little, and none waits long. On a disk that is fast
-// enough, this rate is higher than the load.
+// while a flush runs, a member takes entries at such a rate that the free part of its log lasts
+// until the end: a leader delays proposals, and a follower tells the leader to hold. A client then
+// waits only until the disk has taken the requests before its own. On a disk that is fast enough,
+// this rate is higher than the load.
+//
+// The time of a flush is the only measure of the disk that is needed. RocksDB delays a flush while
+// its compactions are behind, and entries that wait to be applied fill the log, too.
 //
 // Pure logic; the owner passes the time. Not thread-safe.
 #pragma once
@@ -17,20 +21,20 @@ namespace kv {
 
 class Pacer {
  public:
-  explicit Pacer(uint64_t log_bytes_max) : log_bytes_max_(log_bytes_max) {}
+  explicit Pacer(uint64_t log_bytes_max);
 
   // The machine flushes, or has flushed, this many bytes of the log.
   void FlushBegins(uint64_t bytes, absl::Duration now);
   void FlushEnds(absl::Duration now);
 
-  // Whether a proposal may be appended now, to a log of this size.
+  // Whether an entry may be appended now, to a log of this size.
   bool Admits(uint64_t log_bytes, absl::Duration now);
-  // A proposal of this size was appended.
+  // An entry of this size was appended.
   void Took(uint64_t bytes) { credit_ -= static_cast<double>(bytes); }
 
  private:
   const uint64_t log_bytes_max_;
-  double flush_rate_ = 0;  // Bytes per second of the last large flush; 0: not known.
+  double flush_rate_;  // Bytes per second of the last large flush.
 
   // The current flush, if there is one.
   bool flushing_ = false;

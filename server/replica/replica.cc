@@ -214,6 +214,7 @@ absl::Duration Replica::TimeLeft(absl::Duration deadline) const {
 void Replica::OnBeat() {
   core_.SetTime(absl::ToInt64Nanoseconds(runtime_->Uptime()));
   UpdateProgress();
+  PaceLeader();
   ProposeGathered();
   ReadGathered();
   ServeChanges();
@@ -262,6 +263,9 @@ void Replica::HandleOutput(raft::Output&& output) {
   // The write before the messages: the log loop syncs while this one sends.
   if (output.write) {
     written_ = output.write->id;
+    for (const EntryPtr& entry : output.write->update.entries) {
+      if (core_.status().role != raft::Role::kLeader) pacer_.Took(raft::EntryBytes(*entry));
+    }
     if (output.write->update.empty() && persisted_ + 1 == written_) {
       // There is nothing to sync, and no earlier write to wait for.
       Send(std::move(output.write->promises));
@@ -307,6 +311,7 @@ void Replica::OnTick() {
   RestIfIdle();
   FlushIfDue();
   PublishFollowers();
+  ReportSlowFollowers();
 }
 
 void Replica::PublishFollowers() {
@@ -479,7 +484,7 @@ void Replica::SweepDeadlines() {
   for (Proposal& proposal : proposals_) {
     if (!over(proposal)) continue;
     MARK("replica.no_leader_in_time");
-    const bool full = log_full_ || paced_;
+    const bool full = log_full_ || (paced_ && leading());
     Fail(proposal.caller, full ? ReplicaError::kOverloaded : ReplicaError::kNoLeader);
   }
   std::erase_if(proposals_, over);

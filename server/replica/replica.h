@@ -248,7 +248,9 @@ class Replica {
   // Proposals.
   void Admit(Proposal proposal) KV_RAFT_LOOP;
   void ProposeGathered() KV_RAFT_LOOP;
-  void ProposeLater() KV_RAFT_LOOP;
+  void PaceLater() KV_RAFT_LOOP;
+  void PaceLeader() KV_RAFT_LOOP;
+  void ReportSlowFollowers() KV_RAFT_LOOP;
   void TellLater() KV_RAFT_LOOP;
   void ForwardGathered(MemberId leader) KV_RAFT_LOOP;
   void OnForwardAnswered(uint64_t number, absl::StatusOr<std::string> answer) KV_RAFT_LOOP;
@@ -372,8 +374,9 @@ class Replica {
   bool hold_ ABSL_GUARDED_BY(*raft_loop_) = false;      // Do not propose until something changes.
   bool log_full_ ABSL_GUARDED_BY(*raft_loop_) = false;  // hold_ is set because the log is full.
   bool telling_ ABSL_GUARDED_BY(*raft_loop_) = false;   // TellLater was called, and is not over.
-  bool paced_ ABSL_GUARDED_BY(*raft_loop_) = false;     // hold_ is set to slow proposals down.
+  bool paced_ ABSL_GUARDED_BY(*raft_loop_) = false;     // PaceLater was called, and is not over.
   Pacer pacer_ ABSL_GUARDED_BY(*raft_loop_);
+  absl::Duration next_slow_report_ ABSL_GUARDED_BY(*raft_loop_);  // An uptime.
 
   std::vector<PendingRead> reads_ ABSL_GUARDED_BY(*raft_loop_);  // For the next round.
   std::map<raft::ReadId, std::vector<PendingRead>> read_rounds_ ABSL_GUARDED_BY(*raft_loop_);

@@ -20,12 +20,13 @@ namespace {
 
 namespace pb = kvd::internal;
 
-constexpr size_t kProposalOverhead = 256;                // Memory besides the command.
-constexpr size_t kReadsMax = 100'000;                    // Waiting at the same time.
-constexpr std::ptrdiff_t kForwardsMax = 4;               // Unanswered batches to the leader.
-constexpr size_t kWritesInFlight = 2;                    // Log writes before proposals gather.
-constexpr size_t kForwardBytesMax = size_t{4} << 20;     // One batch.
-constexpr absl::Duration kPace = absl::Milliseconds(5);  // Between proposals that are slowed down.
+constexpr size_t kProposalOverhead = 256;                 // Memory besides the command.
+constexpr size_t kReadsMax = 100'000;                     // Waiting at the same time.
+constexpr std::ptrdiff_t kForwardsMax = 4;                // Unanswered batches to the leader.
+constexpr size_t kWritesInFlight = 2;                     // Log writes before proposals gather.
+constexpr size_t kForwardBytesMax = size_t{4} << 20;      // One batch.
+constexpr absl::Duration kPace = absl::Milliseconds(5);   // Between two looks at the pacer.
+constexpr absl::Duration kSlowReport = absl::Minutes(1);  // Between warnings about slow followers.
 
 // Collects the results of all proposals in one forwarded call, and answers it after the last one.
 class AnswerTogether {
@@ -120,7 +121,7 @@ void Replica::ProposeGathered() {
   if (commands.size() < proposals_.size()) {
     hold_ = true;
     if (paced) {
-      ProposeLater();
+      PaceLater();
     } else {
       MARK("replica.log_full");
       log_full_ = true;
@@ -148,12 +149,40 @@ void Replica::ProposeGathered() {
   }
 }
 
-void Replica::ProposeLater() {
+void Replica::PaceLater() {
   if (std::exchange(paced_, true)) return;
   raft_loop_->PostAfter(kPace, [this] {
     raft_loop_->AssertCurrent();
-    hold_ = paced_ = false;
+    paced_ = false;
+    if (leading()) hold_ = false;
   });
+}
+
+// A commit needs a quorum, so clients get the rate of the quorum's disks. A slower minority falls
+// behind, and only its own clients wait for it.
+void Replica::PaceLeader() {
+  bool holds = core_.status().role != raft::Role::kLeader &&
+               !pacer_.Admits(core_.log().bytes(), runtime_->Uptime());
+  if (MUTANT("replica.only_the_leader_is_paced")) holds = false;
+  core_.SetFlow(holds ? raft::Flow::kHold : raft::Flow::kOpen);
+  if (holds) PaceLater();
+}
+
+void Replica::ReportSlowFollowers() {
+  const absl::Duration now = runtime_->Uptime();
+  if (now < next_slow_report_) return;
+  const raft::Log& log = core_.log();
+  for (const raft::FollowerStatus& follower : core_.Followers()) {
+    if (follower.flow == raft::Flow::kOpen || !follower.active || follower.match < log.base().index)
+      continue;
+    const uint64_t behind = log.BytesIn(std::min(follower.match, core_.commit()), core_.commit());
+    if (behind < options_.raft.max_log_bytes / 4) continue;
+    spdlog::warn(
+        "member {:x} is {} bytes behind and waits for its disk; if this message repeats, that disk "
+        "is too slow for the load",
+        follower.id, behind);
+    next_slow_report_ = now + kSlowReport;
+  }
 }
 
 void Replica::ForwardGathered(MemberId leader) {

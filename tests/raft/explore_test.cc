@@ -42,7 +42,7 @@ struct Swarm {
   uint64_t late_news = 0;              // Percent of the writes whose end the core hears of later.
   uint64_t snapshot_failures = 0;      // Percent.
   bool disks_hang = false;             // One at a time, until another does.
-  std::array<uint64_t, 19> weights{};  // By Action.
+  std::array<uint64_t, 20> weights{};  // By Action.
 };
 
 enum Action : uint8_t {
@@ -65,6 +65,7 @@ enum Action : uint8_t {
   kUnreachable,
   kReplay,
   kSilence,
+  kPace,
 };
 
 Swarm DrawSwarm(SplitMix64& chance) {
@@ -112,6 +113,7 @@ Swarm DrawSwarm(SplitMix64& chance) {
   swarm.weights[kSilence] = sometimes(8);
   swarm.disks_hang = chance.Below(3) == 0;
   swarm.options.max_backlog_bytes = chance.Below(3) == 0 ? 6 * entry : uint64_t{1} << 30;
+  swarm.weights[kPace] = sometimes(10);
   return swarm;
 }
 
@@ -350,6 +352,9 @@ class World {
         member.core().Unreachable(peer);
         break;
       }
+      case kPace:
+        member.core().SetFlow(chance_.Below(3) == 0 ? Flow::kHold : Flow::kOpen);
+        break;
       default:
         return;
     }
@@ -732,6 +737,7 @@ class World {
     swarm_.late_outputs = 0;
     for (auto& [id, node] : nodes_) {
       if (!node.member.running()) Start(node);
+      if (node.member.running()) node.member.core().SetFlow(Flow::kOpen);
     }
     for (auto& [id, node] : nodes_) Collect(node);
     Node* leader = nullptr;

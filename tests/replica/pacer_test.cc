@@ -28,8 +28,6 @@ Outcome Run(uint64_t disk, uint64_t load, bool paced) {
   absl::Duration flushed_at;
   uint64_t taken = 0;
   const absl::Duration end = absl::Seconds(100);
-  // The first flush tells the pacer how fast the disk is.
-  const absl::Duration measured = absl::Seconds(20);
   for (absl::Duration now = kStep; now < end; now += kStep) {
     if (flushing > 0 && now >= flushed_at) {
       unflushed -= flushing;
@@ -45,16 +43,14 @@ Outcome Run(uint64_t disk, uint64_t load, bool paced) {
       if (paced && !pacer.Admits(unflushed, now)) break;
       pacer.Took(kProposal);
       unflushed += kProposal;
-      if (now > measured) {
-        longest = std::max(longest, now - waiting.front());
-        taken += kProposal;
-      }
+      longest = std::max(longest, now - waiting.front());
+      taken += kProposal;
       waiting.pop_front();
       waiting.push_back(now);
     }
   }
   return {.longest_wait = longest,
-          .bytes_per_second = static_cast<double>(taken) / absl::ToDoubleSeconds(end - measured)};
+          .bytes_per_second = static_cast<double>(taken) / absl::ToDoubleSeconds(end)};
 }
 
 TEST_CASE("on a disk slower than the load, all proposals wait a little and none long") {
@@ -68,7 +64,8 @@ TEST_CASE("on a disk slower than the load, all proposals wait a little and none 
 
 TEST_CASE("a disk that is fast enough slows nobody down") {
   const Outcome paced = Run(200 * kMiB, 50 * kMiB, true);
-  CHECK(paced.longest_wait < absl::Milliseconds(100));
+  CHECK(paced.longest_wait <
+        absl::Milliseconds(150));  // During the first flush, which takes 80 ms.
   CHECK(paced.bytes_per_second > 0.99 * Run(200 * kMiB, 50 * kMiB, false).bytes_per_second);
 }
 

@@ -46,6 +46,7 @@ DIRECTED = {
     "raft.vote_right_after_a_restart",
     "replica.forwarded_command_unchecked",
     "replica.old_leader_is_awaited",
+    "replica.only_the_leader_is_paced",
     "replica.recover_by_index_alone",
     "replica.removal_not_verified",
 }

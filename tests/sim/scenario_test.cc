@@ -2,6 +2,7 @@
 #include <fmt/format.h>
 
 #include <catch2/catch_test_macros.hpp>
+#include <catch2/generators/catch_generators.hpp>
 
 #include "server/replica/forward.h"
 #include "tests/sim/story.h"
@@ -572,6 +573,33 @@ TEST_CASE("a follower that was away catches up over a narrow link while clients 
   write(15 * kSecond);
   CHECK(behind() < 20);
   story.CheckHistory();
+}
+
+TEST_CASE("if disks are slower than the load, all puts wait a little and none long") {
+  const auto [slow_leader, slow_followers] =
+      GENERATE(table<bool, int>({{true, 0}, {false, 2}, {false, 1}}));
+  CAPTURE(slow_leader, slow_followers);
+  Story story(3, 7, [](ClusterOptions& options) {
+    options.raft.max_log_bytes = 400'000;
+    options.flush_log_bytes = 200'000;
+    options.thorough = 64;
+  });
+  Host& leader = story.Leader();
+  const auto flush_slowly = [](Host& host) {
+    host.process->runtime->delay(LoopKind::kWork).least = 3 * kSecond;
+  };
+  if (slow_leader) flush_slowly(leader);
+  for (int nth = 0; nth < slow_followers; ++nth) flush_slowly(story.Follower(nth));
+  Time longest = 0;
+  for (int round = 0; round < 150; ++round) {
+    const Time began = story.cluster().scheduler().now();
+    std::vector<OperationId> puts(10);
+    for (OperationId& put : puts) put = story.AskPut(leader, "k", std::string(900, 'x'));
+    for (const OperationId put : puts) REQUIRE(Story::IsDone(story.Outcome(put)));
+    longest = std::max(longest, story.cluster().scheduler().now() - began);
+  }
+  const bool quorum_is_fast = !slow_leader && slow_followers == 1;
+  CHECK(longest < (quorum_is_fast ? 50 * kMillisecond : kSecond));
 }
 
 TEST_CASE("a follower with the smallest disk stops all writes until there is space again") {

@@ -54,6 +54,14 @@ def check_marks(output, wanted):
           ", ".join(f"{name} {hit[name]}" for name in sorted(wanted, key=lambda n: int(hit[n]))[:5]))
 
 
+def check_regressions():
+    """Runs the seeds that once failed twice, because some failed only to replay."""
+    one, two = (run("--list", "tests/sim/regressions.txt") for _ in range(2))
+    print("sim: regressions:", one.strip())
+    if digest_of(one) != digest_of(two):
+        sys.exit("sim: not deterministic: two runs of regressions.txt gave different digests")
+
+
 def check_determinism(first):
     """Runs a hundred seeds twice, and with a build of another compiler if there is one. All digests
     must be equal."""
@@ -106,7 +114,7 @@ def main():
     first = first_seed(fresh)
     count = int(os.environ.get("KVD_SIM_SEEDS", 1000))
     check_product()
-    print("sim: regressions:", run("--list", "tests/sim/regressions.txt").strip())
+    check_regressions()
     check_determinism(first)
     output = run("--seeds", f"{first}..{first + count - 1}", "--marks")
     print(f"sim: seeds {first}..{first + count - 1}:", output.splitlines()[0])

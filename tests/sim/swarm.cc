@@ -132,6 +132,9 @@ void UseRealRocksDb(Swarm& swarm) {
   swarm.cluster.real_rocksdb = true;
   swarm.cluster.voters = std::min(swarm.cluster.voters, 3);
   swarm.faults_for = 6 * kSecond;
+  // The size of RocksDB's files depends on its threads and on the wall clock. On real links, the
+  // size of a snapshot decides when it arrives, so the seed would not replay.
+  swarm.cluster.real_links = false;
   // RocksDB's own threads would see these faults at a time that no seed decides.
   for (const Fault fault : {Fault::kRot, Fault::kWipe, Fault::kFailSync, Fault::kFullDisk}) {
     WeightOf(swarm, fault) = 0;

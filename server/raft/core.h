@@ -37,7 +37,8 @@ struct Options {
   // Election timeout: drawn for each wait, from this many ticks up to twice as many.
   int election_ticks = 10;
   int heartbeat_ticks = 1;  // Interval of the leader's heartbeats; < election_ticks.
-  uint64_t max_append_bytes = uint64_t{1} << 20;  // Entries in one append; one entry always fits.
+  // Entries in one append; one entry always fits. A heartbeat may have to wait for one append.
+  uint64_t max_append_bytes = uint64_t{128} << 10;
   // Unanswered appends to one follower: their number, and the bytes of their entries. The last one
   // may exceed the limit.
   size_t max_inflight_appends = 64;

@@ -12,6 +12,7 @@ bool Progress::MaySend(size_t appends_max, uint64_t bytes_max) const {
     case State::kProbe:
       return !probe_sent_;
     case State::kReplicate:
+      if (MUTANT("raft.window_overflows_the_outbox")) return window_.size() < appends_max;
       return window_.size() < appends_max && window_bytes_ < bytes_max;
     case State::kSnapshot:
       break;

@@ -205,6 +205,8 @@ void Cluster::Connect(const Host& host, Process& process) {
     options.listen_urls = {host.url};
     options.data_dir = member_dir;
     options.env = host.disk->env();
+    options.outbox_bytes_max = options_.outbox_bytes_max;
+    options.send_failed = [this](MemberId) { ++dropped_envelopes_; };
     if (options_.wire.bytes_per_second > 0) options.ahead_bytes = 4 << 10;
     auto network = std::make_unique<PeerNetwork>(process.runtime.get(), std::move(transport),
                                                  std::move(options));

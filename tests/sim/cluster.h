@@ -40,7 +40,8 @@ struct ClusterOptions {
   Time note_interval = 10 * kSecond;  // Between notes of what members have acknowledged.
   uint64_t thorough = 64;  // One in so many checks of a core checks all of its invariants.
   bool real_rocksdb = false;
-  bool real_links = false;  // Members are connected by the code of server/peers.
+  bool real_links = false;                     // Members are connected by the code of server/peers.
+  size_t outbox_bytes_max = size_t{32} << 20;  // With real links.
   // Hosts are pods named kvd-0, kvd-1, …. They discover each other and manage their membership
   // themselves, as the simulated platform tells them. The cluster begins without hosts (pods.h).
   bool pods = false;
@@ -112,6 +113,7 @@ class Cluster {
   InvariantChecker& invariants() { return invariants_; }
   SimPlatform& platform() { return platform_; }
   const ClusterOptions& options() const { return options_; }
+  uint64_t dropped_envelopes() const { return dropped_envelopes_; }  // By real links.
   std::deque<Host>& hosts() { return hosts_; }
   Host& host(int number) { return hosts_[static_cast<size_t>(number) - 1]; }
   Host* HostOf(MemberId id);
@@ -189,6 +191,7 @@ class Cluster {
   std::deque<Host> hosts_;
   std::vector<std::unique_ptr<Process>> dying_;
   uint64_t processes_ = 0;
+  uint64_t dropped_envelopes_ = 0;
   uint64_t cluster_id_ = 0;
   std::deque<std::string> timeline_;
   std::vector<std::unique_ptr<SimDisk>> replaced_disks_;

@@ -44,6 +44,7 @@ DIRECTED = {
     "raft.snapshot_forgets_outgoing",
     "raft.transfer_never_ends",
     "raft.vote_right_after_a_restart",
+    "raft.window_overflows_the_outbox",
     "replica.forwarded_command_unchecked",
     "replica.old_leader_is_awaited",
     "replica.only_the_leader_is_paced",

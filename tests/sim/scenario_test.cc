@@ -575,6 +575,34 @@ TEST_CASE("a follower that was away catches up over a narrow link while clients 
   story.CheckHistory();
 }
 
+TEST_CASE("a follower hears its leader while it catches up over a narrow link") {
+  Story story(3, 7, [](ClusterOptions& options) {
+    options.real_links = true;
+    options.outbox_bytes_max = 1'200'000;
+    options.raft.max_inflight_bytes = 1'000'000;
+    options.flush_log_bytes = size_t{16} << 20;
+  });
+  Host& leader = story.Leader();
+  Host& late = story.Follower();
+  story.cluster().Crash(late);
+  for (int i = 0; i < 300; ++i)
+    REQUIRE(Story::IsDone(story.Put(leader, "k", std::string(10'000, 'x'))));
+  story.wire().options().bytes_per_second = 400'000;
+  story.cluster().Start(late);
+  story.cluster().Await(
+      "a heartbeat", [&] { return late.serving() && late.replica().leader() != 0; }, 5 * kSecond);
+  const uint64_t dropped = story.cluster().dropped_envelopes();  // While it was down.
+  story.cluster().Await(
+      "the follower to catch up",
+      [&] {
+        if (late.replica().leader() != leader.id) FAIL("the follower has lost its leader");
+        return late.machine().applied().index >= story.cluster().invariants().last_committed();
+      },
+      15 * kSecond);
+  // The log has more than the outbox holds, but the appends in flight do not.
+  CHECK(story.cluster().dropped_envelopes() == dropped);
+}
+
 TEST_CASE("if disks are slower than the load, all puts wait a little and none long") {
   const auto [slow_leader, slow_followers] =
       GENERATE(table<bool, int>({{true, 0}, {false, 2}, {false, 1}}));

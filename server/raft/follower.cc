@@ -154,6 +154,7 @@ void Core::On(MemberId from, const ReadReply& reply) {
   bool late = reply.number - forwarded_.first > forwarded_.number - forwarded_.first;
   if (late) MARK("raft.late_read_reply");
   if (MUTANT("raft.late_read_reply_counts")) late = false;
+  if (MUTANT("raft.only_the_last_read_request_counts")) late = reply.number != forwarded_.number;
   if (late || from != leader_ || forwarded_.asked.empty()) return;
   for (const ReadId id : std::exchange(forwarded_.asked, {})) {
     grants_.push_back({.id = id, .index = reply.index});

@@ -402,7 +402,9 @@ Index Replica::AcknowledgedBy(MemberId member) const {
   for (const raft::FollowerStatus& follower : status_.followers) {
     if (follower.id != member) continue;
     // Not today's commit index: if another member leads by now, it has committed other entries.
-    acknowledged = std::max(acknowledged, std::min(follower.match, followers_commit_));
+    Index commit = followers_commit_;
+    if (MUTANT("acknowledged.by_two_leaders")) commit = status_.commit;
+    acknowledged = std::max(acknowledged, std::min(follower.match, commit));
   }
   return acknowledged;
 }

@@ -59,6 +59,7 @@ RunResult Run::Execute() {
   CheckOldDisks();
   CheckLeasesEnd();
   CheckRest();
+  CheckReads();
   const Model model = CheckContents();
   CheckWatchers(model);
   CheckRottenState();
@@ -290,6 +291,19 @@ void Run::CheckRest() {
   FailRun(fmt::format("an idle cluster sent {} messages in {} ms, expected at most {}; by kind:{}",
                       cluster_.wire().messages() - before, 20 * timeout / kMillisecond, most,
                       kinds));
+}
+
+// In an idle cluster, every member must answer a linearizable read at the first attempt.
+void Run::CheckReads() {
+  for (const MemberId id : cluster_.AwaitLeader().core().members().All()) {
+    Host* host = cluster_.HostOf(id);
+    if (host == nullptr || !host->serving()) continue;
+    const OperationId read =
+        history_.Issue(*host, {.kind = Kind::kRange, .key = "probe"}, absl::Seconds(5));
+    if (AwaitResponse(read).outcome != Outcome::kAnswered) {
+      FailRun(host->name + " does not answer a read although the cluster is idle");
+    }
+  }
 }
 
 // Checks all histories, and that every member has the keys that the log produces.

@@ -98,6 +98,7 @@ class Run {
   void CheckLeasesEnd();
   void CheckWatchers(const Model& model);
   void CheckRest();
+  void CheckReads();
   Model CheckContents();
   void CheckRottenState();
 

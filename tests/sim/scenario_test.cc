@@ -653,6 +653,36 @@ TEST_CASE("a follower with the smallest disk stops all writes until there is spa
   story.CheckHistory();
 }
 
+TEST_CASE("a deposed leader does not accuse a follower of having lost entries") {
+  Story story(5, 7, [](ClusterOptions& options) { options.real_links = true; });
+  Cluster& cluster = story.cluster();
+  Host& old = story.Leader();
+  Host& follower = story.Follower();
+  const std::array others = {&story.Follower(1), &story.Follower(2), &story.Follower(3)};
+  const auto cut_from_others = [&](const Host& host) {
+    for (const Host* other : others) cluster.CutBetween(host, *other);
+  };
+  cut_from_others(old);
+  for (int i = 0; i < 30; ++i) story.AskPut(old, "lost", "v");  // Only the follower stores them.
+  story.RunFor(200 * kMillisecond);
+  old.process->runtime->SetClockRate(50);  // So that all the rest happens between two ticks.
+  cluster.CutBetween(old, follower);
+  Host& next = story.AwaitOtherLeader(old);
+  REQUIRE(&next != &follower);
+  story.AwaitCaughtUp(follower);
+  cluster.Crash(follower);
+  story.PutMany(next, 40);
+  story.wire().Heal();
+  cut_from_others(old);
+  story.RunFor(300 * kMillisecond);  // The old leader notices that the follower is gone.
+  story.wire().Heal();
+  cut_from_others(follower);
+  story.AwaitCaughtUp(old);
+  cluster.Start(follower);
+  story.RunFor(300 * kMillisecond);
+  CHECK(follower.refusal == "");
+}
+
 // ---- members
 
 TEST_CASE("a learner gets the log but does not count for the quorum") {

@@ -127,6 +127,17 @@ void DrawWeights(Draw& draw, Swarm& swarm, std::initializer_list<Most> faults) {
   for (const Most& most : faults) WeightOf(swarm, most.fault) = draw.Sometimes(most.weight);
 }
 
+// Members on different continents, with kvd's default timing. The delay never ends.
+void UseDistantLinks(ClusterOptions& cluster) {
+  const ClusterOptions defaults;
+  cluster.wire.delay.least = 80 * kMillisecond;
+  cluster.tick = defaults.tick;
+  cluster.raft.election_ticks = defaults.raft.election_ticks;
+  cluster.raft.heartbeat_ticks = defaults.raft.heartbeat_ticks;
+  cluster.raft.max_append_bytes = defaults.raft.max_append_bytes;
+  cluster.raft.max_inflight_appends = defaults.raft.max_inflight_appends;
+}
+
 // Opening RocksDB takes milliseconds of real time, so these clusters are small and runs are short.
 void UseRealRocksDb(Swarm& swarm) {
   swarm.cluster.real_rocksdb = true;
@@ -177,6 +188,7 @@ Swarm DrawSwarm(uint64_t seed) {
     cluster.raft.max_append_bytes = std::min<uint64_t>(cluster.raft.max_append_bytes, 10'000);
     cluster.tick = absl::Milliseconds(100);
   }
+  if (seed % 16 == 11 || seed % 16 == 13) UseDistantLinks(cluster);
   DrawWorkload(draw, swarm.workload);
   swarm.faults_for = draw.OneOf(8, 15, 25) * kSecond;
   swarm.between_faults.spread = draw.OneOf(200, 1000, 4000) * kMillisecond;

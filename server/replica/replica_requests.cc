@@ -326,8 +326,10 @@ void Replica::ReadByClock(absl::Duration deadline, ReadDone done) {
   Caller<ReadResult> caller(std::move(done), {.error = ReplicaError::kStopped});
   if (stopping_.load()) return;
   // In this order: the commit index may be read after the lease has ended, but not before it began.
-  if (const raft::Time end = lease_end_.load();
-      end > 0 && absl::ToInt64Nanoseconds(runtime_->Uptime()) < end) {
+  const raft::Time end = lease_end_.load();
+  bool has_lease = end > 0 && absl::ToInt64Nanoseconds(runtime_->Uptime()) < end;
+  if (MUTANT("replica.lease_counts_ticks")) has_lease = end > 0;
+  if (has_lease) {
     const Index applied = apply_progress_.Get();
     if (applied >= lease_commit_.load()) {
       MARK("replica.read_at_once");

@@ -29,7 +29,7 @@ add_test(NAME sim_mutants_sample COMMAND python3 tests/sim/mutants.py --sample 1
 set_tests_properties(sim_explore sim_pods_explore sim_mutants_sample PROPERTIES LABELS sim RUN_SERIAL TRUE)
 
 kv_test(sim_checker_test SRCS checker_test.cc DEPS kv_sim LABELS unit)
-kv_test(sim_scenario_test SRCS scenario_test.cc DEPS kv_sim LABELS sim)
+kv_test(sim_scenario_test SRCS scenario_test.cc lease_reads_test.cc DEPS kv_sim LABELS sim)
 kv_test(sim_slots_test SRCS slots_test.cc DEPS kv_sim LABELS sim)
 kv_test(sim_pods_test SRCS pods_test.cc DEPS kv_sim LABELS sim)
 kv_test(sim_users_test SRCS users_test.cc DEPS kv_sim LABELS sim)

@@ -23,6 +23,19 @@ from source import names, tree_seed
 BIN = pathlib.Path("build/release/bin")
 SEEDS = 6000
 
+# A simulated scenario was written for each of these bugs. No other test may take its place.
+OF_SCENARIOS = {
+    "acknowledged.by_two_leaders",
+    "raft.answered_heartbeat_forgotten",
+    "raft.lease_during_a_transfer",
+    "raft.lease_since_the_answer",
+    "raft.read_round_used_again",
+    "raft.vote_right_after_a_restart",
+    "raft.window_overflows_the_outbox",
+    "replica.lease_counts_ticks",
+    "replica.lease_too_long",
+    "replica.only_the_leader_is_paced",
+}
 # Random runs of kvsim rarely reach these bugs, so DIRECTED_TESTS are tried before kvsim.
 DIRECTED = {
     "acknowledged.unheeded",
@@ -33,21 +46,15 @@ DIRECTED = {
     "node.old_address_comes_back",
     "peers.empty_appends_overtake",
     "raft.acknowledge_the_whole_log",
-    "raft.answered_heartbeat_forgotten",
     "raft.commit_of_an_old_term",
     "raft.commit_past_the_append",
-    "raft.lease_during_a_transfer",
-    "raft.lease_since_the_answer",
     "raft.match_goes_back",
     "raft.old_vote_replies_count",
     "raft.own_vote_before_durable",
     "raft.snapshot_forgets_outgoing",
     "raft.transfer_never_ends",
-    "raft.vote_right_after_a_restart",
-    "raft.window_overflows_the_outbox",
     "replica.forwarded_command_unchecked",
     "replica.old_leader_is_awaited",
-    "replica.only_the_leader_is_paced",
     "replica.recover_by_index_alone",
     "replica.removal_not_verified",
 }
@@ -73,7 +80,8 @@ def kill(name):
     test that failed. None: no test detects the mutant."""
     before = children_seconds()
     directed = name in DIRECTED or name.startswith(EXPLORED_APART)
-    for killer in (by_directed_test, by_simulation)[:: 1 if directed else -1]:
+    killers = (by_directed_test, by_simulation)[:: 1 if directed else -1]
+    for killer in (by_scenario,) if name in OF_SCENARIOS else killers:
         if killed := killer(name):
             seeds, failure = killed
             return seeds, children_seconds() - before, failure
@@ -97,8 +105,12 @@ def in_short(failure):
     return textwrap.shorten(failure, 72, placeholder=" …")
 
 
-def by_directed_test(name):
-    for test in DIRECTED_TESTS:
+def by_scenario(name):
+    return by_directed_test(name, ["sim_scenario_test"])
+
+
+def by_directed_test(name, tests=DIRECTED_TESTS):
+    for test in tests:
         tried = subprocess.run([BIN / test], capture_output=True, text=True,
                                env={**os.environ, "KVD_MUTANT": name})
         if tried.returncode != 0:

@@ -24,7 +24,7 @@ from cluster import free_ports  # noqa: E402
 
 BIN = pathlib.Path("build/release/bin").resolve()
 KEYS = 100_000
-RANGE_KEYS = 900_000
+RANGE_KEYS = (90_000, 900_000)
 MEMORY_KEYS = 1_000_000
 SNAPSHOT_KEYS = 1_250_000  # With 16-byte keys and 256-byte values etcd's file has about 376 MB.
 
@@ -247,14 +247,14 @@ def api_round(servers, seconds):
 def big_round(servers, seconds, idle):
     """Measures a large store: ranges by page, memory, and a restart after kill -9."""
     servers.await_serving()
-    fill(servers, RANGE_KEYS)
     answers = {}
     page = ["range", "--whole-range", "--limit=1000", "--conns=2", "--streams=2", "--target=leader",
             f"--duration={seconds}", "--warmup=0.5"]
-    result = servers.bench(*page)
-    answers[f"range limit=1000 of {RANGE_KEYS} keys"] = row(result, "per_second")
+    for keys in RANGE_KEYS:
+        fill(servers, keys)
+        answers[f"range limit=1000 of {keys} keys"] = row(servers.bench(*page), "per_second")
     result = servers.bench(*page[:2], "--count-only", *page[3:])
-    answers[f"count of {RANGE_KEYS} keys"] = row(result, "per_second")
+    answers[f"count of {keys} keys"] = row(result, "per_second")
     fill(servers, MEMORY_KEYS)
     time.sleep(idle)
     rss = statistics.median(

@@ -7,6 +7,7 @@
 #include <openssl/evp.h>
 
 #include <algorithm>
+#include <array>
 #include <nlohmann/json.hpp>
 #include <utility>
 
@@ -31,9 +32,14 @@ json PartOf(std::string_view token, size_t number) {
   if (token.size() > kJwtBytesMax) return {};
   const std::vector<absl::string_view> parts =
       absl::StrSplit(absl::string_view(token.data(), token.size()), '.');
-  std::string text;
-  if (parts.size() != 3 || !absl::WebSafeBase64Unescape(parts[number], &text)) return {};
-  return json::parse(text, nullptr, /*allow_exceptions=*/false);
+  std::array<std::string, 3> texts;
+  if (parts.size() != texts.size()) return {};
+  // Hazard: libcjose ends the process on some malformed base64, also in the signature.
+  for (size_t i = 0; i < texts.size(); ++i) {
+    if (!absl::WebSafeBase64Unescape(parts[i], &texts[i])) return {};
+    if (absl::WebSafeBase64Escape(texts[i]) != parts[i]) return {};
+  }
+  return json::parse(texts[number], nullptr, /*allow_exceptions=*/false);
 }
 
 // Copies a number of the key to the JSON Web Key, if it has that number.

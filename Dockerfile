@@ -3,7 +3,8 @@
 #   docker build -t kvd:0.1.0 .   or   podman build -t docker.io/library/kvd:0.1.0 .
 FROM debian:trixie-slim AS build
 COPY k8s/build-packages.txt /
-RUN apt-get update && DEBIAN_FRONTEND=noninteractive \
+# The image gets its libraries from this stage, so they need their security updates.
+RUN export DEBIAN_FRONTEND=noninteractive && apt-get update && apt-get upgrade -y -q && \
     xargs apt-get install -y -q --no-install-recommends </build-packages.txt
 WORKDIR /source
 COPY CMakeLists.txt CMakePresets.json LICENSE ./

@@ -64,7 +64,7 @@ auth-kubernetes: {{ quote . }}
 {{- end -}}
 
 {{/* A volume with entries of a Secret. Arguments: volume, Secret, entries. Kubernetes reports a
-missing entry in the events of the pod. The mode is 0440, because kvd refuses world-readable keys. */}}
+missing entry in the events of the pod. The mode is 0440, because kvd warns of world-readable keys. */}}
 {{- define "kvd.secretVolume" }}
 - name: {{ index . 0 }}
   secret:

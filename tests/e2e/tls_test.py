@@ -1,23 +1,40 @@
 """Tests TLS on the client port. Run: python3 tests/e2e/tls_test.py (see cluster.py)."""
 
 import pathlib
+import random
 import re
 import shutil
 import socket
+import socketserver
 import ssl
+import struct
 import subprocess
 import sys
+import threading
 import unittest
 import urllib.request
 
 from certificates import FUTURE, PAST, Authority
-from cluster import PATIENCE, Cluster, await_condition, free_ports
+from cluster import BIN, PATIENCE, Cluster, await_condition, free_ports
 from etcdctl_test import programs
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent / "hostile"))
 from grpc_client import DATA, Connection, field  # noqa: E402
 
 PUT = ("/etcdserverpb.KV/Put", field(1, "k") + field(2, "v"))
+
+
+class SrvRecord(socketserver.BaseRequestHandler):
+    """Answers a DNS query (RFC 1035). The only record is `server.name`: `server.port` on localhost."""
+
+    def handle(self):
+        query, connection = self.request
+        name = query[12:query.index(0, 12)]
+        known = name == b"".join(bytes([len(label)]) + label for label in self.server.name.split(b"."))
+        target = struct.pack(">3H", 0, 0, self.server.port) + b"\x09localhost\0"
+        record = struct.pack(">3HIH", 0xC00C, 33, 1, 0, len(target)) + target
+        head = query[:2] + struct.pack(">5H", 0x8180, 1, known, 0, 0)
+        connection.sendto(head + query[12:12 + len(name) + 5] + record * known, self.client_address)
 
 
 class TlsTest(unittest.TestCase):
@@ -154,12 +171,33 @@ class TlsTest(unittest.TestCase):
                    f"--listen-metrics-urls=https://127.0.0.1:{admin}")
         self.assertEqual(self.put().stdout, "OK\n")
         self.assertEqual(self.cluster.kvctl("get", "k").stdout, "k\nv\n")
+        self.assertIn("certificate", self.cluster.kvctl("get", "k", "--insecure-transport=false", check=False).stderr)
         self.assertIn(f"http://{endpoint} does not use TLS", self.member.log())
         with self.connect(port=admin) as connection:
             connection.sendall(b"GET /metrics HTTP/1.0\r\n\r\n")
             metrics = connection.makefile().read()  # Fails without close_notify.
         days = re.search(r'kvd_tls_certificate_expiry_days{port="client"} (\S+)', metrics)
         self.assertAlmostEqual(float(days.group(1)), 30, delta=0.1)
+
+    def test_kvctl_finds_endpoints_by_srv_records(self):
+        self.start()
+        address = f"127.53.{random.randrange(256)}.{random.randrange(1, 255)}"
+        resolver = self.cluster.folder / "resolv.conf"
+        resolver.write_text(f"nameserver {address}\n")
+        machine = ["unshare", "--mount", "sh", "-ec", f'mount --bind {resolver} /etc/resolv.conf; exec "$@"', "-"]
+        if subprocess.run([*machine, "true"]).returncode != 0:
+            self.skipTest("SKIPPED: cannot replace the name server (needs root)")
+        dns = self.enterContext(socketserver.UDPServer((address, 53), SrvRecord))
+        dns.name, dns.port = b"_etcd-client-ssl-blue._tcp.example.test", self.member.client_port
+        threading.Thread(target=dns.serve_forever).start()
+        self.addCleanup(dns.shutdown)
+
+        def put(*flags):
+            return subprocess.run([*machine, BIN / "kvctl", "put", "k", "v", "--insecure-skip-tls-verify",
+                                   "--discovery-srv=example.test", *flags], capture_output=True, text=True)
+
+        self.assertEqual(put("--discovery-srv-name=blue").stdout, "OK\n")
+        self.assertIn("DNS has no SRV records _etcd-client-ssl._tcp.example.test", put().stderr)
 
     def test_a_doubtful_certificate_is_reported(self):
         self.server = self.ca.issue("wrong", "DNS:db.example", PAST)

@@ -139,13 +139,13 @@ class UsersTest(unittest.TestCase):
             root = Client(cluster.leader()).enable()
             root.add_user("owner", (READWRITE, "k", "l"))
             root.add_user("other", (READWRITE, "a", "k"))
+            users = "other", "owner", "root"
+            logins = [(user, root.login(user)) for user in users]  # The learner joins later.
             learner = Member(cluster, "learner")
             cluster.members.append(learner)
             await_condition("a learner", lambda: isinstance(root.ask("Cluster/MemberAdd", learner.peer_url, True), bytes))
             start(learner, "--initial-cluster-state=existing")
             learner.await_log("ready to serve")
-            users = "other", "owner", "root"
-            logins = [(user, root.login(user)) for user in users]
             if not with_jwt:
                 logins += [("nobody", Client(None)), ("forger", Client(None, "x")),
                            *((user, Client(None, tls=ca.context(ca.issue(user)))) for user in users)]

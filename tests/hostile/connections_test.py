@@ -85,6 +85,7 @@ class ConnectionsTest(unittest.TestCase):
     def check_others_are_served(self, siege):
         siege.cluster.kvctl("put", "other", "value")
         self.assertIn("value", siege.cluster.kvctl("get", "other").stdout)
+        self.assertIn("value", siege.cluster.kvctl("get", "--prefix", "oth").stdout)  # A list takes another path.
 
     def test_unread_responses(self):
         with Siege(users=WITH_TLS) as siege:
@@ -189,11 +190,16 @@ class ConnectionsTest(unittest.TestCase):
         with Siege(users=WITH_TLS) as siege:
             attacker = self.attackers.enter_context(Connection(siege.cluster.endpoints))
             attacker.send(open_streams("/etcdserverpb.Watch/Watch", 300))
-            requests = [envelope(field(1, field(1, key))) for key in colliding_keys(150_000)]
+            keys = list(colliding_keys(150_000))
+            requests = [envelope(field(1, field(1, key))) for key in keys]
             for first in range(0, len(requests), 300):
                 attacker.send(b"".join(frame(DATA, 0, 2 * n + 1, requests[first + n]) for n in range(300)))
                 for _ in range(300):
                     self.assertNotIn(4, dict(fields_of(attacker.read_answer())), "the watch was refused")
+            with Connection(siege.cluster.endpoints) as writer:
+                for key in keys[::50]:
+                    self.assertTrue(writer.call(KV + "Put", field(1, key), extra=[("token", siege.token)]))
+                    self.assertIn(key, attacker.read_answer())
             self.check_others_are_served(siege)
 
 

@@ -159,6 +159,7 @@ NodeConfig Cluster::ConfigOf(const Host& host, Process* process) {
     const bool known = host.founder ? listed.founder : host.claims && !listed.retired;
     if (known || &listed == &host) {
       config.initial_cluster.push_back({.name = listed.name, .peer_urls = {listed.url}});
+      process->listed.push_back(listed.number);
     }
   }
   std::ranges::sort(config.initial_cluster, {}, &cluster::Listed::name);

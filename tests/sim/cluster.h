@@ -68,6 +68,7 @@ struct Process {
   std::unique_ptr<WatchHub> hub;
   std::shared_ptr<MemberApi> api;  // Null until the first API request.
   std::optional<absl::Status> started;
+  std::vector<int> listed;  // The numbers of the hosts in its --initial-cluster.
   bool stopping = false;
   Life life;
 

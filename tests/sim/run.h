@@ -87,6 +87,7 @@ class Run {
                 const std::function<bool(const raft::Members&)>& are);
   void Remove(MemberId member);
   void MustNotBeDone(const MemberRequest& request, std::string_view violation);
+  void AwaitAddedMembers();
   void CheckMemberCalls();
   void CheckMembersWhoNeverStart();
   void CheckQuota();

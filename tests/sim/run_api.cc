@@ -102,6 +102,29 @@ void Run::MustNotBeDone(const MemberRequest& request, std::string_view violation
   if (asked.done()) FailRun(violation);
 }
 
+void Run::AwaitAddedMembers() {
+  const auto waits = [](const Host& host) { return host.claims && host.up() && !host.serving(); };
+  const auto joined = [&] {
+    StartFallen();
+    const raft::Members& now = cluster_.invariants().committed_members();
+    return !now.IsJoint() && std::ranges::none_of(cluster_.hosts(), waits) &&
+           std::ranges::none_of(now.learners, [&](MemberId id) {
+             const Host* host = cluster_.HostOf(id);
+             return host != nullptr && host->serving() && RecordOf(now, id)->joins_as_voter;
+           });
+  };
+  if (scheduler_.RunUntil(joined, 30 * kSecond)) return;
+  // All members in the --initial-cluster of a process may have left since it started. Then its
+  // operator restarts it with the current list.
+  for (Host& host : cluster_.hosts()) {
+    if (!waits(host)) continue;
+    const bool can_ask = std::ranges::any_of(
+        host.process->listed, [this](int number) { return cluster_.host(number).serving(); });
+    if (!can_ask) cluster_.Crash(host);
+  }
+  cluster_.Await("all added members to join", joined, TimeToJoin());
+}
+
 // Removes the dead members through the API, which must refuse to remove members that the quorum
 // needs. Then adds a new member, promotes it and removes it again.
 void Run::CheckMemberCalls() {
@@ -110,18 +133,7 @@ void Run::CheckMemberCalls() {
     const Host* host = cluster_.HostOf(id);
     return host != nullptr && host->serving();
   };
-  cluster_.Await(
-      "all added members to join",
-      [&] {
-        StartFallen();
-        const raft::Members& now = cluster_.invariants().committed_members();
-        return !now.IsJoint() && std::ranges::none_of(cluster_.hosts(), [](const Host& host) {
-          return host.claims && host.up() && !host.serving();
-        }) && std::ranges::none_of(now.learners, [&](MemberId id) {
-          return lives(id) && RecordOf(now, id)->joins_as_voter;
-        });
-      },
-      TimeToJoin());
+  AwaitAddedMembers();
   const Time silence = 4 * cluster_.election_timeout();  // The leader notices a silent member.
   scheduler_.RunFor(silence);
   const MemberId leader = cluster_.AwaitLeader().id;

@@ -12,6 +12,7 @@
 
 #include <CLI/CLI.hpp>
 #include <cstdio>
+#include <cstring>
 #include <fstream>
 #include <map>
 #include <nlohmann/json.hpp>
@@ -19,6 +20,7 @@
 #include <sstream>
 
 #include "proto/etcd/rpc.pb.h"
+#include "server/raft/random.h"
 #include "tests/bench/grpc_load.h"
 #include "tests/bench/histogram.h"
 
@@ -169,9 +171,10 @@ class Workload {
 
   // Random bytes, new for each request, so that no store can compress them, not even together.
   const std::string& Value() {
+    raft::SplitMix64 words(random_());  // Fast, because the servers need the processors.
     for (size_t i = 0; i + 8 <= value_.size(); i += 8) {
-      const uint64_t fresh = random_();
-      value_.replace(i, 8, reinterpret_cast<const char*>(&fresh), 8);
+      const uint64_t fresh = words.Next();
+      std::memcpy(&value_[i], &fresh, 8);
     }
     return value_;
   }

@@ -6,7 +6,6 @@
 #include <utility>
 
 #include "absl/time/clock.h"
-#include "server/replica/replica.h"
 #include "storage/disk_watch.h"
 #include "storage/files.h"
 #include "storage/status.h"
@@ -144,14 +143,13 @@ void PortSecurity::Seal() {
       "sealed: all members have the peer secret; peers without TLS are refused from now on");
 }
 
-void PortSecurity::OnMember(Network* network, const Replica* replica) {
+void PortSecurity::OnMember(Network* network, Replica* replica, const KvMachine* machine) {
   if (!config_.HasPeerSecret()) return;
-  loop_->Post([this, network, replica] {
+  loop_->Post([this, network, replica, machine] {
     sealer_.emplace(Sealer::Parts{.network = network,
                                   .loop = handle_,
-                                  .self = replica->id(),
-                                  .members = [replica] { return replica->Status().core.members; },
-                                  .leading = [replica] { return replica->leading(); },
+                                  .replica = replica,
+                                  .machine = machine,
                                   .sealed = [this] { return peer_->sealed(); },
                                   .seal = [this] { Seal(); }});
     may_join_unsealed_ = false;

@@ -23,8 +23,6 @@
 
 namespace kv {
 
-class Replica;
-
 class PortSecurity {
  public:
   // Called once a second for each port with a certificate.
@@ -38,7 +36,7 @@ class PortSecurity {
   // The process has locked its data directory, and has not opened the peer port yet.
   absl::Status OnDiskTaken(std::string disk_uuid, const Platform* platform);
   // The process runs as a member.
-  void OnMember(Network* network, const Replica* replica);
+  void OnMember(Network* network, Replica* replica, const KvMachine* machine);
   void Stop();  // The arguments above are not used after it.
 
   // Thread-safe. Null: the port does not use TLS.

@@ -2,7 +2,9 @@
 
 #include <utility>
 
+#include "server/kv/kv_machine.h"
 #include "server/replica/forward.h"
+#include "server/replica/replica.h"
 #include "server/replica/serve_on_loop.h"
 #include "storage/status.h"
 #include "storage/url.h"
@@ -10,30 +12,32 @@
 namespace kv {
 namespace {
 
-// The request is the decimal id of the callee. The answer is kSealedAnswer or empty.
+// The request is the decimal id of the callee. The answer is empty.
 constexpr char kSealCall[] = "seal";
-constexpr char kSealedAnswer[] = "sealed";
 constexpr absl::Duration kSealCallTimeout = absl::Seconds(5);
 
 }  // namespace
 
 Sealer::Sealer(Parts parts) : parts_(std::move(parts)) {
   const auto serve = [this](const std::string& request, absl::Duration, PeerCaller caller) {
-    if (request != std::to_string(parts_.self)) {
+    if (request != std::to_string(parts_.replica->id())) {
       return caller.Answer(absl::NotFoundError("another member answers at its address"));
     }
-    caller.Answer(std::string(parts_.sealed() && parts_.leading() ? kSealedAnswer : ""));
+    caller.Answer(std::string());
   };
   parts_.network->Handle(kSealCall, ServeOnLoop(parts_.loop, serve));
 }
 
 void Sealer::Tick() {
-  if (parts_.sealed() || awaited_ > 0) return;
-  asked_ = parts_.members();
+  if (parts_.machine->maintenance().sealed_cluster_id == parts_.replica->cluster_id()) {
+    return parts_.seal();
+  }
+  if (awaited_ > 0 || (parts_.sealed() && !parts_.replica->leading())) return;
+  asked_ = parts_.replica->Status().core.members;
   for (const MemberId id : asked_.All()) {
     const std::optional<MemberRecord> record = RecordOf(asked_, id);
     // A member that has never started must bring the secret.
-    if (id == parts_.self || !record || record->node_uuid.empty()) continue;
+    if (id == parts_.replica->id() || !record || record->node_uuid.empty()) continue;
     failures_[record->name] = "it has no peer URL";
     for (const std::string& text : record->peer_urls) {
       Url url = ParseUrl(text).value_or(Url());
@@ -51,7 +55,6 @@ void Sealer::Tick() {
 void Sealer::OnAnswer(const std::string& name, const absl::StatusOr<std::string>& answer) {
   if (answer.ok()) {
     failures_.erase(name);
-    if (*answer == kSealedAnswer) parts_.seal();
   } else if (failures_.contains(name)) {
     failures_[name] = Message(answer.status());
   }
@@ -63,7 +66,13 @@ void Sealer::EndRound() {
   for (const auto& [name, why] : std::exchange(failures_, {})) {
     missing_ += fmt::format("{}{} ({})", missing_.empty() ? "" : ", ", name, why);
   }
-  if (missing_.empty() && parts_.leading() && parts_.members() == asked_) parts_.seal();
+  if (missing_.empty() && parts_.machine->cluster_version() < kSealVersion) {
+    missing_ = "all members to run this release";
+  }
+  Replica& replica = *parts_.replica;
+  if (!missing_.empty() || !replica.leading() || replica.Status().core.members != asked_) return;
+  // If the entry is lost, the next round proposes it again.
+  replica.Propose(SealCommand(replica.cluster_id()), kSealCallTimeout, [](ProposalResult) {});
 }
 
 }  // namespace kv

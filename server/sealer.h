@@ -1,14 +1,13 @@
 // Ends the time in which a cluster that has just got a peer secret also uses connections without
 // TLS. A member that refuses such connections is called sealed.
 //
-// Until it is sealed, a member calls all others over TLS once a second. The leader seals itself
-// when all have answered, because then all have the secret. Any member seals itself when the leader
-// answers that it is sealed. The seal of a follower proves nothing, because a blank disk starts
-// sealed.
+// The leader calls all others over TLS once a second. When all have answered, all have the secret,
+// and the leader proposes the seal to the log. Each member seals itself when it has applied that
+// entry. Until then the others make the same calls, to tell the operator which members are missing.
 //
-// The seal is a file of each member and not an entry of the log, for two reasons. A member must
-// know it before it opens its peer port, which is before it reads the log. And a cluster that is
-// restored from a backup must not inherit it.
+// Each member also keeps its seal in a file (port_security.h), because it opens its peer port
+// before it reads its state. A blank disk starts with that file, so the file proves nothing about
+// the others.
 #pragma once
 
 #include <functional>
@@ -23,14 +22,16 @@
 
 namespace kv {
 
+class KvMachine;
+class Replica;
+
 class Sealer {
  public:
   struct Parts {
     Network* network = nullptr;
     std::shared_ptr<LoopHandle> loop;  // Runs the sealer. It is closed before the sealer ends.
-    MemberId self = 0;
-    std::function<raft::Members()> members;
-    std::function<bool()> leading;
+    Replica* replica = nullptr;
+    const KvMachine* machine = nullptr;
     std::function<bool()> sealed;
     std::function<void()> seal;
   };

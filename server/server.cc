@@ -397,7 +397,7 @@ void Server::Running::OnStarted(absl::Status status) {
     End(fmt::format("cannot start: {}", Message(status)));
     return;
   }
-  security_.OnMember(&network_, &node_.replica());
+  security_.OnMember(&network_, &node_.replica(), &node_.machine());
   // Not on this loop, which belongs to the node: closing the waiting port waits for its calls, and
   // these wait for the node.
   loop_->Post([this] { Serve(); });

@@ -524,6 +524,9 @@ Reply KvMachine::Execute(Batch& batch, const CommandView& command, const Committ
       return ExecuteMaintenance<kvd::internal::StopPermit>(batch, command, DoStopPermit);
     case kvd::internal::ACKNOWLEDGED:
       return ExecuteMaintenance<kvd::internal::Acknowledged>(batch, command, DoAcknowledged);
+    case kvd::internal::SEAL:
+      if (command.min_version < kSealVersion) return Refused(UnknownKindError(command.kind));
+      return ExecuteMaintenance<kvd::internal::Seal>(batch, command, DoSeal);
     default:
       return Refused(UnknownKindError(command.kind));
   }

@@ -99,6 +99,7 @@ std::string Encode(const Maintenance& state) {
   if (!state.acknowledged.empty()) {
     SetAcknowledged(state.acknowledged, message.mutable_acknowledged());
   }
+  message.set_sealed_cluster_id(state.sealed_cluster_id);
   return message.SerializeAsString();
 }
 
@@ -112,6 +113,7 @@ std::optional<Maintenance> DecodeMaintenance(std::string_view bytes) {
   state.downgrade_target = message.downgrade_target();
   if (message.has_permit()) state.permit = GetPermit(message.permit());
   state.acknowledged = GetAcknowledged(message.acknowledged());
+  state.sealed_cluster_id = message.sealed_cluster_id();
   return state;
 }
 
@@ -154,6 +156,17 @@ Reply DoAcknowledged(Maintenance& state, const kvd::internal::Acknowledged& requ
     if (before != state.acknowledged.end()) index = std::max(index, before->second);
   }
   state.acknowledged = std::move(acknowledged);
+  return {};
+}
+
+std::string SealCommand(uint64_t cluster_id) {
+  kvd::internal::Seal body;
+  body.set_cluster_id(cluster_id);
+  return EncodeCommand(kvd::internal::SEAL, body.SerializeAsString(), kSealVersion);
+}
+
+Reply DoSeal(Maintenance& state, const kvd::internal::Seal& request, Revision) {
+  state.sealed_cluster_id = request.cluster_id();
   return {};
 }
 
@@ -203,6 +216,7 @@ absl::Status CheckAlarms(const Maintenance& state, const CommandView& command) {
     case kvd::internal::DOWNGRADE:
     case kvd::internal::STOP_PERMIT:
     case kvd::internal::ACKNOWLEDGED:
+    case kvd::internal::SEAL:
     case kvd::internal::CLUSTER_VERSION:
     case kvd::internal::LEASE_CHECKPOINT:  // Changes no key, and lease renewals depend on it.
       return absl::OkStatus();

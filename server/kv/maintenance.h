@@ -1,5 +1,5 @@
-// Cluster-wide state besides the keys: alarms, the target version of a downgrade, and the permit to
-// stop. Value types. Only commands of the log change this state.
+// Cluster-wide state besides the keys: alarms, the target version of a downgrade, the permit to
+// stop, and the seal. Value types. Only commands of the log change this state.
 #pragma once
 
 #include <cstdint>
@@ -22,6 +22,7 @@ class DowngradeRequest;
 
 namespace kvd::internal {
 class Acknowledged;
+class Seal;
 class StopPermit;
 }  // namespace kvd::internal
 
@@ -31,6 +32,8 @@ namespace kv {
 inline constexpr uint32_t kMaintenanceVersion = 2;
 // The first machine version with STOP_PERMIT and ACKNOWLEDGED commands.
 inline constexpr uint32_t kMembershipVersion = 3;
+// The first machine version with SEAL commands.
+inline constexpr uint32_t kSealVersion = 8;
 
 // The maximum number of raised alarms. Clients may raise alarms of any type for any member.
 inline constexpr size_t kAlarmsMax = 256;
@@ -56,6 +59,7 @@ struct Maintenance {
   // A lower bound of the log index up to which each member has acknowledged entries. A member whose
   // log ends before it has lost data.
   std::map<MemberId, Index> acknowledged;
+  uint64_t sealed_cluster_id = 0;  // See server/sealer.h.
 
   bool Raised(int32_t type) const;  // By any member.
   bool Raised(const RaisedAlarm& alarm) const;
@@ -76,6 +80,9 @@ std::string StopPermitCommand(const StopPermit& permit, bool given_back);
 // Makes a command that stores these indexes for all members. Members that it does not name are
 // dropped.
 std::string AcknowledgedCommand(const std::map<MemberId, Index>& acknowledged);
+
+std::string SealCommand(uint64_t cluster_id);
+Reply DoSeal(Maintenance& state, const kvd::internal::Seal& request, Revision revision);
 
 // Stores the indexes. An index never decreases.
 Reply DoAcknowledged(Maintenance& state, const kvd::internal::Acknowledged& request,

@@ -14,6 +14,8 @@ import unittest
 from certificates import FUTURE, PAST, Authority, call_with_key, key_id, write_secret
 from cluster import BIN, PATIENCE, Cluster, await_condition, free_ports
 from slow_link import SlowLink
+from users import message
+from grpc_client import DATA, Connection, envelope, frame  # After users, which sets the path.
 
 PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\4\0\0\0\0\0"
 
@@ -26,6 +28,24 @@ def answer_of(member, context=None):
             connection.sendall(PREFACE)
             return connection.recv(9)
     return b""
+
+
+class Stranger:
+    """Keeps one connection without TLS to a peer port."""
+
+    PROBE = message(1, "probe")
+
+    def __init__(self, member):
+        self.connection = Connection(f"127.0.0.1:{member.peer_port}")
+        self.connection.send(self.connection.request("/kvd.internal.Peer/Ask", self.PROBE, close=False))
+
+    def is_answered(self):
+        with contextlib.suppress(ConnectionError):
+            self.connection.send(frame(DATA, 0, 1, envelope(self.PROBE)))
+            while received := self.connection.read_frame():
+                if received[0] == DATA:
+                    return True
+        return False
 
 
 def handshake(member, key, **options):
@@ -133,6 +153,10 @@ class PeerTlsTest(unittest.TestCase):
         self.cluster.start()
         for member in self.members:
             self.assertTrue(all(answer_of(each) for each in self.members))
+            if member is self.members[-1]:
+                stranger = Stranger(self.members[0])
+                self.enterContext(stranger.connection)
+                self.assertTrue(stranger.is_answered())
             if member is not self.members[0]:
                 self.assertIn("m1: the peer port still accepts connections without TLS",
                               self.cluster.kvctl("status").stderr)
@@ -142,6 +166,7 @@ class PeerTlsTest(unittest.TestCase):
         for member in self.members:
             member.await_log("sealed: ")
             self.assertEqual(answer_of(member), b"")
+        await_condition("the end of the stranger's connection", lambda: not stranger.is_answered())
         for member in self.members:
             member.kill()
         member.start()

@@ -290,6 +290,8 @@ template <typename Answer>
 MemberKeeper::BytesCaller MemberKeeper::DecodeFor(
     Answered done, absl::StatusOr<Answer> (*decode)(std::string_view), bool Answer::* yes) {
   return {[done = std::move(done), decode, yes](absl::StatusOr<std::string> bytes) mutable {
+            // A removed member has left, and may stop.
+            if (absl::IsPermissionDenied(bytes.status())) return std::move(done)(std::string());
             if (!bytes.ok()) return std::move(done)(bytes.status());
             absl::StatusOr<Answer> answer = decode(*bytes);
             if (!answer.ok()) return std::move(done)(answer.status());

@@ -162,10 +162,10 @@ class Replica {
   void TransferLeadership(MemberId to, absl::Duration deadline, TransferDone done);
 
   // Calls `method` on the leader, which may be this member. The error UNAVAILABLE means that the
-  // call certainly had no effect. AnswerAsLeader registers the function that serves such calls.
-  // `serve` runs on any thread and must check itself whether this member is the leader. If the
-  // leader changes before it has answered, the call ends with an unknown outcome, so that the
-  // caller can ask the new leader.
+  // call certainly had no effect; PERMISSION_DENIED, that this member was removed. If the leader
+  // changes before it has answered, the outcome is unknown, and the caller can ask the new leader.
+  // AnswerAsLeader registers the function that serves such calls. `serve` runs on any thread and
+  // must check itself whether this member is the leader.
   void AskLeader(const char* method, std::string body, absl::Duration deadline,
                  Network::CallDone done);
   void AnswerAsLeader(const char* method, Network::Serve serve);

@@ -247,12 +247,18 @@ void Replica::AskLeader(const char* method, std::string body, absl::Duration dea
 }
 
 void Replica::AnswerAsLeader(const char* method, Network::Serve serve) {
-  network_->Handle(method, [self = self_, serve = std::move(serve)](
-                               std::string bytes, absl::Duration deadline, Network::Answer answer) {
-    std::optional<pb::LeaderCall> call = ParseForward<pb::LeaderCall>(bytes, self);
-    if (!call) return std::move(answer)(NotServed());
-    serve(std::move(*call->mutable_body()), deadline, std::move(answer));
-  });
+  network_->Handle(
+      method, [self = self_, handle = handle_, machine = machine_, serve = std::move(serve)](
+                  std::string bytes, absl::Duration deadline, Network::Answer answer) {
+        std::optional<pb::LeaderCall> call = ParseForward<pb::LeaderCall>(bytes, self);
+        if (!call) return std::move(answer)(NotServed());
+        const MemberId from = call->header().from_member_id();
+        if (handle->Ask([&] { return machine->members().IsRemoved(from); }).value_or(false)) {
+          return std::move(answer)(
+              MakeStatus(absl::StatusCode::kPermissionDenied, "member {:x} was removed", from));
+        }
+        serve(std::move(*call->mutable_body()), deadline, std::move(answer));
+      });
 }
 
 void Replica::ChangeMembers(raft::MemberChange change, absl::Duration deadline, MembersDone done) {

@@ -85,11 +85,14 @@ def identity_of(member):
         return dict(fields_of(dict(fields_of(stream.read()[1]))[1]))
 
 
-def forward(sender, to, commands):
-    """A call that proposes the commands to the member whose identity is `to`."""
+def call(method, sender, to, body=b""):
+    """A call to the member whose identity is `to`."""
     header = field(1, to[4]) + field(2, sender) + field(3, to[5])
-    proposals = b"".join(field(2, field(1, command) + field(2, 5000)) for command in commands)
-    return field(1, 1) + field(2, "propose") + field(3, field(1, header) + proposals) + field(4, 5000)
+    return field(1, 1) + field(2, method) + field(3, field(1, header) + body) + field(4, 5000)
+
+
+def forward(sender, to, commands):
+    return call("propose", sender, to, b"".join(field(2, field(1, command) + field(2, 5000)) for command in commands))
 
 
 class PeersTest(unittest.TestCase):
@@ -178,6 +181,9 @@ class PeersTest(unittest.TestCase):
             self.assertLess(leader.status()["raftTerm"], 1000)
             with Stream(leader.peer_port, ASK, forward(name[5], to, [b""])) as stream:
                 self.assertEqual(stream.read().get(2), 14)  # UNAVAILABLE
+            for method in "lease", "admit", "permit":
+                with Stream(leader.peer_port, ASK, call(method, name[5], to)) as stream:
+                    self.assertEqual(stream.read().get(2), 7, method)  # PERMISSION_DENIED
 
     def test_answers_that_are_never_read_and_messages_that_never_end(self):
         with Siege(members=3) as siege, contextlib.ExitStack() as attackers:

@@ -7,12 +7,12 @@
 #include <openssl/evp.h>
 
 #include <algorithm>
-#include <array>
 #include <nlohmann/json.hpp>
 #include <utility>
 
 #include "absl/strings/escaping.h"
 #include "absl/strings/str_split.h"
+#include "server/auth/secrets.h"
 #include "server/tls/certificates.h"
 #include "storage/status.h"
 
@@ -27,19 +27,27 @@ constexpr int kRsaBitsMin = 2048;        // RFC 7518 §3.3
 
 using Jws = std::unique_ptr<cjose_jws_t, decltype(&cjose_jws_release)>;
 
+// Hazard: libcjose ends the process on some malformed base64. So check all of it first.
+bool IsBase64Url(const std::string& text) { return DecodeBase64Url(text).has_value(); }
+
 // The header (0) or the claims (1) of a token. No object if the token is malformed.
 json PartOf(std::string_view token, size_t number) {
   if (token.size() > kJwtBytesMax) return {};
-  const std::vector<absl::string_view> parts =
-      absl::StrSplit(absl::string_view(token.data(), token.size()), '.');
-  std::array<std::string, 3> texts;
-  if (parts.size() != texts.size()) return {};
-  // Hazard: libcjose ends the process on some malformed base64, also in the signature.
-  for (size_t i = 0; i < texts.size(); ++i) {
-    if (!absl::WebSafeBase64Unescape(parts[i], &texts[i])) return {};
-    if (absl::WebSafeBase64Escape(texts[i]) != parts[i]) return {};
+  const std::vector<std::string> parts = absl::StrSplit(std::string(token), '.');
+  if (parts.size() != 3 || !std::ranges::all_of(parts, IsBase64Url)) return {};
+  return json::parse(DecodeBase64Url(parts[number]).value_or(""), nullptr,
+                     /*allow_exceptions=*/false);
+}
+
+// The part of a JSON Web Key that libcjose needs to verify signatures. Null: the key is malformed.
+json PublicPartOf(json jwk) {
+  json part = {{"kty", jwk["kty"]}, {"crv", jwk["crv"]}};
+  for (const char* number : {"n", "e", "x", "y"}) {
+    if (!jwk.contains(number)) continue;
+    if (!jwk[number].is_string() || !IsBase64Url(jwk[number].get<std::string>())) return {};
+    part[number] = jwk[number];
   }
-  return json::parse(texts[number], nullptr, /*allow_exceptions=*/false);
+  return part;
 }
 
 // Copies a number of the key to the JSON Web Key, if it has that number.
@@ -158,7 +166,7 @@ absl::StatusOr<JwtKeys> JwtKeys::FromKeySet(const std::string& text) {
   json set = json::parse(text, nullptr, /*allow_exceptions=*/false);
   for (json jwk : set.is_object() ? set["keys"] : json()) {
     if (!jwk.is_object() || !jwk["alg"].is_string() || jwk["kty"] == "oct") continue;
-    auto key = std::make_shared<Key>(jwk.dump(), jwk["alg"].get<std::string>());
+    auto key = std::make_shared<Key>(PublicPartOf(jwk).dump(), jwk["alg"].get<std::string>());
     if (key->jwk != nullptr) made.keys_.push_back(std::move(key));
   }
   if (made.keys_.empty()) return absl::InvalidArgumentError("it contains no usable public key");

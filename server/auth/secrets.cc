@@ -3,6 +3,7 @@
 #include <openssl/hmac.h>
 #include <openssl/rand.h>
 
+#include "absl/strings/escaping.h"
 #include "storage/check.h"
 
 namespace kv::auth {
@@ -25,6 +26,14 @@ std::string Hmac(std::string_view key, std::string_view bytes) {
 
 bool SameSecret(std::string_view a, std::string_view b) {
   return a.size() == b.size() && CRYPTO_memcmp(a.data(), b.data(), a.size()) == 0;
+}
+
+std::optional<std::string> DecodeBase64Url(const std::string& text) {
+  std::string bytes;
+  if (!absl::WebSafeBase64Unescape(text, &bytes) || absl::WebSafeBase64Escape(bytes) != text) {
+    return std::nullopt;
+  }
+  return bytes;
 }
 
 }  // namespace kv::auth

@@ -28,11 +28,8 @@ struct OwnToken {
 };
 
 std::optional<OwnToken> Split(const std::string& token) {
-  std::string bytes;
-  if (!absl::WebSafeBase64Unescape(token, &bytes) || bytes.size() < kSecretBytes ||
-      absl::WebSafeBase64Escape(bytes) != token) {
-    return std::nullopt;
-  }
+  const std::string bytes = DecodeBase64Url(token).value_or("");
+  if (bytes.size() < kSecretBytes) return std::nullopt;
   return OwnToken{bytes.substr(0, kSecretBytes), bytes.substr(kSecretBytes)};
 }
 

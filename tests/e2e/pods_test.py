@@ -193,6 +193,8 @@ class PodsTest(unittest.TestCase):
                 return answer if isinstance(answer, str) else "ok"
 
             (statefulset.ACCOUNT / "token").write_text(jwt({"iss": "https://api", "aud": "api"}, "-sign", first))
+            pods.key_set["keys"] += [{"kty": "RSA", "alg": "RS256", "e": "AQAB", "n": malformed}
+                                     for malformed in ("A", "A=A", "AA==AA", "=", "", 1)]
             publish(first)
             pods.flags = [f"--listen-client-urls=https://{pod.endpoint}", f"--cert-file={server.cert}",
                           f"--key-file={server.key}", "--auth-kubernetes=kvd", "--auth-secret-name=kvd-root",

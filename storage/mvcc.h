@@ -169,9 +169,11 @@ class View {
 
   // The changes from revision `first` to the view's revision. Stops after whole revisions as soon
   // as they have `events_max` events or `bytes_max` bytes; the last revision may go beyond the
-  // limits. Empty if there are no changes.
-  absl::StatusOr<std::vector<RevisionEvents>> History(Revision first, size_t events_max,
-                                                      size_t bytes_max = SIZE_MAX) const;
+  // limits. Empty if there are no changes. Events outside `keys` count for `events_max`, but are
+  // left out, and their values are not read. So a revision in the result may have no events.
+  absl::StatusOr<std::vector<RevisionEvents>> History(
+      Revision first, size_t events_max, size_t bytes_max = SIZE_MAX,
+      const KeyRange& keys = KeyRange::Everything()) const;
 
   // A hash of the keys at the view's revision. A compaction up to this revision does not change it.
   // Reads the whole map.

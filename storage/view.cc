@@ -238,7 +238,8 @@ size_t BytesOf(const KeyEvent& event) {
 }
 
 absl::StatusOr<std::vector<RevisionEvents>> View::History(Revision first, size_t events_max,
-                                                          size_t bytes_max) const {
+                                                          size_t bytes_max,
+                                                          const KeyRange& keys) const {
   if (first < head_.compacted) return CompactedError();
   std::vector<RevisionEvents> revisions;
   size_t events = 0;
@@ -255,6 +256,11 @@ absl::StatusOr<std::vector<RevisionEvents>> View::History(Revision first, size_t
       revisions.push_back({.revision = at->revision, .events = {}});
       previous_bytes = 0;
     }
+    ++events;
+    if (!keys.Contains(row->key)) {
+      bytes += row->key.size();
+      continue;
+    }
     KeyEvent event{.key = std::string(row->key), .record = nullptr, .previous = nullptr};
     if (!row->is_live) {
       auto tombstone = std::make_shared<KeyRecord>();
@@ -268,7 +274,6 @@ absl::StatusOr<std::vector<RevisionEvents>> View::History(Revision first, size_t
                        WithPreviousValue(*data_, CopyKeyRecord(row->previous), previous_bytes));
     }
     bytes += BytesOf(event) + row->value_bytes;
-    ++events;
     revisions.back().events.push_back(std::move(event));
   }
   RETURN_IF_ERROR(cursor->status());

@@ -26,6 +26,37 @@ bool IsOneKey(const KeyRange& range) {
          range.end.starts_with(range.first);
 }
 
+// Extends `keys` so that it includes the keys of the watcher.
+void Extend(KeyRange& keys, const Watcher& watcher) {
+  const KeyRange& range = watcher.range;
+  keys.first = std::min(keys.first, range.first);
+  if (keys.unbounded()) return;
+  if (watcher.one_key) {
+    if (keys.end <= range.first) keys.end = range.first + '\0';
+  } else if (range.unbounded() || keys.end < range.end) {
+    keys.end = range.end;
+  }
+}
+
+bool Includes(const KeyRange& keys, const Watcher& watcher) {
+  const KeyRange& range = watcher.range;
+  return keys.Contains(range.first) &&
+         (watcher.one_key || keys.unbounded() || (!range.unbounded() && range.end <= keys.end));
+}
+
+// The smallest range with the keys of all watchers that may need the page of the watcher `first`.
+// The values of other keys need not be read. A page has `revisions` at most.
+KeyRange KeysOfPage(const Watcher& first, size_t revisions) {
+  KeyRange keys = KeyRange::FromRequest(first.range.first, {});
+  const Watcher* each = &first;
+  for (size_t looked = 0; each != nullptr && looked < kWatchersPerPage; ++looked) {
+    const Watcher& watcher = *std::exchange(each, each->after);
+    const Revision ahead = watcher.next - first.next;
+    if (ahead >= 0 && std::cmp_less(ahead, revisions)) Extend(keys, watcher);
+  }
+  return keys;
+}
+
 }  // namespace
 
 // Only used on the hub's loop.
@@ -411,7 +442,7 @@ void WatchHub::CatchUp() {
   if (hub_reads_ || applied_ <= revision_) return;
   MARK("watch.hub_reads_history");
   hub_reads_ = true;
-  ReadPage(revision_ + 1, applied_, [this](Page page) {
+  ReadPage(KeyRange::Everything(), revision_ + 1, applied_, [this](Page page) {
     loop_->AssertCurrent();
     hub_reads_ = false;
     RequireDisk(page.status);
@@ -523,12 +554,13 @@ void WatchHub::Step() {
     SendRecent(*watcher);
   } else {
     watchers_read_ = true;
-    ReadPage(watcher->next, revision_, [this](Page page) {
-      loop_->AssertCurrent();
-      watchers_read_ = false;
-      SendPage(page);
-      StepLater();
-    });
+    ReadPage(KeysOfPage(*watcher, options_.page_events), watcher->next, revision_,
+             [this](Page page) {
+               loop_->AssertCurrent();
+               watchers_read_ = false;
+               SendPage(page);
+               StepLater();
+             });
     return;
   }
   StepLater();
@@ -582,6 +614,7 @@ void WatchHub::SendPage(const Page& page) {
     // The page was compacted, which does not affect a watcher that is already past it.
     if (page.compacted != 0) continue;
     if (watcher.next < page.first || watcher.next > page.through) continue;
+    if (!Includes(page.keys, watcher)) continue;  // It gets a page of its own.
     if (!page.status.ok()) {
       watcher.stream->sink->Failed(watcher.id, page.status);
       Erase(watcher);
@@ -632,25 +665,23 @@ void WatchHub::Send(Watcher& watcher, std::span<const SharedEvent* const> events
   }
 }
 
-void WatchHub::ReadPage(Revision first, Revision last, WithPage then) {
-  work_->Post([machine = machine_, options = options_, inbox = inbox_, first, last,
-               then = std::move(then)]() mutable {
-    Page page{.status = absl::OkStatus(), .first = first, .through = last, .revisions = {}};
+void WatchHub::ReadPage(KeyRange keys, Revision first, Revision last, WithPage then) {
+  work_->Post([machine = machine_, options = options_, inbox = inbox_, keys = std::move(keys),
+               first, last, then = std::move(then)]() mutable {
+    Page page{.status = absl::OkStatus(),
+              .keys = std::move(keys),
+              .first = first,
+              .through = last,
+              .revisions = {}};
     View view = machine->Latest();
     if (first < view.head().compacted) {
       page.compacted = view.head().compacted;
     } else {
       if (last < view.revision()) view = view.AtRevision(last);
-      auto history = view.History(first, options.page_events, options.page_bytes);
+      auto history = view.History(first, options.page_events, options.page_bytes, page.keys);
       page.status = history.status();
-      size_t events = 0;
-      size_t bytes = 0;
       if (history.ok()) page.revisions = *std::move(history);
-      for (const RevisionEvents& revision : page.revisions) {
-        events += revision.events.size();
-        for (const KeyEvent& event : revision.events) bytes += BytesOf(event);
-      }
-      if (events >= options.page_events || bytes >= options.page_bytes) {
+      if (!page.revisions.empty() && page.revisions.back().revision < last) {
         MARK("watch.page_is_not_all");
         page.through = page.revisions.back().revision;
       }

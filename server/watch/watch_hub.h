@@ -138,9 +138,10 @@ class WatchHub {
 
  private:
   class Inbox;
-  // The revisions [first, through] from the history.
+  // The events of `keys` in the revisions [first, through], from the history.
   struct Page {
     absl::Status status;
+    KeyRange keys;
     Revision first = 0;
     Revision through = 0;
     Revision compacted = 0;  // Set if it is above `first`; then there are no events.
@@ -181,7 +182,7 @@ class WatchHub {
   void SendRecent(Watcher& watcher) KV_HUB_LOOP;
   void SendPage(const Page& page) KV_HUB_LOOP;
   void Send(Watcher& watcher, std::span<const SharedEvent* const> events) KV_HUB_LOOP;
-  void ReadPage(Revision first, Revision last, WithPage then) KV_HUB_LOOP;
+  void ReadPage(KeyRange keys, Revision first, Revision last, WithPage then) KV_HUB_LOOP;
 #undef KV_HUB_LOOP
 
   // Constant after construction.

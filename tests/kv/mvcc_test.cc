@@ -338,6 +338,13 @@ TEST_CASE("the events of a revision hold a bounded amount of the values that it 
   CHECK(std::ranges::all_of(history.front().events, [&value](const KeyEvent& event) {
     return event.record->value == value;
   }));
+
+  // The values of other keys are not read, so they do not count.
+  const KeyRange last = KeyRange::FromRequest(Key(kKeys - 1), {});
+  const std::vector<RevisionEvents> few = store->Latest().History(2, 1000, SIZE_MAX, last).value();
+  REQUIRE(few.size() == 2);
+  CHECK(few.back().events.size() == 1);
+  CHECK(with_previous(few.back()) == 1);
 }
 
 TEST_CASE("a copy made during commits is consistent, and its view tells its revision") {

@@ -21,9 +21,11 @@ namespace {
 constexpr uint64_t kLeastMemoryBytes = uint64_t{48} << 20;
 // The default without a container: an eighth of the machine's memory, within these limits.
 constexpr uint64_t kLeastDefaultBytes = uint64_t{180} << 20;
-constexpr uint64_t kMostDefaultBytes = uint64_t{544} << 20;
+constexpr uint64_t kMostDefaultBytes = uint64_t{2} << 30;
 // Write buffers do not get more than this. Larger ones would write little less to the disk.
-constexpr uint64_t kMostWriteBytes = uint64_t{256} << 20;
+constexpr uint64_t kMostWriteBytes = uint64_t{384} << 20;
+// Of these, the log does not get more than this. A longer one would only take longer to replay.
+constexpr uint64_t kMostLogBytes = uint64_t{64} << 20;
 
 absl::Status Apply(const Flag& flag, const Given& given, Config& config) {
   const auto refuse = [&given](std::string_view why) {
@@ -181,13 +183,14 @@ MemoryShares Config::Memory() const {
   // The log's database writes to a file what is still in the log when its memtable is full. So the
   // larger that memtable is beside the log, the fewer entries are written twice.
   const uint64_t writes = std::min(memory_bytes / 2, kMostWriteBytes);
+  const uint64_t log_share = std::min(writes / 4, kMostLogBytes);
   // The log must hold some requests of the largest size, which may take a fifth of the memory.
-  const uint64_t log = std::max(writes / 4, std::min(4 * max_request_bytes, memory_bytes / 5));
-  const uint64_t caches = memory_bytes - writes / 4 * 3 - log;
+  const uint64_t log = std::max(log_share, std::min(4 * max_request_bytes, memory_bytes / 5));
+  const uint64_t caches = memory_bytes - (writes - log_share) - log;
   return {.log_bytes = log,
           .flush_log_bytes = log / 2,
-          .log_memtable_bytes = writes / 2,
-          .memtable_bytes = writes / 8,
+          .log_memtable_bytes = writes - 2 * log_share,
+          .memtable_bytes = log_share / 2,
           .block_cache_bytes = caches / 6 * 5,
           .record_cache_bytes = caches / 6};
 }

@@ -283,7 +283,7 @@ std::vector<Flag> UsedFlags() {
          return ReadDuration(text, absl::Milliseconds(1), config.watch_progress_notify_interval);
        }},
       {"memory-bytes", kUsed, kValue, "memory for the log, write buffers and caches, in bytes",
-       kLimits, "an eighth of the machine, 180 to 544 MiB; or see --memory-limit-fraction",
+       kLimits, "an eighth of the machine, 180 MiB to 2 GiB; or see --memory-limit-fraction",
        [](std::string_view text, Config& config) {
          return ReadNumber<uint64_t>(text, uint64_t{32} << 20, uint64_t{1} << 40, "bytes",
                                      config.memory_bytes);

@@ -10,6 +10,7 @@
 #include <atomic>
 #include <condition_variable>
 #include <cstdlib>
+#include <filesystem>
 #include <utility>
 
 #include <functional>
@@ -116,6 +117,19 @@ void RaiseFileLimit() {
       "the process may open only {} files and connections; raise the limit to {} or more (ulimit "
       "-n, or LimitNOFILE in a systemd unit)",
       shares.limit, kFewDescriptors);
+}
+
+// The write-ahead log grows as large as the memtable, and must not fill a small disk.
+uint64_t MostLogMemtableBytes(const std::string& data_dir) {
+  constexpr uint64_t kShareOfDisk = 16;
+  std::error_code error;
+  std::filesystem::path path = std::filesystem::absolute(data_dir, error);
+  while (path.has_relative_path() && !std::filesystem::exists(path, error)) {
+    path = path.parent_path();  // The first start has not created the directory yet.
+  }
+  const uint64_t disk =
+      std::filesystem::space(path, error).capacity;  // After an error: the maximum.
+  return disk == 0 ? UINT64_MAX : disk / kShareOfDisk;
 }
 
 }  // namespace
@@ -261,7 +275,8 @@ NodeConfig Server::Running::MakeNodeConfig() {
   node.raft.max_inflight_bytes = std::min(node.raft.max_inflight_bytes, shares.log_bytes / 2);
   node.raft.lease_reads = config_.lease_reads;
   node.flush_log_bytes = shares.flush_log_bytes;
-  node.log_memtable_bytes = shares.log_memtable_bytes;
+  node.log_memtable_bytes =
+      std::min(shares.log_memtable_bytes, MostLogMemtableBytes(config_.data_dir));
   node.memtable_bytes = shares.memtable_bytes;
   node.block_cache_bytes = shares.block_cache_bytes;
   node.record_cache_bytes = shares.record_cache_bytes;

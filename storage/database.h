@@ -130,7 +130,7 @@ class Database {
  public:
   virtual ~Database() = default;
 
-  // Returns the latest value, or nothing if the key does not exist.
+  // Returns the latest value, if any. For the writer: it leaves nothing in the block cache.
   virtual absl::StatusOr<std::optional<std::string>> Get(std::string_view key) const = 0;
   // Returns the value that would remain after a power loss now. Only for databases without a
   // write-ahead log.

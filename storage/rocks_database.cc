@@ -6,6 +6,7 @@
 #include <rocksdb/filter_policy.h>
 #include <rocksdb/listener.h>
 #include <rocksdb/options.h>
+#include <rocksdb/perf_context.h>
 #include <rocksdb/slice_transform.h>
 #include <rocksdb/table.h>
 #include <rocksdb/utilities/checkpoint.h>
@@ -271,6 +272,12 @@ rocksdb::ReadOptions VerifiedRead() {
   return options;
 }
 
+// The filters and indexes that this thread has read from files.
+uint64_t MetadataReads() {
+  const rocksdb::PerfContext& counts = *rocksdb::get_perf_context();
+  return counts.filter_block_read_count + counts.index_block_read_count;
+}
+
 // A RocksDB snapshot. Compactions keep its data until the last reader has released it.
 struct PinnedSnapshot {
   explicit PinnedSnapshot(std::shared_ptr<OpenDatabase> open)
@@ -377,7 +384,16 @@ class RocksDatabase : public Database {
       : open_(std::move(open)), env_(env), write_ahead_log_(write_ahead_log) {}
 
   absl::StatusOr<std::optional<std::string>> Get(std::string_view key) const override {
-    return open_->Get(VerifiedRead(), key);
+    // The writer is about to replace the row. If its reads filled the cache, a load of writes alone
+    // would make the process take all the memory that it may.
+    rocksdb::ReadOptions options = VerifiedRead();
+    options.fill_cache = false;
+    const uint64_t before = MetadataReads();
+    absl::StatusOr<std::optional<std::string>> value = open_->Get(options, key);
+    // Hazard: newer releases of RocksDB then do not cache filters and indexes either. Each later
+    // call would read them again.
+    if (MetadataReads() != before) return open_->Get(VerifiedRead(), key);
+    return value;
   }
 
   absl::StatusOr<std::optional<std::string>> GetPersisted(std::string_view key) const override {

@@ -650,7 +650,7 @@ TEST_CASE("errors name the setting, the allowed values and the next step") {
        "",
        "--memory-bytes=\"1000\": must be a whole number of bytes from 33554432 to 1099511627776; "
        "correct it, or remove it to use the default (an eighth of the machine, "
-       "180 to 544 MiB; or see --memory-limit-fraction)"},
+       "180 MiB to 2 GiB; or see --memory-limit-fraction)"},
       {{"--initial-cluster-state=old"},
        {},
        "",

@@ -593,8 +593,8 @@ TEST_CASE("a deletion that needs too much memory fails and deletes nothing") {
 TEST_CASE("the memory for a deletion follows from its own keys, not from the rest of the store") {
   LoneMember member(Options{.deletion_bytes_max = size_t{4} << 20});
   for (int i = 0; i < 5; ++i) {
-    REQUIRE(member.Put(fmt::format("large{}{}", i, std::string(200'000, 'x')), "x").ok());
-    REQUIRE(member.Put(fmt::format("small{}", i), std::string(1'000'000, 'x')).ok());
+    REQUIRE(member.Put(fmt::format("long-key{}{}", i, std::string(200'000, 'x')), "x").ok());
+    REQUIRE(member.Put(fmt::format("large-value{}", i), std::string(1'000'000, 'x')).ok());
   }
   TxnRequest txn;
   DeleteRangeRequest& deletion = *txn.add_success()->mutable_request_delete_range();
@@ -603,8 +603,8 @@ TEST_CASE("the memory for a deletion follows from its own keys, not from the res
     deletion.set_range_end(prefix + "z");
     return CallRaw(member.channel(), "/etcdserverpb.KV/Txn", txn.SerializeAsString());
   };
-  CHECK(erase("large").error_code() == grpc::StatusCode::RESOURCE_EXHAUSTED);
-  CHECK(erase("small").ok());
+  CHECK(erase("long-key").error_code() == grpc::StatusCode::RESOURCE_EXHAUSTED);
+  CHECK(erase("large-value").ok());
   CHECK(member.machine().head().keys == 5);
 }
 

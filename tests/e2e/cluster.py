@@ -83,6 +83,14 @@ def free_ports(count):
     return ports
 
 
+def with_mounts(test, commands):
+    """The prefix for a command that sees the files as these shell commands mount them. Skips the test without root."""
+    prefix = ["unshare", "--mount", "sh", "-ec", f'{commands}; exec "$@"', "-"]
+    if subprocess.run([*prefix, "true"]).returncode != 0:
+        test.skipTest("SKIPPED: cannot make a mount namespace (needs root)")
+    return prefix
+
+
 class Member:
     def __init__(self, cluster, name):
         self.cluster = cluster

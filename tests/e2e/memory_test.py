@@ -8,7 +8,7 @@ import subprocess
 import unittest
 import urllib.request
 
-from cluster import BIN, Cluster, await_condition
+from cluster import BIN, Cluster, await_condition, with_mounts
 
 MIB = 1 << 20
 
@@ -31,10 +31,7 @@ class MemoryTest(unittest.TestCase):
                                 "--value-bytes=900", "--key-space=70000", "--total=70000"], check=True, capture_output=True)
 
             set_available(50)
-            machine = ["unshare", "--mount", "sh", "-ec", f'mount --bind {meminfo} /proc/meminfo; exec "$@"', "-"]
-            if subprocess.run([*machine, "true"]).returncode != 0:
-                self.skipTest("SKIPPED: cannot imitate a machine (needs root)")
-            member.start(prefix=machine)
+            member.start(prefix=with_mounts(self, f"mount --bind {meminfo} /proc/meminfo"))
             cluster.await_healthy()
             bench("put")
             await_condition("the idle member to free the buffers of its log", lambda: memory_for(member, "log") < 20 * MIB)

@@ -15,7 +15,7 @@ import unittest
 import urllib.request
 
 from certificates import FUTURE, PAST, Authority
-from cluster import BIN, PATIENCE, Cluster, await_condition, free_ports
+from cluster import BIN, PATIENCE, Cluster, await_condition, free_ports, with_mounts
 from etcdctl_test import programs
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent / "hostile"))
@@ -184,9 +184,7 @@ class TlsTest(unittest.TestCase):
         address = f"127.53.{random.randrange(256)}.{random.randrange(1, 255)}"
         resolver = self.cluster.folder / "resolv.conf"
         resolver.write_text(f"nameserver {address}\n")
-        machine = ["unshare", "--mount", "sh", "-ec", f'mount --bind {resolver} /etc/resolv.conf; exec "$@"', "-"]
-        if subprocess.run([*machine, "true"]).returncode != 0:
-            self.skipTest("SKIPPED: cannot replace the name server (needs root)")
+        machine = with_mounts(self, f"mount --bind {resolver} /etc/resolv.conf")
         dns = self.enterContext(socketserver.UDPServer((address, 53), SrvRecord))
         dns.name, dns.port = b"_etcd-client-ssl-blue._tcp.example.test", self.member.client_port
         threading.Thread(target=dns.serve_forever).start()

@@ -9,12 +9,11 @@ attacker. The attackers stay connected until a request of another client was ser
 import contextlib
 import gzip
 import pathlib
-import subprocess
 import unittest
 
 from grpc_client import (CONTINUATION, DATA, END_HEADERS, END_STREAM, HEADERS, INITIAL_WINDOW_SIZE, Connection,
                          envelope, field, fields_of, frame, header, settings)
-from siege import MIB, WITH_TLS, Siege
+from siege import MIB, WITH_TLS, Siege, with_mounts
 
 MEGABYTE = "x" * 1_000_000
 KV = "/etcdserverpb.KV/"
@@ -151,11 +150,9 @@ class ConnectionsTest(unittest.TestCase):
 
     def test_the_budget_follows_the_limit_of_a_container(self):
         limit = 300 * MIB
-        container = ["unshare", "--mount", "sh", "-ec", f"""
+        container = with_mounts(self, f"""
             mount -t tmpfs tmpfs /sys/fs/cgroup; cd /sys/fs/cgroup; mkdir memory
-            echo {limit} > memory.max; cp memory.max memory/memory.limit_in_bytes; exec "$@" """, "-"]
-        if subprocess.run([*container, "true"]).returncode != 0:
-            self.skipTest("SKIPPED: cannot imitate a container (needs root)")
+            echo {limit} > memory.max; cp memory.max memory/memory.limit_in_bytes""")
         with Siege(users=WITH_TLS, memory_max=limit, prefix=container) as siege:
             for key in range(100):
                 siege.cluster.kvctl("put", f"large{key}", stdin=MEGABYTE)

@@ -18,7 +18,7 @@ import sys
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent / "e2e"))
 
-from cluster import Cluster, await_condition, kvctl, use_tls  # noqa: E402, F401
+from cluster import Cluster, await_condition, kvctl, use_tls, with_mounts  # noqa: E402, F401
 from users import READ, Client  # noqa: E402
 
 WITH_TLS = "KVCTL_CERT" in os.environ

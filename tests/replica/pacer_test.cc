@@ -14,6 +14,7 @@ constexpr absl::Duration kStep = absl::Milliseconds(1);
 
 struct Outcome {
   absl::Duration longest_wait;
+  absl::Duration longest_later_wait;  // After the first second, which has the first flush.
   double bytes_per_second = 0;
 };
 
@@ -23,6 +24,7 @@ Outcome Run(uint64_t disk, uint64_t load, bool paced) {
   Pacer pacer(kLogMax);
   std::deque<absl::Duration> waiting(100, absl::ZeroDuration());
   absl::Duration longest = absl::ZeroDuration();
+  absl::Duration longest_later = absl::ZeroDuration();
   uint64_t unflushed = 0;
   uint64_t flushing = 0;
   absl::Duration flushed_at;
@@ -44,12 +46,14 @@ Outcome Run(uint64_t disk, uint64_t load, bool paced) {
       pacer.Took(kProposal);
       unflushed += kProposal;
       longest = std::max(longest, now - waiting.front());
+      if (now > absl::Seconds(1)) longest_later = std::max(longest_later, now - waiting.front());
       taken += kProposal;
       waiting.pop_front();
       waiting.push_back(now);
     }
   }
   return {.longest_wait = longest,
+          .longest_later_wait = longest_later,
           .bytes_per_second = static_cast<double>(taken) / absl::ToDoubleSeconds(end)};
 }
 
@@ -64,8 +68,8 @@ TEST_CASE("on a disk slower than the load, all proposals wait a little and none 
 
 TEST_CASE("a disk that is fast enough slows nobody down") {
   const Outcome paced = Run(200 * kMiB, 50 * kMiB, true);
-  CHECK(paced.longest_wait <
-        absl::Milliseconds(150));  // During the first flush, which takes 80 ms.
+  CHECK(paced.longest_wait < absl::Milliseconds(150));  // The first flush takes 80 ms.
+  CHECK(paced.longest_later_wait < absl::Milliseconds(100));
   CHECK(paced.bytes_per_second > 0.99 * Run(200 * kMiB, 50 * kMiB, false).bytes_per_second);
 }
 

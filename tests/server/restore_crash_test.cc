@@ -162,8 +162,12 @@ std::string FaultOf(Lone& lone, const Taken& taken) {
   if (machine.At(base - 1).ok() || !machine.At(base).ok()) return "the past is not as marked";
   const std::optional<Lease> lease = machine.FindLease(kLease);
   if (!lease || lease->ttl != 1000) return "the lease is gone";
-  const auto attached = machine.Latest().FindAttached(kLease, {});
-  if (!attached.ok() || !attached->has_value()) return "the lease has lost its key";
+  int attached = 0;
+  Must(machine.Latest().VisitAttached(kLease, [&attached](std::string_view) {
+    ++attached;
+    return absl::OkStatus();
+  }));
+  if (attached != 1) return fmt::format("the lease has {} keys", attached);
   const cluster::Identity& identity = lone.node().identity();
   if (identity.cluster_id == taken.cluster_id) return "it goes on as the old cluster";
   const raft::Members members = machine.members();

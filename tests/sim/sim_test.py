@@ -55,7 +55,7 @@ def check_marks(output, wanted):
 
 
 def check_regressions():
-    """Runs the seeds that once failed twice, because some failed only to replay."""
+    """Runs the seeds that once failed. Each runs twice, because some had failed by not being deterministic."""
     one, two = (run("--list", "tests/sim/regressions.txt") for _ in range(2))
     print("sim: regressions:", one.strip())
     if digest_of(one) != digest_of(two):

@@ -2,9 +2,10 @@
 answer. The key has a lease, which the client renews. It runs as a process of its own, so that an
 attack in the test's process does not slow it.
 
-python3 honest_client.py ENDPOINT... prints an empty line after its first answer. It ends with the first
-answer after its standard input has ended. Then it prints, as JSON, how many requests were answered,
-how many failed, and the longest time without an answer in seconds.
+python3 honest_client.py ENDPOINT... prints an empty line after its first answer. For each line on its
+standard input, it waits for one more answer and prints a report of the time since the last report. That
+is a line of JSON: how many requests were answered, how many failed, the 99th percentile of their
+latency, and the longest time without an answer, in seconds. It ends with its input.
 """
 
 import json
@@ -20,20 +21,21 @@ LEASE, TTL = 77, 30
 
 def main():
     endpoints = sys.argv[1:]
-    answered = failed = number = 0
-    longest = 0.0
+    failed = number = 0
+    latencies, longest = [], 0.0
+    granted = False
     last_answer = time.monotonic()
     login = [("token", os.environ["HONEST_TOKEN"])] if os.environ.get("HONEST_TOKEN") else []
     connection = None
-    last = False
-    while not last:
-        last = bool(select.select([sys.stdin], [], [], 0.01)[0])
+    while True:
+        asked = bool(select.select([sys.stdin], [], [], 0.01)[0])
+        began = time.monotonic()
         try:
             if connection is None:
                 connection = Connection(endpoints[failed % len(endpoints)], timeout=10)
             number += 1
             value = str(number)
-            if answered == 0:
+            if not granted:
                 connection.call("/etcdserverpb.Lease/LeaseGrant", field(1, TTL) + field(2, LEASE), extra=login)
             connection.call("/etcdserverpb.Lease/LeaseKeepAlive", field(1, LEASE), extra=login)
             put = connection.call("/etcdserverpb.KV/Put", field(1, "honest") + field(2, value) + field(3, LEASE),
@@ -45,7 +47,6 @@ def main():
             assert key_value[5] == value.encode(), f"put {value}, but got {key_value[5]}"
         except OSError:
             assert time.monotonic() - last_answer < 2 * TTL, "the honest client is not served any more"
-            last = False
             failed += 1
             if connection is not None:
                 connection.socket.close()
@@ -54,10 +55,18 @@ def main():
         now = time.monotonic()
         longest = max(longest, now - last_answer)
         last_answer = now
-        answered += 1
-        if answered == 1:
+        latencies.append(now - began)
+        if not granted:
+            granted = True
             print(flush=True)
-    print(json.dumps({"answered": answered, "failed": failed, "longest_wait": round(longest, 3)}))
+        if not asked:
+            continue
+        if not sys.stdin.readline():
+            return
+        p99 = sorted(latencies)[len(latencies) * 99 // 100]
+        print(json.dumps({"answered": len(latencies), "failed": failed, "p99": round(p99, 4),
+                          "longest_wait": round(longest, 3)}), flush=True)
+        failed, latencies, longest = 0, [], 0.0
 
 
 main()

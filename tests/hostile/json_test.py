@@ -2,14 +2,13 @@
 
 import contextlib
 import json
-import os
 import random
 import socket
 import time
 import unittest
 
 from grpc_client import DATA, END_HEADERS, END_STREAM, HEADERS, Connection, connect, frame, header
-from siege import LONGEST_WAIT, Siege
+from siege import LONGEST_WAIT, STRICT, Siege
 
 from json_client import JsonClient, b64  # siege has added its folder to the path.
 
@@ -42,7 +41,7 @@ class JsonAttacksTest(unittest.TestCase):
         began = time.monotonic()
         with JsonClient(self.cluster.endpoints) as client:
             client.call("kv/put", key=b64("other"))
-        if os.environ.get("KVD_HOSTILE_STRICT"):
+        if STRICT:
             self.assertLess(time.monotonic() - began, LONGEST_WAIT)
         return attacker
 

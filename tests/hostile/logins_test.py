@@ -3,7 +3,6 @@
 Run: python3 tests/hostile/logins_test.py (see siege.py).
 """
 
-import os
 import socket
 import sys
 import threading
@@ -11,7 +10,7 @@ import time
 import unittest
 
 from grpc_client import Connection, fields_of
-from siege import Siege
+from siege import STRICT, Siege
 from users import READ, WRITE, Client, jwt, message  # After siege, which sets the path.
 
 
@@ -45,7 +44,7 @@ class LoginsTest(unittest.TestCase):
                 Client(member).login("root")
                 longest = max(longest, time.monotonic() - began)
             print(f"longest login: {longest:.2f} s", file=sys.stderr)
-            if os.environ.get("KVD_HOSTILE_STRICT"):
+            if STRICT:
                 self.assertLess(longest, 1)
 
     def test_forbidden_writes_and_forged_tokens_reach_neither_the_log_nor_the_quota(self):

@@ -12,6 +12,7 @@ import os
 import pathlib
 import socket
 import subprocess
+import threading
 import unittest
 
 from grpc_client import (ACK, DATA, END_STREAM, INITIAL_WINDOW_SIZE, PING, SETTINGS, Connection, envelope, field,
@@ -32,8 +33,9 @@ def connect(port):
     ours, theirs = socket.socketpair()
     ours.settimeout(60)
     with theirs:  # The program ends with its input.
-        subprocess.Popen([*call_with_key(endpoint, key), "-quiet", "-no_ign_eof"], stdin=theirs, stdout=theirs,
-                         stderr=subprocess.DEVNULL)
+        program = subprocess.Popen([*call_with_key(endpoint, key), "-quiet", "-no_ign_eof"], stdin=theirs,
+                                   stdout=theirs, stderr=subprocess.DEVNULL)
+    threading.Thread(target=program.wait, daemon=True).start()
     return Connection(ours)
 
 

@@ -24,9 +24,9 @@ from users import READ, Client  # noqa: E402
 WITH_TLS = "KVCTL_CERT" in os.environ
 MIB = 1 << 20
 LONGEST_WAIT = 2.0  # Seconds.
-# What a member may use by default: log, write buffers and caches, the clients' budget, and the rest of
-# the process.
-MEMORY_MAX = (180 + 512 + 100) * MIB
+STRICT = bool(os.environ.get("KVD_HOSTILE_STRICT"))
+STORE_BYTES = 180 * MIB  # For log, write buffers and caches. The default depends on the machine.
+MEMORY_MAX = STORE_BYTES + (512 + 100) * MIB  # With the clients' budget and the rest of the process.
 
 
 def peak_memory(member):
@@ -38,9 +38,12 @@ def peak_memory(member):
 class Siege:
     def __init__(self, members=1, flags=(), memory_max=MEMORY_MAX, users=False, prefix=()):
         """With `users`, kvctl and the honest client are root. With TLS, the certificate of an attacker then
-        names a user that may only read the keys from "key" to "n". `prefix` goes before a member's command."""
+        names a user that may only read the keys from "key" to "n". `prefix` goes before a member's command.
+        With another `memory_max`, the flags or the prefix must limit the memory of the store."""
         self.users, self.prefix = users, prefix
         self.cluster = Cluster(members, flags)
+        if memory_max == MEMORY_MAX:
+            self.cluster.flags.append(f"--memory-bytes={STORE_BYTES}")
         if users and self.cluster.client_scheme == "https":
             self.cluster.flags.append("--client-cert-auth")
         self.memory_max = memory_max
@@ -63,27 +66,35 @@ class Siege:
         self.honest.stdout.readline()
         return self
 
+    def report(self):
+        """What the honest client has seen since the last report (honest_client.py)."""
+        print(file=self.honest.stdin, flush=True)
+        report = json.loads(self.honest.stdout.readline() or "{}")
+        assert report, "the honest client has failed"
+        print(f"honest client: {report}", file=sys.stderr)
+        assert not STRICT or report["longest_wait"] <= LONGEST_WAIT, "the honest client had to wait"
+        return report
+
     def __exit__(self, kind, error, trace):
         try:
-            report = json.loads(self.honest.communicate("end\n")[0] or "{}")
             if kind is None:
-                self.check(report)
+                self.report()
+                self.check()
         except BaseException:
             self.cluster.__exit__(*sys.exc_info())
             raise
         finally:
+            self.honest.kill()
+            self.honest.communicate()
             os.environ.pop("KVCTL_USER", None)
         self.cluster.__exit__(kind, error, trace)
 
-    def check(self, report):
+    def check(self):
         for member in self.cluster.members:
             assert member.process.poll() is None, f"{member.name} has ended"
             peak = peak_memory(member)
-            print(f"{member.name}: {peak // MIB} MiB at most; honest client: {report}", file=sys.stderr)
+            print(f"{member.name}: {peak // MIB} MiB at most", file=sys.stderr)
             assert peak <= self.memory_max, (
                 f"{member.name} used {peak // MIB} MiB; its budget is {self.memory_max // MIB} MiB")
             await_condition(f"{member.name} to serve", lambda: kvctl(
                 "put", "after", "attack", endpoints=member.endpoint, check=False).returncode == 0)
-        assert report, "the honest client has failed"
-        if os.environ.get("KVD_HOSTILE_STRICT"):
-            assert report["longest_wait"] <= LONGEST_WAIT, f"the honest client had to wait: {report}"

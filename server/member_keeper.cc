@@ -5,6 +5,7 @@
 #include <algorithm>
 #include <utility>
 
+#include "proto/internal/peer.pb.h"
 #include "server/cluster/acknowledged.h"
 #include "server/cluster/peer_survey.h"
 #include "server/raft/describe.h"
@@ -14,6 +15,8 @@
 
 namespace kv {
 namespace {
+
+namespace pb = kvd::internal;
 
 // The call by which a follower forwards a join request to the leader.
 constexpr char kAdmitCall[] = "admit";
@@ -34,17 +37,60 @@ std::string RetryJoin(std::string sentence) {
       .kind = cluster::JoinAnswer::Kind::kRetry, .sentence = std::move(sentence), .members = {}});
 }
 
+template <typename Request>
+absl::StatusOr<Request> ParseRequestOfMember(std::string_view bytes) {
+  std::optional<Request> request = ParseMessage<Request>(bytes);
+  if (request && request->member_id() != 0) return *std::move(request);
+  return MakeStatus(absl::StatusCode::kInvalidArgument, "malformed {}",
+                    Request::descriptor()->name());
+}
+
+std::string LeaveAnswer(bool done, const std::string& why_not = {}, uint64_t cluster_id = 0) {
+  pb::LeaveResponse response;
+  response.set_done(done);
+  response.set_sentence(why_not);
+  response.set_cluster_id(cluster_id);
+  return response.SerializeAsString();
+}
+
+std::string PermitAnswer(bool granted, const std::string& why_not) {
+  pb::PermitResponse response;
+  response.set_granted(granted);
+  response.set_sentence(why_not);
+  return response.SerializeAsString();
+}
+
+// Returns a caller that decodes the leader's answer and passes it to `done`. It also calls `done`
+// if the loop stops first.
+template <typename Response>
+PeerCaller DecodeFor(MemberKeeper::Answered done, bool (Response::*yes)() const) {
+  return {
+      [done = std::move(done), yes](absl::StatusOr<std::string> bytes) mutable {
+        // A removed member has left, and may stop.
+        if (absl::IsPermissionDenied(bytes.status())) return std::move(done)(std::string());
+        if (!bytes.ok()) return std::move(done)(bytes.status());
+        const std::optional<Response> answer = ParseMessage<Response>(*bytes);
+        if (!answer)
+          return std::move(done)(absl::InvalidArgumentError("the leader's answer is malformed"));
+        std::move(done)((*answer.*yes)() ? std::string() : answer->sentence());
+      },
+      NotLeading()};
+}
+
 std::string_view Reason(const MembersResult& result) {
   return result.error == ReplicaError::kNotAccepted ? raft::Describe(result.refusal)
                                                     : Describe(result.error);
 }
 
+cluster::HeldPermit AsHeld(const StopPermit& permit) {
+  return {.member = permit.member,
+          .boot_epoch = permit.boot_epoch,
+          .unknown_reason = permit.unknown_reason};
+}
+
 std::optional<cluster::HeldPermit> HeldIn(const KvMachine& machine) {
   const std::optional<StopPermit> permit = machine.maintenance().permit;
-  if (!permit) return std::nullopt;
-  return cluster::HeldPermit{.member = permit->member,
-                             .boot_epoch = permit->boot_epoch,
-                             .unknown_reason = permit->unknown_reason};
+  return permit ? std::optional(AsHeld(*permit)) : std::nullopt;
 }
 
 }  // namespace
@@ -178,30 +224,26 @@ void MemberKeeper::AddMember(cluster::JoinDecision decision, PendingJoin& joinin
 }
 
 void MemberKeeper::OnLeave(std::string bytes, absl::Duration, BytesCaller caller) {
-  const absl::StatusOr<cluster::LeaveRequest> request = cluster::DecodeLeaveRequest(bytes);
+  const auto request = ParseRequestOfMember<pb::LeaveRequest>(bytes);
   if (!request.ok()) return caller.Answer(request.status());
   const raft::Members members = parts_.machine->members();
-  if (members.IsRemoved(request->member_id)) {
-    return caller.Answer(Encode(cluster::LeaveAnswer{.done = true, .sentence = {}}));
-  }
+  const MemberId id = request->member_id();
+  if (members.IsRemoved(id)) return caller.Answer(LeaveAnswer(true));
   if (!Leads()) return caller.Answer(NotLeading());
-  const std::optional<MemberRecord> record = RecordOf(members, request->member_id);
-  if (!record || record->node_uuid != request->node_uuid) {
-    return caller.Answer(
-        Encode(cluster::LeaveAnswer{.done = false, .sentence = "no member has this disk"}));
+  const std::optional<MemberRecord> record = RecordOf(members, id);
+  if (!record || record->node_uuid != request->node_uuid()) {
+    return caller.Answer(LeaveAnswer(false, "no member has this disk"));
   }
-  upkeep_->RequestLeave(parts_.runtime->Uptime(), request->member_id);
+  upkeep_->RequestLeave(parts_.runtime->Uptime(), id);
   ReadCount();
-  caller.Answer(Encode(
-      cluster::LeaveAnswer{.done = false, .sentence = upkeep_->WhyNotRemoved(request->member_id)}));
+  caller.Answer(LeaveAnswer(false, upkeep_->WhyNotRemoved(id)));
 }
 
 void MemberKeeper::OnAskedWhetherRemoved(std::string bytes, absl::Duration, BytesCaller caller) {
-  const absl::StatusOr<cluster::LeaveRequest> request = cluster::DecodeLeaveRequest(bytes);
+  const auto request = ParseRequestOfMember<pb::LeaveRequest>(bytes);
   if (!request.ok()) return caller.Answer(request.status());
-  const bool removed = parts_.machine->members().IsRemoved(request->member_id);
-  caller.Answer(Encode(cluster::LeaveAnswer{
-      .done = removed, .sentence = {}, .cluster_id = parts_.replica->cluster_id()}));
+  const bool removed = parts_.machine->members().IsRemoved(request->member_id());
+  caller.Answer(LeaveAnswer(removed, {}, parts_.replica->cluster_id()));
 }
 
 // Asks one other member at a time whether this one was removed while it was down. Only a voter
@@ -220,14 +262,14 @@ void MemberKeeper::AskWhetherRemoved(MemberId other) {
   const auto record = RecordOf(parts_.machine->members(), other);
   if (removed_ || !record || record->peer_urls.empty()) return;
   asked_at_ = parts_.runtime->Uptime();
-  parts_.network->Call(record->peer_urls.front(), cluster::kRemovedCall, Encode(OwnLeaveRequest()),
+  parts_.network->Call(record->peer_urls.front(), cluster::kRemovedCall, OwnLeaveRequest(),
                        kAskDeadline,
                        OnLoop(handle_, [this](const absl::StatusOr<std::string>& bytes) {
                          if (!bytes.ok()) return;
-                         const auto answer = cluster::DecodeLeaveAnswer(*bytes);
-                         if (!answer.ok() || !answer->done) return;
+                         const auto answer = ParseMessage<pb::LeaveResponse>(*bytes);
+                         if (!answer || !answer->done()) return;
                          removed_ = true;
-                         parts_.removed(answer->cluster_id);
+                         parts_.removed(answer->cluster_id());
                        }));
 }
 
@@ -239,35 +281,32 @@ cluster::Permits::Facts MemberKeeper::PermitFacts() const {
 }
 
 void MemberKeeper::OnPermit(std::string bytes, absl::Duration deadline, BytesCaller caller) {
-  const absl::StatusOr<cluster::PermitRequest> request = cluster::DecodePermitRequest(bytes);
+  const auto request = ParseRequestOfMember<pb::PermitRequest>(bytes);
   if (!request.ok()) return caller.Answer(request.status());
   Tick();  // Updates which members are active.
   if (!Leads()) return caller.Answer(NotLeading());
-  cluster::Permits::Decision decision = permits_->DecidePermit(*request, PermitFacts());
+  const StopPermit wanted{.member = request->member_id(),
+                          .boot_epoch = request->boot_epoch(),
+                          .unknown_reason = request->reason() != pb::PermitRequest::RESTART};
+  const auto [verdict, why_not] = permits_->DecidePermit(AsHeld(wanted), PermitFacts());
   const bool noted = parts_.machine->cluster_version() >= kMembershipVersion;
-  if (decision.verdict == cluster::Permits::Verdict::kNote && noted) {
-    return NotePermit(*request, deadline, std::move(caller));
+  if (verdict == cluster::Permits::Verdict::kNote && noted) {
+    return NotePermit(wanted, deadline, std::move(caller));
   }
-  caller.Answer(
-      Encode(cluster::PermitAnswer{.granted = decision.verdict != cluster::Permits::Verdict::kWait,
-                                   .sentence = std::move(decision.sentence)}));
+  caller.Answer(PermitAnswer(verdict != cluster::Permits::Verdict::kWait, why_not));
 }
 
-void MemberKeeper::NotePermit(const cluster::PermitRequest& request, absl::Duration deadline,
+void MemberKeeper::NotePermit(const StopPermit& permit, absl::Duration deadline,
                               BytesCaller caller) {
   caller.Otherwise(OutcomeUnknown());
-  const StopPermit permit{.member = request.member_id,
-                          .boot_epoch = request.boot_epoch,
-                          .unknown_reason = request.reason == cluster::PermitReason::kUnknown};
   parts_.replica->Propose(StopPermitCommand(permit, false), deadline,
                           [caller = std::move(caller)](ProposalResult result) mutable {
                             if (result.error != ReplicaError::kNone) {
                               return caller.Answer(MakeStatus(absl::StatusCode::kUnavailable, "{}",
                                                               Describe(result.error)));
                             }
-                            caller.Answer(Encode(cluster::PermitAnswer{
-                                .granted = result.reply.status.ok(),
-                                .sentence = std::string(Message(result.reply.status))}));
+                            const absl::Status& noted = result.reply.status;
+                            caller.Answer(PermitAnswer(noted.ok(), std::string(Message(noted))));
                           });
 }
 
@@ -284,48 +323,31 @@ void MemberKeeper::AskLeader(const char* method, std::string request, absl::Dura
       });
 }
 
-// Returns a caller that decodes the leader's answer and passes it to `done`. It also calls `done`
-// if the loop stops first.
-template <typename Answer>
-MemberKeeper::BytesCaller MemberKeeper::DecodeFor(
-    Answered done, absl::StatusOr<Answer> (*decode)(std::string_view), bool Answer::* yes) {
-  return {[done = std::move(done), decode, yes](absl::StatusOr<std::string> bytes) mutable {
-            // A removed member has left, and may stop.
-            if (absl::IsPermissionDenied(bytes.status())) return std::move(done)(std::string());
-            if (!bytes.ok()) return std::move(done)(bytes.status());
-            absl::StatusOr<Answer> answer = decode(*bytes);
-            if (!answer.ok()) return std::move(done)(answer.status());
-            std::move(done)(*answer.*yes ? std::string() : std::move(answer->sentence));
-          },
-          NotLeading()};
-}
-
-cluster::LeaveRequest MemberKeeper::OwnLeaveRequest() const {
-  return {.member_id = parts_.replica->id(),
-          .node_uuid = options_.self.node_uuid,
-          .boot_epoch = options_.self.boot_epoch};
+std::string MemberKeeper::OwnLeaveRequest() const {
+  pb::LeaveRequest request;
+  request.set_member_id(parts_.replica->id());
+  request.set_node_uuid(options_.self.node_uuid);
+  request.set_boot_epoch(options_.self.boot_epoch);
+  return request.SerializeAsString();
 }
 
 void MemberKeeper::AskPermit(cluster::PermitReason reason, Answered done) {
-  BytesCaller caller =
-      DecodeFor(std::move(done), cluster::DecodePermitAnswer, &cluster::PermitAnswer::granted);
+  BytesCaller caller = DecodeFor(std::move(done), &pb::PermitResponse::granted);
   handle_->Post([this, reason, caller = std::move(caller)]() mutable {
-    const cluster::PermitRequest request{.member_id = parts_.replica->id(),
-                                         .boot_epoch = options_.self.boot_epoch,
-                                         .reason = reason};
-    AskLeader(cluster::kPermitCall, Encode(request), kAskDeadline, &MemberKeeper::OnPermit,
-              std::move(caller));
+    pb::PermitRequest request;
+    request.set_member_id(parts_.replica->id());
+    request.set_boot_epoch(options_.self.boot_epoch);
+    if (reason == cluster::PermitReason::kUnknown) request.set_reason(pb::PermitRequest::UNKNOWN);
+    AskLeader(cluster::kPermitCall, request.SerializeAsString(), kAskDeadline,
+              &MemberKeeper::OnPermit, std::move(caller));
   });
 }
 
 void MemberKeeper::Leave(Answered done) {
-  BytesCaller caller =
-      DecodeFor(std::move(done), cluster::DecodeLeaveAnswer, &cluster::LeaveAnswer::done);
+  BytesCaller caller = DecodeFor(std::move(done), &pb::LeaveResponse::done);
   handle_->Post([this, caller = std::move(caller)]() mutable {
-    if (removed_ || parts_.replica->Status().core.removed) {
-      return caller.Answer(Encode(cluster::LeaveAnswer{.done = true, .sentence = {}}));
-    }
-    AskLeader(cluster::kLeaveCall, Encode(OwnLeaveRequest()), kAskDeadline, &MemberKeeper::OnLeave,
+    if (removed_ || parts_.replica->Status().core.removed) return caller.Answer(LeaveAnswer(true));
+    AskLeader(cluster::kLeaveCall, OwnLeaveRequest(), kAskDeadline, &MemberKeeper::OnLeave,
               std::move(caller));
   });
 }

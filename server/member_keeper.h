@@ -84,12 +84,8 @@ class MemberKeeper {
   void AddMember(cluster::JoinDecision decision, PendingJoin& joining);
   void OnLeave(std::string request, absl::Duration deadline, BytesCaller caller);
   void OnPermit(std::string request, absl::Duration deadline, BytesCaller caller);
-  void NotePermit(const cluster::PermitRequest& request, absl::Duration deadline,
-                  BytesCaller caller);
-  template <typename Answer>
-  static BytesCaller DecodeFor(Answered done, absl::StatusOr<Answer> (*decode)(std::string_view),
-                               bool Answer::* yes);
-  cluster::LeaveRequest OwnLeaveRequest() const;
+  void NotePermit(const StopPermit& permit, absl::Duration deadline, BytesCaller caller);
+  std::string OwnLeaveRequest() const;
   void AskLeader(const char* method, std::string request, absl::Duration deadline,
                  void (MemberKeeper::*serve)(std::string, absl::Duration, BytesCaller),
                  BytesCaller caller);

@@ -1,11 +1,12 @@
-// Messages with which members come and go, and their encoding:
+// The calls with which members come and go:
 //   join     a blank disk asks any member to admit it (discovery)
 //   claim    a blank disk asks any member for the record that `member add` made for it
 //   leave    a member whose slot is no longer wanted asks to be removed
 //   removed  a member without a leader asks others whether it was removed
 //   permit   a member that is about to stop asks whether it may do so now
-// Each may be repeated without harm. The messages are those of proto/internal/peer.proto. Decoding
-// validates them: an error is a sentence for the log of the sender.
+// Each may be repeated without harm. The messages are those of proto/internal/peer.proto. A join
+// and a claim share one request and one answer here. Decoding validates them: an error is a
+// sentence for the log of the sender.
 #pragma once
 
 #include <cstdint>
@@ -56,38 +57,9 @@ struct JoinAnswer {
   friend bool operator==(const JoinAnswer&, const JoinAnswer&) = default;
 };
 
-struct LeaveRequest {
-  MemberId member_id = 0;
-  std::string node_uuid;
-  uint64_t boot_epoch = 0;
-  friend bool operator==(const LeaveRequest&, const LeaveRequest&) = default;
-};
-
-struct LeaveAnswer {
-  bool done = false;     // The removal is committed.
-  std::string sentence;  // Why not yet.
-  // Of the member that answers. If it is not the asking member's, that cluster was given up for
-  // this one.
-  uint64_t cluster_id = 0;
-  friend bool operator==(const LeaveAnswer&, const LeaveAnswer&) = default;
-};
-
 enum class PermitReason {
   kRestart,
   kUnknown,  // The platform did not say why the process is to stop.
-};
-
-struct PermitRequest {
-  MemberId member_id = 0;
-  uint64_t boot_epoch = 0;  // Of the start that is ending.
-  PermitReason reason = PermitReason::kRestart;
-  friend bool operator==(const PermitRequest&, const PermitRequest&) = default;
-};
-
-struct PermitAnswer {
-  bool granted = false;
-  std::string sentence;  // Why not yet.
-  friend bool operator==(const PermitAnswer&, const PermitAnswer&) = default;
 };
 
 std::string Encode(const JoinRequest& request);
@@ -98,13 +70,5 @@ std::string EncodeClaim(const JoinRequest& request);
 absl::StatusOr<JoinRequest> DecodeClaim(std::string_view bytes);
 std::string EncodeClaimAnswer(const JoinAnswer& answer);
 absl::StatusOr<JoinAnswer> DecodeClaimAnswer(std::string_view bytes);
-std::string Encode(const LeaveRequest& request);
-absl::StatusOr<LeaveRequest> DecodeLeaveRequest(std::string_view bytes);
-std::string Encode(const LeaveAnswer& answer);
-absl::StatusOr<LeaveAnswer> DecodeLeaveAnswer(std::string_view bytes);
-std::string Encode(const PermitRequest& request);
-absl::StatusOr<PermitRequest> DecodePermitRequest(std::string_view bytes);
-std::string Encode(const PermitAnswer& answer);
-absl::StatusOr<PermitAnswer> DecodePermitAnswer(std::string_view bytes);
 
 }  // namespace kv::cluster

@@ -21,7 +21,7 @@ bool Permits::AllStopForUnknownReason(const Facts& facts) const {
   return std::ranges::all_of(facts.members.voters, [&](MemberId id) {
     if (facts.held && facts.held->member == id) return facts.held->unknown_reason;
     const auto at = requests_.find(id);
-    return at != requests_.end() && at->second.reason == PermitReason::kUnknown &&
+    return at != requests_.end() && at->second.unknown_reason &&
            facts.now - at->second.at <= kPermitRequestLifetime;
   });
 }
@@ -38,14 +38,14 @@ void Permits::Update(const Facts& facts) {
   }
 }
 
-Permits::Decision Permits::DecidePermit(const PermitRequest& request, const Facts& facts) {
+Permits::Decision Permits::DecidePermit(const HeldPermit& wanted, const Facts& facts) {
   Update(facts);
-  const MemberId id = request.member_id;
+  const MemberId id = wanted.member;
   // A learner does not count for the quorum.
   if (!facts.members.IsVoter(id)) return {.verdict = Verdict::kGranted, .sentence = {}};
-  requests_[id] = {.reason = request.reason, .at = facts.now};
+  requests_[id] = {.unknown_reason = wanted.unknown_reason, .at = facts.now};
   const bool has_it =
-      facts.held && facts.held->member == id && facts.held->boot_epoch == request.boot_epoch;
+      facts.held && facts.held->member == id && facts.held->boot_epoch == wanted.boot_epoch;
   if (has_it) return {.verdict = Verdict::kGranted, .sentence = {}};
   if (AllStopForUnknownReason(facts)) return {.verdict = Verdict::kGranted, .sentence = {}};
   bool other_stops = facts.held && facts.held->member != id;

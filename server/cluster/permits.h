@@ -12,7 +12,6 @@
 #include <string>
 
 #include "absl/time/time.h"
-#include "server/cluster/join.h"
 #include "server/cluster/slots.h"
 
 namespace kv::cluster {
@@ -43,13 +42,13 @@ class Permits {
     std::string sentence;  // The reason for kWait.
   };
 
-  Decision DecidePermit(const PermitRequest& request, const Facts& facts);
+  Decision DecidePermit(const HeldPermit& wanted, const Facts& facts);
   // Returns a permit that the leader must revoke. Called about once a second.
   std::optional<HeldPermit> Overdue(const Facts& facts);
 
  private:
   struct Request {
-    PermitReason reason = PermitReason::kRestart;
+    bool unknown_reason = false;
     absl::Duration at;
   };
   struct Tracked {

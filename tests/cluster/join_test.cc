@@ -66,25 +66,6 @@ TEST_CASE("a grant that contradicts itself is none, and silence grants nothing")
   answer.cluster_id = 0;
   CHECK_FALSE(DecodeJoinAnswer(Encode(answer)).ok());
   CHECK_FALSE(DecodeJoinAnswer("").ok());
-  CHECK_FALSE(DecodeLeaveAnswer("").value().done);
-  CHECK_FALSE(DecodePermitAnswer("").value().granted);
-}
-
-TEST_CASE("leaves and permits come back from their bytes") {
-  const LeaveRequest leave{.member_id = 5, .node_uuid = "disk", .boot_epoch = 6};
-  CHECK(*DecodeLeaveRequest(Encode(leave)) == leave);
-  for (const bool done : {false, true}) {
-    const LeaveAnswer answer{.done = done, .sentence = "why"};
-    CHECK(*DecodeLeaveAnswer(Encode(answer)) == answer);
-    const PermitAnswer permit{.granted = done, .sentence = "why"};
-    CHECK(*DecodePermitAnswer(Encode(permit)) == permit);
-  }
-  for (const PermitReason reason : {PermitReason::kRestart, PermitReason::kUnknown}) {
-    const PermitRequest permit{.member_id = 5, .boot_epoch = 6, .reason = reason};
-    CHECK(*DecodePermitRequest(Encode(permit)) == permit);
-  }
-  CHECK_FALSE(DecodeLeaveRequest(Encode(LeaveRequest{})).ok());
-  CHECK_FALSE(DecodePermitRequest(Encode(PermitRequest{})).ok());
 }
 
 TEST_CASE("damaged joins are refused, or read as something that is whole") {

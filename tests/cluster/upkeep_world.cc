@@ -303,12 +303,14 @@ void UpkeepWorld::JudgePermit(const Disk& disk) {
 Permits::Decision UpkeepWorld::AskPermit(const std::string& name, PermitReason reason) {
   Disk& disk = disks_.at(name);
   if (leader_ == 0) return {.verdict = Permits::Verdict::kWait, .sentence = "no leader"};
-  Permits::Decision decision = permits_->DecidePermit(
-      {.member_id = disk.id, .boot_epoch = disk.boot_epoch, .reason = reason},
-      {.now = absl::Seconds(seconds_),
-       .members = members_,
-       .activities = upkeep_->activities(),
-       .held = permit_});
+  Permits::Decision decision =
+      permits_->DecidePermit({.member = disk.id,
+                              .boot_epoch = disk.boot_epoch,
+                              .unknown_reason = reason == PermitReason::kUnknown},
+                             {.now = absl::Seconds(seconds_),
+                              .members = members_,
+                              .activities = upkeep_->activities(),
+                              .held = permit_});
   if (decision.verdict != Permits::Verdict::kNote) return decision;
   JudgePermit(disk);
   permit_ = HeldPermit{.member = disk.id,

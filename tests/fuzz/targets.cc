@@ -157,10 +157,8 @@ void Peers(std::string_view input) {
   const auto each = [input](auto... decode) { (static_cast<void>(decode(input)), ...); };
   each(cluster::DecodeHello, cluster::DecodeHelloAnswer, cluster::DecodeRecordRequest,
        cluster::DecodeRefusal, cluster::DecodeJoinRequest, cluster::DecodeJoinAnswer,
-       cluster::DecodeClaim, cluster::DecodeClaimAnswer, cluster::DecodeLeaveRequest,
-       cluster::DecodeLeaveAnswer, cluster::DecodePermitRequest, cluster::DecodePermitAnswer,
-       DecodeProposalResults, DecodeMemberRecord, raft::DecodeMembers, DecodeMaintenance,
-       DecodeUsers, DecodeTokenEnds);
+       cluster::DecodeClaim, cluster::DecodeClaimAnswer, DecodeProposalResults, DecodeMemberRecord,
+       raft::DecodeMembers, DecodeMaintenance, DecodeUsers, DecodeTokenEnds);
 }
 
 // A backup file; and the manifest and files of one, because a fuzzer cannot guess checksums.

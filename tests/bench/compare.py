@@ -176,23 +176,30 @@ def tls_round(servers, seconds):
 
 
 def users_round(servers, seconds):
-    """Users cost less than the speed of a machine drifts, so they are turned on and off many times."""
+    """Users cost less than the speed of a machine drifts. So they are turned on and off many times, and
+    each run is compared with its neighbour. Returns the pair with the median ratio."""
     servers.await_serving()
     fill(servers, KEYS)
     for line in ("user add root:root", "user add reader:reader", "role add reader",
                  "role grant-permission reader read k --prefix", "user grant-role reader reader"):
         servers.kvctl(*line.split())
     name, which, gets = next(load for load in loads(0.5) if load[0].endswith("get 100x10"))
-    results = {name: [], name + ", users": []}
-    for _ in range(round(2 * seconds)):
+
+    def with_users():
         servers.kvctl("auth", "enable")
         with urllib.request.urlopen(f"http://127.0.0.1:{servers.client[0]}/v3/auth/authenticate",
                                     b'{"name": "reader", "password": "reader"}') as response:
-            results[name + ", users"].append(servers.bench(*gets, "--token=" + json.load(response)["token"]))
+            result = servers.bench(*gets, "--token=" + json.load(response)["token"])
         servers.kvctl("--user=root:root", "auth", "disable")
-        results[name].append(servers.bench(*gets))
-    return {name: row(sorted(runs, key=lambda run: run["server_cpu_us_per_op"])[len(runs) // 2], which)
-            for name, runs in results.items()}
+        return row(result, which)
+
+    pairs = []
+    for _ in range(round(1.5 * seconds)):
+        plain, users, users_again, plain_again = (
+            row(servers.bench(*gets), which), with_users(), with_users(), row(servers.bench(*gets), which))
+        pairs += [(plain, users), (plain_again, users_again)]
+    pairs.sort(key=lambda pair: pair[1][1] / pair[0][1])
+    return dict(zip((name, name + ", users"), pairs[len(pairs) // 2]))
 
 
 def one_round(servers, seconds):

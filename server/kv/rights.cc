@@ -74,8 +74,8 @@ std::optional<std::string_view> Rights::FirstDenied(Access access, std::string_v
     auto range = std::ranges::upper_bound(ranges, from, std::less<>(), &KeyRange::first);
     if (range == ranges.begin()) continue;
     --range;
-    if (!range->Contains(from)) continue;
     if (range->unbounded()) return std::nullopt;
+    if (range->end <= from) continue;
     from = range->end;
     asked = 1;
   }

@@ -1,5 +1,6 @@
 #include "server/services/authenticator.h"
 
+#include <ctime>
 #include <memory>
 #include <utility>
 
@@ -13,7 +14,7 @@ namespace {
 // calls have the token of the one before.
 struct AcceptedToken {
   std::shared_ptr<const Users> users;  // By which it was accepted.
-  int64_t millisecond = 0;             // When, in Unix time. Tokens end at whole milliseconds.
+  int64_t tick = 0;                    // When. So a token may outlast its end by one tick.
   ConnectionId connection;  // So that the time of a comparison tells nothing about the token of
                             // another client.
   std::string token;
@@ -21,21 +22,27 @@ struct AcceptedToken {
 };
 thread_local AcceptedToken last_accepted;
 
+// A clock that moves every few milliseconds, and is cheaper to read than an exact one.
+int64_t CurrentTick() {
+  timespec now{};
+  clock_gettime(CLOCK_REALTIME_COARSE, &now);
+  return int64_t{now.tv_sec} * 1'000'000'000 + now.tv_nsec;
+}
+
 }  // namespace
 
 Authenticator::Verdict Authenticator::Identify(Call& call, Need need) const {
   std::shared_ptr<const Users> users = edge_->machine().users();
   bool behind = false;
-  int64_t millisecond = 0;
+  int64_t tick = 0;
   if (!call.token.empty()) {
-    millisecond = absl::GetCurrentTimeNanos() / 1'000'000;
-    if (need != Need::kRoot && last_accepted.users == users &&
-        last_accepted.millisecond == millisecond && last_accepted.connection == call.connection &&
-        last_accepted.token == call.token) {
+    tick = CurrentTick();
+    if (need != Need::kRoot && last_accepted.users == users && last_accepted.tick == tick &&
+        last_accepted.connection == call.connection && last_accepted.token == call.token) {
       call.login = last_accepted.login;
       return {};
     }
-    call.login = tokens_->Use(call.token, absl::FromUnixMillis(millisecond));
+    call.login = tokens_->Use(call.token, absl::Now());
     const uint64_t named =
         call.login.user.empty() ? auth::Tokens::RevisionOf(call.token) : call.login.revision;
     // AuthEnable does not count as a revision, but tokens exist only after it.
@@ -48,7 +55,7 @@ Authenticator::Verdict Authenticator::Identify(Call& call, Need need) const {
   const Rights rights(users, call.login);
   if (!call.token.empty() && !behind && rights.CheckLogin().ok()) {
     last_accepted.users = std::move(users);
-    last_accepted.millisecond = millisecond;
+    last_accepted.tick = tick;
     last_accepted.connection = call.connection;
     last_accepted.token = call.token;
     last_accepted.login = call.login;

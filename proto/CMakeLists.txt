@@ -25,7 +25,10 @@ foreach(name ${protos})
     COMMENT "protoc ${name}.proto")
   list(APPEND sources ${gen}/${name}.pb.cc ${gen}/${name}.pb.h)
 endforeach()
-add_library(kv_proto STATIC ${sources})
+add_library(kv_proto STATIC ${sources} internal/parse.cc)
+set_source_files_properties(internal/parse.cc PROPERTIES  # Our own code, with our flags.
+  INCLUDE_DIRECTORIES ${PROJECT_SOURCE_DIR}
+  COMPILE_OPTIONS "$<TARGET_PROPERTY:kv_flags,INTERFACE_COMPILE_OPTIONS>;-fstack-protector-strong")
 target_include_directories(kv_proto SYSTEM PUBLIC ${CMAKE_BINARY_DIR}/gen ${gen})
 # Programs that use gRPC need the shared protobuf library, because gRPC links it. Other programs can
 # set the property KVD_STATIC_PROTOBUF. The static library is faster, because each access to its

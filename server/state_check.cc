@@ -7,6 +7,7 @@
 
 #include "proto/etcd/rpc.pb.h"
 #include "proto/internal/command.pb.h"
+#include "proto/internal/parse.h"
 #include "proto/internal/peer.pb.h"
 #include "server/replica/caller.h"
 #include "server/replica/forward.h"
@@ -80,7 +81,7 @@ void StateCheck::Serve() {
     Caller<absl::StatusOr<std::string>> caller(
         std::move(answer), MakeStatus(absl::StatusCode::kUnavailable, "the member is stopping"));
     kvd::internal::StateHashRequest message;
-    if (!message.ParseFromString(request) || message.to_member_id() != self) {
+    if (!ParseFromPeer(request, message) || message.to_member_id() != self) {
       return caller.Answer(
           MakeStatus(absl::StatusCode::kNotFound, "the request is for another member"));
     }
@@ -147,7 +148,7 @@ void StateCheck::AskOthers(const StateHash& own, absl::Duration took) {
 void StateCheck::OnAnswered(const std::shared_ptr<Round>& round, MemberId member,
                             const absl::StatusOr<std::string>& answer) {
   kvd::internal::StateHashResponse message;
-  if (answer.ok() && message.ParseFromString(*answer)) {
+  if (answer.ok() && ParseFromPeer(*answer, message)) {
     round->answers[member] = {
         .revision = message.revision(), .compacted = message.compacted(), .hash = message.hash()};
   }

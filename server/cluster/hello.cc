@@ -8,6 +8,7 @@
 #include <array>
 #include <utility>
 
+#include "proto/internal/parse.h"
 #include "proto/internal/peer.pb.h"
 #include "storage/check.h"
 #include "storage/files.h"
@@ -159,11 +160,6 @@ std::optional<NodeStatus> GetNodeStatus(const pb::NodeStatus& from) {
   return node_status;
 }
 
-template <typename Message>
-bool Parse(std::string_view bytes, Message& message) {
-  return message.ParseFromArray(bytes.data(), static_cast<int>(bytes.size()));
-}
-
 absl::Status Malformed(std::string_view what) {
   return MakeStatus(absl::StatusCode::kInvalidArgument, "malformed {}", what);
 }
@@ -199,7 +195,7 @@ std::string EncodeHello(const Hello& hello) {
 
 absl::StatusOr<Hello> DecodeHello(std::string_view bytes) {
   pb::HelloRequest request;
-  if (!Parse(bytes, request)) return Malformed("hello");
+  if (!ParseFromPeer(bytes, request)) return Malformed("hello");
   std::optional<NodeStatus> from = GetNodeStatus(request.self());
   if (!from) return Malformed("hello");
   return Hello{.from = *std::move(from), .to_name = request.to_name()};
@@ -213,7 +209,7 @@ std::string EncodeHelloAnswer(const NodeStatus& node_status) {
 
 absl::StatusOr<NodeStatus> DecodeHelloAnswer(std::string_view bytes) {
   pb::HelloResponse response;
-  if (!Parse(bytes, response)) return Malformed("answer to hello");
+  if (!ParseFromPeer(bytes, response)) return Malformed("answer to hello");
   std::optional<NodeStatus> node_status = GetNodeStatus(response.self());
   if (!node_status) return Malformed("answer to hello");
   return *std::move(node_status);
@@ -227,7 +223,7 @@ std::string EncodeRecordRequest(const FoundingRecord& record) {
 
 absl::StatusOr<FoundingRecord> DecodeRecordRequest(std::string_view bytes) {
   pb::PrepareRequest request;
-  if (!Parse(bytes, request) || !request.has_record()) return Malformed("founding record");
+  if (!ParseFromPeer(bytes, request) || !request.has_record()) return Malformed("founding record");
   return GetRecord(request.record());
 }
 
@@ -239,7 +235,7 @@ std::string EncodeRefusal(std::string_view refusal) {
 
 absl::StatusOr<std::string> DecodeRefusal(std::string_view bytes) {
   pb::PrepareResponse response;
-  if (!Parse(bytes, response)) return Malformed("answer to prepare or commit");
+  if (!ParseFromPeer(bytes, response)) return Malformed("answer to prepare or commit");
   return response.refusal();
 }
 

@@ -4,6 +4,7 @@
 
 #include <utility>
 
+#include "proto/internal/parse.h"
 #include "proto/internal/peer.pb.h"
 #include "storage/status.h"
 
@@ -14,12 +15,6 @@ namespace pb = kvd::internal;
 
 absl::Status InvalidMessage(std::string_view what) {
   return MakeStatus(absl::StatusCode::kInvalidArgument, "{}", what);
-}
-
-template <typename Message>
-bool ReadMessage(Message& message, std::string_view bytes) {
-  return bytes.size() <= INT32_MAX &&
-         message.ParseFromArray(bytes.data(), static_cast<int>(bytes.size()));
 }
 
 // The fields that joins and claims share.
@@ -92,7 +87,7 @@ std::string Encode(const JoinRequest& request) {
 
 absl::StatusOr<JoinRequest> DecodeJoinRequest(std::string_view bytes) {
   pb::JoinRequest message;
-  if (!ReadMessage(message, bytes)) return InvalidMessage("a join that cannot be read");
+  if (!ParseFromPeer(bytes, message)) return InvalidMessage("a join that cannot be read");
   ASSIGN_OR_RETURN(JoinRequest request, FromMessage("a join", message));
   if (request.name.empty() || request.peer_urls.empty()) {
     return InvalidMessage("a join without a name or an address");
@@ -116,7 +111,7 @@ std::string Encode(const JoinAnswer& answer) {
 
 absl::StatusOr<JoinAnswer> DecodeJoinAnswer(std::string_view bytes) {
   pb::JoinResponse message;
-  if (!ReadMessage(message, bytes))
+  if (!ParseFromPeer(bytes, message))
     return InvalidMessage("an answer to a join that cannot be read");
   switch (message.kind()) {
     case pb::JoinResponse::GRANTED:
@@ -136,7 +131,7 @@ std::string EncodeClaim(const JoinRequest& request) {
 
 absl::StatusOr<JoinRequest> DecodeClaim(std::string_view bytes) {
   pb::ClaimRequest message;
-  if (!ReadMessage(message, bytes)) return InvalidMessage("a claim that cannot be read");
+  if (!ParseFromPeer(bytes, message)) return InvalidMessage("a claim that cannot be read");
   return FromMessage("a claim", message);
 }
 
@@ -151,7 +146,7 @@ std::string EncodeClaimAnswer(const JoinAnswer& answer) {
 
 absl::StatusOr<JoinAnswer> DecodeClaimAnswer(std::string_view bytes) {
   pb::ClaimResponse message;
-  if (!ReadMessage(message, bytes))
+  if (!ParseFromPeer(bytes, message))
     return InvalidMessage("an answer to a claim that cannot be read");
   if (message.refusal().empty()) return ReadGrant("a claim", message);
   return JoinAnswer{.kind = JoinAnswer::Kind::kRefused, .sentence = message.refusal()};

@@ -4,6 +4,7 @@
 #include <utility>
 
 #include "proto/internal/command.pb.h"
+#include "proto/internal/parse.h"
 #include "proto/internal/peer.pb.h"
 #include "server/replica/turn.h"
 #include "storage/mark.h"
@@ -59,7 +60,7 @@ std::string Encode(const LeaseAnswer& answer) {
 
 std::optional<LeaseAnswer> Decode(std::string_view bytes) {
   kvd::internal::LeaseCallAnswer message;
-  if (!message.ParseFromArray(bytes.data(), static_cast<int>(bytes.size())) ||
+  if (!ParseFromPeer(bytes, message) ||
       message.error() > static_cast<uint32_t>(ReplicaError::kUnknown)) {
     return std::nullopt;
   }
@@ -258,7 +259,7 @@ void LeaseKeeper::TimeLeft(int64_t id, absl::Duration deadline, Done done) {
 
 void LeaseKeeper::Serve(std::string_view request, absl::Duration deadline, Parts::Answered done) {
   kvd::internal::LeaseCall call;
-  if (!call.ParseFromArray(request.data(), static_cast<int>(request.size()))) {
+  if (!ParseFromPeer(request, call)) {
     std::move(done)(MakeStatus(absl::StatusCode::kUnavailable, "malformed request about a lease"));
     return;
   }

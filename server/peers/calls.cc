@@ -4,6 +4,7 @@
 #include <utility>
 #include <vector>
 
+#include "proto/internal/parse.h"
 #include "server/replica/caller.h"
 #include "server/replica/forward.h"
 #include "storage/status.h"
@@ -30,7 +31,7 @@ class CallLink::Stream final : public Connection::Handler {
   void OnAccepted() override { link_->OnAccepted(); }
   void OnMessage(std::string bytes) override {
     pb::CallAnswer answer;
-    if (answer.ParseFromString(bytes)) link_->OnAnswer(answer);
+    if (ParseFromPeer(bytes, answer)) link_->OnAnswer(answer);
   }
   void OnRoom() override { link_->OnRoom(); }
   void OnEnd(const absl::Status& why) override { link_->OnEnd(why); }
@@ -236,7 +237,7 @@ class CallTable::Session final : public Connection::Handler {
 
 void CallTable::Session::OnMessage(std::string bytes) {
   pb::Call call;
-  if (!call.ParseFromString(bytes)) return connection_.Cut();
+  if (!ParseFromPeer(bytes, call)) return connection_.Cut();
   // If the function drops the call, the outcome is unknown.
   Caller<absl::StatusOr<std::string>> caller(
       Answer(connection_.shared_from_this(), open_, call.id(),

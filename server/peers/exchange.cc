@@ -4,6 +4,7 @@
 
 #include <utility>
 
+#include "proto/internal/parse.h"
 #include "server/replica/peer_codec.h"
 #include "storage/mark.h"
 #include "storage/status.h"
@@ -38,11 +39,10 @@ class PeerLink::Stream final : public Connection::Handler {
 
   void OnMessage(std::string bytes) override {
     const std::shared_ptr<PeerLink> link = link_.lock();
-    if (link == nullptr || !incoming_.ParseFromString(bytes)) return;
-    if (incoming_.has_handshake()) link->OnHandshake(attempt_, incoming_.handshake());
-    if (incoming_.has_batch() && link->connected()) {
-      link->port_->Deliver(link->id_, incoming_.batch());
-    }
+    pb::FromPeer message;
+    if (link == nullptr || !ParseFromPeer(bytes, message)) return;
+    if (message.has_handshake()) link->OnHandshake(attempt_, message.handshake());
+    if (message.has_batch() && link->connected()) link->port_->Deliver(link->id_, message.batch());
   }
   void OnRoom() override {
     if (const auto link = link_.lock()) link->Pump();
@@ -54,7 +54,6 @@ class PeerLink::Stream final : public Connection::Handler {
  private:
   const std::weak_ptr<PeerLink> link_;
   const uint64_t attempt_;
-  pb::FromPeer incoming_;
 };
 
 PeerLink::PeerLink(std::shared_ptr<PeerPort> port, PeerAddress peer)
@@ -289,9 +288,10 @@ class PeerSessions::Session final : public Connection::Handler {
       : sessions_(std::move(sessions)), connection_(connection) {}
 
   void OnMessage(std::string bytes) override {
-    if (!incoming_.ParseFromString(bytes)) return connection_.Cut();
-    if (peer_ == 0) return OnHandshake();
-    if (incoming_.has_batch()) sessions_->port_->Deliver(peer_, incoming_.batch());
+    pb::ToPeer message;
+    if (!ParseFromPeer(bytes, message)) return connection_.Cut();
+    if (peer_ == 0) return OnHandshake(message);
+    if (message.has_batch()) sessions_->port_->Deliver(peer_, message.batch());
   }
   void OnEnd(const absl::Status&) override {
     connection_.Close(absl::OkStatus());
@@ -307,36 +307,35 @@ class PeerSessions::Session final : public Connection::Handler {
   }
 
  private:
-  void OnHandshake() {
+  void OnHandshake(const pb::ToPeer& message) {
     PeerPort& port = *sessions_->port_;
     pb::FromPeer reply;
     pb::HandshakeAnswer* answer = reply.mutable_handshake();
     port.FillHandshake(nullptr, answer->mutable_self());
-    port.FillKnowledge(incoming_.handshake(), answer);
+    port.FillKnowledge(message.handshake(), answer);
     answer->set_protocol(1);
-    answer->set_refusal(incoming_.has_handshake() ? port.CheckHandshake(incoming_.handshake())
-                                                  : "the first message must be a handshake");
+    answer->set_refusal(message.has_handshake() ? port.CheckHandshake(message.handshake())
+                                                : "the first message must be a handshake");
     connection_.Send(reply.SerializeAsString());
     if (!answer->refusal().empty()) {
       port.Warn(fmt::format("refused a connection from {}: {}", connection_.origin().text,
                             answer->refusal()));
       return connection_.Close(absl::OkStatus());
     }
-    peer_ = incoming_.handshake().member_id();
+    peer_ = message.handshake().member_id();
     std::shared_ptr<Connection> older = connection_.shared_from_this();
     {
       MutexLock lock(sessions_->mutex_);
       older.swap(sessions_->sessions_[peer_]);
     }
     if (older != nullptr) older->Cut();
-    port.PeerMet(incoming_.handshake());
+    port.PeerMet(message.handshake());
     port.ReadForReplica(connection_);
   }
 
   const std::shared_ptr<PeerSessions> sessions_;
   Connection& connection_;  // Owns this handler.
   MemberId peer_ = 0;       // 0: no handshake was accepted.
-  pb::ToPeer incoming_;
 };
 
 std::unique_ptr<Connection::Handler> PeerSessions::Accept(Connection& connection) {

@@ -6,6 +6,7 @@
 #include <optional>
 #include <utility>
 
+#include "proto/internal/parse.h"
 #include "server/replica/caller.h"
 #include "server/replica/peer_codec.h"
 #include "server/replica/snapshot_transfer.h"
@@ -69,7 +70,7 @@ class UploadStream final : public Connection::Handler {
 
   void OnMessage(std::string bytes) override {
     pb::SnapshotTaken taken;
-    if (taken.ParseFromString(bytes)) refusal_ = taken.refusal();
+    if (ParseFromPeer(bytes, taken)) refusal_ = taken.refusal();
   }
   void OnRoom() override { upload_->Continue(); }
   void OnEnd(const absl::Status& why) override {
@@ -141,7 +142,7 @@ class SnapshotReceivers::Download : public std::enable_shared_from_this<Download
   void Write(const std::string& bytes) {
     pb::SnapshotChunk chunk;
     if (refused_) return Resume();
-    if (!chunk.ParseFromString(bytes)) return Refuse("a message is malformed");
+    if (!ParseFromPeer(bytes, chunk)) return Refuse("a message is malformed");
     if (receiver_ == nullptr) {
       if (std::string refusal = Begin(chunk); !refusal.empty()) return Refuse(std::move(refusal));
       return port().VerifySnapshot(from_, [self = shared_from_this()](bool sent_by_it) {

@@ -14,6 +14,7 @@
 
 #include "absl/status/status.h"
 #include "absl/time/time.h"
+#include "proto/internal/parse.h"
 #include "server/raft/members.h"
 #include "server/replica/network.h"
 #include "server/replica/result.h"
@@ -54,8 +55,7 @@ Request NewForward(const LocalIdentity& self, MemberId to) {
 template <typename Message>
 std::optional<Message> ParseMessage(std::string_view bytes) {
   Message message;
-  if (bytes.size() > INT32_MAX) return std::nullopt;
-  if (!message.ParseFromArray(bytes.data(), static_cast<int>(bytes.size()))) return std::nullopt;
+  if (!ParseFromPeer(bytes, message)) return std::nullopt;
   return message;
 }
 

@@ -1,11 +1,9 @@
 #include "server/rpc/wire.h"
 
-#include <google/protobuf/io/coded_stream.h>
-#include <google/protobuf/wire_format_lite.h>
-
 #include <optional>
 #include <string_view>
 
+#include "proto/internal/parse.h"
 #include "storage/status.h"
 
 namespace kv::api {
@@ -20,45 +18,12 @@ absl::Status NotAMessageError(std::string_view bytes) {
                     bytes.size());
 }
 
-// Counts until there are more than `enough`. Nothing: the bytes are malformed. The parser must not
-// see them then, because it may build all objects before it notices.
-std::optional<size_t> CountFields(std::string_view bytes, const google::protobuf::Descriptor& type,
-                                  size_t enough, int depth) {
-  using Wire = google::protobuf::internal::WireFormatLite;
-  google::protobuf::io::CodedInputStream in(reinterpret_cast<const uint8_t*>(bytes.data()),
-                                            static_cast<int>(bytes.size()));
-  size_t count = 0;
-  while (count <= enough && static_cast<size_t>(in.CurrentPosition()) < bytes.size()) {
-    const uint32_t tag = in.ReadTag();
-    if (tag == 0 || depth > in.RecursionBudget()) return std::nullopt;
-    ++count;
-    const Wire::WireType kind = Wire::GetTagWireType(tag);
-    if (kind == Wire::WIRETYPE_START_GROUP || kind == Wire::WIRETYPE_END_GROUP) continue;
-    if (kind != Wire::WIRETYPE_LENGTH_DELIMITED) {
-      if (!Wire::SkipField(&in, tag)) return std::nullopt;
-      continue;
-    }
-    int size = 0;
-    if (!in.ReadVarintSizeAsInt(&size) || !in.Skip(size)) return std::nullopt;
-    const std::string_view content(bytes.data() + in.CurrentPosition() - size,
-                                   static_cast<size_t>(size));
-    const auto* field = type.FindFieldByNumber(Wire::GetTagFieldNumber(tag));
-    if (field == nullptr || count > enough) continue;
-    if (field->is_packable()) count += content.size();
-    if (field->message_type() == nullptr) continue;
-    const auto inner = CountFields(content, *field->message_type(), enough - count, depth + 1);
-    if (!inner) return std::nullopt;
-    count += *inner;
-  }
-  return count;
-}
-
 }  // namespace
 
 absl::Status DecodeRequest(const Call& call, const std::string& bytes,
                            google::protobuf::Message* message) {
   if (bytes.size() <= call.fields_max) return Decode(bytes, message);
-  const auto fields = CountFields(bytes, *message->GetDescriptor(), call.fields_max, 0);
+  const auto fields = CountFields(bytes, *message->GetDescriptor(), call.fields_max);
   if (!fields) return NotAMessageError(bytes);
   if (*fields <= call.fields_max) return Decode(bytes, message);
   return MakeStatus(

@@ -17,7 +17,7 @@ import unittest
 
 from grpc_client import (ACK, DATA, END_STREAM, INITIAL_WINDOW_SIZE, PING, SETTINGS, Connection, envelope, field,
                          fields_of, frame, settings)
-from siege import Siege, await_condition
+from siege import MIB, Siege, await_condition
 from certificates import call_with_key  # After siege, which sets the path.
 
 EXCHANGE, ASK = "/kvd.internal.Peer/Exchange", "/kvd.internal.Peer/Ask"
@@ -186,6 +186,16 @@ class PeersTest(unittest.TestCase):
             for method in "lease", "admit", "permit":
                 with Stream(leader.peer_port, ASK, call(method, name[5], to)) as stream:
                     self.assertEqual(stream.read().get(2), 7, method)  # PERMISSION_DENIED
+
+    def test_messages_with_millions_of_fields(self):
+        with Siege(members=3, flags=[f"--memory-bytes={64 * MIB}"], memory_max=400 * MIB) as siege:
+            leader = siege.cluster.leader()
+            count = 10_000_000
+            for path, message in ((EXCHANGE, field(BATCH, field(1, b"") * count)), (ASK, field(15, 1) * count),
+                                  (ASK, call("propose", 1, identity_of(leader), field(2, b"") * count)),
+                                  (ASK, field(2, "join") + field(3, field(6, b"") * count))):
+                with contextlib.suppress(OSError), Stream(leader.peer_port, path, message) as stream:
+                    stream.read()
 
     def test_answers_that_are_never_read_and_messages_that_never_end(self):
         with Siege(members=3) as siege, contextlib.ExitStack() as attackers:

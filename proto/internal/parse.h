@@ -1,0 +1,27 @@
+// Parses protobuf messages from outside with bounded memory. Two bytes on the wire can be an object
+// of a hundred bytes, so a limit on the length is not enough. Stateless.
+#pragma once
+
+#include <cstddef>
+#include <optional>
+#include <string_view>
+
+namespace google::protobuf {
+class Descriptor;
+class Message;
+}  // namespace google::protobuf
+
+namespace kv {
+
+// Counts the fields and list elements of a message and of those within it, until there are more
+// than `enough`. Nothing: the bytes are malformed. The parser must not see them then, because it
+// may build all objects before it notices.
+std::optional<size_t> CountFields(std::string_view bytes, const google::protobuf::Descriptor& type,
+                                  size_t enough, int depth = 0);
+
+// About twice as many as the largest message between members has: the answers to a forwarded batch.
+inline constexpr size_t kPeerFieldsMax = 250'000;
+// False: the bytes are malformed, or have more than kPeerFieldsMax fields.
+bool ParseFromPeer(std::string_view bytes, google::protobuf::Message& message);
+
+}  // namespace kv

@@ -32,6 +32,39 @@ void MoveSome(std::deque<raft::Envelope>& queue, size_t enough, pb::EnvelopeBatc
 
 }  // namespace
 
+size_t Outbox::Add(std::vector<raft::Envelope>& envelopes, const PeerNetworkOptions& options) {
+  size_t dropped = 0;
+  for (raft::Envelope& envelope : envelopes) {
+    const size_t bytes = EnvelopeBytes(envelope);
+    if (bytes_ > 0 && bytes_ + bytes > options.outbox_bytes_max) {
+      ++dropped;
+      continue;
+    }
+    bytes_ += bytes;
+    const auto* append = std::get_if<raft::Append>(&envelope.message);
+    if (MUTANT("peers.empty_appends_overtake") && append && append->entries.empty()) {
+      append = nullptr;
+    }
+    (append != nullptr ? appends_ : urgent_).push_back(std::move(envelope));
+  }
+  return dropped;
+}
+
+template <typename Message>
+void Outbox::Send(MemberId to, Connection& connection, const PeerNetworkOptions& options) {
+  while (bytes_ > 0 && connection.has_room()) {
+    Message message;
+    size_t bytes = 0;
+    // ahead_bytes bounds how long the next urgent envelope waits.
+    MoveSome(urgent_, options.ahead_bytes, *message.mutable_batch(), bytes);
+    MoveSome(appends_, options.ahead_bytes, *message.mutable_batch(), bytes);
+    bytes_ -= bytes;
+    std::string encoded = message.SerializeAsString();
+    if (options.sent) options.sent(to, encoded.size());
+    connection.Send(std::move(encoded));
+  }
+}
+
 class PeerLink::Stream final : public Connection::Handler {
  public:
   Stream(std::weak_ptr<PeerLink> link, uint64_t attempt)
@@ -225,19 +258,7 @@ bool PeerLink::Send(std::vector<raft::Envelope>& envelopes) {
   {
     MutexLock lock(mutex_);
     if (!accepted_) return false;
-    for (raft::Envelope& envelope : envelopes) {
-      const size_t bytes = EnvelopeBytes(envelope);
-      if (bytes_ > 0 && bytes_ + bytes > port_->options().outbox_bytes_max) {
-        ++dropped;
-        continue;
-      }
-      bytes_ += bytes;
-      const auto* append = std::get_if<raft::Append>(&envelope.message);
-      if (MUTANT("peers.empty_appends_overtake") && append && append->entries.empty()) {
-        append = nullptr;
-      }
-      (append != nullptr ? appends_ : urgent_).push_back(std::move(envelope));
-    }
+    dropped = outbox_.Add(envelopes, port_->options());
     overflowed = dropped > 0 && !std::exchange(overflowed_, true);
     SendQueued();
   }
@@ -257,19 +278,8 @@ void PeerLink::Pump() {
 }
 
 void PeerLink::SendQueued() {
-  while (accepted_ && bytes_ > 0 && connection_->has_room()) {
-    outgoing_.Clear();
-    // Bounds how long the next urgent envelope waits.
-    const size_t enough = port_->options().ahead_bytes;
-    size_t bytes = 0;
-    MoveSome(urgent_, enough, *outgoing_.mutable_batch(), bytes);
-    MoveSome(appends_, enough, *outgoing_.mutable_batch(), bytes);
-    bytes_ -= bytes;
-    std::string message = outgoing_.SerializeAsString();
-    if (port_->options().sent) port_->options().sent(id_, message.size());
-    connection_->Send(std::move(message));
-  }
-  if (bytes_ == 0) overflowed_ = false;
+  if (accepted_) outbox_.Send<pb::ToPeer>(id_, *connection_, port_->options());
+  if (outbox_.empty()) overflowed_ = false;
 }
 
 void PeerLink::Disconnect() {
@@ -277,9 +287,7 @@ void PeerLink::Disconnect() {
   accepted_ = false;
   if (connection_ != nullptr) connection_->Cut();
   connection_.reset();
-  urgent_.clear();
-  appends_.clear();
-  bytes_ = 0;
+  outbox_ = {};
 }
 
 class PeerSessions::Session final : public Connection::Handler {
@@ -293,12 +301,17 @@ class PeerSessions::Session final : public Connection::Handler {
     if (peer_ == 0) return OnHandshake(message);
     if (message.has_batch()) sessions_->port_->Deliver(peer_, message.batch());
   }
+  void OnRoom() override {
+    std::vector<raft::Envelope> none;
+    sessions_->Send(peer_, none);
+  }
   void OnEnd(const absl::Status&) override {
     connection_.Close(absl::OkStatus());
     {
       MutexLock lock(sessions_->mutex_);
       const auto newest = sessions_->sessions_.find(peer_);
-      if (newest == sessions_->sessions_.end() || newest->second.get() != &connection_) return;
+      if (newest == sessions_->sessions_.end() || newest->second.connection.get() != &connection_)
+        return;
       sessions_->sessions_.erase(newest);
     }
     // Report this even if the link has reported it: later messages on this connection have made the
@@ -323,12 +336,12 @@ class PeerSessions::Session final : public Connection::Handler {
       return connection_.Close(absl::OkStatus());
     }
     peer_ = message.handshake().member_id();
-    std::shared_ptr<Connection> older = connection_.shared_from_this();
+    Route older{.connection = connection_.shared_from_this()};
     {
       MutexLock lock(sessions_->mutex_);
-      older.swap(sessions_->sessions_[peer_]);
+      std::swap(older, sessions_->sessions_[peer_]);
     }
-    if (older != nullptr) older->Cut();
+    if (older.connection != nullptr) older.connection->Cut();
     port.PeerMet(message.handshake());
     port.ReadForReplica(connection_);
   }
@@ -342,25 +355,18 @@ std::unique_ptr<Connection::Handler> PeerSessions::Accept(Connection& connection
   return std::make_unique<Session>(shared_from_this(), connection);
 }
 
-bool PeerSessions::Send(MemberId to, const std::vector<raft::Envelope>& envelopes) {
-  std::shared_ptr<Connection> connection;
-  {
-    MutexLock lock(mutex_);
-    const auto found = sessions_.find(to);
-    if (found == sessions_.end()) return false;
-    connection = found->second;
-  }
-  if (connection->unsent_bytes() > port_->options().outbox_bytes_max) return false;
-  pb::FromPeer message;
-  for (const raft::Envelope& envelope : envelopes) {
-    EncodeEnvelope(envelope, message.mutable_batch()->add_envelopes());
-  }
-  connection->Send(message.SerializeAsString());
-  return true;
+size_t PeerSessions::Send(MemberId to, std::vector<raft::Envelope>& envelopes) {
+  MutexLock lock(mutex_);
+  const auto found = sessions_.find(to);
+  if (found == sessions_.end()) return envelopes.size();
+  auto& [connection, outbox] = found->second;
+  const size_t dropped = outbox.Add(envelopes, port_->options());
+  outbox.Send<pb::FromPeer>(to, *connection, port_->options());
+  return dropped;
 }
 
 void PeerSessions::Clear() {
-  std::map<MemberId, std::shared_ptr<Connection>> sessions;  // Destroyed without the mutex.
+  std::map<MemberId, Route> sessions;  // Destroyed without the mutex.
   MutexLock lock(mutex_);
   sessions.swap(sessions_);
 }

@@ -17,6 +17,23 @@ namespace kv {
 
 inline constexpr std::string_view kExchangeMethod = "/kvd.internal.Peer/Exchange";
 
+// The envelopes that wait for room on one connection. Appends stay in order, or they would be
+// rejected. All others overtake them. Not thread-safe.
+class Outbox {
+ public:
+  // Returns how many of them it has dropped, because too much waits.
+  size_t Add(std::vector<raft::Envelope>& envelopes, const PeerNetworkOptions& options);
+  // Sends while the connection has room. Message is ToPeer or FromPeer.
+  template <typename Message>
+  void Send(MemberId to, Connection& connection, const PeerNetworkOptions& options);
+  bool empty() const { return bytes_ == 0; }
+
+ private:
+  std::deque<raft::Envelope> urgent_;
+  std::deque<raft::Envelope> appends_;
+  size_t bytes_ = 0;  // In both queues.
+};
+
 // Sends envelopes to one peer. Opens a new connection whenever there is none, until Close. Drops
 // envelopes while there is none. Thread-safe.
 class PeerLink : public std::enable_shared_from_this<PeerLink> {
@@ -74,11 +91,8 @@ class PeerLink : public std::enable_shared_from_this<PeerLink> {
   absl::Duration missed_since_ ABSL_GUARDED_BY(mutex_);
   std::string reported_ ABSL_GUARDED_BY(mutex_);  // Why it cannot be reached, as last logged.
 
-  std::deque<raft::Envelope> urgent_ ABSL_GUARDED_BY(mutex_);
-  std::deque<raft::Envelope> appends_ ABSL_GUARDED_BY(mutex_);  // In order, or they are rejected.
-  size_t bytes_ ABSL_GUARDED_BY(mutex_) = 0;                    // In both queues.
+  Outbox outbox_ ABSL_GUARDED_BY(mutex_);
   bool overflowed_ ABSL_GUARDED_BY(mutex_) = false;
-  kvd::internal::ToPeer outgoing_ ABSL_GUARDED_BY(mutex_);  // Reused.
 };
 
 // The connections that peers opened to this member. A new one of a peer replaces its older one.
@@ -89,17 +103,21 @@ class PeerSessions : public std::enable_shared_from_this<PeerSessions> {
 
   std::unique_ptr<Connection::Handler> Accept(Connection& connection);
   // Sends envelopes on the connection that their receiver opened, because this member has none to
-  // the receiver's address. Returns false if they were dropped, because there is no such connection
+  // the receiver's address. Returns how many were dropped, because there is no such connection
   // or too much waits for it.
-  bool Send(MemberId to, const std::vector<raft::Envelope>& envelopes);
+  size_t Send(MemberId to, std::vector<raft::Envelope>& envelopes);
   void Clear();  // When the network stops.
 
  private:
   class Session;
+  struct Route {
+    std::shared_ptr<Connection> connection;
+    Outbox outbox = Outbox();
+  };
 
   const std::shared_ptr<PeerPort> port_;
   Mutex mutex_;
-  std::map<MemberId, std::shared_ptr<Connection>> sessions_ ABSL_GUARDED_BY(mutex_);
+  std::map<MemberId, Route> sessions_ ABSL_GUARDED_BY(mutex_);
 };
 
 }  // namespace kv

@@ -149,8 +149,9 @@ void PeerNetwork::Impl::Send(std::vector<raft::Envelope> envelopes) {
 void PeerNetwork::Impl::SendTo(MemberId to, std::vector<raft::Envelope> envelopes) {
   const std::shared_ptr<PeerLink> link = Link(to);
   if (link != nullptr && link->Send(envelopes)) return;
-  if (sessions_->Send(to, envelopes) || !port_->options().send_failed) return;
-  for (size_t i = 0; i < envelopes.size(); ++i) port_->options().send_failed(to);
+  const size_t dropped = sessions_->Send(to, envelopes);
+  if (!port_->options().send_failed) return;
+  for (size_t i = 0; i < dropped; ++i) port_->options().send_failed(to);
 }
 
 void PeerNetwork::Impl::SendSnapshot(raft::Envelope offer, Snapshot snapshot, SnapshotDone done) {

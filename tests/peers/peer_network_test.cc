@@ -185,8 +185,15 @@ TEST_CASE("appends of many megabytes arrive whole, and urgent messages overtake 
   Peer b(2, 0, {}, 1);
   a.Start();
   b.Start();
-  a.network->SetPeers({b.Address()});
-  AwaitPath(a, b);
+  SECTION("on the connection of the sender") {
+    a.network->SetPeers({b.Address()});
+    AwaitPath(a, b);
+  }
+  SECTION("on the connection of the receiver") {
+    b.network->SetPeers({a.Address()});
+    AwaitPath(b, a);
+    a.met.Await(1);
+  }
   std::string data(size_t{1} << 20, 'x');
   for (Index i = 0; i < 16; ++i) {
     a.network->Send(

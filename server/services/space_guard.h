@@ -9,6 +9,9 @@
 //     space is needed to clean up: a deletion first writes the old versions once more, and a
 //     compaction needs space for its result. This raises no alarm, because it ends by itself, or is
 //     the fault of another program.
+//
+// The data can exceed the limit by the writes that the member does not know of: those of other
+// members until the alarm is raised, and its own that timed out and are committed later.
 #pragma once
 
 #include <atomic>

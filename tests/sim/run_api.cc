@@ -251,6 +251,7 @@ void Run::CheckQuota() {
 // refuse writes that need space.
 void Run::FillQuota(Host& bounded, uint64_t quota, const std::function<bool()>& gone) {
   if (gone()) return;
+  constexpr uint64_t kPutOverhead = 256;  // What a put adds to the data besides its value, at most.
   // About ten puts fill the room.
   const uint64_t room = quota - std::min(quota, bounded.machine().data_bytes());
   const Request put{.kind = sim::Kind::kPut,
@@ -261,6 +262,7 @@ void Run::FillQuota(Host& bounded, uint64_t quota, const std::function<bool()>& 
     const Host* now = cluster_.Leader();
     return now != nullptr && now->machine().maintenance().Raised(full);
   };
+  uint64_t given_up = 0;  // Bytes of puts that timed out. They may still take effect.
   // A small log takes only a few puts at a time.
   for (int taken = 0, tries = 0; !raised(); ++tries) {
     if (taken > 60) FailRun(bounded.name + " accepts puts for ever, in spite of its quota");
@@ -268,13 +270,16 @@ void Run::FillQuota(Host& bounded, uint64_t quota, const std::function<bool()>& 
     if (gone()) return;
     std::vector<OperationId> asked;
     for (int i = 0; i < 20; ++i) asked.push_back(history_.Issue(bounded, put, kDeadline));
-    for (const OperationId id : asked)
-      taken += AwaitResponse(id).outcome == Outcome::kAnswered ? 1 : 0;
+    for (const OperationId id : asked) {
+      const Outcome outcome = AwaitResponse(id).outcome;
+      if (outcome == Outcome::kAnswered) ++taken;
+      if (outcome == Outcome::kUnknown) given_up += put.value.size() + kPutOverhead;
+    }
     scheduler_.RunFor(100 * kMillisecond);
   }
   if (gone()) return;
   // Leases that end delete keys, which adds to the history.
-  if (bounded.machine().data_bytes() > quota + 1000) {
+  if (bounded.machine().data_bytes() > quota + given_up + 1000) {
     FailRun(fmt::format("{} has {} bytes of data, but its quota is {}", bounded.name,
                         bounded.machine().data_bytes(), quota));
   }

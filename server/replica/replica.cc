@@ -340,6 +340,7 @@ void Replica::UpdateLeaseLength(const raft::Members& members) {
       const absl::Duration silence = id == self_.member_id ? self_.silence
                                      : met == met_.end()   ? absl::ZeroDuration()
                                                            : met->second.silence;
+      if (MUTANT("replica.lease_by_own_timeout") && id != self_.member_id) continue;
       length = std::min(length, silence / 2);
     }
   }

@@ -170,6 +170,7 @@ NodeConfig Cluster::ConfigOf(const Host& host, Process* process) {
   config.version = "sim";
   config.tick = options_.tick;
   config.raft = options_.raft;
+  if (host.election_ticks != 0) config.raft.election_ticks = host.election_ticks;
   config.state_check_interval = absl::Nanoseconds(options_.state_check_interval);
   config.note_interval = absl::Nanoseconds(options_.note_interval);
   config.inflight_bytes_max = options_.inflight_bytes_max;

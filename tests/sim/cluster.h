@@ -91,6 +91,7 @@ struct Host {
   bool rotten = false;         // Its disk is damaged or old: it may refuse to start.
   bool retired = false;        // It never starts again.
   uint64_t disk_bytes = 0;     // Size of its disk, as far as the API knows. 0: no limit.
+  int election_ticks = 0;      // From its next start on. 0: as ClusterOptions says.
 
   bool up() const { return process != nullptr; }
   bool serving() const { return process != nullptr && process->serving(); }

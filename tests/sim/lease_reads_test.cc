@@ -13,8 +13,14 @@ namespace {
 
 class LeaseStory : public Story {
  public:
-  explicit LeaseStory(uint64_t seed = 7)
-      : Story(3, seed, [](ClusterOptions& options) { options.raft.lease_reads = true; }),
+  // The election timeout is one second, whatever the tick.
+  explicit LeaseStory(uint64_t seed = 7, absl::Duration tick = absl::Milliseconds(100))
+      : Story(3, seed,
+              [tick](ClusterOptions& options) {
+                options.raft.lease_reads = true;
+                options.tick = tick;
+                options.raft.election_ticks = static_cast<int>(absl::Seconds(1) / tick);
+              }),
         old(Leader()) {
     REQUIRE(IsDone(Put(old, "k", "old")));
     RunFor(kSecond);
@@ -71,6 +77,20 @@ class LeaseStory : public Story {
 
 TEST_CASE("a lease ends while its leader is paused, before the others elect a new one") {
   LeaseStory story(GENERATE(1U, 2U, 3U, 4U));
+  story.old.process->runtime->Pause();
+  story.cluster().Isolate(story.old);
+  story.CheckOldLeaderIsNotStale();
+}
+
+TEST_CASE("the voter with the shortest election timeout decides the length of a lease") {
+  LeaseStory story(GENERATE(1U, 2U), absl::Milliseconds(10));
+  for (Host* follower : {&story.Follower(0), &story.Follower(1)}) {
+    story.cluster().Crash(*follower);
+    follower->election_ticks = 10;
+    story.cluster().Start(*follower);
+    story.RunFor(2 * kSecond);
+  }
+  REQUIRE(story.old.core().lease_end() > 0);
   story.old.process->runtime->Pause();
   story.cluster().Isolate(story.old);
   story.CheckOldLeaderIsNotStale();

@@ -32,6 +32,7 @@ OF_SCENARIOS = {
     "raft.read_round_used_again",
     "raft.vote_right_after_a_restart",
     "raft.window_overflows_the_outbox",
+    "replica.lease_by_own_timeout",
     "replica.lease_counts_ticks",
     "replica.lease_too_long",
     "replica.only_the_leader_is_paced",

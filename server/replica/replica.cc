@@ -312,6 +312,23 @@ void Replica::OnTick() {
   FlushIfDue();
   PublishFollowers();
   ReportSlowFollowers();
+  NotifyIfActive();
+}
+
+void Replica::NotifyWhenActive(std::function<void()> notify) {
+  ToRaft([this, notify = std::move(notify)]() mutable {
+    raft_loop_->AssertCurrent();
+    notify_active_ = std::move(notify);
+  });
+}
+
+void Replica::NotifyIfActive() {
+  const Index applied = std::max(applied_, apply_progress_.Get());  // The first, after a snapshot.
+  const bool idle = applied == notified_applied_ && leader() == notified_leader_ && leader() != 0;
+  if (idle || !notify_active_) return;
+  notified_applied_ = applied;
+  notified_leader_ = leader();
+  notify_active_();
 }
 
 void Replica::PublishFollowers() {

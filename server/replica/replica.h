@@ -170,6 +170,11 @@ class Replica {
                  Network::CallDone done);
   void AnswerAsLeader(const char* method, Network::Serve serve);
 
+  // Calls `notify` at the end of each tick in which entries were applied, the leader changed, or no
+  // leader was known. So whoever follows these things need not poll an idle member. Runs on the
+  // raft loop. Replaces the function of an earlier call.
+  void NotifyWhenActive(std::function<void()> notify);
+
   MemberId id() const { return self_.member_id; }
   uint64_t cluster_id() const { return self_.cluster_id; }
   ReplicaStatus Status() const;
@@ -240,6 +245,7 @@ class Replica {
   void ScheduleBeat() KV_RAFT_LOOP;    // Makes OnBeat run again.
   void TickLater() KV_RAFT_LOOP;
   void OnTick() KV_RAFT_LOOP;
+  void NotifyIfActive() KV_RAFT_LOOP;
   void PublishFollowers() KV_RAFT_LOOP;
   void PublishLease() KV_RAFT_LOOP;
   void UpdateLeaseLength(const raft::Members& members) KV_RAFT_LOOP;
@@ -365,6 +371,10 @@ class Replica {
   raft::WriteId persisted_ ABSL_GUARDED_BY(*raft_loop_) = 0;  // and the last known to be durable.
   bool tick_passed_ ABSL_GUARDED_BY(*raft_loop_) = false;     // Since proposals were last appended.
   Index applied_ ABSL_GUARDED_BY(*raft_loop_) = 0;            // As reported by the apply loop.
+
+  std::function<void()> notify_active_ ABSL_GUARDED_BY(*raft_loop_);
+  Index notified_applied_ ABSL_GUARDED_BY(*raft_loop_) = 0;  // At its last call.
+  MemberId notified_leader_ ABSL_GUARDED_BY(*raft_loop_) = 0;
 
   std::vector<Proposal> proposals_ ABSL_GUARDED_BY(*raft_loop_);  // Not proposed yet.
   std::map<Index, Waiter> waiters_ ABSL_GUARDED_BY(*raft_loop_);

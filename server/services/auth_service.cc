@@ -118,7 +118,6 @@ void AuthService::Start(RpcService& rpcs) {
                 &Self::Describe<pb::AuthRoleGetRequest, pb::AuthRoleGetResponse>);
   rpcs.AddUnary("Auth/RoleList", this,
                 &Self::Describe<pb::AuthRoleListRequest, pb::AuthRoleListResponse>);
-  After(kShareTokensEvery, &Self::ShareTokens);
   if (edge_->users_required()) After(absl::ZeroDuration(), &Self::KeepRootPassword);
 }
 
@@ -259,11 +258,18 @@ void AuthService::After(absl::Duration delay, void (AuthService::*step)()) {
   loop_->PostAfter(delay, [this, step] { (this->*step)(); });
 }
 
+void AuthService::StartSharingTokens() {
+  handle_->Post([this] {
+    if (!sharing_) ShareTokens();
+  });
+}
+
 void AuthService::ShareTokens() {
+  sharing_ = edge_->machine().users()->enabled;
+  if (!sharing_) return;
   const auto again = [this](const ProposalResult&) {
     After(kShareTokensEvery, &AuthService::ShareTokens);
   };
-  if (!edge_->machine().users()->enabled) return again({});
   std::optional<std::string> command = tokens_->MissingKeyCommand();
   if (!command) command = tokens_->ExtensionCommand(absl::Now());
   if (!command) return again({});

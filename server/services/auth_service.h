@@ -27,9 +27,11 @@ class AuthService {
   AuthService(Edge* edge, auth::Tokens* tokens);
   ~AuthService() { Stop(); }
 
-  // Registers the methods. From now on the service shares the use of tokens with the other members,
-  // and keeps the password of root as --auth-root-password-file says.
+  // Registers the methods. From now on the service keeps the password of root as
+  // --auth-root-password-file says.
   void Start(RpcService& rpcs);
+  // Shares the use of tokens with the other members until users are disabled. Any thread.
+  void StartSharingTokens();
   void Stop();  // After the last call.
 
  private:
@@ -61,6 +63,7 @@ class AuthService {
   Edge* const edge_;
   auth::Tokens* const tokens_;
   CommandTurns turns_;
+  bool sharing_ = false;          // ShareTokens will run again. Only for the loop.
   absl::Status root_file_error_;  // The last one that was logged. Only for the loop.
   const std::shared_ptr<LoopHandle> handle_ = std::make_shared<LoopHandle>();
   const std::unique_ptr<Loop> loop_;

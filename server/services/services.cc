@@ -18,6 +18,7 @@
 #include "proto/kvd/v1/kv.pb.h"
 #include "server/http/server.h"
 #include "server/kv/kv_machine.h"
+#include "server/replica/loop_handle.h"
 #include "server/rpc/json_gateway.h"
 #include "server/services/answers.h"
 #include "server/services/auth_service.h"
@@ -49,10 +50,8 @@ namespace {
 
 using namespace etcdserverpb;  // NOLINT(google-build-using-namespace): most of its names are used.
 
-// Health checkers learn within this time that a leader was elected or lost.
-constexpr absl::Duration kHealthInterval = absl::Milliseconds(100);
-// The sizes of disk and database and the membership are refreshed every so many health intervals.
-constexpr int kRefreshEvery = 10;
+// For the sizes of disk and database, and the membership.
+constexpr absl::Duration kRefreshInterval = absl::Seconds(1);
 // Below the usual timeout of a prober.
 constexpr absl::Duration kProbeReadTimeout = absl::Seconds(3);
 // A raft loop that is alive answers a read within this deadline.
@@ -157,11 +156,16 @@ class Services::Running {
     started_ = true;
     parts_.metrics->Watch([this] { return ReadGauges(); });
     OpenProbes();
-    loop_->Post([this] { Beat(0); });
+    handle_->Open(loop_.get());
+    loop_->Post([this] { Refresh(); });
+    parts_.replica->NotifyWhenActive(OnLoop(handle_, [this] { FollowReplica(); }));
     return absl::OkStatus();
   }
 
-  void Drain() { draining_ = true; }
+  void Drain() {
+    draining_ = true;
+    handle_->Post([this] { FollowReplica(); });
+  }
   void SetQuota(int64_t bytes) { edge_.space().SetQuota(bytes); }
 
   void Stop(absl::Duration grace) {
@@ -170,6 +174,7 @@ class Services::Running {
     draining_ = true;
     probes_->Close("the member is stopping");
     edge_.BeginStop();
+    handle_->Close();
     loop_->Stop();  // Before the health that it tells.
     health_.Stop();
     watch_.Stop();
@@ -295,18 +300,22 @@ class Services::Running {
         [this](const Call&, auto* reader, auto* writer) { reflection_.Info(reader, writer); });
   }
 
-  // On the edge loop, every kHealthInterval: updates the health service, ends calls that need a
-  // leader when there is none, and refreshes cached values.
-  void Beat(int count) {
-    if (count % kRefreshEvery == 0) {
-      edge_.Refresh();
-      memory_guard_.Measure();
-      Compact();
-    }
+  // On the edge loop.
+  void Refresh() {
+    edge_.Refresh();
+    memory_guard_.Measure();
+    Compact();
+    FollowReplica();
+    loop_->PostAfter(kRefreshInterval, [this] { Refresh(); });
+  }
+
+  // On the edge loop: reacts to changes of the state and of the leader.
+  void FollowReplica() {
     edge_.space().KeepAlarm();
     if (auto users = parts_.machine->users(); users != users_) {
       users_ = std::move(users);
       hub_.CheckRights();
+      if (users_->enabled) auth_.StartSharingTokens();
     }
     const bool serving = !draining_ && parts_.replica->leader() != 0;
     if (serving != serving_) health_.SetServing(serving);
@@ -315,7 +324,6 @@ class Services::Running {
       watch_.EndWithoutLeader();
       waiting_.EndWithoutLeader();
     }
-    loop_->PostAfter(kHealthInterval, [this, count] { Beat(count + 1); });
   }
 
   // On the edge loop: compacts as --auto-compaction-* demands. If that fails, the next compaction
@@ -497,6 +505,7 @@ class Services::Running {
   bool started_ = false;
   std::atomic<bool> draining_ = false;
   bool serving_ = false;  // Only for the edge loop.
+  const std::shared_ptr<LoopHandle> handle_ = std::make_shared<LoopHandle>();
   std::unique_ptr<Loop> loop_;
 };
 

@@ -57,7 +57,8 @@ class SpaceGuard {
   void RaiseAlarm(int64_t bytes, absl::Duration deadline, absl::AnyInvocable<void() &&> done);
   // Raises this member's alarm, or ends it when there is space again. But if the member has a
   // quota, an operator must end it, as with etcd. The leader also ends alarms of removed members.
-  // Call it a few times a second: other members may write at full speed until the alarm is raised.
+  // Call it after each tick while the data changes: other members may write at full speed
+  // until the alarm is raised.
   void KeepAlarm();
   // Measures the disk, and begins to clean up files if that is worthwhile. Call it about once a
   // second, always from the same thread.

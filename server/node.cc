@@ -472,6 +472,7 @@ KvMachineOptions Node::MachineOptions() {
           .memtable_bytes = config_.memtable_bytes,
           .block_cache_bytes = config_.block_cache_bytes,
           .record_cache_bytes = config_.record_cache_bytes,
+          .command_fields_max = config_.command_fields_max,
           .record_cache_hash = KeyedHash{runtime_.Random(), runtime_.Random()},
           .work = [this](absl::AnyInvocable<void()&&> task) { work_loop_->Post(std::move(task)); },
           .on_background_error =

@@ -82,6 +82,7 @@ struct NodeConfig {
   absl::Duration tick = absl::Milliseconds(100);
   raft::Options raft;
   size_t inflight_bytes_max = size_t{64} << 20;
+  size_t command_fields_max = SIZE_MAX;  // Of a command that another member forwards.
   size_t flush_log_bytes = size_t{16} << 20;
   size_t log_memtable_bytes = size_t{16} << 20;
   size_t memtable_bytes = size_t{28} << 20;

@@ -14,6 +14,7 @@
 #include <utility>
 
 #include <functional>
+#include "proto/internal/parse.h"
 #include "server/admin/admin_server.h"
 #include "server/admin/metrics.h"
 #include "server/admin/version.h"
@@ -274,6 +275,7 @@ NodeConfig Server::Running::MakeNodeConfig() {
   node.raft.max_log_bytes = shares.log_bytes;
   node.raft.max_inflight_bytes = std::min(node.raft.max_inflight_bytes, shares.log_bytes / 2);
   node.raft.lease_reads = config_.lease_reads;
+  node.command_fields_max = std::max(kPeerFieldsMax, kFieldsPerTxnOp * config_.max_txn_ops);
   node.flush_log_bytes = shares.flush_log_bytes;
   node.log_memtable_bytes =
       std::min(shares.log_memtable_bytes, MostLogMemtableBytes(config_.data_dir));

@@ -40,13 +40,13 @@ std::optional<size_t> CountFields(std::string_view bytes, const google::protobuf
   return count;
 }
 
+bool HasMoreFields(std::string_view bytes, const google::protobuf::Descriptor& type, size_t most) {
+  if (bytes.size() <= most) return false;
+  return bytes.size() > INT32_MAX || CountFields(bytes, type, most).value_or(SIZE_MAX) > most;
+}
+
 bool ParseFromPeer(std::string_view bytes, google::protobuf::Message& message) {
-  if (bytes.size() > INT32_MAX) return false;
-  if (bytes.size() > kPeerFieldsMax) {
-    const std::optional<size_t> fields =
-        CountFields(bytes, *message.GetDescriptor(), kPeerFieldsMax);
-    if (!fields || *fields > kPeerFieldsMax) return false;
-  }
+  if (HasMoreFields(bytes, *message.GetDescriptor(), kPeerFieldsMax)) return false;
   return message.ParseFromArray(bytes.data(), static_cast<int>(bytes.size()));
 }
 

@@ -19,7 +19,14 @@ namespace kv {
 std::optional<size_t> CountFields(std::string_view bytes, const google::protobuf::Descriptor& type,
                                   size_t enough, int depth = 0);
 
-// About twice as many as the largest message between members has: the answers to a forwarded batch.
+// Whether the bytes may have more than `most` fields. Reads them only if they are long enough for
+// that, and then also returns true if they are malformed.
+bool HasMoreFields(std::string_view bytes, const google::protobuf::Descriptor& type, size_t most);
+
+// Fields per operation of a transaction: enough for a comparison and a range in each branch.
+inline constexpr size_t kFieldsPerTxnOp = 40;
+// The limit for a message between members. The largest one, which answers a forwarded batch, has
+// about half as many fields.
 inline constexpr size_t kPeerFieldsMax = 250'000;
 // False: the bytes are malformed, or have more than kPeerFieldsMax fields.
 bool ParseFromPeer(std::string_view bytes, google::protobuf::Message& message);

@@ -8,6 +8,7 @@
 
 #include "proto/etcd/rpc.pb.h"
 #include "proto/internal/command.pb.h"
+#include "proto/internal/parse.h"
 #include "server/kv/errors.h"
 #include "server/kv/txn.h"
 #include "storage/check.h"
@@ -45,6 +46,24 @@ uint64_t FoldEntry(uint64_t digest, const Entry& entry, const Batch& batch) {
   digest = Fold(digest, entry.checksum);
   digest = Fold(digest, static_cast<uint64_t>(batch.revision()));
   return Fold(digest, static_cast<uint64_t>(batch.compacted()));
+}
+
+// A type by which all fields of a command's body can be counted.
+const google::protobuf::Descriptor& BodyTypeOf(uint32_t kind) {
+  switch (kind) {
+    case kvd::internal::TXN:
+      return *etcdserverpb::TxnRequest::descriptor();
+    case kvd::internal::LEASE_EXPIRE:
+      return *kvd::internal::LeaseExpiry::descriptor();
+    case kvd::internal::LEASE_CHECKPOINT:
+      return *kvd::internal::LeaseCheckpoints::descriptor();
+    case kvd::internal::ACKNOWLEDGED:
+      return *kvd::internal::Acknowledged::descriptor();
+    case kvd::internal::ROLE_GRANT_PERMISSION:
+      return *etcdserverpb::AuthRoleGrantPermissionRequest::descriptor();
+    default:  // The other bodies contain no messages, so any flat type counts their fields.
+      return *kvd::internal::Seal::descriptor();
+  }
 }
 
 DatabaseOptions DatabaseOptionsOf(const KvMachineOptions& options) {
@@ -589,7 +608,15 @@ absl::Status KvMachine::CheckCommand(std::string_view bytes) const {
   const bool raises = command->kind == kvd::internal::CLUSTER_VERSION;
   const bool known = command->kind != kvd::internal::UNSPECIFIED &&
                      kvd::internal::Kind_IsValid(static_cast<int>(command->kind));
-  return known && !raises ? absl::OkStatus() : UnknownKindError(command->kind);
+  if (!known || raises) return UnknownKindError(command->kind);
+  // Parsing so many fields would stall every member, and again when it replays its log.
+  if (HasMoreFields(command->body, BodyTypeOf(command->kind), options_.command_fields_max)) {
+    return MakeStatus(absl::StatusCode::kInvalidArgument,
+                      "malformed command: its body is damaged or has more than {} fields (see "
+                      "--max-txn-ops); nothing was changed",
+                      options_.command_fields_max);
+  }
+  return absl::OkStatus();
 }
 
 Reply KvMachine::ExecuteClusterVersion(Batch& batch, const CommandView& command) {

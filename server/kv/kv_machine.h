@@ -55,6 +55,8 @@ struct KvMachineOptions {
   size_t record_cache_bytes = size_t{52} << 20;
   // Apply ends its batch after the command that brings Batch::cost() to this.
   uint64_t batch_cost_max = uint64_t{8} << 20;
+  // CheckCommand refuses a command with more protobuf fields (proto/internal/parse.h).
+  size_t command_fields_max = SIZE_MAX;
   KeyedHash record_cache_hash = KeyedHash();  // With a random secret.
   // Runs a task on a thread that may wait for the disk. Tasks may run in any order, and also after
   // the machine is destroyed; then they do nothing.

@@ -5,6 +5,7 @@
 #include <algorithm>
 #include <utility>
 
+#include "proto/internal/parse.h"
 #include "server/replica/peer_codec.h"
 #include "storage/check.h"
 #include "storage/status.h"
@@ -335,8 +336,11 @@ void PeerPort::Deliver(MemberId peer, const pb::EnvelopeBatch& batch) {
   std::shared_ptr<const Network::Handlers> now = handlers();
   if (now == nullptr) return;
   if (options_.received) options_.received(peer, batch.ByteSizeLong());
+  size_t entries = 0;  // Limited, because even empty entries take much memory.
   for (const pb::Envelope& packed : batch.envelopes()) {
-    std::optional<raft::Envelope> envelope = DecodeEnvelope(packed);
+    entries += packed.append().entry_count();
+    std::optional<raft::Envelope> envelope;
+    if (entries <= kPeerFieldsMax) envelope = DecodeEnvelope(packed);
     if (!envelope || envelope->from != peer) {
       // Raft tolerates the loss of any message.
       Warn(fmt::format("dropped a malformed message from member {:x}", peer));

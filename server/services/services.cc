@@ -14,6 +14,7 @@
 #include "proto/grpc/health.pb.h"
 #include "proto/grpc/reflection.pb.h"
 #include "proto/grpc/reflection_v1alpha.pb.h"
+#include "proto/internal/parse.h"
 #include "proto/kvd/v1/admin.pb.h"
 #include "proto/kvd/v1/kv.pb.h"
 #include "server/http/server.h"
@@ -83,8 +84,8 @@ HttpOptions ClientPortOptions(const Options& options) {
   front.tls = options.tls;
   front.loops = FrontLoops(options.processors);
   front.message_bytes_max = options.request_bytes_max + kReceiveOverhead;
-  constexpr size_t kFieldsPerOp = 40;  // A comparison, and a range in each branch.
-  front.message_fields_max = std::max(front.message_fields_max, kFieldsPerOp * options.txn_ops_max);
+  front.message_fields_max =
+      std::max(front.message_fields_max, kFieldsPerTxnOp * options.txn_ops_max);
   front.concurrent_streams_max = options.concurrent_streams_max;
   front.memory_bytes_max = options.memory_bytes_max;
   front.keepalive_min_time = options.keepalive_min_time;

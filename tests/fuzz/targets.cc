@@ -10,6 +10,7 @@
 #include <array>
 #include <future>
 
+#include "proto/internal/parse.h"
 #include "proto/internal/peer.pb.h"
 #include "server/auth/tokens.h"
 #include "server/cluster/hello.h"
@@ -79,6 +80,7 @@ class FuzzedMember {
     config.data_dir = directory_.path() + "/data";
     config.peer_urls = {"http://127.0.0.1:1"};
     config.initial_cluster = {{.name = config.name, .peer_urls = config.peer_urls}};
+    config.command_fields_max = 100;
     config.log = [](LineLevel, std::string_view) {};
     config.fatal = [](std::string_view why) { KV_CHECK(false, why); };
     return config;
@@ -151,6 +153,7 @@ void Peers(std::string_view input) {
     while (stream.Take()) stream.Output(1 << 16);
   }
   namespace pb = kvd::internal;
+  CountFields(input, *pb::EnvelopeBatch::descriptor(), 100);
   if (const auto message = ParseMessage<pb::Envelope>(input)) DecodeEnvelope(*message);
   if (const auto message = ParseMessage<pb::ChangeMembersRequest>(input)) DecodeChange(*message);
   if (const auto message = ParseMessage<pb::ChangeMembersResponse>(input)) DecodeResult(*message);

@@ -197,6 +197,16 @@ class PeersTest(unittest.TestCase):
                 with contextlib.suppress(OSError), Stream(leader.peer_port, path, message) as stream:
                     stream.read()
 
+    def test_commands_with_millions_of_fields(self):
+        with Siege(members=3, flags=[f"--memory-bytes={64 * MIB}"], memory_max=400 * MIB) as siege:
+            leader = siege.cluster.leader()
+            count = 5_000_000
+            nested_txn = field(2, field(4, field(2, b"") * count))
+            for kind, body in (3, nested_txn), (8, field(2, b"") * count), (2, field(15, 1) * count):
+                command = field(1, kind) + field(2, 2) + field(4, body)
+                with Stream(leader.peer_port, ASK, forward(1, identity_of(leader), [command])) as stream:
+                    self.assertIn(b"more than 250000 fields", stream.read()[4])
+
     def test_answers_that_are_never_read_and_messages_that_never_end(self):
         with Siege(members=3) as siege, contextlib.ExitStack() as attackers:
             port = siege.cluster.leader().peer_port

@@ -16,6 +16,7 @@
 #include <thread>
 #include <vector>
 
+#include "proto/internal/parse.h"
 #include "server/peers/peer_port.h"
 #include "server/peers/tcp_transport.h"
 #include "server/replica/thread_runtime.h"
@@ -218,7 +219,22 @@ TEST_CASE("appends of many megabytes arrive whole, and urgent messages overtake 
   CHECK(std::holds_alternative<raft::Append>(all.back().message));
 }
 
-// gRPC aborts the process when a second write begins before the first, the handshake, is done.
+TEST_CASE("an append with too many entries is dropped") {
+  Peer a(1);
+  Peer b(2);
+  a.Start();
+  b.Start();
+  a.network->SetPeers({b.Address()});
+  AwaitPath(a, b);
+  for (const size_t count : {kPeerFieldsMax + 1, size_t{1}}) {
+    raft::Append append{.prev = {.index = 0, .term = 0}, .entries = {}, .commit = 0};
+    for (Index i = 1; i <= count; ++i)
+      append.entries.push_back(MakeEntry(i, 1, EntryKind::kEmpty, {}));
+    a.network->Send({{.from = 1, .to = 2, .term = 1, .message = std::move(append)}});
+  }
+  CHECK(std::get<raft::Append>(b.received.Await(1).front().message).entries.size() == 1);
+}
+
 TEST_CASE("messages sent right after a connection is accepted follow the handshake") {
   Peer a(1);
   Peer b(2);

@@ -12,7 +12,8 @@
 namespace kv::cluster {
 namespace {
 
-// A learner may vote if it lags by at most this many entries and one percent of the log.
+// A learner may vote if it lags by no more than this many entries, and by no more than one percent
+// of the log.
 constexpr Index kLagMax = 1000;
 constexpr absl::Duration kKeepsUpFor = absl::Seconds(3);
 // Promotions wait this long for another learner, because an odd number of voters is better.

@@ -286,7 +286,7 @@ void Core::CommitThrough(Index index) {
   commit_ = std::max(commit_, index);
 }
 
-// D2: only committed entries count towards a hold. They are applied and become durable without new
+// Only committed entries count towards a hold. They are applied and become durable without new
 // messages, so the hold always ends. Uncommitted entries must keep coming in order to be committed.
 Flow Core::FlowHere() const {
   if (adopting_ || flow_ == Flow::kHold) return Flow::kHold;
@@ -358,8 +358,8 @@ void Core::TakeWrite(Output& output) {
 
 void Core::TakeCommitted(Output& output) {
   if (adopting_) {
-    // Recovery requires that the log store has seen the machine's term (R57). An adoption must not
-    // race the writes before it (R56).
+    // Recovery requires that the log store has seen the machine's term. An adoption must not
+    // race the writes before it.
     const bool settled = hard_state_durable_.term >= adopting_term_ && log_.IsSettled();
     if (!settled || adopting_given_) return;
     output.adopt = adopting_;

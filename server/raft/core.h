@@ -120,7 +120,7 @@ struct Output {
   std::vector<Envelope> messages;
 
   // Sync this to disk, in the order of ids. Then call Persisted(write->id) and send
-  // write->promises. If the write fails, the process must end (R31, R92).
+  // write->promises. If the write fails, the process must end.
   std::optional<Write> write;
 
   // Apply these in order, then call Applied(). They are committed, and durable on this member.

@@ -10,7 +10,7 @@ namespace kv::raft {
 
 void Core::On(MemberId from, Append& append) {
   HearLeader(from);
-  // The snapshot is about to replace the log, so new entries would be lost (R56).
+  // The snapshot is about to replace the log, so new entries would be lost.
   if (adopting_) {
     MARK("raft.ignore_append_while_adopting");
     return;
@@ -113,7 +113,7 @@ void Core::On(MemberId from, SnapshotOffer& offer) {
   if (refuse) {
     if (older) MARK("raft.refuse_older_snapshot");
     if (adopting_) MARK("raft.refuse_second_snapshot");
-    // A log that contains the position keeps its tail, which may hold acknowledged entries (R55).
+    // A log that contains the position keeps its tail, which may hold acknowledged entries.
     if (!adopting_ && held && offer.at.index > commit_) MARK("raft.refuse_snapshot_of_held_log");
     if (!adopting_ && held) CommitThrough(offer.at.index);
     if (!adopting_) {
@@ -122,7 +122,7 @@ void Core::On(MemberId from, SnapshotOffer& offer) {
     refused_snapshots_.push_back(std::move(offer));
     return;
   }
-  // Stop any election: a candidate cannot win without the snapshot's entries (R14).
+  // Stop any election: a candidate cannot win without the snapshot's entries.
   BecomeFollower(hard_state_.term, leader_);
   MARK("raft.adopt_snapshot");
   adopting_ = std::move(offer);

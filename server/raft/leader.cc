@@ -171,7 +171,7 @@ void Core::SendAppendsTo(MemberId to, Progress& follower) {
   if (follower.state() == Progress::State::kSnapshot) return;
   if (follower.next() <= log_.base().index) {
     if (backlog_ && follower.next() > backlog_->index) return FetchFor(to, follower);
-    // No snapshot is made for a follower that does not answer (R62).
+    // No snapshot is made for a follower that does not answer.
     const bool probing = follower.state() == Progress::State::kProbe && !MaySendEntries(follower);
     if (probing || !follower.responsive) return;
     MARK("raft.need_snapshot");

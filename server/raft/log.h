@@ -31,7 +31,7 @@ class Log {
   Position last() const;
   Index stable() const { return stable_; }  // Entries are durable through this index.
   // Returns nothing for an index before the base or past the end. An unknown term must not compare
-  // equal to any term (R26).
+  // equal to any term.
   std::optional<Term> TermAt(Index index) const;
   bool Holds(Position position) const { return TermAt(position.index) == position.term; }
   const EntryPtr& At(Index index) const;

@@ -108,7 +108,7 @@ enum class ChangeRefusal {
   kNone,
   kNotLeader,
   kUnderWay,        // An earlier change is not committed, or its joint configuration not left.
-  kNotEstablished,  // The leader has not committed an entry of its own term yet (§4.1, R40).
+  kNotEstablished,  // The leader has not committed an entry of its own term yet (§4.1).
   kTransferring,    // A leadership transfer is in progress.
   kNoVoter,         // No voter would be left.
   kUnknownMember,   // The member to remove does not exist.

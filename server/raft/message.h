@@ -15,7 +15,7 @@
 namespace kv::raft {
 
 // A working cluster never reaches these numbers. A message with a larger one is dropped, so that
-// arithmetic on terms and indexes cannot overflow (R39).
+// arithmetic on terms and indexes cannot overflow.
 inline constexpr Term kTermMax = uint64_t{1} << 62;
 inline constexpr Index kIndexMax = uint64_t{1} << 62;
 // The most by which one message may raise a member's term.
@@ -58,7 +58,7 @@ struct Append {
 };
 bool operator==(const Append& a, const Append& b);
 
-// Flow control by the follower. After kHold the leader sends it no entries until kOpen (D2).
+// Flow control by the follower. After kHold the leader sends it no entries until kOpen.
 enum class Flow : uint8_t { kOpen = 0, kHold = 1 };
 
 // The follower's log equals the leader's through `match`, and is durable.
@@ -120,7 +120,7 @@ struct ReadReply {
 };
 
 // Tells the receiver that its removal from the cluster is committed. Also the answer to a removed
-// member that asks for votes (R47).
+// member that asks for votes.
 struct Removed {
   friend bool operator==(const Removed&, const Removed&) = default;
 };

@@ -214,7 +214,7 @@ absl::Duration Replica::TimeLeft(absl::Duration deadline) const {
 void Replica::OnBeat() {
   core_.SetTime(absl::ToInt64Nanoseconds(runtime_->Uptime()));
   UpdateProgress();
-  PaceLeader();
+  UpdateFlow();
   ProposeGathered();
   ReadGathered();
   ServeChanges();

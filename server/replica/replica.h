@@ -255,7 +255,7 @@ class Replica {
   void Admit(Proposal proposal) KV_RAFT_LOOP;
   void ProposeGathered() KV_RAFT_LOOP;
   void PaceLater() KV_RAFT_LOOP;
-  void PaceLeader() KV_RAFT_LOOP;
+  void UpdateFlow() KV_RAFT_LOOP;
   void ReportSlowFollowers() KV_RAFT_LOOP;
   void TellLater() KV_RAFT_LOOP;
   void ForwardGathered(MemberId leader) KV_RAFT_LOOP;

@@ -160,7 +160,7 @@ void Replica::PaceLater() {
 
 // A commit needs a quorum, so clients get the rate of the quorum's disks. A slower minority falls
 // behind, and only its own clients wait for it.
-void Replica::PaceLeader() {
+void Replica::UpdateFlow() {
   bool holds = core_.status().role != raft::Role::kLeader &&
                !pacer_.Admits(core_.log().bytes(), runtime_->Uptime());
   if (MUTANT("replica.only_the_leader_is_paced")) holds = false;
@@ -378,7 +378,7 @@ void Replica::OnGranted(const raft::ReadGrant& grant) {
   read_rounds_.erase(round);
 }
 
-// Requests the reads again under a new id: a late reply to the old one must not confirm them (R71).
+// Requests the reads again under a new id: a late reply to the old one must not confirm them.
 void Replica::OnDropped(raft::ReadId id) {
   auto round = read_rounds_.find(id);
   if (round == read_rounds_.end()) return;

@@ -20,7 +20,7 @@ class NimbleLoop {
  public:
   virtual ~NimbleLoop() = default;
   // Runs what is queued on the calling thread if the loop's own thread sleeps. Otherwise makes sure
-  // that this one does it soon.
+  // that the loop's own thread runs it soon.
   virtual void RunOrWake() = 0;
   virtual void Wake() = 0;
 };

@@ -14,7 +14,7 @@ namespace {
 // calls have the token of the one before.
 struct AcceptedToken {
   std::shared_ptr<const Users> users;  // By which it was accepted.
-  int64_t tick = 0;                    // When. So a token may outlast its end by one tick.
+  int64_t time = 0;         // CoarseTime. So a token may outlast its end by a few milliseconds.
   ConnectionId connection;  // So that the time of a comparison tells nothing about the token of
                             // another client.
   std::string token;
@@ -23,7 +23,7 @@ struct AcceptedToken {
 thread_local AcceptedToken last_accepted;
 
 // A clock that moves every few milliseconds, and is cheaper to read than an exact one.
-int64_t CurrentTick() {
+int64_t CoarseTime() {
   timespec now{};
   clock_gettime(CLOCK_REALTIME_COARSE, &now);
   return int64_t{now.tv_sec} * 1'000'000'000 + now.tv_nsec;
@@ -34,10 +34,10 @@ int64_t CurrentTick() {
 Authenticator::Verdict Authenticator::Identify(Call& call, Need need) const {
   std::shared_ptr<const Users> users = edge_->machine().users();
   bool behind = false;
-  int64_t tick = 0;
+  int64_t time = 0;
   if (!call.token.empty()) {
-    tick = CurrentTick();
-    if (need != Need::kRoot && last_accepted.users == users && last_accepted.tick == tick &&
+    time = CoarseTime();
+    if (need != Need::kRoot && last_accepted.users == users && last_accepted.time == time &&
         last_accepted.connection == call.connection && last_accepted.token == call.token) {
       call.login = last_accepted.login;
       return {};
@@ -55,7 +55,7 @@ Authenticator::Verdict Authenticator::Identify(Call& call, Need need) const {
   const Rights rights(users, call.login);
   if (!call.token.empty() && !behind && rights.CheckLogin().ok()) {
     last_accepted.users = std::move(users);
-    last_accepted.tick = tick;
+    last_accepted.time = time;
     last_accepted.connection = call.connection;
     last_accepted.token = call.token;
     last_accepted.login = call.login;

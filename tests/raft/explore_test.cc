@@ -852,7 +852,7 @@ class World {
     return messages;
   }
 
-  // R10, R11, R12, R37, R47: at rest nothing happens but heartbeats, their replies, and that.
+  // At rest nothing happens but heartbeats, their replies, and that.
   void CheckIdle() {
     for (int i = 0; i < 5 * swarm_.options.election_ticks; ++i) Round();
     const Node* leader = EstablishedLeader();

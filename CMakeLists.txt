@@ -58,6 +58,11 @@ add_library(kv_test_flags INTERFACE)
 target_link_libraries(kv_test_flags INTERFACE kv_flags)
 target_compile_options(kv_test_flags INTERFACE
   $<$<CXX_COMPILER_ID:GNU>:-Wno-restrict -Wno-maybe-uninitialized>)
+# A test binary links in a fraction of the time with mold.
+find_program(KVD_MOLD mold)
+if(KVD_MOLD)
+  target_link_options(kv_test_flags INTERFACE -fuse-ld=mold)
+endif()
 if(KVD_SANITIZE)
   add_compile_options(-fsanitize=${KVD_SANITIZE} -fno-omit-frame-pointer -fno-sanitize-recover=all)
   add_link_options(-fsanitize=${KVD_SANITIZE})
@@ -136,11 +141,15 @@ function(kv_module NAME)
   if(NOT KVD_SANITIZE)
     target_compile_options(kv_${NAME} PRIVATE -fstack-protector-strong -U_FORTIFY_SOURCE -D_FORTIFY_SOURCE=2)
   endif()
-  if(M_SELDOM)
+  file(RELATIVE_PATH room ${PROJECT_SOURCE_DIR} ${CMAKE_CURRENT_SOURCE_DIR})
+  if(KVD_SANITIZE AND NOT KVD_SANITIZE MATCHES fuzzer AND
+     (M_SELDOM OR room MATCHES "^server(/(admin|http|peers|rpc|services))?$"))
+    # The tests spend less time in this code than the compiler would need to optimize it.
+    target_compile_options(kv_${NAME} PRIVATE -O0)
+  elseif(M_SELDOM)
     target_compile_options(kv_${NAME} PRIVATE -O1)
   endif()
 
-  file(RELATIVE_PATH room ${PROJECT_SOURCE_DIR} ${CMAKE_CURRENT_SOURCE_DIR})
   if(NOT KVD_TESTS OR NOT room MATCHES "^(storage|server)" OR "${M_DEPS}" MATCHES "gRPC::")
     return()
   endif()
@@ -164,10 +173,11 @@ endfunction()
 
 # A test binary NAME of Catch2 cases; ctest runs it whole, under the labels of its tier. Unit and
 # script tests that do not link gRPC carry the label `sanitized` too: they are what the sanitizer
-# builds (presets dev and tsan) build and run, as the target sanitized_tests.
+# builds (presets dev and tsan) build and run, as the target sanitized_tests. LONG: the test's own
+# code runs for long, so it is optimized.
 add_custom_target(sanitized_tests)
 function(kv_test NAME)
-  cmake_parse_arguments(T "" "" "SRCS;DEPS;LABELS;ARGS" ${ARGN})
+  cmake_parse_arguments(T "LONG" "" "SRCS;DEPS;LABELS;ARGS" ${ARGN})
   set(speaks_grpc OFF)
   foreach(module kv_server kv_client kv_kvctl kv_proto_grpc kv_contract_rows)
     if(module IN_LIST T_DEPS)
@@ -182,7 +192,11 @@ function(kv_test NAME)
   target_include_directories(${NAME} PRIVATE ${PROJECT_SOURCE_DIR})
   target_link_libraries(${NAME} PRIVATE kv_test_flags ${T_DEPS} Catch2::Catch2WithMain)
   # No test depends on speed, and to optimize what Catch2's macros expand to takes long.
-  target_compile_options(${NAME} PRIVATE $<IF:$<CXX_COMPILER_ID:Clang>,-O0,-O1>)
+  if(KVD_SANITIZE OR NOT T_LONG)
+    target_compile_options(${NAME} PRIVATE -O0)
+  else()
+    target_compile_options(${NAME} PRIVATE -O1)
+  endif()
   add_test(NAME ${NAME} COMMAND ${NAME} ${T_ARGS} WORKING_DIRECTORY ${PROJECT_SOURCE_DIR})
   if(NOT speaks_grpc AND T_LABELS MATCHES "unit|scripts")
     list(APPEND T_LABELS sanitized)

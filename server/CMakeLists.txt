@@ -34,6 +34,7 @@ if(KVD_GRPC)
   if(KVD_TESTS)
     add_executable(kvd_failpoints main.cc node.cc node_discovery.cc cluster/bootstrap_driver.cc)
     target_compile_definitions(kvd_failpoints PRIVATE KVD_FAILPOINTS=1)
+    target_compile_options(kvd_failpoints PRIVATE -O0)
     target_link_libraries(kvd_failpoints PRIVATE kv_flags kv_server kv_allocator)
     set_target_properties(kvd_failpoints PROPERTIES
       OUTPUT_NAME kvd RUNTIME_OUTPUT_DIRECTORY ${CMAKE_BINARY_DIR}/failpoints)

@@ -8,7 +8,7 @@ kv_test(founding_script_test
   SRCS founding_script_test.cc DEPS kv_founding_cluster kv_script LABELS scripts)
 kv_test(recovery_script_test
   SRCS recovery_script_test.cc DEPS kv_cluster_sim kv_script LABELS scripts)
-kv_test(founding_explore_test
+kv_test(founding_explore_test LONG
   SRCS founding_explore_test.cc DEPS kv_founding_cluster LABELS explore)
 kv_test(cluster_test
   SRCS claim_test.cc discovery_test.cc founding_test.cc identity_test.cc stopping_test.cc
@@ -18,5 +18,5 @@ kv_test(cluster_test
 # What a leader does about members by itself.
 add_library(kv_upkeep_world STATIC upkeep_world.cc)
 target_link_libraries(kv_upkeep_world PRIVATE kv_test_flags PUBLIC kv_cluster_sim)
-kv_test(upkeep_test
+kv_test(upkeep_test LONG
   SRCS upkeep_script_test.cc upkeep_explore_test.cc DEPS kv_upkeep_world kv_script LABELS scripts)

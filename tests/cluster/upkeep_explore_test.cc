@@ -8,11 +8,12 @@
 
 #include "server/raft/random.h"
 #include "tests/cluster/upkeep_world.h"
+#include "tests/rounds.h"
 
 namespace kv::cluster {
 namespace {
 
-constexpr uint64_t kSeeds = 300;
+constexpr uint64_t kSeeds = test::Rounds(300);
 constexpr uint64_t kSlotsMax = 7;
 
 class Story {

@@ -5,7 +5,7 @@ add_library(kv_machine_fixture STATIC machine_fixture.cc model.cc)
 target_include_directories(kv_machine_fixture PUBLIC ${PROJECT_SOURCE_DIR})
 target_link_libraries(kv_machine_fixture PRIVATE kv_test_flags PUBLIC kv_kv_sim Catch2::Catch2)
 
-kv_test(kv_machine_test
+kv_test(kv_machine_test LONG
   SRCS machine_test.cc maintenance_test.cc model_test.cc command_test.cc lessor_test.cc mvcc_test.cc
        rights_test.cc
   DEPS kv_machine_fixture

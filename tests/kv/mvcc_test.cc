@@ -14,6 +14,7 @@
 #include "storage/past.h"
 #include "storage/status.h"
 #include "tests/kv/machine_fixture.h"
+#include "tests/rounds.h"
 
 namespace kv {
 namespace {
@@ -470,7 +471,8 @@ TEST_CASE("key counts are exact while buckets split and merge, and after crashes
   std::set<std::string> keys;
   std::set<std::string> before;
   Revision before_revision = 1;
-  for (int round = 0; round < 40; ++round) {
+  // Keys grow and shrink once in ten rounds.
+  for (int round = 0; round < std::max(10, test::Rounds(40)); ++round) {
     Batch batch(*store);
     const bool grows = round % 10 < 7;
     for (int i = 0; i < 1500; ++i) {

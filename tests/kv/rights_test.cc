@@ -3,6 +3,7 @@
 #include "server/kv/errors.h"
 #include "tests/kv/machine_fixture.h"
 #include "tests/kv/rights_oracle.h"
+#include "tests/rounds.h"
 
 namespace kv {
 namespace {
@@ -30,7 +31,8 @@ TEST_CASE("a million decisions about random roles and requests agree with the or
   MachineWithUsers fixture;
   test::RightsOracle oracle;
   int allowed = 0;
-  for (int round = 0; round < 2000; ++round) {
+  constexpr int kRounds = test::Rounds(2000);
+  for (int round = 0; round < kRounds; ++round) {
     CAPTURE(round);
     // One run of the machine, so that a put also sees what its batch has changed.
     const test::RightsDice::Change change = draw.DrawChange();
@@ -69,7 +71,7 @@ TEST_CASE("a million decisions about random roles and requests agree with the or
       }
     }
   }
-  CHECK((allowed > 25'000 && allowed < 475'000));
+  CHECK((allowed > kRounds * 250 / 20 && allowed < kRounds * 250 / 20 * 19));
 }
 
 TEST_CASE("a command whose login has ended on its way to the log is refused") {

@@ -13,5 +13,5 @@ kv_test(raft_rules_test SRCS rules_test.cc DEPS kv_bare LABELS unit)
 target_compile_definitions(raft_rules_test PRIVATE KVD_SOURCE_DIR="${PROJECT_SOURCE_DIR}")
 kv_test(raft_script_test SRCS core_script_test.cc DEPS kv_bare kv_script LABELS scripts)
 
-kv_test(raft_explore_test SRCS explore_test.cc DEPS kv_bare LABELS explore)
+kv_test(raft_explore_test LONG SRCS explore_test.cc DEPS kv_bare LABELS explore)
 target_compile_definitions(raft_explore_test PRIVATE KVD_SOURCE_DIR="${PROJECT_SOURCE_DIR}")

@@ -27,6 +27,11 @@ add_test(NAME sim_pods_explore COMMAND python3 tests/sim/sim_test.py --pods
 add_test(NAME sim_mutants_sample COMMAND python3 tests/sim/mutants.py --sample 10
          WORKING_DIRECTORY ${PROJECT_SOURCE_DIR})
 set_tests_properties(sim_explore sim_pods_explore sim_mutants_sample PROPERTIES LABELS sim RUN_SERIAL TRUE)
+if(KVD_SANITIZE)  # Compares with the release build, so `./dev test` runs it after both builds.
+  add_test(NAME sim_compilers COMMAND python3 tests/sim/sim_test.py --compilers
+           WORKING_DIRECTORY ${PROJECT_SOURCE_DIR})
+  set_tests_properties(sim_compilers PROPERTIES LABELS compilers)
+endif()
 
 kv_test(sim_checker_test SRCS checker_test.cc DEPS kv_sim LABELS unit)
 kv_test(sim_scenario_test SRCS scenario_test.cc lease_reads_test.cc DEPS kv_sim LABELS sim)

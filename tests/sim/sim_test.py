@@ -1,9 +1,10 @@
 """Runs the simulation as a test. Needs kvsim, kvd and kvctl in build/release/bin.
 
-    python3 tests/sim/sim_test.py            regressions.txt, 1000 seeds, determinism, marks, speed
-    python3 tests/sim/sim_test.py --pods     pods_regressions.txt, 300 seeds of `kvsim --pods`
-    ... --fresh                              with random seeds
-    KVD_SIM_SEEDS=N ...                      with N seeds
+    python3 tests/sim/sim_test.py              regressions.txt, 1000 seeds, determinism, marks, speed
+    python3 tests/sim/sim_test.py --pods       pods_regressions.txt, 300 seeds of `kvsim --pods`
+    python3 tests/sim/sim_test.py --compilers  100 seeds give the same digest with build/dev/bin/kvsim
+    ... --fresh                                with random seeds
+    KVD_SIM_SEEDS=N ...                        with N seeds
 
 By default the first seed follows from the hash of the source tree. So a tree always gives the same
 result, and a rare old failure does not block unrelated work.
@@ -63,22 +64,20 @@ def check_regressions():
 
 
 def check_determinism(first):
-    """Runs a hundred seeds twice, and with a build of another compiler if there is one. All digests
-    must be equal."""
     seeds = f"{first}..{first + 99}"
     one = digest_of(run("--seeds", seeds))
     two = digest_of(run("--seeds", seeds, "--workers", 1))
     if one != two:
         sys.exit(f"sim: not deterministic: seeds {seeds} gave digests {one} and {two}")
-    # An older binary was built from other sources.
-    if OTHER_BINARY.exists() and OTHER_BINARY.stat().st_mtime >= BINARY.stat().st_mtime:
-        other = digest_of(run("--seeds", seeds, binary=OTHER_BINARY))
-        if other != one:
-            sys.exit(f"sim: not deterministic: seeds {seeds} gave digest {one} with g++, "
-                     f"{other} with clang")
-        print(f"sim: 100 seeds twice and with clang: digest {one}", flush=True)
-    else:
-        print(f"sim: 100 seeds twice: digest {one}; {OTHER_BINARY} is missing or older", flush=True)
+    print(f"sim: 100 seeds twice: digest {one}", flush=True)
+
+
+def check_other_compiler(first):
+    seeds = f"{first}..{first + 99}"
+    one, other = (digest_of(run("--seeds", seeds, binary=binary)) for binary in (BINARY, OTHER_BINARY))
+    if one != other:
+        sys.exit(f"sim: not deterministic: seeds {seeds} gave digest {one} with g++, {other} with clang")
+    print(f"sim: 100 seeds with g++ and with clang: digest {one}")
 
 
 def check_product():
@@ -110,6 +109,8 @@ def main():
     fresh = "--fresh" in sys.argv
     if "--pods" in sys.argv:
         return explore_pods(first_seed(fresh))
+    if "--compilers" in sys.argv:
+        return check_other_compiler(first_seed(fresh))
     begun = time.monotonic()
     first = first_seed(fresh)
     count = int(os.environ.get("KVD_SIM_SEEDS", 1000))

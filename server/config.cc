@@ -189,6 +189,8 @@ MemoryShares Config::Memory() const {
   const uint64_t caches = memory_bytes - (writes - log_share) - log;
   return {.log_bytes = log,
           .flush_log_bytes = log / 2,
+          .inflight_log_bytes = log / 2,
+          .outbox_bytes = log,
           .log_memtable_bytes = writes - 2 * log_share,
           .memtable_bytes = log_share / 2,
           .block_cache_bytes = caches / 6 * 5,

@@ -30,8 +30,12 @@ struct ListedMember {
 
 // Shares of --memory-bytes. The process takes memory as the data grows, not before.
 struct MemoryShares {
-  uint64_t log_bytes = 0;           // Retained log entries.
-  uint64_t flush_log_bytes = 0;     // Unflushed log at which the state is flushed. No share.
+  uint64_t log_bytes = 0;        // Retained log entries.
+  uint64_t flush_log_bytes = 0;  // Unflushed log at which the state is flushed. No share.
+  // For each follower: appends in flight, and messages that wait for its socket. No shares, because
+  // they refer to entries of the log. The outbox must hold more than is in flight.
+  uint64_t inflight_log_bytes = 0;
+  uint64_t outbox_bytes = 0;
   uint64_t log_memtable_bytes = 0;  // Of the log's database.
   uint64_t memtable_bytes = 0;      // Of the state. There may be two: one is being flushed.
   uint64_t block_cache_bytes = 0;

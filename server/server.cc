@@ -232,7 +232,7 @@ PeerNetworkOptions Server::Running::MakeNetworkOptions() {
   options.listen_urls = Texts(config_.listen_peer_urls);
   options.data_dir = config_.data_dir + "/member";
   options.env = WatchedDisk();
-  options.outbox_bytes_max = config_.Memory().log_bytes;
+  options.outbox_bytes_max = config_.Memory().outbox_bytes;
   options.message_bytes_max =
       std::max(options.message_bytes_max, config_.max_request_bytes + kEnvelopeBytes);
   if (const uint64_t limit = config_.memory_limit_bytes; limit != 0) {
@@ -273,7 +273,7 @@ NodeConfig Server::Running::MakeNodeConfig() {
   node.tick = config_.heartbeat_interval;
   node.raft.election_ticks = config_.ElectionTicks();
   node.raft.max_log_bytes = shares.log_bytes;
-  node.raft.max_inflight_bytes = std::min(node.raft.max_inflight_bytes, shares.log_bytes / 2);
+  node.raft.max_inflight_bytes = std::min(node.raft.max_inflight_bytes, shares.inflight_log_bytes);
   node.raft.lease_reads = config_.lease_reads;
   node.command_fields_max = std::max(kPeerFieldsMax, kFieldsPerTxnOp * config_.max_txn_ops);
   node.flush_log_bytes = shares.flush_log_bytes;

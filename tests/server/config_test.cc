@@ -1004,6 +1004,8 @@ TEST_CASE("the shares of --memory-bytes add up, and write buffers have a limit")
     CHECK(sum <= memory);
     CHECK(sum >= memory / 100 * 99);
     CHECK(shares.flush_log_bytes == shares.log_bytes / 2);
+    CHECK(shares.outbox_bytes <= shares.log_bytes);
+    CHECK(shares.outbox_bytes >= 2 * shares.inflight_log_bytes);
     CHECK(shares.log_bytes <= 64 << 20);
   }
 }

@@ -128,7 +128,8 @@ ChangeResult Core::ChangeMembers(const MemberChange& change) {
 }
 
 void Core::FollowMembers(Leader& leader) {
-  leader.lease_end = 0;  // Until a majority of these members has answered.
+  // No lease until a majority of these members has answered.
+  if (!MUTANT("raft.lease_of_old_members")) leader.lease_end = 0;
   const std::vector<MemberId> all = log_.members().All();
   std::erase_if(leader.followers, [&](const auto& follower) {
     if (std::binary_search(all.begin(), all.end(), follower.first)) return false;
@@ -401,7 +402,9 @@ void Core::BeginRound(Leader& leader) {
 // A voter that answered a heartbeat votes for nobody else for a while. So if a majority has
 // answered one, there is no other leader until some time after it was sent.
 void Core::ExtendLease(Leader& leader) {
-  if (commit_ < leader.term_start || !log_.members().IsVoter(self_)) return;
+  bool established = commit_ >= leader.term_start;
+  if (MUTANT("raft.lease_before_own_commit")) established = true;
+  if (!established || !log_.members().IsVoter(self_)) return;
   const ReadRound answered = QuorumIndex(log_.members(), [this, &leader](MemberId id) {
     return id == self_ ? leader.round : leader.followers.at(id).round;
   });

@@ -358,6 +358,7 @@ void Replica::UpdateLeaseLength(const raft::Members& members) {
                                      : met == met_.end()   ? absl::ZeroDuration()
                                                            : met->second.silence;
       if (MUTANT("replica.lease_by_own_timeout") && id != self_.member_id) continue;
+      if (MUTANT("replica.lease_without_promise") && silence == absl::ZeroDuration()) continue;
       length = std::min(length, silence / 2);
     }
   }

@@ -331,7 +331,9 @@ void Replica::ReadByClock(absl::Duration deadline, ReadDone done) {
   if (MUTANT("replica.lease_counts_ticks")) has_lease = end > 0;
   if (has_lease) {
     const Index applied = apply_progress_.Get();
-    if (applied >= lease_commit_.load()) {
+    Index commit = lease_commit_.load();
+    if (MUTANT("replica.lease_read_before_applied")) commit = 0;
+    if (applied >= commit) {
       MARK("replica.read_at_once");
       return caller.Answer({.error = ReplicaError::kNone, .index = applied});
     }

@@ -13,13 +13,11 @@ namespace {
 
 class LeaseStory : public Story {
  public:
-  // The election timeout is one second, whatever the tick.
-  explicit LeaseStory(uint64_t seed = 7, absl::Duration tick = absl::Milliseconds(100))
+  explicit LeaseStory(uint64_t seed = 7, const std::function<void(ClusterOptions&)>& set = {})
       : Story(3, seed,
-              [tick](ClusterOptions& options) {
+              [&set](ClusterOptions& options) {
                 options.raft.lease_reads = true;
-                options.tick = tick;
-                options.raft.election_ticks = static_cast<int>(absl::Seconds(1) / tick);
+                if (set) set(options);
               }),
         old(Leader()) {
     REQUIRE(IsDone(Put(old, "k", "old")));
@@ -83,7 +81,12 @@ TEST_CASE("a lease ends while its leader is paused, before the others elect a ne
 }
 
 TEST_CASE("the voter with the shortest election timeout decides the length of a lease") {
-  LeaseStory story(GENERATE(1U, 2U), absl::Milliseconds(10));
+  const bool real_links = GENERATE(false, true);
+  LeaseStory story(7, [real_links](ClusterOptions& options) {
+    options.real_links = real_links;
+    options.tick = absl::Milliseconds(10);
+    options.raft.election_ticks = 100;
+  });
   for (Host* follower : {&story.Follower(0), &story.Follower(1)}) {
     story.cluster().Crash(*follower);
     follower->election_ticks = 10;
@@ -94,6 +97,32 @@ TEST_CASE("the voter with the shortest election timeout decides the length of a 
   story.old.process->runtime->Pause();
   story.cluster().Isolate(story.old);
   story.CheckOldLeaderIsNotStale();
+}
+
+TEST_CASE("there is no lease while a voter does not state its election timeout") {
+  LeaseStory story;
+  Host& voter = story.Follower();
+  story.wire().edit_handshake = [](LocalIdentity& self) { self.silence = absl::ZeroDuration(); };
+  story.cluster().Crash(voter);
+  story.cluster().Start(voter);
+  story.RunFor(2 * kSecond);
+  const raft::Time end = story.old.core().lease_end();
+  story.RunFor(kSecond);
+  CHECK(story.old.core().lease_end() == end);  // It is not extended any more.
+  CHECK(story.Get(story.old, "k") == "old");
+}
+
+TEST_CASE("a new leader has no lease before it has committed an entry of its term") {
+  LeaseStory story;
+  story.HoldBack<raft::Append>();
+  const std::array others = {&story.Follower(0), &story.Follower(1)};
+  story.cluster().Isolate(story.old);
+  story.cluster().Await(
+      "an election",
+      [&] { return others[0]->replica().leading() || others[1]->replica().leading(); },
+      20 * kSecond);
+  story.RunFor(500 * kMillisecond);  // Its heartbeats are answered.
+  for (const Host* host : others) CHECK(host->core().lease_end() == 0);
 }
 
 TEST_CASE("late replies to heartbeats give no lease") {

@@ -26,7 +26,9 @@ SEEDS = 6000
 # A simulated scenario was written for each of these bugs. No other test may take its place.
 OF_SCENARIOS = {
     "acknowledged.by_two_leaders",
+    "peers.empty_appends_overtake",
     "raft.answered_heartbeat_forgotten",
+    "raft.lease_before_own_commit",
     "raft.lease_during_a_transfer",
     "raft.lease_since_the_answer",
     "raft.read_round_used_again",
@@ -35,6 +37,7 @@ OF_SCENARIOS = {
     "replica.lease_by_own_timeout",
     "replica.lease_counts_ticks",
     "replica.lease_too_long",
+    "replica.lease_without_promise",
     "replica.only_the_leader_is_paced",
 }
 # Random runs of kvsim rarely reach these bugs, so DIRECTED_TESTS are tried before kvsim.
@@ -45,10 +48,10 @@ DIRECTED = {
     "mvcc.compaction_leaves_values",
     "mvcc.milestone_of_the_last_change",
     "node.old_address_comes_back",
-    "peers.empty_appends_overtake",
     "raft.acknowledge_the_whole_log",
     "raft.commit_of_an_old_term",
     "raft.commit_past_the_append",
+    "raft.lease_of_old_members",
     "raft.match_goes_back",
     "raft.old_vote_replies_count",
     "raft.own_vote_before_durable",

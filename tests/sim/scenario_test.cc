@@ -603,6 +603,20 @@ TEST_CASE("a follower hears its leader while it catches up over a narrow link") 
   CHECK(story.cluster().dropped_envelopes() == dropped);
 }
 
+TEST_CASE("a call to a peer that has become silent ends long before its deadline") {
+  Story story(3, 7, [](ClusterOptions& options) { options.real_links = true; });
+  Host& leader = story.Leader();
+  Host& follower = story.Follower();
+  REQUIRE(Story::IsDone(story.Put(follower, "k", "1")));  // Opens the connection for calls.
+  const Time begin = story.cluster().scheduler().now();
+  story.wire().Clog(follower.url, leader.url, begin + 60 * kSecond);
+  story.wire().Clog(leader.url, follower.url, begin + 60 * kSecond);
+  const Operation& put = story.Outcome(
+      story.Ask(follower, {.kind = Kind::kPut, .key = "k", .value = "2"}, absl::Seconds(25)));
+  CHECK(put.outcome == Outcome::kUnknown);
+  CHECK(*put.returned - begin < 7 * kSecond);
+}
+
 TEST_CASE("if disks are slower than the load, all puts wait a little and none long") {
   const auto [slow_leader, slow_followers] =
       GENERATE(table<bool, int>({{true, 0}, {false, 2}, {false, 1}}));

@@ -85,7 +85,9 @@ void SimNetwork::Close() {
 
 void SimNetwork::Start(const LocalIdentity& self, Handlers handlers) {
   started_ = true;
-  self_ = std::make_shared<LocalIdentity>(self);
+  auto stated = std::make_shared<LocalIdentity>(self);
+  if (wire_->edit_handshake) wire_->edit_handshake(*stated);
+  self_ = std::move(stated);
   ++wire_->turns_;
   handlers_ = std::move(handlers);
 }

@@ -27,9 +27,6 @@ constexpr int kFramesPerTurn = 1000;
 constexpr uint32_t kAbandonedCallsMax = 1000;  // Per connection.
 constexpr absl::Duration kFloodClosingTime = absl::Seconds(1);
 
-// Between two pings of a client that has no open calls. The value is that of etcd's server.
-constexpr absl::Duration kIdlePingTime = absl::Hours(2);
-
 constexpr std::string_view kContentType = "application/grpc";
 
 std::string_view Text(const uint8_t* bytes, size_t size) {
@@ -342,9 +339,8 @@ bool Http2Session::Shed() {
 }
 
 void Http2Session::OnPing() {
-  const absl::Duration interval =
-      calls_.empty() ? kIdlePingTime : loop_->options().keepalive_min_time;
-  if (!flood_guard_.AllowPing(interval, loop_->now())) RejectFlood("too_many_pings");
+  if (!flood_guard_.AllowPing(loop_->options().keepalive_min_time, loop_->now()))
+    RejectFlood("too_many_pings");
 }
 
 void Http2Session::OnBeginHeaders(int32_t stream) {

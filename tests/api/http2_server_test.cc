@@ -598,8 +598,10 @@ TEST_CASE("client pings are allowed at the configured rate, and server pings det
              .keepalive_interval = absl::Milliseconds(100),
              .keepalive_timeout = absl::Milliseconds(200)});
   Http2Client client(port.port());
+  for (int i = 0; i < 10; ++i)
+    client.Send(Frame(NGHTTP2_PING, 0, 0, "12345678"));  // Without calls.
   client.Send(Unary(1, "/t/Wait", ""));
-  for (int i = 0; i < 20; ++i) client.Send(Frame(NGHTTP2_PING, 0, 0, "12345678"));
+  for (int i = 0; i < 10; ++i) client.Send(Frame(NGHTTP2_PING, 0, 0, "12345678"));
   client.Drain();  // This client never answers pings.
   CHECK(client.pings == 1);
   CHECK_FALSE(client.goaway);

@@ -8,6 +8,7 @@
 #include <signal.h>
 #include <spdlog/spdlog.h>
 #include <sys/eventfd.h>
+#include <sys/resource.h>
 #include <sys/signalfd.h>
 #include <sys/stat.h>
 #include <unistd.h>
@@ -213,6 +214,15 @@ int Run(kv::Config config, kv::ConfigSources sources) {
   }
 }
 
+// A core dump would contain the peer key, private keys and tokens. The hard limit stays, so that
+// prlimit can allow a dump again.
+void DisableCoreDumps() {
+  rlimit limit{};
+  if (getrlimit(RLIMIT_CORE, &limit) != 0) return;
+  limit.rlim_cur = 0;
+  setrlimit(RLIMIT_CORE, &limit);
+}
+
 }  // namespace
 
 KV_OPEN_STANDARD_FILES;
@@ -230,6 +240,7 @@ int main(int argc, char** argv) {
     return 0;
   }
   umask(umask(0) | S_IRWXO);  // Other users of the machine must not read the data.
+  DisableCoreDumps();
   files.StopWaiting();
   const int exit_status = Run(std::move(line->config), std::move(sources));
   kv::FlushProcessLog();

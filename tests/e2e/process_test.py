@@ -5,6 +5,7 @@ Run: python3 tests/e2e/process_test.py (see cluster.py).
 
 import os
 import re
+import resource
 import signal
 import socket
 import subprocess
@@ -147,6 +148,15 @@ class ProcessTest(unittest.TestCase):
             elf = subprocess.check_output(["readelf", "-Wdl", "--dyn-syms", BIN / program], text=True)
             for mark in "Flags: NOW PIE", "GNU_RELRO", "GNU_STACK .* RW ", "__stack_chk_fail":
                 self.assertTrue(re.search(mark, elf), f"{program} lacks {mark}")
+            if program == "kvd":  # Only programs with _FORTIFY_SOURCE call such functions.
+                self.assertTrue(re.search(r"__\w+_chk\b", elf), "kvd lacks _FORTIFY_SOURCE")
+
+    def test_kvd_writes_no_core_dump(self):
+        with Cluster(1) as cluster:
+            member = cluster.members[0]
+            member.start(prefix=["bash", "-c", 'ulimit -S -c hard; exec "$@"', "bash"])
+            cluster.await_healthy()
+            self.assertEqual(resource.prlimit(member.process.pid, resource.RLIMIT_CORE)[0], 0)
 
 
 if __name__ == "__main__":

@@ -114,9 +114,13 @@ class TlsTest(unittest.TestCase):
         other = Authority(self.cluster.folder / "other")
         shutil.copy(newer.key, self.server.key)
         await_condition("the new certificate", lambda: self.name_of_server() == "newer")
-        shutil.copy(other.cert, trusted)
+        app = other.issue("app")
+        trusted.write_text(self.ca.cert.read_text() + other.cert.read_text())
         self.member.await_log("loaded the TLS files", 3)
-        self.assertEqual(self.put(other.issue("app")).stdout, "OK\n")
+        self.assertEqual([self.put(pair).stdout for pair in (self.client, app)], ["OK\n"] * 2)
+        shutil.copy(other.cert, trusted)
+        self.member.await_log("loaded the TLS files", 4)
+        self.assertEqual(self.put(app).stdout, "OK\n")
         self.assertNotEqual(self.put(self.client).returncode, 0)
         await_message_on_each_stream()
 
@@ -152,6 +156,14 @@ class TlsTest(unittest.TestCase):
                 self.assertFalse(connection.session.has_ticket)
         with Connection(self.member.endpoint, tls=older) as connection:
             self.assertTrue(connection.call(*PUT))
+
+    def test_renegotiation_is_refused(self):
+        self.start()
+        with subprocess.Popen(["openssl", "s_client", "-tls1_2", "-connect", self.member.endpoint], text=True,
+                              stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE) as client:
+            client.stdin.write("R\n")
+            client.stdin.flush()
+            self.assertIn("no renegotiation", client.stderr.read())
 
     def test_probes_are_not_logged_and_a_stalled_handshake_ends(self):
         self.start()

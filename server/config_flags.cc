@@ -198,7 +198,8 @@ std::vector<Flag> UsedFlags() {
                                                     : Wrong("must be new or existing");
        }},
       {"heartbeat-interval", kUsed, kValue,
-       "time between heartbeats of the leader, in milliseconds", kConsensus, "100",
+       "milliseconds between heartbeats of the leader; up to twice as many while it is idle",
+       kConsensus, "100",
        [](std::string_view text, Config& config) {
          return ReadMilliseconds(text, 10000, config.heartbeat_interval);
        }},

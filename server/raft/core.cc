@@ -97,6 +97,7 @@ Core::Core(MemberId self, const Options& options, Found found, uint64_t seed)
       hard_state_durable_(found.hard_state) {
   KV_CHECK(self_ != 0);
   KV_CHECK(options_.heartbeat_ticks >= 1 && options_.election_ticks > options_.heartbeat_ticks);
+  KV_CHECK(options_.election_ticks > options_.idle_heartbeat_ticks);
   KV_CHECK(options_.max_inflight_appends >= 1);
   KV_CHECK(applied_ >= log_.base().index && applied_ <= log_.last_index(),
            "the machine's applied index is not in the log");

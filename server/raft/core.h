@@ -37,6 +37,8 @@ struct Options {
   // Election timeout: drawn for each wait, from this many ticks up to twice as many.
   int election_ticks = 10;
   int heartbeat_ticks = 1;  // Interval of the leader's heartbeats; < election_ticks.
+  // The interval while the followers lack nothing, if it is longer; < election_ticks.
+  int idle_heartbeat_ticks = 0;
   // Entries in one append; one entry always fits. A heartbeat may have to wait for one append.
   uint64_t max_append_bytes = uint64_t{128} << 10;
   // Unanswered appends to one follower: their number, and the bytes of their entries. The last one
@@ -379,6 +381,7 @@ class Core {
   // leader.cc
   void BecomeLeader();
   void TickLeader(Leader& leader);
+  bool IsIdle(const Leader& leader) const;
   void SendHeartbeat(MemberId to, Progress& follower, ReadRound round);
   void AppendOwn(EntryKind kind, std::string data);
   void FollowMembers(Leader& leader);  // Makes leader.followers match the configuration.

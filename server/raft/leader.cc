@@ -51,6 +51,7 @@ void Core::TickLeader(Leader& leader) {
   }
   TickDisk(leader);
   if (++leader.heartbeat_elapsed < options_.heartbeat_ticks) return;
+  if (leader.heartbeat_elapsed < options_.idle_heartbeat_ticks && IsIdle(leader)) return;
   leader.heartbeat_elapsed = 0;
   // A heartbeat with the number of an earlier one would extend no lease.
   if (lease_length_ > 0) BeginRound(leader);
@@ -61,6 +62,16 @@ void Core::TickLeader(Leader& leader) {
   ExtendLease(leader);  // Only a sole voter need not wait for an answer.
   if (leader.successor != 0) MARK("raft.transfer_asked_again");
   HandOver(leader);
+}
+
+// Whether a heartbeat would tell the followers only that the leader is alive.
+bool Core::IsIdle(const Leader& leader) const {
+  const Index last = log_.last_index();
+  return leader.successor == 0 && std::ranges::all_of(leader.followers, [&](const auto& each) {
+           const Progress& follower = each.second;
+           return follower.match() == last && follower.commit_told == last &&
+                  follower.round == leader.round;
+         });
 }
 
 // If this member's disk hangs, the others commit without it. But committed entries are not applied

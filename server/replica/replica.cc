@@ -26,6 +26,9 @@ constexpr absl::Duration kSilence = absl::Milliseconds(600);
 // A client that waits for each response sends its next command earlier. Its append tells followers
 // of the commit, and they wake up once for each command, not twice.
 constexpr absl::Duration kCommitNotice = absl::Milliseconds(1);
+// Between the heartbeats of an idle leader. They take most of the processor time of an idle
+// cluster. With the default tick, a lease lasts longer than this.
+constexpr int kIdleTicks = 2;
 
 LocalIdentity WithSilence(LocalIdentity self, const ReplicaOptions& options) {
   // The first tick may come at once.
@@ -34,6 +37,8 @@ LocalIdentity WithSilence(LocalIdentity self, const ReplicaOptions& options) {
 }
 ReplicaOptions WithTimes(ReplicaOptions options) {
   options.raft.commit_notice_delay = absl::ToInt64Nanoseconds(kCommitNotice);
+  // Five heartbeats must still fit into an election timeout.
+  if (options.raft.election_ticks >= 5 * kIdleTicks) options.raft.idle_heartbeat_ticks = kIdleTicks;
   options.raft.silent_ticks = 1 + static_cast<int>(kSilence / options.tick);
   return options;
 }

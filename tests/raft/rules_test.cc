@@ -1798,6 +1798,26 @@ TEST_CASE(
   CHECK(cluster.core(2).commit() == 6);
 }
 
+TEST_CASE("94 an idle leader sends fewer heartbeats") {
+  Options options;
+  options.idle_heartbeat_ticks = 2;
+  BareCluster cluster = Led(options);
+  const auto heartbeats_in_four_ticks = [&cluster] {
+    cluster.Tick(1, 4);
+    const auto count = cluster.CountOnNetwork({.to = 2, .kind = "heartbeat"});
+    cluster.Settle();
+    return count;
+  };
+  CHECK(heartbeats_in_four_ticks() == 2);
+  cluster.Propose(1, {"a"});
+  cluster.DropAll({});
+  CHECK(heartbeats_in_four_ticks() == 4);
+  CHECK(heartbeats_in_four_ticks() == 2);
+  cluster.Read(1, 7);
+  cluster.DropAll({});
+  CHECK(heartbeats_in_four_ticks() == 4);
+}
+
 TEST_CASE("every rule of the README has its test") {
   const std::set<int> rules =
       NumbersIn(ReadFile("server/raft/README.md"), std::regex(R"(- RULE (\d+)\. )"));

@@ -338,7 +338,10 @@ api::Options Server::Running::MakeApiOptions() {
   options.allowed_hosts = config_.host_whitelist;
   options.routes = admin_.RoutesForClientPort();
   options.tls = security_.client();
-  options.measure_disk = [directory = config_.data_dir] { return MeasureDiskSpace(directory); };
+  options.measure_disk = [directory = config_.data_dir,
+                          last = std::optional<DiskSpace>()]() mutable {
+    return last = MeasureDiskSpace(directory, last);
+  };
   options.election_timeout = config_.election_timeout;
   options.request_bytes_max = config_.max_request_bytes;
   options.txn_ops_max = config_.max_txn_ops;

@@ -34,10 +34,12 @@ bool AddFiles(const fs::path& directory, std::set<ino_t>& linked, uint64_t& byte
 
 }  // namespace
 
-std::optional<DiskSpace> MeasureDiskSpace(const std::string& directory) {
+std::optional<DiskSpace> MeasureDiskSpace(const std::string& directory,
+                                          const std::optional<DiskSpace>& previous) {
   struct statvfs disk{};
   if (statvfs(directory.c_str(), &disk) != 0) return std::nullopt;
   DiskSpace space{.used = 0, .free = uint64_t{disk.f_bavail} * disk.f_frsize};
+  if (previous && previous->free == space.free) return previous;
   std::set<ino_t> linked;
   if (!AddFiles(directory, linked, space.used)) return std::nullopt;
   return space;

@@ -8,15 +8,17 @@
 namespace kv {
 
 struct DiskSpace {
-  uint64_t used =
-      0;  // By the files of the member, in bytes. A file with several names counts once.
+  // By the files of the member, in bytes. A file with several names counts once.
+  uint64_t used = 0;
   uint64_t free = 0;  // For new files of any program, in bytes.
 
   uint64_t total() const { return used + free; }  // What the member could have.
 };
 
 // Nothing if the directory or its file system cannot be read. Reads the sizes of all files below
-// the directory, so call it about once a second.
-std::optional<DiskSpace> MeasureDiskSpace(const std::string& directory);
+// the directory, so call it about once a second. Returns `previous`, an earlier result, without
+// reading them if the free space is still the same.
+std::optional<DiskSpace> MeasureDiskSpace(const std::string& directory,
+                                          const std::optional<DiskSpace>& previous);
 
 }  // namespace kv

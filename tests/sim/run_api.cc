@@ -136,6 +136,17 @@ void Run::CheckMemberCalls() {
   AwaitAddedMembers();
   const Time silence = 4 * cluster_.election_timeout();  // The leader notices a silent member.
   scheduler_.RunFor(silence);
+  // A slow link may still deliver what a dead member has sent.
+  cluster_.Await(
+      "the leader to notice the dead members",
+      [&] {
+        const Host* now = cluster_.Leader();
+        return now != nullptr &&
+               std::ranges::none_of(now->core().Followers(), [&](const auto& follower) {
+                 return follower.active && !lives(follower.id);
+               });
+      },
+      TimeToJoin());
   const MemberId leader = cluster_.AwaitLeader().id;
   const raft::Members members = cluster_.invariants().committed_members();
   const auto living = static_cast<size_t>(std::ranges::count_if(members.voters, lives));

@@ -8,7 +8,5 @@ extern "C" int LLVMFuzzerTestOneInput(const uint8_t* data, size_t size) {
   static const char* const name = std::getenv("KVD_FUZZ_TARGET");
   static const auto target = kv::test::FuzzTargets().at(name == nullptr ? "" : name);
   target({reinterpret_cast<const char*>(data), size});
-  // After the first call, so that the member stops before the libraries that it has initialized.
-  static const int registered = std::atexit(kv::test::EndFuzzTargets);
-  return registered;
+  return 0;
 }

@@ -8,6 +8,7 @@
 #include <sys/un.h>
 
 #include <array>
+#include <cstdlib>
 #include <future>
 
 #include "proto/internal/parse.h"
@@ -101,6 +102,8 @@ std::unique_ptr<FuzzedMember> member;
 FuzzedMember& Member() {
   static int uses = 0;
   if (member == nullptr || ++uses % 2000 == 0) member = std::make_unique<FuzzedMember>();
+  // Only now, so that the member stops before the libraries that it has initialized.
+  [[maybe_unused]] static const int registered = std::atexit(EndFuzzTargets);
   return *member;
 }
 

@@ -446,11 +446,24 @@ void Cluster::AwaitCaughtUp(std::string_view what, const std::function<bool()>& 
     }
     return sum;
   };
-  uint64_t before = applied();
+  // Nothing is applied while the follower that a majority needs is still fetching the log.
+  const auto missing = [this] {
+    Index longest = 0;
+    for (Host& host : hosts_) {
+      if (host.serving()) longest = std::max(longest, host.core().log().last_index());
+    }
+    uint64_t sum = 0;
+    for (Host& host : hosts_) {
+      if (host.serving()) sum += longest - host.core().log().last_index();
+    }
+    return sum;
+  };
+  uint64_t was_applied = applied();
+  uint64_t was_missing = missing();
   while (!scheduler_.RunUntil(happened, limit)) {
-    const uint64_t now = applied();
-    if (now <= before) FailWait(what, limit);
-    before = now;
+    if (applied() <= was_applied && missing() >= was_missing) FailWait(what, limit);
+    was_applied = applied();
+    was_missing = missing();
   }
 }
 
@@ -613,7 +626,8 @@ void Cluster::After(SimLoop& loop) {
       Note(process->host, fmt::format("becomes leader in term {}", core.term()));
     }
   } else if (loop.kind() == LoopKind::kApply) {
-    invariants_.AfterApply(process->life, process->host->id, process->node->machine());
+    invariants_.AfterApply(process->life, process->host->id, process->node->machine(),
+                           scheduler_.now());
     if (process->host->dies_adopting) DieIfAdopting(*process);
   }
 }

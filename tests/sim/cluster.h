@@ -166,7 +166,8 @@ class Cluster {
   void Await(std::string_view what, const std::function<bool()>& happened, Time limit);
 
   // The same, for events that need the slowest member to catch up. With a small window and a slow
-  // link that can take any time, so `limit` starts again whenever a member has applied an entry.
+  // link that can take any time, so `limit` starts again whenever a member has applied an entry,
+  // or the logs differ less than before.
   void AwaitCaughtUp(std::string_view what, const std::function<bool()>& happened, Time limit);
 
   // Adds a line to the timeline that a failure prints. Check `tracing()` before you build `text`.

@@ -593,7 +593,8 @@ std::optional<std::string> CheckLeases(const Operations& history,
     if (request.kind == Kind::kGrant) {
       lives[request.lease].push_back({.begun = command.at, .ttl = request.ttl});
     } else if (request.kind == Kind::kRevoke) {
-      lives[request.lease].back().ended = command.at;
+      // A leader may still renew a lease whose revocation only its Raft core knows to be committed.
+      lives[request.lease].back().ended = command.applied_at;
       lives[request.lease].back().revoked = true;
     }
   }

@@ -214,7 +214,7 @@ bool InvariantChecker::IsDurable(const raft::Members& members, const Entry& entr
   });
 }
 
-void InvariantChecker::AfterApply(Life& life, MemberId id, const KvMachine& machine) {
+void InvariantChecker::AfterApply(Life& life, MemberId id, const KvMachine& machine, Time now) {
   const Head head = machine.head();
   const Index applied = head.applied.index;
   if (applied == life.applied) return;
@@ -223,6 +223,7 @@ void InvariantChecker::AfterApply(Life& life, MemberId id, const KvMachine& mach
   if (applied > last_committed()) {
     FailRun(fmt::format("member {:x} applied entry {} before it was committed", id, applied));
   }
+  while (base_.index + applied_at_.size() < applied) applied_at_.push_back(now);
   if (applied > base_.index && Committed(applied)->term != head.applied.term) {
     FailRun(fmt::format("member {:x} applied entry {} of term {} instead of the committed one", id,
                         applied, head.applied.term));
@@ -276,6 +277,7 @@ std::vector<CommittedCommand> InvariantChecker::Log() const {
     committed.id = TagOf(entry.data);
     committed.index = entry.index;
     committed.at = committed_at_[i];
+    committed.applied_at = i < applied_at_.size() ? applied_at_[i] : INT64_MAX;
     if (committed.id != 0) continue;
     kvd::internal::Command command;
     if (!command.ParseFromString(entry.data)) FailRun("a log entry holds no valid command");

@@ -58,7 +58,7 @@ class InvariantChecker {
   // Sets the first configuration.
   void Founded(const raft::Members& members) { founding_ = members; }
   void AfterRaft(Life& life, const raft::Core& core, Time now);
-  void AfterApply(Life& life, MemberId id, const KvMachine& machine);
+  void AfterApply(Life& life, MemberId id, const KvMachine& machine, Time now);
   // Call before the envelope is sent.
   void Sent(const raft::Envelope& envelope);
 
@@ -108,6 +108,7 @@ class InvariantChecker {
   std::vector<EntryPtr> committed_;
   std::vector<Term> committed_in_;  // The leader's term when each entry was committed.
   std::vector<Time> committed_at_;
+  std::vector<Time> applied_at_;  // Of the committed entries that some member has applied.
   std::map<Index, raft::Members> configurations_;
   std::set<MemberId> bounded_;  // Members that have had a quota or a small disk.
   // Digest and revision of the state after each entry, by index. Revision 0: not seen.

@@ -131,10 +131,12 @@ struct Http2Callbacks {
   static int OnFrameSent(nghttp2_session* session, const nghttp2_frame* frame, void* self) {
     if (frame->hd.type != NGHTTP2_HEADERS && frame->hd.type != NGHTTP2_DATA) return 0;
     Self(self).flood_guard_.ResetPingStrikes();
-    // The call is over: RST_STREAM tells a client that is still sending to stop.
+    // The call is over: RST_STREAM tells a gRPC client that is still sending to stop. curl would
+    // report an error instead of the response. So a plain request is discarded until it ends, or
+    // until CheckTime resets it.
     if ((frame->hd.flags & NGHTTP2_FLAG_END_STREAM) != 0) {
       const HttpCall* call = CallOf(session, frame->hd.stream_id);
-      if (call != nullptr && !call->in_closed_) {
+      if (call != nullptr && !call->in_closed_ && call->plain_ == nullptr) {
         nghttp2_submit_rst_stream(session, NGHTTP2_FLAG_NONE, frame->hd.stream_id,
                                   NGHTTP2_NO_ERROR);
       }

@@ -182,6 +182,10 @@ class JsonTest(unittest.TestCase):
             self.assertIn(DENIED, curl(403, "/v3/kv/range", {"key": b64("other")}))
             curl(200, "/v3/kv/range", key, "-H", "Origin: https://good.example")
             curl(403, "/v3/kv/range", key, "-H", "Origin: https://evil.example")
+            # These are refused while curl is still sending.
+            large = {**key, "value": b64("x" * 5_000_000)}
+            curl(403, "/v3/kv/put", large, "-H", "Origin: https://evil.example")
+            self.assertIn("larger than", curl(429, "/v3/kv/put", large))
 
 
 if __name__ == "__main__":

@@ -148,8 +148,9 @@ class ProcessTest(unittest.TestCase):
             elf = subprocess.check_output(["readelf", "-Wdl", "--dyn-syms", BIN / program], text=True)
             for mark in "Flags: NOW PIE", "GNU_RELRO", "GNU_STACK .* RW ", "__stack_chk_fail":
                 self.assertTrue(re.search(mark, elf), f"{program} lacks {mark}")
-            if program == "kvd":  # Only programs with _FORTIFY_SOURCE call such functions.
-                self.assertTrue(re.search(r"__\w+_chk\b", elf), "kvd lacks _FORTIFY_SOURCE")
+        # Only code with _FORTIFY_SOURCE calls such functions. In kvd itself, RocksDB would supply them.
+        calls = subprocess.check_output(["nm", "--undefined-only", BIN.parent / "server/http/libkv_http.a"], text=True)
+        self.assertTrue(re.search(r"__\w+_chk\b", calls), "kvd lacks _FORTIFY_SOURCE")
 
     def test_kvd_writes_no_core_dump(self):
         with Cluster(1) as cluster:

@@ -202,7 +202,7 @@ function(kv_test NAME)
     list(APPEND T_LABELS sanitized)
     add_dependencies(sanitized_tests ${NAME})
   endif()
-  set_tests_properties(${NAME} PROPERTIES LABELS "${T_LABELS}")
+  set_tests_properties(${NAME} PROPERTIES LABELS "${T_LABELS}" DEPENDS build)
 endfunction()
 
 enable_testing()

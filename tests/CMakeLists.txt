@@ -26,3 +26,13 @@ foreach(folder raft storage kv auth watch replica peers cluster kube server api 
     add_subdirectory(${folder})
   endif()
 endforeach()
+
+# Tests with real processes mostly wait, and they need only the target `programs`. So the default run
+# starts with them, while the test `build` compiles the other tests. Those depend on it. A run of
+# selected tests does not include it.
+if(KVD_GRPC AND NOT KVD_SANITIZE)
+  add_custom_target(programs DEPENDS kvd kvctl kvd_failpoints kvbench greet)
+  cmake_host_system_information(RESULT cores QUERY NUMBER_OF_LOGICAL_CORES)
+  add_test(NAME build COMMAND nice -n 19 ${CMAKE_COMMAND} --build ${PROJECT_BINARY_DIR} -j ${cores})
+  set_tests_properties(build PROPERTIES TIMEOUT 5000)
+endif()

@@ -31,7 +31,7 @@ LogWriter::LogWriter(Parts parts)
       done_(std::move(parts.done)),
       fatal_(std::move(parts.fatal)),
       synced_(std::move(parts.synced)),
-      loop_(runtime_->NewLoop("kvd-log", [this] {
+      loop_(runtime_->NewUrgentLoop("kvd-log", [this] {
         loop_->AssertCurrent();
         CommitQueued();
       })) {}

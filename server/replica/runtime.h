@@ -50,6 +50,11 @@ class Runtime {
   virtual std::unique_ptr<Loop> NewNimbleLoop(std::string_view name, Loop::Beat beat) {
     return NewLoop(name, std::move(beat));
   }
+  // The same for a loop that computes little, and that others wait for. When it wakes up, it gets a
+  // processor before threads that are busy.
+  virtual std::unique_ptr<Loop> NewUrgentLoop(std::string_view name, Loop::Beat beat) {
+    return NewLoop(name, std::move(beat));
+  }
   // A thread pool: tasks run in parallel and in any order. AssertCurrent() checks nothing.
   virtual std::unique_ptr<Loop> NewUnorderedLoop(std::string_view name, int threads) = 0;
 };

@@ -1,9 +1,11 @@
 #include "server/replica/thread_runtime.h"
 
 #include <pthread.h>
+#include <sched.h>
 #include <sys/epoll.h>
 #include <sys/eventfd.h>
 #include <sys/random.h>
+#include <sys/syscall.h>
 #include <time.h>
 #include <unistd.h>
 
@@ -294,6 +296,23 @@ void NameThread(std::thread& thread, std::string_view name) {
   pthread_setname_np(thread.native_handle(), cut.c_str());
 }
 
+// Since Linux 6.12, a thread with a short time slice preempts others when it wakes up. Its share of
+// the processor stays the same. Older kernels ignore the request, and a failure is harmless.
+void ShortenTimeSlice() {
+  // The struct sched_attr of sched_setattr(2), which glibc declares only since 2.41.
+  struct {
+    uint32_t size, policy;
+    uint64_t flags;
+    int32_t nice;
+    uint32_t priority;
+    uint64_t slice_ns, deadline_ns, period_ns;
+  } attributes{};
+  if (syscall(SYS_sched_getattr, 0, &attributes, sizeof attributes, 0) != 0) return;
+  if (attributes.policy != SCHED_OTHER) return;
+  attributes.slice_ns = 100'000;  // The minimum.
+  syscall(SYS_sched_setattr, 0, &attributes, 0);
+}
+
 // The part of an ordered loop that other threads may run. It outlives the loop while they refer to
 // it.
 class OrderedTasks final : public NimbleLoop, public std::enable_shared_from_this<OrderedTasks> {
@@ -362,9 +381,13 @@ class OrderedTasks final : public NimbleLoop, public std::enable_shared_from_thi
 
 class ABSL_LOCKABLE ThreadLoop final : public SocketLoop {
  public:
-  ThreadLoop(std::string_view name, Beat beat, bool nimble)
-      : tasks_(std::make_shared<OrderedTasks>(std::move(beat), nimble)),
-        thread_([tasks = tasks_] { tasks->Run(); }) {
+  enum class Kind { kPlain, kNimble, kUrgent };
+  ThreadLoop(std::string_view name, Beat beat, Kind kind)
+      : tasks_(std::make_shared<OrderedTasks>(std::move(beat), kind == Kind::kNimble)),
+        thread_([tasks = tasks_, kind] {
+          if (kind == Kind::kUrgent) ShortenTimeSlice();
+          tasks->Run();
+        }) {
     NameThread(thread_, name);
   }
   ~ThreadLoop() override { Stop(); }
@@ -442,11 +465,15 @@ uint64_t ThreadRuntime::Random() {
 }
 
 std::unique_ptr<Loop> ThreadRuntime::NewLoop(std::string_view name, Loop::Beat beat) {
-  return std::make_unique<ThreadLoop>(name, std::move(beat), /*nimble=*/false);
+  return std::make_unique<ThreadLoop>(name, std::move(beat), ThreadLoop::Kind::kPlain);
 }
 
 std::unique_ptr<Loop> ThreadRuntime::NewNimbleLoop(std::string_view name, Loop::Beat beat) {
-  return std::make_unique<ThreadLoop>(name, std::move(beat), /*nimble=*/true);
+  return std::make_unique<ThreadLoop>(name, std::move(beat), ThreadLoop::Kind::kNimble);
+}
+
+std::unique_ptr<Loop> ThreadRuntime::NewUrgentLoop(std::string_view name, Loop::Beat beat) {
+  return std::make_unique<ThreadLoop>(name, std::move(beat), ThreadLoop::Kind::kUrgent);
 }
 
 std::unique_ptr<Loop> ThreadRuntime::NewUnorderedLoop(std::string_view name, int threads) {

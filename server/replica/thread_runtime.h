@@ -41,6 +41,7 @@ class ThreadRuntime final : public Runtime {
   // `name` is the thread's name, cut to 15 characters.
   std::unique_ptr<Loop> NewLoop(std::string_view name, Loop::Beat beat) override;
   std::unique_ptr<Loop> NewNimbleLoop(std::string_view name, Loop::Beat beat) override;
+  std::unique_ptr<Loop> NewUrgentLoop(std::string_view name, Loop::Beat beat) override;
   std::unique_ptr<Loop> NewUnorderedLoop(std::string_view name, int threads) override;
 
  private:

@@ -26,8 +26,8 @@ constexpr absl::Duration kSilence = absl::Milliseconds(600);
 // A client that waits for each response sends its next command earlier. Its append tells followers
 // of the commit, and they wake up once for each command, not twice.
 constexpr absl::Duration kCommitNotice = absl::Milliseconds(1);
-// Between the heartbeats of an idle leader. They take most of the processor time of an idle
-// cluster. With the default tick, a lease lasts longer than this.
+// An idle leader sends a heartbeat only every second tick, because heartbeats take most of the
+// processor time of an idle cluster. With the default tick, its lease does not end between two.
 constexpr int kIdleTicks = 2;
 
 LocalIdentity WithSilence(LocalIdentity self, const ReplicaOptions& options) {
@@ -328,7 +328,8 @@ void Replica::NotifyWhenActive(std::function<void()> notify) {
 }
 
 void Replica::NotifyIfActive() {
-  const Index applied = std::max(applied_, apply_progress_.Get());  // The first, after a snapshot.
+  // apply_progress_ counts applied entries only. After a snapshot, applied_ is ahead of it.
+  const Index applied = std::max(applied_, apply_progress_.Get());
   const bool idle = applied == notified_applied_ && leader() == notified_leader_ && leader() != 0;
   if (idle || !notify_active_) return;
   notified_applied_ = applied;

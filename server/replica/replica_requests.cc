@@ -446,7 +446,7 @@ void Replica::ServeCalls() {
 
 void Replica::ServeProposals(pb::ProposeRequest& request, CallCaller caller) {
   if (request.proposals().empty()) return;
-  // No member sends such a batch, and to check it would block this loop for long.
+  // Members never exceed kForwardBytesMax. Checking a larger batch would block this loop for long.
   size_t total = 0;
   for (const pb::Proposal& forwarded : request.proposals()) total += forwarded.command().size();
   if (request.proposals_size() > 1 && total > kForwardBytesMax) return;

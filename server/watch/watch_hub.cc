@@ -44,8 +44,9 @@ bool Includes(const KeyRange& keys, const Watcher& watcher) {
          (watcher.one_key || keys.unbounded() || (!range.unbounded() && range.end <= keys.end));
 }
 
-// The smallest range with the keys of all watchers that may need the page of the watcher `first`.
-// The values of other keys need not be read. A page has `revisions` at most.
+// A page of history is read for the watcher `first`, and spans at most `revisions` revisions. Other
+// watchers may use it, too. Returns the smallest range with all their keys, so that the values of
+// other keys are not read.
 KeyRange KeysOfPage(const Watcher& first, size_t revisions) {
   KeyRange keys = KeyRange::FromRequest(first.range.first, {});
   const Watcher* each = &first;

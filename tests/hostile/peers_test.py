@@ -186,6 +186,8 @@ class PeersTest(unittest.TestCase):
             for method in "lease", "admit", "permit":
                 with Stream(leader.peer_port, ASK, call(method, name[5], to)) as stream:
                     self.assertEqual(stream.read().get(2), 7, method)  # PERMISSION_DENIED
+            with Stream(leader.peer_port, ASK, field(2, "removed") + field(4, 5000)) as stream:  # Names no member.
+                self.assertEqual(stream.read().get(2), 3)  # INVALID_ARGUMENT
 
     def test_messages_with_millions_of_fields(self):
         with Siege(members=3, flags=[f"--memory-bytes={64 * MIB}"], memory_max=400 * MIB) as siege:

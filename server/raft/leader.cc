@@ -485,7 +485,10 @@ void Core::On(MemberId from, const HeartbeatReply& reply) {
   // Once per heartbeat interval, so that many rounds of reads do not cause many probes.
   if (!std::exchange(follower.nudge, false)) return;
   follower.HeardFrom();
-  if (follower.match() < log_.last_index() && follower.state() != Progress::State::kSnapshot) {
+  // Only the reply to an append ends the state kProbe, even if the follower has all entries.
+  const bool behind = follower.match() < log_.last_index();
+  if (follower.state() == Progress::State::kProbe ||
+      (follower.state() == Progress::State::kReplicate && behind)) {
     follower.append_due = true;
   }
 }

@@ -888,6 +888,15 @@ TEST_CASE("48 a window of appends runs ahead of the replies") {
   CHECK(cluster.core(2).commit() == cluster.core(1).log().last_index());
 }
 
+TEST_CASE("49 a follower that has all entries replicates again after a lost connection") {
+  BareCluster cluster = Led();
+  cluster.Unreachable(1, 2);
+  REQUIRE(StatusOf(cluster, 1, 2).state == Progress::State::kProbe);
+  cluster.Tick(1);
+  cluster.Settle();
+  CHECK(StatusOf(cluster, 1, 2).state == Progress::State::kReplicate);
+}
+
 TEST_CASE("49 lost messages never stop replication") {
   Options options;
   options.max_inflight_appends = 1;

@@ -262,8 +262,8 @@ void MemberKeeper::AskWhetherRemoved(MemberId other) {
   const auto record = RecordOf(parts_.machine->members(), other);
   if (removed_ || !record || record->peer_urls.empty()) return;
   asked_at_ = parts_.runtime->Uptime();
-  parts_.network->Call(record->peer_urls.front(), cluster::kRemovedCall, OwnLeaveRequest(),
-                       kAskDeadline,
+  parts_.network->Call(AnyPeerUrl(*record, *parts_.runtime), cluster::kRemovedCall,
+                       OwnLeaveRequest(), kAskDeadline,
                        OnLoop(handle_, [this](const absl::StatusOr<std::string>& bytes) {
                          if (!bytes.ok()) return;
                          const auto answer = ParseMessage<pb::LeaveResponse>(*bytes);

@@ -18,6 +18,7 @@
 #include "server/raft/members.h"
 #include "server/replica/network.h"
 #include "server/replica/result.h"
+#include "server/replica/runtime.h"
 
 namespace kvd::internal {
 class ChangeMembersRequest;
@@ -97,5 +98,8 @@ std::string Encode(const MemberRecord& record);
 std::optional<MemberRecord> DecodeMemberRecord(std::string_view bytes);
 // Returns nothing if the member has no record or an unreadable one.
 std::optional<MemberRecord> RecordOf(const raft::Members& members, MemberId id);
+// A random one of the record's peer URLs, so that a call that is repeated finds one that works. The
+// record must have at least one.
+const std::string& AnyPeerUrl(const MemberRecord& record, Runtime& runtime);
 
 }  // namespace kv

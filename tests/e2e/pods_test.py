@@ -43,6 +43,18 @@ class PodsTest(unittest.TestCase):
             self.assertEqual(pods.kvctl("get", "k", "--print-value-only").stdout, "v\n")
             self.assertEqual(len(pods.cluster_ids()), 1)
 
+    def test_pods_are_reached_at_their_new_addresses(self):
+        with statefulset.Pods(3) as pods:
+            pods.await_members()
+            before = ids(pods)
+            for slot, pod in enumerate(pods.members):
+                pod.kill()
+                pod.address = f"127.0.2.{slot + 1}"
+                pods.await_members()
+            for pod in pods.members:
+                pods.kvctl("put", pod.name, "v", endpoints=pod.endpoint)
+            self.assertEqual(ids(pods), before)
+
     def test_pods_that_are_scaled_to_zero_stay_members(self):
         with statefulset.Pods(3) as pods:
             pods.await_members()

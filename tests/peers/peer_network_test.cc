@@ -270,6 +270,18 @@ TEST_CASE("a peer that comes back is reached again") {
   CHECK(NumberOf(b->received.Await(1)[0]) == 5);
 }
 
+TEST_CASE("a peer is reached at its second URL if the first one is dead") {
+  Peer a(1);
+  Peer b(2);
+  a.Start();
+  b.Start();
+  PeerAddress address = b.Address();
+  address.urls.insert(address.urls.begin(), "http://127.0.0.1:1");
+  a.network->SetPeers({address});
+  AwaitPath(a, b);
+  CHECK(a.network->Connected() == std::vector<MemberId>{2});
+}
+
 TEST_CASE("a handshake is refused unless all of it is right") {
   Peer b(2);
   b.Start();

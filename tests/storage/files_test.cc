@@ -3,9 +3,14 @@
 #include <unistd.h>
 #include <catch2/catch_test_macros.hpp>
 
+#include <filesystem>
+
+#include "storage/disk_watch.h"
+#include "storage/prepared_logs.h"
 #include "storage/status.h"
 #include "tests/storage/fault_disk.h"
 #include "tests/storage/says.h"
+#include "tests/temporary_directory.h"
 
 namespace kv::test {
 namespace {
@@ -23,6 +28,20 @@ TEST_CASE("a record is decoded as it was encoded") {
   REQUIRE(found.ok());
   CHECK((*found)->body == "who I am");
   CHECK((*found)->format == 1);
+}
+
+TEST_CASE("a small sync adds zeros to a write-ahead log, and closing removes them") {
+  const TemporaryDirectory directory;
+  const std::string path = directory.path() + "/000001.log";
+  std::unique_ptr<rocksdb::WritableFile> file;
+  REQUIRE(WatchedDisk()->NewWritableFile(path, &file, rocksdb::EnvOptions()).ok());
+  for (const char* record : {"one", "two"}) {
+    REQUIRE(file->Append(record).ok());
+    REQUIRE(file->Sync().ok());
+    CHECK(std::filesystem::file_size(path) == 3 + PreparedLogs::kStepBytes);
+  }
+  REQUIRE(file->Close().ok());
+  CHECK(std::filesystem::file_size(path) == 6);
 }
 
 TEST_CASE("every flipped bit in a record is detected, and the error names the file") {

@@ -4,6 +4,7 @@
 
 #include <atomic>
 #include <catch2/catch_test_macros.hpp>
+#include <catch2/generators/catch_generators.hpp>
 #include <iostream>
 
 #include "storage/floor.h"
@@ -286,6 +287,68 @@ TEST_CASE("the log and its floor keep acknowledged data after a power cut at any
     std::cout << fmt::format("log, seed {}: {} operations, {} cuts, {} of them twice\n", seed,
                              disk.operations(), count.cuts, count.nested);
   }
+}
+
+// RocksDB reads its write-ahead log in blocks. At a record of zeros it goes on with the next block.
+constexpr uint64_t kLogBlockBytes = 32 << 10;
+
+// Commits the entries 1 to 3, drops entry 1, optionally drops entry 2, and commits entry 4.
+struct DropsAndBatch {
+  DropsAndBatch(size_t first_entry_bytes, bool second_drop) {
+    FaultDisk disk;
+    const absl::StatusOr<OpenedLog> log = OpenLog(disk);
+    REQUIRE(log.ok());
+    const auto commit = [&](Index index, size_t bytes) {
+      LogUpdate update;
+      update.hard_state = model.hard_state = {.term = 1, .vote = 0};
+      update.entries = {MakeEntry(index, 1, EntryKind::kCommand, std::string(bytes, 'x'))};
+      model.entries.push_back(update.entries[0]);
+      REQUIRE(log->store->Commit({&update, 1}).ok());
+    };
+    const auto drop = [&](Index index) {
+      model.DropThrough({.index = index, .term = 1});
+      REQUIRE(log->store->DropThrough(model.base).ok());
+    };
+    commit(1, first_entry_bytes);
+    commit(2, 10);
+    commit(3, 10);
+    drop(1);
+    const DiskOperation dropped = disk.trace().back();
+    first_drop_end = dropped.offset + dropped.bytes->size();
+    if (second_drop) drop(2);
+    commit(4, 10);
+    std::vector<DiskOperation> trace = disk.trace();
+    REQUIRE(trace.back().kind == DiskOperation::Kind::kSync);
+    trace.pop_back();
+    for (const DiskOperation& operation : trace) unsynced.Apply(operation);
+  }
+  Model model;
+  uint64_t first_drop_end = 0;  // In the write-ahead log.
+  DiskImage unsynced;           // Just before the sync of entry 4.
+};
+
+// The safety rule of storage/prepared_logs.h.
+TEST_CASE("the log is valid if a power loss takes a drop, but not the writes after it") {
+  const bool second_drop = GENERATE(false, true);
+  constexpr size_t kGuess = 30'000;
+  const uint64_t gap = kLogBlockBytes - DropsAndBatch(kGuess, second_drop).first_drop_end;
+  const DropsAndBatch written(kGuess + gap, second_drop);
+  REQUIRE(written.first_drop_end == kLogBlockBytes);
+  Model acknowledged = written.model;
+  acknowledged.CutFrom(4);
+  int skipped = 0;
+  for (uint64_t seed = CrashSeed(); seed < CrashSeed() + 300; ++seed) {
+    FaultDisk after(written.unsynced.AfterPowerLoss(PowerLoss::kScatter, seed));
+    absl::StatusOr<OpenedLog> log = OpenLog(after);
+    INFO("seed " << seed << ": " << kv::Describe(log.status()));
+    REQUIRE(log.ok());
+    const Model& found = log->found;
+    REQUIRE((Matches(found, acknowledged) || Matches(found, written.model)));
+    if (found.base.index == 0 && found.last().index == 4) ++skipped;
+    REQUIRE(GoOn(*std::move(log), after).empty());
+  }
+  // With a second drop, the base does not show whether the first one was lost.
+  if (!second_drop) CHECK(skipped > 0);
 }
 
 TEST_CASE("after a failed operation the log acknowledges nothing and loses nothing") {

@@ -1,5 +1,7 @@
 """Members whose links are long or narrow, or whose wall clocks jump."""
 
+import contextlib
+import http.client
 import pathlib
 import signal
 import subprocess
@@ -31,6 +33,9 @@ class LinksTest(unittest.TestCase):
                 cluster.kvctl("put", member.name, "v", endpoints=member.endpoint)
                 # Linearizable, so a follower asks the leader.
                 self.assertIn("v", cluster.kvctl("get", member.name, endpoints=member.endpoint).stdout)
+                with contextlib.closing(http.client.HTTPConnection("127.0.0.1", member.admin_port)) as admin:
+                    admin.request("GET", "/readyz")
+                    self.assertEqual(admin.getresponse().status, 200)
             self.assertEqual(cluster.leader().status()["raftTerm"], term)
 
     def test_a_follower_catches_up_over_a_narrow_link_under_load(self):

@@ -46,7 +46,8 @@ Forming::Output Forming::OnMarkerRead(const absl::StatusOr<Marker>& marker) {
     if (formed_) {
       if (warned_of_ != marker->cluster_id) output.warning = names;
       warned_of_ = marker->cluster_id;
-    } else if (!MUTANT("forming.foreign_marker_overlooked")) {
+    } else {
+      if (MUTANT("forming.foreign_marker_overlooked")) return output;
       output.halt = fmt::format(
           "{}, which never served: two clusters were founded. Next: empty this data directory and "
           "start again",

@@ -140,7 +140,8 @@ ChangeResult Core::ChangeMembers(const MemberChange& change) {
 
 void Core::FollowMembers(Leader& leader) {
   // No lease until a majority of these members has answered.
-  if (!MUTANT("raft.lease_of_old_members")) leader.lease_end = 0;
+  const Time old_end = std::exchange(leader.lease_end, 0);
+  if (MUTANT("raft.lease_of_old_members")) leader.lease_end = old_end;
   const std::vector<MemberId> all = log_.members().All();
   std::erase_if(leader.followers, [&](const auto& follower) {
     if (std::binary_search(all.begin(), all.end(), follower.first)) return false;
@@ -511,7 +512,7 @@ void Core::SnapshotSent(MemberId to, Position at, bool delivered) {
   const auto found = leader->followers.find(to);
   if (found == leader->followers.end()) return;
   if (!delivered) MARK("raft.snapshot_failed");
-  if (!delivered && MUTANT("raft.snapshot_waits_for_ever")) return;
+  if (MUTANT("raft.snapshot_waits_for_ever") && !delivered) return;
   found->second.SnapshotEnded(delivered ? std::min(at.index, log_.last_index()) : 0);
   found->second.commit_told = 0;
 }

@@ -104,7 +104,7 @@ absl::StatusOr<raft::MemberChange> PlanAdd(const raft::Members& members, const N
                             .joins_as_voter = !added.learner};
   // A voter starts as a learner too, and gets its vote when it has caught up.
   raft::MemberFate fate = raft::MemberFate::kLearner;
-  if (!added.learner && MUTANT("members.votes_before_it_starts")) fate = raft::MemberFate::kVoter;
+  if (MUTANT("members.votes_before_it_starts") && !added.learner) fate = raft::MemberFate::kVoter;
   return ChangeOf(members, {.id = added.id, .fate = fate, .record = Encode(record)},
                   raft::MemberGuard::kAllActive);
 }

@@ -43,9 +43,9 @@ SpaceGuard::SpaceGuard(Parts parts, int64_t quota_bytes)
 // The data, with the writes on their way. Once they are answered, they are part of the data, or
 // were refused.
 uint64_t SpaceGuard::Written() const {
-  uint64_t bytes = parts_.machine->data_bytes();
-  if (!MUTANT("quota.growth_not_counted")) bytes += parts_.replica->inflight_bytes();
-  return bytes;
+  const uint64_t data = parts_.machine->data_bytes();
+  if (MUTANT("quota.growth_not_counted")) return data;
+  return data + parts_.replica->inflight_bytes();
 }
 
 bool SpaceGuard::HasRoom(int64_t bytes) const {

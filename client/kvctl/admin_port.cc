@@ -9,6 +9,7 @@
 #include <vector>
 
 #include "client/kvctl/session.h"
+#include "storage/url.h"
 
 namespace kv::kvctl {
 namespace {
@@ -46,22 +47,17 @@ std::optional<double> Metric(std::string_view page, std::string_view name) {
 
 // Whether the URL has the form http://HOST:PORT[/PATH]. httplib does not check it.
 bool IsValidUrl(std::string_view url) {
-  if (!url.starts_with(kScheme)) return false;
-  url.remove_prefix(kScheme.size());
-  url = url.substr(0, url.find('/'));
-  const size_t colon = url.rfind(':');
-  if (colon == std::string_view::npos || colon == 0) return false;
-  return ParseNumber<uint16_t>(url.substr(colon + 1)).has_value();
+  return url.starts_with(kScheme) && ParseUrl(url.substr(0, url.find('/', kScheme.size()))).ok();
 }
 
-std::vector<std::string> Guesses(std::string endpoint) {
-  if (endpoint.starts_with(kScheme)) endpoint.erase(0, kScheme.size());
-  const size_t colon = endpoint.rfind(':');
-  if (colon == std::string::npos || endpoint.find("://") != std::string::npos) return {};
-  const auto port = ParseNumber<int>(std::string_view(endpoint).substr(colon + 1));
-  if (!port) return {};
-  return {fmt::format("{}{}/metrics", kScheme, endpoint),
-          fmt::format("{}{}:{}/metrics", kScheme, endpoint.substr(0, colon), *port + 2)};
+// The client port, and the admin port at its usual distance.
+std::vector<std::string> Guesses(const std::string& endpoint) {
+  const absl::StatusOr<Url> client = ParseUrl(endpoint);
+  if (!client.ok() || client->scheme == Url::Scheme::kHttps) return {};
+  Url admin = *client;
+  admin.port += 2;
+  return {fmt::format("{}{}/metrics", kScheme, client->HostPort()),
+          fmt::format("{}{}/metrics", kScheme, admin.HostPort())};
 }
 
 }  // namespace
@@ -73,7 +69,6 @@ absl::StatusOr<double> ResidentMemory(const std::string& endpoint, const std::st
   }
   const std::string mine = fmt::format("server_id=\"{:x}\"", member_id);
   for (const std::string& place : url.empty() ? Guesses(endpoint) : std::vector{url}) {
-    if (!IsValidUrl(place)) continue;
     const std::optional<std::string> page = Fetch(place);
     if (!page || (url.empty() && page->find(mine) == std::string::npos)) continue;
     if (const auto bytes = Metric(*page, "process_resident_memory_bytes")) return *bytes;

@@ -5,6 +5,7 @@
 #include <vector>
 
 #include "proto/internal/parse.h"
+#include "proto/internal/peer.pb.h"
 #include "server/replica/caller.h"
 #include "server/replica/forward.h"
 #include "storage/status.h"

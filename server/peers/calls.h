@@ -10,10 +10,13 @@
 #include <string>
 #include <string_view>
 
-#include "proto/internal/peer.pb.h"
 #include "server/peers/connection.h"
 #include "server/peers/peer_port.h"
 #include "storage/mutex.h"
+
+namespace kvd::internal {
+class CallAnswer;
+}  // namespace kvd::internal
 
 namespace kv {
 

@@ -5,6 +5,7 @@
 #include <utility>
 
 #include "proto/internal/parse.h"
+#include "proto/internal/peer.pb.h"
 #include "server/replica/peer_codec.h"
 #include "storage/mark.h"
 #include "storage/status.h"

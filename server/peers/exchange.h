@@ -8,10 +8,13 @@
 #include <string>
 #include <vector>
 
-#include "proto/internal/peer.pb.h"
 #include "server/peers/connection.h"
 #include "server/peers/peer_port.h"
 #include "storage/mutex.h"
+
+namespace kvd::internal {
+class HandshakeAnswer;
+}  // namespace kvd::internal
 
 namespace kv {
 

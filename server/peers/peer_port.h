@@ -8,13 +8,18 @@
 #include <string_view>
 #include <vector>
 
-#include "proto/internal/peer.pb.h"
 #include "server/http/client_memory.h"
 #include "server/peers/connection.h"
 #include "server/peers/peer_network.h"
 #include "server/peers/transport.h"
 #include "server/replica/loop_handle.h"
 #include "storage/mutex.h"
+
+namespace kvd::internal {
+class EnvelopeBatch;
+class Handshake;
+class HandshakeAnswer;
+}  // namespace kvd::internal
 
 namespace kv {
 

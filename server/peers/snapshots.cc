@@ -7,6 +7,7 @@
 #include <utility>
 
 #include "proto/internal/parse.h"
+#include "proto/internal/peer.pb.h"
 #include "server/replica/caller.h"
 #include "server/replica/peer_codec.h"
 #include "server/replica/snapshot_transfer.h"

@@ -17,6 +17,7 @@
 #include <vector>
 
 #include "proto/internal/parse.h"
+#include "proto/internal/peer.pb.h"
 #include "server/peers/peer_port.h"
 #include "server/peers/tcp_transport.h"
 #include "server/replica/thread_runtime.h"

@@ -25,7 +25,7 @@ constexpr int kWorkThreads = 2;
 constexpr absl::Duration kLockRetry = absl::Seconds(1);
 constexpr absl::Duration kLockReport = absl::Seconds(10);
 constexpr size_t kLogBlockCacheBytes = size_t{1} << 20;  // Only a start reads the log's database.
-// Where the log of every new member begins (raft::Found).
+// Where the log of every new member begins (raft::StoredState).
 constexpr Position kFoundingPosition{.index = 1, .term = 1};
 // The same for a member that begins with a backup. It is later than the first position of a blank
 // disk, so that a disk that joins gets a snapshot of the keys and does not keep its empty state.

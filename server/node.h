@@ -167,7 +167,7 @@ class Node {
   struct OpenLog {
     std::unique_ptr<LogStore> store;
     std::unique_ptr<Floor> floor;
-    raft::Found found;
+    raft::StoredState found;
   };
   // The only voter of a cluster, while it asks whether it may lead (lone_voter.h).
   struct SoleVoter {

@@ -60,15 +60,15 @@ Bootstrap::Bootstrap(BootstrapOptions options, Identity identity, uint64_t seed)
   if (options_.discovery) return;
   KV_CHECK(std::ranges::is_sorted(options_.list, {}, &Listed::name));
   KV_CHECK(std::ranges::find(options_.list, options_.name, &Listed::name) != options_.list.end());
-  SetSurvey(options_.list, options_.list.size(), options_.config_hash, options_.list);
+  SetRequired(options_.list, options_.list.size(), options_.config_hash, options_.list);
 }
 
-void Bootstrap::SetSurvey(std::vector<Listed> survey, size_t founders, std::string config_hash,
-                          const std::vector<Listed>& candidates) {
-  survey_ = std::move(survey);
+void Bootstrap::SetRequired(std::vector<Listed> required, size_t founders, std::string config_hash,
+                            const std::vector<Listed>& candidates) {
+  required_ = std::move(required);
   founders_ = founders;
   config_hash_ = std::move(config_hash);
-  // Earlier answers were about another survey. A member stays a member.
+  // Earlier answers were about other slots. A member stays a member.
   std::map<std::string, Peer, std::less<>> known = std::exchange(peers_, {});
   for (const Listed& listed : candidates) {
     if (listed.name == options_.name || peers_.contains(listed.name)) continue;
@@ -76,18 +76,18 @@ void Bootstrap::SetSurvey(std::vector<Listed> survey, size_t founders, std::stri
     if (const auto at = known.find(listed.name); at != known.end()) peer = std::move(at->second);
     peer.answers.clear();
     peer.listed = listed;
-    peer.surveyed = InSurvey(listed.name);
+    peer.required = IsRequired(listed.name);
   }
   proposal_.reset();
 }
 
-bool Bootstrap::InSurvey(std::string_view name) const {
-  return std::ranges::find(survey_, name, &Listed::name) != survey_.end();
+bool Bootstrap::IsRequired(std::string_view name) const {
+  return std::ranges::find(required_, name, &Listed::name) != required_.end();
 }
 
 bool Bootstrap::IsFounder(std::string_view name) const {
-  const auto at = std::ranges::find(survey_, name, &Listed::name);
-  return static_cast<size_t>(at - survey_.begin()) < founders_;
+  const auto at = std::ranges::find(required_, name, &Listed::name);
+  return static_cast<size_t>(at - required_.begin()) < founders_;
 }
 
 std::string_view Bootstrap::Source() const {
@@ -300,7 +300,7 @@ std::string Bootstrap::FaultOf(const Peer& peer, const NodeStatus& node_status) 
   }
   if (node_status.token_hash != options_.token_hash)
     return "has a different --initial-cluster-token";
-  if (std::string fault = ConfigFaultOf(node_status); peer.surveyed && !fault.empty()) return fault;
+  if (std::string fault = ConfigFaultOf(node_status); peer.required && !fault.empty()) return fault;
   if (node_status.node_uuid == identity_.node_uuid) {
     return "its data directory is a copy of this member's; empty one of them";
   }
@@ -335,7 +335,7 @@ std::optional<std::vector<Founder>> Bootstrap::AnsweringFounders() const {
   for (const uint64_t round : {round_, round_ - 1}) {
     const bool good = std::ranges::all_of(peers_, [this, round](const auto& entry) {
       const Peer& peer = entry.second;
-      bool needed = peer.surveyed || peer.named;
+      bool needed = peer.required || peer.named;
       if (MUTANT("founding.only_founders_surveyed") && !IsFounder(entry.first)) needed = false;
       if (!needed) return true;
       const auto now = peer.answers.find(round);
@@ -343,10 +343,10 @@ std::optional<std::vector<Founder>> Bootstrap::AnsweringFounders() const {
       return now != peer.answers.end() && before != peer.answers.end() &&
              now->second.node_uuid == before->second.node_uuid;
     });
-    if (!good || survey_.empty()) continue;
+    if (!good || required_.empty()) continue;
     std::vector<Founder> founders;
     std::set<std::string> uuids;
-    for (const Listed& listed : survey_) {
+    for (const Listed& listed : required_) {
       const bool self = listed.name == options_.name;
       const Peer* peer = self ? nullptr : &peers_.at(listed.name);
       if (peer != nullptr && !peer->answers.contains(round)) continue;
@@ -499,7 +499,7 @@ std::string Bootstrap::FaultOf(const FoundingRecord& record) const {
   }
   if (std::string why = WhyNoPromise(); !why.empty()) return why;
   if (record.token_hash != options_.token_hash) return "a different --initial-cluster-token";
-  if (!IsOfSurvey(record)) {
+  if (!HasExpectedFounders(record)) {
     return options_.discovery
                ? fmt::format("the founders are not those that \"{}\" expects", options_.name)
                : "a different --initial-cluster";
@@ -528,14 +528,14 @@ std::string Bootstrap::FaultOf(const FoundingRecord& record) const {
   return "";
 }
 
-// The founders are the first of the survey, in its order, and this process is one of them.
-bool Bootstrap::IsOfSurvey(const FoundingRecord& record) const {
+// The founders are the first of required_, in its order, and this process is one of them.
+bool Bootstrap::HasExpectedFounders(const FoundingRecord& record) const {
   const auto same = [](const Founder& a, const Listed& b) {
     return a.name == b.name && a.peer_urls == b.peer_urls;
   };
-  const auto end = survey_.begin() + static_cast<std::ptrdiff_t>(founders_);
-  return !survey_.empty() && record.Find(options_.name) != nullptr &&
-         std::equal(record.founders.begin(), record.founders.end(), survey_.begin(), end, same);
+  const auto end = required_.begin() + static_cast<std::ptrdiff_t>(founders_);
+  return !required_.empty() && record.Find(options_.name) != nullptr &&
+         std::equal(record.founders.begin(), record.founders.end(), required_.begin(), end, same);
 }
 
 std::string Bootstrap::BoundTo(std::string_view proposer_uuid) const {
@@ -606,7 +606,7 @@ std::vector<std::string> Bootstrap::Missing() const {
   std::vector<std::string> missing;
   if (IsMember()) return missing;
   for (const auto& [name, peer] : peers_) {
-    if (peer.reason.empty() || (!peer.surveyed && !peer.named && !survey_.empty())) continue;
+    if (peer.reason.empty() || (!peer.required && !peer.named && !required_.empty())) continue;
     missing.push_back(
         fmt::format("{} ({}): {}", name, fmt::join(peer.listed.peer_urls, ","), peer.reason));
   }

@@ -158,7 +158,7 @@ class Bootstrap {
  protected:
   struct Peer {
     Listed listed;
-    bool surveyed = false;  // A founder or a wanted slot: founding needs its responses.
+    bool required = false;  // A founder or a wanted slot: founding needs its responses.
     bool named = false;     // The platform knows a process of that name: founding needs them, too.
     std::map<uint64_t, NodeStatus> answers;  // Good responses of the last rounds, by round.
     std::optional<NodeStatus> member;        // Under discovery: a member, seen in `member_round`.
@@ -189,13 +189,16 @@ class Bootstrap {
   bool MustClaim() const;
   void AskToJoin(Request::Kind kind, const std::vector<std::string>& names, Output& output);
   void SayHello(Output& output);
-  // Sets the processes to ask: `survey`, of which the first `founders` found, and `candidates`.
-  void SetSurvey(std::vector<Listed> survey, size_t founders, std::string config_hash,
-                 const std::vector<Listed>& candidates);
-  bool InSurvey(std::string_view name) const;
+  // Sets the processes to ask, `candidates`. A cluster is founded only if all of `required`
+  // respond. The first `founders` of these found it.
+  void SetRequired(std::vector<Listed> required, size_t founders, std::string config_hash,
+                   const std::vector<Listed>& candidates);
+  bool IsRequired(std::string_view name) const;
   bool IsFounder(std::string_view name) const;
-  bool IsCoordinator() const { return !survey_.empty() && survey_.front().name == options_.name; }
-  // The founders, once two rounds in a row of the whole survey were good.
+  bool IsCoordinator() const {
+    return !required_.empty() && required_.front().name == options_.name;
+  }
+  // The founders, once all required processes gave good answers in two rounds in a row.
   std::optional<std::vector<Founder>> AnsweringFounders() const;
   void ContinueFounding(Output& output);
   void FoundIfAllPromised(Output& output);
@@ -214,8 +217,8 @@ class Bootstrap {
   Identity identity_;
   uint64_t round_ = 0;
   // The list, or the wanted slots in their order; empty while those are not known.
-  std::vector<Listed> survey_;
-  size_t founders_ = 0;  // The first ones of the survey.
+  std::vector<Listed> required_;
+  size_t founders_ = 0;  // The first ones of required_.
   std::map<std::string, Peer, std::less<>> peers_;
   std::optional<Proposal> proposal_;  // Of the coordinator.
   bool joining_ = false;              // A response to kJoin or kClaim is outstanding.
@@ -229,7 +232,7 @@ class Bootstrap {
   std::string ConfigFaultOf(const NodeStatus& node_status) const;
   // Why a record is not promised.
   std::string FaultOf(const FoundingRecord& record) const;
-  bool IsOfSurvey(const FoundingRecord& record) const;
+  bool HasExpectedFounders(const FoundingRecord& record) const;
   // An earlier promise that only another disk may replace; empty: none.
   std::string BoundTo(std::string_view proposer_uuid) const;
   void ProposeIfAllAnswered(Output& output);

@@ -56,13 +56,13 @@ DiscoveryBootstrap::DiscoveryBootstrap(BootstrapOptions options, Identity identi
                                  : discovery_.slots);
 }
 
-void DiscoveryBootstrap::SetSlots(std::vector<Listed> survey, std::vector<Listed> candidates) {
-  const size_t founders = std::min(survey.size(), discovery_.founders_max);
-  std::string hash = survey.empty() ? "" : HashSurvey(options_.token_hash, survey, founders);
+void DiscoveryBootstrap::SetSlots(std::vector<Listed> required, std::vector<Listed> candidates) {
+  const size_t founders = std::min(required.size(), discovery_.founders_max);
+  std::string hash = required.empty() ? "" : HashSlots(options_.token_hash, required, founders);
   for (const std::string& name : names_.value_or(std::vector<std::string>())) {
     candidates.push_back(discovery_.Slot(name));
   }
-  SetSurvey(std::move(survey), founders, std::move(hash), candidates);
+  SetRequired(std::move(required), founders, std::move(hash), candidates);
   for (auto& [name, peer] : peers_) peer.named = IsNamed(name);
 }
 
@@ -73,7 +73,7 @@ Bootstrap::Output DiscoveryBootstrap::Tick() {
   if (identity_.state == State::kRemoved) {
     ReadOutside(output);
     // Only a count says by itself that a slot is wanted again. With --join, that is for a person.
-    output.begin_anew = discovery_.counts_slots() && InSurvey(options_.name);
+    output.begin_anew = discovery_.counts_slots() && IsRequired(options_.name);
     return output;
   }
   SayHello(output);
@@ -97,11 +97,11 @@ Bootstrap::Output DiscoveryBootstrap::OnDesiredCount(const DesiredCount& desired
   if (IsMember() || !discovery_.counts_slots()) return {};
   waits_.desired = CountFaultOf(desired);
   const bool counted = waits_.desired.empty();
-  std::vector<Listed> survey;
-  if (counted) survey = discovery_.Slots(desired.first, desired.count);
-  if (survey == survey_) return {};
+  std::vector<Listed> required;
+  if (counted) required = discovery_.Slots(desired.first, desired.count);
+  if (required == required_) return {};
   const uint64_t asked = std::max<uint64_t>(desired.count, discovery_.founders_max);
-  SetSlots(std::move(survey), counted ? discovery_.Slots(desired.first, asked) : peers());
+  SetSlots(std::move(required), counted ? discovery_.Slots(desired.first, asked) : peers());
   return {};
 }
 
@@ -219,9 +219,10 @@ std::string DiscoveryBootstrap::ContradictionAmong(
 }
 
 std::string DiscoveryBootstrap::WhyNotJoin(const NodeStatus& member) const {
-  if (discovery_.counts_slots() && waits_.desired.empty() && !InSurvey(options_.name)) {
+  if (discovery_.counts_slots() && waits_.desired.empty() && !IsRequired(options_.name)) {
     return fmt::format("\"{}\" is not wanted: the {} wanted members are \"{}\" to \"{}\"",
-                       options_.name, survey_.size(), survey_.front().name, survey_.back().name);
+                       options_.name, required_.size(), required_.front().name,
+                       required_.back().name);
   }
   if (IsMarkedAsFormed() && marker_->cluster_id != member.cluster_id) {
     return fmt::format(
@@ -239,7 +240,7 @@ std::string DiscoveryBootstrap::WhyNoPromise() const {
   if (joining_ || !Members().empty()) {
     return fmt::format("\"{}\" has met a cluster and joins it", options_.name);
   }
-  if (survey_.empty()) return fmt::format("\"{}\" waits: {}", options_.name, waits_.desired);
+  if (required_.empty()) return fmt::format("\"{}\" waits: {}", options_.name, waits_.desired);
   return "";
 }
 
@@ -271,7 +272,7 @@ bool DiscoveryBootstrap::MarkerAllowsFounding() const {
 bool DiscoveryBootstrap::IsTotalLoss() {
   if (halted_.empty() || lost_) {
     lost_ = discovery_.has_marker && IsMarkedAsFormed() && !discovery_.reinitialize &&
-            InSurvey(options_.name) && AnsweringFounders().has_value();
+            IsRequired(options_.name) && AnsweringFounders().has_value();
     if (MUTANT("founding.formed_is_refounded")) lost_ = false;
     halted_.clear();
   }
@@ -360,7 +361,7 @@ std::string DiscoveryBootstrap::WhyRemoved() const {
   }
   if (!waits_.desired.empty()) return fmt::format("{}; {}", was, waits_.desired);
   return fmt::format("{}; \"{}\" is wanted again when there are more than {} members", was,
-                     options_.name, survey_.size());
+                     options_.name, required_.size());
 }
 
 std::string DiscoveryBootstrap::WhyStale() const {
@@ -394,7 +395,7 @@ std::vector<std::string> DiscoveryBootstrap::Missing() const {
   if (MustKnowNames() && !names_) add(waits_.names);
   for (const std::string& wait : Bootstrap::Missing()) add(wait);
   if (!IsCoordinator() && missing.empty()) {
-    add(fmt::format("\"{}\" to found the cluster", survey_.front().name));
+    add(fmt::format("\"{}\" to found the cluster", required_.front().name));
   }
   return missing;
 }

@@ -245,8 +245,8 @@ std::string HashConfiguration(std::string_view token, const std::vector<Listed>&
   return Hmac(token, "kvd founding 1" + Text(list));
 }
 
-std::string HashSurvey(std::string_view token_hash, const std::vector<Listed>& slots,
-                       size_t founders) {
+std::string HashSlots(std::string_view token_hash, const std::vector<Listed>& slots,
+                      size_t founders) {
   return Hmac(token_hash, fmt::format("kvd survey 1 {}", founders) + Text(slots));
 }
 

@@ -37,7 +37,7 @@ std::string HashToken(std::string_view token);
 // Of everything that founders must have in common: token, protocol and list.
 std::string HashConfiguration(std::string_view token, const std::vector<Listed>& list);
 // The same under discovery: the wanted slots in their order, and the number of founders.
-std::string HashSurvey(std::string_view token_hash, const std::vector<Listed>& slots,
-                       size_t founders);
+std::string HashSlots(std::string_view token_hash, const std::vector<Listed>& slots,
+                      size_t founders);
 
 }  // namespace kv::cluster

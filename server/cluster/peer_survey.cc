@@ -43,11 +43,10 @@ void SurveyPeers(Network* network, const std::shared_ptr<LoopHandle>& handle,
   for (size_t who = 0; who < others.size(); ++who) {
     const std::string hello = EncodeHello({.from = self, .to_name = others[who].name});
     for (const std::string& url : others[who].peer_urls) {
-      network->Call(
-          url, kHelloCall, hello, deadline,
-          [handle, survey, who](absl::StatusOr<std::string> answer) {
-            handle->Post([survey, who, answer = std::move(answer)] { survey->Note(who, answer); });
-          });
+      network->Call(url, kHelloCall, hello, deadline,
+                    OnLoop(handle, [survey, who](const absl::StatusOr<std::string>& answer) {
+                      survey->Note(who, answer);
+                    }));
     }
   }
   handle->Post([survey] { survey->Count(); });

@@ -58,7 +58,7 @@ bool IsSoundReply(const AppendReply& reply, Term term) {
   return rejected.prev <= kIndexMax && IsPossible(rejected.hint, term);
 }
 
-HardState InitialHardState(const Found& found) {
+HardState InitialHardState(const StoredState& found) {
   HardState initial = found.hard_state;
   // A new cluster has no hard state yet. Its founders start in the term of the base.
   if (initial == HardState{} && found.entries.empty()) initial.term = found.base.term;
@@ -83,7 +83,7 @@ bool Output::empty() const {
          !adopt && refused_snapshots.empty() && !drop && !status;
 }
 
-Core::Core(MemberId self, const Options& options, Found found, uint64_t seed)
+Core::Core(MemberId self, const Options& options, StoredState found, uint64_t seed)
     : self_(self),
       options_(options),
       random_(seed),

@@ -60,7 +60,7 @@ struct Options {
 
 // The state that a member recovered from its disk at startup. A new member starts with base {1, 1}
 // and applied 1. Its base_members are the founders, or the members that the leader sent.
-struct Found {
+struct StoredState {
   HardState hard_state;
   Position base;         // The log begins after this position.
   Members base_members;  // As of `base`.
@@ -205,7 +205,7 @@ class Core {
   // `seed` is the only source of randomness. It must be different at each start of a member:
   // forwarded reads get numbers from a random one on, so that a late reply to the previous process
   // matches none.
-  Core(MemberId self, const Options& options, Found found, uint64_t seed);
+  Core(MemberId self, const Options& options, StoredState found, uint64_t seed);
 
   // Inputs. Call any number of them, then TakeOutput.
 

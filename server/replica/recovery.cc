@@ -9,8 +9,8 @@
 
 namespace kv {
 
-absl::StatusOr<raft::Found> Recover(LogStore::Contents contents, LogStore& store, Floor& floor,
-                                    const Machine& machine) {
+absl::StatusOr<raft::StoredState> Recover(LogStore::Contents contents, LogStore& store,
+                                          Floor& floor, const Machine& machine) {
   Position applied = machine.applied();
   if (contents.hard_state.term < applied.term) {
     return MakeStatus(absl::StatusCode::kDataLoss,
@@ -28,11 +28,11 @@ absl::StatusOr<raft::Found> Recover(LogStore::Contents contents, LogStore& store
     if (applied.index < contents.last().index) MARK("replica.replay_after_start");
     // The machine's configuration may replace that of the base, because configurations up to
     // `applied` are committed and never rolled back.
-    return raft::Found{.hard_state = contents.hard_state,
-                       .base = contents.base,
-                       .base_members = machine.members(),
-                       .entries = std::move(contents.entries),
-                       .applied = applied.index};
+    return raft::StoredState{.hard_state = contents.hard_state,
+                             .base = contents.base,
+                             .base_members = machine.members(),
+                             .entries = std::move(contents.entries),
+                             .applied = applied.index};
   }
   if (contents.adopting == applied) {
     MARK("replica.finish_adoption_at_start");
@@ -40,11 +40,11 @@ absl::StatusOr<raft::Found> Recover(LogStore::Contents contents, LogStore& store
     updates[0].reset = applied;
     RETURN_IF_ERROR(floor.LowerFor(updates));
     RETURN_IF_ERROR(store.Commit(updates));
-    return raft::Found{.hard_state = contents.hard_state,
-                       .base = applied,
-                       .base_members = machine.members(),
-                       .entries = {},
-                       .applied = applied.index};
+    return raft::StoredState{.hard_state = contents.hard_state,
+                             .base = applied,
+                             .base_members = machine.members(),
+                             .entries = {},
+                             .applied = applied.index};
   }
   return MakeStatus(
       absl::StatusCode::kDataLoss,
@@ -55,7 +55,7 @@ absl::StatusOr<raft::Found> Recover(LogStore::Contents contents, LogStore& store
       contents.last().term);
 }
 
-raft::Members NewestMembers(const raft::Found& found) {
+raft::Members NewestMembers(const raft::StoredState& found) {
   for (auto entry = found.entries.rbegin(); entry != found.entries.rend(); ++entry) {
     if ((*entry)->kind != EntryKind::kMembers) continue;
     if (std::optional<raft::Members> members = raft::DecodeMembers((*entry)->data)) {

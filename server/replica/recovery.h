@@ -17,10 +17,10 @@ namespace kv {
 // the entries after it are replayed. If a crash interrupted the adoption of a snapshot at that
 // position, the log is reset to it, durably. Otherwise returns an error with both positions. Call
 // it before the loops start. `contents` comes from `store` and has passed Floor::Open.
-absl::StatusOr<raft::Found> Recover(LogStore::Contents contents, LogStore& store, Floor& floor,
-                                    const Machine& machine);
+absl::StatusOr<raft::StoredState> Recover(LogStore::Contents contents, LogStore& store,
+                                          Floor& floor, const Machine& machine);
 
 // Returns the newest configuration in the log, committed or not.
-raft::Members NewestMembers(const raft::Found& found);
+raft::Members NewestMembers(const raft::StoredState& found);
 
 }  // namespace kv

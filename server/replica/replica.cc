@@ -74,7 +74,7 @@ std::string_view Describe(ReplicaError error) {
   return "?";
 }
 
-Replica::Replica(LocalIdentity self, ReplicaOptions options, Parts parts, raft::Found found)
+Replica::Replica(LocalIdentity self, ReplicaOptions options, Parts parts, raft::StoredState found)
     : self_(WithSilence(std::move(self), options)),
       options_(WithTimes(std::move(options))),
       runtime_(parts.runtime),

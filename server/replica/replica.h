@@ -126,7 +126,7 @@ class Replica {
   };
 
   // `found` comes from Recover (recovery.h). Deletes all files in outgoing/ and incoming/.
-  Replica(LocalIdentity self, ReplicaOptions options, Parts parts, raft::Found found);
+  Replica(LocalIdentity self, ReplicaOptions options, Parts parts, raft::StoredState found);
   ~Replica();
   Replica(const Replica&) = delete;
   Replica& operator=(const Replica&) = delete;

@@ -761,12 +761,12 @@ TEST_CASE("three replicas on three ports commit proposals made on any of them") 
     parts.floor = *std::move(floor);
     ReplicaOptions options;
     options.data_dir = peer->scratch.path();
-    raft::Found found{.hard_state = founding[0].hard_state.value(),
-                      .base = {.index = 1, .term = 1},
-                      .base_members = founders,
-                      .entries = {},
-                      .applied = 1,
-                      .first_start = true};
+    raft::StoredState found{.hard_state = founding[0].hard_state.value(),
+                            .base = {.index = 1, .term = 1},
+                            .base_members = founders,
+                            .entries = {},
+                            .applied = 1,
+                            .first_start = true};
     node->replica =
         std::make_unique<Replica>(peer->Identity(), options, std::move(parts), std::move(found));
     node->replica->Start();

@@ -49,7 +49,7 @@ void BareDisk::Adopt(Position at, const Members& members) {
   applied_members = members;
 }
 
-Found BareDisk::Recover() const {
+StoredState BareDisk::Recover() const {
   if (Holds(applied)) {
     return {.hard_state = hard_state,
             .base = base,
@@ -70,7 +70,7 @@ BareMember::BareMember(MemberId id, const Options& options, BareDisk disk)
 
 void BareMember::Start(uint64_t seed) {
   KV_CHECK(!running());
-  Found found = disk_.Recover();
+  StoredState found = disk_.Recover();
   found.first_start = !std::exchange(disk_.started, true);
   disk_.base = found.base;
   disk_.base_members = found.base_members;

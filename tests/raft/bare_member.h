@@ -32,7 +32,7 @@ struct BareDisk {
   // Makes the snapshot the machine's state. The log is untouched.
   void Adopt(Position at, const Members& members);
   // Returns the state for a start, by the same rule as server/replica/recovery.h.
-  Found Recover() const;
+  StoredState Recover() const;
 };
 
 class BareMember {

@@ -86,7 +86,7 @@ class Cluster {
     KV_CHECK(contents.ok(), Describe(contents.status()));
     auto floor = Floor::Open(rocksdb::Env::Default(), FloorPath(member), OwnerOf(id), *contents);
     KV_CHECK(floor.ok(), Describe(floor.status()));
-    absl::StatusOr<raft::Found> found =
+    absl::StatusOr<raft::StoredState> found =
         Recover(*std::move(contents), *store, **floor, *member.machine);
     KV_CHECK(found.ok(), Describe(found.status()));
     member.network = std::make_unique<FakeNetwork>(&board, id, member.directory);

@@ -55,11 +55,11 @@ struct Sole {
     options.tick = absl::Milliseconds(5);
     options.data_dir = scratch.path();
     options.flush_log_bytes = 10'000;
-    raft::Found found{.hard_state = HardState{.term = 1, .vote = 0},
-                      .base = {.index = 1, .term = 1},
-                      .base_members = test::FoundersOf({1}),
-                      .entries = {},
-                      .applied = 1};
+    raft::StoredState found{.hard_state = HardState{.term = 1, .vote = 0},
+                            .base = {.index = 1, .term = 1},
+                            .base_members = test::FoundersOf({1}),
+                            .entries = {},
+                            .applied = 1};
     replica = std::make_unique<Replica>(
         LocalIdentity{.cluster_id = 7, .member_id = 1, .name = "m1", .node_uuid = "uuid1"}, options,
         std::move(parts), std::move(found));

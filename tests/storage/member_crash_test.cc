@@ -185,7 +185,7 @@ struct Member {
   std::unique_ptr<LogStore> store;
   std::unique_ptr<Floor> floor;
   std::unique_ptr<OpenMachine> machine;
-  raft::Found found;
+  raft::StoredState found;
 };
 
 // As a restarting process does. The founding is repeated until the log knows of it.
@@ -389,7 +389,7 @@ class Workload {
   Member member_;
 };
 
-bool Matches(const raft::Found& found, const Workload::Step& step) {
+bool Matches(const raft::StoredState& found, const Workload::Step& step) {
   if (found.hard_state != step.hard_state || found.base.index > step.base) return false;
   const Index last = found.entries.empty() ? found.base.index : found.entries.back()->index;
   if (last != step.last()) return false;
@@ -402,7 +402,7 @@ bool Matches(const raft::Found& found, const Workload::Step& step) {
 
 std::string Judge(Member& member, const Reference& reference, const Workload::Step& before,
                   const Workload::Step& after) {
-  const raft::Found& found = member.found;
+  const raft::StoredState& found = member.found;
   KvMachine& machine = **member.machine;
   const auto was_reset = [&found](const Workload::Step& step) {
     return step.reset == found.base && found.entries.empty() && found.hard_state == step.hard_state;

@@ -7,8 +7,8 @@ set(CMAKE_CXX_EXTENSIONS OFF)
 set(CMAKE_EXPORT_COMPILE_COMMANDS ON)
 set(CMAKE_RUNTIME_OUTPUT_DIRECTORY ${CMAKE_BINARY_DIR}/bin)
 
-option(KVD_TESTS "build the tests (and fail where what they need is missing)" OFF)
-option(KVD_GRPC "build what speaks gRPC (off under ThreadSanitizer)" ON)
+option(KVD_TESTS "build the tests; requires Catch2 3" OFF)
+option(KVD_GRPC "build the programs and the client library (off under ThreadSanitizer)" ON)
 set(KVD_SANITIZE "" CACHE STRING "sanitizers, as -fsanitize= takes them")
 
 find_package(Threads REQUIRED)
@@ -28,9 +28,9 @@ pkg_check_modules(httplib REQUIRED IMPORTED_TARGET cpp-httplib)
 pkg_check_modules(cares REQUIRED IMPORTED_TARGET libcares)
 pkg_check_modules(nghttp2 REQUIRED IMPORTED_TARGET libnghttp2)
 find_library(KVD_HTTP_PARSER http_parser REQUIRED)
-# The allocator of what serves: faster than the C library's by a tenth of a put, and it gives memory
-# back. Statically where the distribution has it so, because its thread-local caches cost a call each
-# across a shared library. Sanitizers bring their own.
+# kvd uses jemalloc. It saves a tenth of the time of a put, and returns free memory to the system. It
+# is linked statically if possible, because in a shared library each access to its thread-local caches
+# costs a call. Sanitizers have their own allocator.
 add_library(kv_allocator INTERFACE)
 if(NOT KVD_SANITIZE)
   find_library(KVD_JEMALLOC NAMES libjemalloc.a jemalloc REQUIRED)
@@ -45,7 +45,7 @@ if(KVD_TESTS)
   find_package(Catch2 3 REQUIRED)
 endif()
 
-# Flags that our own code is held to; generated code is not.
+# The warning flags for our own code. Generated code does not get them.
 add_library(kv_flags INTERFACE)
 target_compile_options(kv_flags INTERFACE
   -Wall -Wextra -Wpedantic -Wshadow -Wconversion -Wsign-conversion -Wnon-virtual-dtor
@@ -121,10 +121,9 @@ function(kv_batches OUT NAME)
   set(${OUT} ${compiled} PARENT_SCOPE)
 endfunction()
 
-# One room of the house: a static library kv_NAME made of SRCS that may use DEPS and nothing else.
-# Headers are included by their path from the top (`storage/entry.h`). A module reaches the
-# libraries that its DEPS name, so a stray use of RocksDB in the Raft core fails to link; the
-# arrows between the rooms are checked over the includes by tests/tidy. ALONE: source files that are
+# Adds a module: a static library kv_NAME of the files SRCS, which may use only the libraries DEPS.
+# Headers are included by their path from the top (`storage/entry.h`). So a use of RocksDB in
+# the Raft core fails to link, and tests/tidy checks the includes. ALONE: source files that are
 # in no batch. SELDOM: the code runs rarely, so it is compiled with -O1, which takes less time.
 #
 # Where tests are built, a module of the server or the storage that links no gRPC has a variant
@@ -172,8 +171,8 @@ function(kv_module NAME)
 endfunction()
 
 # A test binary NAME of Catch2 cases; ctest runs it whole, under the labels of its tier. Unit and
-# script tests that do not link gRPC carry the label `sanitized` too: they are what the sanitizer
-# builds (presets dev and tsan) build and run, as the target sanitized_tests. LONG: the test's own
+# script tests also get the label `sanitized`, unless they name one of the modules below. The presets
+# dev and tsan build only these tests, as the target sanitized_tests. LONG: the test's own
 # code runs for long, so it is optimized.
 add_custom_target(sanitized_tests)
 function(kv_test NAME)
@@ -191,7 +190,7 @@ function(kv_test NAME)
   add_executable(${NAME} ${sources})
   target_include_directories(${NAME} PRIVATE ${PROJECT_SOURCE_DIR})
   target_link_libraries(${NAME} PRIVATE kv_test_flags ${T_DEPS} Catch2::Catch2WithMain)
-  # No test depends on speed, and to optimize what Catch2's macros expand to takes long.
+  # No test depends on speed, and the code of Catch2's macros takes long to optimize.
   if(KVD_SANITIZE OR NOT T_LONG)
     target_compile_options(${NAME} PRIVATE -O0)
   else()

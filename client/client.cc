@@ -487,7 +487,7 @@ class Client::Attempts : public std::enable_shared_from_this<Client::Attempts> {
     std::move(done_)(std::move(answer));
   }
 
-  // What gRPC uses during an attempt.
+  // The objects that gRPC uses during an attempt.
   struct Sent {
     grpc::ClientContext context;
     std::string token;

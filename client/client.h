@@ -152,7 +152,7 @@ inline constexpr Method<pb::DowngradeRequest, pb::DowngradeResponse> kDowngrade{
 inline constexpr Method<pb::AuthenticateRequest, pb::AuthenticateResponse> kAuthenticate{
     "/etcdserverpb.Auth/Authenticate", Kind::kRead};
 
-// What the error of a sent call means.
+// The meaning of the error of a sent call.
 struct Verdict {
   Fate fate = Fate::kUnknown;
   bool retry = false;  // A retry is safe and may succeed.

@@ -1,4 +1,4 @@
-# Composition: one member out of the rooms below. kv_config and kv_node need no sockets, so that
+# Builds a member from the modules below. kv_config and kv_node need no sockets, so that
 # tests and the simulation can hold many members in one process.
 foreach(room raft replica kv watch cluster kube tls auth http peers rpc admin services)
   if(EXISTS ${CMAKE_CURRENT_SOURCE_DIR}/${room}/CMakeLists.txt)
@@ -29,8 +29,8 @@ if(KVD_GRPC)
   add_executable(kvd main.cc)
   target_link_libraries(kvd PRIVATE kv_flags kv_server kv_allocator)
 
-  # The same program with the failpoints of storage/failpoint.h: what has any is compiled again, and
-  # takes the place of what the libraries hold. In a folder of its own, as an image is packed from.
+  # The same program with the failpoints of storage/failpoint.h: the files that have
+  # some are compiled again. The program has its own folder, from which an image can be packed.
   if(KVD_TESTS)
     add_executable(kvd_failpoints main.cc node.cc node_discovery.cc cluster/bootstrap_driver.cc)
     target_compile_definitions(kvd_failpoints PRIVATE KVD_FAILPOINTS=1)

@@ -1,4 +1,4 @@
-// What logins need from outside the cluster: the keys for JWTs, and on Kubernetes the password of
+// Logins need data from outside the cluster: the keys for JWTs, and on Kubernetes the password of
 // root and the keys of service accounts. A loop keeps those from Kubernetes current.
 #pragma once
 

@@ -112,10 +112,10 @@ struct NodeConfig {
   LeaseMetrics lease_metrics;
 };
 
-// What a process tells an operator about its membership.
+// The membership of a process, as an operator sees it.
 struct MembershipStatus {
   cluster::State state = cluster::State::kBlank;
-  // What the process waits for before it serves clients, each with names and reasons. When halted:
+  // The reasons why the process does not serve clients yet, each with names. When halted:
   // the contradiction. Empty: nothing.
   std::vector<std::string> waits;
 };
@@ -202,7 +202,7 @@ class Node {
   void Answer(absl::Status status) KV_NODE_LOOP;
   void Close() KV_NODE_LOOP;
 
-  // What a running member does about the members (node_membership.cc).
+  // The membership duties of a running member (node_membership.cc).
   void TickMembership() KV_NODE_LOOP;
   void TickMembershipLater() KV_NODE_LOOP;
   void LogMissingLeader(const ReplicaStatus& status) KV_NODE_LOOP;

@@ -1,4 +1,4 @@
-// What a Node does only under discovery: it halts after a contradiction instead of ending, asks for
+// The parts of Node for discovery. A Node halts after a contradiction instead of ending, asks for
 // other members before it leads alone, waits for the marker before it serves clients, and turns the
 // disk of a removed member into a blank one.
 #include <fmt/format.h>
@@ -46,7 +46,7 @@ absl::Status Node::CheckSlot() const {
   }
   return MakeStatus(
       absl::StatusCode::kFailedPrecondition,
-      "{} holds the data of \"{}\", and this is \"{}\"; give each its own volume back",
+      "{} holds the data of \"{}\", and this is \"{}\"; start each member with its own volume",
       config_.data_dir, identity_.name, config_.name);
 }
 
@@ -137,7 +137,8 @@ void Node::LookForOtherMembers() {
               });
   };
   const auto read_names = [this, survey](const std::optional<cluster::DesiredCount>& desired) {
-    if (config_.names == nullptr) return survey(desired, absl::UnavailableError("nobody says"));
+    if (config_.names == nullptr)
+      return survey(desired, absl::UnavailableError("the peers have no DNS service"));
     config_.names->Read(
         OnLoop(handle_, [survey, desired](const Names& names) { survey(desired, names); }));
   };

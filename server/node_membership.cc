@@ -1,4 +1,4 @@
-// What a running member does about the members of its cluster: it publishes its name and addresses,
+// The membership duties of a running member: it publishes its name and addresses,
 // binds new disks to the records that were added for them, gives added voters their vote, and ends
 // when it is no longer a member.
 #include <fmt/format.h>

@@ -1,4 +1,4 @@
-// What a Node does when its cluster is lost: it founds a new one with the data of its disk or of a
+// The parts of Node for a lost cluster. A Node founds a new one with the data of its disk or of a
 // backup, or gives the lost one up. It also collects the status of all processes, by which an
 // operator decides.
 #include <fmt/format.h>

@@ -12,7 +12,7 @@
 namespace kv {
 namespace {
 
-// What a step deletes, and how many bytes that frees.
+// The rows that a step deletes, and how many bytes that frees.
 struct Deletions {
   WriteSet writes;
   uint64_t freed = 0;

@@ -114,7 +114,7 @@ inline bool IsDataFile(std::string_view name) {
 
 // The memory that a database uses, in bytes.
 struct DatabaseMemory {
-  uint64_t write_buffers = 0;  // What is not in its files yet; 0 after a flush.
+  uint64_t write_buffers = 0;  // Data that is not in files yet; 0 after a flush.
   uint64_t caches = 0;
 };
 

@@ -23,7 +23,7 @@ class Status;
 
 namespace kv {
 
-// What an operator can do about damaged data of a member: the last part of an error text.
+// The last part of an error about damaged data of a member: the next step for the operator.
 inline constexpr std::string_view kReplaceMemberStep =
     "check the disk, then remove this member and add it again with an empty data directory; if no "
     "other member has the data, restore a backup with \"kvctl snapshot restore\"";

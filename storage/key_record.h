@@ -17,7 +17,7 @@ namespace kv {
 // database merges its files.
 inline constexpr size_t kApartBytesMin = 1024;
 
-// What a record knows about its value if that is stored apart; else all zero.
+// Describes a record's value if that is stored apart; else all zero.
 struct ApartValue {
   uint32_t bytes = 0;
   uint32_t checksum = 0;  // CRC-32C.
@@ -51,7 +51,7 @@ bool DecodeKeyRecord(std::string_view bytes, RecordView& record);  // False if m
 KeyRecordPtr CopyKeyRecord(const RecordView& view);
 // The size of the row that contains the value, if it is stored apart; else 0.
 uint64_t ApartRowBytes(const RecordView& record);
-size_t EncodedBytes(const RecordView& record);  // What AppendKeyRecord appends.
+size_t EncodedBytes(const RecordView& record);  // As AppendKeyRecord writes it.
 
 // A row of the history: one change of one key, with the version that it replaced. No other row has
 // that version. The version that the change wrote is the `previous` of the key's next change, or

@@ -35,7 +35,7 @@ std::optional<Index> IndexOf(std::string_view key) {
   return index;
 }
 
-// What comes before the data of an entry.
+// The bytes before the data of an entry.
 std::string EncodeHeadOf(const Entry& entry) {
   std::string head;
   PutU64(head, entry.term);

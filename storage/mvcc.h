@@ -60,7 +60,7 @@ absl::StatusOr<Head> ReadHead(const DatabaseView& data);
 
 enum class Direction { kAscending, kDescending };
 
-// What the commands of a batch did to one key so far.
+// The changes of one key in the current batch.
 struct PendingKey {
   KeyRecordPtr base;                   // The record in the database. Null: the key does not exist.
   std::vector<KeyRecordPtr> versions;  // Versions written since, oldest first, with tombstones.
@@ -219,7 +219,7 @@ class Batch {
   void Prefetch(std::span<const std::string_view> keys) const;
   // The revision at which the current command reads.
   Revision read_revision() const { return head_.revision + (changed() ? 1 : 0); }
-  // What the commands cost so far, in bytes: for each change its key, the new and the replaced
+  // The cost of the commands so far, in bytes: for each change its key, the new and the replaced
   // value, and one KiB. The batch needs a few times as much memory until it is written. AddCost
   // counts work that changes nothing.
   uint64_t cost() const { return cost_; }
@@ -359,7 +359,7 @@ class Mvcc : public std::enable_shared_from_this<Mvcc> {
   // least everything committed before. Commits continue meanwhile.
   absl::StatusOr<View> Checkpoint(const std::string& path);
   // Bytes of all keys, with their values, old versions and leases. Members that are equally far
-  // with their compaction have the same number. What the database needs besides does not count.
+  // with their compaction have the same number. The overhead of the database does not count.
   uint64_t data_bytes() const;
   uint64_t SizeOnDisk() const { return database_->SizeOnDisk(); }
   DatabaseMemory Memory() const;      // With the record cache.

@@ -1,4 +1,4 @@
-# A tier is a ctest label: unit scripts explore crash e2e compat chart (see README.md here).
+# A tier is a ctest label; see README.md here.
 
 # Adds the tests SCRIPT_test.py of the current folder, which start real processes. ALONE: whether no
 # other test may run at the same time. SCRIPT+tls runs a script with TLS on all ports.

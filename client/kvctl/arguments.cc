@@ -14,7 +14,7 @@ std::optional<int64_t> ParseInt(std::string_view text) {
   return ParseNumber<int64_t>(text);
 }
 
-// What to write instead of `text`; nullopt if it is a valid value of this type.
+// Returns the expected form if `text` is not a valid value of this type.
 std::optional<std::string> WhyInvalid(FlagType type, const std::string& text) {
   bool flag = false;
   absl::Duration duration;

@@ -1,4 +1,5 @@
-// What all commands share: exit codes, printing, and the connection settings from the global flags.
+// The parts that all commands share: exit codes, printing, and the connection settings from the
+// global flags.
 #pragma once
 
 #include <functional>

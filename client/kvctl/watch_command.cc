@@ -18,7 +18,7 @@
 namespace kv::kvctl {
 namespace {
 
-// What to watch, and the program to run for each event.
+// The keys to watch, and the program to run for each event.
 struct WatchOrder {
   pb::WatchCreateRequest request;
   std::vector<std::string> program;  // Empty: none.

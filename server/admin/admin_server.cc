@@ -29,8 +29,8 @@ bool Excludes(const HttpRequest& request, std::string_view name) {
   return std::any_of(at, end, [name](const auto& entry) { return entry.second == name; });
 }
 
-// What is wrong with the machine, for /readyz?verbose. It does not make the member unready: the
-// probes tell whether clients are served in spite of it.
+// The machine's problems, for /readyz?verbose. They do not make the member unready: the
+// probes tell whether clients are served in spite of them.
 std::string Remarks() {
   std::string lines;
   if (const std::optional<DiskHang> hang = FindDiskHang()) {

@@ -32,7 +32,7 @@ struct AdminOptions {
   // Whether the process waits for something outside: other founders, a leader, a person. /startupz
   // then succeeds, because a restart would not help.
   std::function<bool()> idle = {};
-  // What a process that was told to stop waits for, shown by /readyz?verbose; empty: nothing.
+  // The reason why a stopping process still waits, shown by /readyz?verbose; empty: none.
   std::function<std::string()> stopping = {};
 };
 

@@ -1,4 +1,4 @@
-# How a client proves who it is: passwords and tokens. What it may do is in server/kv.
+# Authentication: passwords and tokens. The rights of users are in server/kv.
 pkg_check_modules(xcrypt REQUIRED IMPORTED_TARGET libxcrypt)
 find_library(KVD_CJOSE cjose REQUIRED)
 kv_module(auth SELDOM

@@ -151,7 +151,7 @@ class Bootstrap {
   std::vector<Listed> peers() const;
   const Listed* FindPeer(const std::string& name) const;  // Null: none of them.
 
-  // What this disk waits for, each with the reason, for example
+  // The processes and facts that this disk waits for, each with the reason, for example
   // `m2 (http://10.0.0.2:2380): connection refused`.
   virtual std::vector<std::string> Missing() const;
 
@@ -171,7 +171,7 @@ class Bootstrap {
     std::map<std::string, bool, std::less<>> promised;
   };
 
-  // What discovery decides differently.
+  // The decisions that differ under discovery.
   //
   // A peer is a member of a cluster, and this disk is none.
   virtual void OnMemberMet(const NodeStatus& member, Output& output);

@@ -176,7 +176,7 @@ void BootstrapDriver::ReadOutside(const Bootstrap::Output& output) {
     if (parts_.names != nullptr) {
       parts_.names->Read(OnLoop(handle_, done));
     } else {
-      done(MakeStatus(absl::StatusCode::kUnavailable, "there is nobody to ask"));
+      done(MakeStatus(absl::StatusCode::kUnavailable, "the peers have no DNS service"));
     }
   }
   if (output.read_desired && !std::exchange(reading_desired_, true)) {
@@ -187,7 +187,7 @@ void BootstrapDriver::ReadOutside(const Bootstrap::Output& output) {
     if (parts_.desired != nullptr) {
       parts_.desired->Read(OnLoop(handle_, done));
     } else {
-      done({.reason = "there is nobody to ask"});
+      done({.reason = "no source of the number of members is configured"});
     }
   }
 }

@@ -15,7 +15,7 @@ using LoneKind = LoneDecision::Kind;
 
 constexpr absl::Duration kPatience = absl::Minutes(2);  // For processes that may not exist.
 
-// What an answer says about this disk: an old copy, not known yet, or nothing.
+// Decides from one answer whether this disk is an old copy, or whether that is not known yet.
 LoneDecision Hear(const LoneVoter& self, const NodeStatus& other) {
   const bool gone = other.state == State::kRemoved || self.members.IsRemoved(other.member_id);
   if (other.cluster_id != self.cluster_id || gone) return {};

@@ -47,7 +47,7 @@ class Stopping {
     absl::Duration leaderless;  // Zero: a leader is known.
   };
 
-  // What the owner must do, in this order.
+  // The actions for the owner, in this order.
   struct Output {
     std::vector<std::string> lines{};  // Write these lines to the log.
     // Requests to send. Each result goes to DesiredRead, PermitAnswered or LeaveAnswered.
@@ -70,7 +70,7 @@ class Stopping {
   // A second signal came: stop without further waits.
   Output SkipWaits();
 
-  // What the member waits for, as text for users.
+  // The reason why the member waits, as text for users.
   std::string_view waits_for() const { return waits_for_; }
 
  private:

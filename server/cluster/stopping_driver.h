@@ -45,7 +45,7 @@ class StoppingDriver {
   void Start();  // Begins the shutdown. Call it once.
   // Thread-safe.
   void SkipWaits();
-  // What the member waits for. Empty: nothing. Thread-safe.
+  // The reason why the member waits. Empty: none. Thread-safe.
   std::string waits_for() const;
 
  private:

@@ -1,4 +1,4 @@
-// What a service may know about a call besides its request.
+// The facts about a call that a service gets besides the request.
 #pragma once
 
 #include <atomic>

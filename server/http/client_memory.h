@@ -76,7 +76,7 @@ class ConnectionMemory : public std::enable_shared_from_this<ConnectionMemory> {
   // Whether the client reads its responses.
   void SetReads(bool reads) { reads_.store(reads, std::memory_order_relaxed); }
   void OnShed() { budget_->Enter(this); }
-  // The connection is closed. What it still holds goes when its services have ended.
+  // The connection is closed. Its memory is freed when its services have ended.
   void Close() {
     open_ = false;
     budget_->Leave(this);

@@ -66,7 +66,7 @@ struct HttpOptions {
   size_t message_bytes_max = size_t{2} << 20;  // Of one received message.
   size_t message_fields_max = 20'000;          // Likewise. To parse so many takes up to 10 ms.
   uint32_t concurrent_streams_max = 1024;      // Per connection.
-  // What all clients together may make this process hold (client_memory.h).
+  // The limit of the memory for all clients together (client_memory.h).
   size_t memory_bytes_max = size_t{512} << 20;
   absl::Duration keepalive_min_time = absl::Seconds(5);  // Between two pings of a client.
   absl::Duration keepalive_interval = absl::Hours(2);    // Without input, before the server pings.

@@ -1,4 +1,4 @@
-# What the log means: commands in, replies and reads out. No gRPC.
+# The state machine: it applies the commands of the log and serves reads. No gRPC.
 kv_module(kv
   SRCS command.cc errors.cc lease_commands.cc lease_keeper.cc lessor.cc range.cc txn.cc
        state_directory.cc kv_machine.cc maintenance.cc rights.cc users.cc

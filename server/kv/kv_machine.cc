@@ -434,7 +434,7 @@ std::vector<Reply> KvMachine::Apply(std::span<const Committed> run) {
   std::vector<Reply> replies;
   replies.reserve(run.size());
 
-  // What a command costs does not depend on its length: a few bytes can write a large value again.
+  // The cost of a command does not depend on its length: a few bytes can write a large value again.
   // So the batch ends when it has cost enough, and not after a number of commands.
   Batch batch(*store);
   for (size_t i = 0; i < run.size() && batch.cost() < options_.batch_cost_max; ++i) {

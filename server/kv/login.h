@@ -1,5 +1,5 @@
-// Who has sent a request, as far as its token or certificate proves it. Rights (rights.h) says what
-// the user may do.
+// The sender of a request, as far as its token or certificate proves it. The user's rights are in
+// rights.h.
 #pragma once
 
 #include <cstdint>

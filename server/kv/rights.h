@@ -1,4 +1,4 @@
-// What one login may do under one state of the users and roles. The rules and errors are those of
+// The rights of one login under one state of the users and roles. The rules and errors are those of
 // etcd (contract §1.4). While users are disabled, everything is allowed.
 //
 // The services ask before they propose a command, and the machine asks again when it applies it.

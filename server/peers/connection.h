@@ -80,7 +80,7 @@ class Connection final : public std::enable_shared_from_this<Connection> {
   const RemoteAddress& origin() const { return origin_; }
 
  private:
-  // What the handler must be told next.
+  // The next event for the handler.
   struct Event {
     enum class Kind : uint8_t { kMethod, kAccepted, kMessage, kRoom, kEnd };
     Kind kind = Kind::kEnd;

@@ -13,7 +13,7 @@ namespace kv {
 namespace {
 
 constexpr uint32_t kWindowBytes = 8 << 20;
-// Whoever sends more is no member. nghttp2 could spend much time on a small number of bytes,
+// Members never send more. nghttp2 could spend much time on a small number of bytes,
 // because HPACK repeats headers.
 constexpr size_t kHeaderBytesMax = 16 << 10;
 constexpr size_t kHeaderOverhead = 32;  // Per header, as HTTP/2 counts.

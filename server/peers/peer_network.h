@@ -47,7 +47,7 @@ struct PeerNetworkOptions {
   size_t message_bytes_max = size_t{64} << 20;
   // Messages that may wait for the socket of a peer. Urgent ones overtake all others.
   size_t ahead_bytes = size_t{128} << 10;
-  // What connections to the peer port may make this process hold. Beyond it, the machine that holds
+  // The limit of the memory for connections to the peer port. Beyond it, the machine that holds
   // the most loses its largest connection.
   size_t memory_bytes_max = size_t{256} << 20;
   std::string version;  // The version of this build, for the peers' logs.

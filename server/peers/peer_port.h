@@ -1,5 +1,6 @@
-// What all connections of a PeerNetwork share: this process's identity, the known peers, the checks
-// of handshakes, and the loops. Thread-safe. Connections may outlive the network, so they share it.
+// The shared state of a PeerNetwork's connections: this process's identity, the known peers, the
+// checks of handshakes, and the loops. Thread-safe. Connections may outlive the network, so they
+// share it.
 #pragma once
 
 #include <map>

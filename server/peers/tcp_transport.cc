@@ -26,8 +26,8 @@ constexpr absl::Duration kLookupTick = absl::Milliseconds(100);
 constexpr int kLookupTimeoutMs = 1000;  // For one name server. Then the next one is asked.
 constexpr int kLookupReads = 16;        // More than a long answer by TCP takes.
 constexpr absl::Duration kAcceptAgain = absl::Milliseconds(100);
-// Bytes that the kernel takes before it sends them. What waits in the link instead can be overtaken
-// by urgent messages.
+// Bytes that the kernel takes before it sends them. The rest waits in the link, where urgent
+// messages can overtake it.
 constexpr int kUnsentInKernel = 128 << 10;
 // The kernel gives up a connection whose other end has not acknowledged anything for so long.
 constexpr unsigned kUnacknowledgedMs = 10'000;

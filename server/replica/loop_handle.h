@@ -38,8 +38,8 @@ class LoopHandle {
     if (loop_ != nullptr) use(*loop_);
     return loop_ != nullptr;
   }
-  // Runs `question` at once, on the calling thread, unless the handle is closed. What it reads
-  // stays valid until it returns.
+  // Runs `question` at once, on the calling thread, unless the handle is closed. The loop's owner
+  // stays alive until it returns.
   template <typename Question>
   auto Ask(Question question) -> std::optional<decltype(question())> {
     MutexLock lock(mutex_);

@@ -38,8 +38,8 @@ struct PeerAddress {
   friend bool operator==(const PeerAddress&, const PeerAddress&) = default;
 };
 
-// What member `by` knows about another member. Detects a disk that lost data, for example because
-// an old copy was restored.
+// The knowledge of member `by` about another member. Detects a disk that lost data, for example
+// because an old copy was restored.
 struct PeerKnowledge {
   MemberId by = 0;
   Index acknowledged = 0;          // The member acknowledged log entries up to this one.

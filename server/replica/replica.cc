@@ -137,7 +137,7 @@ Replica::Replica(LocalIdentity self, ReplicaOptions options, Parts parts, raft::
   handle_->Open(raft_loop_.get());
 }
 
-// Stops the raft loop first, because it posts to all others. What they still post to it is dropped
+// Stops the raft loop first, because it posts to all others. Their later tasks for it are dropped
 // by the closed handle. The destructors of the callers answer all open requests.
 Replica::~Replica() {
   stopping_.store(true);

@@ -171,7 +171,7 @@ class Replica {
   void AnswerAsLeader(const char* method, Network::Serve serve);
 
   // Calls `notify` at the end of each tick in which entries were applied, the leader changed, or no
-  // leader was known. So whoever follows these things need not poll an idle member. Runs on the
+  // leader was known. So the caller need not poll an idle member. Runs on the
   // raft loop. Replaces the function of an earlier call.
   void NotifyWhenActive(std::function<void()> notify);
 

@@ -43,7 +43,8 @@ bool Later(const Timer& a, const Timer& b) {
   return a.due != b.due ? a.due > b.due : a.sequence > b.sequence;
 }
 
-// What an ordered loop sleeps on: the sockets that it watches, and a signal from other threads.
+// An ordered loop sleeps here. It waits for the sockets that it watches, and for a signal from
+// other threads.
 class Poller : public std::enable_shared_from_this<Poller> {
  public:
   Poller() : epoll_(epoll_create1(EPOLL_CLOEXEC)), signal_(eventfd(0, EFD_NONBLOCK | EFD_CLOEXEC)) {
@@ -320,7 +321,7 @@ class OrderedTasks final : public NimbleLoop, public std::enable_shared_from_thi
   OrderedTasks(Loop::Beat beat, bool nimble) : beat_(std::move(beat)), nimble_(nimble) {}
 
   void Post(Task task) {
-    // Whoever runs the loop looks at the queue again.
+    // The thread that runs the loop looks at the queue again.
     const bool wakes = !is_current() && !(nimble_ && Turn::Owe(shared_from_this()));
     queue_.Post(std::move(task), wakes);
   }

@@ -1,6 +1,6 @@
-# What clients call.
+# The services that clients call.
 #
-# kv_edge is what the simulation asks members through: no port, no metrics.
+# kv_edge is the part without ports and metrics. The simulation sends its requests through it.
 kv_module(edge
   SRCS cluster_service.cc edge.cc errors.cc member_changes.cc read_turns.cc space_guard.cc
        validate.cc

@@ -171,7 +171,7 @@ void Answer(Edge* edge, const Call& call, Consistency consistency, Work work,
       });
 }
 
-// What a command costs the members besides what its length shows.
+// The costs of a command that its length does not show.
 struct Cost {
   uint64_t bytes = 0;     // See CommandTurns.
   int64_t deletions = 0;  // Of single keys.

@@ -59,7 +59,7 @@ struct Options {
   absl::Duration keepalive_timeout = absl::Seconds(20);
   absl::Duration watch_progress_interval =
       absl::Minutes(10);  // Between two progress notifications.
-  // What all clients together may make this member hold (server/http/client_memory.h).
+  // The limit of the memory for all clients together (server/http/client_memory.h).
   size_t memory_bytes_max = size_t{512} << 20;
   size_t range_bytes_max = size_t{256} << 20;  // Of one response. At most half of that memory.
   // Memory that each member may need to apply one deletion of many keys.

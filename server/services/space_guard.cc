@@ -19,7 +19,7 @@ constexpr absl::Duration kProposalTimeout = absl::Seconds(5);
 constexpr int64_t kUnlimited = std::numeric_limits<int64_t>::max();
 // The alarm ends when the data takes less than this percentage of the limit.
 constexpr int64_t kPercentAgain = 90;
-// What the smallest put counts for.
+// Every put counts for at least so many bytes.
 constexpr int64_t kLeastCost = 256;
 // The log may take this much of a disk, or a quarter of a small one.
 constexpr uint64_t kLogBytes = uint64_t{256} << 20;

@@ -34,7 +34,7 @@ namespace kv::api {
 // Thread-safe.
 class SpaceGuard {
  public:
-  // What the data may take of a disk of this size: two fifths, after the log. The rest is for
+  // The limit of the data on a disk of this size: two fifths, after the log. The rest is for
   // deleted data that is not cleaned up yet.
   static int64_t LimitOf(uint64_t disk_bytes);
 

@@ -36,7 +36,7 @@ class Credentials {
 
   std::shared_ptr<const Context> context() const;  // Null until Load has succeeded.
   const Options& options() const { return options_; }
-  // What an operator should fix, such as an expired certificate. Thread-safe.
+  // Problems that an operator should fix, such as an expired certificate. Thread-safe.
   std::vector<std::string> warnings() const;
 
   // For the peer port.

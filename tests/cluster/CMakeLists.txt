@@ -1,6 +1,6 @@
 include(${CMAKE_CURRENT_LIST_DIR}/../script.cmake)
 
-# Everything here runs on the rules with their mutants, for tests/sim/mutants.py.
+# These tests link the modules with mutants, for tests/sim/mutants.py.
 add_library(kv_founding_cluster STATIC founding_cluster.cc)
 target_link_libraries(kv_founding_cluster PRIVATE kv_test_flags PUBLIC kv_cluster_sim)
 
@@ -15,7 +15,7 @@ kv_test(cluster_test
     hello_test.cc join_test.cc lone_voter_test.cc
   DEPS kv_cluster_sim LABELS unit)
 
-# What a leader does about members by itself.
+# The leader's automatic changes of members.
 add_library(kv_upkeep_world STATIC upkeep_world.cc)
 target_link_libraries(kv_upkeep_world PRIVATE kv_test_flags PUBLIC kv_cluster_sim)
 kv_test(upkeep_test LONG

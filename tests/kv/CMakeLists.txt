@@ -16,6 +16,6 @@ kv_test(kv_machine_script_test
   DEPS kv_machine_fixture kv_script
   LABELS scripts)
 
-# Microseconds for each put applied and each get; not a test.
+# A benchmark of the time to apply a put and to serve a get.
 add_executable(kv_machine_bench machine_bench.cc)
 target_link_libraries(kv_machine_bench PRIVATE kv_test_flags kv_kv kv_allocator)

@@ -48,7 +48,7 @@ std::string Value(const KvMachine& machine, const std::string& key) {
   return response->kvs_size() == 0 ? "" : response->kvs(0).value();
 }
 
-constexpr Revision kKeys = 8;
+constexpr Revision kKeysInTurn = 8;
 constexpr Revision kRevisions = 3000;
 
 // A log with all kinds of commands.
@@ -552,10 +552,10 @@ TEST_CASE("a compaction continues on the new state when a snapshot is adopted") 
   CHECK(heard);
 }
 
-// Revision r, from 2 on, puts key r % kKeys; so what any key holds at any revision is known.
+// Revision r, from 2 on, puts key r % kKeysInTurn; so what any key holds at any revision is known.
 TEST_CASE("readers on other threads see only complete revisions") {
   MachineFixture fixture(4096);
-  const auto key = [](Revision revision) { return "k" + std::to_string(revision % kKeys); };
+  const auto key = [](Revision revision) { return "k" + std::to_string(revision % kKeysInTurn); };
   std::atomic<bool> done = false;
   std::atomic<int> faults = 0;
   std::vector<std::thread> readers;
@@ -566,7 +566,7 @@ TEST_CASE("readers on other threads see only complete revisions") {
       Revision seen = 0;
       while (!done) {
         etcdserverpb::RangeRequest one;
-        one.set_key(key(static_cast<Revision>(dice.Below(kKeys))));
+        one.set_key(key(static_cast<Revision>(dice.Below(kKeysInTurn))));
         const auto answer = machine.Range(one);
         const Revision now = answer->header().revision();
         if (now < seen) ++faults;
@@ -581,10 +581,10 @@ TEST_CASE("readers on other threads see only complete revisions") {
         all.set_range_end("l");
         all.set_count_only(dice.OneIn(2));
         const auto whole = machine.Range(all);
-        const Revision live = std::min(whole->header().revision() - 1, kKeys);
+        const Revision live = std::min(whole->header().revision() - 1, kKeysInTurn);
         if (whole->count() != live) ++faults;
         for (const auto& kv : whole->kvs()) {
-          if (kv.mod_revision() + kKeys <= whole->header().revision()) ++faults;
+          if (kv.mod_revision() + kKeysInTurn <= whole->header().revision()) ++faults;
         }
       }
     });

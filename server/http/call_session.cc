@@ -454,7 +454,8 @@ bool CallSession::DropHeaviestCall() {
   int64_t dropped_bytes = 0;  // Their services are about to free them.
   for (const auto& call : calls_) {
     if (call->cancelled_) {
-      dropped_bytes += call->bytes();
+      // Without a service, only its client or a timeout ends the call.
+      if (call->running_) dropped_bytes += call->bytes();
     } else if (heaviest == nullptr || call->bytes() > heaviest->bytes()) {
       heaviest = call.get();
     }

@@ -136,7 +136,8 @@ struct Http2Callbacks {
     // until CheckTime resets it.
     if ((frame->hd.flags & NGHTTP2_FLAG_END_STREAM) != 0) {
       const HttpCall* call = CallOf(session, frame->hd.stream_id);
-      if (call != nullptr && !call->in_closed_ && call->plain_ == nullptr) {
+      if (call != nullptr && !call->in_closed_ &&
+          (call->plain_ == nullptr || Self(self).draining_)) {
         nghttp2_submit_rst_stream(session, NGHTTP2_FLAG_NONE, frame->hd.stream_id,
                                   NGHTTP2_NO_ERROR);
       }
@@ -296,6 +297,10 @@ bool Http2Session::finished() const {
 
 void Http2Session::Drain() {
   if (std::exchange(draining_, true)) return;
+  // Do not wait for the rest of a request that has its response.
+  for (const auto& call : calls_) {
+    if (nghttp2_session_get_stream_local_close(session_, call->stream_) == 1) SubmitReset(*call);
+  }
   nghttp2_submit_goaway(session_, NGHTTP2_FLAG_NONE,
                         nghttp2_session_get_last_proc_stream_id(session_), NGHTTP2_NO_ERROR,
                         nullptr, 0);

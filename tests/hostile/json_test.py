@@ -58,6 +58,12 @@ class JsonAttacksTest(unittest.TestCase):
             while slow.recv(1000):  # Ends at the time limit for headers.
                 pass
 
+    def test_refused_requests_that_never_end(self):
+        headers = (header(":method", "POST") + header(":path", "/v3/kv/put") + header("grpc-timeout", "never") +
+                   header("token", "x" * 16_000))
+        self.attack(b"".join(frame(HEADERS, END_HEADERS, stream, headers) for stream in range(1, 2000, 2)),
+                    70, http2=True)
+
     def test_many_small_requests(self):
         self.attack(post("watch", b"{}" * 30_000), 20)
         self.attack(b"GET / HTTP/1.1\r\n\r\n" * 3000, 20)

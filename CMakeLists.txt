@@ -122,8 +122,8 @@ function(kv_batches OUT NAME)
 endfunction()
 
 # Adds a module: a static library kv_NAME of the files SRCS, which may use only the libraries DEPS.
-# Headers are included by their path from the top (`storage/entry.h`). So a use of RocksDB in
-# the Raft core fails to link, and tests/tidy checks the includes. ALONE: source files that are
+# So a use of RocksDB in the Raft core fails to link. Headers are included by their path from the top
+# (`storage/entry.h`), and tests/tidy checks the includes. ALONE: source files that are
 # in no batch. SELDOM: the code runs rarely, so it is compiled with -O1, which takes less time.
 #
 # Where tests are built, a module of the server or the storage that links no gRPC has a variant

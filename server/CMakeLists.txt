@@ -29,8 +29,8 @@ if(KVD_GRPC)
   add_executable(kvd main.cc)
   target_link_libraries(kvd PRIVATE kv_flags kv_server kv_allocator)
 
-  # The same program with the failpoints of storage/failpoint.h: the files that have
-  # some are compiled again. The program has its own folder, from which an image can be packed.
+  # The same program with the failpoints of storage/failpoint.h: the files that contain
+  # failpoints are compiled again. The program has its own folder, from which an image can be packed.
   if(KVD_TESTS)
     add_executable(kvd_failpoints main.cc node.cc node_discovery.cc cluster/bootstrap_driver.cc)
     target_compile_definitions(kvd_failpoints PRIVATE KVD_FAILPOINTS=1)

@@ -59,7 +59,7 @@ class Progress {
   bool append_due = false;  // Send it an append, even an empty one.
   bool fetching = false;    // Entries for it are being read from the backlog.
   bool recovering = false;  // It needs a snapshot or the backlog: it has not reached the log yet.
-  bool nudge = true;        // Answer its next heartbeat reply with an append if it is behind.
+  bool nudge = true;        // Its next heartbeat reply gets an append if it is behind or probed.
 
   void CheckInvariants() const;
 

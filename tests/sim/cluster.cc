@@ -462,7 +462,7 @@ void Cluster::AwaitCaughtUp(std::string_view what, const std::function<bool()>& 
   uint64_t was_missing = missing();
   while (!scheduler_.RunUntil(happened, limit)) {
     if (applied() <= was_applied && missing() >= was_missing) FailWait(what, limit);
-    was_applied = applied();
+    was_applied = std::max(was_applied, applied());  // A member that restarts is no progress.
     was_missing = missing();
   }
 }

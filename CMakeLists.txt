@@ -76,7 +76,7 @@ add_link_options(LINKER:-z,relro,-z,now)
 #
 # A file that differs from the last commit leaves its batch and is compiled alone from then on, so that
 # editing a file does not mean compiling its neighbours each time.
-set(KVD_BATCH 5 CACHE STRING "source files compiled as one")
+set(KVD_BATCH 12 CACHE STRING "source files compiled as one")
 set(KVD_APART "" CACHE STRING "source files that are compiled alone")
 execute_process(
   COMMAND git diff --name-only HEAD
@@ -161,6 +161,9 @@ function(kv_module NAME)
   add_library(kv_${NAME}_sim STATIC EXCLUDE_FROM_ALL ${sources})
   target_include_directories(kv_${NAME}_sim PUBLIC ${PROJECT_SOURCE_DIR})
   target_compile_definitions(kv_${NAME}_sim PUBLIC KVD_SIM=1)
+  if(M_SELDOM)
+    target_compile_options(kv_${NAME}_sim PRIVATE -O1)
+  endif()
   foreach(dep ${M_DEPS})
     if(TARGET ${dep}_sim)
       set(dep ${dep}_sim)

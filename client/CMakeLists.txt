@@ -26,6 +26,7 @@ kv_module(kvctl SELDOM
 target_compile_definitions(kv_kvctl PRIVATE KVD_VERSION="${PROJECT_VERSION}")
 
 add_executable(kvctl kvctl/main.cc)
+target_compile_options(kvctl PRIVATE -O1)
 target_link_libraries(kvctl PRIVATE kv_flags kv_kvctl)
 
 if(KVD_TESTS)

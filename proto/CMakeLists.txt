@@ -26,6 +26,9 @@ foreach(name ${protos})
   list(APPEND sources ${gen}/${name}.pb.cc ${gen}/${name}.pb.h)
 endforeach()
 add_library(kv_proto STATIC ${sources} internal/parse.cc)
+foreach(name etcd/auth grpc/reflection grpc/reflection_v1alpha kvd/v1/admin)  # Seldom used.
+  set_source_files_properties(${gen}/${name}.pb.cc PROPERTIES COMPILE_OPTIONS -O0)
+endforeach()
 set_source_files_properties(internal/parse.cc PROPERTIES  # Our own code, with our flags.
   INCLUDE_DIRECTORIES ${PROJECT_SOURCE_DIR}
   COMPILE_OPTIONS "$<TARGET_PROPERTY:kv_flags,INTERFACE_COMPILE_OPTIONS>;-fstack-protector-strong")

@@ -11,22 +11,23 @@ kv_module(config SELDOM
        config_values.cc
   DEPS kv_url absl::status absl::statusor absl::time absl::any_invocable fmt::fmt yaml-cpp)
 
-kv_module(node
+kv_module(node SELDOM
   SRCS lease_parts.cc member_keeper.cc node_membership.cc node_recovery.cc state_check.cc
   ALONE node.cc node_discovery.cc  # kvd_failpoints has its own.
   DEPS kv_cluster kv_replica kv_kv kv_mvcc kv_storage kv_raft absl::status absl::statusor
        absl::time absl::any_invocable fmt::fmt RocksDB::rocksdb)
 
-kv_module(process_log
+kv_module(process_log SELDOM
   SRCS process_log.cc
   DEPS kv_config kv_replica absl::time fmt::fmt spdlog::spdlog)
 
 if(KVD_GRPC)
-  kv_module(server
+  kv_module(server SELDOM
     SRCS admin_handlers.cc login_sources.cc platform.cc port_security.cc sealer.cc server.cc
     DEPS kv_config kv_process_log kv_node kv_kube kv_peer_sockets kv_services spdlog::spdlog)
 
   add_executable(kvd main.cc)
+  target_compile_options(kvd PRIVATE -O1)
   target_link_libraries(kvd PRIVATE kv_flags kv_server kv_allocator)
 
   # The same program with the failpoints of storage/failpoint.h: the files that contain

@@ -148,15 +148,12 @@ void Bootstrap::SayHello(Output& output) {
 
 // Joining.
 
-// Asks the next of `names`, at its next URL. One request at a time.
+// Asks the next of `names`. One request at a time.
 void Bootstrap::AskToJoin(Request::Kind kind, const std::vector<std::string>& names,
                           Output& output) {
   if (std::exchange(joining_, true)) return;
-  const uint64_t request = join_requests_++;
-  output.requests.push_back({.kind = kind,
-                             .to = names[request % names.size()],
-                             .round = request / names.size(),
-                             .record = {}});
+  output.requests.push_back(
+      {.kind = kind, .to = names[join_requests_++ % names.size()], .record = {}});
 }
 
 JoinRequest Bootstrap::MakeJoinRequest() const {
@@ -414,10 +411,8 @@ FoundingRecord Bootstrap::MakeRecord(std::vector<Founder> founders) {
 void Bootstrap::AskPromises(Output& output) {
   for (const Founder& founder : proposal_->record.founders) {
     if (founder.name == options_.name || proposal_->promised.contains(founder.name)) continue;
-    output.requests.push_back({.kind = Request::Kind::kPrepare,
-                               .to = founder.name,
-                               .round = round_,
-                               .record = proposal_->record});
+    output.requests.push_back(
+        {.kind = Request::Kind::kPrepare, .to = founder.name, .record = proposal_->record});
   }
 }
 
@@ -465,7 +460,7 @@ void Bootstrap::BecomeFounder(const FoundingRecord& record, Output& output) {
   for (const Founder& founder : record.founders) {
     if (founder.name == options_.name) continue;
     output.requests.push_back(
-        {.kind = Request::Kind::kCommit, .to = founder.name, .round = round_, .record = record});
+        {.kind = Request::Kind::kCommit, .to = founder.name, .record = record});
   }
   proposal_.reset();
 }

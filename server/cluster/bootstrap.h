@@ -87,7 +87,7 @@ class Bootstrap {
     enum class Kind { kHello, kPrepare, kCommit, kJoin, kClaim };
     Kind kind = Kind::kHello;
     std::string to;                        // A name among peers().
-    uint64_t round = 0;                    // Selects one of its URLs. kHello: part of the response.
+    uint64_t round = 0;                    // kHello: part of the response.
     std::optional<FoundingRecord> record;  // kPrepare, kCommit.
   };
 

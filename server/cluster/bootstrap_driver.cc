@@ -114,9 +114,16 @@ void BootstrapDriver::Finish(absl::Status status) {
 void BootstrapDriver::Send(const Bootstrap::Request& request) {
   using Kind = Bootstrap::Request::Kind;
   const std::vector<std::string>& urls = bootstrap_->FindPeer(request.to)->peer_urls;
-  const std::string& url = urls[request.round % urls.size()];
+  // Stay with a URL while it works: founding needs answers in two rounds in a row.
+  const size_t choice = url_choices_[request.to];
   const auto call = [&](const char* method, std::string body, absl::Duration timeout, auto done) {
-    parts_.network->Call(url, method, std::move(body), timeout, OnLoop(handle_, std::move(done)));
+    const auto answered = [this, to = request.to, choice,
+                           done](const absl::StatusOr<std::string>& answer) {
+      if (!answer.ok() && url_choices_[to] == choice) ++url_choices_[to];
+      done(answer);
+    };
+    parts_.network->Call(urls[choice % urls.size()], method, std::move(body), timeout,
+                         OnLoop(handle_, answered));
   };
   switch (request.kind) {
     case Kind::kHello:

@@ -8,6 +8,7 @@
 #pragma once
 
 #include <functional>
+#include <map>
 #include <memory>
 #include <string>
 #include <string_view>
@@ -96,6 +97,7 @@ class BootstrapDriver {
   bool reading_desired_ = false;
   bool reading_names_ = false;
   bool reading_marker_ = false;
+  std::map<std::string, size_t> url_choices_;  // By name: selects one of the process's peer URLs.
   absl::Duration reported_;
   std::string reported_halt_;
   Forgotten forgotten_;  // The operator's request, until the marker is written.

@@ -262,7 +262,9 @@ void MemberKeeper::AskWhetherRemoved(MemberId other) {
   const auto record = RecordOf(parts_.machine->members(), other);
   if (removed_ || !record || record->peer_urls.empty()) return;
   asked_at_ = parts_.runtime->Uptime();
-  parts_.network->Call(AnyPeerUrl(*record, *parts_.runtime), cluster::kRemovedCall,
+  // The question is repeated, so a random choice finds a URL that works.
+  const std::vector<std::string>& urls = record->peer_urls;
+  parts_.network->Call(urls[parts_.runtime->Random() % urls.size()], cluster::kRemovedCall,
                        OwnLeaveRequest(), kAskDeadline,
                        OnLoop(handle_, [this](const absl::StatusOr<std::string>& bytes) {
                          if (!bytes.ok()) return;

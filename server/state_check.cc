@@ -128,31 +128,34 @@ void StateCheck::AskOthers(const StateHash& own, absl::Duration took) {
   const raft::Members members = parts_.machine->members();
   auto round = std::make_shared<Round>();
   round->revision = own.revision;
+  round->timeout = kCallTimeout + 2 * took;
   round->answers[self] = own;
   for (const auto& [id, bytes] : members.records) {
-    const std::optional<MemberRecord> record = DecodeMemberRecord(bytes);
+    std::optional<MemberRecord> record = DecodeMemberRecord(bytes);
     if (id == self || !record || record->node_uuid.empty() || record->peer_urls.empty()) continue;
     ++round->awaited;
-    kvd::internal::StateHashRequest request;
-    request.set_to_member_id(id);
-    request.set_revision(own.revision);
-    parts_.network->Call(
-        record->peer_urls.front(), kStateHashCall, request.SerializeAsString(),
-        kCallTimeout + 2 * took,
-        OnLoop(handle_, [this, round, member = id](const absl::StatusOr<std::string>& answer) {
-          OnAnswered(round, member, answer);
-        }));
+    Ask(round, id, std::move(record->peer_urls));
   }
 }
 
-void StateCheck::OnAnswered(const std::shared_ptr<Round>& round, MemberId member,
-                            const absl::StatusOr<std::string>& answer) {
-  kvd::internal::StateHashResponse message;
-  if (answer.ok() && ParseFromPeer(*answer, message)) {
-    round->answers[member] = {
-        .revision = message.revision(), .compacted = message.compacted(), .hash = message.hash()};
-  }
-  if (--round->awaited == 0) Evaluate(*round);
+void StateCheck::Ask(const std::shared_ptr<Round>& round, MemberId member,
+                     std::vector<std::string> urls) {
+  kvd::internal::StateHashRequest request;
+  request.set_to_member_id(member);
+  request.set_revision(round->revision);
+  const std::string url = std::move(urls.front());
+  urls.erase(urls.begin());
+  const auto answered = [this, round, member, urls](const absl::StatusOr<std::string>& answer) {
+    if (!answer.ok() && !urls.empty()) return Ask(round, member, urls);
+    kvd::internal::StateHashResponse message;
+    if (answer.ok() && ParseFromPeer(*answer, message)) {
+      round->answers[member] = {
+          .revision = message.revision(), .compacted = message.compacted(), .hash = message.hash()};
+    }
+    if (--round->awaited == 0) Evaluate(*round);
+  };
+  parts_.network->Call(url, kStateHashCall, request.SerializeAsString(), round->timeout,
+                       OnLoop(handle_, answered));
 }
 
 void StateCheck::Evaluate(const Round& round) {

@@ -63,6 +63,7 @@ class StateCheck {
  private:
   struct Round {
     int64_t revision = 0;
+    absl::Duration timeout;  // Of each call.
     size_t awaited = 0;
     std::map<MemberId, StateHash> answers;
   };
@@ -71,8 +72,8 @@ class StateCheck {
   void BeginLater(absl::Duration delay);
   void Begin();
   void AskOthers(const StateHash& own, absl::Duration took);
-  void OnAnswered(const std::shared_ptr<Round>& round, MemberId member,
-                  const absl::StatusOr<std::string>& answer);
+  // Tries the member's peer URLs in their order, until the member answers at one of them.
+  void Ask(const std::shared_ptr<Round>& round, MemberId member, std::vector<std::string> urls);
   void Evaluate(const Round& round);
   void Raise(MemberId member);
 

@@ -187,9 +187,4 @@ std::optional<MemberRecord> RecordOf(const raft::Members& members, MemberId id) 
   return DecodeMemberRecord(at->second);
 }
 
-const std::string& AnyPeerUrl(const MemberRecord& record, Runtime& runtime) {
-  const std::vector<std::string>& urls = record.peer_urls;
-  return urls.size() == 1 ? urls.front() : urls[runtime.Random() % urls.size()];
-}
-
 }  // namespace kv

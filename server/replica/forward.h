@@ -98,8 +98,5 @@ std::string Encode(const MemberRecord& record);
 std::optional<MemberRecord> DecodeMemberRecord(std::string_view bytes);
 // Returns nothing if the member has no record or an unreadable one.
 std::optional<MemberRecord> RecordOf(const raft::Members& members, MemberId id);
-// A random one of the record's peer URLs, so that a call that is repeated finds one that works. The
-// record must have at least one.
-const std::string& AnyPeerUrl(const MemberRecord& record, Runtime& runtime);
 
 }  // namespace kv

@@ -1,5 +1,5 @@
 // A network between the Nodes of one test: it carries calls and envelopes by address, and links can
-// be cut. It does not carry snapshots.
+// be cut. It does not carry snapshots. Envelopes go to a member's last URL.
 #pragma once
 
 #include <map>
@@ -60,7 +60,7 @@ class HubNetwork final : public Network {
   void Send(raft::Envelope&& envelope) {
     const auto peer = peers_.find(envelope.to);
     if (peer == peers_.end()) return;
-    hub_->wire_->PostAfter(Hub::kDelay, [hub = hub_, from = url_, to = peer->second.urls.front(),
+    hub_->wire_->PostAfter(Hub::kDelay, [hub = hub_, from = url_, to = peer->second.urls.back(),
                                          envelope = std::move(envelope)]() mutable {
       HubNetwork* network = hub->Reach(from, to);
       if (network == nullptr || network->self_.member_id != envelope.to) return;

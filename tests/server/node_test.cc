@@ -6,6 +6,7 @@
 
 #include <algorithm>
 #include <catch2/catch_test_macros.hpp>
+#include <catch2/generators/catch_generators.hpp>
 #include <filesystem>
 #include <fstream>
 #include <map>
@@ -56,21 +57,27 @@ class Nodes {
     std::vector<std::string> lines;
   };
 
-  explicit Nodes(std::vector<std::string> names) : names_(std::move(names)) {}
+  // `dead_url`: the first peer URL of each process leads nowhere.
+  explicit Nodes(std::vector<std::string> names, bool dead_url = false)
+      : names_(std::move(names)), dead_url_(dead_url) {}
   ~Nodes() {
     for (auto& [name, process] : processes_) process.node.reset();
     processes_.clear();
   }
 
+  std::vector<std::string> UrlsOf(const std::string& name) const {
+    if (dead_url_) return {UrlOf("0-" + name), UrlOf(name)};
+    return {UrlOf(name)};
+  }
   NodeConfig ConfigOf(const std::string& name) {
     NodeConfig config;
     config.name = name;
     config.data_dir = DataDir(name);
     for (const std::string& listed : names_) {
-      config.initial_cluster.push_back({.name = listed, .peer_urls = {UrlOf(listed)}});
+      config.initial_cluster.push_back({.name = listed, .peer_urls = UrlsOf(listed)});
     }
     config.initial_cluster_token = "token";
-    config.peer_urls = {UrlOf(name)};
+    config.peer_urls = UrlsOf(name);
     config.client_urls = {"http://" + name + ":2379"};
     config.version = "test";
     return config;
@@ -82,7 +89,7 @@ class Nodes {
     process = Process();
     config.log = [&process](LineLevel, std::string_view line) { process.lines.emplace_back(line); };
     config.fatal = [&process](std::string_view sentence) { process.fatal = sentence; };
-    process.network = std::make_unique<HubNetwork>(&hub_, config.peer_urls.front());
+    process.network = std::make_unique<HubNetwork>(&hub_, config.peer_urls.back());
     process.node =
         std::make_unique<Node>(runtime_, *process.network, rocksdb::Env::Default(), config);
     process.node->Start([&process](absl::Status status) { process.started = std::move(status); });
@@ -183,6 +190,7 @@ class Nodes {
 
  private:
   const std::vector<std::string> names_;
+  const bool dead_url_;
   test::TemporaryDirectory scratch_;
   FakeRuntime runtime_;
   Hub hub_{&runtime_};
@@ -609,7 +617,9 @@ void RaiseClusterVersion(Nodes& nodes) {
 }
 
 TEST_CASE("members that hold different keys raise CORRUPT for the one that is alone") {
-  Nodes nodes({"a", "b", "c"});
+  const bool dead_url = GENERATE(false, true);
+  CAPTURE(dead_url);
+  Nodes nodes({"a", "b", "c"}, dead_url);
   nodes.StartAll();
   nodes.AwaitAllServe();
   RaiseClusterVersion(nodes);

@@ -56,8 +56,10 @@ std::vector<std::string> Guesses(const std::string& endpoint) {
   if (!client.ok() || client->scheme == Url::Scheme::kHttps) return {};
   Url admin = *client;
   admin.port += 2;
-  return {fmt::format("{}{}/metrics", kScheme, client->HostPort()),
-          fmt::format("{}{}/metrics", kScheme, admin.HostPort())};
+  std::vector pages{fmt::format("{}{}/metrics", kScheme, client->HostPort())};
+  const bool wrapped = admin.port < client->port;
+  if (!wrapped) pages.push_back(fmt::format("{}{}/metrics", kScheme, admin.HostPort()));
+  return pages;
 }
 
 }  // namespace

@@ -345,7 +345,8 @@ TEST_CASE("the log is valid if a power loss takes a drop, but not the writes aft
     const Model& found = log->found;
     REQUIRE((Matches(found, acknowledged) || Matches(found, written.model)));
     if (found.base.index == 0 && found.last().index == 4) ++skipped;
-    REQUIRE(GoOn(*std::move(log), after).empty());
+    const std::string problem = GoOn(*std::move(log), after);
+    REQUIRE(problem.empty());
   }
   // With a second drop, the base does not show whether the first one was lost.
   if (!second_drop) CHECK(skipped > 0);

@@ -85,7 +85,7 @@ class SettingsFiles {
     return refuse(fmt::format("it has more than {} bytes", kFileBytesMax));
   }
 
-  std::map<std::string, std::string> pipes_;  // Their content.
+  std::map<std::string, std::string> pipes_;  // What was read from each pipe, by path.
   int wait_ = kPipeWait;
 };
 

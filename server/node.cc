@@ -331,7 +331,7 @@ void Node::OnMember(absl::Status status) {
   const bool had_data = identity_.data_laid;
   absl::StatusOr<OpenLog> log = OpenData();
   if (!log.ok()) return Answer(log.status());
-  const bool votes_alone = NewestMembers(log->found).IsSoleVoter(identity_.member_id);
+  const bool votes_alone = NewestMembers(log->stored).IsSoleVoter(identity_.member_id);
   if (config_.discovery && had_data && votes_alone) return ConfirmSoleVoter(*std::move(log));
   StartReplica(*std::move(log));
 }
@@ -374,10 +374,10 @@ absl::StatusOr<Node::OpenLog> Node::OpenData() {
                     "is from another disk: restore the right one, or replace the member",
                     Path("member"), identity_.member_id));
   }
-  ASSIGN_OR_RETURN(log.found, Recover(std::move(contents), *log.store, *log.floor, *machine_));
-  log.found.first_start = identity_.boot_epoch == 1;
+  ASSIGN_OR_RETURN(log.stored, Recover(std::move(contents), *log.store, *log.floor, *machine_));
+  log.stored.first_start = identity_.boot_epoch == 1;
   Log(LineLevel::kInfo, fmt::format("log and state are open: log={} term={} state={} took={}ms",
-                                    last.index, log.found.hard_state.term, log.found.applied,
+                                    last.index, log.stored.hard_state.term, log.stored.applied,
                                     absl::ToInt64Milliseconds(runtime_.Uptime() - begun)));
   return log;
 }
@@ -526,7 +526,7 @@ void Node::StartReplica(OpenLog log) {
   parts.metrics = config_.metrics;
   KeepLeases();
   replica_ = std::make_unique<Replica>(std::move(self), std::move(options), std::move(parts),
-                                       std::move(log.found));
+                                       std::move(log.stored));
   ServeLeases();
   replica_->Start();
   ServeClaims();

@@ -95,7 +95,7 @@ struct NodeConfig {
   cluster::UpkeepOptions upkeep;
   bool count_decides = true;  // False: the desired count is used for founding only.
   absl::Duration desired_poll_interval = absl::Seconds(10);  // Of the leader.
-  bool founders_are_kept = false;  // MemberRecord::kept of the members that found.
+  bool founders_are_kept = false;                            // MemberRecord::kept of the founders.
 
   OpenDatabase open_database;  // RocksDB under the node's Env when empty.
   // Called after the identity was read and before any network traffic: the place to open ports. May
@@ -167,7 +167,7 @@ class Node {
   struct OpenLog {
     std::unique_ptr<LogStore> store;
     std::unique_ptr<Floor> floor;
-    raft::StoredState found;
+    raft::StoredState stored;
   };
   // The only voter of a cluster, while it asks whether it may lead (lone_voter.h).
   struct SoleVoter {

@@ -113,9 +113,9 @@ void Node::RemoveOldCopies() {
 
 void Node::ConfirmSoleVoter(OpenLog log) {
   const Index last =
-      log.found.entries.empty() ? log.found.base.index : log.found.entries.back()->index;
+      log.stored.entries.empty() ? log.stored.base.index : log.stored.entries.back()->index;
   cluster::LoneVoter voter{
-      .cluster_id = identity_.cluster_id, .members = NewestMembers(log.found), .last_index = last};
+      .cluster_id = identity_.cluster_id, .members = NewestMembers(log.stored), .last_index = last};
   sole_voter_ = std::make_unique<SoleVoter>(SoleVoter{
       .log = std::move(log), .voter = std::move(voter), .since = runtime_.Uptime(), .logged = {}});
   LookForOtherMembers();

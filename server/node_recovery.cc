@@ -1,6 +1,6 @@
-// The parts of Node for a lost cluster. A Node founds a new one with the data of its disk or of a
-// backup, or gives the lost one up. It also collects the status of all processes, by which an
-// operator decides.
+// The parts of Node for a lost cluster. A Node creates a new cluster from the data of its disk or
+// of a backup, or gives the lost cluster up. It also collects the status of all processes, which an
+// operator needs for that decision.
 #include <fmt/format.h>
 
 #include <algorithm>
@@ -31,7 +31,7 @@ bool Node::MustForce() const {
 void Node::ForceNewCluster() {
   absl::StatusOr<OpenLog> log = OpenData();
   if (!log.ok()) return Answer(log.status());
-  raft::Members members = NewestMembers(log->found);
+  raft::Members members = NewestMembers(log->stored);
   log = OpenLog();
   machine_.reset();
   Log(LineLevel::kWarn,
@@ -107,8 +107,8 @@ absl::Status Node::FoundFromOwnData() {
     ASSIGN_OR_RETURN(const OpenLog log, OpenData());
     std::vector<EntryPtr> rest;
     std::ranges::copy_if(
-        log.found.entries, std::back_inserter(rest),
-        [&log](const EntryPtr& entry) { return entry->index > log.found.applied; });
+        log.stored.entries, std::back_inserter(rest),
+        [&log](const EntryPtr& entry) { return entry->index > log.stored.applied; });
     ASSIGN_OR_RETURN(const std::string path, BeginRestore(env_, config_.data_dir));
     ASSIGN_OR_RETURN(const KvMachine::Copied copied, machine_->CopyWith(rest, path));
     order.revision = copied.head.revision;

@@ -12,7 +12,7 @@ struct DiskSpace {
   uint64_t used = 0;
   uint64_t free = 0;  // For new files of any program, in bytes.
 
-  uint64_t total() const { return used + free; }  // The member's maximum.
+  uint64_t total() const { return used + free; }  // The most that the member can use.
 };
 
 // Nothing if the directory or its file system cannot be read. Reads the sizes of all files below

@@ -190,7 +190,7 @@ class Bootstrap {
   void AskToJoin(Request::Kind kind, const std::vector<std::string>& names, Output& output);
   void SayHello(Output& output);
   // Sets the processes to ask, `candidates`. A cluster is founded only if all of `required`
-  // respond. The first `founders` of these found it.
+  // respond. The first `founders` of them become its members.
   void SetRequired(std::vector<Listed> required, size_t founders, std::string config_hash,
                    const std::vector<Listed>& candidates);
   bool IsRequired(std::string_view name) const;

@@ -13,8 +13,8 @@ namespace kv {
 namespace {
 
 constexpr uint32_t kWindowBytes = 8 << 20;
-// Members never send more. nghttp2 could spend much time on a small number of bytes,
-// because HPACK repeats headers.
+// The headers of members are far smaller. Without a limit, nghttp2 could spend much time on a small
+// number of bytes, because HPACK repeats headers.
 constexpr size_t kHeaderBytesMax = 16 << 10;
 constexpr size_t kHeaderOverhead = 32;  // Per header, as HTTP/2 counts.
 

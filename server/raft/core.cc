@@ -58,11 +58,11 @@ bool IsSoundReply(const AppendReply& reply, Term term) {
   return rejected.prev <= kIndexMax && IsPossible(rejected.hint, term);
 }
 
-HardState InitialHardState(const StoredState& found) {
-  HardState initial = found.hard_state;
+HardState InitialHardState(const StoredState& stored) {
+  HardState initial = stored.hard_state;
   // A new cluster has no hard state yet. Its founders start in the term of the base.
-  if (initial == HardState{} && found.entries.empty()) initial.term = found.base.term;
-  const Term last = found.entries.empty() ? found.base.term : found.entries.back()->term;
+  if (initial == HardState{} && stored.entries.empty()) initial.term = stored.base.term;
+  const Term last = stored.entries.empty() ? stored.base.term : stored.entries.back()->term;
   KV_CHECK(initial.term >= last,
            "the log contains an entry of a later term than the hard state on disk");
   KV_CHECK(initial.term <= kTermMax);
@@ -83,18 +83,18 @@ bool Output::empty() const {
          !adopt && refused_snapshots.empty() && !drop && !status;
 }
 
-Core::Core(MemberId self, const Options& options, StoredState found, uint64_t seed)
+Core::Core(MemberId self, const Options& options, StoredState stored, uint64_t seed)
     : self_(self),
       options_(options),
       random_(seed),
-      hard_state_(InitialHardState(found)),
-      log_(found.base, std::move(found.base_members), std::move(found.entries)),
-      commit_(found.applied),
-      given_(found.applied),
-      applied_(found.applied),
-      durable_(found.applied),
-      hard_state_given_(found.hard_state),
-      hard_state_durable_(found.hard_state) {
+      hard_state_(InitialHardState(stored)),
+      log_(stored.base, std::move(stored.base_members), std::move(stored.entries)),
+      commit_(stored.applied),
+      given_(stored.applied),
+      applied_(stored.applied),
+      durable_(stored.applied),
+      hard_state_given_(stored.hard_state),
+      hard_state_durable_(stored.hard_state) {
   KV_CHECK(self_ != 0);
   KV_CHECK(options_.heartbeat_ticks >= 1 && options_.election_ticks > options_.heartbeat_ticks);
   KV_CHECK(options_.election_ticks > options_.idle_heartbeat_ticks);
@@ -103,7 +103,7 @@ Core::Core(MemberId self, const Options& options, StoredState found, uint64_t se
            "the machine's applied index is not in the log");
   forwarded_.number = random_.Next();
   ResetElectionTimer();
-  if (!found.first_start) silent_ticks_ = options_.silent_ticks;
+  if (!stored.first_start) silent_ticks_ = options_.silent_ticks;
   if (MUTANT("raft.vote_right_after_a_restart")) silent_ticks_ = 0;
   status_.self = self_;
   if (log_.members().IsSoleVoter(self_)) StartPreVote();

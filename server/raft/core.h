@@ -205,7 +205,7 @@ class Core {
   // `seed` is the only source of randomness. It must be different at each start of a member:
   // forwarded reads get numbers from a random one on, so that a late reply to the previous process
   // matches none.
-  Core(MemberId self, const Options& options, StoredState found, uint64_t seed);
+  Core(MemberId self, const Options& options, StoredState stored, uint64_t seed);
 
   // Inputs. Call any number of them, then TakeOutput.
 

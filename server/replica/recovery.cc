@@ -55,14 +55,14 @@ absl::StatusOr<raft::StoredState> Recover(LogStore::Contents contents, LogStore&
       contents.last().term);
 }
 
-raft::Members NewestMembers(const raft::StoredState& found) {
-  for (auto entry = found.entries.rbegin(); entry != found.entries.rend(); ++entry) {
+raft::Members NewestMembers(const raft::StoredState& stored) {
+  for (auto entry = stored.entries.rbegin(); entry != stored.entries.rend(); ++entry) {
     if ((*entry)->kind != EntryKind::kMembers) continue;
     if (std::optional<raft::Members> members = raft::DecodeMembers((*entry)->data)) {
       return *std::move(members);
     }
   }
-  return found.base_members;
+  return stored.base_members;
 }
 
 }  // namespace kv

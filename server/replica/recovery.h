@@ -21,6 +21,6 @@ absl::StatusOr<raft::StoredState> Recover(LogStore::Contents contents, LogStore&
                                           Floor& floor, const Machine& machine);
 
 // Returns the newest configuration in the log, committed or not.
-raft::Members NewestMembers(const raft::StoredState& found);
+raft::Members NewestMembers(const raft::StoredState& stored);
 
 }  // namespace kv

@@ -74,7 +74,7 @@ std::string_view Describe(ReplicaError error) {
   return "?";
 }
 
-Replica::Replica(LocalIdentity self, ReplicaOptions options, Parts parts, raft::StoredState found)
+Replica::Replica(LocalIdentity self, ReplicaOptions options, Parts parts, raft::StoredState stored)
     : self_(WithSilence(std::move(self), options)),
       options_(WithTimes(std::move(options))),
       runtime_(parts.runtime),
@@ -87,7 +87,7 @@ Replica::Replica(LocalIdentity self, ReplicaOptions options, Parts parts, raft::
       on_leader_change_(std::move(parts.on_leader_change)),
       metrics_(std::move(parts.metrics)),
       handle_(std::make_shared<LoopHandle>()),
-      core_(self_.member_id, options_.raft, std::move(found), runtime_->Random()),
+      core_(self_.member_id, options_.raft, std::move(stored), runtime_->Random()),
       pacer_(options_.raft.max_log_bytes),
       backlog_(env_, options_.data_dir + "/outgoing/backlog") {
   EmptyDirectory(env_, options_.data_dir + "/outgoing");

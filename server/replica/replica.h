@@ -125,8 +125,8 @@ class Replica {
     ReplicaMetrics metrics;
   };
 
-  // `found` comes from Recover (recovery.h). Deletes all files in outgoing/ and incoming/.
-  Replica(LocalIdentity self, ReplicaOptions options, Parts parts, raft::StoredState found);
+  // `stored` comes from Recover (recovery.h). Deletes all files in outgoing/ and incoming/.
+  Replica(LocalIdentity self, ReplicaOptions options, Parts parts, raft::StoredState stored);
   ~Replica();
   Replica(const Replica&) = delete;
   Replica& operator=(const Replica&) = delete;

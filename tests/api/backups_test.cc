@@ -24,10 +24,10 @@ using etcdserverpb::SnapshotRequest;
 using etcdserverpb::SnapshotResponse;
 
 // A fake client, which takes a message when the test says so.
-class Client {
+class SnapshotClient {
  public:
-  Client() = default;
-  Client(const Client&) = delete;
+  SnapshotClient() = default;
+  SnapshotClient(const SnapshotClient&) = delete;
 
   Writer<SnapshotResponse>* NewWriter() { return new Ours(this); }
   void Take(bool taken) {
@@ -41,7 +41,7 @@ class Client {
  private:
   class Ours : public Writer<SnapshotResponse> {
    public:
-    explicit Ours(Client* client) : client_(client) {}
+    explicit Ours(SnapshotClient* client) : client_(client) {}
     void Write(SnapshotResponse response, absl::AnyInvocable<void(bool) &&> ready) override {
       CHECK(client_->ready_ == nullptr);
       client_->bytes_ += response.blob();
@@ -55,7 +55,7 @@ class Client {
     void OnGone(absl::AnyInvocable<void() &&>) override {}
 
    private:
-    Client* const client_;
+    SnapshotClient* const client_;
   };
 
   std::string bytes_;
@@ -90,17 +90,17 @@ TEST_CASE("a backup's copy exists as long as its stream; the number of copies is
   test::FakeRuntime runtime;
   Copies copies;
   Backups backups(&runtime, [&copies] { return copies.Open(); });
-  std::deque<Client> clients(Backups::kStreamsMax + 2);
+  std::deque<SnapshotClient> clients(Backups::kStreamsMax + 2);
   for (size_t i = 0; i <= Backups::kStreamsMax; ++i)
     backups.Send(clients[i].NewWriter(), absl::OkStatus);
   runtime.RunFor(absl::Seconds(1));
   CHECK(copies.there() == Backups::kStreamsMax);
-  Client& refused = clients[Backups::kStreamsMax];
+  SnapshotClient& refused = clients[Backups::kStreamsMax];
   REQUIRE(refused.end().has_value());
   CHECK(Describe(*refused.end()) == "RESOURCE_EXHAUSTED: etcdserver: too many requests");
 
   // The next piece is sent when the client has taken the previous one.
-  Client& reader = clients[0];
+  SnapshotClient& reader = clients[0];
   while (!reader.end()) {
     REQUIRE(reader.waits());
     reader.Take(true);
@@ -108,20 +108,20 @@ TEST_CASE("a backup's copy exists as long as its stream; the number of copies is
   }
   CHECK(reader.end()->ok());
   CHECK(reader.bytes().size() % 512 == 32);
-  Client& gone = clients[1];
+  SnapshotClient& gone = clients[1];
   gone.Take(false);
   runtime.RunFor(absl::Seconds(1));
   CHECK(gone.end().has_value());
   CHECK(copies.there() == Backups::kStreamsMax - 2);
 
   // The ended stream no longer counts towards the limit.
-  Client& later = clients.back();
+  SnapshotClient& later = clients.back();
   backups.Send(later.NewWriter(), absl::OkStatus);
   runtime.RunFor(absl::Seconds(1));
   CHECK(later.waits());
   CHECK(copies.there() == Backups::kStreamsMax - 1);
   backups.Stop();
-  for (Client& client : clients) {
+  for (SnapshotClient& client : clients) {
     if (client.waits()) client.Take(false);
     CHECK(client.end().has_value());
   }
@@ -132,8 +132,8 @@ TEST_CASE("a client that takes no data loses its backup, a slow one does not") {
   test::FakeRuntime runtime;
   Copies copies;
   Backups backups(&runtime, [&copies] { return copies.Open(); });
-  Client still;
-  Client slow;
+  SnapshotClient still;
+  SnapshotClient slow;
   backups.Send(still.NewWriter(), absl::OkStatus);
   backups.Send(slow.NewWriter(), absl::OkStatus);
   for (int i = 0; i < 3; ++i) {
@@ -156,7 +156,7 @@ TEST_CASE("a client that loses its right while the copy is made gets nothing") {
   test::FakeRuntime runtime;
   Copies copies;
   Backups backups(&runtime, [&copies] { return copies.Open(); });
-  Client client;
+  SnapshotClient client;
   backups.Send(client.NewWriter(), [&copies] {
     return copies.there() == 0 ? absl::OkStatus() : absl::PermissionDeniedError("no");
   });
@@ -173,7 +173,7 @@ TEST_CASE("a failed copy ends its call and does not count towards the limit") {
     return absl::UnavailableError("no room");
   });
   for (size_t i = 0; i < 2 * Backups::kStreamsMax; ++i) {
-    Client client;
+    SnapshotClient client;
     backups.Send(client.NewWriter(), absl::OkStatus);
     runtime.RunFor(absl::Seconds(1));
     REQUIRE(client.end().has_value());

@@ -14,6 +14,7 @@
 #include "storage/status.h"
 #include "tests/api/contract_rows.h"
 #include "tests/api/lone_member.h"
+#include "tests/api/show.h"
 
 namespace kv::api {
 namespace {
@@ -36,13 +37,6 @@ using v3lockpb::UnlockResponse;
 
 constexpr std::chrono::seconds kPatience(60);
 constexpr int64_t kLongTtl = 1000;
-
-std::string Show(const grpc::Status& status) {
-  if (status.ok()) return "OK";
-  return absl::StatusCodeToString(static_cast<absl::StatusCode>(status.error_code())) + ": " +
-         status.error_message();
-}
-std::string Show(Error error) { return Describe(ToStatus(error)); }
 
 void SetPatience(grpc::ClientContext& context) {
   context.set_deadline(std::chrono::system_clock::now() + kPatience);

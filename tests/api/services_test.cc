@@ -22,18 +22,12 @@
 #include "storage/status.h"
 #include "tests/api/contract_rows.h"
 #include "tests/api/lone_member.h"
+#include "tests/api/show.h"
 
 namespace kv::api {
 namespace {
 
 using namespace etcdserverpb;  // NOLINT(google-build-using-namespace)
-
-std::string Show(const grpc::Status& status) {
-  if (status.ok()) return "OK";
-  return absl::StatusCodeToString(static_cast<absl::StatusCode>(status.error_code())) + ": " +
-         status.error_message();
-}
-std::string Show(Error error) { return Describe(ToStatus(error)); }
 
 // Makes a call with raw bytes. If it succeeds, `response` gets the bytes of the response.
 grpc::Status CallRaw(const std::shared_ptr<grpc::Channel>& channel, const std::string& method,

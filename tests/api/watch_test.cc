@@ -35,6 +35,7 @@
 #include "tests/api/contract_rows.h"
 #include "tests/api/http2_client.h"
 #include "tests/api/lone_member.h"
+#include "tests/api/show.h"
 #include "tests/script.h"
 
 namespace kv::api {
@@ -42,15 +43,11 @@ namespace {
 
 using namespace etcdserverpb;  // NOLINT(google-build-using-namespace)
 
-std::string Show(const grpc::Status& status) {
-  if (status.ok()) return "OK";
-  return absl::StatusCodeToString(static_cast<absl::StatusCode>(status.error_code())) + ": " +
-         status.error_message();
-}
-
 void Shorten(std::string* value) {
   if (value->size() > 40) *value = fmt::format("<{} bytes>", value->size());
 }
+
+using api::Show;  // The overload below would hide these.
 
 std::string Show(WatchResponse response) {
   response.mutable_header()->clear_cluster_id();

@@ -4,4 +4,4 @@ target_include_directories(kvbench PRIVATE ${PROJECT_SOURCE_DIR})
 target_link_libraries(kvbench PRIVATE
   kv_test_flags kv_proto PkgConfig::nghttp2 OpenSSL::SSL CLI11::CLI11 nlohmann_json::nlohmann_json)
 
-kv_test(bench_test SRCS histogram_test.cc LABELS unit)
+kv_test(bench_test TIER unit SRCS histogram_test.cc)

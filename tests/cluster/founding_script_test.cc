@@ -35,7 +35,7 @@
 namespace kv::cluster {
 namespace {
 
-class Vocabulary {
+class FoundingVocabulary {
  public:
   std::string Run(const ScriptBlock& block) {
     const ScriptLine line = block.Command();
@@ -267,7 +267,7 @@ class Vocabulary {
 };
 
 TEST_CASE("founding does what the scripts say") {
-  CHECK(RunScripts<Vocabulary>("tests/cluster/scripts") == "");
+  CHECK(RunScripts<FoundingVocabulary>("tests/cluster/scripts") == "");
 }
 
 }  // namespace

@@ -26,7 +26,7 @@ namespace {
 // a is member a, b member b: letters of hexadecimal digits.
 MemberId IdOf(const std::string& name) { return name.empty() ? 0 : std::stoull(name, nullptr, 16); }
 
-class Vocabulary {
+class RecoveryVocabulary {
  public:
   std::string Run(const ScriptBlock& block) {
     const ScriptLine line = block.Command();
@@ -136,7 +136,7 @@ class Vocabulary {
 };
 
 TEST_CASE("recovery plans and decisions match the scripts") {
-  CHECK(RunScripts<Vocabulary>("tests/cluster/recovery") == "");
+  CHECK(RunScripts<RecoveryVocabulary>("tests/cluster/recovery") == "");
 }
 
 }  // namespace

@@ -1,2 +1,2 @@
-kv_test(kube_test
-  SRCS kube_test.cc service_names_test.cc DEPS kv_kube kv_replica OpenSSL::SSL LABELS unit)
+kv_test(kube_test TIER unit
+  SRCS kube_test.cc service_names_test.cc DEPS kv_kube kv_replica OpenSSL::SSL)

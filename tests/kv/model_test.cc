@@ -162,12 +162,12 @@ class Workload {
 };
 
 template <typename Response>
-std::string Told(const absl::StatusOr<Response>& response) {
+std::string TextOf(const absl::StatusOr<Response>& response) {
   return response.ok() ? response->DebugString() : Describe(response.status());
 }
 
 template <typename Response>
-std::string Told(const Reply& reply) {
+std::string TextOf(const Reply& reply) {
   if (!reply.status.ok()) return Describe(reply.status);
   Response response;
   REQUIRE(response.ParseFromString(reply.body));
@@ -187,8 +187,8 @@ Expected Expect(MachineFixture& fixture, kvd::internal::Kind kind, const Request
                 Ask&& ask) {
   return {.entry = fixture.Append(EntryKind::kCommand, EncodeCommand(kind, request)),
           .request = request.DebugString(),
-          .answer = Told(ask(request)),
-          .told = &Told<Response>};
+          .answer = TextOf(ask(request)),
+          .told = &TextOf<Response>};
 }
 
 Expected NextCommand(Workload& workload, MachineFixture& fixture, Model& model) {
@@ -235,7 +235,7 @@ void CheckReads(Workload& workload, const KvMachine& machine, const Model& model
   for (int i = 0; i < 12; ++i) {
     const RangeRequest request = workload.Range(model.revision());
     INFO("range " << request.ShortDebugString());
-    REQUIRE(Told(machine.Range(request)) == Told(model.Range(request)));
+    REQUIRE(TextOf(machine.Range(request)) == TextOf(model.Range(request)));
   }
   // All pages together are the answer.
   RangeRequest request = workload.Range(model.revision());

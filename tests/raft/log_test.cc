@@ -7,38 +7,18 @@
 
 #include "server/raft/random.h"
 #include "storage/check.h"
+#include "tests/raft/vocabulary.h"
 
 namespace kv::raft {
 namespace {
 
 const Members kFounders{.voters = {1, 2, 3}};
 
-EntryPtr Command(Index index, Term term, std::string data = "x") {
-  return MakeEntry(index, term, EntryKind::kCommand, std::move(data));
-}
-EntryPtr Configuration(Index index, Term term, const Members& members) {
-  return MakeEntry(index, term, EntryKind::kMembers, Encode(members));
-}
-
 // Entries 2, 3, … with these terms behind 1@1, all durable.
 Log LogOf(const std::vector<Term>& terms) {
   std::vector<EntryPtr> entries;
   for (const Term term : terms) entries.push_back(Command(entries.size() + 2, term));
   return Log({.index = 1, .term = 1}, kFounders, std::move(entries));
-}
-
-struct LawBroken {};
-template <typename Act>
-bool EndsTheProcess(const Act& act) {
-  TheCheckHook() = [](std::string_view) { throw LawBroken{}; };
-  bool ended = false;
-  try {
-    act();
-  } catch (const LawBroken&) {
-    ended = true;
-  }
-  TheCheckHook() = nullptr;
-  return ended;
 }
 
 TEST_CASE("a found log is durable and begins behind its base") {

@@ -6,6 +6,7 @@
 #include <set>
 
 #include "server/raft/random.h"
+#include "tests/raft/vocabulary.h"
 
 namespace kv::raft {
 namespace {
@@ -344,8 +345,6 @@ TEST_CASE("an encoding of a version to come is refused") {
   bytes[0] = static_cast<char>(bytes[0] + 1);
   CHECK_FALSE(DecodeMembers(bytes));
 }
-
-MemberTarget To(MemberId id, MemberFate fate) { return {.id = id, .fate = fate, .record = {}}; }
 
 TEST_CASE("changes are planned by the rules") {
   const Members three{.voters = {1, 2, 3}};

@@ -9,6 +9,7 @@
 
 #include "storage/check.h"
 #include "tests/raft/bare_cluster.h"
+#include "tests/raft/vocabulary.h"
 
 namespace kv::raft {
 namespace {
@@ -42,12 +43,6 @@ void FinishWrites(BareCluster& cluster, MemberId id) {
   }
 }
 
-EntryPtr Command(Index index, Term term, std::string data = "x") {
-  return MakeEntry(index, term, EntryKind::kCommand, std::move(data));
-}
-EntryPtr Configuration(Index index, Term term, const Members& members) {
-  return MakeEntry(index, term, EntryKind::kMembers, Encode(members));
-}
 Append AppendOf(Position prev, std::vector<EntryPtr> entries, Index commit = 1) {
   return {.prev = prev, .entries = std::move(entries), .commit = commit};
 }
@@ -96,8 +91,6 @@ FollowerStatus StatusOf(BareCluster& cluster, MemberId leader, MemberId id) {
   return {};
 }
 
-MemberTarget To(MemberId id, MemberFate fate) { return {.id = id, .fate = fate, .record = {}}; }
-
 Role RoleOf(BareCluster& cluster, MemberId id) { return cluster.core(id).status().role; }
 
 // Makes the member a candidate whose write of the new term and vote is not finished.
@@ -110,20 +103,6 @@ void MakeCandidate(BareCluster& cluster, MemberId id) {
     Hear(cluster, peer, id, next - 1, PreVoteReply{.proposed = next, .vote = Vote::kGranted});
   }
   REQUIRE(RoleOf(cluster, id) == Role::kCandidate);
-}
-
-struct LawBroken {};
-template <typename Act>
-bool EndsTheProcess(const Act& act) {
-  TheCheckHook() = [](std::string_view) { throw LawBroken{}; };
-  bool ended = false;
-  try {
-    act();
-  } catch (const LawBroken&) {
-    ended = true;
-  }
-  TheCheckHook() = nullptr;
-  return ended;
 }
 
 TEST_CASE("1 a member's term never goes back") {

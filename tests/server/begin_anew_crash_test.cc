@@ -16,6 +16,7 @@
 #include "tests/server/hub_network.h"
 #include "tests/storage/crash.h"
 #include "tests/storage/fault_disk.h"
+#include "tests/storage/says.h"
 
 namespace kv::test {
 namespace {
@@ -25,15 +26,10 @@ using cluster::State;
 const std::string kIdentity = "/data/identity";
 constexpr MemberId kOldMember = 0x99;
 
-void Must(const absl::Status& status) {
-  INFO(Describe(status));
-  REQUIRE(status.ok());
-}
-
 // The only slot there is; founds alone.
-class Lone {
+class LonePod {
  public:
-  Lone(FaultDisk& disk, uint64_t seed) : disk_(disk), runtime_(seed) {
+  LonePod(FaultDisk& disk, uint64_t seed) : disk_(disk), runtime_(seed) {
     NodeConfig config;
     config.name = "kvd-0";
     config.data_dir = "/data";
@@ -112,7 +108,7 @@ void LayDownRemoved(FaultDisk& disk) {
 TEST_CASE("a removed disk keeps one copy of what it held until it votes again") {
   FaultDisk disk;
   LayDownRemoved(disk);
-  Lone lone(disk, 1);
+  LonePod lone(disk, 1);
   REQUIRE(lone.RunUntil(State::kBlank));
   CHECK(lone.Copies() == 1);
   CHECK(ReadFile(disk.env(), fmt::format("/data/removed-{:x}/STATE", kOldMember)).value() == "old");
@@ -126,12 +122,12 @@ TEST_CASE("wherever a removed disk's new life is cut, the next start goes on wit
   LayDownRemoved(disk);
   const size_t prepared = disk.operations();
   {
-    Lone lone(disk, seed);
+    LonePod lone(disk, seed);
     REQUIRE(lone.AwaitNewLife() == "");
   }
   const Judge judge = [&](FaultDisk& after, size_t operations) -> Verdict {
     if (operations < prepared) return {};
-    Lone lone(after, seed + operations);
+    LonePod lone(after, seed + operations);
     std::string failure = lone.AwaitNewLife();
     const cluster::Identity identity = lone.Read();
     if (failure.empty() && identity.node_uuid != cluster::MakeNodeUuid(2, 2)) {

@@ -23,7 +23,7 @@
 namespace kv::test {
 namespace {
 
-constexpr int kKeys = 20;
+constexpr int kLostKeys = 20;
 
 std::string UrlOf(const std::string& name) { return "http://" + name + ":2380"; }
 
@@ -120,7 +120,7 @@ Lost LoseTwo(FaultDisk& survivor) {
   members.Start("b", b);
   members.Start("c", survivor);
   REQUIRE(members.AwaitLead("c") == "");
-  for (int i = 0; i < kKeys; ++i) {
+  for (int i = 0; i < kLostKeys; ++i) {
     REQUIRE(members.Put("c", fmt::format("key{}", i), fmt::format("value {}", i)));
   }
   return {.cluster_id = members.node("c").identity().cluster_id,
@@ -130,7 +130,7 @@ Lost LoseTwo(FaultDisk& survivor) {
 // What is wrong with the cluster in the place of `lost`; empty: nothing.
 std::string FaultOf(Members& members, const Lost& lost) {
   Node& node = members.node("c");
-  for (int i = 0; i < kKeys; ++i) {
+  for (int i = 0; i < kLostKeys; ++i) {
     const std::string value = members.Get("c", fmt::format("key{}", i));
     if (value != fmt::format("value {}", i)) return fmt::format("key{} is \"{}\"", i, value);
   }

@@ -19,6 +19,7 @@
 #include "tests/server/hub_network.h"
 #include "tests/storage/crash.h"
 #include "tests/storage/fault_disk.h"
+#include "tests/storage/says.h"
 
 namespace kv::test {
 namespace {
@@ -27,11 +28,6 @@ constexpr std::string_view kDataDir = "/data";
 constexpr uint64_t kBump = 1000;
 constexpr int kKeys = 30;
 constexpr int64_t kLease = 77;
-
-void Must(const absl::Status& status) {
-  INFO(Describe(status));
-  REQUIRE(status.ok());
-}
 
 // A member alone, in virtual time.
 class Lone {

@@ -34,8 +34,6 @@ if(KVD_SANITIZE)  # Compares with the release build, so `./dev test` runs it aft
   set_tests_properties(sim_compilers PROPERTIES LABELS compilers)
 endif()
 
-kv_test(sim_checker_test SRCS checker_test.cc DEPS kv_sim LABELS unit)
-kv_test(sim_scenario_test SRCS scenario_test.cc lease_reads_test.cc DEPS kv_sim LABELS sim)
-kv_test(sim_slots_test SRCS slots_test.cc DEPS kv_sim LABELS sim)
-kv_test(sim_pods_test SRCS pods_test.cc DEPS kv_sim LABELS sim)
-kv_test(sim_users_test SRCS users_test.cc DEPS kv_sim LABELS sim)
+kv_test(checker_test TIER unit SRCS checker_test.cc DEPS kv_sim)
+kv_test(sim_test TIER sim
+  SRCS lease_reads_test.cc pods_test.cc scenario_test.cc slots_test.cc users_test.cc DEPS kv_sim)

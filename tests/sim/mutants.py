@@ -40,7 +40,7 @@ OF_SCENARIOS = {
     "replica.lease_without_promise",
     "replica.only_the_leader_is_paced",
 }
-# Random runs of kvsim rarely reach these bugs, so DIRECTED_TESTS are tried before kvsim.
+# Random runs of kvsim rarely reach these bugs, so their DIRECTED_TESTS are tried first.
 DIRECTED = {
     "acknowledged.unheeded",
     "kv.new_rules_for_old_commands",
@@ -62,16 +62,32 @@ DIRECTED = {
     "replica.recover_by_index_alone",
     "replica.removal_not_verified",
 }
-# The same holds for automatic membership changes and for discovery: kvsim founds its clusters from
-# a list and without faults.
-EXPLORED_APART = ("join.", "upkeep.", "permit.", "founding.", "forming.", "force.",
-                  "lone_voter.", "budget.", "rights.")
 
-# The fastest first.
-DIRECTED_TESTS = ("recovery_script_test", "raft_rules_test", "cluster_test", "sim_users_test",
-                  "sim_scenario_test",
-                  "replica_test", "raft_explore_test", "upkeep_test", "kv_machine_test",
-                  "founding_explore_test", "api_client_memory_test")
+# A test is a program in BIN, and optionally some of its files.
+SCENARIOS = "sim_test scenario_test lease_reads_test"
+# kvsim founds its clusters from a list and without faults. So it rarely reaches any bug of these
+# areas, and their own tests are tried first.
+EXPLORED_APART = {
+    "budget": ["client_memory_test"],
+    "force": ["cluster_test"],
+    "forming": ["cluster_test"],
+    "founding": ["cluster_test", "founding_explore_test"],
+    "join": ["upkeep_test"],
+    "lone_voter": ["cluster_test"],
+    "permit": ["upkeep_test", "kv_test maintenance_test"],
+    "rights": ["kv_test rights_test", "sim_test users_test"],
+    "upkeep": ["upkeep_test"],
+}
+# The tests for the bugs in DIRECTED.
+DIRECTED_TESTS = {
+    "acknowledged": [SCENARIOS],
+    "kv": ["kv_test"],
+    "lease": [SCENARIOS],
+    "mvcc": ["kv_test"],
+    "node": [SCENARIOS],
+    "raft": ["raft_test", SCENARIOS, "raft_explore_test"],
+    "replica": ["replica_test", SCENARIOS],
+}
 
 
 def children_seconds():
@@ -83,13 +99,14 @@ def kill(name):
     """Returns the number of seeds that kvsim needed (or ""), CPU seconds, and the failure or the
     test that failed. None: no test detects the mutant."""
     before = children_seconds()
-    directed = name in DIRECTED or name.startswith(EXPLORED_APART)
-    killers = (by_directed_test, by_simulation)[:: 1 if directed else -1]
-    for killer in (by_scenario,) if name in OF_SCENARIOS else killers:
-        if killed := killer(name):
-            seeds, failure = killed
-            return seeds, children_seconds() - before, failure
-    return None
+    area = name.partition(".")[0]
+    if name in OF_SCENARIOS:
+        killed = by_tests(name, [SCENARIOS])
+    elif name in DIRECTED or area in EXPLORED_APART:
+        killed = by_tests(name, (EXPLORED_APART | DIRECTED_TESTS)[area]) or by_simulation(name)
+    else:
+        killed = by_simulation(name) or by_tests(name, DIRECTED_TESTS.get(area, []))
+    return killed and (killed[0], children_seconds() - before, killed[1])
 
 
 def by_simulation(name):
@@ -109,16 +126,16 @@ def in_short(failure):
     return textwrap.shorten(failure, 72, placeholder=" …")
 
 
-def by_scenario(name):
-    return by_directed_test(name, ["sim_scenario_test"])
-
-
-def by_directed_test(name, tests=DIRECTED_TESTS):
+def by_tests(name, tests):
     for test in tests:
-        tried = subprocess.run([BIN / test], capture_output=True, text=True,
-                               env={**os.environ, "KVD_MUTANT": name})
+        program, *files = test.split()
+        only = [",".join(f"[#{file}]" for file in files)] if files else []
+        tried = subprocess.run([BIN / program, "--abort", "--filenames-as-tags", *only],
+                               capture_output=True, text=True, env={**os.environ, "KVD_MUTANT": name})
+        if "No test cases matched" in tried.stdout:
+            sys.exit(f"mutants: no such test: {test}")
         if tried.returncode != 0:
-            return "", f"`{test}`"
+            return "", f"`{program}`"
     return None
 
 

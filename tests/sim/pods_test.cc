@@ -10,7 +10,7 @@
 namespace kv::sim {
 namespace {
 
-using Kind = cluster::DesiredCount::Kind;
+using CountKind = cluster::DesiredCount::Kind;
 using Numbers = std::initializer_list<uint64_t>;
 
 class PodStory {
@@ -42,7 +42,7 @@ class PodStory {
     platform().SetCount(count);
     pods_.Scale(count);
   }
-  void SetDesired(Kind kind) {
+  void SetDesired(CountKind kind) {
     cluster::DesiredCount desired;
     desired.kind = kind;
     platform().SetDesired(desired);
@@ -140,7 +140,7 @@ TEST_CASE("after losing two of three volumes the cluster waits, and founds no ne
 }
 
 TEST_CASE("no member is removed while the count is unknown or denied, or everything is ending") {
-  for (const Kind kind : {Kind::kUnknown, Kind::kDenied, Kind::kEnding}) {
+  for (const CountKind kind : {CountKind::kUnknown, CountKind::kDenied, CountKind::kEnding}) {
     PodStory story(5);
     story.Begin();
     story.SetDesired(kind);
@@ -256,7 +256,7 @@ TEST_CASE("all pods may stop at once if none can read the count") {
   PodStory story(3);
   story.Begin();
   story.story().RunFor(5 * kSecond);
-  story.SetDesired(Kind::kDenied);
+  story.SetDesired(CountKind::kDenied);
   for (const uint64_t slot : Numbers{0, 1, 2}) {
     story.pods().Restart(slot);
     story.pods().KeepDown(slot, true);
@@ -314,7 +314,7 @@ TEST_CASE("an old volume of a single voter waits while the platform reports no m
   story.Scale(3);
   story.AwaitAsWanted();
   story.story().RunFor(20 * kSecond);
-  story.SetDesired(Kind::kDenied);
+  story.SetDesired(CountKind::kDenied);
   for (const uint64_t slot : Numbers{1, 2}) {
     story.pods().KeepDown(slot, true);
     story.pods().Restart(slot);

@@ -189,7 +189,7 @@ class Run {
                                            std::move(config));
     process->node->Start([this, process, number = host.number](absl::Status status) {
       process->started = status;
-      if (!status.ok()) EndLater(number, process->number, Describe(status));
+      if (!status.ok()) EndLater(number, process->number, kv::Describe(status));
     });
   }
 

@@ -18,13 +18,8 @@ namespace {
 
 constexpr uint64_t kClusterId = 0xc1;
 
-void Must(const absl::Status& status) {
-  INFO(Describe(status));
-  REQUIRE(status.ok());
-}
-
 // A sealed snapshot of a small database in /snapshot.
-Snapshot Make(FaultDisk& disk) {
+Snapshot MakeState(FaultDisk& disk) {
   DatabaseOptions options;
   options.write_ahead_log = false;
   options.memtable_bytes = size_t{1} << 20;
@@ -42,7 +37,7 @@ Snapshot Make(FaultDisk& disk) {
 }
 
 std::string MakeBackup(FaultDisk& disk) {
-  Snapshot snapshot = Make(disk);
+  Snapshot snapshot = MakeState(disk);
   BackupHeader header{.cluster_id = kClusterId,
                       .machine_version = 2,
                       .revision = 41,

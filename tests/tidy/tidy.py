@@ -94,6 +94,8 @@ def check(files):
                 allowed = [room, *ARROWS[room]]
                 if not any(target == a or a == "" or target.startswith(a + "/") for a in allowed):
                     faults.append(f"{where}: {room} may not include {target}")
+            elif line.startswith("TEST_CASE") and not path.endswith("_test.cc"):
+                faults.append(f"{where}: ctest runs only the cases in files named *_test.cc")
             elif room.startswith(PURE) and (match := POISON.search(line.split("//")[0])):
                 faults.append(f"{where}: {room} may not use {match.group(1)}; use Runtime instead")
     return faults
@@ -108,6 +110,7 @@ def self_check():
         ("client/x.cc", '#include "server/config.h"'),
         ("server/raft/x.cc", "auto t = absl::Now();"),
         ("storage/x.cc", '#include "rocksdb/db.h"'),
+        ("tests/kv/x.cc", 'TEST_CASE("never run") {'),
     ]
     good = [
         ("server/raft/x.cc", '#include "storage/entry.h"'),

@@ -6,7 +6,6 @@
 #include "proto/internal/command.pb.h"
 #include "proto/internal/parse.h"
 #include "proto/internal/peer.pb.h"
-#include "server/replica/turn.h"
 #include "storage/mark.h"
 #include "storage/status.h"
 
@@ -74,7 +73,7 @@ std::optional<LeaseAnswer> Decode(std::string_view bytes) {
 LeaseKeeper::LeaseKeeper(Parts parts)
     : parts_(std::move(parts)),
       lessor_(parts_.election_timeout),
-      loop_(parts_.runtime->NewLoop("lease")) {
+      loop_(parts_.runtime->NewNimbleLoop("lease", nullptr)) {
   handle_->Open(loop_.get());
 }
 
@@ -83,6 +82,10 @@ LeaseKeeper::~LeaseKeeper() { Close(); }
 void LeaseKeeper::Close() {
   handle_->Close();
   loop_->Stop();
+}
+
+void LeaseKeeper::PostLong(Loop::Task task) {
+  handle_->With([&task](Loop& loop) { loop.PostAfter(absl::ZeroDuration(), std::move(task)); });
 }
 
 void LeaseKeeper::OnLeases(std::vector<LeaseChange> changes) {
@@ -103,8 +106,7 @@ void LeaseKeeper::OnLeases(std::vector<LeaseChange> changes) {
 }
 
 void LeaseKeeper::OnLeadership() {
-  // Start to listen before the leases are loaded, so that no change in between is missed.
-  handle_->Post([this] {
+  PostLong([this] {
     loop_->AssertCurrent();
     CheckLeadership();
   });
@@ -120,6 +122,7 @@ bool LeaseKeeper::LeadsIn(uint64_t term) const {
 void LeaseKeeper::CheckLeadership() {
   const Leadership leadership = parts_.leadership();
   if (!leadership.leads) return StopLeading();
+  // Start to listen before the leases are loaded, so that no change in between is missed.
   listening_.store(true);
   if (leadership.term == term_) return;
   StopLeading();
@@ -128,8 +131,10 @@ void LeaseKeeper::CheckLeadership() {
   // After the confirmation all entries of earlier leaders are applied here, and no other leader
   // renews leases.
   parts_.confirm(kConfirmTimeout, OnLoop(handle_, [this, term = term_](ReadResult result) {
-                   loop_->AssertCurrent();
-                   OnEstablished(term, result);
+                   PostLong([this, term, result] {
+                     loop_->AssertCurrent();
+                     OnEstablished(term, result);
+                   });
                  }));
 }
 
@@ -280,7 +285,6 @@ void LeaseKeeper::Begin(RequestKind kind, int64_t id, absl::Duration deadline, b
       .caller = Caller<LeaseAnswer>(std::move(done), {.error = ReplicaError::kStopped})};
   handle_->Post([this, request = std::move(request)]() mutable {
     loop_->AssertCurrent();
-    const Turn turn;  // Sends the response.
     Handle(std::move(request));
   });
 }
@@ -297,7 +301,6 @@ void LeaseKeeper::Handle(Request request) {
   parts_.confirm(left, OnLoop(handle_, [this, term = leadership.term,
                                         request = std::move(request)](ReadResult result) mutable {
                    loop_->AssertCurrent();
-                   const Turn turn;
                    OnConfirmed(std::move(request), result, term);
                  }));
 }
@@ -307,7 +310,7 @@ void LeaseKeeper::OnConfirmed(Request request, ReadResult result, uint64_t term)
   if (!LeadsIn(term)) return RetryLater(std::move(request));
   if (!parts_.find_lease(request.id)) return request.caller.Answer({});
   if (!established_ || term_ != term) {
-    CheckLeadership();
+    OnLeadership();
     return RetryLater(std::move(request));
   }
   if (request.kind == RequestKind::kTimeLeft) {
@@ -376,7 +379,7 @@ void LeaseKeeper::OnForwarded(Request request, absl::StatusOr<std::string> answe
 }
 
 void LeaseKeeper::InOrder(absl::AnyInvocable<void(std::vector<int64_t>) &&> done) {
-  handle_->Post([this, caller = Caller<std::vector<int64_t>>(std::move(done), {})]() mutable {
+  PostLong([this, caller = Caller<std::vector<int64_t>>(std::move(done), {})]() mutable {
     loop_->AssertCurrent();
     std::vector<int64_t> ids;
     if (established_ && LeadsIn(term_)) {

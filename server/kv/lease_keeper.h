@@ -82,7 +82,7 @@ class LeaseKeeper {
 
   // Called by the state machine on the apply loop.
   void OnLeases(std::vector<LeaseChange> changes);
-  // Called by the replica when this member becomes leader or stops being leader.
+  // Makes the keeper check whether this member leads. The replica calls it when that changes.
   void OnLeadership();
 
   // Renews the lease for its full TTL, which is returned as `seconds`. First confirms that this
@@ -128,6 +128,9 @@ class LeaseKeeper {
   void ExpireAgain(const std::vector<Lease>& leases) KV_LEASE_LOOP;
   void Checkpoint() KV_LEASE_LOOP;
 #undef KV_LEASE_LOOP
+  // For a task whose time grows with the number of leases. It must not delay a thread that runs the
+  // loop on the way to its own work (turn.h).
+  void PostLong(Loop::Task task);
   absl::Duration Now() const { return parts_.runtime->Uptime(); }
   bool LeadsIn(uint64_t term) const;
 

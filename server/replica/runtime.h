@@ -47,6 +47,7 @@ class Runtime {
   // the beat does all of it at once. May be null.
   virtual std::unique_ptr<Loop> NewLoop(std::string_view name, Loop::Beat beat) = 0;
   // The same for tasks that never block. Other threads may run the loop, one at a time (turn.h).
+  // But only its own thread runs the tasks of PostAfter, so those may take long.
   virtual std::unique_ptr<Loop> NewNimbleLoop(std::string_view name, Loop::Beat beat) {
     return NewLoop(name, std::move(beat));
   }

@@ -205,9 +205,10 @@ class Queue {
     }
   }
 
+  enum class Timers { kInclude, kSkip };
   // Moves all tasks that can run now to `taken`, in order, `most` at most. Takes nothing after
   // Close.
-  void Take(std::deque<Task>& taken, size_t most) {
+  void Take(std::deque<Task>& taken, size_t most, Timers timers = Timers::kInclude) {
     MutexLock lock(mutex_);
     if (closed_) return;
     if (tasks_.size() <= most) {
@@ -217,7 +218,7 @@ class Queue {
         taken.push_back(std::move(tasks_.front()));
       }
     }
-    if (!timers_.empty()) TakeDueTimers(taken, most);
+    if (timers == Timers::kInclude && !timers_.empty()) TakeDueTimers(taken, most);
   }
 
   bool closed() const { return closed_flag_.load(std::memory_order_relaxed); }
@@ -336,14 +337,16 @@ class OrderedTasks final : public NimbleLoop, public std::enable_shared_from_thi
       running_.Lock();
       // First, because this posts tasks, which then belong to this batch.
       poller_->RunReady();
-      RunBatch();
+      RunBatch(Queue::Timers::kInclude);
       running_.Unlock();
     }
   }
 
   void RunOrWake() override {
     if (!running_.TryLock()) return Wake();
-    for (int batch = 0; batch < kBorrowedBatchesMax && queue_.has_tasks(); ++batch) RunBatch();
+    for (int batch = 0; batch < kBorrowedBatchesMax && queue_.has_tasks(); ++batch) {
+      RunBatch(Queue::Timers::kSkip);
+    }
     running_.Unlock();
     if (queue_.has_tasks()) Wake();
   }
@@ -359,9 +362,9 @@ class OrderedTasks final : public NimbleLoop, public std::enable_shared_from_thi
  private:
   static constexpr int kBorrowedBatchesMax = 4;
 
-  void RunBatch() {
+  void RunBatch(Queue::Timers timers) {
     if (queue_.closed()) return;
-    queue_.Take(taken_, SIZE_MAX);
+    queue_.Take(taken_, SIZE_MAX, timers);
     if (taken_.empty()) return;
     for (Task& task : taken_) {
       if (queue_.closed()) break;

@@ -11,6 +11,8 @@
 #include <thread>
 #include <vector>
 
+#include "server/replica/turn.h"
+
 namespace kv {
 
 TEST_CASE("a loop runs tasks one at a time, in the order posted by each thread") {
@@ -190,6 +192,28 @@ TEST_CASE("the beat of a loop runs once after each batch of tasks") {
   REQUIRE(!beats.empty());
   CHECK(beats.size() <= 3);
   CHECK(beats.back() == 101);
+}
+
+TEST_CASE("a thread with a turn runs the tasks of a nimble loop, but never its timers") {
+  ThreadRuntime runtime;
+  const std::thread::id self = std::this_thread::get_id();
+  const std::unique_ptr<Loop> loop = runtime.NewNimbleLoop("test", nullptr);
+  // The loop's own thread takes a task whenever it is awake, so this may need several attempts.
+  for (int borrowed = 0; borrowed < 100;) {
+    std::thread::id of_task;
+    std::promise<std::thread::id> of_timer;
+    {
+      const Turn turn;
+      loop->Post([&] {
+        of_task = std::this_thread::get_id();
+        loop->PostAfter(absl::ZeroDuration(),
+                        [&] { of_timer.set_value(std::this_thread::get_id()); });
+        loop->Post([] {});  // Another batch follows while the timer is due.
+      });
+    }
+    REQUIRE(of_timer.get_future().get() != self);
+    if (of_task == self) ++borrowed;
+  }
 }
 
 TEST_CASE("random numbers differ") {

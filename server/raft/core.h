@@ -56,6 +56,9 @@ struct Options {
   // Followers learn of a commit with the next append, or after this time. At once if one of them
   // forwarded the command or a read: it has a client that waits.
   Time commit_notice_delay = 0;
+  // A round for reads goes first to the voters that confirmed the last one. It goes to the others
+  // if it is not confirmed after this time. 0: to all at once.
+  Time round_delay = 0;
 };
 
 // The state that a member recovered from its disk at startup. A new member starts with base {1, 1}
@@ -209,7 +212,7 @@ class Core {
 
   // Inputs. Call any number of them, then TakeOutput.
 
-  // The time, for leases and commit_notice_delay. Call it before Tick and before TakeOutput.
+  // The time, for leases and the delays in Options. Call it before Tick and before TakeOutput.
   void SetTime(Time now) { now_ = now; }
   // A leader whose heartbeat was answered by a majority leads alone for this long after it was
   // sent, so it need not ask before each read. At most half as long as any voter, once it has
@@ -246,11 +249,9 @@ class Core {
   // until the next input.
   bool AwaitsDisk() const;
 
-  // Some followers do not know of a commit yet: call TakeOutput again after commit_notice_delay.
-  bool TellsLater() const {
-    const auto* leader = std::get_if<Leader>(&role_);
-    return leader != nullptr && leader->untold_since > 0;
-  }
+  // commit_notice_delay and round_delay hold messages back. Returns when the first of them is due:
+  // call TakeOutput again then. 0: there are none.
+  Time next_due() const;
 
   // This member is the only leader before this time; 0: it may not be. Before the messages of an
   // Output are sent, nobody may rely on an earlier answer any more.
@@ -306,6 +307,7 @@ class Core {
     std::vector<OpenRead> confirming;  // These wait for a round. Empty: none is in progress.
     ReadRound confirming_round = 1;    // That round,
     Index confirming_index = 0;        // and the commit index at its start.
+    Time ask_all_at = 0;               // When it goes to the other voters; 0: it went to all.
     std::vector<OpenRead> gathering;   // These wait for the next round.
     // When the rounds were sent that a majority has not answered yet. Only with leases.
     std::deque<std::pair<ReadRound, Time>> sent;

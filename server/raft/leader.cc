@@ -57,6 +57,7 @@ void Core::TickLeader(Leader& leader) {
   if (lease_length_ > 0) BeginRound(leader);
   for (auto& [id, follower] : leader.followers) {
     follower.nudge = true;
+    follower.prompt = false;  // The next round for reads finds out again who answers first.
     SendHeartbeat(id, follower, leader.round);
   }
   ExtendLease(leader);  // Only a sole voter need not wait for an answer.
@@ -174,6 +175,14 @@ void Core::SendAppends(Leader& leader) {
   } else if (leader.untold_since == 0) {
     leader.untold_since = now_;
   }
+}
+
+Time Core::next_due() const {
+  const auto* leader = std::get_if<Leader>(&role_);
+  if (leader == nullptr) return 0;
+  if (leader->untold_since == 0) return leader->ask_all_at;
+  const Time notice = leader->untold_since + options_.commit_notice_delay;
+  return leader->ask_all_at == 0 ? notice : std::min(notice, leader->ask_all_at);
 }
 
 bool Core::MaySendEntries(const Progress& follower) const {
@@ -384,10 +393,25 @@ void Core::StartReadRound(Leader& leader) {
     for (auto* reads : {&leader.confirming, &leader.gathering}) {
       GrantReads(std::exchange(*reads, {}), commit_);
     }
+    leader.ask_all_at = 0;
     return;
   }
+  const auto ask = [this, &leader](auto whom) {
+    for (auto& [id, follower] : leader.followers) {
+      if (log_.members().IsVoter(id) && whom(follower)) SendHeartbeat(id, follower, leader.round);
+    }
+  };
   if (!leader.confirming.empty() && confirmed()) {
     GrantReads(std::exchange(leader.confirming, {}), leader.confirming_index);
+    leader.ask_all_at = 0;
+    for (auto& [id, follower] : leader.followers) {
+      follower.prompt = follower.round >= leader.confirming_round;
+    }
+  }
+  if (leader.ask_all_at > 0 && now_ >= leader.ask_all_at) {
+    MARK("raft.round_goes_to_the_other_voters");
+    leader.ask_all_at = 0;
+    ask([](const Progress& follower) { return !follower.prompt; });
   }
   if (!leader.confirming.empty() || leader.gathering.empty()) return;
   BeginRound(leader);
@@ -398,9 +422,11 @@ void Core::StartReadRound(Leader& leader) {
     GrantReads(std::exchange(leader.confirming, {}), leader.confirming_index);
     return;
   }
-  for (auto& [id, follower] : leader.followers) {
-    if (log_.members().IsVoter(id)) SendHeartbeat(id, follower, leader.round);
-  }
+  const bool few = options_.round_delay > 0 && IsQuorum(log_.members(), [&](MemberId id) {
+                     return id == self_ || leader.followers.at(id).prompt;
+                   });
+  if (few) leader.ask_all_at = now_ + options_.round_delay;
+  ask([few](const Progress& follower) { return follower.prompt || !few; });
 }
 
 void Core::BeginRound(Leader& leader) {

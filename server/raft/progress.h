@@ -55,6 +55,7 @@ class Progress {
   bool responsive = false;  // It sent a message since it was last reported unreachable.
   Flow flow = Flow::kOpen;
   ReadRound round = 0;      // The latest read round that it acknowledged.
+  bool prompt = false;      // It was among the voters that confirmed the last round for reads.
   Index commit_told = 0;    // The latest commit index that was sent to it.
   bool append_due = false;  // Send it an append, even an empty one.
   bool fetching = false;    // Entries for it are being read from the backlog.

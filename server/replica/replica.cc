@@ -26,6 +26,8 @@ constexpr absl::Duration kSilence = absl::Milliseconds(600);
 // A client that waits for each response sends its next command earlier. Its append tells followers
 // of the commit, and they wake up once for each command, not twice.
 constexpr absl::Duration kCommitNotice = absl::Milliseconds(1);
+// A voter that stalls delays one round of reads by this time. A shorter one costs more wake-ups.
+constexpr absl::Duration kRoundDelay = absl::Milliseconds(5);
 // An idle leader sends a heartbeat only every second tick, because heartbeats take most of the
 // processor time of an idle cluster. With the default tick, its lease does not end between two.
 constexpr int kIdleTicks = 2;
@@ -37,6 +39,7 @@ LocalIdentity WithSilence(LocalIdentity self, const ReplicaOptions& options) {
 }
 ReplicaOptions WithTimes(ReplicaOptions options) {
   options.raft.commit_notice_delay = absl::ToInt64Nanoseconds(kCommitNotice);
+  options.raft.round_delay = absl::ToInt64Nanoseconds(kRoundDelay);
   // Five heartbeats must still fit into an election timeout.
   if (options.raft.election_ticks >= 5 * kIdleTicks) options.raft.idle_heartbeat_ticks = kIdleTicks;
   options.raft.silent_ticks = 1 + static_cast<int>(kSilence / options.tick);
@@ -230,18 +233,20 @@ void Replica::OnBeat() {
     more = output.write && output.write->update.empty();
     HandleOutput(std::move(output));
   }
-  if (core_.TellsLater()) TellLater();
+  if (const raft::Time due = core_.next_due(); due > 0) BeatAt(absl::Nanoseconds(due));
   Publish();
   CloseIfDrained();
   RequestWakeUp();
 }
 
-// The beat after the task tells the followers.
-void Replica::TellLater() {
-  if (std::exchange(telling_, true)) return;
-  raft_loop_->PostAfter(kCommitNotice, [this] {
+// The timer stays if its reason goes away. So a stream of requests costs one timer per delay, not
+// one per request. The minimum delay keeps a timer that fires early from being set again at once.
+void Replica::BeatAt(absl::Duration due) {
+  if (beat_at_ <= due) return;
+  beat_at_ = due;
+  raft_loop_->PostAfter(std::max(TimeLeft(due), kCommitNotice), [this, due] {
     raft_loop_->AssertCurrent();
-    telling_ = false;
+    if (beat_at_ == due) beat_at_ = absl::InfiniteDuration();
   });
 }
 
@@ -284,7 +289,7 @@ void Replica::HandleOutput(raft::Output&& output) {
     }
   }
   Send(std::move(output.messages));
-  // Before OnCoreStatus, which lets them be requested again at once if the leader changed.
+  // This comes before OnCoreStatus, which retries the dropped reads if the leader changed.
   for (raft::ReadId dropped : output.dropped_reads) OnDropped(dropped);
   if (output.status) OnCoreStatus(*output.status);
   KeepBacklog(output);
@@ -386,7 +391,7 @@ void Replica::OnCoreStatus(const raft::CoreStatus& core) {
   term_.store(core.term, std::memory_order_relaxed);
   MemberId before = leader_.exchange(core.leader, std::memory_order_relaxed);
   if (before != core.leader) {
-    // Destroying these answers that the outcome is unknown. The old leader may hang.
+    // The old leader may hang. Destroying a call tells its caller that the outcome is unknown.
     std::erase_if(leader_calls_, [&core](const auto& call) {
       if (MUTANT("replica.old_leader_is_awaited")) return false;
       return call.second.to != core.leader;

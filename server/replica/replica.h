@@ -257,7 +257,7 @@ class Replica {
   void PaceLater() KV_RAFT_LOOP;
   void UpdateFlow() KV_RAFT_LOOP;
   void ReportSlowFollowers() KV_RAFT_LOOP;
-  void TellLater() KV_RAFT_LOOP;
+  void BeatAt(absl::Duration due) KV_RAFT_LOOP;
   void ForwardGathered(MemberId leader) KV_RAFT_LOOP;
   void OnForwardAnswered(uint64_t number, absl::StatusOr<std::string> answer) KV_RAFT_LOOP;
   void OnCommitted(std::vector<EntryPtr> entries) KV_RAFT_LOOP;
@@ -383,8 +383,9 @@ class Replica {
   std::multimap<Index, Parked> parked_ ABSL_GUARDED_BY(*raft_loop_);
   bool hold_ ABSL_GUARDED_BY(*raft_loop_) = false;      // Do not propose until something changes.
   bool log_full_ ABSL_GUARDED_BY(*raft_loop_) = false;  // hold_ is set because the log is full.
-  bool telling_ ABSL_GUARDED_BY(*raft_loop_) = false;   // TellLater was called, and is not over.
-  bool paced_ ABSL_GUARDED_BY(*raft_loop_) = false;     // PaceLater was called, and is not over.
+  // When the next timer of BeatAt causes a beat.
+  absl::Duration beat_at_ ABSL_GUARDED_BY(*raft_loop_) = absl::InfiniteDuration();
+  bool paced_ ABSL_GUARDED_BY(*raft_loop_) = false;  // PaceLater was called, and is not over.
   Pacer pacer_ ABSL_GUARDED_BY(*raft_loop_);
   absl::Duration next_slow_report_ ABSL_GUARDED_BY(*raft_loop_);  // An uptime.
 

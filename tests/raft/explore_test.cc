@@ -953,6 +953,7 @@ std::set<std::string> MarksInSources() {
   // These schedules have no time.
   marks.erase("raft.read_by_lease");
   marks.erase("raft.commit_told_later");
+  marks.erase("raft.round_goes_to_the_other_voters");
   return marks;
 }
 

@@ -1764,7 +1764,7 @@ TEST_CASE(
   cluster.Settle();
   CHECK(cluster.core(1).commit() == 3);
   CHECK(cluster.core(2).commit() == 2);
-  CHECK(cluster.core(1).TellsLater());
+  CHECK(cluster.core(1).next_due() == 1100);
 
   cluster.Propose(1, {"b"});
   cluster.Settle();
@@ -1773,7 +1773,7 @@ TEST_CASE(
   CHECK(cluster.core(2).commit() == 3);
   wake(1100);
   CHECK(cluster.core(2).commit() == 4);
-  CHECK(!cluster.core(1).TellsLater());
+  CHECK(cluster.core(1).next_due() == 0);
 
   CHECK(cluster.core(1).Propose({"c"}, /*forwarded=*/true).refusal == ProposeRefusal::kNone);
   wake(1101);
@@ -1804,6 +1804,50 @@ TEST_CASE("94 an idle leader sends fewer heartbeats") {
   cluster.Read(1, 7);
   cluster.DropAll({});
   CHECK(heartbeats_in_four_ticks() == 4);
+}
+
+TEST_CASE("95 a round for reads goes to the voters that confirmed the last one, later to all") {
+  Options options;
+  options.round_delay = 100;
+  BareCluster cluster = Led(options);
+  const auto asked = [&cluster](MemberId id) {
+    return cluster.CountOnNetwork({.from = 1, .to = id, .kind = "heartbeat"}) > 0;
+  };
+  const auto wake = [&cluster](Time now) {
+    cluster.core(1).SetTime(now);
+    Hear(cluster, 2, 1, 2, HeartbeatReply{.round = 1, .flow = Flow::kOpen});
+  };
+  wake(1000);
+  cluster.Read(1, 7);
+  CHECK((asked(2) && asked(3)));
+  cluster.Settle({1, 2});
+  cluster.Settle();
+
+  cluster.Read(1, 8);
+  CHECK((asked(2) && !asked(3)));
+  CHECK(cluster.core(1).next_due() == 1100);
+  cluster.Settle();
+  REQUIRE(cluster.record(1).reads.size() == 2);
+  CHECK(cluster.core(1).next_due() == 0);
+
+  cluster.Read(1, 9);
+  cluster.DropAll({});
+  wake(1099);
+  CHECK(!asked(3));
+  wake(1100);
+  CHECK((!asked(2) && asked(3)));
+  CHECK(cluster.core(1).next_due() == 0);
+  cluster.Settle();
+  REQUIRE(cluster.record(1).reads.size() == 3);
+
+  cluster.Read(1, 10);
+  CHECK((!asked(2) && asked(3)));
+  cluster.Settle();
+
+  cluster.Tick(1);
+  cluster.Settle();
+  cluster.Read(1, 11);
+  CHECK((asked(2) && asked(3)));
 }
 
 TEST_CASE("every rule of the README has its test") {

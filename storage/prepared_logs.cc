@@ -12,6 +12,8 @@ using rocksdb::Slice;
 
 // The sync of a larger write takes so long that the journal does not matter.
 constexpr uint64_t kSmallWrite = 16 << 10;
+// The page cache has units of up to this size, and evicts only whole ones.
+constexpr uint64_t kEvictBytes = 2 << 20;
 
 class PreparedLog final : public rocksdb::FSWritableFileOwnerWrapper {
  public:
@@ -31,7 +33,9 @@ class PreparedLog final : public rocksdb::FSWritableFileOwnerWrapper {
   IOStatus Sync(const IOOptions& options, IODebugContext* debug) override {
     IOStatus status = Prepare(options, debug);
     if (status.ok()) status = Base::Sync(options, debug);
-    if (status.ok()) synced_ = size_;
+    if (!status.ok()) return status;
+    synced_ = size_;
+    Evict();
     return status;
   }
   IOStatus Fsync(const IOOptions& options, IODebugContext* debug) override {
@@ -55,9 +59,19 @@ class PreparedLog final : public rocksdb::FSWritableFileOwnerWrapper {
     return status;
   }
 
+  // Only a restart reads a log. So the page cache can use its pages for the next writes, and keeps
+  // what clients read. This is advice to the kernel; a failure does no harm.
+  void Evict() {
+    const uint64_t end = synced_ / kEvictBytes * kEvictBytes;
+    if (end == evicted_) return;
+    Base::InvalidateCache(evicted_, end - evicted_).PermitUncheckedError();
+    evicted_ = end;
+  }
+
   const std::string zeros_;
   uint64_t size_ = 0;  // Without the zeros at the end.
   uint64_t synced_ = 0;
+  uint64_t evicted_ = 0;
   uint64_t prepared_ = 0;  // The file has zeros up to here.
 };
 

@@ -3,7 +3,7 @@
 // A write that makes a file longer also changes the file system's own records, and its sync waits
 // for their journal. A write over existing bytes does not. So when small writes reach the end of a
 // log, the file gets some zeros behind them, and the next writes replace these. Closing cuts off
-// the rest.
+// the rest. What is synced leaves the page cache.
 //
 // Safety rule: a log has no unsynced writes except one batch and writes that may be lost. After a
 // power loss, the disk may have a later part of the file without an earlier one, and RocksDB skips

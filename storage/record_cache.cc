@@ -132,6 +132,9 @@ void RecordCache::Set(std::string_view key, KeyRecordPtr record, Revision since)
   Shard& shard = ShardOf(hash);
   const MutexLock lock(shard.mutex);
   shard.changed = since;
+  // A stream of large values that nobody reads would evict all other keys.
+  const bool large = record != nullptr && record->apart;
+  if (large && shard.slots[PlaceOf(shard, hash, key)].entry == nullptr) return;
   Keep(shard, hash, key, {.record = std::move(record), .since = since});
 }
 

@@ -514,14 +514,15 @@ TEST_CASE("RangeAtOnce answers only from memory") {
   fixture.Do(PUT, PutOf("k", large));
   etcdserverpb::RangeRequest get;
   get.set_key("k");
-  REQUIRE(fixture.machine().RangeAtOnce(get, 10'000));
-  CHECK(fixture.machine().RangeAtOnce(get, 10'000)->value().kvs(0).value() == large);
   REQUIRE(fixture.machine().Flush().ok());
   fixture.Close();
   fixture.Open();
   CHECK_FALSE(fixture.machine().RangeAtOnce(get, 10'000));
   CHECK(fixture.machine().Range(get)->kvs(0).value() == large);
-  CHECK(fixture.machine().RangeAtOnce(get, 10'000));  // From then on.
+  REQUIRE(fixture.machine().RangeAtOnce(get, 10'000));  // From then on, also after a put.
+  fixture.Do(PUT, PutOf("k", large + "w"));
+  REQUIRE(fixture.machine().RangeAtOnce(get, 10'000));
+  CHECK(fixture.machine().RangeAtOnce(get, 10'000)->value().kvs(0).value() == large + "w");
   get.set_range_end("l");
   CHECK_FALSE(fixture.machine().RangeAtOnce(get, 10'000));
 }

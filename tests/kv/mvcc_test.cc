@@ -744,6 +744,24 @@ TEST_CASE("a record from an old view never replaces a newer one in the cache") {
   CHECK(small.bytes() <= size_t{16} * 600);
 }
 
+TEST_CASE("a large value enters the cache when it is read, or replaces its key's entry") {
+  const auto large = [](Revision mod) {
+    auto made = std::make_shared<KeyRecord>();
+    made->mod = mod;
+    made->value.assign(kApartBytesMin, 'v');
+    made->apart.bytes = kApartBytesMin;
+    return made;
+  };
+  RecordCache cache(size_t{1} << 20);
+  cache.Set("k", large(2), 2);
+  cache.Offer("k", nullptr, 1);
+  CHECK_FALSE(cache.Find("k"));
+  cache.Offer("k", large(2), 2);
+  cache.Set("k", large(3), 3);
+  REQUIRE(cache.Find("k"));
+  CHECK(cache.Find("k")->record->mod == 3);
+}
+
 TEST_CASE("a record that is too large for the cache evicts only its own key") {
   constexpr size_t kBytes = size_t{16} * 20000;
   const auto record = [](Revision mod, size_t value_bytes) {

@@ -157,7 +157,7 @@ struct Verdict {
   Fate fate = Fate::kUnknown;
   bool retry = false;  // A retry is safe and may succeed.
 };
-// The rules for retries (contract §1.3). `text` is the status message.
+// The rules for retries. `text` is the status message.
 Verdict Judge(Kind kind, absl::StatusCode code, std::string_view text);
 
 class Client {

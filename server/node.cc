@@ -174,7 +174,7 @@ absl::Status Node::LoadIdentity() {
       }
       if (config_.initial_cluster_exists && identity_.state == cluster::State::kPromised) {
         return Refuse(fmt::format(
-            "{} has promised to found a cluster, which is not over; finish it with "
+            "{} has promised to found a cluster, and the founding has not finished; finish it with "
             "--initial-cluster-state=new, or empty the data directory to join another cluster",
             path));
       }

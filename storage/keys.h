@@ -30,7 +30,7 @@ struct KeyRange {
   std::string first;
   std::string end;
 
-  // Converts `key` and `range_end` of a request (contract §1.4). An empty range_end selects the
+  // Converts `key` and `range_end` of a request. An empty range_end selects the
   // single key, and "\0" selects all keys from `key` on.
   static KeyRange FromRequest(std::string_view key, std::string_view range_end);
   static KeyRange Everything() { return {}; }

@@ -33,7 +33,7 @@ namespace kv {
 
 class Mvcc;
 
-// Errors for reads at a revision that is compacted or not reached yet (contract §1.3).
+// Errors for reads at a revision that is compacted or not reached yet.
 absl::Status CompactedError();
 absl::Status FutureRevisionError();
 

@@ -1,5 +1,5 @@
 // The admin port: /livez /readyz /startupz /health /version /metrics over HTTP/1, for probes,
-// Prometheus and people. The response bodies are etcd's (contract §3.2).
+// Prometheus and people. The response bodies are etcd's.
 //
 // It starts before the process is a member; then /readyz tells what the process waits for.
 #pragma once

@@ -1,5 +1,5 @@
-// The Prometheus metrics of kvd. Metrics with the same meaning as in etcd have etcd's names
-// (contract §3.3), the others begin with kvd_.
+// The Prometheus metrics of kvd. Metrics with the same meaning as in etcd have etcd's names.
+// The others begin with kvd_.
 //
 // Counters and histograms are updated by the functions below, from any thread. Gauges are read at
 // each scrape, from the function that Watch() sets.

@@ -5,7 +5,7 @@
 
 namespace kv::api {
 
-// The etcd version whose API kvd implements. Clients choose features by it (contract §1.4).
+// The etcd version whose API kvd implements. Clients choose features by it.
 inline constexpr std::string_view kApiVersion = "3.7.3";
 inline constexpr std::string_view kApiMinorVersion = "3.7";
 inline constexpr int kApiMajor = 3;

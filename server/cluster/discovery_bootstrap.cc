@@ -210,8 +210,8 @@ std::string DiscoveryBootstrap::ContradictionAmong(
         identity_.cluster_id, first.name, first.cluster_id);
   }
   if (identity_.state != State::kPromised) return "";
-  // If the disk that proposed the record is a member elsewhere, nobody is a member of what was
-  // promised, and nobody will be.
+  // If the disk that proposed the record is a member of another cluster, the promised cluster can
+  // never form.
   const std::string& proposer = identity_.record->founders.front().node_uuid;
   const bool is_void = std::ranges::any_of(
       members, [&proposer](const NodeStatus* member) { return member->node_uuid == proposer; });

@@ -2,7 +2,7 @@
 //   join     a blank disk asks any member to admit it (discovery)
 //   claim    a blank disk asks any member for the record that `member add` made for it
 //   leave    a member whose slot is no longer wanted asks to be removed
-//   removed  a member without a leader asks others whether it was removed
+//   removed  a member asks the others whether it was removed
 //   permit   a member that is about to stop asks whether it may do so now
 // Each may be repeated without harm. The messages are those of proto/internal/peer.proto. A join
 // and a claim share one request and one answer here. Decoding validates them: an error is a

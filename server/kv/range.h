@@ -1,4 +1,4 @@
-// Answers range requests from a consistent view of the keys (contract §1.4).
+// Answers range requests from a consistent view of the keys.
 #pragma once
 
 #include <cstdint>

@@ -1,5 +1,5 @@
 // The rights of one login under one state of the users and roles. The rules and errors are those of
-// etcd (contract §1.4). While users are disabled, everything is allowed.
+// etcd. While users are disabled, everything is allowed.
 //
 // The services ask before they propose a command, and the machine asks again when it applies it.
 #pragma once

@@ -1,4 +1,4 @@
-// Applies puts, deletions and transactions to a batch (contract §1.4).
+// Applies puts, deletions and transactions to a batch.
 //
 // Each command is checked completely before it changes anything, so a refused command has no
 // effect. All comparisons and checks, including those of nested transactions, see the state before

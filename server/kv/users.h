@@ -1,5 +1,5 @@
 // Users, roles and what members need for tokens: a part of the replicated state. Value types. Only
-// commands of the log change them, with the rules and errors of etcd (contract §1.4).
+// commands of the log change them, with the rules and errors of etcd.
 //
 // Each change writes the whole state again, so its size is limited.
 #pragma once

@@ -1,5 +1,5 @@
 // The rights that a caller needs for each method of each service while users are enabled. A method
-// without a row does not compile. The rules are those of etcd 3.7 (contract §1.4).
+// without a row does not compile. The rules are those of etcd 3.7.
 #pragma once
 
 #include <array>

@@ -68,12 +68,12 @@ class Edge {
   SpaceGuard& space() { return space_; }
   const SpaceGuard& space() const { return space_; }
   // Refuses a write because there is no space. As etcd, it raises this member's NOSPACE alarm
-  // first, then passes the contract's error to `then`.
+  // first, then passes etcd's error to `then`.
   using Then = absl::AnyInvocable<void(absl::Status) &&>;
   void RaiseNoSpace(const Call& call, int64_t bytes, Then then);
 
   // Prepares a read. `then` runs on any thread: with OK when this member has applied everything
-  // that the read must see, or with the contract's error.
+  // that the read must see, or with etcd's error.
   enum class Consistency { kLinearizable, kSerializable };
   static Consistency ConsistencyOf(bool serializable) {
     return serializable ? Consistency::kSerializable : Consistency::kLinearizable;

@@ -1,4 +1,4 @@
-// The errors of etcd's API: code and exact text (contract §1.3). Clients compare the texts, so
+// The errors of etcd's API: code and exact text. Clients compare the texts, so
 // neither may change.
 #pragma once
 

@@ -38,7 +38,7 @@ absl::StatusOr<raft::MemberChange> PlanUpdate(const raft::Members& members, Memb
                                               std::vector<std::string> peer_urls);
 absl::StatusOr<raft::MemberChange> PlanPromote(const raft::Members& members, MemberId id);
 
-// Trims and sorts the URLs. Fails with the contract's error unless each is http(s)://host:port.
+// Trims and sorts the URLs. Fails with etcd's error unless each is http(s)://host:port.
 absl::StatusOr<std::vector<std::string>> CheckPeerUrls(std::vector<std::string> urls);
 
 }  // namespace kv::api

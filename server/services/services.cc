@@ -62,7 +62,7 @@ constexpr Index kLagMax = 5000;  // Committed entries that a ready member may st
 constexpr int kBriefReadThreads = 4;
 
 // The transport accepts messages larger than request_bytes_max by this much, so that clients get
-// the contract's error instead of the transport's.
+// etcd's error instead of the transport's.
 constexpr size_t kReceiveOverhead = size_t{512} << 10;
 
 const google::protobuf::ServiceDescriptor* Find(const std::string& name) {

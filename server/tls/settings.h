@@ -1,5 +1,4 @@
-// The TLS settings of one port. They have the names and the meaning of etcd's flags (contract
-// §3.1).
+// The TLS settings of one port. They have the names and the meaning of etcd's flags.
 #pragma once
 
 #include <string>

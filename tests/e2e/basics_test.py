@@ -12,21 +12,9 @@ import subprocess
 import tempfile
 import time
 import unittest
-import urllib.error
 import urllib.request
 
-from cluster import BIN, PATIENCE, Cluster, await_condition, free_ports
-
-
-def fetch(member, path):
-    """Returns (status, body) of a GET from the member's admin port."""
-    try:
-        with urllib.request.urlopen(f"http://127.0.0.1:{member.admin_port}{path}", timeout=10) as answer:
-            return answer.status, answer.read().decode()
-    except urllib.error.HTTPError as error:
-        return error.code, error.read().decode()
-    except (urllib.error.URLError, OSError):
-        return 0, ""
+from cluster import BIN, PATIENCE, Cluster, await_condition, fetch, free_ports
 
 
 def has_ipv6():

@@ -23,6 +23,8 @@ import subprocess
 import sys
 import tempfile
 import time
+import urllib.error
+import urllib.request
 
 from certificates import RSA, Authority, write_secret
 
@@ -48,6 +50,17 @@ def use_tls():
 
 if os.environ.pop("KVD_E2E_TLS", None):
     use_tls()
+
+
+def fetch(member, path):
+    """Returns (status, body) of a GET from the member's admin port."""
+    try:
+        with urllib.request.urlopen(f"http://127.0.0.1:{member.admin_port}{path}", timeout=10) as answer:
+            return answer.status, answer.read().decode()
+    except urllib.error.HTTPError as error:
+        return error.code, error.read().decode()
+    except (urllib.error.URLError, OSError):
+        return 0, ""
 
 
 def await_condition(what, condition, patience=PATIENCE):

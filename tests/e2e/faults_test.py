@@ -10,10 +10,8 @@ import signal
 import subprocess
 import threading
 import unittest
-import urllib.error
-import urllib.request
 
-from cluster import Cluster, await_condition, kvctl
+from cluster import Cluster, await_condition, fetch, kvctl
 
 
 class Writer(threading.Thread):
@@ -68,15 +66,6 @@ class DiskFaults:
         (self.folder / fault).unlink()
 
 
-def readyz(member):
-    url = f"http://127.0.0.1:{member.admin_port}/readyz?verbose"
-    try:
-        with urllib.request.urlopen(url) as answer:
-            return answer.read().decode()
-    except urllib.error.HTTPError as error:  # Not ready. The body is the same.
-        return error.read().decode()
-
-
 class FaultsTest(unittest.TestCase):
     def test_a_disk_that_hangs_is_reported_while_it_hangs(self):
         with Cluster(3) as cluster:
@@ -93,7 +82,7 @@ class FaultsTest(unittest.TestCase):
             await_condition("a log line about the disk",
                             lambda: re.search(f"slow disk: {hangs}", slow.log()))
             self.assertRegex(cluster.kvctl("status", check=False).stdout, f"slow disk: {hangs}")
-            self.assertRegex(readyz(slow), rf"\[ \]disk is slow: {hangs}")
+            self.assertRegex(fetch(slow, "/readyz?verbose")[1], rf"\[ \]disk is slow: {hangs}")
             slow.signal(signal.SIGTERM)
             await_condition("a log line about the shutdown",
                             lambda: re.search(f"{hangs}; the shutdown waits for it", slow.log()))

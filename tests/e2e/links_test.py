@@ -1,13 +1,11 @@
 """Members whose links are long or narrow, or whose wall clocks jump."""
 
-import contextlib
-import http.client
 import pathlib
 import signal
 import subprocess
 import unittest
 
-from cluster import BIN, Cluster, await_condition, free_ports
+from cluster import BIN, Cluster, await_condition, fetch, free_ports
 from slow_link import SlowLink
 
 
@@ -33,9 +31,7 @@ class LinksTest(unittest.TestCase):
                 cluster.kvctl("put", member.name, "v", endpoints=member.endpoint)
                 # Linearizable, so a follower asks the leader.
                 self.assertIn("v", cluster.kvctl("get", member.name, endpoints=member.endpoint).stdout)
-                with contextlib.closing(http.client.HTTPConnection("127.0.0.1", member.admin_port)) as admin:
-                    admin.request("GET", "/readyz")
-                    self.assertEqual(admin.getresponse().status, 200)
+                self.assertEqual(fetch(member, "/readyz")[0], 200)
             self.assertEqual(cluster.leader().status()["raftTerm"], term)
 
     def test_a_follower_catches_up_over_a_narrow_link_under_load(self):

@@ -288,7 +288,13 @@ def big_round(servers, seconds, idle):
 
 
 def bytes_written(servers):
-    """What the members have written to the disk, in bytes."""
+    """What was written to the members' disk, in bytes."""
+    device = servers.folder.stat().st_dev
+    counters = pathlib.Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/stat")
+    if counters.exists():
+        return 512 * int(counters.read_text().split()[6])
+    # These counters may be too high: a write counts as a whole unit of the page cache, and newer
+    # kernels have units far larger than a block.
     lines = (line for process in servers.processes for line in open(f"/proc/{process.pid}/io"))
     return sum(int(line.split()[1]) for line in lines if line.startswith("write_bytes"))
 

@@ -1,6 +1,6 @@
 """Mutation testing: puts known bugs back, one at a time, and checks that some test fails.
 
-    python3 tests/sim/mutants.py               every mutant; takes half an hour of CPU time
+    python3 tests/sim/mutants.py               every mutant; takes five to ten minutes
     python3 tests/sim/mutants.py NAME...       only these mutants
     python3 tests/sim/mutants.py --sample N    N mutants, chosen by the hash of the source tree
 

@@ -1,8 +1,8 @@
 # A tier is a ctest label; see README.md here.
 
 # Compiles the source files of the test code TARGET, in batches. No test depends on speed, and the code
-# of Catch2's macros takes long to optimize. So it is optimized only with LONG, which says that it
-# runs for a long time.
+# of Catch2's macros takes long to optimize. So only targets that run for a long time are optimized;
+# they pass LONG.
 function(kv_test_sources TARGET LONG)
   kv_batches(sources ${TARGET} ${ARGN})
   target_sources(${TARGET} PRIVATE ${sources})
@@ -28,9 +28,9 @@ endfunction()
 # add a new file to an existing program if you can.
 #
 # Each file X_test.cc is a test of its own for ctest, named FOLDER_X_test. Its tier is TIER, or
-# `scripts` if its name ends in script_test.cc. Unit and script tests also get the label `sanitized`, unless
-# they name one of the modules below. The presets dev and tsan build only these tests, as the target
-# sanitized_tests.
+# `scripts` if its name ends in script_test.cc. Unit and script tests also get the label `sanitized`,
+# unless DEPS has one of the modules that the function lists. The presets dev and tsan build only the
+# tests with that label, as the target sanitized_tests.
 add_custom_target(sanitized_tests)
 function(kv_test NAME)
   cmake_parse_arguments(T "LONG" "TIER" "SRCS;DEPS" ${ARGN})

@@ -13,6 +13,7 @@
 
 #include "storage/files.h"
 #include "storage/status.h"
+#include "tests/allocated_bytes.h"
 #include "tests/api/lone_member.h"
 #include "tests/replica/fake_runtime.h"
 #include "tests/temporary_directory.h"
@@ -272,9 +273,9 @@ TEST_CASE("a client that stops reading does not affect others, and its copy is d
     SnapshotResponse response;
     REQUIRE(reader->Read(&response));
     CHECK(!NothingOutgoing(member));
-    const size_t before = ResidentBytes();
+    const size_t before = AllocatedBytes();
     for (int i = 0; i < 200; ++i) REQUIRE(member.Put("other", "value").ok());
-    CHECK(ResidentBytes() < before + (size_t{48} << 20));
+    CHECK(AllocatedBytes() < before + (size_t{48} << 20));
     CHECK(!NothingOutgoing(member));
     context.TryCancel();
     CHECK(reader->Finish().error_code() == grpc::StatusCode::CANCELLED);

@@ -3,14 +3,12 @@
 
 #include <fmt/format.h>
 #include <google/protobuf/wrappers.pb.h>
-#include <unistd.h>
 #include <zlib.h>
 
 #include <algorithm>
 #include <atomic>
 #include <catch2/catch_test_macros.hpp>
 #include <cstdlib>
-#include <fstream>
 #include <memory>
 #include <random>
 #include <thread>
@@ -22,6 +20,7 @@
 #include "server/rpc/unary.h"
 #include "storage/mutex.h"
 #include "storage/status.h"
+#include "tests/allocated_bytes.h"
 #include "tests/api/http2_client.h"
 
 namespace kv::api {
@@ -174,14 +173,6 @@ bool Serves(Port& port) {
   Http2Client client(port.port());
   client.Send(Unary(1, "/t/Echo", Bytes("x")));
   return Texts(client.Await(1)) == std::vector<std::string>{"x"};
-}
-
-size_t ResidentBytes() {
-  std::ifstream statm("/proc/self/statm");
-  size_t total = 0;
-  size_t resident = 0;
-  statm >> total >> resident;
-  return resident * static_cast<size_t>(sysconf(_SC_PAGESIZE));
 }
 
 }  // namespace
@@ -778,7 +769,7 @@ TEST_CASE("a port in use is an error at start") {
 
 TEST_CASE("2000 connections need little memory") {
   Port port({.loops = 2});
-  const size_t before = ResidentBytes();
+  const size_t before = AllocatedBytes();
   std::vector<std::unique_ptr<Http2Client>> clients;
   for (int i = 0; i < 2000; ++i) {
     try {
@@ -790,8 +781,8 @@ TEST_CASE("2000 connections need little memory") {
   }
   for (const auto& client : clients) client->Send(Unary(1, "/t/Echo", Bytes("x")));
   for (const auto& client : clients) REQUIRE(client->Await(1).Status() == "0");
-  // Memory of both ends, with a margin for sanitizers.
-  CHECK(ResidentBytes() < before + clients.size() * (192 << 10));
+  // Memory of both ends.
+  CHECK(AllocatedBytes() < before + clients.size() * (64 << 10));
 }
 
 // The server must not crash, must serve other connections, and must free the memory.
@@ -817,7 +808,7 @@ TEST_CASE("mutated byte streams only affect their own connection") {
       Frame(NGHTTP2_GOAWAY, 0, 0, std::string(8, '\0')),
       Frame(NGHTTP2_PRIORITY, 0, 5, std::string(5, '\0')),
       Frame(NGHTTP2_CONTINUATION, 0, 5, "abc")};
-  const size_t before = ResidentBytes();
+  const size_t before = AllocatedBytes();
   for (int round = 0; round < 300; ++round) {
     std::string bytes = Preface();
     for (size_t i = draw(12) + 1; i > 0; --i) bytes += parts[draw(parts.size())];
@@ -847,7 +838,7 @@ TEST_CASE("mutated byte streams only affect their own connection") {
     if (round % 50 == 0) REQUIRE(Serves(port));
   }
   CHECK(Serves(port));
-  CHECK(ResidentBytes() < before + (size_t{64} << 20));
+  CHECK(AllocatedBytes() < before + (size_t{16} << 20));
 }
 
 }  // namespace kv::api

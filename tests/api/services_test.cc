@@ -20,6 +20,7 @@
 #include "server/services/errors.h"
 #include "server/services/validate.h"
 #include "storage/status.h"
+#include "tests/allocated_bytes.h"
 #include "tests/api/contract_rows.h"
 #include "tests/api/lone_member.h"
 #include "tests/api/show.h"
@@ -541,7 +542,7 @@ TEST_CASE("clients that stop reading a stream hold one page each and do not affe
     grpc::ClientContext context;
     std::unique_ptr<grpc::ClientReader<RangeStreamResponse>> reader;
   };
-  const size_t before = ResidentBytes();
+  const size_t before = AllocatedBytes();
   std::vector<std::unique_ptr<Stopped>> streams;
   for (int i = 0; i < 20; ++i) {
     auto stream = std::make_unique<Stopped>();
@@ -552,7 +553,7 @@ TEST_CASE("clients that stop reading a stream hold one page each and do not affe
   for (int i = 0; i < 20; ++i) REQUIRE(member.Put("other", "value").ok());
   // Twenty copies of the 100 MB would be 2 GB. Pages on both ends of the connection are a few MB
   // each.
-  CHECK(ResidentBytes() - std::min(before, ResidentBytes()) < size_t{600} << 20);
+  CHECK(AllocatedBytes() < before + (size_t{600} << 20));
   for (const auto& stream : streams) stream->context.TryCancel();
   for (const auto& stream : streams) CHECK_FALSE(stream->reader->Finish().ok());
   CHECK(member.Put("other", "value").ok());

@@ -32,6 +32,7 @@
 #include "proto/etcd/rpc.grpc.pb.h"
 #include "server/services/errors.h"
 #include "storage/status.h"
+#include "tests/allocated_bytes.h"
 #include "tests/api/contract_rows.h"
 #include "tests/api/http2_client.h"
 #include "tests/api/lone_member.h"
@@ -209,7 +210,7 @@ TEST_CASE("clients that do not read use little memory, do not affect others, and
   constexpr int kStreams = 20;
   constexpr int kPuts = 120;
   LoneMember member;
-  const size_t before = ResidentBytes();
+  const size_t before = AllocatedBytes();
   std::vector<std::unique_ptr<Stream>> streams;
   for (int i = 0; i < kStreams; ++i) {
     streams.push_back(std::make_unique<Stream>(member.channel()));
@@ -226,8 +227,8 @@ TEST_CASE("clients that do not read use little memory, do not affect others, and
   CHECK(Metric(member, "etcd_debugging_mvcc_slow_watcher_total") == kStreams);
   CHECK(Metric(member, "etcd_debugging_mvcc_watcher_total") == kStreams + 1);
   // Twenty copies of the 120 MB would be 2.4 GB. Each stream only holds a few messages on both
-  // ends, and the C library's allocator keeps some freed memory.
-  CHECK(ResidentBytes() - std::min(before, ResidentBytes()) < size_t{1400} << 20);
+  // ends.
+  CHECK(AllocatedBytes() < before + (size_t{1400} << 20));
 
   // A client that reads again receives each event once.
   Revision next = 2;

@@ -228,7 +228,7 @@ TEST_CASE("clients that do not read use little memory, do not affect others, and
   CHECK(Metric(member, "etcd_debugging_mvcc_watcher_total") == kStreams + 1);
   // Twenty copies of the 120 MB would be 2.4 GB. Each stream only holds a few messages on both
   // ends.
-  CHECK(AllocatedBytes() < before + (size_t{1400} << 20));
+  CHECK(AllocatedBytes() < before + (size_t{800} << 20));
 
   // A client that reads again receives each event once.
   Revision next = 2;

@@ -307,7 +307,7 @@ class Core {
     std::vector<OpenRead> confirming;  // These wait for a round. Empty: none is in progress.
     ReadRound confirming_round = 1;    // That round,
     Index confirming_index = 0;        // and the commit index at its start.
-    Time ask_all_at = 0;               // When it goes to the other voters; 0: it went to all.
+    Time ask_all_at = 0;               // When the other voters get that round; 0: all have it.
     std::vector<OpenRead> gathering;   // These wait for the next round.
     // When the rounds were sent that a majority has not answered yet. Only with leases.
     std::deque<std::pair<ReadRound, Time>> sent;

@@ -57,7 +57,7 @@ void Core::TickLeader(Leader& leader) {
   if (lease_length_ > 0) BeginRound(leader);
   for (auto& [id, follower] : leader.followers) {
     follower.nudge = true;
-    follower.prompt = false;  // The next round for reads finds out again who answers first.
+    follower.asked_first = false;  // The next round for reads finds out again who answers first.
     SendHeartbeat(id, follower, leader.round);
   }
   ExtendLease(leader);  // Only a sole voter need not wait for an answer.
@@ -405,13 +405,13 @@ void Core::StartReadRound(Leader& leader) {
     GrantReads(std::exchange(leader.confirming, {}), leader.confirming_index);
     leader.ask_all_at = 0;
     for (auto& [id, follower] : leader.followers) {
-      follower.prompt = follower.round >= leader.confirming_round;
+      follower.asked_first = follower.round >= leader.confirming_round;
     }
   }
   if (leader.ask_all_at > 0 && now_ >= leader.ask_all_at) {
     MARK("raft.round_goes_to_the_other_voters");
     leader.ask_all_at = 0;
-    ask([](const Progress& follower) { return !follower.prompt; });
+    ask([](const Progress& follower) { return !follower.asked_first; });
   }
   if (!leader.confirming.empty() || leader.gathering.empty()) return;
   BeginRound(leader);
@@ -423,10 +423,10 @@ void Core::StartReadRound(Leader& leader) {
     return;
   }
   const bool few = options_.round_delay > 0 && IsQuorum(log_.members(), [&](MemberId id) {
-                     return id == self_ || leader.followers.at(id).prompt;
+                     return id == self_ || leader.followers.at(id).asked_first;
                    });
   if (few) leader.ask_all_at = now_ + options_.round_delay;
-  ask([few](const Progress& follower) { return follower.prompt || !few; });
+  ask([few](const Progress& follower) { return follower.asked_first || !few; });
 }
 
 void Core::BeginRound(Leader& leader) {

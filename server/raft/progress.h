@@ -54,13 +54,13 @@ class Progress {
   bool was_active = false;  // It sent a message between the two last quorum checks.
   bool responsive = false;  // It sent a message since it was last reported unreachable.
   Flow flow = Flow::kOpen;
-  ReadRound round = 0;      // The latest read round that it acknowledged.
-  bool prompt = false;      // It was among the voters that confirmed the last round for reads.
-  Index commit_told = 0;    // The latest commit index that was sent to it.
-  bool append_due = false;  // Send it an append, even an empty one.
-  bool fetching = false;    // Entries for it are being read from the backlog.
-  bool recovering = false;  // It needs a snapshot or the backlog: it has not reached the log yet.
-  bool nudge = true;        // Its next heartbeat reply gets an append if it is behind or probed.
+  ReadRound round = 0;       // The latest read round that it acknowledged.
+  bool asked_first = false;  // It confirmed the last round for reads, so the next one goes to it.
+  Index commit_told = 0;     // The latest commit index that was sent to it.
+  bool append_due = false;   // Send it an append, even an empty one.
+  bool fetching = false;     // Entries for it are being read from the backlog.
+  bool recovering = false;   // It needs a snapshot or the backlog: it has not reached the log yet.
+  bool nudge = true;         // Its next heartbeat reply gets an append if it is behind or probed.
 
   void CheckInvariants() const;
 

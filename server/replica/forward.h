@@ -18,7 +18,6 @@
 #include "server/raft/members.h"
 #include "server/replica/network.h"
 #include "server/replica/result.h"
-#include "server/replica/runtime.h"
 
 namespace kvd::internal {
 class ChangeMembersRequest;

@@ -1,5 +1,6 @@
 #include "storage/prepared_logs.h"
 
+#include <algorithm>
 #include <utility>
 
 namespace kv {
@@ -10,8 +11,11 @@ using rocksdb::IOOptions;
 using rocksdb::IOStatus;
 using rocksdb::Slice;
 
-// The sync of a larger write takes so long that the journal does not matter.
-constexpr uint64_t kSmallWrite = 16 << 10;
+// Zeros double the bytes that are written. For larger syncs, they cost more than the file system's
+// own records.
+constexpr uint64_t kSmallSync = 8 << 10;
+// The mean size covers roughly this many recent syncs.
+constexpr uint64_t kSyncsInMean = 32;
 // The page cache has units of up to this size, and evicts only whole ones.
 constexpr uint64_t kEvictBytes = 2 << 20;
 
@@ -51,9 +55,12 @@ class PreparedLog final : public rocksdb::FSWritableFileOwnerWrapper {
   uint64_t GetFileSize(const IOOptions&, IODebugContext*) override { return size_; }
 
  private:
-  // Adds zeros if this sync makes the file longer.
+  // Adds zeros if this sync makes the file longer, and if the next syncs will probably be small.
   IOStatus Prepare(const IOOptions& options, IODebugContext* debug) {
-    if (size_ <= prepared_ || size_ - synced_ > kSmallWrite) return IOStatus::OK();
+    // One huge sync must not count for long.
+    const uint64_t bytes = std::min(size_ - synced_, 4 * kSmallSync);
+    mean_sync_ = (mean_sync_ * (kSyncsInMean - 1) + bytes) / kSyncsInMean;
+    if (size_ <= prepared_ || mean_sync_ > kSmallSync) return IOStatus::OK();
     IOStatus status = Base::PositionedAppend(zeros_, size_, options, debug);
     if (status.ok()) prepared_ = size_ + zeros_.size();
     return status;
@@ -71,6 +78,7 @@ class PreparedLog final : public rocksdb::FSWritableFileOwnerWrapper {
   const std::string zeros_;
   uint64_t size_ = 0;  // Without the zeros at the end.
   uint64_t synced_ = 0;
+  uint64_t mean_sync_ = 0;  // Bytes.
   uint64_t evicted_ = 0;
   uint64_t prepared_ = 0;  // The file has zeros up to here.
 };

@@ -1,9 +1,9 @@
 // Makes the syncs of small writes to RocksDB's write-ahead logs faster.
 //
 // A write that makes a file longer also changes the file system's own records, and its sync waits
-// for their journal. A write over existing bytes does not. So when small writes reach the end of a
-// log, the file gets some zeros behind them, and the next writes replace these. Closing cuts off
-// the rest. What is synced leaves the page cache.
+// for their journal. A write over existing bytes does not. So while syncs are small on average, a
+// log gets some zeros behind its end, and the next writes replace these. Closing cuts off the
+// rest. What is synced leaves the page cache.
 //
 // Safety rule: a log has no unsynced writes except one batch and writes that may be lost. After a
 // power loss, the disk may have a later part of the file without an earlier one, and RocksDB skips

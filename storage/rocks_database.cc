@@ -65,7 +65,8 @@ class NoLog : public rocksdb::Logger {
 
 // The state (a database without a write-ahead log) has a second column family for its history
 // (table `h`, keys.h). Most writes go there, and their keys always ascend. The files of this family
-// therefore do not overlap, and no compaction has to rewrite them.
+// therefore do not overlap, and are never merged. RocksDB rewrites each of them once, to clear its
+// sequence numbers.
 constexpr char kHistoryTable = 'h';
 const std::string kHistoryFamily = "history";
 

@@ -44,6 +44,24 @@ TEST_CASE("a small sync adds zeros to a write-ahead log, and closing removes the
   CHECK(std::filesystem::file_size(path) == 6);
 }
 
+TEST_CASE("a write-ahead log gets no zeros while syncs are large on average") {
+  const TemporaryDirectory directory;
+  const std::string path = directory.path() + "/000001.log";
+  std::unique_ptr<rocksdb::WritableFile> file;
+  REQUIRE(WatchedDisk()->NewWritableFile(path, &file, rocksdb::EnvOptions()).ok());
+  // Returns the number of zeros at the end of the file.
+  const auto write = [&](int syncs, size_t bytes) {
+    for (int i = 0; i < syncs; ++i) {
+      REQUIRE(file->Append(std::string(bytes, 'x')).ok());
+      REQUIRE(file->Sync().ok());
+    }
+    return std::filesystem::file_size(path) - file->GetFileSize();
+  };
+  CHECK(write(60, 16 << 10) == 0);
+  CHECK(write(2, 300) == 0);
+  CHECK(write(30, 300) > 0);
+}
+
 TEST_CASE("every flipped bit in a record is detected, and the error names the file") {
   const std::string bytes = EncodeRecord(kIdentity);
   for (size_t i = 0; i < bytes.size() * 8; ++i) {

@@ -193,8 +193,8 @@ MemoryShares Config::Memory() const {
           .outbox_bytes = log,
           .log_memtable_bytes = writes - 2 * log_share,
           .memtable_bytes = log_share / 2,
-          .block_cache_bytes = caches / 6 * 5,
-          .record_cache_bytes = caches / 6};
+          .block_cache_bytes = caches / 3 * 2,
+          .record_cache_bytes = caches / 3};
 }
 
 int Config::ElectionTicks() const {

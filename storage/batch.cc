@@ -70,7 +70,9 @@ KeyRecordPtr Batch::Get(std::string_view key) {
   if (const auto at = pending_.find(key); at != pending_.end()) return NewestOf(at->second);
   if (auto found = store_.cache_.Find(key)) return std::move(found->record);
   KeyRecordPtr record = ReadBase(key);
-  if (record == nullptr || record->has_value()) store_.cache_.Offer(key, record, base_revision_);
+  if (record == nullptr || record->has_value()) {
+    store_.cache_.Offer(key, record, base_revision_, RecordCache::By::kWriter);
+  }
   return record;
 }
 

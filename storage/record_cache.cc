@@ -135,10 +135,10 @@ void RecordCache::Set(std::string_view key, KeyRecordPtr record, Revision since)
   // A stream of large values that nobody reads would evict all other keys.
   const bool large = record != nullptr && record->apart;
   if (large && shard.slots[PlaceOf(shard, hash, key)].entry == nullptr) return;
-  Keep(shard, hash, key, {.record = std::move(record), .since = since});
+  Keep(shard, hash, key, {.record = std::move(record), .since = since}, By::kWriter);
 }
 
-void RecordCache::Offer(std::string_view key, KeyRecordPtr record, Revision as_of) {
+void RecordCache::Offer(std::string_view key, KeyRecordPtr record, Revision as_of, By by) {
   const uint64_t hash = hash_(key);
   Shard& shard = ShardOf(hash);
   const MutexLock lock(shard.mutex);
@@ -147,15 +147,17 @@ void RecordCache::Offer(std::string_view key, KeyRecordPtr record, Revision as_o
   if (shard.changed > as_of) return;
   if (shard.slots[PlaceOf(shard, hash, key)].entry != nullptr) return;
   const Revision since = record == nullptr ? as_of : record->mod;
-  Keep(shard, hash, key, {.record = std::move(record), .since = since});
+  Keep(shard, hash, key, {.record = std::move(record), .since = since}, by);
 }
 
-void RecordCache::Keep(Shard& shard, uint64_t hash, std::string_view key, Found found) {
+void RecordCache::Keep(Shard& shard, uint64_t hash, std::string_view key, Found found, By by) {
+  const size_t limit =
+      by == By::kReader ? shard.bytes_max : std::max(shard.bytes, shard.bytes_max / 2);
   const size_t cost = Cost(key, found.record);
   Slot& slot = shard.slots[PlaceOf(shard, hash, key)];
-  if (cost > shard.bytes_max) {
-    // It can never fit, and evicting the other entries would not help. An older record of the key
-    // is outdated, so remove it.
+  if (cost > limit) {
+    // Evicting the other entries would not help. An older record of the key is outdated, so remove
+    // it.
     if (Entry* const outdated = slot.entry) {
       std::erase(shard.queue, outdated);
       Erase(shard, outdated);
@@ -172,7 +174,7 @@ void RecordCache::Keep(Shard& shard, uint64_t hash, std::string_view key, Found 
     if (2 * shard.queue.size() > shard.slots.size()) Grow(shard);
   }
   shard.bytes += cost;
-  while (shard.bytes > shard.bytes_max) EvictOne(shard);
+  while (shard.bytes > limit) EvictOne(shard);
 }
 
 void RecordCache::EvictOne(Shard& shard) {

@@ -6,6 +6,9 @@
 // which revision it is valid, and an offer from a view older than the latest Set in its shard is
 // ignored. Each call locks the mutex of one shard for a short time.
 //
+// Writes make the cache grow to half of its limit at most. Only reads fill the rest, so a member
+// that nobody reads from takes less memory.
+//
 // In a large cache most of the time of a lookup is spent waiting for memory. Therefore an entry is
 // one block of memory that includes its key, and the table is flat. A caller that knows its keys in
 // advance can call Prefetch.
@@ -43,8 +46,9 @@ class RecordCache {
   // cache only removes the key's old entry. A record whose value is stored apart is kept only if
   // its key has an entry already. One thread, in order of revisions.
   void Set(std::string_view key, KeyRecordPtr record, Revision since);
+  enum class By { kReader, kWriter };
   // Stores what a view at revision `as_of` returned for `key`, unless it may be outdated.
-  void Offer(std::string_view key, KeyRecordPtr record, Revision as_of);
+  void Offer(std::string_view key, KeyRecordPtr record, Revision as_of, By by = By::kReader);
 
   size_t bytes() const;
   void SetLimit(size_t bytes_max);  // Evicts at once.
@@ -73,7 +77,7 @@ class RecordCache {
   static void Grow(Shard& shard) ABSL_EXCLUSIVE_LOCKS_REQUIRED(shard.mutex);
   Shard& ShardOf(uint64_t hash);
   const Shard& ShardOf(uint64_t hash) const;
-  void Keep(Shard& shard, uint64_t hash, std::string_view key, Found found)
+  void Keep(Shard& shard, uint64_t hash, std::string_view key, Found found, By by)
       ABSL_EXCLUSIVE_LOCKS_REQUIRED(shard.mutex);
   static void EvictOne(Shard& shard) ABSL_EXCLUSIVE_LOCKS_REQUIRED(shard.mutex);
   // Removes an entry that is not in the queue any more.

@@ -269,7 +269,7 @@ def big_round(servers, seconds, idle):
     answers[f"RSS with {MEMORY_KEYS} keys, MiB"] = (rss, None, None, {})
     gets = ["range", "--conns=10", "--streams=10", "--target=leader", f"--key-space={MEMORY_KEYS}",
             f"--duration={seconds}"]
-    servers.bench(*gets)  # Fills the caches.
+    servers.bench(*gets, "--seed=2")  # Fills the caches, by another sequence of keys.
     answers[f"linearizable get of {MEMORY_KEYS} keys"] = row(servers.bench(*gets), "per_second")
     number = len(servers.processes) - 1
     servers.processes[number].kill()

@@ -709,6 +709,24 @@ TEST_CASE("the cache returns the latest record of a key or nothing") {
   }
 }
 
+TEST_CASE("writes fill half of the cache, and reads fill all of it") {
+  constexpr size_t kBytes = size_t{1} << 20;
+  const auto record = std::make_shared<KeyRecord>();
+  RecordCache cache(kBytes);
+  for (uint64_t key = 0; key < 10'000; ++key) {
+    cache.Offer(Key(key), nullptr, 1, RecordCache::By::kWriter);
+    cache.Set(Key(key), record, 1);
+  }
+  CHECK(cache.bytes() <= kBytes / 2);
+  CHECK(cache.Find(Key(9999)));
+  for (uint64_t key = 0; key < 10'000; ++key) cache.Offer(Key(key), record, 1);
+  CHECK(cache.bytes() <= kBytes);
+  // A write evicts only as much as it adds.
+  cache.Set("new", record, 2);
+  CHECK(cache.Find("new"));
+  CHECK(cache.bytes() > kBytes / 100 * 99);
+}
+
 TEST_CASE("a keyed hash depends on its secret") {
   // Python's hash() of the same bytes, with PYTHONHASHSEED=0.
   CHECK(KeyedHash()("a") == 0x407448d2b89b1813);
@@ -735,13 +753,13 @@ TEST_CASE("a record from an old view never replaces a newer one in the cache") {
   RecordCache tiny(0);
   tiny.Set("k", record(6), 6);
   CHECK_FALSE(tiny.Find("k"));
-  RecordCache small(size_t{16} * 600);
+  RecordCache small(size_t{16} * 1200);
   small.Set("k", record(6), 6);
   for (int i = 0; i < 1000; ++i) small.Set("other" + std::to_string(i), record(7), 7);
   REQUIRE_FALSE(small.Find("k"));
   small.Offer("k", record(3), 5);
   CHECK_FALSE(small.Find("k"));
-  CHECK(small.bytes() <= size_t{16} * 600);
+  CHECK(small.bytes() <= size_t{16} * 1200);
 }
 
 TEST_CASE("a large value enters the cache when it is read, or replaces its key's entry") {

@@ -5,6 +5,7 @@
 #include <fcntl.h>
 #include <fmt/format.h>
 #include <poll.h>
+#include <sched.h>
 #include <signal.h>
 #include <spdlog/spdlog.h>
 #include <sys/eventfd.h>
@@ -100,7 +101,10 @@ kv::ConfigSources Sources(int argc, char** argv, SettingsFiles* files) {
     }
   }
   sources.read_file = [files](const std::string& path) { return files->Read(path); };
-  sources.processors = std::max(1U, std::thread::hardware_concurrency());
+  cpu_set_t allowed;
+  const bool known = sched_getaffinity(0, sizeof allowed, &allowed) == 0;
+  sources.processors = known ? static_cast<uint64_t>(CPU_COUNT(&allowed))
+                             : std::max(1U, std::thread::hardware_concurrency());
   sources.memory_bytes = static_cast<uint64_t>(sysconf(_SC_PHYS_PAGES) * sysconf(_SC_PAGE_SIZE));
   std::array<char, HOST_NAME_MAX + 1> host_name{};
   if (gethostname(host_name.data(), host_name.size() - 1) == 0) {

@@ -81,6 +81,8 @@ void FillLimits(const ConfigSources& sources, Config& config) {
     config.processors =
         std::clamp<uint64_t>((*limits.millicpus + 999) / 1000, 1, config.processors);
   }
+  // Polling would use up a CPU limit, and the kernel then pauses the whole process.
+  if (!config.busy_poll) config.busy_poll = !limits.millicpus && config.processors > 1;
   if (config.memory_bytes != 0) return;
   config.memory_bytes =
       limits.memory_bytes

@@ -124,6 +124,7 @@ struct Config {
   absl::Duration heartbeat_interval = absl::Milliseconds(100);
   absl::Duration election_timeout = absl::Milliseconds(1000);
   bool lease_reads = false;
+  std::optional<bool> busy_poll;  // LoadConfig fills in the default.
 
   // Limits.
   int64_t quota_backend_bytes = 0;  // 0 or less: no quota.

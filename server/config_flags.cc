@@ -215,6 +215,13 @@ std::vector<Flag> UsedFlags() {
          ASSIGN_OR_RETURN(config.lease_reads, ReadBool(text));
          return absl::OkStatus();
        }},
+      {"busy-poll", kUsed, kSwitch,
+       "lower the latency of frequent requests: threads poll for a moment before they sleep",
+       kLimits, "true, unless there is a CPU limit or only one processor",
+       [](std::string_view text, Config& config) -> absl::Status {
+         ASSIGN_OR_RETURN(config.busy_poll, ReadBool(text));
+         return absl::OkStatus();
+       }},
       {"quota-backend-bytes", kUsed, kValue,
        "maximum size of the data in bytes; 0: two fifths of the disk", kLimits, "0",
        [](std::string_view text, Config& config) {

@@ -174,7 +174,7 @@ class Server::Running {
   LogLevel log_level_;  // Used by Reload only.
   std::atomic<bool> failed_ = false;
   std::atomic<bool> shutting_down_ = false;
-  ThreadRuntime runtime_;
+  ThreadRuntime runtime_{config_.busy_poll.value_or(false)};
   // Works on when all other loops wait for the disk, also while the members below are destroyed.
   absl::Duration disk_reported_ = -absl::InfiniteDuration();
   const std::unique_ptr<Loop> disk_loop_ = runtime_.NewLoop("disk-watch");

@@ -275,6 +275,7 @@ void CallSession::Read(HttpCall& call, HttpCall::Next next) {
 }
 
 void CallSession::Deliver(HttpCall& call, Outgoing outgoing) {
+  loop_->Responded();
   const bool ends = outgoing.status.has_value();
   if (ends) {
     --running_calls_;

@@ -123,6 +123,7 @@ HttpLoop::HttpLoop(Runtime* runtime, const HttpOptions& options, const RpcMethod
       tick_(TickOf(options)),
       open_max_(ShareDescriptors().clients - static_cast<int>(HandshakesMax(options))),
       epoll_(epoll_create1(EPOLL_CLOEXEC)),
+      busy_poll_(runtime->busy_poll()),
       in_buffer_(kInBytes) {
   out_buffer_.reserve(kOutBytes);
 }
@@ -242,10 +243,14 @@ void HttpLoop::Wait() {
   // Loops that ran at the end of the turn may have answered requests.
   const bool has_work = !busy_.empty() || !deferred_.empty() || !sending_.empty();
   if (has_work || !queue_->PrepareToSleep()) timeout = 0;
+  // Only after a response can the client's next request be close.
+  const bool may_poll = responded_;
   queue_->Leave();
   const int ready =
-      epoll_wait(epoll_.get(), events.data(), static_cast<int>(events.size()), timeout);
+      may_poll ? busy_poll_.Wait(epoll_.get(), events, timeout)
+               : epoll_wait(epoll_.get(), events.data(), static_cast<int>(events.size()), timeout);
   queue_->Enter();
+  responded_ = false;
   now_ = runtime_->Uptime();
   for (int i = 0; i < ready; ++i) {
     const epoll_event& event = events[static_cast<size_t>(i)];

@@ -23,6 +23,7 @@
 #include "server/http/call.h"
 #include "server/http/client_memory.h"
 #include "server/http/server.h"
+#include "server/replica/busy_poll.h"
 #include "server/replica/runtime.h"
 #include "server/replica/turn.h"
 #include "server/tls/handshaker.h"
@@ -142,6 +143,7 @@ class HttpLoop {
   bool RunForOthers();
   void CallStarted() { ++running_calls_; }
   void CallEnded() { --running_calls_; }
+  void Responded() { responded_ = true; }
 
  private:
   static constexpr absl::Duration kShare = absl::Milliseconds(1);
@@ -173,6 +175,8 @@ class HttpLoop {
   const Descriptor epoll_;
 
   // Of the loop's thread.
+  BusyPoll busy_poll_;
+  bool responded_ = false;  // To a call, since the last wait.
   std::vector<Listener> listeners_;
   std::vector<std::unique_ptr<HttpConnection>> connections_;  // Oldest first.
   std::vector<std::unique_ptr<HttpConnection>> removed_;      // Until no event refers to them.

@@ -33,6 +33,8 @@ class ABSL_LOCKABLE Loop {
   virtual void Stop() = 0;
   virtual void Post(Task task) = 0;
   virtual void PostAfter(absl::Duration delay, Task task) = 0;
+  // A hint that work will arrive `within` this time. A loop that polls may then poll for that long.
+  virtual void ExpectWork(absl::Duration /*within*/) {}
   virtual void AssertCurrent() const ABSL_ASSERT_EXCLUSIVE_LOCK() = 0;
 };
 
@@ -42,6 +44,8 @@ class Runtime {
   // Monotonic, and goes on while the machine is suspended. No decision depends on wall time.
   virtual absl::Duration Uptime() = 0;
   virtual uint64_t Random() = 0;
+  // Whether nimble, urgent and front loops may poll before they sleep (busy_poll.h).
+  virtual bool busy_poll() const { return false; }
   std::unique_ptr<Loop> NewLoop(std::string_view name) { return NewLoop(name, nullptr); }
   // `beat` is called on the loop after each batch of queued tasks. So tasks can collect work, and
   // the beat does all of it at once. May be null.

@@ -22,6 +22,7 @@
 #include <utility>
 #include <vector>
 
+#include "server/replica/busy_poll.h"
 #include "server/replica/turn.h"
 #include "storage/check.h"
 #include "storage/descriptor.h"
@@ -47,7 +48,10 @@ bool Later(const Timer& a, const Timer& b) {
 // other threads.
 class Poller : public std::enable_shared_from_this<Poller> {
  public:
-  Poller() : epoll_(epoll_create1(EPOLL_CLOEXEC)), signal_(eventfd(0, EFD_NONBLOCK | EFD_CLOEXEC)) {
+  explicit Poller(bool busy_poll)
+      : epoll_(epoll_create1(EPOLL_CLOEXEC)),
+        signal_(eventfd(0, EFD_NONBLOCK | EFD_CLOEXEC)),
+        busy_poll_(busy_poll) {
     epoll_event event{.events = EPOLLIN | EPOLLET, .data = {.u64 = kSignal}};
     KV_CHECK(epoll_ctl(epoll_.get(), EPOLL_CTL_ADD, signal_.get(), &event) == 0,
              "cannot create an epoll instance: too many open files (ulimit -n)");
@@ -72,6 +76,7 @@ class Poller : public std::enable_shared_from_this<Poller> {
     // epoll reports each write (EPOLLET), so the counter is never read. It cannot overflow.
     [[maybe_unused]] const ssize_t written = write(signal_.get(), &one, sizeof one);
   }
+  void ExpectWork(absl::Duration within) { busy_poll_.Extend(within); }
   void Close() {
     std::map<uint64_t, Ready> dropped;  // Destroyed without the mutex, because End needs it.
     MutexLock lock(mutex_);
@@ -82,8 +87,7 @@ class Poller : public std::enable_shared_from_this<Poller> {
   // Only the loop's thread. Sleeps until a signal, a change of a socket, or the timeout in
   // milliseconds; -1 is none.
   void Sleep(int timeout) {
-    const int count =
-        epoll_wait(epoll_.get(), events_.data(), static_cast<int>(events_.size()), timeout);
+    const int count = busy_poll_.Wait(epoll_.get(), events_, timeout);
     MutexLock lock(mutex_);
     for (int i = 0; i < count; ++i) {
       const uint64_t id = events_[static_cast<size_t>(i)].data.u64;  // epoll_event is packed.
@@ -122,6 +126,7 @@ class Poller : public std::enable_shared_from_this<Poller> {
 
   const Descriptor epoll_;
   const Descriptor signal_;
+  BusyPoll busy_poll_;
   std::atomic<bool> watches_sockets_ = false;  // Never false again.
 
   Mutex mutex_;
@@ -319,7 +324,8 @@ void ShortenTimeSlice() {
 // it.
 class OrderedTasks final : public NimbleLoop, public std::enable_shared_from_this<OrderedTasks> {
  public:
-  OrderedTasks(Loop::Beat beat, bool nimble) : beat_(std::move(beat)), nimble_(nimble) {}
+  OrderedTasks(Loop::Beat beat, bool nimble, bool busy_poll)
+      : beat_(std::move(beat)), nimble_(nimble), poller_(std::make_shared<Poller>(busy_poll)) {}
 
   void Post(Task task) {
     // The thread that runs the loop looks at the queue again.
@@ -377,7 +383,7 @@ class OrderedTasks final : public NimbleLoop, public std::enable_shared_from_thi
 
   const Loop::Beat beat_;
   const bool nimble_;
-  const std::shared_ptr<Poller> poller_ = std::make_shared<Poller>();
+  const std::shared_ptr<Poller> poller_;
   Queue queue_{poller_.get()};
   LoopMutex running_;
   std::deque<Task> taken_;
@@ -386,8 +392,8 @@ class OrderedTasks final : public NimbleLoop, public std::enable_shared_from_thi
 class ABSL_LOCKABLE ThreadLoop final : public SocketLoop {
  public:
   enum class Kind { kPlain, kNimble, kUrgent };
-  ThreadLoop(std::string_view name, Beat beat, Kind kind)
-      : tasks_(std::make_shared<OrderedTasks>(std::move(beat), kind == Kind::kNimble)),
+  ThreadLoop(std::string_view name, Beat beat, Kind kind, bool busy_poll = false)
+      : tasks_(std::make_shared<OrderedTasks>(std::move(beat), kind == Kind::kNimble, busy_poll)),
         thread_([tasks = tasks_, kind] {
           if (kind == Kind::kUrgent) ShortenTimeSlice();
           tasks->Run();
@@ -409,6 +415,7 @@ class ABSL_LOCKABLE ThreadLoop final : public SocketLoop {
   void PostAfter(absl::Duration delay, Task task) override {
     tasks_->queue().PostAfter(delay, std::move(task));
   }
+  void ExpectWork(absl::Duration within) override { tasks_->poller().ExpectWork(within); }
   void AssertCurrent() const ABSL_ASSERT_EXCLUSIVE_LOCK() override {
     KV_CHECK(tasks_->is_current(), "called from outside its loop");
   }
@@ -457,7 +464,7 @@ class ABSL_LOCKABLE UnorderedThreadLoop final : public Loop {
 
 }  // namespace
 
-ThreadRuntime::ThreadRuntime() : start_(SinceBoot()) {}
+ThreadRuntime::ThreadRuntime(bool busy_poll) : start_(SinceBoot()), busy_poll_(busy_poll) {}
 
 absl::Duration ThreadRuntime::Uptime() { return SinceBoot() - start_; }
 
@@ -473,11 +480,11 @@ std::unique_ptr<Loop> ThreadRuntime::NewLoop(std::string_view name, Loop::Beat b
 }
 
 std::unique_ptr<Loop> ThreadRuntime::NewNimbleLoop(std::string_view name, Loop::Beat beat) {
-  return std::make_unique<ThreadLoop>(name, std::move(beat), ThreadLoop::Kind::kNimble);
+  return std::make_unique<ThreadLoop>(name, std::move(beat), ThreadLoop::Kind::kNimble, busy_poll_);
 }
 
 std::unique_ptr<Loop> ThreadRuntime::NewUrgentLoop(std::string_view name, Loop::Beat beat) {
-  return std::make_unique<ThreadLoop>(name, std::move(beat), ThreadLoop::Kind::kUrgent);
+  return std::make_unique<ThreadLoop>(name, std::move(beat), ThreadLoop::Kind::kUrgent, busy_poll_);
 }
 
 std::unique_ptr<Loop> ThreadRuntime::NewUnorderedLoop(std::string_view name, int threads) {

@@ -33,10 +33,11 @@ inline SocketLoop& SocketsOf(Loop& loop) {
 
 class ThreadRuntime final : public Runtime {
  public:
-  ThreadRuntime();
+  explicit ThreadRuntime(bool busy_poll = false);
 
   absl::Duration Uptime() override;
   uint64_t Random() override;
+  bool busy_poll() const override { return busy_poll_; }
   using Runtime::NewLoop;
   // `name` is the thread's name, cut to 15 characters.
   std::unique_ptr<Loop> NewLoop(std::string_view name, Loop::Beat beat) override;
@@ -46,6 +47,7 @@ class ThreadRuntime final : public Runtime {
 
  private:
   const absl::Duration start_;  // Since the machine was started, including the time of suspension.
+  const bool busy_poll_;
 };
 
 }  // namespace kv

@@ -2,6 +2,7 @@
 
 #include <pthread.h>
 #include <catch2/catch_test_macros.hpp>
+#include <catch2/generators/catch_generators.hpp>
 
 #include <atomic>
 #include <future>
@@ -224,12 +225,12 @@ TEST_CASE("random numbers differ") {
 }
 
 TEST_CASE("tasks that are passed between loops are never lost") {
-  ThreadRuntime runtime;
+  ThreadRuntime runtime(/*busy_poll=*/GENERATE(false, true));
   constexpr int kHops = 20000;
   std::promise<void> done;
   int hops = 0;  // Belongs to whoever has the ball.
-  std::unique_ptr<Loop> first = runtime.NewLoop("first");
-  std::unique_ptr<Loop> second = runtime.NewLoop("second");
+  std::unique_ptr<Loop> first = runtime.NewNimbleLoop("first", nullptr);
+  std::unique_ptr<Loop> second = runtime.NewUrgentLoop("second", nullptr);
   std::function<void(Loop*, Loop*)> play = [&](Loop* here, Loop* there) {
     if (++hops == kHops) return done.set_value();
     there->Post([&play, here, there] { play(there, here); });

@@ -454,6 +454,15 @@ TEST_CASE("memory and threads depend on the limits of the container") {
   }
 }
 
+TEST_CASE("a CPU limit turns polling off, unless the flag is given") {
+  const Files limited = {{"/proc/self/cgroup", "0::/\n"},
+                         {"/sys/fs/cgroup/cpu.max", "400000 100000\n"}};
+  CHECK(Load({}, {}, "", {})->config.busy_poll == true);
+  CHECK(Load({"--busy-poll=false"}, {}, "", {})->config.busy_poll == false);
+  CHECK(Load({}, {}, "", limited)->config.busy_poll == false);
+  CHECK(Load({"--busy-poll"}, {}, "", limited)->config.busy_poll == true);
+}
+
 struct Refused {
   std::vector<std::string> arguments;
   Environment environment;

@@ -32,7 +32,9 @@ ARROWS = {
     "server/kube": ["server/cluster/outside.h", "server/replica/runtime.h", "storage"],
     "server/tls": ["server/replica/runtime.h", "server/replica/thread_runtime.h", "storage"],
     "server/auth": ["server/http/call_context.h", "server/kv", "server/replica/runtime.h", "server/tls", "storage", "proto"],
-    "server/http": ["server/kv/login.h", "server/replica/runtime.h", "server/replica/turn.h", "server/tls", "storage"],
+    "server/http": [
+        "server/kv/login.h", "server/replica/busy_poll.h", "server/replica/runtime.h",
+        "server/replica/turn.h", "server/tls", "storage"],
     "server/peers": ["server/http", "server/raft", "server/replica", "server/tls", "storage", "proto/internal"],
     "server/rpc": ["server/http", "server/replica/runtime.h", "storage/mutex.h", "storage/status.h", "proto"],
     "server/admin": [

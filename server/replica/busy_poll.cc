@@ -1,0 +1,68 @@
+#include "server/replica/busy_poll.h"
+
+#include <sched.h>
+
+#include <algorithm>
+
+namespace kv {
+namespace {
+
+// Longer than the time between two linearizable reads of a client on the same machine.
+constexpr std::chrono::microseconds kUsualPollLimit{200};
+constexpr absl::Duration kPollBalanceMax = absl::Milliseconds(2);
+constexpr absl::Duration kPollBalanceMin = absl::Milliseconds(-25);
+// The replies to a heartbeat arrive close together. They must not make an idle leader poll.
+constexpr absl::Duration kIdleWait = absl::Milliseconds(20);
+constexpr absl::Duration kPollBalanceAfterIdle = absl::Microseconds(-200);
+// Enough for the raft loop, the log loop and one front loop.
+constexpr int kPollersMax = 3;
+
+std::atomic<int> pollers = 0;
+
+}  // namespace
+
+void PollBalance::Record(absl::Duration limit, absl::Duration waited, absl::Duration polled) {
+  if (polled >= limit) {
+    balance_ = std::max(balance_ - polled, kPollBalanceMin);
+  } else if (waited < 2 * limit) {  // Twice: a wait that slept includes the wake-up.
+    balance_ = std::min(balance_ + limit / 8, kPollBalanceMax);
+  }
+  if (waited >= kIdleWait) balance_ = std::min(balance_, kPollBalanceAfterIdle);
+}
+
+int BusyPoll::Wait(int epoll, std::span<epoll_event> events, int timeout) {
+  const auto wait = [&](int milliseconds) {
+    return epoll_wait(epoll, events.data(), static_cast<int>(events.size()), milliseconds);
+  };
+  if (!enabled_ || timeout == 0) return wait(timeout);
+  const Clock::time_point begun = Clock::now();
+  const Clock::duration limit =
+      begun < extended_until_.load() ? extended_limit_.load() : kUsualPollLimit;
+  Clock::duration polled{};
+  int count = 0;
+  if (balance_.polls()) {
+    const bool may_poll = ++pollers <= kPollersMax;
+    // Under load there are events at once, and the thread must keep its processor.
+    count = wait(0);
+    while (may_poll && count == 0 && polled < limit) {
+      sched_yield();  // The thread that makes the next event may be waiting for this processor.
+      count = wait(0);
+      polled = Clock::now() - begun;
+    }
+    --pollers;
+  }
+  if (count == 0) {
+    const auto passed = static_cast<int>(polled / std::chrono::milliseconds(1));
+    count = wait(timeout < 0 ? timeout : std::max(0, timeout - passed));
+  }
+  balance_.Record(absl::FromChrono(limit), absl::FromChrono(Clock::now() - begun),
+                  absl::FromChrono(polled));
+  return count;
+}
+
+void BusyPoll::Extend(absl::Duration limit) {
+  extended_limit_ = absl::ToChronoNanoseconds(limit);
+  extended_until_ = Clock::now() + extended_limit_.load();
+}
+
+}  // namespace kv

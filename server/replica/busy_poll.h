@@ -1,0 +1,53 @@
+// Lets a thread poll for a short time before it sleeps in epoll_wait.
+//
+// On a virtual machine, a thread on an idle processor takes 30 to 200 µs to wake up. That is most
+// of the latency for a client that waits for each response. Polling avoids it, but takes processor
+// time. So a thread polls only while its waits are short (PollBalance), and it yields its processor
+// while it polls. At most three threads of a process poll at a time.
+#pragma once
+
+#include <sys/epoll.h>
+
+#include <atomic>
+#include <chrono>
+#include <span>
+
+#include "absl/time/time.h"
+
+namespace kv {
+
+// Decides whether a wait begins with a poll. A value type.
+//
+// Each short wait adds an eighth of the time limit of a poll. Each poll that exceeds the limit
+// subtracts the time that it took. The thread polls while the balance is positive. So it never
+// polls if its waits are long, and seldom if other threads need the processor.
+class PollBalance {
+ public:
+  bool polls() const { return balance_ > absl::ZeroDuration(); }
+  // A wait took `waited`, and polled for `polled` of that time.
+  void Record(absl::Duration limit, absl::Duration waited, absl::Duration polled);
+
+ private:
+  absl::Duration balance_;
+};
+
+// Used by one thread, except for Extend.
+class BusyPoll {
+ public:
+  explicit BusyPoll(bool enabled) : enabled_(enabled) {}
+
+  // Like epoll_wait. `timeout` is in milliseconds, and may be exceeded by less than one.
+  int Wait(int epoll, std::span<epoll_event> events, int timeout);
+  // For the next `limit`, a poll may last that long instead of 200 µs.
+  void Extend(absl::Duration limit);
+
+ private:
+  using Clock = std::chrono::steady_clock;
+
+  const bool enabled_;
+  PollBalance balance_;
+  std::atomic<Clock::duration> extended_limit_{};
+  std::atomic<Clock::time_point> extended_until_{};
+};
+
+}  // namespace kv

@@ -71,9 +71,9 @@ runtime-config-file: ""
 {{- define "kvd.freeSettings" -}}
 [max-request-bytes, max-txn-ops, compact-hash-check-time, max-learners, max-concurrent-streams,
  grpc-keepalive-min-time, grpc-keepalive-interval, grpc-keepalive-timeout,
- watch-progress-notify-interval, memory-bytes, lease-reads, log-outputs, tls-min-version,
- tls-max-version, cipher-suites, client-crl-file, client-cert-allowed-hostname, auth-token,
- auth-token-ttl, bcrypt-cost, cors, host-whitelist, enable-grpc-gateway]
+ watch-progress-notify-interval, memory-bytes, lease-reads, busy-poll, log-outputs,
+ tls-min-version, tls-max-version, cipher-suites, client-crl-file, client-cert-allowed-hostname,
+ auth-token, auth-token-ttl, bcrypt-cost, cors, host-whitelist, enable-grpc-gateway]
 {{- end -}}
 
 {{/* Numbers in a values file are floats. Printed directly, a large one would become 1e+07. */}}

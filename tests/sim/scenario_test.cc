@@ -824,6 +824,7 @@ Host& PutBackOldDisk(Story& story, const std::function<void(Host& old)>& since) 
   story.PutMany(story.Leader(), 10);
   story.AwaitCaughtUp(old);
   story.cluster().Crash(old);
+  story.RunFor(kSecond);  // A restore takes time. The leader notices the lost connection.
   since(old);
   story.cluster().PutBack(old, std::move(copy));
   story.cluster().Start(old);

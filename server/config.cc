@@ -82,7 +82,7 @@ void FillLimits(const ConfigSources& sources, Config& config) {
         std::clamp<uint64_t>((*limits.millicpus + 999) / 1000, 1, config.processors);
   }
   // Polling would use up a CPU limit, and the kernel then pauses the whole process.
-  if (!config.busy_poll) config.busy_poll = !limits.millicpus && config.processors > 1;
+  config.busy_poll = config.busy_poll.value_or(!limits.millicpus && config.processors > 1);
   if (config.memory_bytes != 0) return;
   config.memory_bytes =
       limits.memory_bytes

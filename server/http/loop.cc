@@ -243,7 +243,7 @@ void HttpLoop::Wait() {
   // Loops that ran at the end of the turn may have answered requests.
   const bool has_work = !busy_.empty() || !deferred_.empty() || !sending_.empty();
   if (has_work || !queue_->PrepareToSleep()) timeout = 0;
-  // Only after a response can the client's next request be close.
+  // Poll only after a response, because its client may send the next request at once.
   const bool may_poll = responded_;
   queue_->Leave();
   const int ready =

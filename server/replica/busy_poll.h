@@ -20,7 +20,8 @@ namespace kv {
 //
 // Each short wait adds an eighth of the time limit of a poll. Each poll that exceeds the limit
 // subtracts the time that it took. The thread polls while the balance is positive. So it never
-// polls if its waits are long, and seldom if other threads need the processor.
+// polls if its waits are long, and seldom if other threads need the processor. A wait of 20 ms or
+// more makes the balance negative.
 class PollBalance {
  public:
   bool polls() const { return balance_ > absl::ZeroDuration(); }
@@ -36,7 +37,7 @@ class BusyPoll {
  public:
   explicit BusyPoll(bool enabled) : enabled_(enabled) {}
 
-  // Like epoll_wait. `timeout` is in milliseconds, and may be exceeded by less than one.
+  // Like epoll_wait. `timeout` is in milliseconds. Polling may make the wait up to 1 ms longer.
   int Wait(int epoll, std::span<epoll_event> events, int timeout);
   // For the next `limit`, a poll may last that long instead of 200 µs.
   void Extend(absl::Duration limit);

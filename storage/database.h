@@ -150,8 +150,8 @@ class Database {
   virtual absl::StatusOr<std::shared_ptr<const DatabaseView>> Checkpoint(
       const std::string& path) = 0;
   // Frees disk space that deleted rows still take: flushes, then compacts them in the background,
-  // one level further down at each call. False: a compaction is running, so nothing was begun. Only
-  // for databases without a write-ahead log.
+  // one level further down at each call. May wait for the compaction of one file per family. False:
+  // a compaction is running, so nothing was begun. Only for databases without a write-ahead log.
   virtual absl::StatusOr<bool> Reclaim() = 0;
   virtual uint64_t SizeOnDisk() const = 0;  // Size of the live files, in bytes.
   virtual DatabaseMemory Memory() const = 0;

@@ -467,6 +467,7 @@ class RocksDatabase : public Database {
     // Not CompactRange: with atomic_flush and without a write-ahead log, it can lose rows of one
     // family after a power loss (before RocksDB 8.1). It also holds one thread until all is done.
     for (rocksdb::ColumnFamilyHandle* family : open_->families) {
+      RETURN_IF_ERROR(BeginLastLevel(family));
       RETURN_IF_ERROR(open_->Failed(
           rocksdb::experimental::SuggestCompactRange(open_->db.get(), family, nullptr, nullptr),
           "compact"));
@@ -506,6 +507,22 @@ class RocksDatabase : public Database {
   }
 
  private:
+  // SuggestCompactRange leaves out the lowest level that has files. So if all files are in level 0,
+  // this compacts the oldest one into the last level.
+  absl::Status BeginLastLevel(rocksdb::ColumnFamilyHandle* family) {
+    rocksdb::ColumnFamilyMetaData files;
+    open_->db->GetColumnFamilyMetaData(family, &files);
+    const std::vector<rocksdb::SstFileMetaData>& newest_first = files.levels.front().files;
+    if (newest_first.empty() || newest_first.size() < files.file_count) return absl::OkStatus();
+    rocksdb::CompactionOptions options;
+    options.compression = rocksdb::kDisableCompressionOption;  // Means: that of the family.
+    const rocksdb::Status status = open_->db->CompactFiles(
+        options, family, {newest_first.back().name}, files.levels.back().level);
+    // In these two cases, a compaction of RocksDB's own has taken the file meanwhile.
+    if (status.IsAborted() || status.IsInvalidArgument()) return absl::OkStatus();
+    return open_->Failed(status, "compact");
+  }
+
   uint64_t Property(const std::string& name) const {
     uint64_t value = 0;
     return open_->db->GetAggregatedIntProperty(name, &value) ? value : 0;

@@ -19,10 +19,11 @@
 namespace kv {
 namespace {
 
-std::shared_ptr<Database> OpenDatabaseAt(const std::string& path) {
+std::shared_ptr<Database> OpenDatabaseAt(const std::string& path,
+                                         size_t memtable_bytes = size_t{1} << 20) {
   DatabaseOptions options;
   options.write_ahead_log = false;
-  options.memtable_bytes = size_t{1} << 20;
+  options.memtable_bytes = memtable_bytes;
   absl::StatusOr<std::unique_ptr<Database>> database =
       OpenRocksDatabase(rocksdb::Env::Default(), path, options);
   INFO(Describe(database.status()));
@@ -38,8 +39,8 @@ std::shared_ptr<Mvcc> OpenMvcc(std::shared_ptr<Database> database) {
   return *std::move(store);
 }
 
-std::shared_ptr<Mvcc> CreateMvcc(const std::string& path) {
-  std::shared_ptr<Database> database = OpenDatabaseAt(path);
+std::shared_ptr<Mvcc> CreateMvcc(const std::string& path, size_t memtable_bytes = size_t{1} << 20) {
+  std::shared_ptr<Database> database = OpenDatabaseAt(path, memtable_bytes);
   REQUIRE(Mvcc::Create(*database, {.index = 1, .term = 1}, {}).ok());
   return OpenMvcc(std::move(database));
 }
@@ -189,9 +190,11 @@ void AwaitSize(
 
 TEST_CASE("a compaction frees the values that the compacted revision deleted") {
   const bool apart = GENERATE(false, true);
-  CAPTURE(apart);
+  // With the larger memtable, there are so few files that the database has never merged them.
+  const size_t memtable_bytes = GENERATE(size_t{1} << 20, size_t{16} << 20);
+  CAPTURE(apart, memtable_bytes);
   const test::TemporaryDirectory directory;
-  const std::shared_ptr<Mvcc> store = CreateMvcc(directory.path("db"));
+  const std::shared_ptr<Mvcc> store = CreateMvcc(directory.path("db"), memtable_bytes);
   // 60 MB, which is more than the database holds in memory.
   constexpr int kKeys = 600;
   std::string value(100'000, 'x');

@@ -370,7 +370,8 @@ class Mvcc : public std::enable_shared_from_this<Mvcc> {
   absl::StatusOr<bool> CompactStep(size_t rows_max);
   Revision compaction_finished() const;  // Everything below it is deleted.
   // Begins to free disk space if deleted data takes much of it. Call it about once a second. It may
-  // wait for a flush. If the disk is short of space, it does more work to free the same.
+  // wait for a flush and for the compaction of one file per family. If the disk is short of space,
+  // it begins earlier and does more work to free the same.
   enum class Space { kEnough, kShort };
   absl::Status Reclaim(Space space);
 

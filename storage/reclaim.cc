@@ -15,7 +15,8 @@ namespace kv {
 namespace {
 
 // Deleted data begins to matter when there is this much of it, and when the files are larger than
-// the data by a half. Less is normal for the database, and disappears with further writes.
+// the data by a half, or by a quarter if space is short. Less is normal for the database, and
+// disappears with further writes.
 constexpr uint64_t kReclaimMin = uint64_t{32} << 20;
 // One call of Reclaim writes this much, in steps that block other writes for about a millisecond.
 // More would fill the write buffers of a small member, and other writes would wait for a flush.
@@ -30,7 +31,8 @@ absl::Status Mvcc::Reclaim(Space space) {
   const MutexLock turn(cleaning_mutex_);
   const uint64_t data = data_bytes();
   const uint64_t files = SizeOnDisk();
-  if (files <= data + data / 2 + kReclaimMin) {
+  // A member refuses writes when its files take half of the disk, and its data may take two fifths.
+  if (files <= data + data / (space == Space::kShort ? 4 : 2) + kReclaimMin) {
     moving_ = false;
     return absl::OkStatus();
   }

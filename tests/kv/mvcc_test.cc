@@ -222,6 +222,29 @@ TEST_CASE("a compaction frees the values that the compacted revision deleted") {
   CHECK(events->front().events.size() == kKeys);
 }
 
+TEST_CASE("a store that is short of space frees the space of a deleted third") {
+  const test::TemporaryDirectory directory;
+  const std::shared_ptr<Mvcc> store = CreateMvcc(directory.path("db"), size_t{16} << 20);
+  constexpr uint64_t kKeys = 300;
+  Dice dice(7);
+  std::string value(1'000'000, 'x');
+  for (char& byte : value) byte = static_cast<char>(dice.Below(256));
+  for (uint64_t key = 0; key < kKeys; ++key) {
+    Batch batch(*store);
+    batch.StoreValuesApart(true);
+    batch.Put(Key(key), value, 0);
+    batch.Finish();
+    Commit(*store, std::move(batch));
+  }
+  Batch batch(*store);
+  batch.DeleteRange({.first = Key(0), .end = Key(kKeys / 3)});
+  batch.Finish();
+  Commit(*store, std::move(batch));
+  CompactAll(*store);
+  REQUIRE(store->Flush().ok());
+  AwaitSize(*store, store->data_bytes() / 4 * 5 + (size_t{32} << 20), Mvcc::Space::kShort);
+}
+
 TEST_CASE("files of which some large values are left make room") {
   const test::TemporaryDirectory directory;
   const std::shared_ptr<Mvcc> store = CreateMvcc(directory.path("db"));

@@ -2,42 +2,62 @@
 
 #include <algorithm>
 #include <new>
+#include <string>
 #include <utility>
+
+#include "storage/check.h"
 
 namespace kv {
 namespace {
 
 constexpr size_t kShards = 16;
 constexpr size_t kSlotsMin = 16;
-// Memory for an entry besides key and value: the entry, two slots of the table, the record.
-constexpr size_t kEntryBytes = 224;
-
-size_t Cost(std::string_view key, const KeyRecordPtr& record) {
-  return kEntryBytes + key.size() + (record == nullptr ? 0 : record->value.capacity());
-}
 
 }  // namespace
 
-// The bytes of the key follow the entry in memory.
-struct RecordCache::Entry {
-  Found found;
-  uint64_t hash = 0;
-  size_t key_bytes = 0;
-  bool used = false;  // Since it was last moved to the back of the queue.
-
-  std::string_view key() const { return {reinterpret_cast<const char*>(this + 1), key_bytes}; }
-
-  static Entry* Make(uint64_t hash, std::string_view key, Found found) {
-    void* const place = ::operator new(sizeof(Entry) + key.size());
-    auto* const entry = new (place)
-        Entry{.found = std::move(found), .hash = hash, .key_bytes = key.size(), .used = false};
-    std::ranges::copy(key, reinterpret_cast<char*>(entry + 1));
-    return entry;
+// The key and the encoded record follow the entry in memory.
+class RecordCache::Entry {
+ public:
+  static std::unique_ptr<Entry> Make(std::string_view key, KeyRecordPtr record, Revision since) {
+    thread_local std::string encoded;  // Keeps its memory from call to call.
+    encoded.clear();
+    if (record != nullptr && record->value_bytes() < kApartBytesMin) {
+      AppendKeyRecord(encoded, ViewOf(*record));
+      record = nullptr;
+    }
+    auto* const entry = ::new (::operator new(sizeof(Entry) + key.size() + encoded.size())) Entry;
+    entry->since_ = since;
+    entry->large_ = std::move(record);
+    entry->key_bytes_ = static_cast<uint32_t>(key.size());
+    entry->record_bytes_ = static_cast<uint32_t>(encoded.size());
+    std::ranges::copy(encoded, std::ranges::copy(key, reinterpret_cast<char*>(entry + 1)).out);
+    return std::unique_ptr<Entry>(entry);
   }
-  static void Drop(Entry* entry) {
-    entry->~Entry();
-    ::operator delete(entry);
+  // The default would tell the allocator that the block has the size of the class.
+  static void operator delete(void* entry) { ::operator delete(entry); }
+
+  std::string_view key() const { return {reinterpret_cast<const char*>(this + 1), key_bytes_}; }
+
+  Found Read() const {
+    if (record_bytes_ == 0) return {.record = large_, .since = since_};
+    RecordView record;
+    const std::string_view encoded(key().data() + key_bytes_, record_bytes_);
+    KV_CHECK(DecodeKeyRecord(encoded, record), "a cached record is malformed");
+    return {.record = CopyKeyRecord(record), .since = since_};
   }
+
+  // The memory that the entry takes. It has three slots on average, and the allocator rounds a
+  // block up by an eighth on average.
+  size_t cost() const {
+    const size_t large = large_ == nullptr ? 0 : sizeof(KeyRecord) + large_->value.capacity();
+    return 3 * sizeof(Slot) + (sizeof(Entry) + key_bytes_ + record_bytes_ + large) * 9 / 8;
+  }
+
+ private:
+  Revision since_ = 0;
+  KeyRecordPtr large_;  // A record that is not copied into the entry.
+  uint32_t key_bytes_ = 0;
+  uint32_t record_bytes_ = 0;  // 0: the record is large, or the key does not exist.
 };
 
 RecordCache::RecordCache(size_t bytes_max, KeyedHash hash) : hash_(hash), shards_(kShards) {
@@ -48,12 +68,7 @@ RecordCache::RecordCache(size_t bytes_max, KeyedHash hash) : hash_(hash), shards
   SetLimit(bytes_max);
 }
 
-RecordCache::~RecordCache() {
-  for (Shard& shard : shards_) {
-    const MutexLock lock(shard.mutex);
-    for (Entry* entry : shard.queue) Entry::Drop(entry);
-  }
-}
+RecordCache::~RecordCache() = default;
 
 // The table within a shard uses the low bits of the hash.
 RecordCache::Shard& RecordCache::ShardOf(uint64_t hash) { return shards_[(hash >> 48) % kShards]; }
@@ -63,23 +78,22 @@ const RecordCache::Shard& RecordCache::ShardOf(uint64_t hash) const {
 
 size_t RecordCache::PlaceOf(const Shard& shard, uint64_t hash, std::string_view key) {
   const size_t mask = shard.slots.size() - 1;
-  size_t at = hash & mask;
-  while (shard.slots[at].entry != nullptr &&
-         (shard.slots[at].hash != hash || shard.slots[at].entry->key() != key)) {
-    at = (at + 1) & mask;
+  for (size_t at = hash & mask;; at = (at + 1) & mask) {
+    const Slot& slot = shard.slots[at];
+    if (slot.entry == nullptr) return at;
+    if (slot.hash == static_cast<uint32_t>(hash) && slot.entry->key() == key) return at;
   }
-  return at;
 }
 
-void RecordCache::Grow(Shard& shard) {
-  std::vector<Slot> before(2 * shard.slots.size());
+void RecordCache::Resize(Shard& shard, size_t slots) {
+  std::vector<Slot> before(slots);
   before.swap(shard.slots);
   const size_t mask = shard.slots.size() - 1;
-  for (const Slot& slot : before) {
+  for (Slot& slot : before) {
     if (slot.entry == nullptr) continue;
     size_t at = slot.hash & mask;
     while (shard.slots[at].entry != nullptr) at = (at + 1) & mask;
-    shard.slots[at] = slot;
+    shard.slots[at] = std::move(slot);
   }
 }
 
@@ -87,41 +101,28 @@ std::optional<RecordCache::Found> RecordCache::Find(std::string_view key) {
   const uint64_t hash = hash_(key);
   Shard& shard = ShardOf(hash);
   const MutexLock lock(shard.mutex);
-  Entry* const entry = shard.slots[PlaceOf(shard, hash, key)].entry;
-  if (entry == nullptr) return std::nullopt;
-  entry->used = true;
-  return entry->found;
+  Slot& slot = shard.slots[PlaceOf(shard, hash, key)];
+  if (slot.entry == nullptr) return std::nullopt;
+  slot.used = true;
+  return slot.entry->Read();
 }
 
-// Follows the pointers from slot to value one step at a time, each for all keys. Each step
-// prefetches what the next one reads, so that the memory accesses overlap.
+// First the slots of all keys, then their entries, so that the memory accesses overlap.
 void RecordCache::Prefetch(std::span<const std::string_view> keys) const {
   constexpr size_t kLine = 64;
-  constexpr size_t kValueBytesMax = 1024;
+  constexpr size_t kEntryBytes = 6 * kLine;  // To read its real size would wait for memory.
   std::vector<uint64_t> hashes(keys.size());
   std::ranges::transform(keys, hashes.begin(), hash_);
-  enum class Link { kSlot, kEntry, kRecord, kValue };
-  for (const Link link : {Link::kSlot, Link::kEntry, Link::kRecord, Link::kValue}) {
+  for (const bool entries : {false, true}) {
     for (const uint64_t hash : hashes) {
       const Shard& shard = ShardOf(hash);
       const MutexLock lock(shard.mutex);
       const Slot& slot = shard.slots[hash & (shard.slots.size() - 1)];
-      if (link == Link::kSlot) {
+      if (!entries) {
         __builtin_prefetch(&slot);
-        continue;
-      }
-      if (slot.entry == nullptr || slot.hash != hash) continue;
-      const KeyRecord* const record =
-          link == Link::kEntry ? nullptr : slot.entry->found.record.get();
-      if (link == Link::kEntry) {
-        __builtin_prefetch(slot.entry);
-        __builtin_prefetch(slot.entry + 1);
-      } else if (record != nullptr && link == Link::kRecord) {
-        __builtin_prefetch(record);
-        __builtin_prefetch(record + 1);
-      } else if (record != nullptr) {
-        const size_t bytes = std::min(record->value.size(), kValueBytesMax);
-        for (size_t at = 0; at < bytes; at += kLine) __builtin_prefetch(record->value.data() + at);
+      } else if (slot.entry != nullptr && slot.hash == static_cast<uint32_t>(hash)) {
+        const auto* const entry = reinterpret_cast<const char*>(slot.entry.get());
+        for (size_t at = 0; at < kEntryBytes; at += kLine) __builtin_prefetch(entry + at);
       }
     }
   }
@@ -129,78 +130,74 @@ void RecordCache::Prefetch(std::span<const std::string_view> keys) const {
 
 void RecordCache::Set(std::string_view key, KeyRecordPtr record, Revision since) {
   const uint64_t hash = hash_(key);
+  const bool apart = record != nullptr && record->apart;
+  std::unique_ptr<Entry> entry = Entry::Make(key, std::move(record), since);
   Shard& shard = ShardOf(hash);
   const MutexLock lock(shard.mutex);
   shard.changed = since;
   // A stream of large values that nobody reads would evict all other keys.
-  const bool large = record != nullptr && record->apart;
-  if (large && shard.slots[PlaceOf(shard, hash, key)].entry == nullptr) return;
-  Keep(shard, hash, key, {.record = std::move(record), .since = since}, By::kWriter);
+  if (apart && shard.slots[PlaceOf(shard, hash, key)].entry == nullptr) return;
+  Keep(shard, hash, std::move(entry), By::kWriter);
 }
 
 void RecordCache::Offer(std::string_view key, KeyRecordPtr record, Revision as_of, By by) {
   const uint64_t hash = hash_(key);
+  const Revision since = record == nullptr ? as_of : record->mod;
+  std::unique_ptr<Entry> entry = Entry::Make(key, std::move(record), since);
   Shard& shard = ShardOf(hash);
   const MutexLock lock(shard.mutex);
   // Hazard: the key may have been set and evicted since the view was made. Without this check the
   // old record would come back.
   if (shard.changed > as_of) return;
   if (shard.slots[PlaceOf(shard, hash, key)].entry != nullptr) return;
-  const Revision since = record == nullptr ? as_of : record->mod;
-  Keep(shard, hash, key, {.record = std::move(record), .since = since}, by);
+  Keep(shard, hash, std::move(entry), by);
 }
 
-void RecordCache::Keep(Shard& shard, uint64_t hash, std::string_view key, Found found, By by) {
+void RecordCache::Keep(Shard& shard, uint64_t hash, std::unique_ptr<Entry> entry, By by) {
   const size_t limit =
       by == By::kReader ? shard.bytes_max : std::max(shard.bytes, shard.bytes_max / 2);
-  const size_t cost = Cost(key, found.record);
-  Slot& slot = shard.slots[PlaceOf(shard, hash, key)];
-  if (cost > limit) {
-    // Evicting the other entries would not help. An older record of the key is outdated, so remove
-    // it.
-    if (Entry* const outdated = slot.entry) {
-      std::erase(shard.queue, outdated);
-      Erase(shard, outdated);
-    }
-    return;
-  }
-  if (slot.entry != nullptr) {
-    shard.bytes -= Cost(key, slot.entry->found.record);
-    slot.entry->found = std::move(found);
-    slot.entry->used = true;
-  } else {
-    slot = {.hash = hash, .entry = Entry::Make(hash, key, std::move(found))};
-    shard.queue.push_back(slot.entry);
-    if (2 * shard.queue.size() > shard.slots.size()) Grow(shard);
-  }
-  shard.bytes += cost;
-  while (shard.bytes > limit) EvictOne(shard);
+  const size_t old = PlaceOf(shard, hash, entry->key());
+  if (shard.slots[old].entry != nullptr) Erase(shard, old);
+  if (entry->cost() > limit) return;
+  while (shard.bytes + entry->cost() > limit) EvictOne(shard);
+  if (2 * ++shard.entries > shard.slots.size()) Resize(shard, 2 * shard.slots.size());
+  shard.bytes += entry->cost();
+  Slot& slot = shard.slots[PlaceOf(shard, hash, entry->key())];
+  slot = {.hash = static_cast<uint32_t>(hash), .used = true, .entry = std::move(entry)};
 }
 
 void RecordCache::EvictOne(Shard& shard) {
-  while (std::exchange(shard.queue.front()->used, false)) {
-    shard.queue.push_back(shard.queue.front());
-    shard.queue.pop_front();
+  // The hand visits a few neighbours, and then jumps. If it moved along the table, the part ahead
+  // of it would become crowded, and lookups there slow. An odd factor reaches every group of slots.
+  constexpr size_t kNeighbours = 8;
+  constexpr size_t kJump = 0x9e3779b1;
+  while (true) {
+    const size_t step = shard.hand++;
+    const size_t at =
+        (step / kNeighbours * kJump * kNeighbours + step % kNeighbours) & (shard.slots.size() - 1);
+    Slot& slot = shard.slots[at];
+    if (slot.entry != nullptr && !std::exchange(slot.used, false)) return Erase(shard, at);
   }
-  Entry* const evicted = shard.queue.front();
-  shard.queue.pop_front();
-  Erase(shard, evicted);
 }
 
-void RecordCache::Erase(Shard& shard, Entry* entry) {
-  shard.bytes -= Cost(entry->key(), entry->found.record);
+void RecordCache::Erase(Shard& shard, size_t place) {
+  shard.bytes -= shard.slots[place].entry->cost();
+  --shard.entries;
   // Linear probing: close the gap. An entry moves into it, unless it would end up before its home
   // slot.
   const size_t mask = shard.slots.size() - 1;
-  size_t hole = PlaceOf(shard, entry->hash, entry->key());
+  size_t hole = place;
   for (size_t at = (hole + 1) & mask; shard.slots[at].entry != nullptr; at = (at + 1) & mask) {
     const size_t home = shard.slots[at].hash & mask;
     if (((at - home) & mask) < ((at - hole) & mask)) continue;
-    shard.slots[hole] = shard.slots[at];
+    shard.slots[hole] = std::move(shard.slots[at]);
     hole = at;
   }
   shard.slots[hole] = {};
-  Entry::Drop(entry);
+  // Free slots take memory, and the hand has to pass them.
+  if (8 * shard.entries < shard.slots.size() && shard.slots.size() > kSlotsMin) {
+    Resize(shard, shard.slots.size() / 2);
+  }
 }
 
 void RecordCache::SetLimit(size_t bytes_max) {

@@ -9,13 +9,14 @@
 // Writes make the cache grow to half of its limit at most. Only reads fill the rest, so a member
 // that nobody reads from takes less memory.
 //
-// In a large cache most of the time of a lookup is spent waiting for memory. Therefore an entry is
-// one block of memory that includes its key, and the table is flat. A caller that knows its keys in
-// advance can call Prefetch.
+// In a large cache most of the time of a lookup is spent waiting for memory. Therefore the table is
+// flat, and an entry is one block of memory with the key and the encoded record. Find returns a
+// copy of a small record, and shares a large one. A caller that knows its keys in advance can call
+// Prefetch.
 #pragma once
 
 #include <cstdint>
-#include <deque>
+#include <memory>
 #include <optional>
 #include <span>
 #include <string_view>
@@ -54,18 +55,21 @@ class RecordCache {
   void SetLimit(size_t bytes_max);  // Evicts at once.
 
  private:
-  struct Entry;
+  class Entry;
   // A slot of a hash table with linear probing. Free if it has no entry.
   struct Slot {
-    uint64_t hash = 0;
-    Entry* entry = nullptr;
+    uint32_t hash = 0;
+    bool used = false;  // Since the hand last passed the entry.
+    std::unique_ptr<Entry> entry{};
   };
   struct Shard {
     mutable Mutex mutex;
-    std::vector<Slot> slots ABSL_GUARDED_BY(mutex);  // A power of two; at most half are in use.
-    // Eviction takes entries from the front. An entry that was used since then goes to the back
-    // instead. This approximates LRU, and a hit changes only its own entry.
-    std::deque<Entry*> queue ABSL_GUARDED_BY(mutex);
+    // Their number is a power of two. Between an eighth and a half of them are in use.
+    std::vector<Slot> slots ABSL_GUARDED_BY(mutex);
+    size_t entries ABSL_GUARDED_BY(mutex) = 0;
+    // Eviction follows the clock algorithm: the hand visits all slots in turn, and evicts the first
+    // entry that was not used since its last visit.
+    size_t hand ABSL_GUARDED_BY(mutex) = 0;
     size_t bytes ABSL_GUARDED_BY(mutex) = 0;
     size_t bytes_max ABSL_GUARDED_BY(mutex) = 0;
     Revision changed ABSL_GUARDED_BY(mutex) = 0;  // Revision of the latest Set.
@@ -74,14 +78,13 @@ class RecordCache {
   // The slot of the key, or the free slot where it would go.
   static size_t PlaceOf(const Shard& shard, uint64_t hash, std::string_view key)
       ABSL_SHARED_LOCKS_REQUIRED(shard.mutex);
-  static void Grow(Shard& shard) ABSL_EXCLUSIVE_LOCKS_REQUIRED(shard.mutex);
+  static void Resize(Shard& shard, size_t slots) ABSL_EXCLUSIVE_LOCKS_REQUIRED(shard.mutex);
   Shard& ShardOf(uint64_t hash);
   const Shard& ShardOf(uint64_t hash) const;
-  void Keep(Shard& shard, uint64_t hash, std::string_view key, Found found, By by)
+  static void Keep(Shard& shard, uint64_t hash, std::unique_ptr<Entry> entry, By by)
       ABSL_EXCLUSIVE_LOCKS_REQUIRED(shard.mutex);
   static void EvictOne(Shard& shard) ABSL_EXCLUSIVE_LOCKS_REQUIRED(shard.mutex);
-  // Removes an entry that is not in the queue any more.
-  static void Erase(Shard& shard, Entry* entry) ABSL_EXCLUSIVE_LOCKS_REQUIRED(shard.mutex);
+  static void Erase(Shard& shard, size_t place) ABSL_EXCLUSIVE_LOCKS_REQUIRED(shard.mutex);
 
   const KeyedHash hash_;
   std::vector<Shard> shards_;

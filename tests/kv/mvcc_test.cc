@@ -698,10 +698,19 @@ TEST_CASE("a database of a newer format is refused") {
   CHECK(Message(refused).find("format 3") != std::string_view::npos);
 }
 
+std::shared_ptr<KeyRecord> RecordAt(Revision mod, size_t value_bytes = 0) {
+  return std::make_shared<KeyRecord>(
+      KeyRecord{.create = mod, .mod = mod, .version = 1, .value = std::string(value_bytes, 'v')});
+}
+
 TEST_CASE("the cache returns the latest record of a key or nothing") {
   const uint64_t seed = SeedFrom("KVD_KV_SEED");
   INFO("KVD_KV_SEED=" << seed);
   Dice dice(seed);
+  const auto record_of = [](Revision mod) {
+    const auto value_bytes = static_cast<size_t>(mod % 50 == 0 ? mod % 2000 : mod % 100);
+    return RecordAt(mod, value_bytes);
+  };
   for (const size_t bytes : {size_t{16} * 2000, size_t{16} * 20000, size_t{1} << 24}) {
     RecordCache cache(bytes);
     std::vector<Revision> last(3000);  // By key; 0: never set.
@@ -709,10 +718,7 @@ TEST_CASE("the cache returns the latest record of a key or nothing") {
     for (Revision revision = 1; revision <= 60000; ++revision) {
       const uint64_t key = dice.Below(last.size());
       if (dice.OneIn(2)) {
-        auto record = std::make_shared<KeyRecord>();
-        record->mod = revision;
-        record->value.assign(dice.Below(100), 'v');
-        cache.Set(Key(key), dice.OneIn(5) ? nullptr : std::move(record), revision);
+        cache.Set(Key(key), dice.OneIn(5) ? nullptr : record_of(revision), revision);
         last[key] = revision;
       }
       const uint64_t asked = dice.Below(last.size());
@@ -722,7 +728,9 @@ TEST_CASE("the cache returns the latest record of a key or nothing") {
       if (!held) continue;
       ++found;
       REQUIRE(held->since == last[asked]);
-      REQUIRE((held->record == nullptr || held->record->mod == last[asked]));
+      if (held->record == nullptr) continue;
+      REQUIRE(held->record->mod == last[asked]);
+      REQUIRE(held->record->value == record_of(last[asked])->value);
     }
     CHECK(found > 100);
     CHECK(cache.bytes() <= bytes);
@@ -737,7 +745,7 @@ TEST_CASE("the cache returns the latest record of a key or nothing") {
 
 TEST_CASE("writes fill half of the cache, and reads fill all of it") {
   constexpr size_t kBytes = size_t{1} << 20;
-  const auto record = std::make_shared<KeyRecord>();
+  const KeyRecordPtr record = RecordAt(1, 100);
   RecordCache cache(kBytes);
   for (uint64_t key = 0; key < 10'000; ++key) {
     cache.Offer(Key(key), nullptr, 1, RecordCache::By::kWriter);
@@ -762,14 +770,23 @@ TEST_CASE("a keyed hash depends on its secret") {
   CHECK(KeyedHash(1, 2)("a") != KeyedHash(2, 2)("a"));
 }
 
+TEST_CASE("keys that are read often stay in the cache while others pass through it") {
+  RecordCache cache(size_t{1} << 20);
+  for (uint64_t hot = 0; hot < 100; ++hot) cache.Offer(Key(hot), RecordAt(1), 1);
+  int misses = 0;
+  for (uint64_t key = 100; key < 100'000; ++key) {
+    cache.Offer(Key(key), RecordAt(1, 100), 1);
+    if (cache.Find(Key(key % 100))) continue;
+    ++misses;
+    cache.Offer(Key(key % 100), RecordAt(1), 1);
+  }
+  // The cache turns over 20 times. Without regard to use, each turn would evict all 100 keys.
+  CHECK(misses < 200);
+}
+
 TEST_CASE("a record from an old view never replaces a newer one in the cache") {
   RecordCache cache(size_t{1} << 20);
-  const auto record = [](Revision mod) {
-    auto made = std::make_shared<KeyRecord>();
-    made->mod = mod;
-    return made;
-  };
-  cache.Offer("k", record(3), 5);
+  cache.Offer("k", RecordAt(3), 5);
   REQUIRE(cache.Find("k"));
   CHECK(cache.Find("k")->since == 3);
   cache.Set("k", nullptr, 6);
@@ -777,22 +794,20 @@ TEST_CASE("a record from an old view never replaces a newer one in the cache") {
   CHECK(cache.Find("k")->since == 6);
   // A cache without room: the record is not kept, and an outdated one must not take its place.
   RecordCache tiny(0);
-  tiny.Set("k", record(6), 6);
+  tiny.Set("k", RecordAt(6), 6);
   CHECK_FALSE(tiny.Find("k"));
   RecordCache small(size_t{16} * 1200);
-  small.Set("k", record(6), 6);
-  for (int i = 0; i < 1000; ++i) small.Set("other" + std::to_string(i), record(7), 7);
+  small.Set("k", RecordAt(6), 6);
+  for (int i = 0; i < 1000; ++i) small.Set("other" + std::to_string(i), RecordAt(7), 7);
   REQUIRE_FALSE(small.Find("k"));
-  small.Offer("k", record(3), 5);
+  small.Offer("k", RecordAt(3), 5);
   CHECK_FALSE(small.Find("k"));
   CHECK(small.bytes() <= size_t{16} * 1200);
 }
 
 TEST_CASE("a large value enters the cache when it is read, or replaces its key's entry") {
   const auto large = [](Revision mod) {
-    auto made = std::make_shared<KeyRecord>();
-    made->mod = mod;
-    made->value.assign(kApartBytesMin, 'v');
+    auto made = RecordAt(mod, kApartBytesMin);
     made->apart.bytes = kApartBytesMin;
     return made;
   };
@@ -808,20 +823,14 @@ TEST_CASE("a large value enters the cache when it is read, or replaces its key's
 
 TEST_CASE("a record that is too large for the cache evicts only its own key") {
   constexpr size_t kBytes = size_t{16} * 20000;
-  const auto record = [](Revision mod, size_t value_bytes) {
-    auto made = std::make_shared<KeyRecord>();
-    made->mod = mod;
-    made->value.assign(value_bytes, 'v');
-    return made;
-  };
   RecordCache cache(kBytes);
-  for (uint64_t key = 0; key < 300; ++key) cache.Set(Key(key), record(1, 10), 1);
+  for (uint64_t key = 0; key < 300; ++key) cache.Set(Key(key), RecordAt(1, 10), 1);
   const size_t before = cache.bytes();
-  cache.Set(Key(7), record(2, kBytes), 2);
+  cache.Set(Key(7), RecordAt(2, kBytes), 2);
   CHECK_FALSE(cache.Find(Key(7)));
   for (uint64_t key = 0; key < 300; ++key) CHECK(cache.Find(Key(key)).has_value() == (key != 7));
   CHECK(cache.bytes() < before);
-  cache.Set(Key(7), record(3, 10), 3);
+  cache.Set(Key(7), RecordAt(3, 10), 3);
   REQUIRE(cache.Find(Key(7)));
   CHECK(cache.Find(Key(7))->since == 3);
   CHECK(cache.bytes() == before);

@@ -37,7 +37,7 @@ struct MemoryShares {
   uint64_t inflight_log_bytes = 0;
   uint64_t outbox_bytes = 0;
   uint64_t log_memtable_bytes = 0;  // Of the log's database.
-  uint64_t memtable_bytes = 0;      // Of the state. There may be two: one is being flushed.
+  uint64_t memtable_bytes = 0;      // Of the state. While one is flushed, up to 2.5 times this.
   uint64_t block_cache_bytes = 0;
   uint64_t record_cache_bytes = 0;
 };

@@ -76,6 +76,8 @@ const std::string kHistoryFamily = "history";
 constexpr uint64_t kBlobBytesMin = 1024 + 64;
 // A larger batch gives its memory back.
 constexpr size_t kBatchBytesKept = size_t{8} << 20;
+// This many files in level 0 of the state start a compaction.
+constexpr int kNewFilesMerged = 24;
 // A file is merged soon if half of so many neighbouring rows are deletions.
 constexpr size_t kDeletionWindow = 8192;
 
@@ -101,7 +103,10 @@ rocksdb::BlockBasedTableOptions TableOptions(const DatabaseOptions& options) {
 void SetOptionsOfState(const DatabaseOptions& options, rocksdb::Options& rocks) {
   // For both families and both memtables of each.
   rocks.db_write_buffer_size = 2 * options.memtable_bytes;
-  rocks.memtable_prefix_bloom_size_ratio = 0.1;
+  // The replica flushes after about `memtable_bytes` of log entries, and the rows of new keys
+  // take a little more. If RocksDB flushed just before that, every other file would be tiny.
+  rocks.write_buffer_size = options.memtable_bytes / 2 * 3;
+  rocks.memtable_prefix_bloom_size_ratio = 0.07;
   rocks.memtable_whole_key_filtering = true;
   // A batch is sorted within each table. The insert position of the previous row of the same table
   // is therefore a good hint for the next one.
@@ -113,10 +118,11 @@ void SetOptionsOfState(const DatabaseOptions& options, rocksdb::Options& rocks) 
   rocks.min_blob_size = kBlobBytesMin;
   rocks.blob_compression_type = rocksdb::kLZ4Compression;
 
-  // A merge of new files also writes the old rows between them again. So they wait until they have
-  // 256 MiB (max_bytes_for_level_base), or until there are many. If values are large, files are
-  // tiny.
-  rocks.level0_file_num_compaction_trigger = 24;
+  // A merge of new files also writes the old rows between them again. So it waits until there are
+  // many new files. The next level is about as large as they are together.
+  rocks.level0_file_num_compaction_trigger = kNewFilesMerged;
+  rocks.max_bytes_for_level_base =
+      std::max<uint64_t>(rocks.max_bytes_for_level_base, kNewFilesMerged * options.memtable_bytes);
   rocks.level0_slowdown_writes_trigger = 48;
   rocks.level0_stop_writes_trigger = 72;
   // After the deletion of a large range, reads there are slow until its files are merged.
@@ -152,9 +158,9 @@ rocksdb::Options RocksOptions(rocksdb::Env* env, const DatabaseOptions& options,
   // One writer and one flush at a time. With three memtables and two flushes, RocksDB 7.8 can apply
   // the updates of a retried flush in the wrong order.
   rocks.allow_concurrent_memtable_write = false;
+  rocks.write_buffer_size = options.memtable_bytes;
   // Both families of the state are flushed together, so that they survive a crash at the same
   // point.
-  rocks.write_buffer_size = options.memtable_bytes;
   rocks.atomic_flush = !options.write_ahead_log;
   rocks.max_write_buffer_number = 2;
   rocks.max_background_jobs = options.background_jobs;

@@ -251,7 +251,7 @@ void PodsRun::Do(Trouble trouble) {
       return pods_.SwapVolumes(slot, other);
     }
     case Trouble::kGiveUp: {
-      if (!MayLose(host)) return;
+      if (!MayLose(host, /*keeps_running=*/true)) return;
       const Time lives = static_cast<Time>(scheduler_.Below(60)) * kSecond;
       return pods_.GiveUp(slot, lives);
     }
@@ -352,7 +352,7 @@ bool PodsRun::MayBeSoFew(uint64_t count) {
 
 // Whether the cluster can lose this disk: the configuration is committed, and a quorum keeps its
 // disks, even after all members that exceed the count have left.
-bool PodsRun::MayLose(const Host* host) {
+bool PodsRun::MayLose(const Host* host, bool keeps_running) {
   const Host* const leader = cluster_.Leader();
   if (host == nullptr || leader == nullptr || swapped_) return false;
   const raft::CoreStatus& core = leader->core().status();
@@ -363,12 +363,21 @@ bool PodsRun::MayLose(const Host* host) {
     const Host* other = cluster_.HostOf(id);
     return other != nullptr && other != host && !other->rotten && !other->retired;
   };
+  // The leader takes an abandoned process for a healthy voter, and may remove others in its favour.
+  const bool misleads = keeps_running || std::ranges::any_of(cluster_.hosts(), [&](Host& other) {
+                          return other.retired && other.up() && core.members.IsVoter(other.id);
+                        });
+  const auto is_lost = [&](MemberId id) { return id != host->id && !is_whole(id); };
+  if (misleads && std::ranges::any_of(core.members.voters, is_lost)) return false;
+  // Each count is checked, because an even one needs as many voters as the next odd one.
   uint64_t staying = 0;
-  for (uint64_t slot = 0; slot < std::min(least, kSlotsMax); ++slot) {
-    const Host* other = pods_.Exists(slot) ? pods_.HostOf(slot) : nullptr;
+  for (uint64_t count = 1; count <= std::max(least, core.members.voters.size()); ++count) {
+    const uint64_t slot = count - 1;
+    const Host* other = slot < kSlotsMax && pods_.Exists(slot) ? pods_.HostOf(slot) : nullptr;
     if (other != nullptr && core.members.IsVoter(other->id) && is_whole(other->id)) ++staying;
+    if (count >= least && staying * 2 <= count) return false;
   }
-  return staying * 2 > least && raft::IsQuorum(core.members, is_whole);
+  return raft::IsQuorum(core.members, is_whole);
 }
 
 void PodsRun::Calm() {

@@ -68,7 +68,7 @@ class PodsRun {
   void KeepCopy(uint64_t slot);
   void PutBackOld(uint64_t slot);
   bool MayBeSoFew(uint64_t count);
-  bool MayLose(const Host* host);
+  bool MayLose(const Host* host, bool keeps_running = false);
   bool MayLoseWhileFounding(uint64_t slot);
   std::optional<cluster::Identity> IdentityOn(uint64_t slot);
   Host* ServingAt(uint64_t slot);

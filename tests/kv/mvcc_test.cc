@@ -796,13 +796,13 @@ TEST_CASE("a record from an old view never replaces a newer one in the cache") {
   RecordCache tiny(0);
   tiny.Set("k", RecordAt(6), 6);
   CHECK_FALSE(tiny.Find("k"));
-  RecordCache small(size_t{16} * 1200);
+  RecordCache small(size_t{16} * 600);
   small.Set("k", RecordAt(6), 6);
   for (int i = 0; i < 1000; ++i) small.Set("other" + std::to_string(i), RecordAt(7), 7);
   REQUIRE_FALSE(small.Find("k"));
   small.Offer("k", RecordAt(3), 5);
   CHECK_FALSE(small.Find("k"));
-  CHECK(small.bytes() <= size_t{16} * 1200);
+  CHECK(small.bytes() <= size_t{16} * 600);
 }
 
 TEST_CASE("a large value enters the cache when it is read, or replaces its key's entry") {

@@ -31,7 +31,8 @@ absl::Status Mvcc::Reclaim(Space space) {
   const MutexLock turn(cleaning_mutex_);
   const uint64_t data = data_bytes();
   const uint64_t files = SizeOnDisk();
-  // A member refuses writes when its files take half of the disk, and its data may take two fifths.
+  // A member refuses writes when its files take half of the disk. Its data may take two fifths of
+  // the disk, so there is room for only a quarter more than the data.
   if (files <= data + data / (space == Space::kShort ? 4 : 2) + kReclaimMin) {
     moving_ = false;
     return absl::OkStatus();

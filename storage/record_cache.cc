@@ -33,7 +33,7 @@ class RecordCache::Entry {
     std::ranges::copy(encoded, std::ranges::copy(key, reinterpret_cast<char*>(entry + 1)).out);
     return std::unique_ptr<Entry>(entry);
   }
-  // The default would tell the allocator that the block has the size of the class.
+  // The default operator delete would pass sizeof(Entry) to the allocator, but the block is larger.
   static void operator delete(void* entry) { ::operator delete(entry); }
 
   std::string_view key() const { return {reinterpret_cast<const char*>(this + 1), key_bytes_}; }
@@ -46,8 +46,8 @@ class RecordCache::Entry {
     return {.record = CopyKeyRecord(record), .since = since_};
   }
 
-  // The memory that the entry takes. It has three slots on average, and the allocator rounds a
-  // block up by an eighth on average.
+  // The memory that the entry takes. On average, the table has three slots for each entry, and the
+  // allocator rounds a block up by an eighth.
   size_t cost() const {
     const size_t large = large_ == nullptr ? 0 : sizeof(KeyRecord) + large_->value.capacity();
     return 3 * sizeof(Slot) + (sizeof(Entry) + key_bytes_ + record_bytes_ + large) * 9 / 8;
@@ -110,7 +110,7 @@ std::optional<RecordCache::Found> RecordCache::Find(std::string_view key) {
 // First the slots of all keys, then their entries, so that the memory accesses overlap.
 void RecordCache::Prefetch(std::span<const std::string_view> keys) const {
   constexpr size_t kLine = 64;
-  constexpr size_t kEntryBytes = 6 * kLine;  // To read its real size would wait for memory.
+  constexpr size_t kEntryBytes = 6 * kLine;  // An estimate: the real size is in the entry.
   std::vector<uint64_t> hashes(keys.size());
   std::ranges::transform(keys, hashes.begin(), hash_);
   for (const bool entries : {false, true}) {

@@ -13,6 +13,7 @@
 #include "server/config_security.h"
 #include "server/config_sources.h"
 #include "server/config_values.h"
+#include "storage/restore.h"
 #include "storage/status.h"
 
 namespace kv {
@@ -90,11 +91,54 @@ void FillLimits(const ConfigSources& sources, Config& config) {
           : std::clamp(sources.memory_bytes / 8, kLeastDefaultBytes, kMostDefaultBytes);
 }
 
+bool HasMemberData(const ConfigSources& sources, const Config& config) {
+  return sources.read_file(config.data_dir + "/member/STATE").ok();
+}
+
+// etcd's documentation gives the list of members to `snapshot restore`, and then starts the members
+// without it. Each would otherwise found a cluster of its own.
+absl::Status FillRestoredList(const ConfigSources& sources, Config& config) {
+  if (config.discovery.on() || config.initial_cluster.size() > 1) return absl::OkStatus();
+  const std::string path = fmt::format("{}/{}", config.data_dir, kInitialClusterFile);
+  const absl::StatusOr<std::string> text = sources.read_file(path);
+  if (!text.ok()) return absl::OkStatus();
+  Config restored;
+  if (const absl::Status read = FindFlag("initial-cluster")->apply(Trim(*text), restored);
+      !read.ok()) {
+    return Wrong(fmt::format("{}, the --initial-cluster of the restore: {}; correct the file", path,
+                             Message(read)));
+  }
+  if (restored.initial_cluster.size() < 2) return absl::OkStatus();
+  const bool is_member = HasMemberData(sources, config);
+  if (!config.initial_cluster.empty()) {
+    if (is_member) return absl::OkStatus();
+    config.warnings.push_back(fmt::format(
+        "this member founds a cluster alone, because --initial-cluster lists no other; the backup "
+        "was restored for the members {}",
+        Trim(*text)));
+    return absl::OkStatus();
+  }
+  const auto self = std::ranges::find(restored.initial_cluster, config.name, &ListedMember::name);
+  if (self == restored.initial_cluster.end()) {
+    if (is_member) return absl::OkStatus();
+    return Wrong(
+        fmt::format("the backup in {} was restored for the members {}, but --name={}; set "
+                    "--name to one of them, or set --initial-cluster",
+                    config.data_dir, Trim(*text), config.name));
+  }
+  if (config.initial_advertise_peer_urls.empty()) {
+    config.initial_advertise_peer_urls = self->peer_urls;
+  }
+  if (!is_member) config.initial_cluster = std::move(restored.initial_cluster);
+  return absl::OkStatus();
+}
+
 absl::Status FillDefaults(const ConfigSources& sources, Config& config) {
   RETURN_IF_ERROR(FillDiscovery(sources, config));
   FillLimits(sources, config);
   if (config.name.empty()) config.name = Config().name;
   if (config.data_dir.empty()) config.data_dir = config.name + ".kvd";
+  RETURN_IF_ERROR(FillRestoredList(sources, config));
   if (config.listen_client_urls.empty())
     config.listen_client_urls = {{"localhost", 2379, DefaultScheme(config.client_tls)}};
   if (config.listen_peer_urls.empty())
@@ -165,7 +209,7 @@ absl::Status CheckListed(const Config& config) {
 // address can change without a change of the list, as in etcd.
 absl::Status FillOwnEntry(const ConfigSources& sources, Config& config) {
   absl::Status listed = CheckListed(config);
-  if (listed.ok() || !sources.read_file(config.data_dir + "/member/STATE").ok()) return listed;
+  if (listed.ok() || !HasMemberData(sources, config)) return listed;
   config.warnings.push_back(
       fmt::format("--initial-cluster is ignored, because {} has the data of a member, and the "
                   "cluster knows its members; it differs from --initial-advertise-peer-urls",

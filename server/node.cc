@@ -25,11 +25,6 @@ constexpr int kWorkThreads = 2;
 constexpr absl::Duration kLockRetry = absl::Seconds(1);
 constexpr absl::Duration kLockReport = absl::Seconds(10);
 constexpr size_t kLogBlockCacheBytes = size_t{1} << 20;  // Only a start reads the log's database.
-// Where the log of every new member begins (raft::StoredState).
-constexpr Position kFoundingPosition{.index = 1, .term = 1};
-// The same for a member that begins with a backup. It is later than the first position of a blank
-// disk, so that a disk that joins gets a snapshot of the keys and does not keep its empty state.
-constexpr Position kRestoredPosition{.index = 2, .term = 1};
 
 absl::Status Refuse(std::string_view sentence) {
   return MakeStatus(absl::StatusCode::kFailedPrecondition, "{}", sentence);
@@ -172,7 +167,8 @@ absl::Status Node::LoadIdentity() {
                         "empty data directory",
                         path, ToString(identity_.state), Path("member")));
       }
-      if (config_.initial_cluster_exists && identity_.state == cluster::State::kPromised) {
+      if (config_.initial_cluster_exists && identity_.state == cluster::State::kPromised &&
+          !identity_.record->HasBackup()) {
         return Refuse(fmt::format(
             "{} has promised to found a cluster, and the founding has not finished; finish it with "
             "--initial-cluster-state=new, or empty the data directory to join another cluster",
@@ -207,56 +203,38 @@ absl::Status Node::PrepareRestore() {
   // PrepareBackup makes an interrupted attempt again.
   if (!config_.restore_from.empty()) RETURN_IF_ERROR(AbandonRestore(env_, config_.data_dir));
   ASSIGN_OR_RETURN(restore_, FindRestore(env_, config_.data_dir));
+  RETURN_IF_ERROR(CheckPromisedBackup());
   if (!restore_) return absl::OkStatus();
-  const bool begun = identity_.state == cluster::State::kMember && identity_.record &&
-                     identity_.record->founders.size() == 1;
-  if (begun) return absl::OkStatus();
-  if (config_.initial_cluster_exists) {
-    return Refuse(
-        fmt::format("{} holds a backup to be restored, which founds a new cluster; start with "
-                    "--initial-cluster-state=new, or empty it to join another cluster",
-                    config_.data_dir));
+  // Before any promise, so that the other disks are not bound to a damaged one.
+  RETURN_IF_ERROR(VerifySnapshot(env_, restore_->snapshot).status());
+  Log(LineLevel::kInfo,
+      fmt::format("this disk holds a restored backup of cluster {:x} for a new cluster: {}",
+                  restore_->order.cluster_id, restore_->order.Describe()));
+  return absl::OkStatus();
+}
+
+// The other founders rely on what the record says about this disk.
+absl::Status Node::CheckPromisedBackup() const {
+  if (identity_.state == cluster::State::kBlank) return absl::OkStatus();
+  const cluster::Founder* self =
+      identity_.record ? identity_.record->Find(identity_.name) : nullptr;
+  const std::string promised = self == nullptr ? "" : self->backup;
+  if (promised == HeldBackup()) return absl::OkStatus();
+  if (!promised.empty()) {
+    return Refuse(fmt::format(
+        "{} has promised to found a cluster with a backup ({}), but {} does not hold it "
+        "any more; empty the data directory and restore the backup again",
+        config_.data_dir, promised, Path("restore")));
   }
-  if (identity_.state == cluster::State::kBlank) return FoundFromBackup();
+  // PrepareBackup and FoundFromOwnData add the backup for an only founder.
+  if (identity_.state == cluster::State::kMember && self != nullptr &&
+      identity_.record->founders.size() == 1) {
+    return absl::OkStatus();
+  }
   return Refuse(fmt::format(
       "{} holds a backup to be restored, and a disk that is {} already; restore into an "
       "empty data directory",
       config_.data_dir, ToString(identity_.state)));
-}
-
-// This disk is the only founder of the new cluster. The other members of the old one join with
-// blank disks.
-absl::Status Node::FoundFromBackup() {
-  RETURN_IF_ERROR(VerifySnapshot(env_, restore_->snapshot).status());
-  const auto draw = [this] {
-    uint64_t id = runtime_.Random();
-    while (id == 0) id = runtime_.Random();
-    return id;
-  };
-  cluster::FoundingRecord record;
-  record.cluster_id = draw();
-  record.attempt = 1;
-  record.token_hash = cluster::HashToken(config_.initial_cluster_token);
-  record.founders.push_back({.name = config_.name,
-                             .node_uuid = identity_.node_uuid,
-                             .member_id = draw(),
-                             .peer_urls = config_.peer_urls,
-                             .client_urls = config_.client_urls});
-  identity_.state = cluster::State::kMember;
-  identity_.cluster_id = record.cluster_id;
-  identity_.member_id = record.founders.front().member_id;
-  identity_.name = config_.name;
-  identity_.data_laid = false;
-  identity_.formed = false;
-  identity_.record = std::move(record);
-  RETURN_IF_ERROR(cluster::WriteIdentity(env_, Path("identity"), identity_));
-  const RestoreOrder& order = restore_->order;
-  Log(LineLevel::kInfo,
-      fmt::format("creating a new cluster from a backup: cluster={:x} member={:x} backup_of={:x} "
-                  "revision={} bump={} mark_compacted={}",
-                  identity_.cluster_id, identity_.member_id, order.cluster_id, order.revision,
-                  order.bump, order.mark_compacted));
-  return absl::OkStatus();
 }
 
 absl::Status Node::OpenPorts() {
@@ -315,7 +293,8 @@ cluster::BootstrapOptions Node::MakeBootstrapOptions() const {
                                     .config_hash = {},
                                     .version = config_.version,
                                     .machine_version = kMachineVersion,
-                                    .cluster_exists = config_.initial_cluster_exists};
+                                    .cluster_exists = config_.initial_cluster_exists,
+                                    .backup = HeldBackup()};
   if (options.discovery) options.discovery->has_marker = config_.marker != nullptr;
   if (!config_.discovery) {
     options.config_hash =
@@ -439,14 +418,18 @@ raft::Members Node::FirstMembers() const {
   if (!identity_.record) return bootstrap_->joined().value_or(raft::Members());
   raft::Members members;
   for (const cluster::Founder& founder : identity_.record->founders) {
-    members.voters.push_back(founder.member_id);
+    (founder.learner ? members.learners : members.voters).push_back(founder.member_id);
+    // The leader promotes a kept learner anyway.
+    const bool joins_as_voter = founder.learner && !config_.founders_are_kept;
     members.records[founder.member_id] = Encode(MemberRecord{.name = founder.name,
                                                              .peer_urls = founder.peer_urls,
                                                              .client_urls = founder.client_urls,
                                                              .node_uuid = founder.node_uuid,
+                                                             .joins_as_voter = joins_as_voter,
                                                              .kept = config_.founders_are_kept});
   }
   std::ranges::sort(members.voters);
+  std::ranges::sort(members.learners);
   return members;
 }
 

@@ -10,7 +10,7 @@
 //   <data>/LOCK        held while the process lives
 //   <data>/identity    who this disk is (server/cluster/identity.h)
 //   <data>/member/     log/ (with log/FLOOR), STATE, state-N/, incoming/, outgoing/
-//   <data>/restore/    a backup from which the first start founds a cluster (storage/restore.h)
+//   <data>/restore/    a backup with which this disk founds a cluster (storage/restore.h)
 //   <data>/removed-*/  under discovery: data of the disk's former member, until the new one votes
 //   <data>/superseded-*/  the same if that member's cluster was given up: an operator deletes it
 #pragma once
@@ -49,6 +49,12 @@ class FileLock;
 }  // namespace rocksdb
 
 namespace kv {
+
+// Where the log of every new member begins (raft::StoredState).
+inline constexpr Position kFoundingPosition{.index = 1, .term = 1};
+// The same for a member that begins with a backup. It is later than the first position of a blank
+// disk, so that a blank disk gets a snapshot of the keys and does not keep its empty state.
+inline constexpr Position kRestoredPosition{.index = 2, .term = 1};
 
 enum class LineLevel { kDebug, kInfo, kWarn };
 
@@ -183,7 +189,8 @@ class Node {
   absl::Status LoadIdentity() KV_NODE_LOOP;
   absl::Status CheckName() const KV_NODE_LOOP;
   absl::Status PrepareRestore() KV_NODE_LOOP;
-  absl::Status FoundFromBackup() KV_NODE_LOOP;
+  absl::Status CheckPromisedBackup() const KV_NODE_LOOP;
+  std::string HeldBackup() const { return restore_ ? restore_->order.Describe() : ""; }
   absl::Status OpenPorts() KV_NODE_LOOP;
   void BecomeMember() KV_NODE_LOOP;
   void MakeBootstrap() KV_NODE_LOOP;
@@ -242,6 +249,7 @@ class Node {
   void ConfirmLossLater(cluster::ForceFacts facts, int rounds) KV_NODE_LOOP;
   void OnLossSurveyed(cluster::ForceFacts facts, int rounds) KV_NODE_LOOP;
   absl::Status FoundFromOwnData() KV_NODE_LOOP;
+  absl::Status BecomeOnlyFounder() KV_NODE_LOOP;
   absl::Status PrepareBackup() KV_NODE_LOOP;
   cluster::NodeStatus OwnNodeStatus() const KV_NODE_LOOP;
   void AddRunningStatus(cluster::NodeStatus& node_status) const KV_NODE_LOOP;

@@ -119,7 +119,41 @@ absl::Status Node::FoundFromOwnData() {
   identity_.supersedes = identity_.cluster_id;
   identity_.superseded_by = 0;
   identity_.next_uuid.clear();
-  return FoundFromBackup();
+  return BecomeOnlyFounder();
+}
+
+// The other members of the old cluster are lost, so no agreement is possible.
+absl::Status Node::BecomeOnlyFounder() {
+  RETURN_IF_ERROR(VerifySnapshot(env_, restore_->snapshot).status());
+  const auto draw = [this] {
+    uint64_t id = runtime_.Random();
+    while (id == 0) id = runtime_.Random();
+    return id;
+  };
+  cluster::FoundingRecord record;
+  record.cluster_id = draw();
+  record.attempt = 1;
+  record.token_hash = cluster::HashToken(config_.initial_cluster_token);
+  record.founders.push_back({.name = config_.name,
+                             .node_uuid = identity_.node_uuid,
+                             .member_id = draw(),
+                             .peer_urls = config_.peer_urls,
+                             .client_urls = config_.client_urls});
+  identity_.state = cluster::State::kMember;
+  identity_.cluster_id = record.cluster_id;
+  identity_.member_id = record.founders.front().member_id;
+  identity_.name = config_.name;
+  identity_.data_laid = false;
+  identity_.formed = false;
+  identity_.record = std::move(record);
+  RETURN_IF_ERROR(cluster::WriteIdentity(env_, Path("identity"), identity_));
+  const RestoreOrder& order = restore_->order;
+  Log(LineLevel::kInfo,
+      fmt::format("creating a new cluster from a backup: cluster={:x} member={:x} backup_of={:x} "
+                  "revision={} bump={} mark_compacted={}",
+                  identity_.cluster_id, identity_.member_id, order.cluster_id, order.revision,
+                  order.bump, order.mark_compacted));
+  return absl::OkStatus();
 }
 
 // Only a cluster with one founder begins with the backup of restore_from. A member that joined gets

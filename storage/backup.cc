@@ -79,7 +79,8 @@ absl::StatusOr<uint64_t> ContentBytes(rocksdb::Env* env, const std::string& path
   return size - Sha256::kBytes;
 }
 
-absl::Status CheckSum(rocksdb::Env* env, const std::string& path, uint64_t content_bytes) {
+absl::StatusOr<std::string> ComputeSum(rocksdb::Env* env, const std::string& path,
+                                       uint64_t content_bytes, SumCheck check) {
   ASSIGN_OR_RETURN(Input input, Input::Open(env, path));
   Sha256 sum;
   for (uint64_t left = content_bytes; left > 0;) {
@@ -89,7 +90,7 @@ absl::Status CheckSum(rocksdb::Env* env, const std::string& path, uint64_t conte
   }
   ASSIGN_OR_RETURN(const std::string stored, input.Take(Sha256::kBytes));
   const std::string computed = sum.Finish();
-  if (stored == computed) return absl::OkStatus();
+  if (stored == computed || check == SumCheck::kNo) return HexOf(computed);
   return DamagedBackup(
       path, fmt::format("its SHA-256 is {} instead of {}", HexOf(computed), HexOf(stored)));
 }
@@ -238,11 +239,16 @@ absl::StatusOr<Backup> ReadBackup(rocksdb::Env* env, const std::string& path, Su
   std::string header_bytes;
   absl::StatusOr<BackupHeader> header = TakeHeader(input, path, content_bytes, header_bytes);
   if (absl::IsFailedPrecondition(header.status())) return header.status();
-  if (check == SumCheck::kYes) RETURN_IF_ERROR(CheckSum(env, path, content_bytes));
+  std::string sha256;
+  if (check == SumCheck::kYes || target.empty()) {
+    ASSIGN_OR_RETURN(sha256, ComputeSum(env, path, content_bytes, check));
+  }
   if (!header.ok()) return header.status();
 
-  Backup backup{.header = *std::move(header), .bytes = content_bytes, .crc32c = 0};
-  backup.crc32c = Crc32c(header_bytes);
+  Backup backup{.header = *std::move(header),
+                .bytes = content_bytes,
+                .crc32c = Crc32c(header_bytes),
+                .sha256 = std::move(sha256)};
   if (!target.empty()) RETURN_IF_ERROR(CreateDirectory(env, target));
   for (const SnapshotFile& file : backup.header.manifest.files) {
     RETURN_IF_ERROR(target.empty() ? TakeFile(input, path, file, nullptr, backup.crc32c)

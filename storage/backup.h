@@ -75,8 +75,12 @@ struct Backup {
   BackupHeader header;
   uint64_t bytes = 0;   // Size without the checksum.
   uint32_t crc32c = 0;  // Over header and files.
+  // Computed over header, files and padding; 64 hexadecimal digits. Empty after an extraction with
+  // SumCheck::kNo, which saves that pass over the file.
+  std::string sha256;
 };
 
+// Whether the SHA-256 at the end of the file must match its content.
 enum class SumCheck { kYes, kNo };
 
 // Reads and verifies the backup file `path`: first its SHA-256, then the header and the checksum of

@@ -37,6 +37,7 @@ Record Encode(const RestoreOrder& order) {
   PutU64(record.body, static_cast<uint64_t>(order.revision));
   PutU64(record.body, order.bump);
   PutU8(record.body, order.mark_compacted ? 1 : 0);
+  PutBytes(record.body, order.sha256);
   return record;
 }
 
@@ -47,6 +48,7 @@ absl::StatusOr<RestoreOrder> Decode(const Record& record, const std::string& pat
   order.revision = static_cast<Revision>(reader.U64());
   order.bump = reader.U64();
   order.mark_compacted = reader.U8() != 0;
+  order.sha256 = std::string(reader.Bytes());
   if (!reader.ok() || (record.format <= kRestoreFormat && !reader.AtEnd())) {
     return MakeStatus(absl::StatusCode::kDataLoss,
                       "{} is damaged: it has the wrong length; empty the data directory and run "
@@ -62,7 +64,9 @@ absl::Status CheckEmpty(rocksdb::Env* env, const std::string& data_dir) {
   ASSIGN_OR_RETURN(const std::vector<std::string> names, ListDirectory(env, data_dir));
   for (const std::string& name : names) {
     // The root directory of a file system has a lost+found.
-    if (name == kUnfinished || name == "lost+found") continue;
+    if (name == "lost+found") continue;
+    // An interrupted restore may have left these, and the temporary file of the second.
+    if (name == kUnfinished || name.starts_with(kInitialClusterFile)) continue;
     return MakeStatus(absl::StatusCode::kFailedPrecondition,
                       "cannot restore the backup: the data directory {} is not empty (it has {}); "
                       "use an empty data directory",
@@ -71,19 +75,13 @@ absl::Status CheckEmpty(rocksdb::Env* env, const std::string& data_dir) {
   return absl::OkStatus();
 }
 
-}  // namespace
-
-absl::StatusOr<Backup> PrepareRestore(rocksdb::Env* env, const std::string& path, SumCheck check,
-                                      const std::string& data_dir, RestoreOrder order) {
-  RETURN_IF_ERROR(CheckEmpty(env, data_dir));
-  return AddRestore(env, path, check, data_dir, order);
-}
-
-absl::StatusOr<Backup> AddRestore(rocksdb::Env* env, const std::string& path, SumCheck check,
-                                  const std::string& data_dir, RestoreOrder order) {
+// Verifies the backup and unpacks it into restore.part. Completes `order`.
+absl::StatusOr<Backup> Unpack(rocksdb::Env* env, const std::string& path, SumCheck check,
+                              const std::string& data_dir, RestoreOrder& order) {
   ASSIGN_OR_RETURN(Backup backup, ReadBackup(env, path, check));
   order.cluster_id = backup.header.cluster_id;
   order.revision = backup.header.revision;
+  order.sha256 = backup.sha256;
   if (order.bump > kRevisionMax - std::min(kRevisionMax, static_cast<uint64_t>(order.revision))) {
     return MakeStatus(absl::StatusCode::kInvalidArgument,
                       "the revision {} of the backup cannot be raised by {}: the maximum is {}; "
@@ -93,6 +91,32 @@ absl::StatusOr<Backup> AddRestore(rocksdb::Env* env, const std::string& path, Su
   RETURN_IF_ERROR(CreateDirectories(env, data_dir));
   ASSIGN_OR_RETURN(const std::string snapshot, BeginRestore(env, data_dir));
   RETURN_IF_ERROR(ReadBackup(env, path, SumCheck::kNo, snapshot).status());
+  return backup;
+}
+
+}  // namespace
+
+std::string RestoreOrder::Describe() const {
+  return fmt::format("SHA-256 {}, revision {}, bump {}{}", sha256, revision, bump,
+                     mark_compacted ? "" : ", with history");
+}
+
+absl::StatusOr<Backup> PrepareRestore(rocksdb::Env* env, const std::string& path, SumCheck check,
+                                      const std::string& data_dir, RestoreOrder order,
+                                      std::string_view initial_cluster) {
+  RETURN_IF_ERROR(CheckEmpty(env, data_dir));
+  ASSIGN_OR_RETURN(Backup backup, Unpack(env, path, check, data_dir, order));
+  const std::string list = fmt::format("{}/{}", data_dir, kInitialClusterFile);
+  RETURN_IF_ERROR(initial_cluster.empty()
+                      ? RemoveFile(env, list)
+                      : WriteFileAtomically(env, list, fmt::format("{}\n", initial_cluster)));
+  RETURN_IF_ERROR(FinishRestore(env, data_dir, order));
+  return backup;
+}
+
+absl::StatusOr<Backup> AddRestore(rocksdb::Env* env, const std::string& path, SumCheck check,
+                                  const std::string& data_dir, RestoreOrder order) {
+  ASSIGN_OR_RETURN(Backup backup, Unpack(env, path, check, data_dir, order));
   RETURN_IF_ERROR(FinishRestore(env, data_dir, order));
   return backup;
 }

@@ -2,15 +2,18 @@
 //
 //   <data>/restore/ORDER       options of the restore (a record)
 //   <data>/restore/snapshot/   the sealed snapshot
+//   <data>/initial-cluster     the --initial-cluster of the restore, if it had one; plain text
 //
 // `kvctl snapshot restore` prepares the directory under the name restore.part and then renames it,
-// so restore/ is always complete. At its first start `kvd` founds a cluster from it and removes it.
+// so restore/ is always complete. `kvd` founds a cluster with it (server/cluster/bootstrap.h), and
+// then removes it.
 // The functions are stateless and block. Format: storage/README.md.
 #pragma once
 
 #include <cstdint>
 #include <optional>
 #include <string>
+#include <string_view>
 
 #include "absl/status/status.h"
 #include "absl/status/statusor.h"
@@ -23,21 +26,31 @@ namespace kv {
 // far more than it can have added, so clients never see a revision decrease.
 inline constexpr uint64_t kRevisionBump = 1'000'000'000;
 
+// The name of the file in the data directory. kvd reads it if its settings list no members.
+inline constexpr std::string_view kInitialClusterFile = "initial-cluster";
+
 struct RestoreOrder {
-  // Identify the backup. For operators only.
+  // Of the backup. The functions that read a backup file set them.
   uint64_t cluster_id = 0;
   Revision revision = 1;
+  std::string sha256{};  // Backup::sha256. Empty if the data does not come from a file.
   // The first revision of the new cluster is `revision` + `bump`.
   uint64_t bump = 0;
   // If set, reads of revisions below that one are refused as compacted.
   bool mark_compacted = false;
+
+  // Names the state that the restore makes, for members and operators. Two restores make the same
+  // state if their descriptions are equal.
+  std::string Describe() const;
 };
 
 // Prepares a restore of the backup file `path` in `data_dir`. Verifies the whole backup before it
 // writes anything. `data_dir` is created if missing. It must be empty, except for the remains of an
-// interrupted restore. Returns the description of the backup.
+// interrupted restore. `initial_cluster` is stored unless it is empty. Returns the description of
+// the backup.
 absl::StatusOr<Backup> PrepareRestore(rocksdb::Env* env, const std::string& path, SumCheck check,
-                                      const std::string& data_dir, RestoreOrder order);
+                                      const std::string& data_dir, RestoreOrder order,
+                                      std::string_view initial_cluster = {});
 
 // The same for a member that already uses the directory but has no data yet.
 absl::StatusOr<Backup> AddRestore(rocksdb::Env* env, const std::string& path, SumCheck check,

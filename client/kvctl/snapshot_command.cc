@@ -3,8 +3,8 @@
 #include <rocksdb/env.h>
 #include <sys/stat.h>
 
-#include <algorithm>
-#include <array>
+#include <string>
+#include <string_view>
 
 #include "client/kvctl/commands.h"
 #include "client/kvctl/session.h"
@@ -16,9 +16,6 @@ namespace kv::kvctl {
 namespace {
 
 constexpr std::string_view kBumpDefault = "1000000000";
-// Flags of etcdutl that kvd takes on its own command line instead.
-constexpr std::array<std::string_view, 3> kIgnoredFlags = {
-    "initial-cluster", "initial-cluster-token", "initial-advertise-peer-urls"};
 
 // A backup contains all data, so only this user may read it.
 void CreatePrivateFiles() { umask(077); }
@@ -89,11 +86,6 @@ int RestoreSnapshot(const Arguments& arguments) {
         "--mark-compacted and --bump-revision must be used together; to keep the revisions, "
         "use only --bump-revision=0");
   }
-  if (std::ranges::any_of(kIgnoredFlags, [&](auto flag) { return arguments.Given(flag); })) {
-    Warn(
-        "--initial-cluster, --initial-cluster-token and --initial-advertise-peer-urls are "
-        "ignored: set them when you start kvd");
-  }
   std::string data_dir = arguments.String("data-dir");
   if (data_dir.empty()) data_dir = arguments.String("name") + ".kvd";
   while (data_dir.size() > 1 && data_dir.back() == '/') data_dir.pop_back();
@@ -102,14 +94,17 @@ int RestoreSnapshot(const Arguments& arguments) {
   absl::StatusOr<Backup> backup =
       PrepareRestore(rocksdb::Env::Default(), arguments.rest.front(),
                      arguments.Bool("skip-hash-check") ? SumCheck::kNo : SumCheck::kYes, data_dir,
-                     {.bump = static_cast<uint64_t>(bump), .mark_compacted = mark});
+                     {.bump = static_cast<uint64_t>(bump), .mark_compacted = mark},
+                     arguments.String("initial-cluster"));
   if (!backup.ok()) return Fail(kError, Message(backup.status()));
   Print(fmt::format(
       "Restored {} keys at revision {} of cluster {:x} into {}; the next revision will be {}.\n"
-      "Next: start kvd with --data-dir={}. It forms a new cluster with one member. Then add the "
-      "other members with \"kvctl member add\", each with an empty data directory.\n",
+      "The backup has the SHA-256 {}.\n"
+      "Next: start kvd with --data-dir={}. It creates a new cluster once all members of its "
+      "--initial-cluster or --join are up. Each of them needs this backup or an empty data "
+      "directory.\n",
       backup->header.keys, backup->header.revision, backup->header.cluster_id, data_dir,
-      backup->header.revision + bump + 1, data_dir));
+      backup->header.revision + bump + 1, backup->sha256, data_dir));
   return kOk;
 }
 
@@ -139,12 +134,12 @@ Command SnapshotCommand() {
       .summary = "Restores a backup into a new data directory",
       .arguments = "<filename>",
       .text =
-          "Start kvd with this directory to form a new cluster with one member. It has the keys "
-          "and "
-          "leases of\nthe backup. By default the revision is raised and older revisions are marked "
-          "as compacted, so that\nclients of the old cluster notice the restore and read "
-          "everything "
-          "again. (etcdutl does this only if\n--bump-revision is set.)\n\n"
+          "Restore the same backup on one member or on several, and leave the data directories of "
+          "the others empty.\nThen start all members. They create a new cluster with the keys, "
+          "leases and users of the backup.\n\n"
+          "By default the revision is raised and older revisions are marked as compacted, so that "
+          "clients of the old\ncluster notice the restore and read everything again. (etcdutl does "
+          "this only if --bump-revision is set.)\n\n"
           "Examples:\n"
           "  kvctl snapshot restore backup.db --data-dir=/var/lib/kvd",
       .flags = {{.name = "data-dir",
@@ -164,13 +159,13 @@ Command SnapshotCommand() {
                 {.name = "skip-hash-check", .help = "do not verify the SHA-256 of the file"},
                 {.name = "initial-cluster",
                  .type = FlagType::kString,
-                 .help = "ignored; set it when you start kvd"},
+                 .help = "the members, if kvd is started without --initial-cluster and --join"},
                 {.name = "initial-cluster-token",
                  .type = FlagType::kString,
-                 .help = "ignored; set it when you start kvd"},
+                 .help = "not needed: a new cluster has random IDs"},
                 {.name = "initial-advertise-peer-urls",
                  .type = FlagType::kString,
-                 .help = "ignored; set it when you start kvd"},
+                 .help = "not needed: --initial-cluster has the URLs"},
                 {.name = "wal-dir", .type = FlagType::kString, .help = "not supported"}},
       .run = RestoreSnapshot,
       .offline = true};

@@ -25,8 +25,34 @@ std::string Id(uint64_t id) { return fmt::format("{:x}", id); }
 bool SameFounders(const std::vector<Founder>& left, const std::vector<Founder>& right) {
   return std::ranges::equal(left, right, [](const Founder& a, const Founder& b) {
     return a.name == b.name && a.node_uuid == b.node_uuid && a.peer_urls == b.peer_urls &&
-           a.client_urls == b.client_urls;
+           a.client_urls == b.client_urls && a.backup == b.backup;
   });
+}
+
+// The different backups among `disks`, each with the names of its disks.
+std::map<std::string, std::vector<std::string>> BackupsOf(const std::vector<Founder>& disks) {
+  std::map<std::string, std::vector<std::string>> backups;
+  for (const Founder& disk : disks) {
+    if (!disk.backup.empty()) backups[disk.backup].push_back(disk.name);
+  }
+  return backups;
+}
+
+// The first `count` of `disks`, and every further one with a backup. At most `count` are voters.
+std::vector<Founder> ChooseFounders(std::vector<Founder> disks, size_t count) {
+  bool restores = !BackupsOf(disks).empty();
+  if (MUTANT("founding.blank_disk_votes")) restores = false;
+  std::vector<Founder> founders;
+  size_t voters = 0;
+  for (Founder& disk : disks) {
+    if (founders.size() >= count && (disk.backup.empty() || MUTANT("founding.backup_left_out"))) {
+      continue;
+    }
+    disk.learner = voters == count || (restores && disk.backup.empty());
+    if (!disk.learner) ++voters;
+    founders.push_back(std::move(disk));
+  }
+  return founders;
 }
 
 }  // namespace
@@ -102,7 +128,7 @@ bool Bootstrap::IsMember() const {
 }
 
 bool Bootstrap::MustClaim() const {
-  return !options_.discovery && !IsMember() &&
+  return !options_.discovery && !IsMember() && options_.backup.empty() &&
          (options_.cluster_exists || identity_.state == State::kMember);
 }
 
@@ -144,6 +170,14 @@ void Bootstrap::SayHello(Output& output) {
     output.requests.push_back(
         {.kind = Request::Kind::kHello, .to = name, .round = round_, .record = {}});
   }
+}
+
+void Bootstrap::NoteMember(const NodeStatus& member) {
+  Peer& peer = peers_.at(member.name);
+  peer.answers.clear();
+  peer.reason.clear();
+  peer.member = member;
+  peer.member_round = round_;
 }
 
 // Joining.
@@ -255,9 +289,46 @@ bool Bootstrap::IsMissedCommit(const NodeStatus& member) const {
 void Bootstrap::OnMemberMet(const NodeStatus& member, Output& output) {
   if (IsMissedCommit(member)) {
     BecomeFounder(*identity_.record, output);
+  } else if (!options_.backup.empty()) {
+    NoteMember(member);
   } else {
     output.halt = ContradictionWith(member);
   }
+}
+
+std::string Bootstrap::RestoreConflict() const {
+  if (IsMember()) return "";
+  for (const auto& [name, peer] : peers_) {
+    if (!peer.member || options_.backup.empty()) continue;
+    return fmt::format(
+        "this disk holds a restored backup ({}), but \"{}\" is a member of cluster {}. Next: to "
+        "replace that cluster by the backup, stop its members, restore the same backup on each or "
+        "empty its data directory, and start them again. To keep that cluster, stop this process "
+        "and start it with an empty data directory{}",
+        options_.backup, name, Id(peer.member->cluster_id),
+        options_.discovery ? "" : ", after \"kvctl member remove\" and \"kvctl member add\"");
+  }
+  return DifferentBackups();
+}
+
+std::string Bootstrap::DifferentBackups() const {
+  std::vector<Founder> disks(1);
+  disks.back().name = options_.name;
+  disks.back().backup = options_.backup;
+  for (const auto& [name, peer] : peers_) {
+    if (!peer.required || peer.answers.empty()) continue;
+    disks.emplace_back().name = name;
+    disks.back().backup = peer.answers.rbegin()->second.backup;
+  }
+  std::vector<std::string> held;
+  for (const auto& [backup, names] : BackupsOf(disks)) {
+    held.push_back(fmt::format("\"{}\" ({})", fmt::join(names, "\" and \""), backup));
+  }
+  if (held.size() < 2) return "";
+  return fmt::format(
+      "the disks hold different backups: {}. Next: stop the members with the wrong backup, empty "
+      "their data directories, and start them again",
+      fmt::join(held, "; "));
 }
 
 std::string Bootstrap::ContradictionWith(const NodeStatus& member) const {
@@ -352,11 +423,12 @@ std::optional<std::vector<Founder>> Bootstrap::AnsweringFounders() const {
       founder.peer_urls = listed.peer_urls;
       founder.node_uuid = self ? identity_.node_uuid : peer->answers.at(round).node_uuid;
       founder.client_urls = self ? options_.client_urls : peer->answers.at(round).client_urls;
+      founder.backup = self ? options_.backup : peer->answers.at(round).backup;
       uuids.insert(founder.node_uuid);
     }
     if (uuids.size() != founders.size()) continue;
-    founders.resize(founders_);
-    return founders;
+    if (BackupsOf(founders).size() > 1 && !MUTANT("founding.backups_not_compared")) continue;
+    return ChooseFounders(std::move(founders), founders_);
   }
   return std::nullopt;
 }
@@ -509,7 +581,8 @@ std::string Bootstrap::FaultOf(const FoundingRecord& record) const {
       uuids.size() != record.founders.size()) {
     return "the founding record has an id or a disk twice, or an id of 0";
   }
-  if (record.Find(options_.name)->node_uuid != identity_.node_uuid) {
+  const Founder& self = *record.Find(options_.name);
+  if (self.node_uuid != identity_.node_uuid || self.backup != options_.backup) {
     return fmt::format("the disk of \"{}\" was replaced", options_.name);
   }
   const Founder& proposer = record.founders.front();
@@ -523,14 +596,17 @@ std::string Bootstrap::FaultOf(const FoundingRecord& record) const {
   return "";
 }
 
-// The founders are the first of required_, in its order, and this process is one of them.
+// This process is a founder, and it would have chosen the same founders from the same disks.
 bool Bootstrap::HasExpectedFounders(const FoundingRecord& record) const {
-  const auto same = [](const Founder& a, const Listed& b) {
-    return a.name == b.name && a.peer_urls == b.peer_urls;
-  };
-  const auto end = required_.begin() + static_cast<std::ptrdiff_t>(founders_);
-  return !required_.empty() && record.Find(options_.name) != nullptr &&
-         std::equal(record.founders.begin(), record.founders.end(), required_.begin(), end, same);
+  std::vector<Founder> disks;
+  for (const Listed& listed : required_) {
+    const Founder* founder = record.Find(listed.name);
+    Founder& disk = disks.emplace_back(founder == nullptr ? Founder() : *founder);
+    disk.name = listed.name;
+    disk.peer_urls = listed.peer_urls;
+  }
+  return record.Find(options_.name) != nullptr &&
+         record.founders == ChooseFounders(std::move(disks), founders_);
 }
 
 std::string Bootstrap::BoundTo(std::string_view proposer_uuid) const {
@@ -594,18 +670,27 @@ NodeStatus Bootstrap::node_status() const {
   node_status.version = options_.version;
   node_status.peer_urls = options_.peer_urls;
   node_status.client_urls = options_.client_urls;
+  if (!IsMember()) node_status.backup = options_.backup;
   return node_status;
 }
 
 std::vector<std::string> Bootstrap::Missing() const {
   std::vector<std::string> missing;
   if (IsMember()) return missing;
+  if (std::string conflict = RestoreConflict(); !conflict.empty()) return {conflict};
   for (const auto& [name, peer] : peers_) {
     if (peer.reason.empty() || (!peer.required && !peer.named && !required_.empty())) continue;
     missing.push_back(
         fmt::format("{} ({}): {}", name, fmt::join(peer.listed.peer_urls, ","), peer.reason));
   }
-  if (!IsCoordinator()) return missing;
+  if (!IsCoordinator()) {
+    if (missing.empty() && !options_.backup.empty() && !options_.discovery) {
+      missing.push_back(fmt::format(
+          "\"{}\" to found the cluster; empty disks need --initial-cluster-state=new for that",
+          required_.front().name));
+    }
+    return missing;
+  }
   if (std::string bound = BoundTo(identity_.node_uuid); !bound.empty()) missing.push_back(bound);
   return missing;
 }

@@ -22,6 +22,12 @@
 // disk still says PROMISED, nobody is a member and the coordinator may propose another record, with
 // a higher attempt. A founder that promised F therefore accepts another record only from the disk
 // that proposed F.
+//
+// A disk may hold a restored backup. It takes part in the same agreement, with these rules:
+// - All backups must be equal. Otherwise nothing is founded.
+// - Every disk with the backup is a founder, and only those begin as voters. So no leader lacks the
+//   data. The other founders begin as learners, and get a snapshot from the leader.
+// - A disk with a backup never joins a running cluster, because that would discard the backup.
 #pragma once
 
 #include <cstdint>
@@ -78,6 +84,7 @@ struct BootstrapOptions {
   std::string version;
   uint32_t machine_version = 1;
   bool cluster_exists = false;  // With a list: --initial-cluster-state=existing.
+  std::string backup{};         // As Founder::backup. With a backup, `cluster_exists` is ignored.
 };
 
 class Bootstrap {
@@ -144,6 +151,9 @@ class Bootstrap {
   bool IsMember() const;
   // Under discovery: the contradiction that stopped this process; empty: none.
   const std::string& halted() const { return halted_; }
+  // Why a restore cannot go on until an operator acts, with the next step; empty: no reason. The
+  // disk goes on asking, so the operator need not restart it.
+  std::string RestoreConflict() const;
   // The members when this disk joined; nothing if it founded, or joined before this start.
   const std::optional<raft::Members>& joined() const { return joined_; }
   JoinRequest MakeJoinRequest() const;
@@ -161,7 +171,7 @@ class Bootstrap {
     bool required = false;  // A founder or a wanted slot: founding needs its responses.
     bool named = false;     // The platform knows a process of that name: founding needs them, too.
     std::map<uint64_t, NodeStatus> answers;  // Good responses of the last rounds, by round.
-    std::optional<NodeStatus> member;        // Under discovery: a member, seen in `member_round`.
+    std::optional<NodeStatus> member;        // A member, seen in `member_round`.
     uint64_t member_round = 0;
     std::string reason = "no answer yet";  // Why the last response was not good; empty: it was.
   };
@@ -189,6 +199,7 @@ class Bootstrap {
   bool MustClaim() const;
   void AskToJoin(Request::Kind kind, const std::vector<std::string>& names, Output& output);
   void SayHello(Output& output);
+  void NoteMember(const NodeStatus& member);
   // Sets the processes to ask, `candidates`. A cluster is founded only if all of `required`
   // respond. The first `founders` of them become its members.
   void SetRequired(std::vector<Listed> required, size_t founders, std::string config_hash,
@@ -233,6 +244,7 @@ class Bootstrap {
   // Why a record is not promised.
   std::string FaultOf(const FoundingRecord& record) const;
   bool HasExpectedFounders(const FoundingRecord& record) const;
+  std::string DifferentBackups() const;
   // An earlier promise that only another disk may replace; empty: none.
   std::string BoundTo(std::string_view proposer_uuid) const;
   void ProposeIfAllAnswered(Output& output);

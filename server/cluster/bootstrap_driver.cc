@@ -50,7 +50,7 @@ void BootstrapDriver::Start(Done done) {
   for (const Listed& peer : peers()) others.push_back(peer.name);
   if (options_.discovery) {
     if (bootstrap_->halted().empty()) parts_.log("not a member yet; looking for the others");
-  } else if (options_.cluster_exists) {
+  } else if (options_.cluster_exists && options_.backup.empty()) {
     parts_.log(fmt::format(
         "asking the cluster for the record that was added for this member: peer-urls={} members={}",
         fmt::join(options_.peer_urls, ","), fmt::join(others, ",")));
@@ -271,13 +271,16 @@ void BootstrapDriver::Report() {
   const std::string& halt = bootstrap_->halted();
   if (parts_.report) parts_.report(halt.empty() ? identity().state : State::kHalted, missing);
   // A new contradiction is logged at once.
-  const bool is_new = !halt.empty() && halt != reported_halt_;
+  const std::string contradiction = halt.empty() ? bootstrap_->RestoreConflict() : halt;
+  const bool is_new = !contradiction.empty() && contradiction != reported_contradiction_;
   if (!is_new && parts_.runtime->Uptime() - reported_ < kReportInterval) return;
   reported_ = parts_.runtime->Uptime();
-  reported_halt_ = halt;
+  reported_contradiction_ = contradiction;
   if (missing.empty()) return;
   if (!halt.empty()) {
     parts_.warn(fmt::format("HALTED: {}", fmt::join(missing, "; ")));
+  } else if (!contradiction.empty()) {
+    parts_.warn(fmt::format("refusing to serve: {}", contradiction));
   } else {
     parts_.log(fmt::format("not a member yet; waiting for: {}", fmt::join(missing, "; ")));
   }

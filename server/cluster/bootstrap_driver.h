@@ -99,7 +99,7 @@ class BootstrapDriver {
   bool reading_marker_ = false;
   std::map<std::string, size_t> url_choices_;  // By name: selects one of the process's peer URLs.
   absl::Duration reported_;
-  std::string reported_halt_;
+  std::string reported_contradiction_;
   Forgotten forgotten_;  // The operator's request, until the marker is written.
   const std::shared_ptr<LoopHandle> handle_;
 };

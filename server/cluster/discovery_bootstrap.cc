@@ -148,11 +148,7 @@ void DiscoveryBootstrap::OnMemberMet(const NodeStatus& member, Output& output) {
     return;
   }
   if (IsMissedCommit(member)) return BecomeFounder(*identity_.record, output);
-  // The next tick looks at all members together.
-  peer.answers.clear();
-  peer.reason.clear();
-  peer.member = member;
-  peer.member_round = round_;
+  NoteMember(member);  // The next tick looks at all members together.
 }
 
 std::vector<const NodeStatus*> DiscoveryBootstrap::Members() const {
@@ -170,6 +166,8 @@ bool DiscoveryBootstrap::JoinMembers(Output& output) {
     return false;
   }
   lost_ = false;
+  halted_.clear();
+  if (!options_.backup.empty() && !MUTANT("founding.backup_joins")) return true;
   halted_ = ContradictionAmong(members);
   if (!halted_.empty() || joining_) return true;
   if (std::string why = WhyNotJoin(*members.front()); !why.empty()) {
@@ -248,12 +246,19 @@ bool DiscoveryBootstrap::MayPropose() {
   if (!halted_.empty() || !Members().empty() || joining_) return false;
   if (MustKnowNames() && !names_) return false;
   if (discovery_.has_marker) return MarkerAllowsFounding();
-  if (founders_ > 1 || discovery_.may_found_alone) return true;
+  // An operator who restores a backup asks for a new cluster.
+  if (founders_ > 1 || discovery_.may_found_alone || HasBackup()) return true;
   waits_.alone = fmt::format(
       "\"{}\" would found alone, and no marker shows whether it had a cluster before; if it had "
       "none, start it once with --initial-cluster-state=new",
       options_.name);
   return false;
+}
+
+bool DiscoveryBootstrap::HasBackup() const {
+  const std::optional<std::vector<Founder>> founders = AnsweringFounders();
+  return founders && std::ranges::any_of(
+                         *founders, [](const Founder& founder) { return !founder.backup.empty(); });
 }
 
 bool DiscoveryBootstrap::IsMarkedAsFormed() const {
@@ -276,7 +281,12 @@ bool DiscoveryBootstrap::IsTotalLoss() {
     if (MUTANT("founding.formed_is_refounded")) lost_ = false;
     halted_.clear();
   }
-  if (lost_) {
+  if (lost_ && HasBackup()) {
+    halted_ = fmt::format(
+        "a backup is restored, but the marker still names cluster {:x}. Next: \"kvctl cluster "
+        "forget {:x}\" to found a new cluster with the backup",
+        marker_->cluster_id, marker_->cluster_id);
+  } else if (lost_) {
     halted_ = fmt::format(
         "no disk holds data, but cluster {:x} existed: it is lost. Next: restore a backup, or "
         "\"kvctl cluster forget {:x}\" to found a new cluster",
@@ -382,6 +392,7 @@ std::vector<std::string> DiscoveryBootstrap::Missing() const {
   if (!halted_.empty()) return {halted_};
   if (IsMember()) return {};
   if (identity_.state == State::kRemoved) return {WhyRemoved()};
+  if (std::string conflict = RestoreConflict(); !conflict.empty()) return {conflict};
   std::vector<std::string> missing;
   const auto add = [&missing](const std::string& wait) {
     if (!wait.empty()) missing.push_back(wait);

@@ -64,6 +64,7 @@ class DiscoveryBootstrap final : public Bootstrap {
   // Why the members are not asked to admit this disk; empty: they are.
   std::string WhyNotJoin(const NodeStatus& member) const;
 
+  bool HasBackup() const;  // All wanted slots have answered, and one of them holds a backup.
   bool MarkerAllowsFounding() const;
   bool IsMarkedAsFormed() const;
   bool IsTotalLoss();

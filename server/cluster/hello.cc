@@ -39,6 +39,8 @@ void SetRecord(const FoundingRecord& from, pb::FoundingRecord* to) {
     added->set_member_id(founder.member_id);
     SetStrings(founder.peer_urls, added->mutable_peer_urls());
     SetStrings(founder.client_urls, added->mutable_client_urls());
+    added->set_backup(founder.backup);
+    added->set_learner(founder.learner);
   }
 }
 
@@ -52,7 +54,9 @@ FoundingRecord GetRecord(const pb::FoundingRecord& from) {
                                .node_uuid = founder.node_uuid(),
                                .member_id = founder.member_id(),
                                .peer_urls = GetStrings(founder.peer_urls()),
-                               .client_urls = GetStrings(founder.client_urls())});
+                               .client_urls = GetStrings(founder.client_urls()),
+                               .backup = founder.backup(),
+                               .learner = founder.learner()});
   }
   return record;
 }
@@ -130,6 +134,7 @@ void SetNodeStatus(const NodeStatus& from, pb::NodeStatus* to) {
   SetStrings(from.client_urls, to->mutable_client_urls());
   to->set_leader_id(from.leader);
   if (from.holds) SetHolding(*from.holds, to->mutable_holds());
+  to->set_backup(from.backup);
 }
 
 std::optional<NodeStatus> GetNodeStatus(const pb::NodeStatus& from) {
@@ -157,6 +162,7 @@ std::optional<NodeStatus> GetNodeStatus(const pb::NodeStatus& from) {
   node_status.client_urls = GetStrings(from.client_urls());
   node_status.leader = from.leader_id();
   if (from.has_holds()) node_status.holds = GetHolding(from.holds());
+  node_status.backup = from.backup();
   return node_status;
 }
 

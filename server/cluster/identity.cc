@@ -13,10 +13,11 @@ constexpr char kKind[] = "identity";
 // The oldest reader of what EncodeIdentity writes.
 constexpr uint32_t kMinimumReader = 1;
 // The first format ends before `formed`, the second before `supersedes`, the third before
-// `published_urls`.
+// `published_urls`, the fourth before the founders' `backup` and `learner`.
 constexpr uint32_t kFirstFormat = 1;
 constexpr uint32_t kSecondFormat = 2;
 constexpr uint32_t kThirdFormat = 3;
+constexpr uint32_t kFourthFormat = 4;
 
 bool IsUuid(std::string_view text) {
   return text.size() == 32 && std::ranges::all_of(text, [](char c) {
@@ -121,6 +122,10 @@ const Founder* FoundingRecord::Find(std::string_view name) const {
   return at == founders.end() ? nullptr : &*at;
 }
 
+bool FoundingRecord::HasBackup() const {
+  return std::ranges::any_of(founders, [](const Founder& one) { return !one.backup.empty(); });
+}
+
 std::string EncodeIdentity(const Identity& identity) {
   Record record{
       .kind = kKind, .format = kIdentityFormat, .minimum_reader = kMinimumReader, .body = {}};
@@ -139,6 +144,12 @@ std::string EncodeIdentity(const Identity& identity) {
   PutU64(body, identity.supersedes);
   PutU64(body, identity.superseded_by);
   PutStrings(body, identity.published_urls);
+  if (identity.record) {
+    for (const Founder& founder : identity.record->founders) {
+      PutBytes(body, founder.backup);
+      PutU8(body, founder.learner ? 1 : 0);
+    }
+  }
   return EncodeRecord(record);
 }
 
@@ -164,6 +175,12 @@ absl::StatusOr<Identity> DecodeIdentity(std::string_view bytes, std::string_view
     identity.superseded_by = reader.U64();
   }
   if (record.format > kThirdFormat) identity.published_urls = TakeStrings(reader);
+  if (record.format > kFourthFormat && identity.record) {
+    for (Founder& founder : identity.record->founders) {
+      founder.backup = std::string(reader.Bytes());
+      founder.learner = reader.U8() != 0;
+    }
+  }
   std::string_view fault;
   // A newer format may append fields that this reader need not know.
   if (!reader.ok() || (record.format <= kIdentityFormat && !reader.AtEnd())) {

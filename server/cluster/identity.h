@@ -41,13 +41,15 @@ enum class State {
 };
 std::string_view ToString(State state);
 
-// A voter of a new cluster.
+// A first member of a new cluster.
 struct Founder {
   std::string name;
   std::string node_uuid;
   MemberId member_id = 0;
   std::vector<std::string> peer_urls;
   std::vector<std::string> client_urls;
+  std::string backup{};  // The backup that its disk holds (RestoreOrder::Describe). Empty: none.
+  bool learner = false;  // It begins without a vote, and is promoted when it has caught up.
   friend bool operator==(const Founder&, const Founder&) = default;
 };
 
@@ -60,6 +62,7 @@ struct FoundingRecord {
   std::vector<Founder> founders;  // By name, or by slot. The first is the coordinator.
 
   const Founder* Find(std::string_view name) const;
+  bool HasBackup() const;  // Whether the cluster begins with a backup that founders hold.
   friend bool operator==(const FoundingRecord&, const FoundingRecord&) = default;
 };
 
@@ -89,7 +92,7 @@ struct Identity {
   friend bool operator==(const Identity&, const Identity&) = default;
 };
 
-inline constexpr uint32_t kIdentityFormat = 4;
+inline constexpr uint32_t kIdentityFormat = 5;
 
 std::string EncodeIdentity(const Identity& identity);
 // `origin` is the path, for errors.

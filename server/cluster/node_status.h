@@ -45,6 +45,7 @@ struct NodeStatus {
   std::vector<std::string> client_urls;
   MemberId leader = 0;  // As far as this member knows; 0: none.
   std::optional<Holding> holds{};
+  std::string backup{};  // Until the disk is a member: as Founder::backup.
   friend bool operator==(const NodeStatus&, const NodeStatus&) = default;
 };
 

@@ -67,22 +67,28 @@ std::string_view ToString(Marker::Phase phase) {
 
 }  // namespace
 
-void FoundingCluster::Start(const std::string& name, const Flags& flags) {
-  KV_CHECK(!Runs(name));
-  effects_left_.erase(name);
-  halted_.erase(name);
+FoundingCluster::Disk& FoundingCluster::DiskOf(const std::string& name) {
   if (!disks_.contains(name)) {
     const uint64_t high = random_.Next();
     Identity blank;
     blank.node_uuid = MakeNodeUuid(high, random_.Next());
     disks_[name] = {.identity = blank, .bytes = EncodeIdentity(blank)};
   }
-  Disk& disk = disks_.at(name);
+  return disks_.at(name);
+}
+
+void FoundingCluster::Start(const std::string& name, const Flags& flags) {
+  KV_CHECK(!Runs(name));
+  effects_left_.erase(name);
+  halted_.erase(name);
+  const Disk& disk = DiskOf(name);
   Identity identity = DecodeIdentity(disk.bytes, name).value();
   ++identity.boot_epoch;
   Persist(name, identity);
   Process process{.flags = flags, .bootstrap = {}, .forming = {}, .life = ++lives_};
-  process.bootstrap = Bootstrap::Make(OptionsOf(SlotOf(name), flags), identity, random_.Next());
+  BootstrapOptions options = OptionsOf(SlotOf(name), flags);
+  options.backup = disk.backup;
+  process.bootstrap = Bootstrap::Make(std::move(options), identity, random_.Next());
   processes_[name] = std::move(process);
 }
 
@@ -136,6 +142,11 @@ void FoundingCluster::Wipe(const std::string& name) {
   if (at == disks_.end()) return;
   wiped_.insert(at->second.identity.node_uuid);
   disks_.erase(at);
+}
+
+void FoundingCluster::Restore(const std::string& name, std::string backup) {
+  Wipe(name);
+  DiskOf(name).backup = std::move(backup);
 }
 
 void FoundingCluster::Keep(const std::string& name) {
@@ -222,12 +233,15 @@ void FoundingCluster::NoteHalt(const std::string& name) {
   events_.push_back(fmt::format("{}: halts: {}", name, now));
 }
 
-// A quorum of its founders runs. Who joined since is left out: this is about its first days.
+// A quorum of its first voters runs. Who joined since is left out: this is about its first days.
 bool FoundingCluster::CanCommit(uint64_t cluster_id) const {
   const auto at = members_of_.find(cluster_id);
   if (at == members_of_.end()) return false;
+  size_t voters = 0;
   size_t alive = 0;
   for (const Founder& founder : at->second.founders) {
+    if (founder.learner) continue;
+    ++voters;
     for (const auto& [name, process] : processes_) {
       const Identity& identity = process.bootstrap->identity();
       if (identity.node_uuid == founder.node_uuid && identity.cluster_id == cluster_id &&
@@ -236,7 +250,7 @@ bool FoundingCluster::CanCommit(uint64_t cluster_id) const {
       }
     }
   }
-  return alive > at->second.founders.size() / 2;
+  return alive > voters / 2;
 }
 
 bool FoundingCluster::Serves(const std::string& name) const {
@@ -503,13 +517,32 @@ void FoundingCluster::Persist(const std::string& name, const Identity& identity)
   CheckStep(disk.identity, identity,
             at != processes_.end() && at->second.flags.mode != Flags::Mode::kList,
             at != processes_.end() && at->second.flags.marker);
+  CheckBackup(disk, identity);
   if (identity.state != disk.identity.state ||
       (identity.record && identity.record != disk.identity.record)) {
     const std::string which = identity.record ? " " + NameOf(identity.record->cluster_id) : "";
-    events_.push_back(fmt::format("{}: {}{}", name, cluster::ToString(identity.state), which));
+    const Founder* self = identity.record ? identity.record->Find(SlotOf(name)) : nullptr;
+    events_.push_back(fmt::format("{}: {}{}{}", name, cluster::ToString(identity.state), which,
+                                  self != nullptr && self->learner ? " as learner" : ""));
   }
   disk.identity = identity;
   disk.bytes = EncodeIdentity(identity);
+}
+
+void FoundingCluster::CheckBackup(const Disk& disk, const Identity& after) {
+  if (after.state != State::kMember || !broken_.empty()) return;
+  if (!after.record) {
+    if (!disk.backup.empty()) broken_ = "a disk with a backup joined a running cluster";
+    return;
+  }
+  for (const Founder& founder : after.record->founders) {
+    if (!disk.backup.empty() && !founder.learner && founder.backup != disk.backup) {
+      broken_ = "a voter begins without the backup of another founder";
+    }
+    if (founder.node_uuid == after.node_uuid && founder.backup != disk.backup) {
+      broken_ = "the founding record is wrong about the backup of a disk";
+    }
+  }
 }
 
 void FoundingCluster::CheckStep(const Identity& before, const Identity& after, bool discovers,

@@ -27,7 +27,8 @@ class FoundingCluster {
 
   struct Disk {
     Identity identity;
-    std::string bytes;  // As it lies on the disk.
+    std::string bytes;     // As it lies on the disk.
+    std::string backup{};  // That was restored on it. Empty: none.
   };
   // How a process is started.
   struct Flags {
@@ -63,7 +64,9 @@ class FoundingCluster {
   void Start(const std::string& name, const Flags& flags);
   void Crash(const std::string& name);
   void Wipe(const std::string& name);  // A stopped process' disk is replaced by a blank one.
-  // The same, but the old disk may be put back.
+  // The same, and the new disk holds this backup.
+  void Restore(const std::string& name, std::string backup);
+  // As Wipe, but the old disk may be put back.
   void Keep(const std::string& name);
   void PutBack(const std::string& name);
   // A person asks; the refusal, empty if it was taken up.
@@ -117,6 +120,7 @@ class FoundingCluster {
   };
 
   static std::string SlotOf(const std::string& key) { return key.substr(0, key.find('\'')); }
+  Disk& DiskOf(const std::string& name);  // Makes a blank one if there is none.
   std::string KeyOf(const std::string& name) const;
   BootstrapOptions OptionsOf(const std::string& name, const Flags& flags) const;
   void AskOutside(const std::string& name, Outside outside, std::optional<Marker> marker);
@@ -130,6 +134,7 @@ class FoundingCluster {
   bool Effect(const std::string& name);
   void Carry(const std::string& name, Bootstrap::Output output, const Packet* asked);
   void Persist(const std::string& name, const Identity& identity);
+  void CheckBackup(const Disk& disk, const Identity& after);
   void NoteHalt(const std::string& name);
   void CheckStep(const Identity& before, const Identity& after, bool discovers, bool uses_marker);
   NodeStatus NodeStatusOf(const Process& process) const { return process.bootstrap->node_status(); }

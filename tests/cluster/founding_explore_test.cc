@@ -30,6 +30,15 @@ class Run {
     flags_.list = names_;
   }
 
+  // Before the first start. With wipes, emptied disks may also get this backup or another.
+  void RestoreOnSome() {
+    restores_ = true;
+    cluster_.Restore(Anybody(), "backup");
+    for (const std::string& name : names_) {
+      if (random_.Below(2) == 0) cluster_.Restore(name, "backup");
+    }
+  }
+
   void Storm() {
     const uint64_t steps = 100 + random_.Below(300);
     for (uint64_t i = 0; i < steps && cluster_.broken().empty(); ++i) Step();
@@ -85,6 +94,9 @@ class Run {
     } else if (wipes_) {
       cluster_.Crash(name);
       cluster_.Wipe(name);
+      if (restores_ && random_.Below(3) > 0) {
+        cluster_.Restore(name, random_.Below(4) > 0 ? "backup" : "other");
+      }
       wiped_ = true;
     }
   }
@@ -94,12 +106,14 @@ class Run {
   FoundingCluster cluster_;
   std::vector<std::string> names_;
   FoundingCluster::Flags flags_;
+  bool restores_ = false;
   bool wiped_ = false;
 };
 
-void CheckRun(uint64_t seed, bool wipes) {
+void CheckRun(uint64_t seed, bool wipes, bool restores = false) {
   INFO("replay with KVD_FOUNDING_SEED=" << seed);
   Run run(seed, wipes);
+  if (restores) run.RestoreOnSome();
   run.Storm();
   REQUIRE(run.cluster().broken() == "");
   run.Calm();
@@ -150,6 +164,13 @@ TEST_CASE("emptied disks never found a second cluster beside the first") {
   CHECK(wiped >= 50);  // The fault was there at all.
 }
 
+TEST_CASE("backups on any of the disks never found a second cluster beside the first") {
+  const std::optional<uint64_t> only = SeedFromEnvironment();
+  for (uint64_t seed = only.value_or(1); seed <= only.value_or(kRuns); ++seed) {
+    CheckRun(seed, seed % 2 == 0, true);
+  }
+}
+
 // Under discovery: what keeps a second cluster away.
 enum class Guard {
   kList,    // --join: the number of slots never changes, and there is no marker.
@@ -173,6 +194,11 @@ class SlotsRun {
     if (guard == Guard::kMarker) cluster_.LetMarkerDecide();
     if (guard == Guard::kNames) cluster_.LetNamesDecide();
     SetDesired(count);
+    // With a count that changes, a backup on a slot that is not wanted would be left out.
+    if (!fixed || random_.Below(2) == 0) return;
+    for (const std::string& name : names_) {
+      if (random_.Below(2) == 0) cluster_.Restore(name, "backup");
+    }
   }
 
   void Storm() {

@@ -11,7 +11,8 @@
 //   serves                               who may acknowledge a write
 //   stop NAME…                           ends them; what they had in flight stays in flight
 //   wipe NAME…                           a stopped process gets a blank disk
-//   keep NAME, put-back NAME             the same, but the old disk is there again later
+//   restore BACKUP NAME…                 the same, and the new disk holds the backup
+//   keep NAME, put-back NAME             as wipe, but the old disk is there again later
 //   forget NAME F1                       a person asks NAME to give F1 up
 //   crash-after NAME N                   NAME dies after N more effects (writes, answers, requests)
 //   cut A B, heal
@@ -60,6 +61,7 @@ class FoundingVocabulary {
       for (const std::string& name : line.args) cluster_.Wipe(name);
       return "";
     }
+    if (line.command == "restore") return Restore(line.args);
     if (line.command == "keep") {
       cluster_.Keep(line.args.at(0));
       return "";
@@ -110,6 +112,11 @@ class FoundingVocabulary {
   }
 
   using Flags = FoundingCluster::Flags;
+
+  std::string Restore(const std::vector<std::string>& words) {
+    for (size_t i = 1; i < words.size(); ++i) cluster_.Restore(words[i], words[0]);
+    return "";
+  }
 
   // Settings are those of the last start, unless some are given.
   std::string Start(const ScriptLine& line) {
@@ -233,7 +240,7 @@ class FoundingVocabulary {
   std::string Shorten(const std::string& text) {
     std::string out;
     for (size_t begin = 0; begin < text.size();) {
-      const size_t end = std::min(text.find_first_of(" \",;:", begin), text.size());
+      const size_t end = std::min(text.find_first_of(" \",;:.", begin), text.size());
       const std::string word = text.substr(begin, end - begin);
       const bool hex =
           word.size() >= 12 && word.find_first_not_of("0123456789abcdef") == std::string::npos;

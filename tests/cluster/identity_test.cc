@@ -21,12 +21,14 @@ FoundingRecord SomeRecord() {
                         .node_uuid = MakeNodeUuid(1, 2),
                         .member_id = 7,
                         .peer_urls = {"http://a:2380", "http://10.0.0.1:2380"},
-                        .client_urls = {"http://a:2379"}},
+                        .client_urls = {"http://a:2379"},
+                        .backup = "monday"},
                        {.name = "b",
                         .node_uuid = MakeNodeUuid(3, 4),
                         .member_id = 9,
                         .peer_urls = {"http://b:2380"},
-                        .client_urls = {}}}};
+                        .client_urls = {},
+                        .learner = true}}};
 }
 
 Identity Blank() {

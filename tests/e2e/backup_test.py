@@ -226,7 +226,6 @@ class BackupTest(unittest.TestCase):
             plain = restore(good, cluster.folder / "plain", "--bump-revision=0",
                             "--initial-cluster=default=http://localhost:2380")
             self.assertEqual(plain.returncode, 0, plain.stderr)
-            self.assertEqual(plain.stderr.count("Warning:"), 1)
             self.assertEqual(oct(good.stat().st_mode & 0o777), "0o600")
 
 

@@ -192,18 +192,20 @@ TEST_CASE("a backup becomes a cluster of one, with revisions that go on above it
 TEST_CASE("a first start that a backup cannot carry says why and changes nothing") {
   const Taken taken = TakeBackup();
   const std::string restore = fmt::format("{}/restore", kDataDir);
-  SECTION("to join another cluster") {
+  SECTION("if it was removed after the disk promised to found a cluster with it") {
     FaultDisk disk;
     Prepare(disk, taken);
-    NodeConfig config;
-    config.initial_cluster_exists = true;
-    {
-      Lone joins(disk, 3, std::move(config));
-      CHECK(Describe(joins.started()).find("holds a backup to be restored") != std::string::npos);
-    }
-    Lone founds(disk, 4);
-    Must(founds.started());
-    CHECK(FaultOf(founds, taken).empty());
+    cluster::Identity identity;
+    identity.state = cluster::State::kPromised;
+    identity.node_uuid = cluster::MakeNodeUuid(1, 2);
+    identity.name = "a";
+    cluster::Founder& self = identity.record.emplace().founders.emplace_back();
+    self.name = "a";
+    self.backup = FindRestore(disk.env(), std::string(kDataDir)).value()->order.Describe();
+    Must(cluster::WriteIdentity(disk.env(), fmt::format("{}/identity", kDataDir), identity));
+    Must(RemoveDirectory(disk.env(), restore));
+    Lone lone(disk, 3);
+    CHECK(Describe(lone.started()).find("does not hold it any more") != std::string::npos);
   }
   SECTION("with a byte of it turned over") {
     FaultDisk disk;

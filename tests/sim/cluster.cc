@@ -28,7 +28,6 @@ using kv::Describe;
 
 namespace {
 
-constexpr Position kFounding{.index = 1, .term = 1};
 constexpr size_t kTimelineMax = 400;
 const std::string kDataDir = "/data";
 
@@ -163,6 +162,12 @@ NodeConfig Cluster::ConfigOf(const Host& host, Process* process) {
     }
   }
   std::ranges::sort(config.initial_cluster, {}, &cluster::Listed::name);
+  if (options_.join) {
+    config.discovery.emplace();
+    config.discovery->slots = std::exchange(config.initial_cluster, {});
+    config.discovery->founders_max = options_.founders_max;
+    config.founders_are_kept = true;
+  }
   config.initial_cluster_exists = host.claims;
   config.initial_cluster_token = "sim";
   config.peer_urls = {host.url};
@@ -242,12 +247,10 @@ void Cluster::Start(Host& host) {
     if (status.ok()) {
       started.id = process->node->identity().member_id;
       const uint64_t cluster_id = process->node->identity().cluster_id;
-      if (options_.pods && cluster_id_ != 0 && cluster_id != cluster_id_) {
+      if (cluster_id_ != 0 && cluster_id != cluster_id_) {
         FailRun(fmt::format("two clusters serve: {:x} and {:x}", cluster_id_, cluster_id));
       }
-      if (options_.pods && cluster_id_ == 0) {
-        invariants_.Founded(process->node->machine().members());
-      }
+      if (cluster_id_ == 0) invariants_.Founded(process->node->machine().members());
       cluster_id_ = cluster_id;
       return;
     }
@@ -288,6 +291,38 @@ void Cluster::PutBack(Host& host, std::unique_ptr<SimDisk> disk) {
   host.rotten = true;
   // Events that its last process left in the queue may still point to the old disk.
   replaced_disks_.push_back(std::exchange(host.disk, std::move(disk)));
+}
+
+std::string Cluster::TakeBackup(Host& host) {
+  auto copied = host.machine().Copy("/backup");
+  KV_CHECK(copied.ok(), Describe(copied.status()));
+  BackupHeader header{.cluster_id = cluster_id_,
+                      .machine_version = copied->cluster_version,
+                      .revision = copied->head.revision,
+                      .compacted = copied->head.compacted,
+                      .keys = copied->head.keys,
+                      .manifest = copied->snapshot.manifest};
+  BackupSource source(host.disk->env(), std::move(copied->snapshot), std::move(header));
+  std::string bytes;
+  while (true) {
+    const absl::StatusOr<BackupSource::Piece> piece = source.Next();
+    KV_CHECK(piece.ok(), Describe(piece.status()));
+    if (piece->bytes.empty()) return bytes;
+    bytes += piece->bytes;
+  }
+}
+
+void Cluster::Restore(Host& host, std::string_view backup, uint64_t bump) {
+  KV_CHECK(!host.up(), "cannot replace the disk of a running process");
+  if (tracing()) Note(&host, "gets a new disk with a restored backup");
+  auto disk = std::make_unique<SimDisk>(&scheduler_, options_.real_rocksdb);
+  KV_CHECK(WriteFileAtomically(disk->env(), "/backup", backup).ok());
+  const absl::StatusOr<Backup> restored = PrepareRestore(
+      disk->env(), "/backup", SumCheck::kYes, kDataDir, {.bump = bump, .mark_compacted = bump > 0});
+  KV_CHECK(restored.ok(), Describe(restored.status()));
+  replaced_disks_.push_back(std::exchange(host.disk, std::move(disk)));
+  host.id = 0;
+  if (cluster_id_ == 0) invariants_.BeginsAt(kRestoredPosition);
 }
 
 void Cluster::LosePower(Host& host) {
@@ -360,7 +395,6 @@ void Cluster::Found(Time limit) {
         return Leader() != nullptr;
       },
       limit);
-  invariants_.Founded(Leader()->machine().members());
 }
 
 WatchHub& Cluster::HubOf(Host& host) {
@@ -551,15 +585,15 @@ void Cluster::MakeMember(Host& host) {
                      *contents)
              .status());
     LogUpdate begin;
-    begin.hard_state = HardState{.term = kFounding.term, .vote = 0};
-    begin.reset = kFounding;
+    begin.hard_state = HardState{.term = kFoundingPosition.term, .vote = 0};
+    begin.reset = kFoundingPosition;
     must(log.Commit({&begin, 1}));
   }
   KvMachineOptions machine;
   machine.env = env;
   machine.data_dir = kDataDir + "/member";
   machine.open_database = host.disk->opener();
-  must(KvMachine::Create(machine, kFounding, members));
+  must(KvMachine::Create(machine, kFoundingPosition, members));
   must(cluster::WriteIdentity(env, kDataDir + "/identity",
                               {.state = cluster::State::kMember,
                                .node_uuid = host.uuid,

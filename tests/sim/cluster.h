@@ -45,8 +45,9 @@ struct ClusterOptions {
   // Hosts are pods named kvd-0, kvd-1, …. They discover each other and manage their membership
   // themselves, as the simulated platform tells them. The cluster begins without hosts (pods.h).
   bool pods = false;
-  bool marker = true;       // Pods only: the platform stores a cluster marker.
-  size_t founders_max = 3;  // Pods only.
+  bool join = false;   // Not for pods: the hosts are started with --join, not --initial-cluster.
+  bool marker = true;  // Pods only: the platform stores a cluster marker.
+  size_t founders_max = 3;  // With `pods` or `join`.
   bool trace = false;
   bool trace_wire = false;  // The timeline also shows every envelope.
 };
@@ -136,6 +137,10 @@ class Cluster {
   void LosePower(Host& host);  // Also loses everything that was not synced.
   // Replaces the disk of `host`, which must be down, by an older copy of it.
   void PutBack(Host& host, std::unique_ptr<SimDisk> disk);
+  // The bytes of a backup of `host`, which must be serving.
+  std::string TakeBackup(Host& host);
+  // Replaces the disk of `host`, which must be down, by one on which the backup was restored.
+  void Restore(Host& host, std::string_view backup, uint64_t bump);
   // Stops the process in an orderly way. A second call kills it.
   void Stop(Host& host, absl::Duration drain);
   // Sends SIGTERM to a pod. It leaves the cluster or waits for a permit, as the platform's member

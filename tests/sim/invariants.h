@@ -17,6 +17,7 @@
 #include <vector>
 
 #include "server/kv/kv_machine.h"
+#include "server/node.h"
 #include "server/raft/core.h"
 #include "storage/mvcc.h"
 #include "tests/sim/history.h"
@@ -55,6 +56,8 @@ class InvariantChecker {
   InvariantChecker(std::function<const SimDisk*(MemberId)> disk_of, uint64_t thorough)
       : disk_of_(std::move(disk_of)), thorough_(thorough) {}
 
+  // The cluster begins with a backup, and its log at a later position. Before the first start.
+  void BeginsAt(Position base) { base_ = base; }
   // Sets the first configuration.
   void Founded(const raft::Members& members) { founding_ = members; }
   void AfterRaft(Life& life, const raft::Core& core, Time now);
@@ -98,7 +101,7 @@ class InvariantChecker {
 
   const std::function<const SimDisk*(MemberId)> disk_of_;
   const uint64_t thorough_;
-  const Position base_{.index = 1, .term = 1};  // The log of every cluster starts after it.
+  Position base_ = kFoundingPosition;  // The log of the cluster starts after it.
   raft::Members founding_;
   std::unordered_map<Position, Seen, PositionHash> entries_;  // Never iterated: order is random.
   Counts sent_{};

@@ -188,7 +188,8 @@ void MemberKeeper::Admit(PendingJoin& joining, std::set<std::string> answering) 
                            .desired = upkeep_->desired(),
                            .activities = upkeep_->activities(),
                            .answering = std::move(answering),
-                           .fresh_id = parts_.runtime->Random()};
+                           .fresh_id = parts_.runtime->Random(),
+                           .discovers = options_.discovers};
   cluster::JoinDecision decision =
       cluster::DecideAdmission(options_.upkeep, members, joining.request, facts);
   if (decision.kind == cluster::JoinAnswer::Kind::kGranted) {

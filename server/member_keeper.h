@@ -50,6 +50,7 @@ class MemberKeeper {
     absl::Duration poll_interval = absl::Seconds(10);
     absl::Duration note_interval = absl::Seconds(10);
     cluster::NodeStatus self;  // The status of this process, which a Hello carries.
+    bool discovers = false;    // As in JoinFacts.
   };
 
   MemberKeeper(Parts parts, Options options);

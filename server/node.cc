@@ -416,17 +416,18 @@ absl::Status Node::CreateState(Position at) {
 // before it has a vote.
 raft::Members Node::FirstMembers() const {
   if (!identity_.record) return bootstrap_->joined().value_or(raft::Members());
+  const bool kept = config_.discovery.has_value();
   raft::Members members;
   for (const cluster::Founder& founder : identity_.record->founders) {
     (founder.learner ? members.learners : members.voters).push_back(founder.member_id);
     // The leader promotes a kept learner anyway.
-    const bool joins_as_voter = founder.learner && !config_.founders_are_kept;
+    const bool joins_as_voter = founder.learner && !kept;
     members.records[founder.member_id] = Encode(MemberRecord{.name = founder.name,
                                                              .peer_urls = founder.peer_urls,
                                                              .client_urls = founder.client_urls,
                                                              .node_uuid = founder.node_uuid,
                                                              .joins_as_voter = joins_as_voter,
-                                                             .kept = config_.founders_are_kept});
+                                                             .kept = kept});
   }
   std::ranges::sort(members.voters);
   std::ranges::sort(members.learners);
@@ -568,7 +569,8 @@ void Node::KeepMembers() {
       MemberKeeper::Options{.upkeep = config_.upkeep,
                             .poll_interval = config_.desired_poll_interval,
                             .note_interval = config_.note_interval,
-                            .self = OwnNodeStatus()});
+                            .self = OwnNodeStatus(),
+                            .discovers = config_.discovery.has_value()});
   keeper_->Start();
 }
 

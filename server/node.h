@@ -101,7 +101,6 @@ struct NodeConfig {
   cluster::UpkeepOptions upkeep;
   bool count_decides = true;  // False: the desired count is used for founding only.
   absl::Duration desired_poll_interval = absl::Seconds(10);  // Of the leader.
-  bool founders_are_kept = false;                            // MemberRecord::kept of the founders.
 
   OpenDatabase open_database;  // RocksDB under the node's Env when empty.
   // Called after the identity was read and before any network traffic: the place to open ports. May

@@ -320,7 +320,6 @@ void Server::Running::AddDiscovery(NodeConfig& node) const {
   node.marker = (*platform_)->marker();
   node.count_decides = CountSource() != nullptr;
   node.desired_poll_interval = discovery.desired_poll_interval;
-  node.founders_are_kept = true;
   node.upkeep = {.slot_prefix = discovery.statefulset,
                  .stability_window = discovery.stability_window,
                  .unreachable_before_remove = discovery.unreachable_before_remove,

@@ -29,6 +29,21 @@ JoinDecision Granted(MemberId id, std::optional<raft::MemberChange> change) {
 
 // The functions below return why the request is not granted, or an empty string.
 
+// The peer port cannot tell a member from a client if one CA signs the certificates of both. So the
+// operator must have chosen discovery, when the cluster was created and now.
+std::string NotOpenToJoin(const raft::Members& members, const JoinRequest& request,
+                          const JoinFacts& facts) {
+  const bool discovered = std::ranges::any_of(members.All(), [&members](MemberId id) {
+    const std::optional<MemberRecord> record = RecordOf(members, id);
+    return record && record->kept;
+  });
+  if ((discovered && facts.discovers) || MUTANT("join.listed_cluster_admits")) return {};
+  return fmt::format(
+      "the cluster uses --initial-cluster, so it admits only members that were added; run \"kvctl "
+      "member add {} --peer-urls={}\", and start this member with the settings that it prints",
+      request.name, fmt::join(request.peer_urls, ","));
+}
+
 std::string Incompatible(const JoinRequest& request, const JoinFacts& facts) {
   bool same_token = request.token_hash == facts.token_hash;
   if (MUTANT("join.any_token")) same_token = true;
@@ -167,6 +182,9 @@ JoinDecision AddMember(const raft::Members& members, const JoinRequest& request,
 
 JoinDecision DecideAdmission(const UpkeepOptions& options, const raft::Members& members,
                              const JoinRequest& request, const JoinFacts& facts) {
+  if (std::string why = NotOpenToJoin(members, request, facts); !why.empty()) {
+    return Refused(std::move(why));
+  }
   if (std::string why = Incompatible(request, facts); !why.empty()) return Refused(std::move(why));
   for (const MemberId id : members.All()) {
     const std::optional<MemberRecord> record = RecordOf(members, id);

@@ -1,9 +1,9 @@
 // Decides whether a new member may join the cluster. The leader calls it when a process with a
 // blank disk asks to join (join.h). Pure.
 //
-// Guarantees: a slot has one member, except while a replacement for a lost member catches up. A
-// member that still answers is never replaced. A disk that lost acknowledged data never gets its
-// old member id back.
+// Guarantees: a cluster whose members are all managed by an operator admits nobody. A slot has one
+// member, except while a replacement for a lost member catches up. A member that still answers is
+// never replaced. A disk that lost acknowledged data never gets its old member id back.
 #pragma once
 
 #include <optional>
@@ -24,6 +24,7 @@ struct JoinFacts {
   MemberActivities activities;
   std::set<std::string> answering;  // UUIDs of the disks that just answered a Hello.
   MemberId fresh_id = 0;            // A random id for the new member.
+  bool discovers = true;            // The leader runs with --join, or in a StatefulSet.
 };
 
 struct JoinDecision {

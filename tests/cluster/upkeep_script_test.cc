@@ -2,6 +2,7 @@
 //
 //   options [prefix=kvd] [max-voters=N] [max-catching-up=N] [standby]   first, or the defaults
 //   voters DISK…, learners DISK…   who is a member already
+//   listed DISK…                   voters of --initial-cluster
 //   added DISK…                    learners that a person added
 //   crash DISK…, start DISK…, lag DISK…, caught-up DISK…
 //   cut DISK…                      the leader does not hear them any more
@@ -53,6 +54,8 @@ class Vocabulary {
         world().Add(disk, true, true);
       } else if (line.command == "learners") {
         world().Add(disk, false, true);
+      } else if (line.command == "listed") {
+        world().Add(disk, true, false);
       } else if (line.command == "added") {
         world().Add(disk, false, false);
       } else if (line.command == "crash") {

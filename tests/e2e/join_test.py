@@ -165,6 +165,19 @@ class JoinTest(unittest.TestCase):
             second.start()
             cluster.await_healthy()
 
+    def test_a_cluster_that_was_created_with_a_list_admits_only_added_members(self):
+        with Cluster(1) as cluster:
+            cluster.start()
+            first, stranger = cluster.members[0], Joiner(cluster, "stranger")
+            cluster.listed = ["m1"]
+            cluster.members.append(stranger)
+            stranger.start()
+            await_condition("the refusal", lambda: "admits only members that were added" in cluster.kvctl(
+                "status", endpoints=stranger.endpoint, check=False, timeout="2s").stdout)
+            listed = cluster.kvctl("member", "list", endpoints=first.endpoint).stdout
+            self.assertEqual(len(listed.splitlines()), 1)
+            self.assertFalse((stranger.data_dir / "member").exists())
+
     def test_a_single_listed_member_founds_a_cluster_only_with_initial_cluster_state_new(self):
         with joiners(1) as cluster:
             alone = cluster.members[0]

@@ -147,7 +147,6 @@ NodeConfig Cluster::ConfigOf(const Host& host, Process* process) {
     config.discovery->slot_prefix = kSlotPrefix;
     config.discovery->slot_urls = [](const std::string& name) { return std::vector{UrlOf(name)}; };
     config.discovery->founders_max = options_.founders_max;
-    config.founders_are_kept = true;
     config.upkeep.slot_prefix = kSlotPrefix;
     config.desired = platform_.desired();
     config.names = platform_.names();
@@ -166,7 +165,6 @@ NodeConfig Cluster::ConfigOf(const Host& host, Process* process) {
     config.discovery.emplace();
     config.discovery->slots = std::exchange(config.initial_cluster, {});
     config.discovery->founders_max = options_.founders_max;
-    config.founders_are_kept = true;
   }
   config.initial_cluster_exists = host.claims;
   config.initial_cluster_token = "sim";

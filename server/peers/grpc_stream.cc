@@ -173,7 +173,7 @@ absl::Status GrpcStream::Receive(std::string_view bytes) {
 
 void GrpcStream::OnHeader(std::string_view name, std::string_view value) {
   if (name == ":path") {
-    method_ = value;
+    path_ = value;
   } else if (name == ":status") {
     http_status_ = value;
   } else if (name == "grpc-status") {
@@ -189,6 +189,7 @@ void GrpcStream::OnHeaders(bool last) {
   if (!calls_) {
     if (!accepted_) {
       accepted_ = true;
+      method_ = std::move(path_);  // Only now has nghttp2 checked all headers.
       const std::array<nghttp2_nv, 2> headers = {Header(":status", "200"),
                                                  Header("content-type", "application/grpc")};
       nghttp2_data_provider body{};

@@ -67,6 +67,7 @@ class GrpcStream {
   nghttp2_session* session_ = nullptr;
   int32_t stream_ = 0;
 
+  std::string path_;  // While the headers arrive.
   std::string method_;
   size_t header_bytes_ = 0;
   std::string http_status_;

@@ -106,6 +106,16 @@ TEST_CASE("pings are answered during a call") {
   CHECK(call.callee.Output(1000).size() == ping.size());
 }
 
+TEST_CASE("the method of a call is known only when all its headers are valid") {
+  GrpcStream caller(kMethod, kMessageMax);
+  GrpcStream callee(GrpcStream::kAnswers, kMessageMax);
+  const std::string bytes = caller.Output(1000);  // They end with the headers.
+  REQUIRE(callee.Receive(bytes.substr(0, bytes.size() - 1)).ok());
+  CHECK(callee.method().empty());
+  REQUIRE(callee.Receive(bytes.substr(bytes.size() - 1)).ok());
+  CHECK(callee.method() == kMethod);
+}
+
 TEST_CASE("a message that is too long, and bytes that are no HTTP/2, end the connection") {
   GrpcStream caller(kMethod, kMessageMax);
   GrpcStream callee(GrpcStream::kAnswers, 1000);

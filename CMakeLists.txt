@@ -14,6 +14,7 @@ set(KVD_SANITIZE "" CACHE STRING "sanitizers, as -fsanitize= takes them")
 find_package(Threads REQUIRED)
 find_package(PkgConfig REQUIRED)
 find_package(absl REQUIRED)
+find_package(Boost 1.74 CONFIG REQUIRED)  # Only headers: the HTTP/1 parser of Beast.
 find_package(fmt REQUIRED)
 find_package(RocksDB REQUIRED)
 find_package(Protobuf REQUIRED)
@@ -27,7 +28,6 @@ pkg_check_modules(isal REQUIRED IMPORTED_TARGET libisal)
 pkg_check_modules(httplib REQUIRED IMPORTED_TARGET cpp-httplib)
 pkg_check_modules(cares REQUIRED IMPORTED_TARGET libcares)
 pkg_check_modules(nghttp2 REQUIRED IMPORTED_TARGET libnghttp2)
-find_library(KVD_HTTP_PARSER http_parser REQUIRED)
 # kvd uses jemalloc. It saves a tenth of the time of a put, and returns free memory to the system. It
 # is linked statically if possible, because in a shared library each access to its thread-local caches
 # costs a call. Sanitizers have their own allocator.

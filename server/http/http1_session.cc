@@ -16,7 +16,6 @@
 namespace kv::api {
 namespace {
 
-constexpr size_t kHeadBytesMax = 16 << 10;   // Target and headers.
 constexpr size_t kEarlyBytesMax = 16 << 10;  // Of requests that wait for the previous response.
 
 // HTTP/1 has no pings. TCP keepalive finds the clients that disappeared during a quiet watch.
@@ -32,51 +31,11 @@ void EnableTcpKeepalive(int socket, const HttpOptions& options) {
   set(SOL_SOCKET, SO_KEEPALIVE, 1);
 }
 
-Http1Session& SessionOf(http_parser* parser) { return *static_cast<Http1Session*>(parser->data); }
-
 }  // namespace
 
 Http1Session::Http1Session(HttpLoop* loop, HttpConnection* connection)
-    : CallSession(loop, connection) {
-  http_parser_init(&parser_, HTTP_REQUEST);
-  parser_.data = this;
+    : CallSession(loop, connection), parser_(Http1Parser::Make(this)) {
   EnableTcpKeepalive(connection->fd(), loop->options());
-}
-
-const http_parser_settings& Http1Session::Callbacks() {
-  static const http_parser_settings table = [] {
-    http_parser_settings made{};
-    made.on_message_begin = [](http_parser* parser) { return SessionOf(parser).OnBegin(); };
-    made.on_url = [](http_parser* parser, const char* bytes, size_t size) {
-      Http1Session& self = SessionOf(parser);
-      self.call_->kept_header_bytes_ += size;
-      return self.OnText(self.call_->plain_->target, {bytes, size});
-    };
-    made.on_header_field = [](http_parser* parser, const char* bytes, size_t size) {
-      Http1Session& self = SessionOf(parser);
-      self.EndHeader();
-      return self.OnText(self.name_, {bytes, size});
-    };
-    made.on_header_value = [](http_parser* parser, const char* bytes, size_t size) {
-      Http1Session& self = SessionOf(parser);
-      self.in_value_ = self.in_headers_;
-      return self.OnText(self.value_, {bytes, size});
-    };
-    made.on_headers_complete = [](http_parser* parser) { return SessionOf(parser).OnHeaders(); };
-    made.on_body = [](http_parser* parser, const char* bytes, size_t size) {
-      Http1Session& self = SessionOf(parser);
-      self.OnData(*self.call_, {bytes, size});
-      return 0;
-    };
-    made.on_message_complete = [](http_parser* parser) {
-      Http1Session& self = SessionOf(parser);
-      http_parser_pause(parser, 1);
-      self.OnEndOfStream(*self.call_);
-      return 0;
-    };
-    return made;
-  }();
-  return table;
 }
 
 bool Http1Session::Receive(std::string_view bytes) {
@@ -86,23 +45,8 @@ bool Http1Session::Receive(std::string_view bytes) {
 }
 
 void Http1Session::Parse() {
-  if (input_.empty() || parser_.http_errno != HPE_OK || (draining_ && call_ == nullptr)) return;
-  const size_t used = http_parser_execute(&parser_, &Callbacks(), input_.data(), input_.size());
-  input_.substr(used).swap(input_);
-  if (parser_.http_errno != HPE_OK && parser_.http_errno != HPE_PAUSED) Refuse();
-}
-
-void Http1Session::Refuse() {
-  if (call_ == nullptr) OnBegin();
-  draining_ = true;
-  if (call_->running_) {
-    Fail(*call_, absl::InvalidArgumentError("the chunked encoding of the request is invalid"));
-  } else if (call_->header_bytes_ > kHeadBytesMax) {
-    Respond(*call_, {431, fmt::format("request line and headers are limited to {} bytes\n",
-                                      kHeadBytesMax)});
-  } else {
-    Respond(*call_, {400, "not a valid HTTP/1 request\n"});
-  }
+  if (input_.empty() || (draining_ && call_ == nullptr)) return;
+  input_.substr(parser_->Parse(input_)).swap(input_);
 }
 
 // While a service works, the session continues to read, because only that shows a disconnect.
@@ -114,58 +58,52 @@ bool Http1Session::wants_input() const {
 }
 
 size_t Http1Session::bytes() const {
-  return input_.size() + framing_.size() + (in_headers_ ? kHeadBytesMax : 0);
+  // Until its headers are complete, a call does not count those that it has copied.
+  return input_.size() + framing_.size() + parser_->bytes() +
+         (in_headers_ ? Http1Parser::kHeadBytesMax : 0);
 }
 
-int Http1Session::OnBegin() {
+void Http1Session::OnRequestBegin() {
   call_ = &NewCall(0);
   call_->plain_ = std::make_unique<PlainHttp>();
   in_headers_ = true;
-  expects_continue_ = false;
   connection_->CloseAt(loop_->now() + loop_->options().handshake_timeout);
-  return 0;
 }
 
-int Http1Session::OnText(std::string& text, std::string_view more) {
-  call_->header_bytes_ += more.size();
-  if (call_->header_bytes_ > kHeadBytesMax) return -1;
-  if (in_headers_) text += more;  // Trailers are ignored.
-  return 0;
+void Http1Session::OnRequestLine(std::string_view method, std::string_view target) {
+  OnHeader(*call_, ":method", method);
+  call_->plain_->target = target;
+  call_->kept_header_bytes_ += target.size();
 }
 
-void Http1Session::EndHeader() {
-  if (!std::exchange(in_value_, false)) return;
-  const std::string name = ToLowerAscii(std::exchange(name_, {}));
-  std::string value = std::exchange(value_, {});
-  value.erase(value.find_last_not_of(" \t") + 1);
-  if (name == "expect") expects_continue_ = ToLowerAscii(value) == "100-continue";
+void Http1Session::OnRequestHeader(std::string_view name, std::string_view value) {
   OnHeader(*call_, name, value);
 }
 
-int Http1Session::OnHeaders() {
-  if (parser_.http_major != 1 || parser_.method == HTTP_CONNECT || call_->ended_) return -1;
-  EndHeader();
-  OnHeader(*call_, ":method", http_method_str(static_cast<http_method>(parser_.method)));
+void Http1Session::OnRequestHead(const Http1Parser::Head& head) {
+  if (call_->ended_) return;  // It was dropped while its headers arrived.
   in_headers_ = false;
-  parser_.upgrade = 0;  // Offers of another protocol are ignored.
-  if (!loop_->options().reuse_connections || http_should_keep_alive(&parser_) == 0)
-    draining_ = true;
+  is_http11_ = head.is_http11;
+  if (!loop_->options().reuse_connections || !head.keep_alive) draining_ = true;
   connection_->CloseAt(absl::InfiniteDuration());
   OnPlainHeaders(*call_);
-  if (expects_continue_ && parser_.http_minor > 0 && !call_->headers_sent_) {
-    framing_ += "HTTP/1.1 100 Continue\r\n\r\n";
-  }
-  return 0;
+  if (head.expects_continue && !call_->headers_sent_) framing_ += "HTTP/1.1 100 Continue\r\n\r\n";
+}
+
+void Http1Session::OnRequestRefused(int code, std::string_view reason) {
+  draining_ = true;  // The start of the next request is unknown.
+  const std::string text = fmt::format("invalid HTTP/1 request: {}", reason);
+  if (call_->running_) return Fail(*call_, absl::InvalidArgumentError(text));
+  Respond(*call_, {code, text + '\n'});
 }
 
 void Http1Session::SubmitOutput(HttpCall& call) {
   if (std::exchange(call.headers_sent_, true)) return;
   const PlainHttp& plain = *call.plain_;
-  chunked_ = plain.streams && parser_.http_minor > 0;
+  chunked_ = plain.streams && is_http11_;
   if (plain.streams && !chunked_) draining_ = true;  // In HTTP/1.0, a stream ends with the socket.
   if (call.ended_ && (!call.in_closed_ || call.running_)) draining_ = true;
-  framing_ += fmt::format("HTTP/1.1 {} {}\r\n", plain.code,
-                          http_status_str(static_cast<http_status>(plain.code)));
+  framing_ += fmt::format("HTTP/1.1 {} {}\r\n", plain.code, ReasonPhrase(plain.code));
   for (const auto& [name, value] : plain.headers)
     framing_ += fmt::format("{}: {}\r\n", name, value);
   if (chunked_) framing_ += "Transfer-Encoding: chunked\r\n";
@@ -222,7 +160,7 @@ void Http1Session::EndResponse() {
   if (!call_->in_closed_ || call_->running_) draining_ = true;
   OnStreamClose(*std::exchange(call_, nullptr));
   if (draining_) return;
-  http_parser_pause(&parser_, 0);
+  parser_ = Http1Parser::Make(this);
   if (input_.empty()) return;
   // In the next turn, so that many requests in one packet do not delay other connections.
   loop_->queue()->Post([weak = weak_from_this()] {

@@ -1,9 +1,7 @@
-// HTTP/1 on one connection, with one plain call (plain_http.h) at a time. libhttp-parser reads the
+// HTTP/1 on one connection, with one plain call (plain_http.h) at a time. Http1Parser reads the
 // requests. A request that arrives early waits until the previous response is sent. The response of
 // a stream may begin while its request still arrives.
 #pragma once
-
-#include <http_parser.h>
 
 #include <cstddef>
 #include <memory>
@@ -11,10 +9,13 @@
 #include <string_view>
 
 #include "server/http/call_session.h"
+#include "server/http/http1_parser.h"
 
 namespace kv::api {
 
-class Http1Session final : public CallSession, public std::enable_shared_from_this<Http1Session> {
+class Http1Session final : public CallSession,
+                           private Http1Parser::Listener,
+                           public std::enable_shared_from_this<Http1Session> {
  public:
   Http1Session(HttpLoop* loop, HttpConnection* connection);
 
@@ -29,15 +30,15 @@ class Http1Session final : public CallSession, public std::enable_shared_from_th
   void OnClose() override;
 
  private:
-  static const http_parser_settings& Callbacks();
   void Parse();
-  void Refuse();
 
-  // The steps of a request, in order. They return 0 to let the parser continue.
-  int OnBegin();
-  int OnText(std::string& text, std::string_view more);
-  void EndHeader();
-  int OnHeaders();
+  void OnRequestBegin() override;
+  void OnRequestLine(std::string_view method, std::string_view target) override;
+  void OnRequestHeader(std::string_view name, std::string_view value) override;
+  void OnRequestHead(const Http1Parser::Head& head) override;
+  void OnRequestData(std::string_view bytes) override { OnData(*call_, bytes); }
+  void OnRequestEnd() override { OnEndOfStream(*call_); }
+  void OnRequestRefused(int code, std::string_view reason) override;
 
   void SubmitOutput(HttpCall& call) override;
   void SubmitReset(HttpCall& call) override;
@@ -45,14 +46,11 @@ class Http1Session final : public CallSession, public std::enable_shared_from_th
   void WriteMessage(HttpCall& call);
   void EndResponse();
 
-  http_parser parser_{};
-  std::string input_;         // Not parsed yet.
+  std::unique_ptr<Http1Parser> parser_;  // A new one for each request.
+  std::string input_;                    // Not parsed yet.
   HttpCall* call_ = nullptr;  // From the first byte of its request to the last of its response.
   bool in_headers_ = false;
-  bool in_value_ = false;
-  bool expects_continue_ = false;
-  std::string name_;  // Of the header that is arriving.
-  std::string value_;
+  bool is_http11_ = false;
 
   std::string framing_;  // Headers and chunk sizes, to be sent before the next byte of a message.
   bool chunked_ = false;

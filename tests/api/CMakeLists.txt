@@ -1,6 +1,7 @@
 kv_test(client_memory_test TIER unit SRCS client_memory_test.cc DEPS kv_client_memory_sim)
 kv_test(http_test TIER unit
-  SRCS http2_server_test.cc read_turns_test.cc http2_client.cc DEPS kv_rpc kv_edge kv_replica)
+  SRCS http1_parser_test.cc http2_server_test.cc read_turns_test.cc http2_client.cc
+  DEPS kv_rpc kv_edge kv_replica)
 if(NOT KVD_GRPC)
   return()
 endif()

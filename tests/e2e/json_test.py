@@ -13,8 +13,8 @@ from cluster import PATIENCE, Cluster, await_condition
 from json_client import JsonClient, b64, next_result
 from users import DENIED, READWRITE, Client
 
-RANGE = b'POST /v3/kv/range HTTP/1.1\r\nContent-Length: 14\r\n\r\n{"key":"YQ=="}'
-LAST = b"GET /livez HTTP/1.1\r\nConnection: close\r\n\r\n"
+RANGE = b'POST /v3/kv/range HTTP/1.1\r\nHost: x\r\nContent-Length: 14\r\n\r\n{"key":"YQ=="}'
+LAST = b"GET /livez HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n"
 
 
 def chunk(data):
@@ -48,7 +48,8 @@ class JsonTest(unittest.TestCase):
 
     def test_requests_on_one_connection(self):
         self.start()
-        some = RANGE + RANGE.replace(b"range", b"other") + RANGE.replace(b"{", b"[") + b"HEAD /version HTTP/1.1\r\n\r\n"
+        some = (RANGE + RANGE.replace(b"range", b"other") + RANGE.replace(b"{", b"[") +
+                b"HEAD /version HTTP/1.1\r\nHost: x\r\n\r\n")
         self.assertEqual(self.codes(some * 100 + LAST), [200, 404, 400, 200] * 100 + [200])
         self.assertEqual(self.codes(*(bytes([byte]) for byte in some + LAST)), [200, 404, 400, 200, 200])
         upgrade = RANGE.replace(b"Content", b"Connection: Upgrade\r\nUpgrade: h2c\r\nEmpty:\r\nContent")
@@ -61,7 +62,7 @@ class JsonTest(unittest.TestCase):
     def test_responses_arrive_while_the_request_continues(self):
         self.start().call("lease/grant", ID=1, TTL=600)
         connection = self.connect()
-        connection.sendall(b"POST /v3/lease/keepalive HTTP/1.1\r\nTransfer-Encoding: chunked\r\n"
+        connection.sendall(b"POST /v3/lease/keepalive HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n"
                            b"Expect: 100-continue\r\n\r\n")
         self.assertEqual(connection.recv(100), b"HTTP/1.1 100 Continue\r\n\r\n")
         connection.sendall(chunk(b'{"ID":1}{"I'))

@@ -16,12 +16,12 @@ LARGE = json.dumps({"key": b64("large")}).encode()
 
 
 def post(path, body):
-    return b"POST /v3/%s HTTP/1.1\r\nContent-Length: %d\r\n\r\n%s" % (path.encode(), len(body), body)
+    return b"POST /v3/%s HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n%s" % (path.encode(), len(body), body)
 
 
 def streams(method, path, body=b""):
     """The frames of 1000 requests over HTTP/2."""
-    headers = header(":method", method) + header(":path", path)
+    headers = header(":method", method) + header(":scheme", "http") + header(":path", path)
     return b"".join(frame(HEADERS, END_HEADERS, stream, headers) + frame(DATA, END_STREAM, stream, body)
                     for stream in range(1, 2000, 2))
 
@@ -51,7 +51,8 @@ class JsonAttacksTest(unittest.TestCase):
         self.attack(streams("POST", "/v3/kv/range", LARGE), http2=True)
 
     def test_incomplete_requests(self):
-        slow = self.attack(b"GET /livez HTTP/1.1\r\n\r\nGET /livez HTTP/1.1\r\nX: " + b"x" * 15_000, 100)
+        slow = self.attack(b"GET /livez HTTP/1.1\r\nHost: x\r\n\r\n"
+                           b"GET /livez HTTP/1.1\r\nHost: x\r\nX: " + b"x" * 15_000, 100)
         self.attack(post("kv/put", b'{"value":"' + b"x" * 2_700_000)[:-1], 330)
         slow.settimeout(60)
         with contextlib.suppress(ConnectionError):
@@ -59,14 +60,14 @@ class JsonAttacksTest(unittest.TestCase):
                 pass
 
     def test_refused_requests_that_never_end(self):
-        headers = (header(":method", "POST") + header(":path", "/v3/kv/put") + header("grpc-timeout", "never") +
-                   header("token", "x" * 16_000))
+        headers = (header(":method", "POST") + header(":scheme", "http") + header(":path", "/v3/kv/put") +
+                   header("grpc-timeout", "never") + header("token", "x" * 16_000))
         self.attack(b"".join(frame(HEADERS, END_HEADERS, stream, headers) for stream in range(1, 2000, 2)),
                     70, http2=True)
 
     def test_many_small_requests(self):
         self.attack(post("watch", b"{}" * 30_000), 20)
-        self.attack(b"GET / HTTP/1.1\r\n\r\n" * 3000, 20)
+        self.attack(b"GET / HTTP/1.1\r\nHost: x\r\n\r\n" * 3000, 20)
         self.attack(streams("GET", "/metrics"), 5, http2=True)
         self.attack(streams("POST", "/v3/kv/txn", b'{"compare":[' + b"{}," * 300 + b"{}]}"), 10, http2=True)
 
@@ -83,7 +84,7 @@ class JsonAttacksTest(unittest.TestCase):
     def test_damaged_requests(self):
         dice = random.Random(1)
         txn = b'{"compare":[{"key":"YQ==","target":"MOD","mod_revision":1}],"success":[{"request_put":{"key":"YQ"}}]}'
-        watch = (b"POST /v3/watch HTTP/1.1\r\nExpect: 100-continue\r\nTransfer-Encoding: chunked\r\n\r\n"
+        watch = (b"POST /v3/watch HTTP/1.1\r\nHost: x\r\nExpect: 100-continue\r\nTransfer-Encoding: chunked\r\n\r\n"
                  b'15\r\n{"create_request":{}}\r\n0\r\nA: b\r\n\r\n')
 
         def damage(data):
@@ -96,7 +97,7 @@ class JsonAttacksTest(unittest.TestCase):
                 response = client.ask("/v3/kv/txn", damage(txn))
                 self.assertIn(response.status, (200, 400), json.load(response))
                 with connect(self.cluster.endpoints, 60, None) as attacker, contextlib.suppress(ConnectionError):
-                    attacker.sendall(damage(b"GET /livez?a=%41 HTTP/1.1\r\n\r\n" + watch))
+                    attacker.sendall(damage(b"GET /livez?a=%41 HTTP/1.1\r\nHost: x\r\n\r\n" + watch))
                     attacker.shutdown(socket.SHUT_WR)
                     while attacker.recv(1000):
                         pass

@@ -1,0 +1,50 @@
+// Parses one HTTP/1 request, and refuses whatever RFC 9112 forbids. Otherwise a proxy in front of
+// kvd could see other requests in the same bytes (request smuggling).
+//
+// The result does not depend on how the bytes are split. Only http1_parser.cc includes Boost.Beast,
+// because its headers take long to compile.
+#pragma once
+
+#include <cstddef>
+#include <memory>
+#include <string_view>
+
+namespace kv::api {
+
+class Http1Parser {
+ public:
+  static constexpr size_t kHeadBytesMax = 16 << 10;  // Of request line and headers.
+
+  struct Head {
+    bool is_http11 = false;  // Otherwise HTTP/1.0.
+    bool keep_alive = false;
+    bool expects_continue = false;
+  };
+
+  // Receives the parts of the request, in this order. It must not destroy the parser meanwhile.
+  class Listener {
+   public:
+    virtual ~Listener() = default;
+    virtual void OnRequestBegin() = 0;  // At its first byte. Empty lines before it do not count.
+    // `target` is path and query, also if the client has sent a whole URL.
+    virtual void OnRequestLine(std::string_view method, std::string_view target) = 0;
+    // `name` is in lower case. Trailers are not reported.
+    virtual void OnRequestHeader(std::string_view name, std::string_view value) = 0;
+    virtual void OnRequestHead(const Head& head) = 0;  // The headers are complete and valid.
+    virtual void OnRequestData(std::string_view bytes) = 0;
+    virtual void OnRequestEnd() = 0;
+    // May replace any step after the first, and is then the last. `code` is an HTTP status code.
+    virtual void OnRequestRefused(int code, std::string_view reason) = 0;
+  };
+
+  static std::unique_ptr<Http1Parser> Make(Listener* listener);
+  virtual ~Http1Parser() = default;
+
+  // Returns how many bytes it has taken: all of them, until the request has ended or is refused.
+  virtual size_t Parse(std::string_view bytes) = 0;
+  virtual size_t bytes() const = 0;  // Memory in use.
+};
+
+std::string_view ReasonPhrase(int code);  // "Not Found" for 404.
+
+}  // namespace kv::api

@@ -18,6 +18,7 @@
 #include "server/http/call_context.h"
 #include "server/http/client_memory.h"
 #include "server/http/grpc_wire.h"
+#include "server/http/http2_request_check.h"
 
 namespace kv::api {
 
@@ -138,6 +139,8 @@ class HttpCall final : public RpcCall, public std::enable_shared_from_this<HttpC
   std::optional<absl::Duration> deadline_at_;  // Uptime.
   absl::Duration last_progress_;  // When the client last sent or took a message or 64 KiB.
   size_t progress_bytes_ = 0;     // Since then.
+  Http2RequestCheck check_;
+  bool malformed_ = false;  // As `check_` has found.
   size_t header_bytes_ = 0;
   size_t kept_header_bytes_ = 0;      // Of the header values that the call has copied.
   std::unique_ptr<PlainHttp> plain_;  // Null for gRPC.

@@ -41,6 +41,7 @@ class CallSession : public HttpSession {
   void Start(HttpCall& call, std::string message);
   void Respond(HttpCall& call, HttpResponse response);  // Ends a plain call that has no service.
   void OnMessageSent(HttpCall& call);
+  void ResetStream(HttpCall& call);  // Ends a call without a status.
   void OnStreamClose(HttpCall& call);
 
   // Frees memory. False: no single call holds enough, so the connection must close.
@@ -73,8 +74,7 @@ class CallSession : public HttpSession {
   absl::Status CheckTime(const HttpCall& call) const;
   // Ends the call for the client, with this status if one can still be sent.
   void Drop(HttpCall& call, const absl::Status& status);
-  void ResetStream(HttpCall& call);  // Ends a call in the middle of a message.
-  void Cancel(HttpCall& call);       // Tells the service that the client is gone.
+  void Cancel(HttpCall& call);  // Tells the service that the client is gone.
   void Remove(HttpCall& call);
 };
 

@@ -88,11 +88,17 @@ struct Http2Callbacks {
   static int OnHeader(nghttp2_session* session, const nghttp2_frame* frame, const uint8_t* name,
                       size_t name_size, const uint8_t* value, size_t value_size, uint8_t,
                       void* self) {
-    if (frame->headers.cat != NGHTTP2_HCAT_REQUEST) return 0;
-    if (HttpCall* call = CallOf(session, frame->hd.stream_id)) {
-      call->header_bytes_ += name_size + value_size + kHeaderOverhead;
-      if (call->header_bytes_ > kHeaderListBytesMax) return 0;  // Refused in OnHeaders.
-      Self(self).OnHeader(*call, Text(name, name_size), Text(value, value_size));
+    HttpCall* call = CallOf(session, frame->hd.stream_id);
+    if (call == nullptr) return 0;
+    call->header_bytes_ += name_size + value_size + kHeaderOverhead;
+    if (call->header_bytes_ > kHeaderListBytesMax) return 0;  // Refused at the end of the block.
+    const std::string_view key = Text(name, name_size);
+    const std::string_view text = Text(value, value_size);
+    if (!Self(self).Require(*call, call->check_.AddHeader(key, text))) return 0;
+    // Trailers are ignored, and :authority replaces host.
+    if (frame->headers.cat == NGHTTP2_HCAT_REQUEST &&
+        !(key == "host" && call->check_.has_authority())) {
+      Self(self).OnHeader(*call, key, text);
     }
     return 0;
   }
@@ -104,17 +110,22 @@ struct Http2Callbacks {
     if (frame->hd.type != NGHTTP2_HEADERS && frame->hd.type != NGHTTP2_DATA) return 0;
     Self(self).in_headers_ = false;
     HttpCall* call = CallOf(session, frame->hd.stream_id);
-    if (call == nullptr) return 0;
+    if (call == nullptr || call->malformed_) return 0;
+    const bool last = (frame->hd.flags & NGHTTP2_FLAG_END_STREAM) != 0;
+    if (last && !Self(self).Require(*call, call->check_.EndStream())) return 0;
     if (frame->hd.type == NGHTTP2_HEADERS && frame->headers.cat == NGHTTP2_HCAT_REQUEST) {
       Self(self).OnHeaders(*call);
+    } else if (frame->hd.type == NGHTTP2_HEADERS) {  // Trailers.
+      Self(self).Require(*call, last && call->header_bytes_ <= kHeaderListBytesMax);
     }
-    if ((frame->hd.flags & NGHTTP2_FLAG_END_STREAM) != 0) Self(self).OnEndOfStream(*call);
+    if (last) Self(self).OnEndOfStream(*call);
     return 0;
   }
   static int OnData(nghttp2_session* session, uint8_t, int32_t stream, const uint8_t* bytes,
                     size_t size, void* self) {
     nghttp2_session_consume_connection(session, size);
     if (HttpCall* call = CallOf(session, stream)) {
+      if (!Self(self).Require(*call, call->check_.AddData(size))) return 0;
       call->unconsumed_bytes_ += size;
       Self(self).OnData(*call, Text(bytes, size));
       Self(self).OpenWindow(*call);
@@ -234,9 +245,7 @@ struct Http2Callbacks {
       // nghttp2's own limits are above those of FloodGuard, which tells the client the reason.
       nghttp2_option_set_max_outbound_ack(made, size_t{2} * FloodGuard::kFrameBudget);
       nghttp2_option_set_max_settings(made, 32);
-      // nghttp2 would refuse values of :authority that real clients send: Go's etcd client 3.5.0
-      // sends "#initially=[...]". The session checks the headers that it uses.
-      nghttp2_option_set_no_http_messaging(made, 1);
+      nghttp2_option_set_no_http_messaging(made, 1);  // Http2RequestCheck replaces these checks.
       nghttp2_option_set_stream_reset_rate_limit(made, uint64_t{1} << 32, uint64_t{1} << 32);
       return made;
     }();
@@ -370,6 +379,7 @@ void Http2Session::OnHeaders(HttpCall& call) {
                                  "the headers of the request are larger than {} bytes",
                                  kHeaderListBytesMax));
   }
+  if (!Require(call, call.check_.EndHeaders())) return;
   if (call.plain_ != nullptr) {  // The path is not that of a gRPC method.
     if (!call.is_grpc_) return OnPlainHeaders(call);
     if (const auto any = loop_->methods().find(kAnyPath); any != loop_->methods().end()) {
@@ -383,11 +393,16 @@ void Http2Session::OnHeaders(HttpCall& call) {
   if (call.verb_ != HttpCall::Verb::kPost) return SubmitHttpError(call, "405");
   if (!call.is_grpc_) return SubmitHttpError(call, "415");
   if (!call.refusal_.ok()) return Fail(call, std::exchange(call.refusal_, absl::OkStatus()));
-  if (call.method_ == nullptr) {
-    return Fail(call, MakeStatus(StatusCode::kUnimplemented, "the request has no :path"));
-  }
   if (call.kept_header_bytes_ > 0) call.Recount();
   if (call.method_->takes_stream) Start(call, {});
+}
+
+bool Http2Session::Require(HttpCall& call, bool valid) {
+  if (!valid && !std::exchange(call.malformed_, true)) {
+    call.ended_ = true;
+    ResetStream(call);
+  }
+  return !call.malformed_;
 }
 
 void Http2Session::SubmitOutput(HttpCall& call) {
@@ -434,7 +449,8 @@ void Http2Session::SubmitHttpError(HttpCall& call, std::string_view code) {
 }
 
 void Http2Session::SubmitReset(HttpCall& call) {
-  nghttp2_submit_rst_stream(session_, NGHTTP2_FLAG_NONE, call.stream_, NGHTTP2_CANCEL);
+  nghttp2_submit_rst_stream(session_, NGHTTP2_FLAG_NONE, call.stream_,
+                            call.malformed_ ? NGHTTP2_PROTOCOL_ERROR : NGHTTP2_CANCEL);
 }
 
 void Http2Session::OnClose() {

@@ -43,6 +43,8 @@ class Http2Session final : public CallSession {
 
   void OnBeginHeaders(int32_t stream);
   void OnHeaders(HttpCall& call);
+  // Resets the stream of a request that is not `valid`. Returns whether the request is still valid.
+  bool Require(HttpCall& call, bool valid);
   void SubmitOutput(HttpCall& call) override;
   void SubmitOnlyStatus(HttpCall& call, const absl::Status& status);
   void SubmitHttpError(HttpCall& call, std::string_view code);

@@ -312,11 +312,6 @@ TEST_CASE("any :authority is accepted") {
     client.Send(Headers(stream, headers) + Data(stream, Framed(Bytes("x")), true));
     CHECK(client.Await(stream).Status() == "0");
   }
-  stream += 2;
-  HeaderList no_path = CallHeaders("/t/Echo");
-  no_path.erase(no_path.begin() + 2);
-  client.Send(Headers(stream, no_path) + Data(stream, Framed(Bytes("x")), true));
-  CHECK(client.Await(stream).Status() == "12 the request has no :path");
 }
 
 // Each byte stands for a header of 4 kB that was sent once.

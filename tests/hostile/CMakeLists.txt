@@ -4,3 +4,5 @@ kvd_process_tests(hostile ON connections commands descriptors floods frames hand
 # The same attacks with TLS. The attackers are a user with a certificate and a single right, and a
 # removed member that still has the peer secret.
 kvd_process_tests(hostile ON connections+tls descriptors+tls floods+tls frames+tls peers+tls reads+tls)
+# Malformed requests cause no load, so other tests may run beside this one.
+kvd_process_tests(hostile OFF malformed)

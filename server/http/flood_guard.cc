@@ -28,6 +28,7 @@ bool FloodGuard::AllowFrames(std::string_view bytes, size_t open_streams, absl::
     bytes_to_skip_ =
         size_t{frame_header_[0]} << 16 | size_t{frame_header_[1]} << 8 | frame_header_[2];
     frame_budget_ -= CostOf(frame_header_[3], frame_header_[4], bytes_to_skip_, open_streams);
+    NoteStream(frame_header_[3], frame_header_[4]);
   }
   return frame_budget_ >= 0;
 }
@@ -48,6 +49,18 @@ double FloodGuard::CostOf(uint8_t type, uint8_t flags, size_t length, size_t ope
       return 1 + kStreamCost * static_cast<double>(length * open_streams) / kSettingBytes;
     default:
       return 1;
+  }
+}
+
+void FloodGuard::NoteStream(uint8_t type, uint8_t flags) {
+  if (type != NGHTTP2_DATA && type != NGHTTP2_HEADERS) return;
+  uint32_t stream = 0;
+  for (size_t i = 5; i < frame_header_.size(); ++i) stream = stream << 8 | frame_header_[i];
+  stream &= INT32_MAX;      // The first bit is reserved.
+  if (stream == 0) return;  // nghttp2 refuses it.
+  if (std::ranges::count(ended_streams_, stream) > 0) continued_ended_stream_ = true;
+  if ((flags & NGHTTP2_FLAG_END_STREAM) != 0) {
+    ended_streams_[ended_count_++ % ended_streams_.size()] = stream;
   }
 }
 

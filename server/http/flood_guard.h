@@ -1,4 +1,5 @@
-// Detects clients that flood a connection with cheap frames, or that ping too often.
+// Detects clients that flood a connection with cheap frames, that ping too often, or that continue
+// a stream after its end.
 #pragma once
 
 #include <nghttp2/nghttp2.h>
@@ -29,6 +30,9 @@ class FloodGuard {
   // Takes all bytes of the connection as they arrive. False: the budget is exhausted. It parses the
   // frame headers itself because nghttp2 does not report all of these frames.
   bool AllowFrames(std::string_view bytes, size_t open_streams, absl::Duration now);
+  // Whether these bytes had DATA or HEADERS for one of the last streams that the client has ended.
+  // nghttp2 notices that only until the response is sent, because it then forgets the stream.
+  bool continued_ended_stream() const { return continued_ended_stream_; }
 
   // etcd's rule: at least `interval` between two pings, and the third that comes too early is too
   // many. False: this was it.
@@ -37,6 +41,7 @@ class FloodGuard {
 
  private:
   double CostOf(uint8_t type, uint8_t flags, size_t length, size_t open_streams) const;
+  void NoteStream(uint8_t type, uint8_t flags);
 
   const Calls calls_;
   double frame_budget_ = kFrameBudget;
@@ -45,6 +50,10 @@ class FloodGuard {
   size_t frame_header_bytes_ = 0;
   // Before the next frame header: the rest of the connection preface or of a payload.
   size_t bytes_to_skip_ = NGHTTP2_CLIENT_MAGIC_LEN;
+
+  std::array<uint32_t, 16> ended_streams_{};  // A ring.
+  size_t ended_count_ = 0;
+  bool continued_ended_stream_ = false;
 
   absl::Duration last_ping_ = -absl::InfiniteDuration();
   int ping_strikes_ = 0;

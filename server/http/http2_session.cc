@@ -275,8 +275,12 @@ bool Http2Session::Receive(std::string_view bytes) {
   }
   if (flooded_) return true;
   // Fails if the bytes are not HTTP/2, or if nghttp2 itself detects a flood.
-  return nghttp2_session_mem_recv(session_, reinterpret_cast<const uint8_t*>(bytes.data()),
-                                  bytes.size()) >= 0;
+  const auto* data = reinterpret_cast<const uint8_t*>(bytes.data());
+  if (nghttp2_session_mem_recv(session_, data, bytes.size()) < 0) return false;
+  if (flood_guard_.continued_ended_stream()) {
+    nghttp2_session_terminate_session(session_, NGHTTP2_STREAM_CLOSED);
+  }
+  return true;
 }
 
 // A client that does not read what it asked for may not ask for more.

@@ -7,8 +7,8 @@ import contextlib
 import re
 import unittest
 
-from grpc_client import (DATA, END_HEADERS, END_STREAM, HEADERS, RST_STREAM, Connection, connect, envelope, field,
-                         frame, header)
+from grpc_client import (DATA, END_HEADERS, END_STREAM, GOAWAY, HEADERS, RST_STREAM, Connection, connect, envelope,
+                         field, frame, header)
 from siege import Cluster
 
 from cluster import PATIENCE  # siege has added its folder to the path.
@@ -225,6 +225,15 @@ class MalformedTest(unittest.TestCase):
         with Connection(self.member.endpoint, timeout=PATIENCE) as connection:
             self.assertIsNone(connection.call("/etcdserverpb.KV/Put", field(1, "a"), extra=[("upgrade", "a")]))
             self.assertTrue(connection.call("/etcdserverpb.KV/Put", field(1, "a")))
+
+    def test_a_frame_after_the_end_of_an_answered_request_ends_the_connection(self):
+        for late in frame(DATA, 0, 1, PUT), headers_frame([("x", "a")], END_STREAM):
+            with Connection(self.member.endpoint, timeout=PATIENCE) as connection:
+                for _ in range(3):
+                    self.assertTrue(connection.call("/etcdserverpb.KV/Put", field(1, "a")))
+                connection.send(late)
+                kind, _, _, payload = list(iter(connection.read_frame, None))[-1]
+                self.assertEqual((kind, payload[4:8]), (GOAWAY, b"\0\0\0\5"))  # STREAM_CLOSED.
 
 
 if __name__ == "__main__":

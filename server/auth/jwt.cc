@@ -108,6 +108,26 @@ absl::StatusOr<json> ReadJwk(const std::string& path, const std::string& method,
   return jwk;
 }
 
+// The length of every signature of this algorithm and key (RFC 7518 §3). 0: kvd does not know the
+// algorithm, or the key is of another type.
+size_t SignatureBytes(const std::string& method, const cjose_jwk_t* jwk) {
+  size_t hash_bits = 0;
+  for (const size_t bits : {256U, 384U, 512U}) {
+    if (method.size() == 5 && method.ends_with(std::to_string(bits))) hash_bits = bits;
+  }
+  if (jwk == nullptr || hash_bits == 0) return 0;
+  const size_t key_bytes = (cjose_jwk_get_keysize(jwk, nullptr) + 7) / 8;
+  switch (cjose_jwk_get_kty(jwk, nullptr)) {
+    case CJOSE_JWK_KTY_OCT:
+      return method.starts_with("HS") ? hash_bits / 8 : 0;
+    case CJOSE_JWK_KTY_EC:
+      return method.starts_with("ES") ? 2 * key_bytes : 0;
+    case CJOSE_JWK_KTY_RSA:
+      return method.starts_with("RS") || method.starts_with("PS") ? key_bytes : 0;
+  }
+  return 0;
+}
+
 }  // namespace
 
 std::optional<Claims> PeekClaims(std::string_view token) {
@@ -138,10 +158,12 @@ std::optional<Claims> PeekClaims(std::string_view token) {
 struct JwtKeys::Key {
   Key(const std::string& text, std::string only_method)
       : method(std::move(only_method)),
-        jwk(cjose_jwk_import(text.data(), text.size(), nullptr), cjose_jwk_release) {}
+        jwk(cjose_jwk_import(text.data(), text.size(), nullptr), cjose_jwk_release),
+        signature_bytes(SignatureBytes(method, jwk.get())) {}
 
   const std::string method;
-  const std::unique_ptr<cjose_jwk_t, decltype(&cjose_jwk_release)> jwk;  // Null: invalid.
+  const std::unique_ptr<cjose_jwk_t, decltype(&cjose_jwk_release)> jwk;
+  const size_t signature_bytes;  // 0: the key is not usable.
 };
 
 absl::StatusOr<JwtKeys> JwtKeys::Load(const JwtSettings& settings) {
@@ -153,7 +175,7 @@ absl::StatusOr<JwtKeys> JwtKeys::Load(const JwtSettings& settings) {
     const bool is_private = made.signs_ && made.keys_.empty();
     ASSIGN_OR_RETURN(const json jwk, ReadJwk(path, settings.sign_method, is_private));
     made.keys_.push_back(std::make_shared<Key>(jwk.dump(), settings.sign_method));
-    if (made.keys_.back()->jwk != nullptr) continue;
+    if (made.keys_.back()->signature_bytes != 0) continue;
     return MakeStatus(absl::StatusCode::kInvalidArgument, "libcjose cannot use the key in {}",
                       path);
   }
@@ -167,7 +189,7 @@ absl::StatusOr<JwtKeys> JwtKeys::FromKeySet(const std::string& text) {
   for (json jwk : set.is_object() ? set["keys"] : json()) {
     if (!jwk.is_object() || !jwk["alg"].is_string() || jwk["kty"] == "oct") continue;
     auto key = std::make_shared<Key>(PublicPartOf(jwk).dump(), jwk["alg"].get<std::string>());
-    if (key->jwk != nullptr) made.keys_.push_back(std::move(key));
+    if (key->signature_bytes != 0) made.keys_.push_back(std::move(key));
   }
   if (made.keys_.empty()) return absl::InvalidArgumentError("it contains no usable public key");
   return made;
@@ -197,7 +219,11 @@ absl::StatusOr<std::string> JwtKeys::Sign(const Claims& claims) const {
 
 bool JwtKeys::Verify(std::string_view token) const {
   if (!PartOf(token, 0).is_object()) return false;
-  const bool valid = std::ranges::any_of(keys_, [token](const std::shared_ptr<const Key>& key) {
+  const std::string signature =
+      DecodeBase64Url(std::string(token.substr(token.rfind('.') + 1))).value_or("");
+  const bool valid = std::ranges::any_of(keys_, [&](const std::shared_ptr<const Key>& key) {
+    // Hazard: libcjose reads beyond a short HMAC, and accepts ECDSA signatures of any length.
+    if (signature.size() != key->signature_bytes) return false;
     const Jws jws(cjose_jws_import(token.data(), token.size(), nullptr), cjose_jws_release);
     if (jws == nullptr) return false;
     const char* method =

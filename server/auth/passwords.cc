@@ -70,10 +70,12 @@ void Passwords::Hash(const api::Call& call, std::string password, Done done) {
   Add(call.connection, {std::move(password), {}, call.client_waits, std::move(done)});
 }
 
-void Passwords::Verify(const api::Call& call, std::string password, std::string hash, Done done) {
+void Passwords::Verify(const api::Call& call, std::string_view user, std::string password,
+                       std::string hash, Done done) {
   if (!CheckPassword(password).ok()) return std::move(done)(WrongPassword());
   if (hash.empty()) hash = NewSalt(cost_);  // No hash equals a bare salt.
-  Add(call.connection, {std::move(password), std::move(hash), call.client_waits, std::move(done)});
+  Add(call.connection, {std::move(password), std::move(hash), call.client_waits, std::move(done),
+                        std::hash<std::string_view>()(user)});
 }
 
 bool Passwords::WasRight(const Job& job) const {
@@ -92,20 +94,51 @@ void Passwords::Add(const api::ConnectionId& client, Job job) {
       const auto jobs = address->second.connections.find(client.session);
       if (jobs != address->second.connections.end()) of_connection = jobs->second.size();
     }
-    const bool shortcut = of_connection == 0 && of_address < kJobsForShortcutMax;
+    // The limits keep one client from trying a password for many users at once.
+    const bool shortcut = job.user && !closed_.contains(*job.user) && of_connection == 0 &&
+                          of_address < kJobsForShortcutMax;
     if (of_connection >= kJobsOfConnectionMax || of_address >= kJobsOfAddressMax) {
       result = absl::ResourceExhaustedError("etcdserver: too many requests");
-    } else if (!shortcut || !WasRight(job)) {
-      // The delay tells the client that the password is wrong. It pays for that even if it leaves.
-      if (shortcut) job.client_waits = {};
+    } else if (shortcut && WasRight(job)) {
+      Trust(client.address);
+    } else {
+      if (shortcut) {
+        job.client_waits = {};  // The client has its answer, so it pays even if it leaves.
+        job.closed_shortcut = true;
+        closed_.insert(*job.user);
+      }
       Address& address = addresses_[client.address];
-      if (address.jobs++ == 0) turns_.push_back(client.address);
+      if (address.jobs++ == 0) address.place = ++last_place_;
       if (of_connection == 0) address.turns.push_back(client.session);
       address.connections[client.session].push_back(std::move(job));
+      UpdateTurn(client.address);
       return threads_->Post([this] { RunNext(); });
     }
   }
   std::move(job.done)(std::move(result));
+}
+
+// The waiting jobs of a stranger count as work, so a single login overtakes bursts of guesses.
+void Passwords::UpdateTurn(uint64_t number) {
+  const auto found = addresses_.find(number);
+  if (found == addresses_.end()) return;
+  Address& address = found->second;
+  turns_.erase(address.turn);
+  if (address.jobs == 0) {
+    addresses_.erase(found);
+    return;
+  }
+  size_t work = trusted_.contains(number) ? 0 : address.jobs;
+  if (const auto computed = computed_.find(number); computed != computed_.end()) {
+    work += computed->second;
+  }
+  address.turn = {work, address.place, number};
+  turns_.insert(address.turn);
+}
+
+void Passwords::Trust(uint64_t address) {
+  if (trusted_.size() >= kRememberedMax) trusted_.clear();
+  trusted_.insert(address);
 }
 
 void Passwords::RunNext() {
@@ -115,9 +148,10 @@ void Passwords::RunNext() {
     return first;
   };
   Job job;
+  uint64_t number = 0;
   {
     const MutexLock lock(mutex_);
-    const uint64_t number = take(turns_);
+    number = std::get<2>(*turns_.begin());
     Address& address = addresses_.at(number);
     const void* connection = take(address.turns);
     std::deque<Job>& jobs = address.connections.at(connection);
@@ -127,20 +161,27 @@ void Passwords::RunNext() {
     } else {
       address.turns.push_back(connection);
     }
-    if (--address.jobs == 0) {
-      addresses_.erase(number);
-    } else {
-      turns_.push_back(number);
-    }
+    --address.jobs;
+    address.place = ++last_place_;
+    UpdateTurn(number);
   }
-  std::move(job.done)(Run(job));
+  absl::StatusOr<std::string> result = Run(number, job);
+  {
+    const MutexLock lock(mutex_);
+    if (job.user && job.closed_shortcut) closed_.erase(*job.user);
+    if (job.user && result.ok()) Trust(number);
+    if (addresses_.empty() || computed_.size() >= kRememberedMax) computed_.clear();
+    UpdateTurn(number);
+  }
+  std::move(job.done)(std::move(result));
 }
 
-absl::StatusOr<std::string> Passwords::Run(const Job& job) {
+absl::StatusOr<std::string> Passwords::Run(uint64_t address, const Job& job) {
   if (!job.client_waits()) return absl::CancelledError("the client canceled the request");
   {
     const MutexLock lock(mutex_);
     if (WasRight(job)) return job.hash;
+    ++computed_[address];
   }
   std::string hash = Bcrypt(job.password, job.hash.empty() ? NewSalt(cost_) : job.hash);
   if (!job.hash.empty() && !SameSecret(hash, job.hash)) return WrongPassword();

@@ -1,17 +1,22 @@
 // Hashes and checks passwords with bcrypt, on threads of their own. Thread-safe.
 //
-// A hash takes about 80 ms. So client addresses take turns, and so do the connections of one
-// address. A password that was right before is recognized by a keyed hash in memory. That shortcut
-// is closed to a client that is already waiting, or it could try passwords at the speed of the
-// network.
+// A hash takes about 80 ms, so jobs wait. The client address that has caused the least work goes
+// first, and the connections of one address take turns.
+//
+// A password that was right before is recognized at once, by a keyed hash in memory. A client that
+// gets no quick answer therefore knows that its password is wrong. So this shortcut is closed for
+// the user until bcrypt has checked that password, and each guess costs the time of a hash.
 #pragma once
 
 #include <cstdint>
 #include <deque>
 #include <map>
 #include <memory>
+#include <optional>
+#include <set>
 #include <string>
 #include <string_view>
+#include <tuple>
 
 #include "absl/functional/any_invocable.h"
 #include "absl/status/statusor.h"
@@ -38,7 +43,8 @@ class Passwords {
   void Hash(const api::Call& call, std::string password, Done done);
   // UNAUTHENTICATED: the password is wrong. That takes as long if `hash` is empty, so the time does
   // not tell which users exist.
-  void Verify(const api::Call& call, std::string password, std::string hash, Done done);
+  void Verify(const api::Call& call, std::string_view user, std::string password, std::string hash,
+              Done done);
 
  private:
   struct Job {
@@ -46,23 +52,36 @@ class Passwords {
     std::string hash;  // To verify. Empty: make one.
     api::ClientWaits client_waits;
     Done done;
+    std::optional<size_t> user = {};  // The hash of the name, if the job verifies a password.
+    bool closed_shortcut = false;
   };
+  // The work that an address has caused, its place among equals, and the address. Least first.
+  using Turn = std::tuple<size_t, uint64_t, uint64_t>;
   struct Address {
     std::map<const void*, std::deque<Job>> connections;  // Those with jobs that have not begun.
     std::deque<const void*> turns;
     size_t jobs = 0;
+    uint64_t place = 0;
+    Turn turn;  // Its element of `turns_`.
   };
 
   void Add(const api::ConnectionId& client, Job job);
   void RunNext();
-  absl::StatusOr<std::string> Run(const Job& job);
+  absl::StatusOr<std::string> Run(uint64_t address, const Job& job);
+  void UpdateTurn(uint64_t number) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
+  void Trust(uint64_t address) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
   bool WasRight(const Job& job) const ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
 
   const int cost_;
   const std::string key_;
   Mutex mutex_;
   std::map<uint64_t, Address> addresses_ ABSL_GUARDED_BY(mutex_);
-  std::deque<uint64_t> turns_ ABSL_GUARDED_BY(mutex_);
+  std::set<Turn> turns_ ABSL_GUARDED_BY(mutex_);
+  uint64_t last_place_ ABSL_GUARDED_BY(mutex_) = 0;
+  // By address: the hashes that were computed for it since the last moment when no job waited.
+  std::map<uint64_t, size_t> computed_ ABSL_GUARDED_BY(mutex_);
+  std::set<uint64_t> trusted_ ABSL_GUARDED_BY(mutex_);  // Addresses that sent a right password.
+  std::set<size_t> closed_ ABSL_GUARDED_BY(mutex_);     // Users whose shortcut is closed.
   // By bcrypt hash: the keyed hash of its password.
   std::map<std::string, std::string> right_ ABSL_GUARDED_BY(mutex_);
   const std::unique_ptr<Loop> threads_;

@@ -150,14 +150,15 @@ void AuthService::VerifyPassword(const Call& call, pb::AuthenticateRequest reque
     return std::move(done)(
         absl::UnknownError("auth: authentication failed, password was given for no password user"));
   }
-  passwords_.Verify(
-      call, std::move(*request.mutable_password()), user == nullptr ? "" : user->password_hash,
-      [this, login = Login{std::move(*request.mutable_name()), state->revision},
-       done = std::move(done)](const absl::StatusOr<std::string>& hash) mutable {
-        if (hash.ok()) return IssueToken(std::move(login), std::move(done));
-        std::move(done)(absl::IsUnauthenticated(hash.status()) ? ToStatus(Error::kAuthFailed)
-                                                               : hash.status());
-      });
+  passwords_.Verify(call, request.name(), std::move(*request.mutable_password()),
+                    user == nullptr ? "" : user->password_hash,
+                    [this, login = Login{request.name(), state->revision},
+                     done = std::move(done)](const absl::StatusOr<std::string>& hash) mutable {
+                      if (hash.ok()) return IssueToken(std::move(login), std::move(done));
+                      std::move(done)(absl::IsUnauthenticated(hash.status())
+                                          ? ToStatus(Error::kAuthFailed)
+                                          : hash.status());
+                    });
 }
 
 void AuthService::IssueToken(Login login, LoggedIn done) {
@@ -293,7 +294,7 @@ void AuthService::KeepRootPassword() {
   const User* root = state->Find(kRoot);
   const std::string hash = root == nullptr ? "" : root->password_hash;
   if (!state->enabled) return SetRootPassword(*password, hash);
-  passwords_.Verify({}, *password, hash, OnLoop(handle_, [=, this](const auto& verified) {
+  passwords_.Verify({}, kRoot, *password, hash, OnLoop(handle_, [=, this](const auto& verified) {
                       if (absl::IsUnauthenticated(verified.status()))
                         return SetRootPassword(*password, hash);
                       After(kRootPasswordLook, &AuthService::KeepRootPassword);

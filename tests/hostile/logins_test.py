@@ -3,6 +3,7 @@
 Run: python3 tests/hostile/logins_test.py (see siege.py).
 """
 
+import select
 import socket
 import sys
 import threading
@@ -11,7 +12,8 @@ import unittest
 
 from grpc_client import Connection, fields_of
 from siege import STRICT, Siege
-from users import READ, WRITE, Client, jwt, message  # After siege, which sets the path.
+from cluster import await_condition  # After siege, which sets the path.
+from users import READ, WRITE, Client, jwt, message
 
 
 class LoginsTest(unittest.TestCase):
@@ -46,6 +48,32 @@ class LoginsTest(unittest.TestCase):
             print(f"longest login: {longest:.2f} s", file=sys.stderr)
             if STRICT:
                 self.assertLess(longest, 1)
+
+    def test_eight_wrong_passwords_from_each_of_many_addresses(self):
+        with Siege(users=True) as siege:
+            member = siege.cluster.members[0]
+
+            def send(number, passwords):
+                each = self.enterContext(Connection(socket.create_connection(
+                    ("127.0.0.1", member.client_port), 60, (f"127.0.1.{number}", 0))))
+                each.send(b"".join(each.request("/etcdserverpb.Auth/Authenticate", message("root", password))
+                                   for password in passwords))
+                return each
+
+            def answered():
+                """The attackers that have received more than the frames that open a connection."""
+                ready = select.select([each.socket for each in attackers], [], [], 0)[0]
+                return sum(len(each.recv(100, socket.MSG_PEEK)) > 50 for each in ready)
+
+            attackers = [send(number, [f"wrong{i}" for i in range(8)]) for number in range(1, 189)]
+            await_condition("the first answer", answered)
+            before = answered()
+            # A typo takes as long as the first login after a start.
+            self.assertIn("authentication failed", send(250, ["typo"]).read_answer())
+            self.assertIsInstance(send(251, ["root-password"]).read_answer(), bytes)
+            self.assertLess(answered() - before, 50)
+            for each in attackers:
+                each.socket.close()
 
     def test_forbidden_writes_and_forged_tokens_reach_neither_the_log_nor_the_quota(self):
         with Siege(users=True, flags=["--quota-backend-bytes=1000000"]) as siege:

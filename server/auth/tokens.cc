@@ -1,6 +1,8 @@
 #include "server/auth/tokens.h"
 
 #include <algorithm>
+#include <numeric>
+#include <utility>
 
 #include "absl/strings/escaping.h"
 #include "proto/internal/command.pb.h"
@@ -14,6 +16,8 @@ namespace {
 
 constexpr size_t kKnownBytesMax = size_t{16} << 20;
 constexpr size_t kKnownOverhead = 200;
+constexpr size_t kNonceBytes = 16;
+constexpr absl::Duration kKeyLifetime = absl::Hours(1);
 constexpr absl::Duration kIssuerClockAhead = absl::Minutes(1);
 // Kubernetes may withdraw the key that has signed a token.
 constexpr absl::Duration kVerifyAgain = absl::Seconds(10);
@@ -24,25 +28,71 @@ std::string ClusterClaim(uint64_t cluster_id) { return fmt::format("{:x}", clust
 
 struct OwnToken {
   std::string signature;
-  std::string body;
+  std::string body;  // The bytes of what follows.
+  absl::Time first_end;
+  Login login;
 };
 
 std::optional<OwnToken> Split(const std::string& token) {
   const std::string bytes = DecodeBase64Url(token).value_or("");
-  if (bytes.size() < kSecretBytes) return std::nullopt;
-  return OwnToken{bytes.substr(0, kSecretBytes), bytes.substr(kSecretBytes)};
+  ByteReader in(bytes);
+  OwnToken parts;
+  parts.signature = in.Take(kSecretBytes);
+  parts.body = in.rest();
+  parts.login.revision = in.U64();
+  parts.first_end = absl::FromUnixMillis(static_cast<int64_t>(in.U64()));
+  in.Take(kNonceBytes);
+  parts.login.user = in.rest();
+  if (!in.ok()) return std::nullopt;
+  return parts;
+}
+
+// Nothing if the cluster has no key, or if the user cannot log in with a password.
+std::optional<std::string> Signature(const Users& users, uint64_t cluster_id,
+                                     const std::string& name, const std::string& body) {
+  const User* user = users.Find(name);
+  if (users.signing_key.cluster_id != cluster_id || user == nullptr ||
+      user->password_hash.empty()) {
+    return std::nullopt;
+  }
+  std::string bytes;
+  PutBytes(bytes, user->password_hash);
+  return Hmac(users.signing_key.secret, bytes + body);
+}
+
+// Changes with every removal. A count would not, because the list has a maximum length.
+uint64_t SumOfRemoved(const raft::Members& members) {
+  return std::accumulate(members.removed.begin(), members.removed.end(), uint64_t{0});
 }
 
 }  // namespace
 
-std::optional<std::string> Tokens::MissingKeyCommand() const {
-  if (parts_.jwt != nullptr || parts_.machine->users()->signing_cluster_id == parts_.cluster_id) {
+std::optional<std::string> Tokens::KeyCommand(absl::Time now) const {
+  const std::shared_ptr<const Users> users = parts_.machine->users();
+  const raft::Members members = parts_.machine->members();
+  // A leader that has removed itself must not know the next key.
+  if (parts_.jwt != nullptr || !users->enabled || !members.IsMember(parts_.member_id) ||
+      parts_.machine->cluster_version() < kKeyRotationVersion) {
+    return std::nullopt;
+  }
+  const SigningKey& key = users->signing_key;
+  // A key from the future is replaced too, or one wrong clock could keep it for years.
+  if (key.cluster_id == parts_.cluster_id && key.removed_members == SumOfRemoved(members) &&
+      absl::AbsDuration(now - absl::FromUnixMillis(key.created)) < kKeyLifetime) {
     return std::nullopt;
   }
   kvd::internal::SigningKey body;
   body.set_cluster_id(parts_.cluster_id);
   body.set_key(RandomSecret());
-  return EncodeCommand(kvd::internal::SIGNING_KEY, body.SerializeAsString(), kUsersVersion);
+  body.set_created(absl::ToUnixMillis(now));
+  body.set_removed_members(SumOfRemoved(members));
+  return EncodeCommand(kvd::internal::SIGNING_KEY, body.SerializeAsString(), kKeyRotationVersion);
+}
+
+TokenId Tokens::IdOf(const std::string& token) const {
+  const std::string hash = Hmac(ClusterClaim(parts_.cluster_id), token);
+  ByteReader in(hash);
+  return {in.U64(), in.U64()};
 }
 
 // At least a period more than the TTL, so that a client that soon leaves causes no extension.
@@ -51,18 +101,29 @@ absl::Time Tokens::EndAfterUse(absl::Time now) const {
          settings_.token_ttl;
 }
 
+std::string Tokens::IssueOwn(const Login& login, absl::Time now) {
+  const int64_t end = absl::ToUnixMillis(EndAfterUse(now));
+  std::string body;
+  PutU64(body, login.revision);
+  PutU64(body, static_cast<uint64_t>(end));
+  body += Hmac(nonce_key_, body + login.user).substr(0, kNonceBytes) + login.user;
+  // Without a key, only its record makes the token valid.
+  const std::string signature =
+      Signature(*parts_.machine->users(), parts_.cluster_id, login.user, body)
+          .value_or(std::string(kSecretBytes, '\0'));
+  std::string token = absl::WebSafeBase64Escape(signature + body);
+  const TokenId id = IdOf(token);
+  const MutexLock lock(mutex_);
+  if (unshared_.size() < kTokenEndsMax) unshared_.try_emplace(id, end);
+  return token;
+}
+
+bool Tokens::NeedsRecord(const std::string& token) const {
+  return parts_.jwt == nullptr && !parts_.machine->token_ends()->contains(IdOf(token));
+}
+
 absl::StatusOr<std::string> Tokens::Issue(const Login& login, absl::Time now) {
-  if (parts_.jwt == nullptr) {
-    const std::shared_ptr<const Users> users = parts_.machine->users();
-    if (users->signing_cluster_id != parts_.cluster_id) {
-      return absl::UnavailableError("the cluster has no key for tokens yet; try again");
-    }
-    std::string body;
-    PutU64(body, login.revision);
-    PutU64(body, static_cast<uint64_t>(absl::ToUnixMillis(EndAfterUse(now))));
-    body += login.user;
-    return absl::WebSafeBase64Escape(Hmac(users->signing_key, body) + body);
-  }
+  if (parts_.jwt == nullptr) return IssueOwn(login, now);
   const std::pair who(login.user, login.revision);
   {
     const MutexLock lock(mutex_);
@@ -83,8 +144,8 @@ Login Tokens::Use(const std::string& token, absl::Time now) {
     const auto known = known_.find(token);
     if (known != known_.end() && now < known->second.end) return Extend(known->second, now);
   }
-  std::optional<Known> verified = IsJwt(token) ? VerifyJwt(token, now) : VerifyOwn(token);
-  if (!verified || now >= verified->end) return Login::Invalid();
+  std::optional<Known> verified = IsJwt(token) ? VerifyJwt(token, now) : FindRecorded(token);
+  if (!verified || now >= verified->end) return VerifySignature(token, now);
   const MutexLock lock(mutex_);
   if (!known_.contains(token)) known_bytes_ += 2 * token.size() + kKnownOverhead;
   if (known_bytes_ > kKnownBytesMax) {
@@ -95,28 +156,44 @@ Login Tokens::Use(const std::string& token, absl::Time now) {
 }
 
 Login Tokens::Extend(Known& known, absl::Time now) {
-  if (known.id != 0 && known.end < now + settings_.token_ttl) {
+  if (known.id && known.end < now + settings_.token_ttl) {
     known.end = EndAfterUse(now);
-    unshared_[known.id] = absl::ToUnixMillis(known.end);
+    unshared_[*known.id] = absl::ToUnixMillis(known.end);
   }
   return known.login;
 }
 
-std::optional<Tokens::Known> Tokens::VerifyOwn(const std::string& token) const {
-  const std::shared_ptr<const Users> users = parts_.machine->users();
-  const std::optional<OwnToken> parts = Split(token);
-  if (!parts || parts_.jwt != nullptr || users->signing_cluster_id != parts_.cluster_id ||
-      !SameSecret(parts->signature, Hmac(users->signing_key, parts->body))) {
-    return std::nullopt;
+std::optional<Tokens::Known> Tokens::FindRecorded(const std::string& token) {
+  std::optional<OwnToken> parts = Split(token);
+  if (!parts || parts_.jwt != nullptr) return std::nullopt;
+  const TokenId id = IdOf(token);
+  const auto end_in = [&id](const TokenEnds& ends) {
+    const auto found = ends.find(id);
+    return found == ends.end() ? absl::InfinitePast() : absl::FromUnixMillis(found->second);
+  };
+  absl::Time end;
+  {  // First, because a token moves from here into the state.
+    const MutexLock lock(mutex_);
+    end = end_in(unshared_);
   }
-  ByteReader body(parts->body);
-  const uint64_t revision = body.U64();
-  auto end = static_cast<int64_t>(body.U64());
-  const uint64_t id = ByteReader(parts->signature).U64() | 1;
-  const std::shared_ptr<const TokenEnds> shared = parts_.machine->token_ends();
-  if (const auto later = shared->find(id); later != shared->end())
-    end = std::max(end, later->second);
-  return Known{{std::string(body.rest()), revision}, absl::FromUnixMillis(end), id};
+  return Known{std::move(parts->login), std::max(end, end_in(*parts_.machine->token_ends())), id};
+}
+
+// The result is not remembered, because it ends with the key.
+Login Tokens::VerifySignature(const std::string& token, absl::Time now) const {
+  std::optional<OwnToken> parts = Split(token);
+  if (!parts || parts_.jwt != nullptr || now >= parts->first_end) return Login::Invalid();
+  const std::shared_ptr<const Users> users = parts_.machine->users();
+  const std::optional<std::string> signature =
+      Signature(*users, parts_.cluster_id, parts->login.user, parts->body);
+  // A login with a future revision would outlive the next change of the password. A removal ends
+  // the key at once, before the leader has replaced it.
+  if (!signature || !SameSecret(parts->signature, *signature) ||
+      parts->login.revision > users->revision ||
+      users->signing_key.removed_members != SumOfRemoved(parts_.machine->members())) {
+    return Login::Invalid();
+  }
+  return std::move(parts->login);
 }
 
 std::optional<Tokens::Known> Tokens::VerifyJwt(const std::string& token, absl::Time now) const {
@@ -138,10 +215,11 @@ std::optional<Tokens::Known> Tokens::VerifyJwt(const std::string& token, absl::T
 
 uint64_t Tokens::RevisionOf(const std::string& token) {
   if (IsJwt(token)) return PeekClaims(token).value_or(Claims()).revision;
-  return ByteReader(Split(token).value_or(OwnToken()).body).U64();
+  return Split(token).value_or(OwnToken()).login.revision;
 }
 
-std::optional<std::string> Tokens::ExtensionCommand(absl::Time now) {
+std::optional<std::string> Tokens::RecordCommand(absl::Time now) {
+  const bool can_record = parts_.machine->cluster_version() >= kKeyRotationVersion;
   const std::shared_ptr<const TokenEnds> shared = parts_.machine->token_ends();
   const int64_t milliseconds = absl::ToUnixMillis(now);
   const MutexLock lock(mutex_);
@@ -150,7 +228,7 @@ std::optional<std::string> Tokens::ExtensionCommand(absl::Time now) {
     return token.second < milliseconds ||
            (recorded != shared->end() && recorded->second >= token.second);
   });
-  if (unshared_.empty()) return std::nullopt;
+  if (unshared_.empty() || !can_record) return std::nullopt;
   return ExtendTokensCommand(unshared_, milliseconds);
 }
 

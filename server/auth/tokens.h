@@ -1,12 +1,24 @@
 // Issues tokens, and finds the login that a token proves. Thread-safe.
 //
-// kvd's own token is signed with the replicated key, so every member can verify it:
+// kvd's own token is
 //
-//   base64url(HMAC-SHA256 of the rest, u64 revision, u64 first end in Unix milliseconds, user)
+//   base64url(signature, u64 revision, u64 first end in Unix milliseconds, nonce, user)
 //
-// It ends between 1 and 1.1 times its TTL after its last use on any member. A member that sees a
-// use records a later end in the replicated state, at most once in a twentieth of the TTL. Logins
-// of one user within such a period get the same token, so no user can make many of them.
+// A copy of the replicated state, such as a backup, must not be a lasting way to make tokens. So a
+// member accepts a token for one of two reasons:
+//
+// - The token is recorded: the member that issued it has written its hash into the state. A copy
+//   does not reveal these tokens, because the nonce is in no file. They outlive the signing key.
+// - The signature is right: an HMAC-SHA256, with the current signing key, of the user's password
+//   hash and the rest of the token. This serves logins without a quorum. A copy can make such
+//   tokens until the password or the key changes. So no use records or extends them.
+//
+// The leader replaces the key every hour and after a member was removed. Disabling users drops it.
+// A restored cluster has another id, and accepts neither the records nor the key of its backup.
+//
+// A recorded token ends between 1 and 1.1 times its TTL after its last use on any member. A member
+// that sees a use records a later end, at most once in a twentieth of the TTL. Logins of one user
+// at one member within such a period get the same token, so no user can make many of them.
 //
 // Ends are times of day, as those of JWTs and certificates are. If the clocks of two members
 // differ, a token ends that much earlier or later.
@@ -22,6 +34,7 @@
 #include "absl/status/statusor.h"
 #include "absl/time/time.h"
 #include "server/auth/jwt.h"
+#include "server/auth/secrets.h"
 #include "server/auth/service_accounts.h"
 #include "server/auth/settings.h"
 #include "server/kv/login.h"
@@ -39,15 +52,16 @@ class Tokens {
   struct Parts {  // All outlive it.
     const KvMachine* machine = nullptr;
     uint64_t cluster_id = 0;
+    uint64_t member_id = 0;
     const JwtKeys* jwt = nullptr;                 // If the settings ask for JWTs.
     ServiceAccounts* service_accounts = nullptr;  // May be null.
   };
   Tokens(Settings settings, const Parts& parts) : settings_(std::move(settings)), parts_(parts) {}
 
-  // If this cluster has no signing key yet, returns the command that gives it one.
-  std::optional<std::string> MissingKeyCommand() const;
   // May take milliseconds.
   absl::StatusOr<std::string> Issue(const Login& login, absl::Time now);
+  // Whether a token from Issue is not in the state yet. The next RecordCommand contains it.
+  bool NeedsRecord(const std::string& token) const;
 
   // Counts as a use. Returns Login::Invalid() if the token is not genuine or has ended by time.
   // Rights checks whether the user still has the same password.
@@ -55,30 +69,35 @@ class Tokens {
   // The revision of users and roles that the token names, whether or not it is genuine. 0: none.
   static uint64_t RevisionOf(const std::string& token);
 
-  // Call it several times a second, and propose the command if there is one. It is returned again
-  // until the state shows its effect.
-  std::optional<std::string> ExtensionCommand(absl::Time now);
+  // Call these several times a second, and propose the command if there is one. It is returned
+  // again until the state shows its effect.
+  std::optional<std::string> RecordCommand(absl::Time now);     // New tokens and later ends.
+  std::optional<std::string> KeyCommand(absl::Time now) const;  // A new key. Only for the leader.
 
  private:
   struct Known {
     Login login;
     absl::Time end;
-    uint64_t id = 0;  // 0: a use does not extend it.
+    std::optional<TokenId> id = {};  // Of a recorded token. A use extends no other token.
   };
   absl::Duration period() const { return settings_.token_ttl / 20; }
   absl::Time EndAfterUse(absl::Time now) const;
   Login Extend(Known& known, absl::Time now) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
-  std::optional<Known> VerifyOwn(const std::string& token) const;
+  TokenId IdOf(const std::string& token) const;
+  std::string IssueOwn(const Login& login, absl::Time now);
+  std::optional<Known> FindRecorded(const std::string& token);
+  Login VerifySignature(const std::string& token, absl::Time now) const;
   std::optional<Known> VerifyJwt(const std::string& token, absl::Time now) const;
 
   const Settings settings_;
   const Parts parts_;
+  const std::string nonce_key_ = RandomSecret();
 
   Mutex mutex_;
-  // Genuine tokens, so that each is verified once.
+  // Recorded tokens and genuine JWTs, so that each is verified once.
   std::unordered_map<std::string, Known> known_ ABSL_GUARDED_BY(mutex_);
   size_t known_bytes_ ABSL_GUARDED_BY(mutex_) = 0;
-  TokenEnds unshared_ ABSL_GUARDED_BY(mutex_);
+  TokenEnds unshared_ ABSL_GUARDED_BY(mutex_);  // Counts as recorded at this member.
   // The JWTs of the current second, by user and revision, so that each is signed once.
   std::map<std::pair<std::string, uint64_t>, std::string> signed_ ABSL_GUARDED_BY(mutex_);
   int64_t signed_second_ ABSL_GUARDED_BY(mutex_) = 0;

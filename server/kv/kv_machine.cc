@@ -24,7 +24,7 @@ constexpr std::string_view kMembersNote = "members";
 constexpr std::string_view kClusterVersionNote = "cluster_version";
 constexpr std::string_view kMaintenanceNote = "maintenance";
 constexpr std::string_view kUsersNote = "users";
-constexpr std::string_view kTokensNote = "tokens";
+constexpr std::string_view kTokensNote = "token-ends";  // "tokens" had shorter ids.
 // History rows per compaction step. A step blocks commits for a few milliseconds.
 constexpr size_t kCompactionRows = 256;
 // Commands whose keys are prefetched together: few enough to stay in the processor's cache until

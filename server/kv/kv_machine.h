@@ -42,7 +42,7 @@ namespace kv {
 
 // The newest machine version that this build supports. A member stops if the cluster needs a newer
 // one.
-inline constexpr uint32_t kMachineVersion = 8;
+inline constexpr uint32_t kMachineVersion = 9;
 // Since this version, large values are stored apart from their keys (storage/key_record.h). Older
 // releases cannot read such a state.
 inline constexpr uint32_t kApartValuesVersion = 5;

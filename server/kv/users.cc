@@ -63,6 +63,8 @@ absl::Status Enable(Users& state, const etcdserverpb::AuthEnableRequest&) {
 
 absl::Status Disable(Users& state, const etcdserverpb::AuthDisableRequest&) {
   if (std::exchange(state.enabled, false)) state.disabled_revision = ++state.revision;
+  // Anybody may download a backup from now on. Older machine versions keep their key.
+  if (state.signing_key.created != 0) state.signing_key = {};
   return absl::OkStatus();
 }
 
@@ -151,9 +153,11 @@ absl::Status RevokePermission(Users& state,
 }
 
 absl::Status SetSigningKey(Users& state, const kvd::internal::SigningKey& request) {
-  if (state.signing_cluster_id == request.cluster_id()) return absl::OkStatus();
-  state.signing_cluster_id = request.cluster_id();
-  state.signing_key = request.key();
+  const bool is_first = state.signing_key.cluster_id != request.cluster_id();
+  if (request.created() == 0 ? is_first : state.enabled) {
+    state.signing_key = {request.key(), request.cluster_id(), request.created(),
+                         request.removed_members()};
+  }
   return absl::OkStatus();
 }
 
@@ -201,8 +205,8 @@ std::string Encode(const Users& state) {
   PutU8(out, state.enabled);
   PutU64(out, state.revision);
   PutU64(out, state.disabled_revision);
-  PutBytes(out, state.signing_key);
-  PutU64(out, state.signing_cluster_id);
+  PutBytes(out, state.signing_key.secret);
+  PutU64(out, state.signing_key.cluster_id);
   PutU64(out, state.users.size());
   for (const auto& [name, user] : state.users) {
     PutBytes(out, name);
@@ -222,6 +226,10 @@ std::string Encode(const Users& state) {
       PutBytes(out, each.range_end);
     }
   }
+  if (state.signing_key.created != 0) {  // Older machine versions cannot read these.
+    PutU64(out, static_cast<uint64_t>(state.signing_key.created));
+    PutU64(out, state.signing_key.removed_members);
+  }
   return out;
 }
 
@@ -234,8 +242,8 @@ std::optional<Users> DecodeUsers(std::string_view bytes) {
   state.enabled = in.U8() != 0;
   state.revision = in.U64();
   state.disabled_revision = in.U64();
-  state.signing_key = in.Bytes();
-  state.signing_cluster_id = in.U64();
+  state.signing_key.secret = in.Bytes();
+  state.signing_key.cluster_id = in.U64();
   repeat([&] {
     User& user = state.users[std::string(in.Bytes())];
     user.password_hash = in.Bytes();
@@ -251,6 +259,10 @@ std::optional<Users> DecodeUsers(std::string_view bytes) {
     });
     UpdateRanges(role);
   });
+  if (!in.rest().empty()) {
+    state.signing_key.created = static_cast<int64_t>(in.U64());
+    state.signing_key.removed_members = in.U64();
+  }
   if (!in.AtEnd()) return std::nullopt;
   return state;
 }
@@ -273,7 +285,8 @@ bool OnlyAddsRights(const Users& before, const Users& after) {
     });
   };
   return before.enabled && before.disabled_revision == after.disabled_revision &&
-         before.signing_key == after.signing_key && std::ranges::all_of(before.users, user_stays) &&
+         before.signing_key.secret == after.signing_key.secret &&
+         std::ranges::all_of(before.users, user_stays) &&
          std::ranges::all_of(before.roles, role_stays);
 }
 
@@ -318,7 +331,8 @@ absl::Status ChangeUsers(Users& state, const CommandView& command) {
 std::string Encode(const TokenEnds& ends) {
   std::string out;
   for (const auto& [id, end] : ends) {
-    PutU64(out, id);
+    PutU64(out, id.first);
+    PutU64(out, id.second);
     PutU64(out, static_cast<uint64_t>(end));
   }
   return out;
@@ -327,7 +341,7 @@ std::string Encode(const TokenEnds& ends) {
 std::optional<TokenEnds> DecodeTokenEnds(std::string_view bytes) {
   TokenEnds ends;
   for (ByteReader in(bytes); !in.AtEnd();) {
-    const uint64_t id = in.U64();
+    const TokenId id{in.U64(), in.U64()};
     ends[id] = static_cast<int64_t>(in.U64());
     if (!in.ok()) return std::nullopt;
   }
@@ -338,7 +352,8 @@ std::string ExtendTokensCommand(const TokenEnds& later, int64_t now) {
   kvd::internal::TokenExtension body;
   body.set_ends(Encode(later));
   body.set_now(now);
-  return EncodeCommand(kvd::internal::TOKEN_EXTENSION, body.SerializeAsString(), kUsersVersion);
+  return EncodeCommand(kvd::internal::TOKEN_EXTENSION, body.SerializeAsString(),
+                       kKeyRotationVersion);
 }
 
 absl::Status ExtendTokens(TokenEnds& ends, const CommandView& command) {

@@ -11,6 +11,7 @@
 #include <set>
 #include <string>
 #include <string_view>
+#include <utility>
 #include <vector>
 
 #include "absl/status/status.h"
@@ -21,6 +22,8 @@ namespace kv {
 
 // The first machine version with users.
 inline constexpr uint32_t kUsersVersion = 6;
+// The first machine version that replaces the signing key and records issued tokens.
+inline constexpr uint32_t kKeyRotationVersion = 9;
 inline constexpr size_t kUsersBytesMax = size_t{4} << 20;  // Encoded; a user takes about 100.
 inline constexpr char kRoot[] = "root";                    // The name of a user and of a role.
 
@@ -45,15 +48,21 @@ struct User {
   std::set<std::string, std::less<>> roles = {};
 };
 
+// The key that signs tokens (server/auth/tokens.h).
+struct SigningKey {
+  std::string secret = {};
+  uint64_t cluster_id = 0;       // It is valid only in this cluster. 0: there is no key.
+  int64_t created = 0;           // Unix milliseconds. 0: before kKeyRotationVersion.
+  uint64_t removed_members = 0;  // The sum of their ids when it was made.
+};
+
 struct Users {
   bool enabled = false;
   uint64_t revision = 1;           // Counts the changes, except AuthEnable, as in etcd.
   uint64_t disabled_revision = 0;  // Of the last AuthDisable. Older logins have ended.
   std::map<std::string, User, std::less<>> users;
   std::map<std::string, Role, std::less<>> roles;
-  // Signs tokens. It is valid only in the cluster that made it, so a restore ends all tokens.
-  std::string signing_key;
-  uint64_t signing_cluster_id = 0;
+  SigningKey signing_key;
 
   const User* Find(std::string_view name) const;  // Null: there is none.
 };
@@ -68,8 +77,10 @@ bool ChangesUsers(uint32_t kind);
 // Applies such a command. After an error, `state` must be dropped.
 absl::Status ChangeUsers(Users& state, const CommandView& command);
 
-// When each token ends whose use has extended its life: Unix time in milliseconds, by id.
-using TokenEnds = std::map<uint64_t, int64_t>;
+// A hash of a token. It has 128 bits, so that nobody finds another token for an id in a backup.
+using TokenId = std::pair<uint64_t, uint64_t>;
+// The tokens that members have issued, and when each ends: Unix time in milliseconds.
+using TokenEnds = std::map<TokenId, int64_t>;
 inline constexpr size_t kTokenEndsMax = 100'000;  // Further tokens are not recorded.
 
 std::string Encode(const TokenEnds& ends);

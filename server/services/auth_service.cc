@@ -3,6 +3,7 @@
 #include <spdlog/spdlog.h>
 
 #include <algorithm>
+#include <functional>
 #include <utility>
 
 #include "absl/strings/escaping.h"
@@ -20,7 +21,9 @@ namespace {
 namespace pb = etcdserverpb;
 using kvd::internal::Kind;
 
-constexpr absl::Duration kShareTokensEvery = absl::Milliseconds(250);
+constexpr absl::Duration kKeepTokensEvery = absl::Milliseconds(250);
+// Each command that records tokens writes all of them again. So the pause after it grows with them.
+constexpr absl::Duration kRecordPausePerToken = absl::Microseconds(2);
 constexpr absl::Duration kRootPasswordLook = absl::Milliseconds(500);
 
 absl::Status ManagedByFlag(std::string_view rule) {
@@ -136,12 +139,13 @@ void AuthService::Authenticate(const Call& call, pb::AuthenticateRequest request
   absl::Status status = edge_->Admit(call, Edge::OnLearner::kServed);
   if (!status.ok()) return std::move(done)(std::move(status));
   edge_->CatchUp(OnLoop(handle_, [this, call, request = std::move(request),
-                                  done = std::move(done)](const absl::Status&) mutable {
-    VerifyPassword(call, std::move(request), std::move(done));
+                                  done = std::move(done)](const absl::Status& caught_up) mutable {
+    VerifyPassword(call, std::move(request), caught_up.ok(), std::move(done));
   }));
 }
 
-void AuthService::VerifyPassword(const Call& call, pb::AuthenticateRequest request, LoggedIn done) {
+void AuthService::VerifyPassword(const Call& call, pb::AuthenticateRequest request, bool has_quorum,
+                                 LoggedIn done) {
   if (absl::Status ready = edge_->CheckUsersReady(); !ready.ok()) return std::move(done)(ready);
   const std::shared_ptr<const Users> state = edge_->machine().users();
   if (!state->enabled) return std::move(done)(ToStatus(Error::kAuthNotEnabled));
@@ -152,28 +156,28 @@ void AuthService::VerifyPassword(const Call& call, pb::AuthenticateRequest reque
   }
   passwords_.Verify(call, request.name(), std::move(*request.mutable_password()),
                     user == nullptr ? "" : user->password_hash,
-                    [this, login = Login{request.name(), state->revision},
+                    [this, has_quorum, login = Login{request.name(), state->revision},
                      done = std::move(done)](const absl::StatusOr<std::string>& hash) mutable {
-                      if (hash.ok()) return IssueToken(std::move(login), std::move(done));
+                      if (hash.ok()) return IssueToken(login, has_quorum, std::move(done));
                       std::move(done)(absl::IsUnauthenticated(hash.status())
                                           ? ToStatus(Error::kAuthFailed)
                                           : hash.status());
                     });
 }
 
-void AuthService::IssueToken(Login login, LoggedIn done) {
-  auto issue = [this, login = std::move(login),
-                done = std::move(done)](const ProposalResult&) mutable {
-    absl::StatusOr<std::string> token = tokens_->Issue(login, absl::Now());
-    if (!token.ok()) return std::move(done)(token.status());
-    pb::AuthenticateResponse response;
-    FillHeader(response.mutable_header());
-    response.set_token(*std::move(token));
-    std::move(done)(std::move(response));
-  };
-  std::optional<std::string> key = tokens_->MissingKeyCommand();
-  if (!key) return issue({});
-  edge_->replica().Propose(*std::move(key), RequestTimeout(edge_->options()), std::move(issue));
+void AuthService::IssueToken(const Login& login, bool has_quorum, LoggedIn done) {
+  absl::StatusOr<std::string> token = tokens_->Issue(login, absl::Now());
+  if (!token.ok()) return std::move(done)(token.status());
+  // Without its record, the other members would refuse the token after the next change of the key.
+  const bool waits = has_quorum && tokens_->NeedsRecord(*token);
+  pb::AuthenticateResponse response;
+  FillHeader(response.mutable_header());
+  response.set_token(*std::move(token));
+  if (!waits) return std::move(done)(std::move(response));
+  handle_->Post([this, respond = std::bind_front(std::move(done), std::move(response))]() mutable {
+    unrecorded_.emplace_back(std::move(respond));
+    RecordTokens();
+  });
 }
 
 template <Kind kKind, typename Request>
@@ -259,23 +263,46 @@ void AuthService::After(absl::Duration delay, void (AuthService::*step)()) {
   loop_->PostAfter(delay, [this, step] { (this->*step)(); });
 }
 
-void AuthService::StartSharingTokens() {
+void AuthService::StartKeepingTokens() {
   handle_->Post([this] {
-    if (!sharing_) ShareTokens();
+    if (!keeping_tokens_) KeepTokens();
   });
 }
 
-void AuthService::ShareTokens() {
-  sharing_ = edge_->machine().users()->enabled;
-  if (!sharing_) return;
-  const auto again = [this](const ProposalResult&) {
-    After(kShareTokensEvery, &AuthService::ShareTokens);
+void AuthService::KeepTokens() {
+  keeping_tokens_ = edge_->machine().users()->enabled;
+  if (!keeping_tokens_) return;
+  RecordTokens();
+  std::optional<std::string> command;
+  if (edge_->replica().leading()) command = tokens_->KeyCommand(absl::Now());
+  if (!command) return After(kKeepTokensEvery, &AuthService::KeepTokens);
+  const auto proposed = [this](const ProposalResult& result) {
+    if (result.error == ReplicaError::kNone && result.reply.status.ok()) {
+      spdlog::info("the cluster has a new key for signing tokens");
+    }
+    After(kKeepTokensEvery, &AuthService::KeepTokens);
   };
-  std::optional<std::string> command = tokens_->MissingKeyCommand();
-  if (!command) command = tokens_->ExtensionCommand(absl::Now());
-  if (!command) return again({});
   edge_->replica().Propose(*std::move(command), RequestTimeout(edge_->options()),
-                           OnLoop(handle_, again));
+                           OnLoop(handle_, proposed));
+}
+
+// The logins get their tokens also if the command fails. KeepTokens then repeats it.
+void AuthService::RecordTokens() {
+  if (std::exchange(recording_, true)) return;
+  auto proposed = [this, logins = std::exchange(unrecorded_, {})](const ProposalResult&) mutable {
+    for (Loop::Task& respond : logins) std::move(respond)();
+    loop_->PostAfter(kRecordPausePerToken * edge_->machine().token_ends()->size(), [this] {
+      recording_ = false;
+      if (!unrecorded_.empty()) RecordTokens();
+    });
+  };
+  std::optional<std::string> command = tokens_->RecordCommand(absl::Now());
+  if (!command) return proposed({});
+  edge_->replica().Propose(
+      *std::move(command), edge_->options().election_timeout,
+      [handle = handle_, proposed = std::move(proposed)](ProposalResult result) mutable {
+        handle->Post(std::bind_front(std::move(proposed), std::move(result)));
+      });
 }
 
 // Any member enables users. After that only the leader sets the password, because the files of the

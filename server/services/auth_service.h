@@ -1,12 +1,14 @@
 // The service etcdserverpb.Auth: logins, users and roles. Thread-safe.
 //
-// A password is hashed before its command is proposed, so it never reaches the log. A login writes
-// nothing, and works without a quorum: an operator needs it most then.
+// A password is hashed before its command is proposed, so it never reaches the log. A login waits
+// until its token is recorded in the log. But it also works without a quorum, because an operator
+// needs it most then.
 #pragma once
 
 #include <atomic>
 #include <memory>
 #include <string>
+#include <vector>
 
 #include "proto/etcd/rpc.pb.h"
 #include "proto/internal/command.pb.h"
@@ -30,8 +32,9 @@ class AuthService {
   // Registers the methods. From now on the service keeps the password of root as
   // --auth-root-password-file says.
   void Start(RpcService& rpcs);
-  // Shares the use of tokens with the other members until users are disabled. Any thread.
-  void StartSharingTokens();
+  // Until users are disabled, records the use of tokens, and as the leader replaces the signing
+  // key. Any thread.
+  void StartKeepingTokens();
   void Stop();  // After the last call.
 
  private:
@@ -40,8 +43,9 @@ class AuthService {
   using LoggedIn = Done<etcdserverpb::AuthenticateResponse>;
 
   void Authenticate(const Call& call, etcdserverpb::AuthenticateRequest request, LoggedIn done);
-  void VerifyPassword(const Call& call, etcdserverpb::AuthenticateRequest request, LoggedIn done);
-  void IssueToken(Login login, LoggedIn done);
+  void VerifyPassword(const Call& call, etcdserverpb::AuthenticateRequest request, bool has_quorum,
+                      LoggedIn done);
+  void IssueToken(const Login& login, bool has_quorum, LoggedIn done);
 
   template <kvd::internal::Kind kKind, typename Request>
   void Pass(const Call& call, Request request, Changed done);
@@ -55,7 +59,8 @@ class AuthService {
   void Describe(const Call& call, Request request, Done<Response> done);
   void FillHeader(etcdserverpb::ResponseHeader* header) const;
 
-  void ShareTokens();
+  void KeepTokens();
+  void RecordTokens();
   void KeepRootPassword();
   void SetRootPassword(std::string password, std::string replaced_hash);
   void After(absl::Duration delay, void (AuthService::*step)());
@@ -63,8 +68,13 @@ class AuthService {
   Edge* const edge_;
   auth::Tokens* const tokens_;
   CommandTurns turns_;
-  bool sharing_ = false;          // ShareTokens will run again. Only for the loop.
-  absl::Status root_file_error_;  // The last one that was logged. Only for the loop.
+
+  // Of the loop.
+  bool keeping_tokens_ = false;  // KeepTokens will run again.
+  bool recording_ = false;       // A command of RecordTokens is under way, or the pause after it.
+  std::vector<Loop::Task> unrecorded_;  // Each responds to a login after the next such command.
+  absl::Status root_file_error_;        // The last one that was logged.
+
   const std::shared_ptr<LoopHandle> handle_ = std::make_shared<LoopHandle>();
   const std::unique_ptr<Loop> loop_;
   auth::Passwords passwords_;

@@ -316,7 +316,7 @@ class Services::Running {
     if (auto users = parts_.machine->users(); users != users_) {
       users_ = std::move(users);
       hub_.CheckRights();
-      if (users_->enabled) auth_.StartSharingTokens();
+      if (users_->enabled) auth_.StartKeepingTokens();
     }
     const bool serving = !draining_ && parts_.replica->leader() != 0;
     if (serving != serving_) health_.SetServing(serving);
@@ -481,6 +481,7 @@ class Services::Running {
   auth::Tokens tokens_{edge_.options().auth,
                        {.machine = parts_.machine,
                         .cluster_id = parts_.replica->cluster_id(),
+                        .member_id = parts_.replica->id(),
                         .jwt = parts_.jwt,
                         .service_accounts = parts_.service_accounts}};
   Authenticator authenticator_{&edge_, &tokens_};

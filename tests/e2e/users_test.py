@@ -3,6 +3,7 @@
 golden/users.txt was recorded from etcd 3.7. With KVD_REWRITE=1, KVD_ETCD records it again.
 """
 
+import contextlib
 import itertools
 import json
 import os
@@ -10,6 +11,7 @@ import pathlib
 import random
 import re
 import signal
+import subprocess
 import time
 import unittest
 import urllib.request
@@ -56,6 +58,11 @@ def refusal(client, path, request):
         reason = dict(fields_of(answer)).get(6, b"") if path.endswith("Watch/Watch") else b""
         return reason.decode().rpartition("desc = ")[2]
     return answer
+
+
+def try_login(member):
+    with contextlib.suppress(ConnectionError, AssertionError):
+        return Client(member).login("root")
 
 
 def random_requests(count):
@@ -214,6 +221,49 @@ class UsersTest(unittest.TestCase):
                 if member is not late:
                     member.kill()
             Client(late).login("root").do("/kvd.v1.Admin/RecoverPlan")  # A login needs no quorum.
+
+    def test_an_old_disk_makes_no_valid_token_after_a_removal_or_an_hour(self):
+        for event in "removal", "hour":
+            with self.subTest(event), Cluster(3, [*FLAGS, "--auth-token-ttl=10000"]) as cluster:
+                library, behind = cluster.folder / "clock_step.so", cluster.folder / "behind"
+                subprocess.run(["cc", "-shared", "-fPIC", "-o", library, HERE / "clock_step.c"], check=True)
+                behind.touch()
+                stepped = ["env", f"LD_PRELOAD={library}", f"CLOCK_STEP={behind}"]
+                for member in cluster.members:
+                    member.start(prefix=stepped)
+                old = cluster.leader()
+                others = [member for member in cluster.members if member is not old]
+                honest = Client(old).enable()
+                old_id = dict(fields_of(honest.do("Maintenance/Status")[1]))[2]
+                old.await_log("a new key for signing tokens")
+                for member in cluster.members:
+                    member.kill()
+                old.start(prefix=stepped)
+                thief = await_condition("a login", lambda: try_login(old))  # No other member hears of it.
+                old.kill()
+                starts = {member: member.log().count("ready to serve") for member in others}
+                for member in others:
+                    member.start(prefix=stepped)
+                for member in others:
+                    member.await_log("ready to serve", starts[member] + 1)
+
+                def answers(client):
+                    return [client.at(member).ask("KV/Range", "k") for member in others]
+
+                def accepted(client):
+                    return all(isinstance(answer, bytes) for answer in answers(client))
+
+                self.assertTrue(accepted(thief))  # As every token from a login without a quorum.
+                if event == "hour":
+                    behind.unlink()
+                    await_condition("a new key", lambda: INVALID in answers(thief))
+                else:
+                    await_condition("the removal", lambda: isinstance(
+                        honest.at(others[0]).ask("Cluster/MemberRemove", old_id), bytes))
+                self.assertTrue(accepted(honest))
+                self.assertEqual(answers(thief), [INVALID] * 2)
+                await_condition("a new key", lambda: any("a new key for signing" in each.log() for each in others))
+                self.assertTrue(accepted(honest))
 
     def test_a_member_that_starts_alone_does_not_forget_that_users_are_enabled(self):
         with Cluster(3, FLAGS) as cluster:

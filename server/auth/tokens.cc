@@ -193,14 +193,14 @@ Login Tokens::VerifySignature(const std::string& token, absl::Time now) const {
       users->signing_key.removed_members != SumOfRemoved(parts_.machine->members())) {
     return Login::Invalid();
   }
-  return std::move(parts->login);
+  return {std::move(parts->login.user), parts->login.revision, /*ends_with_token=*/true};
 }
 
 std::optional<Tokens::Known> Tokens::VerifyJwt(const std::string& token, absl::Time now) const {
   const std::optional<Claims> claims = PeekClaims(token);
   if (!claims || claims->not_before > now + kIssuerClockAhead) return std::nullopt;
   if (parts_.service_accounts != nullptr && parts_.service_accounts->Verify(token, *claims)) {
-    return Known{{claims->subject, Login::kByServiceAccount},
+    return Known{{claims->subject, Login::kByServiceAccount, /*ends_with_token=*/true},
                  std::min(claims->expires, now + kVerifyAgain)};
   }
   // A restored cluster has the same key, but counts revisions again from those of its backup. A
@@ -208,7 +208,7 @@ std::optional<Tokens::Known> Tokens::VerifyJwt(const std::string& token, absl::T
   if (!claims->cluster.empty() && claims->cluster != ClusterClaim(parts_.cluster_id))
     return std::nullopt;
   if (parts_.jwt != nullptr && claims->revision != 0 && parts_.jwt->Verify(token)) {
-    return Known{{claims->username, claims->revision}, claims->expires};
+    return Known{{claims->username, claims->revision, /*ends_with_token=*/true}, claims->expires};
   }
   return std::nullopt;
 }

@@ -20,6 +20,8 @@ struct Login {
   // The revision of users and roles (Users::revision) at which the password was checked. A later
   // change of this password ends the login.
   uint64_t revision = 0;
+  // The login ends with its token, even on a stream that is open. Only for the services.
+  bool ends_with_token = false;
 };
 
 }  // namespace kv

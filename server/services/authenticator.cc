@@ -63,6 +63,13 @@ Authenticator::Verdict Authenticator::Identify(Call& call, Need need) const {
   return {need == Need::kRoot ? rights.CheckRoot() : rights.CheckLogin(), behind};
 }
 
+std::function<bool()> Authenticator::TokenEnded(const Call& call) const {
+  if (!call.login.ends_with_token) return [] { return false; };
+  return [this, token = call.token] {
+    return tokens_->Use(token, absl::Now()).user.empty() && edge_->machine().users()->enabled;
+  };
+}
+
 RpcMethod Authenticator::Guard(Need need, RpcMetrics* metrics, RpcMethod method) const {
   if (need == Need::kNothing) return method;
   auto start = std::make_shared<decltype(method.start)>(std::move(method.start));

@@ -5,6 +5,8 @@
 // catches up before it refuses a call, and before it accepts a token that is newer than its state.
 #pragma once
 
+#include <functional>
+
 #include "absl/status/status.h"
 #include "server/auth/tokens.h"
 #include "server/http/call.h"
@@ -21,6 +23,10 @@ class Authenticator {
 
   // Returns a method that sets Call::login, and starts `method` if the caller has what it needs.
   RpcMethod Guard(Need need, RpcMetrics* metrics, RpcMethod method) const;
+
+  // For a stream with many requests. Returns a function that tells whether the login has ended with
+  // its token. A recorded token of kvd lasts as long as the stream.
+  std::function<bool()> TokenEnded(const Call& call) const;
 
  private:
   struct Verdict {

@@ -1,6 +1,7 @@
 #include "server/services/lease_service.h"
 
 #include <algorithm>
+#include <functional>
 #include <future>
 #include <limits>
 #include <memory>
@@ -13,6 +14,7 @@
 #include "server/kv/kv_machine.h"
 #include "server/kv/lease_keeper.h"
 #include "server/services/answers.h"
+#include "server/services/authenticator.h"
 #include "server/services/errors.h"
 #include "storage/mutex.h"
 
@@ -42,11 +44,13 @@ class KeepAliveStream final : public WaitingCall,
                               public std::enable_shared_from_this<KeepAliveStream> {
  public:
   KeepAliveStream(Edge* edge, WaitingCalls* waiting, const Call& call,
-                  Reader<LeaseKeepAliveRequest>* reader, Writer<LeaseKeepAliveResponse>* writer)
+                  std::function<bool()> token_ended, Reader<LeaseKeepAliveRequest>* reader,
+                  Writer<LeaseKeepAliveResponse>* writer)
       : WaitingCall(call.require_leader),
         edge_(edge),
         waiting_(waiting),
         login_(call.login),
+        token_ended_(std::move(token_ended)),
         reader_(reader),
         writer_(writer) {}
 
@@ -74,6 +78,7 @@ class KeepAliveStream final : public WaitingCall,
   }
 
   void Authorize(int64_t id) {
+    if (token_ended_()) return End(ToStatus(Error::kInvalidAuthToken));
     if (edge_->RightsOf(login_).unlimited()) return Renew(id);
     // On a reading thread, because the keys of the lease are on the disk.
     edge_->After(absl::ZeroDuration(), [self = shared_from_this(), id] {
@@ -110,6 +115,7 @@ class KeepAliveStream final : public WaitingCall,
   Edge* const edge_;
   WaitingCalls* const waiting_;
   const Login login_;
+  const std::function<bool()> token_ended_;
 
   Mutex mutex_;
   // Both live until Finish.
@@ -152,9 +158,10 @@ absl::Status AppendKeysOfLease(const Edge& edge, const Call& call, int64_t lease
 
 }  // namespace
 
-LeaseService::LeaseService(Edge* edge, WaitingCalls* waiting)
+LeaseService::LeaseService(Edge* edge, WaitingCalls* waiting, const Authenticator* authenticator)
     : edge_(edge),
       waiting_(waiting),
+      authenticator_(authenticator),
       ttl_min_(LeaseTtlMin(edge->options().election_timeout)),
       next_id_(edge->runtime().Random()) {}
 
@@ -237,7 +244,9 @@ void LeaseService::KeepAlive(const Call& call, Reader<LeaseKeepAliveRequest>* re
                              Writer<LeaseKeepAliveResponse>* writer) {
   absl::Status status = edge_->Admit(call, OnLearner::kRefused);
   if (!status.ok()) return writer->Finish(std::move(status));
-  std::make_shared<KeepAliveStream>(edge_, waiting_, call, reader, writer)->Begin();
+  std::make_shared<KeepAliveStream>(edge_, waiting_, call, authenticator_->TokenEnded(call), reader,
+                                    writer)
+      ->Begin();
 }
 
 void LeaseService::TimeToLive(const Call& call, const LeaseTimeToLiveRequest& request,

@@ -14,10 +14,12 @@
 
 namespace kv::api {
 
+class Authenticator;
+
 class LeaseService {
  public:
-  // Both outlive every call.
-  LeaseService(Edge* edge, WaitingCalls* waiting);
+  // All outlive every call.
+  LeaseService(Edge* edge, WaitingCalls* waiting, const Authenticator* authenticator);
 
   void Grant(const Call& call, const etcdserverpb::LeaseGrantRequest& request,
              Done<Encoded<etcdserverpb::LeaseGrantResponse>> done);
@@ -42,6 +44,7 @@ class LeaseService {
 
   Edge* const edge_;
   WaitingCalls* const waiting_;
+  const Authenticator* const authenticator_;
   const int64_t ttl_min_;
   // Starts at random, so that two members choose different ids. Ascends, so that tables sorted by
   // id grow in one place.

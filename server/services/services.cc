@@ -490,10 +490,10 @@ class Services::Running {
   SmallKvService small_kv_{&edge_, &kv_};
   AdminService admin_{WithMemory(parts_.admin)};
   WaitingCalls waiting_;
-  LeaseService lease_{&edge_, &waiting_};
+  LeaseService lease_{&edge_, &waiting_, &authenticator_};
   MaintenanceService maintenance_{&edge_};
   ClusterService cluster_{&edge_};
-  WatchService watch_{&edge_, &hub_};
+  WatchService watch_{&edge_, &hub_, &authenticator_};
   InnerCalls inner_{&kv_, &lease_};
   LockQueue lock_queue_{&edge_, &inner_, &hub_, &waiting_};
   LockService lock_{&edge_, &inner_, &lock_queue_};

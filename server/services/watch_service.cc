@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <atomic>
 #include <deque>
+#include <functional>
 #include <optional>
 #include <string>
 #include <string_view>
@@ -11,6 +12,7 @@
 
 #include "server/http/client_memory.h"
 #include "server/http/error_text.h"
+#include "server/services/authenticator.h"
 #include "server/services/errors.h"
 #include "storage/status.h"
 
@@ -84,6 +86,7 @@ class WatchService::Stream final : public WatchSink, public std::enable_shared_f
       : service_(service),
         needs_leader_(call.require_leader),
         login_(call.login),
+        token_ended_(service->authenticator_->TokenEnded(call)),
         memory_(call.memory),
         queued_(call.memory),
         request_bytes_max_(service->edge_->options().request_bytes_max),
@@ -224,6 +227,7 @@ class WatchService::Stream final : public WatchSink, public std::enable_shared_f
         const WatchCreateRequest& create = request.create_request();
         const size_t range_bytes = create.key().size() + create.range_end().size();
         WatchSpec order = OrderOf(create);
+        order.token_ended = token_ended_();
         order.hold = std::make_shared<HeldMemory>(memory_, kWatcherBytes + 2 * range_bytes);
         if (service_->edge_->RightsOf(login_).CheckRead(order.range).ok())
           return hub->CreateWatcher(id_, std::move(order));
@@ -301,6 +305,7 @@ class WatchService::Stream final : public WatchSink, public std::enable_shared_f
   WatchService* const service_;
   const bool needs_leader_;
   const Login login_;
+  const std::function<bool()> token_ended_;
   const std::weak_ptr<CallMemory> memory_;
   HeldMemory queued_;  // Resized under the mutex.
   const size_t request_bytes_max_;
@@ -321,7 +326,8 @@ class WatchService::Stream final : public WatchSink, public std::enable_shared_f
   size_t waiting_bytes_ ABSL_GUARDED_BY(mutex_) = 0;
 };
 
-WatchService::WatchService(Edge* edge, WatchHub* hub) : edge_(edge), hub_(hub) {}
+WatchService::WatchService(Edge* edge, WatchHub* hub, const Authenticator* authenticator)
+    : edge_(edge), hub_(hub), authenticator_(authenticator) {}
 
 void WatchService::Watch(const Call& call, Reader<Request>* reader, Writer<Response>* writer) {
   absl::Status status = edge_->Admit(call, Edge::OnLearner::kRefused);

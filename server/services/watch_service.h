@@ -19,14 +19,16 @@
 
 namespace kv::api {
 
+class Authenticator;
+
 // Thread-safe.
 class WatchService {
  public:
   using Request = etcdserverpb::WatchRequest;
   using Response = Encoded<etcdserverpb::WatchResponse>;
 
-  // Both outlive every stream.
-  WatchService(Edge* edge, WatchHub* hub);
+  // All outlive every stream.
+  WatchService(Edge* edge, WatchHub* hub, const Authenticator* authenticator);
 
   void Watch(const Call& call, Reader<Request>* reader, Writer<Response>* writer);
 
@@ -43,6 +45,7 @@ class WatchService {
 
   Edge* const edge_;
   WatchHub* const hub_;
+  const Authenticator* const authenticator_;
 
   Mutex mutex_;
   bool stopped_ ABSL_GUARDED_BY(mutex_) = false;

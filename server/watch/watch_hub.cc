@@ -187,6 +187,7 @@ void WatchHub::CreateWatcher(StreamId stream, WatchSpec spec) {
 std::optional<WatchRefusal> WatchHub::CheckSpec(const WatchStream& stream,
                                                 const WatchSpec& spec) const {
   if (spec.start < 0) return WatchRefusal::kCompacted;
+  if (spec.token_ended) return WatchRefusal::kInvalidToken;
   if (stream.login) {
     const Rights rights(users_, *stream.login);
     if (!rights.CheckLogin().ok()) {

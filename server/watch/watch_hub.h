@@ -49,6 +49,7 @@ struct WatchSpec {
   bool deletions = true;
   bool fragments = false;
   bool reports = false;
+  bool token_ended = false;              // Since the stream was opened. The watcher is refused.
   std::shared_ptr<void> hold = nullptr;  // Destroyed with the watcher.
 };
 

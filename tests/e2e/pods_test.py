@@ -15,7 +15,7 @@ import unittest
 import statefulset
 from certificates import RSA, Authority
 from cluster import await_condition
-from users import DENIED, INVALID, READ, Client, base64url, jwt, message
+from users import DENIED, INVALID, READ, Client, ask_again, base64url, jwt, message
 
 
 def ids(pods):
@@ -227,12 +227,14 @@ class PodsTest(unittest.TestCase):
             pod.await_log("cannot use /openid/v1/jwks")
             self.assertEqual(read(first), "ok")
             known = Client(pod, jwt(valid, "-sign", first), ca.context())
-            known.do("KV/Range", "k")
+            watch = self.enterContext(known.open("Watch/Watch", message(message("k"))))
+            self.assertNotIn(INVALID.encode(), watch.read_answer())
             pods.key_set["keys"].clear()
             publish(second)
             pods.api_refuses = 0
             await_condition("the second key", lambda: read(second) == "ok")
             await_condition("the end of the first key", lambda: known.ask("KV/Range", "k") == INVALID)
+            self.assertIn(INVALID.encode(), ask_again(watch, message(message("k"))))
 
 
 if __name__ == "__main__":

@@ -7,7 +7,7 @@ import subprocess
 import sys
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent / "hostile"))
-from grpc_client import Connection, field, fields_of  # noqa: E402
+from grpc_client import DATA, Connection, envelope, field, fields_of, frame  # noqa: E402
 
 READ, WRITE, READWRITE = range(3)
 DENIED = "etcdserver: permission denied"
@@ -21,6 +21,12 @@ def message(*values, **numbered):
     return b"".join(field(number, value) for number, value in fields)
 
 
+def ask_again(connection, request):
+    """Sends a further request on the stream of Client.open, and returns the next answer."""
+    connection.send(frame(DATA, 0, 1, envelope(request)))
+    return connection.read_answer()
+
+
 class Client:
     def __init__(self, member, token=None, tls=None):
         self.member, self.token, self.tls = member, token, tls
@@ -28,12 +34,12 @@ class Client:
     def at(self, member):
         return Client(member, self.token, self.tls)
 
-    def open(self, method, request):
+    def open(self, method, request, close=True):
         """Begins a call, and returns its connection. `method`: a path, or Service/Method of etcdserverpb."""
         connection = Connection(self.member.endpoint, tls=self.tls)
         path = method if method.startswith("/") else f"/etcdserverpb.{method}"
         extra = [("token", self.token)] if self.token else []
-        connection.send(connection.request(path, request, close=not path.endswith("Watch/Watch"), extra=extra))
+        connection.send(connection.request(path, request, close=close and not path.endswith("Watch/Watch"), extra=extra))
         return connection
 
     def ask(self, method, *values, **numbered):

@@ -16,10 +16,10 @@ import time
 import unittest
 import urllib.request
 
-from certificates import RSA, Authority
+from certificates import RSA, Authority, write_secret
 from cluster import Cluster, Member, await_condition
 from json_client import JsonClient, b64, next_result
-from users import ANONYMOUS, DENIED, INVALID, READ, READWRITE, WRITE, Client, fields_of, jwt, message
+from users import ANONYMOUS, DENIED, INVALID, READ, READWRITE, WRITE, Client, ask_again, fields_of, jwt, message
 
 HERE = pathlib.Path(__file__).resolve().parent
 FLAGS = ["--bcrypt-cost=4"]
@@ -311,6 +311,30 @@ class UsersTest(unittest.TestCase):
             self.assertIn(b"later", kept.read_answer())
             root.do("Auth/UserDelete", "ann")  # Also without an event.
             self.assertEqual(dict(fields_of(kept.read_answer()))[6].decode(), DENIED)
+
+    def test_an_open_stream_takes_no_request_after_its_jwt_has_expired(self):
+        for with_jwt in True, False:
+            with self.subTest(with_jwt=with_jwt), Cluster(1, [*FLAGS, "--auth-token-ttl=3"]) as cluster:
+                if with_jwt:
+                    key = write_secret(cluster.folder / "key")
+                    cluster.flags.append(f"--auth-token=jwt,sign-method=HS256,priv-key={key},ttl=4s")
+                member = cluster.start().members[0]
+                Client(member).enable().do("Lease/LeaseGrant", 1000, 7)
+                root = Client(member).login("root")
+                create = message(message("k"))
+                watch = self.enterContext(root.open("Watch/Watch", create))
+                renewals = self.enterContext(root.open("Lease/LeaseKeepAlive", message(7), close=False))
+                self.assertNotIn(4, dict(fields_of(watch.read_answer())))
+                self.assertIsInstance(renewals.read_answer(), bytes)
+                end = time.time() + 4
+                await_condition("the token to expire", lambda: time.time() > end)
+                self.assertEqual(root.ask("KV/Range", "k"), INVALID)
+
+                Client(member).login("root").do("KV/Put", "k", "later")
+                self.assertIn(b"later", watch.read_answer())
+                reason = dict(fields_of(ask_again(watch, create))).get(6, b"").decode()
+                self.assertEqual(reason, f"rpc error: code = Unauthenticated desc = {INVALID}" if with_jwt else "")
+                self.assertEqual(ask_again(renewals, message(7)) == INVALID, with_jwt)
 
     def test_json_needs_the_same_rights(self):
         with Cluster(1, FLAGS) as cluster:

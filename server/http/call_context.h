@@ -44,6 +44,7 @@ struct ConnectionId {
 struct Call {
   absl::Duration deadline = absl::InfiniteDuration();  // Time left when the call arrived.
   std::string token;             // Metadata `token`, or else `authorization` without "Bearer ".
+  std::string address;           // Of the client, for the log.
   std::string common_name;       // Of the verified client certificate. Empty: there is none.
   bool require_leader = false;   // Metadata `hasleader: true`.
   bool local = false;            // From this machine, over its loopback interface.

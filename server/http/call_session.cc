@@ -43,6 +43,7 @@ HttpCall& CallSession::NewCall(int32_t stream) {
   auto call = std::make_shared<HttpCall>(loop_, this, stream, connection_->memory());
   call->index_ = calls_.size();
   call->call_.local = connection_->peer().local;
+  call->call_.address = connection_->peer().text;
   call->call_.connection = {.address = connection_->peer().number, .session = this};
   call->call_.fields_max = loop_->options().message_fields_max;
   call->last_progress_ = loop_->now();

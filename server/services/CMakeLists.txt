@@ -9,7 +9,7 @@ kv_module(edge
 
 if(KVD_GRPC)
   kv_module(services
-    SRCS admin_service.cc authenticator.cc auto_compactor.cc backups.cc command_turns.cc
+    SRCS admin_service.cc audit_log.cc authenticator.cc auto_compactor.cc backups.cc command_turns.cc
          deletions.cc election_service.cc health_service.cc inner_calls.cc key_watch.cc kv_service.cc
          lease_service.cc lock_service.cc maintenance_service.cc memory_guard.cc reflection_service.cc
          rpc_service.cc services.cc small_kv_service.cc lock_queue.cc waiting_calls.cc waiting_port.cc

@@ -21,6 +21,9 @@ enum class Need {
 struct AccessRule {
   std::string_view method;  // Service/Method, without the package.
   Need need;
+  // If it is set, each call gets a line in the log (audit_log.h). {name} stands for that field of
+  // the request. Never name a field that may contain a secret.
+  std::string_view purpose = {};
 };
 
 inline constexpr auto kAccessRules = std::to_array<AccessRule>({
@@ -29,7 +32,7 @@ inline constexpr auto kAccessRules = std::to_array<AccessRule>({
     {"KV/Put", Need::kRights},  // Of etcdserverpb and of kvd.v1.
     {"KV/DeleteRange", Need::kRights},
     {"KV/Txn", Need::kRights},
-    {"KV/Compact", Need::kRoot},
+    {"KV/Compact", Need::kRoot, "compact the history up to revision {revision}"},
     {"KV/Get", Need::kRights},
     {"KV/Delete", Need::kRights},
     {"KV/Scan", Need::kRights},
@@ -51,42 +54,45 @@ inline constexpr auto kAccessRules = std::to_array<AccessRule>({
     {"Election/Resign", Need::kRights},
 
     {"Cluster/MemberList", Need::kLogin},
-    {"Cluster/MemberAdd", Need::kRoot},
-    {"Cluster/MemberRemove", Need::kRoot},
-    {"Cluster/MemberUpdate", Need::kRoot},
-    {"Cluster/MemberPromote", Need::kRoot},
+    {"Cluster/MemberAdd", Need::kRoot, "add a member at {peerURLs} (learner: {isLearner})"},
+    {"Cluster/MemberRemove", Need::kRoot, "remove member {ID}"},
+    {"Cluster/MemberUpdate", Need::kRoot, "move member {ID} to {peerURLs}"},
+    {"Cluster/MemberPromote", Need::kRoot, "make member {ID} a voter"},
 
     {"Maintenance/Status", Need::kLogin},
-    {"Maintenance/Alarm", Need::kRights},  // Root, except to list the alarms.
+    // Root, except to list the alarms.
+    {"Maintenance/Alarm", Need::kRights, "{action} the alarm {alarm} of member {memberID}"},
     {"Maintenance/Defragment", Need::kRoot},
     {"Maintenance/Hash", Need::kRoot},
     {"Maintenance/HashKV", Need::kRoot},
-    {"Maintenance/Snapshot", Need::kRoot},
-    {"Maintenance/MoveLeader", Need::kRoot},
-    {"Maintenance/Downgrade", Need::kRoot},
+    {"Maintenance/Snapshot", Need::kRoot, "download a backup"},
+    {"Maintenance/MoveLeader", Need::kRoot, "make member {targetID} the leader"},
+    {"Maintenance/Downgrade", Need::kRoot, "{action} a downgrade to version {version}"},
 
     {"Auth/Authenticate", Need::kNothing},
     {"Auth/AuthStatus", Need::kNothing},
-    {"Auth/AuthEnable", Need::kRoot},
-    {"Auth/AuthDisable", Need::kRoot},
-    {"Auth/UserAdd", Need::kRoot},
+    {"Auth/AuthEnable", Need::kRoot, "enable authentication"},
+    {"Auth/AuthDisable", Need::kRoot, "disable authentication"},
+    {"Auth/UserAdd", Need::kRoot, "add user {name}"},
     {"Auth/UserGet", Need::kRights},  // Root, or that user.
     {"Auth/UserList", Need::kRoot},
-    {"Auth/UserDelete", Need::kRoot},
-    {"Auth/UserChangePassword", Need::kRoot},
-    {"Auth/UserGrantRole", Need::kRoot},
-    {"Auth/UserRevokeRole", Need::kRoot},
-    {"Auth/RoleAdd", Need::kRoot},
+    {"Auth/UserDelete", Need::kRoot, "delete user {name}"},
+    {"Auth/UserChangePassword", Need::kRoot, "change the password of user {name}"},
+    {"Auth/UserGrantRole", Need::kRoot, "grant role {role} to user {user}"},
+    {"Auth/UserRevokeRole", Need::kRoot, "revoke role {role} from user {name}"},
+    {"Auth/RoleAdd", Need::kRoot, "add role {name}"},
     {"Auth/RoleGet", Need::kRights},  // Root, or a user with that role.
     {"Auth/RoleList", Need::kRoot},
-    {"Auth/RoleDelete", Need::kRoot},
-    {"Auth/RoleGrantPermission", Need::kRoot},
-    {"Auth/RoleRevokePermission", Need::kRoot},
+    {"Auth/RoleDelete", Need::kRoot, "delete role {role}"},
+    {"Auth/RoleGrantPermission", Need::kRoot,
+     "grant role {name} {permType} on key {key} with range end {range_end}"},
+    {"Auth/RoleRevokePermission", Need::kRoot,
+     "revoke from role {role} the permission on key {key} with range end {range_end}"},
 
     // A process that is not a member knows no users, and serves these to all (waiting_port.h).
     {"Admin/NodeStatus", Need::kLogin},
     {"Admin/RecoverPlan", Need::kRoot},
-    {"Admin/ForgetCluster", Need::kRoot},
+    {"Admin/ForgetCluster", Need::kRoot, "give up cluster {cluster_id}"},
 
     {"Health/Check", Need::kNothing},
     {"Health/Watch", Need::kNothing},
@@ -107,6 +113,7 @@ class Method {
   std::string_view service() const { return rule_.method.substr(0, rule_.method.find('/')); }
   std::string_view name() const { return rule_.method.substr(service().size() + 1); }
   Need need() const { return rule_.need; }
+  std::string_view purpose() const { return rule_.purpose; }
 
  private:
   AccessRule rule_{};

@@ -10,6 +10,7 @@
 #include "absl/time/clock.h"
 #include "server/kv/kv_machine.h"
 #include "server/services/answers.h"
+#include "server/services/audit_log.h"
 #include "server/services/rpc_service.h"
 #include "server/services/validate.h"
 #include "server/tls/certificates.h"
@@ -84,9 +85,10 @@ struct Asker {
 
 }  // namespace
 
-AuthService::AuthService(Edge* edge, auth::Tokens* tokens)
+AuthService::AuthService(Edge* edge, auth::Tokens* tokens, AuditLog* audit)
     : edge_(edge),
       tokens_(tokens),
+      audit_(audit),
       loop_(edge->runtime().NewLoop("auth")),
       passwords_(&edge->runtime(), edge->options().auth.bcrypt_cost,
                  static_cast<int>(std::clamp<uint64_t>(edge->options().processors / 4, 1, 8))) {
@@ -151,18 +153,20 @@ void AuthService::VerifyPassword(const Call& call, pb::AuthenticateRequest reque
   if (!state->enabled) return std::move(done)(ToStatus(Error::kAuthNotEnabled));
   const User* user = state->Find(request.name());
   if (user != nullptr && user->no_password) {
+    audit_->LoginFailed(call, request.name(), "the user has no password");
     return std::move(done)(
         absl::UnknownError("auth: authentication failed, password was given for no password user"));
   }
+  auto verified = [this, call, has_quorum, exists = user != nullptr,
+                   login = Login{request.name(), state->revision},
+                   done = std::move(done)](const absl::StatusOr<std::string>& hash) mutable {
+    if (hash.ok()) return IssueToken(login, has_quorum, std::move(done));
+    if (!absl::IsUnauthenticated(hash.status())) return std::move(done)(hash.status());
+    audit_->LoginFailed(call, login.user, exists ? "wrong password" : "the user does not exist");
+    std::move(done)(ToStatus(Error::kAuthFailed));
+  };
   passwords_.Verify(call, request.name(), std::move(*request.mutable_password()),
-                    user == nullptr ? "" : user->password_hash,
-                    [this, has_quorum, login = Login{request.name(), state->revision},
-                     done = std::move(done)](const absl::StatusOr<std::string>& hash) mutable {
-                      if (hash.ok()) return IssueToken(login, has_quorum, std::move(done));
-                      std::move(done)(absl::IsUnauthenticated(hash.status())
-                                          ? ToStatus(Error::kAuthFailed)
-                                          : hash.status());
-                    });
+                    user == nullptr ? "" : user->password_hash, std::move(verified));
 }
 
 void AuthService::IssueToken(const Login& login, bool has_quorum, LoggedIn done) {

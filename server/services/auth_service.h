@@ -21,12 +21,13 @@
 
 namespace kv::api {
 
+class AuditLog;
 class RpcService;
 
 class AuthService {
  public:
-  // Both outlive the service.
-  AuthService(Edge* edge, auth::Tokens* tokens);
+  // All outlive the service.
+  AuthService(Edge* edge, auth::Tokens* tokens, AuditLog* audit);
   ~AuthService() { Stop(); }
 
   // Registers the methods. From now on the service keeps the password of root as
@@ -67,6 +68,7 @@ class AuthService {
 
   Edge* const edge_;
   auth::Tokens* const tokens_;
+  AuditLog* const audit_;
   CommandTurns turns_;
 
   // Of the loop.

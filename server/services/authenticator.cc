@@ -6,6 +6,7 @@
 
 #include "absl/time/clock.h"
 #include "server/kv/kv_machine.h"
+#include "server/services/rpc_service.h"
 
 namespace kv::api {
 namespace {
@@ -70,10 +71,11 @@ std::function<bool()> Authenticator::TokenEnded(const Call& call) const {
   };
 }
 
-RpcMethod Authenticator::Guard(Need need, RpcMetrics* metrics, RpcMethod method) const {
+RpcMethod Authenticator::Guard(const Method& rule, RpcMetrics* metrics, RpcMethod method) const {
+  const Need need = rule.need();
   if (need == Need::kNothing) return method;
   auto start = std::make_shared<decltype(method.start)>(std::move(method.start));
-  method.start = [this, need, metrics, start](auto call, std::string message) {
+  method.start = [this, rule, need, metrics, start](auto call, std::string message) {
     const Verdict first = Identify(call->call(), need);
     if (first.status.ok() && !first.behind) return (*start)(std::move(call), std::move(message));
     auto decide = [=, this, message = std::move(message)](const absl::Status& caught_up) mutable {
@@ -81,11 +83,8 @@ RpcMethod Authenticator::Guard(Need need, RpcMetrics* metrics, RpcMethod method)
       if (need == Need::kRightsForEachMessage) status = edge_->CheckUsersReady();
       if (behind && !caught_up.ok()) status = caught_up;
       if (status.ok()) return (*start)(std::move(call), std::move(message));
-      metrics->Started();
-      metrics->Handled(status.code(), absl::ZeroDuration());
-      Outgoing refusal;
-      refusal.status = std::move(status);
-      call->Send(std::move(refusal));
+      if (need == Need::kRoot) audit_->Refused(call->call(), rule, status);
+      RefuseCall(*call, metrics, std::move(status));
     };
     edge_->CatchUp([call, decide = std::move(decide)](absl::Status caught_up) mutable {
       call->Post(std::bind_front(std::move(decide), std::move(caught_up)));

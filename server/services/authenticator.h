@@ -12,17 +12,19 @@
 #include "server/http/call.h"
 #include "server/rpc/rpc_metrics.h"
 #include "server/services/access.h"
+#include "server/services/audit_log.h"
 #include "server/services/edge.h"
 
 namespace kv::api {
 
 class Authenticator {
  public:
-  // Both outlive every call.
-  Authenticator(Edge* edge, auth::Tokens* tokens) : edge_(edge), tokens_(tokens) {}
+  // All outlive every call.
+  Authenticator(Edge* edge, auth::Tokens* tokens, AuditLog* audit)
+      : edge_(edge), tokens_(tokens), audit_(audit) {}
 
   // Returns a method that sets Call::login, and starts `method` if the caller has what it needs.
-  RpcMethod Guard(Need need, RpcMetrics* metrics, RpcMethod method) const;
+  RpcMethod Guard(const Method& rule, RpcMetrics* metrics, RpcMethod method) const;
 
   // For a stream with many requests. Returns a function that tells whether the login has ended with
   // its token. A recorded token of kvd lasts as long as the stream.
@@ -37,6 +39,7 @@ class Authenticator {
 
   Edge* const edge_;
   auth::Tokens* const tokens_;
+  AuditLog* const audit_;
 };
 
 }  // namespace kv::api

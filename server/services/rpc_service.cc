@@ -2,7 +2,6 @@
 
 #include <fmt/format.h>
 
-#include "server/services/authenticator.h"
 #include "storage/check.h"
 
 namespace kv::api {
@@ -20,13 +19,22 @@ RpcType TypeOf(const MethodDescriptor& method) {
 
 }  // namespace
 
+void RefuseCall(RpcCall& call, RpcMetrics* metrics, absl::Status status) {
+  metrics->Started();
+  metrics->Handled(status.code(), absl::ZeroDuration());
+  Outgoing refusal;
+  refusal.status = std::move(status);
+  call.Send(std::move(refusal));
+}
+
 RpcService::RpcService(const google::protobuf::ServiceDescriptor* descriptor, Runtime* runtime,
-                       Metrics* metrics, RpcMethods* methods, const Authenticator* authenticator)
+                       Metrics* metrics, RpcMethods* methods, AccessGuard guard, AuditLog* audit)
     : descriptor_(descriptor),
       runtime_(runtime),
       metrics_(metrics),
       methods_(methods),
-      authenticator_(authenticator) {
+      guard_(std::move(guard)),
+      audit_(audit) {
   KV_CHECK(descriptor != nullptr, "the .proto files do not define this service");
 }
 
@@ -42,8 +50,7 @@ RpcMetrics* RpcService::MetricsOf(const Method& method) const {
 
 void RpcService::Add(const Method& method, RpcType type, RpcMethod rpc) {
   KV_CHECK(TypeOf(Find(method)) == type, method.name());
-  if (authenticator_ != nullptr)
-    rpc = authenticator_->Guard(method.need(), MetricsOf(method), std::move(rpc));
+  rpc = guard_(method, MetricsOf(method), std::move(rpc));
   const std::string path = fmt::format("/{}/{}", descriptor_->full_name(), method.name());
   KV_CHECK(methods_->emplace(path, std::move(rpc)).second, "the method was added twice");
 }

@@ -3,7 +3,10 @@
 #pragma once
 
 #include <google/protobuf/descriptor.h>
+#include <google/protobuf/message.h>
 
+#include <functional>
+#include <optional>
 #include <string>
 #include <string_view>
 #include <type_traits>
@@ -16,28 +19,48 @@
 #include "server/rpc/server_stream.h"
 #include "server/rpc/unary.h"
 #include "server/services/access.h"
+#include "server/services/audit_log.h"
 
 namespace kv::api {
 
-class Authenticator;
+// Returns a method that starts the given one only for callers with the rights that it needs.
+using AccessGuard = std::function<RpcMethod(const Method&, RpcMetrics*, RpcMethod)>;
+// For a guard: ends a call whose method has not started.
+void RefuseCall(RpcCall& call, RpcMetrics* metrics, absl::Status status);
 
 // One protobuf service. Adds its methods to `methods`.
 class RpcService {
  public:
-  // Without an authenticator, everybody may call all methods.
+  // `audit` must outlive the methods.
   RpcService(const google::protobuf::ServiceDescriptor* descriptor, Runtime* runtime,
-             Metrics* metrics, RpcMethods* methods, const Authenticator* authenticator);
+             Metrics* metrics, RpcMethods* methods, AccessGuard guard, AuditLog* audit);
 
   // `method` must exist in the service and have this type.
   template <typename Request, typename Response, typename Function>
   void AddUnary(const Method& method, Function function) {
+    auto audited = [audit = audit_, method, function = std::move(function)](
+                       const Call& call, Request&& request, Done<Response>&& done) {
+      if (std::optional<std::string> description = Describe(call, method, request)) {
+        done = [audit, text = *std::move(description),
+                respond = std::move(done)](absl::StatusOr<Response> response) mutable {
+          audit->Finished(text, response.status());
+          std::move(respond)(std::move(response));
+        };
+      }
+      function(call, std::move(request), std::move(done));
+    };
     Add(method, RpcType::kUnary,
-        Unary<Request, Response>(runtime_, MetricsOf(method), std::move(function)));
+        Unary<Request, Response>(runtime_, MetricsOf(method), std::move(audited)));
   }
   template <typename Request, typename Response, typename Function>
   void AddServerStream(const Method& method, Function function) {
+    auto audited = [method, function = std::move(function)](const Call& call, Request&& request,
+                                                            Writer<Response>* writer) {
+      if (const auto description = Describe(call, method, request)) AuditLog::Started(*description);
+      function(call, std::move(request), writer);
+    };
     Add(method, RpcType::kServerStream,
-        ServerStream<Request, Response>(runtime_, MetricsOf(method), std::move(function)));
+        ServerStream<Request, Response>(runtime_, MetricsOf(method), std::move(audited)));
   }
   template <typename Request, typename Response, typename Function>
   void AddBidiStream(const Method& method, Function function) {
@@ -86,6 +109,18 @@ class RpcService {
   }
 
  private:
+  // For the audit log. Nothing: the call gets no line.
+  template <typename Request>
+  static std::optional<std::string> Describe(const Call& call, const Method& method,
+                                             const Request& request) {
+    if (method.purpose().empty()) return std::nullopt;
+    if constexpr (std::is_base_of_v<google::protobuf::Message, Request>) {
+      return AuditLog::Describe(call, method, request);
+    } else {
+      return AuditLog::Describe(call, method, request.message);
+    }
+  }
+
   const google::protobuf::MethodDescriptor& Find(const Method& method) const;
   RpcMetrics* MetricsOf(const Method& method) const;
   void Add(const Method& method, RpcType type, RpcMethod rpc);
@@ -94,7 +129,8 @@ class RpcService {
   Runtime* const runtime_;
   Metrics* const metrics_;
   RpcMethods* const methods_;
-  const Authenticator* const authenticator_;
+  const AccessGuard guard_;
+  AuditLog* const audit_;
 };
 
 }  // namespace kv::api

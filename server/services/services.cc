@@ -5,6 +5,7 @@
 #include <algorithm>
 #include <atomic>
 #include <condition_variable>
+#include <functional>
 #include <string_view>
 #include <utility>
 
@@ -22,6 +23,7 @@
 #include "server/replica/loop_handle.h"
 #include "server/rpc/json_gateway.h"
 #include "server/services/answers.h"
+#include "server/services/audit_log.h"
 #include "server/services/auth_service.h"
 #include "server/services/authenticator.h"
 #include "server/services/cluster_service.h"
@@ -198,7 +200,12 @@ class Services::Running {
   RpcService Add(const std::string& name) {
     health_.AddService(name);
     reflection_.AddService(name);
-    return {Find(name), parts_.runtime, parts_.metrics, &methods_, &authenticator_};
+    return {Find(name),
+            parts_.runtime,
+            parts_.metrics,
+            &methods_,
+            std::bind_front(&Authenticator::Guard, &authenticator_),
+            &audit_};
   }
 
   void AddKv() {
@@ -305,6 +312,7 @@ class Services::Running {
   void Refresh() {
     edge_.Refresh();
     memory_guard_.Measure();
+    audit_.ReportDropped();
     Compact();
     FollowReplica();
     loop_->PostAfter(kRefreshInterval, [this] { Refresh(); });
@@ -484,8 +492,9 @@ class Services::Running {
                         .member_id = parts_.replica->id(),
                         .jwt = parts_.jwt,
                         .service_accounts = parts_.service_accounts}};
-  Authenticator authenticator_{&edge_, &tokens_};
-  AuthService auth_{&edge_, &tokens_};
+  AuditLog audit_{parts_.runtime};
+  Authenticator authenticator_{&edge_, &tokens_, &audit_};
+  AuthService auth_{&edge_, &tokens_, &audit_};
   KvService kv_{&edge_};
   SmallKvService small_kv_{&edge_, &kv_};
   AdminService admin_{WithMemory(parts_.admin)};

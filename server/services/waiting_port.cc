@@ -21,8 +21,10 @@ WaitingPort::~WaitingPort() { Stop(); }
 absl::Status WaitingPort::Start(const std::vector<std::string>& listen_urls,
                                 const tls::Credentials* tls) {
   RpcMethods methods;
-  RpcService rpcs(kvd::v1::NodeStatusRequest::descriptor()->file()->FindServiceByName("Admin"),
-                  runtime_, metrics_, &methods, /*authenticator=*/nullptr);
+  RpcService rpcs(
+      kvd::v1::NodeStatusRequest::descriptor()->file()->FindServiceByName("Admin"), runtime_,
+      metrics_, &methods, [](const Method&, RpcMetrics*, RpcMethod method) { return method; },
+      &audit_);
   admin_.AddTo(rpcs);
   methods.emplace(std::string(kAnyPath),
                   RpcMethod{.takes_stream = true, .start = [this](const auto& call, const auto&) {

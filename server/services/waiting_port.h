@@ -15,6 +15,7 @@
 #include "server/http/server.h"
 #include "server/replica/runtime.h"
 #include "server/services/admin_service.h"
+#include "server/services/audit_log.h"
 
 namespace kv::api {
 
@@ -40,6 +41,7 @@ class WaitingPort {
  private:
   Runtime* const runtime_;
   Metrics* const metrics_;
+  AuditLog audit_{runtime_};
   AdminService admin_;
   const std::function<std::string()> reason_;
   HttpServer server_;

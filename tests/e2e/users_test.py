@@ -400,6 +400,55 @@ class UsersTest(unittest.TestCase):
             self.assertIn("in that file", root.ask("Auth/UserChangePassword", "root", "x"))
             self.assertEqual(root.do("Auth/AuthStatus")[3], 3)
 
+    def test_administrative_calls_and_failed_logins_are_logged(self):
+        with Cluster(1, FLAGS) as cluster:
+            member = cluster.start().members[0]
+            root = Client(member).enable()
+            root.add_user("eve", (WRITE, "a", "b"))
+            root.login("eve").ask("Auth/UserGrantRole", "eve", "root")
+            root.ask("Auth/Authenticate", "eve", "wrong")
+            root.ask("Auth/Authenticate", 'x"\naudit: \x1b[2J\u2028' + "x" * 100_000, "wrong")
+            root.do("Auth/UserGrantRole", "eve", "root")
+            root.do("Auth/RoleAdd", "a\r\n{name}")
+            root.ask("Cluster/MemberRemove", 0xabc)
+            root.ask("Cluster/MemberUpdate", 0xabc, "http://a\n:1")
+            root.do("Maintenance/Alarm")
+            root.do("Maintenance/Snapshot")
+            root.do("Auth/AuthDisable")
+            member.await_log("disable authentication")
+            lines = [line.partition("audit: ")[2] for line in member.log().splitlines() if "audit: " in line]
+            by_root = 'user "root" from 127.0.0.1 called'
+            self.assertEqual([re.sub(r"x{99,}|(?<=: failed).*", "", line) for line in lines[3:]], [
+                "a client without a valid login from 127.0.0.1 called Auth/AuthEnable to enable authentication: done",
+                f'{by_root} Auth/UserAdd to add user "eve": done',
+                f'{by_root} Auth/RoleAdd to add role "eve": done',
+                f'{by_root} Auth/RoleGrantPermission to grant role "eve" WRITE on key "a" with range end "b": done',
+                f'{by_root} Auth/UserGrantRole to grant role "eve" to user "eve": done',
+                f'user "eve" from 127.0.0.1 called Auth/UserGrantRole: refused: {DENIED}',
+                'the login of user "eve" from 127.0.0.1 failed: wrong password',
+                r'the login of user "x\"\naudit: \x1b[2J\xe2\x80\xa8"... (100017 bytes) from 127.0.0.1 failed: '
+                "the user does not exist",
+                f'{by_root} Auth/UserGrantRole to grant role "root" to user "eve": done',
+                by_root + r' Auth/RoleAdd to add role "a\r\n{name}": done',
+                f"{by_root} Cluster/MemberRemove to remove member abc: failed",
+                by_root + r' Cluster/MemberUpdate to move member abc to ["http://a\n:1"]: failed',
+                f"{by_root} Maintenance/Snapshot to download a backup: started",
+                f"{by_root} Auth/AuthDisable to disable authentication: done"])
+
+    def test_every_change_is_logged_but_failed_logins_have_a_rate_limit(self):
+        with Cluster(1, FLAGS) as cluster:
+            member = cluster.start().members[0]
+            root = Client(member).enable()
+            began = time.monotonic()
+            for number in range(50):
+                root.ask("Auth/Authenticate", "root", "wrong")
+                root.do("Auth/RoleAdd", f"r{number}")
+            member.await_log('add role "r[0-9]+": done', 50)
+            logged = member.log().count("failed: wrong password")
+            self.assertLessEqual(logged, 11 + time.monotonic() - began)
+            if logged < 50:
+                member.await_log("further failed logins that were not logged")
+
     def test_secrets_are_in_no_log_metric_error_or_file(self):
         with Cluster(1, [*FLAGS, "--log-level=debug"]) as cluster:
             member = cluster.start().members[0]

@@ -5,7 +5,8 @@ endif()
 
 kv_module(client
   SRCS client.cc watcher.cc lease_keeper.cc
-  DEPS kv_url kv_proto gRPC::grpc++ absl::any_invocable absl::status absl::statusor absl::time)
+  DEPS kv_url kv_proto gRPC::grpc++ absl::any_invocable absl::status absl::statusor absl::strings
+       absl::time)
 
 # All of kvctl except main(), so that tests can link it.
 kv_module(kvctl SELDOM

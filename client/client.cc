@@ -13,8 +13,10 @@
 #include <deque>
 #include <mutex>
 #include <thread>
+#include <utility>
 
 #include "absl/status/statusor.h"
+#include "absl/strings/escaping.h"
 #include "storage/status.h"
 #include "storage/url.h"
 
@@ -355,7 +357,8 @@ class Client::Attempts : public std::enable_shared_from_this<Client::Attempts> {
             state_->authentication_off = true;
           } else if (status.error_message().starts_with(kNoMemberHere) &&
                      std::string_view(path_).starts_with("/kvd.v1.Admin/")) {
-            // A process that is not a member yet knows no users, but it answers this service.
+            // A process that is not a member answers this service, but issues no tokens.
+            send_password_ = true;
             return Send();
           } else if (Judge(Kind::kRead, ToStatus(status).code(), status.error_message()).retry) {
             return NotConnected(status);
@@ -472,6 +475,10 @@ class Client::Attempts : public std::enable_shared_from_this<Client::Attempts> {
     sent_ = std::make_unique<Sent>();
     sent_->context.set_deadline(WallTime(deadline));
     sent_->token = state_->AddToken(&sent_->context);
+    if (std::exchange(send_password_, false)) {
+      const std::string credentials = state_->options.user + ":" + state_->options.password;
+      sent_->context.AddMetadata("authorization", "Basic " + absl::Base64Escape(credentials));
+    }
     sent_->request = request;  // Shares the slices.
     endpoint().stub().UnaryCall(
         &sent_->context, path, grpc::StubOptions(), &sent_->request, &sent_->response,
@@ -510,6 +517,7 @@ class Client::Attempts : public std::enable_shared_from_this<Client::Attempts> {
   Clock::duration backoff_ = kBackoffMin;
   bool patient_ = false;  // An attempt timed out, so the next one gets all the remaining time.
   bool renewed_token_ = false;
+  bool send_password_ = false;        // With the next request only.
   std::vector<std::string> reasons_;  // The last error of each endpoint.
   std::unique_ptr<grpc::Alarm> alarm_;
   std::unique_ptr<Sent> sent_;

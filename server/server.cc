@@ -404,7 +404,7 @@ void Server::Running::OpenWaitingPort() {
   }
   waiting_port_ = std::make_unique<api::WaitingPort>(
       &runtime_, &metrics_, MakeAdminHandlers(&node_, &security_, MakeDeployment(config_)),
-      [this] { return Waits(); });
+      [this] { return Waits(); }, config_.auth);
   const absl::Status status =
       waiting_port_->Start(Texts(config_.listen_client_urls), security_.client());
   if (!status.ok())

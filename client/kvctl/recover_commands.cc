@@ -129,9 +129,11 @@ std::vector<Command> RecoveryCommands() {
                                 "next step",
                      .text =
                          "Works without a quorum: one process asks all others that it knows of. "
-                         "Changes nothing.\n\n"
+                         "Changes nothing.\nIf kvd runs with --auth-root-password-file, it needs "
+                         "the password of root.\n\n"
                          "Examples:\n"
                          "  kvctl recover plan\n"
+                         "  kvctl --user root --password-file root.password recover plan\n"
                          "  kubectl -n kvd exec kvd-0 -- kvctl recover plan",
                      .run = ShowPlan}}},
       {.name = "cluster",
@@ -144,7 +146,8 @@ std::vector<Command> RecoveryCommands() {
             .arguments = "<cluster id>",
             .text = "Run it on the machine of one of the processes. It is refused if any of "
                     "them has data. The data of\nthe old cluster is lost. If a disk of the "
-                    "old cluster returns, its data is put aside.\n\n"
+                    "old cluster returns, its data is put aside.\n"
+                    "If kvd runs with --auth-root-password-file, add --user root.\n\n"
                     "Example:\n"
                     "  kubectl -n kvd exec kvd-0 -- kvctl cluster forget 1f2e3d4c5b6a7988",
             .run = ForgetCluster}}}};

@@ -8,6 +8,7 @@
 
 #include "absl/strings/numbers.h"
 #include "server/auth/secrets.h"
+#include "server/tls/certificates.h"
 #include "storage/check.h"
 #include "storage/status.h"
 
@@ -48,6 +49,14 @@ absl::Status CheckPassword(std::string_view password) {
   if (password.find('\0') == std::string_view::npos) return absl::OkStatus();
   return absl::InvalidArgumentError(
       "the password contains a NUL byte, and bcrypt would ignore the rest; choose another one");
+}
+
+absl::StatusOr<std::string> ReadRootPassword(const std::string& path) {
+  ASSIGN_OR_RETURN(tls::File file, tls::ReadKeyFile(path));
+  file.content.erase(file.content.find_last_not_of("\r\n") + 1);
+  if (!file.content.empty() && CheckPassword(file.content).ok()) return file.content;
+  return MakeStatus(absl::StatusCode::kInvalidArgument, "{} must have 1 to 72 bytes without NUL",
+                    path);
 }
 
 Passwords::Passwords(Runtime* runtime, int cost, int threads)

@@ -28,6 +28,8 @@ namespace kv::auth {
 
 // Refuses what bcrypt would cut off.
 absl::Status CheckPassword(std::string_view password);
+// Returns the password in the file of --auth-root-password-file, without the line end.
+absl::StatusOr<std::string> ReadRootPassword(const std::string& path);
 
 class Passwords {
  public:

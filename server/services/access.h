@@ -89,7 +89,7 @@ inline constexpr auto kAccessRules = std::to_array<AccessRule>({
     {"Auth/RoleRevokePermission", Need::kRoot,
      "revoke from role {role} the permission on key {key} with range end {range_end}"},
 
-    // A process that is not a member knows no users, and serves these to all (waiting_port.h).
+    // A process that is not a member knows no users, and has its own rule (waiting_port.h).
     {"Admin/NodeStatus", Need::kLogin},
     {"Admin/RecoverPlan", Need::kRoot},
     {"Admin/ForgetCluster", Need::kRoot, "give up cluster {cluster_id}"},

@@ -13,7 +13,6 @@
 #include "server/services/audit_log.h"
 #include "server/services/rpc_service.h"
 #include "server/services/validate.h"
-#include "server/tls/certificates.h"
 #include "storage/status.h"
 
 namespace kv::api {
@@ -30,14 +29,6 @@ constexpr absl::Duration kRootPasswordLook = absl::Milliseconds(500);
 absl::Status ManagedByFlag(std::string_view rule) {
   return MakeStatus(absl::StatusCode::kFailedPrecondition,
                     "this member runs with --auth-root-password-file: {}", rule);
-}
-
-absl::StatusOr<std::string> ReadRootPassword(const std::string& path) {
-  ASSIGN_OR_RETURN(tls::File file, tls::ReadKeyFile(path));
-  file.content.erase(file.content.find_last_not_of("\r\n") + 1);
-  if (!file.content.empty() && auth::CheckPassword(file.content).ok()) return file.content;
-  return MakeStatus(absl::StatusCode::kInvalidArgument, "{} must have 1 to 72 bytes without NUL",
-                    path);
 }
 
 // The answers to the methods that only read.
@@ -314,7 +305,7 @@ void AuthService::RecordTokens() {
 void AuthService::KeepRootPassword() {
   const std::shared_ptr<const Users> state = edge_->machine().users();
   const absl::StatusOr<std::string> password =
-      ReadRootPassword(edge_->options().auth.root_password_file);
+      auth::ReadRootPassword(edge_->options().auth.root_password_file);
   if (std::exchange(root_file_error_, password.status()) != password.status() && !password.ok()) {
     spdlog::warn("--auth-root-password-file: {}", Message(password.status()));
   }

@@ -2,29 +2,93 @@
 
 #include <fmt/format.h>
 
+#include <string_view>
 #include <utility>
 
+#include "absl/strings/escaping.h"
+#include "absl/strings/str_split.h"
+#include "server/auth/secrets.h"
+#include "server/kv/users.h"
+#include "server/services/errors.h"
 #include "server/services/rpc_service.h"
 #include "storage/status.h"
 
 namespace kv::api {
 
 WaitingPort::WaitingPort(Runtime* runtime, Metrics* metrics, AdminHandlers handlers,
-                         std::function<std::string()> reason)
+                         std::function<std::string()> reason, const auth::Settings& settings)
     : runtime_(runtime),
       metrics_(metrics),
       admin_(std::move(handlers)),
-      reason_(std::move(reason)) {}
+      reason_(std::move(reason)),
+      root_password_file_(settings.root_password_file) {
+  if (!root_password_file_.empty()) passwords_.emplace(runtime, settings.bcrypt_cost, 1);
+}
 
 WaitingPort::~WaitingPort() { Stop(); }
+
+void WaitingPort::CheckRoot(const Call& call, absl::AnyInvocable<void(absl::Status) &&> done) {
+  constexpr std::string_view kScheme = "Basic ";
+  if (call.token.empty()) {
+    return std::move(done)(absl::UnauthenticatedError(
+        "this process runs with --auth-root-password-file, so the command needs the password of "
+        "root; add --user root --password-file FILE"));
+  }
+  std::string credentials;
+  if (!call.token.starts_with(kScheme) ||
+      !absl::Base64Unescape(call.token.substr(kScheme.size()), &credentials)) {
+    return std::move(done)(ToStatus(Error::kInvalidAuthToken));  // Clients then log in again.
+  }
+  const std::pair<std::string, std::string> given =
+      absl::StrSplit(credentials, absl::MaxSplits(':', 1));
+  // The hash is not needed. It makes each guess as slow as at a member.
+  auto hashed = [this, call, given,
+                 done = std::move(done)](const absl::StatusOr<std::string>& hash) mutable {
+    if (!hash.ok()) return std::move(done)(hash.status());
+    const absl::StatusOr<std::string> password = auth::ReadRootPassword(root_password_file_);
+    if (!password.ok()) {
+      return std::move(done)(MakeStatus(absl::StatusCode::kFailedPrecondition,
+                                        "cannot check the password of root: {}",
+                                        Message(password.status())));
+    }
+    const bool is_root = given.first == kRoot;
+    if (is_root && auth::SameSecret(given.second, *password)) {
+      return std::move(done)(absl::OkStatus());
+    }
+    audit_.LoginFailed(
+        call, given.first,
+        is_root ? "wrong password" : "this process is not a member and knows only root");
+    std::move(done)(ToStatus(is_root ? Error::kAuthFailed : Error::kPermissionDenied));
+  };
+  passwords_->Hash(call, given.second, std::move(hashed));
+}
+
+RpcMethod WaitingPort::Guard(const Method& rule, RpcMetrics* metrics, RpcMethod method) {
+  if (!passwords_ || rule.need() != Need::kRoot) return method;
+  method.start = [this, rule, metrics, start = std::move(method.start)](
+                     const std::shared_ptr<RpcCall>& call, std::string message) {
+    auto decide = [=, this, message = std::move(message)](absl::Status status) mutable {
+      if (status.ok()) {
+        call->call().login.user = kRoot;
+        return start(call, std::move(message));
+      }
+      // A wrong password has its own line.
+      if (absl::IsUnauthenticated(status)) audit_.Refused(call->call(), rule, status);
+      RefuseCall(*call, metrics, std::move(status));
+    };
+    CheckRoot(call->call(), [call, decide = std::move(decide)](absl::Status status) mutable {
+      call->Post(std::bind_front(std::move(decide), std::move(status)));
+    });
+  };
+  return method;
+}
 
 absl::Status WaitingPort::Start(const std::vector<std::string>& listen_urls,
                                 const tls::Credentials* tls) {
   RpcMethods methods;
-  RpcService rpcs(
-      kvd::v1::NodeStatusRequest::descriptor()->file()->FindServiceByName("Admin"), runtime_,
-      metrics_, &methods, [](const Method&, RpcMetrics*, RpcMethod method) { return method; },
-      &audit_);
+  RpcService rpcs(kvd::v1::NodeStatusRequest::descriptor()->file()->FindServiceByName("Admin"),
+                  runtime_, metrics_, &methods, std::bind_front(&WaitingPort::Guard, this),
+                  &audit_);
   admin_.AddTo(rpcs);
   methods.emplace(std::string(kAnyPath),
                   RpcMethod{.takes_stream = true, .start = [this](const auto& call, const auto&) {

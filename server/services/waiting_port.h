@@ -2,16 +2,23 @@
 // kvd.v1.Admin. All other calls fail with Unavailable and the reason, so that clients try another
 // endpoint and operators see what the process waits for.
 //
+// Such a process knows no users. With --auth-root-password-file, a method that needs root needs the
+// metadata `authorization: Basic base64(root:PASSWORD)` (RFC 7617). The port issues no tokens,
+// because clients with several endpoints would take them to members that refuse them.
+//
 // Start and Stop must be called on the same thread. Nothing runs after Stop.
 #pragma once
 
 #include <functional>
 #include <memory>
+#include <optional>
 #include <string>
 #include <vector>
 
 #include "absl/status/status.h"
 #include "server/admin/metrics.h"
+#include "server/auth/passwords.h"
+#include "server/auth/settings.h"
 #include "server/http/server.h"
 #include "server/replica/runtime.h"
 #include "server/services/admin_service.h"
@@ -26,7 +33,7 @@ class WaitingPort {
  public:
   // `reason` may be called from any thread. `runtime` and `metrics` must outlive the port.
   WaitingPort(Runtime* runtime, Metrics* metrics, AdminHandlers handlers,
-              std::function<std::string()> reason);
+              std::function<std::string()> reason, const auth::Settings& settings);
   ~WaitingPort();
   WaitingPort(const WaitingPort&) = delete;
   WaitingPort& operator=(const WaitingPort&) = delete;
@@ -39,11 +46,17 @@ class WaitingPort {
   int port() const { return server_.port(); }
 
  private:
+  RpcMethod Guard(const Method& rule, RpcMetrics* metrics, RpcMethod method);
+  // `done` runs once, on any thread.
+  void CheckRoot(const Call& call, absl::AnyInvocable<void(absl::Status) &&> done);
+
   Runtime* const runtime_;
   Metrics* const metrics_;
   AuditLog audit_{runtime_};
   AdminService admin_;
   const std::function<std::string()> reason_;
+  const std::string root_password_file_;
+  std::optional<auth::Passwords> passwords_;  // Only with that file.
   HttpServer server_;
 };
 

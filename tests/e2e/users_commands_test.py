@@ -135,6 +135,28 @@ class UsersCommandsTest(unittest.TestCase):
             self.assertIn("there is no marker here", ask("cluster forget 7"))
             self.assertIn("no member serves here: ", ask("get k --dial-timeout=100ms"))
 
+    def test_a_process_that_is_not_a_member_needs_the_password_of_root_from_its_file(self):
+        with joiners() as cluster:
+            first, file = cluster.members[0], cluster.folder / "password"
+            file.write_text("")
+            first.start(f"--auth-root-password-file={file}", "--bcrypt-cost=4")
+
+            def ask(line):
+                result = cluster.kvctl(*line.split(), endpoints=first.endpoint, check=False)
+                return result.stdout + result.stderr
+
+            await_condition("the status of m1", lambda: "waits for: " in ask("status"))
+            self.assertIn("cannot check the password of root", ask("--user=root: recover plan"))
+            file.write_text("r:s\n")
+            for command, answer in (("recover plan", "none of the processes that answer has data"),
+                                    ("cluster forget 7", "there is no marker here")):
+                for login, expected in (("", "needs the password of root"), ("--user=root:r", "authentication failed"),
+                                        ("--user=ann:r:s", "permission denied"), ("--auth-jwt-token=x", "invalid auth token"),
+                                        ("--user=root:r:s", answer), (f"--user=root --password-file={file}", answer)):
+                    self.assertIn(expected, ask(f"{login} {command}"))
+            first.await_log('audit: the login of user "root" from 127.0.0.1 failed: wrong password')
+            first.await_log('audit: user "root" from 127.0.0.1 called Admin/ForgetCluster to give up cluster 7: failed')
+
 
 if __name__ == "__main__":
     unittest.main()

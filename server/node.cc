@@ -24,6 +24,7 @@ namespace {
 constexpr int kWorkThreads = 2;
 constexpr absl::Duration kLockRetry = absl::Seconds(1);
 constexpr absl::Duration kLockReport = absl::Seconds(10);
+constexpr absl::Duration kDataLook = absl::Milliseconds(20);
 constexpr size_t kLogBlockCacheBytes = size_t{1} << 20;  // Only a start reads the log's database.
 
 absl::Status Refuse(std::string_view sentence) {
@@ -572,6 +573,27 @@ void Node::KeepMembers() {
                             .self = OwnNodeStatus(),
                             .discovers = config_.discovery.has_value()});
   keeper_->Start();
+}
+
+void Node::AwaitData(absl::AnyInvocable<void() &&> done) {
+  handle_->Post([this, done = std::move(done)]() mutable {
+    loop_->AssertCurrent();
+    LookForData(std::move(done));
+  });
+}
+
+void Node::LookForData(absl::AnyInvocable<void() &&> done) {
+  if (stopping_ || halted_) return;
+  if (machine_->applied() != kFoundingPosition ||
+      machine_->members().IsVoter(identity_.member_id)) {
+    SetMembershipStatus(cluster::State::kMember, {});
+    return std::move(done)();
+  }
+  SetMembershipStatus(cluster::State::kMember, {"the data of the cluster, from its leader"});
+  loop_->PostAfter(kDataLook, [this, done = std::move(done)]() mutable {
+    loop_->AssertCurrent();
+    LookForData(std::move(done));
+  });
 }
 
 void Node::Stop(absl::Duration drain, absl::AnyInvocable<void() &&> stopped) {

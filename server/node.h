@@ -140,6 +140,11 @@ class Node {
   // marker.
   void Start(absl::AnyInvocable<void(absl::Status) &&> started);
 
+  // Once started: calls `done` on the node's loop when the state is one of this cluster. A disk
+  // that joined begins empty, without the keys and the users, so it must not answer clients yet.
+  // `done` is not called if the node is stopped before. Any thread.
+  void AwaitData(absl::AnyInvocable<void() &&> done);
+
   // Transfers leadership, waits at most `drain` for requests in flight, writes the floor, then
   // calls `stopped` on a loop of the node's. Any thread, once, in any state.
   void Stop(absl::Duration drain, absl::AnyInvocable<void() &&> stopped);
@@ -205,6 +210,7 @@ class Node {
   void KeepLeases() KV_NODE_LOOP;
   void ServeLeases();
   void KeepMembers() KV_NODE_LOOP;
+  void LookForData(absl::AnyInvocable<void() &&> done) KV_NODE_LOOP;
   void Answer(absl::Status status) KV_NODE_LOOP;
   void Close() KV_NODE_LOOP;
 

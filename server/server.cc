@@ -419,7 +419,7 @@ void Server::Running::OnStarted(absl::Status status) {
   security_.OnMember(&network_, &node_.replica(), &node_.machine());
   // Not on this loop, which belongs to the node: closing the waiting port waits for its calls, and
   // these wait for the node.
-  loop_->Post([this] { Serve(); });
+  node_.AwaitData([this] { loop_->Post([this] { Serve(); }); });
 }
 
 void Server::Running::Serve() {

@@ -24,6 +24,8 @@ constexpr absl::Duration kAskDeadline = absl::Seconds(3);
 constexpr absl::Duration kKeeperDeadline = absl::Seconds(5);
 constexpr absl::Duration kLeaderlessMin = absl::Seconds(5);
 constexpr absl::Duration kHelloDeadline = absl::Seconds(1);
+constexpr absl::Duration kRefusalLogInterval = absl::Seconds(10);
+constexpr size_t kLoggedBytesMax = 300;  // Of a text that a stranger has chosen.
 // Between two calls of AskWhetherRemoved.
 constexpr absl::Duration kAskIntervalLeaderless = absl::Seconds(1);
 constexpr absl::Duration kAskInterval = absl::Seconds(30);
@@ -194,6 +196,14 @@ void MemberKeeper::Admit(PendingJoin& joining, std::set<std::string> answering) 
       cluster::DecideAdmission(options_.upkeep, members, joining.request, facts);
   if (decision.kind == cluster::JoinAnswer::Kind::kGranted) {
     return AddMember(std::move(decision), joining);
+  }
+  const absl::Duration now = parts_.runtime->Uptime();
+  if (decision.kind == cluster::JoinAnswer::Kind::kRefused &&
+      now - refusal_logged_ >= kRefusalLogInterval) {
+    refusal_logged_ = now;
+    parts_.log(fmt::format("refused a process that asked to join: name={:?} reason={:?}",
+                           joining.request.name.substr(0, kLoggedBytesMax),
+                           decision.sentence.substr(0, kLoggedBytesMax)));
   }
   joining.caller.Answer(Encode(cluster::JoinAnswer{
       .kind = decision.kind, .sentence = std::move(decision.sentence), .members = {}}));

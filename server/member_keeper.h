@@ -125,6 +125,7 @@ class MemberKeeper {
   std::optional<absl::Duration> count_read_;
   absl::Duration noted_;  // Time of the last NoteAcknowledged.
   std::vector<std::string> logged_;
+  absl::Duration refusal_logged_ = -absl::InfiniteDuration();
 };
 
 }  // namespace kv

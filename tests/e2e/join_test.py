@@ -174,6 +174,7 @@ class JoinTest(unittest.TestCase):
             stranger.start()
             await_condition("the refusal", lambda: "admits only members that were added" in cluster.kvctl(
                 "status", endpoints=stranger.endpoint, check=False, timeout="2s").stdout)
+            first.await_log('refused a process that asked to join: name="stranger"')
             listed = cluster.kvctl("member", "list", endpoints=first.endpoint).stdout
             self.assertEqual(len(listed.splitlines()), 1)
             self.assertFalse((stranger.data_dir / "member").exists())

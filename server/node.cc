@@ -206,6 +206,12 @@ absl::Status Node::PrepareRestore() {
   ASSIGN_OR_RETURN(restore_, FindRestore(env_, config_.data_dir));
   RETURN_IF_ERROR(CheckPromisedBackup());
   if (!restore_) return absl::OkStatus();
+  if (!config_.restore_from.empty() && identity_.state == cluster::State::kBlank) {
+    return Refuse(fmt::format(
+        "there are two backups: --restore-from={}, and one that was restored into {} ({}); remove "
+        "the flag, or empty the data directory",
+        config_.restore_from, config_.data_dir, HeldBackup()));
+  }
   // Before any promise, so that the other disks are not bound to a damaged one.
   RETURN_IF_ERROR(VerifySnapshot(env_, restore_->snapshot).status());
   Log(LineLevel::kInfo,
@@ -227,9 +233,10 @@ absl::Status Node::CheckPromisedBackup() const {
         "any more; empty the data directory and restore the backup again",
         config_.data_dir, promised, Path("restore")));
   }
-  // PrepareBackup and FoundFromOwnData add the backup for an only founder.
-  if (identity_.state == cluster::State::kMember && self != nullptr &&
-      identity_.record->founders.size() == 1) {
+  // A disk that joined discards its backup. An only founder may have got one after its promise,
+  // from PrepareBackup or FoundFromOwnData.
+  if (identity_.state == cluster::State::kMember &&
+      (!identity_.record || identity_.record->founders.size() == 1)) {
     return absl::OkStatus();
   }
   return Refuse(fmt::format(
@@ -366,6 +373,7 @@ absl::StatusOr<Node::OpenLog> Node::OpenData() {
 // made again. After that, a missing log or state is lost data and an error.
 absl::Status Node::CreateData() {
   const std::string path = Path("member");
+  if (!identity_.record) restore_.reset();  // A disk that joined gets its data from the leader.
   const Position at = restore_ ? kRestoredPosition : kFoundingPosition;
   RETURN_IF_ERROR(RemoveDirectory(env_, path));
   RETURN_IF_ERROR(CreateDirectory(env_, path));
@@ -390,7 +398,6 @@ absl::Status Node::CreateData() {
   identity_.data_laid = true;
   RETURN_IF_ERROR(cluster::WriteIdentity(env_, Path("identity"), identity_));
   FAILPOINT("member.data_laid", true);
-  if (!restore_) return absl::OkStatus();
   restore_.reset();
   return RemoveRestore(env_, config_.data_dir);
 }

@@ -31,6 +31,14 @@ bool Node::MustForce() const {
 void Node::ForceNewCluster() {
   absl::StatusOr<OpenLog> log = OpenData();
   if (!log.ok()) return Answer(log.status());
+  if (log->stored.entries.empty() && log->stored.base == kFoundingPosition) {
+    return Answer(MakeStatus(
+        absl::StatusCode::kFailedPrecondition,
+        "--force-new-cluster: this member never received any data of cluster {:x}, so the new "
+        "cluster would be empty. Next: remove the flag; use a member with data, or restore a "
+        "backup",
+        identity_.cluster_id));
+  }
   raft::Members members = NewestMembers(log->stored);
   log = OpenLog();
   machine_.reset();

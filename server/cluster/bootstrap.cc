@@ -29,6 +29,11 @@ bool SameFounders(const std::vector<Founder>& left, const std::vector<Founder>& 
   });
 }
 
+// Ends the advice to empty a data directory, which may hold the only copy of the backup.
+std::string_view RestoreAgain(std::string_view backup) {
+  return backup.empty() ? "" : " and restore the backup there again";
+}
+
 // The different backups among `disks`, each with the names of its disks.
 std::map<std::string, std::vector<std::string>> BackupsOf(const std::vector<Founder>& disks) {
   std::map<std::string, std::vector<std::string>> backups;
@@ -278,6 +283,11 @@ Bootstrap::Output Bootstrap::OnHelloRequest(const NodeStatus& from) {
   if (!IsMember() && !MustClaim() && from.state == State::kMember && peers_.contains(from.name)) {
     OnMemberMet(from, output);
   }
+  if (!from.backup.empty() && from.token_hash == options_.token_hash && !required_.empty() &&
+      !IsRequired(from.name)) {
+    unlisted_ = from;
+    unlisted_round_ = round_;
+  }
   return output;
 }
 
@@ -294,41 +304,6 @@ void Bootstrap::OnMemberMet(const NodeStatus& member, Output& output) {
   } else {
     output.halt = ContradictionWith(member);
   }
-}
-
-std::string Bootstrap::RestoreConflict() const {
-  if (IsMember()) return "";
-  for (const auto& [name, peer] : peers_) {
-    if (!peer.member || options_.backup.empty()) continue;
-    return fmt::format(
-        "this disk holds a restored backup ({}), but \"{}\" is a member of cluster {}. Next: to "
-        "replace that cluster by the backup, stop its members, restore the same backup on each or "
-        "empty its data directory, and start them again. To keep that cluster, stop this process "
-        "and start it with an empty data directory{}",
-        options_.backup, name, Id(peer.member->cluster_id),
-        options_.discovery ? "" : ", after \"kvctl member remove\" and \"kvctl member add\"");
-  }
-  return DifferentBackups();
-}
-
-std::string Bootstrap::DifferentBackups() const {
-  std::vector<Founder> disks(1);
-  disks.back().name = options_.name;
-  disks.back().backup = options_.backup;
-  for (const auto& [name, peer] : peers_) {
-    if (!peer.required || peer.answers.empty()) continue;
-    disks.emplace_back().name = name;
-    disks.back().backup = peer.answers.rbegin()->second.backup;
-  }
-  std::vector<std::string> held;
-  for (const auto& [backup, names] : BackupsOf(disks)) {
-    held.push_back(fmt::format("\"{}\" ({})", fmt::join(names, "\" and \""), backup));
-  }
-  if (held.size() < 2) return "";
-  return fmt::format(
-      "the disks hold different backups: {}. Next: stop the members with the wrong backup, empty "
-      "their data directories, and start them again",
-      fmt::join(held, "; "));
 }
 
 std::string Bootstrap::ContradictionWith(const NodeStatus& member) const {
@@ -383,8 +358,9 @@ std::string Bootstrap::FaultOf(const Peer& peer, const NodeStatus& node_status) 
     if (proposer.node_uuid != identity_.node_uuid && proposer.node_uuid != node_status.node_uuid) {
       return fmt::format(
           "has promised to found cluster {} with disk {} of \"{}\", which is not this one; if that "
-          "disk is gone and the cluster never served, empty the data directory of \"{}\"",
-          Id(node_status.record->cluster_id), proposer.node_uuid, proposer.name, node_status.name);
+          "disk is gone and the cluster never served, empty the data directory of \"{}\"{}",
+          Id(node_status.record->cluster_id), proposer.node_uuid, proposer.name, node_status.name,
+          RestoreAgain(node_status.backup));
     }
   }
   return "";
@@ -433,6 +409,70 @@ std::optional<std::vector<Founder>> Bootstrap::AnsweringFounders() const {
   return std::nullopt;
 }
 
+// Founding: backups.
+
+bool Bootstrap::BeganWithOwnBackup(const NodeStatus& member) const {
+  return member.record && BackupsOf(member.record->founders).contains(options_.backup);
+}
+
+bool Bootstrap::KeepsBackupFrom(const NodeStatus& member) const {
+  if (options_.backup.empty() || MUTANT("founding.backup_joins")) return false;
+  const bool unlisted = !required_.empty() && !IsRequired(options_.name);
+  return !unlisted || !BeganWithOwnBackup(member);
+}
+
+std::string Bootstrap::RestoreConflict() const {
+  if (IsMember()) return "";
+  std::string conflict;
+  for (const auto& [name, peer] : peers_) {
+    if (!peer.member) continue;
+    if (!KeepsBackupFrom(*peer.member)) return "";
+    if (conflict.empty()) conflict = BackupBesideCluster(*peer.member);
+  }
+  return conflict.empty() ? DifferentBackups() : conflict;
+}
+
+std::string Bootstrap::BackupBesideCluster(const NodeStatus& member) const {
+  return fmt::format(
+      "this disk holds a restored backup ({}), but \"{}\" is a member of cluster {}{}. Next: to "
+      "keep that cluster and its data, {}start this member with an empty data directory. To "
+      "replace that cluster by the backup, stop all its members first; then restore the backup on "
+      "them or empty their data directories, and start them with the same list as this member",
+      options_.backup, member.name, Id(member.cluster_id),
+      BeganWithOwnBackup(member) ? ", which began with the same backup" : "",
+      options_.discovery
+          ? ""
+          : "run \"kvctl member remove\" if it lists this member, run \"kvctl member "
+            "add\", and ");
+}
+
+std::string Bootstrap::DifferentBackups() const {
+  std::vector<Founder> disks(1);
+  disks.back().name = options_.name;
+  disks.back().backup = options_.backup;
+  for (const auto& [name, peer] : peers_) {
+    if (!peer.required || peer.answers.empty()) continue;
+    disks.emplace_back().name = name;
+    disks.back().backup = peer.answers.rbegin()->second.backup;
+  }
+  const auto backups = BackupsOf(disks);
+  if (unlisted_ && unlisted_round_ + kRoundsKept > round_ && !backups.contains(unlisted_->backup)) {
+    return fmt::format(
+        "\"{0}\" holds a restored backup ({1}), but it is not one of the members that found the "
+        "cluster. Next: restore that backup on \"{2}\", or stop \"{0}\"",
+        unlisted_->name, unlisted_->backup, options_.name);
+  }
+  if (backups.size() < 2) return "";
+  std::vector<std::string> held;
+  for (const auto& [backup, names] : backups) {
+    held.push_back(fmt::format("\"{}\" ({})", fmt::join(names, "\" and \""), backup));
+  }
+  return fmt::format(
+      "the disks hold different backups: {}. Next: stop the members with the wrong backup, empty "
+      "their data directories, and start them again",
+      fmt::join(held, "; "));
+}
+
 // Founding: the coordinator.
 
 void Bootstrap::ContinueFounding(Output& output) {
@@ -446,6 +486,7 @@ void Bootstrap::ProposeIfAllAnswered(Output& output) {
   if (!may_found || !IsCoordinator() || !BoundTo(identity_.node_uuid).empty()) return;
   std::optional<std::vector<Founder>> founders = AnsweringFounders();
   if (!founders || !MayPropose()) return;
+  if (!DifferentBackups().empty() && !MUTANT("founding.backups_not_compared")) return;
   // After a crash of the coordinator its promise still holds: it continues with the same founders.
   const bool again = identity_.state == State::kPromised &&
                      identity_.record->token_hash == options_.token_hash &&
@@ -617,9 +658,9 @@ std::string Bootstrap::BoundTo(std::string_view proposer_uuid) const {
   if (promised.node_uuid == proposer_uuid || promised.node_uuid == identity_.node_uuid) return "";
   return fmt::format(
       "\"{}\" has promised to found cluster {} with disk {} of \"{}\"; if that disk is gone and "
-      "the cluster never served, empty the data directory of \"{}\"",
+      "the cluster never served, empty the data directory of \"{}\"{}",
       options_.name, Id(identity_.record->cluster_id), promised.node_uuid, promised.name,
-      options_.name);
+      options_.name, RestoreAgain(options_.backup));
 }
 
 Bootstrap::Output Bootstrap::OnCommitRequest(const FoundingRecord& record) {

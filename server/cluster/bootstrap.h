@@ -27,7 +27,9 @@
 // - All backups must be equal. Otherwise nothing is founded.
 // - Every disk with the backup is a founder, and only those begin as voters. So no leader lacks the
 //   data. The other founders begin as learners, and get a snapshot from the leader.
-// - A disk with a backup never joins a running cluster, because that would discard the backup.
+// - A disk with a backup does not join a running cluster, because that would discard the backup.
+//   The exception is a disk that --join does not list, if the cluster began with the same backup.
+// - While such an unlisted disk calls, no cluster is founded without its backup.
 #pragma once
 
 #include <cstdint>
@@ -200,6 +202,8 @@ class Bootstrap {
   void AskToJoin(Request::Kind kind, const std::vector<std::string>& names, Output& output);
   void SayHello(Output& output);
   void NoteMember(const NodeStatus& member);
+  // Whether this disk holds a backup that it must not give up for the cluster of `member`.
+  bool KeepsBackupFrom(const NodeStatus& member) const;
   // Sets the processes to ask, `candidates`. A cluster is founded only if all of `required`
   // respond. The first `founders` of them become its members.
   void SetRequired(std::vector<Listed> required, size_t founders, std::string config_hash,
@@ -244,7 +248,9 @@ class Bootstrap {
   // Why a record is not promised.
   std::string FaultOf(const FoundingRecord& record) const;
   bool HasExpectedFounders(const FoundingRecord& record) const;
+  std::string BackupBesideCluster(const NodeStatus& member) const;
   std::string DifferentBackups() const;
+  bool BeganWithOwnBackup(const NodeStatus& member) const;
   // An earlier promise that only another disk may replace; empty: none.
   std::string BoundTo(std::string_view proposer_uuid) const;
   void ProposeIfAllAnswered(Output& output);
@@ -255,6 +261,9 @@ class Bootstrap {
   std::string config_hash_;
   uint64_t join_requests_ = 0;
   std::optional<raft::Members> joined_;
+  // The last process with a backup that called although it is not required, and in which round.
+  std::optional<NodeStatus> unlisted_;
+  uint64_t unlisted_round_ = 0;
 };
 
 }  // namespace kv::cluster

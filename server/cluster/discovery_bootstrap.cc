@@ -167,7 +167,7 @@ bool DiscoveryBootstrap::JoinMembers(Output& output) {
   }
   lost_ = false;
   halted_.clear();
-  if (!options_.backup.empty() && !MUTANT("founding.backup_joins")) return true;
+  if (!options_.backup.empty() && !RestoreConflict().empty()) return true;
   halted_ = ContradictionAmong(members);
   if (!halted_.empty() || joining_) return true;
   if (std::string why = WhyNotJoin(*members.front()); !why.empty()) {
@@ -405,6 +405,10 @@ std::vector<std::string> DiscoveryBootstrap::Missing() const {
   add(waits_.alone);
   if (MustKnowNames() && !names_) add(waits_.names);
   for (const std::string& wait : Bootstrap::Missing()) add(wait);
+  if (!options_.backup.empty() && !required_.empty() && !IsRequired(options_.name)) {
+    add(fmt::format("a cluster with this backup; \"{}\" is not one of the members that found it",
+                    options_.name));
+  }
   if (!IsCoordinator() && missing.empty()) {
     add(fmt::format("\"{}\" to found the cluster", required_.front().name));
   }

@@ -27,6 +27,12 @@ class Env;
 
 namespace kv::cluster {
 
+// Where the log of every new member begins (raft::StoredState). A log that ends here has no data.
+inline constexpr Position kFoundingPosition{.index = 1, .term = 1};
+// The same for a member that begins with a backup. It is later than the first position of a blank
+// disk, so that a blank disk gets a snapshot of the keys and does not keep its empty state.
+inline constexpr Position kRestoredPosition{.index = 2, .term = 1};
+
 enum class State {
   kBlank,
   kPromised,

@@ -43,6 +43,7 @@ std::string DescribeAbsent(const std::string& name, const std::vector<PeerStatus
       return fmt::format("{} ({})", name, Message(peer.node_status.status()));
     }
     const State state = peer.node_status->state;
+    if (!peer.node_status->backup.empty()) return name + " (its disk holds a restored backup)";
     if (state == State::kBlank || state == State::kPromised) return name + " (its disk is blank)";
     if (state == State::kMember) return name + " (runs with another disk or in another cluster)";
     return fmt::format("{} ({}; see its log)", name, ToString(state));
@@ -63,7 +64,11 @@ RecoveryPlan PlanWithoutSurvivors(const std::vector<PeerStatus>& seen) {
     }
   }
   if (!silent.empty()) {
-    plan.verdict = "none of the processes that answer has data";
+    const bool restores = std::ranges::any_of(seen, [](const PeerStatus& peer) {
+      return peer.node_status.ok() && !peer.node_status->backup.empty();
+    });
+    plan.verdict = restores ? "a backup is restored, and waits until all listed members are up"
+                            : "none of the processes that answer has data";
     plan.steps.push_back(
         fmt::format("start the others, which may have data: {}", fmt::join(silent, ", ")));
     return plan;
@@ -128,12 +133,19 @@ RecoveryPlan PlanRecovery(const std::vector<PeerStatus>& seen, const Deployment&
   for (const MemberId id : members.voters) {
     if (!is_present(id)) absent.push_back(DescribeAbsent(NameOfMember(members, id), seen));
   }
-  plan.survivor = best.node_status->name;
-  plan.cluster_id = cluster_id;
   plan.verdict =
       fmt::format("cluster {:x} has lost its quorum: only {} of {} voters are running; missing: {}",
                   cluster_id, std::ranges::count_if(members.voters, is_present),
                   members.voters.size(), fmt::join(absent, ", "));
+  if (best.holds().last == kFoundingPosition) {
+    plan.steps = {
+        "start the missing members if their disks still exist: no running member has "
+        "received any data yet",
+        "otherwise empty all data directories, and restore a backup"};
+    return plan;
+  }
+  plan.survivor = best.node_status->name;
+  plan.cluster_id = cluster_id;
   const auto is_absent = [&present](MemberId id) { return !present.contains(id); };
   const Holding& holds = best.holds();
   plan.loss = raft::IsQuorum(members, is_absent)

@@ -532,7 +532,11 @@ void FoundingCluster::Persist(const std::string& name, const Identity& identity)
 void FoundingCluster::CheckBackup(const Disk& disk, const Identity& after) {
   if (after.state != State::kMember || !broken_.empty()) return;
   if (!after.record) {
-    if (!disk.backup.empty()) broken_ = "a disk with a backup joined a running cluster";
+    const auto holds_it = [&disk](const Founder& founder) { return founder.backup == disk.backup; };
+    if (!disk.backup.empty() &&
+        std::ranges::none_of(members_of_.at(after.cluster_id).founders, holds_it)) {
+      broken_ = "a disk with a backup joined a cluster that began without it";
+    }
     return;
   }
   for (const Founder& founder : after.record->founders) {

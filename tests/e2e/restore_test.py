@@ -12,7 +12,7 @@ import unittest
 
 from backup_test import BUMP, restore
 from cluster import Cluster, await_condition
-from join_test import joiners, voters
+from join_test import Joiner, identity, joiners, voters
 
 
 def without(member, *flags):
@@ -115,6 +115,45 @@ class RestoreTest(unittest.TestCase):
             del cluster.members[1:]
             self.check_one_cluster(cluster.start())
             self.assertIn("founds a cluster alone", cluster.members[0].log())
+
+    def test_a_machine_that_joined_later_is_restored_like_the_others(self):
+        with joiners(2) as cluster:
+            second = cluster.members[1]
+            cluster.members.append(late := Joiner(cluster, "m3"))
+            self.restore(late, self.monday)
+            self.restore(second, self.monday)
+            self.check_one_cluster(cluster.start())
+            self.assertFalse((late.data_dir / "restore").exists())
+
+    def test_a_member_that_has_not_got_the_data_serves_nobody_and_cannot_go_on_alone(self):
+        with Cluster(2) as cluster:
+            empty, restored = cluster.members
+            self.restore(restored, self.monday)
+            # The restored member founds the cluster, and then finds that it cannot make its state.
+            restored.start()
+            restored.await_log("no cluster yet")
+            for file in (restored.data_dir / "restore" / "snapshot").glob("*.sst"):
+                file.unlink()
+            empty.start()
+            self.assertEqual(restored.await_exit(), 1)
+
+            self.check_refuses(empty, "the data of the cluster")
+            saved = cluster.kvctl("snapshot", "save", str(cluster.folder / "empty.db"),
+                                  endpoints=empty.endpoint, check=False, timeout="1s")
+            self.assertNotEqual(saved.returncode, 0)
+            plan = cluster.kvctl("recover", "plan", endpoints=empty.endpoint, check=False).stdout
+            self.assertIn("restore a backup", plan)
+            self.assertNotIn("--force-new-cluster", plan)
+            empty.kill()
+            empty.start(f"--force-new-cluster={empty.name}={identity(empty)[0]}")
+            self.assertEqual(empty.await_exit(), 1)
+            self.assertIn("never received any data", empty.log())
+
+    def test_a_restored_disk_refuses_a_second_backup_in_its_settings(self):
+        with joiners(1, flags=[f"--restore-from={self.tuesday}"]) as cluster:
+            self.restore(cluster.members[0], self.monday)
+            cluster.members[0].start()
+            self.check_refuses(cluster.members[0], "there are two backups")
 
     def test_different_backups_are_refused_by_all_and_named(self):
         with Cluster(3) as cluster:

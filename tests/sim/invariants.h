@@ -16,8 +16,8 @@
 #include <utility>
 #include <vector>
 
+#include "server/cluster/identity.h"
 #include "server/kv/kv_machine.h"
-#include "server/node.h"
 #include "server/raft/core.h"
 #include "storage/mvcc.h"
 #include "tests/sim/history.h"
@@ -101,7 +101,7 @@ class InvariantChecker {
 
   const std::function<const SimDisk*(MemberId)> disk_of_;
   const uint64_t thorough_;
-  Position base_ = kFoundingPosition;  // The log of the cluster starts after it.
+  Position base_ = cluster::kFoundingPosition;  // The log of the cluster starts after it.
   raft::Members founding_;
   std::unordered_map<Position, Seen, PositionHash> entries_;  // Never iterated: order is random.
   Counts sent_{};

@@ -5,7 +5,7 @@
 #include <utility>
 
 #include "server/auth/secrets.h"
-#include "server/tls/certificates.h"
+#include "server/tls/credentials.h"
 #include "storage/sha256.h"
 #include "storage/status.h"
 

@@ -11,6 +11,7 @@
 #include <vector>
 
 #include <spdlog/spdlog.h>
+#include "absl/time/clock.h"
 #include "server/http/http1_session.h"
 #include "server/http/http2_session.h"
 #include "server/http/loop.h"
@@ -223,7 +224,7 @@ void HttpConnection::Recount() {
 void HttpConnection::Tick() {
   if (loop_->now() >= close_at_) return stage_ == Stage::kClosing ? Close() : Abort();
   if (tls_ != nullptr && stage_ == Stage::kOpen) {
-    if (const absl::Status trusted = tls_->Recheck(loop_->options().tls->context());
+    if (const absl::Status trusted = tls_->Recheck(loop_->options().tls->context(), absl::Now());
         !trusted.ok()) {
       spdlog::info("closed a connection of client {}: {}", peer_.text, Message(trusted));
       return Abort();

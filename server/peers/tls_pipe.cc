@@ -1,5 +1,11 @@
 #include "server/peers/tls_pipe.h"
 
+#include <spdlog/spdlog.h>
+
+#include <utility>
+
+#include "absl/time/clock.h"
+
 namespace kv {
 
 std::optional<size_t> TlsPipe::Read(char* to, size_t room) {
@@ -28,6 +34,18 @@ std::optional<size_t> TlsPipe::Write(std::string_view bytes) {
     unsent_.erase(0, *taken);
   }
   return encrypted_;
+}
+
+// The certificates of members tend to expire together. If that ended their connections, the cluster
+// would lose its quorum.
+absl::Status TlsPipe::Check() {
+  if (absl::Now() > stream_->expiry() && !std::exchange(warned_, true)) {
+    spdlog::warn(
+        "certificate expired: that of peer {} (common name {:?}) or of its CA; the open "
+        "connection stays, but new ones fail unless the certificate has been replaced",
+        origin().text, stream_->common_name());
+  }
+  return stream_->Recheck(credentials_->context(), /*now=*/std::nullopt);
 }
 
 void TlsPipe::Shut() {

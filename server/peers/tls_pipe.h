@@ -24,7 +24,7 @@ class TlsPipe final : public Pipe {
   std::optional<size_t> Read(char* to, size_t room) override;
   std::optional<size_t> Write(std::string_view bytes) override;
   void Shut() override;
-  absl::Status Check() override { return stream_->Recheck(credentials_->context()); }
+  absl::Status Check() override;
   bool has_old_key() const override { return stream_->has_old_key(); }
   size_t bytes() const override {
     return tls::Stream::kBytes + unread_.capacity() + unsent_.capacity();
@@ -35,6 +35,7 @@ class TlsPipe final : public Pipe {
   const std::unique_ptr<Pipe> wire_;
   const std::unique_ptr<tls::Stream> stream_;
   const tls::Credentials* const credentials_;
+  bool warned_ = false;   // Of an expired certificate.
   std::string unread_;    // Decrypted.
   bool ended_ = false;    // Nothing follows it.
   std::string unsent_;    // Encrypted.

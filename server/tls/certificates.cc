@@ -8,14 +8,14 @@
 #include <openssl/x509v3.h>
 #include <sys/stat.h>
 
+#include <algorithm>
 #include <cerrno>
 #include <cstring>
 #include <ctime>
 
+#include "server/tls/names.h"
 #include "storage/check.h"
 #include "storage/descriptor.h"
-#include "storage/disk_watch.h"
-#include "storage/files.h"
 #include "storage/status.h"
 
 namespace kv::tls {
@@ -66,6 +66,12 @@ void Free::operator()(SSL* object) const { SSL_free(object); }
 void Free::operator()(SSL_CTX* object) const { SSL_CTX_free(object); }
 void Free::operator()(X509* object) const { X509_free(object); }
 void Free::operator()(X509_CRL* object) const { X509_CRL_free(object); }
+void Free::operator()(X509_STORE* object) const { X509_STORE_free(object); }
+
+Owned<X509> Share(X509& certificate) {
+  X509_up_ref(&certificate);
+  return Owned<X509>(&certificate);
+}
 
 std::string TakeError() {
   const char* reason = ERR_reason_error_string(ERR_peek_error());
@@ -93,17 +99,7 @@ absl::StatusOr<File> ReadKeyFile(const std::string& path) {
   return file;
 }
 
-absl::Status WriteKeyFile(const File& file) {
-  // WriteFileAtomically writes this file first, and keeps its mode.
-  const std::string first = file.path + ".tmp";
-  unlink(first.c_str());
-  const Descriptor out(open(first.c_str(), O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600));
-  if (out.get() >= 0) return WriteFileAtomically(WatchedDisk(), file.path, file.content);
-  return MakeStatus(absl::StatusCode::kUnavailable, "cannot create {}: {}", first,
-                    std::strerror(errno));
-}
-
-absl::StatusOr<std::vector<Owned<X509>>> ParseCertificates(const File& file) {
+absl::StatusOr<Chain> ParseCertificates(const File& file) {
   return ParseAll(file, PEM_read_bio_X509, "a complete list of certificates");
 }
 
@@ -128,6 +124,29 @@ absl::StatusOr<Owned<EVP_PKEY>> ParsePublicKey(const File& file) {
   return key;
 }
 
+absl::StatusOr<Chain> UseCertificate(SSL_CTX& side, const File& cert, const File& key) {
+  ASSIGN_OR_RETURN(Chain chain, ParseCertificates(cert));
+  ASSIGN_OR_RETURN(const Owned<EVP_PKEY> private_key, ParsePrivateKey(key));
+  if (X509_check_private_key(chain.front().get(), private_key.get()) != 1) {
+    ERR_clear_error();
+    return MakeStatus(absl::StatusCode::kInvalidArgument,
+                      "the private key in {} does not match the first certificate in {}", key.path,
+                      cert.path);
+  }
+  bool used =
+      SSL_CTX_use_cert_and_key(&side, chain.front().get(), private_key.get(), nullptr, 1) == 1;
+  for (const Owned<X509>& each : chain) {
+    if (each != chain.front()) used &= SSL_CTX_ctrl(&side, SSL_CTRL_CHAIN_CERT, 1, each.get()) == 1;
+  }
+  if (used) return chain;
+  const int code = ERR_GET_REASON(ERR_peek_error());
+  const bool weak = code == SSL_R_EE_KEY_TOO_SMALL || code == SSL_R_CA_KEY_TOO_SMALL ||
+                    code == SSL_R_CA_MD_TOO_WEAK;
+  return MakeStatus(absl::StatusCode::kInvalidArgument, "cannot use the certificate in {}: {}{}",
+                    cert.path, TakeError(),
+                    weak ? "; RSA keys need 2048 bits, and signatures need SHA-256" : "");
+}
+
 std::string CommonName(const X509& certificate) {
   const X509_NAME* subject = X509_get_subject_name(&certificate);
   std::string name;  // The last one counts, as in etcd.
@@ -143,24 +162,18 @@ std::string CommonName(const X509& certificate) {
   return name;
 }
 
-bool IsAddress(const std::string& host) {
-  ASN1_OCTET_STRING* address = a2i_IPADDRESS(host.c_str());
-  const bool valid = address != nullptr;
-  ASN1_OCTET_STRING_free(address);
-  return valid;
-}
-
-bool IsValidFor(X509& certificate, const std::string& host) {
-  if (IsAddress(host)) return X509_check_ip_asc(&certificate, host.c_str(), 0) == 1;
-  return X509_check_host(&certificate, host.data(), host.size() - (host.ends_with('.') ? 1 : 0),
-                         X509_CHECK_FLAG_NEVER_CHECK_SUBJECT | X509_CHECK_FLAG_NO_PARTIAL_WILDCARDS,
-                         nullptr) == 1;
-}
-
 absl::Time TimeOf(const ASN1_TIME* time) {
   std::tm parts{};
   if (time == nullptr || ASN1_TIME_to_tm(time, &parts) != 1) return absl::InfiniteFuture();
   return absl::FromTimeT(timegm(&parts));
+}
+
+absl::Time ExpiryOf(const Chain& chain) {
+  absl::Time first = absl::InfiniteFuture();
+  for (const Owned<X509>& each : chain) {
+    first = std::min(first, TimeOf(X509_get0_notAfter(each.get())));
+  }
+  return first;
 }
 
 std::string MakeSelfSigned(const std::vector<std::string>& hosts, int years) {

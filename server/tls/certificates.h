@@ -20,9 +20,12 @@ struct Free {
   void operator()(SSL_CTX* object) const;
   void operator()(X509* object) const;
   void operator()(X509_CRL* object) const;
+  void operator()(X509_STORE* object) const;
 };
 template <typename Object>
 using Owned = std::unique_ptr<Object, Free>;
+using Chain = std::vector<Owned<X509>>;  // Where the order matters, the holder's is the first.
+Owned<X509> Share(X509& certificate);    // Another reference to the same object.
 
 // Returns the reason of the first error that OpenSSL has noted on this thread, and clears them all.
 std::string TakeError();
@@ -34,20 +37,20 @@ struct File {
 };
 // Reads a regular file. Returns an empty File for an empty path.
 absl::StatusOr<File> ReadKeyFile(const std::string& path);
-// Replaces the file atomically and durably. Only its owner may read it.
-absl::Status WriteKeyFile(const File& file);
 
 // These fail if the file has no such object, or if it ends in the middle of one.
-absl::StatusOr<std::vector<Owned<X509>>> ParseCertificates(const File& file);
+absl::StatusOr<Chain> ParseCertificates(const File& file);
 absl::StatusOr<std::vector<Owned<X509_CRL>>> ParseRevocationLists(const File& file);
 absl::StatusOr<Owned<EVP_PKEY>> ParsePrivateKey(const File& file);
 absl::StatusOr<Owned<EVP_PKEY>> ParsePublicKey(const File& file);  // Also from a certificate.
 
+// Makes `side` show the certificates in `cert`, and returns them. Fails if the key does not belong
+// to the first one.
+absl::StatusOr<Chain> UseCertificate(SSL_CTX& side, const File& cert, const File& key);
+
 std::string CommonName(const X509& certificate);  // Empty if it has none.
-bool IsAddress(const std::string& host);          // IPv4 or IPv6, not a host name.
-// Whether a subject alternative name matches the host name or IP address.
-bool IsValidFor(X509& certificate, const std::string& host);
-absl::Time TimeOf(const ASN1_TIME* time);  // The infinite future for null.
+absl::Time TimeOf(const ASN1_TIME* time);         // The infinite future for null.
+absl::Time ExpiryOf(const Chain& chain);          // When the first of them expires.
 
 // Returns a new private key and a self-signed certificate for `hosts`, as one PEM text.
 std::string MakeSelfSigned(const std::vector<std::string>& hosts, int years);

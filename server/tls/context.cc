@@ -1,11 +1,11 @@
 #include "server/tls/context.h"
 
-#include <openssl/err.h>
 #include <openssl/ssl.h>
 
 #include <algorithm>
 #include <utility>
 
+#include "server/tls/names.h"
 #include "server/tls/stream.h"
 #include "storage/status.h"
 
@@ -53,8 +53,6 @@ absl::StatusOr<Owned<SSL_CTX>> NewSide(const Protocol& protocol, bool has_keys) 
   SSL_CTX_set_num_tickets(side, 0);
   SSL_CTX_set_session_cache_mode(side, SSL_SESS_CACHE_OFF);
   SSL_CTX_set_mode(side, SSL_MODE_RELEASE_BUFFERS | SSL_MODE_NO_AUTO_CHAIN);
-  // As in etcd, a trusted CA need not be a root.
-  X509_VERIFY_PARAM_set_flags(SSL_CTX_get0_param(side), X509_V_FLAG_PARTIAL_CHAIN);
   Stream::SetCallbacks(side);
   return owner;
 }
@@ -87,41 +85,26 @@ absl::StatusOr<std::shared_ptr<const Context>> Context::Make(const Settings& set
 
 absl::Status Context::Show(SSL_CTX* side, const File& cert, const File& key) {
   if (cert.path.empty()) return absl::OkStatus();
-  ASSIGN_OR_RETURN(const std::vector<Owned<X509>> chain, ParseCertificates(cert));
-  ASSIGN_OR_RETURN(const Owned<EVP_PKEY> private_key, ParsePrivateKey(key));
-  if (X509_check_private_key(chain.front().get(), private_key.get()) != 1) {
-    ERR_clear_error();
-    return MakeStatus(absl::StatusCode::kInvalidArgument,
-                      "the private key in {} does not match the first certificate in {}", key.path,
-                      cert.path);
-  }
-  bool used =
-      SSL_CTX_use_cert_and_key(side, chain.front().get(), private_key.get(), nullptr, 1) == 1;
-  for (const Owned<X509>& each : chain) {
-    if (each != chain.front()) used &= SSL_CTX_ctrl(side, SSL_CTRL_CHAIN_CERT, 1, each.get()) == 1;
-    certificates_expire_ = std::min(certificates_expire_, TimeOf(X509_get0_notAfter(each.get())));
-  }
-  if (used) return absl::OkStatus();
-  return MakeStatus(absl::StatusCode::kInvalidArgument, "cannot use the certificate in {}: {}",
-                    cert.path, TakeError());
+  ASSIGN_OR_RETURN(const Chain chain, UseCertificate(*side, cert, key));
+  certificates_expire_ = std::min(certificates_expire_, ExpiryOf(chain));
+  return absl::OkStatus();
 }
 
 absl::Status Context::Trust(const File& trusted_ca) {
+  Chain authorities;
   if (!trusted_ca.path.empty()) {
-    ASSIGN_OR_RETURN(const std::vector<Owned<X509>> authorities, ParseCertificates(trusted_ca));
-    for (const Owned<X509>& each : authorities) {
-      X509_STORE_add_cert(SSL_CTX_get_cert_store(callee()), each.get());
-      X509_STORE_add_cert(SSL_CTX_get_cert_store(caller()), each.get());
-      SSL_CTX_add_client_CA(callee(), each.get());  // Lets a client choose among its certificates.
-    }
+    ASSIGN_OR_RETURN(authorities, ParseCertificates(trusted_ca));
   }
+  // Lets a client choose among its certificates.
+  for (const Owned<X509>& each : authorities) SSL_CTX_add_client_CA(callee(), each.get());
+  trusted_ = TrustOnly(authorities);
   // With keys, both sides verify certificates even if they trust no CA. Otherwise OpenSSL would
   // accept any certificate in place of a key.
   if (!trusted_ca.path.empty() || !keys_.empty()) {
     SSL_CTX_set_verify(callee(), SSL_VERIFY_PEER | SSL_VERIFY_FAIL_IF_NO_PEER_CERT, nullptr);
     SSL_CTX_set_verify(caller(), SSL_VERIFY_PEER, nullptr);
   } else if (!settings_.auto_tls) {
-    SSL_CTX_set_default_verify_paths(caller());  // The CAs of the system.
+    trusted_ = TrustSystem();
     SSL_CTX_set_verify(caller(), SSL_VERIFY_PEER, nullptr);
   }
   return absl::OkStatus();
@@ -133,11 +116,14 @@ const PeerKey* Context::FindKey(std::string_view id) const {
 }
 
 // OpenSSL's own check refuses every certificate once a list has expired.
-bool Context::IsRevoked(X509& certificate) const {
-  return std::ranges::any_of(revocation_lists_, [&certificate](const Owned<X509_CRL>& list) {
-    X509_REVOKED* entry = nullptr;
-    return X509_CRL_get0_by_cert(list.get(), &entry, &certificate) == 1;
-  });
+bool Context::AnyIsRevoked(std::span<const Owned<X509>> certificates) const {
+  for (const Owned<X509_CRL>& list : revocation_lists_) {
+    for (const Owned<X509>& each : certificates) {
+      X509_REVOKED* entry = nullptr;
+      if (X509_CRL_get0_by_cert(list.get(), &entry, each.get()) == 1) return true;
+    }
+  }
+  return false;
 }
 
 bool Context::AllowsNameOf(X509& certificate) const {

@@ -6,6 +6,7 @@
 #pragma once
 
 #include <memory>
+#include <span>
 #include <string>
 #include <string_view>
 #include <vector>
@@ -13,6 +14,7 @@
 #include "absl/status/statusor.h"
 #include "absl/time/time.h"
 #include "server/tls/certificates.h"
+#include "server/tls/chain.h"
 #include "server/tls/settings.h"
 #include "storage/peer_key.h"
 
@@ -43,8 +45,9 @@ class Context {
   const std::vector<PeerKey>& keys() const { return keys_; }  // In the order in which to try them.
   const PeerKey* FindKey(std::string_view id) const;          // Null: there is none.
 
-  // The checks of the other end's certificates that OpenSSL does not make.
-  bool IsRevoked(X509& certificate) const;
+  // For the certificates of the other end.
+  X509_STORE& trusted() const { return *trusted_; }
+  bool AnyIsRevoked(std::span<const Owned<X509>> certificates) const;
   bool AllowsNameOf(X509& certificate) const;
 
   X509* certificate() const;  // Of the port. Null: there is none.
@@ -60,6 +63,7 @@ class Context {
   const Settings settings_;
   Owned<SSL_CTX> callee_;
   Owned<SSL_CTX> caller_;
+  Owned<X509_STORE> trusted_;
   std::vector<PeerKey> keys_;
   std::vector<Owned<X509_CRL>> revocation_lists_;
   absl::Time certificates_expire_ = absl::InfiniteFuture();

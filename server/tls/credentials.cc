@@ -1,13 +1,21 @@
 #include "server/tls/credentials.h"
 
+#include <fcntl.h>
 #include <openssl/x509.h>
 #include <spdlog/spdlog.h>
 #include <sys/stat.h>
+#include <unistd.h>
 
 #include <algorithm>
+#include <cerrno>
+#include <cstring>
 #include <utility>
 
 #include "absl/time/clock.h"
+#include "server/tls/names.h"
+#include "storage/descriptor.h"
+#include "storage/disk_watch.h"
+#include "storage/files.h"
 #include "storage/status.h"
 
 namespace kv::tls {
@@ -20,6 +28,16 @@ std::string Date(absl::Time time) {
 }
 
 }  // namespace
+
+absl::Status WriteKeyFile(const File& file) {
+  // WriteFileAtomically writes this file first, and keeps its mode.
+  const std::string first = file.path + ".tmp";
+  unlink(first.c_str());
+  const Descriptor out(open(first.c_str(), O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600));
+  if (out.get() >= 0) return WriteFileAtomically(WatchedDisk(), file.path, file.content);
+  return MakeStatus(absl::StatusCode::kUnavailable, "cannot create {}: {}", first,
+                    std::strerror(errno));
+}
 
 absl::Status Credentials::Load() {
   RETURN_IF_ERROR(RenewSelfSigned());

@@ -16,6 +16,9 @@
 
 namespace kv::tls {
 
+// Replaces the file atomically and durably. Only its owner may read it.
+absl::Status WriteKeyFile(const File& file);
+
 class Credentials {
  public:
   struct Options {

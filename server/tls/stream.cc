@@ -4,7 +4,10 @@
 #include <openssl/ssl.h>
 
 #include <array>
+#include <span>
 
+#include "absl/time/clock.h"
+#include "server/tls/names.h"
 #include "storage/check.h"
 #include "storage/status.h"
 
@@ -35,13 +38,6 @@ SSL_SESSION* SessionFor(SSL* ssl, const PeerKey& key) {
   SSL_SESSION_set_protocol_version(session, TLS1_3_VERSION);
   SSL_SESSION_set1_id_context(session, Unsigned(kApplication), kApplication.size());
   return session;
-}
-
-bool AnyIsRevoked(const Context& context, STACK_OF(X509) * chain) {
-  for (int i = 0; i < sk_X509_num(chain); ++i) {
-    if (context.IsRevoked(*sk_X509_value(chain, i))) return true;
-  }
-  return false;
 }
 
 }  // namespace
@@ -123,19 +119,18 @@ struct Stream::Callbacks {
   static int Verify(X509_STORE_CTX* store, void*) {
     Stream& self = Of(
         static_cast<SSL*>(X509_STORE_CTX_get_ex_data(store, SSL_get_ex_data_X509_STORE_CTX_idx())));
-    if (X509_verify_cert(store) != 1) return 0;
-    X509& leaf = *X509_STORE_CTX_get0_cert(store);
-    if (AnyIsRevoked(*self.context_, X509_STORE_CTX_get0_chain(store))) {
-      X509_STORE_CTX_set_error(store, X509_V_ERR_CERT_REVOKED);
-    } else if (!self.options_.host.empty() && !IsValidFor(leaf, self.options_.host)) {
-      X509_STORE_CTX_set_error(store, X509_V_ERR_HOSTNAME_MISMATCH);
-    } else if (!self.context_->AllowsNameOf(leaf)) {
-      X509_STORE_CTX_set_error(store, X509_V_ERR_CERT_REJECTED);
-    } else {
-      self.common_name_ = CommonName(leaf);
-      return 1;
+    X509* const holder = X509_STORE_CTX_get0_cert(store);
+    const STACK_OF(X509)* all = X509_STORE_CTX_get0_untrusted(store);
+    self.shown_.clear();
+    self.shown_.push_back(Share(*holder));
+    for (int i = 0; i < sk_X509_num(all); ++i) {
+      if (X509* each = sk_X509_value(all, i); each != holder) self.shown_.push_back(Share(*each));
     }
-    return 0;
+    self.fault_ = self.VerifyOtherEnd(*self.context_, absl::Now());
+    X509_STORE_CTX_set_error(store, self.fault_.code);
+    if (self.fault_) return 0;
+    self.common_name_ = CommonName(*holder);
+    return 1;
   }
 
   static int SelectProtocol(SSL* ssl, const unsigned char** chosen, unsigned char* size,
@@ -189,14 +184,26 @@ absl::Status Stream::Handshake(std::string_view& received) {
   return absl::UnauthenticatedError(DescribeFailure());
 }
 
+Fault Stream::VerifyOtherEnd(const Context& context, std::optional<absl::Time> now) {
+  using enum Requirements::Role;
+  Verification result = Verify(
+      context.trusted(), shown_,
+      {.role = options_.host.empty() ? kClient : kServer, .now = now, .host = options_.host});
+  if (result.fault) return result.fault;
+  // As in etcd, a revoked certificate also counts if the path does not need it.
+  if (context.AnyIsRevoked(result.path) || context.AnyIsRevoked(shown_)) {
+    return {X509_V_ERR_CERT_REVOKED, !context.AnyIsRevoked(std::span(shown_).first(1))};
+  }
+  if (!context.AllowsNameOf(*shown_.front())) return {X509_V_ERR_CERT_REJECTED};
+  path_ = std::move(result.path);
+  expiry_ = ExpiryOf(path_);
+  return {};
+}
+
 std::string Stream::DescribeFailure() const {
   const int code = ERR_GET_REASON(ERR_peek_error());
   std::string reason = TakeError();
-  if (code == SSL_R_CERTIFICATE_VERIFY_FAILED) {
-    const long verdict = SSL_get_verify_result(ssl_.get());
-    if (verdict == X509_V_ERR_CERT_REJECTED) return "its certificate has none of the allowed names";
-    return fmt::format("its certificate is not valid: {}", X509_verify_cert_error_string(verdict));
-  }
+  if (code == SSL_R_CERTIFICATE_VERIFY_FAILED) return fault_.Describe("its certificate");
   if (!refusal_.empty()) return std::string(refusal_);
   if (code == SSL_R_PEER_DID_NOT_RETURN_A_CERTIFICATE) return "it has sent no certificate";
   if (code == SSL_R_WRONG_VERSION_NUMBER) return "it does not use TLS";
@@ -247,15 +254,22 @@ bool Stream::has_old_key() const {
   return SSL_session_reused(ssl_.get()) == 1 && context_->keys().front().id != key_id_;
 }
 
-absl::Status Stream::Recheck(const std::shared_ptr<const Context>& newest) {
-  if (newest == context_) return absl::OkStatus();
+absl::Status Stream::Recheck(const std::shared_ptr<const Context>& newest,
+                             std::optional<absl::Time> now) {
+  const bool expired = now && *now > expiry_;
+  if (newest == context_ && !expired) return absl::OkStatus();
   const bool by_key = SSL_session_reused(ssl_.get()) == 1;
   if (by_key && newest->FindKey(key_id_) == nullptr) {
     return MakeStatus(absl::StatusCode::kUnauthenticated,
                       "its key {} was dropped from the peer secret", key_id_);
   }
-  if (AnyIsRevoked(*newest, SSL_get0_verified_chain(ssl_.get()))) {
-    return absl::UnauthenticatedError("its certificate was revoked");
+  // Signatures are checked only if the old path has become invalid. There may be another one, for
+  // example through a CA that was renewed with the same key.
+  if (has_certificate() && (expired || !IsTrusted(newest->trusted(), *path_.back()) ||
+                            newest->AnyIsRevoked(path_) || newest->AnyIsRevoked(shown_))) {
+    if (const Fault fault = VerifyOtherEnd(*newest, now)) {
+      return absl::UnauthenticatedError(fault.Describe("its certificate"));
+    }
   }
   context_ = newest;
   return absl::OkStatus();

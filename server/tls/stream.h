@@ -4,11 +4,14 @@
 
 #include <cstddef>
 #include <memory>
+#include <optional>
 #include <string>
 #include <string_view>
 #include <utility>
 
 #include "absl/status/status.h"
+#include "absl/time/time.h"
+#include "server/tls/chain.h"
 #include "server/tls/context.h"
 
 namespace kv::tls {
@@ -47,18 +50,21 @@ class Stream {
   void Close();  // Appends close_notify to the output, once.
   std::string TakeOutput() { return std::exchange(output_, {}); }
 
-  // Fails if `newest` revokes the certificate of the other end, or lacks the key of this stream.
-  // Cheap if the context has not changed.
-  absl::Status Recheck(const std::shared_ptr<const Context>& newest);
+  // Fails if `newest` lacks the key of this stream, or would refuse the certificate of the other
+  // end at the time `now`. Without `now`, dates do not count. Cheap if nothing has changed.
+  absl::Status Recheck(const std::shared_ptr<const Context>& newest, std::optional<absl::Time> now);
   // As of the last Recheck: the key of this stream is no longer the first one of the peer secret.
   bool has_old_key() const;
-  // Of the other end's verified certificate. Empty: there is none.
-  const std::string& common_name() const { return common_name_; }
+
+  bool has_certificate() const { return !path_.empty(); }  // The other end has a verified one.
+  const std::string& common_name() const { return common_name_; }  // Of it. May be empty.
+  absl::Time expiry() const { return expiry_; }                    // Of it, or of one of its CAs.
 
   static void SetCallbacks(SSL_CTX* side);  // For Context.
 
  private:
   struct Callbacks;
+  Fault VerifyOtherEnd(const Context& context, std::optional<absl::Time> now);
   std::string DescribeFailure() const;
 
   std::shared_ptr<const Context> context_;
@@ -67,6 +73,10 @@ class Stream {
   std::string output_;
   std::string key_id_;        // Of the key that the caller has offered.
   std::string key_identity_;  // At the caller: "KEY-ID DISK".
+  Chain shown_;               // By the other end.
+  Chain path_;                // From its certificate to a trusted one.
+  Fault fault_;               // Why the handshake has found no path.
+  absl::Time expiry_ = absl::InfiniteFuture();
   std::string common_name_;
   int key_updates_ = 0;       // That the other end has sent.
   std::string_view refusal_;  // Why a callback has refused the other end. A literal.

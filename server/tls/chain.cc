@@ -1,0 +1,303 @@
+#include "server/tls/chain.h"
+
+#include <fmt/format.h>
+#include <openssl/bn.h>
+#include <openssl/core_names.h>
+#include <openssl/err.h>
+#include <openssl/x509v3.h>
+
+#include <algorithm>
+#include <array>
+#include <cstdint>
+#include <cstdlib>
+#include <utility>
+
+#include "server/tls/names.h"
+#include "storage/check.h"
+
+namespace kv::tls {
+namespace {
+
+constexpr int kSignatureChecksMax = 100;
+constexpr int kSecurityBitsMin = 112;  // RSA with 2048 bits has that many. SHA-1 has 63.
+constexpr int kKeyBitsMax = 8192;      // Larger keys make a handshake too expensive.
+constexpr int kExponentBitsMax = 31;
+// The image has this file, but not the links to it in OpenSSL's directory.
+constexpr char kSystemBundle[] = "/etc/ssl/certs/ca-certificates.crt";
+// Only these extensions may be critical.
+constexpr std::array kKnownExtensions = {NID_basic_constraints,  NID_key_usage,
+                                         NID_ext_key_usage,      NID_subject_alt_name,
+                                         NID_name_constraints,   NID_certificate_policies,
+                                         NID_policy_mappings,    NID_policy_constraints,
+                                         NID_inhibit_any_policy, NID_crl_distribution_points};
+
+Chain TrustedWithName(X509_STORE& trusted, const X509_NAME* subject) {
+  X509_STORE_CTX* lookup = X509_STORE_CTX_new();
+  KV_CHECK(lookup != nullptr && X509_STORE_CTX_init(lookup, &trusted, nullptr, nullptr) == 1,
+           "OpenSSL is out of memory");
+  STACK_OF(X509)* found = X509_STORE_CTX_get1_certs(lookup, subject);
+  Chain certificates;
+  while (sk_X509_num(found) > 0) certificates.emplace_back(sk_X509_shift(found));
+  sk_X509_free(found);
+  X509_STORE_CTX_free(lookup);
+  return certificates;
+}
+
+bool HasUnknownCriticalExtension(const X509& certificate) {
+  for (int i = 0; i < X509_get_ext_count(&certificate); ++i) {
+    X509_EXTENSION* extension = X509_get_ext(&certificate, i);
+    const int kind = OBJ_obj2nid(X509_EXTENSION_get_object(extension));
+    if (X509_EXTENSION_get_critical(extension) == 1 &&
+        std::ranges::count(kKnownExtensions, kind) == 0) {
+      return true;
+    }
+  }
+  return false;
+}
+
+// With the exponent 1, everybody could sign. A huge one makes each signature check slow.
+bool HasGoodExponent(const EVP_PKEY& key) {
+  BIGNUM* exponent = nullptr;
+  const bool good = EVP_PKEY_get_bn_param(&key, OSSL_PKEY_PARAM_RSA_E, &exponent) == 1 &&
+                    BN_num_bits(exponent) > 1 && BN_num_bits(exponent) <= kExponentBitsMax;
+  BN_free(exponent);
+  return good;
+}
+
+bool HasNamedCurve(const EVP_PKEY& key) {
+  int is_explicit = 0;
+  EVP_PKEY_get_int_param(&key, OSSL_PKEY_PARAM_EC_DECODED_FROM_EXPLICIT_PARAMS, &is_explicit);
+  return is_explicit == 0;
+}
+
+bool HasGoodKey(const X509& certificate) {
+  const EVP_PKEY* key = X509_get0_pubkey(&certificate);
+  if (key == nullptr || EVP_PKEY_get_security_bits(key) < kSecurityBitsMin) return false;
+  const int kind = EVP_PKEY_get_base_id(key);
+  if (kind == EVP_PKEY_RSA || kind == EVP_PKEY_RSA_PSS) return HasGoodExponent(*key);
+  if (kind == EVP_PKEY_EC) return HasNamedCurve(*key);
+  return kind == EVP_PKEY_ED25519 || kind == EVP_PKEY_ED448;
+}
+
+// The limit does not apply to trusted CAs.
+bool HasHugeKey(const X509& certificate) {
+  return EVP_PKEY_get_bits(X509_get0_pubkey(&certificate)) > kKeyBitsMax;
+}
+
+bool HasGoodSignature(X509& certificate) {
+  int bits = 0;
+  return X509_get_signature_info(&certificate, nullptr, nullptr, &bits, nullptr) == 1 &&
+         bits >= kSecurityBitsMin;
+}
+
+// The checks for every certificate of a path. Only the extended key usage decides the role: Go
+// ignores keyUsage and nsCertType, and so do many recipes for certificates.
+int CheckAny(X509& certificate, const Requirements& requirements) {
+  if ((X509_get_extension_flags(&certificate) & EXFLAG_INVALID) != 0 ||
+      (X509_get_version(&certificate) != X509_VERSION_3 && X509_get_ext_count(&certificate) > 0)) {
+    return X509_V_ERR_INVALID_EXTENSION;
+  }
+  if (HasUnknownCriticalExtension(certificate)) return X509_V_ERR_UNHANDLED_CRITICAL_EXTENSION;
+  if (!HasGoodKey(certificate)) return X509_V_ERR_EE_KEY_TOO_SMALL;
+  if (const std::optional<absl::Time>& now = requirements.now) {
+    const absl::Time end = TimeOf(X509_get0_notAfter(&certificate));
+    if (end == absl::InfiniteFuture()) return X509_V_ERR_ERROR_IN_CERT_NOT_AFTER_FIELD;
+    if (*now > end) return X509_V_ERR_CERT_HAS_EXPIRED;
+    if (*now < TimeOf(X509_get0_notBefore(&certificate))) return X509_V_ERR_CERT_NOT_YET_VALID;
+  }
+  const uint32_t role =
+      requirements.role == Requirements::Role::kServer ? XKU_SSL_SERVER : XKU_SSL_CLIENT;
+  const bool allowed = (X509_get_extended_key_usage(&certificate) & (role | XKU_ANYEKU)) != 0;
+  return allowed ? X509_V_OK : X509_V_ERR_INVALID_PURPOSE;
+}
+
+// The checks for the CA at `path[at]`.
+int CheckAuthority(const Chain& path, size_t at) {
+  X509* const authority = path[at].get();
+  // A certificate of version 1 cannot say that it is a CA. It is one if the operator trusts it.
+  const bool old_root = at + 1 == path.size() && X509_get_version(authority) != X509_VERSION_3;
+  if ((!old_root && (X509_get_extension_flags(authority) & EXFLAG_CA) == 0) ||
+      (X509_get_key_usage(authority) & KU_KEY_CERT_SIGN) == 0) {
+    return X509_V_ERR_INVALID_CA;
+  }
+  const int64_t below_max = X509_get_pathlen(authority);
+  if (below_max >= 0 && std::cmp_greater(at - 1, below_max)) return X509_V_ERR_PATH_LENGTH_EXCEEDED;
+  for (size_t i = 0; i < at; ++i) {
+    if (!PermitsNamesOf(*authority, *path[i])) return X509_V_ERR_PERMITTED_VIOLATION;
+  }
+  return X509_V_OK;
+}
+
+// RFC 5280 §6.1. Any policy will do, but a CA may demand that the path has one.
+bool HasValidPolicies(const Chain& path) {
+  STACK_OF(X509)* certificates = sk_X509_new_null();
+  for (const Owned<X509>& each : path) sk_X509_push(certificates, each.get());
+  STACK_OF(ASN1_OBJECT)* wanted = sk_ASN1_OBJECT_new_null();
+  sk_ASN1_OBJECT_push(wanted, OBJ_nid2obj(NID_any_policy));
+  X509_POLICY_TREE* tree = nullptr;
+  int is_explicit = 0;
+  const int result = X509_policy_check(&tree, &is_explicit, certificates, wanted, 0);
+  X509_policy_tree_free(tree);
+  sk_ASN1_OBJECT_free(wanted);
+  sk_X509_free(certificates);
+  return result == X509_PCY_TREE_VALID;
+}
+
+// For a path whose signatures are correct, and whose first certificate has passed VerifyAlone.
+Fault CheckPath(const Chain& path, const Requirements& requirements) {
+  for (size_t at = 1; at < path.size(); ++at) {
+    if (!HasGoodSignature(*path[at - 1])) return {X509_V_ERR_CA_MD_TOO_WEAK, at > 1};
+    if (const int code = CheckAuthority(path, at)) return {code, true};
+    if (const int code = CheckAny(*path[at], requirements)) return {code, true};
+    if (at + 1 < path.size() && HasHugeKey(*path[at])) return {X509_V_ERR_EE_KEY_TOO_SMALL, true};
+  }
+  return {HasValidPolicies(path) ? X509_V_OK : X509_V_ERR_NO_EXPLICIT_POLICY};
+}
+
+// Searches from the trusted certificates down to the holder's. Several CAs may have the same name,
+// and key ids may be missing or wrong, so only the signature tells which CA is the issuer.
+class PathSearch {
+ public:
+  PathSearch(const Chain& shown, const Requirements& requirements)
+      : shown_(shown), requirements_(requirements) {}
+
+  Verification Run(X509_STORE& trusted) {
+    for (const Owned<X509>& top : shown_) {
+      for (Owned<X509>& authority : TrustedWithName(trusted, X509_get_issuer_name(top.get()))) {
+        path_.clear();
+        path_.push_back(std::move(authority));
+        if (TryBelow(*top)) return {.path = std::move(path_)};
+      }
+    }
+    if (of_first_path_) return {.fault = of_first_path_};
+    if (checks_ > kSignatureChecksMax) return {.fault = {X509_V_ERR_CERT_CHAIN_TOO_LONG}};
+    return {.fault = {wrong_key_ ? X509_V_ERR_UNABLE_TO_VERIFY_LEAF_SIGNATURE
+                                 : X509_V_ERR_UNABLE_TO_GET_ISSUER_CERT_LOCALLY}};
+  }
+
+ private:
+  // Returns whether `next` continues `path_` to a valid path. If not, `path_` is as before.
+  bool TryBelow(X509& next) {
+    const X509* const issuer = path_.front().get();
+    const auto is_next = [&next](const auto& each) { return X509_cmp(each.get(), &next) == 0; };
+    if (X509_NAME_cmp(X509_get_issuer_name(&next), X509_get_subject_name(issuer)) != 0 ||
+        std::ranges::any_of(path_, is_next) || ++checks_ > kSignatureChecksMax) {
+      return false;
+    }
+    if (X509_verify(&next, X509_get0_pubkey(issuer)) != 1) {
+      wrong_key_ = true;
+      return false;
+    }
+    path_.insert(path_.begin(), Share(next));
+    if (&next == shown_.front().get()) {
+      const Fault fault = CheckPath(path_, requirements_);
+      if (!fault) return true;
+      if (!of_first_path_) of_first_path_ = fault;
+    } else if (std::ranges::any_of(shown_, [this](const auto& each) { return TryBelow(*each); })) {
+      return true;
+    }
+    path_.erase(path_.begin());
+    return false;
+  }
+
+  const Chain& shown_;
+  const Requirements& requirements_;
+  Chain path_;  // It grows at the front.
+  int checks_ = 0;
+  bool wrong_key_ = false;
+  Fault of_first_path_;
+};
+
+std::string_view PredicateOf(int code) {
+  switch (code) {
+    case X509_V_ERR_CERT_HAS_EXPIRED:
+      return "has expired";
+    case X509_V_ERR_CERT_NOT_YET_VALID:
+      return "is not yet valid; check the clocks";
+    case X509_V_ERR_CERT_REVOKED:
+      return "was revoked";
+    case X509_V_ERR_CERT_REJECTED:
+      return "has none of the allowed names";
+    case X509_V_ERR_HOSTNAME_MISMATCH:
+      return "is not valid for the host in the URL (hostname mismatch); add the host to the "
+             "subject alternative names";
+    case X509_V_ERR_UNABLE_TO_GET_ISSUER_CERT_LOCALLY:
+      return "is not signed by a trusted CA, or lacks an intermediate CA (unable to get local "
+             "issuer certificate)";
+    case X509_V_ERR_UNABLE_TO_VERIFY_LEAF_SIGNATURE:
+      return "is not signed by a trusted CA: a CA has the name of the issuer, but another key";
+    case X509_V_ERR_CERT_CHAIN_TOO_LONG:
+      return "has too many possible issuers; remove the CAs that it does not need";
+    case X509_V_ERR_INVALID_PURPOSE:
+      return "has the wrong extended key usage; a server needs serverAuth, a client needs "
+             "clientAuth, and a member needs both";
+    case X509_V_ERR_EE_KEY_TOO_SMALL:
+      return "has a weak or unsupported key; use RSA with 2048 to 8192 bits, P-256, P-384, P-521 "
+             "or Ed25519";
+    case X509_V_ERR_CA_MD_TOO_WEAK:
+      return "is signed with a weak hash, such as SHA-1; sign it with SHA-256";
+    case X509_V_ERR_INVALID_CA:
+      return "may not sign certificates; it needs CA:TRUE, and keyCertSign if it has a key usage";
+    case X509_V_ERR_PATH_LENGTH_EXCEEDED:
+      return "has more CAs below it than its path length allows";
+    case X509_V_ERR_PERMITTED_VIOLATION:
+      return "has name constraints that the chain does not meet";
+    case X509_V_ERR_NO_EXPLICIT_POLICY:
+      return "does not meet the policy constraints of its CAs";
+    case X509_V_ERR_UNHANDLED_CRITICAL_EXTENSION:
+      return "has an unknown critical extension";
+    default:
+      return "is malformed";
+  }
+}
+
+}  // namespace
+
+std::string Fault::Describe(std::string_view certificate) const {
+  return fmt::format("{}{} {}", of_ca ? "a CA of " : "", certificate, PredicateOf(code));
+}
+
+Owned<X509_STORE> TrustOnly(const Chain& certificates) {
+  Owned<X509_STORE> store(X509_STORE_new());
+  KV_CHECK(store != nullptr, "OpenSSL is out of memory");
+  for (const Owned<X509>& each : certificates) X509_STORE_add_cert(store.get(), each.get());
+  return store;
+}
+
+Owned<X509_STORE> TrustSystem() {
+  Owned<X509_STORE> store = TrustOnly({});
+  if (std::getenv("SSL_CERT_FILE") != nullptr || std::getenv("SSL_CERT_DIR") != nullptr ||
+      X509_STORE_load_file(store.get(), kSystemBundle) != 1) {
+    X509_STORE_set_default_paths(store.get());
+  }
+  ERR_clear_error();
+  return store;
+}
+
+bool IsTrusted(X509_STORE& trusted, X509& certificate) {
+  return std::ranges::any_of(
+      TrustedWithName(trusted, X509_get_subject_name(&certificate)),
+      [&certificate](const Owned<X509>& each) { return X509_cmp(each.get(), &certificate) == 0; });
+}
+
+Fault VerifyAlone(X509& certificate, const Requirements& requirements) {
+  if (!requirements.host.empty() && !IsValidFor(certificate, requirements.host)) {
+    return {X509_V_ERR_HOSTNAME_MISMATCH};
+  }
+  if (const int code = CheckAny(certificate, requirements)) return {code};
+  return {HasHugeKey(certificate) ? X509_V_ERR_EE_KEY_TOO_SMALL : X509_V_OK};
+}
+
+Verification Verify(X509_STORE& trusted, const Chain& shown, const Requirements& requirements) {
+  KV_CHECK(!shown.empty());
+  Verification result{.fault = VerifyAlone(*shown.front(), requirements)};
+  if (!result.fault && IsTrusted(trusted, *shown.front())) {
+    result.path.push_back(Share(*shown.front()));
+  } else if (!result.fault) {
+    result = PathSearch(shown, requirements).Run(trusted);
+  }
+  ERR_clear_error();  // TLS on this thread would take the errors for its own.
+  return result;
+}
+
+}  // namespace kv::tls

@@ -1,0 +1,172 @@
+#include "server/tls/names.h"
+
+#include <openssl/x509v3.h>
+
+#include <algorithm>
+#include <memory>
+#include <optional>
+#include <string_view>
+#include <vector>
+
+namespace kv::tls {
+namespace {
+
+struct Name {
+  int kind = 0;            // OpenSSL's GEN_….
+  std::string value = {};  // In lower case. An IP address has 4 or 16 bytes.
+};
+
+std::string BytesOf(const ASN1_STRING* text) {
+  const unsigned char* const bytes = ASN1_STRING_get0_data(text);
+  return {bytes, bytes + ASN1_STRING_length(text)};
+}
+
+std::string LowerCase(std::string text) {
+  for (char& c : text) c = c >= 'A' && c <= 'Z' ? static_cast<char>(c - 'A' + 'a') : c;
+  return text;
+}
+
+// Empty for the kinds of names that Go ignores.
+std::optional<Name> NameOf(const GENERAL_NAME& name) {
+  if (name.type == GEN_IPADD) return Name{name.type, BytesOf(name.d.ip)};
+  if (name.type != GEN_DNS && name.type != GEN_EMAIL && name.type != GEN_URI) return std::nullopt;
+  return Name{name.type, LowerCase(BytesOf(name.d.ia5))};
+}
+
+std::vector<Name> NamesOf(const X509& certificate) {
+  auto* all = static_cast<GENERAL_NAMES*>(
+      X509_get_ext_d2i(&certificate, NID_subject_alt_name, nullptr, nullptr));
+  std::vector<Name> names;
+  for (int i = 0; i < sk_GENERAL_NAME_num(all); ++i) {
+    if (const auto name = NameOf(*sk_GENERAL_NAME_value(all, i))) names.push_back(*name);
+  }
+  GENERAL_NAMES_free(all);
+  return names;
+}
+
+// Empty if `host` is no IP address.
+std::string AddressBytes(const std::string& host) {
+  ASN1_OCTET_STRING* address = a2i_IPADDRESS(host.c_str());
+  std::string bytes = address == nullptr ? "" : BytesOf(address);
+  ASN1_OCTET_STRING_free(address);
+  return bytes;
+}
+
+// Turns ::ffff:1.2.3.4 into 1.2.3.4.
+std::string_view Unmapped(std::string_view address) {
+  constexpr std::string_view kPrefix("\0\0\0\0\0\0\0\0\0\0\xff\xff", 12);
+  return address.starts_with(kPrefix) ? address.substr(kPrefix.size()) : address;
+}
+
+// ".b.c" for "a.b.c". Empty if the name has only one label.
+std::string_view AfterFirstLabel(std::string_view name) {
+  return name.substr(std::min(name.find('.'), name.size()));
+}
+
+bool IsWellFormed(std::string_view domain) {
+  return !domain.empty() && !domain.starts_with('.') && !domain.ends_with('.') &&
+         domain.find("..") == std::string_view::npos &&
+         std::ranges::all_of(domain, [](char c) { return c > ' ' && c <= '~' && c != '%'; });
+}
+
+// The domain in a host name, e-mail address or URI. Empty if there is none.
+std::string_view DomainOf(const Name& name) {
+  std::string_view text = name.value;
+  if (name.kind == GEN_DNS) return text;
+  if (name.kind == GEN_EMAIL) {
+    return std::ranges::count(text, '@') == 1 ? text.substr(text.find('@') + 1) : "";
+  }
+  const size_t colon = text.find(':');
+  if (colon == std::string_view::npos || text.substr(colon, 3) != "://") return {};
+  text.remove_prefix(colon + 3);
+  text = text.substr(0, text.find_first_of("/?#"));
+  text.remove_prefix(text.rfind('@') + 1);
+  text = text.substr(0, text.find(':'));
+  return text.starts_with('[') || IsAddress(std::string(text)) ? "" : text;
+}
+
+// `subtree` has the kind of `name`. For IP addresses it is an address followed by a mask.
+bool IsWithin(const Name& name, std::string_view subtree) {
+  if (name.kind == GEN_IPADD) {
+    const std::string_view address = Unmapped(name.value);
+    if (subtree.size() != 2 * address.size()) return false;
+    for (size_t i = 0; i < address.size(); ++i) {
+      if (((address[i] ^ subtree[i]) & subtree[address.size() + i]) != 0) return false;
+    }
+    return true;
+  }
+  if (name.kind == GEN_EMAIL && subtree.find('@') != std::string_view::npos) {
+    return name.value == subtree;
+  }
+  const std::string_view domain = DomainOf(name);
+  if (!domain.ends_with(subtree)) return false;
+  return subtree.empty() || subtree.starts_with('.') || domain == subtree ||
+         domain[domain.size() - subtree.size() - 1] == '.';
+}
+
+bool Permits(const std::vector<Name>& permitted, const std::vector<Name>& excluded,
+             const Name& name) {
+  if (name.kind != GEN_IPADD && !IsWellFormed(DomainOf(name))) return false;
+  const auto same_kind = [&name](const Name& subtree) { return subtree.kind == name.kind; };
+  const auto contains = [&](const Name& subtree) {
+    return same_kind(subtree) && IsWithin(name, subtree.value);
+  };
+  // "*.b.c" is also valid for an excluded "a.b.c".
+  const auto overlaps = [&](const Name& subtree) {
+    return contains(subtree) ||
+           (same_kind(subtree) && name.kind == GEN_DNS && name.value.starts_with("*.") &&
+            AfterFirstLabel(name.value) == AfterFirstLabel(subtree.value));
+  };
+  return std::ranges::none_of(excluded, overlaps) &&
+         (std::ranges::none_of(permitted, same_kind) || std::ranges::any_of(permitted, contains));
+}
+
+}  // namespace
+
+bool IsAddress(const std::string& host) { return !AddressBytes(host).empty(); }
+
+bool IsValidFor(const X509& certificate, const std::string& host) {
+  const std::string address =
+      AddressBytes(host.substr(0, host.find('%')));  // Without an IPv6 zone.
+  const std::string whole = LowerCase(host);
+  const std::string_view domain(whole.data(), whole.size() - (whole.ends_with('.') ? 1 : 0));
+  return std::ranges::any_of(NamesOf(certificate), [&](const Name& name) {
+    if (!address.empty()) {
+      return name.kind == GEN_IPADD && Unmapped(name.value) == Unmapped(address);
+    }
+    if (name.kind != GEN_DNS || domain.empty()) return false;
+    if (name.value == domain || name.value == whole) return true;
+    return name.value.starts_with("*.") && IsWellFormed(domain) &&
+           AfterFirstLabel(name.value) == AfterFirstLabel(domain);
+  });
+}
+
+bool PermitsNamesOf(const X509& authority, const X509& certificate) {
+  int critical = 0;  // -1: there is no such extension.
+  const std::unique_ptr<NAME_CONSTRAINTS, decltype(&NAME_CONSTRAINTS_free)> constraints(
+      static_cast<NAME_CONSTRAINTS*>(
+          X509_get_ext_d2i(&authority, NID_name_constraints, &critical, nullptr)),
+      NAME_CONSTRAINTS_free);
+  if (constraints == nullptr) return critical == -1;
+  bool understood = true;
+  const auto read = [&](const STACK_OF(GENERAL_SUBTREE) * subtrees) {
+    std::vector<Name> names;
+    for (int i = 0; i < sk_GENERAL_SUBTREE_num(subtrees); ++i) {
+      const std::optional<Name> name = NameOf(*sk_GENERAL_SUBTREE_value(subtrees, i)->base);
+      if (name) names.push_back(*name);
+      // A malformed subtree would exclude nothing.
+      const bool malformed =
+          name && (name->kind == GEN_IPADD ? name->value.size() != 8 && name->value.size() != 32
+                                           : name->value.ends_with('.'));
+      if (malformed || (!name && critical == 1)) understood = false;
+    }
+    return names;
+  };
+  const std::vector<Name> permitted = read(constraints->permittedSubtrees);
+  const std::vector<Name> excluded = read(constraints->excludedSubtrees);
+  return understood && std::ranges::all_of(NamesOf(certificate), [&](const Name& name) {
+           return Permits(permitted, excluded, name);
+         });
+}
+
+}  // namespace kv::tls

@@ -4,9 +4,9 @@ if(NOT KVD_GRPC)
 endif()
 
 kv_module(client
-  SRCS client.cc watcher.cc lease_keeper.cc
-  DEPS kv_url kv_proto gRPC::grpc++ absl::any_invocable absl::status absl::statusor absl::strings
-       absl::time)
+  SRCS client.cc watcher.cc lease_keeper.cc tls_channel.cc
+  DEPS kv_certificates kv_url kv_proto gRPC::grpc++ absl::any_invocable absl::status absl::statusor
+       absl::strings absl::time)
 
 # All of kvctl except main(), so that tests can link it.
 kv_module(kvctl SELDOM

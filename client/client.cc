@@ -4,7 +4,6 @@
 #include <grpcpp/create_channel.h>
 #include <grpcpp/generic/generic_stub.h>
 #include <grpcpp/security/credentials.h>
-#include <grpcpp/security/tls_credentials_options.h>
 
 #include <algorithm>
 #include <atomic>
@@ -17,6 +16,7 @@
 
 #include "absl/status/statusor.h"
 #include "absl/strings/escaping.h"
+#include "client/tls_channel.h"
 #include "storage/status.h"
 #include "storage/url.h"
 
@@ -31,6 +31,8 @@ constexpr auto kBackoffMin = std::chrono::milliseconds(25);
 constexpr auto kBackoffMax = std::chrono::milliseconds(500);
 // The first response of a stream must arrive within this time.
 constexpr auto kBeginMax = std::chrono::seconds(10);
+// How often an endpoint is asked why it refuses the TLS handshake.
+constexpr auto kAskAgain = std::chrono::seconds(10);
 
 std::chrono::nanoseconds Clamp(absl::Duration duration) {
   return absl::ToChronoNanoseconds(
@@ -102,14 +104,7 @@ std::string Reason(const grpc::Status& status) {
     return "the server did not answer the TLS handshake; if it does not use TLS, write http:// "
            "before the endpoint";
   }
-  if (Contains(text, "Endpoint read failed")) {
-    return "the server ended the TLS handshake; if it wants a client certificate, set --cert and "
-           "--key";
-  }
-  if (Contains(text, "certificate verify failed")) {
-    return "the certificate of the server is not valid: it has expired, or no known CA has signed "
-           "it; set --cacert to the certificate of its CA";
-  }
+  if (std::optional<std::string> refusal = FindRefusalOfServer(text)) return *refusal;
   // The reason is the last part, after the address and gRPC's own words.
   for (std::string_view prefix : {"DNS resolution failed", "failed to connect to all addresses"}) {
     if (!Contains(text, prefix)) continue;
@@ -122,6 +117,7 @@ std::string Reason(const grpc::Status& status) {
 
 struct Target {
   std::string address;  // In the syntax of gRPC.
+  Url url;
   bool tls = false;
 };
 
@@ -137,35 +133,26 @@ absl::StatusOr<Target> ParseEndpoint(const std::string& endpoint, bool tls_by_de
     std::string_view path = std::string_view(endpoint).substr(scheme.size());
     if (path.starts_with("//")) path.remove_prefix(2);
     if (path.empty()) return refuse("names no socket");
-    return Target{.address = "unix:" + std::string(path), .tls = tls};
+    return Target{.address = "unix:" + std::string(path),
+                  .url = {.host = std::string(path), .scheme = Url::Scheme::kUnix},
+                  .tls = tls};
   }
   const absl::StatusOr<Url> url = ParseUrl(endpoint);
   if (!url.ok()) return refuse(Message(url.status()));
   const bool tls =
       url->scheme == Url::Scheme::kNone ? tls_by_default : url->scheme == Url::Scheme::kHttps;
-  return Target{.address = url->HostPort(), .tls = tls};
+  return Target{.address = url->HostPort(), .url = *url, .tls = tls};
 }
 
-std::shared_ptr<grpc::ChannelCredentials> Credentials(const Options& options, bool tls) {
-  if (!tls) return grpc::InsecureChannelCredentials();
-  if (!options.skip_verify) {
-    return grpc::SslCredentials({.pem_root_certs = options.ca_pem,
-                                 .pem_private_key = options.key_pem,
-                                 .pem_cert_chain = options.cert_pem});
-  }
-  namespace tls_api = grpc::experimental;
-  tls_api::TlsChannelCredentialsOptions no_verification;
-  no_verification.set_verify_server_certs(false);
-  no_verification.set_check_call_host(false);
-  no_verification.set_certificate_verifier(std::make_shared<tls_api::NoOpCertificateVerifier>());
-  if (!options.cert_pem.empty()) {
-    no_verification.set_certificate_provider(
-        std::make_shared<tls_api::StaticDataCertificateProvider>(
-            std::vector<tls_api::IdentityKeyCertPair>{
-                {.private_key = options.key_pem, .certificate_chain = options.cert_pem}}));
-    no_verification.watch_identity_key_cert_pairs();
-  }
-  return tls_api::TlsCredentials(no_verification);
+std::shared_ptr<grpc::ChannelCredentials> Credentials(const Options& options,
+                                                      const Target& target) {
+  if (!target.tls) return grpc::InsecureChannelCredentials();
+  if (!options.server_name.empty()) return TlsCredentials(options, {options.server_name});
+  const std::string& host = target.url.host;
+  if (target.url.scheme != Url::Scheme::kUnix) return TlsCredentials(options, {host});
+  // etcd's client takes the host from the name of the socket, such as "127.0.0.1:0".
+  const std::string file = host.substr(host.rfind('/') + 1);
+  return TlsCredentials(options, {"localhost", file.substr(0, file.rfind(':'))});
 }
 
 grpc::ChannelArguments Arguments(const Options& options) {
@@ -227,24 +214,40 @@ Verdict Judge(Kind kind, Code code, std::string_view text) {
 
 class Client::Endpoint {
  public:
-  Endpoint(std::string name, bool tls, std::shared_ptr<grpc::Channel> channel)
-      : name_(std::move(name)), tls_(tls), channel_(std::move(channel)), stub_(channel_) {}
+  Endpoint(std::string name, Target target, std::shared_ptr<grpc::Channel> channel)
+      : name_(std::move(name)),
+        target_(std::move(target)),
+        channel_(std::move(channel)),
+        stub_(channel_) {}
 
   const std::string& name() const { return name_; }
-  bool tls() const { return tls_; }
+  bool tls() const { return target_.tls; }
   // Whether a call has succeeded here.
   bool worked() const { return worked_; }
   void SetWorked() { worked_ = true; }
   // Starts to connect if there is no connection.
   bool Connected() { return channel_->GetState(true) == GRPC_CHANNEL_READY; }
   grpc::GenericStub& stub() { return stub_; }
+  // Blocks; see AskWhyClientIsRefused.
+  std::optional<std::string> WhyRefused(const Options& options) {
+    std::lock_guard lock(mutex_);
+    if (Clock::now() >= ask_again_) {
+      refusal_ = AskWhyClientIsRefused(options, target_.url);
+      ask_again_ = Clock::now() + kAskAgain;
+    }
+    return refusal_;
+  }
 
  private:
   const std::string name_;
-  const bool tls_;
+  const Target target_;
   std::atomic<bool> worked_ = false;
   const std::shared_ptr<grpc::Channel> channel_;
   grpc::GenericStub stub_;
+
+  std::mutex mutex_;  // Guards what follows.
+  Clock::time_point ask_again_;
+  std::optional<std::string> refusal_;
 };
 
 struct Client::State {
@@ -300,6 +303,7 @@ class Client::Attempts : public std::enable_shared_from_this<Client::Attempts> {
         connect_until_(Clock::now() + Clamp(state->options.dial_timeout)),
         at_(state->current.load()),
         reasons_(state->endpoints.size()),
+        maybe_refused_(state->endpoints.size()),
         done_(std::move(done)) {}
 
   // The client is destroyed only after this. If a gRPC thread releases the last reference to a
@@ -394,7 +398,7 @@ class Client::Attempts : public std::enable_shared_from_this<Client::Attempts> {
         if (status.error_code() == grpc::StatusCode::UNAVAILABLE && !endpoint().Connected()) {
           return NotConnected(status);
         }
-        reasons_[at_] = EndpointReason(status);
+        NoteFailure(status);
         return Next();
       }
       if (verdict.fate == Fate::kUnknown) state_->Failed(at_);
@@ -407,20 +411,36 @@ class Client::Attempts : public std::enable_shared_from_this<Client::Attempts> {
     return std::min(deadline_, Clock::now() + attempt_timeout_);
   }
 
-  std::string EndpointReason(const grpc::Status& status) {
+  void NoteFailure(const grpc::Status& status) {
+    const auto says = [&status](std::string_view part) {
+      return Contains(status.error_message(), part);
+    };
+    const bool closed = says("Socket closed") || says("Connection reset by peer") ||
+                        says("Broken pipe") || says("Endpoint read failed");
+    maybe_refused_[at_] = endpoint().tls() && (closed || says(" alert "));
+    if (!closed || endpoint().worked()) {
+      reasons_[at_] = Reason(status);
+      return;
+    }
     // A server with TLS does this to a client without it, and the other way round.
-    const bool closed = Contains(status.error_message(), "Socket closed") ||
-                        Contains(status.error_message(), "Connection reset by peer");
-    if (!closed || endpoint().worked()) return Reason(status);
-    return std::string("the server closed the connection; if it ") +
-           (endpoint().tls() ? "does not use TLS, write http://" : "uses TLS, write https://") +
-           " before the endpoint";
+    reasons_[at_] =
+        std::string("the server closed the connection; if it ") +
+        (endpoint().tls() ? "does not use TLS, write http://" : "uses TLS, write https://") +
+        " before the endpoint";
+  }
+
+  // Only for a call that has failed at all endpoints, because it would delay a failover.
+  void FindRefusals() {
+    for (size_t i = 0; i < reasons_.size(); ++i) {
+      if (!maybe_refused_[i]) continue;
+      reasons_[i] = state_->endpoints[i]->WhyRefused(state_->options).value_or(reasons_[i]);
+    }
   }
 
   void NotConnected(const grpc::Status& status) {
     // Keep an earlier reason if this attempt only timed out.
     if (reasons_[at_].empty() || status.error_code() == grpc::StatusCode::UNAVAILABLE) {
-      reasons_[at_] = EndpointReason(status);
+      NoteFailure(status);
     }
     // Give up early only if connections are refused. A slow server gets the whole timeout.
     bool refused = status.error_code() == grpc::StatusCode::UNAVAILABLE;
@@ -447,7 +467,8 @@ class Client::Attempts : public std::enable_shared_from_this<Client::Attempts> {
     alarm_->Set(WallTime(when), [self](bool) { std::exchange(*self, nullptr)->Try(); });
   }
 
-  absl::Status Unreachable() const {
+  absl::Status Unreachable() {
+    FindRefusals();
     std::string text = "no endpoint can be reached: ";
     for (size_t i = 0; i < reasons_.size(); ++i) {
       if (i > 0) text += "; ";
@@ -459,6 +480,7 @@ class Client::Attempts : public std::enable_shared_from_this<Client::Attempts> {
 
   // The timeout passed between two attempts, so nothing is in flight.
   void GiveUp() {
+    FindRefusals();
     std::string last = reasons_[at_];
     for (const std::string& reason : reasons_) {
       if (last.empty()) last = reason;
@@ -519,6 +541,7 @@ class Client::Attempts : public std::enable_shared_from_this<Client::Attempts> {
   bool renewed_token_ = false;
   bool send_password_ = false;        // With the next request only.
   std::vector<std::string> reasons_;  // The last error of each endpoint.
+  std::vector<bool> maybe_refused_;   // It may stand for a refused TLS handshake.
   std::unique_ptr<grpc::Alarm> alarm_;
   std::unique_ptr<Sent> sent_;
   Done<std::string> done_;
@@ -531,7 +554,7 @@ absl::Status Client::Check(const Options& options) {
   for (const std::string& endpoint : options.endpoints) {
     if (auto target = ParseEndpoint(endpoint, options.tls); !target.ok()) return target.status();
   }
-  return absl::OkStatus();
+  return CheckTlsOptions(options);
 }
 
 Client::Client(Options options) : state_(std::make_unique<State>()) {
@@ -540,8 +563,8 @@ Client::Client(Options options) : state_(std::make_unique<State>()) {
     auto target = ParseEndpoint(endpoint, state_->options.tls);
     if (!target.ok()) continue;  // Check() reports it.
     state_->endpoints.push_back(std::make_unique<Endpoint>(
-        endpoint, target->tls,
-        grpc::CreateCustomChannel(target->address, Credentials(state_->options, target->tls),
+        endpoint, *target,
+        grpc::CreateCustomChannel(target->address, Credentials(state_->options, *target),
                                   Arguments(state_->options))));
   }
 }

@@ -48,6 +48,8 @@ struct Options {
   std::string ca_pem;        // Empty: the CA certificates of the system.
   std::string cert_pem;      // The client certificate; needs key_pem.
   std::string key_pem;
+  // The name that certificates of servers must be valid for. Empty: the host of the endpoint.
+  std::string server_name;
 
   std::string user;  // Empty: no authentication. Otherwise the client requests a token when needed.
   std::string password;
@@ -164,8 +166,8 @@ class Client {
   struct State;
 
  public:
-  // InvalidArgument if there is no endpoint or an endpoint cannot be parsed. Call it before the
-  // constructor, which ignores such endpoints. Neither connects.
+  // InvalidArgument if there is no endpoint, an endpoint cannot be parsed, or a certificate cannot
+  // be used. Call it before the constructor, which ignores such endpoints. Neither connects.
   static absl::Status Check(const Options& options);
   explicit Client(Options options);
   // Waits until all calls in flight have finished or timed out.

@@ -290,6 +290,10 @@ absl::StatusOr<Session> Session::Open(const Arguments& arguments) {
   absl::StatusOr<std::vector<std::string>> endpoints = EndpointsFrom(arguments);
   if (!endpoints.ok()) return endpoints.status();
   options.endpoints = *std::move(endpoints);
+  // DNS may be forged, so a certificate for the host that it names proves nothing.
+  if (!arguments.Bool("insecure-discovery")) {
+    options.server_name = arguments.String("discovery-srv");
+  }
   if (options.endpoints.empty()) {
     return Refused("no endpoint is given; set --endpoints", absl::StatusCode::kUnavailable);
   }

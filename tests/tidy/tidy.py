@@ -61,7 +61,9 @@ ARROWS = {
     "server": ["server", "storage", "proto"],
     "client": [
         "proto",
-        *(f"storage/{part}.h" for part in ("backup", "peer_key", "restore", "standard_files", "status", "url")),
+        *(f"server/tls/{part}.h" for part in ("chain", "names")),
+        *(f"storage/{part}.h" for part in (
+            "backup", "descriptor", "peer_key", "restore", "standard_files", "status", "url")),
     ],
     "tests": [""],
 }

@@ -1,0 +1,223 @@
+#include "client/tls_channel.h"
+
+#include <fmt/format.h>
+#include <grpcpp/security/tls_credentials_options.h>
+#include <openssl/err.h>
+#include <openssl/ssl.h>
+#include <sys/socket.h>
+
+#include <array>
+#include <chrono>
+#include <functional>
+#include <utility>
+
+#include "absl/status/statusor.h"
+#include "absl/time/clock.h"
+#include "server/tls/chain.h"
+#include "server/tls/names.h"
+#include "storage/descriptor.h"
+#include "storage/status.h"
+
+namespace kv::client {
+namespace {
+
+namespace grpc_tls = grpc::experimental;
+
+constexpr std::string_view kOfServer = "the certificate of the server";
+constexpr std::string_view kOfClient = "the certificate in --cert";
+// gRPC puts its own words around the error of a verifier. These marks enclose the error.
+constexpr std::string_view kRefusalBegin = "<refusal>";
+constexpr std::string_view kRefusalEnd = "</refusal>";
+constexpr std::chrono::seconds kAskTimeout(1);
+
+class ServerVerifier final : public grpc_tls::ExternalCertificateVerifier {
+ public:
+  ServerVerifier(const std::string& ca_pem, std::vector<std::string> hosts)
+      : hosts_(std::move(hosts)) {
+    if (ca_pem.empty()) return;
+    trusted_ = tls::TrustOnly(tls::ParseCertificates({.content = ca_pem}).value_or(tls::Chain()));
+  }
+
+  bool Verify(grpc_tls::TlsCustomVerificationCheckRequest* request,
+              std::function<void(grpc::Status)>, grpc::Status* status) override {
+    const grpc::string_ref pem = request->peer_cert_full_chain();
+    const std::optional<std::string> refusal = Refuse({pem.begin(), pem.end()});
+    *status = refusal ? grpc::Status(grpc::StatusCode::UNAUTHENTICATED,
+                                     fmt::format("{}{}{}", kRefusalBegin, *refusal, kRefusalEnd))
+                      : grpc::Status::OK;
+    return true;  // `status` is final.
+  }
+  void Cancel(grpc_tls::TlsCustomVerificationCheckRequest*) override {}
+
+ private:
+  X509_STORE& Trusted() const {
+    if (trusted_ != nullptr) return *trusted_;
+    static X509_STORE* const system_store = tls::TrustSystem().release();
+    return *system_store;
+  }
+
+  std::optional<std::string> Refuse(std::string pem) const {
+    const absl::StatusOr<tls::Chain> shown = tls::ParseCertificates({.content = std::move(pem)});
+    if (!shown.ok()) return "the server has sent no certificate";
+    tls::Requirements requirements{.now = absl::Now(), .host = hosts_.front()};
+    for (const std::string& host : hosts_) {
+      if (tls::IsValidFor(*shown->front(), host)) requirements.host = host;
+    }
+    const tls::Fault fault = tls::Verify(Trusted(), *shown, requirements).fault;
+    if (!fault) return std::nullopt;
+    if (fault.code == X509_V_ERR_HOSTNAME_MISMATCH) {
+      return fmt::format(
+          "{} is not valid for {} (hostname mismatch); add it to the subject alternative names",
+          kOfServer, requirements.host);
+    }
+    const bool unknown = fault.code == X509_V_ERR_UNABLE_TO_GET_ISSUER_CERT_LOCALLY ||
+                         fault.code == X509_V_ERR_UNABLE_TO_VERIFY_LEAF_SIGNATURE;
+    return fault.Describe(kOfServer) +
+           (unknown ? "; set --cacert to the certificate of its CA" : "");
+  }
+
+  const std::vector<std::string> hosts_;
+  tls::Owned<X509_STORE> trusted_;  // Null: the CAs of the system.
+};
+
+// Shows the certificate of `options`, and verifies nothing.
+absl::StatusOr<tls::Owned<SSL_CTX>> NewClientSide(const Options& options) {
+  tls::Owned<SSL_CTX> side(SSL_CTX_new(TLS_client_method()));
+  if (side == nullptr) return absl::InternalError(tls::TakeError());
+  if (options.cert_pem.empty()) return side;
+  RETURN_IF_ERROR(
+      tls::UseCertificate(*side, {"--cert", options.cert_pem}, {"--key", options.key_pem})
+          .status());
+  // Like gRPC, OpenSSL completes the chain from this store.
+  const auto authorities = tls::ParseCertificates({.content = options.ca_pem});
+  if (authorities.ok()) SSL_CTX_set_cert_store(side.get(), tls::TrustOnly(*authorities).release());
+  return side;
+}
+
+// Returns an invalid descriptor after a failure.
+Descriptor ConnectAndWait(const Url& server) {
+  BIO_ADDRINFO* addresses = nullptr;
+  BIO_lookup(server.host.c_str(), std::to_string(server.port).c_str(), BIO_LOOKUP_CLIENT,
+             server.scheme == Url::Scheme::kUnix ? AF_UNIX : AF_UNSPEC, SOCK_STREAM, &addresses);
+  Descriptor connected(-1);
+  for (const BIO_ADDRINFO* at = addresses; at != nullptr && connected.get() < 0;
+       at = BIO_ADDRINFO_next(at)) {
+    Descriptor attempt(socket(BIO_ADDRINFO_family(at), SOCK_STREAM | SOCK_CLOEXEC, 0));
+    constexpr timeval kTimeout{.tv_sec = kAskTimeout.count(), .tv_usec = 0};
+    for (const int option : {SO_SNDTIMEO, SO_RCVTIMEO}) {
+      setsockopt(attempt.get(), SOL_SOCKET, option, &kTimeout, sizeof kTimeout);
+    }
+    if (BIO_connect(attempt.get(), BIO_ADDRINFO_address(at), 0) == 1)
+      connected = std::move(attempt);
+  }
+  BIO_ADDRINFO_free(addresses);
+  return connected;
+}
+
+// Returns the alert with which the server answers a handshake.
+std::optional<int> AwaitAlert(SSL_CTX& side, const Url& server) {
+  const Descriptor connection = ConnectAndWait(server);
+  const tls::Owned<SSL> ssl(SSL_new(&side));
+  ERR_clear_error();
+  if (connection.get() < 0 || ssl == nullptr) return std::nullopt;
+  // OpenSSL does not write to the socket itself, because that could raise SIGPIPE.
+  BIO* const input = BIO_new(BIO_s_mem());
+  BIO* const output = BIO_new(BIO_s_mem());
+  SSL_set_bio(ssl.get(), input, output);
+  SSL_set_connect_state(ssl.get());
+  if (server.scheme != Url::Scheme::kUnix && !tls::IsAddress(server.host)) {
+    SSL_ctrl(ssl.get(), SSL_CTRL_SET_TLSEXT_HOSTNAME, TLSEXT_NAMETYPE_host_name,
+             std::string(server.host).data());
+  }
+  const auto deadline = std::chrono::steady_clock::now() + kAskTimeout;
+  std::array<char, 16 << 10> buffer{};
+  while (SSL_read(ssl.get(), buffer.data(), 1) < 0 && SSL_want_read(ssl.get()) &&
+         ERR_peek_error() == 0 && std::chrono::steady_clock::now() < deadline) {
+    for (size_t size = 0; BIO_read_ex(output, buffer.data(), buffer.size(), &size) == 1;) {
+      send(connection.get(), buffer.data(), size, MSG_NOSIGNAL);
+    }
+    // In TLS 1.3 the alert follows the client's last message. A server that accepts the client
+    // sends nothing, so make it close the connection.
+    if (SSL_is_init_finished(ssl.get()) == 1) shutdown(connection.get(), SHUT_WR);
+    const ssize_t got = recv(connection.get(), buffer.data(), buffer.size(), 0);
+    if (got <= 0) break;
+    BIO_write(input, buffer.data(), static_cast<int>(got));
+  }
+  const int alert = ERR_GET_REASON(ERR_peek_error()) - SSL_AD_REASON_OFFSET;
+  ERR_clear_error();
+  return alert > 0 && alert <= UINT8_MAX ? std::optional(alert) : std::nullopt;
+}
+
+std::string DescribeAlert(const Options& options, int alert) {
+  // Without a certificate, TLS 1.2 has no alert of its own.
+  const bool missing = alert == SSL_AD_CERTIFICATE_REQUIRED || alert == SSL_AD_BAD_CERTIFICATE ||
+                       alert == SSL_AD_HANDSHAKE_FAILURE;
+  const auto own = tls::ParseCertificates({.content = options.cert_pem});
+  if (!own.ok() && alert == SSL_AD_CERTIFICATE_REQUIRED) {
+    return "the server requires a client certificate; set --cert and --key";
+  }
+  std::string text =
+      fmt::format("the server refused the TLS handshake ({})", SSL_alert_desc_string_long(alert));
+  if (!own.ok()) {
+    return text + (missing ? "; if it requires a client certificate, set --cert and --key" : "");
+  }
+  // The alert "bad certificate" has many causes, so a fault that is visible here says more.
+  const tls::Fault fault = tls::VerifyAlone(
+      *own->front(), {.role = tls::Requirements::Role::kClient, .now = absl::Now()});
+  if (fault) return text + ": " + fault.Describe(kOfClient);
+  if (alert == SSL_AD_CERTIFICATE_REVOKED)
+    return fmt::format("{}: {} was revoked", text, kOfClient);
+  if (alert == SSL_AD_UNKNOWN_CA) {
+    return fmt::format("{}: {} has no valid chain to a CA that the server trusts", text, kOfClient);
+  }
+  return fmt::format("{}; the log of the server says what is wrong with {}", text, kOfClient);
+}
+
+}  // namespace
+
+absl::Status CheckTlsOptions(const Options& options) {
+  if (!options.ca_pem.empty()) {
+    RETURN_IF_ERROR(tls::ParseCertificates({"--cacert", options.ca_pem}).status());
+  }
+  return options.cert_pem.empty() ? absl::OkStatus() : NewClientSide(options).status();
+}
+
+std::shared_ptr<grpc::ChannelCredentials> TlsCredentials(const Options& options,
+                                                         std::vector<std::string> hosts) {
+  grpc_tls::TlsChannelCredentialsOptions settings;
+  // The verifier replaces gRPC's checks. gRPC sends no request before the verifier has agreed.
+  settings.set_verify_server_certs(false);
+  settings.set_check_call_host(false);
+  settings.set_certificate_verifier(
+      options.skip_verify ? std::make_shared<grpc_tls::NoOpCertificateVerifier>()
+                          : grpc_tls::ExternalCertificateVerifier::Create<ServerVerifier>(
+                                options.ca_pem, std::move(hosts)));
+  std::vector<grpc_tls::IdentityKeyCertPair> own;
+  if (!options.cert_pem.empty()) {
+    own.push_back({.private_key = options.key_pem, .certificate_chain = options.cert_pem});
+    settings.watch_identity_key_cert_pairs();
+  }
+  // Without CAs of its own, gRPC would load those of the system, although it uses none.
+  if (!options.ca_pem.empty()) settings.watch_root_certs();
+  if (!options.ca_pem.empty() || !own.empty()) {
+    settings.set_certificate_provider(
+        std::make_shared<grpc_tls::StaticDataCertificateProvider>(options.ca_pem, own));
+  }
+  return grpc_tls::TlsCredentials(settings);
+}
+
+std::optional<std::string> FindRefusalOfServer(std::string_view error) {
+  const size_t begin = error.find(kRefusalBegin);
+  if (begin == std::string_view::npos) return std::nullopt;
+  error.remove_prefix(begin + kRefusalBegin.size());
+  return std::string(error.substr(0, error.find(kRefusalEnd)));
+}
+
+std::optional<std::string> AskWhyClientIsRefused(const Options& options, const Url& server) {
+  const absl::StatusOr<tls::Owned<SSL_CTX>> side = NewClientSide(options);
+  const std::optional<int> alert = side.ok() ? AwaitAlert(**side, server) : std::nullopt;
+  if (!alert) return std::nullopt;
+  return DescribeAlert(options, *alert);
+}
+
+}  // namespace kv::client

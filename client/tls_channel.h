@@ -1,0 +1,32 @@
+// The TLS of a Client. It verifies servers by the same rules as kvd (server/tls/chain.h).
+#pragma once
+
+#include <grpcpp/security/credentials.h>
+
+#include <memory>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "absl/status/status.h"
+#include "client/client.h"
+#include "storage/url.h"
+
+namespace kv::client {
+
+// InvalidArgument if the certificates or the key in `options` cannot be used.
+absl::Status CheckTlsOptions(const Options& options);
+
+// The certificate of the server must be valid for one of `hosts`, which must not be empty.
+std::shared_ptr<grpc::ChannelCredentials> TlsCredentials(const Options& options,
+                                                         std::vector<std::string> hosts);
+// If the error of gRPC says that these credentials have refused the server, returns the reason.
+std::optional<std::string> FindRefusalOfServer(std::string_view error);
+
+// Returns why the server refuses the TLS handshake of this client, or nothing if it does not.
+// gRPC drops the server's alert, so this makes a handshake of its own. It sends no request. It
+// blocks for the lookup of the host, and then for about a second at most.
+std::optional<std::string> AskWhyClientIsRefused(const Options& options, const Url& server);
+
+}  // namespace kv::client

@@ -134,7 +134,8 @@ void CallSession::OnPlainHeaders(HttpCall& call) {
          "the host name of the request is not allowed; add it to --host-whitelist, or use TLS\n"});
   }
   // A browser presents its certificate for any page, without asking the server first.
-  if (!plain.origin.empty() && !call.call_.common_name.empty() &&
+  if (!plain.origin.empty() && connection_->tls() != nullptr &&
+      connection_->tls()->has_certificate() &&
       std::ranges::count(options.allowed_origins, plain.origin) == 0) {
     return Respond(
         call, {403, "this web page may not use a client certificate; add its origin to --cors\n"});

@@ -81,6 +81,7 @@ bool Contains(std::string_view text, std::string_view part) {
 // The error of a kvd process that is not a member yet (server/services/waiting_port.h). Nothing was
 // carried out.
 constexpr std::string_view kNoMemberHere = "no member serves here: ";
+constexpr std::string_view kNoLogin = "etcdserver: user name is empty";
 
 // Removes the text that gRPC puts around the real reason, such as "Connection refused".
 std::string Reason(const grpc::Status& status) {
@@ -272,8 +273,7 @@ struct Client::State {
   bool TokenIsStale(const std::string& text) const {
     if (options.user.empty()) return false;
     return text == "etcdserver: invalid auth token" ||
-           text == "etcdserver: revision of auth store is old" ||
-           text == "etcdserver: user name is empty";
+           text == "etcdserver: revision of auth store is old" || text == kNoLogin;
   }
   // Keeps a newer token that another call has requested in the meantime.
   void ForgetToken(const std::string& rejected) {
@@ -509,7 +509,9 @@ class Client::Attempts : public std::enable_shared_from_this<Client::Attempts> {
 
   void Finish(absl::Status status, Fate fate) {
     Answer<std::string> answer;
-    answer.status = std::move(status);
+    const std::string& why = state_->options.why_no_login;
+    const bool explain = !why.empty() && Message(status) == kNoLogin;
+    answer.status = explain ? absl::Status(status.code(), why) : std::move(status);
     answer.fate = fate;
     answer.endpoint = endpoint().name();
     if (answer.ok()) answer.response = ToString(sent_->response);
@@ -555,6 +557,15 @@ absl::Status Client::Check(const Options& options) {
     if (auto target = ParseEndpoint(endpoint, options.tls); !target.ok()) return target.status();
   }
   return CheckTlsOptions(options);
+}
+
+bool Client::IsEncryptedOrListed(const Options& options, const std::string& endpoint) {
+  const absl::StatusOr<Target> target = ParseEndpoint(endpoint, options.tls);
+  if (!target.ok()) return false;
+  return target->tls || std::ranges::any_of(options.endpoints, [&](const std::string& each) {
+           const absl::StatusOr<Target> listed = ParseEndpoint(each, options.tls);
+           return listed.ok() && !listed->tls && listed->address == target->address;
+         });
 }
 
 Client::Client(Options options) : state_(std::make_unique<State>()) {

@@ -54,6 +54,8 @@ struct Options {
   std::string user;  // Empty: no authentication. Otherwise the client requests a token when needed.
   std::string password;
   std::string token;  // A token to use instead of user and password.
+  // Without user and token: the error to report if the server requires a login. Empty: its own.
+  std::string why_no_login;
 };
 
 // Whether a call was carried out.
@@ -169,6 +171,8 @@ class Client {
   // InvalidArgument if there is no endpoint, an endpoint cannot be parsed, or a certificate cannot
   // be used. Call it before the constructor, which ignores such endpoints. Neither connects.
   static absl::Status Check(const Options& options);
+  // Whether `endpoint` uses TLS, or is one of the endpoints in `options`, however it is written.
+  static bool IsEncryptedOrListed(const Options& options, const std::string& endpoint);
   explicit Client(Options options);
   // Waits until all calls in flight have finished or timed out.
   ~Client();

@@ -85,7 +85,7 @@ class ClusterCheck {
       } else {
         ++voters;
       }
-      for (const std::string& url : member.clienturls()) endpoints_.insert(url);
+      for (const std::string& url : session_.EndpointsOf(member)) endpoints_.insert(url);
     }
     if (wanted_ == 0) {
       Tell(voters > 0, fmt::format("the cluster has {} voting members", voters));

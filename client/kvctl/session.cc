@@ -3,6 +3,7 @@
 #include <fmt/format.h>
 #include <unistd.h>
 
+#include <algorithm>
 #include <cerrno>
 #include <csignal>
 #include <cstdio>
@@ -17,6 +18,10 @@
 
 namespace kv::kvctl {
 namespace {
+
+constexpr std::string_view kNoSecrets =
+    "kvctl sends no password or token to a URL without TLS that is not in --endpoints; add the URL "
+    "there, or set --insecure-credentials";
 
 absl::StatusOr<std::string> ReadFlagFile(const Arguments& arguments, std::string_view flag) {
   if (!arguments.Given(flag)) return std::string();
@@ -84,16 +89,19 @@ absl::Status AddTls(const Arguments& arguments, const std::string& prefix,
   return absl::OkStatus();
 }
 
-absl::StatusOr<std::vector<std::string>> EndpointsFrom(const Arguments& arguments) {
+// `protect`: the endpoints will get a secret.
+absl::StatusOr<std::vector<std::string>> EndpointsFrom(const Arguments& arguments, bool protect) {
   const std::string& domain = arguments.String("discovery-srv");
   if (domain.empty()) return arguments.Strings("endpoints");
   absl::StatusOr<std::vector<std::string>> found =
       DiscoverEndpoints(domain, arguments.String("discovery-srv-name"));
-  if (!found.ok() || arguments.Bool("insecure-discovery")) return found;
+  const bool plain_ok = arguments.Bool("insecure-discovery");
+  if (!found.ok() || (plain_ok && !protect)) return found;
   std::vector<std::string> secure;
   for (const std::string& endpoint : *found) {
     if (endpoint.starts_with("http://")) {
-      Warn(fmt::format("ignoring discovered insecure endpoint {}", GoQuoted(endpoint)));
+      Warn(fmt::format("ignoring discovered insecure endpoint {}{}", GoQuoted(endpoint),
+                       plain_ok ? fmt::format(": {}", kNoSecrets) : ""));
     } else {
       secure.push_back(endpoint);
     }
@@ -178,6 +186,8 @@ const std::vector<Flag>& GlobalFlags() {
       {.name = "insecure-discovery",
        .fallback = "true",
        .help = "accept endpoints without TLS from --discovery-srv"},
+      {.name = "insecure-credentials",
+       .help = "send passwords and tokens also to URLs without TLS that are not in --endpoints"},
       {.name = "max-request-bytes",
        .type = FlagType::kInt,
        .help = "maximum size of a request in bytes (0: 2 MiB)"},
@@ -245,7 +255,8 @@ std::string ErrorText(const absl::Status& status, client::Fate fate, const std::
   std::string text = Text(status);
   if (fate == client::Fate::kUnknown) {
     text += " (" + endpoint + "; the write may have been carried out: check before you repeat it)";
-  } else if (text.starts_with("no endpoint can be reached")) {
+  } else if (text.starts_with("no endpoint can be reached") &&
+             text.find("certificate") == std::string::npos) {
     text += ". Check --endpoints, and that the members are running";
   }
   return text;
@@ -273,7 +284,7 @@ std::optional<std::string> ReadFile(const std::string& path) {
   return content;
 }
 
-absl::StatusOr<Session> Session::Open(const Arguments& arguments) {
+absl::StatusOr<Session> Session::Open(const Arguments& arguments, bool sends_password) {
   Session session;
   auto format = ParseFormat(arguments.String("write-out"));
   if (!format) {
@@ -287,7 +298,12 @@ absl::StatusOr<Session> Session::Open(const Arguments& arguments) {
 
   client::Options& options = session.options_;
   if (absl::Status status = AddTls(arguments, "", options); !status.ok()) return status;
-  absl::StatusOr<std::vector<std::string>> endpoints = EndpointsFrom(arguments);
+  const bool logs_in =
+      !arguments.String("user").empty() || !arguments.String("auth-jwt-token").empty();
+  session.protects_secrets_ =
+      (logs_in || sends_password) && !arguments.Bool("insecure-credentials");
+  absl::StatusOr<std::vector<std::string>> endpoints =
+      EndpointsFrom(arguments, session.protects_secrets_);
   if (!endpoints.ok()) return endpoints.status();
   options.endpoints = *std::move(endpoints);
   // DNS may be forged, so a certificate for the host that it names proves nothing.
@@ -326,7 +342,22 @@ std::unique_ptr<client::Client> Session::Connect() const {
 std::unique_ptr<client::Client> Session::Connect(const std::string& endpoint) const {
   client::Options options = options_;
   options.endpoints = {endpoint};
+  if (!MayLogInAt(endpoint)) {
+    options.user = options.password = options.token = "";
+    options.why_no_login = fmt::format("{} requires a login, but {}", endpoint, kNoSecrets);
+  }
   return std::make_unique<client::Client>(std::move(options));
+}
+
+bool Session::MayLogInAt(const std::string& endpoint) const {
+  return !protects_secrets_ || client::Client::IsEncryptedOrListed(options_, endpoint);
+}
+
+std::vector<std::string> Session::EndpointsOf(const pb::Member& member) const {
+  std::vector<std::string> urls(member.clienturls().begin(), member.clienturls().end());
+  const auto without_login = [this](const std::string& url) { return !MayLogInAt(url); };
+  if (!std::ranges::all_of(urls, without_login)) std::erase_if(urls, without_login);
+  return urls;
 }
 
 absl::StatusOr<std::unique_ptr<client::Client>> Session::ConnectElsewhere(
@@ -357,7 +388,7 @@ absl::StatusOr<std::vector<std::string>> Session::MemberEndpoints() const {
   }
   std::vector<std::string> endpoints;
   for (const pb::Member& member : answer.response.members()) {
-    endpoints.insert(endpoints.end(), member.clienturls().begin(), member.clienturls().end());
+    for (const std::string& url : EndpointsOf(member)) endpoints.push_back(url);
   }
   return endpoints;
 }

@@ -62,14 +62,15 @@ std::optional<std::string> ReadFile(const std::string& path);  // nullopt on fai
 // The settings that the global flags describe: output style, endpoints, TLS, user and timeouts.
 class Session {
  public:
-  // Does not connect yet.
-  static absl::StatusOr<Session> Open(const Arguments& arguments);
+  // Does not connect yet. `sends_password`: a request will contain one.
+  static absl::StatusOr<Session> Open(const Arguments& arguments, bool sends_password = false);
 
   const Style& style() const { return style_; }
   Style& style() { return style_; }
   const client::Options& options() const { return options_; }
   client::CallOptions call_options() const;
-  // A client for all endpoints, or for one.
+  // A client for all endpoints, or for one. It does not log in at an endpoint without TLS that the
+  // user has not named.
   std::unique_ptr<client::Client> Connect() const;
   std::unique_ptr<client::Client> Connect(const std::string& endpoint) const;
   // A client for another cluster ("host:port,host:port"). Its TLS and user flags begin with
@@ -77,8 +78,9 @@ class Session {
   absl::StatusOr<std::unique_ptr<client::Client>> ConnectElsewhere(const Arguments& arguments,
                                                                    const std::string& endpoints,
                                                                    std::string_view prefix) const;
-  // The client URLs of all members.
-  absl::StatusOr<std::vector<std::string>> MemberEndpoints() const;
+  // The client URLs of a member. If Connect logs in at some of them, only those.
+  std::vector<std::string> EndpointsOf(const pb::Member& member) const;
+  absl::StatusOr<std::vector<std::string>> MemberEndpoints() const;  // The same for all members.
 
   // Fails if the output format is not supported for the type of `shape`. Call it before a request
   // is sent; the value does not matter.
@@ -90,9 +92,12 @@ class Session {
   }
 
  private:
+  bool MayLogInAt(const std::string& endpoint) const;
+
   Style style_;
   client::Options options_;
   absl::Duration command_timeout_;
+  bool protects_secrets_ = false;
 };
 
 // Why a call failed, and what the user can do about it.

@@ -74,7 +74,7 @@ class Surveyor {
     std::vector<std::string> more;
     for (const pb::Member& member : members.response.members()) {
       if (Seen(member.id()) != nullptr) continue;
-      for (const std::string& url : member.clienturls()) {
+      for (const std::string& url : session_.EndpointsOf(member)) {
         if (!asked_.contains(Address(url))) more.push_back(url);
       }
     }

@@ -19,9 +19,12 @@ constexpr std::string_view kUsersGroup = "Users";
 template <typename Method>
 int ChangeUsers(const Arguments& arguments, const Method& method,
                 const typename Method::Request& request, const std::string& text) {
-  return CallAndShow(Session::Open(arguments), method, request, [&](const auto& response) {
-    return Change{.response = response, .text = text + "\n", .has_fields = true};
-  });
+  bool has_password = false;
+  if constexpr (requires { request.password(); }) has_password = !request.password().empty();
+  return CallAndShow(Session::Open(arguments, has_password), method, request,
+                     [&](const auto& response) {
+                       return Change{.response = response, .text = text + "\n", .has_fields = true};
+                     });
 }
 
 int EnableAuth(const Arguments& arguments) {

@@ -60,6 +60,10 @@ auth-kubernetes: {{ quote . }}
 {{- if .Values.auth.enabled }}
 - {name: KVCTL_USER, value: root}
 - {name: KVCTL_PASSWORD_FILE, value: /run/kvd/root/password}
+{{- if not (include "kvd.tlsSecret" .) }}
+{{- /* `kvctl status` and `helm test` log in at every member, and no member has TLS. */}}
+- {name: KVCTL_INSECURE_CREDENTIALS, value: "true"}
+{{- end }}
 {{- end }}
 {{- end -}}
 

@@ -190,8 +190,9 @@ clientHeadlessService: {enabled: true}
 
 networkPolicy:
   # -- Only members can connect to the peer port. The client port is open to the release's
-  # namespace, and with tls.client to all. The admin port is open to all. The lists below replace
-  # these defaults.
+  # namespace. It is open to all if clients use TLS and must authenticate (auth.enabled or
+  # tls.client.requireCertificates). The admin port is open to all. The lists below replace these
+  # defaults.
   enabled: true
   # -- NetworkPolicyPeers, such as `{namespaceSelector: {}}`.
   allowClientsFrom: []

@@ -196,11 +196,21 @@ class ChartTest(unittest.TestCase):
                    for peer in rule.get("from", [])]
         self.assertIn({"podSelector": {"matchLabels": labels}}, allowed)
 
-    def test_without_tls_only_the_own_namespace_reaches_the_client_port(self):
-        rule = {"ports": [{"port": "client", "protocol": "TCP"}]}
-        for values, wanted in (({}, rule | {"from": [{"podSelector": {}}]}),
-                               ({"tls": {"client": {"secretName": "mine"}}}, rule)):
-            self.assertIn(wanted, self.render(values)["NetworkPolicy", "kvd"]["spec"]["ingress"])
+    def test_other_namespaces_reach_the_client_port_only_with_tls_and_authentication(self):
+        everybody = {"ports": [{"port": "client", "protocol": "TCP"}]}
+        neighbours = everybody | {"from": [{"podSelector": {}}]}
+        users = {"auth": {"enabled": True}}
+        cases = [({}, neighbours), (users, neighbours)]
+        for tls in {"secretName": "mine"}, {"issuerRef": {"name": "ca"}}:
+            cases += [({"tls": {"client": tls}}, neighbours), ({"tls": {"client": tls}} | users, everybody),
+                      ({"tls": {"client": tls | {"requireCertificates": True}}}, everybody)]
+        for values, wanted in cases:
+            self.assertIn(wanted, self.render(values)["NetworkPolicy", "kvd"]["spec"]["ingress"], values)
+
+    def test_kvctl_logs_in_without_tls_only_if_the_members_have_none(self):
+        for tls, wanted in ({}, 2), ({"secretName": "mine"}, 0):  # In the members and in `helm test`.
+            text = self.helm.template({"auth": {"enabled": True}, "tls": {"client": tls}})
+            self.assertEqual(text.count("KVCTL_INSECURE_CREDENTIALS"), wanted)
 
     def test_the_namespace_can_be_another(self):
         for (kind, name), thing in self.render({"namespaceOverride": "other"}).items():

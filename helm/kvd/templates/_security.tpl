@@ -7,6 +7,11 @@
 {{- end -}}
 {{- end -}}
 
+{{/* Not empty if clients use TLS and must authenticate. TLS alone keeps no client out. */}}
+{{- define "kvd.openToAllNamespaces" -}}
+{{- if and (include "kvd.tlsSecret" .) (or .Values.auth.enabled .Values.tls.client.requireCertificates) }}true{{ end -}}
+{{- end -}}
+
 {{- define "kvd.scheme" -}}
 {{- if include "kvd.tlsSecret" . }}https{{ else }}http{{ end -}}
 {{- end -}}

@@ -25,9 +25,9 @@ spec:
         - podSelector:
             matchLabels:
               {{- include "kvd.testLabels" . | nindent 14 }}
-      {{- else if not (include "kvd.tlsSecret" .) }}
+      {{- else if not (include "kvd.openToAllNamespaces" .) }}
       from:
-        # Without TLS, only pods of this namespace.
+        # Only pods of this namespace, unless clients use TLS and must authenticate.
         - podSelector: {}
       {{- end }}
     - ports:

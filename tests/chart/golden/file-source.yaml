@@ -32,7 +32,7 @@ spec:
     - ports:
         - {port: client, protocol: TCP}
       from:
-        # Without TLS, only pods of this namespace.
+        # Only pods of this namespace, unless clients use TLS and must authenticate.
         - podSelector: {}
     - ports:
         - {port: admin, protocol: TCP}

@@ -5,6 +5,7 @@ import pathlib
 import secrets
 import ssl
 import subprocess
+import time
 
 CONFIGURATION = """
 [ca]
@@ -18,12 +19,18 @@ policy = any
 unique_subject = no
 copy_extensions = copy
 [any]
-commonName = supplied
+commonName = optional
+organizationName = optional
 """
 EC = ("-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256")
 RSA = ("-newkey", "rsa:2048")
 PAST = ("20200101000000Z", "20210101000000Z")
 FUTURE = ("20900101000000Z", "20910101000000Z")
+
+
+def expired_recently():
+    """Dates that have ended a minute ago. They are still valid for a process with_clock_step."""
+    return PAST[0], time.strftime("%Y%m%d%H%M%SZ", time.gmtime(time.time() - 60))
 
 
 class Pair:
@@ -36,19 +43,24 @@ class Pair:
 class Authority:
     """A CA with its files in a new folder. With a `parent`, it is an intermediate CA."""
 
-    def __init__(self, folder, parent=None):
+    def __init__(self, folder, parent=None, dates=None):
         self.folder = pathlib.Path(folder)
         self.folder.mkdir()
         (self.folder / "index").touch()
         (self.folder / "ca.cnf").write_text(CONFIGURATION)
         name = self.folder.name
         if parent:
-            self.own = parent.issue(name, extension="basicConstraints=critical,CA:TRUE")
+            self.own = parent.issue(name, dates=dates, extension="basicConstraints=critical,CA:TRUE")
         else:
             self.own = Pair(self.folder, "ca")
             self.openssl("req", "-x509", *EC, "-nodes", "-days", "60", "-subj", f"/CN={name}",
                          "-keyout", self.own.key, "-out", self.own.cert)
         self.cert = self.own.cert
+        if dates and not parent:
+            self.openssl("x509", "-x509toreq", "-copy_extensions", "copy", "-in", self.cert, "-key", self.own.key,
+                         "-out", "request")
+            self.ca("-selfsign", "-in", "request", "-notext", "-out", self.cert,
+                    "-startdate", dates[0], "-enddate", dates[1])
 
     def openssl(self, *arguments):
         result = subprocess.run(["openssl", *arguments], cwd=self.folder, capture_output=True, text=True)
@@ -58,10 +70,10 @@ class Authority:
         self.openssl("ca", "-batch", "-config", "ca.cnf", "-cert", self.cert, "-keyfile", self.own.key,
                      *arguments)
 
-    def issue(self, name, hosts="IP:127.0.0.1", dates=None, kind=EC, extension=None):
+    def issue(self, name, hosts="IP:127.0.0.1", dates=None, kind=EC, extension=None, subject=None):
         """A certificate with the common name `name`. Without `dates`, it is valid for 30 days."""
         pair = Pair(self.folder, name)
-        self.openssl("req", *kind, "-nodes", "-subj", f"/CN={name}", "-addext",
+        self.openssl("req", *kind, "-nodes", "-subj", subject or f"/CN={name}", "-addext",
                      extension or f"subjectAltName={hosts}", "-keyout", pair.key, "-out", "request")
         lifetime = ("-startdate", dates[0], "-enddate", dates[1]) if dates else ("-days", "30")
         self.ca("-in", "request", "-notext", "-out", pair.cert, *lifetime)

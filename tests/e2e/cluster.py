@@ -104,6 +104,14 @@ def with_mounts(test, commands):
     return prefix
 
 
+def with_clock_step(file):
+    """The prefix for a command whose wall clock is an hour behind while `file` exists."""
+    library = file.with_name("clock_step.so")
+    subprocess.run(["cc", "-shared", "-fPIC", "-o", library, pathlib.Path(__file__).with_name("clock_step.c")],
+                   check=True)
+    return ["env", f"LD_PRELOAD={library}", f"CLOCK_STEP={file}"]
+
+
 class Member:
     def __init__(self, cluster, name):
         self.cluster = cluster

@@ -1,11 +1,10 @@
 """Members whose links are long or narrow, or whose wall clocks jump."""
 
-import pathlib
 import signal
 import subprocess
 import unittest
 
-from cluster import BIN, Cluster, await_condition, fetch, free_ports
+from cluster import BIN, Cluster, await_condition, fetch, free_ports, with_clock_step
 from slow_link import SlowLink
 
 
@@ -57,11 +56,8 @@ class LinksTest(unittest.TestCase):
 
     def test_members_connect_again_after_a_wall_clock_was_set_back(self):
         with Cluster(3) as cluster:
-            library = cluster.folder / "clock_step.so"
-            source = pathlib.Path(__file__).with_name("clock_step.c")
-            subprocess.run(["cc", "-shared", "-fPIC", "-o", library, source], check=True)
             jump = cluster.folder / "jump"
-            stepped = ["env", f"LD_PRELOAD={library}", f"CLOCK_STEP={jump}"]
+            stepped = with_clock_step(jump)
             for member in cluster.members:
                 member.start(prefix=stepped)
             cluster.await_healthy()

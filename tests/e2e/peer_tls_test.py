@@ -11,8 +11,8 @@ import ssl
 import subprocess
 import unittest
 
-from certificates import FUTURE, PAST, Authority, call_with_key, key_id, write_secret
-from cluster import BIN, PATIENCE, Cluster, await_condition, free_ports
+from certificates import FUTURE, PAST, Authority, call_with_key, expired_recently, key_id, write_secret
+from cluster import BIN, PATIENCE, Cluster, await_condition, free_ports, with_clock_step
 from slow_link import SlowLink
 from users import message
 from grpc_client import DATA, Connection, envelope, frame  # After users, which sets the path.
@@ -28,6 +28,11 @@ def answer_of(member, context=None):
             connection.sendall(PREFACE)
             return connection.recv(9)
     return b""
+
+
+def unverifying(context):
+    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    return context
 
 
 class Stranger:
@@ -105,9 +110,7 @@ class PeerTlsTest(unittest.TestCase):
         member.await_log("connection refused|Connection refused")
         self.assertEqual(answer_of(member), b"")
         for pair in None, self.ca.issue("stranger"):
-            context = self.ca.context(pair)
-            context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
-            self.assertEqual(answer_of(member, context), b"")
+            self.assertEqual(answer_of(member, unverifying(self.ca.context(pair))), b"")
         handshake(member, secrets.token_hex(32))
         member.await_log("its key is not in the peer secret")
         own = re.search(rb"[0-9a-f]{32}", (member.data_dir / "identity").read_bytes()).group().decode()
@@ -206,6 +209,50 @@ class PeerTlsTest(unittest.TestCase):
         last.kill()
         last.start(*self.certificate(far))
         first.await_log("cannot connect to member .*hostname mismatch")
+
+    def test_removing_a_ca_ends_the_connections_of_its_members(self):
+        self.cluster.peer_scheme = "https"
+        other, own = Authority(self.cluster.folder / "other"), self.ca.cert.read_text()
+        pairs = [self.ca.issue("m1"), self.ca.issue("m2"), other.issue("m3")]
+        self.ca.cert.write_text(own + other.cert.read_text())
+        for member, pair in zip(self.members, pairs):
+            member.start(*self.certificate(pair))
+        self.put_through_all()
+        self.ca.cert.write_text(own)
+        for member in self.members[:2]:
+            member.await_log("lost the connection to member .*: its certificate is not signed by a trusted CA")
+        self.cluster.await_healthy(self.members[:2])
+        self.assertNotEqual(self.cluster.kvctl("get", "k", endpoints=self.members[2].endpoint, check=False,
+                                               timeout="1s").returncode, 0)
+
+    def test_members_keep_their_quorum_when_their_certificates_expire(self):
+        self.cluster.peer_scheme = "https"
+        self.ca = Authority(self.cluster.folder / "older", dates=(PAST[0], FUTURE[0]))
+        pair = self.ca.issue("member", dates=expired_recently())
+        behind = self.cluster.folder / "behind"
+        behind.touch()
+        stepped = with_clock_step(behind)
+        for member in self.members:
+            member.start(*self.certificate(pair), prefix=stepped)
+        self.put_through_all()
+        for member in self.members:
+            member.await_log("connected to member", 2)
+        behind.unlink()
+        for member in self.members:
+            member.await_log("certificate expired: that of peer .* the open connection stays")
+        self.assertEqual(answer_of(self.members[0], unverifying(self.ca.context(pair))), b"")
+        self.members[0].await_log("failed: its certificate has expired")
+        # A renewed CA makes the members verify all certificates again.
+        self.ca.openssl("x509", "-in", self.ca.cert, "-key", self.ca.own.key, "-days", "90", "-out", "renewed")
+        shutil.copy(self.ca.folder / "renewed", self.ca.cert)
+        for member in self.members:
+            member.await_log("loaded the TLS files", 2)
+        self.put_through_all()
+        leader = self.cluster.leader()
+        leader.kill()
+        self.cluster.leader(but=[leader])
+        self.members.remove(leader)
+        self.put_through_all()
 
     def test_either_a_key_or_a_certificate_opens(self):
         self.cluster.peer_scheme = "https"

@@ -1,5 +1,8 @@
 """Tests TLS on the client port. Run: python3 tests/e2e/tls_test.py (see cluster.py)."""
 
+import concurrent.futures
+import contextlib
+import http.client
 import pathlib
 import random
 import re
@@ -14,9 +17,11 @@ import threading
 import unittest
 import urllib.request
 
-from certificates import FUTURE, PAST, Authority
-from cluster import BIN, PATIENCE, Cluster, await_condition, free_ports, with_mounts
+from certificates import FUTURE, PAST, Authority, Pair, expired_recently
+from cluster import BIN, PATIENCE, Cluster, await_condition, free_ports, with_clock_step, with_mounts
 from etcdctl_test import programs
+from slow_link import SlowLink
+from users import Client
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent / "hostile"))
 from grpc_client import DATA, Connection, field  # noqa: E402
@@ -45,10 +50,10 @@ class TlsTest(unittest.TestCase):
         self.ca = Authority(self.cluster.folder / "ca")
         self.server, self.client = self.ca.issue("server"), self.ca.issue("client")
 
-    def start(self, *flags, own=True):
+    def start(self, *flags, own=True, prefix=()):
         pair = (f"--cert-file={self.server.cert}", f"--key-file={self.server.key}")
         starts = self.member.log().count("ready to serve")
-        self.member.start(*(pair if own else ()), *flags)
+        self.member.start(*(pair if own else ()), *flags, prefix=prefix)
         self.member.await_log("ready to serve", starts + 1)
 
     def put(self, pair=None, *flags):
@@ -69,19 +74,26 @@ class TlsTest(unittest.TestCase):
         revoked, without_chain = self.ca.issue("revoked"), middle.issue("lower")
         self.start(f"--trusted-ca-file={self.ca.cert}", f"--client-crl-file={self.ca.revoke(revoked)}",
                    "--client-cert-allowed-hostname=app.example,127.0.0.1")
-        for pair, reason in (
-                (None, "it has sent no certificate"),
-                (self.ca.issue("old", dates=PAST), "certificate has expired"),
-                (self.ca.issue("early", dates=FUTURE), "certificate is not yet valid"),
-                (revoked, "certificate revoked"),
-                (self.ca.issue("app.example", "DNS:other.example"), "none of the allowed names"),
-                (Authority(self.cluster.folder / "other").issue("x"), "unable to get local issuer"),
-                (without_chain, "unable to get local issuer")):
-            with self.subTest(reason):
+        cases = (
+            (None, "it has sent no certificate", "requires a client certificate; set --cert and --key"),
+            (self.ca.issue("old", dates=PAST), "certificate has expired", "in --cert has expired"),
+            (self.ca.issue("early", dates=FUTURE), "certificate is not yet valid", "in --cert is not yet valid"),
+            (revoked, "certificate was revoked", "in --cert was revoked"),
+            (self.ca.issue("web", extension="extendedKeyUsage=serverAuth"), "wrong extended key usage",
+             "in --cert has the wrong extended key usage"),
+            (self.ca.issue("app.example", "DNS:other.example"), "none of the allowed names",
+             "the log of the server says"),
+            (Authority(self.cluster.folder / "other").issue("x"), "unable to get local issuer", "no valid chain"),
+            (without_chain, "unable to get local issuer", "no valid chain"))
+        with concurrent.futures.ThreadPoolExecutor(len(cases)) as pool:  # kvctl tries for two seconds.
+            results = pool.map(self.put, [pair for pair, _, _ in cases])
+        for (pair, logged, printed), result in zip(cases, results):
+            with self.subTest(logged):
                 with self.assertRaises(OSError):
                     Connection(self.member.endpoint, tls=self.ca.context(pair))
-                self.member.await_log(f"TLS handshake with client 127.0.0.1 failed: .*{reason}")
-        self.assertIn("--cert", self.put().stderr)
+                self.member.await_log(f"TLS handshake with client 127.0.0.1 failed: .*{logged}")
+                self.assertIn(printed, result.stderr)
+                self.assertEqual("set --cert" in result.stderr, pair is None)
         without_chain.cert.write_text(without_chain.cert.read_text() + middle.cert.read_text())
         for pair in self.client, without_chain:
             self.assertEqual(self.put(pair).stdout, "OK\n")
@@ -118,11 +130,11 @@ class TlsTest(unittest.TestCase):
         trusted.write_text(self.ca.cert.read_text() + other.cert.read_text())
         self.member.await_log("loaded the TLS files", 3)
         self.assertEqual([self.put(pair).stdout for pair in (self.client, app)], ["OK\n"] * 2)
+        await_message_on_each_stream()
         shutil.copy(other.cert, trusted)
         self.member.await_log("loaded the TLS files", 4)
         self.assertEqual(self.put(app).stdout, "OK\n")
         self.assertNotEqual(self.put(self.client).returncode, 0)
-        await_message_on_each_stream()
 
     def test_revoking_a_certificate_ends_its_connections_also_if_the_list_has_expired(self):
         stolen = self.ca.issue("stolen")
@@ -138,6 +150,104 @@ class TlsTest(unittest.TestCase):
             thief.call(*PUT)
         self.assertTrue(honest.call(*PUT))
         self.assertEqual(self.put(self.client).stdout, "OK\n")
+
+    def test_removing_a_ca_ends_its_connections_but_renewing_it_does_not(self):
+        other = Authority(self.cluster.folder / "other")
+        trusted = self.cluster.folder / "trusted"
+        trusted.write_text(self.ca.cert.read_text() + other.cert.read_text())
+        self.start(f"--trusted-ca-file={trusted}")
+        kept, dropped = (self.enterContext(Connection(self.member.endpoint, tls=self.ca.context(pair)))
+                         for pair in (self.client, other.issue("app")))
+        self.assertTrue(dropped.call(*PUT))
+        self.ca.openssl("x509", "-in", self.ca.cert, "-key", self.ca.own.key, "-days", "90", "-out", trusted)
+        self.member.await_log("closed a connection of client 127.0.0.1: its certificate is not signed by a trusted")
+        with self.assertRaises(OSError):
+            dropped.call(*PUT)
+        self.assertTrue(kept.call(*PUT))
+
+    def test_a_connection_ends_when_its_certificate_or_its_ca_expires(self):
+        self.ca = Authority(self.cluster.folder / "older", dates=(PAST[0], FUTURE[0]))
+        self.server = self.ca.issue("server", dates=(PAST[0], FUTURE[0]))
+        middle = Authority(self.cluster.folder / "middle", self.ca, dates=expired_recently())
+        lower = middle.issue("lower", dates=(PAST[0], FUTURE[0]))
+        lower.cert.write_text(lower.cert.read_text() + middle.cert.read_text())
+        behind = self.cluster.folder / "behind"
+        behind.touch()
+        self.start(f"--trusted-ca-file={self.ca.cert}", prefix=with_clock_step(behind))
+        valid, *expiring = (self.enterContext(Connection(self.member.endpoint, tls=self.ca.context(pair)))
+                            for pair in (self.server, self.ca.issue("app", dates=expired_recently()), lower))
+        behind.unlink()
+        for whose in "its certificate", "a CA of its certificate":
+            self.member.await_log(f"closed a connection of client 127.0.0.1: {whose} has expired")
+        for connection in expiring:
+            with self.assertRaises(OSError):
+                connection.call(*PUT)
+        self.assertTrue(valid.call(*PUT))
+
+    def test_kvctl_names_the_fault_of_its_own_certificate(self):
+        self.start(f"--trusted-ca-file={self.ca.cert}", "--tls-max-version=TLS1.2")
+        mixed = Pair(self.ca.folder, "client")
+        mixed.key = self.server.key
+        for pair, reason in ((mixed, "the private key in --key does not match"),
+                             (self.ca.issue("weak", kind=("-newkey", "rsa:1024")), "RSA keys need 2048 bits"),
+                             (self.ca.issue("old", dates=PAST), "in --cert has expired")):
+            self.assertIn(reason, self.put(pair).stderr)
+
+    def test_kvctl_trusts_the_cas_of_the_system_without_cacert(self):
+        self.start()
+        command = [BIN / "kvctl", f"--endpoints=https://{self.member.endpoint}", "put", "k", "v"]
+        self.assertEqual(subprocess.check_output(command, env={"SSL_CERT_FILE": self.ca.cert}), b"OK\n")
+
+    def test_a_web_page_cannot_use_a_certificate_without_a_common_name(self):
+        self.start(f"--trusted-ca-file={self.ca.cert}")
+        nameless = self.ca.context(self.ca.issue("nameless", subject="/O=people"))
+        for headers, status in ({}, 200), ({"Origin": "https://evil.example"}, 403), ({"Origin": "null"}, 403):
+            with contextlib.closing(http.client.HTTPSConnection(self.member.endpoint, context=nameless)) as page:
+                page.request("POST", "/v3/kv/put", '{"key": "aw=="}', headers)
+                self.assertEqual(page.getresponse().status, status)
+
+    def test_kvctl_sends_no_secret_to_a_url_without_tls_that_it_has_learned(self):
+        self.member.start(f"--cert-file={self.server.cert}", f"--key-file={self.server.key}", "--bcrypt-cost=4",
+                          f"--listen-client-urls=http://{self.member.endpoint},https://{self.member.endpoint}",
+                          f"--advertise-client-urls=http://127.0.0.1:{(port := free_ports(1)[0])}")
+        link = SlowLink(port, self.member.client_port, records=True)
+        self.member.await_log("ready to serve")
+        self.cluster.kvctl("user", "add", "root:canary")
+        self.cluster.kvctl("auth", "enable")
+        token = Client(self.member).login("root", "canary").token.decode()
+        secure = (f"--cacert={self.ca.cert}", f"--endpoints=https://{self.member.endpoint}")
+        for login in "--user=root:canary", f"--auth-jwt-token={token}":
+            for line in ("endpoint health --cluster", "endpoint status --cluster", "endpoint hashkv --cluster",
+                         "defrag --cluster", "check cluster"):
+                result = self.cluster.kvctl(*secure, login, *line.split(), check=False)
+                self.assertIn("kvctl sends no password or token", result.stdout + result.stderr)
+        self.assertTrue(link.recordings)
+        for sent, _ in list(link.recordings):
+            for secret in b"canary", b"token", token.encode():
+                self.assertNotIn(secret, sent)
+        for flags in (*secure, "--insecure-credentials"), (f"--endpoints=127.0.0.1:{port}",):
+            self.cluster.kvctl(*flags, "--user=root:canary", "endpoint", "health", "--cluster")
+
+    def test_kvctl_status_prefers_the_url_with_tls(self):
+        cluster = self.enterContext(Cluster(3, ["--bcrypt-cost=4"]))
+        links = []
+        for member in cluster.members:
+            links.append(SlowLink(port := free_ports(1)[0], member.client_port, records=True))
+            secure = f",https://{member.endpoint}" if member.name != "m3" else ""
+            member.start(f"--cert-file={self.server.cert}", f"--key-file={self.server.key}",
+                         f"--listen-client-urls=http://{member.endpoint},https://{member.endpoint}",
+                         f"--advertise-client-urls=http://127.0.0.1:{port}{secure}")
+        cluster.await_healthy()
+        cluster.kvctl("user", "add", "root:canary")
+        cluster.kvctl("auth", "enable")
+
+        def asked_without_login():
+            table = cluster.kvctl("status", "--user=root:canary", f"--cacert={self.ca.cert}", check=False,
+                                  endpoints=f"https://{cluster.members[0].endpoint}").stdout
+            self.assertFalse([sent for link in links for sent, _ in list(link.recordings) if b"canary" in sent])
+            return cluster.members[1].endpoint in table and table.count("kvctl sends no password") == 1
+
+        await_condition("the status of all members", asked_without_login)
 
     def test_versions_cipher_suites_and_alpn(self):
         older = self.ca.context()
@@ -192,6 +302,7 @@ class TlsTest(unittest.TestCase):
         self.assertAlmostEqual(float(days.group(1)), 30, delta=0.1)
 
     def test_kvctl_finds_endpoints_by_srv_records(self):
+        self.server = self.ca.issue("local", "DNS:localhost")
         self.start()
         address = f"127.53.{random.randrange(256)}.{random.randrange(1, 255)}"
         resolver = self.cluster.folder / "resolv.conf"
@@ -202,12 +313,19 @@ class TlsTest(unittest.TestCase):
         threading.Thread(target=dns.serve_forever).start()
         self.addCleanup(dns.shutdown)
 
-        def put(*flags):
-            return subprocess.run([*machine, BIN / "kvctl", "put", "k", "v", "--insecure-skip-tls-verify",
-                                   "--discovery-srv=example.test", *flags], capture_output=True, text=True)
+        def run(line):
+            result = subprocess.run([*machine, BIN / "kvctl", *line.split(), f"--cacert={self.ca.cert}",
+                                     "--discovery-srv=example.test"], capture_output=True, text=True)
+            return result.stdout + result.stderr
 
-        self.assertEqual(put("--discovery-srv-name=blue").stdout, "OK\n")
-        self.assertIn("DNS has no SRV records _etcd-client-ssl._tcp.example.test", put().stderr)
+        self.assertEqual(run("put k v --discovery-srv-name=blue"), "OK\n")
+        self.assertIn("is not valid for example.test",
+                      run("put k v --discovery-srv-name=blue --insecure-discovery=false"))
+        self.assertIn("DNS has no SRV records _etcd-client-ssl._tcp.example.test", run("put k v"))
+        dns.name = b"_etcd-client._tcp.example.test"
+        for line in "get k --user=root:r", "get k --auth-jwt-token=t", "user add ann:a":
+            self.assertIn("kvctl sends no password or token", run(line))
+        self.assertNotIn("it does not use TLS", self.member.log())
 
     def test_a_doubtful_certificate_is_reported(self):
         self.server = self.ca.issue("wrong", "DNS:db.example", PAST)

@@ -100,7 +100,9 @@ absl::Status PortSecurity::OnDiskTaken(std::string disk_uuid, const Platform* pl
     // The Secret replaces a copy that is missing or damaged.
     if (port != peer_.get() || !has_secret_object) RETURN_IF_ERROR(loaded);
   }
-  if (const std::string open = DescribeOpenPeerPort(); !open.empty()) spdlog::warn("{}", open);
+  for (const std::string& warning : {DescribeOpenPeerPort(), DescribeSharedCa()}) {
+    if (!warning.empty()) spdlog::warn("{}", warning);
+  }
   if (has_secret_object) loop_->Post([this] { ReadSecret(); });
   loop_->Post([this] { Tick(); });
   return absl::OkStatus();
@@ -158,7 +160,7 @@ void PortSecurity::OnMember(Network* network, Replica* replica, const KvMachine*
 
 void PortSecurity::Tick() {
   if (sealer_) sealer_->Tick();
-  std::vector<std::string> warnings = {DescribeOpenPeerPort(), secret_failure_};
+  std::vector<std::string> warnings = {DescribeOpenPeerPort(), DescribeSharedCa(), secret_failure_};
   std::erase(warnings, "");
   for (tls::Credentials* port : Ports()) {
     port->Reload();
@@ -194,6 +196,22 @@ std::string PortSecurity::DescribeOpenPeerPort() const {
         url.Text());
   }
   return {};
+}
+
+// Empty if a client's certificate does not let a process join.
+std::string PortSecurity::DescribeSharedCa() const {
+  const tls::Settings& settings = config_.peer_tls;
+  if (!config_.discovery.on() || client_ == nullptr || peer_ == nullptr ||
+      !settings.allowed_common_names.empty() || !settings.allowed_hostnames.empty()) {
+    return {};
+  }
+  const auto of_peers = peer_->context();
+  const auto of_clients = client_->context();
+  if (!of_peers || !of_clients || !of_peers->TrustsAnyCaOf(*of_clients)) return {};
+  return "the peer port trusts the CA of the clients: anybody with a client certificate can join "
+         "the "
+         "cluster and read all data; set --peer-cert-allowed-cn to the members' common names, or "
+         "give the members a CA of their own";
 }
 
 void PortSecurity::ReadSecret() {

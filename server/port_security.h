@@ -53,6 +53,7 @@ class PortSecurity {
   void Seal();
   void Tick();
   std::string DescribeOpenPeerPort() const;
+  std::string DescribeSharedCa() const;
 
   // The steps of one look at the Secret of Kubernetes.
   void ReadSecret();

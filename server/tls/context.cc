@@ -91,13 +91,12 @@ absl::Status Context::Show(SSL_CTX* side, const File& cert, const File& key) {
 }
 
 absl::Status Context::Trust(const File& trusted_ca) {
-  Chain authorities;
   if (!trusted_ca.path.empty()) {
-    ASSIGN_OR_RETURN(authorities, ParseCertificates(trusted_ca));
+    ASSIGN_OR_RETURN(authorities_, ParseCertificates(trusted_ca));
   }
   // Lets a client choose among its certificates.
-  for (const Owned<X509>& each : authorities) SSL_CTX_add_client_CA(callee(), each.get());
-  trusted_ = TrustOnly(authorities);
+  for (const Owned<X509>& each : authorities_) SSL_CTX_add_client_CA(callee(), each.get());
+  trusted_ = TrustOnly(authorities_);
   // With keys, both sides verify certificates even if they trust no CA. Otherwise OpenSSL would
   // accept any certificate in place of a key.
   if (!trusted_ca.path.empty() || !keys_.empty()) {
@@ -133,6 +132,15 @@ bool Context::AllowsNameOf(X509& certificate) const {
          std::ranges::any_of(settings_.allowed_hostnames, [&certificate](const std::string& host) {
            return IsValidFor(certificate, host);
          });
+}
+
+bool Context::TrustsAnyCaOf(const Context& other) const {
+  if (authorities_.empty()) return false;  // This port asks its callers for no certificate.
+  return std::ranges::any_of(other.authorities_, [this](const Owned<X509>& authority) {
+    Chain shown;
+    shown.push_back(Share(*authority));
+    return !Verify(trusted(), shown, {.role = Requirements::Role::kClient}).fault;
+  });
 }
 
 X509* Context::certificate() const { return SSL_CTX_get0_certificate(callee()); }

@@ -50,6 +50,9 @@ class Context {
   bool AnyIsRevoked(std::span<const Owned<X509>> certificates) const;
   bool AllowsNameOf(X509& certificate) const;
 
+  // Whether certificates from a CA of `other` are valid here too.
+  bool TrustsAnyCaOf(const Context& other) const;
+
   X509* certificate() const;  // Of the port. Null: there is none.
   // When the first certificate that this process shows expires, including intermediate CAs.
   absl::Time certificates_expire() const { return certificates_expire_; }
@@ -63,6 +66,7 @@ class Context {
   const Settings settings_;
   Owned<SSL_CTX> callee_;
   Owned<SSL_CTX> caller_;
+  Chain authorities_;  // Of the CA file.
   Owned<X509_STORE> trusted_;
   std::vector<PeerKey> keys_;
   std::vector<Owned<X509_CRL>> revocation_lists_;

@@ -254,6 +254,28 @@ class PeerTlsTest(unittest.TestCase):
         self.members.remove(leader)
         self.put_through_all()
 
+    def test_a_member_with_join_warns_if_client_certificates_open_the_peer_port(self):
+        self.cluster.peer_scheme = self.cluster.client_scheme = "https"
+        member, pair = self.members[0], self.ca.issue("member")
+        listed = [a for a in member.arguments() if not a.startswith("--initial-cluster=")]
+        member.arguments = lambda: [*listed, f"--join={member.name}={member.peer_url}", *self.certificate(pair),
+                                    "--initial-cluster-state=new", f"--cert-file={pair.cert}", f"--key-file={pair.key}"]
+        below = Authority(self.cluster.folder / "below", parent=self.ca)
+        other = Authority(self.cluster.folder / "other")
+        for ca, flags, warns in ((self.ca, [], True), (below, [], True), (other, [], False),
+                                 (self.ca, ["--peer-cert-allowed-cn=member"], False)):
+            with self.subTest(ca=ca.cert.parent.name, flags=flags):
+                (member.folder / "log").write_text("")
+                member.start(f"--trusted-ca-file={ca.cert}", *flags)
+                member.await_log("ready to serve")
+                client = ca.issue("client")
+                status = self.cluster.kvctl(f"--cacert={self.ca.cert}", f"--cert={client.cert}", f"--key={client.key}",
+                                            "status", endpoints=f"https://{member.endpoint}", check=False)
+                member.kill()
+                self.assertIn(member.name, status.stdout)
+                self.assertEqual("--peer-cert-allowed-cn" in status.stdout + status.stderr, warns)
+                self.assertEqual("set --peer-cert-allowed-cn" in member.log(), warns)
+
     def test_either_a_key_or_a_certificate_opens(self):
         self.cluster.peer_scheme = "https"
         for member in self.members:

@@ -28,7 +28,9 @@ bool IsScheme(std::string_view text) {
 }  // namespace
 
 bool Http2RequestCheck::AddHeader(std::string_view name, std::string_view value) {
-  if (!Passes(nghttp2_check_header_value_rfc9113, value)) return false;
+  // RFC 9113 also forbids white space around a value. But gRPC's metadata may have it, and etcd
+  // accepts it.
+  if (!Passes(nghttp2_check_header_value, value)) return false;
   if (name.starts_with(':')) return !pseudo_headers_ended_ && AddPseudoHeader(name, value);
   pseudo_headers_ended_ = true;
   if (name == "te") return value == "trailers" || ToLowerAscii(value) == "trailers";

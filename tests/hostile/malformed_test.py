@@ -129,7 +129,7 @@ def malformed_headers(path):
         yield [(name, "200"), *good]
     for name in "", "X", "a b", "a:b", "connection", "keep-alive", "proxy-connection", "transfer-encoding", "upgrade":
         yield [*good, (name, "a")]
-    for value in "a\0", "a\nb", "a\rb", " a", "a\t":
+    for value in "a\0", "a\nb", "a\rb":
         yield [*good, ("x", value)]
     for value in "", "-1", "+8", "8 8", "9" * 20:
         yield [*good, ("content-length", value)]
@@ -192,7 +192,7 @@ class MalformedTest(unittest.TestCase):
         calls = [headers_frame(fields) + body for fields in (
             replaced(good, ":authority", "#initially=[127.0.0.1:2379;127.0.0.1:22379]"),  # Go's etcd client 3.5.0.
             [*good[:3], good[4]], [*good[3::-1], good[4]], [*good, SIZE, ("te", "Trailers"), ("host", "kvd")],
-            [*good, ("x", ""), ("x", b"a \xff")])]
+            [*good, ("x", ""), ("x", b"a \xff"), ("x", " a ")])]
         calls.append(headers_frame([*good, SIZE]) + frame(DATA, 0, 1, PUT) + headers_frame([("x", "a")], END_STREAM))
         with self.expect_puts(len(calls)):
             for frames in calls:

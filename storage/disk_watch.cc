@@ -4,6 +4,7 @@
 #include <fmt/format.h>
 #include <rocksdb/env.h>
 #include <rocksdb/file_system.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
 #include <atomic>
@@ -247,6 +248,12 @@ class WatchedFileSystem final : public rocksdb::FileSystemWrapper {
                         IODebugContext* debug) override {
     return Wrap<WatchedDirectory>(
         path, directory, [&] { return target()->NewDirectory(path, options, directory, debug); });
+  }
+  // Only the owner may enter. RocksDB would let the group in; it still reports the errors.
+  IOStatus CreateDirIfMissing(const std::string& path, const IOOptions& options,
+                              IODebugContext* debug) override {
+    mkdir(path.c_str(), S_IRWXU);
+    return target()->CreateDirIfMissing(path, options, debug);
   }
   IOStatus RenameFile(const std::string& from, const std::string& to, const IOOptions& options,
                       IODebugContext* debug) override {

@@ -14,7 +14,7 @@ class Env;
 namespace kv {
 
 // The local file system, like rocksdb::Env::Default(). FindDiskHang sees the operations that go
-// through it. Never destroyed.
+// through it. New directories get the mode 0700. Never destroyed.
 rocksdb::Env* WatchedDisk();
 
 // Takes DescriptorShares::kept descriptors for WatchedDisk(). If the process has no other left,

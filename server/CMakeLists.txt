@@ -9,7 +9,8 @@ endforeach()
 kv_module(config SELDOM
   SRCS cgroup.cc config.cc config_discovery.cc config_flags.cc config_security.cc config_sources.cc
        config_values.cc
-  DEPS kv_url absl::status absl::statusor absl::time absl::any_invocable fmt::fmt yaml-cpp)
+  DEPS kv_url kv_grpc_wire absl::status absl::statusor absl::strings absl::time absl::any_invocable
+       fmt::fmt yaml-cpp)
 
 kv_module(node SELDOM
   SRCS lease_parts.cc member_keeper.cc node_membership.cc node_recovery.cc state_check.cc

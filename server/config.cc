@@ -4,8 +4,10 @@
 #include <fmt/ranges.h>
 
 #include <algorithm>
+#include <functional>
 #include <utility>
 
+#include "absl/strings/ascii.h"
 #include "server/admin/version.h"
 #include "server/cgroup.h"
 #include "server/config_discovery.h"
@@ -27,50 +29,92 @@ constexpr uint64_t kMostDefaultBytes = uint64_t{2} << 30;
 constexpr uint64_t kMostWriteBytes = uint64_t{384} << 20;
 // Of these, the log does not get more than this. A longer one would only take longer to replay.
 constexpr uint64_t kMostLogBytes = uint64_t{64} << 20;
+// The memory holds this many requests of the largest size: the log has a fifth of it, and holds 4.
+constexpr uint64_t kRequestsInMemory = 20;
+
+Url EtcdDefaultPeerUrl() { return {"localhost", 2380}; }
+
+// Whether a flag that kvd refuses is empty or has a default value of etcd.
+bool IsEtcdDefault(const Flag& flag, std::string_view value) {
+  if (value.empty()) return true;
+  if (flag.kind == FlagKind::kSwitch) return ReadBool(value) == ReadBool(flag.fallback);
+  if (flag.kind == FlagKind::kDuration) {
+    return ParseGoDuration(value) == ParseGoDuration(flag.fallback);
+  }
+  return std::ranges::count(SplitList(flag.fallback), value) > 0;
+}
 
 absl::Status Apply(const Flag& flag, const Given& given, Config& config) {
-  const auto refuse = [&given](std::string_view why) {
-    return MakeStatus(absl::StatusCode::kInvalidArgument, "{}=\"{}\": {}", given.origin,
-                      given.value, why);
-  };
-  bool off = false;
+  const bool secret = flag.name == "discovery-user" || flag.name == "discovery-password";
+  const std::string setting =
+      secret ? given.origin : fmt::format("{}=\"{}\"", given.origin, given.value);
   if (flag.kind == FlagKind::kSwitch) {
-    const absl::StatusOr<bool> on = ReadBool(given.value);
-    if (!on.ok()) return refuse(Message(on.status()));
-    off = !*on;
-  } else {
-    off = given.value.empty();
+    const absl::Status status = ReadBool(given.value).status();
+    if (!status.ok()) return Wrong(fmt::format("{}: {}", setting, Message(status)));
   }
-  switch (flag.stance) {
-    case FlagStance::kUsed: {
-      const absl::Status status = flag.apply(given.value, config);
-      if (status.ok()) return absl::OkStatus();
-      return refuse(fmt::format("{}; correct it, or remove it to use the default ({})",
-                                Message(status), flag.fallback));
-    }
-    case FlagStance::kIgnored:
-      config.warnings.push_back(fmt::format("{} is ignored: {}", given.origin, flag.help));
-      return absl::OkStatus();
-    case FlagStance::kRefused:
-      if (off || given.value == flag.fallback) return absl::OkStatus();
-      return refuse(fmt::format("not supported; remove it and {}", flag.help));
+  if (flag.stance == FlagStance::kRefused) {
+    if (IsEtcdDefault(flag, given.value)) return absl::OkStatus();
+    return Wrong(fmt::format("{}: not supported; remove it and {}", setting, flag.help));
+  }
+  if (flag.stance == FlagStance::kIgnored) {
+    config.warnings.push_back(fmt::format("{} is ignored: {}", given.origin, flag.help));
+    return absl::OkStatus();
+  }
+  const absl::Status status = flag.apply(given.value, config);
+  if (absl::IsOutOfRange(status)) {
+    config.warnings.push_back(fmt::format("{}: {}", setting, Message(status)));
+  } else if (!status.ok()) {
+    return Wrong(fmt::format("{}: {}; correct it, or remove it to use the default ({})", setting,
+                             Message(status), flag.fallback));
   }
   return absl::OkStatus();
 }
 
-absl::Status DeriveUrls(std::string_view advertise_flag, std::string_view listen_flag,
-                        const std::vector<Url>& listen, std::vector<Url>& advertise) {
-  if (!advertise.empty()) return absl::OkStatus();
-  for (const Url& url : listen) {
-    if (IsWildcard(url)) {
-      return MakeStatus(absl::StatusCode::kInvalidArgument,
-                        "{} is missing: {}={} listens on all addresses of this machine; set the "
-                        "one at which others can reach it",
-                        advertise_flag, listen_flag, url.Text());
+std::string JoinUrls(const std::vector<Url>& urls) {
+  std::vector<std::string> texts;
+  for (const Url& url : urls) texts.push_back(url.Text());
+  return fmt::format("{}", fmt::join(texts, ","));
+}
+
+// The default of `flag`: the URLs in `listen`, with the host name in place of a wildcard.
+std::vector<Url> DeriveUrls(const ConfigSources& sources, std::string_view flag,
+                            std::vector<Url> listen, Config& config) {
+  for (Url& url : listen) {
+    if (!IsWildcard(url)) continue;
+    url.host = sources.host_name.empty() ? "localhost" : absl::AsciiStrToLower(sources.host_name);
+    config.warnings.push_back(fmt::format(
+        "{} is not set, and its default is {}; set it if others cannot reach that address", flag,
+        url.Text()));
+  }
+  return listen;
+}
+
+// Whether the URLs name the same ports, also if one has a host name and the other its address.
+bool IsSameAddress(const ConfigSources& sources, const Url& left, const Url& right) {
+  if (left == right) return true;
+  if (left.scheme != right.scheme || left.port != right.port || left.is_unix()) return false;
+  const std::vector<std::string> addresses = sources.resolve(left.host);
+  return std::ranges::find_first_of(addresses, sources.resolve(right.host)) != addresses.end();
+}
+
+// The default of --initial-advertise-peer-urls.
+std::vector<Url> DerivePeerUrls(const ConfigSources& sources, Config& config) {
+  std::vector<Url> listen = config.listen_peer_urls;
+  const auto self = std::ranges::find(config.initial_cluster, config.name, &ListedMember::name);
+  if (self != config.initial_cluster.end()) {
+    if (std::ranges::is_permutation(self->peer_urls, listen)) return listen;
+    // In these cases, etcd starts with the URLs of the list.
+    if (config.initial_cluster_exists || std::ranges::any_of(listen, IsWildcard) ||
+        IsSameAddress(sources, self->peer_urls.front(), EtcdDefaultPeerUrl())) {
+      return self->peer_urls;
     }
   }
-  advertise = listen;
-  return absl::OkStatus();
+  config.peer_urls_are_guessed = std::ranges::any_of(listen, IsWildcard);
+  // On another machine, a loopback address would lead to the wrong member.
+  if (!std::ranges::all_of(listen, &Url::IsLocal)) {
+    std::erase_if(listen, std::mem_fn(&Url::IsLocal));
+  }
+  return DeriveUrls(sources, "--initial-advertise-peer-urls", std::move(listen), config);
 }
 
 // Derives memory and thread settings from the limits of the container.
@@ -89,6 +133,30 @@ void FillLimits(const ConfigSources& sources, Config& config) {
       limits.memory_bytes
           ? std::max(*limits.memory_bytes / 100 * config.memory_limit_percent, kLeastMemoryBytes)
           : std::clamp(sources.memory_bytes / 8, kLeastDefaultBytes, kMostDefaultBytes);
+  // etcd starts with any --max-request-bytes. Large requests get more memory if there is some.
+  if (!limits.memory_bytes) {
+    config.memory_bytes =
+        std::max(config.memory_bytes,
+                 std::min(kRequestsInMemory * config.max_request_bytes, sources.memory_bytes / 2));
+  }
+  const uint64_t fitting = config.Memory().log_bytes / 4;
+  if (fitting >= config.max_request_bytes) return;
+  config.warnings.push_back(
+      fmt::format("--max-request-bytes={} needs --memory-bytes={}, but kvd has {}; it uses {}",
+                  config.max_request_bytes, kRequestsInMemory * config.max_request_bytes,
+                  config.memory_bytes, fitting));
+  config.max_request_bytes = fitting;
+}
+
+absl::Status FillDataDir(const ConfigSources& sources, Config& config) {
+  if (!config.data_dir.empty()) return absl::OkStatus();
+  config.data_dir = config.name + ".kvd";
+  if (!sources.exists(config.name + ".etcd")) return absl::OkStatus();
+  return Wrong(fmt::format(
+      "{0}.etcd exists: etcd keeps its data there by default, and kvd cannot read that data; set "
+      "--data-dir={0}.kvd to start without it. To copy the keys, start etcd and run \"kvctl "
+      "--endpoints ETCD export | kvctl --endpoints KVD import -\"",
+      config.name));
 }
 
 bool HasMemberData(const ConfigSources& sources, const Config& config) {
@@ -134,19 +202,27 @@ absl::Status FillRestoredList(const ConfigSources& sources, Config& config) {
 }
 
 absl::Status FillDefaults(const ConfigSources& sources, Config& config) {
+  // As in etcd, the default list counts as not set, so a member with another name can keep it.
+  if (config.name != "default" && !config.name.empty() &&
+      config.initial_cluster == std::vector<ListedMember>{{"default", {EtcdDefaultPeerUrl()}}}) {
+    config.initial_cluster.clear();
+  }
   RETURN_IF_ERROR(FillDiscovery(sources, config));
   FillLimits(sources, config);
   if (config.name.empty()) config.name = Config().name;
-  if (config.data_dir.empty()) config.data_dir = config.name + ".kvd";
+  RETURN_IF_ERROR(FillDataDir(sources, config));
   RETURN_IF_ERROR(FillRestoredList(sources, config));
   if (config.listen_client_urls.empty())
     config.listen_client_urls = {{"localhost", 2379, DefaultScheme(config.client_tls)}};
   if (config.listen_peer_urls.empty())
     config.listen_peer_urls = {{"localhost", 2380, DefaultScheme(config.peer_tls)}};
-  RETURN_IF_ERROR(DeriveUrls("--advertise-client-urls", "--listen-client-urls",
-                             config.listen_client_urls, config.advertise_client_urls));
-  RETURN_IF_ERROR(DeriveUrls("--initial-advertise-peer-urls", "--listen-peer-urls",
-                             config.listen_peer_urls, config.initial_advertise_peer_urls));
+  if (config.advertise_client_urls.empty()) {
+    config.advertise_client_urls =
+        DeriveUrls(sources, "--advertise-client-urls", config.listen_client_urls, config);
+  }
+  if (config.initial_advertise_peer_urls.empty()) {
+    config.initial_advertise_peer_urls = DerivePeerUrls(sources, config);
+  }
   if (config.initial_cluster.empty() && !config.discovery.on()) {
     std::vector<Url> urls = config.initial_advertise_peer_urls;
     std::ranges::sort(urls);
@@ -155,11 +231,24 @@ absl::Status FillDefaults(const ConfigSources& sources, Config& config) {
   return ReadAutoCompaction(config);
 }
 
+// Not errors, because such URLs work on the same machine, and are often not used at all.
+void WarnAboutWildcards(Config& config) {
+  const auto warn = [&config](std::string_view flag, const std::vector<Url>& urls) {
+    for (const Url& url : urls) {
+      if (!IsWildcard(url)) continue;
+      config.warnings.push_back(fmt::format("{}={}: {}", flag, url.Text(), NotReachable(url)));
+    }
+  };
+  warn("--advertise-client-urls", config.advertise_client_urls);
+  warn("--initial-advertise-peer-urls", config.initial_advertise_peer_urls);
+}
+
 absl::StatusOr<Settings> ReadSettingsFile(const ConfigSources& sources,
-                                          const std::optional<Given>& named) {
-  if (!named) return Settings();
+                                          const std::optional<Given>& named,
+                                          std::vector<std::string>& warnings) {
+  if (!named || named->value.empty()) return Settings();
   const absl::StatusOr<std::string> text = sources.read_file(named->value);
-  if (text.ok()) return ReadConfigFile(named->value, *text);
+  if (text.ok()) return ReadConfigFile(named->value, *text, warnings);
   return MakeStatus(absl::StatusCode::kInvalidArgument, "{}=\"{}\": cannot read the file: {}",
                     named->origin, named->value, Message(text.status()));
 }
@@ -179,8 +268,9 @@ absl::Status CheckReloads(const Settings& runtime) {
   return absl::OkStatus();
 }
 
-// --initial-cluster must list this member, with the URLs of --initial-advertise-peer-urls.
-absl::Status CheckListed(const Config& config) {
+// --initial-cluster must list this member, with the URLs of --initial-advertise-peer-urls. If they
+// are spelled differently, those of the list count, because the other members have the same list.
+absl::Status MatchListed(const ConfigSources& sources, Config& config) {
   const auto self = std::ranges::find(config.initial_cluster, config.name, &ListedMember::name);
   if (self == config.initial_cluster.end()) {
     std::vector<std::string_view> names;
@@ -189,26 +279,23 @@ absl::Status CheckListed(const Config& config) {
         fmt::format("--name={} is not in --initial-cluster, which lists {}; correct one of them",
                     config.name, fmt::join(names, ", ")));
   }
-  std::vector<Url> advertised = config.initial_advertise_peer_urls;
-  std::ranges::sort(advertised);
-  if (advertised != self->peer_urls) {
-    const auto text = [](const std::vector<Url>& urls) {
-      std::vector<std::string> texts;
-      for (const Url& url : urls) texts.push_back(url.Text());
-      return fmt::format("{}", fmt::join(texts, ","));
-    };
-    return Wrong(
-        fmt::format("--initial-cluster lists {} with the URLs {}, but "
-                    "--initial-advertise-peer-urls={}; make them equal",
-                    config.name, text(self->peer_urls), text(advertised)));
+  std::vector<Url>& advertised = config.initial_advertise_peer_urls;
+  if (std::ranges::is_permutation(advertised, self->peer_urls)) return absl::OkStatus();
+  if (std::ranges::is_permutation(advertised, self->peer_urls,
+                                  std::bind_front(IsSameAddress, std::cref(sources)))) {
+    advertised = self->peer_urls;
+    return absl::OkStatus();
   }
-  return absl::OkStatus();
+  return Wrong(
+      fmt::format("--initial-cluster lists {} with the URLs {}, but "
+                  "--initial-advertise-peer-urls={}; make them equal",
+                  config.name, JoinUrls(self->peer_urls), JoinUrls(advertised)));
 }
 
 // Once the disk belongs to a member, the cluster knows its members without --initial-cluster. So an
 // address can change without a change of the list, as in etcd.
 absl::Status FillOwnEntry(const ConfigSources& sources, Config& config) {
-  absl::Status listed = CheckListed(config);
+  absl::Status listed = MatchListed(sources, config);
   if (listed.ok() || !HasMemberData(sources, config)) return listed;
   config.warnings.push_back(
       fmt::format("--initial-cluster is ignored, because {} has the data of a member, and the "
@@ -220,6 +307,55 @@ absl::Status FillOwnEntry(const ConfigSources& sources, Config& config) {
       {.name = config.name, .peer_urls = config.initial_advertise_peer_urls});
   std::ranges::sort(config.initial_cluster.back().peer_urls);
   std::ranges::sort(config.initial_cluster, {}, &ListedMember::name);
+  return absl::OkStatus();
+}
+
+// Applies each flag from the first source that has it.
+absl::Status ApplySources(const ConfigSources& sources, const Arguments& arguments,
+                          Config& config) {
+  const EnvironmentSettings own = ReadEnvironment(sources.environment, "KVD_", config.warnings);
+  const EnvironmentSettings etcd = ReadEnvironment(sources.environment, "ETCD_", config.warnings);
+  const auto note_etcd = [&config](const Given& used, const Given& of_etcd) {
+    if (used.origin == of_etcd.origin) config.etcd_variables.push_back(used.origin);
+    if (used.value != of_etcd.value) config.warnings.push_back(Overridden(of_etcd, used));
+  };
+  const auto choose = [&](std::optional<Given> SettingsFiles::* file) {
+    std::optional<Given> named = arguments.files.*file;
+    if (!named || named->value.empty()) {
+      named = own.files.*file ? own.files.*file : etcd.files.*file;
+    }
+    if (etcd.files.*file) note_etcd(*named, *(etcd.files.*file));
+    return named;
+  };
+  const std::optional<Given> config_file = choose(&SettingsFiles::config);
+  const std::optional<Given> runtime_file = choose(&SettingsFiles::runtime);
+  ASSIGN_OR_RETURN(const Settings file, ReadSettingsFile(sources, config_file, config.warnings));
+  ASSIGN_OR_RETURN(const Settings runtime,
+                   ReadSettingsFile(sources, runtime_file, config.warnings));
+  RETURN_IF_ERROR(CheckReloads(runtime));
+  if (runtime_file) config.runtime_config_file = runtime_file->value;
+
+  for (const Flag& flag : Flags()) {
+    for (const Settings* settings :
+         {&arguments.settings, &own.settings, &runtime, &file, &etcd.settings}) {
+      const auto at = settings->find(flag.name);
+      if (at == settings->end()) continue;
+      RETURN_IF_ERROR(Apply(flag, at->second, config));
+      const auto of_etcd = etcd.settings.find(flag.name);
+      if (of_etcd != etcd.settings.end() && flag.stance != FlagStance::kIgnored) {
+        note_etcd(at->second, of_etcd->second);
+      }
+      break;
+    }
+  }
+  // With discovery, the settings were not written for etcd.
+  if (config_file && !arguments.settings.empty() && !config.discovery.on()) {
+    std::vector<std::string_view> flags;
+    for (const auto& [name, given] : arguments.settings) flags.push_back(given.origin);
+    config.warnings.push_back(
+        fmt::format("kvd uses {} together with {}; etcd would use only the file",
+                    fmt::join(flags, ", "), config_file->value));
+  }
   return absl::OkStatus();
 }
 
@@ -259,10 +395,13 @@ absl::Status Validate(const Config& config) {
   std::map<Url, std::string_view> bound;
   for (const auto& [flag, urls] : {std::pair<std::string_view, const std::vector<Url>*>{
                                        "--listen-client-urls", &config.listen_client_urls},
+                                   {"--listen-client-http-urls", &config.listen_client_http_urls},
                                    {"--listen-peer-urls", &config.listen_peer_urls},
                                    {"--listen-metrics-urls", &config.listen_metrics_urls}}) {
     for (const Url& url : *urls) {
-      if (const auto [other, added] = bound.emplace(url, flag); !added) {
+      if (url.port == 0 && !url.is_unix()) continue;  // The system chooses a free port.
+      // One flag may list an address with and without TLS.
+      if (const auto other = bound.emplace(url.WithTls(false), flag).first; other->second != flag) {
         return Wrong(fmt::format("{} and {} both listen on {}; use different ports", other->second,
                                  flag, url.Text()));
       }
@@ -290,39 +429,12 @@ absl::StatusOr<CommandLine> LoadConfig(const ConfigSources& sources) {
         fmt::format("kvd version {}\nAPI version {}\n", api::kKvdVersion, api::kApiVersion);
     return line;
   }
-  const EnvironmentSettings environment = ReadEnvironment(sources.environment);
-  const auto named = [](const std::optional<Given>& argument,
-                        const std::optional<Given>& variable) {
-    return argument ? argument : variable;
-  };
-  const std::optional<Given> runtime_file =
-      named(arguments.files.runtime, environment.files.runtime);
-  ASSIGN_OR_RETURN(const Settings file, ReadSettingsFile(sources, named(arguments.files.config,
-                                                                        environment.files.config)));
-  ASSIGN_OR_RETURN(const Settings runtime, ReadSettingsFile(sources, runtime_file));
-  RETURN_IF_ERROR(CheckReloads(runtime));
-
   Config& config = line.config;
-  if (runtime_file) config.runtime_config_file = runtime_file->value;
   config.name.clear();  // Not given yet: FillDefaults completes them.
   config.memory_bytes = 0;
-  config.warnings = environment.warnings;
-  for (const Flag& flag : Flags()) {
-    for (const Settings* settings : std::initializer_list<const Settings*>{
-             &arguments.settings, &environment.settings, &runtime, &file}) {
-      const auto at = settings->find(flag.name);
-      if (at == settings->end()) continue;
-      RETURN_IF_ERROR(Apply(flag, at->second, config));
-      break;
-    }
-  }
-  // Not an error, because clients that have the address of each member do not use these URLs.
-  for (const Url& url : config.advertise_client_urls) {
-    if (!IsWildcard(url)) continue;
-    config.warnings.push_back(
-        fmt::format("--advertise-client-urls={}: {}", url.Text(), NotReachable(url)));
-  }
+  RETURN_IF_ERROR(ApplySources(sources, arguments, config));
   RETURN_IF_ERROR(FillDefaults(sources, config));
+  WarnAboutWildcards(config);
   RETURN_IF_ERROR(Validate(config));
   RETURN_IF_ERROR(CheckSecurity(config));
   if (!config.discovery.on()) RETURN_IF_ERROR(FillOwnEntry(sources, config));

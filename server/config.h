@@ -1,9 +1,12 @@
 // The configuration of a member, and how it is loaded from flags, environment and YAML files.
 //
-// Loading has no side effects: it reads files only through ConfigSources::read_file. Precedence is
-// flag > environment (KVD_<FLAG>) > runtime file > configuration file > default. Every error is one
+// Loading has no side effects: it sees the machine only through ConfigSources. Precedence is
+// flag > KVD_<FLAG> > runtime file > configuration file > ETCD_<FLAG> > default. Every error is one
 // sentence with the setting as the user wrote it, its value, the allowed values and the next step.
-// Settings with the meaning of an etcd setting have its name.
+//
+// Settings with the meaning of an etcd setting have its name. Whatever starts etcd 3.4 to 3.7 is
+// accepted, with the same effect or with a warning. But a setting that restricts access, or that
+// decides which cluster is joined or replaced, is never ignored: kvd obeys it or does not start.
 #pragma once
 
 #include <cstdint>
@@ -84,16 +87,27 @@ struct StopConfig {
 };
 
 enum class LogLevel { kDebug, kInfo, kWarn, kError };
-enum class LogOutput { kStderr, kStdout };
+
+struct LogRotation {
+  uint64_t file_bytes_max = uint64_t{100} << 20;
+  uint64_t old_files_max = 10'000;  // Stands for all. A rotation looks for each of these names.
+};
+
+struct LogConfig {
+  std::vector<std::string> outputs = {"stderr"};  // "stderr", "stdout", or the path of a file.
+  std::optional<LogRotation> rotation = {};       // Of the files.
+};
 
 struct Config {
   // Member.
   std::string name = "default";
   std::string data_dir;  // Default: <name>.kvd
   std::vector<Url> listen_client_urls;
+  std::vector<Url> listen_client_http_urls;  // If there are any, the others serve only gRPC.
   std::vector<Url> advertise_client_urls;
   std::vector<Url> listen_peer_urls;
   std::vector<Url> initial_advertise_peer_urls;
+  bool peer_urls_are_guessed = false;  // From the host name. A member then keeps those that it has.
   std::vector<Url> listen_metrics_urls;  // The admin port; off when empty.
   bool enable_grpc_gateway = true;
   std::vector<std::string> cors = {"*"};
@@ -147,7 +161,7 @@ struct Config {
 
   // Logging.
   LogLevel log_level = LogLevel::kInfo;
-  LogOutput log_output = LogOutput::kStderr;
+  LogConfig logging;
 
   // Read again every ten seconds. Empty: none.
   std::string runtime_config_file;
@@ -158,6 +172,7 @@ struct Config {
 
   // To be logged once the log is open, for example about ignored flags and unknown variables.
   std::vector<std::string> warnings;
+  std::vector<std::string> etcd_variables;  // The names of the ETCD_ variables that were used.
 
   MemoryShares Memory() const;
   int ElectionTicks() const;
@@ -172,6 +187,10 @@ struct ConfigSources {
   std::vector<std::string> arguments;  // Without the program's name.
   std::map<std::string, std::string, std::less<>> environment;
   std::function<absl::StatusOr<std::string>(const std::string& path)> read_file;
+  std::function<bool(const std::string& path)> exists = [](const std::string&) { return false; };
+  // The addresses of a host, in any form that can be compared.
+  std::function<std::vector<std::string>(const std::string& host)> resolve =
+      [](const std::string& host) { return std::vector{host}; };
   std::string host_name;      // Of this machine; identifies its entry in --join.
   uint64_t processors = 1;    // Of this machine.
   uint64_t memory_bytes = 0;  // Of this machine; 0: unknown.

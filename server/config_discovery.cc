@@ -18,6 +18,7 @@ namespace {
 
 constexpr uint16_t kClientPort = 2379;
 constexpr uint16_t kPeerPort = 2380;
+constexpr char kAllAddresses[] = "0.0.0.0";
 constexpr char kNamespaceFile[] = "/var/run/secrets/kubernetes.io/serviceaccount/namespace";
 
 constexpr std::string_view kDiscoveryGroup = "Discovery";
@@ -27,7 +28,7 @@ constexpr std::string_view kRecovery = "Recovery";
 
 // Reads host, host:port or a URL.
 absl::StatusOr<Url> ReadPeer(std::string_view text, Url::Scheme scheme) {
-  if (text.find("://") != std::string_view::npos) return ReadUrl(text);
+  if (text.find("://") != std::string_view::npos) return ParseUrl(text);
   const bool port = text.rfind(':') != std::string_view::npos && !text.ends_with(']');
   ASSIGN_OR_RETURN(Url url,
                    ParseUrl(port ? std::string(text) : fmt::format("{}:{}", text, kPeerPort)));
@@ -115,7 +116,7 @@ absl::Status ReadSwitch(std::string_view text, bool& target) {
 
 // Reads NAME=CLUSTER, which "kvctl recover plan" prints.
 absl::Status ReadForce(std::string_view text, Config& config) {
-  if (text == "false") return absl::OkStatus();  // etcd's default value.
+  if (!ReadBool(text).value_or(true)) return absl::OkStatus();  // etcd's default value.
   const size_t equals = text.rfind('=');
   const std::string_view id = equals == std::string_view::npos ? "" : text.substr(equals + 1);
   const auto [end, error] =
@@ -155,12 +156,12 @@ const ListedMember* OwnSlot(const ConfigSources& sources, const Config& config) 
   return nullptr;
 }
 
-void ListenEverywhere(uint16_t peer_port, Url::Scheme peer_scheme, Config& config) {
+// Fills in the URLs to listen on, where they are not given.
+void ListenOn(const std::string& client_host, Url peer, Config& config) {
   if (config.listen_client_urls.empty()) {
-    config.listen_client_urls = {{"0.0.0.0", kClientPort, DefaultScheme(config.client_tls)}};
+    config.listen_client_urls = {{client_host, kClientPort, DefaultScheme(config.client_tls)}};
   }
-  if (config.listen_peer_urls.empty())
-    config.listen_peer_urls = {{"0.0.0.0", peer_port, peer_scheme}};
+  if (config.listen_peer_urls.empty()) config.listen_peer_urls = {std::move(peer)};
 }
 
 void AdvertiseClientsAt(const std::string& host, Config& config) {
@@ -172,6 +173,9 @@ void AdvertiseClientsAt(const std::string& host, Config& config) {
 }
 
 absl::Status FillJoin(const ConfigSources& sources, Config& config) {
+  const bool all_local = std::ranges::all_of(config.discovery.join, [](const ListedMember& listed) {
+    return listed.peer_urls.front().IsLocal();
+  });
   const ListedMember* slot = OwnSlot(sources, config);
   if (slot != nullptr) {
     const Url url = slot->peer_urls.front();
@@ -185,19 +189,24 @@ absl::Status FillJoin(const ConfigSources& sources, Config& config) {
     }
   } else {
     if (config.initial_advertise_peer_urls.empty()) {
-      if (sources.host_name.empty()) {
+      const std::string host = all_local ? "localhost" : sources.host_name;
+      if (host.empty()) {
         return Wrong(
             "--join does not list this member, and the machine has no host name; set "
             "--initial-advertise-peer-urls");
       }
-      config.initial_advertise_peer_urls = {
-          {sources.host_name, kPeerPort, DefaultScheme(config.peer_tls)}};
+      config.initial_advertise_peer_urls = {{host, kPeerPort, DefaultScheme(config.peer_tls)}};
     }
     const Url& own = config.initial_advertise_peer_urls.front();
     if (config.name.empty()) config.name = own.port == kPeerPort ? own.host : own.HostPort();
   }
   const Url& own = config.initial_advertise_peer_urls.front();
-  ListenEverywhere(own.port, own.scheme, config);
+  // A cluster on the loopback interface must not be open to the network by default.
+  const bool local = all_local && own.IsLocal();
+  const bool local_clients =
+      local && std::ranges::all_of(config.advertise_client_urls, &Url::IsLocal);
+  ListenOn(local_clients ? own.host : kAllAddresses,
+           local ? own : Url{kAllAddresses, own.port, own.scheme}, config);
   AdvertiseClientsAt(own.host, config);
   return absl::OkStatus();
 }
@@ -207,10 +216,9 @@ absl::Status FillStatefulSet(const ConfigSources& sources, Config& config) {
   const std::string prefix = discovery.statefulset + "-";
   const std::string_view ordinal =
       std::string_view(config.name).substr(std::min(prefix.size(), config.name.size()));
-  uint64_t number = 0;
-  if (!config.name.starts_with(prefix) ||
-      !ReadNumber<uint64_t>(ordinal, 0, UINT32_MAX, "", number).ok() ||
-      fmt::format("{}", number) != ordinal) {
+  const std::optional<int64_t> number = ParseDecimal(ordinal);
+  if (!config.name.starts_with(prefix) || !number || *number > UINT32_MAX ||
+      fmt::format("{}", *number) != ordinal) {
     return Wrong(fmt::format(
         "--name=\"{}\" must be the name of the pod, {}N; set KVD_NAME from metadata.name",
         config.name, prefix));
@@ -225,7 +233,7 @@ absl::Status FillStatefulSet(const ConfigSources& sources, Config& config) {
   }
   if (discovery.peer_service.empty()) discovery.peer_service = discovery.statefulset + "-peer";
   if (discovery.marker_name.empty()) discovery.marker_name = discovery.statefulset + "-cluster";
-  ListenEverywhere(kPeerPort, DefaultScheme(config.peer_tls), config);
+  ListenOn(kAllAddresses, {kAllAddresses, kPeerPort, DefaultScheme(config.peer_tls)}, config);
   const std::string host = fmt::format("{}.{}.{}.svc", config.name, discovery.peer_service,
                                        discovery.kubernetes_namespace);
   if (config.initial_advertise_peer_urls.empty()) {
@@ -351,7 +359,7 @@ std::vector<Flag> DiscoveryFlags() {
          return ReadDuration(text, absl::Seconds(1), config.discovery.unreachable_before_remove);
        }},
 
-      {"force-new-cluster", kUsed, kValue,
+      {"force-new-cluster", kUsed, kOptional,
        "NAME=CLUSTER: member NAME replaces a cluster that lost its quorum; see kvctl recover plan",
        kRecovery, "none", ReadForce, /*reloads=*/true},
       {"restore-from", kUsed, kValue,
@@ -417,6 +425,10 @@ absl::Status FillDiscovery(const ConfigSources& sources, Config& config) {
         fmt::format("--initial-cluster-state=existing needs --initial-cluster; remove it, because "
                     "{} detects an existing cluster",
                     flag));
+  }
+  for (const Url& url : config.initial_advertise_peer_urls) {
+    if (!url.is_unix() && !IsWildcard(url)) continue;
+    return Wrong(fmt::format("--initial-advertise-peer-urls with {}: {}", flag, NotReachable(url)));
   }
   return discovery.join.empty() ? FillStatefulSet(sources, config) : FillJoin(sources, config);
 }

@@ -16,14 +16,16 @@ namespace kv {
 
 enum class FlagKind {
   kValue,
-  kList,    // Values separated by commas. In a YAML file also a sequence.
-  kSwitch,  // true or false. On the command line, --flag alone means true.
+  kList,      // Values separated by commas. In a YAML file also a sequence.
+  kSwitch,    // true or false. On the command line, --flag alone means true.
+  kDuration,  // A duration of etcd. In a YAML file, a whole number is nanoseconds.
+  kOptional,  // A value, where etcd has a switch. On the command line, --flag alone means true.
 };
 enum class FlagStance {
   kUsed,
   kIgnored,  // Accepted with a warning; `help` is the reason.
   kRefused,  // Refused: kvd would otherwise do the wrong thing. `help` is the alternative. Empty
-             // values and etcd's default, `fallback`, are accepted.
+             // values and etcd's defaults, which `fallback` lists, are accepted.
 };
 
 struct Flag {
@@ -42,6 +44,7 @@ struct Flag {
 
 // The flags that kvd uses, by group; then those that only etcd has.
 const std::vector<Flag>& Flags();
+// Also finds a flag by a name of older releases of etcd, such as experimental-NAME. Null: unknown.
 const Flag* FindFlag(std::string_view name);
 
 // Interprets --auto-compaction-retention according to --auto-compaction-mode. Errors name both.

@@ -1,5 +1,7 @@
 #include "server/config_security.h"
 
+#include <fmt/ranges.h>
+
 #include <algorithm>
 
 #include "server/config_values.h"
@@ -24,10 +26,7 @@ absl::Status ReadField(std::string_view text, bool& target) {
 }
 
 absl::Status ReadField(std::string_view text, std::vector<std::string>& target) {
-  target.clear();
-  for (const std::string& part : Split(text, ',')) {
-    if (!Trim(part).empty()) target.emplace_back(Trim(part));
-  }
+  target = SplitList(text);
   return absl::OkStatus();
 }
 
@@ -43,9 +42,39 @@ absl::Status Sets(std::string_view text, Config& config) {
   return ReadField(text, config.*kPart.*kField);
 }
 
-const Url* FindScheme(const std::vector<Url>& urls, Url::Scheme scheme) {
-  const auto found = std::ranges::find(urls, scheme, &Url::scheme);
+const Url* FindWithTls(const std::vector<Url>& urls, bool tls) {
+  const auto found = std::ranges::find(urls, tls, &Url::has_tls);
   return found == urls.end() ? nullptr : &*found;
+}
+
+// The TLS versions are read before. Other unknown names are errors of tls::Context.
+absl::Status ReadCipherSuites(std::string_view text, Config& config) {
+  tls::Protocol& protocol = config.tls_protocol;
+  const std::vector<std::string> suites = SplitList(text);
+  if (suites.empty()) return absl::OkStatus();
+  if (protocol.min == tls::Version::kTls13) {
+    return Wrong("has no effect with --tls-min-version=TLS1.3");
+  }
+  std::vector<std::string> weak;
+  bool for_tls12 = false;
+  for (const std::string& suite : suites) {
+    const auto has = [&suite](const char* part) { return suite.find(part) != std::string::npos; };
+    if (has("_3DES_") || has("_RC4_")) {
+      weak.push_back(suite);
+      continue;
+    }
+    protocol.cipher_suites.push_back(suite);
+    for_tls12 |= !has("TLS_AES_") && !has("TLS_CHACHA20_");
+  }
+  if (!weak.empty()) {
+    config.warnings.push_back(
+        fmt::format("--cipher-suites: kvd skips {}: 3DES and RC4 are weak", fmt::join(weak, ", ")));
+  }
+  if (for_tls12) return absl::OkStatus();
+  // The default suites must not replace a list that excludes them.
+  if (protocol.max == tls::Version::kTls12) return Wrong("has no usable suite for TLS 1.2");
+  protocol.min = tls::Version::kTls13;
+  return Adjusted("no usable suite is for TLS 1.2, so kvd accepts only TLS 1.3");
 }
 
 // `prefix` begins the flags of the port.
@@ -70,14 +99,16 @@ absl::Status CheckPort(std::string_view prefix, const tls::Settings& port) {
     return wrong("{0}trusted-ca-file needs a certificate; set {0}cert-file and {0}key-file");
   }
   if (!port.allowed_common_names.empty() && !port.allowed_hostnames.empty()) {
-    return wrong("{0}cert-allowed-cn and {0}cert-allowed-hostname exclude each other; remove one");
+    return Wrong(fmt::format(
+        "{0}cert-allowed-cn and {0}cert-allowed-hostname exclude each other; remove one",
+        prefix == "--" ? "--client-" : prefix));
   }
   return absl::OkStatus();
 }
 
 absl::Status CheckSchemes(Config& config) {
   const auto needs = [](const std::vector<Url>& urls, bool has, std::string_view flags) {
-    const Url* https = FindScheme(urls, Url::Scheme::kHttps);
+    const Url* https = FindWithTls(urls, true);
     if (https == nullptr || has) return absl::OkStatus();
     return Wrong(fmt::format("cannot listen on {} without keys; set {}", https->Text(), flags));
   };
@@ -85,26 +116,29 @@ absl::Status CheckSchemes(Config& config) {
   const bool for_peers = config.peer_tls.has_certificate();
   constexpr std::string_view kClientFlags = "--cert-file and --key-file, or --auto-tls";
   RETURN_IF_ERROR(needs(config.listen_client_urls, for_clients, kClientFlags));
+  RETURN_IF_ERROR(needs(config.listen_client_http_urls, for_clients, kClientFlags));
   RETURN_IF_ERROR(needs(config.listen_metrics_urls, for_clients, kClientFlags));
   RETURN_IF_ERROR(needs(config.listen_peer_urls, for_peers || config.HasPeerSecret(),
                         "--peer-secret-file, or --peer-cert-file and --peer-key-file"));
   const auto warn = [&config](const std::vector<Url>& urls, std::string_view flag) {
-    const Url* http = FindScheme(urls, Url::Scheme::kHttp);
+    const Url* http = FindWithTls(urls, false);
     if (http == nullptr) return;
     config.warnings.push_back(
-        fmt::format("{} does not use TLS, although there is a certificate; write https:// in {}",
-                    http->Text(), flag));
+        fmt::format("{} does not use TLS, although there is a certificate; write {}:// in {}",
+                    http->Text(), http->is_unix() ? "unixs" : "https", flag));
   };
   if (for_clients) warn(config.listen_client_urls, "--listen-client-urls");
+  if (for_clients) warn(config.listen_client_http_urls, "--listen-client-http-urls");
   if (for_peers && !config.HasPeerSecret()) warn(config.listen_peer_urls, "--listen-peer-urls");
   return absl::OkStatus();
 }
 
 // Reads "simple" or "jwt,OPTION=VALUE,…".
 absl::Status ReadTokenKind(std::string_view text, Config& config) {
-  if (text == "simple") return absl::OkStatus();
+  if (text == "simple" || text.starts_with("simple,")) return absl::OkStatus();
   if (!text.starts_with("jwt,")) return Wrong("must be simple or jwt,sign-method=…,priv-key=FILE");
   auth::JwtSettings& jwt = config.auth.jwt.emplace();
+  absl::Status adjusted;
   for (const std::string& option : Split(text.substr(4), ',')) {
     const std::string value = option.substr(option.find('=') + 1);
     if (option.starts_with("sign-method=")) {
@@ -112,9 +146,14 @@ absl::Status ReadTokenKind(std::string_view text, Config& config) {
     } else if (option.starts_with("priv-key=")) {
       jwt.private_key_file = value;
     } else if (option.starts_with("pub-key=")) {
-      jwt.public_key_files.push_back(value);
+      if (!value.empty()) jwt.public_key_files.push_back(value);
     } else if (option.starts_with("ttl=")) {
-      RETURN_IF_ERROR(ReadDuration(value, absl::Seconds(1), jwt.ttl));
+      if (value.empty()) continue;
+      const absl::Status read = ReadNearestDuration(value, absl::Seconds(1), jwt.ttl);
+      if (absl::IsInvalidArgument(read)) return read;
+      adjusted.Update(read);
+    } else if (value != option) {
+      adjusted.Update(Adjusted(fmt::format("the unknown option \"{}\" is ignored", option)));
     } else {
       return Wrong(fmt::format("\"{}\" must be sign-method=, priv-key=, pub-key= or ttl=", option));
     }
@@ -125,7 +164,7 @@ absl::Status ReadTokenKind(std::string_view text, Config& config) {
     return Wrong(fmt::format("sign-method must be one of {}", kMethods));
   }
   const bool has_key = !jwt.private_key_file.empty() || !jwt.public_key_files.empty();
-  return has_key ? absl::OkStatus() : Wrong("must have priv-key=FILE or pub-key=FILE");
+  return has_key ? adjusted : Wrong("must have priv-key=FILE or pub-key=FILE");
 }
 
 absl::Status CheckUsers(const Config& config) {
@@ -136,12 +175,16 @@ absl::Status CheckUsers(const Config& config) {
   }
   if (config.auth.kubernetes_audience.empty()) return absl::OkStatus();
   if (!in_pod) return Wrong("--auth-kubernetes needs --kubernetes-statefulset");
-  const Url* http = FindScheme(config.listen_client_urls, Url::Scheme::kHttp);
-  if (http == nullptr) return absl::OkStatus();
-  return Wrong(
-      fmt::format("--auth-kubernetes needs TLS, or others could read the tokens of pods on {}; set "
-                  "--cert-file and write https://",
-                  http->Text()));
+  for (const std::vector<Url>* urls :
+       {&config.listen_client_urls, &config.listen_client_http_urls}) {
+    const auto http = std::ranges::find(*urls, Url::Scheme::kHttp, &Url::scheme);
+    if (http == urls->end()) continue;
+    return Wrong(
+        fmt::format("--auth-kubernetes needs TLS, or others could read the tokens of pods on {}; "
+                    "set --cert-file and write https://",
+                    http->Text()));
+  }
+  return absl::OkStatus();
 }
 
 }  // namespace
@@ -167,6 +210,9 @@ std::vector<Flag> SecurityFlags() {
        "false", Sets<kClient, &Port::client_cert_auth>},
       {"client-crl-file", kUsed, kValue, "list of revoked client certificates (PEM or DER)",
        kClientTls, "none", Sets<kClient, &Port::crl_file>},
+      {"client-cert-allowed-cn", kUsed, kList,
+       "accept only client certificates with one of these common names", kClientTls, "any",
+       Sets<kClient, &Port::allowed_common_names>},
       {"client-cert-allowed-hostname", kUsed, kList,
        "accept only client certificates that are valid for one of these hosts", kClientTls, "any",
        Sets<kClient, &Port::allowed_hostnames>},
@@ -212,11 +258,11 @@ std::vector<Flag> SecurityFlags() {
       {"tls-max-version", kUsed, kValue, "newest version of TLS; a peer secret always uses TLS1.3",
        kAnyTls, "TLS1.3", Sets<kProtocol, &tls::Protocol::max>},
       {"cipher-suites", kUsed, kList, "cipher suites for TLS 1.2, by their IANA names", kAnyTls,
-       "ECDHE with AES-GCM or ChaCha20", Sets<kProtocol, &tls::Protocol::cipher_suites>},
+       "ECDHE with AES-GCM or ChaCha20", ReadCipherSuites},
       {"self-signed-cert-validity", kUsed, kValue, "lifetime of self-signed certificates in years",
        kAnyTls, "1",
        [](std::string_view text, Config& config) {
-         return ReadNumber(text, 1, 1000, "years", config.tls_protocol.self_signed_years);
+         return ReadNearestNumber(text, 1, 1000, "years", config.tls_protocol.self_signed_years);
        }},
 
       {"auth-root-password-file", kUsed, kValue,
@@ -229,14 +275,16 @@ std::vector<Flag> SecurityFlags() {
        kUsers, "300",
        [](std::string_view text, Config& config) {
          int seconds = 0;
-         RETURN_IF_ERROR(ReadNumber(text, 0, INT32_MAX, "seconds", seconds));
+         const absl::Status status = ReadNearestNumber(text, 0, INT32_MAX, "seconds", seconds);
          if (seconds > 0) config.auth.token_ttl = absl::Seconds(seconds);
-         return absl::OkStatus();
+         return status;
        }},
       {"bcrypt-cost", kUsed, kValue, "cost of new password hashes; each step doubles the time",
        kUsers, "10",
        [](std::string_view text, Config& config) {
-         return ReadNumber(text, 4, 31, "", config.auth.bcrypt_cost);
+         const absl::Status status = ReadNumber(text, 4, 31, "", config.auth.bcrypt_cost);
+         if (status.ok() || !ParseInteger(text)) return status;
+         return Adjusted("the cost must be from 4 to 31, so kvd uses 10");
        }},
       {"auth-kubernetes", kUsed, kValue,
        "let pods log in with a token of their service account for this audience", kUsers, "none",
@@ -254,9 +302,6 @@ absl::Status CheckSecurity(Config& config) {
   const tls::Protocol& protocol = config.tls_protocol;
   if (protocol.min > protocol.max) {
     return Wrong("--tls-min-version=TLS1.3 is newer than --tls-max-version=TLS1.2; correct one");
-  }
-  if (protocol.min == tls::Version::kTls13 && !protocol.cipher_suites.empty()) {
-    return Wrong("--cipher-suites has no effect with --tls-min-version=TLS1.3; remove one");
   }
   if (!config.discovery.peer_secret_name.empty()) {
     if (config.discovery.statefulset.empty()) {

@@ -5,10 +5,10 @@
 
 #include <algorithm>
 #include <array>
-#include <cctype>
 #include <string_view>
 #include <utility>
 
+#include "absl/strings/ascii.h"
 #include "server/config_flags.h"
 #include "server/config_values.h"
 #include "storage/status.h"
@@ -18,8 +18,6 @@ namespace {
 
 constexpr std::string_view kConfigFile = "config-file";
 constexpr std::string_view kRuntimeConfigFile = "runtime-config-file";
-constexpr std::string_view kVariablePrefix = "KVD_";
-constexpr std::string_view kEtcdPrefix = "ETCD_";
 
 size_t EditDistance(std::string_view left, std::string_view right) {
   std::vector<size_t> row(right.size() + 1);
@@ -43,6 +41,7 @@ std::string_view NearestFlag(std::string_view name) {
   std::string_view nearest;
   size_t least = std::max<size_t>(2, name.size() / 3) + 1;
   for (const Flag& flag : Flags()) {
+    if (flag.stance != FlagStance::kUsed) continue;
     const size_t distance = EditDistance(name, flag.name);
     if (distance < least) {
       least = distance;
@@ -59,21 +58,37 @@ std::string Suggest(std::string_view name, std::string_view prefix) {
 }
 
 // Kubernetes sets variables such as KVD_SERVICE_HOST and KVD_PORT_2379_TCP in every pod if there is
-// a Service "kvd". The others belong to tests and examples of this project.
+// a Service "kvd" or "etcd". The others belong to images of etcd, and to tests and examples of this
+// project.
 bool IsForOthers(std::string_view variable) {
-  static constexpr std::array kOthers = std::to_array<std::string_view>(
-      {"KVD_BIN", "KVD_CRASH_STRIDE", "KVD_E2E_DIR", "KVD_E2E_INSIDE", "KVD_ENDPOINT",
-       "KVD_ENDPOINTS", "KVD_ETCD", "KVD_ETCDCTL", "KVD_HELM", "KVD_KUBECONFORM", "KVD_MARKS",
-       "KVD_MUTANT", "KVD_REWRITE", "KVD_SCRIPT", "KVD_SIM_SEEDS", "KVD_STEPS",
-       "KVD_WATCH_ENDPOINT", "KVD_WATCH_SCRIPT"});
+  static constexpr std::array kOthers = std::to_array<std::string_view>({"ETCD_UNSUPPORTED_ARCH",
+                                                                         "ETCD_VERSION",
+                                                                         "KVD_BIN",
+                                                                         "KVD_CRASH_STRIDE",
+                                                                         "KVD_E2E_DIR",
+                                                                         "KVD_E2E_INSIDE",
+                                                                         "KVD_ENDPOINT",
+                                                                         "KVD_ENDPOINTS",
+                                                                         "KVD_ETCD",
+                                                                         "KVD_ETCDCTL",
+                                                                         "KVD_HELM",
+                                                                         "KVD_KUBECONFORM",
+                                                                         "KVD_MARKS",
+                                                                         "KVD_MUTANT",
+                                                                         "KVD_REWRITE",
+                                                                         "KVD_SCRIPT",
+                                                                         "KVD_SIM_SEEDS",
+                                                                         "KVD_STEPS",
+                                                                         "KVD_WATCH_ENDPOINT",
+                                                                         "KVD_WATCH_SCRIPT"});
   return variable.find("_PORT") != std::string_view::npos || variable.ends_with("_SERVICE_HOST") ||
          variable.ends_with("_SEED") || std::ranges::find(kOthers, variable) != kOthers.end();
 }
 
-std::string UnknownVariable(std::string_view variable) {
-  std::string name(variable.substr(kVariablePrefix.size()));
-  for (char& c : name) c = c == '_' ? '-' : static_cast<char>(std::tolower(c));
-  const std::string_view nearest = NearestFlag(name);
+std::string UnknownVariable(std::string_view variable, std::string_view name) {
+  // The scripts of Bitnami's image enable users with ETCD_ROOT_PASSWORD.
+  const std::string_view nearest =
+      name == "root-password" ? "auth-root-password-file" : NearestFlag(name);
   return fmt::format(
       "{} is ignored, because kvd has no such setting; {}", variable,
       nearest.empty() ? "see kvd --help" : fmt::format("did you mean {}?", VariableOf(nearest)));
@@ -102,157 +117,221 @@ absl::Status UnknownArgument(const std::string& argument) {
                     argument.substr(0, argument.find('=')), Suggest(name, "--"));
 }
 
-// A file of etcd has the TLS settings of each port in a map. Returns the flag for one of its keys.
-std::string TlsFlagOf(const std::string& key, bool peer) {
-  if (key.starts_with("allowed-")) return (peer ? "peer-cert-" : "client-cert-") + key;
-  return peer ? "peer-" + key : key;
-}
+// Reads a YAML file as etcd does: keys in any case, merge keys (<<), and the maps in which etcd has
+// the settings of TLS, of sockets and of discovery.
+class FileReader {
+ public:
+  FileReader(std::string path, std::vector<std::string>* warnings)
+      : path_(std::move(path)), warnings_(warnings) {}
 
-absl::Status ReadFileNode(const std::string& path, const std::string& name, const YAML::Node& key,
-                          const YAML::Node& value, Settings& settings) {
-  const auto where = [&path](const YAML::Node& node) {
-    return fmt::format("{}:{}", path, node.Mark().line + 1);
-  };
-  const bool peer = name == "peer-transport-security";
-  if (peer || name == "client-transport-security") {
-    if (!value.IsMap() && !value.IsNull()) {
-      return MakeStatus(absl::StatusCode::kInvalidArgument, "{}: the key \"{}\" must be a map",
-                        where(key), name);
-    }
-    for (const auto& entry : value) {
-      const std::string flag = TlsFlagOf(entry.first.Scalar(), peer);
-      if (FindFlag(flag) == nullptr) {
-        return MakeStatus(absl::StatusCode::kInvalidArgument, "{}: unknown key \"{}\" in \"{}\"",
-                          where(entry.first), entry.first.Scalar(), name);
+  // `section` is the key of the map, or empty at the top of the file.
+  absl::Status ReadMap(const YAML::Node& map, const std::string& section) {
+    for (const auto& entry : map) {
+      // With aliases, a small file can have endless entries.
+      if (++entries_ > kEntriesMax) {
+        return Wrong(fmt::format("{}: has more than {} keys", path_, kEntriesMax));
       }
-      RETURN_IF_ERROR(ReadFileNode(path, flag, entry.first, entry.second, settings));
+      RETURN_IF_ERROR(ReadEntry(entry.first, entry.second, section));
     }
     return absl::OkStatus();
   }
-  const Flag* flag = FindFlag(name);
-  if (flag == nullptr) {
-    return MakeStatus(
-        absl::StatusCode::kInvalidArgument,
-        "{}: unknown key \"{}\": {}keys are flags without the leading --, see kvd --help",
-        where(key), name, Suggest(name, ""));
+
+  const Settings& settings() const { return settings_; }
+
+ private:
+  static constexpr int kEntriesMax = 1000;
+
+  // The flag for a key of a section.
+  static std::string FlagOf(const std::string& name, std::string_view section) {
+    if (section == "socket-options") return "socket-" + name;
+    if (section == "discovery-config") return "discovery-" + name;
+    if (section.empty() || name.starts_with("peer-")) return name;
+    const bool peer = section == "peer-transport-security";
+    if (name.starts_with("allowed-")) return (peer ? "peer-cert-" : "client-cert-") + name;
+    return peer ? "peer-" + name : name;
   }
-  if (settings.contains(name)) {
-    return MakeStatus(absl::StatusCode::kInvalidArgument,
-                      "{}: the key \"{}\" is there twice; remove one", where(key), name);
+
+  std::string Where(const YAML::Node& node) const {
+    return fmt::format("{}:{}", path_, node.Mark().line + 1);
   }
-  std::string text;
-  if (value.IsNull()) {
-    // As an empty text.
-  } else if (value.IsScalar()) {
-    text = value.Scalar();
-  } else if (value.IsSequence() && flag->kind == FlagKind::kList) {
+
+  absl::Status ReadEntry(const YAML::Node& key, const YAML::Node& value,
+                         const std::string& section) {
+    const std::string name = absl::AsciiStrToLower(key.Scalar());
+    if (value.IsNull()) return absl::OkStatus();
+    if (name == "<<" && value.IsSequence()) {
+      for (const YAML::Node& map : value) RETURN_IF_ERROR(ReadSection(key, map, section));
+      return absl::OkStatus();
+    }
+    if (name == "<<" || (section == "discovery-config" && value.IsMap())) {
+      return ReadSection(key, value, section);
+    }
+    if (name == "client-transport-security" || name == "peer-transport-security" ||
+        name == "socket-options" || name == "discovery-config") {
+      return ReadSection(key, value, name);
+    }
+    // etcd also reads some settings under the names of its Go fields. These restrict access.
+    if (name == "clienttlsinfo" || name == "peertlsinfo" || name == "hostwhitelist") {
+      return Wrong(fmt::format("{}: the key \"{}\" is not supported; use the flags of kvd --help",
+                               Where(key), key.Scalar()));
+    }
+    const std::string flag_name = FlagOf(name, section);
+    const Flag* flag = FindFlag(flag_name);
+    if (flag == nullptr) {
+      warnings_->push_back(fmt::format("{}: the unknown key \"{}\" is ignored; {}see kvd --help",
+                                       Where(key), name, Suggest(flag_name, "")));
+      return absl::OkStatus();
+    }
+    ASSIGN_OR_RETURN(std::string text, ReadValue(*flag, key, value));
+    if (text.empty()) return absl::OkStatus();
+    // The key that etcd 3.7 reads wins: one in its section, and one with the current name.
+    const bool in_section = !section.empty() && !name.starts_with("peer-");
+    const int rank = in_section ? 2 : flag_name == flag->name ? 1 : 0;
+    Put(*flag, {std::move(text), fmt::format("{}: {}", Where(key), name)}, rank);
+    return absl::OkStatus();
+  }
+
+  absl::Status ReadSection(const YAML::Node& key, const YAML::Node& value,
+                           const std::string& section) {
+    if (value.IsMap()) return ReadMap(value, section);
+    return Wrong(fmt::format("{}: the key \"{}\" must be a map", Where(key), key.Scalar()));
+  }
+
+  // Returns the value as a flag would have it.
+  absl::StatusOr<std::string> ReadValue(const Flag& flag, const YAML::Node& key,
+                                        const YAML::Node& value) const {
+    using enum FlagKind;
+    if (value.IsScalar()) {
+      if (bool on = false; (flag.kind == kSwitch || flag.kind == kOptional) &&
+                           YAML::convert<bool>::decode(value, on)) {
+        return on ? "true" : "false";  // Also for yes, no, on and off.
+      }
+      const std::optional<int64_t> number = ParseInteger(value.Scalar());
+      return flag.kind == kDuration && number ? fmt::format("{}ns", *number) : value.Scalar();
+    }
+    if (!value.IsSequence() || flag.kind != kList) {
+      return Wrong(fmt::format("{}: the key \"{}\" must be {}, not {}", Where(key), key.Scalar(),
+                               flag.kind == kList     ? "one value or a list of them"
+                               : flag.kind == kSwitch ? "true or false"
+                                                      : "one value",
+                               value.IsMap() ? "a map" : "a list"));
+    }
+    std::string text;
     for (const YAML::Node& item : value) {
       if (!item.IsScalar()) {
-        return MakeStatus(absl::StatusCode::kInvalidArgument,
-                          "{}: the key \"{}\" must be a list of plain values", where(item), name);
+        return Wrong(fmt::format("{}: the key \"{}\" must be a list of plain values", Where(item),
+                                 key.Scalar()));
       }
       text += (text.empty() ? "" : ",") + item.Scalar();
     }
-  } else {
-    return MakeStatus(absl::StatusCode::kInvalidArgument, "{}: the key \"{}\" must be {}, not {}",
-                      where(key), name,
-                      flag->kind == FlagKind::kList     ? "one value or a list of them"
-                      : flag->kind == FlagKind::kSwitch ? "true or false"
-                                                        : "one value",
-                      value.IsMap() ? "a map" : "a list");
+    return text;
   }
-  if (text.empty()) return absl::OkStatus();
-  settings[name] = {.value = std::move(text), .origin = fmt::format("{}: {}", where(key), name)};
-  return absl::OkStatus();
-}
+
+  // Of two keys for one flag, the higher rank wins, and then the later key.
+  void Put(const Flag& flag, Given given, int rank) {
+    const auto [at, added] = settings_.try_emplace(std::string(flag.name), given);
+    int& best = ranks_[flag.name];
+    if (rank >= best) std::swap(at->second, given);
+    best = std::max(best, rank);
+    if (!added && given.value != at->second.value) {
+      warnings_->push_back(Overridden(given, at->second));
+    }
+  }
+
+  const std::string path_;
+  std::vector<std::string>* const warnings_;
+  Settings settings_;
+  std::map<std::string_view, int> ranks_;
+  int entries_ = 0;
+};
 
 }  // namespace
 
+std::string Overridden(const Given& loser, const Given& winner) {
+  return fmt::format("{} is ignored, because {} overrides it", loser.origin, winner.origin);
+}
+
 absl::StatusOr<Arguments> ReadArguments(const std::vector<std::string>& arguments) {
   Arguments result;
+  const auto is_on = [](std::string_view argument) {
+    const size_t equals = argument.find('=');
+    return equals == std::string_view::npos || ReadBool(argument.substr(equals + 1)).value_or(true);
+  };
   for (const std::string& argument : arguments) {
-    result.help |= argument == "-h" || FlagName(argument) == "help";
-    result.version |= FlagName(argument) == "version";
+    result.help |= FlagName(argument) == "h" || FlagName(argument) == "help";
+    result.version |= FlagName(argument) == "version" && is_on(argument);
   }
   if (result.help || result.version) return result;
   for (auto at = arguments.begin(); at != arguments.end(); ++at) {
     const std::string_view name = FlagName(*at);
+    const bool last = at + 1 == arguments.end();
+    if (name == "version" || (*at == "--" && last)) continue;
     if (!IsFlag(name)) return UnknownArgument(*at);
     const size_t equals = at->find('=');
     Given given{.value = "true", .origin = at->substr(0, equals)};
     const Flag* flag = FindFlag(name);
+    const FlagKind kind = flag == nullptr ? FlagKind::kValue : flag->kind;
     if (equals != std::string::npos) {
       given.value = at->substr(equals + 1);
-    } else if (flag == nullptr || flag->kind != FlagKind::kSwitch) {
-      if (at + 1 == arguments.end() || IsFlag(FlagName(*(at + 1)))) {
+    } else if (kind == FlagKind::kOptional) {
+      if (!last && !(at + 1)->starts_with('-')) given.value = *++at;
+    } else if (kind != FlagKind::kSwitch) {
+      // Go would take the next flag as the value, and so drop a setting.
+      if (last || IsFlag(FlagName(*(at + 1)))) {
         return MakeStatus(absl::StatusCode::kInvalidArgument,
                           "flag {} needs a value; write {}=VALUE, or see kvd --help", given.origin,
                           given.origin);
       }
       given.value = *++at;
     }
-    if (name == kConfigFile) {
-      result.files.config = std::move(given);
-    } else if (name == kRuntimeConfigFile) {
-      result.files.runtime = std::move(given);
+    if (flag != nullptr) {
+      result.settings[std::string(flag->name)] = std::move(given);
     } else {
-      result.settings[std::string(name)] = std::move(given);
+      (name == kConfigFile ? result.files.config : result.files.runtime) = std::move(given);
     }
   }
   return result;
 }
 
 EnvironmentSettings ReadEnvironment(
-    const std::map<std::string, std::string, std::less<>>& environment) {
+    const std::map<std::string, std::string, std::less<>>& environment, std::string_view prefix,
+    std::vector<std::string>& warnings) {
   EnvironmentSettings result;
-  std::map<std::string, std::string_view, std::less<>> variables = {
-      {VariableOf(kConfigFile), kConfigFile}, {VariableOf(kRuntimeConfigFile), kRuntimeConfigFile}};
-  for (const Flag& flag : Flags()) variables[VariableOf(flag.name)] = flag.name;
   for (const auto& [variable, value] : environment) {
-    if (value.empty()) continue;
-    if (variable.starts_with(kEtcdPrefix)) {
-      const auto at =
-          variables.find(fmt::format("{}{}", kVariablePrefix, variable.substr(kEtcdPrefix.size())));
-      if (at == variables.end()) continue;
-      const Flag* flag = FindFlag(at->second);
-      if (flag != nullptr && flag->stance == FlagStance::kIgnored) continue;
-      result.warnings.push_back(
-          fmt::format("{} is ignored, because kvd reads {}", variable, at->first));
-      continue;
-    }
-    if (!variable.starts_with(kVariablePrefix)) continue;
-    const auto at = variables.find(variable);
-    if (at == variables.end()) {
-      if (!IsForOthers(variable)) result.warnings.push_back(UnknownVariable(variable));
-    } else if (at->second == kConfigFile) {
-      result.files.config = Given{.value = value, .origin = variable};
-    } else if (at->second == kRuntimeConfigFile) {
-      result.files.runtime = Given{.value = value, .origin = variable};
-    } else {
-      result.settings[std::string(at->second)] = {.value = value, .origin = variable};
+    if (value.empty() || !variable.starts_with(prefix)) continue;
+    std::string name = absl::AsciiStrToLower(variable.substr(prefix.size()));
+    std::ranges::replace(name, '_', '-');
+    Given given{.value = value, .origin = variable};
+    if (const Flag* flag = FindFlag(name)) {
+      const auto [at, added] = result.settings.try_emplace(std::string(flag->name), given);
+      if (name == flag->name) std::swap(at->second, given);  // It wins over an old name.
+      if (!added && given.value != at->second.value) {
+        warnings.push_back(Overridden(given, at->second));
+      }
+    } else if (IsFlag(name)) {
+      (name == kConfigFile ? result.files.config : result.files.runtime) = std::move(given);
+    } else if (!IsForOthers(variable)) {
+      warnings.push_back(UnknownVariable(variable, name));
     }
   }
   return result;
 }
 
-absl::StatusOr<Settings> ReadConfigFile(const std::string& path, const std::string& text) {
-  Settings settings;
+absl::StatusOr<Settings> ReadConfigFile(const std::string& path, const std::string& text,
+                                        std::vector<std::string>& warnings) {
+  FileReader reader(path, &warnings);
   try {
     const YAML::Node root = YAML::Load(text);
-    if (root.IsNull()) return settings;
-    if (!root.IsMap()) {
+    if (!root.IsNull() && !root.IsMap()) {
       return MakeStatus(absl::StatusCode::kInvalidArgument,
                         "{}: must contain lines of the form \"flag: value\"", path);
     }
-    for (const auto& entry : root) {
-      RETURN_IF_ERROR(
-          ReadFileNode(path, entry.first.Scalar(), entry.first, entry.second, settings));
-    }
+    RETURN_IF_ERROR(reader.ReadMap(root, ""));
   } catch (const YAML::Exception& error) {
     return MakeStatus(absl::StatusCode::kInvalidArgument, "{}:{}: not valid YAML: {}", path,
                       error.mark.line + 1, error.msg);
   }
-  return settings;
+  return reader.settings();
 }
 
 }  // namespace kv

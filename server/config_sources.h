@@ -6,6 +6,7 @@
 #include <map>
 #include <optional>
 #include <string>
+#include <string_view>
 #include <vector>
 
 #include "absl/status/statusor.h"
@@ -17,7 +18,11 @@ struct Given {
   std::string value;
   std::string origin;  // For errors, for example "--name", "KVD_NAME" or "kvd.yaml:3: name".
 };
+// By the current name of the flag.
 using Settings = std::map<std::string, Given, std::less<>>;
+
+// The warning about a setting that is given twice, with different values.
+std::string Overridden(const Given& loser, const Given& winner);
 
 // The paths of --config-file and --runtime-config-file.
 struct SettingsFiles {
@@ -39,14 +44,17 @@ absl::StatusOr<Arguments> ReadArguments(const std::vector<std::string>& argument
 struct EnvironmentSettings {
   Settings settings;
   SettingsFiles files;
-  std::vector<std::string> warnings;  // About variables that look like settings but are not.
 };
-// An empty variable counts as not set.
+// Reads the variables that begin with `prefix`. An empty variable counts as not set. Adds warnings
+// about variables that look like settings but are not.
 EnvironmentSettings ReadEnvironment(
-    const std::map<std::string, std::string, std::less<>>& environment);
+    const std::map<std::string, std::string, std::less<>>& environment, std::string_view prefix,
+    std::vector<std::string>& warnings);
 
-// `text` is the content of the file. `path` is used in errors only. An empty value counts as not
-// set, so that the sample file of etcd works.
-absl::StatusOr<Settings> ReadConfigFile(const std::string& path, const std::string& text);
+// `text` is the content of the file. `path` is used in messages only. An empty value counts as not
+// set, so that the sample file of etcd works. Unknown and repeated keys, which etcd accepts, become
+// warnings.
+absl::StatusOr<Settings> ReadConfigFile(const std::string& path, const std::string& text,
+                                        std::vector<std::string>& warnings);
 
 }  // namespace kv

@@ -4,6 +4,7 @@
 // cannot start or continue; 2 for a wrong configuration, before anything on the disk changes.
 #include <fcntl.h>
 #include <fmt/format.h>
+#include <netdb.h>
 #include <poll.h>
 #include <sched.h>
 #include <signal.h>
@@ -28,6 +29,7 @@
 #include <string_view>
 #include <thread>
 #include <utility>
+#include <vector>
 
 #include "server/config.h"
 #include "server/process_log.h"
@@ -90,6 +92,17 @@ class SettingsFiles {
   int wait_ = kPipeWait;
 };
 
+std::vector<std::string> Resolve(const std::string& host) {
+  addrinfo* found = nullptr;
+  if (getaddrinfo(host.c_str(), nullptr, nullptr, &found) != 0) return {};
+  std::vector<std::string> addresses;
+  for (const addrinfo* address = found; address != nullptr; address = address->ai_next) {
+    addresses.emplace_back(reinterpret_cast<const char*>(address->ai_addr), address->ai_addrlen);
+  }
+  freeaddrinfo(found);
+  return addresses;
+}
+
 kv::ConfigSources Sources(int argc, char** argv, SettingsFiles* files) {
   kv::ConfigSources sources;
   sources.arguments.assign(argv + 1, argv + argc);
@@ -101,6 +114,8 @@ kv::ConfigSources Sources(int argc, char** argv, SettingsFiles* files) {
     }
   }
   sources.read_file = [files](const std::string& path) { return files->Read(path); };
+  sources.exists = [](const std::string& path) { return access(path.c_str(), F_OK) == 0; };
+  sources.resolve = Resolve;
   cpu_set_t allowed;
   const bool known = sched_getaffinity(0, sizeof allowed, &allowed) == 0;
   sources.processors = known ? static_cast<uint64_t>(CPU_COUNT(&allowed))
@@ -161,12 +176,22 @@ class Reloader {
   std::string logged_error_;
 };
 
+int RefuseConfig(const absl::Status& status) {
+  std::fprintf(stderr, "kvd: %s\n", std::string(kv::Message(status)).c_str());
+  return 2;
+}
+
 int Run(kv::Config config, kv::ConfigSources sources) {
   const int signals = OpenSignals();
   const int events = eventfd(0, EFD_CLOEXEC);
   if (signals < 0 || events < 0) {
     std::perror("kvd: cannot wait for signals");
     return 1;
+  }
+  // The log has threads, which must start after the signals are blocked.
+  if (const absl::Status status = kv::OpenProcessLog(config.logging, config.log_level);
+      !status.ok()) {
+    return RefuseConfig(status);
   }
   const auto tell = [events](uint64_t event) {
     return [events, event] { (void)!write(events, &event, sizeof event); };
@@ -235,10 +260,7 @@ int main(int argc, char** argv) {
   SettingsFiles files;
   kv::ConfigSources sources = Sources(argc, argv, &files);
   absl::StatusOr<kv::CommandLine> line = kv::LoadConfig(sources);
-  if (!line.ok()) {
-    std::fprintf(stderr, "kvd: %s\n", std::string(kv::Message(line.status())).c_str());
-    return 2;
-  }
+  if (!line.ok()) return RefuseConfig(line.status());
   if (line->print) {
     std::fputs(line->print->c_str(), stdout);
     return 0;

@@ -21,12 +21,6 @@ constexpr std::string_view kSecretCopy = "peer-secret";
 constexpr char kKeysEntry[] = "keys";
 constexpr char kSealedEntry[] = "sealed";
 
-bool IsHttps(const Url& url) { return url.scheme == Url::Scheme::kHttps; }
-
-bool IsLoopback(const Url& url) {
-  return url.host == "localhost" || url.host == "::1" || url.host.starts_with("127.");
-}
-
 std::unique_ptr<tls::Credentials> MakeCredentials(const Config& config, const std::string& port,
                                                   tls::Settings settings,
                                                   const std::vector<Url>& advertised) {
@@ -37,7 +31,7 @@ std::unique_ptr<tls::Credentials> MakeCredentials(const Config& config, const st
   tls::Credentials::Options options{
       .port = port, .settings = std::move(settings), .protocol = config.tls_protocol};
   for (const Url& url : advertised) {
-    if (IsHttps(url)) options.hosts.push_back(url.host);
+    if (url.has_tls()) options.hosts.push_back(url.TlsName());
   }
   return std::make_unique<tls::Credentials>(std::move(options));
 }
@@ -117,7 +111,7 @@ absl::Status PortSecurity::LoadSeal() {
   ASSIGN_OR_RETURN(const bool sealed, FileExists(WatchedDisk(), Path(kSealFile)));
   if (!sealed) return absl::OkStatus();
   const bool by_certificates = !config_.peer_tls.trusted_ca_file.empty() &&
-                               std::ranges::all_of(config_.listen_peer_urls, IsHttps);
+                               std::ranges::all_of(config_.listen_peer_urls, &Url::has_tls);
   if (!config_.HasPeerSecret() && !by_certificates) {
     return MakeStatus(absl::StatusCode::kInvalidArgument,
                       "{} says that the members of this cluster authenticate each other, but this "
@@ -183,13 +177,13 @@ std::vector<std::string> PortSecurity::warnings() const {
 std::string PortSecurity::DescribeOpenPeerPort() const {
   for (const Url& url : config_.listen_peer_urls) {
     if (config_.HasPeerSecret()) {
-      if (peer_->sealed() || IsHttps(url)) continue;
+      if (peer_->sealed() || url.has_tls()) continue;
       const std::string missing = sealer_ ? sealer_->missing() : "";
       return "the peer port still accepts connections without TLS, until all members have the peer "
              "secret" +
              (missing.empty() ? "" : "; waiting for " + missing);
     }
-    if (IsLoopback(url) || (IsHttps(url) && !config_.peer_tls.trusted_ca_file.empty())) continue;
+    if (url.IsLocal() || (url.has_tls() && !config_.peer_tls.trusted_ca_file.empty())) continue;
     return fmt::format(
         "the peer port {} does not authenticate callers: anybody who reaches it can read and "
         "destroy all data; set --peer-secret-file on all members",

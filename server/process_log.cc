@@ -1,8 +1,11 @@
 #include "server/process_log.h"
 
+#include <fcntl.h>
 #include <fmt/format.h>
 #include <poll.h>
+#include <spdlog/pattern_formatter.h>
 #include <spdlog/sinks/base_sink.h>
+#include <spdlog/sinks/rotating_file_sink.h>
 #include <spdlog/spdlog.h>
 #include <unistd.h>
 
@@ -16,6 +19,7 @@
 #include <new>
 #include <system_error>
 #include <utility>
+#include <vector>
 
 #include "absl/time/clock.h"
 #include "server/replica/thread_runtime.h"
@@ -29,18 +33,64 @@ namespace {
 constexpr size_t kQueueBytesMax = size_t{1} << 20;  // Several thousand lines.
 constexpr absl::Duration kFlushMax = absl::Seconds(1);
 
-LineWriter* process_log = nullptr;  // Never destroyed: its thread may be blocked for ever.
+// One for each output. Never destroyed, because their threads may be blocked for ever.
+std::vector<LineWriter*>& LogWriters() {
+  static auto* const writers = new std::vector<LineWriter*>;
+  return *writers;
+}
 
 class LineSink final : public spdlog::sinks::base_sink<std::mutex> {
   void sink_it_(const spdlog::details::log_msg& message) override {
     spdlog::memory_buf_t line;
     formatter_->format(message, line);
-    process_log->Write({line.data(), line.size()}, message.level == spdlog::level::critical
-                                                       ? LineWriter::WhenFull::kKeep
-                                                       : LineWriter::WhenFull::kDrop);
+    const auto when_full = message.level == spdlog::level::critical ? LineWriter::WhenFull::kKeep
+                                                                    : LineWriter::WhenFull::kDrop;
+    for (LineWriter* writer : LogWriters()) writer->Write({line.data(), line.size()}, when_full);
   }
   void flush_() override {}
 };
+
+// A LogOutput that starts a new file when the current one is full.
+struct RotatingOutput {
+  size_t operator()(std::string_view text, std::string& error) {
+    try {
+      if (sink == nullptr) {
+        sink = std::make_shared<spdlog::sinks::rotating_file_sink_st>(path, rotation.file_bytes_max,
+                                                                      rotation.old_files_max);
+        sink->set_formatter(std::make_unique<spdlog::pattern_formatter>(
+            "%v", spdlog::pattern_time_type::utc, /*eol=*/""));
+      }
+      sink->log({"", spdlog::level::info, text});
+      sink->flush();
+      return text.size();
+    } catch (const spdlog::spdlog_ex& failure) {
+      error = failure.what();
+      sink = nullptr;  // Its file may be closed. The next write opens it again.
+      return 0;
+    }
+  }
+
+  std::string path;
+  LogRotation rotation;
+  spdlog::sink_ptr sink = nullptr;
+};
+
+absl::StatusOr<LogOutput> OpenLogOutput(const std::string& name, const LogConfig& config) {
+  if (name == "stderr") return DescriptorOutput(STDERR_FILENO);
+  if (name == "stdout") return DescriptorOutput(STDOUT_FILENO);
+  std::string error;
+  if (config.rotation) {
+    RotatingOutput output{name, *config.rotation};
+    output("", error);
+    if (error.empty()) return LogOutput(std::move(output));
+  } else {
+    const int file = open(name.c_str(), O_WRONLY | O_APPEND | O_CREAT | O_CLOEXEC | O_NOCTTY, 0666);
+    if (file >= 0) return DescriptorOutput(file);
+    error = std::strerror(errno);
+  }
+  return MakeStatus(absl::StatusCode::kInvalidArgument,
+                    "cannot open the log file {}: {}; correct --log-outputs", name, error);
+}
 
 // A line like those of spdlog, for the writer itself.
 std::string Report(int64_t lines, std::string_view what) {
@@ -74,8 +124,27 @@ std::string Report(int64_t lines, std::string_view what) {
 
 }  // namespace
 
-LineWriter::LineWriter(Runtime* runtime, int descriptor, size_t queue_bytes_max)
-    : descriptor_(descriptor),
+LogOutput DescriptorOutput(int descriptor) {
+  return [descriptor](std::string_view text, std::string& error) {
+    size_t written = 0;
+    while (written < text.size()) {
+      const ssize_t taken = write(descriptor, text.data() + written, text.size() - written);
+      if (taken >= 0) {
+        written += static_cast<size_t>(taken);
+      } else if (errno == EAGAIN) {  // Another process may have made the descriptor non-blocking.
+        pollfd room{descriptor, POLLOUT, 0};
+        poll(&room, 1, -1);
+      } else if (errno != EINTR) {
+        error = std::strerror(errno);
+        break;
+      }
+    }
+    return written;
+  };
+}
+
+LineWriter::LineWriter(Runtime* runtime, LogOutput output, size_t queue_bytes_max)
+    : output_(std::move(output)),
       queue_bytes_max_(queue_bytes_max),
       loop_(runtime->NewLoop("log-lines")) {}
 
@@ -112,27 +181,10 @@ void LineWriter::WriteQueued() {
   const size_t report_bytes = text.size();
   text += lines;
   if (dropped > 0) text += Report(dropped, "were dropped, because nobody read the log");
-  const size_t written = WriteAll(text);
+  const size_t written = output_(text, lost_reason_);
   if (written > 0) torn_ = text[written - 1] != '\n';
   if (written >= report_bytes) lost_ = 0;
   lost_ += std::ranges::count(std::string_view(text).substr(std::max(written, report_bytes)), '\n');
-}
-
-size_t LineWriter::WriteAll(std::string_view text) {
-  size_t written = 0;
-  while (written < text.size()) {
-    const ssize_t taken = write(descriptor_, text.data() + written, text.size() - written);
-    if (taken >= 0) {
-      written += static_cast<size_t>(taken);
-    } else if (errno == EAGAIN) {  // Another process may have made the descriptor non-blocking.
-      pollfd room{descriptor_, POLLOUT, 0};
-      poll(&room, 1, -1);
-    } else if (errno != EINTR) {
-      lost_reason_ = std::strerror(errno);
-      break;
-    }
-  }
-  return written;
 }
 
 spdlog::level::level_enum SpdlogLevel(LogLevel level) {
@@ -149,10 +201,12 @@ spdlog::level::level_enum SpdlogLevel(LogLevel level) {
   return spdlog::level::info;
 }
 
-void OpenProcessLog(LogOutput output, LogLevel level) {
-  process_log =
-      new LineWriter(new ThreadRuntime,
-                     output == LogOutput::kStdout ? STDOUT_FILENO : STDERR_FILENO, kQueueBytesMax);
+absl::Status OpenProcessLog(const LogConfig& config, LogLevel level) {
+  static Runtime* const runtime = new ThreadRuntime;
+  for (const std::string& name : config.outputs) {
+    ASSIGN_OR_RETURN(LogOutput output, OpenLogOutput(name, config));
+    LogWriters().push_back(new LineWriter(runtime, std::move(output), kQueueBytesMax));
+  }
   auto logger = std::make_shared<spdlog::logger>("kvd", std::make_shared<LineSink>());
   logger->set_level(SpdlogLevel(level));
   logger->set_pattern("%Y-%m-%dT%H:%M:%S.%eZ %l %v", spdlog::pattern_time_type::utc);
@@ -166,10 +220,11 @@ void OpenProcessLog(LogOutput output, LogLevel level) {
     EndProcess(fmt::format("disk error: the state cannot be read or written: {}", Message(error)));
   };
   std::set_terminate(OnUncaughtException);
+  return absl::OkStatus();
 }
 
 void FlushProcessLog() {
-  if (process_log != nullptr) process_log->Flush(kFlushMax);
+  for (LineWriter* writer : LogWriters()) writer->Flush(kFlushMax);
 }
 
 void EndProcess(std::string_view reason) {

@@ -1,6 +1,7 @@
-// The log of the process: lines on standard error or standard output, written with spdlog.
+// The log of the process: lines on standard error, on standard output or in files, written with
+// spdlog.
 //
-// Logging never blocks. Lines go into a queue, and a thread of its own writes them. So a pipe that
+// Logging never blocks. Each output has a queue, and a thread that writes its lines. So a pipe that
 // nobody reads, or a disk that hangs, does not stop the threads that serve. If the queue is full,
 // new lines are dropped; later, a line says how many.
 #pragma once
@@ -10,11 +11,13 @@
 #include <condition_variable>
 #include <cstddef>
 #include <cstdint>
+#include <functional>
 #include <memory>
 #include <string>
 #include <string_view>
 
 #include "absl/base/thread_annotations.h"
+#include "absl/status/status.h"
 #include "absl/time/time.h"
 #include "server/config.h"
 #include "server/replica/runtime.h"
@@ -22,11 +25,16 @@
 
 namespace kv {
 
-// Writes lines to a file descriptor, in order. Thread-safe.
+// Writes text and returns the number of bytes written. If that is not all, it sets `error`. May
+// block.
+using LogOutput = std::function<size_t(std::string_view text, std::string& error)>;
+LogOutput DescriptorOutput(int descriptor);
+
+// Writes lines to an output, in order. Thread-safe.
 class LineWriter {
  public:
   // `queue_bytes_max` bounds the lines that wait. `runtime` must outlive the writer.
-  LineWriter(Runtime* runtime, int descriptor, size_t queue_bytes_max);
+  LineWriter(Runtime* runtime, LogOutput output, size_t queue_bytes_max);
   ~LineWriter() = default;  // Blocks until the current write returns.
   LineWriter(const LineWriter&) = delete;
   LineWriter& operator=(const LineWriter&) = delete;
@@ -39,9 +47,8 @@ class LineWriter {
 
  private:
   void WriteQueued();
-  size_t WriteAll(std::string_view text);  // Returns the number of bytes written.
 
-  const int descriptor_;
+  const LogOutput output_;
   const size_t queue_bytes_max_;
 
   Mutex mutex_;
@@ -57,12 +64,13 @@ class LineWriter {
 };
 
 // Opens the log. From then on, a failed check, an error of the disk and an exception that nobody
-// catches say why the process ends. Call it once, before other threads log.
-void OpenProcessLog(LogOutput output, LogLevel level);
+// catches say why the process ends. Call it once, before other threads log. Fails if a file
+// cannot be opened.
+absl::Status OpenProcessLog(const LogConfig& config, LogLevel level);
 spdlog::level::level_enum SpdlogLevel(LogLevel level);
 
-// Waits until everything logged so far is written, for at most a second. Call it before the process
-// ends.
+// Waits until everything logged so far is written, for at most a second per output. Call it before
+// the process ends.
 void FlushProcessLog();
 
 // Logs the reason and ends the process with status 1. Loses no acknowledged write, because the log

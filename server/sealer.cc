@@ -40,8 +40,8 @@ void Sealer::Tick() {
     if (id == parts_.replica->id() || !record || record->node_uuid.empty()) continue;
     failures_[record->name] = "it has no peer URL";
     for (const std::string& text : record->peer_urls) {
-      Url url = ParseUrl(text).value_or(Url());
-      url.scheme = Url::Scheme::kHttps;  // Such a call is never repeated without TLS.
+      // Such a call is never repeated without TLS.
+      const Url url = ParseUrlOrSocket(text).value_or(Url()).WithTls(true);
       ++awaited_;
       parts_.network->Call(url.Text(), kSealCall, std::to_string(id), kSealCallTimeout,
                            OnLoop(parts_.loop, [this, name = record->name](const auto& answer) {

@@ -5,6 +5,7 @@
 #include <google/protobuf/stubs/logging.h>
 #include <spdlog/spdlog.h>
 #include <sys/resource.h>
+#include <sys/stat.h>
 
 #include <algorithm>
 #include <atomic>
@@ -19,6 +20,7 @@
 #include "server/admin/metrics.h"
 #include "server/admin/version.h"
 #include "server/admin_handlers.h"
+#include "server/cluster/identity.h"
 #include "server/cluster/slots.h"
 #include "server/cluster/stopping_driver.h"
 #include "server/http/listen_url.h"
@@ -133,6 +135,36 @@ uint64_t MostLogMemtableBytes(const std::string& data_dir) {
   return disk == 0 ? UINT64_MAX : disk / kShareOfDisk;
 }
 
+// A member moves to a new address if its URLs differ from those of its last start. URLs that kvd
+// has only guessed must not cause that.
+std::vector<std::string> OwnPeerUrls(const Config& config) {
+  if (config.peer_urls_are_guessed) {
+    const auto identity = cluster::ReadIdentity(WatchedDisk(), config.data_dir + "/identity");
+    if (identity.ok() && *identity && !(*identity)->published_urls.empty()) {
+      return (*identity)->published_urls;
+    }
+  }
+  return Texts(config.initial_advertise_peer_urls);
+}
+
+// Warns if other users of the machine can reach the data or a secret. tls::Credentials does the
+// same for the keys of the ports.
+void WarnAboutOpenFiles(const Config& config) {
+  const auto check = [](std::string_view what, const std::string& path) {
+    struct stat about{};
+    if (path.empty() || stat(path.c_str(), &about) != 0) return;
+    // Kubernetes gives the pod's group (fsGroup) access to every file of a volume, and sets the
+    // setgid bit of its directories.
+    const bool group_is_meant = !S_ISDIR(about.st_mode) || (about.st_mode & S_ISGID) != 0;
+    if ((about.st_mode & (group_is_meant ? S_IRWXO : S_IRWXO | S_IRWXG)) == 0) return;
+    spdlog::warn("other users have access to {0} {1} (mode {2:04o}); run: chmod go= {1}", what,
+                 path, about.st_mode & 0777);
+  };
+  check("the data directory", config.data_dir);
+  check("the password file", config.auth.root_password_file);
+  if (config.auth.jwt) check("the key file", config.auth.jwt->private_key_file);
+}
+
 }  // namespace
 
 class Server::Running {
@@ -171,7 +203,9 @@ class Server::Running {
 
   const Config config_;
   const std::function<void(int exit_status)> ended_;
-  LogLevel log_level_;  // Used by Reload only.
+  // These two are used by Reload only.
+  LogLevel log_level_;
+  std::vector<std::string> warnings_ = config_.warnings;
   std::atomic<bool> failed_ = false;
   std::atomic<bool> shutting_down_ = false;
   ThreadRuntime runtime_{config_.busy_poll.value_or(false)};
@@ -263,7 +297,7 @@ NodeConfig Server::Running::MakeNodeConfig() {
   }
   node.initial_cluster_token = config_.initial_cluster_token;
   node.initial_cluster_exists = config_.initial_cluster_exists;
-  node.peer_urls = Texts(config_.initial_advertise_peer_urls);
+  node.peer_urls = OwnPeerUrls(config_);
   node.client_urls = Texts(config_.advertise_client_urls);
   node.version = std::string(api::kKvdVersion);
   AddDiscovery(node);
@@ -332,6 +366,7 @@ void Server::Running::AddDiscovery(NodeConfig& node) const {
 api::Options Server::Running::MakeApiOptions() {
   api::Options options;
   options.listen_client_urls = Texts(config_.listen_client_urls);
+  options.listen_client_http_urls = Texts(config_.listen_client_http_urls);
   options.json_gateway = config_.enable_grpc_gateway;
   options.allowed_origins = config_.cors;
   options.allowed_hosts = config_.host_whitelist;
@@ -386,6 +421,7 @@ absl::Status Server::Running::Start() {
   // The client port opens much later. Check it now, because the process must not create a cluster
   // if the port is not available.
   RETURN_IF_ERROR(api::CheckListenUrls(Texts(config_.listen_client_urls)));
+  RETURN_IF_ERROR(api::CheckListenUrls(Texts(config_.listen_client_http_urls)));
   admin_.SetProbes(std::make_shared<api::Probes>([this] { return Waits(); }));
   RETURN_IF_ERROR(admin_.Start());
   node_.Start([this](absl::Status status) { OnStarted(std::move(status)); });
@@ -473,6 +509,10 @@ void Server::Running::End(std::string_view sentence) {
 }
 
 void Server::Running::Reload(const Config& now) {
+  for (const std::string& warning : now.warnings) {
+    if (std::ranges::count(warnings_, warning) == 0) spdlog::warn("{}", warning);
+  }
+  warnings_ = now.warnings;
   if (now.log_level != log_level_) {
     spdlog::info("log-level changed from {} to {}",
                  spdlog::level::to_string_view(SpdlogLevel(log_level_)),
@@ -598,10 +638,13 @@ void Server::Running::StopAll() {
 }
 
 Server::Server(Config config, std::function<void(int exit_status)> ended) {
-  OpenProcessLog(config.log_output, config.log_level);
   google::protobuf::SetLogHandler(nullptr);  // kvd rejects, counts and logs malformed messages.
   RaiseFileLimit();
   for (const std::string& warning : config.warnings) spdlog::warn("{}", warning);
+  WarnAboutOpenFiles(config);
+  if (!config.etcd_variables.empty()) {
+    spdlog::info("using environment variables of etcd: {}", fmt::join(config.etcd_variables, " "));
+  }
   spdlog::info("kvd {}: name={} data-dir={} client={} peer={} admin={} {}", api::kKvdVersion,
                config.name, config.data_dir, fmt::join(Texts(config.listen_client_urls), ","),
                fmt::join(Texts(config.listen_peer_urls), ","),

@@ -19,7 +19,7 @@ class Server {
   // Calls `ended` at most once, from any thread, if the process must exit by itself. The exit
   // status is 1 if it cannot start, and 0 if the member was removed from its cluster. The reason is
   // in the log. `ended` must not block. After a failed write to the disk, the process exits at once
-  // instead.
+  // instead. The log must be open (process_log.h).
   Server(Config config, std::function<void(int exit_status)> ended);
   ~Server();
   Server(const Server&) = delete;

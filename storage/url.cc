@@ -11,8 +11,6 @@
 namespace kv {
 namespace {
 
-constexpr std::string_view kUnixScheme = "unix://";
-
 absl::Status Malformed(std::string_view what) {
   return MakeStatus(absl::StatusCode::kInvalidArgument, "{}", what);
 }
@@ -25,8 +23,27 @@ std::string Url::HostPort() const {
 }
 
 std::string Url::Text() const {
-  if (scheme == Scheme::kUnix) return std::string(kUnixScheme) + host;
-  return (scheme == Scheme::kHttps ? "https://" : "http://") + HostPort();
+  if (is_unix()) return (has_tls() ? "unixs://" : "unix://") + host;
+  return (has_tls() ? "https://" : "http://") + HostPort();
+}
+
+Url Url::WithTls(bool tls) const {
+  if (is_unix()) return {host, port, tls ? Scheme::kUnixs : Scheme::kUnix};
+  return {host, port, tls ? Scheme::kHttps : Scheme::kHttp};
+}
+
+std::string Url::TlsName() const {
+  if (!is_unix()) return host;
+  const absl::StatusOr<Url> named = ParseUrl(host, 0);
+  return named.ok() ? named->host : "localhost";
+}
+
+bool Url::IsLocal() const {
+  in_addr address{};
+  if (inet_pton(AF_INET, host.c_str(), &address) == 1 && !is_unix()) {
+    return ntohl(address.s_addr) >> 24 == IN_LOOPBACKNET;
+  }
+  return is_unix() || host == "localhost" || host == "::1";
 }
 
 absl::StatusOr<Url> ParseUrl(std::string_view text, uint16_t port_min) {
@@ -70,11 +87,13 @@ absl::StatusOr<Url> ParseUrl(std::string_view text, uint16_t port_min) {
   return url;
 }
 
-absl::StatusOr<Url> ParseClientUrl(std::string_view text, uint16_t port_min) {
-  if (!text.starts_with(kUnixScheme)) return ParseUrl(text, port_min);
-  text.remove_prefix(kUnixScheme.size());
-  if (!text.starts_with('/')) return Malformed("has no absolute path, as in unix:///run/kvd.sock");
-  return Url{.host = std::string(text), .port = 0, .scheme = Url::Scheme::kUnix};
+absl::StatusOr<Url> ParseUrlOrSocket(std::string_view text, uint16_t port_min) {
+  const bool tls = text.starts_with("unixs:");
+  if (!tls && !text.starts_with("unix:")) return ParseUrl(text, port_min);
+  text.remove_prefix(text.find(':') + 1);
+  if (text.starts_with("//")) text.remove_prefix(2);
+  if (text.empty()) return Malformed("has no path");
+  return Url{std::string(text), 0, tls ? Url::Scheme::kUnixs : Url::Scheme::kUnix};
 }
 
 }  // namespace kv

@@ -126,6 +126,9 @@ void CallSession::OnPath(HttpCall& call, std::string_view path) {
 void CallSession::OnPlainHeaders(HttpCall& call) {
   PlainHttp& plain = *call.plain_;
   const HttpOptions& options = loop_->options();
+  if (connection_->serves() == Serves::kOnlyGrpc) {
+    return Respond(call, {404, "this URL serves only gRPC; use --listen-client-http-urls\n"});
+  }
   // Against DNS rebinding. With TLS, the browser has checked the name against the certificate.
   if (!options.allowed_hosts.empty() && !call.host_listed_ && connection_->tls() == nullptr) {
     return Respond(

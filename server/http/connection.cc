@@ -46,11 +46,12 @@ size_t BytesIn(int socket, unsigned long queue) {  // NOLINT(google-runtime-int)
 
 }  // namespace
 
-HttpConnection::HttpConnection(HttpLoop* loop, tls::Established connection)
+HttpConnection::HttpConnection(HttpLoop* loop, tls::Established connection, Serves serves)
     : loop_(loop),
       socket_(std::move(connection.socket)),
       tls_(std::move(connection.stream)),
       peer_(RemoteAddressOf(fd())),
+      serves_(serves),
       memory_(std::make_shared<ConnectionMemory>(
           loop->budget(), peer_.number,
           [this, queue = loop->queue()](std::shared_ptr<ConnectionMemory> memory) {

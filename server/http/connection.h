@@ -16,6 +16,7 @@
 #include <optional>
 #include "absl/time/time.h"
 #include "server/http/client_memory.h"
+#include "server/http/server.h"
 #include "server/tls/handshaker.h"
 #include "storage/descriptor.h"
 #include "storage/socket_address.h"
@@ -54,7 +55,7 @@ class HttpSession {
 
 class HttpConnection {
  public:
-  HttpConnection(HttpLoop* loop, tls::Established connection);
+  HttpConnection(HttpLoop* loop, tls::Established connection, Serves serves);
 
   void OnEvent(uint32_t events);
   // Sends until there is no more output, the socket is full, or the connection is busy.
@@ -80,6 +81,7 @@ class HttpConnection {
   int fd() const { return socket_.get(); }
   const tls::Stream* tls() const { return tls_.get(); }  // Null without TLS.
   const RemoteAddress& peer() const { return peer_; }
+  Serves serves() const { return serves_; }
   const std::shared_ptr<ConnectionMemory>& memory() const { return memory_; }
   bool closed() const { return stage_ == Stage::kClosed; }
 
@@ -100,6 +102,7 @@ class HttpConnection {
   const Descriptor socket_;
   const std::unique_ptr<tls::Stream> tls_;  // Null without TLS.
   const RemoteAddress peer_;
+  const Serves serves_;
   const std::shared_ptr<ConnectionMemory> memory_;
   Stage stage_ = Stage::kOpen;
   std::shared_ptr<HttpSession> session_;  // Null until the first byte: idle sockets are cheap.

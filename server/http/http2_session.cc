@@ -396,6 +396,10 @@ void Http2Session::OnHeaders(HttpCall& call) {
   }
   if (call.verb_ != HttpCall::Verb::kPost) return SubmitHttpError(call, "405");
   if (!call.is_grpc_) return SubmitHttpError(call, "415");
+  if (connection_->serves() == Serves::kOnlyHttp) {
+    return Fail(call, MakeStatus(StatusCode::kUnimplemented,
+                                 "this URL does not serve gRPC; use --listen-client-urls"));
+  }
   if (!call.refusal_.ok()) return Fail(call, std::exchange(call.refusal_, absl::OkStatus()));
   if (call.kept_header_bytes_ > 0) call.Recount();
   if (call.method_->takes_stream) Start(call, {});

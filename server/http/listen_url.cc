@@ -49,19 +49,19 @@ int Listen(const addrinfo& address, std::vector<Descriptor>* sockets) {
 bool IsAbsent(int error) { return error == EAFNOSUPPORT || error == EADDRNOTAVAIL; }
 
 absl::Status CannotListen(const Url& url, int error) {
-  const char* advice =
-      error == EADDRINUSE      ? "; another process has this port: stop it, or choose another port"
-      : error == EADDRNOTAVAIL ? "; this machine has no such address"
-      : error == EACCES && url.scheme != Url::Scheme::kUnix ? "; ports below 1024 need privileges"
-                                                            : "";
+  const char* advice = error == EADDRINUSE
+                           ? "; another process has this port: stop it, or choose another port"
+                       : error == EADDRNOTAVAIL            ? "; this machine has no such address"
+                       : error == EACCES && !url.is_unix() ? "; ports below 1024 need privileges"
+                                                           : "";
   return MakeStatus(absl::StatusCode::kUnavailable, "cannot listen on {}: {}{}", url.Text(),
                     std::strerror(error), advice);
 }
 
 absl::StatusOr<Listeners> OpenUnixSocket(const Url& url) {
-  sockaddr_un path{.sun_family = AF_UNIX, .sun_path = {}};
-  if (url.host.size() >= sizeof path.sun_path) return CannotListen(url, ENAMETOOLONG);
-  url.host.copy(path.sun_path, sizeof path.sun_path - 1);
+  const std::optional<sockaddr_un> fitted = UnixAddress(url);
+  if (!fitted) return CannotListen(url, ENAMETOOLONG);
+  const sockaddr_un& path = *fitted;
   const auto* address = reinterpret_cast<const sockaddr*>(&path);
   const auto open = [] { return socket(AF_UNIX, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0); };
   const Descriptor probe(open());
@@ -90,6 +90,13 @@ absl::StatusOr<Listeners> OpenUnixSocket(const Url& url) {
 
 }  // namespace
 
+std::optional<sockaddr_un> UnixAddress(const Url& url) {
+  sockaddr_un address{.sun_family = AF_UNIX, .sun_path = {}};
+  if (url.host.size() >= sizeof address.sun_path) return std::nullopt;
+  url.host.copy(address.sun_path, sizeof address.sun_path - 1);
+  return address;
+}
+
 void SetPort(sockaddr* address, uint16_t port) {
   if (address->sa_family == AF_INET6) {
     reinterpret_cast<sockaddr_in6*>(address)->sin6_port = htons(port);
@@ -99,7 +106,7 @@ void SetPort(sockaddr* address, uint16_t port) {
 }
 
 absl::StatusOr<Url> ParseListenUrl(std::string_view text) {
-  absl::StatusOr<Url> url = ParseClientUrl(text, 0);
+  absl::StatusOr<Url> url = ParseUrlOrSocket(text, 0);
   if (url.ok() && url->scheme != Url::Scheme::kNone) return url;
   return MakeStatus(absl::StatusCode::kInvalidArgument,
                     "cannot listen on {}: a URL to listen on is http://HOST:PORT, "
@@ -109,7 +116,7 @@ absl::StatusOr<Url> ParseListenUrl(std::string_view text) {
 }
 
 absl::StatusOr<Listeners> OpenListeners(const Url& url) {
-  if (url.scheme == Url::Scheme::kUnix) return OpenUnixSocket(url);
+  if (url.is_unix()) return OpenUnixSocket(url);
   addrinfo hints{};
   hints.ai_socktype = SOCK_STREAM;
   hints.ai_flags = AI_PASSIVE;

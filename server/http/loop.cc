@@ -139,14 +139,14 @@ void HttpLoop::Start(std::vector<Listener> listeners) {
   thread_->Post([this] { Run(); });
 }
 
-void HttpLoop::Adopt(tls::Established connection) {
-  queue_->Post([this, connection = std::move(connection)]() mutable {
+void HttpLoop::Adopt(tls::Established connection, Serves serves) {
+  queue_->Post([this, serves, connection = std::move(connection)]() mutable {
     if (stopping_) return;
     MakeRoom();
     const int on = 1;
     const int fd = connection.socket.get();
     setsockopt(fd, IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);
-    connections_.push_back(std::make_unique<HttpConnection>(this, std::move(connection)));
+    connections_.push_back(std::make_unique<HttpConnection>(this, std::move(connection), serves));
     ++open_connections;
     epoll_event event{.events = EPOLLIN, .data = {.ptr = connections_.back().get()}};
     epoll_ctl(epoll_.get(), EPOLL_CTL_ADD, fd, &event);

@@ -95,7 +95,7 @@ class HttpLoop {
 
   void Start(std::vector<Listener> listeners);
   // From any thread: serves the connection on this loop.
-  void Adopt(tls::Established connection);
+  void Adopt(tls::Established connection, Serves serves);
   void BeginStop(absl::Duration grace);
   // Blocks until everything is over; after BeginStop.
   void Join() { thread_.reset(); }

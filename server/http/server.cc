@@ -21,19 +21,25 @@ absl::Status HttpServer::Start(Runtime* runtime, const HttpOptions& options, Rpc
                       "no URL to serve clients on; set --listen-client-urls");
   }
   std::vector<HttpLoop::Listener> listeners;
-  for (const std::string& text : options.listen_urls) {
+  std::vector<std::string> urls = options.listen_urls;
+  urls.insert(urls.end(), options.listen_http_urls.begin(), options.listen_http_urls.end());
+  for (size_t i = 0; i < urls.size(); ++i) {
+    const std::string& text = urls[i];
+    const Serves serves = options.listen_http_urls.empty() ? Serves::kAll
+                          : i < options.listen_urls.size() ? Serves::kOnlyGrpc
+                                                           : Serves::kOnlyHttp;
     ASSIGN_OR_RETURN(const Url url, ParseListenUrl(text));
-    const bool https = url.scheme == Url::Scheme::kHttps;
+    const bool https = url.has_tls();
     if (https && options.tls == nullptr) {
       return MakeStatus(absl::StatusCode::kInvalidArgument,
                         "cannot listen on {}: there is no certificate; set --cert-file", text);
     }
-    const Url twin{url.host, url.port, https ? Url::Scheme::kHttp : Url::Scheme::kHttps};
-    const bool both = url.port != 0 && std::ranges::count(options.listen_urls, twin.Text()) > 0;
+    const bool both = (url.port != 0 || url.is_unix()) &&
+                      std::ranges::count(urls, url.WithTls(!https).Text()) > 0;
     if (both && !https) continue;
     ASSIGN_OR_RETURN(Listeners opened, OpenListeners(url));
     for (Descriptor& socket : opened.sockets) {
-      listeners.push_back({std::move(socket), Acceptor(https, !https || both)});
+      listeners.push_back({std::move(socket), Acceptor(https, !https || both, serves)});
     }
     if (port_ == 0) port_ = opened.port;
     if (!https || handshaker_ != nullptr) continue;
@@ -58,12 +64,13 @@ absl::Status HttpServer::Start(Runtime* runtime, const HttpOptions& options, Rpc
 
 HttpLoop& HttpServer::NextLoop() { return *loops_[next_loop_++ % loops_.size()]; }
 
-std::function<void(Descriptor)> HttpServer::Acceptor(bool with_tls, bool without_tls) {
-  return [this, with_tls, without_tls](Descriptor socket) {
-    if (!with_tls) return NextLoop().Adopt({std::move(socket)});
+std::function<void(Descriptor)> HttpServer::Acceptor(bool with_tls, bool without_tls,
+                                                     Serves serves) {
+  return [this, with_tls, without_tls, serves](Descriptor socket) {
+    if (!with_tls) return NextLoop().Adopt({std::move(socket)}, serves);
     handshaker_->Accept(std::move(socket), without_tls,
-                        [this](absl::StatusOr<tls::Established> connection) {
-                          if (connection.ok()) NextLoop().Adopt(*std::move(connection));
+                        [this, serves](absl::StatusOr<tls::Established> connection) {
+                          if (connection.ok()) NextLoop().Adopt(*std::move(connection), serves);
                         });
   };
 }

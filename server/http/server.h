@@ -37,9 +37,14 @@ class Handshaker;
 
 namespace kv::api {
 
+// The requests that a listening socket is for.
+enum class Serves { kAll, kOnlyGrpc, kOnlyHttp };
+
 struct HttpOptions {
   // An address that is listed with http:// and with https:// serves both.
   std::vector<std::string> listen_urls = {};
+  // If there are any, these URLs serve everything but gRPC, and `listen_urls` serve only gRPC.
+  std::vector<std::string> listen_http_urls = {};
   const tls::Credentials* tls = nullptr;  // For https:// URLs. Outlives the server.
   std::string thread_name = "front";
   int loops = 1;
@@ -101,7 +106,7 @@ class HttpServer {
 
  private:
   HttpLoop& NextLoop();
-  std::function<void(Descriptor)> Acceptor(bool with_tls, bool without_tls);
+  std::function<void(Descriptor)> Acceptor(bool with_tls, bool without_tls, Serves serves);
 
   RpcMethods methods_;
   HttpRoutes routes_;

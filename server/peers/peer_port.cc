@@ -29,8 +29,8 @@ constexpr size_t kWarnedMax = 100;  // Different warnings in that time. More are
 }  // namespace
 
 absl::StatusOr<std::string> DialTarget(std::string_view text) {
-  const absl::StatusOr<Url> url = ParseUrl(text, 0);
-  if (url.ok()) return url->scheme == Url::Scheme::kHttps ? url->Text() : url->HostPort();
+  const absl::StatusOr<Url> url = ParseUrlOrSocket(text, 0);
+  if (url.ok()) return url->has_tls() || url->is_unix() ? url->Text() : url->HostPort();
   return MakeStatus(absl::StatusCode::kInvalidArgument,
                     "peer URL \"{}\" must be http://HOST:PORT or https://HOST:PORT", text);
 }

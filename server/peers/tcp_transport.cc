@@ -103,7 +103,14 @@ class Attempt final : public std::enable_shared_from_this<Attempt> {
       self->End(absl::UnavailableError(self->channel_ != nullptr ? "DNS lookup timed out"
                                                                  : "connection timed out"));
     });
-    LookUp();
+    if (!url_.is_unix()) return LookUp();
+    error_ = ENAMETOOLONG;  // The result if there is no address to try.
+    if (const std::optional<sockaddr_un> path = api::UnixAddress(url_)) {
+      Address& address = addresses_.emplace_back();
+      address.size = sizeof *path;
+      std::memcpy(&address.value, &*path, sizeof *path);
+    }
+    Connect();
   }
 
  private:
@@ -295,7 +302,7 @@ TcpTransport::TcpTransport(Runtime* runtime, const tls::Credentials* credentials
 }
 
 bool TcpTransport::UsesTls(const Url& url) const {
-  if (url.scheme == Url::Scheme::kHttps) return true;
+  if (url.has_tls()) return true;
   return credentials_ != nullptr && (credentials_->has_secret() || credentials_->sealed());
 }
 
@@ -307,7 +314,7 @@ std::unique_ptr<Pipe> TcpTransport::MakePipe(tls::Established connection) const 
 
 void TcpTransport::Dial(const std::string& target, absl::Duration timeout, Loop& loop,
                         Dialed dialed) {
-  const absl::StatusOr<Url> url = ParseUrl(target, 0);
+  const absl::StatusOr<Url> url = ParseUrlOrSocket(target, 0);
   KV_CHECK(url.ok(), "not host:port: " + target);
   auto dialing = std::make_shared<Dialing>(
       Dialing{&SocketsOf(loop), *url, timeout, std::move(dialed), UsesTls(*url)});
@@ -324,7 +331,7 @@ void TcpTransport::Connect(const std::shared_ptr<Dialing>& dialing) {
     if (!socket.ok()) return std::move(dialing->dialed)(socket.status());
     if (!dialing->tls) return std::move(dialing->dialed)(MakePipe({*std::move(socket)}));
     handshaker_->Connect(
-        *std::move(socket), dialing->url.host, dialing->key, dialing->timeout,
+        *std::move(socket), dialing->url.TlsName(), dialing->key, dialing->timeout,
         [this, dialing](absl::StatusOr<tls::Established> connection) {
           dialing->loop->Post([this, dialing, connection = std::move(connection)]() mutable {
             OnHandshake(dialing, std::move(connection));
@@ -338,7 +345,7 @@ void TcpTransport::OnHandshake(const std::shared_ptr<Dialing>& dialing,
                                absl::StatusOr<tls::Established> connection) {
   if (connection.ok()) return std::move(dialing->dialed)(MakePipe(*std::move(connection)));
   dialing->tls = ++dialing->key < credentials_->context()->keys().size();
-  const bool plaintext_ok = dialing->url.scheme != Url::Scheme::kHttps && !credentials_->sealed();
+  const bool plaintext_ok = !dialing->url.has_tls() && !credentials_->sealed();
   if ((dialing->tls || plaintext_ok) && !absl::IsDeadlineExceeded(connection.status())) {
     return Connect(dialing);
   }
@@ -349,11 +356,11 @@ void TcpTransport::OnHandshake(const std::shared_ptr<Dialing>& dialing,
 }
 
 absl::StatusOr<int> TcpTransport::Listen(const std::string& text, Loop& loop, Accept accept) {
-  ASSIGN_OR_RETURN(const Url url, ParseUrl(text, 0));
+  ASSIGN_OR_RETURN(const Url url, ParseUrlOrSocket(text, 0));
   if (UsesTls(url) && credentials_ == nullptr) return NoKeys();
   const auto on_socket = [this, url, &loop, accept](Descriptor socket) {
     if (!UsesTls(url)) return accept(MakePipe({std::move(socket)}));
-    handshaker_->Accept(std::move(socket), /*plaintext_ok=*/url.scheme != Url::Scheme::kHttps,
+    handshaker_->Accept(std::move(socket), /*plaintext_ok=*/!url.has_tls(),
                         [this, &loop, accept](absl::StatusOr<tls::Established> connection) {
                           if (!connection.ok()) return;
                           loop.Post([accept, pipe = MakePipe(*std::move(connection))]() mutable {

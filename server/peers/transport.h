@@ -53,8 +53,9 @@ class Transport {
  public:
   virtual ~Transport() = default;
 
-  // Connects to "host:port" or "https://host:port". Calls `dialed` once, on `loop`, with the
-  // connection or the reason why there is none; not at all if the loop ends first. Thread-safe.
+  // Connects to "host:port", "https://host:port" or a Unix socket. Calls `dialed` once, on `loop`,
+  // with the connection or the reason why there is none; not at all if the loop ends first.
+  // Thread-safe.
   using Dialed = absl::AnyInvocable<void(absl::StatusOr<std::unique_ptr<Pipe>>) &&>;
   virtual void Dial(const std::string& target, absl::Duration timeout, Loop& loop,
                     Dialed dialed) = 0;

@@ -63,7 +63,7 @@ raft::MemberChange ChangeOf(const raft::Members& members, raft::MemberTarget tar
 
 // As etcd, which refuses any path, "/" included.
 bool IsPeerUrl(std::string_view text) {
-  const absl::StatusOr<Url> url = ParseUrl(text);
+  const absl::StatusOr<Url> url = ParseUrlOrSocket(text);
   return url.ok() && url->scheme != Url::Scheme::kNone && !text.ends_with('/');
 }
 

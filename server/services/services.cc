@@ -83,6 +83,7 @@ const google::protobuf::ServiceDescriptor* Find(const std::string& name) {
 HttpOptions ClientPortOptions(const Options& options) {
   HttpOptions front;
   front.listen_urls = options.listen_client_urls;
+  front.listen_http_urls = options.listen_client_http_urls;
   front.tls = options.tls;
   front.loops = FrontLoops(options.processors);
   front.message_bytes_max = options.request_bytes_max + kReceiveOverhead;

@@ -39,6 +39,7 @@ namespace kv::api {
 
 struct Options {
   std::vector<std::string> listen_client_urls = {};
+  std::vector<std::string> listen_client_http_urls = {};
   const tls::Credentials* tls = nullptr;          // For https:// URLs. Outlives the services.
   bool json_gateway = true;                       // --enable-grpc-gateway
   std::vector<std::string> allowed_origins = {};  // --cors

@@ -30,7 +30,7 @@ from certificates import RSA, Authority, write_secret
 
 BIN = pathlib.Path(os.environ.get("KVD_BIN", "build/release/bin")).resolve()
 # Settings of the caller's shell must not change what the tests see.
-for name in [name for name in os.environ if name.startswith("KVCTL_")]:
+for name in [name for name in os.environ if name.startswith(("KVCTL_", "ETCD_"))]:
     del os.environ[name]
 PATIENCE = 120.0  # Timeout of a condition, in seconds. Not a measure of speed.
 

@@ -4,12 +4,17 @@
 #include <fmt/format.h>
 #include <fmt/ranges.h>
 
+#include <algorithm>
 #include <catch2/catch_test_macros.hpp>
+#include <fstream>
 #include <functional>
 #include <map>
+#include <regex>
+#include <sstream>
 #include <string>
 #include <vector>
 
+#include "server/config_flags.h"
 #include "storage/status.h"
 
 namespace kv {
@@ -34,6 +39,10 @@ absl::StatusOr<CommandLine> Load(std::vector<std::string> arguments, Environment
     const auto at = files.find(path);
     if (at == files.end()) return MakeStatus(absl::StatusCode::kNotFound, "no such file");
     return at->second;
+  };
+  sources.exists = [files](const std::string& path) { return files.contains(path); };
+  sources.resolve = [](const std::string& host) -> std::vector<std::string> {
+    return {host == "localhost" ? "127.0.0.1" : host == "host2" ? "10.0.0.2" : host};
   };
   return LoadConfig(sources);
 }
@@ -60,7 +69,33 @@ std::string Milliseconds(absl::Duration duration) {
   return fmt::format("{}", absl::ToInt64Milliseconds(duration));
 }
 
-// A setting as text, for the tables.
+std::string ShowPort(const tls::Settings& port) {
+  return fmt::format("{}|{}|{}|{}|{}|{}|{}|{}|{}|{}", port.cert_file, port.key_file,
+                     port.client_cert_file, port.client_key_file, port.trusted_ca_file,
+                     port.crl_file, port.client_cert_auth, port.auto_tls,
+                     fmt::join(port.allowed_common_names, ","),
+                     fmt::join(port.allowed_hostnames, ","));
+}
+
+std::string ShowSecurity(const Config& config, std::string_view what) {
+  const tls::Protocol& protocol = config.tls_protocol;
+  const std::map<std::string_view, std::string> shown = {
+      {"client-tls", ShowPort(config.client_tls)},
+      {"peer-tls", ShowPort(config.peer_tls)},
+      {"tls",
+       fmt::format("1.{} to 1.{} {}", 2 + static_cast<int>(protocol.min),
+                   2 + static_cast<int>(protocol.max), fmt::join(protocol.cipher_suites, ","))},
+      {"years", fmt::format("{}", protocol.self_signed_years)},
+      {"users",
+       fmt::format("{} {} {}", config.auth.bcrypt_cost, Milliseconds(config.auth.token_ttl),
+                   config.auth.jwt ? config.auth.jwt->sign_method : "simple")},
+      {"json", fmt::format("{} {} {}", config.enable_grpc_gateway, fmt::join(config.cors, ","),
+                           fmt::join(config.host_whitelist, ","))}};
+  return what.empty() ? fmt::format("{}", shown) : shown.at(what);
+}
+
+// A setting as text, for the tables. If `what` is empty: all settings.
+// NOLINTNEXTLINE(readability-function-size): a table.
 std::string Show(const Config& config, std::string_view what) {
   const std::map<std::string_view, std::function<std::string()>> shown = {
       {"name", [&] { return config.name; }},
@@ -91,7 +126,16 @@ std::string Show(const Config& config, std::string_view what) {
       {"watch-progress", [&] { return Milliseconds(config.watch_progress_notify_interval); }},
       {"memory", [&] { return fmt::format("{}", config.memory_bytes); }},
       {"level", [&] { return fmt::format("{}", static_cast<int>(config.log_level)); }},
-      {"output", [&] { return fmt::format("{}", static_cast<int>(config.log_output)); }},
+      {"output", [&] { return fmt::format("{}", fmt::join(config.logging.outputs, ",")); }},
+      {"rotation",
+       [&] {
+         const std::optional<LogRotation>& rotation = config.logging.rotation;
+         return rotation ? fmt::format("{} {}", rotation->file_bytes_max, rotation->old_files_max)
+                         : "";
+       }},
+      {"http", [&] { return Join(config.listen_client_http_urls); }},
+      {"learners", [&] { return fmt::format("{}", config.max_learners); }},
+      {"hash-check", [&] { return Milliseconds(config.hash_check_interval); }},
       {"join", [&] { return Join(config.discovery.join); }},
       {"marker", [&] { return config.discovery.marker ? config.discovery.marker_name : "none"; }},
       {"desired",
@@ -102,9 +146,15 @@ std::string Show(const Config& config, std::string_view what) {
                             Milliseconds(config.stop.guard_max_wait),
                             Milliseconds(config.stop.grace_period));
        }},
-      {"warnings", [&] { return fmt::format("{}", fmt::join(config.warnings, "|")); }},
   };
-  return shown.at(what)();
+  if (what == "warnings") return fmt::format("{}", fmt::join(config.warnings, "|"));
+  if (what == "variables") return fmt::format("{}", fmt::join(config.etcd_variables, " "));
+  if (shown.contains(what)) return shown.at(what)();
+  std::string text = ShowSecurity(config, what);
+  for (const auto& [name, show] : shown) {
+    if (what.empty()) text += fmt::format(" {}={}", name, show());
+  }
+  return text;
 }
 
 struct Accepted {
@@ -114,6 +164,18 @@ struct Accepted {
   std::string_view what;
   std::string_view value;
 };
+
+void CheckAccepted(const std::vector<Accepted>& rows) {
+  for (const Accepted& row : rows) {
+    const absl::StatusOr<CommandLine> line = Load(row.arguments, row.environment, row.file);
+    INFO(fmt::format("arguments: {}  environment: {}  file: {}", fmt::join(row.arguments, " "),
+                     fmt::join(row.environment, " "), row.file));
+    CHECK(Error(line) == "");
+    if (!line.ok()) continue;
+    CHECK_FALSE(line->print.has_value());
+    CHECK(Show(line->config, row.what) == row.value);
+  }
+}
 
 TEST_CASE("valid settings") {
   const std::vector<std::string> file = {"--config-file=kvd.yaml"};
@@ -223,8 +285,8 @@ TEST_CASE("valid settings") {
       {{"--grpc-keepalive-timeout=1m30s"}, {}, "", "ping-timeout", "90000"},
       {{"--watch-progress-notify-interval=5s"}, {}, "", "watch-progress", "5000"},
       {{"--log-level=debug"}, {}, "", "level", "0"},
-      {{"--log-outputs=stdout"}, {}, "", "output", "1"},
-      {{"--log-outputs=default"}, {}, "", "output", "0"},
+      {{"--log-outputs=stdout"}, {}, "", "output", "stdout"},
+      {{"--log-outputs=default"}, {}, "", "output", "stderr"},
       // Environment.
       {{}, {{"KVD_NAME", "e"}}, "", "name", "e"},
       {{"--name=f"}, {{"KVD_NAME", "e"}}, "", "name", "f"},
@@ -243,13 +305,7 @@ TEST_CASE("valid settings") {
        "",
        "warnings",
        "KVD_ZZZZZZZZZZZ is ignored, because kvd has no such setting; see kvd --help"},
-      {{},
-       {{"ETCD_NAME", "a"}, {"ETCD_CONFIG_FILE", "/a"}, {"ETCD_UNSUPPORTED_ARCH", "arm"}},
-       "",
-       "warnings",
-       "ETCD_CONFIG_FILE is ignored, because kvd reads KVD_CONFIG_FILE|"
-       "ETCD_NAME is ignored, because kvd reads KVD_NAME"},
-      {{}, {{"KVD_QUOTA_BACKEND_BYTE", ""}, {"ETCD_SNAPSHOT_COUNT", "5"}}, "", "warnings", ""},
+      {{}, {{"KVD_QUOTA_BACKEND_BYTE", ""}, {"ETCD_UNSUPPORTED_ARCH", "arm"}}, "", "warnings", ""},
       // Kubernetes sets these for the Services "kvd" and "kvd-client".
       {{},
        {{"KVD_PORT", "tcp://10.0.0.1:2379"},
@@ -362,15 +418,7 @@ TEST_CASE("valid settings") {
        "warnings",
        ""},
   };
-  for (const Accepted& row : rows) {
-    const absl::StatusOr<CommandLine> line = Load(row.arguments, row.environment, row.file);
-    INFO(fmt::format("arguments: {}  environment: {}  file: {}", fmt::join(row.arguments, " "),
-                     fmt::join(row.environment, " "), row.file));
-    INFO(Error(line));
-    REQUIRE(line.ok());
-    CHECK_FALSE(line->print.has_value());
-    CHECK(Show(line->config, row.what) == row.value);
-  }
+  CheckAccepted(rows);
 }
 
 TEST_CASE("memory and threads depend on the limits of the container") {
@@ -503,11 +551,6 @@ TEST_CASE("errors name the setting, the allowed values and the next step") {
       {{"--name=x", ""}, {}, "", "unexpected argument \"\": kvd only takes flags; see kvd --help"},
       {{"-"}, {}, "", "unknown flag -: see kvd --help"},
       {{"--nam=x"}, {}, "", "unknown flag --nam: did you mean --name? see kvd --help"},
-      {{"--experimental-compact-hash-check-time=1m"},
-       {},
-       "",
-       "unknown flag --experimental-compact-hash-check-time: did you mean "
-       "--compact-hash-check-time? see kvd --help"},
       {{"--zzzzzzzzzzzzzzzzz"}, {}, "", "unknown flag --zzzzzzzzzzzzzzzzz: see kvd --help"},
       {{"serve"}, {}, "", "unexpected argument \"serve\": kvd only takes flags; see kvd --help"},
       {{"--name"}, {}, "", "flag --name needs a value; write --name=VALUE, or see kvd --help"},
@@ -518,7 +561,7 @@ TEST_CASE("errors name the setting, the allowed values and the next step") {
       {{"-max-txn-ops=x"},
        {},
        "",
-       "-max-txn-ops=\"x\": must be a whole number from 1 to 1000000; correct it, or remove it to "
+       "-max-txn-ops=\"x\": must be a whole number from 0 to 1000000; correct it, or remove it to "
        "use the default (128)"},
       // Who the members are is said once.
       {{"--join=a,b", "--initial-cluster=a=http://a:1"},
@@ -578,21 +621,11 @@ TEST_CASE("errors name the setting, the allowed values and the next step") {
        "--memory-limit-fraction=\"0.95\": must be a number from 0.05 to 0.9 with at most two "
        "decimals; correct it, or remove it to use the default (0.5)"},
       // Wrong values.
-      {{"--name=a b"},
-       {},
-       "",
-       "--name=\"a b\": must have 1 to 128 printable ASCII characters except space, comma, =, /, "
-       "\\ and \"; correct it, or remove it to use the default (default)"},
       {{"--name="},
        {},
        "",
-       "--name=\"\": must have 1 to 128 printable ASCII characters except space, comma, =, /, \\ "
-       "and \"; correct it, or remove it to use the default (default)"},
-      {{"--data-dir="},
-       {},
-       "",
-       "--data-dir=\"\": must name a directory; correct it, or remove it to use the default "
-       "(<name>.kvd)"},
+       "--name=\"\": must be 1 to 255 bytes of printable UTF-8 without comma and =; correct it, or "
+       "remove it to use the default (default)"},
       {{"--heartbeat-interval=0"},
        {},
        "",
@@ -618,27 +651,12 @@ TEST_CASE("errors name the setting, the allowed values and the next step") {
        "",
        "--quota-backend-bytes=\"2GB\": must be a whole number of bytes from -9223372036854775808 "
        "to 9223372036854775807; correct it, or remove it to use the default (0)"},
-      {{"--max-request-bytes=1023"},
-       {},
-       "",
-       "--max-request-bytes=\"1023\": must be a whole number of bytes from 1024 to 67108864; "
-       "correct it, or remove it to use the default (1572864)"},
-      {{"--max-request-bytes=20000000"},
+      {{"--max-request-bytes=20000000", "--memory-bytes=268435456"},
        {},
        "",
        "--max-request-bytes=20000000 is too large for --memory-bytes=268435456: the log gets "
        "53687091 bytes of it and must hold 4 requests; raise --memory-bytes or lower "
        "--max-request-bytes"},
-      {{"--max-txn-ops=0"},
-       {},
-       "",
-       "--max-txn-ops=\"0\": must be a whole number from 1 to 1000000; correct it, or remove it to "
-       "use the default (128)"},
-      {{"--auto-compaction-mode=revision", "--auto-compaction-retention=1h"},
-       {},
-       "",
-       "--auto-compaction-retention=1h with --auto-compaction-mode=revision: must be a whole "
-       "number of revisions from 0 to 9223372036854775807"},
       {{"--auto-compaction-mode=sometimes"},
        {},
        "",
@@ -670,11 +688,6 @@ TEST_CASE("errors name the setting, the allowed values and the next step") {
        "",
        "--log-level=\"loud\": must be debug, info, warn or error; correct it, or remove it to use "
        "the default (info)"},
-      {{"--log-outputs=/var/log/kvd"},
-       {},
-       "",
-       "--log-outputs=\"/var/log/kvd\": must be stderr or stdout; to log to a file, redirect one "
-       "of them; correct it, or remove it to use the default (stderr)"},
       {{"--pre-vote=maybe"}, {}, "", "--pre-vote=\"maybe\": must be true or false"},
       // URLs.
       {{"--listen-client-urls=127.0.0.1:1"},
@@ -705,41 +718,12 @@ TEST_CASE("errors name the setting, the allowed values and the next step") {
        "--listen-peer-urls=\"http://::1:1\": \"http://::1:1\" has an IPv6 address without "
        "brackets; write http://host:port; correct it, or remove it to use the default "
        "(http://localhost:2380)"},
-      {{"--listen-client-urls=unix://kvd.sock"},
-       {},
-       "",
-       "--listen-client-urls=\"unix://kvd.sock\": \"unix://kvd.sock\" has no absolute path, as in "
-       "unix:///run/kvd.sock; write http://host:port; correct it, or remove it to use the default "
-       "(http://localhost:2379)"},
-      {{"--listen-peer-urls=unix:///run/kvd.sock"},
-       {},
-       "",
-       "--listen-peer-urls=\"unix:///run/kvd.sock\": \"unix:///run/kvd.sock\" has an unknown "
-       "scheme; write http://host:port; correct it, or remove it to use the default "
-       "(http://localhost:2380)"},
       {{"--listen-client-urls=http://127.0.0.1:1/path"},
        {},
        "",
        "--listen-client-urls=\"http://127.0.0.1:1/path\": \"http://127.0.0.1:1/path\" has more "
        "than a host and a port; write http://host:port; correct it, or remove it to use the "
        "default (http://localhost:2379)"},
-      {{"--initial-advertise-peer-urls=http://0.0.0.0:1"},
-       {},
-       "",
-       "--initial-advertise-peer-urls=\"http://0.0.0.0:1\": others cannot connect to "
-       "http://0.0.0.0:1; give the IP address or host name of the machine; correct it, or remove "
-       "it "
-       "to use the default (same as --listen-peer-urls)"},
-      {{"--listen-client-urls=http://0.0.0.0:1"},
-       {},
-       "",
-       "--advertise-client-urls is missing: --listen-client-urls=http://0.0.0.0:1 listens on all "
-       "addresses of this machine; set the one at which others can reach it"},
-      {{"--listen-client-urls=http://127.0.0.1:1,http://127.0.0.1:1"},
-       {},
-       "",
-       "--listen-client-urls=\"http://127.0.0.1:1,http://127.0.0.1:1\": http://127.0.0.1:1 is "
-       "listed twice; correct it, or remove it to use the default (http://localhost:2379)"},
       {{"--listen-client-urls=http://127.0.0.1:1", "--listen-peer-urls=http://127.0.0.1:1"},
        {},
        "",
@@ -766,12 +750,6 @@ TEST_CASE("errors name the setting, the allowed values and the next step") {
        "--initial-cluster=\"a=http://x:1,b=http://x:1\": http://x:1 is listed for both \"a\" and "
        "\"b\"; use different URLs; correct it, or remove it to use the default (this member "
        "alone)"},
-      {{"--initial-cluster=a=http://[::]:1"},
-       {},
-       "",
-       "--initial-cluster=\"a=http://[::]:1\": others cannot connect to http://[::]:1; give the IP "
-       "address or host name of the machine; correct it, or remove it to use the default (this "
-       "member alone)"},
       // TLS and other things that must not be ignored.
       {{"--listen-client-urls=https://127.0.0.1:1"},
        {},
@@ -799,8 +777,9 @@ TEST_CASE("errors name the setting, the allowed values and the next step") {
       {{"--force-new-cluster"},
        {},
        "",
-       "flag --force-new-cluster needs a value; write --force-new-cluster=VALUE, or see kvd "
-       "--help"},
+       "--force-new-cluster=\"true\": must be NAME=CLUSTER: the surviving member and the id of the "
+       "lost cluster; \"kvctl recover plan\" prints both; correct it, or remove it to use the "
+       "default (none)"},
       {{"--force-new-cluster=b"},
        {},
        "",
@@ -812,10 +791,6 @@ TEST_CASE("errors name the setting, the allowed values and the next step") {
        "",
        "--restore-from=/backup.db needs --join or --kubernetes-statefulset; without them, prepare "
        "the data directory with \"kvctl snapshot restore\""},
-      {file,
-       {},
-       "peer-transport-security: {cert-file: , auto-tsl: true}",
-       "kvd.yaml:1: unknown key \"auto-tsl\" in \"peer-transport-security\""},
       {{"--proxy=on"},
        {},
        "",
@@ -829,7 +804,7 @@ TEST_CASE("errors name the setting, the allowed values and the next step") {
       {{},
        {{"KVD_MAX_TXN_OPS", "many"}},
        "",
-       "KVD_MAX_TXN_OPS=\"many\": must be a whole number from 1 to 1000000; correct it, or remove "
+       "KVD_MAX_TXN_OPS=\"many\": must be a whole number from 0 to 1000000; correct it, or remove "
        "it to use the default (128)"},
       {{"--config-file=other.yaml"},
        {},
@@ -841,20 +816,14 @@ TEST_CASE("errors name the setting, the allowed values and the next step") {
        "KVD_CONFIG_FILE=\"other.yaml\": cannot read the file: no such file"},
       {file,
        {},
-       "name: a\nelection-timeut: 5",
-       "kvd.yaml:2: unknown key \"election-timeut\": did you mean election-timeout? keys are flags "
-       "without the leading --, see kvd --help"},
-      {file,
-       {},
        "max-txn-ops: x",
-       "kvd.yaml:1: max-txn-ops=\"x\": must be a whole number from 1 to 1000000; correct it, or "
+       "kvd.yaml:1: max-txn-ops=\"x\": must be a whole number from 0 to 1000000; correct it, or "
        "remove it to use the default (128)"},
       {file, {}, "name: [a, b]", "kvd.yaml:1: the key \"name\" must be one value, not a list"},
       {file,
        {},
        "initial-cluster: {a: b}",
        "kvd.yaml:1: the key \"initial-cluster\" must be one value or a list of them, not a map"},
-      {file, {}, "name: a\nname: b", "kvd.yaml:2: the key \"name\" is there twice; remove one"},
       {file, {}, "- a\n- b", "kvd.yaml: must contain lines of the form \"flag: value\""},
       {file,
        {},
@@ -869,17 +838,375 @@ TEST_CASE("errors name the setting, the allowed values and the next step") {
        {{"KVD_RUNTIME_CONFIG_FILE", "other.yaml"}},
        "",
        "KVD_RUNTIME_CONFIG_FILE=\"other.yaml\": cannot read the file: no such file"},
-      {file,
-       {},
-       "config-file: x",
-       "kvd.yaml:1: unknown key \"config-file\": keys are flags without the leading --, see kvd "
-       "--help"},
   };
   for (const Refused& row : rows) {
     INFO(fmt::format("arguments: {}  environment: {}  file: {}", fmt::join(row.arguments, " "),
                      fmt::join(row.environment, " "), row.file));
     CHECK(Error(Load(row.arguments, row.environment, row.file)) == row.error);
   }
+}
+
+TEST_CASE("variables of etcd count last, and are named") {
+  const std::vector<std::string> file = {"--config-file=kvd.yaml"};
+  const Environment name = {{"ETCD_NAME", "e"}};
+  CheckAccepted({
+      {{}, name, "", "name", "e"},
+      {{}, name, "", "warnings", ""},
+      {{"--name=f"}, name, "", "name", "f"},
+      {{"--name=f"}, name, "", "variables", ""},
+      {{"--name=f"}, name, "", "warnings", "ETCD_NAME is ignored, because --name overrides it"},
+      {{}, {{"ETCD_NAME", "e"}, {"KVD_NAME", "k"}}, "", "name", "k"},
+      {file, name, "name: y", "name", "y"},
+      {file, name, "name:", "name", "e"},
+      {{}, {{"ETCD_CONFIG_FILE", "kvd.yaml"}}, "name: y", "name", "y"},
+      {{},
+       {{"ETCD_CONFIG_FILE", "kvd.yaml"}, {"ETCD_MAX_TXN_OPS", "9"}, {"ETCD_MAX_WALS", "1"}},
+       "",
+       "variables",
+       "ETCD_CONFIG_FILE ETCD_MAX_TXN_OPS"},
+      {{"--cert-file=c", "--key-file=k"},
+       {{"ETCD_TRUSTED_CA_FILE", "t"}, {"ETCD_CLIENT_CERT_AUTH", "true"}},
+       "",
+       "client-tls",
+       "c|k|||t||true|false||"},
+      {{},
+       {{"ETCD_EXPERIMENTAL_MAX_LEARNERS", "2"}, {"ETCD_MAX_LEARNERS", "3"}},
+       "",
+       "learners",
+       "3"},
+      {{},
+       {{"ETCD_ROOT_PASSWORD", "secret"}},
+       "",
+       "warnings",
+       "ETCD_ROOT_PASSWORD is ignored, because kvd has no such setting; did you mean "
+       "KVD_AUTH_ROOT_PASSWORD_FILE?"},
+      {{},
+       {{"ETCD_VERSION", "3.5"}, {"ETCD_SERVICE_HOST", "a"}, {"ETCD_PORT", "b"}},
+       "",
+       "warnings",
+       ""},
+  });
+}
+
+TEST_CASE("values are read as Go reads them") {
+  for (const std::string number : {"+1000", "1_000", "0x3e8", "0o1750", "01750", "0b1111101000"}) {
+    CheckAccepted({{{"--max-txn-ops", number}, {}, "", "ops", "1000"}});
+  }
+  CheckAccepted({
+      {{"--name=a", "--"}, {}, "", "name", "a"},
+      {{"--version=false", "--name=a"}, {}, "", "name", "a"},
+      {{"-v", "--snapshot", "--force=x", "--name=a"}, {}, "", "name", "a"},
+      {{"--force-new-cluster=F", "--enable-grpc-gateway=F"}, {}, "", "json", "false * "},
+      {{"--watch-progress-notify-interval=5000µs"}, {}, "", "watch-progress", "5"},
+      {{"--auto-compaction-retention=010"}, {}, "", "compaction", "10h 0"},
+      {{"--memory-limit-fraction=0.08"}, {}, "", "warnings", ""},
+      {{"--log-level=DEBUG"}, {}, "", "level", "0"},
+      {{"--name=nœud 1"}, {}, "", "name", "nœud 1"},
+      // An empty value is the default.
+      {{"--data-dir=", "--config-file=", "--listen-client-urls=", "--listen-peer-urls=",
+        "--advertise-client-urls=", "--initial-advertise-peer-urls=", "--initial-cluster-token=",
+        "--auto-compaction-mode=", "--auto-compaction-retention=", "--log-level=",
+        "--log-outputs="},
+       {},
+       "",
+       "",
+       Show(Load({})->config, "")},
+  });
+}
+
+TEST_CASE("a value that only etcd supports becomes the nearest one, with a warning") {
+  struct Row {
+    std::string argument;
+    std::string_view what;
+    std::string_view value;
+    bool warns = true;
+  };
+  for (const Row& row : std::vector<Row>{
+           {"--max-request-bytes=10", "request", "1024"},
+           {"--max-request-bytes=33554432", "request", "33554432", false},
+           {"--max-request-bytes=18446744073709551615", "request", "53687091"},
+           {"--max-txn-ops=99999999", "ops", "1000000"},
+           {"--max-learners=0", "learners", "0", false},
+           {"--max-learners=100", "learners", "64"},
+           {"--max-concurrent-streams=0", "streams", "4294967295", false},
+           {"--grpc-keepalive-interval=0", "ping", "7200000", false},
+           {"--grpc-keepalive-timeout=500ms", "ping-timeout", "1000"},
+           {"--watch-progress-notify-interval=0s", "watch-progress", "600000", false},
+           {"--auto-compaction-retention=10000h", "compaction", "10000h 0", false},
+           {"--bcrypt-cost=3", "users", "10 300000 simple"},
+           {"--auth-token=jwt,sign-method=RS256,priv-key=k,a=b", "users", "10 300000 RS256"},
+           {"--self-signed-cert-validity=0", "years", "1"},
+           {"--log-outputs=systemd/journal", "output", "stderr"},
+           {"--cipher-suites=TLS_RSA_WITH_3DES_EDE_CBC_SHA,TLS_RSA_WITH_AES_128_CBC_SHA", "tls",
+            "1.2 to 1.3 TLS_RSA_WITH_AES_128_CBC_SHA"},
+           {"--cipher-suites=TLS_RSA_WITH_RC4_128_SHA", "tls", "1.3 to 1.3 "},
+           {"--cipher-suites=TLS_AES_128_GCM_SHA256", "tls",
+            "1.3 to 1.3 TLS_AES_128_GCM_SHA256"}}) {
+    INFO(row.argument);
+    const absl::StatusOr<CommandLine> line = Load({row.argument});
+    REQUIRE(Error(line) == "");
+    CHECK(Show(line->config, row.what) == row.value);
+    CHECK(Show(line->config, "warnings")
+              .starts_with(row.argument.substr(0, row.argument.find('='))) == row.warns);
+  }
+  CheckAccepted({{{"--auto-compaction-mode=revision", "--auto-compaction-retention=1h"},
+                  {},
+                  "",
+                  "warnings",
+                  "--auto-compaction-retention=1h with --auto-compaction-mode=revision compacts "
+                  "nothing; give a number of revisions, or use the mode periodic"}});
+}
+
+TEST_CASE("the file is read as etcd reads it") {
+  const auto check = [](const std::string& file, std::string_view what, std::string_view value) {
+    CheckAccepted({{{"--config-file=kvd.yaml"}, {}, file, what, value}});
+  };
+  check("watch-progress-notify-interval: 5000000000", "watch-progress", "5000");
+  check("watch-progress-notify-interval: 5s", "watch-progress", "5000");
+  check("max-learners: 2\nexperimental-max-learners: 3", "learners", "2");
+  check("quota-backend-bytes: 8.589934592e+09", "quota", "8589934592");
+  check("enable-grpc-gateway: no\nforce-new-cluster: off\nproxy: off", "json", "false * ");
+  check("Name: a", "name", "a");
+  check(R"({"name": "a"})", "name", "a");
+  check("name: a\nname: b", "name", "b");
+  check("name: a\nname: b", "warnings",
+        "kvd.yaml:1: name is ignored, because kvd.yaml:2: name overrides it");
+  check("election-timeut: 5", "warnings",
+        "kvd.yaml:1: the unknown key \"election-timeut\" is ignored; did you mean "
+        "election-timeout? see kvd --help");
+  check("socket-options: {reuse-port: true}", "warnings",
+        "kvd.yaml:1: reuse-port is ignored: kvd never shares a port");
+  check("experimental-snapshot-catch-up-entries: 5\ngrpc-additional-server-options: []", "name",
+        "default");
+  check("discovery-config: {token: '', client: {dial-timeout: 2000000000, endpoints: []}}",
+        "warnings", "");
+  const std::string both =
+      "client-transport-security: &tls {cert-file: c, key-file: k, trusted-ca-file: t, allowed-cn: "
+      "[a, b], ca-file: x, client-cert-auth: yes}\n"
+      "peer-transport-security: {<<: *tls, key-file: p, peer-client-cert-auth: "
+      "false}\nclient-cert-auth: false";
+  check(both, "client-tls", "c|k|||t||true|false|a,b|");
+  check(both, "peer-tls", "c|p|||t||true|false|a,b|");
+  CheckAccepted({{{"--config-file=kvd.yaml", "--name=a"},
+                  {},
+                  "",
+                  "warnings",
+                  "kvd uses --name together with kvd.yaml; etcd would use only the file"}});
+
+  for (const char* file : {"discovery-config: {token: t}",
+                           "discovery-config: {client: {endpoints: [a]}}", "force-new-cluster: yes",
+                           "ClientTLSInfo: {CRLFile: x}", "&a {<<: *a}", "shutdown-delay: 5"}) {
+    INFO(file);
+    CHECK(Error(Load({"--config-file=kvd.yaml"}, {}, file)).starts_with("kvd.yaml:"));
+  }
+}
+
+TEST_CASE("addresses that etcd takes") {
+  const std::string any = "--listen-peer-urls=http://0.0.0.0:7";
+  CheckAccepted({
+      {{"--listen-client-urls=unix://a:0,unix:/b,unix://c/d,unixs:///e,unixs:f", "--auto-tls"},
+       {},
+       "",
+       "client",
+       "unix://a:0,unix:///b,unix://c/d,unixs:///e,unixs://f"},
+      {{"--listen-peer-urls=unix://a:1", "--initial-cluster=default=unix://a:1"},
+       {},
+       "",
+       "advertise-peer",
+       "unix://a:1"},
+      {{"--listen-client-urls=http://127.0.0.1:0", "--listen-peer-urls=http://127.0.0.1:0"},
+       {},
+       "",
+       "client",
+       "http://127.0.0.1:0"},
+      {{"--listen-client-urls=http://127.0.0.1:1,http://127.0.0.1:1"},
+       {},
+       "",
+       "client",
+       "http://127.0.0.1:1"},
+      {{"--listen-client-urls=http://0.0.0.0:1"}, {}, "", "advertise-client", "http://host2:1"},
+      {{any}, {}, "", "cluster", "default=http://host2:7"},
+      {{any, "--initial-cluster=default=http://a:7,b=http://b:7,"},
+       {},
+       "",
+       "advertise-peer",
+       "http://a:7"},
+      // The command in etcd's instructions for Docker.
+      {{any, "--initial-advertise-peer-urls=http://0.0.0.0:7",
+        "--initial-cluster=default=http://0.0.0.0:7"},
+       {},
+       "",
+       "cluster",
+       "default=http://0.0.0.0:7"},
+      // k3s omits the initial URLs after the first start.
+      {{"--listen-peer-urls=http://127.0.0.1:7,http://10.0.0.2:7"},
+       {},
+       "",
+       "advertise-peer",
+       "http://10.0.0.2:7"},
+      {{"--initial-advertise-peer-urls=http://10.0.0.2:7",
+        "--initial-cluster=default=http://host2:7"},
+       {},
+       "",
+       "advertise-peer",
+       "http://host2:7"},
+      {{"--initial-cluster=default=http://127.0.0.1:2380"},
+       {},
+       "",
+       "advertise-peer",
+       "http://127.0.0.1:2380"},
+      {{"--name=a", "--initial-cluster=default=http://localhost:2380"},
+       {},
+       "",
+       "cluster",
+       "a=http://localhost:2380"},
+  });
+  CHECK(Error(Load({"--listen-client-urls=unixs://a:0"}))
+            .starts_with("cannot listen on unixs://a:0 without keys"));
+  CHECK(Error(Load({"--listen-client-http-urls=http://localhost:2379"}))
+            .ends_with("use different ports"));
+  CHECK(Error(Load({"--join=a,b", "--initial-advertise-peer-urls=http://0.0.0.0:1"}))
+            .ends_with("host name of the machine"));
+}
+
+TEST_CASE("--join with only loopback addresses listens on loopback") {
+  const std::string join = "--join=a=127.0.0.2,b=localhost:7,c=[::1]:8";
+  CheckAccepted({
+      {{join, "--name=a"}, {}, "", "peer", "http://127.0.0.2:2380"},
+      {{join, "--name=a"}, {}, "", "client", "http://127.0.0.2:2379"},
+      {{join, "--name=c"}, {}, "", "peer", "http://[::1]:8"},
+      {{join, "--name=unlisted"}, {}, "", "peer", "http://localhost:2380"},
+      {{join, "--name=a", "--advertise-client-urls=http://host2:2379"},
+       {},
+       "",
+       "client",
+       "http://0.0.0.0:2379"},
+      {{join + ",127.example", "--name=a"}, {}, "", "peer", "http://0.0.0.0:2380"},
+  });
+}
+
+TEST_CASE("without --data-dir, a directory of etcd stops the start") {
+  CHECK(Error(Load({}, {}, "", {{"default.etcd", ""}})).starts_with("default.etcd exists"));
+  CHECK(Error(Load({"--data-dir="}, {{"ETCD_NAME", "a"}}, "", {{"a.etcd", ""}, {"a.kvd", ""}}))
+            .starts_with("a.etcd exists"));
+  CHECK(Load({"--name=b"}, {}, "", {{"a.etcd", ""}}).ok());
+  CHECK(Load({"--data-dir=d"}, {}, "", {{"default.etcd", ""}}).ok());
+}
+
+// A line of etcd_flags.txt.
+struct EtcdFlag {
+  std::string name;
+  std::string type;
+  std::string fallback;
+};
+
+std::vector<EtcdFlag> EtcdFlags() {
+  std::ifstream file(KVD_SOURCE_DIR "/tests/server/etcd_flags.txt");
+  std::vector<EtcdFlag> flags;
+  for (std::string line; std::getline(file, line);) {
+    if (line.starts_with('#')) continue;
+    EtcdFlag& flag = flags.emplace_back();
+    std::string releases;
+    std::istringstream words(line);
+    std::getline(words >> flag.name >> flag.type >> releases >> std::ws, flag.fallback);
+  }
+  REQUIRE(flags.size() > 150);
+  return flags;
+}
+
+struct EtcdSetting {
+  std::string origin;  // As messages name it.
+  absl::StatusOr<CommandLine> line;
+};
+
+// Loads the setting as a flag, as a variable of etcd, and as a key of the file. `others` are more
+// settings, as variables of kvd.
+std::vector<EtcdSetting> LoadInThreeWays(const EtcdFlag& flag, const std::string& value,
+                                         const Environment& others) {
+  const std::string variable = "ETCD" + VariableOf(flag.name).substr(3);
+  Environment environment = others;
+  environment[variable] = value;
+  std::string in_file = flag.type == "text" || flag.type == "urls" ? "'" + value + "'" : value;
+  if (absl::Duration time; flag.type == "duration" && absl::ParseDuration(value, &time)) {
+    in_file = fmt::format("{}", absl::ToInt64Nanoseconds(time));
+  }
+  return {{"--" + flag.name, Load({"--" + flag.name + "=" + value}, others)},
+          {variable, Load({}, environment)},
+          {"kvd.yaml:1: " + flag.name,
+           Load({"--config-file=kvd.yaml"}, others, flag.name + ": " + in_file)}};
+}
+
+// A value that etcd takes and that is not the default.
+std::string OtherValue(const EtcdFlag& flag) {
+  const std::map<std::string, std::string> values = {
+      {"auth-token", "jwt,sign-method=RS256,priv-key=k"},
+      {"auto-compaction-mode", "revision"},
+      {"auto-compaction-retention", "7"},
+      {"election-timeout", "7000"},
+      {"enable-grpc-gateway", "false"},
+      {"initial-cluster", "default=http://localhost:2380,b=http://b:1"},
+      {"initial-cluster-state", "existing"},
+      {"log-level", "debug"},
+      {"log-rotation-config-json", R"({"maxsize": 7})"},
+      {"max-request-bytes", "7000"},
+      {"tls-max-version", "TLS1.2"},
+      {"tls-min-version", "TLS1.3"}};
+  if (values.contains(flag.name)) return values.at(flag.name);
+  if (flag.type == "switch") return flag.fallback == "true" ? "false" : "true";
+  if (flag.type == "urls") return "http://127.0.0.1:7";
+  return flag.type == "number" ? "7" : flag.type == "duration" ? "7s" : "other";
+}
+
+// The settings without which the flag is wrong or has no effect, in etcd too.
+Environment NeededBeside(const std::string& name) {
+  if (name == "auto-compaction-mode") return {{"KVD_AUTO_COMPACTION_RETENTION", "7"}};
+  if (name == "log-rotation-config-json") return {{"KVD_ENABLE_LOG_ROTATION", "true"}};
+  if (name.ends_with("auto-tls")) return {};
+  Environment files;
+  for (const char* file :
+       {"cert-file", "key-file", "trusted-ca-file", "peer-cert-file", "peer-key-file",
+        "peer-trusted-ca-file", "peer-client-cert-file", "peer-client-key-file"}) {
+    if (file != name) files[VariableOf(file)] = "file";
+  }
+  return std::regex_search(name, std::regex("cert|-file")) ? files : Environment();
+}
+
+TEST_CASE("every flag of etcd 3.4 to 3.7 is accepted with its default") {
+  for (const EtcdFlag& flag : EtcdFlags()) {
+    if (flag.fallback.empty() && flag.type != "text" && flag.type != "urls") continue;
+    for (const auto& [origin, line] : LoadInThreeWays(flag, flag.fallback, {})) {
+      INFO(origin << "=" << flag.fallback);
+      CHECK(Error(line) == "");
+    }
+  }
+}
+
+TEST_CASE("every flag of etcd 3.4 to 3.7 has an effect, or a warning, or stops the start") {
+  const std::regex stops("discovery.*|proxy|force-new-cluster");
+  // kvd does not call its own client port, so it needs no certificate for that.
+  const std::regex must_act(
+      "(?!client-(cert|key)-file).*(cert|-file|tls|cipher|cors|whitelist|auth|bcrypt|gateway|-urls|"
+      "initial-cluster|data-dir|quota|auto-compaction|progress-notify|hash-check-time|log-output)."
+      "*");
+  for (const EtcdFlag& flag : EtcdFlags()) {
+    const Environment others = NeededBeside(flag.name);
+    const absl::StatusOr<CommandLine> without = Load({}, others);
+    const std::vector<EtcdSetting> ways = LoadInThreeWays(flag, OtherValue(flag), others);
+    for (const auto& [origin, line] : ways) {
+      INFO(origin << "=" << OtherValue(flag));
+      if (std::regex_match(flag.name, stops)) {
+        CHECK(Error(line).starts_with(origin));
+        continue;
+      }
+      REQUIRE(Error(line) == "");
+      const std::string settings = Show(line->config, "");
+      CHECK(settings == Show(ways[0].line->config, ""));
+      if (!without.ok() || settings != Show(without->config, "")) continue;
+      CHECK(Show(line->config, "warnings").starts_with(origin + " is ignored: "));
+      CHECK_FALSE(std::regex_match(flag.name, must_act));
+    }
+  }
+  CHECK(Error(Load({"--discovery-password=secret"})).find("secret") == std::string::npos);
 }
 
 TEST_CASE("a configuration file with all keys of etcd and its default values works") {

@@ -40,7 +40,7 @@ struct Pipe {
 TEST_CASE("a log that nobody reads blocks no one, and says how many lines are missing") {
   const Pipe pipe;
   ThreadRuntime runtime;
-  LineWriter writer(&runtime, pipe.ends[1], /*queue_bytes_max=*/1000);
+  LineWriter writer(&runtime, DescriptorOutput(pipe.ends[1]), /*queue_bytes_max=*/1000);
   constexpr int kLines = 1000;
   for (int i = 0; i < kLines; ++i) writer.Write(std::to_string(i) + std::string(50, '.') + "\n");
   writer.Write("the last words\n", LineWriter::WhenFull::kKeep);
@@ -69,7 +69,7 @@ TEST_CASE("lines that the disk did not take are counted in the log") {
   const int file = open("/dev/full", O_WRONLY | O_CLOEXEC);
   REQUIRE(file >= 0);
   ThreadRuntime runtime;
-  LineWriter writer(&runtime, file, /*queue_bytes_max=*/1000);
+  LineWriter writer(&runtime, DescriptorOutput(file), /*queue_bytes_max=*/1000);
   writer.Write("lost\n");
   writer.Write("lost, too\n");
   writer.Flush(absl::Minutes(1));

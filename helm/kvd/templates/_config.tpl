@@ -3,6 +3,7 @@
 name: ""
 data-dir: ""
 listen-client-urls: ""
+listen-client-http-urls: ""
 advertise-client-urls: ""
 listen-peer-urls: ""
 initial-advertise-peer-urls: ""
@@ -72,6 +73,7 @@ runtime-config-file: ""
 [max-request-bytes, max-txn-ops, compact-hash-check-time, max-learners, max-concurrent-streams,
  grpc-keepalive-min-time, grpc-keepalive-interval, grpc-keepalive-timeout,
  watch-progress-notify-interval, memory-bytes, lease-reads, busy-poll, log-outputs,
+ enable-log-rotation, log-rotation-config-json, client-cert-allowed-cn,
  tls-min-version, tls-max-version, cipher-suites, client-crl-file, client-cert-allowed-hostname,
  auth-token, auth-token-ttl, bcrypt-cost, cors, host-whitelist, enable-grpc-gateway]
 {{- end -}}

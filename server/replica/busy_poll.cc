@@ -9,6 +9,7 @@ namespace {
 
 // Longer than the time between two linearizable reads of a client on the same machine.
 constexpr std::chrono::microseconds kUsualPollLimit{200};
+constexpr std::chrono::microseconds kExtendedPollLimit{1000};
 constexpr absl::Duration kPollBalanceMax = absl::Milliseconds(2);
 constexpr absl::Duration kPollBalanceMin = absl::Milliseconds(-25);
 // The replies to a heartbeat arrive close together. They must not make an idle leader poll.
@@ -37,7 +38,7 @@ int BusyPoll::Wait(int epoll, std::span<epoll_event> events, int timeout) {
   if (!enabled_ || timeout == 0) return wait(timeout);
   const Clock::time_point begun = Clock::now();
   const Clock::duration limit =
-      begun < extended_until_.load() ? extended_limit_.load() : kUsualPollLimit;
+      begun < extended_until_.load() ? kExtendedPollLimit : kUsualPollLimit;
   Clock::duration polled{};
   int count = 0;
   if (balance_.polls()) {
@@ -60,9 +61,6 @@ int BusyPoll::Wait(int epoll, std::span<epoll_event> events, int timeout) {
   return count;
 }
 
-void BusyPoll::Extend(absl::Duration limit) {
-  extended_limit_ = absl::ToChronoNanoseconds(limit);
-  extended_until_ = Clock::now() + extended_limit_.load();
-}
+void BusyPoll::Extend() { extended_until_ = Clock::now() + kExtendedPollLimit; }
 
 }  // namespace kv

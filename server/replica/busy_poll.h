@@ -39,15 +39,14 @@ class BusyPoll {
 
   // Like epoll_wait. `timeout` is in milliseconds. Polling may make the wait up to 1 ms longer.
   int Wait(int epoll, std::span<epoll_event> events, int timeout);
-  // For the next `limit`, a poll may last that long instead of 200 µs.
-  void Extend(absl::Duration limit);
+  // For the next millisecond, a poll may last 1 ms instead of 200 µs.
+  void Extend();
 
  private:
   using Clock = std::chrono::steady_clock;
 
   const bool enabled_;
   PollBalance balance_;
-  std::atomic<Clock::duration> extended_limit_{};
   std::atomic<Clock::time_point> extended_until_{};
 };
 

@@ -316,8 +316,8 @@ void Replica::ExpectNextInSeries(const std::vector<EntryPtr>& appended) {
   const bool alone = appended.back()->index == core_.commit() + 1;
   in_series_ = soon && alone ? std::min(in_series_ + 1, kSeriesMin) : 0;
   if (in_series_ < kSeriesMin) return;
-  raft_loop_->ExpectWork(kPeriodMax);
-  log_->ExpectWrite(kPeriodMax);
+  raft_loop_->ExpectWork();
+  log_->ExpectWrite();
 }
 
 void Replica::Send(std::vector<raft::Envelope> envelopes) {

@@ -33,8 +33,8 @@ class ABSL_LOCKABLE Loop {
   virtual void Stop() = 0;
   virtual void Post(Task task) = 0;
   virtual void PostAfter(absl::Duration delay, Task task) = 0;
-  // A hint that work will arrive `within` this time. A loop that polls may then poll for that long.
-  virtual void ExpectWork(absl::Duration /*within*/) {}
+  // A hint that work will arrive within 1 ms. A loop that polls may then poll for that long.
+  virtual void ExpectWork() {}
   virtual void AssertCurrent() const ABSL_ASSERT_EXCLUSIVE_LOCK() = 0;
 };
 

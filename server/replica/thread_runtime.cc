@@ -76,7 +76,7 @@ class Poller : public std::enable_shared_from_this<Poller> {
     // epoll reports each write (EPOLLET), so the counter is never read. It cannot overflow.
     [[maybe_unused]] const ssize_t written = write(signal_.get(), &one, sizeof one);
   }
-  void ExpectWork(absl::Duration within) { busy_poll_.Extend(within); }
+  void ExpectWork() { busy_poll_.Extend(); }
   void Close() {
     std::map<uint64_t, Ready> dropped;  // Destroyed without the mutex, because End needs it.
     MutexLock lock(mutex_);
@@ -415,7 +415,7 @@ class ABSL_LOCKABLE ThreadLoop final : public SocketLoop {
   void PostAfter(absl::Duration delay, Task task) override {
     tasks_->queue().PostAfter(delay, std::move(task));
   }
-  void ExpectWork(absl::Duration within) override { tasks_->poller().ExpectWork(within); }
+  void ExpectWork() override { tasks_->poller().ExpectWork(); }
   void AssertCurrent() const ABSL_ASSERT_EXCLUSIVE_LOCK() override {
     KV_CHECK(tasks_->is_current(), "called from outside its loop");
   }

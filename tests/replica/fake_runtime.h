@@ -91,7 +91,7 @@ class FakeRuntime final : public Runtime {
       runtime_->tasks_.emplace(std::pair(runtime_->now_ + delay, ++runtime_->sequence_),
                                Item{this, std::move(task)});
     }
-    void ExpectWork(absl::Duration) override { ++runtime_->work_expected_; }
+    void ExpectWork() override { ++runtime_->work_expected_; }
     void AssertCurrent() const ABSL_ASSERT_EXCLUSIVE_LOCK() override {
       KV_CHECK(!ordered_ || runtime_->current_ == this, "called from outside its loop");
     }

@@ -130,14 +130,13 @@ void RecordCache::Prefetch(std::span<const std::string_view> keys) const {
 
 void RecordCache::Set(std::string_view key, KeyRecordPtr record, Revision since) {
   const uint64_t hash = hash_(key);
-  const bool apart = record != nullptr && record->apart;
-  std::unique_ptr<Entry> entry = Entry::Make(key, std::move(record), since);
   Shard& shard = ShardOf(hash);
   const MutexLock lock(shard.mutex);
   shard.changed = since;
+  const size_t place = PlaceOf(shard, hash, key);
   // A stream of large values that nobody reads would evict all other keys.
-  if (apart && shard.slots[PlaceOf(shard, hash, key)].entry == nullptr) return;
-  Keep(shard, hash, std::move(entry), By::kWriter);
+  if (record != nullptr && record->apart && shard.slots[place].entry == nullptr) return;
+  Keep(shard, hash, place, Entry::Make(key, std::move(record), since), By::kWriter);
 }
 
 void RecordCache::Offer(std::string_view key, KeyRecordPtr record, Revision as_of, By by) {
@@ -149,15 +148,24 @@ void RecordCache::Offer(std::string_view key, KeyRecordPtr record, Revision as_o
   // Hazard: the key may have been set and evicted since the view was made. Without this check the
   // old record would come back.
   if (shard.changed > as_of) return;
-  if (shard.slots[PlaceOf(shard, hash, key)].entry != nullptr) return;
-  Keep(shard, hash, std::move(entry), by);
+  const size_t place = PlaceOf(shard, hash, key);
+  if (shard.slots[place].entry == nullptr) Keep(shard, hash, place, std::move(entry), by);
 }
 
-void RecordCache::Keep(Shard& shard, uint64_t hash, std::unique_ptr<Entry> entry, By by) {
+void RecordCache::Keep(Shard& shard, uint64_t hash, size_t place, std::unique_ptr<Entry> entry,
+                       By by) {
   const size_t limit =
       by == By::kReader ? shard.bytes_max : std::max(shard.bytes, shard.bytes_max / 2);
-  const size_t old = PlaceOf(shard, hash, entry->key());
-  if (shard.slots[old].entry != nullptr) Erase(shard, old);
+  if (Slot& old = shard.slots[place]; old.entry != nullptr) {
+    const size_t bytes = shard.bytes - old.entry->cost() + entry->cost();
+    if (bytes <= limit) {
+      shard.bytes = bytes;
+      old.used = true;
+      old.entry = std::move(entry);
+      return;
+    }
+    Erase(shard, place);  // So that the evictions below cannot hit the new entry.
+  }
   if (entry->cost() > limit) return;
   while (shard.bytes + entry->cost() > limit) EvictOne(shard);
   if (2 * ++shard.entries > shard.slots.size()) Resize(shard, 2 * shard.slots.size());

@@ -81,7 +81,8 @@ class RecordCache {
   static void Resize(Shard& shard, size_t slots) ABSL_EXCLUSIVE_LOCKS_REQUIRED(shard.mutex);
   Shard& ShardOf(uint64_t hash);
   const Shard& ShardOf(uint64_t hash) const;
-  static void Keep(Shard& shard, uint64_t hash, std::unique_ptr<Entry> entry, By by)
+  // `place` is the result of PlaceOf for the entry's key.
+  static void Keep(Shard& shard, uint64_t hash, size_t place, std::unique_ptr<Entry> entry, By by)
       ABSL_EXCLUSIVE_LOCKS_REQUIRED(shard.mutex);
   static void EvictOne(Shard& shard) ABSL_EXCLUSIVE_LOCKS_REQUIRED(shard.mutex);
   static void Erase(Shard& shard, size_t place) ABSL_EXCLUSIVE_LOCKS_REQUIRED(shard.mutex);

@@ -188,6 +188,22 @@ void AwaitSize(
   }
 }
 
+// Puts the first `keys` keys, one in each batch. Each value is the key's number and the same
+// `bytes` random bytes, which the database cannot compress. Returns these bytes.
+std::string PutLargeValues(Mvcc& store, uint64_t keys, size_t bytes, bool apart = true) {
+  Dice dice(7);
+  std::string value(bytes, 'x');
+  for (char& byte : value) byte = static_cast<char>(dice.Below(256));
+  for (uint64_t key = 0; key < keys; ++key) {
+    Batch batch(store);
+    batch.StoreValuesApart(apart);
+    batch.Put(Key(key), std::to_string(key) + value, 0);
+    batch.Finish();
+    Commit(store, std::move(batch));
+  }
+  return value;
+}
+
 TEST_CASE("a compaction frees the values that the compacted revision deleted") {
   const bool apart = GENERATE(false, true);
   // With the larger memtable, there are so few files that the database has never merged them.
@@ -196,17 +212,8 @@ TEST_CASE("a compaction frees the values that the compacted revision deleted") {
   const test::TemporaryDirectory directory;
   const std::shared_ptr<Mvcc> store = CreateMvcc(directory.path("db"), memtable_bytes);
   // 60 MB, which is more than the database holds in memory.
-  constexpr int kKeys = 600;
-  std::string value(100'000, 'x');
-  Dice dice(7);
-  for (int i = 0; i < kKeys; ++i) {
-    for (char& byte : value) byte = static_cast<char>(dice.Below(256));
-    Batch batch(*store);
-    batch.StoreValuesApart(apart);
-    batch.Put(Key(static_cast<uint64_t>(i)), value, 0);
-    batch.Finish();
-    Commit(*store, std::move(batch));
-  }
+  constexpr uint64_t kKeys = 600;
+  const std::string value = PutLargeValues(*store, kKeys, 100'000, apart);
   Batch batch(*store);
   REQUIRE(batch.DeleteRange(KeyRange::Everything()).size() == kKeys);
   batch.Finish();
@@ -226,16 +233,7 @@ TEST_CASE("a store that is short of space frees the space of a deleted third") {
   const test::TemporaryDirectory directory;
   const std::shared_ptr<Mvcc> store = CreateMvcc(directory.path("db"), size_t{16} << 20);
   constexpr uint64_t kKeys = 300;
-  Dice dice(7);
-  std::string value(1'000'000, 'x');
-  for (char& byte : value) byte = static_cast<char>(dice.Below(256));
-  for (uint64_t key = 0; key < kKeys; ++key) {
-    Batch batch(*store);
-    batch.StoreValuesApart(true);
-    batch.Put(Key(key), value, 0);
-    batch.Finish();
-    Commit(*store, std::move(batch));
-  }
+  PutLargeValues(*store, kKeys, 1'000'000);
   Batch batch(*store);
   batch.DeleteRange({.first = Key(0), .end = Key(kKeys / 3)});
   batch.Finish();
@@ -249,17 +247,7 @@ TEST_CASE("files of which some large values are left make room") {
   const test::TemporaryDirectory directory;
   const std::shared_ptr<Mvcc> store = CreateMvcc(directory.path("db"));
   constexpr uint64_t kKeys = 12'000;  // 120 MB.
-  Dice dice(7);
-  std::string value(10'000, 'x');
-  for (char& byte : value) byte = static_cast<char>(dice.Below(256));
-  const auto value_of = [&value](uint64_t key) { return std::to_string(key) + value; };
-  for (uint64_t key = 0; key < kKeys; ++key) {
-    Batch batch(*store);
-    batch.StoreValuesApart(true);
-    batch.Put(Key(key), value_of(key), 0);
-    batch.Finish();
-    Commit(*store, std::move(batch));
-  }
+  const std::string value = PutLargeValues(*store, kKeys, 10'000);
   // Every file keeps a tenth of its values.
   for (uint64_t key = 0; key < kKeys; ++key) {
     if (key % 10 == 0) continue;
@@ -288,7 +276,7 @@ TEST_CASE("files of which some large values are left make room") {
   for (uint64_t key = 0; key < kKeys; key += 10) {
     const absl::StatusOr<KeyRecordPtr> record = store->Latest().Get(Key(key));
     REQUIRE(record.ok());
-    REQUIRE((*record)->value == value_of(key));
+    REQUIRE((*record)->value == std::to_string(key) + value);
   }
 }
 

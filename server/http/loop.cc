@@ -24,7 +24,8 @@ namespace {
 constexpr size_t kInBytes = 16 << 10;
 constexpr size_t kOutBytes = 256 << 10;
 constexpr absl::Duration kStoppingTick = absl::Milliseconds(20);
-constexpr absl::Duration kBusyShare = absl::Milliseconds(5);  // Of a turn, for busy connections.
+constexpr absl::Duration kBusyShare = absl::Milliseconds(5);     // Of a turn, for busy connections.
+constexpr absl::Duration kForOthersMax = absl::Milliseconds(2);  // See RunForOthers.
 constexpr absl::Duration kReportEvery = absl::Minutes(1);
 
 // Of all loops of the process.
@@ -226,9 +227,10 @@ void HttpLoop::Run() {
 bool HttpLoop::RunForOthers() {
   const bool was_empty = connections_.empty();
   now_ = runtime_->Uptime();
-  RunQueued();
-  RunDeferredAndSend();
-  return !busy_.empty() || has_closed_ || !removed_.empty() || stopping_ ||
+  const absl::Duration until = now_ + kForOthersMax;
+  RunQueued(until);
+  RunDeferredAndSend(until);
+  return Passed(until) || !busy_.empty() || has_closed_ || !removed_.empty() || stopping_ ||
          (was_empty && !connections_.empty());
 }
 
@@ -314,22 +316,37 @@ void HttpLoop::ContinueBusy() {
   }
 }
 
-void HttpLoop::RunQueued() {
-  queue_->Take(&queued_);
-  for (LoopQueue::Task& task : queued_.tasks) std::move(task)();
-  for (auto& [call, outgoing] : queued_.outgoing) call->Deliver(std::move(outgoing));
-  queued_.tasks.clear();
-  queued_.outgoing.clear();
+bool HttpLoop::Passed(absl::Duration until) const {
+  return until != absl::InfiniteDuration() && Clock() >= until;
 }
 
-// Returns when nothing is deferred and each connection has sent what it can in this turn.
-void HttpLoop::RunDeferredAndSend() {
-  while (!deferred_.empty() || !sending_.empty()) {
-    for (auto& task : std::exchange(deferred_, {})) std::move(task)();
+// Runs and removes the first items. Those that `run` appends stay.
+template <typename Item, typename Function>
+void HttpLoop::RunUntil(absl::Duration until, std::vector<Item>& items, Function run) {
+  size_t done = 0;
+  for (const size_t count = items.size(); done < count && !Passed(until); ++done) {
+    run(std::move(items[done]));
+  }
+  items.erase(items.begin(), items.begin() + static_cast<std::ptrdiff_t>(done));
+}
+
+void HttpLoop::RunQueued(absl::Duration until) {
+  // What an earlier call has left comes first, so that the parts of a response stay in order.
+  for (bool taken = false; !taken && !Passed(until);) {
+    taken = queued_.empty();
+    if (taken) queue_->Take(&queued_);
+    RunUntil(until, queued_.tasks, [](LoopQueue::Task task) { std::move(task)(); });
+    RunUntil(until, queued_.outgoing,
+             [](auto next) { next.first->Deliver(std::move(next.second)); });
+  }
+}
+
+// Runs until nothing is deferred and each connection has sent what it can in this turn.
+void HttpLoop::RunDeferredAndSend(absl::Duration until) {
+  while ((!deferred_.empty() || !sending_.empty()) && !Passed(until)) {
+    RunUntil(until, deferred_, [](LoopQueue::Task task) { std::move(task)(); });
     if (!deferred_.empty()) continue;
-    std::swap(sending_now_, sending_);
-    for (HttpConnection* connection : sending_now_) connection->Send();
-    sending_now_.clear();
+    RunUntil(until, sending_, [](HttpConnection* connection) { connection->Send(); });
   }
 }
 

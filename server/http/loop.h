@@ -138,8 +138,8 @@ class HttpLoop {
       budget_->Add(std::exchange(unreported_bytes_, 0));
     }
   }
-  // Does what is queued, on a thread that has entered the loop in place of its own. Returns whether
-  // something is left to do for that one.
+  // Does queued work for a few milliseconds at most, on a thread that has entered the loop in place
+  // of its own. Returns whether something is left to do for that one.
   bool RunForOthers();
   void CallStarted() { ++running_calls_; }
   void CallEnded() { --running_calls_; }
@@ -157,8 +157,12 @@ class HttpLoop {
   void SetAccepting(bool on);
   void MakeRoom();
   void ContinueBusy();
-  void RunQueued();
-  void RunDeferredAndSend();
+  // Both stop at the uptime `until`, and keep the rest for their next call.
+  void RunQueued(absl::Duration until = absl::InfiniteDuration());
+  void RunDeferredAndSend(absl::Duration until = absl::InfiniteDuration());
+  bool Passed(absl::Duration until) const;
+  template <typename Item, typename Function>
+  void RunUntil(absl::Duration until, std::vector<Item>& items, Function run);
   void Tick();
   void Stop(absl::Duration grace);
   void RemoveClosed();
@@ -181,7 +185,6 @@ class HttpLoop {
   std::vector<std::unique_ptr<HttpConnection>> connections_;  // Oldest first.
   std::vector<std::unique_ptr<HttpConnection>> removed_;      // Until no event refers to them.
   std::vector<HttpConnection*> sending_;
-  std::vector<HttpConnection*> sending_now_;
   std::deque<HttpConnection*> busy_;
   std::vector<LoopQueue::Task> deferred_;
   std::vector<uint8_t> in_buffer_;

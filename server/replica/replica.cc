@@ -7,6 +7,7 @@
 
 #include "proto/internal/peer.pb.h"
 #include "server/replica/applier.h"
+#include "server/replica/forward.h"
 #include "server/replica/log_writer.h"
 #include "server/replica/loop_handle.h"
 #include "server/replica/turn.h"
@@ -31,6 +32,9 @@ constexpr absl::Duration kRoundDelay = absl::Milliseconds(5);
 // An idle leader sends a heartbeat only every second tick, because heartbeats take most of the
 // processor time of an idle cluster. With the default tick, its lease does not end between two.
 constexpr int kIdleTicks = 2;
+// The share of one beat for the callbacks of requests. Heartbeats and votes wait for that long.
+constexpr absl::Duration kAnswerTimeMax = absl::Milliseconds(2);
+constexpr int kAnswersMax = 1024;
 
 LocalIdentity WithSilence(LocalIdentity self, const ReplicaOptions& options) {
   // The first tick may come at once.
@@ -235,8 +239,21 @@ void Replica::OnBeat() {
   }
   if (const raft::Time due = core_.next_due(); due > 0) BeatAt(absl::Nanoseconds(due));
   Publish();
+  AnswerSome();
   CloseIfDrained();
   RequestWakeUp();
+}
+
+void Replica::AnswerSome() {
+  if (answers_.empty()) return;
+  const absl::Duration until = runtime_->Uptime() + kAnswerTimeMax;
+  int answered = 0;
+  do {
+    std::move(answers_.front())();
+    answers_.pop_front();
+  } while (!answers_.empty() && ++answered < kAnswersMax && runtime_->Uptime() < until);
+  answers_delayed_.store(!answers_.empty(), std::memory_order_relaxed);
+  if (!answers_.empty()) ScheduleBeat();
 }
 
 // The timer stays if its reason goes away. So a stream of requests costs one timer per delay, not
@@ -286,7 +303,7 @@ void Replica::HandleOutput(raft::Output&& output) {
       log_->Submit(*std::move(output.write), core_.commit());
     }
   }
-  // What clients wait for comes before the messages.
+  // The apply loop works while the messages are sent.
   if (!output.committed.empty()) OnCommitted(std::move(output.committed));
   for (const raft::ReadGrant& grant : output.reads) OnGranted(grant);
   Send(std::move(output.messages));
@@ -401,18 +418,21 @@ void Replica::OnCoreStatus(const raft::CoreStatus& core) {
   if (core.role != raft::Role::kLeader && !waiters_.empty()) {
     MARK("replica.lose_leadership_with_waiters");
     if (MUTANT("replica.lost_leadership_refuses_writes")) {
-      for (auto& [index, waiter] : waiters_) Fail(waiter.caller, ReplicaError::kNotAccepted);
+      for (auto& [index, waiter] : waiters_) {
+        QueueFailure(waiter.caller, ReplicaError::kNotAccepted);
+      }
       waiters_.clear();
     }
   }
   term_.store(core.term, std::memory_order_relaxed);
   MemberId before = leader_.exchange(core.leader, std::memory_order_relaxed);
   if (before != core.leader) {
-    // The old leader may hang. Destroying a call tells its caller that the outcome is unknown.
-    std::erase_if(leader_calls_, [&core](const auto& call) {
-      if (MUTANT("replica.old_leader_is_awaited")) return false;
-      return call.second.to != core.leader;
-    });
+    // The old leader may hang.
+    for (auto& [number, call] : leader_calls_) {
+      if (MUTANT("replica.old_leader_is_awaited")) break;
+      if (call.to != core.leader) QueueAnswer(call.caller, {OutcomeUnknown()});
+    }
+    std::erase_if(leader_calls_, [](const auto& call) { return !call.second.caller; });
     if (core.leader == 0) {
       spdlog::warn("raft: no leader at term {}: requests wait for an election", core.term);
       leaderless_since_.store(absl::ToInt64Nanoseconds(runtime_->Uptime()));
@@ -487,7 +507,7 @@ void Replica::Stop(absl::Duration drain, absl::AnyInvocable<void() &&> stopped) 
     tick_passed_ = true;
     hold_ = false;
     ProposeGathered();
-    for (Proposal& proposal : proposals_) Fail(proposal.caller, ReplicaError::kStopped);
+    for (Proposal& proposal : proposals_) QueueFailure(proposal.caller, ReplicaError::kStopped);
     proposals_.clear();
     // If no member can take over, there is no successor, and CloseIfDrained does not wait for one.
     if (core_.status().role == raft::Role::kLeader) core_.TransferLeadership(0);
@@ -510,6 +530,7 @@ void Replica::CloseIfDrained() {
 }
 
 void Replica::AnswerAll() {
+  for (Loop::Task& answer : std::exchange(answers_, {})) std::move(answer)();
   proposals_.clear();
   waiters_.clear();
   forwards_.clear();
@@ -534,7 +555,7 @@ void Replica::SweepDeadlines() {
     if (!over(proposal)) continue;
     MARK("replica.no_leader_in_time");
     const bool full = log_full_ || (paced_ && leading());
-    Fail(proposal.caller, full ? ReplicaError::kOverloaded : ReplicaError::kNoLeader);
+    QueueFailure(proposal.caller, full ? ReplicaError::kOverloaded : ReplicaError::kNoLeader);
   }
   std::erase_if(proposals_, over);
   for (auto it = waiters_.begin(); it != waiters_.end();) {
@@ -542,7 +563,7 @@ void Replica::SweepDeadlines() {
       MARK("replica.proposal_outlives_its_deadline");
       ReplicaError error = ReplicaError::kUnknown;
       if (MUTANT("replica.late_write_is_refused")) error = ReplicaError::kNotAccepted;
-      Fail(it->second.caller, error);
+      QueueFailure(it->second.caller, error);
       it = waiters_.erase(it);
     } else {
       ++it;
@@ -550,13 +571,13 @@ void Replica::SweepDeadlines() {
   }
   for (auto& [number, forward] : forwards_) {
     for (Proposal& proposal : forward.proposals) {
-      if (over(proposal)) Fail(proposal.caller, ReplicaError::kUnknown);
+      if (over(proposal)) QueueFailure(proposal.caller, ReplicaError::kUnknown);
     }
   }
   for (auto it = parked_.begin(); it != parked_.end();) {
     if (over(it->second)) {
       MARK("replica.parked_answer_at_its_deadline");
-      std::move(it->second.answer)();
+      answers_.push_back(std::move(it->second.answer));
       it = parked_.erase(it);
     } else {
       ++it;

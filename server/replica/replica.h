@@ -5,11 +5,14 @@
 // an error that is certain, or with kUnknown when its deadline has passed (checked once per tick).
 // A proposal that is committed on this member is answered after the machine has applied it, even if
 // that is after the deadline. Callbacks run on the replica's loops and on threads of the network,
-// so they must not block. Destroying a Replica without Stop answers all requests but syncs nothing.
+// so they must not block. The raft loop runs callbacks for a few milliseconds at a time, however
+// many requests end together. Destroying a Replica without Stop answers all requests but syncs
+// nothing.
 #pragma once
 
 #include <atomic>
 #include <cstdint>
+#include <deque>
 #include <functional>
 #include <map>
 #include <memory>
@@ -17,6 +20,7 @@
 #include <set>
 #include <string>
 #include <string_view>
+#include <utility>
 #include <vector>
 
 #include "absl/base/thread_annotations.h"
@@ -186,6 +190,10 @@ class Replica {
   uint64_t inflight_bytes() const {
     return inflight_proposals_.bytes.load(std::memory_order_relaxed);
   }
+  // More requests have ended than the raft loop can answer at a time. While this is true, a
+  // callback should leave all but a little work to other threads, because many callbacks wait
+  // behind it.
+  bool answers_delayed() const { return answers_delayed_.load(std::memory_order_relaxed); }
   absl::Duration leaderless() const;  // Time without a leader; 0 if there is one.
   // Only for tests that run all loops in one thread.
   const raft::Core& core() const ABSL_NO_THREAD_SAFETY_ANALYSIS { return core_; }
@@ -252,6 +260,17 @@ class Replica {
   void UpdateLeaseLength(const raft::Members& members) KV_RAFT_LOOP;
   void SweepDeadlines() KV_RAFT_LOOP;
 
+  // One event may end any number of requests, so their callbacks wait in `answers_`.
+  template <typename Result>
+  void QueueAnswer(Caller<Result>& caller, Result result) KV_RAFT_LOOP {
+    if (!caller) return;
+    answers_.emplace_back([waiting = std::move(caller), answer = std::move(result)]() mutable {
+      waiting.Answer(std::move(answer));
+    });
+  }
+  void QueueFailure(Caller<ProposalResult>& caller, ReplicaError error) KV_RAFT_LOOP;
+  void AnswerSome() KV_RAFT_LOOP;
+
   // Proposals.
   void Admit(Proposal proposal) KV_RAFT_LOOP;
   void ProposeGathered() KV_RAFT_LOOP;
@@ -260,11 +279,12 @@ class Replica {
   void ReportSlowFollowers() KV_RAFT_LOOP;
   void BeatAt(absl::Duration due) KV_RAFT_LOOP;
   void ForwardGathered(MemberId leader) KV_RAFT_LOOP;
-  void OnForwardAnswered(uint64_t number, absl::StatusOr<std::string> answer) KV_RAFT_LOOP;
+  void OnForwardAnswered(uint64_t number,
+                         absl::StatusOr<std::vector<ProposalResult>> results) KV_RAFT_LOOP;
   void OnCommitted(std::vector<EntryPtr> entries) KV_RAFT_LOOP;
   void OnApplied(Index applied) KV_RAFT_LOOP;
   void Park(Index index, absl::Duration deadline, Loop::Task answer) KV_RAFT_LOOP;
-  void Fail(Caller<ProposalResult>& caller, ReplicaError error);
+  void Fail(Caller<ProposalResult>& caller, ReplicaError error);  // At once. Any thread.
 
   // Reads.
   void BeginRead(absl::Duration deadline, Caller<ReadResult> caller);
@@ -356,6 +376,7 @@ class Replica {
   std::atomic<MemberId> leader_ = 0;
   std::atomic<int64_t> leaderless_since_ = 0;  // Uptime in nanoseconds; -1: there is a leader.
   std::atomic<bool> stopping_ = false;
+  std::atomic<bool> answers_delayed_ = false;
   LoopProgress log_progress_;    // The id of the last durable write.
   LoopProgress apply_progress_;  // The last applied index.
   // For reads that need no other thread: this member leads alone until this uptime, in nanoseconds,
@@ -378,6 +399,8 @@ class Replica {
   std::function<void()> notify_active_ ABSL_GUARDED_BY(*raft_loop_);
   Index notified_applied_ ABSL_GUARDED_BY(*raft_loop_) = 0;  // At its last call.
   MemberId notified_leader_ ABSL_GUARDED_BY(*raft_loop_) = 0;
+
+  std::deque<Loop::Task> answers_ ABSL_GUARDED_BY(*raft_loop_);  // See QueueAnswer.
 
   std::vector<Proposal> proposals_ ABSL_GUARDED_BY(*raft_loop_);  // Not proposed yet.
   std::map<Index, Waiter> waiters_ ABSL_GUARDED_BY(*raft_loop_);

@@ -24,6 +24,8 @@ constexpr absl::Duration kVerifyDeadline = absl::Seconds(3);
 // The first machine version whose members answer kVerifyCall.
 constexpr uint32_t kVerifyVersion = 4;
 constexpr absl::Duration kVerifyPause = absl::Seconds(1);  // After a message that was not true.
+// Changes that wait, and likewise transfers. Each beat of the raft loop looks at all of them.
+constexpr size_t kChangesMax = 256;
 constexpr size_t kStrangersMax = 8;  // Members that are met but not in the configuration.
 
 bool Names(const raft::MemberChange& change, MemberId id) {
@@ -241,7 +243,7 @@ void Replica::AskLeader(const char* method, std::string body, absl::Duration dea
                OnLoop(handle_, [this, number](absl::StatusOr<std::string> answer) {
                  raft_loop_->AssertCurrent();
                  auto asked = leader_calls_.extract(number);
-                 if (asked) asked.mapped().caller.Answer(std::move(answer));
+                 if (asked) QueueAnswer(asked.mapped().caller, std::move(answer));
                }));
   });
 }
@@ -270,6 +272,9 @@ void Replica::ChangeMembers(raft::MemberChange change, absl::Duration deadline, 
   ToRaft([this, waiting = std::move(waiting)]() mutable {
     raft_loop_->AssertCurrent();
     if (closed_ || stop_by_) return;
+    if (changes_.size() + forwarded_changes_.size() >= kChangesMax) {
+      return waiting.caller.Answer({.error = ReplicaError::kOverloaded});
+    }
     changes_.push_back(std::move(waiting));
   });
 }
@@ -407,6 +412,9 @@ void Replica::TransferLeadership(MemberId to, absl::Duration deadline, TransferD
   ToRaft([this, waiting = std::move(waiting)]() mutable {
     raft_loop_->AssertCurrent();
     if (closed_ || stop_by_) return;
+    if (transfers_.size() + forwarded_transfers_.size() >= kChangesMax) {
+      return waiting.caller.Answer(ReplicaError::kOverloaded);
+    }
     transfers_.push_back(std::move(waiting));
   });
 }

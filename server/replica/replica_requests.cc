@@ -47,6 +47,13 @@ class AnswerTogether {
   Caller<absl::StatusOr<std::string>> caller_;
 };
 
+absl::StatusOr<std::vector<ProposalResult>> ResultsOf(const absl::StatusOr<std::string>& answer) {
+  if (!answer.ok()) return answer.status();
+  std::optional<std::vector<ProposalResult>> results = DecodeProposalResults(*answer);
+  if (!results) return OutcomeUnknown();
+  return *std::move(results);
+}
+
 }  // namespace
 
 void Replica::Propose(std::string command, absl::Duration deadline, ProposalDone done) {
@@ -77,6 +84,11 @@ void Replica::Fail(Caller<ProposalResult>& caller, ReplicaError error) {
   caller.Answer({.error = error});
 }
 
+void Replica::QueueFailure(Caller<ProposalResult>& caller, ReplicaError error) {
+  if (caller && metrics_.proposal_failed) metrics_.proposal_failed();
+  QueueAnswer(caller, {.error = error});
+}
+
 void Replica::ProposeGathered() {
   if (proposals_.empty()) return;
   const raft::CoreStatus& core = core_.status();
@@ -84,7 +96,7 @@ void Replica::ProposeGathered() {
     // The member that forwarded these looks for the new leader itself.
     for (Proposal& proposal : proposals_) {
       if (proposal.forwarded) MARK("replica.refuse_forwarded");
-      if (proposal.forwarded) Fail(proposal.caller, ReplicaError::kNoLeader);
+      if (proposal.forwarded) QueueFailure(proposal.caller, ReplicaError::kNoLeader);
     }
     std::erase_if(proposals_, [](const Proposal& proposal) { return proposal.forwarded; });
     if (core.leader != 0 && !hold_) ForwardGathered(core.leader);
@@ -136,7 +148,7 @@ void Replica::ProposeGathered() {
       std::make_move_iterator(proposals_.begin() + static_cast<std::ptrdiff_t>(taken)));
   proposals_.erase(proposals_.begin(), proposals_.begin() + static_cast<std::ptrdiff_t>(taken));
   if (result.refusal != raft::ProposeRefusal::kNone) {
-    for (Proposal& proposal : proposals) Fail(proposal.caller, ReplicaError::kOverloaded);
+    for (Proposal& proposal : proposals) QueueFailure(proposal.caller, ReplicaError::kOverloaded);
     return;
   }
   Index index = result.first.index;
@@ -209,16 +221,22 @@ void Replica::ForwardGathered(MemberId leader) {
       forward.proposals.push_back(std::move(proposal));
     }
     forwards_.emplace(number, std::move(forward));
+    auto answered =
+        OnLoop(handle_, [this, number](absl::StatusOr<std::vector<ProposalResult>> results) {
+          raft_loop_->AssertCurrent();
+          OnForwardAnswered(number, std::move(results));
+        });
+    // The network's thread decodes the answer, because it may have many megabytes.
     CallLeader(leader, kProposeCall, request.SerializeAsString(), latest,
-               OnLoop(handle_, [this, number](absl::StatusOr<std::string> answer) {
-                 raft_loop_->AssertCurrent();
-                 OnForwardAnswered(number, std::move(answer));
-               }));
+               [answered](const absl::StatusOr<std::string>& answer) mutable {
+                 answered(ResultsOf(answer));
+               });
   }
   proposals_.erase(proposals_.begin(), proposals_.begin() + static_cast<std::ptrdiff_t>(taken));
 }
 
-void Replica::OnForwardAnswered(uint64_t number, absl::StatusOr<std::string> answer) {
+void Replica::OnForwardAnswered(uint64_t number,
+                                absl::StatusOr<std::vector<ProposalResult>> results) {
   auto it = forwards_.find(number);
   if (it == forwards_.end()) return;
   Forward forward = std::move(it->second);
@@ -232,17 +250,17 @@ void Replica::OnForwardAnswered(uint64_t number, absl::StatusOr<std::string> ans
     proposal.caller.Otherwise({.error = ReplicaError::kStopped});
     again.push_back(std::move(proposal));
   };
-  bool not_sent = answer.status().code() == absl::StatusCode::kUnavailable;
-  if (MUTANT("replica.unknown_forward_is_repeated")) not_sent = !answer.ok();
+  bool not_sent = results.status().code() == absl::StatusCode::kUnavailable;
+  if (MUTANT("replica.unknown_forward_is_repeated")) not_sent = !results.ok();
   if (not_sent) {
     MARK("replica.forward_not_reached");
     for (Proposal& proposal : forward.proposals) try_again(proposal);
   } else {
-    std::optional<std::vector<ProposalResult>> results;
-    if (answer.ok()) results = DecodeProposalResults(*answer);
-    if (!results || results->size() != forward.proposals.size()) {
+    if (!results.ok() || results->size() != forward.proposals.size()) {
       MARK("replica.forward_outcome_unknown");
-      for (Proposal& proposal : forward.proposals) Fail(proposal.caller, ReplicaError::kUnknown);
+      for (Proposal& proposal : forward.proposals) {
+        QueueFailure(proposal.caller, ReplicaError::kUnknown);
+      }
       return;
     }
     for (size_t i = 0; i < results->size(); ++i) {
@@ -252,7 +270,7 @@ void Replica::OnForwardAnswered(uint64_t number, absl::StatusOr<std::string> ans
         MARK("replica.forward_to_one_that_does_not_lead");
         try_again(proposal);
       } else if (result.error != ReplicaError::kNone) {
-        Fail(proposal.caller, result.error);
+        QueueFailure(proposal.caller, result.error);
       } else if (proposal.caller) {
         Index index = result.position.index;
         Park(index, proposal.deadline,
@@ -269,7 +287,7 @@ void Replica::OnForwardAnswered(uint64_t number, absl::StatusOr<std::string> ans
 }
 
 void Replica::Park(Index index, absl::Duration deadline, Loop::Task answer) {
-  if (index <= applied_) return std::move(answer)();
+  if (index <= applied_) return answers_.push_back(std::move(answer));
   MARK("replica.answer_waits_for_own_apply");
   parked_.emplace(index, Parked{.deadline = deadline, .answer = std::move(answer)});
 }
@@ -287,7 +305,7 @@ void Replica::OnCommitted(std::vector<EntryPtr> entries) {
         next.caller = std::move(waiter->second.caller);
       } else {
         MARK("replica.proposal_overwritten");
-        Fail(waiter->second.caller, ReplicaError::kNotAccepted);
+        QueueFailure(waiter->second.caller, ReplicaError::kNotAccepted);
       }
       waiters_.erase(waiter);
     }
@@ -305,14 +323,12 @@ void Replica::OnApplied(Index applied) {
   applied_ = applied;
   core_.Applied(applied);
   while (!parked_.empty() && parked_.begin()->first <= applied_) {
-    Parked parked = std::move(parked_.begin()->second);
+    answers_.push_back(std::move(parked_.begin()->second.answer));
     parked_.erase(parked_.begin());
-    std::move(parked.answer)();
   }
   while (!granted_.empty() && granted_.begin()->first <= applied_) {
-    PendingRead read = std::move(granted_.begin()->second);
+    QueueAnswer(granted_.begin()->second.caller, {.error = ReplicaError::kNone, .index = applied_});
     granted_.erase(granted_.begin());
-    read.caller.Answer({.error = ReplicaError::kNone, .index = applied_});
   }
   FlushIfDue();
 }
@@ -372,7 +388,7 @@ void Replica::OnGranted(const raft::ReadGrant& grant) {
     bool applied = grant.index <= applied_;
     if (MUTANT("replica.read_before_applied")) applied = true;
     if (applied) {
-      read.caller.Answer({.error = ReplicaError::kNone, .index = applied_});
+      QueueAnswer(read.caller, {.error = ReplicaError::kNone, .index = applied_});
     } else {
       granted_.emplace(grant.index, std::move(read));
     }
@@ -402,10 +418,11 @@ void Replica::SweepReads(ReplicaError error) {
   absl::Duration now = runtime_->Uptime();
   auto over = [now](const PendingRead& read) { return read.deadline <= now; };
   auto fail_if_over = [this, over, error](PendingRead& read) {
+    raft_loop_->AssertCurrent();
     if (!over(read) || !read.caller) return;
     MARK("replica.read_outlives_its_deadline");
     if (metrics_.read_failed) metrics_.read_failed();
-    read.caller.Answer({.error = error});
+    QueueAnswer(read.caller, {.error = error});
   };
   for (PendingRead& read : reads_) fail_if_over(read);
   for (auto& [id, reads] : read_rounds_) {

@@ -343,7 +343,7 @@ class OrderedTasks final : public NimbleLoop, public std::enable_shared_from_thi
       running_.Lock();
       // First, because this posts tasks, which then belong to this batch.
       poller_->RunReady();
-      RunBatch(Queue::Timers::kInclude);
+      RunBatch(SIZE_MAX, Queue::Timers::kInclude);
       running_.Unlock();
     }
   }
@@ -351,7 +351,7 @@ class OrderedTasks final : public NimbleLoop, public std::enable_shared_from_thi
   void RunOrWake() override {
     if (!running_.TryLock()) return Wake();
     for (int batch = 0; batch < kBorrowedBatchesMax && queue_.has_tasks(); ++batch) {
-      RunBatch(Queue::Timers::kSkip);
+      RunBatch(kBorrowedTasksMax, Queue::Timers::kSkip);
     }
     running_.Unlock();
     if (queue_.has_tasks()) Wake();
@@ -366,11 +366,13 @@ class OrderedTasks final : public NimbleLoop, public std::enable_shared_from_thi
   }
 
  private:
+  // Another thread has work of its own, so it leaves the rest to the loop's thread.
   static constexpr int kBorrowedBatchesMax = 4;
+  static constexpr size_t kBorrowedTasksMax = 512;  // Per batch.
 
-  void RunBatch(Queue::Timers timers) {
+  void RunBatch(size_t tasks_max, Queue::Timers timers) {
     if (queue_.closed()) return;
-    queue_.Take(taken_, SIZE_MAX, timers);
+    queue_.Take(taken_, tasks_max, timers);
     if (taken_.empty()) return;
     for (Task& task : taken_) {
       if (queue_.closed()) break;

@@ -19,8 +19,8 @@ namespace kv {
 class NimbleLoop {
  public:
   virtual ~NimbleLoop() = default;
-  // Runs what is queued on the calling thread if the loop's own thread sleeps. Otherwise makes sure
-  // that the loop's own thread runs it soon.
+  // Runs queued tasks on the calling thread if the loop's own thread sleeps, but only a bounded
+  // amount, because the caller may be the raft loop. The loop's own thread runs the rest soon.
   virtual void RunOrWake() = 0;
   virtual void Wake() = 0;
 };

@@ -39,6 +39,9 @@ using OnLearner = Edge::OnLearner;
 
 constexpr int kBriefOpsMax = 8;  // Per transaction, comparisons included.
 constexpr uint64_t kAtOnceBytesMax = uint64_t{64} << 10;
+// While many answers wait for the raft loop. Larger values go to the reading threads, where the
+// connections take turns.
+constexpr uint64_t kDelayedAtOnceBytesMax = uint64_t{4} << 10;
 constexpr uint64_t kPageBytes = uint64_t{1} << 20;
 
 bool IsBrief(const TxnRequest& txn) {
@@ -82,7 +85,9 @@ struct RangeWork {
   }
   // Nothing if the read may have to wait for the disk, or copies much.
   std::optional<absl::StatusOr<RangeResponse>> AtOnce() const {
-    auto response = edge->machine().RangeAtOnce(request, kAtOnceBytesMax);
+    const bool delayed = !request.serializable() && edge->replica().answers_delayed();
+    auto response =
+        edge->machine().RangeAtOnce(request, delayed ? kDelayedAtOnceBytesMax : kAtOnceBytesMax);
     if (response && !response->ok()) return std::nullopt;
     return response;
   }

@@ -8,13 +8,16 @@
 #include <algorithm>
 #include <atomic>
 #include <catch2/catch_test_macros.hpp>
+#include <chrono>
 #include <cstdlib>
+#include <future>
 #include <memory>
 #include <random>
 #include <thread>
 #include <vector>
 
 #include "server/replica/thread_runtime.h"
+#include "server/replica/turn.h"
 #include "server/rpc/bidi_stream.h"
 #include "server/rpc/server_stream.h"
 #include "server/rpc/unary.h"
@@ -176,6 +179,45 @@ bool Serves(Port& port) {
 }
 
 }  // namespace
+
+TEST_CASE("a thread with a turn runs a front loop only briefly, and the tasks stay in order") {
+  constexpr int kTasks = 30;  // Of at least a millisecond each.
+  ThreadRuntime runtime;
+  std::promise<std::shared_ptr<RpcCall>> started;
+  RpcMethods methods;
+  methods["/t/Keep"].start = [&started](std::shared_ptr<RpcCall> kept, const std::string&) {
+    started.set_value(std::move(kept));
+  };
+  HttpOptions options;
+  options.listen_urls = {"http://127.0.0.1:0"};
+  HttpServer server;
+  REQUIRE(server.Start(&runtime, options, std::move(methods)).ok());
+  Http2Client client(server.port());
+  client.Send(Unary(1, "/t/Keep", Bytes("x")));
+  const std::shared_ptr<RpcCall> call = started.get_future().get();
+  const std::thread::id self = std::this_thread::get_id();
+  // The loop's own thread takes all tasks if it is awake, so this may need several attempts.
+  for (int borrowed = 0; borrowed == 0;) {
+    std::vector<int> order;
+    std::promise<void> done;
+    for (const int first : {0, kTasks / 2}) {
+      const Turn turn;
+      for (int i = first; i < first + kTasks / 2; ++i) {
+        call->Post([&, i] {
+          std::this_thread::sleep_for(std::chrono::milliseconds(1));
+          if (std::this_thread::get_id() == self) ++borrowed;
+          order.push_back(i);
+          if (order.size() == kTasks) done.set_value();
+        });
+      }
+    }
+    done.get_future().wait();
+    CHECK(borrowed <= 4);
+    CHECK(std::ranges::is_sorted(order));
+  }
+  call->Send({.message = Bytes("y"), .ready = nullptr, .status = absl::OkStatus()});
+  CHECK(client.Await(1).Status() == "0");
+}
 
 TEST_CASE("a call succeeds however its bytes are split") {
   Port port;

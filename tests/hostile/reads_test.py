@@ -4,10 +4,14 @@ Run: python3 tests/hostile/reads_test.py (see siege.py).
 """
 
 import contextlib
+import re
+import signal
 import unittest
 
 from grpc_client import Connection, field
-from siege import WITH_TLS, Siege
+from siege import WITH_TLS, Siege, await_condition
+
+from cluster import fetch  # siege has added its folder to the path.
 
 KEYS = 100_000
 KEYS_PER_TXN = 125
@@ -30,6 +34,10 @@ def fill(endpoint, token):
             txn = b"".join(field(2, put(f"many/{key:08}", "value")) for key in keys)
             client.send(client.request("/etcdserverpb.KV/Txn", txn, extra=[("token", token)]))
         client.await_ends(count)
+
+
+def metric(member, pattern):
+    return float(re.search(rf"^{pattern} (\S+)$", fetch(member, "/metrics")[1], re.MULTILINE).group(1))
 
 
 class ReadsTest(unittest.TestCase):
@@ -68,6 +76,32 @@ class ReadsTest(unittest.TestCase):
                 attacker = attackers.enter_context(Connection(siege.cluster.endpoints))
                 attacker.send(b"".join(attacker.request("/etcdserverpb.KV/Txn", txn) for txn in txns))
             siege.cluster.kvctl("get", keys[0], timeout="5s")
+
+    def test_many_gets_that_wait_for_the_same_round_of_heartbeats(self):
+        """Their responses have 3.6 GB. The election timeout is long, so that the followers may pause until
+        all gets have arrived. So a raft loop that built all responses at once fails by its memory."""
+        connections, gets = 60, 1000
+        with Siege(3, ["--election-timeout=5000"]) as siege, contextlib.ExitStack() as stack:
+            leader = siege.cluster.leader()
+            siege.cluster.kvctl("put", "large", stdin="x" * 60_000)
+            siege.cluster.kvctl("get", "large", endpoints=leader.endpoint)  # Now it is in the cache.
+            term = leader.status()["raftTerm"]
+            attackers = [stack.enter_context(Connection(leader.endpoint)) for _ in range(connections)]
+            requests = b"".join(attackers[0].request("/etcdserverpb.KV/Range", field(1, "large"))
+                                for _ in range(gets))
+            followers = [member for member in siege.cluster.members if member is not leader]
+            begun = r'grpc_server_started_total\{[^}]*grpc_method="Range"[^}]*\}'
+            for follower in followers:
+                follower.signal(signal.SIGSTOP)
+            before = metric(leader, begun)
+            for attacker in attackers:
+                attacker.send(requests)
+            with contextlib.suppress(AssertionError):  # A slow machine releases fewer gets at once.
+                await_condition("all gets", lambda: metric(leader, begun) >= before + connections * gets, 3)
+            for follower in followers:
+                follower.signal(signal.SIGCONT)
+            siege.cluster.kvctl("get", "large", endpoints=leader.endpoint)
+            self.assertEqual(leader.status()["raftTerm"], term)
 
 
 if __name__ == "__main__":

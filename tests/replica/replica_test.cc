@@ -2,9 +2,11 @@
 
 #include <spdlog/spdlog.h>
 #include <catch2/catch_test_macros.hpp>
+#include <catch2/generators/catch_generators.hpp>
 
 #include <algorithm>
 #include <optional>
+#include <utility>
 
 #include "tests/replica/cluster.h"
 
@@ -56,6 +58,58 @@ TEST_CASE("only a fast series of commands that do not overlap causes longer poll
   CHECK(cluster.runtime.work_expected() == 0);
   propose(1, absl::Microseconds(100));
   CHECK(cluster.runtime.work_expected() > 0);
+}
+
+TEST_CASE("requests that end together are answered in portions, each in a task of its own") {
+  constexpr int kRequests = 3000;
+  Cluster cluster({1, 2, 3});
+  const MemberId leader = cluster.AwaitLeader();
+  const bool reads = GENERATE(true, false);
+  const bool at_leader = GENERATE(true, false);
+  const bool time_out = GENERATE(true, false);
+  CAPTURE(reads, at_leader, time_out);
+  const MemberId at = at_leader ? leader : cluster.FollowerOf(leader);
+  if (!reads && at_leader && !time_out) return;  // The apply loop answers these.
+  for (const MemberId id : kAll) {
+    if (time_out && id != at) cluster.Crash(id);
+  }
+  int answers = 0;
+  int failures = 0;
+  const auto count = [&](const auto& result) {
+    ++answers;
+    if (result.error != ReplicaError::kNone) ++failures;
+  };
+  for (int i = 0; i < kRequests; ++i) {
+    if (reads) {
+      cluster.replica(at).Read(absl::Seconds(1), count);
+    } else {
+      cluster.replica(at).Propose("a", absl::Seconds(1), count);
+    }
+  }
+  int before = 0;
+  int most = 0;  // In one task.
+  REQUIRE(cluster.runtime.RunUntil([&] {
+    most = std::max(most, answers - std::exchange(before, answers));
+    return answers == kRequests;
+  }));
+  CHECK(most <= 1024);
+  CHECK(failures == (time_out ? kRequests : 0));
+  CHECK_FALSE(cluster.replica(at).answers_delayed());
+}
+
+TEST_CASE("only a bounded number of changes and transfers wait on the raft loop") {
+  Cluster cluster({1, 2, 3});  // It has no leader yet.
+  int refused = 0;
+  const auto count = [&refused](ReplicaError error) {
+    if (error == ReplicaError::kOverloaded) ++refused;
+  };
+  for (int i = 0; i < 300; ++i) {
+    cluster.replica(1).TransferLeadership(2, absl::Milliseconds(1), count);
+    cluster.replica(1).ChangeMembers({}, absl::Milliseconds(1),
+                                     [count](const MembersResult& result) { count(result.error); });
+  }
+  cluster.runtime.RunFor(absl::Milliseconds(200));
+  CHECK(refused == 2 * (300 - 256));
 }
 
 TEST_CASE("the machine's error reaches the caller unchanged") {

@@ -217,6 +217,29 @@ TEST_CASE("a thread with a turn runs the tasks of a nimble loop, but never its t
   }
 }
 
+TEST_CASE("a thread with a turn leaves most of a long queue to the loop's own thread") {
+  constexpr int kTasks = 20'000;
+  ThreadRuntime runtime;
+  const std::thread::id self = std::this_thread::get_id();
+  const std::unique_ptr<Loop> loop = runtime.NewNimbleLoop("test", nullptr);
+  // The loop's own thread takes all tasks if it is awake, so this may need several attempts.
+  for (int borrowed = 0; borrowed == 0;) {
+    int ran = 0;
+    std::promise<void> done;
+    {
+      const Turn turn;
+      for (int i = 0; i < kTasks; ++i) {
+        loop->Post([&] {
+          if (std::this_thread::get_id() == self) ++borrowed;
+          if (++ran == kTasks) done.set_value();
+        });
+      }
+    }
+    done.get_future().wait();
+    CHECK(borrowed <= kTasks / 2);
+  }
+}
+
 TEST_CASE("random numbers differ") {
   ThreadRuntime runtime;
   std::set<uint64_t> drawn;

@@ -51,6 +51,7 @@ struct Call {
   bool api_version_ok = true;    // Metadata `client-api-version` is absent or UTF-8.
   Login login;                   // Set before the service starts (server/services/authenticator.h).
   size_t fields_max = SIZE_MAX;  // Of one protobuf message from the client, with all nested ones.
+  size_t response_bytes_max = SIZE_MAX;  // Of one encoded response that the transport can send.
   ClientWaits client_waits;
   ConnectionId connection;
   std::weak_ptr<CallMemory> memory;  // To count what a service holds (client_memory.h).

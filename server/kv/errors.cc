@@ -51,13 +51,7 @@ absl::Status DowngradeInProcessError() {
                     "etcdserver: cluster has a downgrade job in progress");
 }
 
-absl::Status TooLargeError(uint64_t bytes_max, Effect effect) {
-  if (effect == Effect::kApplied) {
-    return MakeStatus(absl::StatusCode::kResourceExhausted,
-                      "the request was applied, but its response is larger than {} bytes; read the "
-                      "changed keys in smaller ranges",
-                      bytes_max);
-  }
+absl::Status TooLargeError(uint64_t bytes_max) {
   return MakeStatus(absl::StatusCode::kResourceExhausted,
                     "the response is larger than {} bytes; set a limit, or use RangeStream",
                     bytes_max);

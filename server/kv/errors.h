@@ -24,8 +24,7 @@ absl::Status PermissionDeniedError();
 absl::Status NoSpaceError();
 absl::Status CorruptError();
 absl::Status DowngradeInProcessError();
-// The response is too large for a message. `effect` says whether the command was applied.
-enum class Effect { kNone, kApplied };
-absl::Status TooLargeError(uint64_t bytes_max, Effect effect);
+// The response to a read is too large for a message.
+absl::Status TooLargeError(uint64_t bytes_max);
 
 }  // namespace kv

@@ -156,7 +156,7 @@ absl::StatusOr<etcdserverpb::RangeResponse> AnswerCurrent(const Mvcc::Current& c
                                                           uint64_t bytes_max) {
   etcdserverpb::RangeResponse response;
   response.mutable_header()->set_revision(current.revision);
-  RETURN_IF_ERROR(AnswerOneKey(current.record.get(), request, bytes_max, Effect::kNone, response));
+  RETURN_IF_ERROR(AnswerOneKey(current.record.get(), request, bytes_max, response));
   return response;
 }
 
@@ -764,7 +764,7 @@ absl::StatusOr<etcdserverpb::RangeResponse> KvMachine::Range(
   ASSIGN_OR_RETURN(const View view, store->At(request.revision(), &range));
   response.mutable_header()->set_revision(view.head().revision);
   const View read = view.WithCancel(std::move(wanted));
-  RETURN_IF_ERROR(AnswerRange(ReadSource(read), request, bytes_max, Effect::kNone, response));
+  RETURN_IF_ERROR(AnswerRange(ReadSource(read), request, bytes_max, response));
   return response;
 }
 

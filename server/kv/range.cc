@@ -19,6 +19,12 @@ bool IsFiltered(const RangeRequest& request) {
          request.min_create_revision() != 0 || request.max_create_revision() != 0;
 }
 
+// As etcd 3.7.3 (tested): with a sort target but no sort order, it applies the limit before it
+// sorts.
+bool CutsBeforeSort(const RangeRequest& request) {
+  return request.limit() > 0 && request.sort_order() == RangeRequest::NONE && !IsFiltered(request);
+}
+
 bool Passes(const RangeRequest& request, const RecordView& record) {
   const auto at_most = [](int64_t value, int64_t max) { return max == 0 || value <= max; };
   const auto at_least = [](int64_t value, int64_t min) { return min == 0 || value >= min; };
@@ -40,9 +46,8 @@ void FillFromView(std::string_view key, const RecordView& record, mvccpb::KeyVal
 // Adds key-values to a response, up to a size limit.
 class ResponseBuilder {
  public:
-  ResponseBuilder(const RangeRequest& request, uint64_t bytes_max, Effect effect,
-                  RangeResponse& response)
-      : request_(request), bytes_max_(bytes_max), effect_(effect), response_(response) {}
+  ResponseBuilder(const RangeRequest& request, uint64_t bytes_max, RangeResponse& response)
+      : request_(request), bytes_max_(bytes_max), response_(response) {}
 
   absl::Status Add(std::string_view key, const RecordView& record) {
     KV_CHECK(request_.keys_only() || record.has_value(), "a value was not read for a response");
@@ -60,14 +65,13 @@ class ResponseBuilder {
     return absl::OkStatus();
   }
   absl::Status CheckRoomFor(uint64_t bytes) const {
-    return bytes > bytes_max_ ? TooLargeError(bytes_max_, effect_) : absl::OkStatus();
+    return bytes > bytes_max_ ? TooLargeError(bytes_max_) : absl::OkStatus();
   }
   uint64_t bytes() const { return bytes_; }
 
  private:
   const RangeRequest& request_;
   const uint64_t bytes_max_;
-  const Effect effect_;
   RangeResponse& response_;
   uint64_t bytes_ = 0;
 };
@@ -146,9 +150,7 @@ absl::Status AnswerSorted(const ReadSource& source, const RangeRequest& request,
                           const KeyRange& range, ResponseBuilder builder, RangeResponse& response) {
   const bool filtered = IsFiltered(request);
   const int64_t limit = request.limit();
-  // As etcd 3.7.3 (tested): with a sort target but no sort order, it applies the limit before it
-  // sorts.
-  const bool cut_first = limit > 0 && request.sort_order() == RangeRequest::NONE && !filtered;
+  const bool cut_first = CutsBeforeSort(request);
   const bool with_value = !request.keys_only() || request.sort_target() == RangeRequest::VALUE;
   const SortOrder order(request.sort_target(), request.sort_order() == RangeRequest::DESCEND);
   std::vector<SortEntry> entries;
@@ -232,22 +234,22 @@ void FillKeyValue(std::string_view key, const KeyRecord& record, mvccpb::KeyValu
 }
 
 absl::Status AnswerOneKey(const KeyRecord* record, const RangeRequest& request, uint64_t bytes_max,
-                          Effect effect, RangeResponse& response) {
+                          RangeResponse& response) {
   if (record == nullptr) return absl::OkStatus();
   response.set_count(1);
   const RecordView view = ViewOf(*record);
   if (request.count_only() || !Passes(request, view)) return absl::OkStatus();
-  return ResponseBuilder(request, bytes_max, effect, response).Add(request.key(), view);
+  return ResponseBuilder(request, bytes_max, response).Add(request.key(), view);
 }
 
 absl::Status AnswerRange(const ReadSource& source, const RangeRequest& request, uint64_t bytes_max,
-                         Effect effect, RangeResponse& response) {
+                         RangeResponse& response) {
   if (request.range_end().empty()) {
     ASSIGN_OR_RETURN(KeyRecordPtr record, source.Get(request.key()));
     const bool returned =
         record != nullptr && !request.count_only() && Passes(request, ViewOf(*record));
     if (returned && !request.keys_only()) record = source.WithValue(std::move(record));
-    return AnswerOneKey(record.get(), request, bytes_max, effect, response);
+    return AnswerOneKey(record.get(), request, bytes_max, response);
   }
   const KeyRange range = KeyRange::FromRequest(request.key(), request.range_end());
   if (request.count_only()) {
@@ -255,11 +257,34 @@ absl::Status AnswerRange(const ReadSource& source, const RangeRequest& request, 
     response.set_count(count);
     return absl::OkStatus();
   }
-  const ResponseBuilder builder(request, bytes_max, effect, response);
+  const ResponseBuilder builder(request, bytes_max, response);
   if (request.sort_target() == RangeRequest::KEY) {
     return AnswerByKey(source, request, range, builder, response);
   }
   return AnswerSorted(source, request, range, builder, response);
+}
+
+absl::StatusOr<RangeSize> MeasureRange(const View& view, const RangeRequest& request,
+                                       RangeSize most) {
+  RangeSize size;
+  if (request.count_only()) return size;
+  const bool sorted = request.sort_target() != RangeRequest::KEY;
+  const bool descending = request.sort_order() == RangeRequest::DESCEND;
+  const int64_t limit = request.limit() > 0 ? request.limit() : INT64_MAX;
+  // Only a sort would tell which keys are within the limit, so their bytes do not count.
+  const bool picked_by_sort = sorted && request.limit() > 0 && !CutsBeforeSort(request);
+  Walk walk = view.NewWalk(KeyRange::FromRequest(request.key(), request.range_end()),
+                           descending && !sorted ? Direction::kDescending : Direction::kAscending);
+  for (int64_t taken = 0; taken < limit && walk.Next();) {
+    if (++size.keys > most.keys) break;
+    if (picked_by_sort || !Passes(request, walk.record())) continue;
+    ++taken;
+    const uint64_t value_bytes = request.keys_only() ? 0 : walk.record().value_bytes();
+    size.bytes += walk.key().size() + value_bytes + kKeyValueFrameBytes;
+    if (size.bytes > most.bytes) break;
+  }
+  RETURN_IF_ERROR(walk.status());
+  return size;
 }
 
 RangePages::RangePages(View view, RangeRequest request, uint64_t page_bytes)
@@ -274,7 +299,7 @@ RangePages::~RangePages() = default;
 absl::StatusOr<bool> RangePages::Next(RangeResponse& page) {
   if (!request_->count_only()) {
     const int64_t limit = request_->limit();
-    ResponseBuilder builder(*request_, kResponseBytesMax, Effect::kNone, page);
+    ResponseBuilder builder(*request_, kResponseBytesMax, page);
     Walk walk = view_.NewWalk(rest_, Direction::kAscending);
     while (walk.Next()) {
       if (limit > 0 && sent_ == limit) {

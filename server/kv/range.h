@@ -51,13 +51,22 @@ bool ReadsOneCurrentKey(const etcdserverpb::RangeRequest& request);
 
 // Fills kvs, more and count. If the result is ordered by key and not filtered, the cost depends on
 // the size of the result; otherwise on the size of the range. Fails if the key-values take more
-// than `bytes_max`. `effect`: whether the command was applied, for the error text.
+// than `bytes_max`.
 absl::Status AnswerRange(const ReadSource& source, const etcdserverpb::RangeRequest& request,
-                         uint64_t bytes_max, Effect effect, etcdserverpb::RangeResponse& response);
+                         uint64_t bytes_max, etcdserverpb::RangeResponse& response);
 
 // The same for a request with a single key. `record` is null if the key does not exist.
 absl::Status AnswerOneKey(const KeyRecord* record, const etcdserverpb::RangeRequest& request,
-                          uint64_t bytes_max, Effect effect, etcdserverpb::RangeResponse& response);
+                          uint64_t bytes_max, etcdserverpb::RangeResponse& response);
+
+// At least so much does AnswerRange return and pass. Reads no large value, and stops counting above
+// `most`.
+struct RangeSize {
+  uint64_t bytes = 0;
+  uint64_t keys = 0;
+};
+absl::StatusOr<RangeSize> MeasureRange(const View& view, const etcdserverpb::RangeRequest& request,
+                                       RangeSize most);
 
 void FillKeyValue(std::string_view key, const KeyRecord& record, mvccpb::KeyValue& kv);
 

@@ -1,6 +1,9 @@
 #include "server/kv/txn.h"
 
+#include <fmt/format.h>
+
 #include <algorithm>
+#include <string>
 #include <utility>
 #include <vector>
 
@@ -22,9 +25,6 @@ using etcdserverpb::RequestOp;
 using etcdserverpb::TxnRequest;
 using etcdserverpb::TxnResponse;
 
-// The limit for the response to a write. The response is held in memory, and the leader may have to
-// forward it. Clients can read the changed keys in smaller ranges.
-constexpr uint64_t kReplyBytesMax = uint64_t{32} << 20;
 // To open a range takes about as long as to read this many keys.
 constexpr int64_t kRangeKeys = 16;
 // The cost (Batch::cost) of reading a key.
@@ -252,6 +252,12 @@ absl::Status Check(const ReadSource& source, const Bounds& bounds, const TxnRequ
   return absl::OkStatus();
 }
 
+absl::Status ReplyTooLargeError() {
+  return AppliedWithoutResponse(
+      fmt::format("its response is larger than {} bytes; read the changed keys in smaller ranges",
+                  kReplyBytesMax));
+}
+
 // The space that is left in a response. When it is used up, the command continues without filling
 // it.
 struct ReplyBudget {
@@ -268,7 +274,7 @@ struct ReplyBudget {
   bool Take(uint64_t more) {
     if (!wanted || !refusal.ok()) return false;
     if (more > bytes) {
-      refusal = TooLargeError(kReplyBytesMax, Effect::kApplied);
+      refusal = ReplyTooLargeError();
       return false;
     }
     bytes -= more;
@@ -312,19 +318,17 @@ void Range(Batch& batch, const RangeRequest& request, ReplyBudget& budget,
   response.mutable_header()->set_revision(batch.read_revision());
   if (!request.range_end().empty()) budget.rows -= std::min(budget.rows, uint64_t{kRangeKeys});
   batch.LimitRows(&budget.rows);
-  const absl::Status status =
-      AnswerRange(source, request, budget.bytes, Effect::kApplied, response);
+  const absl::Status status = AnswerRange(source, request, budget.bytes, response);
   batch.LimitRows(nullptr);
   if (budget.rows == 0) {
-    budget.refusal = MakeStatus(absl::StatusCode::kResourceExhausted,
-                                "the request was applied, but its ranges pass more than {} keys, "
-                                "or too many large values; read them with Range",
-                                kReadRowsMax);
+    budget.refusal = AppliedWithoutResponse(fmt::format(
+        "its ranges pass more than {} keys, or too many large values; read them with Range",
+        kReadRowsMax));
     return;
   }
   if (!status.ok()) {
     if (status.code() != absl::StatusCode::kResourceExhausted) RequireDisk(status);
-    budget.refusal = status;
+    budget.refusal = ReplyTooLargeError();
     return;
   }
   budget.Take(std::min<uint64_t>(budget.bytes, response.ByteSizeLong()));
@@ -366,7 +370,84 @@ Reply Replied(const ReplyBudget& budget, const Response& response) {
   return {.status = absl::OkStatus(), .body = response.SerializeAsString()};
 }
 
+// Adds up what the operations of a command would return, without applying them.
+class ReplyEstimate {
+ public:
+  ReplyEstimate(const View& view, uint64_t bytes_max)
+      : view_(view), bytes_max_(bytes_max), left_{.bytes = bytes_max, .keys = kReadRowsMax} {}
+
+  absl::Status Add(const TxnRequest& request, PathReader& path) {
+    for (const RequestOp& op : path.Next() ? request.success() : request.failure()) {
+      if (op.has_request_range()) RETURN_IF_ERROR(Add(op.request_range()));
+      if (op.has_request_delete_range()) RETURN_IF_ERROR(Add(op.request_delete_range()));
+      if (op.has_request_txn()) RETURN_IF_ERROR(Add(op.request_txn(), path));
+      if (op.request_put().prev_kv()) RETURN_IF_ERROR(AddPrevious(op.request_put().key(), {}));
+    }
+    return absl::OkStatus();
+  }
+  absl::Status Add(const DeleteRangeRequest& request) {
+    if (request.prev_kv()) RETURN_IF_ERROR(AddPrevious(request.key(), request.range_end()));
+    deleted_.push_back(KeyRange::FromRequest(request.key(), request.range_end()));
+    return absl::OkStatus();
+  }
+
+ private:
+  absl::Status AddPrevious(const std::string& key, const std::string& range_end) {
+    RangeRequest previous;
+    previous.set_key(key);
+    previous.set_range_end(range_end);
+    return Add(previous);
+  }
+  absl::Status Add(const RangeRequest& request) {
+    // The machine refuses a revision that it does not have.
+    const Revision at = request.revision();
+    if (at > view_.revision() || (at > 0 && at < view_.head().compacted)) return absl::OkStatus();
+    // The view still has the keys that the command has deleted by now. They must not count.
+    const KeyRange range = KeyRange::FromRequest(request.key(), request.range_end());
+    const auto overlaps = [&range](const KeyRange& gone) {
+      return gone.Contains(range.first) || range.Contains(gone.first);
+    };
+    if (at <= 0 && std::ranges::any_of(deleted_, overlaps)) return absl::OkStatus();
+    ASSIGN_OR_RETURN(const RangeSize size,
+                     MeasureRange(at > 0 ? view_.AtRevision(at) : view_, request, left_));
+    if (size.bytes > left_.bytes) {
+      return MakeStatus(
+          absl::StatusCode::kResourceExhausted,
+          "the response would be larger than {} bytes, the limit for a write; nothing was changed; "
+          "use smaller ranges, omit prev_kv, or delete with \"kvctl del --in-parts\"",
+          bytes_max_);
+    }
+    if (size.keys > left_.keys) {
+      return MakeStatus(absl::StatusCode::kResourceExhausted,
+                        "the ranges of the request pass more than {} keys, the limit for a write; "
+                        "nothing was changed; use smaller ranges, or delete with \"kvctl del "
+                        "--in-parts\"",
+                        kReadRowsMax);
+    }
+    left_.bytes -= size.bytes;
+    left_.keys -= size.keys;
+    return absl::OkStatus();
+  }
+
+  const View& view_;
+  const uint64_t bytes_max_;
+  RangeSize left_;
+  std::vector<KeyRange> deleted_;
+};
+
 }  // namespace
+
+absl::Status CheckReply(const View& view, const DeleteRangeRequest& request, uint64_t bytes_max) {
+  return ReplyEstimate(view, bytes_max).Add(request);
+}
+
+absl::Status CheckReply(const View& view, const TxnRequest& request, uint64_t bytes_max) {
+  CommandWork work;  // Does not delay others, and can be cancelled.
+  Path path;
+  RETURN_IF_ERROR(EvaluateCompares(ReadSource(view), request, work, path));
+  PathReader taken(path);
+  return ReplyEstimate(view, bytes_max).Add(request, taken);
+}
 
 bool OrdersValues(const Compare& compare) {
   return compare.target() == Compare::VALUE &&
@@ -447,8 +528,7 @@ absl::Status AnswerTxn(const View& view, const TxnRequest& request, uint64_t byt
     answer.mutable_header()->set_revision(view.revision());
     const Revision at = op.request_range().revision();
     const View then = at > 0 ? view.AtRevision(at) : view;
-    RETURN_IF_ERROR(
-        AnswerRange(ReadSource(then), op.request_range(), bytes_max, Effect::kNone, answer));
+    RETURN_IF_ERROR(AnswerRange(ReadSource(then), op.request_range(), bytes_max, answer));
     bytes_max -= std::min<uint64_t>(bytes_max, answer.ByteSizeLong());
   }
   return absl::OkStatus();

@@ -50,15 +50,26 @@ inline constexpr uint64_t kComparedBytesMax = uint64_t{32} << 20;
 // Rows that the ranges of one transaction with writes may pass. Only the member with the client
 // reads them, so this limits the response and not the effect.
 inline constexpr uint64_t kReadRowsMax = 200'000;
+// Bytes of the response to a write. The response is held in memory, and the leader may have to
+// forward it.
+inline constexpr uint64_t kReplyBytesMax = uint64_t{32} << 20;
 
 // Apply a command to the batch. `version` is the command's min_version. The caller must call
 // Finish(). If `wants_reply` is false, the response is not built. If the response is too large, the
-// command still takes effect, and the error says so.
+// command still takes effect, and the error is AppliedWithoutResponse. CheckReply makes that rare.
 Reply DoPut(Batch& batch, const PutView& put, bool wants_reply);
 Reply DoDeleteRange(Batch& batch, const etcdserverpb::DeleteRangeRequest& request, uint32_t version,
                     bool wants_reply);
 Reply DoTxn(Batch& batch, const etcdserverpb::TxnRequest& request, uint32_t version,
             bool wants_reply);
+
+// Fails with RESOURCE_EXHAUSTED if, with the keys of `view`, the response to the command would have
+// more than `bytes_max` bytes or pass more than kReadRowsMax keys. Call it before the command is
+// proposed. Any thread; may block on the disk.
+absl::Status CheckReply(const View& view, const etcdserverpb::DeleteRangeRequest& request,
+                        uint64_t bytes_max);
+absl::Status CheckReply(const View& view, const etcdserverpb::TxnRequest& request,
+                        uint64_t bytes_max);
 
 // Whether the comparison applies < or > to values, and so reads them whatever their length.
 bool OrdersValues(const etcdserverpb::Compare& compare);

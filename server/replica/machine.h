@@ -20,12 +20,18 @@
 namespace kv {
 
 // The machine's reply to one command: an error, or the bytes of the response message. After an
-// error the command certainly had no effect.
+// error the command certainly had no effect, unless AppliedWithoutResponse made the error.
 struct Reply {
   absl::Status status;
   std::string body;
 };
 inline Reply Refused(absl::Status status) { return {.status = std::move(status), .body = {}}; }
+
+// The error for a command that took effect, but whose response cannot be sent. Its code is UNKNOWN,
+// because clients conclude from codes such as RESOURCE_EXHAUSTED that nothing happened.
+inline absl::Status AppliedWithoutResponse(std::string_view why) {
+  return absl::UnknownError("the request was applied, but " + std::string(why));
+}
 
 struct Committed {
   EntryPtr entry;

@@ -28,6 +28,12 @@ constexpr size_t kForwardBytesMax = size_t{4} << 20;      // One batch.
 constexpr absl::Duration kPace = absl::Milliseconds(5);   // Between two looks at the pacer.
 constexpr absl::Duration kSlowReport = absl::Minutes(1);  // Between warnings about slow followers.
 
+// The replies to one batch must fit into one message between members, which has 64 MiB. Otherwise
+// all of its commands lose their replies. A batch has 16 384 commands at most, so small replies
+// take 8 MiB at most, and need not be counted.
+constexpr size_t kForwardRepliesBytesMax = size_t{52} << 20;
+constexpr size_t kSmallReplyBytes = 512;
+
 // Collects the results of all proposals in one forwarded call, and answers it after the last one.
 class AnswerTogether {
  public:
@@ -36,6 +42,16 @@ class AnswerTogether {
 
   // Called once for each slot, from any thread.
   void Answer(size_t slot, ProposalResult result) {
+    if (const size_t bytes = result.reply.body.size(); bytes > kSmallReplyBytes) {
+      if (reply_bytes_ + bytes <= kForwardRepliesBytesMax) {
+        reply_bytes_ += bytes;
+      } else {
+        std::string().swap(result.reply.body);  // An assignment would keep the memory.
+        result.reply.status = AppliedWithoutResponse(
+            "the leader had too many large responses for this member at once; send fewer such "
+            "requests at a time");
+      }
+    }
     results_[slot] = std::move(result);
     if (open_.fetch_sub(1, std::memory_order_acq_rel) > 1) return;
     caller_.Answer(Encode(std::move(results_)));
@@ -44,6 +60,7 @@ class AnswerTogether {
  private:
   std::vector<ProposalResult> results_;
   std::atomic<size_t> open_;
+  size_t reply_bytes_ = 0;  // Only the apply loop has replies with a body.
   Caller<absl::StatusOr<std::string>> caller_;
 };
 

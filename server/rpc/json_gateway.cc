@@ -89,6 +89,11 @@ Converted ResponseToJson(const pb::MethodDescriptor& method, std::string bytes) 
   return json;
 }
 
+// The responses to all other writes are small.
+bool WritesKeys(const pb::MethodDescriptor& method) {
+  return method.name() == "Put" || method.name() == "DeleteRange" || method.name() == "Txn";
+}
+
 Outgoing OnlyStatus(absl::Status status) {
   Outgoing outgoing;
   outgoing.status = std::move(status);
@@ -156,6 +161,7 @@ class JsonGateway::JsonCall final : public RpcCall, public std::enable_shared_fr
            std::shared_ptr<RpcCall> client)
       : gateway_(gateway), method_(method), client_(std::move(client)) {
     call_ = client_->call();
+    call_.response_bytes_max = gateway_->response_bytes_max_;
   }
 
   void Start(const RpcMethod* rpc, std::string json) {
@@ -239,10 +245,12 @@ class JsonGateway::JsonCall final : public RpcCall, public std::enable_shared_fr
       return;
     }
     if (outgoing.message && outgoing.message->size() > gateway_->response_bytes_max_) {
-      Fail(MakeStatus(absl::StatusCode::kResourceExhausted,
-                      "the request was executed, but its response has {} bytes, and the limit for "
-                      "JSON is {}; ask for less at a time, or use gRPC",
-                      outgoing.message->size(), gateway_->response_bytes_max_));
+      // RESOURCE_EXHAUSTED means that nothing was changed.
+      Fail(MakeStatus(
+          WritesKeys(*method_) ? absl::StatusCode::kUnknown : absl::StatusCode::kResourceExhausted,
+          "the request was executed, but its response has {} bytes, and the limit for "
+          "JSON is {}; ask for less at a time, or use gRPC",
+          outgoing.message->size(), gateway_->response_bytes_max_));
     }
     // If the call has failed, the transport drops the message.
     if (!outgoing.message || !client_->call().client_waits())

@@ -1,5 +1,7 @@
 #include "server/services/kv_service.h"
 
+#include <fmt/format.h>
+
 #include <algorithm>
 #include <atomic>
 #include <memory>
@@ -118,7 +120,7 @@ struct RangeWork {
       ASSIGN_OR_RETURN(last, pages->Next(page));
       if (last) edge->FillHeader(page.mutable_header());
       page.AppendToString(&response.bytes);
-      if (response.bytes.size() > bytes_max) return TooLargeError(bytes_max, Effect::kNone);
+      if (response.bytes.size() > bytes_max) return TooLargeError(bytes_max);
       held.Resize(response.bytes.size());
       if (!wanted()) return CanceledError();
     }
@@ -129,6 +131,7 @@ struct TxnWork {
   Edge* edge;
   TxnRequest request;
   std::weak_ptr<CallMemory> memory;
+  size_t bytes_max;
 
   Edge::Length length() const {
     return IsBrief(request) ? Edge::Length::kBrief : Edge::Length::kLong;
@@ -139,8 +142,8 @@ struct TxnWork {
     for (const auto* ops : {&request.success(), &request.failure()}) {
       for (const RequestOp& op : *ops) bytes += ExpectedBytes(*edge, op.request_range());
     }
-    const HeldMemory held(memory, std::min(bytes, UnpagedBytesMax(*edge)));
-    return EncodeAnswer(*edge, edge->machine().ReadTxn(request, UnpagedBytesMax(*edge), wanted));
+    const HeldMemory held(memory, std::min(bytes, bytes_max));
+    return EncodeAnswer(*edge, edge->machine().ReadTxn(request, bytes_max, wanted));
   }
 };
 
@@ -181,6 +184,8 @@ struct Cost {
   uint64_t bytes = 0;     // See CommandTurns.
   int64_t deletions = 0;  // Of single keys.
   bool deletes_range = false;
+  uint64_t read_keys = 0;  // At least so many are in the ranges that it reads.
+  uint64_t returned = 0;   // At most so many key-values are in its response.
 };
 
 // The cost of a stored value that is compared or written again. To look up its size could take a
@@ -198,11 +203,20 @@ constexpr RangeCost kDeletionCost = {.range = uint64_t{1} << 20, .key = 1024};
 // The ranges of a transaction that costs this much already are not counted any more.
 constexpr uint64_t kCountedMax = uint64_t{100} << 20;
 
-void AddRange(const KvMachine& machine, const std::string& key, const std::string& range_end,
-              const RangeCost& rate, Cost& cost) {
-  if (range_end.empty() || cost.bytes >= kCountedMax) return;
-  const int64_t keys = machine.CountAtLeast(KeyRange::FromRequest(key, range_end));
-  cost.bytes += rate.range + static_cast<uint64_t>(keys) * rate.key;
+// Returns the keys that it has counted.
+uint64_t AddRange(const KvMachine& machine, const std::string& key, const std::string& range_end,
+                  const RangeCost& rate, Cost& cost) {
+  if (range_end.empty() || cost.bytes >= kCountedMax) return 0;
+  const auto keys =
+      static_cast<uint64_t>(machine.CountAtLeast(KeyRange::FromRequest(key, range_end)));
+  cost.bytes += rate.range + keys * rate.key;
+  return keys;
+}
+
+// The most key-values that a range returns. No response has more than kReadRowsMax.
+uint64_t MostReturned(const std::string& range_end, int64_t limit) {
+  if (range_end.empty()) return 1;
+  return limit > 0 ? std::min(static_cast<uint64_t>(limit), kReadRowsMax) : kReadRowsMax;
 }
 
 void AddCost(const KvMachine& machine, const DeleteRangeRequest& request, Cost& cost) {
@@ -211,6 +225,7 @@ void AddCost(const KvMachine& machine, const DeleteRangeRequest& request, Cost& 
   } else {
     cost.deletes_range = true;
   }
+  if (request.prev_kv()) cost.returned += MostReturned(request.range_end(), /*limit=*/0);
   AddRange(machine, request.key(), request.range_end(), kDeletionCost, cost);
 }
 
@@ -222,17 +237,19 @@ void AddCost(const KvMachine& machine, const TxnRequest& request, Cost& cost) {
   for (const auto* ops : {&request.success(), &request.failure()}) {
     for (const RequestOp& op : *ops) {
       if (op.has_request_put() && op.request_put().ignore_value()) cost.bytes += kValueCost;
+      if (op.has_request_put() && op.request_put().prev_kv()) ++cost.returned;
       if (op.has_request_delete_range()) AddCost(machine, op.request_delete_range(), cost);
       if (op.has_request_txn()) AddCost(machine, op.request_txn(), cost);
       if (op.has_request_range()) {
         const RangeRequest& range = op.request_range();
-        AddRange(machine, range.key(), range.range_end(), kReadCost, cost);
+        if (!range.count_only()) cost.returned += MostReturned(range.range_end(), range.limit());
+        cost.read_keys += AddRange(machine, range.key(), range.range_end(), kReadCost, cost);
       }
     }
   }
 }
 
-// Proposes a DELETE_RANGE or a TXN, unless it deletes too much.
+// Proposes a DELETE_RANGE or a TXN, unless it deletes too much or its response would be too large.
 template <typename Request, typename Response>
 void ProposeChecked(Edge* edge, CommandTurns& turns, const Call& call, kvd::internal::Kind kind,
                     Received<Request> request, Done<Encoded<Response>> done) {
@@ -240,7 +257,12 @@ void ProposeChecked(Edge* edge, CommandTurns& turns, const Call& call, kvd::inte
   AddCost(edge->machine(), request.message, cost);
   std::string command = EncodeCommand(kind, std::move(request.bytes),
                                       TxnVersionFor(edge->machine().cluster_version()));
-  if (!cost.deletes_range && cost.deletions <= kBriefOpsMax) {
+  // The checks take a round of heartbeats and a reading thread, so common commands skip them.
+  const uint64_t reply_max = std::min<uint64_t>(kReplyBytesMax, call.response_bytes_max);
+  const uint64_t fitting = reply_max / (edge->options().request_bytes_max + kKeyValueFrameBytes);
+  const bool returns_much =
+      cost.returned > std::max<uint64_t>(fitting, 1) || cost.read_keys > kReadRowsMax / 2;
+  if (!returns_much && !cost.deletes_range && cost.deletions <= kBriefOpsMax) {
     return ProposeInTurn(edge, turns, call, cost.bytes, std::move(command), std::move(done));
   }
   auto shared = std::make_shared<Done<Encoded<Response>>>(std::move(done));
@@ -248,9 +270,9 @@ void ProposeChecked(Edge* edge, CommandTurns& turns, const Call& call, kvd::inte
   auto check = [=, &turns, call = call, message = std::move(request.message),
                 command = std::move(command)]() mutable {
     if (!call.client_waits()) return std::move(*shared)(CanceledError());
-    absl::Status status =
-        CheckDeletions(edge->machine().Latest().WithCancel(Edge::TakingTurns(call.client_waits)),
-                       message, edge->options().deletion_bytes_max);
+    const View view = edge->machine().Latest().WithCancel(Edge::TakingTurns(call.client_waits));
+    absl::Status status = CheckDeletions(view, message, edge->options().deletion_bytes_max);
+    if (status.ok() && returns_much) status = OfRead(CheckReply(view, message, reply_max));
     call.deadline = deadline - edge->runtime().Uptime();
     if (call.deadline <= absl::ZeroDuration()) status.Update(ToStatus(Error::kTooManyRequests));
     if (!status.ok()) return std::move(*shared)(std::move(status));
@@ -302,8 +324,9 @@ class CompactionWait : public std::enable_shared_from_this<CompactionWait> {
 
   void Answer(absl::Status status) {
     if (answered_.exchange(true)) return;
-    if (!status.ok()) return std::move(done_)(std::move(status));
-    std::move(done_)(std::move(response_));
+    if (status.ok()) return std::move(done_)(std::move(response_));
+    std::move(done_)(AppliedWithoutResponse(fmt::format(
+        "this member has not deleted the compacted revisions yet: {}", Message(status))));
   }
 
   Edge* const edge_;
@@ -399,9 +422,13 @@ void KvService::Txn(const Call& call, Received<TxnRequest> request,
 
 void KvService::ReadTxn(const Call& call, TxnRequest request, Done<Encoded<TxnResponse>> done) {
   const Consistency consistency = Edge::ConsistencyOf(OnlySerializable(request));
-  Answer<TxnResponse>(edge_, call, consistency,
-                      TxnWork{.edge = edge_, .request = std::move(request), .memory = call.memory},
-                      std::move(done));
+  Answer<TxnResponse>(
+      edge_, call, consistency,
+      TxnWork{.edge = edge_,
+              .request = std::move(request),
+              .memory = call.memory,
+              .bytes_max = std::min(UnpagedBytesMax(*edge_), call.response_bytes_max)},
+      std::move(done));
 }
 
 void KvService::Compact(const Call& call, Received<CompactionRequest> request,

@@ -17,6 +17,7 @@
 #include "server/services/authenticator.h"
 #include "server/services/errors.h"
 #include "storage/mutex.h"
+#include "storage/status.h"
 
 namespace kv::api {
 namespace {
@@ -132,6 +133,18 @@ LeaseTimeToLiveResponse NoSuchLease(int64_t id, int64_t revision) {
   return response;
 }
 
+// Once a revoke has deleted a part of the lease's keys, no error may say that nothing happened.
+Done<Encoded<LeaseRevokeResponse>> AfterFirstPart(Done<Encoded<LeaseRevokeResponse>> done) {
+  return [done = std::move(done)](absl::StatusOr<Encoded<LeaseRevokeResponse>> response) mutable {
+    if (response.ok() || absl::IsUnknown(response.status()))
+      return std::move(done)(std::move(response));
+    std::move(done)(MakeStatus(absl::StatusCode::kUnknown,
+                               "the revoke deleted a part of the lease's keys, and then failed: "
+                               "{}; revoke the lease again",
+                               Message(response.status())));
+  };
+}
+
 // Appends the keys of a lease to an encoded LeaseTimeToLiveResponse. A long read.
 absl::Status AppendKeysOfLease(const Edge& edge, const Call& call, int64_t lease,
                                std::string& response) {
@@ -148,7 +161,7 @@ absl::Status AppendKeysOfLease(const Edge& edge, const Call& call, int64_t lease
     RETURN_IF_ERROR(rights.CheckKeys(Rights::Access::kRead, key, {}));
     one.mutable_keys(0)->assign(key);
     one.AppendToString(&response);
-    if (response.size() > bytes_max) return TooLargeError(bytes_max, Effect::kNone);
+    if (response.size() > bytes_max) return TooLargeError(bytes_max);
     if (response.size() < counted + kStepBytes) return absl::OkStatus();
     counted = response.size();
     held.Resize(counted);
@@ -230,14 +243,15 @@ void LeaseService::Revoke(const Call& call, Received<LeaseRevokeRequest> request
 void LeaseService::RevokeAll(const Call& call, std::string request,
                              Done<Encoded<LeaseRevokeResponse>> done) {
   std::string command = EncodeCommand(kvd::internal::LEASE_REVOKE, request, kLeaseMachineVersion);
-  Propose<LeaseRevokeResponse>(edge_, call, std::move(command),
-                               [this, call, request = std::move(request), done = std::move(done)](
-                                   absl::StatusOr<Encoded<LeaseRevokeResponse>> response) mutable {
-                                 if (response.status() == LeaseHasMoreError()) {
-                                   return RevokeAll(call, std::move(request), std::move(done));
-                                 }
-                                 std::move(done)(std::move(response));
-                               });
+  Propose<LeaseRevokeResponse>(
+      edge_, call, std::move(command),
+      [this, call, request = std::move(request),
+       done = std::move(done)](absl::StatusOr<Encoded<LeaseRevokeResponse>> response) mutable {
+        if (response.status() == LeaseHasMoreError()) {
+          return RevokeAll(call, std::move(request), AfterFirstPart(std::move(done)));
+        }
+        std::move(done)(std::move(response));
+      });
 }
 
 void LeaseService::KeepAlive(const Call& call, Reader<LeaseKeepAliveRequest>* reader,

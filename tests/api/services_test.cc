@@ -2,6 +2,7 @@
 #include "server/services/services.h"
 
 #include <fmt/format.h>
+#include <google/protobuf/text_format.h>
 #include <grpcpp/alarm.h>
 #include <grpcpp/create_channel.h>
 #include <grpcpp/generic/generic_stub.h>
@@ -22,6 +23,7 @@
 #include "storage/status.h"
 #include "tests/allocated_bytes.h"
 #include "tests/api/contract_rows.h"
+#include "tests/api/http2_client.h"
 #include "tests/api/lone_member.h"
 #include "tests/api/show.h"
 
@@ -349,6 +351,34 @@ TEST_CASE("a lease that is not renewed expires with its keys") {
   CHECK(page.find("etcd_debugging_lease_revoked_total 1") != std::string::npos);
 }
 
+TEST_CASE("a revoke that fails after it has deleted keys does not say that nothing happened") {
+  LoneMember member;
+  LeaseGrantRequest grant;
+  grant.set_ttl(1000);
+  grant.set_id(7);
+  REQUIRE(
+      CallRaw(member.channel(), "/etcdserverpb.Lease/LeaseGrant", grant.SerializeAsString()).ok());
+  PutRequest put;
+  put.set_value(std::string(size_t{1} << 20, 'v'));
+  put.set_lease(7);
+  for (int i = 0; i < 40; ++i) {  // More than kLeaseEndBytesMax.
+    put.set_key(fmt::format("k{}", i));
+    REQUIRE(CallRaw(member.channel(), "/etcdserverpb.KV/Put", put.SerializeAsString()).ok());
+  }
+  // The second revoke deletes the rest, so the first one then finds no lease. If the member gets to
+  // the second one late, that one finds no lease and has deleted nothing.
+  LeaseRevokeRequest revoke;
+  revoke.set_id(7);
+  const std::string path = "/etcdserverpb.Lease/LeaseRevoke";
+  Http2Client client(member.services().port());
+  client.Send(Unary(1, path, revoke.SerializeAsString()) +
+              Unary(3, path, revoke.SerializeAsString()));
+  const std::string first = client.Await(1).Status();
+  CAPTURE(first);
+  CHECK(first.starts_with(client.Await(3).Status() == "0" ? "2 the revoke deleted a part" : "0"));
+  CHECK(member.machine().head().keys == 0);
+}
+
 TEST_CASE("a lease with more keys than one command may delete is revoked") {
   constexpr int kKeys = 40;  // Of a MiB each: more than kLeaseEndBytesMax.
   LoneMember member(
@@ -601,6 +631,78 @@ TEST_CASE("the memory for a deletion follows from its own keys, not from the res
   CHECK(erase("long-key").error_code() == grpc::StatusCode::RESOURCE_EXHAUSTED);
   CHECK(erase("large-value").ok());
   CHECK(member.machine().head().keys == 5);
+}
+
+TEST_CASE("a write whose response would be too large is refused before it is applied") {
+  LoneMember member;
+  for (int i = 1; i <= 40; ++i) {
+    REQUIRE(member.Put(fmt::format("k{}", i), std::string(size_t{1} << 20, 'x')).ok());
+  }
+  const auto ask = [&member](const std::string& method, auto request, std::string_view text) {
+    REQUIRE(google::protobuf::TextFormat::ParseFromString(ExpandRow(text), &request));
+    const Revision before = member.machine().head().revision;
+    const grpc::Status status = CallRaw(member.channel(), method, request.SerializeAsString());
+    const bool applied = member.machine().head().revision > before;
+    return std::pair(status.error_code(), applied);
+  };
+  const auto txn = [&ask](std::string_view text) {
+    return ask("/etcdserverpb.KV/Txn", TxnRequest(), text);
+  };
+  const std::pair refused(grpc::StatusCode::RESOURCE_EXHAUSTED, false);
+  const std::pair answered(grpc::StatusCode::OK, true);
+  const std::string put = "success { request_put { key: 'a' } } ";
+  const std::string all = "key: 'k' range_end: 'l'";
+
+  CHECK(ask("/etcdserverpb.KV/DeleteRange", DeleteRangeRequest(), all + " prev_kv: true") ==
+        refused);
+  CHECK(txn("success { request_delete_range { " + all + " prev_kv: true } }") == refused);
+  CHECK(txn(put + "success { request_txn { success { request_range { " + all + " } } } }") ==
+        refused);
+  CHECK(txn(put + "@40{success { request_range { key: 'k1' } } }") == refused);
+  CHECK(txn("@40{success { request_put { key: 'k#' prev_kv: true } } }") == refused);
+
+  CHECK(txn(put + "failure { request_range { " + all + " } }") == answered);
+  for (const char* less : {"limit: 30", "keys_only: true", "min_mod_revision: 20", "revision: 20",
+                           "limit: 30 sort_target: MOD sort_order: DESCEND"}) {
+    CAPTURE(less);
+    CHECK(txn(put + "success { request_range { " + all + " " + less + " } }") == answered);
+  }
+  // The check cannot see what the transaction itself writes.
+  const std::string large =
+      "success { request_put { key: 'b' value: '" + std::string(size_t{1} << 20, 'x') + "' } }";
+  CHECK(txn(large + "@40{success { request_range { key: 'b' } } }") ==
+        std::pair(grpc::StatusCode::UNKNOWN, true));
+  CHECK(txn("success { request_delete_range { " + all + " } } success { request_range { " + all +
+            " } }") == answered);
+}
+
+TEST_CASE("a write over JSON is refused if its response would exceed the limit for JSON") {
+  LoneMember member(Options{.memory_bytes_max = size_t{32} << 20});
+  for (int i = 0; i < 5; ++i) {
+    REQUIRE(member.Put(fmt::format("k{}", i), std::string(size_t{1} << 20, 'x')).ok());
+  }
+  const auto post = [&member](const std::string& path, const std::string& json) {
+    Http2Client client(member.services().port());
+    client.Send(
+        Headers(
+            1, {{":method", "POST"}, {":scheme", "http"}, {":path", path}, {":authority", "kvd"}}) +
+        Data(1, json, true));
+    return client.Await(1).bytes;
+  };
+  const std::string all = R"("key": "aw==", "range_end": "bA==")";  // From k to l.
+  CHECK(post("/v3/kv/deleterange", "{" + all + R"(, "prev_kv": true})").find(R"("code":8)") !=
+        std::string::npos);
+  CHECK(post("/v3/kv/txn", R"({"success": [{"request_range": {)" + all + "}}]}")
+            .find(R"("code":8)") != std::string::npos);
+  CHECK(member.machine().head().keys == 5);
+
+  // The check cannot see what the transaction itself writes.
+  std::string txn = R"({"success": [{"request_put": {"key": "Yg==", "value": ")" +
+                    std::string(40'000, 'A') + R"("}})";
+  for (int i = 0; i < 126; ++i) txn += R"(, {"request_range": {"key": "Yg=="}})";
+  txn += R"(, {"request_range": {"key": "azA="}}]})";
+  CHECK(post("/v3/kv/txn", txn).find(R"("code":2)") != std::string::npos);
+  CHECK(member.machine().head().keys == 6);
 }
 
 TEST_CASE("a response above the size limit fails, but can be streamed") {

@@ -71,6 +71,19 @@ class LimitsTest(unittest.TestCase):
             self.assertIn("etcdserver: too many operations in txn request", many.stderr)
             self.assert_serves(cluster, cluster.members[0])
 
+    def test_a_deletion_with_too_many_previous_values_changes_nothing_and_works_in_parts(self):
+        with Cluster(3) as cluster:
+            leader = cluster.start().leader()
+            follower = next(member for member in cluster.members if member is not leader)
+            for number in range(40):
+                cluster.kvctl("put", f"big/{number}", stdin="x" * (1 << 20))
+            deletion = ("del", "big/", "--prefix", "--prev-kv")
+            for member in leader, follower:
+                refused = kvctl(*deletion, endpoints=member.endpoint, check=False)
+                self.assertIn("nothing was changed", refused.stderr)
+            lines = kvctl(*deletion, "--in-parts", endpoints=follower.endpoint).stdout.splitlines()
+            self.assertEqual((lines[0], len(lines)), ("40", 1 + 2 * 40))
+
     def test_ten_thousand_idle_connections_do_no_harm(self):
         wanted = 10_000
         soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)

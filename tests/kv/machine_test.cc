@@ -441,8 +441,10 @@ TEST_CASE(
     range.set_min_mod_revision(1 << 30);
   }
   *reads.add_success()->mutable_request_put() = PutOf("put", "beside");
-  CHECK(Describe(fixture.Do(TXN, reads, kTxnRulesVersion).status).find("was applied, but") !=
-        std::string::npos);
+  CHECK(Describe(CheckReply(fixture.machine().Latest(), reads, kReplyBytesMax))
+            .starts_with("RESOURCE_EXHAUSTED: the ranges of the request pass more than 200000"));
+  CHECK(Describe(fixture.Do(TXN, reads, kTxnRulesVersion).status)
+            .starts_with("UNKNOWN: the request was applied, but"));
   CHECK(Value(fixture.machine(), "put") == "beside");
 
   CHECK(refusal(DELETE_RANGE, DeletionOf(0, 60'000), kTxnRulesVersion) == "OK");

@@ -40,6 +40,7 @@ class ListMachine final : public Machine {
       if (entry.kind == EntryKind::kCommand) {
         state_.commands.push_back(entry.data);
         if (committed.wants_reply) reply.body = "did " + entry.data;
+        if (committed.wants_reply && entry.data == "large") reply.body.resize(size_t{20} << 20);
         if (entry.data == "refuse") reply.status = absl::FailedPreconditionError("as asked");
       } else if (entry.kind == EntryKind::kMembers) {
         state_.members = *raft::DecodeMembers(entry.data);

@@ -122,6 +122,19 @@ TEST_CASE("the machine's error reaches the caller unchanged") {
   }
 }
 
+TEST_CASE("large replies to forwarded commands are bounded, and the others still arrive") {
+  Cluster cluster({1, 2, 3});
+  const MemberId follower = cluster.FollowerOf(cluster.AwaitLeader());
+  const auto first = cluster.Propose(follower, "large");
+  cluster.Propose(follower, "large");
+  const auto third = cluster.Propose(follower, "large");
+  const auto small = cluster.Await(cluster.Propose(follower, "a"));
+  CHECK(first->result.reply.body.size() == size_t{20} << 20);
+  CHECK(Describe(third->result.reply.status).starts_with("UNKNOWN: the request was applied"));
+  CHECK(small->result.reply.body == "did a");
+  CHECK(Count(cluster.machine(follower).commands(), "large") == 3);
+}
+
 TEST_CASE("a follower forwards a proposal and has applied it when it answers") {
   Cluster cluster({1, 2, 3});
   MemberId follower = cluster.FollowerOf(cluster.AwaitLeader());

@@ -769,12 +769,12 @@ absl::StatusOr<etcdserverpb::RangeResponse> KvMachine::Range(
 }
 
 absl::StatusOr<std::unique_ptr<RangePages>> KvMachine::OpenRange(etcdserverpb::RangeRequest request,
-                                                                 uint64_t page_bytes,
-                                                                 Wanted wanted) const {
+                                                                 uint64_t page_bytes, Wanted wanted,
+                                                                 uint64_t sort_bytes_max) const {
   const KeyRange range = KeyRange::FromRequest(request.key(), request.range_end());
   ASSIGN_OR_RETURN(const View view, store()->At(request.revision(), &range));
   return std::make_unique<RangePages>(view.WithCancel(std::move(wanted)), std::move(request),
-                                      page_bytes);
+                                      page_bytes, sort_bytes_max);
 }
 
 absl::StatusOr<etcdserverpb::TxnResponse> KvMachine::ReadTxn(

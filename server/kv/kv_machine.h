@@ -119,9 +119,9 @@ class KvMachine : public Machine {
   std::optional<absl::StatusOr<etcdserverpb::RangeResponse>> RangeAtOnce(
       const etcdserverpb::RangeRequest& request, uint64_t bytes_max) const;
   // The same response in pages with at most `page_bytes` of key-values each, or with one key-value.
-  absl::StatusOr<std::unique_ptr<RangePages>> OpenRange(etcdserverpb::RangeRequest request,
-                                                        uint64_t page_bytes,
-                                                        Wanted wanted = {}) const;
+  absl::StatusOr<std::unique_ptr<RangePages>> OpenRange(
+      etcdserverpb::RangeRequest request, uint64_t page_bytes, Wanted wanted = {},
+      uint64_t sort_bytes_max = kResponseBytesMax) const;
   // Answers a transaction that contains only ranges.
   absl::StatusOr<etcdserverpb::TxnResponse> ReadTxn(const etcdserverpb::TxnRequest& request,
                                                     uint64_t bytes_max = kResponseBytesMax,

@@ -43,6 +43,10 @@ void FillFromView(std::string_view key, const RecordView& record, mvccpb::KeyVal
   kv.set_lease(record.lease);
 }
 
+uint64_t BytesOf(const mvccpb::KeyValue& kv) {
+  return kv.key().size() + kv.value().size() + kKeyValueFrameBytes;
+}
+
 // Adds key-values to a response, up to a size limit.
 class ResponseBuilder {
  public:
@@ -287,16 +291,58 @@ absl::StatusOr<RangeSize> MeasureRange(const View& view, const RangeRequest& req
   return size;
 }
 
-RangePages::RangePages(View view, RangeRequest request, uint64_t page_bytes)
+RangePages::RangePages(View view, RangeRequest request, uint64_t page_bytes,
+                       uint64_t sort_bytes_max)
     : view_(std::move(view)),
       request_(std::make_unique<const RangeRequest>(std::move(request))),
       page_bytes_(page_bytes),
+      sort_bytes_max_(sort_bytes_max),
       range_(KeyRange::FromRequest(request_->key(), request_->range_end())),
       rest_(range_) {}
 
 RangePages::~RangePages() = default;
 
+// etcd 3.7.3 sorts each of its pages alone, and continues after the last key of the sorted page. So
+// beyond its first page it repeats some keys and misses others. kvd sorts the whole result instead.
+absl::Status RangePages::Sort() {
+  constexpr int kFirstPageOfEtcd = 10;
+  sorted_ = std::make_unique<RangeResponse>();
+  const absl::Status status = AnswerRange(ReadSource(view_), *request_, sort_bytes_max_, *sorted_);
+  if (absl::IsResourceExhausted(status)) {
+    return MakeStatus(
+        absl::StatusCode::kResourceExhausted,
+        "to sort the range takes more than {} bytes; set a limit, or remove the sort target",
+        sort_bytes_max_);
+  }
+  RETURN_IF_ERROR(status);
+  for (const mvccpb::KeyValue& kv : sorted_->kvs()) sorted_bytes_ += BytesOf(kv);
+  // Where etcd needs only one page, the response equals its own. Its count is the keys that it has
+  // sent, and the keys after the last of them.
+  if (sorted_->more() && sorted_->kvs_size() <= kFirstPageOfEtcd) {
+    rest_.first = sorted_->kvs().rbegin()->key() + '\0';
+    ASSIGN_OR_RETURN(const int64_t after, view_.Count(rest_));
+    sorted_->set_count(sorted_->kvs_size() + after);
+  }
+  return absl::OkStatus();
+}
+
+absl::StatusOr<bool> RangePages::NextSorted(RangeResponse& page) {
+  if (sorted_ == nullptr) RETURN_IF_ERROR(Sort());
+  for (uint64_t bytes = 0; sent_ < sorted_->kvs_size(); ++sent_) {
+    if (bytes >= page_bytes_) return false;
+    mvccpb::KeyValue& kv = *page.add_kvs();
+    kv.Swap(sorted_->mutable_kvs(static_cast<int>(sent_)));
+    bytes += BytesOf(kv);
+    sorted_bytes_ -= kv.key().size() + kv.value().size();  // The empty message stays.
+  }
+  page.set_more(sorted_->more());
+  page.set_count(sorted_->count());
+  page.mutable_header()->set_revision(view_.head().revision);
+  return true;
+}
+
 absl::StatusOr<bool> RangePages::Next(RangeResponse& page) {
+  if (request_->sort_target() != RangeRequest::KEY) return NextSorted(page);
   if (!request_->count_only()) {
     const int64_t limit = request_->limit();
     ResponseBuilder builder(*request_, kResponseBytesMax, page);

@@ -71,26 +71,39 @@ absl::StatusOr<RangeSize> MeasureRange(const View& view, const etcdserverpb::Ran
 void FillKeyValue(std::string_view key, const KeyRecord& record, mvccpb::KeyValue& kv);
 
 // The pages of one range response, read from one View. Call Next until it returns true. A page has
-// at most `page_bytes` of key-values, or one key-value. Ordered by key; the caller must refuse
-// requests with filters or another order.
+// at most `page_bytes` of key-values, or one key-value. The caller must refuse requests with
+// filters, or with a sort order other than ascending keys.
+//
+// With a sort target other than the key, the first call of Next reads and sorts the whole result.
+// It fails if that takes more than `sort_bytes_max`.
 class RangePages {
  public:
-  RangePages(View view, etcdserverpb::RangeRequest request, uint64_t page_bytes);
+  RangePages(View view, etcdserverpb::RangeRequest request, uint64_t page_bytes,
+             uint64_t sort_bytes_max);
   ~RangePages();
 
   Revision revision() const { return view_.revision(); }  // The same for all pages.
+
+  // The memory of the sorted key-values that no page has taken yet.
+  uint64_t sorted_bytes() const { return sorted_bytes_; }
 
   // Fills an empty message with the next page. Returns true for the last page. Only that one has
   // the fields header (revision only), more and count. Any thread, but one at a time.
   absl::StatusOr<bool> Next(etcdserverpb::RangeResponse& page);
 
  private:
+  absl::Status Sort();
+  absl::StatusOr<bool> NextSorted(etcdserverpb::RangeResponse& page);
+
   const View view_;
   const std::unique_ptr<const etcdserverpb::RangeRequest> request_;
   const uint64_t page_bytes_;
+  const uint64_t sort_bytes_max_;
   const KeyRange range_;
   KeyRange rest_;
   int64_t sent_ = 0;
+  std::unique_ptr<etcdserverpb::RangeResponse> sorted_;
+  uint64_t sorted_bytes_ = 0;
 };
 
 }  // namespace kv

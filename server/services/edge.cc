@@ -105,6 +105,15 @@ std::string Edge::WithHeader(std::string response) const {
   return response;
 }
 
+size_t Edge::ExpectedBytes(const etcdserverpb::RangeRequest& request) const {
+  if (request.range_end().empty() || request.count_only()) return 0;
+  const int64_t keys =
+      machine().CountAtLeast(KeyRange::FromRequest(request.key(), request.range_end()));
+  const auto all = static_cast<uint64_t>(std::max<int64_t>(machine().head().keys, 1));
+  return std::min<uint64_t>(UnpagedBytesMax(),
+                            static_cast<uint64_t>(keys) * (machine().data_bytes() / all));
+}
+
 void Edge::RaiseNoSpace(const Call& call, int64_t bytes, Then then) {
   space_.RaiseAlarm(bytes, TimeFor(call), [then = std::move(then)]() mutable {
     std::move(then)(ToStatus(Error::kNoSpace));

@@ -24,6 +24,7 @@
 #include "storage/mutex.h"
 
 namespace etcdserverpb {
+class RangeRequest;
 class ResponseHeader;
 }  // namespace etcdserverpb
 
@@ -64,6 +65,11 @@ class Edge {
   void FillHeader(etcdserverpb::ResponseHeader* header) const;
   // The same for an encoded response of the machine. Its first field must be the header.
   std::string WithHeader(std::string response) const;
+
+  // Responses that cannot be read in pages are in memory twice: as a message, and encoded.
+  size_t UnpagedBytesMax() const { return options_.range_bytes_max / 2; }
+  // About what the values of a range take in memory before such a response can be built from them.
+  size_t ExpectedBytes(const etcdserverpb::RangeRequest& request) const;
 
   SpaceGuard& space() { return space_; }
   const SpaceGuard& space() const { return space_; }

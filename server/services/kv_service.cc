@@ -62,20 +62,6 @@ RangeStreamResponse ToStreamed(const Edge& edge, RangeResponse page, Revision, b
   return response;
 }
 
-// Responses that cannot be read in pages are in memory twice: as a message, and encoded.
-size_t UnpagedBytesMax(const Edge& edge) { return edge.options().range_bytes_max / 2; }
-
-// About what the values of a range take in memory before a response can be built from them.
-size_t ExpectedBytes(const Edge& edge, const RangeRequest& request) {
-  if (request.range_end().empty() || request.count_only()) return 0;
-  const KvMachine& machine = edge.machine();
-  const int64_t keys =
-      machine.CountAtLeast(KeyRange::FromRequest(request.key(), request.range_end()));
-  const auto all = static_cast<uint64_t>(std::max<int64_t>(machine.head().keys, 1));
-  return std::min<uint64_t>(UnpagedBytesMax(edge),
-                            static_cast<uint64_t>(keys) * (machine.data_bytes() / all));
-}
-
 // The read of a request. TxnWork has the same members.
 struct RangeWork {
   Edge* edge;
@@ -99,8 +85,8 @@ struct RangeWork {
                           request.sort_target() == RangeRequest::KEY &&
                           CheckRangeStream(request).ok();
     if (!in_pages) {
-      const HeldMemory held(memory, ExpectedBytes(*edge, request));
-      return EncodeAnswer(*edge, edge->machine().Range(request, UnpagedBytesMax(*edge), wanted));
+      const HeldMemory held(memory, edge->ExpectedBytes(request));
+      return EncodeAnswer(*edge, edge->machine().Range(request, edge->UnpagedBytesMax(), wanted));
     }
     absl::StatusOr<Encoded<RangeResponse>> response = ReadPages(wanted);
     if (!response.ok()) return OfRead(response.status());
@@ -140,7 +126,7 @@ struct TxnWork {
   absl::StatusOr<Encoded<TxnResponse>> Read(const KvMachine::Wanted& wanted) const {
     size_t bytes = 0;
     for (const auto* ops : {&request.success(), &request.failure()}) {
-      for (const RequestOp& op : *ops) bytes += ExpectedBytes(*edge, op.request_range());
+      for (const RequestOp& op : *ops) bytes += edge->ExpectedBytes(op.request_range());
     }
     const HeldMemory held(memory, std::min(bytes, bytes_max));
     return EncodeAnswer(*edge, edge->machine().ReadTxn(request, bytes_max, wanted));
@@ -427,7 +413,7 @@ void KvService::ReadTxn(const Call& call, TxnRequest request, Done<Encoded<TxnRe
       TxnWork{.edge = edge_,
               .request = std::move(request),
               .memory = call.memory,
-              .bytes_max = std::min(UnpagedBytesMax(*edge_), call.response_bytes_max)},
+              .bytes_max = std::min(edge_->UnpagedBytesMax(), call.response_bytes_max)},
       std::move(done));
 }
 

@@ -1,6 +1,6 @@
 // Streams the result of a range in pages. A reading thread reads the next page when the client has
 // taken the previous one. So a client that stops reading only holds one page in memory, and the
-// files that its view needs.
+// files that its view needs. A sorted result is in memory as a whole, and counts as the client's.
 #pragma once
 
 #include <memory>
@@ -8,6 +8,7 @@
 
 #include "absl/status/status.h"
 #include "proto/etcd/rpc.pb.h"
+#include "server/http/client_memory.h"
 #include "server/kv/kv_machine.h"
 #include "server/rpc/call.h"
 #include "server/services/edge.h"
@@ -66,13 +67,17 @@ class PageStream {
     absl::StatusOr<std::unique_ptr<RangePages>> opened = std::move(pages_);
     if (*opened == nullptr) {
       opened = edge_->machine().OpenRange(request_, edge_->options().request_bytes_max,
-                                          Edge::TakingTurns(call_.client_waits));
+                                          Edge::TakingTurns(call_.client_waits),
+                                          edge_->UnpagedBytesMax());
+      const bool sorts = request_.sort_target() != etcdserverpb::RangeRequest::KEY;
+      if (sorts) held_.Resize(edge_->ExpectedBytes(request_));
     }
     // After the view was made (KvMachine::users).
     RETURN_IF_ERROR(edge_->RightsOf(call_.login).Check(request_));
     ASSIGN_OR_RETURN(pages_, std::move(opened));
     etcdserverpb::RangeResponse page;
     ASSIGN_OR_RETURN(const bool last, pages_->Next(page));
+    held_.Resize(last ? 0 : pages_->sorted_bytes());
     Response response = shape_(*edge_, std::move(page), pages_->revision(), last);
     // Release the files of the view before the client takes the last page.
     if (last) pages_ = nullptr;
@@ -93,6 +98,7 @@ class PageStream {
   const Shape shape_;
   Writer<Response>* const writer_;
   std::unique_ptr<RangePages> pages_;
+  HeldMemory held_{call_.memory};
 };
 
 }  // namespace kv::api

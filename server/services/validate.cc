@@ -179,8 +179,7 @@ absl::Status CheckRange(const RangeRequest& request) {
 
 absl::Status CheckRangeStream(const RangeRequest& request) {
   RETURN_IF_ERROR(CheckRange(request));
-  // As in etcd, a sort target without an order is accepted. etcd then sorts each page by it and may
-  // miss keys, so kvd ignores it.
+  // As in etcd, a sort target without an order is accepted, and means ascending.
   const bool by_key = request.sort_target() == RangeRequest::KEY;
   if (request.sort_order() == RangeRequest::DESCEND ||
       (request.sort_order() != RangeRequest::NONE && !by_key)) {

@@ -53,7 +53,7 @@ class Requests:
         # etcd 3.7.3 ends itself if the transaction has deleted the key whose value or lease is kept.
         return self.put(flags=("prev_kv",))
 
-    def range(self, targets=5):
+    def range(self):
         out = self.span(2)
         if self.one_in(4):
             out += f"revision: {self.some_revision()} "
@@ -62,7 +62,7 @@ class Requests:
         if self.one_in(5):
             out += f"sort_order: {self.dice.randrange(3)} "
         if self.one_in(8):
-            out += f"sort_target: {self.dice.randrange(targets)} "
+            out += f"sort_target: {self.dice.randrange(5)} "
         for field in ("keys_only", "count_only", "serializable"):
             if self.one_in(8):
                 out += f"{field}: true "
@@ -101,7 +101,7 @@ class Requests:
         if draw < 20:
             return "KV/Range", self.range()
         if draw < 23:
-            return "KV/RangeStream", self.range(targets=1)  # validate.cc says why.
+            return "KV/RangeStream", self.range()
         if draw < 38:
             return "KV/Txn", self.txn()
         if draw == 38:

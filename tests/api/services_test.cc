@@ -85,7 +85,8 @@ grpc::Status AskHealth(const std::shared_ptr<grpc::Channel>& channel, const std:
 }  // namespace
 
 TEST_CASE("requests are answered as by etcd") {
-  for (const std::string file : {"tests/api/contract_rows.txt", "tests/api/random_rows.txt"}) {
+  for (const std::string file :
+       {"tests/api/contract_rows.txt", "tests/api/random_rows.txt", "tests/api/sort_rows.txt"}) {
     LoneMember member;
     for (const ContractRow& row : LoadContractRows(file)) {
       CAPTURE(file, row.line, row.method, row.request);
@@ -539,12 +540,17 @@ TEST_CASE("invalid listen URLs are an error at start") {
 TEST_CASE("RangeStream returns the result of Range in chunks") {
   LoneMember member;
   for (int i = 0; i < 40; ++i) {
-    REQUIRE(member.Put(fmt::format("k{:02}", i), std::string(200'000, 'x')).ok());
+    const std::string value = std::to_string(i * 3 % 40) + std::string(200'000, 'x');
+    REQUIRE(member.Put(fmt::format("k{:02}", i * 7 % 40), value).ok());
   }
+  RangeRequest request = Everything();
+  request.set_sort_target(GENERATE(RangeRequest::KEY, RangeRequest::VALUE, RangeRequest::CREATE));
+  request.set_limit(GENERATE(0, 35));
+  CAPTURE(request.ShortDebugString());
   RangeResponse whole;
-  REQUIRE(Get(member, Everything(), &whole).ok());
+  REQUIRE(Get(member, request, &whole).ok());
   grpc::ClientContext context;
-  const auto reader = member.kv().RangeStream(&context, Everything());
+  const auto reader = member.kv().RangeStream(&context, request);
   RangeStreamResponse chunk;
   RangeResponse merged;
   int chunks = 0;
@@ -724,6 +730,14 @@ TEST_CASE("a response above the size limit fails, but can be streamed") {
   while (reader->Read(&chunk)) keys += chunk.range_response().kvs_size();
   CHECK(reader->Finish().ok());
   CHECK(keys == 10);
+
+  // To sort, the whole result must be in memory.
+  RangeRequest sorted = Everything();
+  sorted.set_sort_target(RangeRequest::MOD);
+  grpc::ClientContext sorting;
+  const auto refused = member.kv().RangeStream(&sorting, sorted);
+  CHECK_FALSE(refused->Read(&chunk));
+  CHECK(refused->Finish().error_message().starts_with("to sort the range takes more than"));
 }
 
 TEST_CASE("after a client's deadline the outcome of its write is unknown") {

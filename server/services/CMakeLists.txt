@@ -12,8 +12,8 @@ if(KVD_GRPC)
     SRCS admin_service.cc audit_log.cc authenticator.cc auto_compactor.cc backups.cc command_turns.cc
          deletions.cc election_service.cc health_service.cc inner_calls.cc key_watch.cc kv_service.cc
          lease_service.cc lock_service.cc maintenance_service.cc memory_guard.cc reflection_service.cc
-         rpc_service.cc services.cc small_kv_service.cc lock_queue.cc waiting_calls.cc waiting_port.cc
-         watch_service.cc
+         rpc_service.cc services.cc small_kv_service.cc lock_queue.cc new_voter.cc waiting_calls.cc
+         waiting_port.cc watch_service.cc
     ALONE auth_service.cc
     DEPS kv_admin kv_auth kv_edge kv_rpc kv_kv kv_watch kv_replica kv_raft kv_entry kv_proto absl::status
          absl::statusor absl::time absl::any_invocable fmt::fmt)

@@ -32,7 +32,7 @@ Edge::Edge(const Options& options, const Services::Parts& parts, Readers readers
               .machine = parts.machine,
               .measure_disk = options.measure_disk},
              options.quota_bytes),
-      learner_(machine().members().IsLearner(replica().id())) {}
+      was_learner_(machine().members().IsLearner(replica().id())) {}
 
 absl::Status Edge::Admit(const Call& call, OnLearner on_learner) const {
   if (on_learner == OnLearner::kRefused && learner()) {
@@ -169,12 +169,17 @@ std::function<bool()> Edge::TakingTurns(ClientWaits client_waits) {
       [client_waits = std::move(client_waits)] { return client_waits() && ReadTurns::Continue(); };
 }
 
+bool Edge::learner() const {
+  return was_learner_.load(std::memory_order_relaxed) &&
+         machine().members().IsLearner(replica().id());
+}
+
 bool Edge::LeaderLost() const {
   return replica().leaderless() > kLeaderlessElections * options_.election_timeout;
 }
 
 void Edge::Refresh() {
-  learner_ = machine().members().IsLearner(replica().id());
+  was_learner_ = machine().members().IsLearner(replica().id());
   space_.Measure();
   if (users_required() && !*caught_up_) CatchUp([](const absl::Status&) {});
 }

@@ -105,7 +105,8 @@ class Edge {
   void BeginStop() { stopping_ = true; }
   bool stopping() const { return stopping_.load(std::memory_order_relaxed); }
 
-  bool learner() const { return learner_.load(std::memory_order_relaxed); }
+  // By the members that this member has applied. On a voter it reads one atomic.
+  bool learner() const;
   // There has been no leader for so long that streams with `hasleader` must end.
   bool LeaderLost() const;
   // Call it about once a second. Updates what is too expensive to find out for every request.
@@ -122,7 +123,7 @@ class Edge {
 
   SpaceGuard space_;
   std::atomic<bool> stopping_ = false;
-  std::atomic<bool> learner_ = false;
+  std::atomic<bool> was_learner_ = false;  // At the last Refresh.
   // CatchUp has succeeded since the start. Shared, because its answer may come after the end.
   const std::shared_ptr<std::atomic<bool>> caught_up_ = std::make_shared<std::atomic<bool>>(false);
 

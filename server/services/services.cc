@@ -38,6 +38,7 @@
 #include "server/services/lock_service.h"
 #include "server/services/maintenance_service.h"
 #include "server/services/memory_guard.h"
+#include "server/services/new_voter.h"
 #include "server/services/read_turns.h"
 #include "server/services/reflection_service.h"
 #include "server/services/rpc_service.h"
@@ -153,6 +154,7 @@ class Services::Running {
     AddHealth();
     AddReflection("grpc.reflection.v1.ServerReflection");
     AddReflection("grpc.reflection.v1alpha.ServerReflection");
+    for (auto& [path, method] : methods_) method = ServeAsNewVoter(&edge_, std::move(method));
     const HttpOptions http = ClientPortOptions(edge_.options());
     if (edge_.options().json_gateway) json_.emplace(parts_.runtime, http).AddTo(methods_);
     RETURN_IF_ERROR(

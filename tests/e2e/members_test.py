@@ -12,6 +12,7 @@ import unittest
 import urllib.request
 
 from cluster import PATIENCE, Cluster, Member, await_condition
+from json_client import JsonClient, b64
 
 
 class Writer(threading.Thread):
@@ -41,8 +42,8 @@ def members(cluster, **options):
     return json.loads(cluster.kvctl("member", "list", "-w", "json", **options).stdout)["members"]
 
 
-def ids_by_name(cluster):
-    return {m.get("name", ""): m["ID"] for m in members(cluster)}
+def ids_by_name(cluster, **options):
+    return {m.get("name", ""): m["ID"] for m in members(cluster, **options)}
 
 
 def join(cluster, name, *flags):
@@ -120,6 +121,45 @@ class MembersTest(unittest.TestCase):
             self.assertEqual(lost, set())
             cluster.await_caught_up()
             self.assertEqual(len(set(cluster.hashes())), 1)
+
+    def test_a_request_right_after_a_change_of_the_members_is_served_by_another_member(self):
+        with Cluster(3) as cluster:
+            first, second, third = cluster.start().members
+            learner, _ = join(cluster, "m4", "--learner")
+            learner.await_log("ready to serve client requests")
+            learner_id = await_condition("its name", lambda: ids_by_name(cluster, endpoints=first.endpoint).get("m4"))
+            with JsonClient(learner.endpoint) as client:
+                client.call("maintenance/status")
+
+                def promoted():
+                    """The learner is paused, so it gets the request before it has applied its promotion."""
+                    learner.signal(signal.SIGSTOP)
+                    done = cluster.kvctl("member", "promote", f"{learner_id:x}", endpoints=first.endpoint,
+                                         check=False).returncode == 0
+                    if done:
+                        client.request("POST", "/v3/kv/put", json.dumps({"key": b64("k")}))
+                    learner.signal(signal.SIGCONT)
+                    return done
+
+                await_condition("the promotion to succeed", promoted)
+                response = client.getresponse()
+                self.assertEqual(response.status, 200, response.read())
+            self.assertFalse(learner.status().get("isLearner"))
+
+            cluster.kvctl("member", "remove", f"{learner_id:x}", endpoints=second.endpoint)
+            self.assertNotIn("m4", ids_by_name(cluster, endpoints=third.endpoint))
+            self.assertEqual(learner.await_exit(), 0)
+            cluster.members.remove(learner)
+
+            voter, _ = join(cluster, "m5")
+            voter.await_log("ready to serve client requests")
+            cluster.kvctl("put", "k", "v", endpoints=voter.endpoint)
+
+            urls = [voter.peer_url, f"http://localhost:{voter.peer_port}"]
+            cluster.kvctl("member", "update", f"{ids_by_name(cluster, endpoints=voter.endpoint)['m5']:x}",
+                          f"--peer-urls={','.join(urls)}", endpoints=first.endpoint)
+            self.assertIn(urls, [m["peerURLs"] for m in members(cluster, endpoints=second.endpoint)])
+            cluster.kvctl("put", "k", "w", endpoints=voter.endpoint)
 
     def test_a_cluster_grows_from_one_member_to_three_and_shrinks_again(self):
         with Cluster(1) as cluster:

@@ -92,8 +92,15 @@ void LoopQueue::Post(Task task) {
 }
 
 void LoopQueue::Post(std::shared_ptr<HttpCall> call, Outgoing outgoing) {
-  PostAndWake(
-      [&](Items& items) { items.outgoing.emplace_back(std::move(call), std::move(outgoing)); });
+  PostAndWake([&](Items& items) {
+    if (outgoing.message) items.response_bytes += outgoing.message->size();
+    items.outgoing.emplace_back(std::move(call), std::move(outgoing));
+  });
+}
+
+size_t LoopQueue::response_bytes() {
+  MutexLock lock(mutex_);
+  return items_.response_bytes;
 }
 
 bool LoopQueue::PrepareToSleep() {
@@ -105,6 +112,7 @@ bool LoopQueue::PrepareToSleep() {
 void LoopQueue::Take(Items* items) {
   MutexLock lock(mutex_);
   std::swap(*items, items_);
+  items_.response_bytes = 0;
 }
 
 void LoopQueue::Close() {

@@ -44,6 +44,7 @@ class LoopQueue final : public NimbleLoop, public std::enable_shared_from_this<L
   struct Items {
     std::vector<Task> tasks;
     std::vector<std::pair<std::shared_ptr<HttpCall>, Outgoing>> outgoing;
+    size_t response_bytes = 0;  // Of all that were added since the last Take.
     bool empty() const { return tasks.empty() && outgoing.empty(); }
   };
 
@@ -51,6 +52,8 @@ class LoopQueue final : public NimbleLoop, public std::enable_shared_from_this<L
   void Post(std::shared_ptr<HttpCall> call, Outgoing outgoing);
   // Whether the calling thread runs the loop.
   bool IsCurrent() const { return running_.is_mine(); }
+  // The size of the queued responses. The clients' budget counts them once the loop has taken them.
+  size_t response_bytes();
   void RunOrWake() override;
   void Wake() override;
 

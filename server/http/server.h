@@ -103,6 +103,8 @@ class HttpServer {
 
   int port() const { return port_; }  // Of the first URL.
   uint64_t client_bytes() const;      // The memory that clients use. Only after Start.
+  // Responses that wait for their loop, and that client_bytes does not count yet. Only after Start.
+  size_t queued_response_bytes() const;
 
  private:
   HttpLoop& NextLoop();
@@ -112,6 +114,7 @@ class HttpServer {
   HttpRoutes routes_;
   std::shared_ptr<MemoryBudget> budget_;
   std::vector<std::unique_ptr<HttpLoop>> loops_;
+  std::vector<std::shared_ptr<LoopQueue>> queues_;  // Of these loops. They remain after Stop.
   std::atomic<size_t> next_loop_ = 0;
   std::unique_ptr<tls::Handshaker> handshaker_;  // Null without TLS.
   int port_ = 0;

@@ -17,6 +17,10 @@ namespace {
 constexpr int kLeaderlessElections = 3;  // Election timeouts until LeaderLost.
 // Probes and watchers use the same threads as brief reads, and wait behind at most this many reads.
 constexpr int kBriefTasksMax = 16;
+// Brief reads can make responses faster than the front loops take them, and no budget counts a
+// response before that. So they pause while this much is queued.
+constexpr size_t kQueuedResponseBytesMax = size_t{8} << 20;
+constexpr absl::Duration kBriefReadPause = absl::Milliseconds(1);
 
 }  // namespace
 
@@ -27,7 +31,7 @@ absl::Duration RequestTimeout(const Options& options) {
 Edge::Edge(const Options& options, const Services::Parts& parts, Readers readers)
     : options_(options),
       parts_(parts),
-      readers_(readers),
+      readers_(std::move(readers)),
       space_({.replica = parts.replica,
               .machine = parts.machine,
               .measure_disk = options.measure_disk},
@@ -145,6 +149,10 @@ absl::Status Edge::ReadLater(Length length, const ConnectionId& connection, Loop
 }
 
 void Edge::RunBriefRead() {
+  if (readers_.queued_response_bytes &&
+      readers_.queued_response_bytes() > kQueuedResponseBytesMax) {
+    return After(kBriefReadPause, [this] { RunBriefRead(); });
+  }
   Loop::Task read = NextBriefRead();
   if (read == nullptr) return;
   std::move(read)();

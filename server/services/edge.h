@@ -37,6 +37,8 @@ class Edge {
   struct Readers {
     Loop* brief = nullptr;  // For a few keys, so that they never queue behind long reads.
     ReadTurns* long_ones = nullptr;
+    // The size of the responses that the front loops have not taken yet. May be empty.
+    std::function<size_t()> queued_response_bytes{};
   };
   Edge(const Options& options, const Services::Parts& parts, Readers readers);
 

@@ -131,7 +131,10 @@ class Services::Running {
       : parts_(parts),
         brief_readers_(parts.runtime->NewUnorderedLoop("brief", kBriefReadThreads)),
         long_readers_(std::make_unique<ReadTurns>(parts.runtime, options.read_threads)),
-        edge_(options, parts, {.brief = brief_readers_.get(), .long_ones = long_readers_.get()}),
+        edge_(options, parts,
+              {.brief = brief_readers_.get(),
+               .long_ones = long_readers_.get(),
+               .queued_response_bytes = [this] { return server_.queued_response_bytes(); }}),
         hub_(parts.runtime, parts.machine, brief_readers_.get(),
              // Never reached, because the same clients run out of the client port's memory first.
              {.watcher_bytes_max = options.memory_bytes_max}),

@@ -36,8 +36,10 @@ def fill(endpoint, token):
         client.await_ends(count)
 
 
-def metric(member, pattern):
-    return float(re.search(rf"^{pattern} (\S+)$", fetch(member, "/metrics")[1], re.MULTILINE).group(1))
+def gets_that(member, event):
+    """The number of Range calls that the member has "started" or "handled"."""
+    counter = rf'^grpc_server_{event}_total\{{[^}}]*grpc_method="Range"[^}}]*\}} (\d+)'
+    return sum(map(int, re.findall(counter, fetch(member, "/metrics")[1], re.MULTILINE)))
 
 
 class ReadsTest(unittest.TestCase):
@@ -78,8 +80,8 @@ class ReadsTest(unittest.TestCase):
             siege.cluster.kvctl("get", keys[0], timeout="5s")
 
     def test_many_gets_that_wait_for_the_same_round_of_heartbeats(self):
-        """Their responses have 3.6 GB. The election timeout is long, so that the followers may pause until
-        all gets have arrived. So a raft loop that built all responses at once fails by its memory."""
+        """Their responses have 3.6 GB. The election timeout is long, so that a slow machine keeps its leader
+        while the followers pause. On a fast one, a leader that builds all responses at once fails by its memory."""
         connections, gets = 60, 1000
         with Siege(3, ["--election-timeout=5000"]) as siege, contextlib.ExitStack() as stack:
             leader = siege.cluster.leader()
@@ -90,17 +92,18 @@ class ReadsTest(unittest.TestCase):
             requests = b"".join(attackers[0].request("/etcdserverpb.KV/Range", field(1, "large"))
                                 for _ in range(gets))
             followers = [member for member in siege.cluster.members if member is not leader]
-            begun = r'grpc_server_started_total\{[^}]*grpc_method="Range"[^}]*\}'
             for follower in followers:
                 follower.signal(signal.SIGSTOP)
-            before = metric(leader, begun)
+            expected = gets_that(leader, "started") + connections * gets
             for attacker in attackers:
                 attacker.send(requests)
             with contextlib.suppress(AssertionError):  # A slow machine releases fewer gets at once.
-                await_condition("all gets", lambda: metric(leader, begun) >= before + connections * gets, 3)
+                await_condition("all gets", lambda: gets_that(leader, "started") >= expected, patience=1)
             for follower in followers:
                 follower.signal(signal.SIGCONT)
-            siege.cluster.kvctl("get", "large", endpoints=leader.endpoint)
+            started = gets_that(leader, "started")
+            self.assertGreater(started, 0)
+            await_condition("the end of the gets", lambda: gets_that(leader, "handled") >= started)
             self.assertEqual(leader.status()["raftTerm"], term)
 
 

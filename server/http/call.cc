@@ -13,6 +13,13 @@ namespace {
 constexpr size_t kCallBytes = 2 << 10;
 constexpr size_t kProgressBytes = 64 << 10;
 
+// Small messages count as 0, so that they cause no writes to memory that threads share.
+int64_t LargeBytes(const Outgoing& outgoing) {
+  constexpr size_t kLargeBytes = 1 << 10;
+  const size_t bytes = outgoing.message ? outgoing.message->size() : 0;
+  return bytes < kLargeBytes ? 0 : static_cast<int64_t>(bytes);
+}
+
 }  // namespace
 
 HttpCall::HttpCall(HttpLoop* loop, CallSession* session, int32_t stream,
@@ -30,6 +37,7 @@ bool HttpCall::within_message() const {
 }
 
 void HttpCall::Send(Outgoing outgoing) {
+  memory_.connection->AddResponses(LargeBytes(outgoing));  // Until Deliver.
   if (queue_->IsCurrent()) {
     Deliver(std::move(outgoing));
   } else {
@@ -73,6 +81,7 @@ void HttpCall::OnGone(Task task) {
 }
 
 void HttpCall::Deliver(Outgoing outgoing) {
+  memory_.connection->AddResponses(-LargeBytes(outgoing));
   const bool ends = outgoing.status.has_value();
   if (ends) {
     running_ = false;
@@ -89,6 +98,8 @@ void HttpCall::Recount() {
   size_t bytes = in_.bytes();
   if (plain_ != nullptr) bytes += plain_->splitter.bytes();
   if (out_.message) bytes += out_.message->size();
+  const int64_t before = std::exchange(large_out_bytes_, LargeBytes(out_));
+  memory_.connection->AddResponses(large_out_bytes_ - before);
   if (running_) bytes += request_bytes_;
   if (open_) bytes += status_bytes_;
   if (running_ || open_) bytes += kCallBytes + kept_header_bytes_;

@@ -147,12 +147,13 @@ class HttpCall final : public RpcCall, public std::enable_shared_from_this<HttpC
   Verb verb_ = Verb::kOther;
   bool host_listed_ = false;  // In HttpOptions::allowed_hosts.
   bool is_grpc_ = false;
-  absl::Status refusal_;      // Why the call cannot start.
-  size_t held_bytes_ = 0;     // As counted by the loop.
-  size_t request_bytes_ = 0;  // Of the message that the service works on.
-  size_t status_bytes_ = 0;   // Of the final headers, until they are sent.
-  bool running_ = false;      // The service has started and has not sent its status.
-  bool ended_ = false;        // The client's status is decided.
+  absl::Status refusal_;         // Why the call cannot start.
+  size_t held_bytes_ = 0;        // As counted by the loop.
+  int64_t large_out_bytes_ = 0;  // Of `out_`, as AddResponses counts it.
+  size_t request_bytes_ = 0;     // Of the message that the service works on.
+  size_t status_bytes_ = 0;      // Of the final headers, until they are sent.
+  bool running_ = false;         // The service has started and has not sent its status.
+  bool ended_ = false;           // The client's status is decided.
 
   MessageDeframer in_;
   size_t unconsumed_bytes_ = 0;  // Received, but the stream's window is not yet opened for them.

@@ -90,9 +90,21 @@ class ConnectionMemory : public std::enable_shared_from_this<ConnectionMemory> {
            service_bytes_.load(std::memory_order_relaxed);
   }
   bool crowded() const { return budget_->crowded(); }
+  // Counts large responses from when a service makes them until they are sent, for busy_reading.
+  void AddResponses(int64_t bytes) {
+    if (bytes != 0) response_bytes_.fetch_add(bytes, std::memory_order_relaxed);
+  }
+  // The client reads, and has enough responses to read for now. A client that does not read stops
+  // being busy after a second or two, so that it cannot keep work waiting.
+  bool busy_reading() const {
+    return reads_.load(std::memory_order_relaxed) &&
+           response_bytes_.load(std::memory_order_relaxed) >= kBusyBytes;
+  }
 
  private:
   friend class MemoryBudget;
+
+  static constexpr int64_t kBusyBytes = 256 << 10;
 
   int64_t Weight() const;
 
@@ -101,6 +113,7 @@ class ConnectionMemory : public std::enable_shared_from_this<ConnectionMemory> {
   const Shed shed_;
   bool open_ = true;  // Only for the loop.
   std::atomic<int64_t> loop_bytes_ = 0;
+  std::atomic<int64_t> response_bytes_ = 0;
   std::atomic<int64_t> service_bytes_ = 0;
   std::atomic<bool> reads_ = true;
 };

@@ -21,6 +21,7 @@ constexpr int kBriefTasksMax = 16;
 // response before that. So they pause while this much is queued.
 constexpr size_t kQueuedResponseBytesMax = size_t{8} << 20;
 constexpr absl::Duration kBriefReadPause = absl::Milliseconds(1);
+constexpr int kPassedConnectionsMax = 32;  // Whose reads must wait. Then the task pauses, too.
 
 }  // namespace
 
@@ -134,10 +135,12 @@ void Edge::Read(const Call& call, Consistency consistency, Then then) const {
   });
 }
 
-absl::Status Edge::ReadLater(Length length, const ConnectionId& connection, Loop::Task work) {
+absl::Status Edge::ReadLater(Length length, const ConnectionId& connection, Loop::Task work,
+                             std::function<bool()> must_wait) {
   if (length == Length::kBrief) {
     const MutexLock lock(mutex_);
-    brief_reads_.emplace(connection, std::move(work));
+    if (must_wait) ++paced_reads_;
+    brief_reads_.emplace(connection, BriefRead{std::move(work), std::move(must_wait)});
     if (brief_tasks_ < kBriefTasksMax) {
       ++brief_tasks_;
       readers_.brief->Post([this] { RunBriefRead(); });
@@ -149,27 +152,34 @@ absl::Status Edge::ReadLater(Length length, const ConnectionId& connection, Loop
 }
 
 void Edge::RunBriefRead() {
-  if (readers_.queued_response_bytes &&
-      readers_.queued_response_bytes() > kQueuedResponseBytesMax) {
-    return After(kBriefReadPause, [this] { RunBriefRead(); });
-  }
-  Loop::Task read = NextBriefRead();
-  if (read == nullptr) return;
-  std::move(read)();
+  std::optional<Loop::Task> read = NextBriefRead();
+  if (!read) return;
+  if (*read == nullptr) return After(kBriefReadPause, [this] { RunBriefRead(); });
+  std::move (*read)();
   readers_.brief->Post([this] { RunBriefRead(); });
 }
 
-// The oldest read of the next connection. Null: there is none, and the task ends.
-Loop::Task Edge::NextBriefRead() {
+// The oldest read of the next connection. Null: no read may begin now. Nothing: there is none, and
+// the task ends.
+std::optional<Loop::Task> Edge::NextBriefRead() {
+  const size_t queued = readers_.queued_response_bytes ? readers_.queued_response_bytes() : 0;
   const MutexLock lock(mutex_);
   if (brief_reads_.empty()) {
     --brief_tasks_;
-    return nullptr;
+    return std::nullopt;
   }
-  auto next = brief_reads_.upper_bound(last_reader_);
-  if (next == brief_reads_.end()) next = brief_reads_.begin();
-  last_reader_ = next->first;
-  return std::move(brief_reads_.extract(next).mapped());
+  for (int passed = 0; queued <= kQueuedResponseBytesMax && passed < kPassedConnectionsMax;
+       ++passed) {
+    auto next = brief_reads_.upper_bound(last_reader_);
+    if (next == brief_reads_.end()) next = brief_reads_.begin();
+    last_reader_ = next->first;
+    if (next->second.must_wait) {
+      if (next->second.must_wait()) continue;
+      --paced_reads_;
+    }
+    return std::move(brief_reads_.extract(next).mapped().work);
+  }
+  return Loop::Task();
 }
 
 std::function<bool()> Edge::TakingTurns(ClientWaits client_waits) {

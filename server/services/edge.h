@@ -8,6 +8,7 @@
 #include <functional>
 #include <map>
 #include <memory>
+#include <optional>
 #include <string>
 #include <utility>
 
@@ -93,9 +94,16 @@ class Edge {
   // Waits until all members support the machine version. A new cluster needs a moment for that.
   void AwaitVersion(uint32_t version, absl::Duration timeout, Then then);
   // Runs `work`, which may block on the disk, on a reading thread. Connections take turns. Fails if
-  // too many long reads are queued.
+  // too many long reads are queued. While `must_wait` returns true, a brief read does not begin,
+  // nor do the later ones of its connection.
   enum class Length { kBrief, kLong };
-  absl::Status ReadLater(Length length, const ConnectionId& connection, Loop::Task work);
+  absl::Status ReadLater(Length length, const ConnectionId& connection, Loop::Task work,
+                         std::function<bool()> must_wait = nullptr);
+  // Many linearizable reads were released together, and some of them still wait: for the raft loop,
+  // or for a reading thread with `must_wait`.
+  bool InBurstOfReads() const {
+    return replica().answers_delayed() || paced_reads_.load(std::memory_order_relaxed) > 0;
+  }
   // For KvMachine::Wanted: ends a long read if its client is gone, and lets other connections have
   // their turn.
   static std::function<bool()> TakingTurns(ClientWaits client_waits);
@@ -115,8 +123,13 @@ class Edge {
   void Refresh();
 
  private:
+  struct BriefRead {
+    Loop::Task work;
+    std::function<bool()> must_wait;
+  };
+
   void RunBriefRead();
-  Loop::Task NextBriefRead();
+  std::optional<Loop::Task> NextBriefRead();
 
   // Constant after construction.
   const Options options_;
@@ -126,11 +139,12 @@ class Edge {
   SpaceGuard space_;
   std::atomic<bool> stopping_ = false;
   std::atomic<bool> was_learner_ = false;  // At the last Refresh.
+  std::atomic<size_t> paced_reads_ = 0;    // Those of `brief_reads_` that have `must_wait`.
   // CatchUp has succeeded since the start. Shared, because its answer may come after the end.
   const std::shared_ptr<std::atomic<bool>> caught_up_ = std::make_shared<std::atomic<bool>>(false);
 
   Mutex mutex_;
-  std::multimap<ConnectionId, Loop::Task> brief_reads_ ABSL_GUARDED_BY(mutex_);
+  std::multimap<ConnectionId, BriefRead> brief_reads_ ABSL_GUARDED_BY(mutex_);
   ConnectionId last_reader_ ABSL_GUARDED_BY(mutex_);
   int brief_tasks_ ABSL_GUARDED_BY(mutex_) = 0;  // Calls of RunBriefRead that are posted or run.
 };

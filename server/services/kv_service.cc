@@ -4,6 +4,7 @@
 
 #include <algorithm>
 #include <atomic>
+#include <functional>
 #include <memory>
 #include <optional>
 #include <string>
@@ -41,9 +42,7 @@ using OnLearner = Edge::OnLearner;
 
 constexpr int kBriefOpsMax = 8;  // Per transaction, comparisons included.
 constexpr uint64_t kAtOnceBytesMax = uint64_t{64} << 10;
-// While many answers wait for the raft loop. Larger values go to the reading threads, where the
-// connections take turns.
-constexpr uint64_t kDelayedAtOnceBytesMax = uint64_t{4} << 10;
+constexpr uint64_t kBurstAtOnceBytesMax = uint64_t{4} << 10;  // See Answer.
 constexpr uint64_t kPageBytes = uint64_t{1} << 20;
 
 bool IsBrief(const TxnRequest& txn) {
@@ -72,10 +71,8 @@ struct RangeWork {
     return ReadsOneCurrentKey(request) ? Edge::Length::kBrief : Edge::Length::kLong;
   }
   // Nothing if the read may have to wait for the disk, or copies much.
-  std::optional<absl::StatusOr<RangeResponse>> AtOnce() const {
-    const bool delayed = !request.serializable() && edge->replica().answers_delayed();
-    auto response =
-        edge->machine().RangeAtOnce(request, delayed ? kDelayedAtOnceBytesMax : kAtOnceBytesMax);
+  std::optional<absl::StatusOr<RangeResponse>> AtOnce(uint64_t bytes_max) const {
+    auto response = edge->machine().RangeAtOnce(request, bytes_max);
     if (response && !response->ok()) return std::nullopt;
     return response;
   }
@@ -122,7 +119,7 @@ struct TxnWork {
   Edge::Length length() const {
     return IsBrief(request) ? Edge::Length::kBrief : Edge::Length::kLong;
   }
-  std::optional<absl::StatusOr<TxnResponse>> AtOnce() const { return std::nullopt; }
+  std::optional<absl::StatusOr<TxnResponse>> AtOnce(uint64_t) const { return std::nullopt; }
   absl::StatusOr<Encoded<TxnResponse>> Read(const KvMachine::Wanted& wanted) const {
     size_t bytes = 0;
     for (const auto* ops : {&request.success(), &request.failure()}) {
@@ -133,36 +130,49 @@ struct TxnWork {
   }
 };
 
+bool ClientIsBusy(const std::weak_ptr<CallMemory>& memory) {
+  const std::shared_ptr<CallMemory> call = memory.lock();
+  return call != nullptr && call->connection->busy_reading();
+}
+
 // Responds to a read, once this member has applied what the read must see. The thread that reports
 // this may be the raft loop, so it only responds from memory; other reads go to a reading thread.
 // The rights are checked after the data was read (KvMachine::users), and also before a long read.
+//
+// In a burst, neither the raft loop nor the clients' memory can take all responses at once. So the
+// reading threads make the large ones, and only as fast as each client reads them.
 template <typename Response, typename Work>
 void Answer(Edge* edge, const Call& call, Consistency consistency, Work work,
             Done<Encoded<Response>> done) {
-  edge->Read(
-      call, consistency,
-      [edge, connection = call.connection, client_waits = call.client_waits, login = call.login,
-       work = std::move(work), done = std::move(done)](absl::Status status) mutable {
-        if (!status.ok()) return std::move(done)(std::move(status));
-        auto known = work.AtOnce();
-        status = edge->RightsOf(login).Check(work.request);
-        if (!status.ok()) return std::move(done)(std::move(status));
-        if (known) return std::move(done)(EncodeAnswer<Response>(*edge, *std::move(known)));
-        const Edge::Length length = work.length();
-        // Shared, because ReadLater destroys a refused task together with its captures.
-        auto shared = std::make_shared<Done<Encoded<Response>>>(std::move(done));
-        status = edge->ReadLater(
-            length, connection,
-            [client_waits, login = std::move(login), work = std::move(work), shared] {
-              // Skip requests whose client has disconnected or timed out.
-              if (!client_waits()) return std::move(*shared)(CanceledError());
-              auto response = work.Read(Edge::TakingTurns(client_waits));
-              absl::Status allowed = work.edge->RightsOf(login).Check(work.request);
-              if (!allowed.ok()) response = std::move(allowed);
-              std::move (*shared)(std::move(response));
-            });
-        if (!status.ok()) std::move (*shared)(std::move(status));
-      });
+  edge->Read(call, consistency,
+             [edge, consistency, connection = call.connection, client_waits = call.client_waits,
+              login = call.login, work = std::move(work),
+              done = std::move(done)](absl::Status status) mutable {
+               if (!status.ok()) return std::move(done)(std::move(status));
+               const bool burst =
+                   consistency == Consistency::kLinearizable && edge->InBurstOfReads();
+               auto known = work.AtOnce(burst ? kBurstAtOnceBytesMax : kAtOnceBytesMax);
+               status = edge->RightsOf(login).Check(work.request);
+               if (!status.ok()) return std::move(done)(std::move(status));
+               if (known) return std::move(done)(EncodeAnswer<Response>(*edge, *std::move(known)));
+               const Edge::Length length = work.length();
+               std::function<bool()> must_wait;
+               if (burst) must_wait = std::bind_front(ClientIsBusy, work.memory);
+               // Shared, because ReadLater destroys a refused task together with its captures.
+               auto shared = std::make_shared<Done<Encoded<Response>>>(std::move(done));
+               status = edge->ReadLater(
+                   length, connection,
+                   [client_waits, login = std::move(login), work = std::move(work), shared] {
+                     // Skip requests whose client has disconnected or timed out.
+                     if (!client_waits()) return std::move(*shared)(CanceledError());
+                     auto response = work.Read(Edge::TakingTurns(client_waits));
+                     absl::Status allowed = work.edge->RightsOf(login).Check(work.request);
+                     if (!allowed.ok()) response = std::move(allowed);
+                     std::move (*shared)(std::move(response));
+                   },
+                   std::move(must_wait));
+               if (!status.ok()) std::move (*shared)(std::move(status));
+             });
 }
 
 // The costs of a command that its length does not show.

@@ -5,16 +5,19 @@ Run: python3 tests/hostile/reads_test.py (see siege.py).
 
 import contextlib
 import re
+import select
 import signal
 import unittest
 
 from grpc_client import Connection, field
 from siege import WITH_TLS, Siege, await_condition
 
-from cluster import fetch  # siege has added its folder to the path.
+from cluster import PATIENCE, fetch  # siege has added its folder to the path.
 
 KEYS = 100_000
 KEYS_PER_TXN = 125
+GETS = 1000  # Of one connection at a time. It may have 1024 calls.
+VALUE_BYTES = 60_000
 LEASE = 5  # Of all keys.
 FOREVER = 1 << 60  # A revision that never comes.
 
@@ -40,6 +43,25 @@ def gets_that(member, event):
     """The number of Range calls that the member has "started" or "handled"."""
     counter = rf'^grpc_server_{event}_total\{{[^}}]*grpc_method="Range"[^}}]*\}} (\d+)'
     return sum(map(int, re.findall(counter, fetch(member, "/metrics")[1], re.MULTILINE)))
+
+
+@contextlib.contextmanager
+def released_gets(siege, leader, connections):
+    """Yields connections that have each sent GETS gets of the key "large" while the followers were paused."""
+    with contextlib.ExitStack() as stack:
+        clients = [stack.enter_context(Connection(leader.endpoint)) for _ in range(connections)]
+        requests = b"".join(clients[0].request("/etcdserverpb.KV/Range", field(1, "large")) for _ in range(GETS))
+        expected = gets_that(leader, "started") + connections * GETS
+        followers = [member for member in siege.cluster.members if member is not leader]
+        for follower in followers:
+            follower.signal(signal.SIGSTOP)
+        for client in clients:
+            client.send(requests)
+        with contextlib.suppress(AssertionError):  # A slow machine releases fewer gets at once.
+            await_condition("all gets", lambda: gets_that(leader, "started") >= expected, patience=1)
+        for follower in followers:
+            follower.signal(signal.SIGCONT)
+        yield clients
 
 
 class ReadsTest(unittest.TestCase):
@@ -80,30 +102,30 @@ class ReadsTest(unittest.TestCase):
             siege.cluster.kvctl("get", keys[0], timeout="5s")
 
     def test_many_gets_that_wait_for_the_same_round_of_heartbeats(self):
-        """Their responses have 3.6 GB. The election timeout is long, so that a slow machine keeps its leader
-        while the followers pause. On a fast one, a leader that builds all responses at once fails by its memory."""
-        connections, gets = 60, 1000
-        with Siege(3, ["--election-timeout=5000"]) as siege, contextlib.ExitStack() as stack:
+        """The election timeout is long, so that a slow machine keeps its leader while the followers pause.
+        On a fast machine, a leader that builds all responses at once fails by its memory."""
+        with Siege(3, ["--election-timeout=5000"]) as siege:
             leader = siege.cluster.leader()
-            siege.cluster.kvctl("put", "large", stdin="x" * 60_000)
+            siege.cluster.kvctl("put", "large", stdin="x" * VALUE_BYTES)
             siege.cluster.kvctl("get", "large", endpoints=leader.endpoint)  # Now it is in the cache.
             term = leader.status()["raftTerm"]
-            attackers = [stack.enter_context(Connection(leader.endpoint)) for _ in range(connections)]
-            requests = b"".join(attackers[0].request("/etcdserverpb.KV/Range", field(1, "large"))
-                                for _ in range(gets))
-            followers = [member for member in siege.cluster.members if member is not leader]
-            for follower in followers:
-                follower.signal(signal.SIGSTOP)
-            expected = gets_that(leader, "started") + connections * gets
-            for attacker in attackers:
-                attacker.send(requests)
-            with contextlib.suppress(AssertionError):  # A slow machine releases fewer gets at once.
-                await_condition("all gets", lambda: gets_that(leader, "started") >= expected, patience=1)
-            for follower in followers:
-                follower.signal(signal.SIGCONT)
-            started = gets_that(leader, "started")
-            self.assertGreater(started, 0)
-            await_condition("the end of the gets", lambda: gets_that(leader, "handled") >= started)
+
+            # Clients that read get all responses, although these exceed the clients' memory.
+            with released_gets(siege, leader, connections=20) as clients:
+                missing = {client.socket: GETS * VALUE_BYTES for client in clients}
+                while missing:
+                    ready, _, _ = select.select(missing, [], [], PATIENCE)
+                    self.assertTrue(ready, "no more responses arrive")
+                    for socket in ready:
+                        received = len(socket.recv(1 << 20))
+                        self.assertGreater(received, 0, "the leader has closed a connection")
+                        missing[socket] -= received
+                    missing = {socket: left for socket, left in missing.items() if left > 0}
+
+            with released_gets(siege, leader, connections=60):  # These do not read.
+                started = gets_that(leader, "started")
+                self.assertGreater(started, 0)
+                await_condition("the end of the gets", lambda: gets_that(leader, "handled") >= started)
             self.assertEqual(leader.status()["raftTerm"], term)
 
 

@@ -282,7 +282,7 @@ std::vector<Flag> SecurityFlags() {
       {"bcrypt-cost", kUsed, kValue, "cost of new password hashes; each step doubles the time",
        kUsers, "10",
        [](std::string_view text, Config& config) {
-         const absl::Status status = ReadNumber(text, 4, 31, "", config.auth.bcrypt_cost);
+         absl::Status status = ReadNumber(text, 4, 31, "", config.auth.bcrypt_cost);
          if (status.ok() || !ParseInteger(text)) return status;
          return Adjusted("the cost must be from 4 to 31, so kvd uses 10");
        }},

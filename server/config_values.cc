@@ -94,7 +94,7 @@ absl::Status ReadDuration(std::string_view text, absl::Duration low, absl::Durat
 
 absl::Status ReadNearestDuration(std::string_view text, absl::Duration low,
                                  absl::Duration& target) {
-  const absl::Status status = ReadDuration(text, low, target);
+  absl::Status status = ReadDuration(text, low, target);
   const std::optional<absl::Duration> duration = ParseGoDuration(text);
   if (status.ok() || !duration) return status;
   if (*duration <= absl::ZeroDuration()) return absl::OkStatus();

@@ -46,7 +46,7 @@ absl::Status ReadNumber(std::string_view text, Number low, Number high, std::str
 template <typename Number>
 absl::Status ReadNearestNumber(std::string_view text, Number low, Number high,
                                std::string_view unit, Number& target) {
-  const absl::Status status = ReadNumber(text, low, high, unit, target);
+  absl::Status status = ReadNumber(text, low, high, unit, target);
   const int64_t number = ParseInteger(text).value_or(-1);
   if (status.ok() || number < 0) return status;
   target = std::cmp_less(number, low) ? low : high;

@@ -109,12 +109,12 @@ absl::Status ReadLogRotation(std::string_view text, Config& config) {
                               fmt::join(ignored, ", ")));
 }
 
-// An empty list allows everything, as in etcd. Then `target` becomes `all`.
+// If the list allows everything, `target` becomes `all`.
 absl::Status ReadAllowList(std::string_view text, std::vector<std::string> all,
                            std::vector<std::string>& target) {
-  target = SplitList(text);
+  absl::Status status = ReadAllowed(text, target);
   if (target.empty() || std::ranges::count(target, "*") > 0) target = std::move(all);
-  return absl::OkStatus();
+  return status;
 }
 
 constexpr std::string_view kMember = "Member";

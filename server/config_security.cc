@@ -26,8 +26,7 @@ absl::Status ReadField(std::string_view text, bool& target) {
 }
 
 absl::Status ReadField(std::string_view text, std::vector<std::string>& target) {
-  target = SplitList(text);
-  return absl::OkStatus();
+  return ReadAllowed(text, target);
 }
 
 absl::Status ReadField(std::string_view text, tls::Version& target) {
@@ -135,7 +134,7 @@ absl::Status CheckSchemes(Config& config) {
 
 // Reads "simple" or "jwt,OPTION=VALUE,…".
 absl::Status ReadTokenKind(std::string_view text, Config& config) {
-  if (text == "simple" || text.starts_with("simple,")) return absl::OkStatus();
+  if (text.empty() || text == "simple" || text.starts_with("simple,")) return absl::OkStatus();
   if (!text.starts_with("jwt,")) return Wrong("must be simple or jwt,sign-method=…,priv-key=FILE");
   auth::JwtSettings& jwt = config.auth.jwt.emplace();
   absl::Status adjusted;

@@ -160,7 +160,8 @@ class FileReader {
     const std::string name = absl::AsciiStrToLower(key.Scalar());
     if (value.IsNull()) return absl::OkStatus();
     if (name == "<<" && value.IsSequence()) {
-      for (const YAML::Node& map : value) RETURN_IF_ERROR(ReadSection(key, map, section));
+      // Of several merged maps the first wins, so it is read last.
+      for (size_t i = value.size(); i-- > 0;) RETURN_IF_ERROR(ReadSection(key, value[i], section));
       return absl::OkStatus();
     }
     if (name == "<<" || (section == "discovery-config" && value.IsMap())) {
@@ -221,6 +222,12 @@ class FileReader {
       if (!item.IsScalar()) {
         return Wrong(fmt::format("{}: the key \"{}\" must be a list of plain values", Where(item),
                                  key.Scalar()));
+      }
+      // The items are joined by commas, and split again. That would allow other names.
+      const bool restricts = flag.name.find("-allowed-") != std::string_view::npos;
+      if (restricts && (item.Scalar().empty() || item.Scalar().find(',') != std::string::npos)) {
+        return Wrong(fmt::format("{}: a name in the list \"{}\" must not be empty or have a comma",
+                                 Where(item), key.Scalar()));
       }
       text += (text.empty() ? "" : ",") + item.Scalar();
     }

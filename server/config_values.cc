@@ -122,6 +122,14 @@ std::vector<std::string> SplitList(std::string_view text) {
   return items;
 }
 
+// A template with an unset variable makes such lists. Some releases of etcd then allow nothing.
+absl::Status ReadAllowed(std::string_view text, std::vector<std::string>& target) {
+  target = SplitList(text);
+  if (!target.empty()) return absl::OkStatus();
+  if (text.empty()) return Adjusted("the list is empty, so kvd allows everything");
+  return Wrong("has only empty entries");
+}
+
 std::string_view Trim(std::string_view text) {
   const size_t first = text.find_first_not_of(" \t\r\n");
   if (first == std::string_view::npos) return "";

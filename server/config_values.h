@@ -66,6 +66,8 @@ absl::StatusOr<bool> ReadBool(std::string_view text);
 std::vector<std::string> Split(std::string_view text, char separator);
 // The items between commas, trimmed, without empty and repeated ones.
 std::vector<std::string> SplitList(std::string_view text);
+// Reads a list that restricts access. An empty one restricts nothing, and is Adjusted.
+absl::Status ReadAllowed(std::string_view text, std::vector<std::string>& target);
 std::string_view Trim(std::string_view text);  // Removes spaces and newlines at both ends.
 
 // Whether the host is 0.0.0.0 or ::, to which other machines cannot connect.

@@ -1367,5 +1367,22 @@ TEST_CASE("URLs are parsed and formatted") {
   }
 }
 
+TEST_CASE("a list of allowed names never allows more than it says without a word") {
+  const std::string tls =
+      "client-transport-security: {cert-file: c, key-file: k, trusted-ca-file: t, ";
+  const auto load = [&tls](const std::string& rest) {
+    return Load({"--config-file=kvd.yaml"}, {}, tls + rest + "}");
+  };
+  for (const char* list :
+       {"allowed-cn: ['']", "allowed-hostname: ['']", "allowed-cn: ['a,evil']"}) {
+    CHECK(Error(load(list)).find("must not be empty or have a comma") != std::string::npos);
+  }
+  CHECK(Error(load("allowed-cn: ','")).find("has only empty entries") != std::string::npos);
+  CHECK(Error(Load({"--host-whitelist=,"})).find("has only empty entries") != std::string::npos);
+  CHECK(Load({"--host-whitelist="}).value().config.warnings.size() == 1);
+  const auto merged = load("<<: [{allowed-cn: [good]}, {allowed-cn: [evil]}]");
+  CHECK(merged.value().config.client_tls.allowed_common_names == std::vector<std::string>{"good"});
+}
+
 }  // namespace
 }  // namespace kv

@@ -201,11 +201,11 @@ std::string PortSecurity::DescribeSharedCa() const {
   }
   const auto of_peers = peer_->context();
   const auto of_clients = client_->context();
-  if (!of_peers || !of_clients || !of_peers->TrustsAnyCaOf(*of_clients)) return {};
-  return "the peer port trusts the CA of the clients: anybody with a client certificate can join "
-         "the "
-         "cluster and read all data; set --peer-cert-allowed-cn to the members' common names, or "
-         "give the members a CA of their own";
+  if (!of_peers || !of_clients || !of_peers->MayShareCaWith(*of_clients)) return {};
+  return "the peer port and the client port may share a CA: then anybody with a client certificate "
+         "can "
+         "join the cluster and read all data; set --peer-cert-allowed-cn to the members' common "
+         "names";
 }
 
 void PortSecurity::ReadSecret() {

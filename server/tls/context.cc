@@ -1,6 +1,7 @@
 #include "server/tls/context.h"
 
 #include <openssl/ssl.h>
+#include <openssl/x509v3.h>
 
 #include <algorithm>
 #include <utility>
@@ -134,13 +135,21 @@ bool Context::AllowsNameOf(X509& certificate) const {
          });
 }
 
-bool Context::TrustsAnyCaOf(const Context& other) const {
-  if (authorities_.empty()) return false;  // This port asks its callers for no certificate.
-  return std::ranges::any_of(other.authorities_, [this](const Owned<X509>& authority) {
-    Chain shown;
-    shown.push_back(Share(*authority));
-    return !Verify(trusted(), shown, {.role = Requirements::Role::kClient}).fault;
-  });
+bool Context::MayShareCaWith(const Context& other) const {
+  const auto is_root = [](const Owned<X509>& ca) { return X509_self_signed(ca.get(), 0) == 1; };
+  for (const Owned<X509>& own : authorities_) {
+    for (const Owned<X509>& theirs : other.authorities_) {
+      if (EVP_PKEY_eq(X509_get0_pubkey(own.get()), X509_get0_pubkey(theirs.get())) == 1)
+        return true;
+      // An intermediate CA may be any number of steps below a root, and the steps are in no file.
+      if (is_root(own) != is_root(theirs)) return true;
+      if (!is_root(own) && (X509_check_issued(own.get(), theirs.get()) == X509_V_OK ||
+                            X509_check_issued(theirs.get(), own.get()) == X509_V_OK)) {
+        return true;
+      }
+    }
+  }
+  return false;
 }
 
 X509* Context::certificate() const { return SSL_CTX_get0_certificate(callee()); }

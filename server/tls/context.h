@@ -50,8 +50,9 @@ class Context {
   bool AnyIsRevoked(std::span<const Owned<X509>> certificates) const;
   bool AllowsNameOf(X509& certificate) const;
 
-  // Whether certificates from a CA of `other` are valid here too.
-  bool TrustsAnyCaOf(const Context& other) const;
+  // Whether one certificate may be valid both here and for `other`: a CA is in both files, or one
+  // may be below the other. For a warning, because the files do not always tell.
+  bool MayShareCaWith(const Context& other) const;
 
   X509* certificate() const;  // Of the port. Null: there is none.
   // When the first certificate that this process shows expires, including intermediate CAs.

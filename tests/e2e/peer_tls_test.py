@@ -261,8 +261,9 @@ class PeerTlsTest(unittest.TestCase):
         member.arguments = lambda: [*listed, f"--join={member.name}={member.peer_url}", *self.certificate(pair),
                                     "--initial-cluster-state=new", f"--cert-file={pair.cert}", f"--key-file={pair.key}"]
         below = Authority(self.cluster.folder / "below", parent=self.ca)
+        far = Authority(self.cluster.folder / "far", parent=below)
         other = Authority(self.cluster.folder / "other")
-        for ca, flags, warns in ((self.ca, [], True), (below, [], True), (other, [], False),
+        for ca, flags, warns in ((self.ca, [], True), (far, [], True), (other, [], False),
                                  (self.ca, ["--peer-cert-allowed-cn=member"], False)):
             with self.subTest(ca=ca.cert.parent.name, flags=flags):
                 (member.folder / "log").write_text("")

@@ -172,7 +172,7 @@ class Port {
   HttpServer server;
 };
 
-bool Serves(Port& port) {
+bool AnswersCalls(Port& port) {
   Http2Client client(port.port());
   client.Send(Unary(1, "/t/Echo", Bytes("x")));
   return Texts(client.Await(1)) == std::vector<std::string>{"x"};
@@ -524,7 +524,7 @@ TEST_CASE("flow control stops a client that sends faster than the service reads"
   while (!client.reply(1).reset && !client.goaway && client.ReadFrame()) {
   }
   CHECK((client.reply(1).reset || client.goaway));
-  CHECK(Serves(port));
+  CHECK(AnswersCalls(port));
 }
 
 TEST_CASE("a client that does not read holds one message and does not affect others") {
@@ -533,9 +533,9 @@ TEST_CASE("a client that does not read holds one message and does not affect oth
   client.Send(Unary(1, "/t/Pour", ""));
   client.Send(Unary(3, "/t/Echo", Bytes("x")));
   // The connection shares one window of 64 kB, so this client's second call waits too.
-  CHECK(Serves(port));
+  CHECK(AnswersCalls(port));
   while (port.poured < 1) std::this_thread::yield();
-  for (int i = 0; i < 20; ++i) CHECK(Serves(port));
+  for (int i = 0; i < 20; ++i) CHECK(AnswersCalls(port));
   CHECK(port.poured == 1);
   std::string windows;
   for (const int32_t stream : {0, 1}) {
@@ -556,14 +556,14 @@ TEST_CASE("a reset call counts as running until its service ends") {
   for (int32_t stream = 1; stream < 9; stream += 2) client.Send(Reset(stream));
   client.Send(Unary(9, "/t/Park", ""));
   CHECK(client.Await(9).reset == NGHTTP2_REFUSED_STREAM);
-  CHECK(Serves(port));
+  CHECK(AnswersCalls(port));
   port.AnswerParked();
   // The loop may need a moment to see that the calls have ended.
   for (int32_t stream = 11; client.reply(stream - 2).Status() != "0"; stream += 2) {
     client.Send(Unary(stream, "/t/Echo", ""));
     client.Await(stream);
   }
-  CHECK(Serves(port));
+  CHECK(AnswersCalls(port));
 }
 
 TEST_CASE("a flood closes its own connection only") {
@@ -618,7 +618,7 @@ TEST_CASE("a flood closes its own connection only") {
     CHECK(client.goaway == NGHTTP2_ENHANCE_YOUR_CALM);
     CHECK(client.goaway_text == "too_many_pings");
   }
-  CHECK(Serves(port));
+  CHECK(AnswersCalls(port));
 }
 
 TEST_CASE("client pings are allowed at the configured rate, and server pings detect dead clients") {
@@ -668,7 +668,7 @@ TEST_CASE("memory for incomplete requests is limited") {
   };
   while (std::count_if(clients.begin(), clients.end(), refused) < 11) std::this_thread::yield();
   clients.clear();
-  while (!Serves(port)) std::this_thread::yield();
+  while (!AnswersCalls(port)) std::this_thread::yield();
 }
 
 TEST_CASE("requests count until their service has responded") {
@@ -686,7 +686,7 @@ TEST_CASE("requests count until their service has responded") {
     return count;
   };
   while (refused() < 11) REQUIRE(client.ReadFrame());
-  CHECK(Serves(port));
+  CHECK(AnswersCalls(port));
   port.AnswerParked();
 }
 
@@ -872,9 +872,9 @@ TEST_CASE("mutated byte streams only affect their own connection") {
       rest.remove_prefix(part);
     }
     if (draw(2) == 0) client.ReadFrame(5);
-    if (round % 50 == 0) REQUIRE(Serves(port));
+    if (round % 50 == 0) REQUIRE(AnswersCalls(port));
   }
-  CHECK(Serves(port));
+  CHECK(AnswersCalls(port));
   CHECK(AllocatedBytes() < before + (size_t{16} << 20));
 }
 

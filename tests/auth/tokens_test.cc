@@ -11,7 +11,7 @@ namespace {
 
 using kvd::internal::Kind;
 
-absl::Time At(int seconds) { return absl::FromUnixSeconds(1'800'000'000 + seconds); }
+absl::Time At(int64_t seconds) { return absl::FromUnixSeconds(1'800'000'000 + seconds); }
 
 // The replicated state of a cluster with the users root, ann and bob. Each call of Member is a
 // process that has just started.

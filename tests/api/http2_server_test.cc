@@ -191,7 +191,8 @@ TEST_CASE("a thread with a turn runs a front loop only briefly, and the tasks st
   HttpOptions options;
   options.listen_urls = {"http://127.0.0.1:0"};
   HttpServer server;
-  REQUIRE(server.Start(&runtime, options, std::move(methods)).ok());
+  const absl::Status listening = server.Start(&runtime, options, std::move(methods));
+  REQUIRE(listening.ok());
   Http2Client client(server.port());
   client.Send(Unary(1, "/t/Keep", Bytes("x")));
   const std::shared_ptr<RpcCall> call = started.get_future().get();

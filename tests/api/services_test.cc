@@ -671,7 +671,8 @@ TEST_CASE("a write whose response would be too large is refused before it is app
   for (const char* less : {"limit: 30", "keys_only: true", "min_mod_revision: 20", "revision: 20",
                            "limit: 30 sort_target: MOD sort_order: DESCEND"}) {
     CAPTURE(less);
-    CHECK(txn(put + "success { request_range { " + all + " " + less + " } }") == answered);
+    CHECK(txn(fmt::format("{}success {{ request_range {{ {} {} }} }}", put, all, less)) ==
+          answered);
   }
   // The check cannot see what the transaction itself writes.
   const std::string large =

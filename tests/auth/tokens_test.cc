@@ -57,7 +57,7 @@ TEST_CASE("a token lives for its TTL after its last use on any member, whatever 
   const std::string token = cluster.LogIn("ann", At(0));
   const std::string unused = cluster.LogIn("bob", At(0));
   for (const int now : {99, 198, 297}) {
-    cluster.Commit(cluster.Member().KeyCommand(At(now * 100)));
+    cluster.Commit(cluster.Member().KeyCommand(At(int64_t{now} * 100)));
     Tokens member = cluster.Member();
     REQUIRE(member.Use(token, At(now)).user == "ann");
     CHECK(member.RecordCommand(At(now)));  // This proposal is lost.

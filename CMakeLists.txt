@@ -123,12 +123,12 @@ endfunction()
 
 # Adds a module: a static library kv_NAME of the files SRCS, which may use only the libraries DEPS.
 # So a use of RocksDB in the Raft core fails to link. Headers are included by their path from the top
-# (`storage/entry.h`), and tests/tidy checks the includes. ALONE: source files that are
+# (`base/entry.h`), and tests/tidy checks the includes. ALONE: source files that are
 # in no batch. SELDOM: the code runs rarely, so it is compiled with -O1, which takes less time.
 #
 # Where tests are built, a module of the server or the storage that links no gRPC has a variant
 # kv_NAME_sim, over the _sim variants of its DEPS, with KVD_SIM=1, which turns on MARK and MUTANT
-# (storage/mark.h): the simulation runs on those, the product never links one. The sanitizer builds,
+# (base/mark.h): the simulation runs on those, the product never links one. The sanitizer builds,
 # which make no product, compile each module once, and there the variant is the module itself.
 function(kv_module NAME)
   cmake_parse_arguments(M "SELDOM" "" "SRCS;ALONE;DEPS" ${ARGN})
@@ -149,7 +149,7 @@ function(kv_module NAME)
     target_compile_options(kv_${NAME} PRIVATE -O1)
   endif()
 
-  if(NOT KVD_TESTS OR NOT room MATCHES "^(storage|server)" OR "${M_DEPS}" MATCHES "gRPC::")
+  if(NOT KVD_TESTS OR NOT room MATCHES "^(base|storage|server)" OR "${M_DEPS}" MATCHES "gRPC::")
     return()
   endif()
   if(KVD_SANITIZE)
@@ -174,7 +174,7 @@ function(kv_module NAME)
 endfunction()
 
 enable_testing()
-foreach(room proto storage server client)
+foreach(room base proto storage server client)
   if(EXISTS ${PROJECT_SOURCE_DIR}/${room}/CMakeLists.txt)
     add_subdirectory(${room})
   endif()

@@ -8,6 +8,7 @@ RUN export DEBIAN_FRONTEND=noninteractive && apt-get update && apt-get upgrade -
     xargs apt-get install -y -q --no-install-recommends </build-packages.txt
 WORKDIR /source
 COPY CMakeLists.txt CMakePresets.json LICENSE ./
+COPY base base
 COPY proto proto
 COPY storage storage
 COPY server server

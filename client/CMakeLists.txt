@@ -5,7 +5,7 @@ endif()
 
 kv_module(client
   SRCS client.cc watcher.cc lease_keeper.cc tls_channel.cc
-  DEPS kv_certificates kv_url kv_proto gRPC::grpc++ absl::any_invocable absl::status absl::statusor
+  DEPS kv_x509 kv_base kv_proto gRPC::grpc++ absl::any_invocable absl::status absl::statusor
        absl::strings absl::time)
 
 # All of kvctl except main(), so that tests can link it.
@@ -22,7 +22,7 @@ kv_module(kvctl SELDOM
     kvctl/load.cc kvctl/admin_port.cc kvctl/check_cluster.cc kvctl/check_command.cc kvctl/mirror_command.cc
     kvctl/import_command.cc kvctl/export_command.cc
     kvctl/user_commands.cc kvctl/utility_commands.cc
-  DEPS kv_client kv_peer_key kv_storage fmt::fmt nlohmann_json::nlohmann_json PkgConfig::httplib Threads::Threads
+  DEPS kv_client kv_storage fmt::fmt nlohmann_json::nlohmann_json PkgConfig::httplib Threads::Threads
        resolv)
 target_compile_definitions(kv_kvctl PRIVATE KVD_VERSION="${PROJECT_VERSION}")
 

@@ -16,9 +16,9 @@
 
 #include "absl/status/statusor.h"
 #include "absl/strings/escaping.h"
+#include "base/status.h"
+#include "base/url.h"
 #include "client/tls_channel.h"
-#include "storage/status.h"
-#include "storage/url.h"
 
 namespace kv::client {
 namespace {

@@ -13,10 +13,10 @@
 
 #include "absl/status/statusor.h"
 #include "absl/time/clock.h"
-#include "server/tls/chain.h"
-#include "server/tls/names.h"
-#include "storage/descriptor.h"
-#include "storage/status.h"
+#include "base/descriptor.h"
+#include "base/status.h"
+#include "base/x509/chain.h"
+#include "base/x509/names.h"
 
 namespace kv::client {
 namespace {

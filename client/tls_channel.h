@@ -1,4 +1,4 @@
-// The TLS of a Client. It verifies servers by the same rules as kvd (server/tls/chain.h).
+// The TLS of a Client. It verifies servers by the same rules as kvd (base/x509/chain.h).
 #pragma once
 
 #include <grpcpp/security/credentials.h>
@@ -10,8 +10,8 @@
 #include <vector>
 
 #include "absl/status/status.h"
+#include "base/url.h"
 #include "client/client.h"
-#include "storage/url.h"
 
 namespace kv::client {
 

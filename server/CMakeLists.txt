@@ -9,7 +9,7 @@ endforeach()
 kv_module(config SELDOM
   SRCS cgroup.cc config.cc config_discovery.cc config_flags.cc config_security.cc config_sources.cc
        config_values.cc
-  DEPS kv_url kv_grpc_wire absl::status absl::statusor absl::strings absl::time absl::any_invocable
+  DEPS kv_base kv_grpc_wire absl::status absl::statusor absl::strings absl::time absl::any_invocable
        fmt::fmt yaml-cpp)
 
 kv_module(node SELDOM
@@ -31,7 +31,7 @@ if(KVD_GRPC)
   target_compile_options(kvd PRIVATE -O1)
   target_link_libraries(kvd PRIVATE kv_flags kv_server kv_allocator)
 
-  # The same program with the failpoints of storage/failpoint.h: the files that contain
+  # The same program with the failpoints of base/failpoint.h: the files that contain
   # failpoints are compiled again. The program has its own folder, from which an image can be packed.
   if(KVD_TESTS)
     add_executable(kvd_failpoints main.cc node.cc node_discovery.cc cluster/bootstrap_driver.cc)

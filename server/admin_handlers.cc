@@ -3,8 +3,8 @@
 #include <memory>
 #include <utility>
 
+#include "base/status.h"
 #include "server/replica/caller.h"
-#include "storage/status.h"
 
 namespace kv {
 namespace {

@@ -8,7 +8,8 @@
 #include <utility>
 
 #include "absl/strings/ascii.h"
-#include "server/admin/version.h"
+#include "base/status.h"
+#include "base/version.h"
 #include "server/cgroup.h"
 #include "server/config_discovery.h"
 #include "server/config_flags.h"
@@ -16,7 +17,6 @@
 #include "server/config_sources.h"
 #include "server/config_values.h"
 #include "storage/restore.h"
-#include "storage/status.h"
 
 namespace kv {
 namespace {

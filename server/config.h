@@ -19,9 +19,9 @@
 
 #include "absl/status/statusor.h"
 #include "absl/time/time.h"
+#include "base/url.h"
 #include "server/auth/settings.h"
 #include "server/tls/settings.h"
-#include "storage/url.h"
 
 namespace kv {
 

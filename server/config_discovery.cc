@@ -9,9 +9,9 @@
 #include <set>
 #include <utility>
 
+#include "base/status.h"
 #include "server/config_values.h"
 #include "server/raft/members.h"
-#include "storage/status.h"
 
 namespace kv {
 namespace {

@@ -10,11 +10,11 @@
 #include <utility>
 
 #include "absl/strings/ascii.h"
+#include "base/status.h"
 #include "server/config_discovery.h"
 #include "server/config_security.h"
 #include "server/config_values.h"
 #include "server/raft/members.h"
-#include "storage/status.h"
 
 namespace kv {
 namespace {

@@ -4,8 +4,8 @@
 
 #include <algorithm>
 
+#include "base/status.h"
 #include "server/config_values.h"
-#include "storage/status.h"
 
 namespace kv {
 namespace {

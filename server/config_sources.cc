@@ -9,9 +9,9 @@
 #include <utility>
 
 #include "absl/strings/ascii.h"
+#include "base/status.h"
 #include "server/config_flags.h"
 #include "server/config_values.h"
-#include "storage/status.h"
 
 namespace kv {
 namespace {

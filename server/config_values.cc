@@ -11,8 +11,8 @@
 #include <utility>
 
 #include "absl/strings/str_replace.h"
+#include "base/status.h"
 #include "server/http/grpc_wire.h"
-#include "storage/status.h"
 
 namespace kv {
 namespace {

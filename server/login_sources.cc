@@ -4,10 +4,10 @@
 
 #include <utility>
 
+#include "base/sha256.h"
+#include "base/status.h"
 #include "server/auth/secrets.h"
 #include "server/tls/credentials.h"
-#include "storage/sha256.h"
-#include "storage/status.h"
 
 namespace kv {
 namespace {

@@ -31,11 +31,11 @@
 #include <utility>
 #include <vector>
 
+#include "base/standard_files.h"
+#include "base/status.h"
 #include "server/config.h"
 #include "server/process_log.h"
 #include "server/server.h"
-#include "storage/standard_files.h"
-#include "storage/status.h"
 
 // Options of jemalloc. Its background threads return unused memory also while kvd is idle.
 extern "C" const char* malloc_conf;

@@ -5,13 +5,13 @@
 #include <algorithm>
 #include <utility>
 
+#include "base/status.h"
 #include "proto/internal/peer.pb.h"
 #include "server/cluster/acknowledged.h"
 #include "server/cluster/peer_survey.h"
 #include "server/raft/describe.h"
 #include "server/replica/forward.h"
 #include "server/replica/serve_on_loop.h"
-#include "storage/status.h"
 
 namespace kv {
 namespace {

@@ -7,16 +7,16 @@
 #include <iterator>
 #include <utility>
 
+#include "base/failpoint.h"
+#include "base/mark.h"
+#include "base/status.h"
 #include "proto/internal/command.pb.h"
 #include "server/cluster/etcd_directory.h"
 #include "server/cluster/hello.h"
 #include "server/lease_parts.h"
 #include "server/replica/forward.h"
 #include "server/replica/recovery.h"
-#include "storage/failpoint.h"
 #include "storage/files.h"
-#include "storage/mark.h"
-#include "storage/status.h"
 
 namespace kv {
 namespace {

@@ -27,6 +27,7 @@
 #include "absl/functional/any_invocable.h"
 #include "absl/status/status.h"
 #include "absl/time/time.h"
+#include "base/mutex.h"
 #include "server/cluster/bootstrap_driver.h"
 #include "server/cluster/force.h"
 #include "server/cluster/forming.h"
@@ -40,7 +41,6 @@
 #include "server/replica/runtime.h"
 #include "server/replica/serve_on_loop.h"
 #include "server/state_check.h"
-#include "storage/mutex.h"
 #include "storage/restore.h"
 
 namespace rocksdb {

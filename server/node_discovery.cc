@@ -8,11 +8,11 @@
 #include <algorithm>
 #include <utility>
 
+#include "base/failpoint.h"
+#include "base/status.h"
 #include "server/node.h"
 #include "server/replica/recovery.h"
-#include "storage/failpoint.h"
 #include "storage/files.h"
-#include "storage/status.h"
 
 namespace kv {
 namespace {

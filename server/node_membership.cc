@@ -5,12 +5,12 @@
 
 #include <utility>
 
+#include "base/mark.h"
+#include "base/status.h"
 #include "server/cluster/claim.h"
 #include "server/node.h"
 #include "server/raft/describe.h"
 #include "server/replica/forward.h"
-#include "storage/mark.h"
-#include "storage/status.h"
 
 namespace kv {
 namespace {

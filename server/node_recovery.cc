@@ -8,10 +8,10 @@
 #include <utility>
 #include <vector>
 
+#include "base/status.h"
 #include "server/cluster/hello.h"
 #include "server/node.h"
 #include "server/replica/recovery.h"
-#include "storage/status.h"
 
 namespace kv {
 namespace {

@@ -11,10 +11,10 @@
 #include <cstring>
 #include <utility>
 
+#include "base/status.h"
 #include "server/kube/desired.h"
 #include "server/kube/marker.h"
 #include "server/kube/service_names.h"
-#include "storage/status.h"
 
 namespace kv {
 

@@ -6,9 +6,9 @@
 #include <utility>
 
 #include "absl/time/clock.h"
+#include "base/status.h"
 #include "storage/disk_watch.h"
 #include "storage/files.h"
-#include "storage/status.h"
 
 namespace kv {
 namespace {

@@ -14,12 +14,12 @@
 #include <vector>
 
 #include "absl/status/status.h"
+#include "base/mutex.h"
 #include "server/config.h"
 #include "server/platform.h"
 #include "server/replica/loop_handle.h"
 #include "server/sealer.h"
 #include "server/tls/credentials.h"
-#include "storage/mutex.h"
 
 namespace kv {
 

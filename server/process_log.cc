@@ -22,10 +22,10 @@
 #include <vector>
 
 #include "absl/time/clock.h"
+#include "base/check.h"
+#include "base/status.h"
 #include "server/replica/thread_runtime.h"
-#include "storage/check.h"
 #include "storage/disk_error.h"
-#include "storage/status.h"
 
 namespace kv {
 namespace {

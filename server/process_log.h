@@ -19,9 +19,9 @@
 #include "absl/base/thread_annotations.h"
 #include "absl/status/status.h"
 #include "absl/time/time.h"
+#include "base/mutex.h"
 #include "server/config.h"
 #include "server/replica/runtime.h"
-#include "storage/mutex.h"
 
 namespace kv {
 

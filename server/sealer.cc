@@ -2,12 +2,12 @@
 
 #include <utility>
 
+#include "base/status.h"
+#include "base/url.h"
 #include "server/kv/kv_machine.h"
 #include "server/replica/forward.h"
 #include "server/replica/replica.h"
 #include "server/replica/serve_on_loop.h"
-#include "storage/status.h"
-#include "storage/url.h"
 
 namespace kv {
 namespace {

@@ -15,10 +15,13 @@
 #include <utility>
 
 #include <functional>
+#include "base/descriptors.h"
+#include "base/mutex.h"
+#include "base/status.h"
+#include "base/version.h"
 #include "proto/internal/parse.h"
 #include "server/admin/admin_server.h"
 #include "server/admin/metrics.h"
-#include "server/admin/version.h"
 #include "server/admin_handlers.h"
 #include "server/cluster/identity.h"
 #include "server/cluster/slots.h"
@@ -34,10 +37,7 @@
 #include "server/replica/thread_runtime.h"
 #include "server/services/services.h"
 #include "server/services/waiting_port.h"
-#include "storage/descriptors.h"
 #include "storage/disk_watch.h"
-#include "storage/mutex.h"
-#include "storage/status.h"
 
 namespace kv {
 namespace {

@@ -5,14 +5,14 @@
 #include <algorithm>
 #include <utility>
 
+#include "base/mark.h"
+#include "base/status.h"
 #include "proto/etcd/rpc.pb.h"
 #include "proto/internal/command.pb.h"
 #include "proto/internal/parse.h"
 #include "proto/internal/peer.pb.h"
 #include "server/replica/caller.h"
 #include "server/replica/forward.h"
-#include "storage/mark.h"
-#include "storage/status.h"
 
 namespace kv {
 namespace {

@@ -18,12 +18,12 @@
 #include "absl/base/thread_annotations.h"
 #include "absl/status/statusor.h"
 #include "absl/time/time.h"
+#include "base/entry.h"
 #include "server/kv/kv_machine.h"
 #include "server/replica/loop_handle.h"
 #include "server/replica/network.h"
 #include "server/replica/replica.h"
 #include "server/replica/runtime.h"
-#include "storage/entry.h"
 
 namespace kv {
 

@@ -1,17 +1,14 @@
-kv_module(entry SRCS entry.cc DEPS PkgConfig::isal)
-kv_module(url SRCS socket_address.cc url.cc DEPS absl::status absl::statusor fmt::fmt)
 kv_module(prepared_logs SRCS prepared_logs.cc DEPS RocksDB::rocksdb)
 # RocksDB is linked statically: its thread-local counters cost a call each across a shared library,
 # a tenth of every write and read.
 kv_module(storage
   SRCS disk_space.cc disk_watch.cc files.cc rocks_database.cc log_store.cc floor.cc snapshot.cc
-       snapshot_reader.cc sha256.cc backup.cc restore.cc
-  DEPS kv_entry kv_prepared_logs RocksDB::rocksdb OpenSSL::Crypto absl::status absl::statusor fmt::fmt)
-kv_module(peer_key SELDOM SRCS peer_key.cc DEPS kv_storage absl::strings)
+       snapshot_reader.cc backup.cc restore.cc
+  DEPS kv_base kv_entry kv_prepared_logs RocksDB::rocksdb OpenSSL::Crypto absl::status absl::statusor fmt::fmt)
 if(EXISTS ${CMAKE_CURRENT_SOURCE_DIR}/mvcc.cmake)
   include(mvcc.cmake)
 endif()
-# See the function with this name in entry.cc.
+# See the function with this name in base/entry.cc.
 set(wrapped_checksum LINKER:--wrap=_ZN7rocksdb6crc32c6ExtendEjPKcm
   LINKER:-u,__wrap__ZN7rocksdb6crc32c6ExtendEjPKcm)
 target_link_options(kv_storage PUBLIC ${wrapped_checksum})

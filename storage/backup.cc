@@ -5,9 +5,9 @@
 #include <algorithm>
 #include <utility>
 
-#include "storage/entry.h"
+#include "base/entry.h"
+#include "base/status.h"
 #include "storage/files.h"
-#include "storage/status.h"
 
 namespace kv {
 namespace {

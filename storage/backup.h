@@ -12,8 +12,8 @@
 
 #include "absl/status/status.h"
 #include "absl/status/statusor.h"
+#include "base/sha256.h"
 #include "storage/keys.h"
-#include "storage/sha256.h"
 #include "storage/snapshot.h"
 #include "storage/snapshot_reader.h"
 

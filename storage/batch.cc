@@ -1,11 +1,11 @@
 #include <algorithm>
 #include <utility>
 
-#include "storage/check.h"
+#include "base/check.h"
+#include "base/mark.h"
+#include "base/status.h"
 #include "storage/disk_error.h"
-#include "storage/mark.h"
 #include "storage/mvcc.h"
-#include "storage/status.h"
 #include "storage/values.h"
 
 namespace kv {

@@ -5,9 +5,9 @@
 #include <algorithm>
 #include <utility>
 
-#include "storage/mark.h"
+#include "base/mark.h"
+#include "base/status.h"
 #include "storage/mvcc.h"
-#include "storage/status.h"
 
 namespace kv {
 namespace {

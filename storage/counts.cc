@@ -3,9 +3,9 @@
 #include <iterator>
 #include <utility>
 
-#include "storage/check.h"
+#include "base/check.h"
+#include "base/status.h"
 #include "storage/files.h"
-#include "storage/status.h"
 
 namespace kv {
 namespace {

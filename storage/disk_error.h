@@ -7,8 +7,8 @@
 
 #include "absl/status/status.h"
 #include "absl/strings/cord.h"
-#include "storage/check.h"
-#include "storage/status.h"
+#include "base/check.h"
+#include "base/status.h"
 
 namespace kv {
 

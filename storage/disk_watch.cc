@@ -15,8 +15,8 @@
 #include <utility>
 #include <vector>
 
-#include "storage/descriptors.h"
-#include "storage/mutex.h"
+#include "base/descriptors.h"
+#include "base/mutex.h"
 #include "storage/prepared_logs.h"
 
 namespace kv {

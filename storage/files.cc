@@ -6,11 +6,11 @@
 #include <array>
 #include <memory>
 
-#include "storage/check.h"
+#include "base/check.h"
+#include "base/entry.h"
+#include "base/mark.h"
+#include "base/status.h"
 #include "storage/disk_error.h"
-#include "storage/entry.h"
-#include "storage/mark.h"
-#include "storage/status.h"
 
 namespace kv {
 namespace {

@@ -6,10 +6,10 @@
 #include <array>
 #include <utility>
 
-#include "storage/check.h"
+#include "base/check.h"
+#include "base/mark.h"
+#include "base/status.h"
 #include "storage/files.h"
-#include "storage/mark.h"
-#include "storage/status.h"
 
 namespace kv {
 namespace {

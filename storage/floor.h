@@ -20,7 +20,7 @@
 
 #include "absl/status/status.h"
 #include "absl/status/statusor.h"
-#include "storage/entry.h"
+#include "base/entry.h"
 #include "storage/log_store.h"
 
 namespace rocksdb {

@@ -14,8 +14,8 @@
 
 #include "absl/status/status.h"
 #include "absl/status/statusor.h"
+#include "base/entry.h"
 #include "storage/database.h"
-#include "storage/entry.h"
 
 namespace kv {
 

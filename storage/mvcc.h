@@ -21,12 +21,12 @@
 #include "absl/base/thread_annotations.h"
 #include "absl/status/status.h"
 #include "absl/status/statusor.h"
+#include "base/entry.h"
+#include "base/mutex.h"
 #include "storage/counts.h"
 #include "storage/database.h"
-#include "storage/entry.h"
 #include "storage/key_record.h"
 #include "storage/keys.h"
-#include "storage/mutex.h"
 #include "storage/record_cache.h"
 
 namespace kv {

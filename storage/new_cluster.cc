@@ -1,9 +1,9 @@
 // Turns the state of one cluster into the initial state of another one.
 #include <utility>
 
+#include "base/status.h"
 #include "storage/files.h"
 #include "storage/mvcc.h"
-#include "storage/status.h"
 
 namespace kv {
 namespace {

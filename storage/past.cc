@@ -1,8 +1,8 @@
 #include "storage/past.h"
 
-#include "storage/mark.h"
+#include "base/mark.h"
+#include "base/status.h"
 #include "storage/mvcc.h"
-#include "storage/status.h"
 
 namespace kv {
 namespace {

@@ -8,8 +8,8 @@
 #include <algorithm>
 #include <utility>
 
+#include "base/status.h"
 #include "storage/mvcc.h"
-#include "storage/status.h"
 
 namespace kv {
 namespace {

@@ -5,7 +5,7 @@
 #include <string>
 #include <utility>
 
-#include "storage/check.h"
+#include "base/check.h"
 
 namespace kv {
 namespace {

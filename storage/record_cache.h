@@ -23,10 +23,10 @@
 #include <vector>
 
 #include "absl/base/thread_annotations.h"
+#include "base/keyed_hash.h"
+#include "base/mutex.h"
 #include "storage/key_record.h"
-#include "storage/keyed_hash.h"
 #include "storage/keys.h"
-#include "storage/mutex.h"
 
 namespace kv {
 

@@ -6,8 +6,8 @@
 #include <utility>
 #include <vector>
 
+#include "base/status.h"
 #include "storage/files.h"
-#include "storage/status.h"
 
 namespace kv {
 namespace {

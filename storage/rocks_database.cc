@@ -17,12 +17,12 @@
 #include <atomic>
 #include <cstdarg>
 
-#include "storage/check.h"
+#include "base/check.h"
+#include "base/descriptors.h"
+#include "base/status.h"
 #include "storage/database.h"
-#include "storage/descriptors.h"
 #include "storage/disk_error.h"
 #include "storage/files.h"
-#include "storage/status.h"
 
 namespace kv {
 namespace {

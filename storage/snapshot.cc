@@ -6,8 +6,8 @@
 #include <memory>
 #include <utility>
 
+#include "base/status.h"
 #include "storage/database.h"
-#include "storage/status.h"
 
 namespace kv {
 namespace {

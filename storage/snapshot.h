@@ -13,7 +13,7 @@
 
 #include "absl/status/status.h"
 #include "absl/status/statusor.h"
-#include "storage/entry.h"
+#include "base/entry.h"
 #include "storage/files.h"
 
 namespace rocksdb {

@@ -5,9 +5,9 @@
 #include <algorithm>
 #include <utility>
 
+#include "base/status.h"
 #include "storage/disk_error.h"
 #include "storage/files.h"
-#include "storage/status.h"
 
 namespace kv {
 

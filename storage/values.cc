@@ -2,9 +2,9 @@
 
 #include <utility>
 
+#include "base/status.h"
 #include "storage/files.h"
 #include "storage/mvcc.h"
-#include "storage/status.h"
 
 namespace kv {
 

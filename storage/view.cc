@@ -1,11 +1,11 @@
 #include <atomic>
 #include <utility>
 
-#include "storage/check.h"
+#include "base/check.h"
+#include "base/status.h"
 #include "storage/files.h"
 #include "storage/mvcc.h"
 #include "storage/past.h"
-#include "storage/status.h"
 #include "storage/values.h"
 
 namespace kv {

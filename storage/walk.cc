@@ -2,9 +2,9 @@
 #include <iterator>
 #include <utility>
 
+#include "base/status.h"
 #include "storage/mvcc.h"
 #include "storage/past.h"
-#include "storage/status.h"
 #include "storage/values.h"
 
 namespace kv {

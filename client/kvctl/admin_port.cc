@@ -8,8 +8,8 @@
 #include <string_view>
 #include <vector>
 
+#include "base/url.h"
 #include "client/kvctl/session.h"
-#include "storage/url.h"
 
 namespace kv::kvctl {
 namespace {

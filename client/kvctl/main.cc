@@ -9,11 +9,11 @@
 #include <string>
 #include <vector>
 
+#include "base/standard_files.h"
 #include "client/kvctl/arguments.h"
 #include "client/kvctl/commands.h"
 #include "client/kvctl/completion.h"
 #include "client/kvctl/session.h"
-#include "storage/standard_files.h"
 
 extern char** environ;
 

@@ -6,11 +6,11 @@
 #include <string>
 #include <string_view>
 
+#include "base/status.h"
 #include "client/kvctl/commands.h"
 #include "client/kvctl/session.h"
 #include "storage/backup.h"
 #include "storage/restore.h"
-#include "storage/status.h"
 
 namespace kv::kvctl {
 namespace {

@@ -1,10 +1,10 @@
 #include <fmt/format.h>
 
+#include "base/peer_key.h"
 #include "client/kvctl/commands.h"
 #include "client/kvctl/completion.h"
 #include "client/kvctl/recover_commands.h"
 #include "client/kvctl/session.h"
-#include "storage/peer_key.h"
 
 namespace kv::kvctl {
 namespace {

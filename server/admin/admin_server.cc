@@ -9,10 +9,10 @@
 #include <string_view>
 #include <utility>
 
-#include "server/admin/version.h"
+#include "base/status.h"
+#include "base/version.h"
 #include "server/http/plain_http.h"
 #include "storage/disk_watch.h"
-#include "storage/status.h"
 
 namespace kv::api {
 namespace {

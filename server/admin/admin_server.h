@@ -13,11 +13,11 @@
 #include "absl/base/thread_annotations.h"
 #include "absl/status/status.h"
 #include "absl/time/time.h"
+#include "base/mutex.h"
 #include "server/admin/metrics.h"
 #include "server/admin/probes.h"
 #include "server/http/server.h"
 #include "server/replica/runtime.h"
-#include "storage/mutex.h"
 
 namespace kv::api {
 

@@ -22,9 +22,9 @@
 #include <utility>
 
 #include "absl/base/thread_annotations.h"
-#include "server/admin/version.h"
+#include "base/mutex.h"
+#include "base/version.h"
 #include "server/http/server.h"
-#include "storage/mutex.h"
 
 namespace kv::api {
 namespace {

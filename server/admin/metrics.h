@@ -14,12 +14,12 @@
 
 #include "absl/status/status.h"
 #include "absl/time/time.h"
+#include "base/entry.h"
 #include "server/kv/lease_keeper.h"
 #include "server/replica/replica.h"
 #include "server/rpc/rpc_metrics.h"
 #include "server/watch/watch_hub.h"
 #include "storage/database.h"
-#include "storage/entry.h"
 
 namespace kv::api {
 

@@ -10,7 +10,7 @@
 #include "absl/base/thread_annotations.h"
 #include "absl/functional/any_invocable.h"
 #include "absl/status/status.h"
-#include "storage/mutex.h"
+#include "base/mutex.h"
 
 namespace kv::api {
 

@@ -12,9 +12,9 @@
 
 #include "absl/strings/escaping.h"
 #include "absl/strings/str_split.h"
+#include "base/status.h"
+#include "base/x509/certificates.h"
 #include "server/auth/secrets.h"
-#include "server/tls/certificates.h"
-#include "storage/status.h"
 
 namespace kv::auth {
 namespace {

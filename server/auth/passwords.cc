@@ -7,10 +7,10 @@
 #include <utility>
 
 #include "absl/strings/numbers.h"
+#include "base/check.h"
+#include "base/status.h"
+#include "base/x509/certificates.h"
 #include "server/auth/secrets.h"
-#include "server/tls/certificates.h"
-#include "storage/check.h"
-#include "storage/status.h"
 
 namespace kv::auth {
 namespace {

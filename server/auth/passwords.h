@@ -20,9 +20,9 @@
 
 #include "absl/functional/any_invocable.h"
 #include "absl/status/statusor.h"
+#include "base/mutex.h"
 #include "server/http/call_context.h"
 #include "server/replica/runtime.h"
-#include "storage/mutex.h"
 
 namespace kv::auth {
 

@@ -4,7 +4,7 @@
 #include <openssl/rand.h>
 
 #include "absl/strings/escaping.h"
-#include "storage/check.h"
+#include "base/check.h"
 
 namespace kv::auth {
 

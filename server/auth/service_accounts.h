@@ -8,8 +8,8 @@
 #include <string_view>
 
 #include "absl/status/status.h"
+#include "base/mutex.h"
 #include "server/auth/jwt.h"
-#include "storage/mutex.h"
 
 namespace kv::auth {
 

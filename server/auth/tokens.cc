@@ -5,11 +5,11 @@
 #include <utility>
 
 #include "absl/strings/escaping.h"
+#include "base/status.h"
 #include "proto/internal/command.pb.h"
 #include "server/auth/secrets.h"
 #include "server/kv/kv_machine.h"
 #include "storage/files.h"
-#include "storage/status.h"
 
 namespace kv::auth {
 namespace {

@@ -33,13 +33,13 @@
 
 #include "absl/status/statusor.h"
 #include "absl/time/time.h"
+#include "base/login.h"
+#include "base/mutex.h"
 #include "server/auth/jwt.h"
 #include "server/auth/secrets.h"
 #include "server/auth/service_accounts.h"
 #include "server/auth/settings.h"
-#include "server/kv/login.h"
 #include "server/kv/users.h"
-#include "storage/mutex.h"
 
 namespace kv {
 class KvMachine;

@@ -6,8 +6,8 @@
 #include <algorithm>
 #include <utility>
 
+#include "base/mark.h"
 #include "server/raft/describe.h"
-#include "storage/mark.h"
 
 namespace kv::cluster {
 namespace {

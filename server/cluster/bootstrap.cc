@@ -7,11 +7,11 @@
 #include <set>
 #include <utility>
 
+#include "base/check.h"
+#include "base/mark.h"
+#include "base/status.h"
 #include "server/cluster/discovery_bootstrap.h"
 #include "server/cluster/slots.h"
-#include "storage/check.h"
-#include "storage/mark.h"
-#include "storage/status.h"
 
 namespace kv::cluster {
 namespace {

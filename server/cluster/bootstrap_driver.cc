@@ -5,9 +5,9 @@
 
 #include <utility>
 
+#include "base/failpoint.h"
+#include "base/status.h"
 #include "server/cluster/hello.h"
-#include "storage/failpoint.h"
-#include "storage/status.h"
 
 namespace kv::cluster {
 namespace {

@@ -5,9 +5,9 @@
 #include <algorithm>
 #include <utility>
 
+#include "base/mark.h"
+#include "base/status.h"
 #include "server/cluster/hello.h"
-#include "storage/mark.h"
-#include "storage/status.h"
 
 namespace kv::cluster {
 namespace {

@@ -1,7 +1,7 @@
 #include "server/cluster/etcd_directory.h"
 
+#include "base/status.h"
 #include "storage/files.h"
-#include "storage/status.h"
 
 namespace kv::cluster {
 

@@ -2,8 +2,8 @@
 
 #include <fmt/format.h>
 
-#include "storage/mark.h"
-#include "storage/status.h"
+#include "base/mark.h"
+#include "base/status.h"
 
 namespace kv::cluster {
 namespace {

@@ -8,11 +8,11 @@
 #include <array>
 #include <utility>
 
+#include "base/check.h"
+#include "base/status.h"
 #include "proto/internal/parse.h"
 #include "proto/internal/peer.pb.h"
-#include "storage/check.h"
 #include "storage/files.h"
-#include "storage/status.h"
 
 namespace kv::cluster {
 namespace {

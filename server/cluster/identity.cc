@@ -3,8 +3,8 @@
 #include <algorithm>
 #include <utility>
 
+#include "base/status.h"
 #include "storage/files.h"
-#include "storage/status.h"
 
 namespace kv::cluster {
 namespace {

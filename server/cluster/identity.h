@@ -19,7 +19,7 @@
 #include <vector>
 
 #include "absl/status/statusor.h"
-#include "storage/entry.h"
+#include "base/entry.h"
 
 namespace rocksdb {
 class Env;

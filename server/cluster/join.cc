@@ -4,9 +4,9 @@
 
 #include <utility>
 
+#include "base/status.h"
 #include "proto/internal/parse.h"
 #include "proto/internal/peer.pb.h"
-#include "storage/status.h"
 
 namespace kv::cluster {
 namespace {

@@ -5,8 +5,8 @@
 
 #include <algorithm>
 
-#include "storage/mark.h"
-#include "storage/status.h"
+#include "base/mark.h"
+#include "base/status.h"
 
 namespace kv::cluster {
 namespace {

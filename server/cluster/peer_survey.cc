@@ -3,9 +3,9 @@
 #include <string>
 #include <utility>
 
+#include "base/status.h"
 #include "server/cluster/hello.h"
 #include "server/replica/forward.h"
-#include "storage/status.h"
 
 namespace kv::cluster {
 namespace {

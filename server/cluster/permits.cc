@@ -5,7 +5,7 @@
 #include <algorithm>
 #include <utility>
 
-#include "storage/mark.h"
+#include "base/mark.h"
 
 namespace kv::cluster {
 namespace {

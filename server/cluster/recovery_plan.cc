@@ -7,8 +7,8 @@
 #include <set>
 #include <utility>
 
+#include "base/status.h"
 #include "server/replica/forward.h"
-#include "storage/status.h"
 
 namespace kv::cluster {
 namespace {

@@ -6,7 +6,7 @@
 #include <algorithm>
 #include <charconv>
 
-#include "storage/mark.h"
+#include "base/mark.h"
 
 namespace kv::cluster {
 

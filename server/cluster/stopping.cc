@@ -5,7 +5,7 @@
 #include <algorithm>
 #include <utility>
 
-#include "storage/status.h"
+#include "base/status.h"
 
 namespace kv::cluster {
 namespace {

@@ -13,11 +13,11 @@
 #include "absl/functional/any_invocable.h"
 #include "absl/status/statusor.h"
 #include "absl/time/time.h"
+#include "base/mutex.h"
 #include "server/cluster/outside.h"
 #include "server/cluster/stopping.h"
 #include "server/replica/loop_handle.h"
 #include "server/replica/runtime.h"
-#include "storage/mutex.h"
 
 namespace kv::cluster {
 

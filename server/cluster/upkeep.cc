@@ -7,7 +7,7 @@
 #include <set>
 #include <utility>
 
-#include "storage/mark.h"
+#include "base/mark.h"
 
 namespace kv::cluster {
 namespace {

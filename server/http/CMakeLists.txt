@@ -3,7 +3,7 @@ kv_module(http
   SRCS call.cc call_session.cc connection.cc error_text.cc http1_session.cc
        http2_request_check.cc http2_session.cc listen_url.cc loop.cc plain_http.cc server.cc
   ALONE http1_parser.cc
-  DEPS kv_client_memory kv_grpc_wire kv_entry kv_tls kv_url absl::status absl::statusor absl::time absl::any_invocable
+  DEPS kv_client_memory kv_grpc_wire kv_entry kv_tls kv_base absl::status absl::statusor absl::time absl::any_invocable
        fmt::fmt spdlog::spdlog PkgConfig::nghttp2 ZLIB::ZLIB absl::strings Boost::headers)
 # Apart from the rest, so that its test can be built with mutants.
 kv_module(client_memory SRCS client_memory.cc DEPS absl::core_headers)

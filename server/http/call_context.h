@@ -10,7 +10,7 @@
 #include <utility>
 
 #include "absl/time/time.h"
-#include "server/kv/login.h"
+#include "base/login.h"
 
 namespace kv::api {
 

@@ -5,10 +5,10 @@
 #include <algorithm>
 #include <utility>
 
+#include "base/check.h"
+#include "base/status.h"
 #include "server/http/loop.h"
 #include "server/http/plain_http.h"
-#include "storage/check.h"
-#include "storage/status.h"
 
 namespace kv::api {
 

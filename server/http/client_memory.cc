@@ -5,7 +5,7 @@
 #include <utility>
 #include <vector>
 
-#include "storage/mark.h"
+#include "base/mark.h"
 
 namespace kv::api {
 namespace {

@@ -23,7 +23,7 @@
 #include <unordered_set>
 
 #include "absl/base/thread_annotations.h"
-#include "storage/mutex.h"
+#include "base/mutex.h"
 
 namespace kv::api {
 

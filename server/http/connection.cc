@@ -12,10 +12,10 @@
 
 #include <spdlog/spdlog.h>
 #include "absl/time/clock.h"
+#include "base/status.h"
 #include "server/http/http1_session.h"
 #include "server/http/http2_session.h"
 #include "server/http/loop.h"
-#include "storage/status.h"
 
 namespace kv::api {
 namespace {

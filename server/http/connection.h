@@ -15,11 +15,11 @@
 
 #include <optional>
 #include "absl/time/time.h"
+#include "base/descriptor.h"
+#include "base/socket_address.h"
 #include "server/http/client_memory.h"
 #include "server/http/server.h"
 #include "server/tls/handshaker.h"
-#include "storage/descriptor.h"
-#include "storage/socket_address.h"
 
 namespace kv::api {
 

@@ -6,8 +6,8 @@
 #include <bit>
 #include <cstdint>
 
+#include "base/status.h"
 #include "storage/disk_error.h"
-#include "storage/status.h"
 
 namespace kv::api {
 

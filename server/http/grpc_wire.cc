@@ -7,7 +7,7 @@
 #include <memory>
 #include <utility>
 
-#include "storage/status.h"
+#include "base/status.h"
 
 namespace kv::api {
 namespace {

@@ -4,12 +4,12 @@
 #include <array>
 #include <utility>
 
+#include "base/check.h"
+#include "base/status.h"
 #include "server/http/error_text.h"
 #include "server/http/listen_url.h"
 #include "server/http/loop.h"
 #include "server/http/plain_http.h"
-#include "storage/check.h"
-#include "storage/status.h"
 
 namespace kv::api {
 

@@ -13,7 +13,7 @@
 #include <utility>
 
 #include "absl/status/status.h"
-#include "storage/status.h"
+#include "base/status.h"
 
 namespace kv::api {
 namespace {

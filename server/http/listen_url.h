@@ -11,8 +11,8 @@
 #include <vector>
 
 #include "absl/status/statusor.h"
-#include "storage/descriptor.h"
-#include "storage/url.h"
+#include "base/descriptor.h"
+#include "base/url.h"
 
 namespace kv::api {
 

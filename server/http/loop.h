@@ -20,6 +20,9 @@
 #include "absl/base/thread_annotations.h"
 #include "absl/functional/any_invocable.h"
 #include "absl/time/time.h"
+#include "base/descriptor.h"
+#include "base/descriptors.h"
+#include "base/mutex.h"
 #include "server/http/call.h"
 #include "server/http/client_memory.h"
 #include "server/http/server.h"
@@ -27,9 +30,6 @@
 #include "server/replica/runtime.h"
 #include "server/replica/turn.h"
 #include "server/tls/handshaker.h"
-#include "storage/descriptor.h"
-#include "storage/descriptors.h"
-#include "storage/mutex.h"
 
 namespace kv::api {
 

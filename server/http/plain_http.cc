@@ -7,8 +7,8 @@
 #include <charconv>
 #include <cstdint>
 
+#include "base/status.h"
 #include "server/http/error_text.h"
-#include "storage/status.h"
 
 namespace kv::api {
 namespace {

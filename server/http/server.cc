@@ -3,11 +3,11 @@
 #include <algorithm>
 #include <utility>
 
+#include "base/status.h"
 #include "server/http/client_memory.h"
 #include "server/http/connection.h"
 #include "server/http/listen_url.h"
 #include "server/http/loop.h"
-#include "storage/status.h"
 
 namespace kv::api {
 

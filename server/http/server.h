@@ -25,10 +25,10 @@
 #include <functional>
 #include "absl/status/status.h"
 #include "absl/time/time.h"
+#include "base/descriptor.h"
 #include "server/http/call.h"
 #include "server/http/routes.h"
 #include "server/replica/runtime.h"
-#include "storage/descriptor.h"
 
 namespace kv::tls {
 class Credentials;
@@ -79,7 +79,7 @@ struct HttpOptions {
 };
 
 // New connections that found too many files and connections open, since the process started, on all
-// ports (storage/descriptors.h).
+// ports (base/descriptors.h).
 uint64_t DescriptorShortages();
 
 class HttpLoop;

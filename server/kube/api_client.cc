@@ -9,8 +9,8 @@
 #include <nlohmann/json.hpp>
 #include <utility>
 
-#include "storage/mutex.h"
-#include "storage/status.h"
+#include "base/mutex.h"
+#include "base/status.h"
 
 namespace kv::kube {
 namespace {

@@ -7,7 +7,7 @@
 #include <optional>
 #include <utility>
 
-#include "storage/status.h"
+#include "base/status.h"
 
 namespace kv::kube {
 namespace {

@@ -10,7 +10,7 @@
 #include <utility>
 #include <vector>
 
-#include "storage/status.h"
+#include "base/status.h"
 
 namespace kv::kube {
 namespace {

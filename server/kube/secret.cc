@@ -4,7 +4,7 @@
 #include <utility>
 
 #include "absl/strings/escaping.h"
-#include "storage/status.h"
+#include "base/status.h"
 
 namespace kv::kube {
 namespace {

@@ -13,7 +13,7 @@
 #include <utility>
 #include <vector>
 
-#include "storage/status.h"
+#include "base/status.h"
 
 namespace kv::kube {
 namespace {

@@ -6,7 +6,7 @@
 #include <optional>
 #include <string>
 #include <string_view>
-#include "server/kv/login.h"
+#include "base/login.h"
 
 namespace kvd::internal {
 enum Kind : int;

@@ -1,6 +1,6 @@
 #include "server/kv/errors.h"
 
-#include "storage/status.h"
+#include "base/status.h"
 
 namespace kv {
 

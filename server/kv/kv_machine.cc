@@ -6,16 +6,16 @@
 #include <string_view>
 #include <utility>
 
+#include "base/check.h"
+#include "base/mark.h"
+#include "base/status.h"
 #include "proto/etcd/rpc.pb.h"
 #include "proto/internal/command.pb.h"
 #include "proto/internal/parse.h"
 #include "server/kv/errors.h"
 #include "server/kv/txn.h"
-#include "storage/check.h"
 #include "storage/disk_error.h"
 #include "storage/files.h"
-#include "storage/mark.h"
-#include "storage/status.h"
 
 namespace kv {
 namespace {

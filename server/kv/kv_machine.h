@@ -18,6 +18,7 @@
 #include "absl/functional/any_invocable.h"
 #include "absl/status/status.h"
 #include "absl/status/statusor.h"
+#include "base/mutex.h"
 #include "server/kv/apply_listener.h"
 #include "server/kv/command.h"
 #include "server/kv/lease_commands.h"
@@ -27,7 +28,6 @@
 #include "server/kv/state_directory.h"
 #include "server/raft/members.h"
 #include "server/replica/machine.h"
-#include "storage/mutex.h"
 #include "storage/mvcc.h"
 
 namespace etcdserverpb {

@@ -6,11 +6,11 @@
 #include <string_view>
 #include <utility>
 
+#include "base/mark.h"
+#include "base/status.h"
 #include "proto/etcd/rpc.pb.h"
 #include "proto/internal/command.pb.h"
 #include "server/kv/errors.h"
-#include "storage/mark.h"
-#include "storage/status.h"
 
 namespace kv {
 namespace {

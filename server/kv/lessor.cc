@@ -2,7 +2,7 @@
 
 #include <algorithm>
 
-#include "storage/mark.h"
+#include "base/mark.h"
 
 namespace kv {
 namespace {

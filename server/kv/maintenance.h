@@ -10,9 +10,9 @@
 #include <vector>
 
 #include "absl/status/status.h"
+#include "base/entry.h"
 #include "server/kv/command.h"
 #include "server/replica/machine.h"
-#include "storage/entry.h"
 #include "storage/mvcc.h"
 
 namespace etcdserverpb {

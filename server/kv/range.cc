@@ -4,9 +4,9 @@
 #include <utility>
 #include <vector>
 
+#include "base/check.h"
+#include "base/status.h"
 #include "proto/etcd/rpc.pb.h"
-#include "storage/check.h"
-#include "storage/status.h"
 
 namespace kv {
 namespace {

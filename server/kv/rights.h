@@ -12,8 +12,8 @@
 #include <string_view>
 
 #include "absl/status/statusor.h"
+#include "base/login.h"
 #include "server/kv/command.h"
-#include "server/kv/login.h"
 #include "server/kv/users.h"
 
 namespace etcdserverpb {

@@ -7,11 +7,11 @@
 #include <utility>
 #include <vector>
 
+#include "base/check.h"
+#include "base/mark.h"
+#include "base/status.h"
 #include "proto/etcd/rpc.pb.h"
-#include "storage/check.h"
 #include "storage/disk_error.h"
-#include "storage/mark.h"
-#include "storage/status.h"
 
 namespace kv {
 namespace {

@@ -4,11 +4,11 @@
 #include <utility>
 #include <vector>
 
+#include "base/status.h"
 #include "proto/internal/parse.h"
 #include "proto/internal/peer.pb.h"
 #include "server/replica/caller.h"
 #include "server/replica/forward.h"
-#include "storage/status.h"
 
 namespace kv {
 namespace {

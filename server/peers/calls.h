@@ -10,9 +10,9 @@
 #include <string>
 #include <string_view>
 
+#include "base/mutex.h"
 #include "server/peers/connection.h"
 #include "server/peers/peer_port.h"
-#include "storage/mutex.h"
 
 namespace kvd::internal {
 class CallAnswer;

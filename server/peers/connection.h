@@ -14,13 +14,13 @@
 
 #include "absl/status/status.h"
 #include "absl/time/time.h"
+#include "base/mutex.h"
 #include "server/http/client_memory.h"
 #include "server/http/flood_guard.h"
 #include "server/peers/grpc_stream.h"
 #include "server/peers/transport.h"
 #include "server/replica/loop_handle.h"
 #include "server/replica/runtime.h"
-#include "storage/mutex.h"
 
 namespace kv {
 

@@ -4,11 +4,11 @@
 
 #include <utility>
 
+#include "base/mark.h"
+#include "base/status.h"
 #include "proto/internal/parse.h"
 #include "proto/internal/peer.pb.h"
 #include "server/replica/peer_codec.h"
-#include "storage/mark.h"
-#include "storage/status.h"
 
 namespace kv {
 namespace {

@@ -8,9 +8,9 @@
 #include <string>
 #include <vector>
 
+#include "base/mutex.h"
 #include "server/peers/connection.h"
 #include "server/peers/peer_port.h"
-#include "storage/mutex.h"
 
 namespace kvd::internal {
 class HandshakeAnswer;

@@ -6,8 +6,8 @@
 #include <utility>
 #include <vector>
 
-#include "storage/check.h"
-#include "storage/status.h"
+#include "base/check.h"
+#include "base/status.h"
 
 namespace kv {
 namespace {

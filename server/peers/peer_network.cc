@@ -4,11 +4,11 @@
 #include <set>
 #include <utility>
 
+#include "base/status.h"
 #include "server/peers/calls.h"
 #include "server/peers/exchange.h"
 #include "server/peers/peer_port.h"
 #include "server/peers/snapshots.h"
-#include "storage/status.h"
 
 namespace kv {
 namespace {

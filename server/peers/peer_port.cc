@@ -5,12 +5,12 @@
 #include <algorithm>
 #include <utility>
 
+#include "base/check.h"
+#include "base/status.h"
+#include "base/url.h"
 #include "proto/internal/parse.h"
 #include "proto/internal/peer.pb.h"
 #include "server/replica/peer_codec.h"
-#include "storage/check.h"
-#include "storage/status.h"
-#include "storage/url.h"
 
 namespace kv {
 namespace {

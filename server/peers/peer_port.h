@@ -9,12 +9,12 @@
 #include <string_view>
 #include <vector>
 
+#include "base/mutex.h"
 #include "server/http/client_memory.h"
 #include "server/peers/connection.h"
 #include "server/peers/peer_network.h"
 #include "server/peers/transport.h"
 #include "server/replica/loop_handle.h"
-#include "storage/mutex.h"
 
 namespace kvd::internal {
 class EnvelopeBatch;

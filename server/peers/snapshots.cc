@@ -6,12 +6,12 @@
 #include <optional>
 #include <utility>
 
+#include "base/status.h"
 #include "proto/internal/parse.h"
 #include "proto/internal/peer.pb.h"
 #include "server/replica/caller.h"
 #include "server/replica/peer_codec.h"
 #include "server/replica/snapshot_transfer.h"
-#include "storage/status.h"
 
 namespace kv {
 namespace {

@@ -11,13 +11,13 @@
 #include <map>
 #include <utility>
 
+#include "base/check.h"
+#include "base/descriptor.h"
+#include "base/status.h"
+#include "base/url.h"
 #include "server/http/listen_url.h"
 #include "server/peers/tls_pipe.h"
 #include "server/replica/thread_runtime.h"
-#include "storage/check.h"
-#include "storage/descriptor.h"
-#include "storage/status.h"
-#include "storage/url.h"
 
 namespace kv {
 namespace {

@@ -10,9 +10,9 @@
 #include <vector>
 
 #include <memory>
+#include "base/url.h"
 #include "server/peers/transport.h"
 #include "server/tls/handshaker.h"
-#include "storage/url.h"
 
 namespace kv {
 

@@ -14,9 +14,9 @@
 #include "absl/status/status.h"
 #include "absl/status/statusor.h"
 #include "absl/time/time.h"
+#include "base/socket_address.h"
 #include "server/replica/loop_handle.h"
 #include "server/replica/runtime.h"
-#include "storage/socket_address.h"
 
 namespace kv {
 

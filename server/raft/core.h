@@ -19,12 +19,12 @@
 #include <variant>
 #include <vector>
 
+#include "base/entry.h"
 #include "server/raft/log.h"
 #include "server/raft/members.h"
 #include "server/raft/message.h"
 #include "server/raft/progress.h"
 #include "server/raft/random.h"
-#include "storage/entry.h"
 
 namespace kv::raft {
 

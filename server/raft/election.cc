@@ -1,9 +1,9 @@
 // Elections: pre-vote, vote, and the election that a leadership transfer starts.
 #include <utility>
 
+#include "base/check.h"
+#include "base/mark.h"
 #include "server/raft/core.h"
-#include "storage/check.h"
-#include "storage/mark.h"
 
 namespace kv::raft {
 

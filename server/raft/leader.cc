@@ -2,9 +2,9 @@
 #include <algorithm>
 #include <utility>
 
+#include "base/check.h"
+#include "base/mark.h"
 #include "server/raft/core.h"
-#include "storage/check.h"
-#include "storage/mark.h"
 
 namespace kv::raft {
 namespace {

@@ -3,8 +3,8 @@
 #include <algorithm>
 #include <utility>
 
-#include "storage/check.h"
-#include "storage/mark.h"
+#include "base/check.h"
+#include "base/mark.h"
 
 namespace kv::raft {
 

@@ -14,8 +14,8 @@
 #include <optional>
 #include <vector>
 
+#include "base/entry.h"
 #include "server/raft/members.h"
-#include "storage/entry.h"
 
 namespace kv::raft {
 

@@ -3,7 +3,7 @@
 #include <algorithm>
 #include <iterator>
 
-#include "storage/mark.h"
+#include "base/mark.h"
 
 namespace kv::raft {
 namespace {

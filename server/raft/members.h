@@ -20,9 +20,9 @@
 #include <string_view>
 #include <vector>
 
-#include "storage/check.h"
-#include "storage/entry.h"
-#include "storage/mark.h"
+#include "base/check.h"
+#include "base/entry.h"
+#include "base/mark.h"
 
 namespace kv::raft {
 

@@ -10,7 +10,7 @@
 #include <variant>
 #include <vector>
 
-#include "storage/entry.h"
+#include "base/entry.h"
 
 namespace kv::raft {
 

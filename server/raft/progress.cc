@@ -2,8 +2,8 @@
 
 #include <algorithm>
 
-#include "storage/check.h"
-#include "storage/mark.h"
+#include "base/check.h"
+#include "base/mark.h"
 
 namespace kv::raft {
 

@@ -13,8 +13,8 @@
 #include <cstdint>
 #include <deque>
 
+#include "base/entry.h"
 #include "server/raft/message.h"
-#include "storage/entry.h"
 
 namespace kv::raft {
 

@@ -7,9 +7,9 @@
 #include <string>
 #include <utility>
 
+#include "base/check.h"
+#include "base/status.h"
 #include "server/replica/turn.h"
-#include "storage/check.h"
-#include "storage/status.h"
 
 namespace kv {
 namespace {

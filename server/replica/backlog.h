@@ -11,8 +11,8 @@
 
 #include "absl/status/status.h"
 #include "absl/status/statusor.h"
+#include "base/entry.h"
 #include "server/raft/core.h"
-#include "storage/entry.h"
 
 namespace rocksdb {
 class Env;

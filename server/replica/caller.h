@@ -10,7 +10,7 @@
 #include <utility>
 
 #include "absl/functional/any_invocable.h"
-#include "storage/mark.h"
+#include "base/mark.h"
 
 namespace kv {
 

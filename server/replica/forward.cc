@@ -4,8 +4,8 @@
 #include <cstdint>
 #include <utility>
 
+#include "base/status.h"
 #include "proto/internal/peer.pb.h"
-#include "storage/status.h"
 
 namespace kv {
 namespace {

@@ -5,9 +5,9 @@
 #include <string>
 #include <utility>
 
+#include "base/mark.h"
+#include "base/status.h"
 #include "server/replica/turn.h"
-#include "storage/mark.h"
-#include "storage/status.h"
 
 namespace kv {
 namespace {

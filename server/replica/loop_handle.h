@@ -9,9 +9,9 @@
 #include <type_traits>
 #include <utility>
 
+#include "base/entry.h"
+#include "base/mutex.h"
 #include "server/replica/runtime.h"
-#include "storage/entry.h"
-#include "storage/mutex.h"
 
 namespace kv {
 

@@ -13,8 +13,8 @@
 
 #include "absl/status/status.h"
 #include "absl/status/statusor.h"
+#include "base/entry.h"
 #include "server/raft/members.h"
-#include "storage/entry.h"
 #include "storage/snapshot.h"
 
 namespace kv {

@@ -4,8 +4,8 @@
 #include <utility>
 #include <vector>
 
-#include "storage/mark.h"
-#include "storage/status.h"
+#include "base/mark.h"
+#include "base/status.h"
 
 namespace kv {
 

@@ -5,16 +5,16 @@
 #include <algorithm>
 #include <utility>
 
+#include "base/check.h"
+#include "base/mark.h"
+#include "base/status.h"
 #include "proto/internal/peer.pb.h"
 #include "server/replica/applier.h"
 #include "server/replica/forward.h"
 #include "server/replica/log_writer.h"
 #include "server/replica/loop_handle.h"
 #include "server/replica/turn.h"
-#include "storage/check.h"
 #include "storage/files.h"
-#include "storage/mark.h"
-#include "storage/status.h"
 
 namespace kv {
 namespace {

@@ -26,6 +26,7 @@
 #include "absl/base/thread_annotations.h"
 #include "absl/functional/any_invocable.h"
 #include "absl/time/time.h"
+#include "base/mutex.h"
 #include "server/raft/core.h"
 #include "server/replica/backlog.h"
 #include "server/replica/caller.h"
@@ -37,7 +38,6 @@
 #include "server/replica/runtime.h"
 #include "storage/floor.h"
 #include "storage/log_store.h"
-#include "storage/mutex.h"
 
 namespace kvd::internal {
 class ChangeMembersRequest;

@@ -7,12 +7,12 @@
 #include <string>
 #include <utility>
 
+#include "base/mark.h"
+#include "base/status.h"
 #include "proto/internal/peer.pb.h"
 #include "server/replica/forward.h"
 #include "server/replica/loop_handle.h"
 #include "server/replica/replica.h"
-#include "storage/mark.h"
-#include "storage/status.h"
 
 namespace kv {
 namespace {

@@ -6,14 +6,14 @@
 #include <iterator>
 #include <utility>
 
+#include "base/check.h"
+#include "base/mark.h"
+#include "base/status.h"
 #include "proto/internal/peer.pb.h"
 #include "server/replica/applier.h"
 #include "server/replica/forward.h"
 #include "server/replica/loop_handle.h"
 #include "server/replica/replica.h"
-#include "storage/check.h"
-#include "storage/mark.h"
-#include "storage/status.h"
 
 namespace kv {
 namespace {

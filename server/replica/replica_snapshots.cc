@@ -5,14 +5,14 @@
 #include <algorithm>
 #include <utility>
 
+#include "base/check.h"
+#include "base/mark.h"
+#include "base/status.h"
 #include "server/replica/applier.h"
 #include "server/replica/log_writer.h"
 #include "server/replica/loop_handle.h"
 #include "server/replica/replica.h"
-#include "storage/check.h"
 #include "storage/files.h"
-#include "storage/mark.h"
-#include "storage/status.h"
 
 namespace kv {
 namespace {

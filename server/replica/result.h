@@ -5,9 +5,9 @@
 #include <string>
 #include <string_view>
 
+#include "base/entry.h"
 #include "server/raft/members.h"
 #include "server/replica/machine.h"
-#include "storage/entry.h"
 
 namespace kv {
 

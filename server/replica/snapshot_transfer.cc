@@ -4,8 +4,8 @@
 
 #include <utility>
 
+#include "base/status.h"
 #include "storage/files.h"
-#include "storage/status.h"
 
 namespace kv {
 namespace {

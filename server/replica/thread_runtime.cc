@@ -22,11 +22,11 @@
 #include <utility>
 #include <vector>
 
+#include "base/check.h"
+#include "base/descriptor.h"
+#include "base/mutex.h"
 #include "server/replica/busy_poll.h"
 #include "server/replica/turn.h"
-#include "storage/check.h"
-#include "storage/descriptor.h"
-#include "storage/mutex.h"
 
 namespace kv {
 namespace {

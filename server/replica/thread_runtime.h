@@ -10,8 +10,8 @@
 #include <memory>
 #include <string_view>
 
+#include "base/check.h"
 #include "server/replica/runtime.h"
-#include "storage/check.h"
 
 namespace kv {
 

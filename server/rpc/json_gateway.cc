@@ -15,9 +15,9 @@
 #include <utility>
 #include <vector>
 
+#include "base/mutex.h"
+#include "base/status.h"
 #include "server/rpc/json_paths.h"
-#include "storage/mutex.h"
-#include "storage/status.h"
 
 namespace kv::api {
 namespace {

@@ -3,8 +3,8 @@
 #include <optional>
 #include <string_view>
 
+#include "base/status.h"
 #include "proto/internal/parse.h"
-#include "storage/status.h"
 
 namespace kv::api {
 namespace {

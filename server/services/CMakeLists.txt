@@ -4,7 +4,7 @@
 kv_module(edge
   SRCS cluster_service.cc edge.cc errors.cc member_changes.cc read_turns.cc space_guard.cc
        validate.cc
-  DEPS kv_kv kv_replica kv_raft kv_entry kv_url kv_proto absl::status absl::statusor absl::time
+  DEPS kv_kv kv_replica kv_raft kv_entry kv_base kv_proto absl::status absl::statusor absl::time
        absl::any_invocable fmt::fmt)
 
 if(KVD_GRPC)

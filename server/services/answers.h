@@ -7,6 +7,7 @@
 #include <utility>
 
 #include "absl/status/statusor.h"
+#include "base/status.h"
 #include "proto/internal/command.pb.h"
 #include "server/kv/command.h"
 #include "server/rpc/call.h"
@@ -14,7 +15,6 @@
 #include "server/services/command_turns.h"
 #include "server/services/edge.h"
 #include "server/services/errors.h"
-#include "storage/status.h"
 
 namespace kv::api {
 

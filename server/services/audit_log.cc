@@ -10,9 +10,9 @@
 
 #include "absl/strings/escaping.h"
 #include "absl/strings/str_replace.h"
+#include "base/status.h"
 #include "proto/etcd/rpc.pb.h"
 #include "server/services/errors.h"
-#include "storage/status.h"
 
 namespace kv::api {
 namespace {

@@ -12,10 +12,10 @@
 
 #include "absl/status/status.h"
 #include "absl/time/time.h"
+#include "base/mutex.h"
 #include "server/http/call_context.h"
 #include "server/replica/runtime.h"
 #include "server/services/access.h"
-#include "storage/mutex.h"
 
 namespace google::protobuf {
 class Message;

@@ -8,12 +8,12 @@
 
 #include "absl/strings/escaping.h"
 #include "absl/time/clock.h"
+#include "base/status.h"
 #include "server/kv/kv_machine.h"
 #include "server/services/answers.h"
 #include "server/services/audit_log.h"
 #include "server/services/rpc_service.h"
 #include "server/services/validate.h"
-#include "storage/status.h"
 
 namespace kv::api {
 namespace {

@@ -2,8 +2,8 @@
 
 #include <utility>
 
+#include "base/status.h"
 #include "server/services/errors.h"
-#include "storage/status.h"
 
 namespace kv::api {
 

@@ -6,12 +6,12 @@
 #include <utility>
 #include <vector>
 
+#include "base/mark.h"
+#include "base/status.h"
 #include "server/kv/kv_machine.h"
 #include "server/raft/describe.h"
 #include "server/services/errors.h"
 #include "server/services/member_changes.h"
-#include "storage/mark.h"
-#include "storage/status.h"
 
 namespace kv::api {
 namespace {

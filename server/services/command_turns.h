@@ -19,8 +19,8 @@
 
 #include "absl/base/thread_annotations.h"
 #include "absl/functional/any_invocable.h"
+#include "base/mutex.h"
 #include "server/http/call_context.h"
-#include "storage/mutex.h"
 
 namespace kv::api {
 

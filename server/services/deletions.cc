@@ -2,9 +2,9 @@
 
 #include <algorithm>
 
+#include "base/status.h"
 #include "server/kv/txn.h"
 #include "server/services/errors.h"
-#include "storage/status.h"
 
 namespace kv::api {
 namespace {

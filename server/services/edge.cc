@@ -4,12 +4,12 @@
 #include <string_view>
 #include <vector>
 
+#include "base/check.h"
+#include "base/mark.h"
+#include "base/status.h"
 #include "proto/etcd/rpc.pb.h"
 #include "server/kv/kv_machine.h"
 #include "server/services/errors.h"
-#include "storage/check.h"
-#include "storage/mark.h"
-#include "storage/status.h"
 
 namespace kv::api {
 namespace {

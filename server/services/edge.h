@@ -15,6 +15,7 @@
 #include "absl/functional/any_invocable.h"
 #include "absl/status/status.h"
 #include "absl/time/time.h"
+#include "base/mutex.h"
 #include "server/kv/rights.h"
 #include "server/replica/replica.h"
 #include "server/replica/runtime.h"
@@ -22,7 +23,6 @@
 #include "server/services/read_turns.h"
 #include "server/services/services.h"
 #include "server/services/space_guard.h"
-#include "storage/mutex.h"
 
 namespace etcdserverpb {
 class RangeRequest;

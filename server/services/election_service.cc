@@ -7,10 +7,10 @@
 #include <string_view>
 #include <utility>
 
+#include "base/check.h"
+#include "base/mutex.h"
 #include "server/services/answers.h"
 #include "server/services/key_watch.h"
-#include "storage/check.h"
-#include "storage/mutex.h"
 
 namespace kv::api {
 

@@ -4,7 +4,7 @@
 #include <cstddef>
 #include <string>
 
-#include "storage/check.h"
+#include "base/check.h"
 
 namespace kv::api {
 namespace {

@@ -7,9 +7,9 @@
 #include <string>
 
 #include "absl/base/thread_annotations.h"
+#include "base/mutex.h"
 #include "proto/grpc/health.pb.h"
 #include "server/rpc/call.h"
-#include "storage/mutex.h"
 
 namespace kv::api {
 

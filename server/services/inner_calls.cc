@@ -2,9 +2,9 @@
 
 #include <utility>
 
+#include "base/status.h"
 #include "server/http/error_text.h"
 #include "server/services/answers.h"
-#include "storage/status.h"
 
 namespace kv::api {
 namespace {

@@ -10,6 +10,7 @@
 #include <string>
 #include <utility>
 
+#include "base/status.h"
 #include "server/http/client_memory.h"
 #include "server/kv/errors.h"
 #include "server/kv/kv_machine.h"
@@ -20,7 +21,6 @@
 #include "server/services/errors.h"
 #include "server/services/page_stream.h"
 #include "server/services/validate.h"
-#include "storage/status.h"
 
 namespace kv::api {
 namespace {

@@ -10,14 +10,14 @@
 #include <utility>
 #include <vector>
 
+#include "base/mutex.h"
+#include "base/status.h"
 #include "server/http/client_memory.h"
 #include "server/kv/kv_machine.h"
 #include "server/kv/lease_keeper.h"
 #include "server/services/answers.h"
 #include "server/services/authenticator.h"
 #include "server/services/errors.h"
-#include "storage/mutex.h"
-#include "storage/status.h"
 
 namespace kv::api {
 namespace {

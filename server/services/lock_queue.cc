@@ -5,8 +5,8 @@
 #include <memory>
 #include <utility>
 
+#include "base/mutex.h"
 #include "server/services/key_watch.h"
-#include "storage/mutex.h"
 
 namespace kv::api {
 

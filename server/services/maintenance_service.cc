@@ -8,7 +8,8 @@
 #include <string>
 #include <utility>
 
-#include "server/admin/version.h"
+#include "base/status.h"
+#include "base/version.h"
 #include "server/kv/kv_machine.h"
 #include "server/services/answers.h"
 #include "server/services/errors.h"
@@ -16,7 +17,6 @@
 #include "storage/backup.h"
 #include "storage/disk_watch.h"
 #include "storage/files.h"
-#include "storage/status.h"
 
 namespace kv::api {
 

@@ -4,10 +4,10 @@
 #include <string_view>
 #include <utility>
 
+#include "base/mark.h"
+#include "base/status.h"
+#include "base/url.h"
 #include "server/services/errors.h"
-#include "storage/mark.h"
-#include "storage/status.h"
-#include "storage/url.h"
 
 namespace kv::api {
 namespace {

@@ -7,13 +7,13 @@
 #include <utility>
 
 #include "absl/status/status.h"
+#include "base/status.h"
 #include "proto/etcd/rpc.pb.h"
 #include "server/http/client_memory.h"
 #include "server/kv/kv_machine.h"
 #include "server/rpc/call.h"
 #include "server/services/edge.h"
 #include "server/services/errors.h"
-#include "storage/status.h"
 
 namespace kv::api {
 

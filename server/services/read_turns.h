@@ -15,9 +15,9 @@
 
 #include "absl/base/thread_annotations.h"
 #include "absl/time/time.h"
+#include "base/mutex.h"
 #include "server/http/call_context.h"
 #include "server/replica/runtime.h"
-#include "storage/mutex.h"
 
 namespace kv::api {
 

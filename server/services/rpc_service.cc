@@ -2,7 +2,7 @@
 
 #include <fmt/format.h>
 
-#include "storage/check.h"
+#include "base/check.h"
 
 namespace kv::api {
 

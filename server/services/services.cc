@@ -9,6 +9,8 @@
 #include <string_view>
 #include <utility>
 
+#include "base/mutex.h"
+#include "base/status.h"
 #include "proto/etcd/election.pb.h"
 #include "proto/etcd/lock.pb.h"
 #include "proto/etcd/rpc.pb.h"
@@ -46,8 +48,6 @@
 #include "server/services/waiting_calls.h"
 #include "server/services/watch_service.h"
 #include "server/watch/watch_hub.h"
-#include "storage/mutex.h"
-#include "storage/status.h"
 
 namespace kv::api {
 namespace {

@@ -4,10 +4,10 @@
 #include <string_view>
 #include <utility>
 
+#include "base/status.h"
 #include "server/services/answers.h"
 #include "server/services/inner_calls.h"
 #include "server/services/page_stream.h"
-#include "storage/status.h"
 
 namespace kv::api {
 namespace {

@@ -7,10 +7,10 @@
 #include <string>
 #include <utility>
 
+#include "base/mark.h"
 #include "proto/etcd/rpc.pb.h"
 #include "server/kv/kv_machine.h"
 #include "server/replica/replica.h"
-#include "storage/mark.h"
 
 namespace kv::api {
 namespace {

@@ -12,10 +12,10 @@
 #include <utility>
 #include <vector>
 
+#include "base/status.h"
+#include "base/version.h"
 #include "proto/etcd/rpc.pb.h"
-#include "server/admin/version.h"
 #include "server/services/errors.h"
-#include "storage/status.h"
 
 namespace kv::api {
 namespace {

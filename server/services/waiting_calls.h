@@ -6,7 +6,7 @@
 
 #include "absl/base/thread_annotations.h"
 #include "absl/status/status.h"
-#include "storage/mutex.h"
+#include "base/mutex.h"
 
 namespace kv::api {
 

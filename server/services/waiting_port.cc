@@ -7,11 +7,11 @@
 
 #include "absl/strings/escaping.h"
 #include "absl/strings/str_split.h"
+#include "base/status.h"
 #include "server/auth/secrets.h"
 #include "server/kv/users.h"
 #include "server/services/errors.h"
 #include "server/services/rpc_service.h"
-#include "storage/status.h"
 
 namespace kv::api {
 

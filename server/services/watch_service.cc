@@ -10,11 +10,11 @@
 #include <utility>
 #include <vector>
 
+#include "base/status.h"
 #include "server/http/client_memory.h"
 #include "server/http/error_text.h"
 #include "server/services/authenticator.h"
 #include "server/services/errors.h"
-#include "storage/status.h"
 
 namespace kv::api {
 namespace {

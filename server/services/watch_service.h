@@ -11,11 +11,11 @@
 
 #include "absl/base/thread_annotations.h"
 #include "absl/status/status.h"
+#include "base/mutex.h"
 #include "proto/etcd/rpc.pb.h"
 #include "server/rpc/call.h"
 #include "server/services/edge.h"
 #include "server/watch/watch_hub.h"
-#include "storage/mutex.h"
 
 namespace kv::api {
 

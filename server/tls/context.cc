@@ -6,9 +6,9 @@
 #include <algorithm>
 #include <utility>
 
-#include "server/tls/names.h"
+#include "base/status.h"
+#include "base/x509/names.h"
 #include "server/tls/stream.h"
-#include "storage/status.h"
 
 namespace kv::tls {
 namespace {

@@ -13,10 +13,10 @@
 
 #include "absl/status/statusor.h"
 #include "absl/time/time.h"
-#include "server/tls/certificates.h"
-#include "server/tls/chain.h"
+#include "base/peer_key.h"
+#include "base/x509/certificates.h"
+#include "base/x509/chain.h"
 #include "server/tls/settings.h"
-#include "storage/peer_key.h"
 
 namespace kv::tls {
 

@@ -12,11 +12,11 @@
 #include <utility>
 
 #include "absl/time/clock.h"
-#include "server/tls/names.h"
-#include "storage/descriptor.h"
+#include "base/descriptor.h"
+#include "base/status.h"
+#include "base/x509/names.h"
 #include "storage/disk_watch.h"
 #include "storage/files.h"
-#include "storage/status.h"
 
 namespace kv::tls {
 namespace {

@@ -10,9 +10,9 @@
 #include <vector>
 
 #include "absl/status/statusor.h"
+#include "base/mutex.h"
 #include "server/tls/context.h"
 #include "server/tls/settings.h"
-#include "storage/mutex.h"
 
 namespace kv::tls {
 

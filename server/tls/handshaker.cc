@@ -11,9 +11,9 @@
 #include <utility>
 #include <vector>
 
+#include "base/socket_address.h"
+#include "base/status.h"
 #include "server/replica/thread_runtime.h"
-#include "storage/socket_address.h"
-#include "storage/status.h"
 
 namespace kv::tls {
 namespace {

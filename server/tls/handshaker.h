@@ -16,10 +16,10 @@
 #include "absl/functional/any_invocable.h"
 #include "absl/status/statusor.h"
 #include "absl/time/time.h"
+#include "base/descriptor.h"
 #include "server/replica/runtime.h"
 #include "server/tls/credentials.h"
 #include "server/tls/stream.h"
-#include "storage/descriptor.h"
 
 namespace kv::tls {
 

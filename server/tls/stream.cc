@@ -7,9 +7,9 @@
 #include <span>
 
 #include "absl/time/clock.h"
-#include "server/tls/names.h"
-#include "storage/check.h"
-#include "storage/status.h"
+#include "base/check.h"
+#include "base/status.h"
+#include "base/x509/names.h"
 
 namespace kv::tls {
 namespace {

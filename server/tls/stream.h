@@ -11,7 +11,7 @@
 
 #include "absl/status/status.h"
 #include "absl/time/time.h"
-#include "server/tls/chain.h"
+#include "base/x509/chain.h"
 #include "server/tls/context.h"
 
 namespace kv::tls {

@@ -4,10 +4,10 @@
 #include <map>
 #include <utility>
 
+#include "base/check.h"
+#include "base/mark.h"
 #include "server/kv/errors.h"
-#include "storage/check.h"
 #include "storage/disk_error.h"
-#include "storage/mark.h"
 
 namespace kv {
 namespace {

@@ -3,7 +3,7 @@
 #include <tuple>
 #include <utility>
 
-#include "storage/check.h"
+#include "base/check.h"
 
 namespace kv {
 

@@ -10,8 +10,8 @@
 #include <string_view>
 #include <unordered_map>
 
+#include "base/keyed_hash.h"
 #include "server/watch/watcher.h"
-#include "storage/keyed_hash.h"
 
 namespace kv {
 

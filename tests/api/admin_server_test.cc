@@ -14,8 +14,8 @@
 #include <thread>
 #include <vector>
 
+#include "base/status.h"
 #include "server/replica/thread_runtime.h"
-#include "storage/status.h"
 
 namespace kv::api {
 namespace {

@@ -11,8 +11,8 @@
 #include <set>
 #include <thread>
 
+#include "base/status.h"
 #include "storage/files.h"
-#include "storage/status.h"
 #include "tests/allocated_bytes.h"
 #include "tests/api/lone_member.h"
 #include "tests/replica/fake_runtime.h"

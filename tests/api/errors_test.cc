@@ -7,9 +7,9 @@
 #include <string_view>
 #include <vector>
 
+#include "base/status.h"
 #include "server/kv/errors.h"
 #include "storage/mvcc.h"
-#include "storage/status.h"
 
 namespace kv::api {
 namespace {

@@ -16,13 +16,13 @@
 #include <thread>
 #include <vector>
 
+#include "base/mutex.h"
+#include "base/status.h"
 #include "server/replica/thread_runtime.h"
 #include "server/replica/turn.h"
 #include "server/rpc/bidi_stream.h"
 #include "server/rpc/server_stream.h"
 #include "server/rpc/unary.h"
-#include "storage/mutex.h"
-#include "storage/status.h"
 #include "tests/allocated_bytes.h"
 #include "tests/api/http2_client.h"
 

@@ -8,10 +8,10 @@
 #include <string>
 #include <vector>
 
+#include "base/status.h"
 #include "proto/etcd/election.grpc.pb.h"
 #include "proto/etcd/lock.grpc.pb.h"
 #include "server/services/errors.h"
-#include "storage/status.h"
 #include "tests/api/contract_rows.h"
 #include "tests/api/lone_member.h"
 #include "tests/api/show.h"

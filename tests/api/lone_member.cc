@@ -9,12 +9,12 @@
 #include <future>
 #include <stdexcept>
 
+#include "base/status.h"
 #include "server/lease_parts.h"
 #include "server/node.h"
 #include "server/replica/forward.h"
 #include "server/replica/recovery.h"
 #include "storage/database.h"
-#include "storage/status.h"
 #include "tests/replica/no_network.h"
 
 namespace kv::api {

@@ -3,8 +3,8 @@
 
 #include <catch2/catch_test_macros.hpp>
 
+#include "base/status.h"
 #include "server/services/errors.h"
-#include "storage/status.h"
 
 namespace kv::api {
 namespace {

@@ -17,10 +17,10 @@
 #include <thread>
 #include <vector>
 
+#include "base/status.h"
 #include "proto/etcd/rpc.grpc.pb.h"
 #include "server/services/errors.h"
 #include "server/services/validate.h"
-#include "storage/status.h"
 #include "tests/allocated_bytes.h"
 #include "tests/api/contract_rows.h"
 #include "tests/api/http2_client.h"

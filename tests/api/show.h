@@ -7,8 +7,8 @@
 #include <string>
 
 #include "absl/status/status.h"
+#include "base/status.h"
 #include "server/services/errors.h"
-#include "storage/status.h"
 
 namespace kv::api {
 

@@ -8,9 +8,9 @@
 #include <string_view>
 #include <vector>
 
+#include "base/status.h"
 #include "proto/etcd/rpc.pb.h"
 #include "server/services/errors.h"
-#include "storage/status.h"
 #include "tests/api/contract_rows.h"
 
 namespace kv::api {

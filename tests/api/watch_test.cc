@@ -29,9 +29,9 @@
 #include <thread>
 #include <vector>
 
+#include "base/status.h"
 #include "proto/etcd/rpc.grpc.pb.h"
 #include "server/services/errors.h"
-#include "storage/status.h"
 #include "tests/allocated_bytes.h"
 #include "tests/api/contract_rows.h"
 #include "tests/api/http2_client.h"

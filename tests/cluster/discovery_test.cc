@@ -4,11 +4,11 @@
 #include <string>
 #include <vector>
 
+#include "base/status.h"
 #include "server/cluster/discovery_bootstrap.h"
 #include "server/cluster/forming.h"
 #include "server/cluster/hello.h"
 #include "server/cluster/join.h"
-#include "storage/status.h"
 
 namespace kv::cluster {
 namespace {

@@ -5,10 +5,10 @@
 #include <algorithm>
 #include <utility>
 
+#include "base/check.h"
+#include "base/status.h"
 #include "server/cluster/hello.h"
 #include "server/cluster/join.h"
-#include "storage/check.h"
-#include "storage/status.h"
 
 namespace kv::cluster {
 namespace {

@@ -7,8 +7,8 @@
 #include <memory>
 #include <vector>
 
+#include "base/status.h"
 #include "storage/files.h"
-#include "storage/status.h"
 
 namespace kv::cluster {
 namespace {

@@ -7,7 +7,7 @@
 
 #include <catch2/catch_test_macros.hpp>
 
-#include "storage/status.h"
+#include "base/status.h"
 
 namespace kv::cluster {
 namespace {

@@ -14,10 +14,10 @@
 #include <catch2/catch_test_macros.hpp>
 #include <map>
 
+#include "base/status.h"
 #include "server/cluster/force.h"
 #include "server/cluster/recovery_plan.h"
 #include "server/replica/forward.h"
-#include "storage/status.h"
 #include "tests/script.h"
 
 namespace kv::cluster {

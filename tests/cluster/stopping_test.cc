@@ -4,7 +4,7 @@
 #include <catch2/catch_test_macros.hpp>
 #include <string>
 
-#include "storage/status.h"
+#include "base/status.h"
 
 namespace kv::cluster {
 namespace {

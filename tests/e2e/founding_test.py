@@ -1,7 +1,7 @@
 """Tests the founding of a cluster with crashes. At each failpoint in the code every pod dies once,
 and exactly one cluster must result.
 
-Run: python3 tests/e2e/founding_test.py (see statefulset.py). Failpoints (storage/failpoint.h)
+Run: python3 tests/e2e/founding_test.py (see statefulset.py). Failpoints (base/failpoint.h)
 exist only in a special build of kvd, the CMake target kvd_failpoints.
 """
 

@@ -11,6 +11,9 @@
 #include <cstdlib>
 #include <future>
 
+#include "base/check.h"
+#include "base/descriptor.h"
+#include "base/status.h"
 #include "proto/internal/parse.h"
 #include "proto/internal/peer.pb.h"
 #include "server/auth/tokens.h"
@@ -26,10 +29,7 @@
 #include "server/services/services.h"
 #include "server/tls/stream.h"
 #include "storage/backup.h"
-#include "storage/check.h"
-#include "storage/descriptor.h"
 #include "storage/files.h"
-#include "storage/status.h"
 #include "tests/replica/no_network.h"
 #include "tests/temporary_directory.h"
 

@@ -15,11 +15,11 @@
 #include <nlohmann/json.hpp>
 #include <thread>
 
+#include "base/status.h"
 #include "server/kube/api_client.h"
 #include "server/kube/desired.h"
 #include "server/kube/marker.h"
 #include "server/replica/thread_runtime.h"
-#include "storage/status.h"
 #include "tests/temporary_directory.h"
 
 namespace kv::kube {

@@ -14,9 +14,9 @@
 #include <thread>
 #include <vector>
 
+#include "base/status.h"
 #include "server/kube/service_names.h"
 #include "server/replica/thread_runtime.h"
-#include "storage/status.h"
 
 namespace kv::kube {
 namespace {

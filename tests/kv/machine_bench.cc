@@ -13,10 +13,10 @@
 #include <utility>
 #include <vector>
 
+#include "base/status.h"
 #include "proto/etcd/rpc.pb.h"
 #include "proto/internal/command.pb.h"
 #include "server/kv/kv_machine.h"
-#include "storage/status.h"
 #include "tests/temporary_directory.h"
 
 namespace kv {

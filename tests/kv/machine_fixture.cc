@@ -8,7 +8,7 @@
 #include <random>
 #include <utility>
 
-#include "storage/status.h"
+#include "base/status.h"
 
 namespace kv {
 

@@ -10,12 +10,12 @@
 #include <thread>
 #include <vector>
 
+#include "base/check.h"
+#include "base/status.h"
 #include "proto/etcd/rpc.pb.h"
 #include "server/kv/errors.h"
 #include "server/kv/lease_commands.h"
 #include "server/kv/txn.h"
-#include "storage/check.h"
-#include "storage/status.h"
 #include "tests/kv/machine_fixture.h"
 
 namespace kv {

@@ -3,9 +3,9 @@
 
 #include <catch2/catch_test_macros.hpp>
 
+#include "base/status.h"
 #include "proto/etcd/rpc.pb.h"
 #include "server/kv/kv_machine.h"
-#include "storage/status.h"
 #include "tests/kv/machine_fixture.h"
 
 namespace kv {

@@ -3,7 +3,7 @@
 #include <algorithm>
 #include <utility>
 
-#include "storage/status.h"
+#include "base/status.h"
 
 namespace kv {
 namespace {

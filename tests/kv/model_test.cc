@@ -6,7 +6,7 @@
 #include <string>
 #include <vector>
 
-#include "storage/status.h"
+#include "base/status.h"
 #include "tests/kv/machine_fixture.h"
 #include "tests/kv/model.h"
 

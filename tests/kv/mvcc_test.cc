@@ -11,8 +11,8 @@
 #include <string>
 #include <thread>
 
+#include "base/status.h"
 #include "storage/past.h"
-#include "storage/status.h"
 #include "tests/kv/machine_fixture.h"
 #include "tests/rounds.h"
 

@@ -21,8 +21,8 @@
 #include <utility>
 #include <vector>
 
+#include "base/status.h"
 #include "proto/etcd/rpc.pb.h"
-#include "storage/status.h"
 #include "tests/kv/machine_fixture.h"
 #include "tests/script.h"
 

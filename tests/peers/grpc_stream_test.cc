@@ -5,8 +5,8 @@
 #include <string>
 #include <vector>
 
+#include "base/status.h"
 #include "server/raft/random.h"
-#include "storage/status.h"
 
 namespace kv {
 namespace {

@@ -16,13 +16,13 @@
 #include <thread>
 #include <vector>
 
+#include "base/mutex.h"
+#include "base/status.h"
 #include "proto/internal/parse.h"
 #include "proto/internal/peer.pb.h"
 #include "server/peers/peer_port.h"
 #include "server/peers/tcp_transport.h"
 #include "server/replica/thread_runtime.h"
-#include "storage/mutex.h"
-#include "storage/status.h"
 #include "tests/replica/cluster.h"
 
 namespace kv {

@@ -4,8 +4,8 @@
 #include <array>
 #include <utility>
 
+#include "base/check.h"
 #include "server/raft/describe.h"
-#include "storage/check.h"
 
 namespace kv::raft {
 namespace {

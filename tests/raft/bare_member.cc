@@ -2,7 +2,7 @@
 
 #include <utility>
 
-#include "storage/check.h"
+#include "base/check.h"
 
 namespace kv::raft {
 

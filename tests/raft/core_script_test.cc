@@ -8,8 +8,8 @@
 #include <sstream>
 #include <utility>
 
+#include "base/check.h"
 #include "server/raft/describe.h"
-#include "storage/check.h"
 #include "tests/raft/bare_cluster.h"
 #include "tests/script.h"
 

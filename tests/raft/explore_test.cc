@@ -21,9 +21,9 @@
 #include <set>
 #include <utility>
 
+#include "base/check.h"
+#include "base/mark.h"
 #include "server/raft/describe.h"
-#include "storage/check.h"
-#include "storage/mark.h"
 #include "tests/raft/bare_member.h"
 
 namespace kv::raft {

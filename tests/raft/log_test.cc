@@ -5,8 +5,8 @@
 #include <map>
 #include <utility>
 
+#include "base/check.h"
 #include "server/raft/random.h"
-#include "storage/check.h"
 #include "tests/raft/vocabulary.h"
 
 namespace kv::raft {

@@ -7,7 +7,7 @@
 #include <regex>
 #include <set>
 
-#include "storage/check.h"
+#include "base/check.h"
 #include "tests/raft/bare_cluster.h"
 #include "tests/raft/vocabulary.h"
 

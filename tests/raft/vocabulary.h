@@ -5,9 +5,9 @@
 #include <string_view>
 #include <utility>
 
+#include "base/check.h"
+#include "base/entry.h"
 #include "server/raft/members.h"
-#include "storage/check.h"
-#include "storage/entry.h"
 
 namespace kv::raft {
 

@@ -7,7 +7,7 @@
 #include <catch2/catch_test_macros.hpp>
 #include <vector>
 
-#include "storage/descriptor.h"
+#include "base/descriptor.h"
 
 namespace kv {
 namespace {

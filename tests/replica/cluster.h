@@ -10,10 +10,10 @@
 #include <string>
 #include <vector>
 
+#include "base/status.h"
 #include "server/replica/forward.h"
 #include "server/replica/recovery.h"
 #include "server/replica/replica.h"
-#include "storage/status.h"
 #include "tests/replica/fake_network.h"
 #include "tests/replica/fake_runtime.h"
 #include "tests/replica/list_machine.h"

@@ -10,9 +10,9 @@
 #include <string_view>
 #include <utility>
 
+#include "base/check.h"
 #include "server/raft/random.h"
 #include "server/replica/runtime.h"
-#include "storage/check.h"
 
 namespace kv::test {
 

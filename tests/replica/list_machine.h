@@ -7,10 +7,10 @@
 #include <string>
 #include <vector>
 
+#include "base/check.h"
+#include "base/mutex.h"
 #include "server/replica/machine.h"
-#include "storage/check.h"
 #include "storage/files.h"
-#include "storage/mutex.h"
 
 namespace kv::test {
 

@@ -2,7 +2,7 @@
 
 #include <catch2/catch_test_macros.hpp>
 
-#include "storage/status.h"
+#include "base/status.h"
 #include "tests/replica/cluster.h"
 
 namespace kv {

@@ -9,9 +9,9 @@
 #include <optional>
 #include <string>
 
+#include "base/status.h"
 #include "server/node.h"
 #include "storage/files.h"
-#include "storage/status.h"
 #include "tests/server/fake_outside.h"
 #include "tests/server/hub_network.h"
 #include "tests/storage/crash.h"

@@ -14,8 +14,8 @@
 #include <string>
 #include <vector>
 
+#include "base/status.h"
 #include "server/config_flags.h"
-#include "storage/status.h"
 
 namespace kv {
 namespace {

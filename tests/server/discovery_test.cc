@@ -9,10 +9,10 @@
 #include <string>
 #include <vector>
 
+#include "base/status.h"
 #include "server/cluster/hello.h"
 #include "server/node.h"
 #include "storage/files.h"
-#include "storage/status.h"
 #include "tests/server/fake_outside.h"
 #include "tests/server/hub_network.h"
 #include "tests/storage/fault_disk.h"

@@ -5,8 +5,8 @@
 #include <utility>
 #include <vector>
 
+#include "base/status.h"
 #include "server/cluster/outside.h"
-#include "storage/status.h"
 
 namespace kv::test {
 

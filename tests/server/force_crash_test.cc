@@ -10,12 +10,12 @@
 #include <optional>
 #include <string>
 
+#include "base/status.h"
 #include "proto/etcd/rpc.pb.h"
 #include "proto/internal/command.pb.h"
 #include "server/node.h"
 #include "storage/files.h"
 #include "storage/restore.h"
-#include "storage/status.h"
 #include "tests/server/hub_network.h"
 #include "tests/storage/crash.h"
 #include "tests/storage/fault_disk.h"

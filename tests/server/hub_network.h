@@ -9,8 +9,8 @@
 #include <utility>
 #include <vector>
 
+#include "base/status.h"
 #include "server/replica/network.h"
-#include "storage/status.h"
 #include "tests/replica/fake_runtime.h"
 
 namespace kv::test {

@@ -14,12 +14,12 @@
 #include <string>
 #include <vector>
 
+#include "base/status.h"
 #include "proto/etcd/rpc.pb.h"
 #include "proto/internal/command.pb.h"
 #include "server/replica/forward.h"
 #include "storage/database.h"
 #include "storage/keys.h"
-#include "storage/status.h"
 #include "tests/server/hub_network.h"
 #include "tests/temporary_directory.h"
 

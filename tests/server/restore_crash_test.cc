@@ -8,6 +8,7 @@
 #include <optional>
 #include <string>
 
+#include "base/status.h"
 #include "proto/etcd/rpc.pb.h"
 #include "proto/internal/command.pb.h"
 #include "server/node.h"
@@ -15,7 +16,6 @@
 #include "storage/backup.h"
 #include "storage/files.h"
 #include "storage/restore.h"
-#include "storage/status.h"
 #include "tests/server/hub_network.h"
 #include "tests/storage/crash.h"
 #include "tests/storage/fault_disk.h"

@@ -5,14 +5,14 @@
 #include <algorithm>
 #include <utility>
 
+#include "base/check.h"
+#include "base/status.h"
 #include "proto/etcd/rpc.pb.h"
 #include "proto/internal/command.pb.h"
 #include "server/kv/lease_keeper.h"
 #include "server/kv/maintenance.h"
 #include "server/kv/txn.h"
 #include "server/services/validate.h"
-#include "storage/check.h"
-#include "storage/status.h"
 #include "tests/sim/member_api.h"
 
 namespace kv::sim {

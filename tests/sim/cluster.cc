@@ -11,14 +11,14 @@
 #include <thread>
 #include <utility>
 
+#include "base/check.h"
+#include "base/status.h"
 #include "server/cluster/identity.h"
 #include "server/kv/kv_machine.h"
 #include "server/peers/peer_network.h"
 #include "server/raft/describe.h"
 #include "server/replica/forward.h"
-#include "storage/check.h"
 #include "storage/files.h"
-#include "storage/status.h"
 #include "tests/sim/member_api.h"
 #include "tests/sim/sim_transport.h"
 

@@ -7,7 +7,7 @@
 #include <unordered_map>
 #include <utility>
 
-#include "storage/check.h"
+#include "base/check.h"
 
 namespace kv::sim {
 namespace {

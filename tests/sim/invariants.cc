@@ -4,11 +4,11 @@
 
 #include <algorithm>
 
+#include "base/check.h"
 #include "proto/etcd/rpc.pb.h"
 #include "proto/internal/command.pb.h"
 #include "server/kv/command.h"
 #include "server/raft/describe.h"
-#include "storage/check.h"
 
 namespace kv::sim {
 namespace {

@@ -24,8 +24,8 @@
 
 #include <fmt/format.h>
 
-#include "storage/check.h"
-#include "storage/mark.h"
+#include "base/check.h"
+#include "base/mark.h"
 #include "tests/sim/pods_run.h"
 #include "tests/sim/run.h"
 

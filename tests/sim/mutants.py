@@ -4,7 +4,7 @@
     python3 tests/sim/mutants.py NAME...       only these mutants
     python3 tests/sim/mutants.py --sample N    N mutants, chosen by the hash of the source tree
 
-A mutant is a MUTANT("name") in the product's code (storage/mark.h). It is active only in builds for
+A mutant is a MUTANT("name") in the product's code (base/mark.h). It is active only in builds for
 the simulation, when --mutant or KVD_MUTANT names it. Prints a table of the mutants and the tests
 that detect them. Exits with 1 if no test detects a mutant. Needs the tests in build/release/bin.
 """

@@ -7,9 +7,9 @@
 #include <set>
 #include <utility>
 
+#include "base/status.h"
 #include "server/replica/caller.h"
 #include "server/replica/forward.h"
-#include "storage/status.h"
 #include "tests/sim/member_api.h"
 #include "tests/sim/swarm.h"
 

@@ -2,7 +2,7 @@
 
 #include <algorithm>
 
-#include "storage/status.h"
+#include "base/status.h"
 
 namespace kv::sim {
 namespace {

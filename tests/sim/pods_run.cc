@@ -5,8 +5,8 @@
 #include <algorithm>
 #include <ranges>
 
+#include "base/check.h"
 #include "server/cluster/identity.h"
-#include "storage/check.h"
 
 namespace kv::sim {
 namespace {

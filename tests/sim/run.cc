@@ -5,10 +5,10 @@
 #include <algorithm>
 #include <utility>
 
+#include "base/check.h"
+#include "base/status.h"
 #include "proto/etcd/rpc.pb.h"
 #include "server/replica/forward.h"
-#include "storage/check.h"
-#include "storage/status.h"
 
 namespace kv::sim {
 

@@ -2,7 +2,7 @@
 
 #include <algorithm>
 
-#include "storage/check.h"
+#include "base/check.h"
 
 namespace kv::sim {
 namespace {

@@ -7,11 +7,11 @@
 #include <deque>
 #include <utility>
 
+#include "base/check.h"
+#include "base/status.h"
 #include "server/raft/members.h"
-#include "storage/check.h"
 #include "storage/files.h"
 #include "storage/keys.h"
-#include "storage/status.h"
 
 namespace kv::sim {
 namespace {

@@ -15,9 +15,9 @@
 #include <string_view>
 #include <vector>
 
+#include "base/entry.h"
 #include "server/kv/state_directory.h"
 #include "storage/database.h"
-#include "storage/entry.h"
 #include "tests/sim/scheduler.h"
 #include "tests/storage/fault_disk.h"
 

@@ -4,8 +4,8 @@
 
 #include <algorithm>
 
+#include "base/status.h"
 #include "server/replica/snapshot_transfer.h"
-#include "storage/status.h"
 
 namespace kv::sim {
 namespace {

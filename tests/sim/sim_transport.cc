@@ -4,7 +4,7 @@
 #include <deque>
 #include <utility>
 
-#include "storage/status.h"
+#include "base/status.h"
 
 namespace kv::sim {
 namespace {

@@ -20,10 +20,10 @@
 #include <string>
 #include <vector>
 
+#include "base/status.h"
 #include "proto/etcd/rpc.pb.h"
 #include "proto/internal/command.pb.h"
 #include "server/node.h"
-#include "storage/status.h"
 #include "tests/sim/platform.h"
 #include "tests/sim/scheduler.h"
 #include "tests/sim/sim_disk.h"

@@ -9,7 +9,7 @@
 #include <string>
 #include <vector>
 
-#include "storage/check.h"
+#include "base/check.h"
 #include "tests/sim/client.h"
 #include "tests/sim/cluster.h"
 

@@ -5,9 +5,9 @@
 #include <algorithm>
 #include <utility>
 
+#include "base/status.h"
 #include "proto/etcd/rpc.pb.h"
 #include "server/watch/watch_hub.h"
-#include "storage/status.h"
 
 namespace kv::sim {
 namespace {

@@ -5,10 +5,10 @@
 #include <catch2/catch_test_macros.hpp>
 #include <iostream>
 
+#include "base/status.h"
 #include "storage/database.h"
 #include "storage/files.h"
 #include "storage/restore.h"
-#include "storage/status.h"
 #include "tests/storage/crash.h"
 #include "tests/storage/fault_disk.h"
 #include "tests/storage/says.h"

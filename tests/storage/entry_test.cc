@@ -1,4 +1,4 @@
-#include "storage/entry.h"
+#include "base/entry.h"
 
 #ifdef __x86_64__
 #include <immintrin.h>

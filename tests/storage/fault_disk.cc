@@ -9,7 +9,7 @@
 #include <thread>
 #include <utility>
 
-#include "storage/check.h"
+#include "base/check.h"
 #include "storage/prepared_logs.h"
 
 namespace kv::test {

@@ -2,8 +2,8 @@
 
 #include <catch2/catch_test_macros.hpp>
 
+#include "base/status.h"
 #include "storage/files.h"
-#include "storage/status.h"
 
 namespace kv::test {
 namespace {

@@ -5,9 +5,9 @@
 
 #include <filesystem>
 
+#include "base/status.h"
 #include "storage/disk_watch.h"
 #include "storage/prepared_logs.h"
-#include "storage/status.h"
 #include "tests/storage/fault_disk.h"
 #include "tests/storage/says.h"
 #include "tests/temporary_directory.h"

@@ -7,9 +7,9 @@
 #include <catch2/generators/catch_generators.hpp>
 #include <iostream>
 
+#include "base/status.h"
 #include "storage/floor.h"
 #include "storage/log_store.h"
-#include "storage/status.h"
 #include "tests/storage/crash.h"
 #include "tests/storage/fault_disk.h"
 

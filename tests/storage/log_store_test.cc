@@ -6,9 +6,9 @@
 #include <catch2/catch_test_macros.hpp>
 #include <functional>
 
-#include "storage/check.h"
+#include "base/check.h"
+#include "base/status.h"
 #include "storage/files.h"
-#include "storage/status.h"
 #include "tests/storage/fault_disk.h"
 #include "tests/storage/says.h"
 

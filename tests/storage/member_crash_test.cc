@@ -13,12 +13,12 @@
 #include <deque>
 #include <iostream>
 
+#include "base/status.h"
 #include "proto/etcd/rpc.pb.h"
 #include "proto/internal/command.pb.h"
 #include "server/kv/kv_machine.h"
 #include "server/replica/recovery.h"
 #include "storage/files.h"
-#include "storage/status.h"
 #include "tests/storage/crash.h"
 #include "tests/storage/fault_disk.h"
 

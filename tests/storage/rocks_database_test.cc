@@ -6,9 +6,9 @@
 #include <atomic>
 #include <thread>
 
+#include "base/status.h"
 #include "storage/database.h"
 #include "storage/files.h"
-#include "storage/status.h"
 #include "tests/storage/fault_disk.h"
 #include "tests/storage/says.h"
 

@@ -5,7 +5,7 @@
 #include <string_view>
 
 #include "absl/status/status.h"
-#include "storage/status.h"
+#include "base/status.h"
 
 namespace kv::test {
 

@@ -9,10 +9,10 @@
 #include <map>
 #include <utility>
 
+#include "base/status.h"
 #include "storage/database.h"
 #include "storage/files.h"
 #include "storage/snapshot.h"
-#include "storage/status.h"
 #include "tests/storage/crash.h"
 #include "tests/storage/fault_disk.h"
 

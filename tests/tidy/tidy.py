@@ -13,7 +13,7 @@ import sys
 ARROWS = {
     "proto": [],
     "storage": [],
-    "server/raft": ["storage/entry.h", "storage/check.h", "storage/mark.h"],
+    "server/raft": ["base/entry.h", "base/check.h", "base/mark.h"],
     "server/replica": ["server/raft", "storage", "proto/internal"],
     "server/kv": [
         *(f"server/replica/{part}.h" for part in ("caller", "loop_handle", "machine", "result", "runtime", "turn")),
@@ -33,10 +33,10 @@ ARROWS = {
     "server/tls": ["server/replica/runtime.h", "server/replica/thread_runtime.h", "storage"],
     "server/auth": ["server/http/call_context.h", "server/kv", "server/replica/runtime.h", "server/tls", "storage", "proto"],
     "server/http": [
-        "server/kv/login.h", "server/replica/busy_poll.h", "server/replica/runtime.h",
+        "base/login.h", "server/replica/busy_poll.h", "server/replica/runtime.h",
         "server/replica/turn.h", "server/tls", "storage"],
     "server/peers": ["server/http", "server/raft", "server/replica", "server/tls", "storage", "proto/internal"],
-    "server/rpc": ["server/http", "server/replica/runtime.h", "storage/mutex.h", "storage/status.h", "proto"],
+    "server/rpc": ["server/http", "server/replica/runtime.h", "base/mutex.h", "base/status.h", "proto"],
     "server/admin": [
         "server/http",
         "server/rpc/rpc_metrics.h",
@@ -48,7 +48,7 @@ ARROWS = {
     "server/services": [
         "server/admin",
         "server/auth",
-        "server/tls/certificates.h",
+        "base/x509/certificates.h",
         "server/http",
         "server/rpc",
         "server/replica",
@@ -117,7 +117,7 @@ def self_check():
         ("tests/kv/x.cc", 'TEST_CASE("never run") {'),
     ]
     good = [
-        ("server/raft/x.cc", '#include "storage/entry.h"'),
+        ("server/raft/x.cc", '#include "base/entry.h"'),
         ("tests/kv/x.cc", '#include "server/kv/kv_machine.h"'),
         ("server/kv/x.cc", "// std::thread is not used here"),
         ("storage/x.cc", '#include "absl/status/status.h"'),

@@ -1,9 +1,9 @@
-#include "storage/sha256.h"
+#include "base/sha256.h"
 
 #include <fmt/format.h>
 #include <openssl/evp.h>
 
-#include "storage/check.h"
+#include "base/check.h"
 
 namespace kv {
 

@@ -1,4 +1,4 @@
-#include "server/tls/names.h"
+#include "base/x509/names.h"
 
 #include <openssl/x509v3.h>
 

@@ -1,4 +1,4 @@
-#include "storage/peer_key.h"
+#include "base/peer_key.h"
 
 #include <openssl/rand.h>
 
@@ -8,9 +8,9 @@
 #include "absl/strings/ascii.h"
 #include "absl/strings/escaping.h"
 #include "absl/strings/str_split.h"
-#include "storage/check.h"
-#include "storage/sha256.h"
-#include "storage/status.h"
+#include "base/check.h"
+#include "base/sha256.h"
+#include "base/status.h"
 
 namespace kv {
 namespace {

@@ -1,4 +1,4 @@
-#include "storage/url.h"
+#include "base/url.h"
 
 #include <arpa/inet.h>
 #include <fmt/format.h>
@@ -6,7 +6,7 @@
 #include <array>
 #include <charconv>
 
-#include "storage/status.h"
+#include "base/status.h"
 
 namespace kv {
 namespace {

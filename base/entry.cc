@@ -1,4 +1,4 @@
-#include "storage/entry.h"
+#include "base/entry.h"
 
 #include <isa-l/crc.h>
 #ifdef __x86_64__

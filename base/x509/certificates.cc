@@ -1,4 +1,4 @@
-#include "server/tls/certificates.h"
+#include "base/x509/certificates.h"
 
 #include <fcntl.h>
 #include <openssl/err.h>
@@ -13,10 +13,10 @@
 #include <cstring>
 #include <ctime>
 
-#include "server/tls/names.h"
-#include "storage/check.h"
-#include "storage/descriptor.h"
-#include "storage/status.h"
+#include "base/check.h"
+#include "base/descriptor.h"
+#include "base/status.h"
+#include "base/x509/names.h"
 
 namespace kv::tls {
 namespace {

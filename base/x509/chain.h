@@ -12,7 +12,7 @@
 #include <string_view>
 
 #include "absl/time/time.h"
-#include "server/tls/certificates.h"
+#include "base/x509/certificates.h"
 
 namespace kv::tls {
 

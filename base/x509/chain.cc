@@ -1,4 +1,4 @@
-#include "server/tls/chain.h"
+#include "base/x509/chain.h"
 
 #include <fmt/format.h>
 #include <openssl/bn.h>
@@ -12,8 +12,8 @@
 #include <cstdlib>
 #include <utility>
 
-#include "server/tls/names.h"
-#include "storage/check.h"
+#include "base/check.h"
+#include "base/x509/names.h"
 
 namespace kv::tls {
 namespace {

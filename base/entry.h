@@ -1,7 +1,7 @@
 // Value types that the Raft core and the storage share: indexes, terms, log entries, log updates.
 //
 // This header uses the standard library only. server/raft includes nothing else from outside itself
-// except storage/check.h and storage/mark.h.
+// except base/check.h and base/mark.h.
 #pragma once
 
 #include <compare>

@@ -1,6 +1,6 @@
 # Builds a member from the modules below. kv_config and kv_node need no sockets, so that
 # tests and the simulation can hold many members in one process.
-foreach(room raft replica kv watch cluster kube tls auth http peers rpc admin services)
+foreach(room runtime raft replica kv watch cluster kube tls auth http peers rpc admin services)
   if(EXISTS ${CMAKE_CURRENT_SOURCE_DIR}/${room}/CMakeLists.txt)
     add_subdirectory(${room})
   endif()

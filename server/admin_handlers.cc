@@ -4,7 +4,7 @@
 #include <utility>
 
 #include "base/status.h"
-#include "server/replica/caller.h"
+#include "server/runtime/caller.h"
 
 namespace kv {
 namespace {

@@ -6,7 +6,7 @@
 #include "server/kv/kv_machine.h"
 #include "server/kv/lease_keeper.h"
 #include "server/replica/replica.h"
-#include "server/replica/runtime.h"
+#include "server/runtime/runtime.h"
 
 namespace kv {
 

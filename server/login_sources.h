@@ -11,7 +11,7 @@
 #include "server/auth/service_accounts.h"
 #include "server/auth/settings.h"
 #include "server/platform.h"
-#include "server/replica/loop_handle.h"
+#include "server/runtime/loop_handle.h"
 
 namespace kv {
 

@@ -22,11 +22,11 @@
 #include "server/cluster/permits.h"
 #include "server/cluster/upkeep.h"
 #include "server/kv/kv_machine.h"
-#include "server/replica/caller.h"
-#include "server/replica/loop_handle.h"
 #include "server/replica/network.h"
 #include "server/replica/replica.h"
-#include "server/replica/runtime.h"
+#include "server/runtime/caller.h"
+#include "server/runtime/loop_handle.h"
+#include "server/runtime/runtime.h"
 
 namespace kv {
 

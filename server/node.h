@@ -36,10 +36,10 @@
 #include "server/kv/kv_machine.h"
 #include "server/kv/lease_keeper.h"
 #include "server/member_keeper.h"
-#include "server/replica/loop_handle.h"
 #include "server/replica/replica.h"
-#include "server/replica/runtime.h"
 #include "server/replica/serve_on_loop.h"
+#include "server/runtime/loop_handle.h"
+#include "server/runtime/runtime.h"
 #include "server/state_check.h"
 #include "storage/restore.h"
 

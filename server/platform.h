@@ -12,7 +12,7 @@
 #include "server/config.h"
 #include "server/kube/api_client.h"
 #include "server/kube/secret.h"
-#include "server/replica/runtime.h"
+#include "server/runtime/runtime.h"
 
 namespace kv {
 

@@ -17,7 +17,7 @@
 #include "base/mutex.h"
 #include "server/config.h"
 #include "server/platform.h"
-#include "server/replica/loop_handle.h"
+#include "server/runtime/loop_handle.h"
 #include "server/sealer.h"
 #include "server/tls/credentials.h"
 

@@ -21,7 +21,7 @@
 #include "absl/time/time.h"
 #include "base/mutex.h"
 #include "server/config.h"
-#include "server/replica/runtime.h"
+#include "server/runtime/runtime.h"
 
 namespace kv {
 

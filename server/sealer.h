@@ -17,8 +17,8 @@
 
 #include "absl/status/statusor.h"
 #include "server/raft/members.h"
-#include "server/replica/loop_handle.h"
 #include "server/replica/network.h"
+#include "server/runtime/loop_handle.h"
 
 namespace kv {
 

@@ -34,7 +34,7 @@
 #include "server/platform.h"
 #include "server/port_security.h"
 #include "server/process_log.h"
-#include "server/replica/thread_runtime.h"
+#include "server/runtime/thread_runtime.h"
 #include "server/services/services.h"
 #include "server/services/waiting_port.h"
 #include "storage/disk_watch.h"

@@ -20,10 +20,10 @@
 #include "absl/time/time.h"
 #include "base/entry.h"
 #include "server/kv/kv_machine.h"
-#include "server/replica/loop_handle.h"
 #include "server/replica/network.h"
 #include "server/replica/replica.h"
-#include "server/replica/runtime.h"
+#include "server/runtime/loop_handle.h"
+#include "server/runtime/runtime.h"
 
 namespace kv {
 

@@ -17,7 +17,7 @@
 #include "server/admin/metrics.h"
 #include "server/admin/probes.h"
 #include "server/http/server.h"
-#include "server/replica/runtime.h"
+#include "server/runtime/runtime.h"
 
 namespace kv::api {
 

@@ -22,7 +22,7 @@
 #include "absl/status/statusor.h"
 #include "base/mutex.h"
 #include "server/http/call_context.h"
-#include "server/replica/runtime.h"
+#include "server/runtime/runtime.h"
 
 namespace kv::auth {
 

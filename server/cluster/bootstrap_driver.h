@@ -18,10 +18,10 @@
 #include "absl/status/status.h"
 #include "absl/time/time.h"
 #include "server/cluster/bootstrap.h"
-#include "server/replica/loop_handle.h"
 #include "server/replica/network.h"
-#include "server/replica/runtime.h"
 #include "server/replica/serve_on_loop.h"
+#include "server/runtime/loop_handle.h"
+#include "server/runtime/runtime.h"
 
 namespace rocksdb {
 class Env;

@@ -8,8 +8,8 @@
 #include "absl/status/statusor.h"
 #include "absl/time/time.h"
 #include "server/cluster/node_status.h"
-#include "server/replica/loop_handle.h"
 #include "server/replica/network.h"
+#include "server/runtime/loop_handle.h"
 
 namespace kv::cluster {
 

@@ -16,8 +16,8 @@
 #include "base/mutex.h"
 #include "server/cluster/outside.h"
 #include "server/cluster/stopping.h"
-#include "server/replica/loop_handle.h"
-#include "server/replica/runtime.h"
+#include "server/runtime/loop_handle.h"
+#include "server/runtime/runtime.h"
 
 namespace kv::cluster {
 

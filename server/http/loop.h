@@ -26,9 +26,9 @@
 #include "server/http/call.h"
 #include "server/http/client_memory.h"
 #include "server/http/server.h"
-#include "server/replica/busy_poll.h"
-#include "server/replica/runtime.h"
-#include "server/replica/turn.h"
+#include "server/runtime/busy_poll.h"
+#include "server/runtime/runtime.h"
+#include "server/runtime/turn.h"
 #include "server/tls/handshaker.h"
 
 namespace kv::api {

@@ -28,7 +28,7 @@
 #include "base/descriptor.h"
 #include "server/http/call.h"
 #include "server/http/routes.h"
-#include "server/replica/runtime.h"
+#include "server/runtime/runtime.h"
 
 namespace kv::tls {
 class Credentials;

@@ -7,7 +7,7 @@
 
 #include "server/cluster/outside.h"
 #include "server/kube/api_client.h"
-#include "server/replica/runtime.h"
+#include "server/runtime/runtime.h"
 
 namespace kv::kube {
 

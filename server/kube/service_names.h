@@ -9,7 +9,7 @@
 
 #include "absl/time/time.h"
 #include "server/cluster/outside.h"
-#include "server/replica/runtime.h"
+#include "server/runtime/runtime.h"
 
 namespace kv::kube {
 

@@ -23,10 +23,10 @@
 #include "absl/time/time.h"
 #include "server/kv/lease_commands.h"
 #include "server/kv/lessor.h"
-#include "server/replica/caller.h"
-#include "server/replica/loop_handle.h"
 #include "server/replica/result.h"
-#include "server/replica/runtime.h"
+#include "server/runtime/caller.h"
+#include "server/runtime/loop_handle.h"
+#include "server/runtime/runtime.h"
 
 namespace kv {
 

@@ -7,8 +7,8 @@
 #include "base/status.h"
 #include "proto/internal/parse.h"
 #include "proto/internal/peer.pb.h"
-#include "server/replica/caller.h"
 #include "server/replica/forward.h"
+#include "server/runtime/caller.h"
 
 namespace kv {
 namespace {

@@ -19,8 +19,8 @@
 #include "server/http/flood_guard.h"
 #include "server/peers/grpc_stream.h"
 #include "server/peers/transport.h"
-#include "server/replica/loop_handle.h"
-#include "server/replica/runtime.h"
+#include "server/runtime/loop_handle.h"
+#include "server/runtime/runtime.h"
 
 namespace kv {
 

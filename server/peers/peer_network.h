@@ -30,7 +30,7 @@
 #include "absl/status/status.h"
 #include "server/peers/transport.h"
 #include "server/replica/network.h"
-#include "server/replica/runtime.h"
+#include "server/runtime/runtime.h"
 
 namespace rocksdb {
 class Env;

@@ -14,7 +14,7 @@
 #include "server/peers/connection.h"
 #include "server/peers/peer_network.h"
 #include "server/peers/transport.h"
-#include "server/replica/loop_handle.h"
+#include "server/runtime/loop_handle.h"
 
 namespace kvd::internal {
 class EnvelopeBatch;

@@ -9,9 +9,9 @@
 #include "base/status.h"
 #include "proto/internal/parse.h"
 #include "proto/internal/peer.pb.h"
-#include "server/replica/caller.h"
 #include "server/replica/peer_codec.h"
 #include "server/replica/snapshot_transfer.h"
+#include "server/runtime/caller.h"
 
 namespace kv {
 namespace {

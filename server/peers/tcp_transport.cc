@@ -17,7 +17,7 @@
 #include "base/url.h"
 #include "server/http/listen_url.h"
 #include "server/peers/tls_pipe.h"
-#include "server/replica/thread_runtime.h"
+#include "server/runtime/thread_runtime.h"
 
 namespace kv {
 namespace {

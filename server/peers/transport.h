@@ -15,8 +15,8 @@
 #include "absl/status/statusor.h"
 #include "absl/time/time.h"
 #include "base/socket_address.h"
-#include "server/replica/loop_handle.h"
-#include "server/replica/runtime.h"
+#include "server/runtime/loop_handle.h"
+#include "server/runtime/runtime.h"
 
 namespace kv {
 

@@ -9,7 +9,7 @@
 
 #include "base/check.h"
 #include "base/status.h"
-#include "server/replica/turn.h"
+#include "server/runtime/turn.h"
 
 namespace kv {
 namespace {

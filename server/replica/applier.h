@@ -13,10 +13,10 @@
 #include <vector>
 
 #include "absl/base/thread_annotations.h"
-#include "server/replica/caller.h"
 #include "server/replica/machine.h"
 #include "server/replica/result.h"
-#include "server/replica/runtime.h"
+#include "server/runtime/caller.h"
+#include "server/runtime/runtime.h"
 
 namespace kv {
 

@@ -7,7 +7,7 @@
 
 #include "base/mark.h"
 #include "base/status.h"
-#include "server/replica/turn.h"
+#include "server/runtime/turn.h"
 
 namespace kv {
 namespace {

@@ -15,7 +15,7 @@
 #include "absl/base/thread_annotations.h"
 #include "absl/functional/any_invocable.h"
 #include "server/raft/core.h"
-#include "server/replica/runtime.h"
+#include "server/runtime/runtime.h"
 #include "storage/floor.h"
 #include "storage/log_store.h"
 

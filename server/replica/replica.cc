@@ -12,8 +12,8 @@
 #include "server/replica/applier.h"
 #include "server/replica/forward.h"
 #include "server/replica/log_writer.h"
-#include "server/replica/loop_handle.h"
-#include "server/replica/turn.h"
+#include "server/runtime/loop_handle.h"
+#include "server/runtime/turn.h"
 #include "storage/files.h"
 
 namespace kv {

@@ -11,8 +11,8 @@
 #include "base/status.h"
 #include "proto/internal/peer.pb.h"
 #include "server/replica/forward.h"
-#include "server/replica/loop_handle.h"
 #include "server/replica/replica.h"
+#include "server/runtime/loop_handle.h"
 
 namespace kv {
 namespace {

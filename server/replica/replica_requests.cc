@@ -12,8 +12,8 @@
 #include "proto/internal/peer.pb.h"
 #include "server/replica/applier.h"
 #include "server/replica/forward.h"
-#include "server/replica/loop_handle.h"
 #include "server/replica/replica.h"
+#include "server/runtime/loop_handle.h"
 
 namespace kv {
 namespace {

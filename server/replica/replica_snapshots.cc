@@ -10,8 +10,8 @@
 #include "base/status.h"
 #include "server/replica/applier.h"
 #include "server/replica/log_writer.h"
-#include "server/replica/loop_handle.h"
 #include "server/replica/replica.h"
+#include "server/runtime/loop_handle.h"
 #include "storage/files.h"
 
 namespace kv {

@@ -8,9 +8,9 @@
 #include "absl/status/status.h"
 #include "absl/status/statusor.h"
 #include "absl/time/time.h"
-#include "server/replica/caller.h"
-#include "server/replica/loop_handle.h"
 #include "server/replica/network.h"
+#include "server/runtime/caller.h"
+#include "server/runtime/loop_handle.h"
 
 namespace kv {
 

@@ -12,11 +12,11 @@
 #include "absl/functional/any_invocable.h"
 #include "absl/status/status.h"
 #include "server/http/call.h"
-#include "server/replica/runtime.h"
 #include "server/rpc/call.h"
 #include "server/rpc/rpc_metrics.h"
 #include "server/rpc/server_stream.h"
 #include "server/rpc/wire.h"
+#include "server/runtime/runtime.h"
 
 namespace kv::api {
 

@@ -8,7 +8,7 @@
 
 #include "server/http/call.h"
 #include "server/http/server.h"
-#include "server/replica/runtime.h"
+#include "server/runtime/runtime.h"
 
 namespace kv::api {
 

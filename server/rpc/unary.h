@@ -9,10 +9,10 @@
 #include "absl/status/status.h"
 #include "absl/status/statusor.h"
 #include "server/http/call.h"
-#include "server/replica/runtime.h"
 #include "server/rpc/call.h"
 #include "server/rpc/rpc_metrics.h"
 #include "server/rpc/wire.h"
+#include "server/runtime/runtime.h"
 
 namespace kv::api {
 

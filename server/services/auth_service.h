@@ -14,8 +14,8 @@
 #include "proto/internal/command.pb.h"
 #include "server/auth/passwords.h"
 #include "server/auth/tokens.h"
-#include "server/replica/loop_handle.h"
 #include "server/rpc/call.h"
+#include "server/runtime/loop_handle.h"
 #include "server/services/command_turns.h"
 #include "server/services/edge.h"
 

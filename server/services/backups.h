@@ -16,8 +16,8 @@
 #include "absl/status/statusor.h"
 #include "absl/time/time.h"
 #include "proto/etcd/rpc.pb.h"
-#include "server/replica/runtime.h"
 #include "server/rpc/call.h"
+#include "server/runtime/runtime.h"
 #include "storage/backup.h"
 
 namespace kv::api {

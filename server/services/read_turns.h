@@ -17,7 +17,7 @@
 #include "absl/time/time.h"
 #include "base/mutex.h"
 #include "server/http/call_context.h"
-#include "server/replica/runtime.h"
+#include "server/runtime/runtime.h"
 
 namespace kv::api {
 

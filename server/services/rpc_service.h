@@ -14,10 +14,10 @@
 
 #include "server/admin/metrics.h"
 #include "server/http/call.h"
-#include "server/replica/runtime.h"
 #include "server/rpc/bidi_stream.h"
 #include "server/rpc/server_stream.h"
 #include "server/rpc/unary.h"
+#include "server/runtime/runtime.h"
 #include "server/services/access.h"
 #include "server/services/audit_log.h"
 

@@ -20,7 +20,7 @@
 #include "server/auth/settings.h"
 #include "server/http/server.h"
 #include "server/replica/replica.h"
-#include "server/replica/runtime.h"
+#include "server/runtime/runtime.h"
 #include "server/services/admin_service.h"
 #include "server/services/auto_compactor.h"
 #include "storage/disk_space.h"

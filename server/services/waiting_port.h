@@ -20,7 +20,7 @@
 #include "server/auth/passwords.h"
 #include "server/auth/settings.h"
 #include "server/http/server.h"
-#include "server/replica/runtime.h"
+#include "server/runtime/runtime.h"
 #include "server/services/admin_service.h"
 #include "server/services/audit_log.h"
 

@@ -13,7 +13,7 @@
 
 #include "base/socket_address.h"
 #include "base/status.h"
-#include "server/replica/thread_runtime.h"
+#include "server/runtime/thread_runtime.h"
 
 namespace kv::tls {
 namespace {

@@ -17,7 +17,7 @@
 #include "absl/status/statusor.h"
 #include "absl/time/time.h"
 #include "base/descriptor.h"
-#include "server/replica/runtime.h"
+#include "server/runtime/runtime.h"
 #include "server/tls/credentials.h"
 #include "server/tls/stream.h"
 

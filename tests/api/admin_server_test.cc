@@ -15,7 +15,7 @@
 #include <vector>
 
 #include "base/status.h"
-#include "server/replica/thread_runtime.h"
+#include "server/runtime/thread_runtime.h"
 
 namespace kv::api {
 namespace {

@@ -18,11 +18,11 @@
 
 #include "base/mutex.h"
 #include "base/status.h"
-#include "server/replica/thread_runtime.h"
-#include "server/replica/turn.h"
 #include "server/rpc/bidi_stream.h"
 #include "server/rpc/server_stream.h"
 #include "server/rpc/unary.h"
+#include "server/runtime/thread_runtime.h"
+#include "server/runtime/turn.h"
 #include "tests/allocated_bytes.h"
 #include "tests/api/http2_client.h"
 

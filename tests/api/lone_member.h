@@ -14,7 +14,7 @@
 #include "server/kv/lease_keeper.h"
 #include "server/replica/network.h"
 #include "server/replica/replica.h"
-#include "server/replica/thread_runtime.h"
+#include "server/runtime/thread_runtime.h"
 #include "server/services/services.h"
 #include "tests/temporary_directory.h"
 

@@ -10,7 +10,7 @@
 #include <utility>
 #include <vector>
 
-#include "server/replica/thread_runtime.h"
+#include "server/runtime/thread_runtime.h"
 
 namespace kv::api {
 namespace {

@@ -25,7 +25,7 @@
 #include "server/peers/grpc_stream.h"
 #include "server/replica/forward.h"
 #include "server/replica/peer_codec.h"
-#include "server/replica/thread_runtime.h"
+#include "server/runtime/thread_runtime.h"
 #include "server/services/services.h"
 #include "server/tls/stream.h"
 #include "storage/backup.h"

@@ -19,7 +19,7 @@
 #include "server/kube/api_client.h"
 #include "server/kube/desired.h"
 #include "server/kube/marker.h"
-#include "server/replica/thread_runtime.h"
+#include "server/runtime/thread_runtime.h"
 #include "tests/temporary_directory.h"
 
 namespace kv::kube {

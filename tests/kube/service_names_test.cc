@@ -16,7 +16,7 @@
 
 #include "base/status.h"
 #include "server/kube/service_names.h"
-#include "server/replica/thread_runtime.h"
+#include "server/runtime/thread_runtime.h"
 
 namespace kv::kube {
 namespace {

@@ -22,7 +22,7 @@
 #include "proto/internal/peer.pb.h"
 #include "server/peers/peer_port.h"
 #include "server/peers/tcp_transport.h"
-#include "server/replica/thread_runtime.h"
+#include "server/runtime/thread_runtime.h"
 #include "tests/replica/cluster.h"
 
 namespace kv {

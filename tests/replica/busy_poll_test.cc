@@ -1,4 +1,4 @@
-#include "server/replica/busy_poll.h"
+#include "server/runtime/busy_poll.h"
 
 #include <sys/eventfd.h>
 

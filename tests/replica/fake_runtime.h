@@ -12,7 +12,7 @@
 
 #include "base/check.h"
 #include "server/raft/random.h"
-#include "server/replica/runtime.h"
+#include "server/runtime/runtime.h"
 
 namespace kv::test {
 

@@ -7,7 +7,7 @@
 #include <thread>
 
 #include "server/replica/replica.h"
-#include "server/replica/thread_runtime.h"
+#include "server/runtime/thread_runtime.h"
 #include "tests/replica/cluster.h"
 
 namespace kv {

@@ -1,4 +1,4 @@
-#include "server/replica/thread_runtime.h"
+#include "server/runtime/thread_runtime.h"
 
 #include <pthread.h>
 #include <catch2/catch_test_macros.hpp>
@@ -12,7 +12,7 @@
 #include <thread>
 #include <vector>
 
-#include "server/replica/turn.h"
+#include "server/runtime/turn.h"
 
 namespace kv {
 

@@ -9,7 +9,7 @@
 #include <memory>
 #include <string>
 
-#include "server/replica/thread_runtime.h"
+#include "server/runtime/thread_runtime.h"
 
 namespace kv {
 namespace {

@@ -5,7 +5,7 @@
 #include <memory>
 
 #include "server/node.h"
-#include "server/replica/runtime.h"
+#include "server/runtime/runtime.h"
 #include "server/services/cluster_service.h"
 #include "server/services/edge.h"
 

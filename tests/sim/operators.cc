@@ -8,8 +8,8 @@
 #include <utility>
 
 #include "base/status.h"
-#include "server/replica/caller.h"
 #include "server/replica/forward.h"
+#include "server/runtime/caller.h"
 #include "tests/sim/member_api.h"
 #include "tests/sim/swarm.h"
 

@@ -16,7 +16,7 @@
 #include <vector>
 
 #include "server/raft/random.h"
-#include "server/replica/runtime.h"
+#include "server/runtime/runtime.h"
 
 namespace kv::sim {
 

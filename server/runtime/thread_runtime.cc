@@ -1,4 +1,4 @@
-#include "server/replica/thread_runtime.h"
+#include "server/runtime/thread_runtime.h"
 
 #include <pthread.h>
 #include <sched.h>
@@ -25,8 +25,8 @@
 #include "base/check.h"
 #include "base/descriptor.h"
 #include "base/mutex.h"
-#include "server/replica/busy_poll.h"
-#include "server/replica/turn.h"
+#include "server/runtime/busy_poll.h"
+#include "server/runtime/turn.h"
 
 namespace kv {
 namespace {

@@ -11,7 +11,7 @@
 
 #include "base/entry.h"
 #include "base/mutex.h"
-#include "server/replica/runtime.h"
+#include "server/runtime/runtime.h"
 
 namespace kv {
 

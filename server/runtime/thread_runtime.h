@@ -11,7 +11,7 @@
 #include <string_view>
 
 #include "base/check.h"
-#include "server/replica/runtime.h"
+#include "server/runtime/runtime.h"
 
 namespace kv {
 

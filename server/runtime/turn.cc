@@ -1,4 +1,4 @@
-#include "server/replica/turn.h"
+#include "server/runtime/turn.h"
 
 #include <algorithm>
 #include <utility>

@@ -142,7 +142,7 @@ function(kv_module NAME)
   endif()
   file(RELATIVE_PATH room ${PROJECT_SOURCE_DIR} ${CMAKE_CURRENT_SOURCE_DIR})
   if(KVD_SANITIZE AND NOT KVD_SANITIZE MATCHES fuzzer AND
-     (M_SELDOM OR room MATCHES "^server(/(admin|http|peers|rpc|services))?$"))
+     (M_SELDOM OR room MATCHES "^server(/(admin|http|limits|peers|rpc|services))?$"))
     # The tests spend less time in this code than the compiler would need to optimize it.
     target_compile_options(kv_${NAME} PRIVATE -O0)
   elseif(M_SELDOM)

@@ -33,8 +33,8 @@
 
 #include "base/standard_files.h"
 #include "base/status.h"
-#include "server/config.h"
-#include "server/process_log.h"
+#include "server/config/config.h"
+#include "server/process/process_log.h"
 #include "server/server.h"
 
 // Options of jemalloc. Its background threads return unused memory also while kvd is idle.

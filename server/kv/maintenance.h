@@ -59,7 +59,7 @@ struct Maintenance {
   // A lower bound of the log index up to which each member has acknowledged entries. A member whose
   // log ends before it has lost data.
   std::map<MemberId, Index> acknowledged;
-  uint64_t sealed_cluster_id = 0;  // See server/sealer.h.
+  uint64_t sealed_cluster_id = 0;  // See server/process/sealer.h.
 
   bool Raised(int32_t type) const;  // By any member.
   bool Raised(const RaisedAlarm& alarm) const;

@@ -46,7 +46,7 @@ class Credentials {
   bool has_secret() const { return !options_.settings.secret_file.empty(); }
   void SetDisk(std::string uuid);  // See Stream::Options.
   std::string disk() const;
-  // A sealed member neither accepts nor opens connections without TLS (server/sealer.h).
+  // A sealed member neither accepts nor opens connections without TLS (server/process/sealer.h).
   void SetSealed(bool sealed) { sealed_ = sealed; }
   bool sealed() const { return sealed_; }
 

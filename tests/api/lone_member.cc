@@ -10,8 +10,8 @@
 #include <stdexcept>
 
 #include "base/status.h"
-#include "server/lease_parts.h"
-#include "server/node.h"
+#include "server/node/lease_parts.h"
+#include "server/node/node.h"
 #include "server/replica/forward.h"
 #include "server/replica/recovery.h"
 #include "storage/database.h"

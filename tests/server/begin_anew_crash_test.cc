@@ -10,7 +10,7 @@
 #include <string>
 
 #include "base/status.h"
-#include "server/node.h"
+#include "server/node/node.h"
 #include "storage/files.h"
 #include "tests/server/fake_outside.h"
 #include "tests/server/hub_network.h"

@@ -1,5 +1,5 @@
 // Tables of arguments, environment and files, with the resulting settings or the exact error.
-#include "server/config.h"
+#include "server/config/config.h"
 
 #include <fmt/format.h>
 #include <fmt/ranges.h>
@@ -15,7 +15,7 @@
 #include <vector>
 
 #include "base/status.h"
-#include "server/config_flags.h"
+#include "server/config/flags.h"
 
 namespace kv {
 namespace {

@@ -11,7 +11,7 @@
 
 #include "base/status.h"
 #include "server/cluster/hello.h"
-#include "server/node.h"
+#include "server/node/node.h"
 #include "storage/files.h"
 #include "tests/server/fake_outside.h"
 #include "tests/server/hub_network.h"

@@ -13,7 +13,7 @@
 #include "base/status.h"
 #include "proto/etcd/rpc.pb.h"
 #include "proto/internal/command.pb.h"
-#include "server/node.h"
+#include "server/node/node.h"
 #include "storage/files.h"
 #include "storage/restore.h"
 #include "tests/server/hub_network.h"

@@ -1,6 +1,6 @@
 // Nodes with a list of members: several in one thread and virtual time, on real files. Founding,
 // restarts, claims and errors.
-#include "server/node.h"
+#include "server/node/node.h"
 
 #include <rocksdb/env.h>
 

@@ -11,7 +11,7 @@
 #include "base/status.h"
 #include "proto/etcd/rpc.pb.h"
 #include "proto/internal/command.pb.h"
-#include "server/node.h"
+#include "server/node/node.h"
 #include "server/replica/forward.h"
 #include "storage/backup.h"
 #include "storage/files.h"

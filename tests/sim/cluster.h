@@ -15,7 +15,7 @@
 #include <vector>
 
 #include "server/cluster/stopping_driver.h"
-#include "server/node.h"
+#include "server/node/node.h"
 #include "server/watch/watch_hub.h"
 #include "tests/sim/invariants.h"
 #include "tests/sim/platform.h"

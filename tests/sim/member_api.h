@@ -4,7 +4,7 @@
 
 #include <memory>
 
-#include "server/node.h"
+#include "server/node/node.h"
 #include "server/runtime/runtime.h"
 #include "server/services/cluster_service.h"
 #include "server/services/edge.h"

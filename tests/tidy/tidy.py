@@ -111,7 +111,7 @@ def self_check():
         ("server/raft/x.cc", '#include "storage/database.h"'),
         ("storage/x.h", '#include "server/raft/core.h"'),
         ("server/kv/x.cc", '#include "server/replica/replica.h"'),
-        ("client/x.cc", '#include "server/config.h"'),
+        ("client/x.cc", '#include "server/config/config.h"'),
         ("server/raft/x.cc", "auto t = absl::Now();"),
         ("storage/x.cc", '#include "rocksdb/db.h"'),
         ("tests/kv/x.cc", 'TEST_CASE("never run") {'),

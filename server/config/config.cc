@@ -1,0 +1,444 @@
+#include "server/config/config.h"
+
+#include <fmt/format.h>
+#include <fmt/ranges.h>
+
+#include <algorithm>
+#include <functional>
+#include <utility>
+
+#include "absl/strings/ascii.h"
+#include "base/status.h"
+#include "base/version.h"
+#include "server/config/cgroup.h"
+#include "server/config/discovery.h"
+#include "server/config/flags.h"
+#include "server/config/security.h"
+#include "server/config/sources.h"
+#include "server/config/values.h"
+#include "storage/restore.h"
+
+namespace kv {
+namespace {
+
+constexpr uint64_t kLeastMemoryBytes = uint64_t{48} << 20;
+// The default without a container: an eighth of the machine's memory, within these limits.
+constexpr uint64_t kLeastDefaultBytes = uint64_t{180} << 20;
+constexpr uint64_t kMostDefaultBytes = uint64_t{2} << 30;
+// Write buffers do not get more than this. Larger ones would write little less to the disk.
+constexpr uint64_t kMostWriteBytes = uint64_t{384} << 20;
+// Of these, the log does not get more than this. A longer one would only take longer to replay.
+constexpr uint64_t kMostLogBytes = uint64_t{64} << 20;
+// The memory holds this many requests of the largest size: the log has a fifth of it, and holds 4.
+constexpr uint64_t kRequestsInMemory = 20;
+
+Url EtcdDefaultPeerUrl() { return {"localhost", 2380}; }
+
+// Whether a flag that kvd refuses is empty or has a default value of etcd.
+bool IsEtcdDefault(const Flag& flag, std::string_view value) {
+  if (value.empty()) return true;
+  if (flag.kind == FlagKind::kSwitch) return ReadBool(value) == ReadBool(flag.fallback);
+  if (flag.kind == FlagKind::kDuration) {
+    return ParseGoDuration(value) == ParseGoDuration(flag.fallback);
+  }
+  return std::ranges::count(SplitList(flag.fallback), value) > 0;
+}
+
+absl::Status Apply(const Flag& flag, const Given& given, Config& config) {
+  const bool secret = flag.name == "discovery-user" || flag.name == "discovery-password";
+  const std::string setting =
+      secret ? given.origin : fmt::format("{}=\"{}\"", given.origin, given.value);
+  if (flag.kind == FlagKind::kSwitch) {
+    const absl::Status status = ReadBool(given.value).status();
+    if (!status.ok()) return Wrong(fmt::format("{}: {}", setting, Message(status)));
+  }
+  if (flag.stance == FlagStance::kRefused) {
+    if (IsEtcdDefault(flag, given.value)) return absl::OkStatus();
+    return Wrong(fmt::format("{}: not supported; remove it and {}", setting, flag.help));
+  }
+  if (flag.stance == FlagStance::kIgnored) {
+    config.warnings.push_back(fmt::format("{} is ignored: {}", given.origin, flag.help));
+    return absl::OkStatus();
+  }
+  const absl::Status status = flag.apply(given.value, config);
+  if (absl::IsOutOfRange(status)) {
+    config.warnings.push_back(fmt::format("{}: {}", setting, Message(status)));
+  } else if (!status.ok()) {
+    return Wrong(fmt::format("{}: {}; correct it, or remove it to use the default ({})", setting,
+                             Message(status), flag.fallback));
+  }
+  return absl::OkStatus();
+}
+
+std::string JoinUrls(const std::vector<Url>& urls) {
+  std::vector<std::string> texts;
+  for (const Url& url : urls) texts.push_back(url.Text());
+  return fmt::format("{}", fmt::join(texts, ","));
+}
+
+// The default of `flag`: the URLs in `listen`, with the host name in place of a wildcard.
+std::vector<Url> DeriveUrls(const ConfigSources& sources, std::string_view flag,
+                            std::vector<Url> listen, Config& config) {
+  for (Url& url : listen) {
+    if (!IsWildcard(url)) continue;
+    url.host = sources.host_name.empty() ? "localhost" : absl::AsciiStrToLower(sources.host_name);
+    config.warnings.push_back(fmt::format(
+        "{} is not set, and its default is {}; set it if others cannot reach that address", flag,
+        url.Text()));
+  }
+  return listen;
+}
+
+// Whether the URLs name the same ports, also if one has a host name and the other its address.
+bool IsSameAddress(const ConfigSources& sources, const Url& left, const Url& right) {
+  if (left == right) return true;
+  if (left.scheme != right.scheme || left.port != right.port || left.is_unix()) return false;
+  const std::vector<std::string> addresses = sources.resolve(left.host);
+  return std::ranges::find_first_of(addresses, sources.resolve(right.host)) != addresses.end();
+}
+
+// The default of --initial-advertise-peer-urls.
+std::vector<Url> DerivePeerUrls(const ConfigSources& sources, Config& config) {
+  std::vector<Url> listen = config.listen_peer_urls;
+  const auto self = std::ranges::find(config.initial_cluster, config.name, &ListedMember::name);
+  if (self != config.initial_cluster.end()) {
+    if (std::ranges::is_permutation(self->peer_urls, listen)) return listen;
+    // In these cases, etcd starts with the URLs of the list.
+    if (config.initial_cluster_exists || std::ranges::any_of(listen, IsWildcard) ||
+        IsSameAddress(sources, self->peer_urls.front(), EtcdDefaultPeerUrl())) {
+      return self->peer_urls;
+    }
+  }
+  config.peer_urls_are_guessed = std::ranges::any_of(listen, IsWildcard);
+  // On another machine, a loopback address would lead to the wrong member.
+  if (!std::ranges::all_of(listen, &Url::IsLocal)) {
+    std::erase_if(listen, std::mem_fn(&Url::IsLocal));
+  }
+  return DeriveUrls(sources, "--initial-advertise-peer-urls", std::move(listen), config);
+}
+
+// Derives memory and thread settings from the limits of the container.
+void FillLimits(const ConfigSources& sources, Config& config) {
+  const CgroupLimits limits = ReadCgroupLimits(sources.read_file);
+  config.memory_limit_bytes = limits.memory_bytes.value_or(0);
+  config.processors = sources.processors;
+  if (limits.millicpus) {
+    config.processors =
+        std::clamp<uint64_t>((*limits.millicpus + 999) / 1000, 1, config.processors);
+  }
+  // Polling would use up a CPU limit, and the kernel then pauses the whole process.
+  config.busy_poll = config.busy_poll.value_or(!limits.millicpus && config.processors > 1);
+  if (config.memory_bytes != 0) return;
+  config.memory_bytes =
+      limits.memory_bytes
+          ? std::max(*limits.memory_bytes / 100 * config.memory_limit_percent, kLeastMemoryBytes)
+          : std::clamp(sources.memory_bytes / 8, kLeastDefaultBytes, kMostDefaultBytes);
+  // etcd starts with any --max-request-bytes. Large requests get more memory if there is some.
+  if (!limits.memory_bytes) {
+    config.memory_bytes =
+        std::max(config.memory_bytes,
+                 std::min(kRequestsInMemory * config.max_request_bytes, sources.memory_bytes / 2));
+  }
+  const uint64_t fitting = config.Memory().log_bytes / 4;
+  if (fitting >= config.max_request_bytes) return;
+  config.warnings.push_back(
+      fmt::format("--max-request-bytes={} needs --memory-bytes={}, but kvd has {}; it uses {}",
+                  config.max_request_bytes, kRequestsInMemory * config.max_request_bytes,
+                  config.memory_bytes, fitting));
+  config.max_request_bytes = fitting;
+}
+
+absl::Status FillDataDir(const ConfigSources& sources, Config& config) {
+  if (!config.data_dir.empty()) return absl::OkStatus();
+  config.data_dir = config.name + ".kvd";
+  if (!sources.exists(config.name + ".etcd")) return absl::OkStatus();
+  return Wrong(fmt::format(
+      "{0}.etcd exists: etcd keeps its data there by default, and kvd cannot read that data; set "
+      "--data-dir={0}.kvd to start without it. To copy the keys, start etcd and run \"kvctl "
+      "--endpoints ETCD export | kvctl --endpoints KVD import -\"",
+      config.name));
+}
+
+bool HasMemberData(const ConfigSources& sources, const Config& config) {
+  return sources.read_file(config.data_dir + "/member/STATE").ok();
+}
+
+// etcd's documentation gives the list of members to `snapshot restore`, and then starts the members
+// without it. Each would otherwise found a cluster of its own.
+absl::Status FillRestoredList(const ConfigSources& sources, Config& config) {
+  if (config.discovery.on() || config.initial_cluster.size() > 1) return absl::OkStatus();
+  const std::string path = fmt::format("{}/{}", config.data_dir, kInitialClusterFile);
+  const absl::StatusOr<std::string> text = sources.read_file(path);
+  if (!text.ok()) return absl::OkStatus();
+  Config restored;
+  if (const absl::Status read = FindFlag("initial-cluster")->apply(Trim(*text), restored);
+      !read.ok()) {
+    return Wrong(fmt::format("{}, the --initial-cluster of the restore: {}; correct the file", path,
+                             Message(read)));
+  }
+  if (restored.initial_cluster.size() < 2) return absl::OkStatus();
+  const bool is_member = HasMemberData(sources, config);
+  if (!config.initial_cluster.empty()) {
+    if (is_member) return absl::OkStatus();
+    config.warnings.push_back(fmt::format(
+        "this member founds a cluster alone, because --initial-cluster lists no other; the backup "
+        "was restored for the members {}",
+        Trim(*text)));
+    return absl::OkStatus();
+  }
+  const auto self = std::ranges::find(restored.initial_cluster, config.name, &ListedMember::name);
+  if (self == restored.initial_cluster.end()) {
+    if (is_member) return absl::OkStatus();
+    return Wrong(
+        fmt::format("the backup in {} was restored for the members {}, but --name={}; set "
+                    "--name to one of them, or set --initial-cluster",
+                    config.data_dir, Trim(*text), config.name));
+  }
+  if (config.initial_advertise_peer_urls.empty()) {
+    config.initial_advertise_peer_urls = self->peer_urls;
+  }
+  if (!is_member) config.initial_cluster = std::move(restored.initial_cluster);
+  return absl::OkStatus();
+}
+
+absl::Status FillDefaults(const ConfigSources& sources, Config& config) {
+  // As in etcd, the default list counts as not set, so a member with another name can keep it.
+  if (config.name != "default" && !config.name.empty() &&
+      config.initial_cluster == std::vector<ListedMember>{{"default", {EtcdDefaultPeerUrl()}}}) {
+    config.initial_cluster.clear();
+  }
+  RETURN_IF_ERROR(FillDiscovery(sources, config));
+  FillLimits(sources, config);
+  if (config.name.empty()) config.name = Config().name;
+  RETURN_IF_ERROR(FillDataDir(sources, config));
+  RETURN_IF_ERROR(FillRestoredList(sources, config));
+  if (config.listen_client_urls.empty())
+    config.listen_client_urls = {{"localhost", 2379, DefaultScheme(config.client_tls)}};
+  if (config.listen_peer_urls.empty())
+    config.listen_peer_urls = {{"localhost", 2380, DefaultScheme(config.peer_tls)}};
+  if (config.advertise_client_urls.empty()) {
+    config.advertise_client_urls =
+        DeriveUrls(sources, "--advertise-client-urls", config.listen_client_urls, config);
+  }
+  if (config.initial_advertise_peer_urls.empty()) {
+    config.initial_advertise_peer_urls = DerivePeerUrls(sources, config);
+  }
+  if (config.initial_cluster.empty() && !config.discovery.on()) {
+    std::vector<Url> urls = config.initial_advertise_peer_urls;
+    std::ranges::sort(urls);
+    config.initial_cluster = {{.name = config.name, .peer_urls = std::move(urls)}};
+  }
+  return ReadAutoCompaction(config);
+}
+
+// Not errors, because such URLs work on the same machine, and are often not used at all.
+void WarnAboutWildcards(Config& config) {
+  const auto warn = [&config](std::string_view flag, const std::vector<Url>& urls) {
+    for (const Url& url : urls) {
+      if (!IsWildcard(url)) continue;
+      config.warnings.push_back(fmt::format("{}={}: {}", flag, url.Text(), NotReachable(url)));
+    }
+  };
+  warn("--advertise-client-urls", config.advertise_client_urls);
+  warn("--initial-advertise-peer-urls", config.initial_advertise_peer_urls);
+}
+
+absl::StatusOr<Settings> ReadSettingsFile(const ConfigSources& sources,
+                                          const std::optional<Given>& named,
+                                          std::vector<std::string>& warnings) {
+  if (!named || named->value.empty()) return Settings();
+  const absl::StatusOr<std::string> text = sources.read_file(named->value);
+  if (text.ok()) return ReadConfigFile(named->value, *text, warnings);
+  return MakeStatus(absl::StatusCode::kInvalidArgument, "{}=\"{}\": cannot read the file: {}",
+                    named->origin, named->value, Message(text.status()));
+}
+
+absl::Status CheckReloads(const Settings& runtime) {
+  for (const auto& [name, given] : runtime) {
+    if (FindFlag(name)->reloads) continue;
+    std::vector<std::string_view> reload;
+    for (const Flag& flag : Flags()) {
+      if (flag.reloads) reload.push_back(flag.name);
+    }
+    return Wrong(
+        fmt::format("{} cannot change while kvd runs; --runtime-config-file may only contain {}; "
+                    "move this one to --config-file",
+                    given.origin, fmt::join(reload, ", ")));
+  }
+  return absl::OkStatus();
+}
+
+// --initial-cluster must list this member, with the URLs of --initial-advertise-peer-urls. If they
+// are spelled differently, those of the list count, because the other members have the same list.
+absl::Status MatchListed(const ConfigSources& sources, Config& config) {
+  const auto self = std::ranges::find(config.initial_cluster, config.name, &ListedMember::name);
+  if (self == config.initial_cluster.end()) {
+    std::vector<std::string_view> names;
+    for (const ListedMember& listed : config.initial_cluster) names.push_back(listed.name);
+    return Wrong(
+        fmt::format("--name={} is not in --initial-cluster, which lists {}; correct one of them",
+                    config.name, fmt::join(names, ", ")));
+  }
+  std::vector<Url>& advertised = config.initial_advertise_peer_urls;
+  if (std::ranges::is_permutation(advertised, self->peer_urls)) return absl::OkStatus();
+  if (std::ranges::is_permutation(advertised, self->peer_urls,
+                                  std::bind_front(IsSameAddress, std::cref(sources)))) {
+    advertised = self->peer_urls;
+    return absl::OkStatus();
+  }
+  return Wrong(
+      fmt::format("--initial-cluster lists {} with the URLs {}, but "
+                  "--initial-advertise-peer-urls={}; make them equal",
+                  config.name, JoinUrls(self->peer_urls), JoinUrls(advertised)));
+}
+
+// Once the disk belongs to a member, the cluster knows its members without --initial-cluster. So an
+// address can change without a change of the list, as in etcd.
+absl::Status FillOwnEntry(const ConfigSources& sources, Config& config) {
+  absl::Status listed = MatchListed(sources, config);
+  if (listed.ok() || !HasMemberData(sources, config)) return listed;
+  config.warnings.push_back(
+      fmt::format("--initial-cluster is ignored, because {} has the data of a member, and the "
+                  "cluster knows its members; it differs from --initial-advertise-peer-urls",
+                  config.data_dir));
+  std::erase_if(config.initial_cluster,
+                [&config](const ListedMember& other) { return other.name == config.name; });
+  config.initial_cluster.push_back(
+      {.name = config.name, .peer_urls = config.initial_advertise_peer_urls});
+  std::ranges::sort(config.initial_cluster.back().peer_urls);
+  std::ranges::sort(config.initial_cluster, {}, &ListedMember::name);
+  return absl::OkStatus();
+}
+
+// Applies each flag from the first source that has it.
+absl::Status ApplySources(const ConfigSources& sources, const Arguments& arguments,
+                          Config& config) {
+  const EnvironmentSettings own = ReadEnvironment(sources.environment, "KVD_", config.warnings);
+  const EnvironmentSettings etcd = ReadEnvironment(sources.environment, "ETCD_", config.warnings);
+  const auto note_etcd = [&config](const Given& used, const Given& of_etcd) {
+    if (used.origin == of_etcd.origin) config.etcd_variables.push_back(used.origin);
+    if (used.value != of_etcd.value) config.warnings.push_back(Overridden(of_etcd, used));
+  };
+  const auto choose = [&](std::optional<Given> SettingsFiles::* file) {
+    std::optional<Given> named = arguments.files.*file;
+    if (!named || named->value.empty()) {
+      named = own.files.*file ? own.files.*file : etcd.files.*file;
+    }
+    if (etcd.files.*file) note_etcd(*named, *(etcd.files.*file));
+    return named;
+  };
+  const std::optional<Given> config_file = choose(&SettingsFiles::config);
+  const std::optional<Given> runtime_file = choose(&SettingsFiles::runtime);
+  ASSIGN_OR_RETURN(const Settings file, ReadSettingsFile(sources, config_file, config.warnings));
+  ASSIGN_OR_RETURN(const Settings runtime,
+                   ReadSettingsFile(sources, runtime_file, config.warnings));
+  RETURN_IF_ERROR(CheckReloads(runtime));
+  if (runtime_file) config.runtime_config_file = runtime_file->value;
+
+  for (const Flag& flag : Flags()) {
+    for (const Settings* settings :
+         {&arguments.settings, &own.settings, &runtime, &file, &etcd.settings}) {
+      const auto at = settings->find(flag.name);
+      if (at == settings->end()) continue;
+      RETURN_IF_ERROR(Apply(flag, at->second, config));
+      const auto of_etcd = etcd.settings.find(flag.name);
+      if (of_etcd != etcd.settings.end() && flag.stance != FlagStance::kIgnored) {
+        note_etcd(at->second, of_etcd->second);
+      }
+      break;
+    }
+  }
+  // With discovery, the settings were not written for etcd.
+  if (config_file && !arguments.settings.empty() && !config.discovery.on()) {
+    std::vector<std::string_view> flags;
+    for (const auto& [name, given] : arguments.settings) flags.push_back(given.origin);
+    config.warnings.push_back(
+        fmt::format("kvd uses {} together with {}; etcd would use only the file",
+                    fmt::join(flags, ", "), config_file->value));
+  }
+  return absl::OkStatus();
+}
+
+}  // namespace
+
+MemoryShares Config::Memory() const {
+  // The log's database writes to a file what is still in the log when its memtable is full. So the
+  // larger that memtable is beside the log, the fewer entries are written twice.
+  const uint64_t writes = std::min(memory_bytes / 2, kMostWriteBytes);
+  const uint64_t log_share = std::min(writes / 4, kMostLogBytes);
+  // The log must hold some requests of the largest size, which may take a fifth of the memory.
+  const uint64_t log = std::max(log_share, std::min(4 * max_request_bytes, memory_bytes / 5));
+  const uint64_t caches = memory_bytes - (writes - log_share) - log;
+  return {.log_bytes = log,
+          .flush_log_bytes = log / 2,
+          .inflight_log_bytes = log / 2,
+          .outbox_bytes = log,
+          .log_memtable_bytes = writes - 2 * log_share,
+          .memtable_bytes = log_share / 2,
+          .block_cache_bytes = caches / 3 * 2,
+          .record_cache_bytes = caches / 3};
+}
+
+int Config::ElectionTicks() const {
+  return static_cast<int>(election_timeout / heartbeat_interval);
+}
+
+absl::Status Validate(const Config& config) {
+  if (config.election_timeout < 5 * config.heartbeat_interval) {
+    return Wrong(
+        fmt::format("--election-timeout={} must be at least 5 times --heartbeat-interval={}; raise "
+                    "the timeout to {} or more, or lower the interval",
+                    absl::ToInt64Milliseconds(config.election_timeout),
+                    absl::ToInt64Milliseconds(config.heartbeat_interval),
+                    5 * absl::ToInt64Milliseconds(config.heartbeat_interval)));
+  }
+  std::map<Url, std::string_view> bound;
+  for (const auto& [flag, urls] : {std::pair<std::string_view, const std::vector<Url>*>{
+                                       "--listen-client-urls", &config.listen_client_urls},
+                                   {"--listen-client-http-urls", &config.listen_client_http_urls},
+                                   {"--listen-peer-urls", &config.listen_peer_urls},
+                                   {"--listen-metrics-urls", &config.listen_metrics_urls}}) {
+    for (const Url& url : *urls) {
+      if (url.port == 0 && !url.is_unix()) continue;  // The system chooses a free port.
+      // One flag may list an address with and without TLS.
+      if (const auto other = bound.emplace(url.WithTls(false), flag).first; other->second != flag) {
+        return Wrong(fmt::format("{} and {} both listen on {}; use different ports", other->second,
+                                 flag, url.Text()));
+      }
+    }
+  }
+  const uint64_t log_bytes = config.Memory().log_bytes;
+  if (log_bytes < 4 * config.max_request_bytes) {
+    return Wrong(fmt::format(
+        "--max-request-bytes={} is too large for --memory-bytes={}: the log gets {} bytes of it "
+        "and must hold 4 requests; raise --memory-bytes or lower --max-request-bytes",
+        config.max_request_bytes, config.memory_bytes, log_bytes));
+  }
+  return absl::OkStatus();
+}
+
+absl::StatusOr<CommandLine> LoadConfig(const ConfigSources& sources) {
+  ASSIGN_OR_RETURN(const Arguments arguments, ReadArguments(sources.arguments));
+  CommandLine line;
+  if (arguments.help) {
+    line.print = FlagsHelp();
+    return line;
+  }
+  if (arguments.version) {
+    line.print =
+        fmt::format("kvd version {}\nAPI version {}\n", api::kKvdVersion, api::kApiVersion);
+    return line;
+  }
+  Config& config = line.config;
+  config.name.clear();  // Not given yet: FillDefaults completes them.
+  config.memory_bytes = 0;
+  RETURN_IF_ERROR(ApplySources(sources, arguments, config));
+  RETURN_IF_ERROR(FillDefaults(sources, config));
+  WarnAboutWildcards(config);
+  RETURN_IF_ERROR(Validate(config));
+  RETURN_IF_ERROR(CheckSecurity(config));
+  if (!config.discovery.on()) RETURN_IF_ERROR(FillOwnEntry(sources, config));
+  return line;
+}
+
+}  // namespace kv

@@ -1,0 +1,436 @@
+#include "server/config/discovery.h"
+
+#include <fmt/format.h>
+#include <fmt/ranges.h>
+
+#include <algorithm>
+#include <charconv>
+#include <map>
+#include <set>
+#include <utility>
+
+#include "base/status.h"
+#include "server/config/values.h"
+#include "server/raft/members.h"
+
+namespace kv {
+namespace {
+
+constexpr uint16_t kClientPort = 2379;
+constexpr uint16_t kPeerPort = 2380;
+constexpr char kAllAddresses[] = "0.0.0.0";
+constexpr char kNamespaceFile[] = "/var/run/secrets/kubernetes.io/serviceaccount/namespace";
+
+constexpr std::string_view kDiscoveryGroup = "Discovery";
+constexpr std::string_view kKubernetes = "Kubernetes";
+constexpr std::string_view kStopping = "Stopping";
+constexpr std::string_view kRecovery = "Recovery";
+
+// Reads host, host:port or a URL.
+absl::StatusOr<Url> ReadPeer(std::string_view text, Url::Scheme scheme) {
+  if (text.find("://") != std::string_view::npos) return ParseUrl(text);
+  const bool port = text.rfind(':') != std::string_view::npos && !text.ends_with(']');
+  ASSIGN_OR_RETURN(Url url,
+                   ParseUrl(port ? std::string(text) : fmt::format("{}:{}", text, kPeerPort)));
+  url.scheme = scheme;
+  return url;
+}
+
+// Reads [name=]peer,… The default name of a member is its host, or host:port if hosts repeat.
+absl::Status ReadJoin(std::string_view text, Url::Scheme scheme,
+                      std::vector<ListedMember>& target) {
+  std::vector<ListedMember> list;
+  std::set<Url> urls;
+  std::map<std::string, int> hosts;
+  for (const std::string& part : Split(text, ',')) {
+    std::string_view entry = Trim(part);
+    ListedMember& listed = list.emplace_back();
+    if (const size_t equals = entry.find('='); equals != std::string_view::npos) {
+      listed.name = entry.substr(0, equals);
+      if (const absl::Status status = CheckName(listed.name); !status.ok()) {
+        return Wrong(fmt::format("the name \"{}\" {}", listed.name, Message(status)));
+      }
+      entry.remove_prefix(equals + 1);
+    }
+    const absl::StatusOr<Url> url = ReadPeer(entry, scheme);
+    if (!url.ok()) {
+      return Wrong(fmt::format(
+          "\"{}\" must be host, host:port or http://host:port, with or without a name= before it",
+          entry));
+    }
+    if (IsWildcard(*url)) {
+      return Wrong(NotReachable(*url));
+    }
+    if (!urls.insert(*url).second) return Wrong(fmt::format("{} is listed twice", url->Text()));
+    listed.peer_urls = {*url};
+    ++hosts[url->host];
+  }
+  std::set<std::string> names;
+  for (ListedMember& listed : list) {
+    const Url& url = listed.peer_urls.front();
+    if (listed.name.empty()) listed.name = hosts[url.host] > 1 ? url.HostPort() : url.host;
+    if (!names.insert(listed.name).second) {
+      return Wrong(fmt::format("the name \"{}\" is listed twice", listed.name));
+    }
+  }
+  if (list.size() > raft::kVotersMax) {
+    return Wrong(
+        fmt::format("must list at most {} members; others can join them", raft::kVotersMax));
+  }
+  target = std::move(list);
+  return absl::OkStatus();
+}
+
+absl::Status ReadEither(std::string_view text, std::string_view yes, std::string_view no,
+                        bool& target) {
+  target = text == yes;
+  return text == yes || text == no ? absl::OkStatus()
+                                   : Wrong(fmt::format("must be {} or {}", yes, no));
+}
+
+absl::Status ReadDesiredFrom(std::string_view text, DiscoveryConfig::DesiredFrom& target) {
+  using enum DiscoveryConfig::DesiredFrom;
+  static const std::map<std::string_view, DiscoveryConfig::DesiredFrom> known = {
+      {"apiserver", kApiServer}, {"file", kFile}, {"none", kNone}};
+  const auto at = known.find(text);
+  if (at == known.end()) return Wrong("must be apiserver, file or none");
+  target = at->second;
+  return absl::OkStatus();
+}
+
+// Reads a DNS label (RFC 1123), because the name becomes a part of host names and API paths.
+absl::Status ReadKubernetesName(std::string_view text, std::string& target) {
+  const bool good = !text.empty() && text.size() <= 63 && text.front() != '-' &&
+                    text.back() != '-' && std::ranges::all_of(text, [](char c) {
+                      return (c >= 'a' && c <= 'z') || (c >= '0' && c <= '9') || c == '-';
+                    });
+  if (!good) return Wrong("must be a Kubernetes name: 1 to 63 characters of a-z, 0-9 and -");
+  target = text;
+  return absl::OkStatus();
+}
+
+absl::Status ReadSwitch(std::string_view text, bool& target) {
+  ASSIGN_OR_RETURN(target, ReadBool(text));
+  return absl::OkStatus();
+}
+
+// Reads NAME=CLUSTER, which "kvctl recover plan" prints.
+absl::Status ReadForce(std::string_view text, Config& config) {
+  if (!ReadBool(text).value_or(true)) return absl::OkStatus();  // etcd's default value.
+  const size_t equals = text.rfind('=');
+  const std::string_view id = equals == std::string_view::npos ? "" : text.substr(equals + 1);
+  const auto [end, error] =
+      std::from_chars(id.data(), id.data() + id.size(), config.force_cluster_id, 16);
+  if (error != std::errc() || end != id.data() + id.size() || config.force_cluster_id == 0) {
+    return Wrong(
+        "must be NAME=CLUSTER: the surviving member and the id of the lost cluster; \"kvctl "
+        "recover plan\" prints both");
+  }
+  config.force_name = text.substr(0, equals);
+  return CheckName(config.force_name);
+}
+
+const ListedMember* Find(const std::vector<ListedMember>& list, std::string_view name) {
+  const auto at = std::ranges::find(list, name, &ListedMember::name);
+  return at == list.end() ? nullptr : &*at;
+}
+
+// Finds this process in --join: by --name, by its advertised address, or by the host name.
+const ListedMember* OwnSlot(const ConfigSources& sources, const Config& config) {
+  const std::vector<ListedMember>& join = config.discovery.join;
+  if (!config.name.empty()) return Find(join, config.name);
+  for (const ListedMember& listed : join) {
+    const Url& url = listed.peer_urls.front();
+    if (std::ranges::find(config.initial_advertise_peer_urls, url) !=
+        config.initial_advertise_peer_urls.end()) {
+      return &listed;
+    }
+  }
+  if (!config.initial_advertise_peer_urls.empty()) return nullptr;
+  for (const ListedMember& listed : join) {
+    const std::string& host = listed.peer_urls.front().host;
+    if (host == sources.host_name || host.substr(0, host.find('.')) == sources.host_name) {
+      return &listed;
+    }
+  }
+  return nullptr;
+}
+
+// Fills in the URLs to listen on, where they are not given.
+void ListenOn(const std::string& client_host, Url peer, Config& config) {
+  if (config.listen_client_urls.empty()) {
+    config.listen_client_urls = {{client_host, kClientPort, DefaultScheme(config.client_tls)}};
+  }
+  if (config.listen_peer_urls.empty()) config.listen_peer_urls = {std::move(peer)};
+}
+
+void AdvertiseClientsAt(const std::string& host, Config& config) {
+  if (!config.advertise_client_urls.empty()) return;
+  for (const Url& url : config.listen_client_urls) {
+    config.advertise_client_urls.push_back(
+        {IsWildcard(url) ? host : url.host, url.port, url.scheme});
+  }
+}
+
+absl::Status FillJoin(const ConfigSources& sources, Config& config) {
+  const bool all_local = std::ranges::all_of(config.discovery.join, [](const ListedMember& listed) {
+    return listed.peer_urls.front().IsLocal();
+  });
+  const ListedMember* slot = OwnSlot(sources, config);
+  if (slot != nullptr) {
+    const Url url = slot->peer_urls.front();
+    config.name = slot->name;
+    if (config.initial_advertise_peer_urls.empty()) config.initial_advertise_peer_urls = {url};
+    if (config.initial_advertise_peer_urls != slot->peer_urls) {
+      return Wrong(
+          fmt::format("--join lists {} with the address {}, but --initial-advertise-peer-urls={}; "
+                      "make them equal",
+                      config.name, url.Text(), config.initial_advertise_peer_urls.front().Text()));
+    }
+  } else {
+    if (config.initial_advertise_peer_urls.empty()) {
+      const std::string host = all_local ? "localhost" : sources.host_name;
+      if (host.empty()) {
+        return Wrong(
+            "--join does not list this member, and the machine has no host name; set "
+            "--initial-advertise-peer-urls");
+      }
+      config.initial_advertise_peer_urls = {{host, kPeerPort, DefaultScheme(config.peer_tls)}};
+    }
+    const Url& own = config.initial_advertise_peer_urls.front();
+    if (config.name.empty()) config.name = own.port == kPeerPort ? own.host : own.HostPort();
+  }
+  const Url& own = config.initial_advertise_peer_urls.front();
+  // A cluster on the loopback interface must not be open to the network by default.
+  const bool local = all_local && own.IsLocal();
+  const bool local_clients =
+      local && std::ranges::all_of(config.advertise_client_urls, &Url::IsLocal);
+  ListenOn(local_clients ? own.host : kAllAddresses,
+           local ? own : Url{kAllAddresses, own.port, own.scheme}, config);
+  AdvertiseClientsAt(own.host, config);
+  return absl::OkStatus();
+}
+
+absl::Status FillStatefulSet(const ConfigSources& sources, Config& config) {
+  DiscoveryConfig& discovery = config.discovery;
+  const std::string prefix = discovery.statefulset + "-";
+  const std::string_view ordinal =
+      std::string_view(config.name).substr(std::min(prefix.size(), config.name.size()));
+  const std::optional<int64_t> number = ParseDecimal(ordinal);
+  if (!config.name.starts_with(prefix) || !number || *number > UINT32_MAX ||
+      fmt::format("{}", *number) != ordinal) {
+    return Wrong(fmt::format(
+        "--name=\"{}\" must be the name of the pod, {}N; set KVD_NAME from metadata.name",
+        config.name, prefix));
+  }
+  if (discovery.kubernetes_namespace.empty()) {
+    const absl::StatusOr<std::string> text = sources.read_file(kNamespaceFile);
+    if (!text.ok()) {
+      return Wrong(fmt::format("cannot read {} ({}); set --kubernetes-namespace", kNamespaceFile,
+                               Message(text.status())));
+    }
+    RETURN_IF_ERROR(ReadKubernetesName(Trim(*text), discovery.kubernetes_namespace));
+  }
+  if (discovery.peer_service.empty()) discovery.peer_service = discovery.statefulset + "-peer";
+  if (discovery.marker_name.empty()) discovery.marker_name = discovery.statefulset + "-cluster";
+  ListenOn(kAllAddresses, {kAllAddresses, kPeerPort, DefaultScheme(config.peer_tls)}, config);
+  const std::string host = fmt::format("{}.{}.{}.svc", config.name, discovery.peer_service,
+                                       discovery.kubernetes_namespace);
+  if (config.initial_advertise_peer_urls.empty()) {
+    const Url& listens = config.listen_peer_urls.front();
+    config.initial_advertise_peer_urls = {{host, listens.port, listens.scheme}};
+  }
+  AdvertiseClientsAt(host, config);
+  return absl::OkStatus();
+}
+
+}  // namespace
+
+// NOLINTNEXTLINE(readability-function-size): a table.
+std::vector<Flag> DiscoveryFlags() {
+  using enum FlagStance;
+  using enum FlagKind;
+  return {
+      {"join", kUsed, kList,
+       "[name=]host[:port],...: the members that create the cluster; others join them",
+       kDiscoveryGroup, "none",
+       [](std::string_view text, Config& config) {
+         return ReadJoin(text, DefaultScheme(config.peer_tls), config.discovery.join);
+       }},
+      {"bootstrap-max-founders", kUsed, kValue,
+       "maximum number of members that create the cluster; others join it", kDiscoveryGroup, "3",
+       [](std::string_view text, Config& config) {
+         return ReadNumber<uint64_t>(text, 1, raft::kVotersMax, "", config.discovery.max_founders);
+       }},
+      {"membership-replace-after-inactive", kUsed, kValue,
+       "how long a member must be unreachable before a new, empty disk may replace it",
+       kDiscoveryGroup, "10s",
+       [](std::string_view text, Config& config) {
+         return ReadDuration(text, absl::Seconds(1), config.discovery.replace_after_inactive);
+       }},
+      {"max-voters", kUsed, kValue,
+       "maximum number of voting members; others can only join with --standby-learners",
+       kDiscoveryGroup, "7",
+       [](std::string_view text, Config& config) {
+         return ReadNumber<uint64_t>(text, 1, raft::kVotersMax, "", config.discovery.max_voters);
+       }},
+      {"max-catching-up", kUsed, kValue,
+       "maximum number of new members that copy the data at the same time", kDiscoveryGroup, "2",
+       [](std::string_view text, Config& config) {
+         return ReadNumber<uint64_t>(text, 1, raft::kMembersMax, "",
+                                     config.discovery.max_catching_up);
+       }},
+      {"standby-learners", kUsed, kSwitch,
+       "accept more members than --max-voters, as learners without a vote", kDiscoveryGroup,
+       "false",
+       [](std::string_view text, Config& config) {
+         return ReadSwitch(text, config.discovery.standby_learners);
+       }},
+
+      {"kubernetes-statefulset", kUsed, kValue,
+       "StatefulSet whose pods are the members; --name is the pod name", kKubernetes, "none",
+       [](std::string_view text, Config& config) {
+         return ReadKubernetesName(text, config.discovery.statefulset);
+       }},
+      {"kubernetes-namespace", kUsed, kValue, "namespace of the StatefulSet", kKubernetes,
+       "the pod's namespace",
+       [](std::string_view text, Config& config) {
+         return ReadKubernetesName(text, config.discovery.kubernetes_namespace);
+       }},
+      {"kubernetes-peer-service", kUsed, kValue, "headless Service that gives each pod a DNS name",
+       kKubernetes, "<statefulset>-peer",
+       [](std::string_view text, Config& config) {
+         return ReadKubernetesName(text, config.discovery.peer_service);
+       }},
+      {"desired-replicas-source", kUsed, kValue,
+       "where to read the desired number of members: apiserver, file or none", kKubernetes,
+       "apiserver",
+       [](std::string_view text, Config& config) {
+         return ReadDesiredFrom(text, config.discovery.desired_from);
+       }},
+      {"desired-replicas-file", kUsed, kValue, "file that holds the desired number of members",
+       kKubernetes, "/etc/kvd/topology/replicas",
+       [](std::string_view text, Config& config) {
+         config.discovery.desired_file = text;
+         return text.empty() ? Wrong("must name a file") : absl::OkStatus();
+       }},
+      {"desired-replicas-poll-interval", kUsed, kValue,
+       "how often to read the desired number of members", kKubernetes, "10s",
+       [](std::string_view text, Config& config) {
+         return ReadDuration(text, absl::Seconds(1), config.discovery.desired_poll_interval);
+       }},
+      {"bootstrap-marker", kUsed, kValue,
+       "where to record that the cluster exists: configmap or none", kKubernetes, "configmap",
+       [](std::string_view text, Config& config) {
+         return ReadEither(text, "configmap", "none", config.discovery.marker);
+       }},
+      {"bootstrap-marker-name", kUsed, kValue, "name of the ConfigMap for --bootstrap-marker",
+       kKubernetes, "<statefulset>-cluster",
+       [](std::string_view text, Config& config) {
+         return ReadKubernetesName(text, config.discovery.marker_name);
+       }},
+      {"peer-secret-name", kUsed, kValue,
+       "Secret in which the members keep their keys for TLS; they fill it if it is empty",
+       kKubernetes, "none",
+       [](std::string_view text, Config& config) {
+         return ReadKubernetesName(text, config.discovery.peer_secret_name);
+       }},
+      {"auth-secret-name", kUsed, kValue,
+       "Secret that the members copy to --auth-root-password-file; they fill it if it is empty",
+       kKubernetes, "none",
+       [](std::string_view text, Config& config) {
+         return ReadKubernetesName(text, config.discovery.auth_secret_name);
+       }},
+      {"bootstrap-on-total-loss", kUsed, kValue,
+       "if all members lost their data: halt, or reinitialize: create a new, empty cluster",
+       kKubernetes, "halt",
+       [](std::string_view text, Config& config) {
+         return ReadEither(text, "reinitialize", "halt", config.discovery.reinitialize);
+       }},
+      {"membership-stability-window", kUsed, kValue,
+       "how long a lower desired number of members must last before members are removed",
+       kKubernetes, "30s",
+       [](std::string_view text, Config& config) {
+         return ReadDuration(text, absl::Seconds(1), config.discovery.stability_window);
+       }},
+      {"membership-unreachable-before-remove", kUsed, kValue,
+       "how long a surplus member must be unreachable before it is removed", kKubernetes, "30s",
+       [](std::string_view text, Config& config) {
+         return ReadDuration(text, absl::Seconds(1), config.discovery.unreachable_before_remove);
+       }},
+
+      {"force-new-cluster", kUsed, kOptional,
+       "NAME=CLUSTER: member NAME replaces a cluster that lost its quorum; see kvctl recover plan",
+       kRecovery, "none", ReadForce, /*reloads=*/true},
+      {"restore-from", kUsed, kValue,
+       "backup file to create the cluster from; needs --join or Kubernetes", kRecovery, "none",
+       [](std::string_view text, Config& config) {
+         config.restore_from = text;
+         return text.empty() ? Wrong("must name a file") : absl::OkStatus();
+       }},
+      {"restore-bump-revision", kUsed, kValue,
+       "number added to the backup's revision; older revisions read as compacted", kRecovery,
+       "1000000000",
+       [](std::string_view text, Config& config) {
+         return ReadNumber<uint64_t>(text, 0, uint64_t{1} << 62, "", config.restore_bump);
+       }},
+
+      {"shutdown-delay", kUsed, kValue,
+       "how long to serve clients after SIGTERM while reporting \"not ready\"", kStopping, "0s",
+       [](std::string_view text, Config& config) {
+         return ReadDuration(text, absl::ZeroDuration(), config.stop.delay);
+       }},
+      {"shutdown-guard-max-wait", kUsed, kValue,
+       "maximum wait until the other members have a quorum; 0s: do not wait", kStopping, "0s",
+       [](std::string_view text, Config& config) {
+         return ReadDuration(text, absl::ZeroDuration(), config.stop.guard_max_wait);
+       }},
+      {"shutdown-leave-timeout", kUsed, kValue,
+       "maximum wait for the removal of this member after scaling down", kStopping, "45s",
+       [](std::string_view text, Config& config) {
+         return ReadDuration(text, absl::Seconds(1), config.stop.leave_timeout);
+       }},
+      {"shutdown-drain-timeout", kUsed, kValue, "maximum wait for requests in flight", kStopping,
+       "5s",
+       [](std::string_view text, Config& config) {
+         return ReadDuration(text, absl::ZeroDuration(), config.stop.drain_timeout);
+       }},
+      {"termination-grace-period", kUsed, kValue,
+       "time after SIGTERM until the platform kills the process; 0s: never", kStopping, "0s",
+       [](std::string_view text, Config& config) {
+         return ReadDuration(text, absl::ZeroDuration(), config.stop.grace_period);
+       }},
+  };
+}
+
+absl::Status FillDiscovery(const ConfigSources& sources, Config& config) {
+  const DiscoveryConfig& discovery = config.discovery;
+  if (!discovery.on()) {
+    if (config.restore_from.empty()) return absl::OkStatus();
+    return Wrong(
+        fmt::format("--restore-from={} needs --join or --kubernetes-statefulset; without them, "
+                    "prepare the data directory with \"kvctl snapshot restore\"",
+                    config.restore_from));
+  }
+  if (!discovery.join.empty() && !discovery.statefulset.empty()) {
+    return Wrong("--join and --kubernetes-statefulset both define the members; remove one of them");
+  }
+  const std::string_view flag = discovery.join.empty() ? "--kubernetes-statefulset" : "--join";
+  if (!config.initial_cluster.empty()) {
+    return Wrong(
+        fmt::format("--initial-cluster and {} both define the members; remove one of them", flag));
+  }
+  if (config.initial_cluster_exists) {
+    return Wrong(
+        fmt::format("--initial-cluster-state=existing needs --initial-cluster; remove it, because "
+                    "{} detects an existing cluster",
+                    flag));
+  }
+  for (const Url& url : config.initial_advertise_peer_urls) {
+    if (!url.is_unix() && !IsWildcard(url)) continue;
+    return Wrong(fmt::format("--initial-advertise-peer-urls with {}: {}", flag, NotReachable(url)));
+  }
+  return discovery.join.empty() ? FillStatefulSet(sources, config) : FillJoin(sources, config);
+}
+
+}  // namespace kv

@@ -1,0 +1,555 @@
+#include "server/config/flags.h"
+
+#include <fmt/format.h>
+#include <fmt/ranges.h>
+#include <yaml-cpp/yaml.h>
+
+#include <algorithm>
+#include <limits>
+#include <map>
+#include <utility>
+
+#include "absl/strings/ascii.h"
+#include "base/status.h"
+#include "server/config/discovery.h"
+#include "server/config/security.h"
+#include "server/config/values.h"
+#include "server/raft/members.h"
+
+namespace kv {
+namespace {
+
+absl::Status ReadInitialCluster(std::string_view text, std::vector<ListedMember>& target) {
+  std::map<std::string, std::vector<Url>> listed;
+  std::map<Url, std::string> owners;
+  for (const std::string_view entry : SplitList(text)) {
+    const size_t equals = entry.find('=');
+    if (equals == std::string_view::npos) {
+      return Wrong(
+          fmt::format("\"{}\" must be name=http://host:port; separate members with commas", entry));
+    }
+    const std::string name(entry.substr(0, equals));
+    if (absl::Status status = CheckName(name); !status.ok()) {
+      return Wrong(fmt::format("the name \"{}\" {}", name, Message(status)));
+    }
+    ASSIGN_OR_RETURN(const Url url, ReadUrl(Trim(entry.substr(equals + 1))));
+    if (const auto [owner, added] = owners.emplace(url, name); !added) {
+      return Wrong(fmt::format("{} is listed for both \"{}\" and \"{}\"; use different URLs",
+                               url.Text(), owner->second, name));
+    }
+    listed[name].push_back(url);
+  }
+  if (listed.empty()) return Wrong("must list a member");
+  if (listed.size() > raft::kVotersMax) {
+    return Wrong(fmt::format("must list at most {} members; add others later", raft::kVotersMax));
+  }
+  target.clear();
+  for (auto& [name, urls] : listed) {
+    std::ranges::sort(urls);
+    target.push_back({.name = name, .peer_urls = urls});
+  }
+  return absl::OkStatus();
+}
+
+absl::Status ReadLogLevel(std::string_view text, LogLevel& target) {
+  static const std::map<std::string_view, LogLevel> levels = {
+      {"debug", LogLevel::kDebug}, {"info", LogLevel::kInfo},    {"warn", LogLevel::kWarn},
+      {"error", LogLevel::kError}, {"dpanic", LogLevel::kError}, {"panic", LogLevel::kError},
+      {"fatal", LogLevel::kError}, {"warning", LogLevel::kWarn}, {"", LogLevel::kInfo}};
+  const auto at = levels.find(absl::AsciiStrToLower(std::string(text)));
+  if (at == levels.end()) return Wrong("must be debug, info, warn or error");
+  target = at->second;
+  return absl::OkStatus();
+}
+
+absl::Status ReadLogOutputs(std::string_view text, Config& config) {
+  absl::Status status;
+  std::vector<std::string> outputs;
+  for (std::string output : SplitList(text)) {
+    if (output == "systemd/journal") {
+      status = Adjusted("kvd writes to standard error, which systemd passes to its journal");
+    }
+    if (output.starts_with("file://")) output.erase(0, std::string_view("file://").size());
+    if (output == "/dev/stdout") output = "stdout";
+    if (output == "/dev/stderr" || output == "default" || output == "systemd/journal") {
+      output = "stderr";
+    }
+    if (std::ranges::count(outputs, output) == 0) outputs.push_back(std::move(output));
+  }
+  if (!outputs.empty()) config.logging.outputs = std::move(outputs);
+  return status;
+}
+
+// Reads etcd's {"maxsize": MIB, "maxbackups": FILES, …}. As there, 0 stands for the default.
+absl::Status ReadLogRotation(std::string_view text, Config& config) {
+  if (!config.logging.rotation) return Adjusted("it has no effect without --enable-log-rotation");
+  LogRotation& rotation = *config.logging.rotation;
+  constexpr std::string_view kForm = R"(must be JSON such as {"maxsize": 100, "maxbackups": 5})";
+  std::vector<std::string> ignored;
+  try {
+    const YAML::Node options = YAML::Load(std::string(text));  // JSON is YAML.
+    if (!options.IsMap()) return Wrong(kForm);
+    for (const auto& option : options) {
+      const std::string key = absl::AsciiStrToLower(option.first.Scalar());
+      const std::string& value = option.second.Scalar();
+      if (value.empty() || value == "0" || value == "false") continue;
+      if (key == "maxsize") {
+        rotation.file_bytes_max = std::min(option.second.as<uint64_t>(), uint64_t{1} << 30) << 20;
+      } else if (key == "maxbackups") {
+        rotation.old_files_max = std::min(option.second.as<uint64_t>(), rotation.old_files_max);
+      } else {
+        ignored.push_back(key);
+      }
+    }
+  } catch (const YAML::Exception&) {
+    return Wrong(kForm);
+  }
+  if (ignored.empty()) return absl::OkStatus();
+  return Adjusted(fmt::format("kvd uses only maxsize and maxbackups, and ignores {}",
+                              fmt::join(ignored, ", ")));
+}
+
+// If the list allows everything, `target` becomes `all`.
+absl::Status ReadAllowList(std::string_view text, std::vector<std::string> all,
+                           std::vector<std::string>& target) {
+  absl::Status status = ReadAllowed(text, target);
+  if (target.empty() || std::ranges::count(target, "*") > 0) target = std::move(all);
+  return status;
+}
+
+constexpr std::string_view kMember = "Member";
+constexpr std::string_view kCluster = "Cluster";
+constexpr std::string_view kConsensus = "Consensus";
+constexpr std::string_view kLimits = "Limits";
+constexpr std::string_view kLogging = "Logging";
+
+}  // namespace
+
+absl::Status ReadAutoCompaction(Config& config) {
+  const std::string& text = config.auto_compaction_retention;
+  const std::optional<int64_t> number = ParseDecimal(text.empty() ? "0" : text);
+  const std::optional<absl::Duration> duration = ParseGoDuration(text);
+  const bool periodic = config.auto_compaction_mode == "periodic";
+  const std::string settings =
+      fmt::format("--auto-compaction-retention={} with --auto-compaction-mode={}", text,
+                  config.auto_compaction_mode);
+  if (!number && !duration) {
+    return Wrong(fmt::format("{}: must be a whole number of {}", settings,
+                             periodic ? "hours, or a duration such as 30m" : "revisions"));
+  }
+  if (periodic) {
+    config.compact_before = number ? absl::Hours(*number) : *duration;
+  } else if (number) {
+    config.compact_revisions = *number;
+  } else {
+    // etcd keeps one revision for each nanosecond, so it does not compact either.
+    config.warnings.push_back(
+        settings + " compacts nothing; give a number of revisions, or use the mode periodic");
+  }
+  return absl::OkStatus();
+}
+
+namespace {
+
+constexpr bool kReloads = true;
+
+// NOLINTNEXTLINE(readability-function-size): a table.
+std::vector<Flag> UsedFlags() {
+  using enum FlagStance;
+  using enum FlagKind;
+  return {
+      {"name", kUsed, kValue, "unique name of this member", kMember, "default",
+       [](std::string_view text, Config& config) {
+         config.name = text;
+         return CheckName(text);
+       }},
+      {"data-dir", kUsed, kValue, "directory for the log and the data", kMember, "<name>.kvd",
+       [](std::string_view text, Config& config) {
+         config.data_dir = text;
+         return absl::OkStatus();
+       }},
+      {"listen-client-urls", kUsed, kList, "addresses on which to accept client requests", kMember,
+       "http://localhost:2379",
+       [](std::string_view text, Config& config) {
+         return ReadListenUrls(text, config.listen_client_urls);
+       }},
+      {"listen-client-http-urls", kUsed, kList,
+       "separate addresses for JSON, probes and metrics; --listen-client-urls then serve only gRPC",
+       kMember, "none",
+       [](std::string_view text, Config& config) {
+         return ReadListenUrls(text, config.listen_client_http_urls);
+       }},
+      {"advertise-client-urls", kUsed, kList, "addresses at which clients can reach this member",
+       kMember, "same as --listen-client-urls",
+       [](std::string_view text, Config& config) {
+         return ReadUrls(text, config.advertise_client_urls);
+       }},
+      {"listen-peer-urls", kUsed, kList,
+       "addresses on which to accept connections from other members", kMember,
+       "http://localhost:2380",
+       [](std::string_view text, Config& config) {
+         return ReadListenUrls(text, config.listen_peer_urls);
+       }},
+      {"listen-metrics-urls", kUsed, kList,
+       "addresses of the admin port: health probes, /version, /metrics", kMember, "none",
+       [](std::string_view text, Config& config) {
+         return ReadListenUrls(text, config.listen_metrics_urls);
+       }},
+      {"enable-grpc-gateway", kUsed, kSwitch, "serve the API as JSON under /v3/ on the client port",
+       kMember, "true",
+       [](std::string_view text, Config& config) -> absl::Status {
+         ASSIGN_OR_RETURN(config.enable_grpc_gateway, ReadBool(text));
+         return absl::OkStatus();
+       }},
+      {"cors", kUsed, kList, "origins of web pages that may read responses of the client port",
+       kMember, "*",
+       [](std::string_view text, Config& config) {
+         return ReadAllowList(text, {"*"}, config.cors);
+       }},
+      {"host-whitelist", kUsed, kList,
+       "host names that HTTP requests without TLS may use; does not apply to gRPC", kMember, "*",
+       [](std::string_view text, Config& config) {
+         return ReadAllowList(text, {}, config.host_whitelist);
+       }},
+      {"initial-advertise-peer-urls", kUsed, kList,
+       "addresses at which other members can reach this one", kCluster,
+       "same as --listen-peer-urls",
+       [](std::string_view text, Config& config) {
+         return ReadUrls(text, config.initial_advertise_peer_urls);
+       }},
+      {"initial-cluster", kUsed, kList, "all members of a new cluster: name=http://host:port,...",
+       kCluster, "this member alone",
+       [](std::string_view text, Config& config) {
+         return ReadInitialCluster(text, config.initial_cluster);
+       }},
+      {"initial-cluster-token", kUsed, kValue,
+       "identifies the new cluster; must be the same on all its members", kCluster, "kvd-cluster",
+       [](std::string_view text, Config& config) {
+         if (!text.empty()) config.initial_cluster_token = text;
+         return text.size() > 1024 ? Wrong("must have at most 1024 characters") : absl::OkStatus();
+       }},
+      {"initial-cluster-state", kUsed, kValue,
+       "new: create a cluster; existing: join a cluster after \"kvctl member add\"", kCluster,
+       "new",
+       [](std::string_view text, Config& config) {
+         config.initial_cluster_exists = text == "existing";
+         config.initial_cluster_is_new = text == "new";
+         return text == "new" || text == "existing" ? absl::OkStatus()
+                                                    : Wrong("must be new or existing");
+       }},
+      {"heartbeat-interval", kUsed, kValue,
+       "milliseconds between heartbeats of the leader; up to twice as many while it is idle",
+       kConsensus, "100",
+       [](std::string_view text, Config& config) {
+         return ReadMilliseconds(text, 10000, config.heartbeat_interval);
+       }},
+      {"election-timeout", kUsed, kValue,
+       "time without a leader before an election starts, in milliseconds", kConsensus, "1000",
+       [](std::string_view text, Config& config) {
+         return ReadMilliseconds(text, 50000, config.election_timeout);
+       }},
+      {"lease-reads", kUsed, kSwitch,
+       "answer linearizable reads without asking the other members; relies on clocks", kConsensus,
+       "false",
+       [](std::string_view text, Config& config) -> absl::Status {
+         ASSIGN_OR_RETURN(config.lease_reads, ReadBool(text));
+         return absl::OkStatus();
+       }},
+      {"busy-poll", kUsed, kSwitch,
+       "lower the latency of frequent requests: threads poll for a moment before they sleep",
+       kLimits, "true, unless there is a CPU limit or only one processor",
+       [](std::string_view text, Config& config) -> absl::Status {
+         ASSIGN_OR_RETURN(config.busy_poll, ReadBool(text));
+         return absl::OkStatus();
+       }},
+      {"quota-backend-bytes", kUsed, kValue,
+       "maximum size of the data in bytes; 0: two fifths of the disk", kLimits, "0",
+       [](std::string_view text, Config& config) {
+         return ReadNumber<int64_t>(text, std::numeric_limits<int64_t>::min(),
+                                    std::numeric_limits<int64_t>::max(), "bytes",
+                                    config.quota_backend_bytes);
+       },
+       kReloads},
+      {"max-request-bytes", kUsed, kValue, "maximum size of a client request in bytes", kLimits,
+       "1572864",
+       [](std::string_view text, Config& config) {
+         return ReadNearestNumber<uint64_t>(text, 1024, 64 << 20, "bytes",
+                                            config.max_request_bytes);
+       }},
+      {"max-txn-ops", kUsed, kValue, "maximum number of operations in a transaction", kLimits,
+       "128",
+       [](std::string_view text, Config& config) {
+         return ReadNearestNumber<uint64_t>(text, 0, 1000000, "", config.max_txn_ops);
+       }},
+      {"auto-compaction-mode", kUsed, kValue,
+       "unit of --auto-compaction-retention: periodic (time) or revision (number)", kLimits,
+       "periodic",
+       [](std::string_view text, Config& config) {
+         if (text.empty()) return absl::OkStatus();
+         config.auto_compaction_mode = text;
+         return text == "periodic" || text == "revision" ? absl::OkStatus()
+                                                         : Wrong("must be periodic or revision");
+       }},
+      {"auto-compaction-retention", kUsed, kValue,
+       "history to keep: hours, a duration such as 30m, or a number of revisions; 0: everything",
+       kLimits, "0",
+       [](std::string_view text, Config& config) {
+         config.auto_compaction_retention = text;
+         return absl::OkStatus();
+       }},
+      {"compact-hash-check-time", kUsed, kDuration,
+       "interval between comparisons of the members' data", kLimits, "1m",
+       [](std::string_view text, Config& config) {
+         return ReadNearestDuration(text, absl::Seconds(1), config.hash_check_interval);
+       }},
+      {"max-learners", kUsed, kValue,
+       "maximum number of learners added with \"member add --learner\"", kLimits, "1",
+       [](std::string_view text, Config& config) {
+         return ReadNearestNumber<uint64_t>(text, 0, raft::kMembersMax, "", config.max_learners);
+       }},
+      {"max-concurrent-streams", kUsed, kValue,
+       "maximum number of concurrent requests on a client connection", kLimits, "4294967295",
+       [](std::string_view text, Config& config) {
+         if (ParseInteger(text) == 0) return absl::OkStatus();  // No limit.
+         return ReadNumber<uint32_t>(text, 1, UINT32_MAX, "", config.max_concurrent_streams);
+       }},
+      {"grpc-keepalive-min-time", kUsed, kDuration,
+       "minimum interval at which a client may send pings", kLimits, "5s",
+       [](std::string_view text, Config& config) {
+         return ReadNearestDuration(text, absl::ZeroDuration(), config.grpc_keepalive_min_time);
+       }},
+      {"grpc-keepalive-interval", kUsed, kDuration,
+       "how long a client connection is idle before the server pings it", kLimits, "2h",
+       [](std::string_view text, Config& config) {
+         return ReadNearestDuration(text, absl::Seconds(1), config.grpc_keepalive_interval);
+       }},
+      {"grpc-keepalive-timeout", kUsed, kDuration,
+       "how long to wait for the ping response before closing the connection", kLimits, "20s",
+       [](std::string_view text, Config& config) {
+         // In etcd, a timeout of 0 also resets the interval.
+         if (ParseGoDuration(text) == absl::ZeroDuration()) {
+           config.grpc_keepalive_interval = Config().grpc_keepalive_interval;
+         }
+         return ReadNearestDuration(text, absl::Seconds(1), config.grpc_keepalive_timeout);
+       }},
+      {"watch-progress-notify-interval", kUsed, kDuration,
+       "interval of progress notifications to idle watchers that requested them", kLimits, "10m",
+       [](std::string_view text, Config& config) {
+         return ReadNearestDuration(text, absl::Milliseconds(1),
+                                    config.watch_progress_notify_interval);
+       }},
+      {"memory-bytes", kUsed, kValue, "memory for the log, write buffers and caches, in bytes",
+       kLimits, "an eighth of the machine, 180 MiB to 2 GiB; or see --memory-limit-fraction",
+       [](std::string_view text, Config& config) {
+         return ReadNumber<uint64_t>(text, uint64_t{32} << 20, uint64_t{1} << 40, "bytes",
+                                     config.memory_bytes);
+       }},
+      {"memory-limit-fraction", kUsed, kValue,
+       "part of the memory limit of the container to use as --memory-bytes", kLimits, "0.5",
+       [](std::string_view text, Config& config) {
+         return ReadFraction(text, config.memory_limit_percent);
+       }},
+      {"log-level", kUsed, kValue, "minimum level of log lines: debug, info, warn or error",
+       kLogging, "info",
+       [](std::string_view text, Config& config) { return ReadLogLevel(text, config.log_level); },
+       kReloads},
+      {"log-outputs", kUsed, kList, "where to write the log: stderr, stdout, or the path of a file",
+       kLogging, "stderr", ReadLogOutputs},
+      {"enable-log-rotation", kUsed, kSwitch, "start a new log file when the current one is full",
+       kLogging, "false",
+       [](std::string_view text, Config& config) -> absl::Status {
+         ASSIGN_OR_RETURN(const bool on, ReadBool(text));
+         if (on) config.logging.rotation = LogRotation();
+         return absl::OkStatus();
+       }},
+      {"log-rotation-config-json", kUsed, kValue,
+       "size of a log file in MiB, and number of old files to keep; 0 files: 10000", kLogging,
+       R"({"maxsize": 100, "maxbackups": 0})", ReadLogRotation},
+  };
+}
+
+// Flags that only etcd has. The ignored ones let users of etcd keep their command lines.
+// NOLINTNEXTLINE(readability-function-size): a table.
+std::vector<Flag> ForeignFlags() {
+  using enum FlagStance;
+  using enum FlagKind;
+  constexpr std::string_view kStorage = "kvd has another storage engine";
+  constexpr std::string_view kLogLines = "kvd writes plain log lines to --log-outputs";
+  constexpr std::string_view kLogLevel = "use --log-level instead";
+  constexpr std::string_view kSnapshots = "kvd makes a snapshot when a member needs one";
+  constexpr std::string_view kHashes = "members compare their data every --compact-hash-check-time";
+  constexpr std::string_view kLeases = "kvd always saves the remaining time of leases";
+  constexpr std::string_view kNoV2 = "kvd has no v2 API";
+  constexpr std::string_view kTracing = "kvd exports no traces";
+  constexpr std::string_view kAlways = "this is always on";
+  constexpr std::string_view kProxy = "kvd has no proxy mode";
+  constexpr std::string_view kDiscovery = "list the members in --initial-cluster instead";
+  std::vector<Flag> flags = {
+      {"wal-dir", kIgnored, kValue, "the log is in --data-dir"},
+      {"snapshot-count", kIgnored, kValue, kSnapshots},
+      {"snapshot-catchup-entries", kIgnored, kValue, kSnapshots},
+      {"max-snapshots", kIgnored, kValue, "kvd keeps no snapshots"},
+      {"max-wals", kIgnored, kValue, "--memory-bytes limits the log"},
+      {"initial-election-tick-advance", kIgnored, kSwitch,
+       "only the sole voter of a cluster starts an election at once"},
+      {"pre-vote", kIgnored, kSwitch, kAlways},
+      {"strict-reconfig-check", kIgnored, kSwitch, kAlways},
+      {"corrupt-check-time", kIgnored, kValue, kHashes},
+      {"experimental-initial-corrupt-check", kIgnored, kSwitch, kHashes},
+      {"experimental-compact-hash-check-enabled", kIgnored, kSwitch, kHashes},
+      {"experimental-enable-lease-checkpoint", kIgnored, kSwitch, kLeases},
+      {"experimental-enable-lease-checkpoint-persist", kIgnored, kSwitch, kLeases},
+      {"experimental-stop-grpc-service-on-defrag", kIgnored, kSwitch, kStorage},
+      {"experimental-txn-mode-write-with-shared-buffer", kIgnored, kSwitch, kStorage},
+      {"next-cluster-version-compatible", kIgnored, kSwitch, "kvd cannot read the data of etcd"},
+      {"downgrade-check-time", kIgnored, kValue, "an enabled downgrade changes nothing in kvd"},
+      {"feature-gates", kIgnored, kValue, "kvd has no feature gates"},
+      {"compaction-batch-limit", kIgnored, kValue, kStorage},
+      {"compaction-sleep-interval", kIgnored, kValue, kStorage},
+      {"backend-batch-interval", kIgnored, kValue, kStorage},
+      {"backend-batch-limit", kIgnored, kValue, kStorage},
+      {"backend-bbolt-freelist-type", kIgnored, kValue, kStorage},
+      {"bootstrap-defrag-threshold-megabytes", kIgnored, kValue, kStorage},
+      {"memory-mlock", kIgnored, kSwitch, kStorage},
+      {"unsafe-no-fsync", kIgnored, kSwitch, "kvd always syncs a write before it acknowledges it"},
+      {"v2-deprecation", kIgnored, kValue, kNoV2},
+      {"enable-v2", kIgnored, kSwitch, kNoV2},
+      {"experimental-enable-v2v3", kIgnored, kValue, kNoV2},
+      {"socket-reuse-port", kIgnored, kSwitch, "kvd never shares a port"},
+      {"socket-reuse-address", kIgnored, kSwitch, "kvd always reuses addresses"},
+      {"raft-read-timeout", kIgnored, kValue, "kvd has no such timeout"},
+      {"raft-write-timeout", kIgnored, kValue, "kvd has no such timeout"},
+      {"enable-pprof", kIgnored, kSwitch, "it profiles Go programs"},
+      {"metrics", kIgnored, kValue, "kvd always exports all metrics"},
+      {"logger", kIgnored, kValue, kLogLines},
+      {"log-format", kIgnored, kValue, kLogLines},
+      {"log-package-levels", kIgnored, kValue, kLogLevel},
+      {"debug", kIgnored, kSwitch, kLogLevel},
+      {"warning-apply-duration", kIgnored, kValue, "see the latency metrics instead"},
+      {"warning-unary-request-duration", kIgnored, kValue, "see the latency metrics instead"},
+      {"enable-distributed-tracing", kIgnored, kSwitch, kTracing},
+      {"distributed-tracing-address", kIgnored, kValue, kTracing},
+      {"distributed-tracing-service-name", kIgnored, kValue, kTracing},
+      {"distributed-tracing-instance-id", kIgnored, kValue, kTracing},
+      {"distributed-tracing-sampling-rate", kIgnored, kValue, kTracing},
+      {"proxy-failure-wait", kIgnored, kValue, kProxy},
+      {"proxy-refresh-interval", kIgnored, kValue, kProxy},
+      {"proxy-dial-timeout", kIgnored, kValue, kProxy},
+      {"proxy-write-timeout", kIgnored, kValue, kProxy},
+      {"proxy-read-timeout", kIgnored, kValue, kProxy},
+
+      {"discovery", kRefused, kValue, kDiscovery},
+      {"discovery-srv", kRefused, kValue, kDiscovery},
+      {"discovery-srv-name", kRefused, kValue, kDiscovery},
+      {"discovery-token", kRefused, kValue, kDiscovery},
+      {"discovery-endpoints", kRefused, kList, kDiscovery},
+      {"discovery-fallback", kRefused, kValue, kDiscovery, {}, "proxy,exit"},
+      {"discovery-proxy", kRefused, kValue, kDiscovery},
+      {"discovery-dial-timeout", kRefused, kDuration, kDiscovery, {}, "2s"},
+      {"discovery-request-timeout", kRefused, kDuration, kDiscovery, {}, "5s"},
+      {"discovery-keepalive-time", kRefused, kDuration, kDiscovery, {}, "2s"},
+      {"discovery-keepalive-timeout", kRefused, kDuration, kDiscovery, {}, "6s"},
+      {"discovery-insecure-transport", kRefused, kSwitch, kDiscovery, {}, "true"},
+      {"discovery-insecure-skip-tls-verify", kRefused, kSwitch, kDiscovery, {}, "false"},
+      {"discovery-cert", kRefused, kValue, kDiscovery},
+      {"discovery-key", kRefused, kValue, kDiscovery},
+      {"discovery-cacert", kRefused, kValue, kDiscovery},
+      {"discovery-user", kRefused, kValue, kDiscovery},
+      {"discovery-password", kRefused, kValue, kDiscovery},
+      {"proxy", kRefused, kValue, "start a member instead of a proxy", {}, "off"},
+  };
+  for (const std::string_view name :
+       {"cluster-active-size", "cluster-remove-delay", "cluster-sync-interval", "config", "force",
+        "max-result-buffer", "max-retry-attempts", "peer-heartbeat-interval",
+        "peer-election-timeout", "retry-interval", "snapshot", "v", "vv", "test.coverprofile",
+        "test.outputdir"}) {
+    flags.push_back({name, kIgnored, kOptional, "it has no effect in etcd either"});
+  }
+  return flags;
+}
+
+}  // namespace
+
+const std::vector<Flag>& Flags() {
+  static const std::vector<Flag> flags = [] {
+    std::vector<Flag> all = UsedFlags();
+    // Flags are read in this order. The URLs of --join depend on the TLS flags.
+    std::ranges::move(SecurityFlags(), std::back_inserter(all));
+    std::ranges::move(DiscoveryFlags(), std::back_inserter(all));
+    std::ranges::move(ForeignFlags(), std::back_inserter(all));
+    return all;
+  }();
+  return flags;
+}
+
+const Flag* FindFlag(std::string_view name) {
+  const auto at = std::ranges::find(Flags(), name, &Flag::name);
+  if (at != Flags().end()) return &*at;
+  if (name == "log-output") return FindFlag("log-outputs");
+  if (name == "snapshot-catch-up-entries") return FindFlag("snapshot-catchup-entries");
+  constexpr std::string_view kOld = "experimental-";
+  if (!name.starts_with(kOld) || name.substr(kOld.size()).starts_with(kOld)) return nullptr;
+  return FindFlag(name.substr(kOld.size()));
+}
+
+std::string VariableOf(std::string_view flag) {
+  std::string name = "KVD_";
+  for (const char c : flag) {
+    name += c == '-' ? '_' : static_cast<char>(c >= 'a' && c <= 'z' ? c - 'a' + 'A' : c);
+  }
+  return name;
+}
+
+std::string FlagsHelp() {
+  std::string text =
+      "kvd: a replicated key-value store that speaks the etcd v3 API.\n\n"
+      "Usage: kvd [--flag=value]...\n\n"
+      "Without flags, kvd creates a cluster with one member on this machine.\n\n"
+      "A setting can be given in five places. The first place in this list wins:\n"
+      "  1. a flag, for example --data-dir\n"
+      "  2. an environment variable, for example KVD_DATA_DIR\n"
+      "  3. the YAML file of --runtime-config-file; only log-level, quota-backend-bytes and\n"
+      "     force-new-cluster are allowed there\n"
+      "  4. the YAML file of --config-file, for example data-dir: /var/lib/kvd\n"
+      "  5. an environment variable of etcd, for example ETCD_DATA_DIR\n"
+      "kvd reads the files again on SIGHUP, and every 10 seconds if there is a runtime file. Then\n"
+      "log-level and quota-backend-bytes change at once, all other settings at the next start.\n\n"
+      "Default values are in brackets. Commas separate the values of a list.\n";
+  const auto add = [&text](std::string_view name, std::string_view help,
+                           std::string_view fallback) {
+    text += fmt::format("  {}{}\n      {}\n", name,
+                        fallback.empty() ? "" : fmt::format(" [{}]", fallback), help);
+  };
+  std::vector<std::string_view> groups;
+  for (const Flag& flag : Flags()) {
+    if (flag.stance == FlagStance::kUsed && std::ranges::find(groups, flag.group) == groups.end()) {
+      groups.push_back(flag.group);
+    }
+  }
+  for (const std::string_view group : groups) {
+    text += fmt::format("\n{}:\n", group);
+    for (const Flag& flag : Flags()) {
+      if (flag.group == group) add(fmt::format("--{}", flag.name), flag.help, flag.fallback);
+    }
+  }
+  text += "\nOther:\n";
+  add("--config-file", "YAML file with settings", "none");
+  add("--runtime-config-file", "YAML file with settings that can change while kvd runs", "none");
+  add("-h, --help", "show this help", "");
+  add("--version", "show the version", "");
+  text += "\nFlags of etcd that kvd accepts and ignores:\n ";
+  size_t column = 1;
+  for (const Flag& flag : Flags()) {
+    // etcd's own help does not list those that have no effect there.
+    if (flag.stance != FlagStance::kIgnored || flag.kind == FlagKind::kOptional) continue;
+    if (column + flag.name.size() + 3 > 98) {
+      text += "\n ";
+      column = 1;
+    }
+    text += fmt::format(" --{}", flag.name);
+    column += flag.name.size() + 3;
+  }
+  return text + '\n';
+}
+
+}  // namespace kv

@@ -1,0 +1,322 @@
+#include "server/config/security.h"
+
+#include <fmt/ranges.h>
+
+#include <algorithm>
+
+#include "base/status.h"
+#include "server/config/values.h"
+
+namespace kv {
+namespace {
+
+constexpr std::string_view kClientTls = "TLS for clients";
+constexpr std::string_view kPeerTls = "TLS between members";
+constexpr std::string_view kAnyTls = "TLS on all ports";
+constexpr std::string_view kUsers = "Users";
+
+absl::Status ReadField(std::string_view text, std::string& target) {
+  target = text;
+  return absl::OkStatus();
+}
+
+absl::Status ReadField(std::string_view text, bool& target) {
+  ASSIGN_OR_RETURN(target, ReadBool(text));
+  return absl::OkStatus();
+}
+
+absl::Status ReadField(std::string_view text, std::vector<std::string>& target) {
+  return ReadAllowed(text, target);
+}
+
+absl::Status ReadField(std::string_view text, tls::Version& target) {
+  if (text.empty()) return absl::OkStatus();
+  if (text != "TLS1.2" && text != "TLS1.3") return Wrong("must be TLS1.2 or TLS1.3");
+  target = text == "TLS1.2" ? tls::Version::kTls12 : tls::Version::kTls13;
+  return absl::OkStatus();
+}
+
+template <auto kPart, auto kField>
+absl::Status Sets(std::string_view text, Config& config) {
+  return ReadField(text, config.*kPart.*kField);
+}
+
+const Url* FindWithTls(const std::vector<Url>& urls, bool tls) {
+  const auto found = std::ranges::find(urls, tls, &Url::has_tls);
+  return found == urls.end() ? nullptr : &*found;
+}
+
+// The TLS versions are read before. Other unknown names are errors of tls::Context.
+absl::Status ReadCipherSuites(std::string_view text, Config& config) {
+  tls::Protocol& protocol = config.tls_protocol;
+  const std::vector<std::string> suites = SplitList(text);
+  if (suites.empty()) return absl::OkStatus();
+  if (protocol.min == tls::Version::kTls13) {
+    return Wrong("has no effect with --tls-min-version=TLS1.3");
+  }
+  std::vector<std::string> weak;
+  bool for_tls12 = false;
+  for (const std::string& suite : suites) {
+    const auto has = [&suite](const char* part) { return suite.find(part) != std::string::npos; };
+    if (has("_3DES_") || has("_RC4_")) {
+      weak.push_back(suite);
+      continue;
+    }
+    protocol.cipher_suites.push_back(suite);
+    for_tls12 |= !has("TLS_AES_") && !has("TLS_CHACHA20_");
+  }
+  if (!weak.empty()) {
+    config.warnings.push_back(
+        fmt::format("--cipher-suites: kvd skips {}: 3DES and RC4 are weak", fmt::join(weak, ", ")));
+  }
+  if (for_tls12) return absl::OkStatus();
+  // The default suites must not replace a list that excludes them.
+  if (protocol.max == tls::Version::kTls12) return Wrong("has no usable suite for TLS 1.2");
+  protocol.min = tls::Version::kTls13;
+  return Adjusted("no usable suite is for TLS 1.2, so kvd accepts only TLS 1.3");
+}
+
+// `prefix` begins the flags of the port.
+absl::Status CheckPort(std::string_view prefix, const tls::Settings& port) {
+  const auto wrong = [prefix](std::string_view rule) {
+    return Wrong(fmt::format(fmt::runtime(rule), prefix));
+  };
+  if (port.cert_file.empty() != port.key_file.empty()) {
+    return wrong("{0}cert-file and {0}key-file belong together; set both");
+  }
+  if (port.client_cert_file.empty() != port.client_key_file.empty()) {
+    return wrong("{0}client-cert-file and {0}client-key-file belong together; set both");
+  }
+  const bool checks = port.client_cert_auth || !port.crl_file.empty() ||
+                      !port.allowed_common_names.empty() || !port.allowed_hostnames.empty();
+  if (checks && port.trusted_ca_file.empty()) {
+    return wrong(
+        "{0}trusted-ca-file is missing: {0}client-cert-auth, revocation lists and allowed names "
+        "need the CA that signs the certificates of callers");
+  }
+  if (!port.trusted_ca_file.empty() && !port.has_certificate()) {
+    return wrong("{0}trusted-ca-file needs a certificate; set {0}cert-file and {0}key-file");
+  }
+  if (!port.allowed_common_names.empty() && !port.allowed_hostnames.empty()) {
+    return Wrong(fmt::format(
+        "{0}cert-allowed-cn and {0}cert-allowed-hostname exclude each other; remove one",
+        prefix == "--" ? "--client-" : prefix));
+  }
+  return absl::OkStatus();
+}
+
+absl::Status CheckSchemes(Config& config) {
+  const auto needs = [](const std::vector<Url>& urls, bool has, std::string_view flags) {
+    const Url* https = FindWithTls(urls, true);
+    if (https == nullptr || has) return absl::OkStatus();
+    return Wrong(fmt::format("cannot listen on {} without keys; set {}", https->Text(), flags));
+  };
+  const bool for_clients = config.client_tls.has_certificate();
+  const bool for_peers = config.peer_tls.has_certificate();
+  constexpr std::string_view kClientFlags = "--cert-file and --key-file, or --auto-tls";
+  RETURN_IF_ERROR(needs(config.listen_client_urls, for_clients, kClientFlags));
+  RETURN_IF_ERROR(needs(config.listen_client_http_urls, for_clients, kClientFlags));
+  RETURN_IF_ERROR(needs(config.listen_metrics_urls, for_clients, kClientFlags));
+  RETURN_IF_ERROR(needs(config.listen_peer_urls, for_peers || config.HasPeerSecret(),
+                        "--peer-secret-file, or --peer-cert-file and --peer-key-file"));
+  const auto warn = [&config](const std::vector<Url>& urls, std::string_view flag) {
+    const Url* http = FindWithTls(urls, false);
+    if (http == nullptr) return;
+    config.warnings.push_back(
+        fmt::format("{} does not use TLS, although there is a certificate; write {}:// in {}",
+                    http->Text(), http->is_unix() ? "unixs" : "https", flag));
+  };
+  if (for_clients) warn(config.listen_client_urls, "--listen-client-urls");
+  if (for_clients) warn(config.listen_client_http_urls, "--listen-client-http-urls");
+  if (for_peers && !config.HasPeerSecret()) warn(config.listen_peer_urls, "--listen-peer-urls");
+  return absl::OkStatus();
+}
+
+// Reads "simple" or "jwt,OPTION=VALUE,…".
+absl::Status ReadTokenKind(std::string_view text, Config& config) {
+  if (text.empty() || text == "simple" || text.starts_with("simple,")) return absl::OkStatus();
+  if (!text.starts_with("jwt,")) return Wrong("must be simple or jwt,sign-method=…,priv-key=FILE");
+  auth::JwtSettings& jwt = config.auth.jwt.emplace();
+  absl::Status adjusted;
+  for (const std::string& option : Split(text.substr(4), ',')) {
+    const std::string value = option.substr(option.find('=') + 1);
+    if (option.starts_with("sign-method=")) {
+      jwt.sign_method = value;
+    } else if (option.starts_with("priv-key=")) {
+      jwt.private_key_file = value;
+    } else if (option.starts_with("pub-key=")) {
+      if (!value.empty()) jwt.public_key_files.push_back(value);
+    } else if (option.starts_with("ttl=")) {
+      if (value.empty()) continue;
+      const absl::Status read = ReadNearestDuration(value, absl::Seconds(1), jwt.ttl);
+      if (absl::IsInvalidArgument(read)) return read;
+      adjusted.Update(read);
+    } else if (value != option) {
+      adjusted.Update(Adjusted(fmt::format("the unknown option \"{}\" is ignored", option)));
+    } else {
+      return Wrong(fmt::format("\"{}\" must be sign-method=, priv-key=, pub-key= or ttl=", option));
+    }
+  }
+  constexpr std::string_view kMethods =
+      "RS256 RS384 RS512 PS256 PS384 PS512 ES256 ES384 ES512 HS256 HS384 HS512";
+  if (std::ranges::count(Split(kMethods, ' '), jwt.sign_method) == 0) {
+    return Wrong(fmt::format("sign-method must be one of {}", kMethods));
+  }
+  const bool has_key = !jwt.private_key_file.empty() || !jwt.public_key_files.empty();
+  return has_key ? adjusted : Wrong("must have priv-key=FILE or pub-key=FILE");
+}
+
+absl::Status CheckUsers(const Config& config) {
+  const bool in_pod = !config.discovery.statefulset.empty();
+  if (!config.discovery.auth_secret_name.empty() &&
+      (!in_pod || config.auth.root_password_file.empty())) {
+    return Wrong("--auth-secret-name needs --kubernetes-statefulset and --auth-root-password-file");
+  }
+  if (config.auth.kubernetes_audience.empty()) return absl::OkStatus();
+  if (!in_pod) return Wrong("--auth-kubernetes needs --kubernetes-statefulset");
+  for (const std::vector<Url>* urls :
+       {&config.listen_client_urls, &config.listen_client_http_urls}) {
+    const auto http = std::ranges::find(*urls, Url::Scheme::kHttp, &Url::scheme);
+    if (http == urls->end()) continue;
+    return Wrong(
+        fmt::format("--auth-kubernetes needs TLS, or others could read the tokens of pods on {}; "
+                    "set --cert-file and write https://",
+                    http->Text()));
+  }
+  return absl::OkStatus();
+}
+
+}  // namespace
+
+// NOLINTNEXTLINE(readability-function-size): a table.
+std::vector<Flag> SecurityFlags() {
+  using enum FlagStance;
+  using enum FlagKind;
+  using Port = tls::Settings;
+  constexpr auto kClient = &Config::client_tls;
+  constexpr auto kPeer = &Config::peer_tls;
+  constexpr auto kProtocol = &Config::tls_protocol;
+  constexpr std::string_view kNoClient = "kvd does not call its own client port";
+  return {
+      {"cert-file", kUsed, kValue, "certificate for https:// URLs, with its intermediate CAs (PEM)",
+       kClientTls, "none", Sets<kClient, &Port::cert_file>},
+      {"key-file", kUsed, kValue, "private key of that certificate (PEM)", kClientTls, "none",
+       Sets<kClient, &Port::key_file>},
+      {"trusted-ca-file", kUsed, kValue, "accept only clients with a certificate from these CAs",
+       kClientTls, "none", Sets<kClient, &Port::trusted_ca_file>},
+      {"client-cert-auth", kUsed, kSwitch,
+       "the common name of a client certificate is its user; needs --trusted-ca-file", kClientTls,
+       "false", Sets<kClient, &Port::client_cert_auth>},
+      {"client-crl-file", kUsed, kValue, "list of revoked client certificates (PEM or DER)",
+       kClientTls, "none", Sets<kClient, &Port::crl_file>},
+      {"client-cert-allowed-cn", kUsed, kList,
+       "accept only client certificates with one of these common names", kClientTls, "any",
+       Sets<kClient, &Port::allowed_common_names>},
+      {"client-cert-allowed-hostname", kUsed, kList,
+       "accept only client certificates that are valid for one of these hosts", kClientTls, "any",
+       Sets<kClient, &Port::allowed_hostnames>},
+      {"auto-tls", kUsed, kSwitch, "make a self-signed certificate if there is no --cert-file",
+       kClientTls, "false", Sets<kClient, &Port::auto_tls>},
+      {"client-cert-file", kIgnored, kValue, kNoClient},
+      {"client-key-file", kIgnored, kValue, kNoClient},
+
+      {"peer-secret-file", kUsed, kValue,
+       "one or two keys from \"kvctl peer-key\" that all members share; replaces certificates",
+       kPeerTls, "none", Sets<kPeer, &Port::secret_file>},
+      {"peer-cert-file", kUsed, kValue,
+       "certificate for https:// peer URLs, with its intermediate CAs (PEM)", kPeerTls, "none",
+       Sets<kPeer, &Port::cert_file>},
+      {"peer-key-file", kUsed, kValue, "private key of that certificate (PEM)", kPeerTls, "none",
+       Sets<kPeer, &Port::key_file>},
+      {"peer-client-cert-file", kUsed, kValue, "certificate for calls to other members", kPeerTls,
+       "same as --peer-cert-file", Sets<kPeer, &Port::client_cert_file>},
+      {"peer-client-key-file", kUsed, kValue, "private key of that certificate", kPeerTls,
+       "same as --peer-key-file", Sets<kPeer, &Port::client_key_file>},
+      {"peer-trusted-ca-file", kUsed, kValue,
+       "accept only members with a certificate from these CAs", kPeerTls, "none",
+       Sets<kPeer, &Port::trusted_ca_file>},
+      {"peer-client-cert-auth", kUsed, kSwitch,
+       "authenticate members by their certificates; --peer-trusted-ca-file implies it", kPeerTls,
+       "false", Sets<kPeer, &Port::client_cert_auth>},
+      {"peer-crl-file", kUsed, kValue, "list of revoked certificates of members (PEM or DER)",
+       kPeerTls, "none", Sets<kPeer, &Port::crl_file>},
+      {"peer-cert-allowed-cn", kUsed, kList,
+       "accept only certificates of members with one of these common names", kPeerTls, "any",
+       Sets<kPeer, &Port::allowed_common_names>},
+      {"peer-cert-allowed-hostname", kUsed, kList,
+       "accept only certificates of members that are valid for one of these hosts", kPeerTls, "any",
+       Sets<kPeer, &Port::allowed_hostnames>},
+      {"peer-auto-tls", kUsed, kSwitch,
+       "make a self-signed certificate; encrypts, but does not authenticate members", kPeerTls,
+       "false", Sets<kPeer, &Port::auto_tls>},
+      {"peer-skip-client-san-verification", kIgnored, kSwitch,
+       "kvd never compares the source address of a member with its certificate"},
+
+      {"tls-min-version", kUsed, kValue, "oldest version of TLS: TLS1.2 or TLS1.3", kAnyTls,
+       "TLS1.2", Sets<kProtocol, &tls::Protocol::min>},
+      {"tls-max-version", kUsed, kValue, "newest version of TLS; a peer secret always uses TLS1.3",
+       kAnyTls, "TLS1.3", Sets<kProtocol, &tls::Protocol::max>},
+      {"cipher-suites", kUsed, kList, "cipher suites for TLS 1.2, by their IANA names", kAnyTls,
+       "ECDHE with AES-GCM or ChaCha20", ReadCipherSuites},
+      {"self-signed-cert-validity", kUsed, kValue, "lifetime of self-signed certificates in years",
+       kAnyTls, "1",
+       [](std::string_view text, Config& config) {
+         return ReadNearestNumber(text, 1, 1000, "years", config.tls_protocol.self_signed_years);
+       }},
+
+      {"auth-root-password-file", kUsed, kValue,
+       "enable users for good, and give root the password in this file", kUsers, "none",
+       Sets<&Config::auth, &auth::Settings::root_password_file>},
+      {"auth-token", kUsed, kValue,
+       "simple, or jwt,sign-method=RS256,priv-key=FILE[,pub-key=FILE]...[,ttl=5m]", kUsers,
+       "simple", ReadTokenKind},
+      {"auth-token-ttl", kUsed, kValue, "seconds after its last use until a simple token ends",
+       kUsers, "300",
+       [](std::string_view text, Config& config) {
+         int seconds = 0;
+         const absl::Status status = ReadNearestNumber(text, 0, INT32_MAX, "seconds", seconds);
+         if (seconds > 0) config.auth.token_ttl = absl::Seconds(seconds);
+         return status;
+       }},
+      {"bcrypt-cost", kUsed, kValue, "cost of new password hashes; each step doubles the time",
+       kUsers, "10",
+       [](std::string_view text, Config& config) {
+         absl::Status status = ReadNumber(text, 4, 31, "", config.auth.bcrypt_cost);
+         if (status.ok() || !ParseInteger(text)) return status;
+         return Adjusted("the cost must be from 4 to 31, so kvd uses 10");
+       }},
+      {"auth-kubernetes", kUsed, kValue,
+       "let pods log in with a token of their service account for this audience", kUsers, "none",
+       Sets<&Config::auth, &auth::Settings::kubernetes_audience>},
+  };
+}
+
+absl::Status CheckSecurity(Config& config) {
+  for (tls::Settings* port : {&config.client_tls, &config.peer_tls}) {
+    const std::string_view prefix = port == &config.peer_tls ? "--peer-" : "--";
+    RETURN_IF_ERROR(CheckPort(prefix, *port));
+    if (port->cert_file.empty() || !std::exchange(port->auto_tls, false)) continue;
+    config.warnings.push_back(fmt::format("{0}auto-tls is ignored: {0}cert-file is set", prefix));
+  }
+  const tls::Protocol& protocol = config.tls_protocol;
+  if (protocol.min > protocol.max) {
+    return Wrong("--tls-min-version=TLS1.3 is newer than --tls-max-version=TLS1.2; correct one");
+  }
+  if (!config.discovery.peer_secret_name.empty()) {
+    if (config.discovery.statefulset.empty()) {
+      return Wrong("--peer-secret-name needs --kubernetes-statefulset; use --peer-secret-file");
+    }
+    if (!config.peer_tls.secret_file.empty()) {
+      return Wrong("--peer-secret-name and --peer-secret-file exclude each other; remove one");
+    }
+  }
+  if (config.HasPeerSecret() && !config.peer_tls.trusted_ca_file.empty()) {
+    config.warnings.emplace_back(
+        "the peer port has a secret and certificates, and either one lets a caller in; remove the "
+        "one that you do not need");
+  }
+  RETURN_IF_ERROR(CheckUsers(config));
+  return CheckSchemes(config);
+}
+
+}  // namespace kv

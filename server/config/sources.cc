@@ -1,0 +1,344 @@
+#include "server/config/sources.h"
+
+#include <fmt/format.h>
+#include <yaml-cpp/yaml.h>
+
+#include <algorithm>
+#include <array>
+#include <string_view>
+#include <utility>
+
+#include "absl/strings/ascii.h"
+#include "base/status.h"
+#include "server/config/flags.h"
+#include "server/config/values.h"
+
+namespace kv {
+namespace {
+
+constexpr std::string_view kConfigFile = "config-file";
+constexpr std::string_view kRuntimeConfigFile = "runtime-config-file";
+
+size_t EditDistance(std::string_view left, std::string_view right) {
+  std::vector<size_t> row(right.size() + 1);
+  for (size_t i = 0; i < row.size(); ++i) row[i] = i;
+  for (size_t i = 0; i < left.size(); ++i) {
+    size_t diagonal = row[0];
+    row[0] = i + 1;
+    for (size_t j = 0; j < right.size(); ++j) {
+      const size_t replaced = diagonal + (left[i] == right[j] ? 0 : 1);
+      diagonal = row[j + 1];
+      row[j + 1] = std::min({row[j] + 1, row[j + 1] + 1, replaced});
+    }
+  }
+  return row.back();
+}
+
+// The flag with the most similar name, or nothing if none is similar.
+std::string_view NearestFlag(std::string_view name) {
+  if (name.starts_with("experimental-"))
+    name.remove_prefix(std::string_view("experimental-").size());
+  std::string_view nearest;
+  size_t least = std::max<size_t>(2, name.size() / 3) + 1;
+  for (const Flag& flag : Flags()) {
+    if (flag.stance != FlagStance::kUsed) continue;
+    const size_t distance = EditDistance(name, flag.name);
+    if (distance < least) {
+      least = distance;
+      nearest = flag.name;
+    }
+  }
+  return nearest;
+}
+
+// "did you mean …? ", or nothing if no flag has a similar name.
+std::string Suggest(std::string_view name, std::string_view prefix) {
+  const std::string_view nearest = NearestFlag(name);
+  return nearest.empty() ? "" : fmt::format("did you mean {}{}? ", prefix, nearest);
+}
+
+// Kubernetes sets variables such as KVD_SERVICE_HOST and KVD_PORT_2379_TCP in every pod if there is
+// a Service "kvd" or "etcd". The others belong to images of etcd, and to tests and examples of this
+// project.
+bool IsForOthers(std::string_view variable) {
+  static constexpr std::array kOthers = std::to_array<std::string_view>({"ETCD_UNSUPPORTED_ARCH",
+                                                                         "ETCD_VERSION",
+                                                                         "KVD_BIN",
+                                                                         "KVD_CRASH_STRIDE",
+                                                                         "KVD_E2E_DIR",
+                                                                         "KVD_E2E_INSIDE",
+                                                                         "KVD_ENDPOINT",
+                                                                         "KVD_ENDPOINTS",
+                                                                         "KVD_ETCD",
+                                                                         "KVD_ETCDCTL",
+                                                                         "KVD_HELM",
+                                                                         "KVD_KUBECONFORM",
+                                                                         "KVD_MARKS",
+                                                                         "KVD_MUTANT",
+                                                                         "KVD_REWRITE",
+                                                                         "KVD_SCRIPT",
+                                                                         "KVD_SIM_SEEDS",
+                                                                         "KVD_STEPS",
+                                                                         "KVD_WATCH_ENDPOINT",
+                                                                         "KVD_WATCH_SCRIPT"});
+  return variable.find("_PORT") != std::string_view::npos || variable.ends_with("_SERVICE_HOST") ||
+         variable.ends_with("_SEED") || std::ranges::find(kOthers, variable) != kOthers.end();
+}
+
+std::string UnknownVariable(std::string_view variable, std::string_view name) {
+  // The scripts of Bitnami's image enable users with ETCD_ROOT_PASSWORD.
+  const std::string_view nearest =
+      name == "root-password" ? "auth-root-password-file" : NearestFlag(name);
+  return fmt::format(
+      "{} is ignored, because kvd has no such setting; {}", variable,
+      nearest.empty() ? "see kvd --help" : fmt::format("did you mean {}?", VariableOf(nearest)));
+}
+
+// Returns "name" for --name, -name and --name=value, and nothing for an argument without a dash.
+std::string_view FlagName(std::string_view argument) {
+  if (!argument.starts_with('-')) return {};
+  argument.remove_prefix(argument.starts_with("--") ? 2 : 1);
+  return argument.substr(0, argument.find('='));
+}
+
+bool IsFlag(std::string_view name) {
+  return name == kConfigFile || name == kRuntimeConfigFile || FindFlag(name) != nullptr;
+}
+
+absl::Status UnknownArgument(const std::string& argument) {
+  if (!argument.starts_with('-')) {
+    return MakeStatus(absl::StatusCode::kInvalidArgument,
+                      "unexpected argument \"{}\": kvd only takes flags; see kvd --help", argument);
+  }
+  std::string_view name = argument;
+  name.remove_prefix(std::min(name.find_first_not_of('-'), name.size()));
+  name = name.substr(0, name.find('='));
+  return MakeStatus(absl::StatusCode::kInvalidArgument, "unknown flag {}: {}see kvd --help",
+                    argument.substr(0, argument.find('=')), Suggest(name, "--"));
+}
+
+// Reads a YAML file as etcd does: keys in any case, merge keys (<<), and the maps in which etcd has
+// the settings of TLS, of sockets and of discovery.
+class FileReader {
+ public:
+  FileReader(std::string path, std::vector<std::string>* warnings)
+      : path_(std::move(path)), warnings_(warnings) {}
+
+  // `section` is the key of the map, or empty at the top of the file.
+  absl::Status ReadMap(const YAML::Node& map, const std::string& section) {
+    for (const auto& entry : map) {
+      // With aliases, a small file can have endless entries.
+      if (++entries_ > kEntriesMax) {
+        return Wrong(fmt::format("{}: has more than {} keys", path_, kEntriesMax));
+      }
+      RETURN_IF_ERROR(ReadEntry(entry.first, entry.second, section));
+    }
+    return absl::OkStatus();
+  }
+
+  const Settings& settings() const { return settings_; }
+
+ private:
+  static constexpr int kEntriesMax = 1000;
+
+  // The flag for a key of a section.
+  static std::string FlagOf(const std::string& name, std::string_view section) {
+    if (section == "socket-options") return "socket-" + name;
+    if (section == "discovery-config") return "discovery-" + name;
+    if (section.empty() || name.starts_with("peer-")) return name;
+    const bool peer = section == "peer-transport-security";
+    if (name.starts_with("allowed-")) return (peer ? "peer-cert-" : "client-cert-") + name;
+    return peer ? "peer-" + name : name;
+  }
+
+  std::string Where(const YAML::Node& node) const {
+    return fmt::format("{}:{}", path_, node.Mark().line + 1);
+  }
+
+  absl::Status ReadEntry(const YAML::Node& key, const YAML::Node& value,
+                         const std::string& section) {
+    const std::string name = absl::AsciiStrToLower(key.Scalar());
+    if (value.IsNull()) return absl::OkStatus();
+    if (name == "<<" && value.IsSequence()) {
+      // Of several merged maps the first wins, so it is read last.
+      for (size_t i = value.size(); i-- > 0;) RETURN_IF_ERROR(ReadSection(key, value[i], section));
+      return absl::OkStatus();
+    }
+    if (name == "<<" || (section == "discovery-config" && value.IsMap())) {
+      return ReadSection(key, value, section);
+    }
+    if (name == "client-transport-security" || name == "peer-transport-security" ||
+        name == "socket-options" || name == "discovery-config") {
+      return ReadSection(key, value, name);
+    }
+    // etcd also reads some settings under the names of its Go fields. These restrict access.
+    if (name == "clienttlsinfo" || name == "peertlsinfo" || name == "hostwhitelist") {
+      return Wrong(fmt::format("{}: the key \"{}\" is not supported; use the flags of kvd --help",
+                               Where(key), key.Scalar()));
+    }
+    const std::string flag_name = FlagOf(name, section);
+    const Flag* flag = FindFlag(flag_name);
+    if (flag == nullptr) {
+      warnings_->push_back(fmt::format("{}: the unknown key \"{}\" is ignored; {}see kvd --help",
+                                       Where(key), name, Suggest(flag_name, "")));
+      return absl::OkStatus();
+    }
+    ASSIGN_OR_RETURN(std::string text, ReadValue(*flag, key, value));
+    if (text.empty()) return absl::OkStatus();
+    // The key that etcd 3.7 reads wins: one in its section, and one with the current name.
+    const bool in_section = !section.empty() && !name.starts_with("peer-");
+    const int rank = in_section ? 2 : flag_name == flag->name ? 1 : 0;
+    Put(*flag, {std::move(text), fmt::format("{}: {}", Where(key), name)}, rank);
+    return absl::OkStatus();
+  }
+
+  absl::Status ReadSection(const YAML::Node& key, const YAML::Node& value,
+                           const std::string& section) {
+    if (value.IsMap()) return ReadMap(value, section);
+    return Wrong(fmt::format("{}: the key \"{}\" must be a map", Where(key), key.Scalar()));
+  }
+
+  // Returns the value as a flag would have it.
+  absl::StatusOr<std::string> ReadValue(const Flag& flag, const YAML::Node& key,
+                                        const YAML::Node& value) const {
+    using enum FlagKind;
+    if (value.IsScalar()) {
+      if (bool on = false; (flag.kind == kSwitch || flag.kind == kOptional) &&
+                           YAML::convert<bool>::decode(value, on)) {
+        return on ? "true" : "false";  // Also for yes, no, on and off.
+      }
+      const std::optional<int64_t> number = ParseInteger(value.Scalar());
+      return flag.kind == kDuration && number ? fmt::format("{}ns", *number) : value.Scalar();
+    }
+    if (!value.IsSequence() || flag.kind != kList) {
+      return Wrong(fmt::format("{}: the key \"{}\" must be {}, not {}", Where(key), key.Scalar(),
+                               flag.kind == kList     ? "one value or a list of them"
+                               : flag.kind == kSwitch ? "true or false"
+                                                      : "one value",
+                               value.IsMap() ? "a map" : "a list"));
+    }
+    std::string text;
+    for (const YAML::Node& item : value) {
+      if (!item.IsScalar()) {
+        return Wrong(fmt::format("{}: the key \"{}\" must be a list of plain values", Where(item),
+                                 key.Scalar()));
+      }
+      // The items are joined by commas, and split again. That would allow other names.
+      const bool restricts = flag.name.find("-allowed-") != std::string_view::npos;
+      if (restricts && (item.Scalar().empty() || item.Scalar().find(',') != std::string::npos)) {
+        return Wrong(fmt::format("{}: a name in the list \"{}\" must not be empty or have a comma",
+                                 Where(item), key.Scalar()));
+      }
+      text += (text.empty() ? "" : ",") + item.Scalar();
+    }
+    return text;
+  }
+
+  // Of two keys for one flag, the higher rank wins, and then the later key.
+  void Put(const Flag& flag, Given given, int rank) {
+    const auto [at, added] = settings_.try_emplace(std::string(flag.name), given);
+    int& best = ranks_[flag.name];
+    if (rank >= best) std::swap(at->second, given);
+    best = std::max(best, rank);
+    if (!added && given.value != at->second.value) {
+      warnings_->push_back(Overridden(given, at->second));
+    }
+  }
+
+  const std::string path_;
+  std::vector<std::string>* const warnings_;
+  Settings settings_;
+  std::map<std::string_view, int> ranks_;
+  int entries_ = 0;
+};
+
+}  // namespace
+
+std::string Overridden(const Given& loser, const Given& winner) {
+  return fmt::format("{} is ignored, because {} overrides it", loser.origin, winner.origin);
+}
+
+absl::StatusOr<Arguments> ReadArguments(const std::vector<std::string>& arguments) {
+  Arguments result;
+  const auto is_on = [](std::string_view argument) {
+    const size_t equals = argument.find('=');
+    return equals == std::string_view::npos || ReadBool(argument.substr(equals + 1)).value_or(true);
+  };
+  for (const std::string& argument : arguments) {
+    result.help |= FlagName(argument) == "h" || FlagName(argument) == "help";
+    result.version |= FlagName(argument) == "version" && is_on(argument);
+  }
+  if (result.help || result.version) return result;
+  for (auto at = arguments.begin(); at != arguments.end(); ++at) {
+    const std::string_view name = FlagName(*at);
+    const bool last = at + 1 == arguments.end();
+    if (name == "version" || (*at == "--" && last)) continue;
+    if (!IsFlag(name)) return UnknownArgument(*at);
+    const size_t equals = at->find('=');
+    Given given{.value = "true", .origin = at->substr(0, equals)};
+    const Flag* flag = FindFlag(name);
+    const FlagKind kind = flag == nullptr ? FlagKind::kValue : flag->kind;
+    if (equals != std::string::npos) {
+      given.value = at->substr(equals + 1);
+    } else if (kind == FlagKind::kOptional) {
+      if (!last && !(at + 1)->starts_with('-')) given.value = *++at;
+    } else if (kind != FlagKind::kSwitch) {
+      // Go would take the next flag as the value, and so drop a setting.
+      if (last || IsFlag(FlagName(*(at + 1)))) {
+        return MakeStatus(absl::StatusCode::kInvalidArgument,
+                          "flag {} needs a value; write {}=VALUE, or see kvd --help", given.origin,
+                          given.origin);
+      }
+      given.value = *++at;
+    }
+    if (flag != nullptr) {
+      result.settings[std::string(flag->name)] = std::move(given);
+    } else {
+      (name == kConfigFile ? result.files.config : result.files.runtime) = std::move(given);
+    }
+  }
+  return result;
+}
+
+EnvironmentSettings ReadEnvironment(
+    const std::map<std::string, std::string, std::less<>>& environment, std::string_view prefix,
+    std::vector<std::string>& warnings) {
+  EnvironmentSettings result;
+  for (const auto& [variable, value] : environment) {
+    if (value.empty() || !variable.starts_with(prefix)) continue;
+    std::string name = absl::AsciiStrToLower(variable.substr(prefix.size()));
+    std::ranges::replace(name, '_', '-');
+    Given given{.value = value, .origin = variable};
+    if (const Flag* flag = FindFlag(name)) {
+      const auto [at, added] = result.settings.try_emplace(std::string(flag->name), given);
+      if (name == flag->name) std::swap(at->second, given);  // It wins over an old name.
+      if (!added && given.value != at->second.value) {
+        warnings.push_back(Overridden(given, at->second));
+      }
+    } else if (IsFlag(name)) {
+      (name == kConfigFile ? result.files.config : result.files.runtime) = std::move(given);
+    } else if (!IsForOthers(variable)) {
+      warnings.push_back(UnknownVariable(variable, name));
+    }
+  }
+  return result;
+}
+
+absl::StatusOr<Settings> ReadConfigFile(const std::string& path, const std::string& text,
+                                        std::vector<std::string>& warnings) {
+  FileReader reader(path, &warnings);
+  try {
+    const YAML::Node root = YAML::Load(text);
+    if (!root.IsNull() && !root.IsMap()) {
+      return MakeStatus(absl::StatusCode::kInvalidArgument,
+                        "{}: must contain lines of the form \"flag: value\"", path);
+    }
+    RETURN_IF_ERROR(reader.ReadMap(root, ""));
+  } catch (const YAML::Exception& error) {
+    return MakeStatus(absl::StatusCode::kInvalidArgument, "{}:{}: not valid YAML: {}", path,
+                      error.mark.line + 1, error.msg);
+  }
+  return reader.settings();
+}
+
+}  // namespace kv

@@ -1,0 +1,213 @@
+#include "server/config/values.h"
+
+#include <arpa/inet.h>
+
+#include <algorithm>
+#include <array>
+#include <cctype>
+#include <cmath>
+#include <cstdlib>
+#include <set>
+#include <utility>
+
+#include "absl/strings/str_replace.h"
+#include "base/status.h"
+#include "server/http/grpc_wire.h"
+
+namespace kv {
+namespace {
+
+constexpr size_t kNameBytesMax = 255;
+constexpr absl::Duration kOneYear = absl::Hours(24 * 365);
+
+bool IsIp(const std::string& host) {
+  std::array<unsigned char, sizeof(in6_addr)> address{};
+  return inet_pton(AF_INET, host.c_str(), address.data()) == 1 ||
+         inet_pton(AF_INET6, host.c_str(), address.data()) == 1;
+}
+
+}  // namespace
+
+absl::Status Wrong(std::string_view rule) {
+  return MakeStatus(absl::StatusCode::kInvalidArgument, "{}", rule);
+}
+
+absl::Status Adjusted(std::string_view how) {
+  return MakeStatus(absl::StatusCode::kOutOfRange, "{}", how);
+}
+
+std::optional<int64_t> ParseDecimal(std::string_view text) {
+  if (text.empty() || text.find_first_not_of("0123456789") != std::string_view::npos) {
+    return std::nullopt;
+  }
+  return std::strtoll(std::string(text).c_str(), nullptr, 10);
+}
+
+std::optional<int64_t> ParseInteger(std::string_view text) {
+  std::string number(text);
+  std::erase(number, '_');
+  const size_t first = number.starts_with('-') || number.starts_with('+') ? 1 : 0;
+  if (number.size() == first || std::isdigit(static_cast<unsigned char>(number[first])) == 0) {
+    return std::nullopt;
+  }
+  // strtoll knows the prefixes 0 and 0x.
+  const std::string prefix = number.substr(first, 2);
+  const int base = prefix == "0b" || prefix == "0B" ? 2 : prefix == "0o" || prefix == "0O" ? 8 : 0;
+  if (base != 0) number.erase(first + 1, 1);
+  char* end = nullptr;
+  const int64_t whole = std::strtoll(number.c_str(), &end, base);
+  if (end == number.c_str() + number.size()) return whole;
+  // Helm and other tools write large numbers as 8.589934592e+09.
+  const double real = std::strtod(number.c_str(), &end);
+  if (base != 0 || end != number.c_str() + number.size() || real != std::trunc(real) ||
+      std::abs(real) >= 0x1p63) {
+    return std::nullopt;
+  }
+  return static_cast<int64_t>(real);
+}
+
+std::optional<absl::Duration> ParseGoDuration(std::string_view text) {
+  // The micro sign and the Greek letter.
+  const std::string ascii =
+      absl::StrReplaceAll(std::string(text), {{"\u00b5", "u"}, {"\u03bc", "u"}});
+  absl::Duration duration;
+  if (!absl::ParseDuration(ascii, &duration)) return std::nullopt;
+  return duration;
+}
+
+absl::Status ReadMilliseconds(std::string_view text, int64_t high, absl::Duration& target) {
+  int64_t milliseconds = 0;
+  RETURN_IF_ERROR(ReadNumber<int64_t>(text, 1, high, "milliseconds", milliseconds));
+  target = absl::Milliseconds(milliseconds);
+  return absl::OkStatus();
+}
+
+absl::Status ReadDuration(std::string_view text, absl::Duration low, absl::Duration& target) {
+  const std::optional<absl::Duration> duration = ParseGoDuration(text);
+  if (!duration || *duration < low || *duration > kOneYear) {
+    return Wrong(fmt::format("must be a duration such as 5s or 2h, from {} to one year",
+                             absl::FormatDuration(low)));
+  }
+  target = *duration;
+  return absl::OkStatus();
+}
+
+absl::Status ReadNearestDuration(std::string_view text, absl::Duration low,
+                                 absl::Duration& target) {
+  absl::Status status = ReadDuration(text, low, target);
+  const std::optional<absl::Duration> duration = ParseGoDuration(text);
+  if (status.ok() || !duration) return status;
+  if (*duration <= absl::ZeroDuration()) return absl::OkStatus();
+  target = std::clamp(*duration, low, kOneYear);
+  return Adjusted(fmt::format("kvd supports {} to one year, and uses {}", absl::FormatDuration(low),
+                              absl::FormatDuration(target)));
+}
+
+std::vector<std::string> Split(std::string_view text, char separator) {
+  std::vector<std::string> parts;
+  while (true) {
+    const size_t at = text.find(separator);
+    parts.emplace_back(text.substr(0, at));
+    if (at == std::string_view::npos) return parts;
+    text.remove_prefix(at + 1);
+  }
+}
+
+std::vector<std::string> SplitList(std::string_view text) {
+  std::vector<std::string> items;
+  std::set<std::string> seen = {""};
+  for (const std::string& part : Split(text, ',')) {
+    if (seen.emplace(Trim(part)).second) items.emplace_back(Trim(part));
+  }
+  return items;
+}
+
+// A template with an unset variable makes such lists. Some releases of etcd then allow nothing.
+absl::Status ReadAllowed(std::string_view text, std::vector<std::string>& target) {
+  target = SplitList(text);
+  if (!target.empty()) return absl::OkStatus();
+  if (text.empty()) return Adjusted("the list is empty, so kvd allows everything");
+  return Wrong("has only empty entries");
+}
+
+std::string_view Trim(std::string_view text) {
+  const size_t first = text.find_first_not_of(" \t\r\n");
+  if (first == std::string_view::npos) return "";
+  return text.substr(first, text.find_last_not_of(" \t\r\n") - first + 1);
+}
+
+bool IsWildcard(const Url& url) { return url.host == "0.0.0.0" || url.host == "::"; }
+
+Url::Scheme DefaultScheme(const tls::Settings& port) {
+  return port.has_certificate() ? Url::Scheme::kHttps : Url::Scheme::kHttp;
+}
+
+std::string NotReachable(const Url& url) {
+  return fmt::format("others cannot connect to {}; give the IP address or host name of the machine",
+                     url.Text());
+}
+
+absl::Status ReadUrls(std::string_view text, std::vector<Url>& target) {
+  std::vector<Url> urls;
+  for (const std::string& item : SplitList(text)) {
+    ASSIGN_OR_RETURN(Url url, ReadUrl(item));
+    if (std::ranges::find(urls, url) == urls.end()) urls.push_back(std::move(url));
+  }
+  target = std::move(urls);
+  return absl::OkStatus();
+}
+
+absl::Status ReadListenUrls(std::string_view text, std::vector<Url>& target) {
+  std::vector<Url> urls;
+  RETURN_IF_ERROR(ReadUrls(text, urls));
+  for (const Url& url : urls) {
+    if (!url.is_unix() && url.host != "localhost" && !IsIp(url.host)) {
+      return Wrong(
+          fmt::format("\"{}\" must be localhost or an IP address of this machine, for example "
+                      "http://127.0.0.1:{} or http://0.0.0.0:{}",
+                      url.host, url.port, url.port));
+    }
+  }
+  target = std::move(urls);
+  return absl::OkStatus();
+}
+
+absl::Status CheckName(std::string_view name) {
+  const bool good = !name.empty() && name.size() <= kNameBytesMax && api::IsUtf8(name) &&
+                    std::ranges::none_of(name, [](unsigned char c) {
+                      return c < ' ' || c == 0x7f || c == ',' || c == '=';
+                    });
+  if (good) return absl::OkStatus();
+  return Wrong(
+      fmt::format("must be 1 to {} bytes of printable UTF-8 without comma and =", kNameBytesMax));
+}
+
+absl::Status ReadFraction(std::string_view text, uint64_t& percent) {
+  const bool shaped = text.starts_with("0.") && text.size() >= 3 && text.size() <= 4;
+  int64_t digits = shaped ? ParseDecimal(text.substr(2)).value_or(0) : 0;
+  if (text.size() == 3) digits *= 10;
+  if (digits < 5 || digits > 90) {
+    return Wrong("must be a number from 0.05 to 0.9 with at most two decimals");
+  }
+  percent = static_cast<uint64_t>(digits);
+  return absl::OkStatus();
+}
+
+absl::StatusOr<bool> ReadBool(std::string_view text) {
+  for (const std::string_view word : {"true", "True", "TRUE", "t", "T", "1"}) {
+    if (text == word) return true;
+  }
+  for (const std::string_view word : {"false", "False", "FALSE", "f", "F", "0"}) {
+    if (text == word) return false;
+  }
+  return Wrong("must be true or false");
+}
+
+absl::StatusOr<Url> ReadUrl(std::string_view text) {
+  absl::StatusOr<Url> url = ParseUrlOrSocket(text, /*port_min=*/0);
+  if (url.ok() && url->scheme != Url::Scheme::kNone) return url;
+  const std::string_view what = url.ok() ? "is not an http URL" : Message(url.status());
+  return Wrong(fmt::format("\"{}\" {}; write http://host:port", text, what));
+}
+
+}  // namespace kv

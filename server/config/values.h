@@ -1,0 +1,86 @@
+// Parsers for the values of settings. Errors only name the allowed values ("must be …"); the caller
+// adds the setting and its value.
+#pragma once
+
+#include <fmt/format.h>
+
+#include <cstdint>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <utility>
+#include <vector>
+
+#include "absl/status/status.h"
+#include "absl/status/statusor.h"
+#include "absl/time/time.h"
+#include "server/config/config.h"
+
+namespace kv {
+
+absl::Status Wrong(std::string_view rule);  // InvalidArgument.
+// OutOfRange: the value is valid for etcd, and kvd has used another. It becomes a warning.
+absl::Status Adjusted(std::string_view how);
+
+// Reads a whole number as Go and YAML write it: 1000, +1000, 1_000, 0x3e8, 0o1750, 01750, 0b1 or
+// 1e3. A number beyond 64 bits becomes the nearest one that fits.
+std::optional<int64_t> ParseInteger(std::string_view text);
+// Reads digits only. Leading zeros mean nothing.
+std::optional<int64_t> ParseDecimal(std::string_view text);
+// Reads a duration as Go writes it, such as 1h30m.
+std::optional<absl::Duration> ParseGoDuration(std::string_view text);
+
+template <typename Number>
+absl::Status ReadNumber(std::string_view text, Number low, Number high, std::string_view unit,
+                        Number& target) {
+  const std::optional<int64_t> number = ParseInteger(text);
+  if (!number || std::cmp_less(*number, low) || std::cmp_greater(*number, high)) {
+    return Wrong(fmt::format("must be a whole number{}{} from {} to {}", unit.empty() ? "" : " of ",
+                             unit, low, high));
+  }
+  target = static_cast<Number>(*number);
+  return absl::OkStatus();
+}
+
+// The same for a setting that has no such limits in etcd: a number beyond them is Adjusted.
+template <typename Number>
+absl::Status ReadNearestNumber(std::string_view text, Number low, Number high,
+                               std::string_view unit, Number& target) {
+  absl::Status status = ReadNumber(text, low, high, unit, target);
+  const int64_t number = ParseInteger(text).value_or(-1);
+  if (status.ok() || number < 0) return status;
+  target = std::cmp_less(number, low) ? low : high;
+  return Adjusted(fmt::format("kvd supports {} to {}, and uses {}", low, high, target));
+}
+
+absl::Status ReadMilliseconds(std::string_view text, int64_t high, absl::Duration& target);
+// From `low` to one year.
+absl::Status ReadDuration(std::string_view text, absl::Duration low, absl::Duration& target);
+// The same for a setting of etcd: a duration beyond the limits is Adjusted. Zero or less leaves
+// `target` as it is, unless `low` is zero.
+absl::Status ReadNearestDuration(std::string_view text, absl::Duration low, absl::Duration& target);
+// Reads 0.05 to 0.9 and returns it as a percentage.
+absl::Status ReadFraction(std::string_view text, uint64_t& percent);
+absl::StatusOr<bool> ReadBool(std::string_view text);
+
+std::vector<std::string> Split(std::string_view text, char separator);
+// The items between commas, trimmed, without empty and repeated ones.
+std::vector<std::string> SplitList(std::string_view text);
+// Reads a list that restricts access. An empty one restricts nothing, and is Adjusted.
+absl::Status ReadAllowed(std::string_view text, std::vector<std::string>& target);
+std::string_view Trim(std::string_view text);  // Removes spaces and newlines at both ends.
+
+// Whether the host is 0.0.0.0 or ::, to which other machines cannot connect.
+bool IsWildcard(const Url& url);
+std::string NotReachable(const Url& url);  // The error text for such a URL.
+// The scheme of the URLs that kvd chooses itself: https if the port has a certificate.
+Url::Scheme DefaultScheme(const tls::Settings& port);
+absl::StatusOr<Url> ReadUrl(std::string_view text);
+// An empty text means no URLs.
+absl::Status ReadUrls(std::string_view text, std::vector<Url>& target);
+// Refuses host names other than localhost, because they may resolve differently later.
+absl::Status ReadListenUrls(std::string_view text, std::vector<Url>& target);
+// Checks the name of a member.
+absl::Status CheckName(std::string_view name);
+
+}  // namespace kv

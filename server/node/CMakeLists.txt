@@ -1,0 +1,6 @@
+# Needs no sockets, so that tests and the simulation can hold many members in one process.
+kv_module(node SELDOM
+  SRCS lease_parts.cc member_keeper.cc node_membership.cc node_recovery.cc state_check.cc
+  ALONE node.cc node_discovery.cc  # kvd_failpoints has its own.
+  DEPS kv_cluster kv_replica kv_kv kv_mvcc kv_storage kv_raft absl::status absl::statusor
+       absl::time absl::any_invocable fmt::fmt RocksDB::rocksdb)

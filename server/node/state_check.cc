@@ -1,0 +1,181 @@
+#include "server/node/state_check.h"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <utility>
+
+#include "base/mark.h"
+#include "base/status.h"
+#include "proto/etcd/rpc.pb.h"
+#include "proto/internal/command.pb.h"
+#include "proto/internal/parse.h"
+#include "proto/internal/peer.pb.h"
+#include "server/replica/forward.h"
+#include "server/runtime/caller.h"
+
+namespace kv {
+namespace {
+
+constexpr absl::Duration kCallTimeout = absl::Seconds(30);
+constexpr absl::Duration kRaiseDeadline = absl::Seconds(10);
+// The next check starts after at least this many times the duration of the last one.
+constexpr int kPauseFactor = 20;
+
+absl::StatusOr<StateHash> HashOf(const View& view) {
+  ASSIGN_OR_RETURN(const uint32_t hash, view.Hash());
+  return StateHash{.revision = view.revision(), .compacted = view.head().compacted, .hash = hash};
+}
+
+std::string Encode(const StateHash& hash) {
+  kvd::internal::StateHashResponse message;
+  message.set_revision(hash.revision);
+  message.set_compacted(hash.compacted);
+  message.set_hash(hash.hash);
+  return message.SerializeAsString();
+}
+
+}  // namespace
+
+std::vector<MemberId> DivergentMembers(MemberId leader,
+                                       const std::map<MemberId, StateHash>& answers) {
+  const StateHash& own = answers.at(leader);
+  std::map<uint32_t, size_t> votes;
+  const auto comparable = [&own](const StateHash& answer) {
+    if (MUTANT("state_check.unlike_are_compared")) return true;
+    return answer.revision == own.revision && answer.compacted == own.compacted;
+  };
+  for (const auto& [member, answer] : answers) {
+    if (comparable(answer)) ++votes[answer.hash];
+  }
+  uint32_t right = own.hash;
+  for (const auto& [hash, count] : votes) {
+    if (MUTANT("state_check.leader_is_right")) continue;
+    if (count > votes[right]) right = hash;
+  }
+  std::vector<MemberId> differing;
+  for (const auto& [member, answer] : answers) {
+    if (comparable(answer) && answer.hash != right) differing.push_back(member);
+  }
+  return differing;
+}
+
+StateCheck::StateCheck(Parts parts, absl::Duration interval)
+    : parts_(std::move(parts)), interval_(interval), handle_(std::make_shared<LoopHandle>()) {
+  handle_->Open(parts_.loop);
+}
+
+StateCheck::~StateCheck() { handle_->Close(); }
+
+void StateCheck::Start() {
+  Serve();
+  BeginLater(interval_);
+}
+
+void StateCheck::Serve() {
+  parts_.network->Handle(kStateHashCall, [machine = parts_.machine, work = parts_.work,
+                                          self = parts_.replica->id(), handle = handle_](
+                                             const std::string& request, absl::Duration,
+                                             Network::Answer answer) {
+    // The caller also answers if the loop stops and drops the task.
+    Caller<absl::StatusOr<std::string>> caller(
+        std::move(answer), MakeStatus(absl::StatusCode::kUnavailable, "the member is stopping"));
+    kvd::internal::StateHashRequest message;
+    if (!ParseFromPeer(request, message) || message.to_member_id() != self) {
+      return caller.Answer(
+          MakeStatus(absl::StatusCode::kNotFound, "the request is for another member"));
+    }
+    // The machine exists while the handle is open. The view then keeps its data alive.
+    handle->Post(
+        [machine, work, revision = message.revision(), caller = std::move(caller)]() mutable {
+          absl::StatusOr<View> view = machine->At(revision);
+          if (!view.ok()) return caller.Answer(view.status());
+          work->Post([view = *std::move(view), caller = std::move(caller)]() mutable {
+            absl::StatusOr<StateHash> hash = HashOf(view);
+            caller.Answer(hash.ok() ? absl::StatusOr<std::string>(Encode(*hash)) : hash.status());
+          });
+        });
+  });
+}
+
+void StateCheck::BeginLater(absl::Duration delay) {
+  parts_.loop->PostAfter(delay, OnLoop(handle_, [this] { Begin(); }));
+}
+
+void StateCheck::Begin() {
+  if (!parts_.replica->leading() || parts_.machine->cluster_version() < kMaintenanceVersion) {
+    return BeginLater(interval_);
+  }
+  parts_.work->Post(
+      [this, view = parts_.machine->Latest(), runtime = parts_.runtime, handle = handle_] {
+        const absl::Duration begun = runtime->Uptime();
+        absl::StatusOr<StateHash> own = HashOf(view);
+        const absl::Duration took = runtime->Uptime() - begun;
+        handle->Post([this, own = std::move(own), took] {
+          if (own.ok()) {
+            AskOthers(*own, took);
+          } else {
+            parts_.log(fmt::format("cannot compute the hash of all keys: reason={}",
+                                   Message(own.status())));
+          }
+          BeginLater(std::max(interval_, kPauseFactor * took));
+        });
+      });
+}
+
+void StateCheck::AskOthers(const StateHash& own, absl::Duration took) {
+  const MemberId self = parts_.replica->id();
+  const raft::Members members = parts_.machine->members();
+  auto round = std::make_shared<Round>();
+  round->revision = own.revision;
+  round->timeout = kCallTimeout + 2 * took;
+  round->answers[self] = own;
+  for (const auto& [id, bytes] : members.records) {
+    std::optional<MemberRecord> record = DecodeMemberRecord(bytes);
+    if (id == self || !record || record->node_uuid.empty() || record->peer_urls.empty()) continue;
+    ++round->awaited;
+    Ask(round, id, std::move(record->peer_urls));
+  }
+}
+
+void StateCheck::Ask(const std::shared_ptr<Round>& round, MemberId member,
+                     std::vector<std::string> urls) {
+  kvd::internal::StateHashRequest request;
+  request.set_to_member_id(member);
+  request.set_revision(round->revision);
+  const std::string url = std::move(urls.front());
+  urls.erase(urls.begin());
+  const auto answered = [this, round, member, urls](const absl::StatusOr<std::string>& answer) {
+    if (!answer.ok() && !urls.empty()) return Ask(round, member, urls);
+    kvd::internal::StateHashResponse message;
+    if (answer.ok() && ParseFromPeer(*answer, message)) {
+      round->answers[member] = {
+          .revision = message.revision(), .compacted = message.compacted(), .hash = message.hash()};
+    }
+    if (--round->awaited == 0) Evaluate(*round);
+  };
+  parts_.network->Call(url, kStateHashCall, request.SerializeAsString(), round->timeout,
+                       OnLoop(handle_, answered));
+}
+
+void StateCheck::Evaluate(const Round& round) {
+  for (const MemberId member : DivergentMembers(parts_.replica->id(), round.answers)) {
+    MARK("state_check.member_differs");
+    parts_.log(fmt::format(
+        "data corruption: the keys of member {0:x} differ from those of the other members at "
+        "revision {1}; writes are refused until the alarm CORRUPT is disarmed. Next: \"kvctl "
+        "member remove {0:x}\", add it again with an empty data directory, then \"kvctl alarm "
+        "disarm\"",
+        member, round.revision));
+    Raise(member);
+  }
+}
+
+void StateCheck::Raise(MemberId member) {
+  const RaisedAlarm raised{.type = etcdserverpb::CORRUPT, .member = member};
+  if (parts_.machine->maintenance().Raised(raised)) return;
+  // No retry: the next check finds the difference again.
+  parts_.replica->Propose(RaiseAlarmCommand(raised), kRaiseDeadline, [](const ProposalResult&) {});
+}
+
+}  // namespace kv

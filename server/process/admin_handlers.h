@@ -1,0 +1,16 @@
+// Implements the service kvd.v1.Admin for a Node.
+#pragma once
+
+#include "server/cluster/recovery_plan.h"
+#include "server/node/node.h"
+#include "server/process/port_security.h"
+#include "server/services/admin_service.h"
+
+namespace kv {
+
+// Both pointers must outlive the handlers. Calls that the node drops while it stops are answered
+// with an error.
+api::AdminHandlers MakeAdminHandlers(Node* node, const PortSecurity* security,
+                                     cluster::Deployment deployment);
+
+}  // namespace kv

@@ -1,0 +1,270 @@
+#include "server/process/port_security.h"
+
+#include <spdlog/spdlog.h>
+
+#include <algorithm>
+#include <utility>
+
+#include "absl/time/clock.h"
+#include "base/status.h"
+#include "storage/disk_watch.h"
+#include "storage/files.h"
+
+namespace kv {
+namespace {
+
+constexpr absl::Duration kFileLook = absl::Seconds(1);
+constexpr absl::Duration kSecretLook = absl::Seconds(5);
+constexpr std::string_view kSealFile = "sealed";
+constexpr std::string_view kSecretCopy = "peer-secret";
+// The entries of the Secret.
+constexpr char kKeysEntry[] = "keys";
+constexpr char kSealedEntry[] = "sealed";
+
+std::unique_ptr<tls::Credentials> MakeCredentials(const Config& config, const std::string& port,
+                                                  tls::Settings settings,
+                                                  const std::vector<Url>& advertised) {
+  if (!settings.has_certificate() && settings.secret_file.empty()) return nullptr;
+  if (settings.auto_tls) {
+    settings.cert_file = settings.key_file = fmt::format("{}/{}.pem", config.data_dir, port);
+  }
+  tls::Credentials::Options options{
+      .port = port, .settings = std::move(settings), .protocol = config.tls_protocol};
+  for (const Url& url : advertised) {
+    if (url.has_tls()) options.hosts.push_back(url.TlsName());
+  }
+  return std::make_unique<tls::Credentials>(std::move(options));
+}
+
+tls::Settings PeerSettings(const Config& config) {
+  tls::Settings settings = config.peer_tls;
+  if (!config.discovery.peer_secret_name.empty()) {
+    settings.secret_file = fmt::format("{}/{}", config.data_dir, kSecretCopy);
+  }
+  return settings;
+}
+
+}  // namespace
+
+PortSecurity::PortSecurity(Runtime* runtime, const Config& config, ReportExpiry report_expiry)
+    : config_(config),
+      report_expiry_(std::move(report_expiry)),
+      client_(MakeCredentials(config, "client", config.client_tls, config.advertise_client_urls)),
+      peer_(MakeCredentials(config, "peer", PeerSettings(config),
+                            config.initial_advertise_peer_urls)),
+      loop_(runtime->NewLoop("tls-files")) {
+  handle_->Open(loop_.get());
+}
+
+void PortSecurity::Stop() {
+  handle_->Close();
+  loop_->Stop();
+}
+
+std::vector<tls::Credentials*> PortSecurity::Ports() const {
+  std::vector<tls::Credentials*> ports = {client_.get(), peer_.get()};
+  std::erase(ports, nullptr);
+  return ports;
+}
+
+std::string PortSecurity::Path(std::string_view name) const {
+  return fmt::format("{}/{}", config_.data_dir, name);
+}
+
+bool PortSecurity::ReadsDataDirectory(const tls::Credentials& port) const {
+  return port.options().settings.auto_tls ||
+         (port.has_secret() && !config_.discovery.peer_secret_name.empty());
+}
+
+absl::Status PortSecurity::LoadFiles() {
+  for (tls::Credentials* port : Ports()) {
+    if (!ReadsDataDirectory(*port)) RETURN_IF_ERROR(port->Load());
+  }
+  return absl::OkStatus();
+}
+
+absl::Status PortSecurity::OnDiskTaken(std::string disk_uuid, const Platform* platform) {
+  platform_ = platform;
+  RETURN_IF_ERROR(LoadSeal());
+  if (peer_ != nullptr) peer_->SetDisk(std::move(disk_uuid));
+  const bool has_secret_object = platform->peer_secret() != nullptr;
+  for (tls::Credentials* port : Ports()) {
+    if (!ReadsDataDirectory(*port)) continue;
+    const absl::Status loaded = port->Load();
+    // The Secret replaces a copy that is missing or damaged.
+    if (port != peer_.get() || !has_secret_object) RETURN_IF_ERROR(loaded);
+  }
+  for (const std::string& warning : {DescribeOpenPeerPort(), DescribeSharedCa()}) {
+    if (!warning.empty()) spdlog::warn("{}", warning);
+  }
+  if (has_secret_object) loop_->Post([this] { ReadSecret(); });
+  loop_->Post([this] { Tick(); });
+  return absl::OkStatus();
+}
+
+absl::Status PortSecurity::LoadSeal() {
+  ASSIGN_OR_RETURN(const bool has_data, FileExists(WatchedDisk(), Path("member")));
+  if (!has_data) {
+    may_join_unsealed_ = platform_->marker() != nullptr;
+    return WriteSeal(config_.HasPeerSecret());
+  }
+  ASSIGN_OR_RETURN(const bool sealed, FileExists(WatchedDisk(), Path(kSealFile)));
+  if (!sealed) return absl::OkStatus();
+  const bool by_certificates = !config_.peer_tls.trusted_ca_file.empty() &&
+                               std::ranges::all_of(config_.listen_peer_urls, &Url::has_tls);
+  if (!config_.HasPeerSecret() && !by_certificates) {
+    return MakeStatus(absl::StatusCode::kInvalidArgument,
+                      "{} says that the members of this cluster authenticate each other, but this "
+                      "process has no peer secret; set --peer-secret-file again",
+                      Path(kSealFile));
+  }
+  peer_->SetSealed(true);
+  return absl::OkStatus();
+}
+
+absl::Status PortSecurity::WriteSeal(bool sealed) {
+  const std::string path = Path(kSealFile);
+  RETURN_IF_ERROR(sealed ? WriteFileAtomically(WatchedDisk(), path, "")
+                         : RemoveFile(WatchedDisk(), path));
+  if (peer_ != nullptr) peer_->SetSealed(sealed);
+  return absl::OkStatus();
+}
+
+void PortSecurity::Seal() {
+  may_join_unsealed_ = false;
+  if (peer_->sealed()) return;
+  const absl::Status written = WriteSeal(true);
+  if (!written.ok()) return spdlog::warn("cannot seal the peer port: {}", Message(written));
+  spdlog::info(
+      "sealed: all members have the peer secret; peers without TLS are refused from now on");
+}
+
+void PortSecurity::OnMember(Network* network, Replica* replica, const KvMachine* machine) {
+  if (!config_.HasPeerSecret()) return;
+  loop_->Post([this, network, replica, machine] {
+    sealer_.emplace(Sealer::Parts{.network = network,
+                                  .loop = handle_,
+                                  .replica = replica,
+                                  .machine = machine,
+                                  .sealed = [this] { return peer_->sealed(); },
+                                  .seal = [this] { Seal(); }});
+    may_join_unsealed_ = false;
+  });
+}
+
+void PortSecurity::Tick() {
+  if (sealer_) sealer_->Tick();
+  std::vector<std::string> warnings = {DescribeOpenPeerPort(), DescribeSharedCa(), secret_failure_};
+  std::erase(warnings, "");
+  for (tls::Credentials* port : Ports()) {
+    port->Reload();
+    for (const std::string& warning : port->warnings()) warnings.push_back(warning);
+    const std::shared_ptr<const tls::Context> context = port->context();
+    if (context == nullptr || context->certificate() == nullptr) continue;
+    report_expiry_(port->options().port, context->certificates_expire() - absl::Now());
+  }
+  if (!Ports().empty()) loop_->PostAfter(kFileLook, [this] { Tick(); });
+  const MutexLock lock(mutex_);
+  warnings_ = std::move(warnings);
+}
+
+std::vector<std::string> PortSecurity::warnings() const {
+  const MutexLock lock(mutex_);
+  return warnings_;
+}
+
+// Empty if strangers cannot use the peer port.
+std::string PortSecurity::DescribeOpenPeerPort() const {
+  for (const Url& url : config_.listen_peer_urls) {
+    if (config_.HasPeerSecret()) {
+      if (peer_->sealed() || url.has_tls()) continue;
+      const std::string missing = sealer_ ? sealer_->missing() : "";
+      return "the peer port still accepts connections without TLS, until all members have the peer "
+             "secret" +
+             (missing.empty() ? "" : "; waiting for " + missing);
+    }
+    if (url.IsLocal() || (url.has_tls() && !config_.peer_tls.trusted_ca_file.empty())) continue;
+    return fmt::format(
+        "the peer port {} does not authenticate callers: anybody who reaches it can read and "
+        "destroy all data; set --peer-secret-file on all members",
+        url.Text());
+  }
+  return {};
+}
+
+// Empty if a client's certificate does not let a process join.
+std::string PortSecurity::DescribeSharedCa() const {
+  const tls::Settings& settings = config_.peer_tls;
+  if (!config_.discovery.on() || client_ == nullptr || peer_ == nullptr ||
+      !settings.allowed_common_names.empty() || !settings.allowed_hostnames.empty()) {
+    return {};
+  }
+  const auto of_peers = peer_->context();
+  const auto of_clients = client_->context();
+  if (!of_peers || !of_clients || !of_peers->MayShareCaWith(*of_clients)) return {};
+  return "the peer port and the client port may share a CA: then anybody with a client certificate "
+         "can "
+         "join the cluster and read all data; set --peer-cert-allowed-cn to the members' common "
+         "names";
+}
+
+void PortSecurity::ReadSecret() {
+  platform_->peer_secret()->Read(OnLoop(handle_, [this](const auto& read) { OnSecret(read); }));
+}
+
+void PortSecurity::OnSecret(const absl::StatusOr<kube::Secret::Content>& content) {
+  if (absl::IsAborted(content.status())) return ReadSecret();
+  if (!content.ok()) return ReadSecretLater(content.status());
+  if (content->data.contains(kSealedEntry)) Seal();
+  if (may_join_unsealed_) {
+    return platform_->marker()->Read(OnLoop(handle_, [this](const auto& read) { OnMarker(read); }));
+  }
+  kube::Secret::Content wanted = *content;
+  std::string& keys = wanted.data[kKeysEntry];
+  if (keys.empty()) {
+    keys = tls::ReadKeyFile(Path(kSecretCopy)).value_or(tls::File()).content;
+    if (!ParsePeerSecret(keys).ok()) keys = NewPeerKey();
+  }
+  if (peer_->sealed()) wanted.data.emplace(kSealedEntry, "true");
+  if (wanted.data == content->data) return ReadSecretLater(UseKeys(keys));
+  platform_->peer_secret()->Write(
+      wanted, OnLoop(handle_, [this](const auto& written) { OnSecret(written); }));
+}
+
+// If a cluster exists and has not sealed the Secret, its pods are being updated from a release
+// without the secret. A new pod must be able to join them, or the update would wait for it forever.
+void PortSecurity::OnMarker(const absl::StatusOr<cluster::Marker>& marker) {
+  if (!marker.ok()) return ReadSecretLater(marker.status());
+  if (may_join_unsealed_ && marker->phase == cluster::Marker::Phase::kFormed) {
+    // Wait first. If somebody has only emptied the Secret, the members soon fill it again.
+    if (++unsealed_looks_ * kFileLook <= 2 * kSecretLook) return ReadSecretLater(absl::OkStatus());
+    if (const absl::Status opened = WriteSeal(false); !opened.ok()) return ReadSecretLater(opened);
+  }
+  may_join_unsealed_ = false;
+  ReadSecret();
+}
+
+absl::Status PortSecurity::UseKeys(const std::string& keys) {
+  RETURN_IF_ERROR(ParsePeerSecret(keys).status());
+  const tls::File copy{Path(kSecretCopy), keys};
+  if (peer_->context() != nullptr && tls::ReadKeyFile(copy.path).value_or(tls::File()) == copy) {
+    return absl::OkStatus();
+  }
+  RETURN_IF_ERROR(tls::WriteKeyFile(copy));
+  return peer_->Load();
+}
+
+void PortSecurity::ReadSecretLater(const absl::Status& result) {
+  const bool has_keys = peer_->context() != nullptr;
+  std::string failure;
+  if (!result.ok()) {
+    failure = fmt::format("cannot use the Secret {}: {}; this member {}",
+                          platform_->peer_secret()->name(), Message(result),
+                          has_keys ? "keeps the keys on its volume" : "waits for its keys");
+    if (failure != secret_failure_) spdlog::warn("{}", failure);
+  }
+  secret_failure_ = std::move(failure);
+  loop_->PostAfter(has_keys ? kSecretLook : kFileLook, [this] { ReadSecret(); });
+}
+
+}  // namespace kv

@@ -1,0 +1,84 @@
+// The TLS credentials of the client port and the peer port, and the loop that keeps them current.
+// Call the functions that start it in the order in which they are declared.
+//
+//   <data>/sealed                  this member refuses peers without TLS (sealer.h)
+//   <data>/peer-secret             on Kubernetes: a copy of the Secret's keys
+//   <data>/client.pem, peer.pem    self-signed certificates, with their keys
+#pragma once
+
+#include <functional>
+#include <memory>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "absl/status/status.h"
+#include "base/mutex.h"
+#include "server/config/config.h"
+#include "server/process/platform.h"
+#include "server/process/sealer.h"
+#include "server/runtime/loop_handle.h"
+#include "server/tls/credentials.h"
+
+namespace kv {
+
+class PortSecurity {
+ public:
+  // Called once a second for each port with a certificate.
+  using ReportExpiry = std::function<void(const std::string& port, absl::Duration left)>;
+
+  PortSecurity(Runtime* runtime, const Config& config, ReportExpiry report_expiry);
+  ~PortSecurity() { Stop(); }
+
+  // Loads the files that the operator has named. Changes nothing on the disk.
+  absl::Status LoadFiles();
+  // The process has locked its data directory, and has not opened the peer port yet.
+  absl::Status OnDiskTaken(std::string disk_uuid, const Platform* platform);
+  // The process runs as a member.
+  void OnMember(Network* network, Replica* replica, const KvMachine* machine);
+  void Stop();  // The arguments above are not used after it.
+
+  // Thread-safe. Null: the port does not use TLS.
+  const tls::Credentials* client() const { return client_.get(); }
+  const tls::Credentials* peer() const { return peer_.get(); }
+  std::vector<std::string> warnings() const;  // For an operator.
+
+ private:
+  std::vector<tls::Credentials*> Ports() const;
+  bool ReadsDataDirectory(const tls::Credentials& port) const;
+  std::string Path(std::string_view name) const;
+  absl::Status LoadSeal();
+  absl::Status WriteSeal(bool sealed);
+  void Seal();
+  void Tick();
+  std::string DescribeOpenPeerPort() const;
+  std::string DescribeSharedCa() const;
+
+  // The steps of one look at the Secret of Kubernetes.
+  void ReadSecret();
+  void OnSecret(const absl::StatusOr<kube::Secret::Content>& content);
+  void OnMarker(const absl::StatusOr<cluster::Marker>& marker);
+  absl::Status UseKeys(const std::string& keys);
+  void ReadSecretLater(const absl::Status& result);
+
+  const Config& config_;
+  const ReportExpiry report_expiry_;
+  const std::unique_ptr<tls::Credentials> client_;
+  const std::unique_ptr<tls::Credentials> peer_;
+
+  // Of the loop, once OnDiskTaken has returned.
+  const Platform* platform_ = nullptr;
+  // The disk is blank, and it is not known yet whether it will join a cluster that is not sealed.
+  bool may_join_unsealed_ = false;
+  int unsealed_looks_ = 0;  // At a Secret without the seal, while a cluster exists.
+  std::string secret_failure_;
+  std::optional<Sealer> sealer_;
+
+  mutable Mutex mutex_;
+  std::vector<std::string> warnings_ ABSL_GUARDED_BY(mutex_);
+  const std::shared_ptr<LoopHandle> handle_ = std::make_shared<LoopHandle>();
+  const std::unique_ptr<Loop> loop_;
+};
+
+}  // namespace kv

@@ -1,0 +1,236 @@
+#include "server/process/process_log.h"
+
+#include <fcntl.h>
+#include <fmt/format.h>
+#include <poll.h>
+#include <spdlog/pattern_formatter.h>
+#include <spdlog/sinks/base_sink.h>
+#include <spdlog/sinks/rotating_file_sink.h>
+#include <spdlog/spdlog.h>
+#include <unistd.h>
+
+#include <algorithm>
+#include <cerrno>
+#include <cstdlib>
+#include <cstring>
+#include <exception>
+#include <future>
+#include <mutex>
+#include <new>
+#include <system_error>
+#include <utility>
+#include <vector>
+
+#include "absl/time/clock.h"
+#include "base/check.h"
+#include "base/status.h"
+#include "server/runtime/thread_runtime.h"
+#include "storage/disk_error.h"
+
+namespace kv {
+namespace {
+
+constexpr size_t kQueueBytesMax = size_t{1} << 20;  // Several thousand lines.
+constexpr absl::Duration kFlushMax = absl::Seconds(1);
+
+// One for each output. Never destroyed, because their threads may be blocked for ever.
+std::vector<LineWriter*>& LogWriters() {
+  static auto* const writers = new std::vector<LineWriter*>;
+  return *writers;
+}
+
+class LineSink final : public spdlog::sinks::base_sink<std::mutex> {
+  void sink_it_(const spdlog::details::log_msg& message) override {
+    spdlog::memory_buf_t line;
+    formatter_->format(message, line);
+    const auto when_full = message.level == spdlog::level::critical ? LineWriter::WhenFull::kKeep
+                                                                    : LineWriter::WhenFull::kDrop;
+    for (LineWriter* writer : LogWriters()) writer->Write({line.data(), line.size()}, when_full);
+  }
+  void flush_() override {}
+};
+
+// A LogOutput that starts a new file when the current one is full.
+struct RotatingOutput {
+  size_t operator()(std::string_view text, std::string& error) {
+    try {
+      if (sink == nullptr) {
+        sink = std::make_shared<spdlog::sinks::rotating_file_sink_st>(path, rotation.file_bytes_max,
+                                                                      rotation.old_files_max);
+        sink->set_formatter(std::make_unique<spdlog::pattern_formatter>(
+            "%v", spdlog::pattern_time_type::utc, /*eol=*/""));
+      }
+      sink->log({"", spdlog::level::info, text});
+      sink->flush();
+      return text.size();
+    } catch (const spdlog::spdlog_ex& failure) {
+      error = failure.what();
+      sink = nullptr;  // Its file may be closed. The next write opens it again.
+      return 0;
+    }
+  }
+
+  std::string path;
+  LogRotation rotation;
+  spdlog::sink_ptr sink = nullptr;
+};
+
+absl::StatusOr<LogOutput> OpenLogOutput(const std::string& name, const LogConfig& config) {
+  if (name == "stderr") return DescriptorOutput(STDERR_FILENO);
+  if (name == "stdout") return DescriptorOutput(STDOUT_FILENO);
+  std::string error;
+  if (config.rotation) {
+    RotatingOutput output{name, *config.rotation};
+    output("", error);
+    if (error.empty()) return LogOutput(std::move(output));
+  } else {
+    const int file = open(name.c_str(), O_WRONLY | O_APPEND | O_CREAT | O_CLOEXEC | O_NOCTTY, 0666);
+    if (file >= 0) return DescriptorOutput(file);
+    error = std::strerror(errno);
+  }
+  return MakeStatus(absl::StatusCode::kInvalidArgument,
+                    "cannot open the log file {}: {}; correct --log-outputs", name, error);
+}
+
+// A line like those of spdlog, for the writer itself.
+std::string Report(int64_t lines, std::string_view what) {
+  return fmt::format("{} warning {} log lines {}\n",
+                     absl::FormatTime("%Y-%m-%dT%H:%M:%E3SZ", absl::Now(), absl::UTCTimeZone()),
+                     lines, what);
+}
+
+// Without this, the process would end without a word in the log.
+[[noreturn]] void OnUncaughtException() {
+  try {
+    if (const std::exception_ptr thrown = std::current_exception()) std::rethrow_exception(thrown);
+    spdlog::critical("ending without an exception");
+  } catch (const std::bad_alloc&) {
+    EndProcess(
+        "out of memory: the system refused an allocation; give the process more memory, or "
+        "lower --memory-bytes");
+  } catch (const std::system_error& error) {
+    EndProcess(
+        fmt::format("the system refused to start a thread, or a similar request: {}; check "
+                    "its limits of threads and memory (ulimit -u, ulimit -v, pids.max)",
+                    error.what()));
+  } catch (const std::exception& error) {
+    spdlog::critical("uncaught exception: {}", error.what());
+  } catch (...) {
+    spdlog::critical("uncaught exception of an unknown type");
+  }
+  FlushProcessLog();
+  std::abort();
+}
+
+}  // namespace
+
+LogOutput DescriptorOutput(int descriptor) {
+  return [descriptor](std::string_view text, std::string& error) {
+    size_t written = 0;
+    while (written < text.size()) {
+      const ssize_t taken = write(descriptor, text.data() + written, text.size() - written);
+      if (taken >= 0) {
+        written += static_cast<size_t>(taken);
+      } else if (errno == EAGAIN) {  // Another process may have made the descriptor non-blocking.
+        pollfd room{descriptor, POLLOUT, 0};
+        poll(&room, 1, -1);
+      } else if (errno != EINTR) {
+        error = std::strerror(errno);
+        break;
+      }
+    }
+    return written;
+  };
+}
+
+LineWriter::LineWriter(Runtime* runtime, LogOutput output, size_t queue_bytes_max)
+    : output_(std::move(output)),
+      queue_bytes_max_(queue_bytes_max),
+      loop_(runtime->NewLoop("log-lines")) {}
+
+void LineWriter::Write(std::string_view line, WhenFull when_full) {
+  const MutexLock lock(mutex_);
+  const bool first = queued_.empty();
+  // After a dropped line, all are dropped until the queue is taken. So the report about them stands
+  // where they are missing.
+  const bool full = !first && (dropped_ > 0 || queued_.size() + line.size() > queue_bytes_max_);
+  if (full && when_full == WhenFull::kDrop) {
+    ++dropped_;
+    return;
+  }
+  queued_ += line;
+  if (first) loop_->Post([this] { WriteQueued(); });
+}
+
+void LineWriter::Flush(absl::Duration patience) {
+  const auto written = std::make_shared<std::promise<void>>();
+  loop_->Post([written] { written->set_value(); });
+  written->get_future().wait_for(absl::ToChronoNanoseconds(patience));
+}
+
+void LineWriter::WriteQueued() {
+  std::string lines;
+  int64_t dropped = 0;
+  {
+    const MutexLock lock(mutex_);
+    lines.swap(queued_);
+    dropped = std::exchange(dropped_, 0);
+  }
+  std::string text = torn_ ? "\n" : "";
+  if (lost_ > 0) text += Report(lost_, fmt::format("could not be written: {}", lost_reason_));
+  const size_t report_bytes = text.size();
+  text += lines;
+  if (dropped > 0) text += Report(dropped, "were dropped, because nobody read the log");
+  const size_t written = output_(text, lost_reason_);
+  if (written > 0) torn_ = text[written - 1] != '\n';
+  if (written >= report_bytes) lost_ = 0;
+  lost_ += std::ranges::count(std::string_view(text).substr(std::max(written, report_bytes)), '\n');
+}
+
+spdlog::level::level_enum SpdlogLevel(LogLevel level) {
+  switch (level) {
+    case LogLevel::kDebug:
+      return spdlog::level::debug;
+    case LogLevel::kInfo:
+      return spdlog::level::info;
+    case LogLevel::kWarn:
+      return spdlog::level::warn;
+    case LogLevel::kError:
+      return spdlog::level::err;
+  }
+  return spdlog::level::info;
+}
+
+absl::Status OpenProcessLog(const LogConfig& config, LogLevel level) {
+  static Runtime* const runtime = new ThreadRuntime;
+  for (const std::string& name : config.outputs) {
+    ASSIGN_OR_RETURN(LogOutput output, OpenLogOutput(name, config));
+    LogWriters().push_back(new LineWriter(runtime, std::move(output), kQueueBytesMax));
+  }
+  auto logger = std::make_shared<spdlog::logger>("kvd", std::make_shared<LineSink>());
+  logger->set_level(SpdlogLevel(level));
+  logger->set_pattern("%Y-%m-%dT%H:%M:%S.%eZ %l %v", spdlog::pattern_time_type::utc);
+  spdlog::set_default_logger(std::move(logger));
+  TheCheckHook() = [](std::string_view failure) {
+    spdlog::critical("{}", failure);
+    FlushProcessLog();
+    std::abort();  // FailCheck would first write to standard error, which may block.
+  };
+  TheDiskErrorHook() = [](const absl::Status& error) {
+    EndProcess(fmt::format("disk error: the state cannot be read or written: {}", Message(error)));
+  };
+  std::set_terminate(OnUncaughtException);
+  return absl::OkStatus();
+}
+
+void FlushProcessLog() {
+  for (LineWriter* writer : LogWriters()) writer->Flush(kFlushMax);
+}
+
+void EndProcess(std::string_view reason) {
+  spdlog::critical("{}", reason);
+  FlushProcessLog();
+  std::_Exit(1);
+}
+
+}  // namespace kv

@@ -1,0 +1,80 @@
+// The log of the process: lines on standard error, on standard output or in files, written with
+// spdlog.
+//
+// Logging never blocks. Each output has a queue, and a thread that writes its lines. So a pipe that
+// nobody reads, or a disk that hangs, does not stop the threads that serve. If the queue is full,
+// new lines are dropped; later, a line says how many.
+#pragma once
+
+#include <spdlog/common.h>
+
+#include <condition_variable>
+#include <cstddef>
+#include <cstdint>
+#include <functional>
+#include <memory>
+#include <string>
+#include <string_view>
+
+#include "absl/base/thread_annotations.h"
+#include "absl/status/status.h"
+#include "absl/time/time.h"
+#include "base/mutex.h"
+#include "server/config/config.h"
+#include "server/runtime/runtime.h"
+
+namespace kv {
+
+// Writes text and returns the number of bytes written. If that is not all, it sets `error`. May
+// block.
+using LogOutput = std::function<size_t(std::string_view text, std::string& error)>;
+LogOutput DescriptorOutput(int descriptor);
+
+// Writes lines to an output, in order. Thread-safe.
+class LineWriter {
+ public:
+  // `queue_bytes_max` bounds the lines that wait. `runtime` must outlive the writer.
+  LineWriter(Runtime* runtime, LogOutput output, size_t queue_bytes_max);
+  ~LineWriter() = default;  // Blocks until the current write returns.
+  LineWriter(const LineWriter&) = delete;
+  LineWriter& operator=(const LineWriter&) = delete;
+
+  enum class WhenFull { kDrop, kKeep };  // kKeep is for the last line before the process ends.
+  // `line` ends with a newline. Never blocks.
+  void Write(std::string_view line, WhenFull when_full = WhenFull::kDrop);
+  // Waits until all lines are written, for at most `patience`.
+  void Flush(absl::Duration patience);
+
+ private:
+  void WriteQueued();
+
+  const LogOutput output_;
+  const size_t queue_bytes_max_;
+
+  Mutex mutex_;
+  std::string queued_ ABSL_GUARDED_BY(mutex_);
+  int64_t dropped_ ABSL_GUARDED_BY(mutex_) = 0;  // Lines that would follow `queued_`.
+
+  // Of the loop.
+  int64_t lost_ = 0;         // Lines that could not be written,
+  std::string lost_reason_;  // and why.
+  bool torn_ = false;        // The last write ended within a line.
+
+  const std::unique_ptr<Loop> loop_;  // Last member, so that it is destroyed first.
+};
+
+// Opens the log. From then on, a failed check, an error of the disk and an exception that nobody
+// catches say why the process ends. Call it once, before other threads log. Fails if a file
+// cannot be opened.
+absl::Status OpenProcessLog(const LogConfig& config, LogLevel level);
+spdlog::level::level_enum SpdlogLevel(LogLevel level);
+
+// Waits until everything logged so far is written, for at most a second per output. Call it before
+// the process ends.
+void FlushProcessLog();
+
+// Logs the reason and ends the process with status 1. Loses no acknowledged write, because the log
+// on the disk is synced.
+[[noreturn]] void EndProcess(std::string_view reason);
+
+}  // namespace kv

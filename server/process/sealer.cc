@@ -1,0 +1,78 @@
+#include "server/process/sealer.h"
+
+#include <utility>
+
+#include "base/status.h"
+#include "base/url.h"
+#include "server/kv/kv_machine.h"
+#include "server/replica/forward.h"
+#include "server/replica/replica.h"
+#include "server/replica/serve_on_loop.h"
+
+namespace kv {
+namespace {
+
+// The request is the decimal id of the callee. The answer is empty.
+constexpr char kSealCall[] = "seal";
+constexpr absl::Duration kSealCallTimeout = absl::Seconds(5);
+
+}  // namespace
+
+Sealer::Sealer(Parts parts) : parts_(std::move(parts)) {
+  const auto serve = [this](const std::string& request, absl::Duration, PeerCaller caller) {
+    if (request != std::to_string(parts_.replica->id())) {
+      return caller.Answer(absl::NotFoundError("another member answers at its address"));
+    }
+    caller.Answer(std::string());
+  };
+  parts_.network->Handle(kSealCall, ServeOnLoop(parts_.loop, serve));
+}
+
+void Sealer::Tick() {
+  if (parts_.machine->maintenance().sealed_cluster_id == parts_.replica->cluster_id()) {
+    return parts_.seal();
+  }
+  if (awaited_ > 0 || (parts_.sealed() && !parts_.replica->leading())) return;
+  asked_ = parts_.replica->Status().core.members;
+  for (const MemberId id : asked_.All()) {
+    const std::optional<MemberRecord> record = RecordOf(asked_, id);
+    // A member that has never started must bring the secret.
+    if (id == parts_.replica->id() || !record || record->node_uuid.empty()) continue;
+    failures_[record->name] = "it has no peer URL";
+    for (const std::string& text : record->peer_urls) {
+      // Such a call is never repeated without TLS.
+      const Url url = ParseUrlOrSocket(text).value_or(Url()).WithTls(true);
+      ++awaited_;
+      parts_.network->Call(url.Text(), kSealCall, std::to_string(id), kSealCallTimeout,
+                           OnLoop(parts_.loop, [this, name = record->name](const auto& answer) {
+                             OnAnswer(name, answer);
+                           }));
+    }
+  }
+  if (awaited_ == 0) EndRound();
+}
+
+void Sealer::OnAnswer(const std::string& name, const absl::StatusOr<std::string>& answer) {
+  if (answer.ok()) {
+    failures_.erase(name);
+  } else if (failures_.contains(name)) {
+    failures_[name] = Message(answer.status());
+  }
+  if (--awaited_ == 0) EndRound();
+}
+
+void Sealer::EndRound() {
+  missing_.clear();
+  for (const auto& [name, why] : std::exchange(failures_, {})) {
+    missing_ += fmt::format("{}{} ({})", missing_.empty() ? "" : ", ", name, why);
+  }
+  if (missing_.empty() && parts_.machine->cluster_version() < kSealVersion) {
+    missing_ = "all members to run this release";
+  }
+  Replica& replica = *parts_.replica;
+  if (!missing_.empty() || !replica.leading() || replica.Status().core.members != asked_) return;
+  // If the entry is lost, the next round proposes it again.
+  replica.Propose(SealCommand(replica.cluster_id()), kSealCallTimeout, [](ProposalResult) {});
+}
+
+}  // namespace kv

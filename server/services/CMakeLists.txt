@@ -2,16 +2,15 @@
 #
 # kv_edge is the part without ports and metrics. The simulation sends its requests through it.
 kv_module(edge
-  SRCS cluster_service.cc edge.cc errors.cc member_changes.cc read_turns.cc space_guard.cc
-       validate.cc
-  DEPS kv_kv kv_replica kv_raft kv_entry kv_base kv_proto absl::status absl::statusor absl::time
+  SRCS cluster_service.cc edge.cc member_changes.cc validate.cc
+  DEPS kv_limits kv_kv kv_replica kv_raft kv_entry kv_base kv_proto absl::status absl::statusor absl::time
        absl::any_invocable fmt::fmt)
 
 if(KVD_GRPC)
   kv_module(services
-    SRCS admin_service.cc audit_log.cc authenticator.cc auto_compactor.cc backups.cc command_turns.cc
-         deletions.cc election_service.cc health_service.cc inner_calls.cc key_watch.cc kv_service.cc
-         lease_service.cc lock_service.cc maintenance_service.cc memory_guard.cc reflection_service.cc
+    SRCS admin_service.cc audit_log.cc authenticator.cc auto_compactor.cc backups.cc
+         election_service.cc health_service.cc inner_calls.cc key_watch.cc kv_service.cc
+         lease_service.cc lock_service.cc maintenance_service.cc reflection_service.cc
          rpc_service.cc services.cc small_kv_service.cc lock_queue.cc new_voter.cc waiting_calls.cc
          waiting_port.cc watch_service.cc
     ALONE auth_service.cc

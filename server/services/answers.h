@@ -10,11 +10,11 @@
 #include "base/status.h"
 #include "proto/internal/command.pb.h"
 #include "server/kv/command.h"
+#include "server/limits/command_turns.h"
 #include "server/rpc/call.h"
+#include "server/rpc/errors.h"
 #include "server/rpc/wire.h"
-#include "server/services/command_turns.h"
 #include "server/services/edge.h"
-#include "server/services/errors.h"
 
 namespace kv::api {
 

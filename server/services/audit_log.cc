@@ -12,7 +12,7 @@
 #include "absl/strings/str_replace.h"
 #include "base/status.h"
 #include "proto/etcd/rpc.pb.h"
-#include "server/services/errors.h"
+#include "server/rpc/errors.h"
 
 namespace kv::api {
 namespace {

@@ -14,9 +14,9 @@
 #include "proto/internal/command.pb.h"
 #include "server/auth/passwords.h"
 #include "server/auth/tokens.h"
+#include "server/limits/command_turns.h"
 #include "server/rpc/call.h"
 #include "server/runtime/loop_handle.h"
-#include "server/services/command_turns.h"
 #include "server/services/edge.h"
 
 namespace kv::api {

@@ -3,7 +3,7 @@
 #include <utility>
 
 #include "base/status.h"
-#include "server/services/errors.h"
+#include "server/rpc/errors.h"
 
 namespace kv::api {
 

@@ -10,7 +10,7 @@
 #include "base/status.h"
 #include "server/kv/kv_machine.h"
 #include "server/raft/describe.h"
-#include "server/services/errors.h"
+#include "server/rpc/errors.h"
 #include "server/services/member_changes.h"
 
 namespace kv::api {

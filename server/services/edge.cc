@@ -9,7 +9,7 @@
 #include "base/status.h"
 #include "proto/etcd/rpc.pb.h"
 #include "server/kv/kv_machine.h"
-#include "server/services/errors.h"
+#include "server/rpc/errors.h"
 
 namespace kv::api {
 namespace {

@@ -17,12 +17,12 @@
 #include "absl/time/time.h"
 #include "base/mutex.h"
 #include "server/kv/rights.h"
+#include "server/limits/read_turns.h"
+#include "server/limits/space_guard.h"
 #include "server/replica/replica.h"
 #include "server/rpc/call.h"
 #include "server/runtime/runtime.h"
-#include "server/services/read_turns.h"
 #include "server/services/services.h"
-#include "server/services/space_guard.h"
 
 namespace etcdserverpb {
 class RangeRequest;

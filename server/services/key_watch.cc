@@ -3,7 +3,7 @@
 #include <optional>
 #include <utility>
 
-#include "server/services/errors.h"
+#include "server/rpc/errors.h"
 
 namespace kv::api {
 namespace {

@@ -16,9 +16,9 @@
 #include "server/kv/kv_machine.h"
 #include "server/kv/range.h"
 #include "server/kv/txn.h"
+#include "server/limits/deletions.h"
+#include "server/rpc/errors.h"
 #include "server/services/answers.h"
-#include "server/services/deletions.h"
-#include "server/services/errors.h"
 #include "server/services/page_stream.h"
 #include "server/services/validate.h"
 

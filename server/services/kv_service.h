@@ -9,8 +9,8 @@
 #include <string>
 
 #include "proto/etcd/rpc.pb.h"
+#include "server/limits/command_turns.h"
 #include "server/rpc/call.h"
-#include "server/services/command_turns.h"
 #include "server/services/edge.h"
 
 namespace kv::api {

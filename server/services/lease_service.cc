@@ -15,9 +15,9 @@
 #include "server/http/client_memory.h"
 #include "server/kv/kv_machine.h"
 #include "server/kv/lease_keeper.h"
+#include "server/rpc/errors.h"
 #include "server/services/answers.h"
 #include "server/services/authenticator.h"
-#include "server/services/errors.h"
 
 namespace kv::api {
 namespace {

@@ -7,7 +7,7 @@
 #include "base/mark.h"
 #include "base/status.h"
 #include "base/url.h"
-#include "server/services/errors.h"
+#include "server/rpc/errors.h"
 
 namespace kv::api {
 namespace {

@@ -7,7 +7,7 @@
 
 #include "server/kv/kv_machine.h"
 #include "server/replica/forward.h"
-#include "server/services/errors.h"
+#include "server/rpc/errors.h"
 
 namespace kv::api {
 namespace {

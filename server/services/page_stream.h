@@ -12,8 +12,8 @@
 #include "server/http/client_memory.h"
 #include "server/kv/kv_machine.h"
 #include "server/rpc/call.h"
+#include "server/rpc/errors.h"
 #include "server/services/edge.h"
-#include "server/services/errors.h"
 
 namespace kv::api {
 

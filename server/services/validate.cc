@@ -15,7 +15,7 @@
 #include "base/status.h"
 #include "base/version.h"
 #include "proto/etcd/rpc.pb.h"
-#include "server/services/errors.h"
+#include "server/rpc/errors.h"
 
 namespace kv::api {
 namespace {

@@ -5,7 +5,7 @@
 #include <utility>
 #include <vector>
 
-#include "server/services/errors.h"
+#include "server/rpc/errors.h"
 
 namespace kv::api {
 

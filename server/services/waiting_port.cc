@@ -10,7 +10,7 @@
 #include "base/status.h"
 #include "server/auth/secrets.h"
 #include "server/kv/users.h"
-#include "server/services/errors.h"
+#include "server/rpc/errors.h"
 #include "server/services/rpc_service.h"
 
 namespace kv::api {

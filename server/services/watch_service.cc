@@ -13,8 +13,8 @@
 #include "base/status.h"
 #include "server/http/client_memory.h"
 #include "server/http/error_text.h"
+#include "server/rpc/errors.h"
 #include "server/services/authenticator.h"
-#include "server/services/errors.h"
 
 namespace kv::api {
 namespace {

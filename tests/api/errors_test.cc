@@ -1,5 +1,5 @@
 // Compares the table of errors with the contract.
-#include "server/services/errors.h"
+#include "server/rpc/errors.h"
 
 #include <catch2/catch_test_macros.hpp>
 #include <set>

@@ -11,7 +11,7 @@
 #include "base/status.h"
 #include "proto/etcd/election.grpc.pb.h"
 #include "proto/etcd/lock.grpc.pb.h"
-#include "server/services/errors.h"
+#include "server/rpc/errors.h"
 #include "tests/api/contract_rows.h"
 #include "tests/api/lone_member.h"
 #include "tests/api/show.h"

@@ -4,7 +4,7 @@
 #include <catch2/catch_test_macros.hpp>
 
 #include "base/status.h"
-#include "server/services/errors.h"
+#include "server/rpc/errors.h"
 
 namespace kv::api {
 namespace {

@@ -19,7 +19,7 @@
 
 #include "base/status.h"
 #include "proto/etcd/rpc.grpc.pb.h"
-#include "server/services/errors.h"
+#include "server/rpc/errors.h"
 #include "server/services/validate.h"
 #include "tests/allocated_bytes.h"
 #include "tests/api/contract_rows.h"

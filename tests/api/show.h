@@ -8,7 +8,7 @@
 
 #include "absl/status/status.h"
 #include "base/status.h"
-#include "server/services/errors.h"
+#include "server/rpc/errors.h"
 
 namespace kv::api {
 

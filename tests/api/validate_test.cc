@@ -10,7 +10,7 @@
 
 #include "base/status.h"
 #include "proto/etcd/rpc.pb.h"
-#include "server/services/errors.h"
+#include "server/rpc/errors.h"
 #include "tests/api/contract_rows.h"
 
 namespace kv::api {

@@ -31,7 +31,7 @@
 
 #include "base/status.h"
 #include "proto/etcd/rpc.grpc.pb.h"
-#include "server/services/errors.h"
+#include "server/rpc/errors.h"
 #include "tests/allocated_bytes.h"
 #include "tests/api/contract_rows.h"
 #include "tests/api/http2_client.h"

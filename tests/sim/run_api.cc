@@ -7,8 +7,8 @@
 
 #include "proto/etcd/rpc.pb.h"
 #include "server/kv/maintenance.h"
+#include "server/limits/space_guard.h"
 #include "server/replica/forward.h"
-#include "server/services/space_guard.h"
 #include "tests/sim/run.h"
 
 namespace kv::sim {

@@ -1,4 +1,4 @@
-#include "server/services/space_guard.h"
+#include "server/limits/space_guard.h"
 
 #include <spdlog/spdlog.h>
 

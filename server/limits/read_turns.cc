@@ -1,4 +1,4 @@
-#include "server/services/read_turns.h"
+#include "server/limits/read_turns.h"
 
 #include <utility>
 

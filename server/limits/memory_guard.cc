@@ -1,4 +1,4 @@
-#include "server/services/memory_guard.h"
+#include "server/limits/memory_guard.h"
 
 #include <spdlog/spdlog.h>
 

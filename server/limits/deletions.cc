@@ -1,10 +1,10 @@
-#include "server/services/deletions.h"
+#include "server/limits/deletions.h"
 
 #include <algorithm>
 
 #include "base/status.h"
 #include "server/kv/txn.h"
-#include "server/services/errors.h"
+#include "server/rpc/errors.h"
 
 namespace kv::api {
 namespace {

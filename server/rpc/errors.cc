@@ -1,4 +1,4 @@
-#include "server/services/errors.h"
+#include "server/rpc/errors.h"
 
 #include <array>
 #include <cstddef>

@@ -1,4 +1,4 @@
-#include "server/services/command_turns.h"
+#include "server/limits/command_turns.h"
 
 #include <algorithm>
 #include <iterator>

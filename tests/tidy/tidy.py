@@ -1,8 +1,7 @@
-"""Checks which modules include which others. Run it from the top of the source tree.
+"""Checks which rooms include which others. Run it from the top of the source tree.
 
-A module is the longest key of ARROWS that a file's path begins with. It may include its own
-headers, the listed modules or headers, and libraries. Modules that must be deterministic may not
-use clocks, random numbers or threads. The library dependencies in CMake have the same directions,
+A file's room is the longest key of ARROWS that its path begins with. Rooms that must be
+deterministic may not use clocks, random numbers or threads. The library dependencies in CMake have the same directions,
 but they do not cover headers.
 """
 
@@ -10,65 +9,35 @@ import pathlib
 import re
 import sys
 
+# A room may use the rooms that it lists, the rooms that those may use, and `base`.
 ARROWS = {
+    "base": [],
     "proto": [],
     "storage": [],
-    "server/raft": ["base/entry.h", "base/check.h", "base/mark.h"],
-    "server/replica": ["server/raft", "storage", "proto/internal"],
-    "server/kv": [
-        *(f"server/replica/{part}.h" for part in ("caller", "loop_handle", "machine", "result", "runtime", "turn")),
-        "server/raft/members.h",
-        "storage",
-        "proto",
-    ],
-    "server/watch": [
-        "server/kv",
-        "server/runtime/loop_handle.h",
-        "server/runtime/runtime.h",
-        "storage",
-        "proto",
-    ],
-    "server/cluster": ["server/raft", "server/replica", "storage", "proto/internal"],
-    "server/kube": ["server/cluster/outside.h", "server/runtime/runtime.h", "storage"],
-    "server/tls": ["server/runtime/runtime.h", "server/runtime/thread_runtime.h", "storage"],
-    "server/auth": ["server/http/call_context.h", "server/kv", "server/runtime/runtime.h", "server/tls", "storage", "proto"],
-    "server/http": [
-        "base/login.h", "server/runtime/busy_poll.h", "server/runtime/runtime.h",
-        "server/runtime/turn.h", "server/tls", "storage"],
-    "server/peers": ["server/http", "server/raft", "server/replica", "server/tls", "storage", "proto/internal"],
-    "server/rpc": ["server/http", "server/runtime/runtime.h", "base/mutex.h", "base/status.h", "proto"],
-    "server/admin": [
-        "server/http",
-        "server/rpc/rpc_metrics.h",
-        "server/replica",
-        "server/kv",
-        "server/watch",
-        "storage",
-    ],
-    "server/services": [
-        "server/admin",
-        "server/auth",
-        "base/x509/certificates.h",
-        "server/http",
-        "server/rpc",
-        "server/replica",
-        "server/raft",
-        "server/kv",
-        "server/watch",
-        "storage",
-        "proto",
-    ],
-    "server": ["server", "storage", "proto"],
-    "client": [
-        "proto",
-        *(f"server/tls/{part}.h" for part in ("chain", "names")),
-        *(f"storage/{part}.h" for part in (
-            "backup", "descriptor", "peer_key", "restore", "standard_files", "status", "url")),
-    ],
-    "tests": [""],
+    "client": ["proto", "storage"],
+    "server/runtime": [],
+    "server/raft": [],
+    "server/replica": ["server/raft", "server/runtime", "storage", "proto"],
+    "server/kv": ["server/replica"],
+    "server/watch": ["server/kv"],
+    "server/cluster": ["server/replica"],
+    "server/node": ["server/cluster", "server/kv"],
+    "server/kube": ["server/cluster"],
+    "server/tls": ["server/runtime", "storage"],
+    "server/http": ["server/tls"],
+    "server/peers": ["server/http", "server/replica"],
+    "server/rpc": ["server/http", "server/replica"],
+    "server/auth": ["server/http", "server/kv"],
+    "server/limits": ["server/kv", "server/rpc"],
+    "server/admin": ["server/rpc", "server/watch"],
+    "server/services": ["server/admin", "server/auth", "server/limits"],
+    "server/config": ["server/auth"],
+    "server/process": ["server/config", "server/kube", "server/node", "server/services"],
+    "server": ["server/peers", "server/process"],
+    "tests": ["client", "server"],
 }
 
-# Modules that get time, random numbers and threads through constructors, so that tests control
+# Rooms that get time, random numbers and threads through constructors, so that tests control
 # them.
 PURE = ("server/raft", "server/kv", "server/watch", "server/cluster")
 POISON = re.compile(
@@ -83,6 +52,10 @@ def room_of(path):
     return max((room for room in ARROWS if path.startswith(room + "/")), key=len)
 
 
+def usable_by(room):
+    return {"base", room}.union(*map(usable_by, ARROWS[room]))
+
+
 def check(files):
     faults = []
     for path, text in files:
@@ -95,8 +68,7 @@ def check(files):
                     if "/" in target and not target.startswith("absl/"):
                         faults.append(f"{where}: include the library header as <{target}>")
                     continue
-                allowed = [room, *ARROWS[room]]
-                if not any(target == a or a == "" or target.startswith(a + "/") for a in allowed):
+                if room_of(target) not in usable_by(room):
                     faults.append(f"{where}: {room} may not include {target}")
             elif line.startswith("TEST_CASE") and not path.endswith("_test.cc"):
                 faults.append(f"{where}: ctest runs only the cases in files named *_test.cc")
@@ -110,7 +82,7 @@ def self_check():
     bad = [
         ("server/raft/x.cc", '#include "storage/database.h"'),
         ("storage/x.h", '#include "server/raft/core.h"'),
-        ("server/kv/x.cc", '#include "server/replica/replica.h"'),
+        ("server/tls/x.cc", '#include "server/replica/replica.h"'),
         ("client/x.cc", '#include "server/config/config.h"'),
         ("server/raft/x.cc", "auto t = absl::Now();"),
         ("storage/x.cc", '#include "rocksdb/db.h"'),
@@ -131,7 +103,7 @@ def main():
     self_check()
     files = [
         (str(path), path.read_text())
-        for top in ("proto", "storage", "server", "client", "tests")
+        for top in ("base", "proto", "storage", "server", "client", "tests")
         for path in sorted(pathlib.Path(top).rglob("*"))
         if path.suffix in (".h", ".cc")
     ]

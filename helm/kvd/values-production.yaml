@@ -1,6 +1,6 @@
 # Three members that never share a host, with TLS, users, more memory and longer shutdown times.
 replicaCount: 3
-# The pods start once this Secret exists. k8s/CONNECTING.md shows how to create it.
+# The pods start once this Secret exists. docs/connecting.md shows how to create it.
 tls: {client: {secretName: kvd-tls}}
 auth: {enabled: true}
 spread: {mode: hard}

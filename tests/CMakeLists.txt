@@ -84,10 +84,9 @@ function(kvd_process_tests TIER ALONE)
   endforeach()
 endfunction()
 
-foreach(folder raft storage kv auth watch replica peers cluster kube server api client sim fuzz e2e hostile compat chart bench tidy)
-  if(EXISTS ${CMAKE_CURRENT_SOURCE_DIR}/${folder}/CMakeLists.txt)
-    add_subdirectory(${folder})
-  endif()
+foreach(folder base storage runtime raft replica kv watch cluster node kube auth http peers rpc limits
+               admin services config process client sim fuzz e2e hostile compat chart bench tidy)
+  add_subdirectory(${folder})
 endforeach()
 
 # Tests with real processes mostly wait, and they need only the target `programs`. So the default run

@@ -4,7 +4,7 @@
 #include <catch2/catch_test_macros.hpp>
 #include <utility>
 
-#include "tests/replica/fake_runtime.h"
+#include "tests/runtime/fake_runtime.h"
 
 namespace kv::auth {
 namespace {

@@ -20,7 +20,7 @@ READY = "ready to serve client requests"
 
 def etcd_defaults(release):
     """The flags of the release whose default is known, with that default."""
-    lines = (pathlib.Path(__file__).parents[1] / "server/etcd_flags.txt").read_text().splitlines()
+    lines = (pathlib.Path(__file__).parents[1] / "config/etcd_flags.txt").read_text().splitlines()
     rows = [line.split(" ", 3) for line in lines if not line.startswith("#")]
     return {row[0]: row[3] for row in rows if len(row) == 4 and release in row[2]}
 

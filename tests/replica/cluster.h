@@ -15,9 +15,9 @@
 #include "server/replica/recovery.h"
 #include "server/replica/replica.h"
 #include "tests/replica/fake_network.h"
-#include "tests/replica/fake_runtime.h"
 #include "tests/replica/list_machine.h"
 #include "tests/replica/memory_database.h"
+#include "tests/runtime/fake_runtime.h"
 #include "tests/temporary_directory.h"
 
 namespace kv::test {

@@ -12,7 +12,7 @@
 #include "server/replica/network.h"
 #include "server/replica/snapshot_transfer.h"
 #include "storage/files.h"
-#include "tests/replica/fake_runtime.h"
+#include "tests/runtime/fake_runtime.h"
 
 namespace kv::test {
 

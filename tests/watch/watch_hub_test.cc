@@ -15,7 +15,7 @@
 
 #include "proto/etcd/rpc.pb.h"
 #include "tests/kv/machine_fixture.h"
-#include "tests/replica/fake_runtime.h"
+#include "tests/runtime/fake_runtime.h"
 
 namespace kv {
 namespace {

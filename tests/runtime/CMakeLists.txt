@@ -1,0 +1,1 @@
+kv_test(runtime_test TIER unit SRCS busy_poll_test.cc thread_runtime_test.cc DEPS kv_runtime)

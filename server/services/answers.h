@@ -14,23 +14,24 @@
 #include "server/rpc/call.h"
 #include "server/rpc/errors.h"
 #include "server/rpc/wire.h"
-#include "server/services/edge.h"
+#include "server/services/context.h"
 
 namespace kv::api {
 
 // Proposes the command in the name of the client and responds with the machine's reply, after
 // filling in its header.
 template <typename Response>
-void Propose(Edge* edge, const Call& call, std::string command, Done<Encoded<Response>> done) {
-  edge->replica().Propose(
-      WithLogin(command, call.login), edge->TimeFor(call),
-      [edge, done = std::move(done)](ProposalResult result) mutable {
+void Propose(ServiceContext* context, const Call& call, std::string command,
+             Done<Encoded<Response>> done) {
+  context->replica().Propose(
+      WithLogin(command, call.login), context->TimeFor(call),
+      [context, done = std::move(done)](ProposalResult result) mutable {
         if (result.error != ReplicaError::kNone) {
           std::move(done)(ToStatus(result.error));
         } else if (!result.reply.status.ok()) {
           std::move(done)(std::move(result.reply.status));
         } else {
-          std::move(done)(Encoded<Response>{edge->WithHeader(std::move(result.reply.body))});
+          std::move(done)(Encoded<Response>{context->WithHeader(std::move(result.reply.body))});
         }
       });
 }
@@ -41,22 +42,22 @@ inline absl::Status CanceledError() {
 
 // The same when it is the command's turn. `cost`: see CommandTurns; 0: at once.
 template <typename Response>
-void ProposeInTurn(Edge* edge, CommandTurns& turns, const Call& call, uint64_t cost,
+void ProposeInTurn(ServiceContext* context, CommandTurns& turns, const Call& call, uint64_t cost,
                    std::string command, Done<Encoded<Response>> done) {
-  if (cost == 0) return Propose(edge, call, std::move(command), std::move(done));
-  const absl::Duration deadline = edge->runtime().Uptime() + edge->TimeFor(call);
+  if (cost == 0) return Propose(context, call, std::move(command), std::move(done));
+  const absl::Duration deadline = context->runtime().Uptime() + context->TimeFor(call);
   const size_t bytes = command.size();
   turns.Take(call.connection, cost, bytes,
-             [edge, call = call, deadline, command = std::move(command),
+             [context, call = call, deadline, command = std::move(command),
               done = std::move(done)](CommandTurns::Turn turn) mutable {
-               call.deadline = deadline - edge->runtime().Uptime();
+               call.deadline = deadline - context->runtime().Uptime();
                if (turn == nullptr || call.deadline <= absl::ZeroDuration()) {
                  return std::move(done)(ToStatus(Error::kTooManyRequests));
                }
                if (!call.client_waits()) {
                  return std::move(done)(CanceledError());
                }
-               Propose<Response>(edge, call, std::move(command),
+               Propose<Response>(context, call, std::move(command),
                                  [turn = std::move(turn), done = std::move(done)](
                                      absl::StatusOr<Encoded<Response>> response) mutable {
                                    turn.reset();
@@ -66,10 +67,10 @@ void ProposeInTurn(Edge* edge, CommandTurns& turns, const Call& call, uint64_t c
 }
 
 template <typename Response>
-absl::StatusOr<Encoded<Response>> EncodeAnswer(const Edge& edge,
+absl::StatusOr<Encoded<Response>> EncodeAnswer(const ServiceContext& context,
                                                absl::StatusOr<Response> response) {
   if (!response.ok()) return OfRead(response.status());
-  edge.FillHeader(response->mutable_header());
+  context.FillHeader(response->mutable_header());
   return Encoded<Response>{response->SerializeAsString()};
 }
 

@@ -76,13 +76,13 @@ struct Asker {
 
 }  // namespace
 
-AuthService::AuthService(Edge* edge, auth::Tokens* tokens, AuditLog* audit)
-    : edge_(edge),
+AuthService::AuthService(ServiceContext* context, auth::Tokens* tokens, AuditLog* audit)
+    : context_(context),
       tokens_(tokens),
       audit_(audit),
-      loop_(edge->runtime().NewLoop("auth")),
-      passwords_(&edge->runtime(), edge->options().auth.bcrypt_cost,
-                 static_cast<int>(std::clamp<uint64_t>(edge->options().processors / 4, 1, 8))) {
+      loop_(context->runtime().NewLoop("auth")),
+      passwords_(&context->runtime(), context->options().auth.bcrypt_cost,
+                 static_cast<int>(std::clamp<uint64_t>(context->options().processors / 4, 1, 8))) {
   handle_->Open(loop_.get());
 }
 
@@ -114,7 +114,7 @@ void AuthService::Start(RpcService& rpcs) {
                 &Self::Describe<pb::AuthRoleGetRequest, pb::AuthRoleGetResponse>);
   rpcs.AddUnary("Auth/RoleList", this,
                 &Self::Describe<pb::AuthRoleListRequest, pb::AuthRoleListResponse>);
-  if (edge_->users_required()) After(absl::ZeroDuration(), &Self::KeepRootPassword);
+  if (context_->users_required()) After(absl::ZeroDuration(), &Self::KeepRootPassword);
 }
 
 void AuthService::Stop() {
@@ -123,24 +123,25 @@ void AuthService::Stop() {
 }
 
 void AuthService::FillHeader(pb::ResponseHeader* header) const {
-  edge_->FillHeader(header);
-  header->set_revision(edge_->machine().head().revision);
+  context_->FillHeader(header);
+  header->set_revision(context_->machine().head().revision);
 }
 
 // A learner answers too, or no user could ask it for its status.
 void AuthService::Authenticate(const Call& call, pb::AuthenticateRequest request, LoggedIn done) {
-  absl::Status status = edge_->Admit(call, Edge::OnLearner::kServed);
+  absl::Status status = context_->Admit(call, ServiceContext::OnLearner::kServed);
   if (!status.ok()) return std::move(done)(std::move(status));
-  edge_->CatchUp(OnLoop(handle_, [this, call, request = std::move(request),
-                                  done = std::move(done)](const absl::Status& caught_up) mutable {
-    VerifyPassword(call, std::move(request), caught_up.ok(), std::move(done));
-  }));
+  context_->CatchUp(
+      OnLoop(handle_, [this, call, request = std::move(request),
+                       done = std::move(done)](const absl::Status& caught_up) mutable {
+        VerifyPassword(call, std::move(request), caught_up.ok(), std::move(done));
+      }));
 }
 
 void AuthService::VerifyPassword(const Call& call, pb::AuthenticateRequest request, bool has_quorum,
                                  LoggedIn done) {
-  if (absl::Status ready = edge_->CheckUsersReady(); !ready.ok()) return std::move(done)(ready);
-  const std::shared_ptr<const Users> state = edge_->machine().users();
+  if (absl::Status ready = context_->CheckUsersReady(); !ready.ok()) return std::move(done)(ready);
+  const std::shared_ptr<const Users> state = context_->machine().users();
   if (!state->enabled) return std::move(done)(ToStatus(Error::kAuthNotEnabled));
   const User* user = state->Find(request.name());
   if (user != nullptr && user->no_password) {
@@ -177,7 +178,7 @@ void AuthService::IssueToken(const Login& login, bool has_quorum, LoggedIn done)
 
 template <Kind kKind, typename Request>
 void AuthService::Pass(const Call& call, Request request, Changed done) {
-  if (kKind == Kind::AUTH_DISABLE && edge_->users_required()) {
+  if (kKind == Kind::AUTH_DISABLE && context_->users_required()) {
     return std::move(done)(ManagedByFlag("users cannot be disabled"));
   }
   Change(call, kKind, request.SerializeAsString(), std::move(done));
@@ -195,7 +196,7 @@ void AuthService::UserAdd(const Call& call, pb::AuthUserAddRequest request, Chan
 
 void AuthService::ChangePassword(const Call& call, pb::AuthUserChangePasswordRequest request,
                                  Changed done) {
-  if (request.name() == kRoot && edge_->users_required()) {
+  if (request.name() == kRoot && context_->users_required()) {
     return std::move(done)(
         ManagedByFlag("change the password of root in that file, or its Secret"));
   }
@@ -225,33 +226,33 @@ void AuthService::ChangeWithHash(const Call& call, Kind kind, Request request, C
 
 // One change at a time, because each writes all users and roles again.
 void AuthService::Change(const Call& call, Kind kind, std::string body, Changed done) {
-  absl::Status status = edge_->Admit(call, Edge::OnLearner::kRefused);
-  if (status.ok()) status = CheckEntryBytes(body.size(), edge_->options().request_bytes_max);
+  absl::Status status = context_->Admit(call, ServiceContext::OnLearner::kRefused);
+  if (status.ok()) status = CheckEntryBytes(body.size(), context_->options().request_bytes_max);
   if (!status.ok()) return std::move(done)(std::move(status));
-  edge_->AwaitVersion(kUsersVersion, edge_->TimeFor(call),
-                      [this, call, command = EncodeCommand(kind, std::move(body), kUsersVersion),
-                       done = std::move(done)](absl::Status capable) mutable {
-                        if (!capable.ok()) return std::move(done)(std::move(capable));
-                        ProposeInTurn(edge_, turns_, call, kUsersBytesMax, std::move(command),
-                                      std::move(done));
-                      });
+  context_->AwaitVersion(kUsersVersion, context_->TimeFor(call),
+                         [this, call, command = EncodeCommand(kind, std::move(body), kUsersVersion),
+                          done = std::move(done)](absl::Status capable) mutable {
+                           if (!capable.ok()) return std::move(done)(std::move(capable));
+                           ProposeInTurn(context_, turns_, call, kUsersBytesMax, std::move(command),
+                                         std::move(done));
+                         });
 }
 
 template <typename Request, typename Response>
 void AuthService::Describe(const Call& call, Request request, Done<Response> done) {
-  absl::Status admitted = edge_->Admit(call, Edge::OnLearner::kRefused);
+  absl::Status admitted = context_->Admit(call, ServiceContext::OnLearner::kRefused);
   if (!admitted.ok()) return std::move(done)(std::move(admitted));
-  edge_->Read(call, Edge::Consistency::kLinearizable,
-              OnLoop(handle_, [this, login = call.login, request = std::move(request),
-                               done = std::move(done)](absl::Status status) mutable {
-                const std::shared_ptr<const Users> state = edge_->machine().users();
-                Response response;
-                if (status.ok())
-                  status = Asker{*state, login, Rights(state, login)}.Fill(request, response);
-                if (!status.ok()) return std::move(done)(std::move(status));
-                FillHeader(response.mutable_header());
-                std::move(done)(std::move(response));
-              }));
+  context_->Read(call, ServiceContext::Consistency::kLinearizable,
+                 OnLoop(handle_, [this, login = call.login, request = std::move(request),
+                                  done = std::move(done)](absl::Status status) mutable {
+                   const std::shared_ptr<const Users> state = context_->machine().users();
+                   Response response;
+                   if (status.ok())
+                     status = Asker{*state, login, Rights(state, login)}.Fill(request, response);
+                   if (!status.ok()) return std::move(done)(std::move(status));
+                   FillHeader(response.mutable_header());
+                   std::move(done)(std::move(response));
+                 }));
 }
 
 void AuthService::After(absl::Duration delay, void (AuthService::*step)()) {
@@ -265,11 +266,11 @@ void AuthService::StartKeepingTokens() {
 }
 
 void AuthService::KeepTokens() {
-  keeping_tokens_ = edge_->machine().users()->enabled;
+  keeping_tokens_ = context_->machine().users()->enabled;
   if (!keeping_tokens_) return;
   RecordTokens();
   std::optional<std::string> command;
-  if (edge_->replica().leading()) command = tokens_->KeyCommand(absl::Now());
+  if (context_->replica().leading()) command = tokens_->KeyCommand(absl::Now());
   if (!command) return After(kKeepTokensEvery, &AuthService::KeepTokens);
   const auto proposed = [this](const ProposalResult& result) {
     if (result.error == ReplicaError::kNone && result.reply.status.ok()) {
@@ -277,8 +278,8 @@ void AuthService::KeepTokens() {
     }
     After(kKeepTokensEvery, &AuthService::KeepTokens);
   };
-  edge_->replica().Propose(*std::move(command), RequestTimeout(edge_->options()),
-                           OnLoop(handle_, proposed));
+  context_->replica().Propose(*std::move(command), RequestTimeout(context_->options()),
+                              OnLoop(handle_, proposed));
 }
 
 // The logins get their tokens also if the command fails. KeepTokens then repeats it.
@@ -286,15 +287,15 @@ void AuthService::RecordTokens() {
   if (std::exchange(recording_, true)) return;
   auto proposed = [this, logins = std::exchange(unrecorded_, {})](const ProposalResult&) mutable {
     for (Loop::Task& respond : logins) std::move(respond)();
-    loop_->PostAfter(kRecordPausePerToken * edge_->machine().token_ends()->size(), [this] {
+    loop_->PostAfter(kRecordPausePerToken * context_->machine().token_ends()->size(), [this] {
       recording_ = false;
       if (!unrecorded_.empty()) RecordTokens();
     });
   };
   std::optional<std::string> command = tokens_->RecordCommand(absl::Now());
   if (!command) return proposed({});
-  edge_->replica().Propose(
-      *std::move(command), edge_->options().election_timeout,
+  context_->replica().Propose(
+      *std::move(command), context_->options().election_timeout,
       [handle = handle_, proposed = std::move(proposed)](ProposalResult result) mutable {
         handle->Post(std::bind_front(std::move(proposed), std::move(result)));
       });
@@ -303,14 +304,14 @@ void AuthService::RecordTokens() {
 // Any member enables users. After that only the leader sets the password, because the files of the
 // members differ while it is being changed.
 void AuthService::KeepRootPassword() {
-  const std::shared_ptr<const Users> state = edge_->machine().users();
+  const std::shared_ptr<const Users> state = context_->machine().users();
   const absl::StatusOr<std::string> password =
-      auth::ReadRootPassword(edge_->options().auth.root_password_file);
+      auth::ReadRootPassword(context_->options().auth.root_password_file);
   if (std::exchange(root_file_error_, password.status()) != password.status() && !password.ok()) {
     spdlog::warn("--auth-root-password-file: {}", Message(password.status()));
   }
-  if (!password.ok() || edge_->machine().cluster_version() < kUsersVersion ||
-      (state->enabled && !edge_->replica().leading())) {
+  if (!password.ok() || context_->machine().cluster_version() < kUsersVersion ||
+      (state->enabled && !context_->replica().leading())) {
     return After(kRootPasswordLook, &AuthService::KeepRootPassword);
   }
   const User* root = state->Find(kRoot);
@@ -327,7 +328,7 @@ void AuthService::SetRootPassword(std::string password, std::string replaced_has
   const auto proposed = [this](const ProposalResult& result) {
     if (result.error == ReplicaError::kNone && result.reply.status.ok()) {
       spdlog::info("users are enabled, and root has the password in {}",
-                   edge_->options().auth.root_password_file);
+                   context_->options().auth.root_password_file);
     }
     After(kRootPasswordLook, &AuthService::KeepRootPassword);
   };
@@ -336,9 +337,9 @@ void AuthService::SetRootPassword(std::string password, std::string replaced_has
     kvd::internal::Password body;
     body.set_hash(*hash);
     body.set_replaced_hash(replaced_hash);
-    edge_->replica().Propose(
+    context_->replica().Propose(
         EncodeCommand(Kind::ROOT_PASSWORD, body.SerializeAsString(), kUsersVersion),
-        RequestTimeout(edge_->options()), OnLoop(handle_, proposed));
+        RequestTimeout(context_->options()), OnLoop(handle_, proposed));
   };
   passwords_.Hash({}, std::move(password), OnLoop(handle_, hashed));
 }

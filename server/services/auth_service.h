@@ -17,7 +17,7 @@
 #include "server/limits/command_turns.h"
 #include "server/rpc/call.h"
 #include "server/runtime/loop_handle.h"
-#include "server/services/edge.h"
+#include "server/services/context.h"
 
 namespace kv::api {
 
@@ -27,7 +27,7 @@ class RpcService;
 class AuthService {
  public:
   // All outlive the service.
-  AuthService(Edge* edge, auth::Tokens* tokens, AuditLog* audit);
+  AuthService(ServiceContext* context, auth::Tokens* tokens, AuditLog* audit);
   ~AuthService() { Stop(); }
 
   // Registers the methods. From now on the service keeps the password of root as
@@ -66,7 +66,7 @@ class AuthService {
   void SetRootPassword(std::string password, std::string replaced_hash);
   void After(absl::Duration delay, void (AuthService::*step)());
 
-  Edge* const edge_;
+  ServiceContext* const context_;
   auth::Tokens* const tokens_;
   AuditLog* const audit_;
   CommandTurns turns_;

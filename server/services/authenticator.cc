@@ -33,7 +33,7 @@ int64_t CoarseTime() {
 }  // namespace
 
 Authenticator::Verdict Authenticator::Identify(Call& call, Need need) const {
-  std::shared_ptr<const Users> users = edge_->machine().users();
+  std::shared_ptr<const Users> users = context_->machine().users();
   bool behind = false;
   int64_t time = 0;
   if (!call.token.empty()) {
@@ -49,10 +49,10 @@ Authenticator::Verdict Authenticator::Identify(Call& call, Need need) const {
     // AuthEnable does not count as a revision, but tokens exist only after it.
     behind = named != Login::kByServiceAccount &&
              (users->enabled ? named > users->revision : named >= users->revision);
-  } else if (edge_->options().certificates_name_users && !call.common_name.empty()) {
+  } else if (context_->options().certificates_name_users && !call.common_name.empty()) {
     call.login = {call.common_name, Login::kByCertificate};
   }
-  if (!users->enabled) return {edge_->CheckUsersReady(), behind};
+  if (!users->enabled) return {context_->CheckUsersReady(), behind};
   const Rights rights(users, call.login);
   if (!call.token.empty() && !behind && rights.CheckLogin().ok()) {
     last_accepted.users = std::move(users);
@@ -67,7 +67,7 @@ Authenticator::Verdict Authenticator::Identify(Call& call, Need need) const {
 std::function<bool()> Authenticator::TokenEnded(const Call& call) const {
   if (!call.login.ends_with_token) return [] { return false; };
   return [this, token = call.token] {
-    return tokens_->Use(token, absl::Now()).user.empty() && edge_->machine().users()->enabled;
+    return tokens_->Use(token, absl::Now()).user.empty() && context_->machine().users()->enabled;
   };
 }
 
@@ -80,13 +80,13 @@ RpcMethod Authenticator::Guard(const Method& rule, RpcMetrics* metrics, RpcMetho
     if (first.status.ok() && !first.behind) return (*start)(std::move(call), std::move(message));
     auto decide = [=, this, message = std::move(message)](const absl::Status& caught_up) mutable {
       auto [status, behind] = Identify(call->call(), need);
-      if (need == Need::kRightsForEachMessage) status = edge_->CheckUsersReady();
+      if (need == Need::kRightsForEachMessage) status = context_->CheckUsersReady();
       if (behind && !caught_up.ok()) status = caught_up;
       if (status.ok()) return (*start)(std::move(call), std::move(message));
       if (need == Need::kRoot) audit_->Refused(call->call(), rule, status);
       RefuseCall(*call, metrics, std::move(status));
     };
-    edge_->CatchUp([call, decide = std::move(decide)](absl::Status caught_up) mutable {
+    context_->CatchUp([call, decide = std::move(decide)](absl::Status caught_up) mutable {
       call->Post(std::bind_front(std::move(decide), std::move(caught_up)));
     });
   };

@@ -13,15 +13,15 @@
 #include "server/rpc/rpc_metrics.h"
 #include "server/services/access.h"
 #include "server/services/audit_log.h"
-#include "server/services/edge.h"
+#include "server/services/context.h"
 
 namespace kv::api {
 
 class Authenticator {
  public:
   // All outlive every call.
-  Authenticator(Edge* edge, auth::Tokens* tokens, AuditLog* audit)
-      : edge_(edge), tokens_(tokens), audit_(audit) {}
+  Authenticator(ServiceContext* context, auth::Tokens* tokens, AuditLog* audit)
+      : context_(context), tokens_(tokens), audit_(audit) {}
 
   // Returns a method that sets Call::login, and starts `method` if the caller has what it needs.
   RpcMethod Guard(const Method& rule, RpcMetrics* metrics, RpcMethod method) const;
@@ -37,7 +37,7 @@ class Authenticator {
   };
   Verdict Identify(Call& call, Need need) const;
 
-  Edge* const edge_;
+  ServiceContext* const context_;
   auth::Tokens* const tokens_;
   AuditLog* const audit_;
 };

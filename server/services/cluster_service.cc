@@ -41,9 +41,9 @@ void Fill(const ShownMember& shown, Member* member) {
 
 // A response with all members. Its header has no revision, as etcd's.
 template <typename Response>
-Response AnswerWith(const Edge& edge, const raft::Members& members) {
+Response AnswerWith(const ServiceContext& context, const raft::Members& members) {
   Response response;
-  edge.FillHeader(response.mutable_header());
+  context.FillHeader(response.mutable_header());
   for (const ShownMember& shown : ShownMembers(members)) Fill(shown, response.add_members());
   return response;
 }
@@ -75,40 +75,40 @@ class MembersCall : public std::enable_shared_from_this<MembersCall> {
  public:
   using Plan = std::function<absl::StatusOr<raft::MemberChange>(const raft::Members&)>;
 
-  MembersCall(Edge* edge, const Call& call, Plan plan, Done<raft::Members> done)
-      : edge_(edge),
+  MembersCall(ServiceContext* context, const Call& call, Plan plan, Done<raft::Members> done)
+      : context_(context),
         call_(call),
-        until_(edge->runtime().Uptime() + edge->TimeFor(call)),
+        until_(context->runtime().Uptime() + context->TimeFor(call)),
         plan_(std::move(plan)),
         done_(std::move(done)) {}
 
   void Begin() {
-    call_.deadline = until_ - edge_->runtime().Uptime();
-    if (edge_->stopping()) return std::move(done_)(api::ToStatus(Error::kStopped));
+    call_.deadline = until_ - context_->runtime().Uptime();
+    if (context_->stopping()) return std::move(done_)(api::ToStatus(Error::kStopped));
     if (call_.deadline <= absl::ZeroDuration()) {
       return std::move(done_)(api::ToStatus(Error::kTimeout));
     }
-    edge_->Read(call_, Edge::Consistency::kLinearizable,
-                [self = shared_from_this()](absl::Status read) {
-                  if (!read.ok()) return std::move(self->done_)(std::move(read));
-                  self->Propose();
-                });
+    context_->Read(call_, ServiceContext::Consistency::kLinearizable,
+                   [self = shared_from_this()](absl::Status read) {
+                     if (!read.ok()) return std::move(self->done_)(std::move(read));
+                     self->Propose();
+                   });
   }
 
  private:
   void Propose() {
     // This member may have been behind when it admitted the call.
-    absl::Status allowed = edge_->RightsOf(call_.login).CheckRoot();
+    absl::Status allowed = context_->RightsOf(call_.login).CheckRoot();
     if (!allowed.ok()) return std::move(done_)(std::move(allowed));
-    const raft::Members members = edge_->machine().members();
+    const raft::Members members = context_->machine().members();
     if (members.IsJoint()) {
       MARK("members.asked_while_joint");
       return Again();
     }
     absl::StatusOr<raft::MemberChange> change = plan_(members);
     if (!change.ok()) return std::move(done_)(change.status());
-    edge_->replica().ChangeMembers(
-        *std::move(change), until_ - edge_->runtime().Uptime(),
+    context_->replica().ChangeMembers(
+        *std::move(change), until_ - context_->runtime().Uptime(),
         [self = shared_from_this()](MembersResult result) { self->OnChanged(std::move(result)); });
   }
 
@@ -127,29 +127,31 @@ class MembersCall : public std::enable_shared_from_this<MembersCall> {
   }
 
   void Again() {
-    edge_->After(kRetryDelay, [self = shared_from_this()] { self->Begin(); });
+    context_->After(kRetryDelay, [self = shared_from_this()] { self->Begin(); });
   }
 
-  Edge* const edge_;
+  ServiceContext* const context_;
   Call call_;
   const absl::Duration until_;
   const Plan plan_;
   Done<raft::Members> done_;
 };
 
-void ChangeMembers(Edge* edge, const Call& call, MembersCall::Plan plan, Done<raft::Members> done) {
-  std::make_shared<MembersCall>(edge, call, std::move(plan), std::move(done))->Begin();
+void ChangeMembers(ServiceContext* context, const Call& call, MembersCall::Plan plan,
+                   Done<raft::Members> done) {
+  std::make_shared<MembersCall>(context, call, std::move(plan), std::move(done))->Begin();
 }
 
 // Changes the members and responds with the new list.
 template <typename Response>
-void ChangeAndList(Edge* edge, const Call& call, MembersCall::Plan plan, Done<Response> done) {
-  absl::Status admitted = edge->Admit(call, Edge::OnLearner::kRefused);
+void ChangeAndList(ServiceContext* context, const Call& call, MembersCall::Plan plan,
+                   Done<Response> done) {
+  absl::Status admitted = context->Admit(call, ServiceContext::OnLearner::kRefused);
   if (!admitted.ok()) return std::move(done)(std::move(admitted));
-  ChangeMembers(edge, call, std::move(plan),
-                [edge, done = std::move(done)](absl::StatusOr<raft::Members> members) mutable {
+  ChangeMembers(context, call, std::move(plan),
+                [context, done = std::move(done)](absl::StatusOr<raft::Members> members) mutable {
                   if (!members.ok()) return std::move(done)(members.status());
-                  std::move(done)(AnswerWith<Response>(*edge, *members));
+                  std::move(done)(AnswerWith<Response>(*context, *members));
                 });
 }
 
@@ -157,25 +159,26 @@ void ChangeAndList(Edge* edge, const Call& call, MembersCall::Plan plan, Done<Re
 
 void ClusterService::MemberList(const Call& call, MemberListRequest request,
                                 Done<MemberListResponse> done) {
-  absl::Status admitted = edge_->Admit(call, Edge::OnLearner::kRefused);
+  absl::Status admitted = context_->Admit(call, ServiceContext::OnLearner::kRefused);
   if (!admitted.ok()) return std::move(done)(std::move(admitted));
-  edge_->Read(
+  context_->Read(
       call,
-      request.linearizable() ? Edge::Consistency::kLinearizable : Edge::Consistency::kSerializable,
-      [edge = edge_, done = std::move(done)](absl::Status status) mutable {
+      request.linearizable() ? ServiceContext::Consistency::kLinearizable
+                             : ServiceContext::Consistency::kSerializable,
+      [context = context_, done = std::move(done)](absl::Status status) mutable {
         if (!status.ok()) return std::move(done)(std::move(status));
-        std::move(done)(AnswerWith<MemberListResponse>(*edge, edge->machine().members()));
+        std::move(done)(AnswerWith<MemberListResponse>(*context, context->machine().members()));
       });
 }
 
 void ClusterService::MemberAdd(const Call& call, MemberAddRequest request,
                                Done<MemberAddResponse> done) {
-  absl::Status status = edge_->Admit(call, Edge::OnLearner::kRefused);
+  absl::Status status = context_->Admit(call, ServiceContext::OnLearner::kRefused);
   if (!status.ok()) return std::move(done)(std::move(status));
   auto urls = CheckPeerUrls({request.peerurls().begin(), request.peerurls().end()});
   if (!urls.ok()) return std::move(done)(urls.status());
   NewMember added{.peer_urls = *std::move(urls), .learner = request.islearner()};
-  while (added.id == 0) added.id = edge_->runtime().Random();
+  while (added.id == 0) added.id = context_->runtime().Random();
   // The response shows the member as requested, because another request may already have removed
   // it.
   etcdserverpb::Member told;
@@ -183,13 +186,13 @@ void ClusterService::MemberAdd(const Call& call, MemberAddRequest request,
   told.mutable_peerurls()->Assign(added.peer_urls.begin(), added.peer_urls.end());
   told.set_islearner(added.learner);
   ChangeMembers(
-      edge_, call,
-      [added = std::move(added), learners_max = edge_->options().learners_max](
+      context_, call,
+      [added = std::move(added), learners_max = context_->options().learners_max](
           const raft::Members& members) { return PlanAdd(members, added, learners_max); },
-      [edge = edge_, told = std::move(told),
+      [context = context_, told = std::move(told),
        done = std::move(done)](absl::StatusOr<raft::Members> members) mutable {
         if (!members.ok()) return std::move(done)(members.status());
-        auto response = AnswerWith<MemberAddResponse>(*edge, *members);
+        auto response = AnswerWith<MemberAddResponse>(*context, *members);
         *response.mutable_member() = std::move(told);
         std::move(done)(std::move(response));
       });
@@ -198,7 +201,7 @@ void ClusterService::MemberAdd(const Call& call, MemberAddRequest request,
 void ClusterService::MemberRemove(const Call& call, MemberRemoveRequest request,
                                   Done<MemberRemoveResponse> done) {
   ChangeAndList<MemberRemoveResponse>(
-      edge_, call,
+      context_, call,
       [id = request.id()](const raft::Members& members) { return PlanRemove(members, id); },
       std::move(done));
 }
@@ -206,7 +209,7 @@ void ClusterService::MemberRemove(const Call& call, MemberRemoveRequest request,
 void ClusterService::MemberUpdate(const Call& call, MemberUpdateRequest request,
                                   Done<MemberUpdateResponse> done) {
   ChangeAndList<MemberUpdateResponse>(
-      edge_, call,
+      context_, call,
       [id = request.id(),
        urls = std::vector<std::string>(request.peerurls().begin(), request.peerurls().end())](
           const raft::Members& members) { return PlanUpdate(members, id, urls); },
@@ -216,7 +219,7 @@ void ClusterService::MemberUpdate(const Call& call, MemberUpdateRequest request,
 void ClusterService::MemberPromote(const Call& call, MemberPromoteRequest request,
                                    Done<MemberPromoteResponse> done) {
   ChangeAndList<MemberPromoteResponse>(
-      edge_, call,
+      context_, call,
       [id = request.id()](const raft::Members& members) { return PlanPromote(members, id); },
       std::move(done));
 }

@@ -3,7 +3,7 @@
 
 #include "proto/etcd/rpc.pb.h"
 #include "server/rpc/call.h"
-#include "server/services/edge.h"
+#include "server/services/context.h"
 
 namespace kv::api {
 
@@ -11,7 +11,7 @@ namespace kv::api {
 // The response follows when the change is complete.
 class ClusterService {
  public:
-  explicit ClusterService(Edge* edge) : edge_(edge) {}
+  explicit ClusterService(ServiceContext* context) : context_(context) {}
 
   void MemberList(const Call& call, etcdserverpb::MemberListRequest request,
                   Done<etcdserverpb::MemberListResponse> done);
@@ -25,7 +25,7 @@ class ClusterService {
                      Done<etcdserverpb::MemberPromoteResponse> done);
 
  private:
-  Edge* const edge_;
+  ServiceContext* const context_;
 };
 
 }  // namespace kv::api

@@ -157,7 +157,7 @@ class ElectionService::Observer final : public WaitingCall,
 
   void Tell(Revision revision, mvccpb::KeyValue kv) {
     LeaderResponse response;
-    service_->edge_->FillHeader(response.mutable_header());
+    service_->context_->FillHeader(response.mutable_header());
     response.mutable_header()->set_revision(revision);
     *response.mutable_kv() = std::move(kv);
     const MutexLock lock(mutex_);
@@ -206,7 +206,7 @@ class ElectionService::Observer final : public WaitingCall,
 
 void ElectionService::Campaign(const Call& call, CampaignRequest request,
                                Writer<CampaignResponse>* writer) {
-  absl::Status status = edge_->Admit(call, Edge::OnLearner::kRefused);
+  absl::Status status = context_->Admit(call, ServiceContext::OnLearner::kRefused);
   if (!status.ok()) return writer->Finish(std::move(status));
   const std::string name = request.name();
   queue_->Acquire(
@@ -231,7 +231,7 @@ void ElectionService::Campaign(const Call& call, CampaignRequest request,
 
 void ElectionService::Proclaim(const Call& call, ProclaimRequest request,
                                Done<ProclaimResponse> done) {
-  absl::Status status = edge_->Admit(call, Edge::OnLearner::kRefused);
+  absl::Status status = context_->Admit(call, ServiceContext::OnLearner::kRefused);
   if (status.ok() && !request.has_leader()) status = NoLeaderKey();
   if (!status.ok()) return std::move(done)(std::move(status));
   Done<TxnResponse> proclaimed =
@@ -258,7 +258,7 @@ void ElectionService::Proclaim(const Call& call, ProclaimRequest request,
 
 void ElectionService::Leader(const Call& call, const LeaderRequest& request,
                              Done<LeaderResponse> done) {
-  absl::Status status = edge_->Admit(call, Edge::OnLearner::kRefused);
+  absl::Status status = context_->Admit(call, ServiceContext::OnLearner::kRefused);
   if (!status.ok()) return std::move(done)(std::move(status));
   inner_->Range(call, OldestUnder(PrefixOf(request.name())),
                 [done = std::move(done)](absl::StatusOr<RangeResponse> response) mutable {
@@ -275,7 +275,7 @@ void ElectionService::Leader(const Call& call, const LeaderRequest& request,
 
 void ElectionService::Observe(const Call& call, LeaderRequest request,
                               Writer<LeaderResponse>* writer) {
-  absl::Status status = edge_->Admit(call, Edge::OnLearner::kRefused);
+  absl::Status status = context_->Admit(call, ServiceContext::OnLearner::kRefused);
   if (!status.ok()) return writer->Finish(std::move(status));
   const auto observer = std::make_shared<Observer>(this, call, request.name(), writer);
   observer->AwaitGone();
@@ -285,7 +285,7 @@ void ElectionService::Observe(const Call& call, LeaderRequest request,
 
 void ElectionService::Resign(const Call& call, const ResignRequest& request,
                              Done<ResignResponse> done) {
-  absl::Status status = edge_->Admit(call, Edge::OnLearner::kRefused);
+  absl::Status status = context_->Admit(call, ServiceContext::OnLearner::kRefused);
   if (status.ok() && !request.has_leader()) status = NoLeaderKey();
   if (!status.ok()) return std::move(done)(std::move(status));
   TxnRequest txn = IfStillLeader(request.leader());

@@ -4,7 +4,7 @@
 
 #include "proto/etcd/election.pb.h"
 #include "server/rpc/call.h"
-#include "server/services/edge.h"
+#include "server/services/context.h"
 #include "server/services/inner_calls.h"
 #include "server/services/lock_queue.h"
 #include "server/services/waiting_calls.h"
@@ -16,9 +16,9 @@ namespace kv::api {
 class ElectionService {
  public:
   // All outlive every call.
-  ElectionService(Edge* edge, InnerCalls* inner, WatchHub* hub, WaitingCalls* waiting,
+  ElectionService(ServiceContext* context, InnerCalls* inner, WatchHub* hub, WaitingCalls* waiting,
                   LockQueue* queue)
-      : edge_(edge), inner_(inner), hub_(hub), waiting_(waiting), queue_(queue) {}
+      : context_(context), inner_(inner), hub_(hub), waiting_(waiting), queue_(queue) {}
 
   void Campaign(const Call& call, v3electionpb::CampaignRequest request,
                 Writer<v3electionpb::CampaignResponse>* writer);
@@ -34,7 +34,7 @@ class ElectionService {
  private:
   class Observer;
 
-  Edge* const edge_;
+  ServiceContext* const context_;
   InnerCalls* const inner_;
   WatchHub* const hub_;
   WaitingCalls* const waiting_;

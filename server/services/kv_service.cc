@@ -37,8 +37,8 @@ using etcdserverpb::RangeStreamResponse;
 using etcdserverpb::RequestOp;
 using etcdserverpb::TxnRequest;
 using etcdserverpb::TxnResponse;
-using Consistency = Edge::Consistency;
-using OnLearner = Edge::OnLearner;
+using Consistency = ServiceContext::Consistency;
+using OnLearner = ServiceContext::OnLearner;
 
 constexpr int kBriefOpsMax = 8;  // Per transaction, comparisons included.
 constexpr uint64_t kAtOnceBytesMax = uint64_t{64} << 10;
@@ -54,8 +54,9 @@ bool IsBrief(const TxnRequest& txn) {
          std::all_of(txn.failure().begin(), txn.failure().end(), one_key);
 }
 
-RangeStreamResponse ToStreamed(const Edge& edge, RangeResponse page, Revision, bool last) {
-  if (last) edge.FillHeader(page.mutable_header());
+RangeStreamResponse ToStreamed(const ServiceContext& context, RangeResponse page, Revision,
+                               bool last) {
+  if (last) context.FillHeader(page.mutable_header());
   RangeStreamResponse response;
   *response.mutable_range_response() = std::move(page);
   return response;
@@ -63,16 +64,17 @@ RangeStreamResponse ToStreamed(const Edge& edge, RangeResponse page, Revision, b
 
 // The read of a request. TxnWork has the same members.
 struct RangeWork {
-  Edge* edge;
+  ServiceContext* context;
   RangeRequest request;
   std::weak_ptr<CallMemory> memory;
 
-  Edge::Length length() const {
-    return ReadsOneCurrentKey(request) ? Edge::Length::kBrief : Edge::Length::kLong;
+  ServiceContext::Length length() const {
+    return ReadsOneCurrentKey(request) ? ServiceContext::Length::kBrief
+                                       : ServiceContext::Length::kLong;
   }
   // Nothing if the read may have to wait for the disk, or copies much.
   std::optional<absl::StatusOr<RangeResponse>> AtOnce(uint64_t bytes_max) const {
-    auto response = edge->machine().RangeAtOnce(request, bytes_max);
+    auto response = context->machine().RangeAtOnce(request, bytes_max);
     if (response && !response->ok()) return std::nullopt;
     return response;
   }
@@ -82,8 +84,9 @@ struct RangeWork {
                           request.sort_target() == RangeRequest::KEY &&
                           CheckRangeStream(request).ok();
     if (!in_pages) {
-      const HeldMemory held(memory, edge->ExpectedBytes(request));
-      return EncodeAnswer(*edge, edge->machine().Range(request, edge->UnpagedBytesMax(), wanted));
+      const HeldMemory held(memory, context->ExpectedBytes(request));
+      return EncodeAnswer(*context,
+                          context->machine().Range(request, context->UnpagedBytesMax(), wanted));
     }
     absl::StatusOr<Encoded<RangeResponse>> response = ReadPages(wanted);
     if (!response.ok()) return OfRead(response.status());
@@ -93,15 +96,15 @@ struct RangeWork {
  private:
   // Encodes one page after the other, so that a long list is in memory only once.
   absl::StatusOr<Encoded<RangeResponse>> ReadPages(const KvMachine::Wanted& wanted) const {
-    const size_t bytes_max = edge->options().range_bytes_max;
+    const size_t bytes_max = context->options().range_bytes_max;
     HeldMemory held(memory);
     ASSIGN_OR_RETURN(const std::unique_ptr<RangePages> pages,
-                     edge->machine().OpenRange(request, kPageBytes, wanted));
+                     context->machine().OpenRange(request, kPageBytes, wanted));
     Encoded<RangeResponse> response;
     for (bool last = false; !last;) {
       RangeResponse page;
       ASSIGN_OR_RETURN(last, pages->Next(page));
-      if (last) edge->FillHeader(page.mutable_header());
+      if (last) context->FillHeader(page.mutable_header());
       page.AppendToString(&response.bytes);
       if (response.bytes.size() > bytes_max) return TooLargeError(bytes_max);
       held.Resize(response.bytes.size());
@@ -111,22 +114,22 @@ struct RangeWork {
   }
 };
 struct TxnWork {
-  Edge* edge;
+  ServiceContext* context;
   TxnRequest request;
   std::weak_ptr<CallMemory> memory;
   size_t bytes_max;
 
-  Edge::Length length() const {
-    return IsBrief(request) ? Edge::Length::kBrief : Edge::Length::kLong;
+  ServiceContext::Length length() const {
+    return IsBrief(request) ? ServiceContext::Length::kBrief : ServiceContext::Length::kLong;
   }
   std::optional<absl::StatusOr<TxnResponse>> AtOnce(uint64_t) const { return std::nullopt; }
   absl::StatusOr<Encoded<TxnResponse>> Read(const KvMachine::Wanted& wanted) const {
     size_t bytes = 0;
     for (const auto* ops : {&request.success(), &request.failure()}) {
-      for (const RequestOp& op : *ops) bytes += edge->ExpectedBytes(op.request_range());
+      for (const RequestOp& op : *ops) bytes += context->ExpectedBytes(op.request_range());
     }
     const HeldMemory held(memory, std::min(bytes, bytes_max));
-    return EncodeAnswer(*edge, edge->machine().ReadTxn(request, bytes_max, wanted));
+    return EncodeAnswer(*context, context->machine().ReadTxn(request, bytes_max, wanted));
   }
 };
 
@@ -142,37 +145,38 @@ bool ClientIsBusy(const std::weak_ptr<CallMemory>& memory) {
 // In a burst, neither the raft loop nor the clients' memory can take all responses at once. So the
 // reading threads make the large ones, and only as fast as each client reads them.
 template <typename Response, typename Work>
-void Answer(Edge* edge, const Call& call, Consistency consistency, Work work,
+void Answer(ServiceContext* context, const Call& call, Consistency consistency, Work work,
             Done<Encoded<Response>> done) {
-  edge->Read(call, consistency,
-             [edge, consistency, connection = call.connection, client_waits = call.client_waits,
-              login = call.login, work = std::move(work),
-              done = std::move(done)](absl::Status status) mutable {
-               if (!status.ok()) return std::move(done)(std::move(status));
-               const bool burst =
-                   consistency == Consistency::kLinearizable && edge->InBurstOfReads();
-               auto known = work.AtOnce(burst ? kBurstAtOnceBytesMax : kAtOnceBytesMax);
-               status = edge->RightsOf(login).Check(work.request);
-               if (!status.ok()) return std::move(done)(std::move(status));
-               if (known) return std::move(done)(EncodeAnswer<Response>(*edge, *std::move(known)));
-               const Edge::Length length = work.length();
-               std::function<bool()> must_wait;
-               if (burst) must_wait = std::bind_front(ClientIsBusy, work.memory);
-               // Shared, because ReadLater destroys a refused task together with its captures.
-               auto shared = std::make_shared<Done<Encoded<Response>>>(std::move(done));
-               status = edge->ReadLater(
-                   length, connection,
-                   [client_waits, login = std::move(login), work = std::move(work), shared] {
-                     // Skip requests whose client has disconnected or timed out.
-                     if (!client_waits()) return std::move(*shared)(CanceledError());
-                     auto response = work.Read(Edge::TakingTurns(client_waits));
-                     absl::Status allowed = work.edge->RightsOf(login).Check(work.request);
-                     if (!allowed.ok()) response = std::move(allowed);
-                     std::move (*shared)(std::move(response));
-                   },
-                   std::move(must_wait));
-               if (!status.ok()) std::move (*shared)(std::move(status));
-             });
+  context->Read(call, consistency,
+                [context, consistency, connection = call.connection,
+                 client_waits = call.client_waits, login = call.login, work = std::move(work),
+                 done = std::move(done)](absl::Status status) mutable {
+                  if (!status.ok()) return std::move(done)(std::move(status));
+                  const bool burst =
+                      consistency == Consistency::kLinearizable && context->InBurstOfReads();
+                  auto known = work.AtOnce(burst ? kBurstAtOnceBytesMax : kAtOnceBytesMax);
+                  status = context->RightsOf(login).Check(work.request);
+                  if (!status.ok()) return std::move(done)(std::move(status));
+                  if (known)
+                    return std::move(done)(EncodeAnswer<Response>(*context, *std::move(known)));
+                  const ServiceContext::Length length = work.length();
+                  std::function<bool()> must_wait;
+                  if (burst) must_wait = std::bind_front(ClientIsBusy, work.memory);
+                  // Shared, because ReadLater destroys a refused task together with its captures.
+                  auto shared = std::make_shared<Done<Encoded<Response>>>(std::move(done));
+                  status = context->ReadLater(
+                      length, connection,
+                      [client_waits, login = std::move(login), work = std::move(work), shared] {
+                        // Skip requests whose client has disconnected or timed out.
+                        if (!client_waits()) return std::move(*shared)(CanceledError());
+                        auto response = work.Read(ServiceContext::TakingTurns(client_waits));
+                        absl::Status allowed = work.context->RightsOf(login).Check(work.request);
+                        if (!allowed.ok()) response = std::move(allowed);
+                        std::move (*shared)(std::move(response));
+                      },
+                      std::move(must_wait));
+                  if (!status.ok()) std::move (*shared)(std::move(status));
+                });
 }
 
 // The costs of a command that its length does not show.
@@ -247,50 +251,53 @@ void AddCost(const KvMachine& machine, const TxnRequest& request, Cost& cost) {
 
 // Proposes a DELETE_RANGE or a TXN, unless it deletes too much or its response would be too large.
 template <typename Request, typename Response>
-void ProposeChecked(Edge* edge, CommandTurns& turns, const Call& call, kvd::internal::Kind kind,
-                    Received<Request> request, Done<Encoded<Response>> done) {
+void ProposeChecked(ServiceContext* context, CommandTurns& turns, const Call& call,
+                    kvd::internal::Kind kind, Received<Request> request,
+                    Done<Encoded<Response>> done) {
   Cost cost;
-  AddCost(edge->machine(), request.message, cost);
+  AddCost(context->machine(), request.message, cost);
   std::string command = EncodeCommand(kind, std::move(request.bytes),
-                                      TxnVersionFor(edge->machine().cluster_version()));
+                                      TxnVersionFor(context->machine().cluster_version()));
   // The checks take a round of heartbeats and a reading thread, so common commands skip them.
   const uint64_t reply_max = std::min<uint64_t>(kReplyBytesMax, call.response_bytes_max);
-  const uint64_t fitting = reply_max / (edge->options().request_bytes_max + kKeyValueFrameBytes);
+  const uint64_t fitting = reply_max / (context->options().request_bytes_max + kKeyValueFrameBytes);
   const bool returns_much =
       cost.returned > std::max<uint64_t>(fitting, 1) || cost.read_keys > kReadRowsMax / 2;
   if (!returns_much && !cost.deletes_range && cost.deletions <= kBriefOpsMax) {
-    return ProposeInTurn(edge, turns, call, cost.bytes, std::move(command), std::move(done));
+    return ProposeInTurn(context, turns, call, cost.bytes, std::move(command), std::move(done));
   }
   auto shared = std::make_shared<Done<Encoded<Response>>>(std::move(done));
-  const absl::Duration deadline = edge->runtime().Uptime() + edge->TimeFor(call);
+  const absl::Duration deadline = context->runtime().Uptime() + context->TimeFor(call);
   auto check = [=, &turns, call = call, message = std::move(request.message),
                 command = std::move(command)]() mutable {
     if (!call.client_waits()) return std::move(*shared)(CanceledError());
-    const View view = edge->machine().Latest().WithCancel(Edge::TakingTurns(call.client_waits));
-    absl::Status status = CheckDeletions(view, message, edge->options().deletion_bytes_max);
+    const View view =
+        context->machine().Latest().WithCancel(ServiceContext::TakingTurns(call.client_waits));
+    absl::Status status = CheckDeletions(view, message, context->options().deletion_bytes_max);
     if (status.ok() && returns_much) status = OfRead(CheckReply(view, message, reply_max));
-    call.deadline = deadline - edge->runtime().Uptime();
+    call.deadline = deadline - context->runtime().Uptime();
     if (call.deadline <= absl::ZeroDuration()) status.Update(ToStatus(Error::kTooManyRequests));
     if (!status.ok()) return std::move(*shared)(std::move(status));
-    ProposeInTurn(edge, turns, call, cost.bytes, std::move(command), std::move(*shared));
+    ProposeInTurn(context, turns, call, cost.bytes, std::move(command), std::move(*shared));
   };
   // A member that is behind would see too few keys.
-  edge->Read(call, Consistency::kLinearizable,
-             [edge, shared, from = call.connection,
-              check = std::move(check)](absl::Status status) mutable {
-               if (status.ok())
-                 status = edge->ReadLater(Edge::Length::kLong, from, std::move(check));
-               if (!status.ok()) std::move (*shared)(std::move(status));
-             });
+  context->Read(call, Consistency::kLinearizable,
+                [context, shared, from = call.connection,
+                 check = std::move(check)](absl::Status status) mutable {
+                  if (status.ok())
+                    status =
+                        context->ReadLater(ServiceContext::Length::kLong, from, std::move(check));
+                  if (!status.ok()) std::move (*shared)(std::move(status));
+                });
 }
 
 // As in etcd, the error about space comes before the others. But only a valid request raises the
 // alarm, which stops the writes of all clients.
 template <typename Response>
-void RefuseForSpace(Edge* edge, const Call& call, int64_t bytes, const absl::Status& valid,
-                    Done<Encoded<Response>> done) {
+void RefuseForSpace(ServiceContext* context, const Call& call, int64_t bytes,
+                    const absl::Status& valid, Done<Encoded<Response>> done) {
   if (!valid.ok()) return std::move(done)(ToStatus(Error::kNoSpace));
-  edge->RaiseNoSpace(call, bytes, [done = std::move(done)](absl::Status refused) mutable {
+  context->RaiseNoSpace(call, bytes, [done = std::move(done)](absl::Status refused) mutable {
     std::move(done)(std::move(refused));
   });
 }
@@ -299,23 +306,23 @@ void RefuseForSpace(Edge* edge, const Call& call, int64_t bytes, const absl::Sta
 // so a shutdown ends the wait.
 class CompactionWait : public std::enable_shared_from_this<CompactionWait> {
  public:
-  static void Begin(Edge* edge, int64_t revision, Encoded<CompactionResponse> response,
+  static void Begin(ServiceContext* context, int64_t revision, Encoded<CompactionResponse> response,
                     Done<Encoded<CompactionResponse>> done) {
-    auto wait = std::make_shared<CompactionWait>(edge, std::move(response), std::move(done));
-    edge->machine().AwaitCompacted(
+    auto wait = std::make_shared<CompactionWait>(context, std::move(response), std::move(done));
+    context->machine().AwaitCompacted(
         revision, [wait](absl::Status status) { wait->Answer(std::move(status)); });
     wait->CheckForStop();
   }
 
-  CompactionWait(Edge* edge, Encoded<CompactionResponse> response,
+  CompactionWait(ServiceContext* context, Encoded<CompactionResponse> response,
                  Done<Encoded<CompactionResponse>> done)
-      : edge_(edge), response_(std::move(response)), done_(std::move(done)) {}
+      : context_(context), response_(std::move(response)), done_(std::move(done)) {}
 
  private:
   void CheckForStop() {
     if (answered_.load()) return;
-    if (edge_->stopping()) return Answer(ToStatus(Error::kStopped));
-    edge_->After(absl::Milliseconds(100), [self = shared_from_this()] { self->CheckForStop(); });
+    if (context_->stopping()) return Answer(ToStatus(Error::kStopped));
+    context_->After(absl::Milliseconds(100), [self = shared_from_this()] { self->CheckForStop(); });
   }
 
   void Answer(absl::Status status) {
@@ -325,7 +332,7 @@ class CompactionWait : public std::enable_shared_from_this<CompactionWait> {
         "this member has not deleted the compacted revisions yet: {}", Message(status))));
   }
 
-  Edge* const edge_;
+  ServiceContext* const context_;
   std::atomic<bool> answered_ = false;
   Encoded<CompactionResponse> response_;
   Done<Encoded<CompactionResponse>> done_;
@@ -335,14 +342,14 @@ class CompactionWait : public std::enable_shared_from_this<CompactionWait> {
 
 void KvService::Range(const Call& call, RangeRequest request, Done<Encoded<RangeResponse>> done) {
   absl::Status status =
-      edge_->Admit(call, request.serializable() ? OnLearner::kServed : OnLearner::kRefused);
+      context_->Admit(call, request.serializable() ? OnLearner::kServed : OnLearner::kRefused);
   if (status.ok()) status = CheckRange(request);
   if (!status.ok()) return std::move(done)(std::move(status));
-  edge_->metrics().CountRange();
-  const Consistency consistency = Edge::ConsistencyOf(request.serializable());
+  context_->metrics().CountRange();
+  const Consistency consistency = ServiceContext::ConsistencyOf(request.serializable());
   Answer<RangeResponse>(
-      edge_, call, consistency,
-      RangeWork{.edge = edge_, .request = std::move(request), .memory = call.memory},
+      context_, call, consistency,
+      RangeWork{.context = context_, .request = std::move(request), .memory = call.memory},
       std::move(done));
 }
 
@@ -350,114 +357,115 @@ template <typename Request, typename Response>
 void KvService::RefuseOrRepeat(void (KvService::*method)(const Call&, Received<Request>,
                                                          Done<Response>),
                                const Call& call, Received<Request> request, Done<Response> done) {
-  edge_->CatchUp(
-      [=, this, request = std::move(request), done = std::move(done)](const absl::Status&) mutable {
-        // Not on the raft loop, because the request may be large.
-        edge_->After(absl::ZeroDuration(),
-                     [=, this, request = std::move(request), done = std::move(done)]() mutable {
-                       absl::Status status = edge_->RightsOf(call.login).Check(request.message);
-                       if (!status.ok()) return std::move(done)(std::move(status));
-                       (this->*method)(call, std::move(request), std::move(done));
-                     });
-      });
+  context_->CatchUp([=, this, request = std::move(request),
+                     done = std::move(done)](const absl::Status&) mutable {
+    // Not on the raft loop, because the request may be large.
+    context_->After(absl::ZeroDuration(),
+                    [=, this, request = std::move(request), done = std::move(done)]() mutable {
+                      absl::Status status = context_->RightsOf(call.login).Check(request.message);
+                      if (!status.ok()) return std::move(done)(std::move(status));
+                      (this->*method)(call, std::move(request), std::move(done));
+                    });
+  });
 }
 
 void KvService::Put(const Call& call, Received<PutRequest> request,
                     Done<Encoded<PutResponse>> done) {
-  absl::Status status = edge_->Admit(call, OnLearner::kRefused);
+  absl::Status status = context_->Admit(call, OnLearner::kRefused);
   if (!status.ok()) return std::move(done)(std::move(status));
   status = CheckPut(request.message);
-  if (status.ok() && !edge_->RightsOf(call.login).Check(request.message).ok()) {
+  if (status.ok() && !context_->RightsOf(call.login).Check(request.message).ok()) {
     return RefuseOrRepeat(&KvService::Put, call, std::move(request), std::move(done));
   }
-  status.Update(CheckEntryBytes(request.bytes.size(), edge_->options().request_bytes_max));
-  if (const int64_t bytes = QuotaCost(request.message); !edge_->space().HasRoom(bytes)) {
-    return RefuseForSpace(edge_, call, bytes, status, std::move(done));
+  status.Update(CheckEntryBytes(request.bytes.size(), context_->options().request_bytes_max));
+  if (const int64_t bytes = QuotaCost(request.message); !context_->space().HasRoom(bytes)) {
+    return RefuseForSpace(context_, call, bytes, status, std::move(done));
   }
   if (!status.ok()) return std::move(done)(std::move(status));
-  edge_->metrics().CountPut(request.message.key().size() + request.message.value().size());
-  ProposeInTurn(edge_, turns_, call, request.message.ignore_value() ? kValueCost : 0,
+  context_->metrics().CountPut(request.message.key().size() + request.message.value().size());
+  ProposeInTurn(context_, turns_, call, request.message.ignore_value() ? kValueCost : 0,
                 EncodeCommand(kvd::internal::PUT, std::move(request.bytes)), std::move(done));
 }
 
 void KvService::DeleteRange(const Call& call, Received<DeleteRangeRequest> request,
                             Done<Encoded<DeleteRangeResponse>> done) {
-  absl::Status status = edge_->Admit(call, OnLearner::kRefused);
+  absl::Status status = context_->Admit(call, OnLearner::kRefused);
   status.Update(CheckDeleteRange(request.message));
-  if (status.ok() && !edge_->RightsOf(call.login).Check(request.message).ok()) {
+  if (status.ok() && !context_->RightsOf(call.login).Check(request.message).ok()) {
     return RefuseOrRepeat(&KvService::DeleteRange, call, std::move(request), std::move(done));
   }
-  status.Update(CheckEntryBytes(request.bytes.size(), edge_->options().request_bytes_max));
+  status.Update(CheckEntryBytes(request.bytes.size(), context_->options().request_bytes_max));
   if (!status.ok()) return std::move(done)(std::move(status));
-  edge_->metrics().CountDelete();
-  ProposeChecked(edge_, turns_, call, kvd::internal::DELETE_RANGE, std::move(request),
+  context_->metrics().CountDelete();
+  ProposeChecked(context_, turns_, call, kvd::internal::DELETE_RANGE, std::move(request),
                  std::move(done));
 }
 
 void KvService::Txn(const Call& call, Received<TxnRequest> request,
                     Done<Encoded<TxnResponse>> done) {
-  absl::Status status = edge_->Admit(call, OnLearner::kRefused);
+  absl::Status status = context_->Admit(call, OnLearner::kRefused);
   if (!status.ok()) return std::move(done)(std::move(status));
-  status = CheckTxn(request.message, edge_->options().txn_ops_max);
-  if (status.ok() && !edge_->RightsOf(call.login).Check(request.message).ok()) {
+  status = CheckTxn(request.message, context_->options().txn_ops_max);
+  if (status.ok() && !context_->RightsOf(call.login).Check(request.message).ok()) {
     return RefuseOrRepeat(&KvService::Txn, call, std::move(request), std::move(done));
   }
   const bool only_reads = OnlyReads(request.message);
   if (!only_reads) {
-    status.Update(CheckEntryBytes(request.bytes.size(), edge_->options().request_bytes_max));
+    status.Update(CheckEntryBytes(request.bytes.size(), context_->options().request_bytes_max));
   }
-  if (const int64_t bytes = QuotaCost(request.message); !edge_->space().HasRoom(bytes)) {
-    return RefuseForSpace(edge_, call, bytes, status, std::move(done));
+  if (const int64_t bytes = QuotaCost(request.message); !context_->space().HasRoom(bytes)) {
+    return RefuseForSpace(context_, call, bytes, status, std::move(done));
   }
   if (!status.ok()) return std::move(done)(std::move(status));
-  edge_->metrics().CountTxn();
+  context_->metrics().CountTxn();
   CountOps(request.message);
   if (only_reads) return ReadTxn(call, std::move(request.message), std::move(done));
-  ProposeChecked(edge_, turns_, call, kvd::internal::TXN, std::move(request), std::move(done));
+  ProposeChecked(context_, turns_, call, kvd::internal::TXN, std::move(request), std::move(done));
 }
 
 void KvService::ReadTxn(const Call& call, TxnRequest request, Done<Encoded<TxnResponse>> done) {
-  const Consistency consistency = Edge::ConsistencyOf(OnlySerializable(request));
+  const Consistency consistency = ServiceContext::ConsistencyOf(OnlySerializable(request));
   Answer<TxnResponse>(
-      edge_, call, consistency,
-      TxnWork{.edge = edge_,
+      context_, call, consistency,
+      TxnWork{.context = context_,
               .request = std::move(request),
               .memory = call.memory,
-              .bytes_max = std::min(edge_->UnpagedBytesMax(), call.response_bytes_max)},
+              .bytes_max = std::min(context_->UnpagedBytesMax(), call.response_bytes_max)},
       std::move(done));
 }
 
 void KvService::Compact(const Call& call, Received<CompactionRequest> request,
                         Done<Encoded<CompactionResponse>> done) {
-  absl::Status status = edge_->Admit(call, OnLearner::kRefused);
+  absl::Status status = context_->Admit(call, OnLearner::kRefused);
   if (!status.ok()) return std::move(done)(std::move(status));
   if (request.message.physical()) {
-    done = [edge = edge_, revision = request.message.revision(),
+    done = [context = context_, revision = request.message.revision(),
             done = std::move(done)](absl::StatusOr<Encoded<CompactionResponse>> response) mutable {
       if (!response.ok()) return std::move(done)(std::move(response));
-      CompactionWait::Begin(edge, revision, *std::move(response), std::move(done));
+      CompactionWait::Begin(context, revision, *std::move(response), std::move(done));
     };
   }
-  Propose(edge_, call, EncodeCommand(kvd::internal::COMPACT, std::move(request.bytes)),
+  Propose(context_, call, EncodeCommand(kvd::internal::COMPACT, std::move(request.bytes)),
           std::move(done));
 }
 
 void KvService::RangeStream(const Call& call, RangeRequest request,
                             Writer<RangeStreamResponse>* writer) {
-  absl::Status status = edge_->Admit(call, OnLearner::kRefused);
+  absl::Status status = context_->Admit(call, OnLearner::kRefused);
   if (status.ok()) status = CheckRangeStream(request);
   if (!status.ok()) return writer->Finish(std::move(status));
-  edge_->metrics().CountRange();
-  PageStream<RangeStreamResponse>::Begin(edge_, call, std::move(request), ToStreamed, writer);
+  context_->metrics().CountRange();
+  PageStream<RangeStreamResponse>::Begin(context_, call, std::move(request), ToStreamed, writer);
 }
 
 void KvService::CountOps(const TxnRequest& request) const {
   for (const auto* ops : {&request.success(), &request.failure()}) {
     for (const RequestOp& op : *ops) {
-      if (op.has_request_range()) edge_->metrics().CountRange();
-      if (op.has_request_delete_range()) edge_->metrics().CountDelete();
+      if (op.has_request_range()) context_->metrics().CountRange();
+      if (op.has_request_delete_range()) context_->metrics().CountDelete();
       if (op.has_request_put()) {
-        edge_->metrics().CountPut(op.request_put().key().size() + op.request_put().value().size());
+        context_->metrics().CountPut(op.request_put().key().size() +
+                                     op.request_put().value().size());
       }
       if (op.has_request_txn()) CountOps(op.request_txn());
     }

@@ -11,13 +11,13 @@
 #include "proto/etcd/rpc.pb.h"
 #include "server/limits/command_turns.h"
 #include "server/rpc/call.h"
-#include "server/services/edge.h"
+#include "server/services/context.h"
 
 namespace kv::api {
 
 class KvService {
  public:
-  explicit KvService(Edge* edge) : edge_(edge) {}
+  explicit KvService(ServiceContext* context) : context_(context) {}
 
   void Range(const Call& call, etcdserverpb::RangeRequest request,
              Done<Encoded<etcdserverpb::RangeResponse>> done);
@@ -42,7 +42,7 @@ class KvService {
   void RefuseOrRepeat(void (KvService::*method)(const Call&, Received<Request>, Done<Response>),
                       const Call& call, Received<Request> request, Done<Response> done);
 
-  Edge* const edge_;
+  ServiceContext* const context_;
   CommandTurns turns_;
 };
 

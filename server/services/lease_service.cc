@@ -31,7 +31,7 @@ using etcdserverpb::LeaseRevokeRequest;
 using etcdserverpb::LeaseRevokeResponse;
 using etcdserverpb::LeaseTimeToLiveRequest;
 using etcdserverpb::LeaseTimeToLiveResponse;
-using OnLearner = Edge::OnLearner;
+using OnLearner = ServiceContext::OnLearner;
 
 // As in etcd, every user may grant leases. But a user who cannot attach a key to them must not use
 // up the leases or the quota of the others. Such a user gets none if the cluster has this many.
@@ -44,11 +44,11 @@ constexpr int64_t kLeaseCost = 64;
 class KeepAliveStream final : public WaitingCall,
                               public std::enable_shared_from_this<KeepAliveStream> {
  public:
-  KeepAliveStream(Edge* edge, WaitingCalls* waiting, const Call& call,
+  KeepAliveStream(ServiceContext* context, WaitingCalls* waiting, const Call& call,
                   std::function<bool()> token_ended, Reader<LeaseKeepAliveRequest>* reader,
                   Writer<LeaseKeepAliveResponse>* writer)
       : WaitingCall(call.require_leader),
-        edge_(edge),
+        context_(context),
         waiting_(waiting),
         login_(call.login),
         token_ended_(std::move(token_ended)),
@@ -80,10 +80,10 @@ class KeepAliveStream final : public WaitingCall,
 
   void Authorize(int64_t id) {
     if (token_ended_()) return End(ToStatus(Error::kInvalidAuthToken));
-    if (edge_->RightsOf(login_).unlimited()) return Renew(id);
+    if (context_->RightsOf(login_).unlimited()) return Renew(id);
     // On a reading thread, because the keys of the lease are on the disk.
-    edge_->After(absl::ZeroDuration(), [self = shared_from_this(), id] {
-      absl::Status allowed = self->edge_->machine()
+    context_->After(absl::ZeroDuration(), [self = shared_from_this(), id] {
+      absl::Status allowed = self->context_->machine()
                                  .RightsWithLeases(self->login_)
                                  .CheckLease(Rights::Access::kWrite, id);
       allowed.ok() ? self->Renew(id) : self->End(std::move(allowed));
@@ -91,19 +91,19 @@ class KeepAliveStream final : public WaitingCall,
   }
 
   void Renew(int64_t id) {
-    edge_->leases().Renew(id, RequestTimeout(edge_->options()),
-                          [self = shared_from_this(), id](LeaseAnswer answer) {
-                            if (answer.error != ReplicaError::kNone) {
-                              return self->End(ToStatus(answer.error));
-                            }
-                            self->Answer(id, answer.seconds.value_or(0));
-                          });
+    context_->leases().Renew(id, RequestTimeout(context_->options()),
+                             [self = shared_from_this(), id](LeaseAnswer answer) {
+                               if (answer.error != ReplicaError::kNone) {
+                                 return self->End(ToStatus(answer.error));
+                               }
+                               self->Answer(id, answer.seconds.value_or(0));
+                             });
   }
 
   void Answer(int64_t id, int64_t ttl) {
     LeaseKeepAliveResponse response;
-    edge_->FillHeader(response.mutable_header());
-    response.mutable_header()->set_revision(edge_->machine().head().revision);
+    context_->FillHeader(response.mutable_header());
+    response.mutable_header()->set_revision(context_->machine().head().revision);
     response.set_id(id);
     response.set_ttl(ttl);
     const MutexLock lock(mutex_);
@@ -113,7 +113,7 @@ class KeepAliveStream final : public WaitingCall,
     });
   }
 
-  Edge* const edge_;
+  ServiceContext* const context_;
   WaitingCalls* const waiting_;
   const Login login_;
   const std::function<bool()> token_ended_;
@@ -146,13 +146,13 @@ Done<Encoded<LeaseRevokeResponse>> AfterFirstPart(Done<Encoded<LeaseRevokeRespon
 }
 
 // Appends the keys of a lease to an encoded LeaseTimeToLiveResponse. A long read.
-absl::Status AppendKeysOfLease(const Edge& edge, const Call& call, int64_t lease,
+absl::Status AppendKeysOfLease(const ServiceContext& context, const Call& call, int64_t lease,
                                std::string& response) {
   constexpr size_t kStepBytes = size_t{64} << 10;
-  const size_t bytes_max = edge.options().range_bytes_max;
-  const View view = edge.machine().Latest();
-  const Rights rights = edge.RightsOf(call.login);  // After the view (KvMachine::users).
-  const auto wanted = Edge::TakingTurns(call.client_waits);
+  const size_t bytes_max = context.options().range_bytes_max;
+  const View view = context.machine().Latest();
+  const Rights rights = context.RightsOf(call.login);  // After the view (KvMachine::users).
+  const auto wanted = ServiceContext::TakingTurns(call.client_waits);
   HeldMemory held(call.memory);
   size_t counted = 0;
   LeaseTimeToLiveResponse one;
@@ -171,41 +171,42 @@ absl::Status AppendKeysOfLease(const Edge& edge, const Call& call, int64_t lease
 
 }  // namespace
 
-LeaseService::LeaseService(Edge* edge, WaitingCalls* waiting, const Authenticator* authenticator)
-    : edge_(edge),
+LeaseService::LeaseService(ServiceContext* context, WaitingCalls* waiting,
+                           const Authenticator* authenticator)
+    : context_(context),
       waiting_(waiting),
       authenticator_(authenticator),
-      ttl_min_(LeaseTtlMin(edge->options().election_timeout)),
-      next_id_(edge->runtime().Random()) {}
+      ttl_min_(LeaseTtlMin(context->options().election_timeout)),
+      next_id_(context->runtime().Random()) {}
 
 void LeaseService::Grant(const Call& call, const LeaseGrantRequest& request,
                          Done<Encoded<LeaseGrantResponse>> done) {
-  absl::Status status = edge_->Admit(call, OnLearner::kRefused);
-  if (edge_->machine().lease_count() >= kLeasesForReadersMax &&
-      !edge_->RightsOf(call.login).MayWriteAnyKey()) {
+  absl::Status status = context_->Admit(call, OnLearner::kRefused);
+  if (context_->machine().lease_count() >= kLeasesForReadersMax &&
+      !context_->RightsOf(call.login).MayWriteAnyKey()) {
     status.Update(ToStatus(Error::kTooManyRequests));
   }
-  if (status.ok() && !edge_->space().HasRoom(kLeaseCost)) {
-    return edge_->RaiseNoSpace(call, kLeaseCost,
-                               [done = std::move(done)](absl::Status refused) mutable {
-                                 std::move(done)(std::move(refused));
-                               });
+  if (status.ok() && !context_->space().HasRoom(kLeaseCost)) {
+    return context_->RaiseNoSpace(call, kLeaseCost,
+                                  [done = std::move(done)](absl::Status refused) mutable {
+                                    std::move(done)(std::move(refused));
+                                  });
   }
   if (status.ok() && request.ttl() > kLeaseTtlMax) status = ToStatus(Error::kLeaseTtlTooLarge);
   if (!status.ok()) return std::move(done)(std::move(status));
   LeaseGrantRequest granted;
   granted.set_id(request.id());
   granted.set_ttl(std::max(request.ttl(), ttl_min_));
-  edge_->AwaitVersion(kLeaseMachineVersion, edge_->TimeFor(call),
-                      [this, call, granted, done = std::move(done)](absl::Status capable) mutable {
-                        if (!capable.ok()) return std::move(done)(std::move(capable));
-                        if (granted.id() == 0)
-                          return GrantAny(call, std::move(granted), std::move(done));
-                        Propose(edge_, call,
-                                EncodeCommand(kvd::internal::LEASE_GRANT,
-                                              granted.SerializeAsString(), kLeaseMachineVersion),
-                                std::move(done));
-                      });
+  context_->AwaitVersion(
+      kLeaseMachineVersion, context_->TimeFor(call),
+      [this, call, granted, done = std::move(done)](absl::Status capable) mutable {
+        if (!capable.ok()) return std::move(done)(std::move(capable));
+        if (granted.id() == 0) return GrantAny(call, std::move(granted), std::move(done));
+        Propose(context_, call,
+                EncodeCommand(kvd::internal::LEASE_GRANT, granted.SerializeAsString(),
+                              kLeaseMachineVersion),
+                std::move(done));
+      });
 }
 
 // The id is positive, as in etcd.
@@ -224,15 +225,15 @@ void LeaseService::GrantAny(Call call, LeaseGrantRequest request,
         }
         std::move(done)(std::move(response));
       };
-  Propose(edge_, call, EncodeCommand(kvd::internal::LEASE_GRANT, body, kLeaseMachineVersion),
+  Propose(context_, call, EncodeCommand(kvd::internal::LEASE_GRANT, body, kLeaseMachineVersion),
           std::move(taken_again));
 }
 
 void LeaseService::Revoke(const Call& call, Received<LeaseRevokeRequest> request,
                           Done<Encoded<LeaseRevokeResponse>> done) {
-  absl::Status status = edge_->Admit(call, OnLearner::kRefused);
+  absl::Status status = context_->Admit(call, OnLearner::kRefused);
   // Before this machine version no lease can have been granted.
-  if (status.ok() && edge_->machine().cluster_version() < kLeaseMachineVersion) {
+  if (status.ok() && context_->machine().cluster_version() < kLeaseMachineVersion) {
     status = ToStatus(Error::kLeaseNotFound);
   }
   if (!status.ok()) return std::move(done)(std::move(status));
@@ -244,7 +245,7 @@ void LeaseService::RevokeAll(const Call& call, std::string request,
                              Done<Encoded<LeaseRevokeResponse>> done) {
   std::string command = EncodeCommand(kvd::internal::LEASE_REVOKE, request, kLeaseMachineVersion);
   Propose<LeaseRevokeResponse>(
-      edge_, call, std::move(command),
+      context_, call, std::move(command),
       [this, call, request = std::move(request),
        done = std::move(done)](absl::StatusOr<Encoded<LeaseRevokeResponse>> response) mutable {
         if (response.status() == LeaseHasMoreError()) {
@@ -256,55 +257,56 @@ void LeaseService::RevokeAll(const Call& call, std::string request,
 
 void LeaseService::KeepAlive(const Call& call, Reader<LeaseKeepAliveRequest>* reader,
                              Writer<LeaseKeepAliveResponse>* writer) {
-  absl::Status status = edge_->Admit(call, OnLearner::kRefused);
+  absl::Status status = context_->Admit(call, OnLearner::kRefused);
   if (!status.ok()) return writer->Finish(std::move(status));
-  std::make_shared<KeepAliveStream>(edge_, waiting_, call, authenticator_->TokenEnded(call), reader,
-                                    writer)
+  std::make_shared<KeepAliveStream>(context_, waiting_, call, authenticator_->TokenEnded(call),
+                                    reader, writer)
       ->Begin();
 }
 
 void LeaseService::TimeToLive(const Call& call, const LeaseTimeToLiveRequest& request,
                               Done<Encoded<LeaseTimeToLiveResponse>> done) {
-  absl::Status status = edge_->Admit(call, OnLearner::kRefused);
+  absl::Status status = context_->Admit(call, OnLearner::kRefused);
   if (!status.ok()) return std::move(done)(std::move(status));
-  const auto answer = [edge = edge_, request,
+  const auto answer = [context = context_, request,
                        call](int64_t seconds) -> absl::StatusOr<Encoded<LeaseTimeToLiveResponse>> {
-    const int64_t revision = edge->machine().head().revision;
-    const std::optional<Lease> lease = edge->machine().FindLease(request.id());
+    const int64_t revision = context->machine().head().revision;
+    const std::optional<Lease> lease = context->machine().FindLease(request.id());
     if (!lease)
-      return EncodeAnswer<LeaseTimeToLiveResponse>(*edge, NoSuchLease(request.id(), revision));
+      return EncodeAnswer<LeaseTimeToLiveResponse>(*context, NoSuchLease(request.id(), revision));
     LeaseTimeToLiveResponse response;
     response.mutable_header()->set_revision(revision);
     response.set_id(request.id());
     response.set_ttl(seconds);
     response.set_grantedttl(lease->ttl);
-    auto encoded = EncodeAnswer<LeaseTimeToLiveResponse>(*edge, std::move(response));
+    auto encoded = EncodeAnswer<LeaseTimeToLiveResponse>(*context, std::move(response));
     if (!encoded.ok() || !request.keys()) return encoded;
-    const absl::Status listed = AppendKeysOfLease(*edge, call, request.id(), encoded->bytes);
+    const absl::Status listed = AppendKeysOfLease(*context, call, request.id(), encoded->bytes);
     if (!listed.ok()) return OfRead(listed);
     return encoded;
   };
-  edge_->Read(
-      call, Edge::Consistency::kLinearizable,
-      [edge = edge_, connection = call.connection, request, answer, time = edge_->TimeFor(call),
-       done = std::move(done)](absl::Status read) mutable {
+  context_->Read(
+      call, ServiceContext::Consistency::kLinearizable,
+      [context = context_, connection = call.connection, request, answer,
+       time = context_->TimeFor(call), done = std::move(done)](absl::Status read) mutable {
         if (!read.ok()) return std::move(done)(std::move(read));
-        edge->leases().TimeLeft(
+        context->leases().TimeLeft(
             request.id(), time,
-            [edge, connection, request, answer, done = std::move(done)](LeaseAnswer left) mutable {
+            [context, connection, request, answer,
+             done = std::move(done)](LeaseAnswer left) mutable {
               if (left.error != ReplicaError::kNone) return std::move(done)(ToStatus(left.error));
               if (!left.seconds) {
                 return std::move(done)(EncodeAnswer<LeaseTimeToLiveResponse>(
-                    *edge, NoSuchLease(request.id(), edge->machine().head().revision)));
+                    *context, NoSuchLease(request.id(), context->machine().head().revision)));
               }
               // Shared, because ReadLater destroys a refused task with its captures.
               auto shared =
                   std::make_shared<Done<Encoded<LeaseTimeToLiveResponse>>>(std::move(done));
-              absl::Status posted =
-                  edge->ReadLater(request.keys() ? Edge::Length::kLong : Edge::Length::kBrief,
-                                  connection, [shared, answer, seconds = *left.seconds] {
-                                    std::move (*shared)(answer(seconds));
-                                  });
+              absl::Status posted = context->ReadLater(
+                  request.keys() ? ServiceContext::Length::kLong : ServiceContext::Length::kBrief,
+                  connection, [shared, answer, seconds = *left.seconds] {
+                    std::move (*shared)(answer(seconds));
+                  });
               if (!posted.ok()) std::move (*shared)(std::move(posted));
             });
       });
@@ -313,36 +315,36 @@ void LeaseService::TimeToLive(const Call& call, const LeaseTimeToLiveRequest& re
 // On a reading thread, of which each connection has few: to sort a million leases takes the lease
 // loop a while, and renewals wait for it.
 void LeaseService::Leases(const Call& call, Done<Encoded<LeaseLeasesResponse>> done) {
-  absl::Status status = edge_->Admit(call, OnLearner::kRefused);
+  absl::Status status = context_->Admit(call, OnLearner::kRefused);
   if (!status.ok()) return std::move(done)(std::move(status));
-  edge_->Read(
-      call, Edge::Consistency::kLinearizable,
-      [edge = edge_, connection = call.connection, client_waits = call.client_waits,
+  context_->Read(
+      call, ServiceContext::Consistency::kLinearizable,
+      [context = context_, connection = call.connection, client_waits = call.client_waits,
        login = call.login, done = std::move(done)](absl::Status read) mutable {
         if (!read.ok()) return std::move(done)(std::move(read));
         // Shared, because ReadLater destroys a refused task with its captures.
         auto shared = std::make_shared<Done<Encoded<LeaseLeasesResponse>>>(std::move(done));
-        absl::Status posted =
-            edge->ReadLater(Edge::Length::kLong, connection, [edge, client_waits, login, shared] {
+        absl::Status posted = context->ReadLater(
+            ServiceContext::Length::kLong, connection, [context, client_waits, login, shared] {
               std::promise<std::vector<int64_t>> ids;
               if (client_waits()) {
-                edge->leases().InOrder(
+                context->leases().InOrder(
                     [&ids](std::vector<int64_t> sorted) { ids.set_value(std::move(sorted)); });
               } else {
                 ids.set_value({});
               }
               LeaseLeasesResponse response;
-              response.mutable_header()->set_revision(edge->machine().head().revision);
+              response.mutable_header()->set_revision(context->machine().head().revision);
               const std::vector<int64_t> sorted = ids.get_future().get();
-              const Rights rights = edge->machine().RightsWithLeases(login);
-              const auto wanted = Edge::TakingTurns(client_waits);
+              const Rights rights = context->machine().RightsWithLeases(login);
+              const auto wanted = ServiceContext::TakingTurns(client_waits);
               for (const int64_t id : sorted) {
                 absl::Status allowed = rights.CheckLease(Rights::Access::kRead, id);
                 if (!rights.unlimited() && !wanted()) allowed = CanceledError();
                 if (!allowed.ok()) return std::move(*shared)(OfRead(std::move(allowed)));
                 response.add_leases()->set_id(id);
               }
-              std::move (*shared)(EncodeAnswer<LeaseLeasesResponse>(*edge, std::move(response)));
+              std::move (*shared)(EncodeAnswer<LeaseLeasesResponse>(*context, std::move(response)));
             });
         if (!posted.ok()) std::move (*shared)(std::move(posted));
       });

@@ -9,7 +9,7 @@
 
 #include "proto/etcd/rpc.pb.h"
 #include "server/rpc/call.h"
-#include "server/services/edge.h"
+#include "server/services/context.h"
 #include "server/services/waiting_calls.h"
 
 namespace kv::api {
@@ -19,7 +19,7 @@ class Authenticator;
 class LeaseService {
  public:
   // All outlive every call.
-  LeaseService(Edge* edge, WaitingCalls* waiting, const Authenticator* authenticator);
+  LeaseService(ServiceContext* context, WaitingCalls* waiting, const Authenticator* authenticator);
 
   void Grant(const Call& call, const etcdserverpb::LeaseGrantRequest& request,
              Done<Encoded<etcdserverpb::LeaseGrantResponse>> done);
@@ -42,7 +42,7 @@ class LeaseService {
   void RevokeAll(const Call& call, std::string request,
                  Done<Encoded<etcdserverpb::LeaseRevokeResponse>> done);
 
-  Edge* const edge_;
+  ServiceContext* const context_;
   WaitingCalls* const waiting_;
   const Authenticator* const authenticator_;
   const int64_t ttl_min_;

@@ -196,7 +196,7 @@ class LockQueue::Waiter final : public WaitingCall,
   }
 
   void DeleteKey() {
-    if (queue_->edge_->stopping()) return;
+    if (queue_->context_->stopping()) return;
     TxnRequest txn = IfCreatedAt(place_.key, place_.revision);
     txn.add_success()->mutable_request_delete_range()->set_key(place_.key);
     Call call;

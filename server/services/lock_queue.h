@@ -11,7 +11,7 @@
 #include "absl/functional/any_invocable.h"
 #include "proto/etcd/rpc.pb.h"
 #include "server/rpc/call.h"
-#include "server/services/edge.h"
+#include "server/services/context.h"
 #include "server/services/inner_calls.h"
 #include "server/services/waiting_calls.h"
 #include "server/watch/watch_hub.h"
@@ -37,8 +37,8 @@ struct Place {
 class LockQueue {
  public:
   // All outlive every call.
-  LockQueue(Edge* edge, InnerCalls* inner, WatchHub* hub, WaitingCalls* waiting)
-      : edge_(edge), inner_(inner), hub_(hub), waiting_(waiting) {}
+  LockQueue(ServiceContext* context, InnerCalls* inner, WatchHub* hub, WaitingCalls* waiting)
+      : context_(context), inner_(inner), hub_(hub), waiting_(waiting) {}
 
   // Responds when the client is first in the queue. A lease has at most one place per queue. If the
   // client disconnects while it waits, its key is deleted. If this member shuts down, the key
@@ -49,7 +49,7 @@ class LockQueue {
  private:
   class Waiter;
 
-  Edge* const edge_;
+  ServiceContext* const context_;
   InnerCalls* const inner_;
   WatchHub* const hub_;
   WaitingCalls* const waiting_;

@@ -4,7 +4,7 @@
 
 #include "proto/etcd/lock.pb.h"
 #include "server/rpc/call.h"
-#include "server/services/edge.h"
+#include "server/services/context.h"
 #include "server/services/inner_calls.h"
 #include "server/services/lock_queue.h"
 
@@ -13,8 +13,8 @@ namespace kv::api {
 // Thread-safe.
 class LockService {
  public:
-  LockService(Edge* edge, InnerCalls* inner, LockQueue* queue)
-      : edge_(edge), inner_(inner), queue_(queue) {}
+  LockService(ServiceContext* context, InnerCalls* inner, LockQueue* queue)
+      : context_(context), inner_(inner), queue_(queue) {}
 
   void Lock(const Call& call, v3lockpb::LockRequest request,
             Writer<v3lockpb::LockResponse>* writer);
@@ -22,7 +22,7 @@ class LockService {
               Done<v3lockpb::UnlockResponse> done);
 
  private:
-  Edge* const edge_;
+  ServiceContext* const context_;
   InnerCalls* const inner_;
   LockQueue* const queue_;
 };

@@ -55,16 +55,17 @@ absl::Status CheckAlarmAction(const AlarmRequest& request) {
                     static_cast<int>(request.action()));
 }
 
-absl::StatusOr<std::unique_ptr<BackupSource>> OpenBackup(const Edge& edge, uint64_t number) {
-  const KvMachineOptions& machine = edge.machine().options();
+absl::StatusOr<std::unique_ptr<BackupSource>> OpenBackup(const ServiceContext& context,
+                                                         uint64_t number) {
+  const KvMachineOptions& machine = context.machine().options();
   // In the directory of snapshots for other members, which is emptied at every start.
   const std::string path = fmt::format("{}/outgoing/backup-{}", machine.data_dir, number);
-  absl::StatusOr<KvMachine::Copied> copied = edge.machine().Copy(path);
+  absl::StatusOr<KvMachine::Copied> copied = context.machine().Copy(path);
   if (!copied.ok()) {
     RemoveDirectory(machine.env, path).IgnoreError();
     return copied.status();
   }
-  BackupHeader header{.cluster_id = edge.replica().cluster_id(),
+  BackupHeader header{.cluster_id = context.replica().cluster_id(),
                       .machine_version = copied->cluster_version,
                       .revision = copied->head.revision,
                       .compacted = copied->head.compacted,
@@ -74,35 +75,35 @@ absl::StatusOr<std::unique_ptr<BackupSource>> OpenBackup(const Edge& edge, uint6
                                         std::move(header));
 }
 
-Encoded<DowngradeResponse> Answer(const Edge& edge) {
+Encoded<DowngradeResponse> Answer(const ServiceContext& context) {
   DowngradeResponse response;
-  response.mutable_header()->set_revision(edge.machine().head().revision);
-  edge.FillHeader(response.mutable_header());
+  response.mutable_header()->set_revision(context.machine().head().revision);
+  context.FillHeader(response.mutable_header());
   response.set_version(std::string(kApiMinorVersion));
   return {.bytes = response.SerializeAsString()};
 }
 
 }  // namespace
 
-MaintenanceService::MaintenanceService(Edge* edge)
-    : edge_(edge), backups_(&edge->runtime(), [edge, number = uint64_t{0}]() mutable {
-        return OpenBackup(*edge, ++number);
+MaintenanceService::MaintenanceService(ServiceContext* context)
+    : context_(context), backups_(&context->runtime(), [context, number = uint64_t{0}]() mutable {
+        return OpenBackup(*context, ++number);
       }) {}
 
 void MaintenanceService::Status(const Call& call, StatusRequest, Done<StatusResponse> done) {
-  absl::Status admitted = edge_->Admit(call, Edge::OnLearner::kServed);
+  absl::Status admitted = context_->Admit(call, ServiceContext::OnLearner::kServed);
   if (!admitted.ok()) return std::move(done)(std::move(admitted));
-  const ReplicaStatus replica = edge_->replica().Status();
-  const Head head = edge_->machine().head();
-  const auto bytes = static_cast<int64_t>(edge_->machine().data_bytes());
+  const ReplicaStatus replica = context_->replica().Status();
+  const Head head = context_->machine().head();
+  const auto bytes = static_cast<int64_t>(context_->machine().data_bytes());
   StatusResponse response;
   response.mutable_header()->set_revision(head.revision);
-  edge_->FillHeader(response.mutable_header());
+  context_->FillHeader(response.mutable_header());
   response.set_version(std::string(kApiVersion));
   response.set_dbsize(bytes);
-  response.set_leader(edge_->replica().leader());
+  response.set_leader(context_->replica().leader());
   response.set_raftindex(replica.commit);
-  response.set_raftterm(edge_->replica().term());
+  response.set_raftterm(context_->replica().term());
   response.set_raftappliedindex(head.applied.index);
   if (response.leader() == 0) {
     response.add_errors(std::string(Message(ToStatus(Error::kNoLeader))));
@@ -110,12 +111,12 @@ void MaintenanceService::Status(const Call& call, StatusRequest, Done<StatusResp
   if (const std::optional<DiskHang> hang = FindDiskHang()) {
     response.add_errors(fmt::format("slow disk: {}", hang->text));
   }
-  const Maintenance maintenance = edge_->machine().maintenance();
+  const Maintenance maintenance = context_->machine().maintenance();
   for (const RaisedAlarm& alarm : maintenance.alarms) response.add_errors(AlarmText(alarm));
   response.set_dbsizeinuse(bytes);  // There is nothing that a defragmentation would free.
-  response.set_islearner(edge_->learner());
+  response.set_islearner(context_->learner());
   response.set_storageversion(std::string(kClusterVersion));
-  response.set_dbsizequota(edge_->space().limit());
+  response.set_dbsizequota(context_->space().limit());
   response.mutable_downgradeinfo()->set_enabled(!maintenance.downgrade_target.empty());
   response.mutable_downgradeinfo()->set_targetversion(maintenance.downgrade_target);
   std::move(done)(std::move(response));
@@ -123,18 +124,18 @@ void MaintenanceService::Status(const Call& call, StatusRequest, Done<StatusResp
 
 void MaintenanceService::Alarm(const Call& call, Received<AlarmRequest> request,
                                Done<Encoded<AlarmResponse>> done) {
-  absl::Status status = edge_->Admit(call, Edge::OnLearner::kRefused);
+  absl::Status status = context_->Admit(call, ServiceContext::OnLearner::kRefused);
   if (status.ok()) status = CheckAlarmAction(request.message);
   if (!status.ok()) return std::move(done)(std::move(status));
   if (request.message.action() == AlarmRequest::GET) {
     return ListAlarms(call, request.message.alarm(), std::move(done));
   }
-  status = edge_->RightsOf(call.login).CheckRoot();
+  status = context_->RightsOf(call.login).CheckRoot();
   if (!status.ok()) return std::move(done)(std::move(status));
-  if (edge_->machine().cluster_version() < kMaintenanceVersion) {
+  if (context_->machine().cluster_version() < kMaintenanceVersion) {
     return std::move(done)(ToStatus(Error::kNotCapable));
   }
-  Propose(edge_, call,
+  Propose(context_, call,
           EncodeCommand(kvd::internal::ALARM, std::move(request.bytes), kMaintenanceVersion),
           std::move(done));
 }
@@ -143,43 +144,43 @@ void MaintenanceService::Alarm(const Call& call, Received<AlarmRequest> request,
 // linearizable read has the same effect.
 void MaintenanceService::ListAlarms(const Call& call, int32_t type,
                                     Done<Encoded<AlarmResponse>> done) {
-  edge_->Read(call, Edge::Consistency::kLinearizable,
-              [edge = edge_, type, done = std::move(done)](absl::Status read) mutable {
-                if (!read.ok()) return std::move(done)(std::move(read));
-                AlarmResponse response;
-                response.mutable_header()->set_revision(edge->machine().head().revision);
-                edge->FillHeader(response.mutable_header());
-                for (const RaisedAlarm& alarm : edge->machine().maintenance().alarms) {
-                  if (type != etcdserverpb::NONE && type != alarm.type) continue;
-                  etcdserverpb::AlarmMember* member = response.add_alarms();
-                  member->set_memberid(alarm.member);
-                  member->set_alarm(static_cast<etcdserverpb::AlarmType>(alarm.type));
-                }
-                std::move(done)(Encoded<AlarmResponse>{response.SerializeAsString()});
-              });
+  context_->Read(call, ServiceContext::Consistency::kLinearizable,
+                 [context = context_, type, done = std::move(done)](absl::Status read) mutable {
+                   if (!read.ok()) return std::move(done)(std::move(read));
+                   AlarmResponse response;
+                   response.mutable_header()->set_revision(context->machine().head().revision);
+                   context->FillHeader(response.mutable_header());
+                   for (const RaisedAlarm& alarm : context->machine().maintenance().alarms) {
+                     if (type != etcdserverpb::NONE && type != alarm.type) continue;
+                     etcdserverpb::AlarmMember* member = response.add_alarms();
+                     member->set_memberid(alarm.member);
+                     member->set_alarm(static_cast<etcdserverpb::AlarmType>(alarm.type));
+                   }
+                   std::move(done)(Encoded<AlarmResponse>{response.SerializeAsString()});
+                 });
 }
 
 template <typename Response, typename Compute>
 void MaintenanceService::HashLater(const Call& call, Compute compute, Done<Response> done) {
-  absl::Status status = edge_->Admit(call, Edge::OnLearner::kRefused);
+  absl::Status status = context_->Admit(call, ServiceContext::OnLearner::kRefused);
   if (!status.ok()) return std::move(done)(std::move(status));
   auto shared = std::make_shared<Done<Response>>(std::move(done));
   // Stop when the client gives up. Otherwise its retries would find all reading threads busy.
-  const auto wanted = [edge = edge_, go_on = Edge::TakingTurns(call.client_waits)] {
-    return !edge->stopping() && go_on();
+  const auto wanted = [context = context_, go_on = ServiceContext::TakingTurns(call.client_waits)] {
+    return !context->stopping() && go_on();
   };
-  status = edge_->ReadLater(Edge::Length::kLong, call.connection,
-                            [edge = edge_, compute = std::move(compute), wanted, shared] {
-                              absl::StatusOr<Response> response = compute(*edge, wanted);
-                              if (response.ok()) {
-                                edge->FillHeader(response->mutable_header());
-                              } else if (edge->stopping()) {
-                                response = ToStatus(Error::kStopped);
-                              } else {
-                                response = OfRead(response.status());
-                              }
-                              std::move (*shared)(std::move(response));
-                            });
+  status = context_->ReadLater(ServiceContext::Length::kLong, call.connection,
+                               [context = context_, compute = std::move(compute), wanted, shared] {
+                                 absl::StatusOr<Response> response = compute(*context, wanted);
+                                 if (response.ok()) {
+                                   context->FillHeader(response->mutable_header());
+                                 } else if (context->stopping()) {
+                                   response = ToStatus(Error::kStopped);
+                                 } else {
+                                   response = OfRead(response.status());
+                                 }
+                                 std::move (*shared)(std::move(response));
+                               });
   if (!status.ok()) std::move (*shared)(std::move(status));
 }
 
@@ -187,8 +188,8 @@ void MaintenanceService::HashKv(const Call& call, HashKVRequest request,
                                 Done<HashKVResponse> done) {
   HashLater<HashKVResponse>(
       call,
-      [revision = request.revision()](const Edge& edge, const auto& wanted) {
-        return edge.machine().HashKv(revision, wanted);
+      [revision = request.revision()](const ServiceContext& context, const auto& wanted) {
+        return context.machine().HashKv(revision, wanted);
       },
       std::move(done));
 }
@@ -196,8 +197,8 @@ void MaintenanceService::HashKv(const Call& call, HashKVRequest request,
 void MaintenanceService::Hash(const Call& call, HashRequest, Done<HashResponse> done) {
   HashLater<HashResponse>(
       call,
-      [](const Edge& edge, const auto& wanted) -> absl::StatusOr<HashResponse> {
-        ASSIGN_OR_RETURN(const HashKVResponse keys, edge.machine().HashKv(0, wanted));
+      [](const ServiceContext& context, const auto& wanted) -> absl::StatusOr<HashResponse> {
+        ASSIGN_OR_RETURN(const HashKVResponse keys, context.machine().HashKv(0, wanted));
         HashResponse response;
         response.mutable_header()->set_revision(keys.header().revision());
         response.set_hash(keys.hash());
@@ -208,30 +209,31 @@ void MaintenanceService::Hash(const Call& call, HashRequest, Done<HashResponse> 
 
 void MaintenanceService::Defragment(const Call& call, DefragmentRequest,
                                     Done<DefragmentResponse> done) {
-  absl::Status status = edge_->Admit(call, Edge::OnLearner::kRefused);
+  absl::Status status = context_->Admit(call, ServiceContext::OnLearner::kRefused);
   if (!status.ok()) return std::move(done)(std::move(status));
   std::move(done)(DefragmentResponse());
 }
 
 void MaintenanceService::Snapshot(const Call& call, SnapshotRequest,
                                   Writer<SnapshotResponse>* writer) {
-  absl::Status admitted = edge_->Admit(call, Edge::OnLearner::kServed);
+  absl::Status admitted = context_->Admit(call, ServiceContext::OnLearner::kServed);
   if (!admitted.ok()) return writer->Finish(std::move(admitted));
-  backups_.Send(writer,
-                [edge = edge_, login = call.login] { return edge->RightsOf(login).CheckRoot(); });
+  backups_.Send(writer, [context = context_, login = call.login] {
+    return context->RightsOf(login).CheckRoot();
+  });
 }
 
 void MaintenanceService::MoveLeader(const Call& call, MoveLeaderRequest request,
                                     Done<MoveLeaderResponse> done) {
-  absl::Status status = edge_->Admit(call, Edge::OnLearner::kRefused);
-  if (status.ok() && !edge_->replica().leading()) status = ToStatus(Error::kNotLeader);
+  absl::Status status = context_->Admit(call, ServiceContext::OnLearner::kRefused);
+  if (status.ok() && !context_->replica().leading()) status = ToStatus(Error::kNotLeader);
   const MemberId target = request.targetid();
-  if (status.ok() && !edge_->machine().members().IsVoter(target)) {
+  if (status.ok() && !context_->machine().members().IsVoter(target)) {
     status = ToStatus(Error::kBadLeaderTransferee);
   }
   if (!status.ok()) return std::move(done)(std::move(status));
-  edge_->replica().TransferLeadership(
-      target, edge_->TimeFor(call), [done = std::move(done)](ReplicaError error) mutable {
+  context_->replica().TransferLeadership(
+      target, context_->TimeFor(call), [done = std::move(done)](ReplicaError error) mutable {
         if (error == ReplicaError::kNone) return std::move(done)(MoveLeaderResponse());
         if (error != ReplicaError::kNotAccepted) return std::move(done)(ToStatus(error));
         std::move(done)(MakeStatus(absl::StatusCode::kUnknown,
@@ -241,7 +243,7 @@ void MaintenanceService::MoveLeader(const Call& call, MoveLeaderRequest request,
 
 void MaintenanceService::Downgrade(const Call& call, Received<DowngradeRequest> request,
                                    Done<Encoded<DowngradeResponse>> done) {
-  absl::Status status = edge_->Admit(call, Edge::OnLearner::kRefused);
+  absl::Status status = context_->Admit(call, ServiceContext::OnLearner::kRefused);
   const auto action = request.message.action();
   if (status.ok() && !DowngradeRequest::DowngradeAction_IsValid(action)) {
     status = MakeStatus(absl::StatusCode::kUnknown, "etcdserver: unknown method");
@@ -253,27 +255,28 @@ void MaintenanceService::Downgrade(const Call& call, Received<DowngradeRequest> 
   }
   if (!status.ok()) return std::move(done)(std::move(status));
   if (action == DowngradeRequest::VALIDATE) {
-    return edge_->Read(call, Edge::Consistency::kLinearizable,
-                       [edge = edge_, done = std::move(done)](absl::Status read) mutable {
-                         if (read.ok() && !edge->machine().maintenance().downgrade_target.empty()) {
-                           read = ToStatus(Error::kDowngradeInProcess);
-                         }
-                         if (!read.ok()) return std::move(done)(std::move(read));
-                         std::move(done)(Answer(*edge));
-                       });
+    return context_->Read(
+        call, ServiceContext::Consistency::kLinearizable,
+        [context = context_, done = std::move(done)](absl::Status read) mutable {
+          if (read.ok() && !context->machine().maintenance().downgrade_target.empty()) {
+            read = ToStatus(Error::kDowngradeInProcess);
+          }
+          if (!read.ok()) return std::move(done)(std::move(read));
+          std::move(done)(Answer(*context));
+        });
   }
-  if (edge_->machine().cluster_version() < kMaintenanceVersion) {
+  if (context_->machine().cluster_version() < kMaintenanceVersion) {
     return std::move(done)(ToStatus(Error::kNotCapable));
   }
   request.message.set_version(*target);
   Propose<DowngradeResponse>(
-      edge_, call,
+      context_, call,
       EncodeCommand(kvd::internal::DOWNGRADE, request.message.SerializeAsString(),
                     kMaintenanceVersion),
-      [edge = edge_,
+      [context = context_,
        done = std::move(done)](absl::StatusOr<Encoded<DowngradeResponse>> response) mutable {
         if (!response.ok()) return std::move(done)(std::move(response));
-        std::move(done)(Answer(*edge));
+        std::move(done)(Answer(*context));
       });
 }
 

@@ -5,13 +5,13 @@
 #include "proto/etcd/rpc.pb.h"
 #include "server/rpc/call.h"
 #include "server/services/backups.h"
-#include "server/services/edge.h"
+#include "server/services/context.h"
 
 namespace kv::api {
 
 class MaintenanceService {
  public:
-  explicit MaintenanceService(Edge* edge);
+  explicit MaintenanceService(ServiceContext* context);
   void Stop() { backups_.Stop(); }  // Ends all Snapshot streams.
 
   void Status(const Call& call, etcdserverpb::StatusRequest request,
@@ -44,7 +44,7 @@ class MaintenanceService {
   template <typename Response, typename Compute>
   void HashLater(const Call& call, Compute compute, Done<Response> done);
 
-  Edge* const edge_;
+  ServiceContext* const context_;
   Backups backups_;
 };
 

@@ -22,9 +22,9 @@ using StartMethod = decltype(RpcMethod::start);
 // "not supported for learner". A method sends that before it reads or writes any message.
 class LearnerCall final : public RpcCall, public std::enable_shared_from_this<LearnerCall> {
  public:
-  LearnerCall(Edge* edge, std::shared_ptr<const StartMethod> start, std::shared_ptr<RpcCall> client,
-              std::string message)
-      : edge_(edge),
+  LearnerCall(ServiceContext* context, std::shared_ptr<const StartMethod> start,
+              std::shared_ptr<RpcCall> client, std::string message)
+      : context_(context),
         start_(std::move(start)),
         client_(std::move(client)),
         message_(std::move(message)) {
@@ -33,7 +33,7 @@ class LearnerCall final : public RpcCall, public std::enable_shared_from_this<Le
 
   void Send(Outgoing outgoing) override {
     if (outgoing.status != Refusal()) return client_->Send(std::move(outgoing));
-    edge_->CatchUp([self = shared_from_this()](const absl::Status& caught_up) {
+    context_->CatchUp([self = shared_from_this()](const absl::Status& caught_up) {
       self->DecideOnLoop(caught_up.ok() ? kVoteWait : absl::ZeroDuration());
     });
   }
@@ -51,14 +51,14 @@ class LearnerCall final : public RpcCall, public std::enable_shared_from_this<Le
 
   // `wait`: how much longer the call may wait for the vote of an added voter.
   void Decide(absl::Duration wait) {
-    const bool wanted = call_.client_waits() && !edge_->stopping();
-    if (wanted && !edge_->learner()) return (*start_)(client_, std::move(message_));
+    const bool wanted = call_.client_waits() && !context_->stopping();
+    if (wanted && !context_->learner()) return (*start_)(client_, std::move(message_));
     const std::optional<MemberRecord> record =
-        RecordOf(edge_->machine().members(), edge_->replica().id());
+        RecordOf(context_->machine().members(), context_->replica().id());
     // The member may have become a voter since the check above.
-    const bool votes_soon = (record && record->joins_as_voter) || !edge_->learner();
+    const bool votes_soon = (record && record->joins_as_voter) || !context_->learner();
     if (wanted && votes_soon && wait > absl::ZeroDuration()) {
-      return edge_->After(kVoteCheckInterval, [self = shared_from_this(), wait] {
+      return context_->After(kVoteCheckInterval, [self = shared_from_this(), wait] {
         self->DecideOnLoop(wait - kVoteCheckInterval);
       });
     }
@@ -67,7 +67,7 @@ class LearnerCall final : public RpcCall, public std::enable_shared_from_this<Le
     client_->Send(std::move(refusal));
   }
 
-  Edge* const edge_;
+  ServiceContext* const context_;
   const std::shared_ptr<const StartMethod> start_;
   const std::shared_ptr<RpcCall> client_;
   std::string message_;
@@ -75,11 +75,11 @@ class LearnerCall final : public RpcCall, public std::enable_shared_from_this<Le
 
 }  // namespace
 
-RpcMethod ServeAsNewVoter(Edge* edge, RpcMethod method) {
+RpcMethod ServeAsNewVoter(ServiceContext* context, RpcMethod method) {
   auto start = std::make_shared<const StartMethod>(std::move(method.start));
-  method.start = [edge, start](std::shared_ptr<RpcCall> call, std::string message) {
-    if (edge->learner())
-      call = std::make_shared<LearnerCall>(edge, start, std::move(call), message);
+  method.start = [context, start](std::shared_ptr<RpcCall> call, std::string message) {
+    if (context->learner())
+      call = std::make_shared<LearnerCall>(context, start, std::move(call), message);
     (*start)(std::move(call), std::move(message));
   };
   return method;

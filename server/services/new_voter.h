@@ -7,11 +7,11 @@
 #pragma once
 
 #include "server/http/call.h"
-#include "server/services/edge.h"
+#include "server/services/context.h"
 
 namespace kv::api {
 
 // Returns `method` with this behaviour. Requests that a learner serves are not delayed.
-RpcMethod ServeAsNewVoter(Edge* edge, RpcMethod method);
+RpcMethod ServeAsNewVoter(ServiceContext* context, RpcMethod method);
 
 }  // namespace kv::api

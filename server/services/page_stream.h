@@ -13,7 +13,7 @@
 #include "server/kv/kv_machine.h"
 #include "server/rpc/call.h"
 #include "server/rpc/errors.h"
-#include "server/services/edge.h"
+#include "server/services/context.h"
 
 namespace kv::api {
 
@@ -22,15 +22,16 @@ template <typename Response>
 class PageStream {
  public:
   // Makes the message of a page. All pages are read at `revision`. Only the last has a header.
-  using Shape = Response (*)(const Edge& edge, etcdserverpb::RangeResponse page, Revision revision,
-                             bool last);
+  using Shape = Response (*)(const ServiceContext& context, etcdserverpb::RangeResponse page,
+                             Revision revision, bool last);
 
-  static void Begin(Edge* edge, const Call& call, etcdserverpb::RangeRequest request, Shape shape,
-                    Writer<Response>* writer) {
-    const Edge::Consistency consistency = Edge::ConsistencyOf(request.serializable());
-    auto stream =
-        std::unique_ptr<PageStream>(new PageStream(edge, call, std::move(request), shape, writer));
-    edge->Read(call, consistency, [stream = std::move(stream)](absl::Status status) mutable {
+  static void Begin(ServiceContext* context, const Call& call, etcdserverpb::RangeRequest request,
+                    Shape shape, Writer<Response>* writer) {
+    const ServiceContext::Consistency consistency =
+        ServiceContext::ConsistencyOf(request.serializable());
+    auto stream = std::unique_ptr<PageStream>(
+        new PageStream(context, call, std::move(request), shape, writer));
+    context->Read(call, consistency, [stream = std::move(stream)](absl::Status status) mutable {
       if (!status.ok()) {
         stream->writer_->Finish(std::move(status));
       } else {
@@ -40,20 +41,20 @@ class PageStream {
   }
 
  private:
-  PageStream(Edge* edge, Call call, etcdserverpb::RangeRequest request, Shape shape,
+  PageStream(ServiceContext* context, Call call, etcdserverpb::RangeRequest request, Shape shape,
              Writer<Response>* writer)
-      : edge_(edge),
+      : context_(context),
         call_(std::move(call)),
         request_(std::move(request)),
         shape_(shape),
         writer_(writer) {}
 
   static void ReadPage(std::unique_ptr<PageStream> self) {
-    Edge* edge = self->edge_;
+    ServiceContext* context = self->context_;
     Writer<Response>* writer = self->writer_;
     const ConnectionId connection = self->call_.connection;
-    absl::Status posted =
-        edge->ReadLater(Edge::Length::kLong, connection, [self = std::move(self)]() mutable {
+    absl::Status posted = context->ReadLater(
+        ServiceContext::Length::kLong, connection, [self = std::move(self)]() mutable {
           PageStream* stream = self.get();
           absl::Status status = stream->SendPage(std::move(self));
           if (!status.ok()) stream->writer_->Finish(OfRead(std::move(status)));
@@ -63,22 +64,22 @@ class PageStream {
 
   // Takes ownership of `self` only if it returns OK.
   absl::Status SendPage(std::unique_ptr<PageStream>&& self) {
-    if (call_.require_leader && edge_->LeaderLost()) return ToStatus(Error::kNoLeader);
+    if (call_.require_leader && context_->LeaderLost()) return ToStatus(Error::kNoLeader);
     absl::StatusOr<std::unique_ptr<RangePages>> opened = std::move(pages_);
     if (*opened == nullptr) {
-      opened = edge_->machine().OpenRange(request_, edge_->options().request_bytes_max,
-                                          Edge::TakingTurns(call_.client_waits),
-                                          edge_->UnpagedBytesMax());
+      opened = context_->machine().OpenRange(request_, context_->options().request_bytes_max,
+                                             ServiceContext::TakingTurns(call_.client_waits),
+                                             context_->UnpagedBytesMax());
       const bool sorts = request_.sort_target() != etcdserverpb::RangeRequest::KEY;
-      if (sorts) held_.Resize(edge_->ExpectedBytes(request_));
+      if (sorts) held_.Resize(context_->ExpectedBytes(request_));
     }
     // After the view was made (KvMachine::users).
-    RETURN_IF_ERROR(edge_->RightsOf(call_.login).Check(request_));
+    RETURN_IF_ERROR(context_->RightsOf(call_.login).Check(request_));
     ASSIGN_OR_RETURN(pages_, std::move(opened));
     etcdserverpb::RangeResponse page;
     ASSIGN_OR_RETURN(const bool last, pages_->Next(page));
     held_.Resize(last ? 0 : pages_->sorted_bytes());
-    Response response = shape_(*edge_, std::move(page), pages_->revision(), last);
+    Response response = shape_(*context_, std::move(page), pages_->revision(), last);
     // Release the files of the view before the client takes the last page.
     if (last) pages_ = nullptr;
     Writer<Response>* writer = writer_;
@@ -92,7 +93,7 @@ class PageStream {
     return absl::OkStatus();
   }
 
-  Edge* const edge_;
+  ServiceContext* const context_;
   const Call call_;
   const etcdserverpb::RangeRequest request_;
   const Shape shape_;

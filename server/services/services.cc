@@ -32,7 +32,7 @@
 #include "server/services/auth_service.h"
 #include "server/services/authenticator.h"
 #include "server/services/cluster_service.h"
-#include "server/services/edge.h"
+#include "server/services/context.h"
 #include "server/services/election_service.h"
 #include "server/services/health_service.h"
 #include "server/services/inner_calls.h"
@@ -131,16 +131,16 @@ class Services::Running {
       : parts_(parts),
         brief_readers_(parts.runtime->NewUnorderedLoop("brief", kBriefReadThreads)),
         long_readers_(std::make_unique<ReadTurns>(parts.runtime, options.read_threads)),
-        edge_(options, parts,
-              {.brief = brief_readers_.get(),
-               .long_ones = long_readers_.get(),
-               .queued_response_bytes = [this] { return server_.queued_response_bytes(); }}),
+        context_(options, parts,
+                 {.brief = brief_readers_.get(),
+                  .long_ones = long_readers_.get(),
+                  .queued_response_bytes = [this] { return server_.queued_response_bytes(); }}),
         hub_(parts.runtime, parts.machine, brief_readers_.get(),
              // Never reached, because the same clients run out of the client port's memory first.
              {.watcher_bytes_max = options.memory_bytes_max}),
         compactor_(options.auto_compaction),
         memory_guard_(parts.machine),
-        loop_(parts.runtime->NewLoop("edge")) {}
+        loop_(parts.runtime->NewLoop("services")) {}
   ~Running() { Stop(absl::ZeroDuration()); }
 
   absl::Status Start() {
@@ -157,11 +157,11 @@ class Services::Running {
     AddHealth();
     AddReflection("grpc.reflection.v1.ServerReflection");
     AddReflection("grpc.reflection.v1alpha.ServerReflection");
-    for (auto& [path, method] : methods_) method = ServeAsNewVoter(&edge_, std::move(method));
-    const HttpOptions http = ClientPortOptions(edge_.options());
-    if (edge_.options().json_gateway) json_.emplace(parts_.runtime, http).AddTo(methods_);
+    for (auto& [path, method] : methods_) method = ServeAsNewVoter(&context_, std::move(method));
+    const HttpOptions http = ClientPortOptions(context_.options());
+    if (context_.options().json_gateway) json_.emplace(parts_.runtime, http).AddTo(methods_);
     RETURN_IF_ERROR(
-        server_.Start(parts_.runtime, http, std::move(methods_), edge_.options().routes));
+        server_.Start(parts_.runtime, http, std::move(methods_), context_.options().routes));
     started_ = true;
     parts_.metrics->Watch([this] { return ReadGauges(); });
     OpenProbes();
@@ -175,14 +175,14 @@ class Services::Running {
     draining_ = true;
     handle_->Post([this] { FollowReplica(); });
   }
-  void SetQuota(int64_t bytes) { edge_.space().SetQuota(bytes); }
+  void SetQuota(int64_t bytes) { context_.space().SetQuota(bytes); }
 
   void Stop(absl::Duration grace) {
     if (!started_) return;
     started_ = false;
     draining_ = true;
     probes_->Close("the member is stopping");
-    edge_.BeginStop();
+    context_.BeginStop();
     handle_->Close();
     loop_->Stop();  // Before the health that it tells.
     health_.Stop();
@@ -314,9 +314,9 @@ class Services::Running {
         [this](const Call&, auto* reader, auto* writer) { reflection_.Info(reader, writer); });
   }
 
-  // On the edge loop.
+  // On the services loop.
   void Refresh() {
-    edge_.Refresh();
+    context_.Refresh();
     memory_guard_.Measure();
     audit_.ReportDropped();
     Compact();
@@ -324,9 +324,9 @@ class Services::Running {
     loop_->PostAfter(kRefreshInterval, [this] { Refresh(); });
   }
 
-  // On the edge loop: reacts to changes of the state and of the leader.
+  // On the services loop: reacts to changes of the state and of the leader.
   void FollowReplica() {
-    edge_.space().KeepAlarm();
+    context_.space().KeepAlarm();
     if (auto users = parts_.machine->users(); users != users_) {
       users_ = std::move(users);
       hub_.CheckRights();
@@ -335,14 +335,14 @@ class Services::Running {
     const bool serving = !draining_ && parts_.replica->leader() != 0;
     if (serving != serving_) health_.SetServing(serving);
     serving_ = serving;
-    if (edge_.LeaderLost()) {
+    if (context_.LeaderLost()) {
       watch_.EndWithoutLeader();
       waiting_.EndWithoutLeader();
     }
   }
 
-  // On the edge loop: compacts as --auto-compaction-* demands. If that fails, the next compaction
-  // includes it.
+  // On the services loop: compacts as --auto-compaction-* demands. If that fails, the next
+  // compaction includes it.
   void Compact() {
     using Role = AutoCompactor::Role;
     const Head head = parts_.machine->head();
@@ -353,7 +353,7 @@ class Services::Running {
     CompactionRequest request;
     request.set_revision(*revision);
     parts_.replica->Propose(EncodeCommand(kvd::internal::COMPACT, request.SerializeAsString()),
-                            RequestTimeout(edge_.options()), [](const ProposalResult&) {});
+                            RequestTimeout(context_.options()), [](const ProposalResult&) {});
   }
 
   AdminHandlers WithMemory(AdminHandlers handlers) const {
@@ -376,12 +376,12 @@ class Services::Running {
     const Head head = parts_.machine->head();
     return {.replica = parts_.replica->Status(),
             .member_id = parts_.replica->id(),
-            .learner = edge_.learner(),
+            .learner = context_.learner(),
             .db_bytes = parts_.machine->data_bytes(),
             .db_file_bytes = parts_.machine->SizeOnDisk(),
             .db_memory = parts_.machine->Memory(),
             .client_bytes = server_.client_bytes(),
-            .db_bytes_max = edge_.space().limit(),
+            .db_bytes_max = context_.space().limit(),
             .revision = head.revision,
             .compact_revision = head.compacted,
             .watch = hub_.counts()};
@@ -411,8 +411,8 @@ class Services::Running {
     add(ProbeKind::kReady, "serializable_read", local_read);
     add(ProbeKind::kReady, "linearizable_read", shared_read);
     add(ProbeKind::kReady, "non_learner", [this](Probe::Done done) {
-      std::move(done)(edge_.learner() ? ToStatus(Error::kNotSupportedForLearner)
-                                      : absl::OkStatus());
+      std::move(done)(context_.learner() ? ToStatus(Error::kNotSupportedForLearner)
+                                         : absl::OkStatus());
     });
     add(ProbeKind::kReady, "applied", [this](Probe::Done done) {
       const ReplicaStatus status = parts_.replica->Status();
@@ -452,9 +452,9 @@ class Services::Running {
       });
     });
     add(ProbeKind::kHealthSerializable, "health", local_read);
-    if (edge_.users_required()) {
+    if (context_.users_required()) {
       add(ProbeKind::kReady, "users",
-          [this](Probe::Done done) { std::move(done)(edge_.CheckUsersReady()); });
+          [this](Probe::Done done) { std::move(done)(context_.CheckUsersReady()); });
     }
     probes_->Open(std::move(set));
   }
@@ -467,7 +467,7 @@ class Services::Running {
   }
 
   void ReadLocally(Probe::Done done) {
-    // Not through Edge::ReadLater, where it would wait for the turns of all connections.
+    // Not through ServiceContext::ReadLater, where it would wait for the turns of all connections.
     brief_readers_->Post(
         [this, done = std::move(done)]() mutable { std::move(done)(ReadOneKey()); });
   }
@@ -487,32 +487,32 @@ class Services::Running {
   const std::shared_ptr<Probes> probes_ = std::make_shared<Probes>();
   std::unique_ptr<Loop> brief_readers_;  // Also read history for watchers, and serve probes.
   std::unique_ptr<ReadTurns> long_readers_;
-  Edge edge_;
+  ServiceContext context_;
   WatchHub hub_;
-  AutoCompactor compactor_;             // Only for the edge loop.
+  AutoCompactor compactor_;             // Only for the services loop.
   MemoryGuard memory_guard_;            // Likewise.
   std::shared_ptr<const Users> users_;  // Likewise: those that the hub was last told to check.
-  auth::Tokens tokens_{edge_.options().auth,
+  auth::Tokens tokens_{context_.options().auth,
                        {.machine = parts_.machine,
                         .cluster_id = parts_.replica->cluster_id(),
                         .member_id = parts_.replica->id(),
                         .jwt = parts_.jwt,
                         .service_accounts = parts_.service_accounts}};
   AuditLog audit_{parts_.runtime};
-  Authenticator authenticator_{&edge_, &tokens_, &audit_};
-  AuthService auth_{&edge_, &tokens_, &audit_};
-  KvService kv_{&edge_};
-  SmallKvService small_kv_{&edge_, &kv_};
+  Authenticator authenticator_{&context_, &tokens_, &audit_};
+  AuthService auth_{&context_, &tokens_, &audit_};
+  KvService kv_{&context_};
+  SmallKvService small_kv_{&context_, &kv_};
   AdminService admin_{WithMemory(parts_.admin)};
   WaitingCalls waiting_;
-  LeaseService lease_{&edge_, &waiting_, &authenticator_};
-  MaintenanceService maintenance_{&edge_};
-  ClusterService cluster_{&edge_};
-  WatchService watch_{&edge_, &hub_, &authenticator_};
+  LeaseService lease_{&context_, &waiting_, &authenticator_};
+  MaintenanceService maintenance_{&context_};
+  ClusterService cluster_{&context_};
+  WatchService watch_{&context_, &hub_, &authenticator_};
   InnerCalls inner_{&kv_, &lease_};
-  LockQueue lock_queue_{&edge_, &inner_, &hub_, &waiting_};
-  LockService lock_{&edge_, &inner_, &lock_queue_};
-  ElectionService election_{&edge_, &inner_, &hub_, &waiting_, &lock_queue_};
+  LockQueue lock_queue_{&context_, &inner_, &hub_, &waiting_};
+  LockService lock_{&context_, &inner_, &lock_queue_};
+  ElectionService election_{&context_, &inner_, &hub_, &waiting_, &lock_queue_};
   HealthService health_;
   ReflectionService reflection_;
   RpcMethods methods_;
@@ -521,7 +521,7 @@ class Services::Running {
   Pending running_probes_;
   bool started_ = false;
   std::atomic<bool> draining_ = false;
-  bool serving_ = false;  // Only for the edge loop.
+  bool serving_ = false;  // Only for the services loop.
   const std::shared_ptr<LoopHandle> handle_ = std::make_shared<LoopHandle>();
   std::unique_ptr<Loop> loop_;
 };

@@ -83,7 +83,7 @@ absl::StatusOr<RangeRequest> ToRange(const ScanRequest& scan) {
   return range;
 }
 
-ScanResponse ToScanned(const Edge&, RangeResponse page, Revision revision, bool) {
+ScanResponse ToScanned(const ServiceContext&, RangeResponse page, Revision revision, bool) {
   ScanResponse response;
   response.set_revision(revision);
   for (mvccpb::KeyValue& kv : *page.mutable_kvs()) FillPair(&kv, response.add_pairs());
@@ -178,13 +178,14 @@ void SmallKvService::Delete(const Call& call, DeleteRequest request, Done<Delete
 }
 
 void SmallKvService::Scan(const Call& call, ScanRequest request, Writer<ScanResponse>* writer) {
-  absl::Status status = edge_->Admit(
-      call, request.allow_stale() ? Edge::OnLearner::kServed : Edge::OnLearner::kRefused);
+  absl::Status status =
+      context_->Admit(call, request.allow_stale() ? ServiceContext::OnLearner::kServed
+                                                  : ServiceContext::OnLearner::kRefused);
   if (!status.ok()) return writer->Finish(std::move(status));
   absl::StatusOr<RangeRequest> range = ToRange(request);
   if (!range.ok()) return writer->Finish(range.status());
-  edge_->metrics().CountRange();
-  PageStream<ScanResponse>::Begin(edge_, call, *std::move(range), ToScanned, writer);
+  context_->metrics().CountRange();
+  PageStream<ScanResponse>::Begin(context_, call, *std::move(range), ToScanned, writer);
 }
 
 }  // namespace kv::api

@@ -4,14 +4,14 @@
 
 #include "proto/kvd/v1/kv.pb.h"
 #include "server/rpc/call.h"
-#include "server/services/edge.h"
+#include "server/services/context.h"
 #include "server/services/kv_service.h"
 
 namespace kv::api {
 
 class SmallKvService {
  public:
-  SmallKvService(Edge* edge, KvService* kv) : edge_(edge), kv_(kv) {}
+  SmallKvService(ServiceContext* context, KvService* kv) : context_(context), kv_(kv) {}
 
   void Put(const Call& call, kvd::v1::PutRequest request, Done<kvd::v1::PutResponse> done);
   void Get(const Call& call, kvd::v1::GetRequest request, Done<kvd::v1::GetResponse> done);
@@ -19,7 +19,7 @@ class SmallKvService {
   void Scan(const Call& call, kvd::v1::ScanRequest request, Writer<kvd::v1::ScanResponse>* writer);
 
  private:
-  Edge* const edge_;
+  ServiceContext* const context_;
   KvService* const kv_;
 };
 

@@ -89,7 +89,7 @@ class WatchService::Stream final : public WatchSink, public std::enable_shared_f
         token_ended_(service->authenticator_->TokenEnded(call)),
         memory_(call.memory),
         queued_(call.memory),
-        request_bytes_max_(service->edge_->options().request_bytes_max),
+        request_bytes_max_(service->context_->options().request_bytes_max),
         reader_(reader),
         writer_(writer) {}
 
@@ -229,9 +229,9 @@ class WatchService::Stream final : public WatchSink, public std::enable_shared_f
         WatchSpec order = OrderOf(create);
         order.token_ended = token_ended_();
         order.hold = std::make_shared<HeldMemory>(memory_, kWatcherBytes + 2 * range_bytes);
-        if (service_->edge_->RightsOf(login_).CheckRead(order.range).ok())
+        if (service_->context_->RightsOf(login_).CheckRead(order.range).ok())
           return hub->CreateWatcher(id_, std::move(order));
-        return service_->edge_->CatchUp(
+        return service_->context_->CatchUp(
             [self = shared_from_this(), order = std::move(order)](const absl::Status&) mutable {
               const MutexLock lock(self->mutex_);  // The hub outlives the end of the stream.
               if (!self->ended_) self->service_->hub_->CreateWatcher(self->id_, std::move(order));
@@ -248,7 +248,7 @@ class WatchService::Stream final : public WatchSink, public std::enable_shared_f
 
   // Encodes the message without its events. They are its last field, so they can be appended.
   std::string EncodeHead(WatchResponse& response, Revision revision) const {
-    service_->edge_->FillHeader(response.mutable_header());
+    service_->context_->FillHeader(response.mutable_header());
     response.mutable_header()->set_revision(revision);
     return response.SerializeAsString();
   }
@@ -326,11 +326,12 @@ class WatchService::Stream final : public WatchSink, public std::enable_shared_f
   size_t waiting_bytes_ ABSL_GUARDED_BY(mutex_) = 0;
 };
 
-WatchService::WatchService(Edge* edge, WatchHub* hub, const Authenticator* authenticator)
-    : edge_(edge), hub_(hub), authenticator_(authenticator) {}
+WatchService::WatchService(ServiceContext* context, WatchHub* hub,
+                           const Authenticator* authenticator)
+    : context_(context), hub_(hub), authenticator_(authenticator) {}
 
 void WatchService::Watch(const Call& call, Reader<Request>* reader, Writer<Response>* writer) {
-  absl::Status status = edge_->Admit(call, Edge::OnLearner::kRefused);
+  absl::Status status = context_->Admit(call, ServiceContext::OnLearner::kRefused);
   if (!status.ok()) return writer->Finish(std::move(status));
   const auto stream = std::make_shared<Stream>(this, call, reader, writer);
   stream->Open();
@@ -372,8 +373,8 @@ void WatchService::Stop() {
 }
 
 absl::Duration WatchService::ProgressInterval() const {
-  const absl::Duration interval = edge_->options().watch_progress_interval;
-  const double part = static_cast<double>(edge_->runtime().Random() >> 11) * 0x1.0p-53;
+  const absl::Duration interval = context_->options().watch_progress_interval;
+  const double part = static_cast<double>(context_->runtime().Random() >> 11) * 0x1.0p-53;
   return interval + interval * kReportJitter * part;
 }
 

@@ -14,7 +14,7 @@
 #include "base/mutex.h"
 #include "proto/etcd/rpc.pb.h"
 #include "server/rpc/call.h"
-#include "server/services/edge.h"
+#include "server/services/context.h"
 #include "server/watch/watch_hub.h"
 
 namespace kv::api {
@@ -28,7 +28,7 @@ class WatchService {
   using Response = Encoded<etcdserverpb::WatchResponse>;
 
   // All outlive every stream.
-  WatchService(Edge* edge, WatchHub* hub, const Authenticator* authenticator);
+  WatchService(ServiceContext* context, WatchHub* hub, const Authenticator* authenticator);
 
   void Watch(const Call& call, Reader<Request>* reader, Writer<Response>* writer);
 
@@ -43,7 +43,7 @@ class WatchService {
   // The interval plus up to 10 %, so that the streams do not all report progress at once.
   absl::Duration ProgressInterval() const;
 
-  Edge* const edge_;
+  ServiceContext* const context_;
   WatchHub* const hub_;
   const Authenticator* const authenticator_;
 

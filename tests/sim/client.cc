@@ -303,14 +303,14 @@ OperationId History::Issue(Host& host, Request request, absl::Duration deadline,
 
 void History::Propose(Host& host, OperationId id, absl::Duration deadline) {
   if (host.process->api != nullptr) {
-    api::Edge& edge = host.process->api->edge();
-    if (!edge.space().HasRoom(CostOf(operation(id).request))) {
+    api::ServiceContext& context = host.process->api->context();
+    if (!context.space().HasRoom(CostOf(operation(id).request))) {
       api::Call call;
       call.deadline = deadline;
-      return edge.RaiseNoSpace(call, CostOf(operation(id).request),
-                               [this, id](const absl::Status& refused) {
-                                 Finish(id, Outcome::kRefused, RefusalOf(refused));
-                               });
+      return context.RaiseNoSpace(call, CostOf(operation(id).request),
+                                  [this, id](const absl::Status& refused) {
+                                    Finish(id, Outcome::kRefused, RefusalOf(refused));
+                                  });
     }
   }
   const Kind kind = operation(id).request.kind;

@@ -421,7 +421,7 @@ MemberApi& Cluster::ApiOf(Host& host) {
 
 void Cluster::SetQuota(Host& host, int64_t bytes) {
   if (bytes > 0) invariants_.MayRunOutOfSpace(host.id);
-  api::SpaceGuard& space = ApiOf(host).edge().space();
+  api::SpaceGuard& space = ApiOf(host).context().space();
   space.SetQuota(bytes);
   space.Measure();
 }

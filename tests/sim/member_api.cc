@@ -19,13 +19,13 @@ api::Options OptionsOf(absl::Duration election_timeout,
 MemberApi::MemberApi(Runtime* runtime, Node* node, absl::Duration election_timeout,
                      std::function<std::optional<DiskSpace>()> measure_disk)
     : readers_(runtime->NewUnorderedLoop("readers", 2)),
-      edge_(OptionsOf(election_timeout, std::move(measure_disk)),
-            {.runtime = runtime,
-             .replica = &node->replica(),
-             .machine = &node->machine(),
-             .metrics = nullptr,  // The simulation reads no metrics.
-             .leases = &node->leases()},
-            {.brief = readers_.get(), .long_ones = nullptr}) {
+      context_(OptionsOf(election_timeout, std::move(measure_disk)),
+               {.runtime = runtime,
+                .replica = &node->replica(),
+                .machine = &node->machine(),
+                .metrics = nullptr,  // The simulation reads no metrics.
+                .leases = &node->leases()},
+               {.brief = readers_.get(), .long_ones = nullptr}) {
   Beat();
 }
 
@@ -33,8 +33,8 @@ MemberApi::~MemberApi() { readers_->Stop(); }
 
 void MemberApi::Beat() {
   readers_->PostAfter(kRefreshEvery, [this] {
-    edge_.Refresh();
-    edge_.space().KeepAlarm();
+    context_.Refresh();
+    context_.space().KeepAlarm();
     Beat();
   });
 }

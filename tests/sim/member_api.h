@@ -1,5 +1,5 @@
-// The API of a simulated member: the production Edge and the services that the runs call. They run
-// on the member's own loops.
+// The API of a simulated member: the production ServiceContext and the services that the runs call.
+// They run on the member's own loops.
 #pragma once
 
 #include <memory>
@@ -7,7 +7,7 @@
 #include "server/node/node.h"
 #include "server/runtime/runtime.h"
 #include "server/services/cluster_service.h"
-#include "server/services/edge.h"
+#include "server/services/context.h"
 
 namespace kv::sim {
 
@@ -23,15 +23,15 @@ class MemberApi {
   MemberApi(const MemberApi&) = delete;
   MemberApi& operator=(const MemberApi&) = delete;
 
-  api::Edge& edge() { return edge_; }
+  api::ServiceContext& context() { return context_; }
   api::ClusterService& members() { return members_; }
 
  private:
   void Beat();
 
   const std::unique_ptr<Loop> readers_;
-  api::Edge edge_;
-  api::ClusterService members_{&edge_};
+  api::ServiceContext context_;
+  api::ClusterService members_{&context_};
 };
 
 }  // namespace kv::sim

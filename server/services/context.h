@@ -32,16 +32,16 @@ class ResponseHeader;
 namespace kv::api {
 
 // Thread-safe. Outlives every call.
-class Edge {
+class ServiceContext {
  public:
-  // Thread pools for reads that may block on the disk. Both outlive the edge.
+  // Thread pools for reads that may block on the disk. Both outlive the context.
   struct Readers {
     Loop* brief = nullptr;  // For a few keys, so that they never queue behind long reads.
     ReadTurns* long_ones = nullptr;
     // The size of the responses that the front loops have not taken yet. May be empty.
     std::function<size_t()> queued_response_bytes{};
   };
-  Edge(const Options& options, const Services::Parts& parts, Readers readers);
+  ServiceContext(const Options& options, const Services::Parts& parts, Readers readers);
 
   const Options& options() const { return options_; }
   Runtime& runtime() const { return *parts_.runtime; }

@@ -1,4 +1,4 @@
-#include "server/services/edge.h"
+#include "server/services/context.h"
 
 #include <algorithm>
 #include <string_view>
@@ -29,7 +29,8 @@ absl::Duration RequestTimeout(const Options& options) {
   return absl::Seconds(5) + 2 * options.election_timeout;
 }
 
-Edge::Edge(const Options& options, const Services::Parts& parts, Readers readers)
+ServiceContext::ServiceContext(const Options& options, const Services::Parts& parts,
+                               Readers readers)
     : options_(options),
       parts_(parts),
       readers_(std::move(readers)),
@@ -39,7 +40,7 @@ Edge::Edge(const Options& options, const Services::Parts& parts, Readers readers
              options.quota_bytes),
       was_learner_(machine().members().IsLearner(replica().id())) {}
 
-absl::Status Edge::Admit(const Call& call, OnLearner on_learner) const {
+absl::Status ServiceContext::Admit(const Call& call, OnLearner on_learner) const {
   if (on_learner == OnLearner::kRefused && learner()) {
     return ToStatus(Error::kNotSupportedForLearner);
   }
@@ -48,9 +49,9 @@ absl::Status Edge::Admit(const Call& call, OnLearner on_learner) const {
   return absl::OkStatus();
 }
 
-Rights Edge::RightsOf(const Login& login) const { return {machine().users(), login}; }
+Rights ServiceContext::RightsOf(const Login& login) const { return {machine().users(), login}; }
 
-absl::Status Edge::CheckUsersReady() const {
+absl::Status ServiceContext::CheckUsersReady() const {
   if (!users_required() || machine().users()->enabled) return absl::OkStatus();
   // A cluster that is being updated from a release without users keeps serving. But the others may
   // have finished the update while this member was down.
@@ -62,7 +63,7 @@ absl::Status Edge::CheckUsersReady() const {
       "leader for that; try again");
 }
 
-void Edge::CatchUp(Then then) const {
+void ServiceContext::CatchUp(Then then) const {
   if (LeaderLost()) return std::move(then)(ToStatus(Error::kNoLeader));
   Call call;
   call.deadline = options_.election_timeout;
@@ -73,7 +74,7 @@ void Edge::CatchUp(Then then) const {
        });
 }
 
-void Edge::AwaitVersion(uint32_t version, absl::Duration timeout, Then then) {
+void ServiceContext::AwaitVersion(uint32_t version, absl::Duration timeout, Then then) {
   constexpr absl::Duration kDelay = absl::Milliseconds(50);
   if (machine().cluster_version() >= version) return std::move(then)(absl::OkStatus());
   if (timeout <= kDelay || stopping()) return std::move(then)(ToStatus(Error::kNotCapable));
@@ -82,17 +83,17 @@ void Edge::AwaitVersion(uint32_t version, absl::Duration timeout, Then then) {
   });
 }
 
-absl::Duration Edge::TimeFor(const Call& call) const {
+absl::Duration ServiceContext::TimeFor(const Call& call) const {
   return std::min(call.deadline, RequestTimeout(options_));
 }
 
-void Edge::FillHeader(etcdserverpb::ResponseHeader* header) const {
+void ServiceContext::FillHeader(etcdserverpb::ResponseHeader* header) const {
   header->set_cluster_id(replica().cluster_id());
   header->set_member_id(replica().id());
   header->set_raft_term(replica().term());
 }
 
-std::string Edge::WithHeader(std::string response) const {
+std::string ServiceContext::WithHeader(std::string response) const {
   // Field 1. Its length fits into one byte, because a revision takes at most 11 bytes.
   constexpr char kHeaderTag = 0x0a;
   etcdserverpb::ResponseHeader header;
@@ -110,7 +111,7 @@ std::string Edge::WithHeader(std::string response) const {
   return response;
 }
 
-size_t Edge::ExpectedBytes(const etcdserverpb::RangeRequest& request) const {
+size_t ServiceContext::ExpectedBytes(const etcdserverpb::RangeRequest& request) const {
   if (request.range_end().empty() || request.count_only()) return 0;
   const int64_t keys =
       machine().CountAtLeast(KeyRange::FromRequest(request.key(), request.range_end()));
@@ -119,13 +120,13 @@ size_t Edge::ExpectedBytes(const etcdserverpb::RangeRequest& request) const {
                             static_cast<uint64_t>(keys) * (machine().data_bytes() / all));
 }
 
-void Edge::RaiseNoSpace(const Call& call, int64_t bytes, Then then) {
+void ServiceContext::RaiseNoSpace(const Call& call, int64_t bytes, Then then) {
   space_.RaiseAlarm(bytes, TimeFor(call), [then = std::move(then)]() mutable {
     std::move(then)(ToStatus(Error::kNoSpace));
   });
 }
 
-void Edge::Read(const Call& call, Consistency consistency, Then then) const {
+void ServiceContext::Read(const Call& call, Consistency consistency, Then then) const {
   if (consistency == Consistency::kSerializable) {
     std::move(then)(absl::OkStatus());
     return;
@@ -135,8 +136,8 @@ void Edge::Read(const Call& call, Consistency consistency, Then then) const {
   });
 }
 
-absl::Status Edge::ReadLater(Length length, const ConnectionId& connection, Loop::Task work,
-                             std::function<bool()> must_wait) {
+absl::Status ServiceContext::ReadLater(Length length, const ConnectionId& connection,
+                                       Loop::Task work, std::function<bool()> must_wait) {
   if (length == Length::kBrief) {
     const MutexLock lock(mutex_);
     if (must_wait) ++paced_reads_;
@@ -151,7 +152,7 @@ absl::Status Edge::ReadLater(Length length, const ConnectionId& connection, Loop
                                                                : ToStatus(Error::kTooManyRequests);
 }
 
-void Edge::RunBriefRead() {
+void ServiceContext::RunBriefRead() {
   std::optional<Loop::Task> read = NextBriefRead();
   if (!read) return;
   if (*read == nullptr) return After(kBriefReadPause, [this] { RunBriefRead(); });
@@ -161,7 +162,7 @@ void Edge::RunBriefRead() {
 
 // The oldest read of the next connection. Null: no read may begin now. Nothing: there is none, and
 // the task ends.
-std::optional<Loop::Task> Edge::NextBriefRead() {
+std::optional<Loop::Task> ServiceContext::NextBriefRead() {
   const size_t queued = readers_.queued_response_bytes ? readers_.queued_response_bytes() : 0;
   const MutexLock lock(mutex_);
   if (brief_reads_.empty()) {
@@ -182,21 +183,21 @@ std::optional<Loop::Task> Edge::NextBriefRead() {
   return Loop::Task();
 }
 
-std::function<bool()> Edge::TakingTurns(ClientWaits client_waits) {
+std::function<bool()> ServiceContext::TakingTurns(ClientWaits client_waits) {
   return
       [client_waits = std::move(client_waits)] { return client_waits() && ReadTurns::Continue(); };
 }
 
-bool Edge::learner() const {
+bool ServiceContext::learner() const {
   return was_learner_.load(std::memory_order_relaxed) &&
          machine().members().IsLearner(replica().id());
 }
 
-bool Edge::LeaderLost() const {
+bool ServiceContext::LeaderLost() const {
   return replica().leaderless() > kLeaderlessElections * options_.election_timeout;
 }
 
-void Edge::Refresh() {
+void ServiceContext::Refresh() {
   was_learner_ = machine().members().IsLearner(replica().id());
   space_.Measure();
   if (users_required() && !*caught_up_) CatchUp([](const absl::Status&) {});

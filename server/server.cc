@@ -354,13 +354,13 @@ void Server::Running::AddDiscovery(NodeConfig& node) const {
   node.marker = (*platform_)->marker();
   node.count_decides = CountSource() != nullptr;
   node.desired_poll_interval = discovery.desired_poll_interval;
-  node.upkeep = {.slot_prefix = discovery.statefulset,
-                 .stability_window = discovery.stability_window,
-                 .unreachable_before_remove = discovery.unreachable_before_remove,
-                 .replace_after_inactive = discovery.replace_after_inactive,
-                 .standby_learners = discovery.standby_learners,
-                 .max_voters = discovery.max_voters,
-                 .max_catching_up = discovery.max_catching_up};
+  node.reconciler = {.slot_prefix = discovery.statefulset,
+                     .stability_window = discovery.stability_window,
+                     .unreachable_before_remove = discovery.unreachable_before_remove,
+                     .replace_after_inactive = discovery.replace_after_inactive,
+                     .standby_learners = discovery.standby_learners,
+                     .max_voters = discovery.max_voters,
+                     .max_catching_up = discovery.max_catching_up};
 }
 
 api::Options Server::Running::MakeApiOptions() {

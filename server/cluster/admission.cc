@@ -71,7 +71,7 @@ JoinDecision GrantAgain(const raft::Members& members, MemberId id, const JoinFac
                   NameOf(members, id)));
 }
 
-std::string SlotNotDesired(const UpkeepOptions& options, const JoinRequest& request,
+std::string SlotNotDesired(const ReconcilerOptions& options, const JoinRequest& request,
                            const JoinFacts& facts) {
   if (options.slot_prefix.empty() || !facts.counted) return {};
   if (!SlotNumber(options.slot_prefix, request.name)) {
@@ -102,7 +102,7 @@ std::string TakenByManualMember(const raft::Members& members, const JoinRequest&
 }
 
 // `holder` has the slot and is not lost, or cannot be replaced now.
-std::string NotReplaceable(const UpkeepOptions& options, const raft::Members& members,
+std::string NotReplaceable(const ReconcilerOptions& options, const raft::Members& members,
                            MemberId holder, const JoinFacts& facts) {
   const MemberActivity& activity = ActivityOf(facts.activities, holder);
   const std::optional<MemberRecord> record = RecordOf(members, holder);
@@ -131,7 +131,7 @@ std::string NotReplaceable(const UpkeepOptions& options, const raft::Members& me
       NameOf(members, holder), reachable, members.voters.size());
 }
 
-size_t CountCatchingUp(const UpkeepOptions& options, const raft::Members& members,
+size_t CountCatchingUp(const ReconcilerOptions& options, const raft::Members& members,
                        const MemberActivities& activities) {
   return static_cast<size_t>(std::ranges::count_if(members.learners, [&](MemberId id) {
     const std::optional<MemberRecord> record = RecordOf(members, id);
@@ -142,7 +142,7 @@ size_t CountCatchingUp(const UpkeepOptions& options, const raft::Members& member
   }));
 }
 
-std::string TooManyMembers(const UpkeepOptions& options, const raft::Members& members,
+std::string TooManyMembers(const ReconcilerOptions& options, const raft::Members& members,
                            bool replaces, const JoinFacts& facts) {
   const size_t catching_up = CountCatchingUp(options, members, facts.activities);
   bool too_many = catching_up >= options.max_catching_up;
@@ -180,7 +180,7 @@ JoinDecision AddMember(const raft::Members& members, const JoinRequest& request,
 
 }  // namespace
 
-JoinDecision DecideAdmission(const UpkeepOptions& options, const raft::Members& members,
+JoinDecision DecideAdmission(const ReconcilerOptions& options, const raft::Members& members,
                              const JoinRequest& request, const JoinFacts& facts) {
   if (std::string why = NotOpenToJoin(members, request, facts); !why.empty()) {
     return Refused(std::move(why));

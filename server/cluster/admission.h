@@ -34,7 +34,7 @@ struct JoinDecision {
   std::optional<raft::MemberChange> change;  // If granted: the change to make first.
 };
 // `members` must not be a joint configuration.
-JoinDecision DecideAdmission(const UpkeepOptions& options, const raft::Members& members,
+JoinDecision DecideAdmission(const ReconcilerOptions& options, const raft::Members& members,
                              const JoinRequest& request, const JoinFacts& facts);
 
 // The members that the new disk would replace. Before DecideAdmission, the caller sends each of

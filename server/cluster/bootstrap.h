@@ -45,7 +45,7 @@
 #include "server/cluster/identity.h"
 #include "server/cluster/join.h"
 #include "server/cluster/node_status.h"
-#include "server/cluster/outside.h"
+#include "server/cluster/platform.h"
 #include "server/raft/members.h"
 #include "server/raft/random.h"
 

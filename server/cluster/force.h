@@ -10,8 +10,8 @@
 #include <string>
 #include <vector>
 
-#include "server/cluster/outside.h"
 #include "server/cluster/peer_survey.h"
+#include "server/cluster/platform.h"
 #include "server/raft/members.h"
 
 namespace kv::cluster {

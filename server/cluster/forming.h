@@ -18,7 +18,7 @@
 
 #include "absl/status/status.h"
 #include "absl/status/statusor.h"
-#include "server/cluster/outside.h"
+#include "server/cluster/platform.h"
 
 namespace kv::cluster {
 

@@ -22,8 +22,8 @@
 #include "absl/status/statusor.h"
 #include "absl/time/time.h"
 #include "server/cluster/bootstrap.h"
-#include "server/cluster/outside.h"
 #include "server/cluster/peer_survey.h"
+#include "server/cluster/platform.h"
 #include "server/raft/members.h"
 
 namespace kv::cluster {

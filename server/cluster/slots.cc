@@ -22,7 +22,8 @@ std::optional<uint64_t> SlotNumber(std::string_view prefix, std::string_view nam
   return number;
 }
 
-bool IsWanted(const UpkeepOptions& options, const DesiredCount& desired, std::string_view name) {
+bool IsWanted(const ReconcilerOptions& options, const DesiredCount& desired,
+              std::string_view name) {
   const std::optional<uint64_t> slot = SlotNumber(options.slot_prefix, name);
   return !slot || desired.Wants(*slot);
 }
@@ -74,7 +75,7 @@ size_t CountActive(const std::vector<MemberId>& voters, const MemberActivities& 
   return static_cast<size_t>(std::ranges::count_if(voters, [&activities](MemberId id) {
     const MemberActivity& activity = ActivityOf(activities, id);
     bool stopping = activity.stopping;
-    if (MUTANT("upkeep.stopping_counts")) stopping = false;
+    if (MUTANT("reconciler.stopping_counts")) stopping = false;
     return activity.active && !stopping;
   }));
 }

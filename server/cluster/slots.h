@@ -1,4 +1,4 @@
-// Shared by the leader's automatic membership decisions (admission.h, permits.h, upkeep.h):
+// Shared by the leader's automatic membership decisions (admission.h, permits.h, reconciler.h):
 // options, slots, and which members are reachable. A slot is a numbered place for one member, for
 // example the pod kvd-0. Pure.
 #pragma once
@@ -12,7 +12,7 @@
 #include <vector>
 
 #include "absl/time/time.h"
-#include "server/cluster/outside.h"
+#include "server/cluster/platform.h"
 #include "server/raft/members.h"
 #include "server/replica/forward.h"
 
@@ -20,7 +20,7 @@ namespace kv::cluster {
 
 // The leader only changes members that joined automatically (MemberRecord::kept). If slots have
 // numbers, their names must be numbered, too.
-struct UpkeepOptions {
+struct ReconcilerOptions {
   std::string slot_prefix;  // "kvd": slots are kvd-0, kvd-1, …; empty: slots have no numbers.
   // An unreachable surplus member is removed only if the desired count was the same for this long,
   // in at least three reads.
@@ -37,7 +37,7 @@ struct UpkeepOptions {
 std::optional<uint64_t> SlotNumber(std::string_view prefix, std::string_view name);
 
 // Whether the desired count includes the slot of this name. True for names without a number.
-bool IsWanted(const UpkeepOptions& options, const DesiredCount& desired, std::string_view name);
+bool IsWanted(const ReconcilerOptions& options, const DesiredCount& desired, std::string_view name);
 
 // The leader's current view of a member.
 struct MemberActivity {

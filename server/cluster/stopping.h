@@ -20,7 +20,7 @@
 #include "absl/status/statusor.h"
 #include "absl/time/time.h"
 #include "server/cluster/join.h"
-#include "server/cluster/outside.h"
+#include "server/cluster/platform.h"
 
 namespace kv::cluster {
 

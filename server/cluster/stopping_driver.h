@@ -14,7 +14,7 @@
 #include "absl/status/statusor.h"
 #include "absl/time/time.h"
 #include "base/mutex.h"
-#include "server/cluster/outside.h"
+#include "server/cluster/platform.h"
 #include "server/cluster/stopping.h"
 #include "server/runtime/loop_handle.h"
 #include "server/runtime/runtime.h"

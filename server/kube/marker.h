@@ -8,7 +8,7 @@
 #include <string>
 #include <string_view>
 
-#include "server/cluster/outside.h"
+#include "server/cluster/platform.h"
 #include "server/kube/api_client.h"
 
 namespace kv::kube {

@@ -8,7 +8,7 @@
 #include <string>
 
 #include "absl/time/time.h"
-#include "server/cluster/outside.h"
+#include "server/cluster/platform.h"
 #include "server/runtime/runtime.h"
 
 namespace kv::kube {

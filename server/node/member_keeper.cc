@@ -136,7 +136,7 @@ absl::Duration MemberKeeper::TimeUntil(absl::Duration until) const {
 
 bool MemberKeeper::Leads() {
   const raft::CoreStatus core = parts_.replica->Status().core;
-  return upkeep_ && core.role == raft::Role::kLeader && core.term == term_;
+  return reconciler_ && core.role == raft::Role::kLeader && core.term == term_;
 }
 
 void MemberKeeper::OnJoin(std::string request, absl::Duration deadline, BytesCaller caller) {
@@ -187,13 +187,13 @@ void MemberKeeper::Admit(PendingJoin& joining, std::set<std::string> answering) 
   cluster::JoinFacts facts{.cluster_version = parts_.machine->cluster_version(),
                            .token_hash = options_.self.token_hash,
                            .counted = parts_.desired != nullptr,
-                           .desired = upkeep_->desired(),
-                           .activities = upkeep_->activities(),
+                           .desired = reconciler_->desired(),
+                           .activities = reconciler_->activities(),
                            .answering = std::move(answering),
                            .fresh_id = parts_.runtime->Random(),
                            .discovers = options_.discovers};
   cluster::JoinDecision decision =
-      cluster::DecideAdmission(options_.upkeep, members, joining.request, facts);
+      cluster::DecideAdmission(options_.reconciler, members, joining.request, facts);
   if (decision.kind == cluster::JoinAnswer::Kind::kGranted) {
     return AddMember(std::move(decision), joining);
   }
@@ -245,9 +245,9 @@ void MemberKeeper::OnLeave(std::string bytes, absl::Duration, BytesCaller caller
   if (!record || record->node_uuid != request->node_uuid()) {
     return caller.Answer(LeaveAnswer(false, "no member has this disk"));
   }
-  upkeep_->RequestLeave(parts_.runtime->Uptime(), id);
+  reconciler_->RequestLeave(parts_.runtime->Uptime(), id);
   ReadCount();
-  caller.Answer(LeaveAnswer(false, upkeep_->WhyNotRemoved(id)));
+  caller.Answer(LeaveAnswer(false, reconciler_->WhyNotRemoved(id)));
 }
 
 void MemberKeeper::OnAskedWhetherRemoved(std::string bytes, absl::Duration, BytesCaller caller) {
@@ -289,7 +289,7 @@ void MemberKeeper::AskWhetherRemoved(MemberId other) {
 cluster::Permits::Facts MemberKeeper::PermitFacts() const {
   return {.now = parts_.runtime->Uptime(),
           .members = parts_.machine->members(),
-          .activities = upkeep_->activities(),
+          .activities = reconciler_->activities(),
           .held = HeldIn(*parts_.machine)};
 }
 
@@ -371,13 +371,13 @@ void MemberKeeper::Tick() {
   AskWhetherRemoved(status);
   const raft::CoreStatus& core = status.core;
   if (core.role != raft::Role::kLeader || !core.established) {
-    upkeep_.reset();
+    reconciler_.reset();
     permits_.reset();
     return;
   }
-  if (!upkeep_ || term_ != core.term) {
+  if (!reconciler_ || term_ != core.term) {
     term_ = core.term;
-    upkeep_.emplace(options_.upkeep);
+    reconciler_.emplace(options_.reconciler);
     permits_.emplace();
     count_read_.reset();
     noted_ = parts_.runtime->Uptime();
@@ -390,19 +390,19 @@ void MemberKeeper::ManageMembers(const ReplicaStatus& status) {
   const raft::CoreStatus& core = status.core;
   const absl::Duration now = parts_.runtime->Uptime();
   const std::optional<cluster::HeldPermit> held = HeldIn(*parts_.machine);
-  cluster::Upkeep::Output output =
-      upkeep_->Tick({.now = now,
-                     .self = parts_.replica->id(),
-                     .members = core.members,
-                     .settled = core.members_committed && !core.members.IsJoint() &&
-                                core.successor == 0 && !changing_,
-                     .commit = status.commit,
-                     .followers = status.followers,
-                     .permitted = held ? held->member : 0});
+  cluster::Reconciler::Output output =
+      reconciler_->Tick({.now = now,
+                         .self = parts_.replica->id(),
+                         .members = core.members,
+                         .settled = core.members_committed && !core.members.IsJoint() &&
+                                    core.successor == 0 && !changing_,
+                         .commit = status.commit,
+                         .followers = status.followers,
+                         .permitted = held ? held->member : 0});
   LogNew(output.messages);
   if (output.change) Change(*std::move(output.change), std::move(output.description));
   if (output.hand_over != 0) HandOver(output.hand_over);
-  if (!count_read_ || now - *count_read_ >= options_.poll_interval || upkeep_->WantsCount()) {
+  if (!count_read_ || now - *count_read_ >= options_.poll_interval || reconciler_->WantsCount()) {
     ReadCount();
   }
   TakeBackPermit();
@@ -434,7 +434,7 @@ void MemberKeeper::ReadCount() {
   parts_.desired->Read(
       OnLoop(handle_, [this, asked = *count_read_](const cluster::DesiredCount& desired) {
         reading_count_ = false;
-        if (upkeep_) upkeep_->CountRead(asked, desired);
+        if (reconciler_) reconciler_->CountRead(asked, desired);
       }));
 }
 

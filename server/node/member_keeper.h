@@ -1,5 +1,5 @@
 // Automatic membership changes, as far as they need a running member. On the leader, it performs
-// the decisions of server/cluster (upkeep.h, admission.h, permits.h). On followers, it forwards
+// the decisions of server/cluster (reconciler.h, admission.h, permits.h). On followers, it forwards
 // requests to the leader. It also asks the leader for the permit or the removal of its own process.
 //
 // It runs on the node's loop. AskPermit and Leave are thread-safe; they call `done` once, on that
@@ -20,7 +20,7 @@
 #include "absl/time/time.h"
 #include "server/cluster/admission.h"
 #include "server/cluster/permits.h"
-#include "server/cluster/upkeep.h"
+#include "server/cluster/reconciler.h"
 #include "server/kv/kv_machine.h"
 #include "server/replica/network.h"
 #include "server/replica/replica.h"
@@ -46,7 +46,7 @@ class MemberKeeper {
     std::function<void(uint64_t by)> removed;
   };
   struct Options {
-    cluster::UpkeepOptions upkeep;
+    cluster::ReconcilerOptions reconciler;
     absl::Duration poll_interval = absl::Seconds(10);
     absl::Duration note_interval = absl::Seconds(10);
     cluster::NodeStatus self;  // The status of this process, which a Hello carries.
@@ -95,7 +95,7 @@ class MemberKeeper {
   void AskWhetherRemoved(const ReplicaStatus& status);
   void AskWhetherRemoved(MemberId other);
 
-  bool Leads();  // Whether this member is the leader and `upkeep_` is of its current term.
+  bool Leads();  // Whether this member is the leader and `reconciler_` is of its current term.
   void ManageMembers(const ReplicaStatus& status);
   void ReadCount();
   void Change(raft::MemberChange change, std::string description);
@@ -112,7 +112,7 @@ class MemberKeeper {
   const Options options_;
   const std::shared_ptr<LoopHandle> handle_;
   // Set while this member is the leader in `term_`.
-  std::optional<cluster::Upkeep> upkeep_;
+  std::optional<cluster::Reconciler> reconciler_;
   std::optional<cluster::Permits> permits_;
   Term term_ = 0;
   bool changing_ = false;

@@ -574,7 +574,7 @@ void Node::KeepMembers() {
                                 const bool own = by == 0 || by == identity_.cluster_id;
                                 own ? EndAsRemoved() : EndAsSuperseded(by);
                               }},
-      MemberKeeper::Options{.upkeep = config_.upkeep,
+      MemberKeeper::Options{.reconciler = config_.reconciler,
                             .poll_interval = config_.desired_poll_interval,
                             .note_interval = config_.note_interval,
                             .self = OwnNodeStatus(),

@@ -95,7 +95,7 @@ struct NodeConfig {
   absl::Duration state_check_interval = absl::Minutes(1);
   absl::Duration note_interval = absl::Seconds(10);  // server/cluster/acknowledged.h
 
-  cluster::UpkeepOptions upkeep;
+  cluster::ReconcilerOptions reconciler;
   bool count_decides = true;  // False: the desired count is used for founding only.
   absl::Duration desired_poll_interval = absl::Seconds(10);  // Of the leader.
 

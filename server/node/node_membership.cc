@@ -45,7 +45,7 @@ void Node::LogMissingLeader(const ReplicaStatus& status) {
   leaderless_logged_ = now;
   Log(LineLevel::kWarn,
       fmt::format("no leader for {} s; quorum needs {}", absl::ToInt64Seconds(status.leaderless),
-                  cluster::DescribeQuorum(config_.upkeep.slot_prefix, status.core.members)));
+                  cluster::DescribeQuorum(config_.reconciler.slot_prefix, status.core.members)));
 }
 
 // Name and URLs may have changed since the last start. The other members learn it from the log.

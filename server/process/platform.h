@@ -1,5 +1,5 @@
 // The connections of a member to its platform, as configured: the sources of the desired number of
-// members and of the pod names, and the store of the cluster marker (cluster/outside.h).
+// members and of the pod names, and the store of the cluster marker (cluster/platform.h).
 #pragma once
 
 #include <functional>
@@ -8,7 +8,7 @@
 #include <string_view>
 
 #include "absl/status/statusor.h"
-#include "server/cluster/outside.h"
+#include "server/cluster/platform.h"
 #include "server/config/config.h"
 #include "server/kube/api_client.h"
 #include "server/kube/secret.h"

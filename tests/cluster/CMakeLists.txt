@@ -8,5 +8,5 @@ kv_test(cluster_test TIER unit
 kv_test(founding_explore_test TIER explore LONG SRCS founding_explore_test.cc DEPS kv_founding_cluster)
 
 # The leader's automatic changes of members.
-kv_test(upkeep_test TIER scripts LONG
-  SRCS upkeep_explore_test.cc upkeep_script_test.cc upkeep_world.cc DEPS kv_cluster_sim kv_script)
+kv_test(reconciler_test TIER scripts LONG
+  SRCS reconciler_explore_test.cc reconciler_script_test.cc reconciler_world.cc DEPS kv_cluster_sim kv_script)

@@ -13,7 +13,7 @@
 #include "server/cluster/hello.h"
 #include "server/node/node.h"
 #include "storage/files.h"
-#include "tests/node/fake_outside.h"
+#include "tests/node/fake_platform.h"
 #include "tests/node/hub_network.h"
 #include "tests/storage/fault_disk.h"
 

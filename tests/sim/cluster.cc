@@ -147,7 +147,7 @@ NodeConfig Cluster::ConfigOf(const Host& host, Process* process) {
     config.discovery->slot_prefix = kSlotPrefix;
     config.discovery->slot_urls = [](const std::string& name) { return std::vector{UrlOf(name)}; };
     config.discovery->founders_max = options_.founders_max;
-    config.upkeep.slot_prefix = kSlotPrefix;
+    config.reconciler.slot_prefix = kSlotPrefix;
     config.desired = platform_.desired();
     config.names = platform_.names();
     if (options_.marker) config.marker = platform_.marker();

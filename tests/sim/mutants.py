@@ -72,11 +72,11 @@ EXPLORED_APART = {
     "force": ["cluster_test"],
     "forming": ["cluster_test"],
     "founding": ["cluster_test", "founding_explore_test"],
-    "join": ["upkeep_test"],
+    "join": ["reconciler_test"],
     "lone_voter": ["cluster_test"],
-    "permit": ["upkeep_test", "kv_test maintenance_test"],
+    "permit": ["reconciler_test", "kv_test maintenance_test"],
     "rights": ["kv_test rights_test", "sim_test users_test"],
-    "upkeep": ["upkeep_test"],
+    "reconciler": ["reconciler_test"],
 }
 # The tests for the bugs in DIRECTED.
 DIRECTED_TESTS = {

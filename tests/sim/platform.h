@@ -1,4 +1,4 @@
-// The platform of a simulated cluster, in place of Kubernetes (server/cluster/outside.h). It tells
+// The platform of a simulated cluster, in place of Kubernetes (server/cluster/platform.h). It tells
 // members how many of them are wanted and which pods exist, and stores the cluster marker. Members
 // reach each of these over an unreliable network: answers can be late or lost, and a write to the
 // marker can succeed but report an error.
@@ -10,7 +10,7 @@
 #include <utility>
 #include <vector>
 
-#include "server/cluster/outside.h"
+#include "server/cluster/platform.h"
 #include "tests/sim/scheduler.h"
 
 namespace kv::sim {

@@ -1,4 +1,4 @@
-// The vocabulary of tests/cluster/upkeep: what a leader does about members by itself.
+// The vocabulary of tests/cluster/reconciler: what a leader does about members by itself.
 //
 //   options [prefix=kvd] [max-voters=N] [max-catching-up=N] [standby]   first, or the defaults
 //   voters DISK…, learners DISK…   who is a member already
@@ -19,7 +19,7 @@
 #include <catch2/catch_test_macros.hpp>
 #include <optional>
 
-#include "tests/cluster/upkeep_world.h"
+#include "tests/cluster/reconciler_world.h"
 #include "tests/script.h"
 
 namespace kv::cluster {
@@ -36,8 +36,8 @@ class Vocabulary {
   }
 
  private:
-  UpkeepWorld& world() {
-    if (!world_) world_.emplace(UpkeepOptions{.slot_prefix = "kvd"});
+  ReconcilerWorld& world() {
+    if (!world_) world_.emplace(ReconcilerOptions{.slot_prefix = "kvd"});
     return *world_;
   }
 
@@ -78,7 +78,7 @@ class Vocabulary {
   }
 
   std::string Options(const ScriptLine& line) {
-    UpkeepOptions options;
+    ReconcilerOptions options;
     options.slot_prefix = line.Get("prefix", "kvd");
     options.max_voters = std::stoul(line.Get("max-voters", "7"));
     options.max_catching_up = std::stoul(line.Get("max-catching-up", "2"));
@@ -141,11 +141,11 @@ class Vocabulary {
     return "";
   }
 
-  std::optional<UpkeepWorld> world_;
+  std::optional<ReconcilerWorld> world_;
 };
 
 TEST_CASE("automatic membership changes match the scripts") {
-  CHECK(RunScripts<Vocabulary>("tests/cluster/upkeep") == "");
+  CHECK(RunScripts<Vocabulary>("tests/cluster/reconciler") == "");
 }
 
 }  // namespace

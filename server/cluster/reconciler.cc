@@ -1,4 +1,4 @@
-#include "server/cluster/upkeep.h"
+#include "server/cluster/reconciler.h"
 
 #include <fmt/format.h>
 #include <fmt/ranges.h>
@@ -24,7 +24,7 @@ constexpr absl::Duration kLeaveRequestLifetime = absl::Seconds(10);
 constexpr int kSameReadings = 3;
 
 bool KeepsUp(const raft::FollowerStatus& follower, Index commit) {
-  if (MUTANT("upkeep.anybody_is_ready")) return true;
+  if (MUTANT("reconciler.anybody_is_ready")) return true;
   return follower.match + kLagMax >= commit && follower.match >= commit - commit / 100;
 }
 
@@ -39,7 +39,7 @@ bool Contains(const std::vector<MemberId>& ids, MemberId id) {
 }
 
 // Orders members by slot number: kvd-2 before kvd-10.
-bool ComesFirst(const UpkeepOptions& options, const raft::Members& members, MemberId left,
+bool ComesFirst(const ReconcilerOptions& options, const raft::Members& members, MemberId left,
                 MemberId right) {
   const auto key = [&](MemberId id) {
     const std::optional<MemberRecord> record = RecordOf(members, id);
@@ -51,11 +51,11 @@ bool ComesFirst(const UpkeepOptions& options, const raft::Members& members, Memb
 
 }  // namespace
 
-Upkeep::Upkeep(UpkeepOptions options) : options_(std::move(options)) {}
+Reconciler::Reconciler(ReconcilerOptions options) : options_(std::move(options)) {}
 
-void Upkeep::CountRead(absl::Duration now, const DesiredCount& desired) {
+void Reconciler::CountRead(absl::Duration now, const DesiredCount& desired) {
   if (desired.kind != DesiredCount::Kind::kCount) {
-    if (MUTANT("upkeep.last_count_holds")) return;
+    if (MUTANT("reconciler.last_count_holds")) return;
     reading_.reset();
     return;
   }
@@ -67,24 +67,24 @@ void Upkeep::CountRead(absl::Duration now, const DesiredCount& desired) {
   desired_ = desired;
 }
 
-void Upkeep::RequestLeave(absl::Duration now, MemberId id) {
+void Reconciler::RequestLeave(absl::Duration now, MemberId id) {
   Request& request =
       leave_requests_.try_emplace(id, Request{.first = now, .last = now}).first->second;
   request.last = now;
 }
 
-bool Upkeep::WantsCount() const {
+bool Reconciler::WantsCount() const {
   return std::ranges::any_of(leave_requests_, [this](const auto& entry) {
     return !reading_ || reading_->last < entry.second.first;
   });
 }
 
-std::string Upkeep::WhyNotRemoved(MemberId id) const {
+std::string Reconciler::WhyNotRemoved(MemberId id) const {
   const auto at = why_not_removed_.find(id);
   return at == why_not_removed_.end() ? "waiting for the leader to check" : at->second;
 }
 
-Upkeep::Output Upkeep::Tick(const Facts& facts) {
+Reconciler::Output Reconciler::Tick(const Facts& facts) {
   Output output;
   ForgetOldRequests(facts);
   Track(facts);
@@ -100,14 +100,14 @@ Upkeep::Output Upkeep::Tick(const Facts& facts) {
   return output;
 }
 
-void Upkeep::ForgetOldRequests(const Facts& facts) {
+void Reconciler::ForgetOldRequests(const Facts& facts) {
   std::erase_if(leave_requests_, [&facts](const auto& entry) {
     return facts.now - entry.second.last > kLeaveRequestLifetime ||
            !facts.members.IsMember(entry.first);
   });
 }
 
-void Upkeep::Track(const Facts& facts) {
+void Reconciler::Track(const Facts& facts) {
   std::erase_if(tracked_,
                 [&facts](const auto& entry) { return !facts.members.IsMember(entry.first); });
   activities_.clear();
@@ -121,7 +121,7 @@ void Upkeep::Track(const Facts& facts) {
   }
 }
 
-void Upkeep::TrackFollower(const Facts& facts, const raft::FollowerStatus& follower) {
+void Reconciler::TrackFollower(const Facts& facts, const raft::FollowerStatus& follower) {
   Tracked& tracked =
       tracked_.try_emplace(follower.id, Tracked{.last_active = facts.now, .keeps_up_since = {}})
           .first->second;
@@ -140,15 +140,15 @@ void Upkeep::TrackFollower(const Facts& facts, const raft::FollowerStatus& follo
 }
 
 // True while the desired count is unknown, because a promotion is safe then.
-bool Upkeep::MayBeDesired(std::string_view name) const {
+bool Reconciler::MayBeDesired(std::string_view name) const {
   return !desired_ || desired_->count == 0 || IsWanted(options_, *desired_, name);
 }
 
-std::optional<Upkeep::Candidate> Upkeep::CandidateOf(const Facts& facts, MemberId id,
-                                                     Output& output) const {
+std::optional<Reconciler::Candidate> Reconciler::CandidateOf(const Facts& facts, MemberId id,
+                                                             Output& output) const {
   const std::optional<MemberRecord> record = RecordOf(facts.members, id);
   bool automatic = record && record->kept;
-  if (MUTANT("upkeep.added_learners_promoted")) automatic = record.has_value();
+  if (MUTANT("reconciler.added_learners_promoted")) automatic = record.has_value();
   if (!automatic) return std::nullopt;
   const MemberActivity& activity = ActivityOf(activities_, id);
   if (!MayBeDesired(record->name) || !activity.caught_up || activity.stopping || activity.leaving) {
@@ -160,7 +160,7 @@ std::optional<Upkeep::Candidate> Upkeep::CandidateOf(const Facts& facts, MemberI
     if (!facts.members.IsVoter(holder)) continue;
     const MemberActivity& held = ActivityOf(activities_, holder);
     bool is_lost = !held.active && held.silent_for >= options_.replace_after_inactive;
-    if (MUTANT("upkeep.living_are_replaced")) is_lost = true;
+    if (MUTANT("reconciler.living_are_replaced")) is_lost = true;
     if (candidate.lost != 0 || !is_lost) {
       output.messages.push_back(fmt::format(
           "SLOT_IN_USE: {} cannot replace {}, which still runs; stop one of the two processes",
@@ -173,7 +173,8 @@ std::optional<Upkeep::Candidate> Upkeep::CandidateOf(const Facts& facts, MemberI
 }
 
 // The learners to promote now: up to the maximum number of voters, lowest slots first.
-std::vector<Upkeep::Candidate> Upkeep::Candidates(const Facts& facts, Output& output) const {
+std::vector<Reconciler::Candidate> Reconciler::Candidates(const Facts& facts,
+                                                          Output& output) const {
   std::vector<Candidate> ready;
   for (const MemberId id : facts.members.learners) {
     if (const auto candidate = CandidateOf(facts, id, output)) ready.push_back(*candidate);
@@ -186,7 +187,7 @@ std::vector<Upkeep::Candidate> Upkeep::Candidates(const Facts& facts, Output& ou
   for (const Candidate& candidate : ready) {
     if (candidate.lost == 0) {
       bool full = voters >= options_.max_voters;
-      if (MUTANT("upkeep.voters_without_end")) full = false;
+      if (MUTANT("reconciler.voters_without_end")) full = false;
       if (full) {
         if (options_.standby_learners) continue;
         output.messages.push_back(
@@ -202,7 +203,8 @@ std::vector<Upkeep::Candidate> Upkeep::Candidates(const Facts& facts, Output& ou
 }
 
 // Whether to wait for another learner that soon catches up and makes the number of voters odd.
-bool Upkeep::ExpectsMoreLearners(const Facts& facts, const std::vector<Candidate>& chosen) const {
+bool Reconciler::ExpectsMoreLearners(const Facts& facts,
+                                     const std::vector<Candidate>& chosen) const {
   size_t voters = facts.members.voters.size();
   std::optional<absl::Duration> waiting_since;
   for (const Candidate& candidate : chosen) {
@@ -220,7 +222,7 @@ bool Upkeep::ExpectsMoreLearners(const Facts& facts, const std::vector<Candidate
   });
 }
 
-void Upkeep::Promote(const Facts& facts, Output& output) const {
+void Reconciler::Promote(const Facts& facts, Output& output) const {
   std::vector<Candidate> chosen = Candidates(facts, output);
   if (ExpectsMoreLearners(facts, chosen)) {
     std::erase_if(chosen, [](const Candidate& candidate) { return candidate.lost == 0; });
@@ -235,7 +237,7 @@ void Upkeep::Promote(const Facts& facts, Output& output) const {
     voters.push_back(candidate.id);
     promoted.push_back(candidate.id);
     if (candidate.lost == 0) continue;
-    if (MUTANT("upkeep.lost_are_kept")) continue;
+    if (MUTANT("reconciler.lost_are_kept")) continue;
     change.targets.push_back(
         {.id = candidate.lost, .fate = raft::MemberFate::kRemoved, .record = {}});
     std::erase(voters, candidate.lost);
@@ -257,21 +259,21 @@ void Upkeep::Promote(const Facts& facts, Output& output) const {
     output.description += fmt::format(", replacing {}", Names(facts.members, lost));
 }
 
-bool Upkeep::IsCountFresh(absl::Duration now) const {
+bool Reconciler::IsCountFresh(absl::Duration now) const {
   if (!reading_ || now - reading_->last > options_.stability_window) return false;
-  if (MUTANT("upkeep.zero_removes")) return true;
+  if (MUTANT("reconciler.zero_removes")) return true;
   return reading_->desired.count > 0;
 }
 
-bool Upkeep::IsCountStable() const {
-  if (MUTANT("upkeep.one_reading_is_enough")) return true;
+bool Reconciler::IsCountStable() const {
+  if (MUTANT("reconciler.one_reading_is_enough")) return true;
   return reading_->times >= kSameReadings &&
          reading_->last - reading_->first >= options_.stability_window;
 }
 
 // Whether the member is surplus: it asked to leave and the count, read after that, confirms it; or
 // it is unreachable and the count has excluded it for long.
-bool Upkeep::MayRemove(const Facts& facts, MemberId id) {
+bool Reconciler::MayRemove(const Facts& facts, MemberId id) {
   const std::optional<MemberRecord> record = RecordOf(facts.members, id);
   const auto request = leave_requests_.find(id);
   const bool asked = request != leave_requests_.end();
@@ -293,7 +295,7 @@ bool Upkeep::MayRemove(const Facts& facts, MemberId id) {
       why_not_removed_[id] = fmt::format("the desired number of members is {}, which includes it",
                                          reading_->desired.count);
     }
-    if (MUTANT("upkeep.wanted_may_leave")) return asked;
+    if (MUTANT("reconciler.wanted_may_leave")) return asked;
     return false;
   }
   if (asked) return true;
@@ -301,13 +303,13 @@ bool Upkeep::MayRemove(const Facts& facts, MemberId id) {
          IsCountStable();
 }
 
-std::vector<MemberId> Upkeep::FindRemovable(const Facts& facts) {
+std::vector<MemberId> Reconciler::FindRemovable(const Facts& facts) {
   std::set<MemberId> removable;
   for (const MemberId id : facts.members.All()) {
     if (!MayRemove(facts, id)) continue;
     removable.insert(id);
     if (!leave_requests_.contains(id)) continue;
-    if (MUTANT("upkeep.predecessor_stays")) continue;
+    if (MUTANT("reconciler.predecessor_stays")) continue;
     // Also remove the lost voter that this member was to replace. If it stayed, the remaining
     // voters could tolerate fewer failures.
     for (const MemberId holder : SlotHolders(facts.members, RecordOf(facts.members, id)->name)) {
@@ -317,14 +319,15 @@ std::vector<MemberId> Upkeep::FindRemovable(const Facts& facts) {
   return {removable.begin(), removable.end()};
 }
 
-bool Upkeep::ExpectsMoreRequests(const Facts& facts, const std::vector<MemberId>& removable) const {
+bool Reconciler::ExpectsMoreRequests(const Facts& facts,
+                                     const std::vector<MemberId>& removable) const {
   return std::ranges::any_of(removable, [&](MemberId id) {
     const auto request = leave_requests_.find(id);
     return request != leave_requests_.end() && facts.now - request->second.first < kGatherRequests;
   });
 }
 
-void Upkeep::RemoveSurplus(const Facts& facts, Output& output) {
+void Reconciler::RemoveSurplus(const Facts& facts, Output& output) {
   const std::vector<MemberId> removable = FindRemovable(facts);
   if (removable.empty()) return;
   const auto wait = [&](std::string why) {
@@ -337,13 +340,13 @@ void Upkeep::RemoveSurplus(const Facts& facts, Output& output) {
   std::erase_if(rest, [&removable](MemberId id) { return Contains(removable, id); });
   const size_t active = CountActive(rest, activities_);
   bool has_quorum = IsMajority(active, rest);
-  if (MUTANT("upkeep.quorum_not_guarded")) has_quorum = !rest.empty();
+  if (MUTANT("reconciler.quorum_not_guarded")) has_quorum = !rest.empty();
   if (!has_quorum) {
     return wait(
         fmt::format("only {} of the {} remaining voters would be active", active, rest.size()));
   }
   bool removes_leader = Contains(removable, facts.self);
-  if (MUTANT("upkeep.leader_lets_itself_go")) removes_leader = false;
+  if (MUTANT("reconciler.leader_lets_itself_go")) removes_leader = false;
   if (removes_leader) {
     output.hand_over = Successor(facts.members, rest);
     return wait(output.hand_over == 0 ? "no remaining voter has caught up to become leader"
@@ -363,7 +366,8 @@ void Upkeep::RemoveSurplus(const Facts& facts, Output& output) {
 
 // The lowest slot, because rolling updates restart the highest slot first: leadership then moves
 // only once.
-MemberId Upkeep::Successor(const raft::Members& members, const std::vector<MemberId>& rest) const {
+MemberId Reconciler::Successor(const raft::Members& members,
+                               const std::vector<MemberId>& rest) const {
   MemberId best = 0;
   for (const MemberId id : rest) {
     const MemberActivity& activity = ActivityOf(activities_, id);
@@ -373,7 +377,7 @@ MemberId Upkeep::Successor(const raft::Members& members, const std::vector<Membe
   return best;
 }
 
-void Upkeep::Warn(const Facts& facts, Output& output) const {
+void Reconciler::Warn(const Facts& facts, Output& output) const {
   const size_t voters = facts.members.voters.size();
   if (voters % 2 == 1 || facts.members.IsJoint() || voters == 0) return;
   output.messages.push_back(

@@ -1,5 +1,5 @@
 // Random stories of members that come, go, crash and are lost, judged at each step
-// (upkeep_world.h); at the end everything is well again, and the members must be those that are
+// (reconciler_world.h); at the end everything is well again, and the members must be those that are
 // wanted.
 #include <catch2/catch_test_macros.hpp>
 #include <set>
@@ -7,7 +7,7 @@
 #include <vector>
 
 #include "server/raft/random.h"
-#include "tests/cluster/upkeep_world.h"
+#include "tests/cluster/reconciler_world.h"
 #include "tests/rounds.h"
 
 namespace kv::cluster {
@@ -39,8 +39,8 @@ class Story {
   std::vector<std::string> events() { return world_.TakeEvents(); }
 
  private:
-  static UpkeepOptions Options(raft::SplitMix64& random) {
-    UpkeepOptions options{.slot_prefix = "kvd"};
+  static ReconcilerOptions Options(raft::SplitMix64& random) {
+    ReconcilerOptions options{.slot_prefix = "kvd"};
     options.max_voters = random.Below(3) == 0 ? 3 : 7;
     options.standby_learners = true;
     return options;
@@ -166,7 +166,7 @@ class Story {
     }
     if (IsMember(name) || random_.Below(2) == 0) return;
     const JoinDecision decision = world_.Join(name, random_.Below(10) == 0 ? "another" : "token");
-    UpkeepWorld::Disk& disk = world_.disks().at(name);
+    ReconcilerWorld::Disk& disk = world_.disks().at(name);
     if (decision.kind == JoinAnswer::Kind::kRefused) disk.refused = false;  // It was the token.
     if (decision.kind == JoinAnswer::Kind::kGranted) disk.lags = true;
   }
@@ -193,7 +193,7 @@ class Story {
   }
 
   raft::SplitMix64 random_;
-  UpkeepWorld world_;
+  ReconcilerWorld world_;
   uint64_t count_ = 0;
   std::map<uint64_t, size_t> lives_;  // Disks that a slot had before.
   std::set<std::string> gone_;

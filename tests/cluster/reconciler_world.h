@@ -10,11 +10,11 @@
 
 #include "server/cluster/admission.h"
 #include "server/cluster/permits.h"
-#include "server/cluster/upkeep.h"
+#include "server/cluster/reconciler.h"
 
 namespace kv::cluster {
 
-class UpkeepWorld {
+class ReconcilerWorld {
  public:
   // A volume and the process on it. "kvd-1'" is the second one of slot kvd-1.
   struct Disk {
@@ -31,7 +31,7 @@ class UpkeepWorld {
     uint64_t back_at = 0;  // Stopped with a permit until then; 0: not.
   };
 
-  explicit UpkeepWorld(UpkeepOptions options) : options_(std::move(options)) {}
+  explicit ReconcilerWorld(ReconcilerOptions options) : options_(std::move(options)) {}
 
   // Before anything else: who is a member already.
   void Add(const std::string& disk, bool voter, bool kept);
@@ -67,7 +67,7 @@ class UpkeepWorld {
  private:
   void Elect();
   void Poll();
-  Upkeep::Facts FactsNow() const;
+  Reconciler::Facts FactsNow() const;
   bool IsUp(MemberId id) const;
   size_t CountUp(const std::vector<MemberId>& ids) const;
   void Apply(const raft::MemberChange& change, const std::string& what);
@@ -77,7 +77,7 @@ class UpkeepWorld {
   void JudgePermit(const Disk& disk);
   void Break(const std::string& why);
 
-  const UpkeepOptions options_;
+  const ReconcilerOptions options_;
   std::map<std::string, Disk> disks_;
   raft::Members members_;
   MemberId leader_ = 0;
@@ -91,7 +91,7 @@ class UpkeepWorld {
   std::optional<HeldPermit> permit_;
   std::set<MemberId> seen_;      // Up when the leader looked last.
   std::set<MemberId> stopping_;  // With a permit, and not back.
-  std::optional<Upkeep> upkeep_;
+  std::optional<Reconciler> reconciler_;
   std::optional<Permits> permits_;
   std::vector<std::string> said_;
   std::vector<std::string> events_;

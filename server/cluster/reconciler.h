@@ -2,7 +2,7 @@
 // members, and removes surplus members after scaling down.
 //
 // Pure: each Tick gets the current facts and returns at most one change. Each leader creates a new
-// Upkeep when it is elected, which starts without memory. Not thread-safe.
+// Reconciler when it is elected, which starts without memory. Not thread-safe.
 //
 // Guarantees:
 // - A change never lowers the number of voters that may fail, unless the desired count fell.
@@ -22,7 +22,7 @@
 
 namespace kv::cluster {
 
-class Upkeep {
+class Reconciler {
  public:
   // The state of the leader's replica.
   struct Facts {
@@ -41,7 +41,7 @@ class Upkeep {
     std::vector<std::string> messages;  // Log lines about problems and delays.
   };
 
-  explicit Upkeep(UpkeepOptions options);
+  explicit Reconciler(ReconcilerOptions options);
 
   // Reports a read of the desired count, successful or not.
   void CountRead(absl::Duration now, const DesiredCount& desired);
@@ -96,7 +96,7 @@ class Upkeep {
   MemberId Successor(const raft::Members& members, const std::vector<MemberId>& rest) const;
   void Warn(const Facts& facts, Output& output) const;
 
-  const UpkeepOptions options_;
+  const ReconcilerOptions options_;
   std::map<MemberId, Tracked> tracked_;
   MemberActivities activities_;
   std::map<MemberId, Request> leave_requests_;

@@ -1,4 +1,4 @@
-#include "tests/cluster/upkeep_world.h"
+#include "tests/cluster/reconciler_world.h"
 
 #include <fmt/format.h>
 #include <fmt/ranges.h>
@@ -22,11 +22,11 @@ size_t Spare(size_t up, size_t voters) {
 
 }  // namespace
 
-void UpkeepWorld::Break(const std::string& why) {
+void ReconcilerWorld::Break(const std::string& why) {
   if (broken_.empty()) broken_ = fmt::format("{} s: {}", seconds_, why);
 }
 
-void UpkeepWorld::Add(const std::string& disk, bool voter, bool kept) {
+void ReconcilerWorld::Add(const std::string& disk, bool voter, bool kept) {
   Disk& added = disks_[disk];
   added = {.slot = SlotOf(disk), .uuid = "uuid of " + disk, .id = next_id_++, .kept = kept};
   (voter ? members_.voters : members_.learners).push_back(added.id);
@@ -37,9 +37,9 @@ void UpkeepWorld::Add(const std::string& disk, bool voter, bool kept) {
                                                    .kept = kept});
 }
 
-void UpkeepWorld::Crash(const std::string& disk) { disks_.at(disk).up = false; }
+void ReconcilerWorld::Crash(const std::string& disk) { disks_.at(disk).up = false; }
 
-void UpkeepWorld::Start(const std::string& name) {
+void ReconcilerWorld::Start(const std::string& name) {
   Disk& disk = disks_.at(name);
   disk.up = true;
   ++disk.boot_epoch;
@@ -49,40 +49,40 @@ void UpkeepWorld::Start(const std::string& name) {
   if (permit_ && permit_->member == disk.id) permit_.reset();
 }
 
-std::string UpkeepWorld::DiskOf(MemberId id) const {
+std::string ReconcilerWorld::DiskOf(MemberId id) const {
   for (const auto& [name, disk] : disks_) {
     if (disk.id == id) return name;
   }
   return fmt::format("member {:x}", id);
 }
 
-const UpkeepWorld::Disk* UpkeepWorld::leader() const {
+const ReconcilerWorld::Disk* ReconcilerWorld::leader() const {
   return leader_ == 0 ? nullptr : &disks_.at(DiskOf(leader_));
 }
 
-bool UpkeepWorld::IsUp(MemberId id) const {
+bool ReconcilerWorld::IsUp(MemberId id) const {
   return std::ranges::any_of(
       disks_, [id](const auto& entry) { return entry.second.id == id && entry.second.up; });
 }
 
-size_t UpkeepWorld::CountUp(const std::vector<MemberId>& ids) const {
+size_t ReconcilerWorld::CountUp(const std::vector<MemberId>& ids) const {
   return static_cast<size_t>(std::ranges::count_if(ids, [this](MemberId id) { return IsUp(id); }));
 }
 
-bool UpkeepWorld::HasQuorum() const {
+bool ReconcilerWorld::HasQuorum() const {
   return IsMajority(CountUp(members_.voters), members_.voters);
 }
 
-bool UpkeepWorld::CanLose(const std::set<std::string>& gone) const {
+bool ReconcilerWorld::CanLose(const std::set<std::string>& gone) const {
   const auto stays = [&](MemberId id) { return !gone.contains(DiskOf(id)); };
   return IsMajority(static_cast<size_t>(std::ranges::count_if(members_.voters, stays)),
                     members_.voters);
 }
 
-void UpkeepWorld::Elect() {
+void ReconcilerWorld::Elect() {
   if (leader_ != 0 && members_.IsVoter(leader_) && IsUp(leader_) && HasQuorum()) return;
   leader_ = 0;
-  upkeep_.reset();
+  reconciler_.reset();
   permits_.reset();
   polled_.reset();
   polled_at_.reset();
@@ -91,30 +91,30 @@ void UpkeepWorld::Elect() {
     if (IsUp(id) && !disks_.at(DiskOf(id)).lags) leader_ = id;
   }
   if (leader_ == 0) return;
-  upkeep_.emplace(options_);
+  reconciler_.emplace(options_);
   permits_.emplace();
   events_.push_back(fmt::format("{} s: {} leads", seconds_, DiskOf(leader_)));
 }
 
-void UpkeepWorld::Poll() {
+void ReconcilerWorld::Poll() {
   if (!counted_) return;
   const bool due = !polled_at_ || seconds_ - *polled_at_ >= kPollEvery;
-  if (!due && !upkeep_->WantsCount()) return;
+  if (!due && !reconciler_->WantsCount()) return;
   polled_at_ = seconds_;
   const DesiredCount desired{.kind = answers_, .count = count_, .first = 0, .reason = {}};
   polled_.reset();
   if (answers_ == DesiredCount::Kind::kCount) polled_ = desired;
-  upkeep_->CountRead(absl::Seconds(seconds_), desired);
+  reconciler_->CountRead(absl::Seconds(seconds_), desired);
 }
 
-Upkeep::Facts UpkeepWorld::FactsNow() const {
-  Upkeep::Facts facts{.now = absl::Seconds(seconds_),
-                      .self = leader_,
-                      .members = members_,
-                      .settled = true,
-                      .commit = kCommit,
-                      .followers = {},
-                      .permitted = permit_ ? permit_->member : 0};
+Reconciler::Facts ReconcilerWorld::FactsNow() const {
+  Reconciler::Facts facts{.now = absl::Seconds(seconds_),
+                          .self = leader_,
+                          .members = members_,
+                          .settled = true,
+                          .commit = kCommit,
+                          .followers = {},
+                          .permitted = permit_ ? permit_->member : 0};
   for (const MemberId id : members_.All()) {
     if (id == leader_) continue;
     const Disk& disk = disks_.at(DiskOf(id));
@@ -130,7 +130,7 @@ Upkeep::Facts UpkeepWorld::FactsNow() const {
   return facts;
 }
 
-void UpkeepWorld::Tick() {
+void ReconcilerWorld::Tick() {
   ++seconds_;
   std::vector<std::string> back;
   for (const auto& [name, disk] : disks_) {
@@ -144,7 +144,7 @@ void UpkeepWorld::Tick() {
   for (const MemberId id : members_.All()) {
     if (IsUp(id)) seen_.insert(id);
   }
-  const Upkeep::Output output = upkeep_->Tick(FactsNow());
+  const Reconciler::Output output = reconciler_->Tick(FactsNow());
   for (const std::string& sentence : output.messages) {
     if (std::ranges::find(said_, sentence) != said_.end()) continue;
     events_.push_back(fmt::format("{} s: {}", seconds_, sentence));
@@ -157,15 +157,16 @@ void UpkeepWorld::Tick() {
     }
     events_.push_back(fmt::format("{} s: {} leads now", seconds_, DiskOf(output.hand_over)));
     leader_ = output.hand_over;
-    upkeep_.emplace(options_);
+    reconciler_.emplace(options_);
     permits_.emplace();
     polled_.reset();
     polled_at_.reset();
   }
-  const std::optional<HeldPermit> overdue = permits_->Overdue({.now = absl::Seconds(seconds_),
-                                                               .members = members_,
-                                                               .activities = upkeep_->activities(),
-                                                               .held = permit_});
+  const std::optional<HeldPermit> overdue =
+      permits_->Overdue({.now = absl::Seconds(seconds_),
+                         .members = members_,
+                         .activities = reconciler_->activities(),
+                         .held = permit_});
   if (overdue) {
     events_.push_back(
         fmt::format("{} s: the permit of {} is over", seconds_, DiskOf(overdue->member)));
@@ -174,7 +175,7 @@ void UpkeepWorld::Tick() {
   }
 }
 
-void UpkeepWorld::Apply(const raft::MemberChange& change, const std::string& what) {
+void ReconcilerWorld::Apply(const raft::MemberChange& change, const std::string& what) {
   const raft::ChangeOutcome outcome = raft::PlanChange(members_, change);
   if (outcome.refusal != raft::ChangeRefusal::kNone) return Break("a change that cannot be made");
   const raft::Members next = outcome.next.IsJoint() ? raft::LeaveJoint(outcome.next) : outcome.next;
@@ -189,7 +190,7 @@ void UpkeepWorld::Apply(const raft::MemberChange& change, const std::string& wha
   }
 }
 
-void UpkeepWorld::JudgeChange(const raft::MemberChange& change, const raft::Members& next) {
+void ReconcilerWorld::JudgeChange(const raft::MemberChange& change, const raft::Members& next) {
   const size_t before = members_.voters.size();
   const size_t after = next.voters.size();
   bool fell = false;  // Somebody goes because fewer are wanted.
@@ -209,7 +210,7 @@ void UpkeepWorld::JudgeChange(const raft::MemberChange& change, const raft::Memb
   if (lower && !fell) Break("the change lowers the losses that can be survived");
 }
 
-void UpkeepWorld::JudgeRemoved(const raft::MemberChange& change, MemberId id) {
+void ReconcilerWorld::JudgeRemoved(const raft::MemberChange& change, MemberId id) {
   const std::string slot = RecordOf(members_, id)->name;
   if (id == leader_) Break("the leader removes itself");
   if (polled_ && polled_->count > 0 && !IsWanted(options_, *polled_, slot)) return;
@@ -224,7 +225,7 @@ void UpkeepWorld::JudgeRemoved(const raft::MemberChange& change, MemberId id) {
   if (!replaced) Break("a member is removed whose slot is wanted, and nobody takes its place");
 }
 
-void UpkeepWorld::JudgePromoted(MemberId id) {
+void ReconcilerWorld::JudgePromoted(MemberId id) {
   const Disk& disk = disks_.at(DiskOf(id));
   if (!disk.up || disk.lags) Break("a vote for one that lags or does not answer");
   for (const MemberId holder : SlotHolders(members_, disk.slot)) {
@@ -236,8 +237,8 @@ void UpkeepWorld::JudgePromoted(MemberId id) {
   }
 }
 
-JoinDecision UpkeepWorld::Join(const std::string& name, const std::string& token,
-                               uint32_t machine_version) {
+JoinDecision ReconcilerWorld::Join(const std::string& name, const std::string& token,
+                                   uint32_t machine_version) {
   Disk& disk = disks_[name];
   if (disk.uuid.empty()) disk = {.slot = SlotOf(name), .uuid = "uuid of " + name};
   if (leader_ == 0 || !IsUp(leader_) || !HasQuorum()) {
@@ -255,8 +256,8 @@ JoinDecision UpkeepWorld::Join(const std::string& name, const std::string& token
   JoinFacts facts{.cluster_version = 3,
                   .token_hash = "token",
                   .counted = counted_,
-                  .desired = upkeep_->desired(),
-                  .activities = upkeep_->activities(),
+                  .desired = reconciler_->desired(),
+                  .activities = reconciler_->activities(),
                   .answering = {},
                   .fresh_id = next_id_++};
   for (const MemberRecord& rival : HoldersToReplace(members_, request)) {
@@ -280,16 +281,17 @@ JoinDecision UpkeepWorld::Join(const std::string& name, const std::string& token
   return decision;
 }
 
-void UpkeepWorld::Leave(const std::string& disk) {
-  if (upkeep_)
-    upkeep_->RequestLeave(absl::Seconds(seconds_) + absl::Milliseconds(500), disks_.at(disk).id);
+void ReconcilerWorld::Leave(const std::string& disk) {
+  if (reconciler_)
+    reconciler_->RequestLeave(absl::Seconds(seconds_) + absl::Milliseconds(500),
+                              disks_.at(disk).id);
 }
 
-std::string UpkeepWorld::WhyNotRemoved(const std::string& disk) const {
-  return upkeep_ ? upkeep_->WhyNotRemoved(disks_.at(disk).id) : "no leader";
+std::string ReconcilerWorld::WhyNotRemoved(const std::string& disk) const {
+  return reconciler_ ? reconciler_->WhyNotRemoved(disks_.at(disk).id) : "no leader";
 }
 
-void UpkeepWorld::JudgePermit(const Disk& disk) {
+void ReconcilerWorld::JudgePermit(const Disk& disk) {
   std::vector<MemberId> rest = members_.voters;
   std::erase(rest, disk.id);
   const auto stays = [this](MemberId id) { return seen_.contains(id) && !stopping_.contains(id); };
@@ -300,7 +302,7 @@ void UpkeepWorld::JudgePermit(const Disk& disk) {
   if (permit_ && permit_->member != disk.id) Break("two have the permit");
 }
 
-Permits::Decision UpkeepWorld::AskPermit(const std::string& name, PermitReason reason) {
+Permits::Decision ReconcilerWorld::AskPermit(const std::string& name, PermitReason reason) {
   Disk& disk = disks_.at(name);
   if (leader_ == 0) return {.verdict = Permits::Verdict::kWait, .sentence = "no leader"};
   Permits::Decision decision =
@@ -309,7 +311,7 @@ Permits::Decision UpkeepWorld::AskPermit(const std::string& name, PermitReason r
                               .unknown_reason = reason == PermitReason::kUnknown},
                              {.now = absl::Seconds(seconds_),
                               .members = members_,
-                              .activities = upkeep_->activities(),
+                              .activities = reconciler_->activities(),
                               .held = permit_});
   if (decision.verdict != Permits::Verdict::kNote) return decision;
   JudgePermit(disk);
@@ -320,7 +322,7 @@ Permits::Decision UpkeepWorld::AskPermit(const std::string& name, PermitReason r
   return decision;
 }
 
-std::string UpkeepWorld::Describe() const {
+std::string ReconcilerWorld::Describe() const {
   const auto names = [this](const std::vector<MemberId>& ids) {
     std::vector<std::string> out;
     for (const MemberId id : ids) out.push_back(DiskOf(id) + (IsUp(id) ? "" : " (down)"));

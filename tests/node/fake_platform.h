@@ -6,7 +6,7 @@
 #include <vector>
 
 #include "base/status.h"
-#include "server/cluster/outside.h"
+#include "server/cluster/platform.h"
 
 namespace kv::test {
 

@@ -84,7 +84,7 @@ void BootstrapDriver::CarryOut(Bootstrap::Output output, PeerCaller caller) {
   FAILPOINT("founding.promised", reached == State::kPromised);
   FAILPOINT("founding.member", reached == State::kMember);
   if (output.refusal) caller.Answer(EncodeRefusal(*output.refusal));
-  ReadOutside(output);
+  ReadPlatform(output);
   for (const Bootstrap::Request& request : output.requests) Send(request);
   FAILPOINT("founding.promise_told", reached == State::kPromised);
   FAILPOINT("founding.member_told", reached == State::kMember);
@@ -159,7 +159,7 @@ void BootstrapDriver::Send(const Bootstrap::Request& request) {
 
 // The platform. Each call is answered once, from any thread, within its own time limit.
 
-void BootstrapDriver::ReadOutside(const Bootstrap::Output& output) {
+void BootstrapDriver::ReadPlatform(const Bootstrap::Output& output) {
   if (output.write_marker) {
     parts_.marker->Write(*output.write_marker, [this, handle = handle_](absl::Status status) {
       FAILPOINT("founding.marked", status.ok());

@@ -83,7 +83,7 @@ class BootstrapDriver {
   void Tick();
   void CarryOut(Bootstrap::Output output, PeerCaller caller = {});
   void Send(const Bootstrap::Request& request);
-  void ReadOutside(const Bootstrap::Output& output);
+  void ReadPlatform(const Bootstrap::Output& output);
   void Report();
   bool IsDone() const;
   void Finish(absl::Status status);

@@ -13,7 +13,7 @@ namespace kv::cluster {
 namespace {
 
 // Marker, names and desired count are read every so many rounds.
-constexpr uint64_t kOutsideRounds = 5;
+constexpr uint64_t kPlatformRounds = 5;
 // A larger count than any cluster can have members is a mistake.
 constexpr uint64_t kSlotsMax = raft::kMembersMax;
 
@@ -71,13 +71,13 @@ Bootstrap::Output DiscoveryBootstrap::Tick() {
   if (IsMember() || (!halted_.empty() && !lost_)) return output;
   ++round_;
   if (identity_.state == State::kRemoved) {
-    ReadOutside(output);
+    ReadPlatform(output);
     // Only a count says by itself that a slot is wanted again. With --join, that is for a person.
     output.begin_anew = discovery_.counts_slots() && IsRequired(options_.name);
     return output;
   }
   SayHello(output);
-  ReadOutside(output);
+  ReadPlatform(output);
   if (!JoinMembers(output) && identity_.state != State::kStale && !IsTotalLoss()) {
     ContinueFounding(output);
   }
@@ -86,8 +86,8 @@ Bootstrap::Output DiscoveryBootstrap::Tick() {
 
 // The platform: wanted slots, names, marker.
 
-void DiscoveryBootstrap::ReadOutside(Output& output) {
-  const bool due = (round_ - 1) % kOutsideRounds == 0;
+void DiscoveryBootstrap::ReadPlatform(Output& output) {
+  const bool due = (round_ - 1) % kPlatformRounds == 0;
   output.read_names = MustKnowNames() && (due || !names_);
   output.read_desired = due && discovery_.counts_slots();
   output.read_marker = due && discovery_.has_marker;

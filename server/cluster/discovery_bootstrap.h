@@ -52,7 +52,7 @@ class DiscoveryBootstrap final : public Bootstrap {
   };
 
   void SetSlots(std::vector<Listed> required, std::vector<Listed> candidates);
-  void ReadOutside(Output& output);
+  void ReadPlatform(Output& output);
   bool IsNamed(std::string_view name) const;
   bool MustKnowNames() const;
 

@@ -37,17 +37,17 @@ std::string_view ToString(Bootstrap::Request::Kind kind) {
   return "?";
 }
 
-std::string_view ToString(FoundingCluster::Outside outside) {
-  switch (outside) {
-    case FoundingCluster::Outside::kNone:
+std::string_view ToString(FoundingCluster::PlatformCall platform_call) {
+  switch (platform_call) {
+    case FoundingCluster::PlatformCall::kNone:
       break;
-    case FoundingCluster::Outside::kReadMarker:
+    case FoundingCluster::PlatformCall::kReadMarker:
       return "read-marker";
-    case FoundingCluster::Outside::kWriteMarker:
+    case FoundingCluster::PlatformCall::kWriteMarker:
       return "write-marker";
-    case FoundingCluster::Outside::kReadDesired:
+    case FoundingCluster::PlatformCall::kReadDesired:
       return "read-desired";
-    case FoundingCluster::Outside::kReadNames:
+    case FoundingCluster::PlatformCall::kReadNames:
       return "read-names";
   }
   return "?";
@@ -214,8 +214,8 @@ void FoundingCluster::CarryForming(const std::string& name, Forming::Output outp
     identity.formed = true;
     Persist(name, identity);
   }
-  if (output.read) AskOutside(name, Outside::kReadMarker, {});
-  if (output.write) AskOutside(name, Outside::kWriteMarker, output.write);
+  if (output.read) AskPlatform(name, PlatformCall::kReadMarker, {});
+  if (output.write) AskPlatform(name, PlatformCall::kWriteMarker, output.write);
   if (!output.warning.empty()) events_.push_back(name + ": warns: " + output.warning);
   if (output.superseded_by != 0) {
     events_.push_back(
@@ -266,11 +266,11 @@ void FoundingCluster::Drop(size_t index) {
   Packet packet = packets_.at(index);
   packets_.erase(packets_.begin() + static_cast<std::ptrdiff_t>(index));
   // Whoever carries these answers in any case: with an error then.
-  if (packet.outside != Outside::kNone) {
+  if (packet.platform_call != PlatformCall::kNone) {
     if (!packet.is_answer) std::swap(packet.from, packet.to);
     packet.is_answer = true;
     packet.is_failure = true;
-    TellOutside(packet);
+    TellPlatform(packet);
   } else if (packet.request.kind == Bootstrap::Request::Kind::kJoin) {
     if (packet.is_answer) std::swap(packet.from, packet.to);
     Fail(packet);
@@ -286,11 +286,11 @@ void FoundingCluster::Double(size_t packet) {
 void FoundingCluster::Deliver(size_t index) {
   const Packet packet = packets_.at(index);
   packets_.erase(packets_.begin() + static_cast<std::ptrdiff_t>(index));
-  if (packet.outside != Outside::kNone) {
+  if (packet.platform_call != PlatformCall::kNone) {
     if (packet.is_answer) {
-      TellOutside(packet);
+      TellPlatform(packet);
     } else {
-      AnswerOutside(packet);
+      AnswerPlatform(packet);
     }
     return;
   }
@@ -375,28 +375,28 @@ void FoundingCluster::AnswerJoin(const Packet& packet) {
   packets_.push_back(std::move(answer));
 }
 
-void FoundingCluster::AskOutside(const std::string& name, Outside outside,
-                                 std::optional<Marker> marker) {
+void FoundingCluster::AskPlatform(const std::string& name, PlatformCall platform_call,
+                                  std::optional<Marker> marker) {
   Packet packet;
   packet.from = name;
-  packet.to = "outside";
-  packet.outside = outside;
+  packet.to = "platform";
+  packet.platform_call = platform_call;
   packet.marker = std::move(marker);
   packet.life = processes_.at(name).life;
   packets_.push_back(std::move(packet));
 }
 
-void FoundingCluster::AnswerOutside(Packet packet) {
+void FoundingCluster::AnswerPlatform(Packet packet) {
   std::swap(packet.from, packet.to);
   packet.is_answer = true;
-  if (packet.outside == Outside::kReadDesired) {
+  if (packet.platform_call == PlatformCall::kReadDesired) {
     packet.desired = desired_;
-  } else if (packet.outside == Outside::kReadNames) {
+  } else if (packet.platform_call == PlatformCall::kReadNames) {
     packet.is_failure = names_down_;
     for (const auto& [key, disk] : disks_) packet.names.push_back(SlotOf(key));
   } else if (marker_down_) {
     packet.is_failure = true;
-  } else if (packet.outside == Outside::kReadMarker) {
+  } else if (packet.platform_call == PlatformCall::kReadMarker) {
     packet.marker = marker_;
   } else if (packet.marker->version != marker_.version) {
     packet.refusal = "it changed meanwhile";
@@ -412,20 +412,20 @@ void FoundingCluster::AnswerOutside(Packet packet) {
   packets_.push_back(std::move(packet));
 }
 
-void FoundingCluster::TellOutside(const Packet& packet) {
+void FoundingCluster::TellPlatform(const Packet& packet) {
   const auto at = processes_.find(packet.to);
   if (at == processes_.end() || at->second.life != packet.life) return;
   Process& process = at->second;
   absl::Status status = absl::OkStatus();
   if (packet.is_failure) status = MakeStatus(absl::StatusCode::kUnavailable, "it does not answer");
   if (packet.refusal) status = MakeStatus(absl::StatusCode::kAborted, "{}", *packet.refusal);
-  if (packet.outside == Outside::kReadDesired) {
+  if (packet.platform_call == PlatformCall::kReadDesired) {
     DesiredCount desired = packet.desired;
     if (!status.ok()) desired = {.reason = std::string(Message(status))};
     Carry(packet.to, process.bootstrap->OnDesiredCount(desired), nullptr);
     return;
   }
-  if (packet.outside == Outside::kReadNames) {
+  if (packet.platform_call == PlatformCall::kReadNames) {
     absl::StatusOr<Names> names = packet.names;
     if (!status.ok()) names = status;
     Carry(packet.to, process.bootstrap->OnNames(names), nullptr);
@@ -433,7 +433,7 @@ void FoundingCluster::TellOutside(const Packet& packet) {
   }
   const absl::StatusOr<Marker> read =
       status.ok() ? absl::StatusOr<Marker>(*packet.marker) : absl::StatusOr<Marker>(status);
-  const bool reads = packet.outside == Outside::kReadMarker;
+  const bool reads = packet.platform_call == PlatformCall::kReadMarker;
   if (process.forming) {
     CarryForming(packet.to, reads ? process.forming->OnMarkerRead(read)
                                   : process.forming->OnMarkerWritten(status));
@@ -487,11 +487,11 @@ void FoundingCluster::Carry(const std::string& name, Bootstrap::Output output,
   }
   if (output.write_marker) {
     if (!Effect(name)) return;
-    AskOutside(name, Outside::kWriteMarker, output.write_marker);
+    AskPlatform(name, PlatformCall::kWriteMarker, output.write_marker);
   }
-  if (output.read_marker) AskOutside(name, Outside::kReadMarker, {});
-  if (output.read_desired) AskOutside(name, Outside::kReadDesired, {});
-  if (output.read_names) AskOutside(name, Outside::kReadNames, {});
+  if (output.read_marker) AskPlatform(name, PlatformCall::kReadMarker, {});
+  if (output.read_desired) AskPlatform(name, PlatformCall::kReadDesired, {});
+  if (output.read_names) AskPlatform(name, PlatformCall::kReadNames, {});
   for (Bootstrap::Request& request : output.requests) {
     if (!Effect(name)) return;
     const Process& process = processes_.at(name);
@@ -619,11 +619,12 @@ uint64_t FoundingCluster::IdOf(const std::string& name) const {
 }
 
 std::string FoundingCluster::DescribePacket(const Packet& packet) {
-  const std::string_view what =
-      packet.outside == Outside::kNone ? ToString(packet.request.kind) : ToString(packet.outside);
+  const std::string_view what = packet.platform_call == PlatformCall::kNone
+                                    ? ToString(packet.request.kind)
+                                    : ToString(packet.platform_call);
   std::string text =
       fmt::format("{}->{} {}{}", packet.from, packet.to, what, packet.is_answer ? "-answer" : "");
-  if (packet.outside != Outside::kNone) {
+  if (packet.platform_call != PlatformCall::kNone) {
     if (packet.marker) {
       text +=
           fmt::format(" {} {}", ToString(packet.marker->phase), NameOf(packet.marker->cluster_id));

@@ -41,20 +41,20 @@ class FoundingCluster {
     bool alone = false;
     bool reinitialize = false;
   };
-  enum class Outside { kNone, kReadMarker, kWriteMarker, kReadDesired, kReadNames };
+  enum class PlatformCall { kNone, kReadMarker, kWriteMarker, kReadDesired, kReadNames };
   struct Packet {
     std::string from;
     std::string to;
     Bootstrap::Request request;  // The request, or the one that is answered.
     NodeStatus node_status;      // The speaker's, with a Hello.
     bool is_answer = false;
-    bool is_failure = false;             // An answer of the network: nobody there.
-    std::optional<std::string> refusal;  // Answers to Prepare, Commit and Join.
-    Outside outside = Outside::kNone;    // Instead of a request to another process.
-    std::optional<Marker> marker;        // What is to be written, or was read.
-    DesiredCount desired;                // What was read.
-    Names names;                         // The same.
-    uint64_t cluster_id = 0;             // A grant: of what, to whom.
+    bool is_failure = false;                           // An answer of the network: nobody there.
+    std::optional<std::string> refusal;                // Answers to Prepare, Commit and Join.
+    PlatformCall platform_call = PlatformCall::kNone;  // Instead of a request to another process.
+    std::optional<Marker> marker;                      // What is to be written, or was read.
+    DesiredCount desired;                              // What was read.
+    Names names;                                       // The same.
+    uint64_t cluster_id = 0;                           // A grant: of what, to whom.
     MemberId member_id = 0;
     uint64_t life = 0;  // Answers reach only the life that asked.
   };
@@ -123,9 +123,10 @@ class FoundingCluster {
   Disk& DiskOf(const std::string& name);  // Makes a blank one if there is none.
   std::string KeyOf(const std::string& name) const;
   BootstrapOptions OptionsOf(const std::string& name, const Flags& flags) const;
-  void AskOutside(const std::string& name, Outside outside, std::optional<Marker> marker);
-  void AnswerOutside(Packet packet);
-  void TellOutside(const Packet& packet);
+  void AskPlatform(const std::string& name, PlatformCall platform_call,
+                   std::optional<Marker> marker);
+  void AnswerPlatform(Packet packet);
+  void TellPlatform(const Packet& packet);
   void TickForming(const std::string& name);
   void CarryForming(const std::string& name, Forming::Output output);
   void AnswerJoin(const Packet& packet);

@@ -265,7 +265,7 @@ class SlotsRun {
       cluster_.MarkerUp();
       cluster_.SetNames(true);
     } else if (dice < 97) {
-      ChangeOutside();
+      ChangePlatform();
     } else {
       cluster_.Crash(name);
       cluster_.Wipe(name);
@@ -273,15 +273,15 @@ class SlotsRun {
     }
   }
 
-  // What carries calls outside, and Join, answers once.
+  // The platform and Join answer each call once.
   void DoubleCall(size_t packet) {
     const FoundingCluster::Packet& call = cluster_.packets()[packet];
-    const bool once = call.outside != FoundingCluster::Outside::kNone ||
+    const bool once = call.platform_call != FoundingCluster::PlatformCall::kNone ||
                       call.request.kind == Bootstrap::Request::Kind::kJoin;
     if (!once) cluster_.Double(packet);
   }
 
-  void ChangeOutside() {
+  void ChangePlatform() {
     if (guard_ == Guard::kList) return;
     const uint64_t dice = random_.Below(8);
     if (dice < 2 && guard_ == Guard::kNames) {

@@ -41,7 +41,6 @@ class LogWriter {
   // Any thread may call it; only the raft loop does. Writes become durable in the order submitted.
   // `commit` is the current commit index, to which the floor is raised periodically.
   void Submit(raft::Write write, Index commit);
-  void ExpectWrite() { loop_->ExpectWork(); }  // A hint. Any thread.
 
   // The memory of the log's database. Any thread.
   DatabaseMemory Memory() const ABSL_NO_THREAD_SAFETY_ANALYSIS { return store_->Memory(); }

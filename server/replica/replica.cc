@@ -287,7 +287,6 @@ void Replica::HandleOutput(raft::Output&& output) {
   // The write comes first, so that the disk works during everything else.
   if (output.write) {
     written_ = output.write->id;
-    ExpectNextInSeries(output.write->update.entries);
     for (const EntryPtr& entry : output.write->update.entries) {
       if (core_.status().role != raft::Role::kLeader) pacer_.Took(raft::EntryBytes(*entry));
     }
@@ -319,22 +318,6 @@ void Replica::HandleOutput(raft::Output&& output) {
     hold_ = log_full_ = false;
     ScheduleBeat();
   }
-}
-
-// A client that waits for each response makes a series of entries, each after the commit of the one
-// before. Its rate depends on the latency alone, so longer polling pays off. Independent clients
-// seldom make such a series.
-void Replica::ExpectNextInSeries(const std::vector<EntryPtr>& appended) {
-  constexpr absl::Duration kPeriodMax = absl::Milliseconds(1);
-  constexpr int kSeriesMin = 3;
-  if (appended.empty()) return;
-  const absl::Duration now = runtime_->Uptime();
-  const bool soon = now - std::exchange(appended_at_, now) < kPeriodMax;
-  const bool alone = appended.back()->index == core_.commit() + 1;
-  in_series_ = soon && alone ? std::min(in_series_ + 1, kSeriesMin) : 0;
-  if (in_series_ < kSeriesMin) return;
-  raft_loop_->ExpectWork();
-  log_->ExpectWrite();
 }
 
 void Replica::Send(std::vector<raft::Envelope> envelopes) {

@@ -248,7 +248,6 @@ class Replica {
   // function handles the core's output for all of them together.
   void OnBeat() KV_RAFT_LOOP;
   void HandleOutput(raft::Output&& output) KV_RAFT_LOOP;
-  void ExpectNextInSeries(const std::vector<EntryPtr>& appended) KV_RAFT_LOOP;
   void UpdateProgress() KV_RAFT_LOOP;  // Reads the progress of the log and apply loops.
   void RequestWakeUp() KV_RAFT_LOOP;   // Decides which of them must wake this loop.
   void ScheduleBeat() KV_RAFT_LOOP;    // Makes OnBeat run again.
@@ -393,8 +392,6 @@ class Replica {
   raft::WriteId persisted_ ABSL_GUARDED_BY(*raft_loop_) = 0;  // and the last known to be durable.
   bool tick_passed_ ABSL_GUARDED_BY(*raft_loop_) = false;     // Since proposals were last appended.
   Index applied_ ABSL_GUARDED_BY(*raft_loop_) = 0;            // As reported by the apply loop.
-  absl::Duration appended_at_ ABSL_GUARDED_BY(*raft_loop_);   // Uptime of the latest append.
-  int in_series_ ABSL_GUARDED_BY(*raft_loop_) = 0;            // See ExpectNextInSeries.
 
   std::function<void()> notify_active_ ABSL_GUARDED_BY(*raft_loop_);
   Index notified_applied_ ABSL_GUARDED_BY(*raft_loop_) = 0;  // At its last call.

@@ -3,13 +3,13 @@
 #include <sched.h>
 
 #include <algorithm>
+#include <atomic>
 
 namespace kv {
 namespace {
 
 // Longer than the time between two linearizable reads of a client on the same machine.
-constexpr std::chrono::microseconds kUsualPollLimit{200};
-constexpr std::chrono::microseconds kExtendedPollLimit{1000};
+constexpr std::chrono::microseconds kPollLimit{200};
 constexpr absl::Duration kPollBalanceMax = absl::Milliseconds(2);
 constexpr absl::Duration kPollBalanceMin = absl::Milliseconds(-25);
 // The replies to a heartbeat arrive close together. They must not make an idle leader poll.
@@ -37,15 +37,13 @@ int BusyPoll::Wait(int epoll, std::span<epoll_event> events, int timeout) {
   };
   if (!enabled_ || timeout == 0) return wait(timeout);
   const Clock::time_point begun = Clock::now();
-  const Clock::duration limit =
-      begun < extended_until_.load() ? kExtendedPollLimit : kUsualPollLimit;
   Clock::duration polled{};
   int count = 0;
   if (balance_.polls()) {
     const bool may_poll = ++pollers <= kPollersMax;
     // Under load there are events at once, and the thread must keep its processor.
     count = wait(0);
-    while (may_poll && count == 0 && polled < limit) {
+    while (may_poll && count == 0 && polled < kPollLimit) {
       sched_yield();  // The thread that makes the next event may be waiting for this processor.
       count = wait(0);
       polled = Clock::now() - begun;
@@ -56,11 +54,9 @@ int BusyPoll::Wait(int epoll, std::span<epoll_event> events, int timeout) {
     const auto passed = static_cast<int>(polled / std::chrono::milliseconds(1));
     count = wait(timeout < 0 ? timeout : std::max(0, timeout - passed));
   }
-  balance_.Record(absl::FromChrono(limit), absl::FromChrono(Clock::now() - begun),
+  balance_.Record(absl::FromChrono(kPollLimit), absl::FromChrono(Clock::now() - begun),
                   absl::FromChrono(polled));
   return count;
 }
-
-void BusyPoll::Extend() { extended_until_ = Clock::now() + kExtendedPollLimit; }
 
 }  // namespace kv

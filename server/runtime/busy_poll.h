@@ -8,7 +8,6 @@
 
 #include <sys/epoll.h>
 
-#include <atomic>
 #include <chrono>
 #include <span>
 
@@ -32,22 +31,19 @@ class PollBalance {
   absl::Duration balance_;
 };
 
-// Used by one thread, except for Extend.
+// Used by one thread.
 class BusyPoll {
  public:
   explicit BusyPoll(bool enabled) : enabled_(enabled) {}
 
   // Like epoll_wait. `timeout` is in milliseconds. Polling may make the wait up to 1 ms longer.
   int Wait(int epoll, std::span<epoll_event> events, int timeout);
-  // For the next millisecond, a poll may last 1 ms instead of 200 µs.
-  void Extend();
 
  private:
   using Clock = std::chrono::steady_clock;
 
   const bool enabled_;
   PollBalance balance_;
-  std::atomic<Clock::time_point> extended_until_{};
 };
 
 }  // namespace kv

@@ -33,8 +33,6 @@ class ABSL_LOCKABLE Loop {
   virtual void Stop() = 0;
   virtual void Post(Task task) = 0;
   virtual void PostAfter(absl::Duration delay, Task task) = 0;
-  // A hint that work will arrive within 1 ms. A loop that polls may then poll for that long.
-  virtual void ExpectWork() {}
   virtual void AssertCurrent() const ABSL_ASSERT_EXCLUSIVE_LOCK() = 0;
 };
 
@@ -55,8 +53,7 @@ class Runtime {
   virtual std::unique_ptr<Loop> NewNimbleLoop(std::string_view name, Loop::Beat beat) {
     return NewLoop(name, std::move(beat));
   }
-  // The same for a loop that computes little, and that others wait for. When it wakes up, it gets a
-  // processor before threads that are busy.
+  // The same for a loop that others wait for. It may poll.
   virtual std::unique_ptr<Loop> NewUrgentLoop(std::string_view name, Loop::Beat beat) {
     return NewLoop(name, std::move(beat));
   }

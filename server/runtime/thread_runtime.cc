@@ -1,11 +1,9 @@
 #include "server/runtime/thread_runtime.h"
 
 #include <pthread.h>
-#include <sched.h>
 #include <sys/epoll.h>
 #include <sys/eventfd.h>
 #include <sys/random.h>
-#include <sys/syscall.h>
 #include <time.h>
 #include <unistd.h>
 
@@ -76,7 +74,6 @@ class Poller : public std::enable_shared_from_this<Poller> {
     // epoll reports each write (EPOLLET), so the counter is never read. It cannot overflow.
     [[maybe_unused]] const ssize_t written = write(signal_.get(), &one, sizeof one);
   }
-  void ExpectWork() { busy_poll_.Extend(); }
   void Close() {
     std::map<uint64_t, Ready> dropped;  // Destroyed without the mutex, because End needs it.
     MutexLock lock(mutex_);
@@ -303,23 +300,6 @@ void NameThread(std::thread& thread, std::string_view name) {
   pthread_setname_np(thread.native_handle(), cut.c_str());
 }
 
-// Since Linux 6.12, a thread with a short time slice preempts others when it wakes up. Its share of
-// the processor stays the same. Older kernels ignore the request, and a failure is harmless.
-void ShortenTimeSlice() {
-  // The struct sched_attr of sched_setattr(2), which glibc declares only since 2.41.
-  struct {
-    uint32_t size, policy;
-    uint64_t flags;
-    int32_t nice;
-    uint32_t priority;
-    uint64_t slice_ns, deadline_ns, period_ns;
-  } attributes{};
-  if (syscall(SYS_sched_getattr, 0, &attributes, sizeof attributes, 0) != 0) return;
-  if (attributes.policy != SCHED_OTHER) return;
-  attributes.slice_ns = 100'000;  // The minimum.
-  syscall(SYS_sched_setattr, 0, &attributes, 0);
-}
-
 // The part of an ordered loop that other threads may run. It outlives the loop while they refer to
 // it.
 class OrderedTasks final : public NimbleLoop, public std::enable_shared_from_this<OrderedTasks> {
@@ -396,10 +376,7 @@ class ABSL_LOCKABLE ThreadLoop final : public SocketLoop {
   enum class Kind { kPlain, kNimble, kUrgent };
   ThreadLoop(std::string_view name, Beat beat, Kind kind, bool busy_poll = false)
       : tasks_(std::make_shared<OrderedTasks>(std::move(beat), kind == Kind::kNimble, busy_poll)),
-        thread_([tasks = tasks_, kind] {
-          if (kind == Kind::kUrgent) ShortenTimeSlice();
-          tasks->Run();
-        }) {
+        thread_([tasks = tasks_] { tasks->Run(); }) {
     NameThread(thread_, name);
   }
   ~ThreadLoop() override { Stop(); }
@@ -417,7 +394,6 @@ class ABSL_LOCKABLE ThreadLoop final : public SocketLoop {
   void PostAfter(absl::Duration delay, Task task) override {
     tasks_->queue().PostAfter(delay, std::move(task));
   }
-  void ExpectWork() override { tasks_->poller().ExpectWork(); }
   void AssertCurrent() const ABSL_ASSERT_EXCLUSIVE_LOCK() override {
     KV_CHECK(tasks_->is_current(), "called from outside its loop");
   }

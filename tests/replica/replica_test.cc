@@ -43,23 +43,6 @@ TEST_CASE("a proposal is answered once, with the machine's reply, and applied by
   }
 }
 
-TEST_CASE("only a fast series of commands that do not overlap causes longer polling") {
-  Cluster cluster({1});
-  const MemberId leader = cluster.AwaitLeader();
-  const auto propose = [&](int at_once, absl::Duration pause) {
-    for (int round = 0; round < 20; ++round) {
-      for (int i = 1; i < at_once; ++i) cluster.Propose(leader, "a");
-      REQUIRE(cluster.Await(cluster.Propose(leader, "a"))->result.error == ReplicaError::kNone);
-      cluster.runtime.RunFor(pause);
-    }
-  };
-  propose(1, absl::Milliseconds(2));
-  propose(2, absl::Microseconds(100));
-  CHECK(cluster.runtime.work_expected() == 0);
-  propose(1, absl::Microseconds(100));
-  CHECK(cluster.runtime.work_expected() > 0);
-}
-
 TEST_CASE("requests that end together are answered in portions, each in a task of its own") {
   constexpr int kRequests = 3000;
   Cluster cluster({1, 2, 3});

@@ -77,7 +77,6 @@ TEST_CASE("a wait with polling returns each event once, and ends at its timeout"
   BusyPoll poll(/*enabled=*/true);
   std::array<epoll_event, 4> events{};
   for (int round = 1; round <= 100; ++round) {
-    if (round == 50) poll.Extend();
     REQUIRE(eventfd_write(signal.get(), 1) == 0);
     REQUIRE(poll.Wait(epoll.get(), events, -1) == 1);
     CHECK(uint64_t{events[0].data.u64} == 7);

@@ -30,8 +30,6 @@ class FakeRuntime final : public Runtime {
     return std::make_unique<FakeLoop>(this, /*ordered=*/false, nullptr);
   }
 
-  int work_expected() const { return work_expected_; }  // Calls of Loop::ExpectWork.
-
   // Advances time to the next task and runs it. Returns false if there is none.
   bool RunOne() {
     if (tasks_.empty()) return false;
@@ -91,7 +89,6 @@ class FakeRuntime final : public Runtime {
       runtime_->tasks_.emplace(std::pair(runtime_->now_ + delay, ++runtime_->sequence_),
                                Item{this, std::move(task)});
     }
-    void ExpectWork() override { ++runtime_->work_expected_; }
     void AssertCurrent() const ABSL_ASSERT_EXCLUSIVE_LOCK() override {
       KV_CHECK(!ordered_ || runtime_->current_ == this, "called from outside its loop");
     }
@@ -121,7 +118,6 @@ class FakeRuntime final : public Runtime {
   raft::SplitMix64 chance_;
   absl::Duration now_ = absl::ZeroDuration();
   uint64_t sequence_ = 0;
-  int work_expected_ = 0;
   FakeLoop* current_ = nullptr;
   std::map<std::pair<absl::Duration, uint64_t>, Item> tasks_;
 };

@@ -77,7 +77,7 @@ void LogWriter::CommitQueued() {
     done_(std::move(writes));
   }
   RaiseFloorLater();
-  if (!queued_.empty()) loop_->Post([] {});  // The next beat writes the rest.
+  if (!queued_.empty()) loop_->Post([] {});  // The next batch writes the rest.
 }
 
 void LogWriter::RaiseFloorLater() {

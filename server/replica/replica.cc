@@ -32,7 +32,7 @@ constexpr absl::Duration kRoundDelay = absl::Milliseconds(5);
 // An idle leader sends a heartbeat only every second tick, because heartbeats take most of the
 // processor time of an idle cluster. With the default tick, its lease does not end between two.
 constexpr int kIdleTicks = 2;
-// The share of one beat for the callbacks of requests. Heartbeats and votes wait for that long.
+// The share of one batch for the callbacks of requests. Heartbeats and votes wait for that long.
 constexpr absl::Duration kAnswerTimeMax = absl::Milliseconds(2);
 constexpr int kAnswersMax = 1024;
 
@@ -139,7 +139,7 @@ Replica::Replica(LocalIdentity self, ReplicaOptions options, Parts parts, raft::
   raft_loop_ = runtime_->NewNimbleLoop("kvd-raft", [this] {
     raft_loop_->AssertCurrent();
     const Turn turn;
-    if (!closed_) OnBeat();
+    if (!closed_) OnBatchEnd();
   });
   handle_->Open(raft_loop_.get());
 }
@@ -223,7 +223,7 @@ absl::Duration Replica::TimeLeft(absl::Duration deadline) const {
   return std::max(deadline - runtime_->Uptime(), absl::ZeroDuration());
 }
 
-void Replica::OnBeat() {
+void Replica::OnBatchEnd() {
   core_.SetTime(absl::ToInt64Nanoseconds(runtime_->Uptime()));
   UpdateProgress();
   UpdateFlow();
@@ -237,7 +237,7 @@ void Replica::OnBeat() {
     more = output.write && output.write->update.empty();
     HandleOutput(std::move(output));
   }
-  if (const raft::Time due = core_.next_due(); due > 0) BeatAt(absl::Nanoseconds(due));
+  if (const raft::Time due = core_.next_due(); due > 0) ScheduleBatchAt(absl::Nanoseconds(due));
   Publish();
   AnswerSome();
   CloseIfDrained();
@@ -253,17 +253,17 @@ void Replica::AnswerSome() {
     answers_.pop_front();
   } while (!answers_.empty() && ++answered < kAnswersMax && runtime_->Uptime() < until);
   answers_delayed_.store(!answers_.empty(), std::memory_order_relaxed);
-  if (!answers_.empty()) ScheduleBeat();
+  if (!answers_.empty()) ScheduleBatch();
 }
 
 // The timer stays if its reason goes away. So a stream of requests costs one timer per delay, not
 // one per request. The minimum delay keeps a timer that fires early from being set again at once.
-void Replica::BeatAt(absl::Duration due) {
-  if (beat_at_ <= due) return;
-  beat_at_ = due;
+void Replica::ScheduleBatchAt(absl::Duration due) {
+  if (batch_at_ <= due) return;
+  batch_at_ = due;
   raft_loop_->PostAfter(std::max(TimeLeft(due), kCommitNotice), [this, due] {
     raft_loop_->AssertCurrent();
-    if (beat_at_ == due) beat_at_ = absl::InfiniteDuration();
+    if (batch_at_ == due) batch_at_ = absl::InfiniteDuration();
   });
 }
 
@@ -279,7 +279,7 @@ void Replica::RequestWakeUp() {
   bool log = core_.AwaitsDisk() || !proposals_.empty();
   bool machine = log_full_ || !parked_.empty() || !granted_.empty() || !changes_.empty();
   bool news = log_progress_.WakeOnAdvance(log, persisted_);
-  if (apply_progress_.WakeOnAdvance(machine, applied_) || news) ScheduleBeat();
+  if (apply_progress_.WakeOnAdvance(machine, applied_) || news) ScheduleBatch();
 }
 
 void Replica::HandleOutput(raft::Output&& output) {
@@ -316,7 +316,7 @@ void Replica::HandleOutput(raft::Output&& output) {
   if (output.drop) {
     log_->DropThrough(*output.drop);
     hold_ = log_full_ = false;
-    ScheduleBeat();
+    ScheduleBatch();
   }
 }
 
@@ -324,7 +324,7 @@ void Replica::Send(std::vector<raft::Envelope> envelopes) {
   if (!envelopes.empty()) network_->Send(std::move(envelopes));
 }
 
-void Replica::ScheduleBeat() {
+void Replica::ScheduleBatch() {
   raft_loop_->Post([] {});
 }
 
@@ -396,7 +396,7 @@ void Replica::UpdateLeaseLength(const raft::Members& members) {
 
 void Replica::OnCoreStatus(const raft::CoreStatus& core) {
   hold_ = log_full_ = hold_reads_ = false;
-  ScheduleBeat();
+  ScheduleBatch();
   if (core.role != raft::Role::kLeader) raised_to_ = 0;
   if (core.role != raft::Role::kLeader && !waiters_.empty()) {
     MARK("replica.lose_leadership_with_waiters");

@@ -246,11 +246,11 @@ class Replica {
 #define KV_RAFT_LOOP ABSL_EXCLUSIVE_LOCKS_REQUIRED(*raft_loop_)
   // Runs after each batch of tasks on the raft loop. The tasks pass inputs to the core; this
   // function handles the core's output for all of them together.
-  void OnBeat() KV_RAFT_LOOP;
+  void OnBatchEnd() KV_RAFT_LOOP;
   void HandleOutput(raft::Output&& output) KV_RAFT_LOOP;
   void UpdateProgress() KV_RAFT_LOOP;  // Reads the progress of the log and apply loops.
   void RequestWakeUp() KV_RAFT_LOOP;   // Decides which of them must wake this loop.
-  void ScheduleBeat() KV_RAFT_LOOP;    // Makes OnBeat run again.
+  void ScheduleBatch() KV_RAFT_LOOP;   // Makes OnBatchEnd run again.
   void TickLater() KV_RAFT_LOOP;
   void OnTick() KV_RAFT_LOOP;
   void NotifyIfActive() KV_RAFT_LOOP;
@@ -276,7 +276,7 @@ class Replica {
   void PaceLater() KV_RAFT_LOOP;
   void UpdateFlow() KV_RAFT_LOOP;
   void ReportSlowFollowers() KV_RAFT_LOOP;
-  void BeatAt(absl::Duration due) KV_RAFT_LOOP;
+  void ScheduleBatchAt(absl::Duration due) KV_RAFT_LOOP;
   void ForwardGathered(MemberId leader) KV_RAFT_LOOP;
   void OnForwardAnswered(uint64_t number,
                          absl::StatusOr<std::vector<ProposalResult>> results) KV_RAFT_LOOP;
@@ -406,8 +406,8 @@ class Replica {
   std::multimap<Index, Parked> parked_ ABSL_GUARDED_BY(*raft_loop_);
   bool hold_ ABSL_GUARDED_BY(*raft_loop_) = false;      // Do not propose until something changes.
   bool log_full_ ABSL_GUARDED_BY(*raft_loop_) = false;  // hold_ is set because the log is full.
-  // When the next timer of BeatAt causes a beat.
-  absl::Duration beat_at_ ABSL_GUARDED_BY(*raft_loop_) = absl::InfiniteDuration();
+  // When the next timer of ScheduleBatchAt causes a batch.
+  absl::Duration batch_at_ ABSL_GUARDED_BY(*raft_loop_) = absl::InfiniteDuration();
   bool paced_ ABSL_GUARDED_BY(*raft_loop_) = false;  // PaceLater was called, and is not over.
   Pacer pacer_ ABSL_GUARDED_BY(*raft_loop_);
   absl::Duration next_slow_report_ ABSL_GUARDED_BY(*raft_loop_);  // An uptime.

@@ -24,7 +24,7 @@ constexpr absl::Duration kVerifyDeadline = absl::Seconds(3);
 // The first machine version whose members answer kVerifyCall.
 constexpr uint32_t kVerifyVersion = 4;
 constexpr absl::Duration kVerifyPause = absl::Seconds(1);  // After a message that was not true.
-// Changes that wait, and likewise transfers. Each beat of the raft loop looks at all of them.
+// Changes that wait, and likewise transfers. Each batch of the raft loop looks at all of them.
 constexpr size_t kChangesMax = 256;
 constexpr size_t kStrangersMax = 8;  // Members that are met but not in the configuration.
 

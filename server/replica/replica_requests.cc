@@ -389,7 +389,7 @@ void Replica::BeginRead(absl::Duration deadline, Caller<ReadResult> caller) {
   });
 }
 
-// All reads since the last beat share one id, and so one round of heartbeats.
+// All reads since the last batch share one id, and so one round of heartbeats.
 void Replica::ReadGathered() {
   if (reads_.empty() || hold_reads_) return;
   raft::ReadId read = next_number_++;

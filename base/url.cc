@@ -46,6 +46,12 @@ bool Url::IsLocal() const {
   return is_unix() || host == "localhost" || host == "::1";
 }
 
+std::vector<std::string> Texts(const std::vector<Url>& urls) {
+  std::vector<std::string> texts;
+  for (const Url& url : urls) texts.push_back(url.Text());
+  return texts;
+}
+
 absl::StatusOr<Url> ParseUrl(std::string_view text, uint16_t port_min) {
   Url url;
   std::string_view rest = text;

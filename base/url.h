@@ -5,6 +5,7 @@
 #include <cstdint>
 #include <string>
 #include <string_view>
+#include <vector>
 
 #include "absl/status/statusor.h"
 
@@ -30,6 +31,8 @@ struct Url {
 
   friend auto operator<=>(const Url&, const Url&) = default;
 };
+
+std::vector<std::string> Texts(const std::vector<Url>& urls);
 
 // Parses a URL or a plain host:port (Scheme::kNone). A slash at the end is ignored. `port_min` is 0
 // where the system may choose the port. An error only says what is wrong, for example "has no

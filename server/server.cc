@@ -9,21 +9,18 @@
 
 #include <algorithm>
 #include <atomic>
-#include <condition_variable>
 #include <cstdlib>
 #include <filesystem>
+#include <functional>
+#include <future>
 #include <utility>
 
-#include <functional>
 #include "base/descriptors.h"
-#include "base/mutex.h"
 #include "base/status.h"
 #include "base/version.h"
-#include "proto/internal/parse.h"
 #include "server/admin/admin_server.h"
 #include "server/admin/metrics.h"
 #include "server/cluster/identity.h"
-#include "server/cluster/slots.h"
 #include "server/cluster/stopping_driver.h"
 #include "server/http/listen_url.h"
 #include "server/node/node.h"
@@ -53,12 +50,6 @@ constexpr absl::Duration kDiskLook = absl::Seconds(1);     // Between two looks 
 constexpr absl::Duration kDiskReport = absl::Seconds(10);  // Between two log lines about it.
 constexpr char kNotifySocket[] = "NOTIFY_SOCKET";          // Set by systemd.
 
-std::vector<std::string> Texts(const std::vector<Url>& urls) {
-  std::vector<std::string> texts;
-  for (const Url& url : urls) texts.push_back(url.Text());
-  return texts;
-}
-
 // The setting that defines the members, for the log.
 std::string MembersSetting(const Config& config) {
   if (!config.discovery.statefulset.empty()) {
@@ -75,30 +66,6 @@ std::string MembersSetting(const Config& config) {
 std::string EnvironmentVariable(const char* name) {
   const char* value = std::getenv(name);
   return value == nullptr ? "" : value;
-}
-
-// Returns nothing if the members are listed in --initial-cluster.
-std::optional<cluster::Discovery> MakeDiscovery(const Config& config) {
-  const DiscoveryConfig& settings = config.discovery;
-  if (!settings.on()) return std::nullopt;
-  cluster::Discovery discovery;
-  for (const ListedMember& listed : settings.join) {
-    discovery.slots.push_back({.name = listed.name, .peer_urls = Texts(listed.peer_urls)});
-  }
-  discovery.slot_prefix = settings.statefulset;
-  const Url own = config.initial_advertise_peer_urls.front();
-  discovery.slot_urls = [&settings = config.discovery, own](const std::string& name) {
-    const Url url{
-        fmt::format("{}.{}.{}.svc", name, settings.peer_service, settings.kubernetes_namespace),
-        own.port, own.scheme};
-    return std::vector<std::string>{url.Text()};
-  };
-  // Only one member restores the backup; the others replicate its data.
-  discovery.founders_max = config.restore_from.empty() ? settings.max_founders : 1;
-  discovery.has_marker = !settings.statefulset.empty() && settings.marker;
-  discovery.may_found_alone = config.initial_cluster_is_new;
-  discovery.reinitialize = settings.reinitialize;
-  return discovery;
 }
 
 cluster::Deployment MakeDeployment(const Config& config) {
@@ -161,8 +128,8 @@ void WarnAboutOpenFiles(const Config& config) {
                  path, about.st_mode & 0777);
   };
   check("the data directory", config.data_dir);
-  check("the password file", config.auth.root_password_file);
-  if (config.auth.jwt) check("the key file", config.auth.jwt->private_key_file);
+  check("the password file", config.services.auth.root_password_file);
+  if (config.services.auth.jwt) check("the key file", config.services.auth.jwt->private_key_file);
 }
 
 }  // namespace
@@ -181,35 +148,33 @@ class Server::Running {
   bool SkipWaits();
 
  private:
+  enum class Phase {
+    kRunning,
+    kWaiting,  // Stop was called, and `stopping_driver_` decides when the shutdown begins.
+    kShuttingDown,
+  };
+
   api::AdminOptions MakeAdminOptions();
   NodeConfig MakeNodeConfig();
-  void AddDiscovery(NodeConfig& node) const;
   PeerNetworkOptions MakeNetworkOptions();
-  api::Options MakeApiOptions();
   void OpenWaitingPort();
   std::string Waits() const;
   void OnStarted(absl::Status status);
   void Serve();
   void AwaitLeader();
-  void End(std::string_view sentence);
-  cluster::DesiredSource* CountSource() const;
-  cluster::StoppingOptions MakeStoppingOptions() const;
-  cluster::StoppingDriver::Parts MakeStoppingParts();
-  cluster::Stopping::Facts StoppingFacts();
-  void StopBeingReady();
-  void ShutDown();
+  void End(const absl::Status& status);
+  void ShutDown(std::function<void()> stopped);
   void StopAll();
   void WatchDisk();
 
   const Config config_;
   const std::function<void(int exit_status)> ended_;
-  // These two are used by Reload only.
-  LogLevel log_level_;
-  std::vector<std::string> warnings_ = config_.warnings;
+  std::vector<std::string> warnings_ = config_.warnings;  // Already logged. Used by Reload only.
+  std::atomic<Phase> phase_ = Phase::kRunning;
+  std::atomic<bool> serving_ = false;
   std::atomic<bool> failed_ = false;
-  std::atomic<bool> shutting_down_ = false;
   ThreadRuntime runtime_{config_.busy_poll.value_or(false)};
-  // Works on when all other loops wait for the disk, also while the members below are destroyed.
+  // Keeps running while all other loops wait for the disk, and while later fields are destroyed.
   absl::Duration disk_reported_ = -absl::InfiniteDuration();
   const std::unique_ptr<Loop> disk_loop_ = runtime_.NewLoop("disk-watch");
   api::Metrics metrics_;
@@ -217,27 +182,22 @@ class Server::Running {
   api::AdminServer admin_;
   PeerNetwork network_;
   const absl::StatusOr<std::unique_ptr<Platform>> platform_;
-  LoginSources logins_{&runtime_, &config_.auth};
+  LoginSources logins_{&runtime_, &config_.services.auth};
   std::atomic<bool> removed_ = false;
   Node node_;
 
-  Mutex mutex_;
-  std::condition_variable changed_;
-  int64_t quota_bytes_ ABSL_GUARDED_BY(mutex_);
-  bool stopping_ ABSL_GUARDED_BY(mutex_) = false;
-  bool node_stopped_ ABSL_GUARDED_BY(mutex_) = false;
-  std::unique_ptr<api::Services> services_ ABSL_GUARDED_BY(mutex_);
+  // After Start, these are used on `loop_` only.
+  api::Options options_ = config_.services;  // A reload changes the quota.
+  std::unique_ptr<api::Services> services_;
+  std::unique_ptr<api::WaitingPort> waiting_port_;
 
-  std::unique_ptr<api::WaitingPort> waiting_port_;  // Used on `loop_` only.
-  std::function<void()> stopped_;
   std::unique_ptr<Loop> loop_;
-  std::unique_ptr<cluster::StoppingDriver> stopping_driver_;  // Set once, under mutex_.
+  std::unique_ptr<cluster::StoppingDriver> stopping_driver_;  // Set before Phase::kWaiting.
 };
 
 Server::Running::Running(Config config, std::function<void(int exit_status)> ended)
     : config_(std::move(config)),
       ended_(std::move(ended)),
-      log_level_(config_.log_level),
       security_(&runtime_, config_,
                 std::bind_front(&api::Metrics::SetCertificateExpiry, &metrics_)),
       admin_(&runtime_, MakeAdminOptions(), &metrics_),
@@ -245,7 +205,6 @@ Server::Running::Running(Config config, std::function<void(int exit_status)> end
                MakeNetworkOptions()),
       platform_(Platform::Open(&runtime_, config_, EnvironmentVariable)),
       node_(runtime_, network_, WatchedDisk(), MakeNodeConfig()),
-      quota_bytes_(config_.quota_backend_bytes),
       loop_(runtime_.NewLoop("server")) {}
 
 // The callbacks run only after `node_` was created.
@@ -255,8 +214,7 @@ api::AdminOptions Server::Running::MakeAdminOptions() {
   options.tls = security_.client();
   options.idle = [this] { return !node_.membership_status().waits.empty(); };
   options.stopping = [this] {
-    const MutexLock held(mutex_);
-    return stopping_driver_ ? stopping_driver_->waits_for() : "";
+    return phase_ == Phase::kWaiting ? stopping_driver_->waits_for() : "";
   };
   return options;
 }
@@ -266,9 +224,9 @@ PeerNetworkOptions Server::Running::MakeNetworkOptions() {
   options.listen_urls = Texts(config_.listen_peer_urls);
   options.data_dir = config_.data_dir + "/member";
   options.env = WatchedDisk();
-  options.outbox_bytes_max = config_.Memory().outbox_bytes;
+  options.outbox_bytes_max = config_.node.raft.max_log_bytes;  // More than is in flight.
   options.message_bytes_max =
-      std::max(options.message_bytes_max, config_.max_request_bytes + kEnvelopeBytes);
+      std::max(options.message_bytes_max, config_.services.request_bytes_max + kEnvelopeBytes);
   if (const uint64_t limit = config_.memory_limit_bytes; limit != 0) {
     options.memory_bytes_max =
         std::max(std::min(options.memory_bytes_max, limit / 4), 2 * options.message_bytes_max);
@@ -288,35 +246,14 @@ PeerNetworkOptions Server::Running::MakeNetworkOptions() {
 }
 
 NodeConfig Server::Running::MakeNodeConfig() {
-  const MemoryShares shares = config_.Memory();
-  NodeConfig node;
-  node.name = config_.name;
-  node.data_dir = config_.data_dir;
-  for (const ListedMember& listed : config_.initial_cluster) {
-    node.initial_cluster.push_back({.name = listed.name, .peer_urls = Texts(listed.peer_urls)});
-  }
-  node.initial_cluster_token = config_.initial_cluster_token;
-  node.initial_cluster_exists = config_.initial_cluster_exists;
+  NodeConfig node = config_.node;
   node.peer_urls = OwnPeerUrls(config_);
-  node.client_urls = Texts(config_.advertise_client_urls);
-  node.version = std::string(api::kKvdVersion);
-  AddDiscovery(node);
-  if (config_.force_name == config_.name) node.force_new_cluster = config_.force_cluster_id;
-  node.restore_from = config_.restore_from;
-  node.restore_order = {.bump = config_.restore_bump, .mark_compacted = config_.restore_bump > 0};
-  node.tick = config_.heartbeat_interval;
-  node.raft.election_ticks = config_.ElectionTicks();
-  node.raft.max_log_bytes = shares.log_bytes;
-  node.raft.max_inflight_bytes = std::min(node.raft.max_inflight_bytes, shares.inflight_log_bytes);
-  node.raft.lease_reads = config_.lease_reads;
-  node.command_fields_max = std::max(kPeerFieldsMax, kFieldsPerTxnOp * config_.max_txn_ops);
-  node.flush_log_bytes = shares.flush_log_bytes;
-  node.log_memtable_bytes =
-      std::min(shares.log_memtable_bytes, MostLogMemtableBytes(config_.data_dir));
-  node.memtable_bytes = shares.memtable_bytes;
-  node.block_cache_bytes = shares.block_cache_bytes;
-  node.record_cache_bytes = shares.record_cache_bytes;
-  node.state_check_interval = config_.hash_check_interval;
+  node.log_memtable_bytes = std::min(node.log_memtable_bytes, MostLogMemtableBytes(node.data_dir));
+  if (node.discovery && platform_.ok()) {
+    node.desired = (*platform_)->desired();
+    node.names = (*platform_)->names();
+    node.marker = (*platform_)->marker();
+  }
   node.disk_taken = [this] {
     RETURN_IF_ERROR(security_.OnDiskTaken(node_.identity().node_uuid, platform_->get()));
     return network_.Listen();
@@ -345,70 +282,17 @@ NodeConfig Server::Running::MakeNodeConfig() {
   return node;
 }
 
-void Server::Running::AddDiscovery(NodeConfig& node) const {
-  node.discovery = MakeDiscovery(config_);
-  if (!node.discovery || !platform_.ok()) return;
-  const DiscoveryConfig& discovery = config_.discovery;
-  node.desired = (*platform_)->desired();
-  node.names = (*platform_)->names();
-  node.marker = (*platform_)->marker();
-  node.count_decides = CountSource() != nullptr;
-  node.desired_poll_interval = discovery.desired_poll_interval;
-  node.reconciler = {.slot_prefix = discovery.statefulset,
-                     .stability_window = discovery.stability_window,
-                     .unreachable_before_remove = discovery.unreachable_before_remove,
-                     .replace_after_inactive = discovery.replace_after_inactive,
-                     .standby_learners = discovery.standby_learners,
-                     .max_voters = discovery.max_voters,
-                     .max_catching_up = discovery.max_catching_up};
-}
-
-api::Options Server::Running::MakeApiOptions() {
-  api::Options options;
-  options.listen_client_urls = Texts(config_.listen_client_urls);
-  options.listen_client_http_urls = Texts(config_.listen_client_http_urls);
-  options.json_gateway = config_.enable_grpc_gateway;
-  options.allowed_origins = config_.cors;
-  options.allowed_hosts = config_.host_whitelist;
-  options.routes = admin_.RoutesForClientPort();
-  options.tls = security_.client();
-  options.measure_disk = [directory = config_.data_dir,
-                          last = std::optional<DiskSpace>()]() mutable {
-    return last = MeasureDiskSpace(directory, last);
-  };
-  options.election_timeout = config_.election_timeout;
-  options.request_bytes_max = config_.max_request_bytes;
-  options.txn_ops_max = config_.max_txn_ops;
-  options.quota_bytes = config_.quota_backend_bytes;
-  options.learners_max = config_.max_learners;
-  options.auto_compaction = {.period = config_.compact_before,
-                             .revisions = config_.compact_revisions};
-  options.concurrent_streams_max = config_.max_concurrent_streams;
-  options.keepalive_min_time = config_.grpc_keepalive_min_time;
-  options.keepalive_interval = config_.grpc_keepalive_interval;
-  options.keepalive_timeout = config_.grpc_keepalive_timeout;
-  options.auth = config_.auth;
-  options.certificates_name_users = config_.client_tls.client_cert_auth;
-  options.processors = config_.processors;
-  if (const uint64_t limit = config_.memory_limit_bytes; limit != 0) {
-    options.memory_bytes_max = limit / 4;
-    options.range_bytes_max = std::min(options.range_bytes_max, options.memory_bytes_max / 2);
-    options.deletion_bytes_max = std::min<size_t>(options.deletion_bytes_max, limit / 4);
-  }
-  options.watch_progress_interval = config_.watch_progress_notify_interval;
-  return options;
-}
-
-// Says what the process waits for while it waits: nothing else may be able to.
+// Logs a disk operation that hangs, because the thread that waits for it cannot.
 void Server::Running::WatchDisk() {
   KeepDescriptors();
   const std::optional<DiskHang> hang = FindDiskHang();
   const absl::Duration now = runtime_.Uptime();
   if (hang && now - disk_reported_ >= kDiskReport) {
     disk_reported_ = now;
-    spdlog::warn(
-        "slow disk: {}{}", hang->text,
-        shutting_down_ ? "; the shutdown waits for it, and another signal ends kvd at once" : "");
+    spdlog::warn("slow disk: {}{}", hang->text,
+                 phase_ == Phase::kShuttingDown
+                     ? "; the shutdown waits for it, and another signal ends kvd at once"
+                     : "");
   }
   disk_loop_->PostAfter(kDiskLook, [this] { WatchDisk(); });
 }
@@ -420,8 +304,8 @@ absl::Status Server::Running::Start() {
   RETURN_IF_ERROR(logins_.Start(platform_->get()));
   // The client port opens much later. Check it now, because the process must not create a cluster
   // if the port is not available.
-  RETURN_IF_ERROR(api::CheckListenUrls(Texts(config_.listen_client_urls)));
-  RETURN_IF_ERROR(api::CheckListenUrls(Texts(config_.listen_client_http_urls)));
+  RETURN_IF_ERROR(api::CheckListenUrls(options_.listen_client_urls));
+  RETURN_IF_ERROR(api::CheckListenUrls(options_.listen_client_http_urls));
   admin_.SetProbes(std::make_shared<api::Probes>([this] { return Waits(); }));
   RETURN_IF_ERROR(admin_.Start());
   node_.Start([this](absl::Status status) { OnStarted(std::move(status)); });
@@ -434,24 +318,17 @@ std::string Server::Running::Waits() const {
 }
 
 void Server::Running::OpenWaitingPort() {
-  {
-    const MutexLock held(mutex_);
-    if (stopping_ || services_) return;
-  }
+  if (phase_ == Phase::kShuttingDown || services_) return;
   waiting_port_ = std::make_unique<api::WaitingPort>(
       &runtime_, &metrics_, MakeAdminHandlers(&node_, &security_, MakeDeployment(config_)),
-      [this] { return Waits(); }, config_.auth);
-  const absl::Status status =
-      waiting_port_->Start(Texts(config_.listen_client_urls), security_.client());
+      [this] { return Waits(); }, config_.services.auth);
+  const absl::Status status = waiting_port_->Start(options_.listen_client_urls, security_.client());
   if (!status.ok())
     spdlog::warn("cannot answer status requests during startup: {}", Message(status));
 }
 
 void Server::Running::OnStarted(absl::Status status) {
-  if (!status.ok()) {
-    End(fmt::format("cannot start: {}", Message(status)));
-    return;
-  }
+  if (!status.ok()) return End(status);
   security_.OnMember(&network_, &node_.replica(), &node_.machine());
   // Not on this loop, which belongs to the node: closing the waiting port waits for its calls, and
   // these wait for the node.
@@ -460,8 +337,15 @@ void Server::Running::OnStarted(absl::Status status) {
 
 void Server::Running::Serve() {
   waiting_port_.reset();
-  auto services = std::make_unique<api::Services>(
-      MakeApiOptions(),
+  if (phase_ == Phase::kShuttingDown) return;
+  options_.routes = admin_.RoutesForClientPort();
+  options_.tls = security_.client();
+  options_.measure_disk = [directory = config_.data_dir,
+                           last = std::optional<DiskSpace>()]() mutable {
+    return last = MeasureDiskSpace(directory, last);
+  };
+  services_ = std::make_unique<api::Services>(
+      options_,
       api::Services::Parts{.runtime = &runtime_,
                            .replica = &node_.replica(),
                            .machine = &node_.machine(),
@@ -470,19 +354,9 @@ void Server::Running::Serve() {
                            .admin = MakeAdminHandlers(&node_, &security_, MakeDeployment(config_)),
                            .jwt = logins_.jwt(),
                            .service_accounts = logins_.service_accounts()});
-  absl::Status status;
-  {
-    const MutexLock held(mutex_);
-    if (stopping_) return;
-    services->SetQuota(quota_bytes_);  // A reload may have changed it.
-    status = services->Start();
-    services_ = std::move(services);
-    if (status.ok()) admin_.SetProbes(services_->probes());
-  }
-  if (!status.ok()) {
-    End(fmt::format("cannot start: {}", Message(status)));
-    return;
-  }
+  serving_ = true;
+  if (const absl::Status status = services_->Start(); !status.ok()) return End(status);
+  admin_.SetProbes(services_->probes());
   admin_.SetStarted();
   AwaitLeader();
 }
@@ -497,14 +371,14 @@ void Server::Running::AwaitLeader() {
       return;
     }
     spdlog::info("ready to serve client requests: name={} client-urls={}", config_.name,
-                 fmt::join(Texts(config_.advertise_client_urls), ","));
+                 fmt::join(config_.node.client_urls, ","));
     loop_->Post([] { NotifySystemd(EnvironmentVariable(kNotifySocket), "READY=1"); });
   });
 }
 
-void Server::Running::End(std::string_view sentence) {
+void Server::Running::End(const absl::Status& status) {
   failed_ = true;
-  spdlog::critical("{}", sentence);
+  spdlog::critical("cannot start: {}", Message(status));
   ended_(1);
 }
 
@@ -513,125 +387,72 @@ void Server::Running::Reload(const Config& now) {
     if (std::ranges::count(warnings_, warning) == 0) spdlog::warn("{}", warning);
   }
   warnings_ = now.warnings;
-  if (now.log_level != log_level_) {
-    spdlog::info("log-level changed from {} to {}",
-                 spdlog::level::to_string_view(SpdlogLevel(log_level_)),
-                 spdlog::level::to_string_view(SpdlogLevel(now.log_level)));
-    log_level_ = now.log_level;
-    spdlog::default_logger()->set_level(SpdlogLevel(log_level_));
+  const spdlog::level::level_enum level = SpdlogLevel(now.log_level);
+  if (const auto before = spdlog::default_logger()->level(); level != before) {
+    spdlog::info("log-level changed from {} to {}", spdlog::level::to_string_view(before),
+                 spdlog::level::to_string_view(level));
+    spdlog::default_logger()->set_level(level);
   }
-  const MutexLock held(mutex_);
-  if (now.quota_backend_bytes == quota_bytes_) return;
-  spdlog::info("quota-backend-bytes changed from {} to {}", quota_bytes_, now.quota_backend_bytes);
-  quota_bytes_ = now.quota_backend_bytes;
-  if (services_) services_->SetQuota(quota_bytes_);
+  loop_->Post([this, bytes = now.services.quota_bytes] {
+    if (bytes == options_.quota_bytes) return;
+    if (services_) services_->SetQuota(bytes);
+    spdlog::info("quota-backend-bytes changed from {} to {}", options_.quota_bytes, bytes);
+    options_.quota_bytes = bytes;
+  });
 }
 
 void Server::Running::Stop(std::function<void()> stopped) {
   NotifySystemd(EnvironmentVariable(kNotifySocket), "STOPPING=1");
-  stopped_ = std::move(stopped);
-  const cluster::StoppingOptions options = MakeStoppingOptions();
-  if (!options.waits()) return ShutDown();
-  auto driver = std::make_unique<cluster::StoppingDriver>(MakeStoppingParts(), options);
-  cluster::StoppingDriver* const started = driver.get();
-  {
-    const MutexLock held(mutex_);
-    stopping_driver_ = std::move(driver);
-  }
-  started->Start();
+  if (!config_.stop.waits() || !platform_.ok()) return ShutDown(std::move(stopped));
+  cluster::StoppingDriver::Parts parts{
+      .runtime = &runtime_,
+      .desired = config_.stop.slot ? (*platform_)->desired() : nullptr,
+      .facts = [this]() -> cluster::Stopping::Facts {
+        if (!serving_ || removed_) return {};
+        return {.member = true, .leaderless = node_.replica().leaderless()};
+      },
+      .ask_permit = std::bind_front(&Node::AskPermit, &node_),
+      .ask_leave = std::bind_front(&Node::Leave, &node_),
+      .log = [](std::string_view line) { spdlog::info("{}", line); },
+      .stop_being_ready =
+          [this] {
+            loop_->Post([this] {
+              if (services_) services_->Drain();
+            });
+          },
+      .shut_down = [this, stopped] { ShutDown(stopped); }};
+  stopping_driver_ = std::make_unique<cluster::StoppingDriver>(std::move(parts), config_.stop);
+  phase_ = Phase::kWaiting;
+  stopping_driver_->Start();
 }
 
-void Server::Running::ShutDown() {
-  shutting_down_ = true;
+void Server::Running::ShutDown(std::function<void()> stopped) {
+  phase_ = Phase::kShuttingDown;
   disk_loop_->Post([this] { disk_reported_ = -absl::InfiniteDuration(); });  // Report it again.
-  {
-    const MutexLock held(mutex_);
-    stopping_ = true;
-  }
-  loop_->Post([this] {
+  loop_->Post([this, stopped = std::move(stopped)] {
     StopAll();
-    stopped_();
+    stopped();
   });
 }
 
 bool Server::Running::SkipWaits() {
-  {
-    const MutexLock held(mutex_);
-    if (stopping_) return false;
-  }
+  if (phase_ != Phase::kWaiting) return false;
   stopping_driver_->SkipWaits();
   return true;
 }
 
-// The source of the desired number of members, if it may add and remove members; otherwise null.
-cluster::DesiredSource* Server::Running::CountSource() const {
-  const bool counted = config_.discovery.desired_from != DiscoveryConfig::DesiredFrom::kNone;
-  return platform_.ok() && counted ? (*platform_)->desired() : nullptr;
-}
-
-cluster::StoppingOptions Server::Running::MakeStoppingOptions() const {
-  cluster::StoppingOptions options{.slot = {},
-                                   .delay = config_.stop.delay,
-                                   .guard_max_wait = config_.stop.guard_max_wait,
-                                   .leave_timeout = config_.stop.leave_timeout,
-                                   .grace_period = config_.stop.grace_period,
-                                   .leaderless_max = 10 * config_.election_timeout};
-  if (CountSource() != nullptr) {
-    options.slot = cluster::SlotNumber(config_.discovery.statefulset, config_.name);
-  }
-  return options;
-}
-
-cluster::StoppingDriver::Parts Server::Running::MakeStoppingParts() {
-  return {
-      .runtime = &runtime_,
-      .desired = CountSource(),
-      .facts = [this] { return StoppingFacts(); },
-      .ask_permit =
-          [this](cluster::PermitReason reason, cluster::StoppingDriver::Answered done) {
-            node_.AskPermit(reason, std::move(done));
-          },
-      .ask_leave = [this](cluster::StoppingDriver::Answered done) { node_.Leave(std::move(done)); },
-      .log = [](std::string_view line) { spdlog::info("{}", line); },
-      .stop_being_ready = [this] { StopBeingReady(); },
-      .shut_down = [this] { ShutDown(); }};
-}
-
-cluster::Stopping::Facts Server::Running::StoppingFacts() {
-  cluster::Stopping::Facts facts;
-  const MutexLock held(mutex_);
-  facts.member = services_ && !removed_;
-  if (facts.member) facts.leaderless = node_.replica().leaderless();
-  return facts;
-}
-
-void Server::Running::StopBeingReady() {
-  const MutexLock held(mutex_);
-  if (services_) services_->Drain();
-}
-
 void Server::Running::StopAll() {
   waiting_port_.reset();
-  std::unique_ptr<api::Services> services;
-  {
-    const MutexLock held(mutex_);
-    stopping_ = true;
-    services = std::move(services_);
+  serving_ = false;
+  if (services_) {
+    services_->Drain();
+    services_->Stop(config_.drain_timeout);
   }
-  if (services) {
-    services->Drain();
-    services->Stop(config_.stop.drain_timeout);
-  }
-  node_.Stop(kDrainGrace, [this] {
-    const MutexLock held(mutex_);
-    node_stopped_ = true;
-    changed_.notify_all();
-  });
-  {
-    const MutexLock held(mutex_);
-    while (!node_stopped_) mutex_.Await(changed_);
-  }
-  services.reset();
+  std::promise<void> stopped;
+  const std::future<void> node_stopped = stopped.get_future();
+  node_.Stop(kDrainGrace, [done = std::move(stopped)]() mutable { done.set_value(); });
+  node_stopped.wait();
+  services_.reset();
   network_.Stop();
   admin_.Stop();
   if (!failed_) spdlog::info("stopped");  // Otherwise the last line is the reason.

@@ -12,7 +12,7 @@
 namespace kv {
 namespace {
 
-using ReadFile = std::function<absl::StatusOr<std::string>(const std::string& path)>;
+using ReadText = std::function<absl::StatusOr<std::string>(const std::string& path)>;
 
 constexpr std::string_view kMount = "/sys/fs/cgroup";
 // In version 1, a larger value means "no limit".
@@ -25,7 +25,7 @@ std::optional<uint64_t> Number(std::string_view text) {
   return number;
 }
 
-std::vector<std::string> Words(const ReadFile& read_file, const std::string& path) {
+std::vector<std::string> Words(const ReadText& read_file, const std::string& path) {
   const absl::StatusOr<std::string> text = read_file(path);
   return text.ok() ? Split(Trim(*text), ' ') : std::vector<std::string>();
 }
@@ -50,7 +50,7 @@ std::vector<std::string> Upwards(std::string_view path) {
   return paths;
 }
 
-void ReadVersion2(const ReadFile& read_file, std::string_view path, CgroupLimits& limits) {
+void ReadVersion2(const ReadText& read_file, std::string_view path, CgroupLimits& limits) {
   for (const std::string& group : Upwards(path)) {
     const std::string folder = fmt::format("{}{}", kMount, group);
     for (const std::string& word : Words(read_file, folder + "/memory.max")) {
@@ -61,7 +61,7 @@ void ReadVersion2(const ReadFile& read_file, std::string_view path, CgroupLimits
   }
 }
 
-void ReadVersion1(const ReadFile& read_file, std::string_view controller, std::string_view path,
+void ReadVersion1(const ReadText& read_file, std::string_view controller, std::string_view path,
                   CgroupLimits& limits) {
   const auto number = [&read_file](const std::string& file) -> std::optional<uint64_t> {
     const std::vector<std::string> words = Words(read_file, file);
@@ -81,7 +81,7 @@ void ReadVersion1(const ReadFile& read_file, std::string_view controller, std::s
 
 }  // namespace
 
-CgroupLimits ReadCgroupLimits(const ReadFile& read_file) {
+CgroupLimits ReadCgroupLimits(const ReadText& read_file) {
   CgroupLimits limits;
   const absl::StatusOr<std::string> groups = read_file("/proc/self/cgroup");
   if (!groups.ok()) return limits;

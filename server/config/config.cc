@@ -10,6 +10,7 @@
 #include "absl/strings/ascii.h"
 #include "base/status.h"
 #include "base/version.h"
+#include "proto/internal/parse.h"
 #include "server/config/cgroup.h"
 #include "server/config/discovery.h"
 #include "server/config/flags.h"
@@ -71,9 +72,7 @@ absl::Status Apply(const Flag& flag, const Given& given, Config& config) {
 }
 
 std::string JoinUrls(const std::vector<Url>& urls) {
-  std::vector<std::string> texts;
-  for (const Url& url : urls) texts.push_back(url.Text());
-  return fmt::format("{}", fmt::join(texts, ","));
+  return fmt::format("{}", fmt::join(Texts(urls), ","));
 }
 
 // The default of `flag`: the URLs in `listen`, with the host name in place of a wildcard.
@@ -104,7 +103,7 @@ std::vector<Url> DerivePeerUrls(const ConfigSources& sources, Config& config) {
   if (self != config.initial_cluster.end()) {
     if (std::ranges::is_permutation(self->peer_urls, listen)) return listen;
     // In these cases, etcd starts with the URLs of the list.
-    if (config.initial_cluster_exists || std::ranges::any_of(listen, IsWildcard) ||
+    if (config.node.initial_cluster_exists || std::ranges::any_of(listen, IsWildcard) ||
         IsSameAddress(sources, self->peer_urls.front(), EtcdDefaultPeerUrl())) {
       return self->peer_urls;
     }
@@ -117,17 +116,40 @@ std::vector<Url> DerivePeerUrls(const ConfigSources& sources, Config& config) {
   return DeriveUrls(sources, "--initial-advertise-peer-urls", std::move(listen), config);
 }
 
+// Divides --memory-bytes. The process takes memory as the data grows, not before.
+void ShareMemory(Config& config) {
+  const uint64_t memory = config.memory_bytes;
+  // The log's database writes to a file what is still in the log when its memtable is full. So the
+  // larger that memtable is beside the log, the fewer entries are written twice.
+  const uint64_t writes = std::min(memory / 2, kMostWriteBytes);
+  const uint64_t log_share = std::min(writes / 4, kMostLogBytes);
+  // The log must hold some requests of the largest size, which may take a fifth of the memory.
+  const uint64_t log =
+      std::max(log_share, std::min(4 * config.services.request_bytes_max, memory / 5));
+  const uint64_t caches = memory - (writes - log_share) - log;
+  NodeConfig& node = config.node;
+  node.raft.max_log_bytes = log;
+  node.log_memtable_bytes = writes - 2 * log_share;
+  node.memtable_bytes =
+      log_share / 2;  // While one is flushed, memtables take up to 2.5 times this.
+  node.block_cache_bytes = caches / 3 * 2;
+  node.record_cache_bytes = caches / 3;
+  // These two need no share, because they refer to entries of the log.
+  node.flush_log_bytes = log / 2;
+  node.raft.max_inflight_bytes = std::min(raft::Options().max_inflight_bytes, log / 2);
+}
+
 // Derives memory and thread settings from the limits of the container.
 void FillLimits(const ConfigSources& sources, Config& config) {
   const CgroupLimits limits = ReadCgroupLimits(sources.read_file);
   config.memory_limit_bytes = limits.memory_bytes.value_or(0);
-  config.processors = sources.processors;
+  config.services.processors = sources.processors;
   if (limits.millicpus) {
-    config.processors =
-        std::clamp<uint64_t>((*limits.millicpus + 999) / 1000, 1, config.processors);
+    config.services.processors =
+        std::clamp<uint64_t>((*limits.millicpus + 999) / 1000, 1, config.services.processors);
   }
   // Polling would use up a CPU limit, and the kernel then pauses the whole process.
-  config.busy_poll = config.busy_poll.value_or(!limits.millicpus && config.processors > 1);
+  config.busy_poll = config.busy_poll.value_or(!limits.millicpus && config.services.processors > 1);
   if (config.memory_bytes != 0) return;
   config.memory_bytes =
       limits.memory_bytes
@@ -135,17 +157,18 @@ void FillLimits(const ConfigSources& sources, Config& config) {
           : std::clamp(sources.memory_bytes / 8, kLeastDefaultBytes, kMostDefaultBytes);
   // etcd starts with any --max-request-bytes. Large requests get more memory if there is some.
   if (!limits.memory_bytes) {
-    config.memory_bytes =
-        std::max(config.memory_bytes,
-                 std::min(kRequestsInMemory * config.max_request_bytes, sources.memory_bytes / 2));
+    config.memory_bytes = std::max(
+        config.memory_bytes,
+        std::min(kRequestsInMemory * config.services.request_bytes_max, sources.memory_bytes / 2));
   }
-  const uint64_t fitting = config.Memory().log_bytes / 4;
-  if (fitting >= config.max_request_bytes) return;
-  config.warnings.push_back(
-      fmt::format("--max-request-bytes={} needs --memory-bytes={}, but kvd has {}; it uses {}",
-                  config.max_request_bytes, kRequestsInMemory * config.max_request_bytes,
-                  config.memory_bytes, fitting));
-  config.max_request_bytes = fitting;
+  ShareMemory(config);
+  const uint64_t fitting = config.node.raft.max_log_bytes / 4;
+  if (fitting >= config.services.request_bytes_max) return;
+  config.warnings.push_back(fmt::format(
+      "--max-request-bytes={} needs --memory-bytes={}, but kvd has {}; it uses {}",
+      config.services.request_bytes_max, kRequestsInMemory * config.services.request_bytes_max,
+      config.memory_bytes, fitting));
+  config.services.request_bytes_max = fitting;
 }
 
 absl::Status FillDataDir(const ConfigSources& sources, Config& config) {
@@ -209,7 +232,8 @@ absl::Status FillDefaults(const ConfigSources& sources, Config& config) {
   }
   RETURN_IF_ERROR(FillDiscovery(sources, config));
   FillLimits(sources, config);
-  if (config.name.empty()) config.name = Config().name;
+  ShareMemory(config);
+  if (config.name.empty()) config.name = "default";
   RETURN_IF_ERROR(FillDataDir(sources, config));
   RETURN_IF_ERROR(FillRestoredList(sources, config));
   if (config.listen_client_urls.empty())
@@ -359,38 +383,15 @@ absl::Status ApplySources(const ConfigSources& sources, const Arguments& argumen
   return absl::OkStatus();
 }
 
-}  // namespace
-
-MemoryShares Config::Memory() const {
-  // The log's database writes to a file what is still in the log when its memtable is full. So the
-  // larger that memtable is beside the log, the fewer entries are written twice.
-  const uint64_t writes = std::min(memory_bytes / 2, kMostWriteBytes);
-  const uint64_t log_share = std::min(writes / 4, kMostLogBytes);
-  // The log must hold some requests of the largest size, which may take a fifth of the memory.
-  const uint64_t log = std::max(log_share, std::min(4 * max_request_bytes, memory_bytes / 5));
-  const uint64_t caches = memory_bytes - (writes - log_share) - log;
-  return {.log_bytes = log,
-          .flush_log_bytes = log / 2,
-          .inflight_log_bytes = log / 2,
-          .outbox_bytes = log,
-          .log_memtable_bytes = writes - 2 * log_share,
-          .memtable_bytes = log_share / 2,
-          .block_cache_bytes = caches / 3 * 2,
-          .record_cache_bytes = caches / 3};
-}
-
-int Config::ElectionTicks() const {
-  return static_cast<int>(election_timeout / heartbeat_interval);
-}
-
+// Checks rules between several settings.
 absl::Status Validate(const Config& config) {
-  if (config.election_timeout < 5 * config.heartbeat_interval) {
+  if (config.services.election_timeout < 5 * config.node.tick) {
     return Wrong(
         fmt::format("--election-timeout={} must be at least 5 times --heartbeat-interval={}; raise "
                     "the timeout to {} or more, or lower the interval",
-                    absl::ToInt64Milliseconds(config.election_timeout),
-                    absl::ToInt64Milliseconds(config.heartbeat_interval),
-                    5 * absl::ToInt64Milliseconds(config.heartbeat_interval)));
+                    absl::ToInt64Milliseconds(config.services.election_timeout),
+                    absl::ToInt64Milliseconds(config.node.tick),
+                    5 * absl::ToInt64Milliseconds(config.node.tick)));
   }
   std::map<Url, std::string_view> bound;
   for (const auto& [flag, urls] : {std::pair<std::string_view, const std::vector<Url>*>{
@@ -407,14 +408,53 @@ absl::Status Validate(const Config& config) {
       }
     }
   }
-  const uint64_t log_bytes = config.Memory().log_bytes;
-  if (log_bytes < 4 * config.max_request_bytes) {
+  const uint64_t log_bytes = config.node.raft.max_log_bytes;
+  if (log_bytes < 4 * config.services.request_bytes_max) {
     return Wrong(fmt::format(
         "--max-request-bytes={} is too large for --memory-bytes={}: the log gets {} bytes of it "
         "and must hold 4 requests; raise --memory-bytes or lower --max-request-bytes",
-        config.max_request_bytes, config.memory_bytes, log_bytes));
+        config.services.request_bytes_max, config.memory_bytes, log_bytes));
   }
   return absl::OkStatus();
+}
+
+// Sets the options of the member's parts that no flag writes.
+void DeriveOptions(Config& config) {
+  NodeConfig& node = config.node;
+  api::Options& services = config.services;
+  node.name = config.name;
+  node.data_dir = config.data_dir;
+  node.version = api::kKvdVersion;
+  node.client_urls = Texts(config.advertise_client_urls);
+  for (const ListedMember& listed : config.initial_cluster) {
+    node.initial_cluster.push_back({.name = listed.name, .peer_urls = Texts(listed.peer_urls)});
+  }
+  if (config.discovery.on()) DeriveDiscovery(config);
+  if (config.force_name == config.name) node.force_new_cluster = config.force_cluster_id;
+  node.restore_order.mark_compacted = node.restore_order.bump > 0;
+  node.raft.election_ticks = static_cast<int>(services.election_timeout / node.tick);
+  node.command_fields_max = std::max(kPeerFieldsMax, kFieldsPerTxnOp * services.txn_ops_max);
+  config.stop.leaderless_max = 10 * services.election_timeout;
+
+  services.listen_client_urls = Texts(config.listen_client_urls);
+  services.listen_client_http_urls = Texts(config.listen_client_http_urls);
+  services.certificates_name_users = config.client_tls.client_cert_auth;
+  if (const uint64_t limit = config.memory_limit_bytes; limit != 0) {
+    services.memory_bytes_max = limit / 4;
+    services.range_bytes_max = std::min(services.range_bytes_max, services.memory_bytes_max / 2);
+    services.deletion_bytes_max = std::min(services.deletion_bytes_max, limit / 4);
+  }
+}
+
+}  // namespace
+
+// These defaults of flags differ from the defaults of the parts.
+Config::Config() {
+  node.initial_cluster_token = "kvd-cluster";
+  node.restore_order.bump = kRevisionBump;
+  services.allowed_origins = {"*"};
+  services.concurrent_streams_max = UINT32_MAX;
+  stop.leave_timeout = absl::Seconds(45);
 }
 
 absl::StatusOr<CommandLine> LoadConfig(const ConfigSources& sources) {
@@ -430,14 +470,13 @@ absl::StatusOr<CommandLine> LoadConfig(const ConfigSources& sources) {
     return line;
   }
   Config& config = line.config;
-  config.name.clear();  // Not given yet: FillDefaults completes them.
-  config.memory_bytes = 0;
   RETURN_IF_ERROR(ApplySources(sources, arguments, config));
   RETURN_IF_ERROR(FillDefaults(sources, config));
   WarnAboutWildcards(config);
   RETURN_IF_ERROR(Validate(config));
   RETURN_IF_ERROR(CheckSecurity(config));
   if (!config.discovery.on()) RETURN_IF_ERROR(FillOwnEntry(sources, config));
+  DeriveOptions(config);
   return line;
 }
 

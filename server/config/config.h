@@ -20,7 +20,9 @@
 #include "absl/status/statusor.h"
 #include "absl/time/time.h"
 #include "base/url.h"
-#include "server/auth/settings.h"
+#include "server/cluster/stopping.h"
+#include "server/node/node.h"
+#include "server/services/services.h"
 #include "server/tls/settings.h"
 
 namespace kv {
@@ -29,20 +31,6 @@ struct ListedMember {
   std::string name;
   std::vector<Url> peer_urls;  // Sorted.
   friend bool operator==(const ListedMember&, const ListedMember&) = default;
-};
-
-// Shares of --memory-bytes. The process takes memory as the data grows, not before.
-struct MemoryShares {
-  uint64_t log_bytes = 0;        // Retained log entries.
-  uint64_t flush_log_bytes = 0;  // Unflushed log at which the state is flushed. No share.
-  // For each follower: appends in flight, and messages that wait for its socket. No shares, because
-  // they refer to entries of the log. The outbox must hold more than is in flight.
-  uint64_t inflight_log_bytes = 0;
-  uint64_t outbox_bytes = 0;
-  uint64_t log_memtable_bytes = 0;  // Of the log's database.
-  uint64_t memtable_bytes = 0;      // Of the state. While one is flushed, up to 2.5 times this.
-  uint64_t block_cache_bytes = 0;
-  uint64_t record_cache_bytes = 0;
 };
 
 // Automatic discovery of members, used instead of --initial-cluster. The slots for members are the
@@ -57,7 +45,6 @@ struct DiscoveryConfig {
 
   DesiredFrom desired_from = DesiredFrom::kApiServer;
   std::string desired_file = "/etc/kvd/topology/replicas";
-  absl::Duration desired_poll_interval = absl::Seconds(10);
   bool marker = true;  // --bootstrap-marker=configmap
   std::string marker_name;
   std::string peer_secret_name;  // The Secret in which the members keep their keys. Empty: none.
@@ -65,25 +52,7 @@ struct DiscoveryConfig {
   uint64_t max_founders = 3;     // Ignored when a backup is restored: one member then founds alone.
   bool reinitialize = false;     // --bootstrap-on-total-loss=reinitialize
 
-  absl::Duration stability_window = absl::Seconds(30);
-  absl::Duration unreachable_before_remove = absl::Seconds(30);
-  absl::Duration replace_after_inactive = absl::Seconds(10);
-  bool standby_learners = false;
-  uint64_t max_voters = 7;
-  uint64_t max_catching_up = 2;
-
   bool on() const { return !join.empty() || !statefulset.empty(); }
-};
-
-// Waits between SIGTERM and the exit of the process.
-struct StopConfig {
-  absl::Duration delay = absl::ZeroDuration();  // Probes report "not ready"; clients are served.
-  absl::Duration drain_timeout = absl::Seconds(5);
-  absl::Duration leave_timeout = absl::Seconds(45);
-  // For the leader's permit to stop, which keeps a quorum running. Zero: do not ask for it.
-  absl::Duration guard_max_wait = absl::ZeroDuration();
-  // The platform kills the process this long after SIGTERM. Zero: never.
-  absl::Duration grace_period = absl::ZeroDuration();
 };
 
 enum class LogLevel { kDebug, kInfo, kWarn, kError };
@@ -99,8 +68,17 @@ struct LogConfig {
 };
 
 struct Config {
+  Config();
+
+  // The options of the parts of a member. Most flags write straight into them, and LoadConfig
+  // derives the other values from the fields below. The server only adds objects and callbacks.
+  NodeConfig node;
+  api::Options services;
+  cluster::StoppingOptions stop;
+  absl::Duration drain_timeout = absl::Seconds(5);  // For requests in flight, at the shutdown.
+
   // Member.
-  std::string name = "default";
+  std::string name;      // Default: default
   std::string data_dir;  // Default: <name>.kvd
   std::vector<Url> listen_client_urls;
   std::vector<Url> listen_client_http_urls;  // If there are any, the others serve only gRPC.
@@ -109,55 +87,26 @@ struct Config {
   std::vector<Url> initial_advertise_peer_urls;
   bool peer_urls_are_guessed = false;  // From the host name. A member then keeps those that it has.
   std::vector<Url> listen_metrics_urls;  // The admin port; off when empty.
-  bool enable_grpc_gateway = true;
-  std::vector<std::string> cors = {"*"};
-  std::vector<std::string> host_whitelist;  // Empty: all hosts are allowed.
 
   // Cluster.
   std::vector<ListedMember> initial_cluster;  // Sorted by name; empty under discovery.
-  std::string initial_cluster_token = "kvd-cluster";
-  bool initial_cluster_exists = false;  // --initial-cluster-state=existing
-  bool initial_cluster_is_new = false;  // --initial-cluster-state=new was given explicitly.
+  bool initial_cluster_is_new = false;        // --initial-cluster-state=new was given explicitly.
 
   tls::Settings client_tls;
   tls::Settings peer_tls;
   tls::Protocol tls_protocol;
-  auth::Settings auth;
 
   DiscoveryConfig discovery;
-  StopConfig stop;
 
   // --force-new-cluster: the member of this name replaces this lost cluster by a new one.
   std::string force_name;
   uint64_t force_cluster_id = 0;
-  // Backup file from which discovery creates the cluster. Empty: none.
-  std::string restore_from;
-  uint64_t restore_bump = 1'000'000'000;  // Added to the backup's revision.
 
-  // Raft.
-  absl::Duration heartbeat_interval = absl::Milliseconds(100);
-  absl::Duration election_timeout = absl::Milliseconds(1000);
-  bool lease_reads = false;
-  std::optional<bool> busy_poll;  // LoadConfig fills in the default.
-
-  // Limits.
-  int64_t quota_backend_bytes = 0;  // 0 or less: no quota.
-  uint64_t max_request_bytes = 1536 << 10;
-  uint64_t max_txn_ops = 128;
-  // Automatic compaction. At most one of them is set; if none is, there is no compaction.
-  absl::Duration compact_before = absl::ZeroDuration();  // Keep the history of this time.
-  int64_t compact_revisions = 0;                         // Keep this number of revisions.
-  absl::Duration hash_check_interval = absl::Minutes(1);
-  uint64_t max_learners = 1;                     // Limit for MemberAdd.
-  uint32_t max_concurrent_streams = UINT32_MAX;  // Per client connection.
-  absl::Duration grpc_keepalive_min_time = absl::Seconds(5);
-  absl::Duration grpc_keepalive_interval = absl::Hours(2);
-  absl::Duration grpc_keepalive_timeout = absl::Seconds(20);
-  absl::Duration watch_progress_notify_interval = absl::Minutes(10);
-  uint64_t memory_bytes = uint64_t{180} << 20;
+  // Resources.
+  std::optional<bool> busy_poll;       // LoadConfig fills in the default.
+  uint64_t memory_bytes = 0;           // LoadConfig fills in the default.
   uint64_t memory_limit_percent = 50;  // --memory-limit-fraction
   uint64_t memory_limit_bytes = 0;     // Memory limit of the container; 0: unknown.
-  uint64_t processors = 1;             // Available to this process.
 
   // Logging.
   LogLevel log_level = LogLevel::kInfo;
@@ -174,8 +123,6 @@ struct Config {
   std::vector<std::string> warnings;
   std::vector<std::string> etcd_variables;  // The names of the ETCD_ variables that were used.
 
-  MemoryShares Memory() const;
-  int ElectionTicks() const;
   bool HasPeerSecret() const {
     return !peer_tls.secret_file.empty() || !discovery.peer_secret_name.empty();
   }
@@ -202,8 +149,5 @@ struct CommandLine {
 };
 
 absl::StatusOr<CommandLine> LoadConfig(const ConfigSources& sources);
-
-// Checks rules between several settings. LoadConfig calls it. Errors are those of LoadConfig.
-absl::Status Validate(const Config& config);
 
 }  // namespace kv

@@ -10,6 +10,7 @@
 #include <utility>
 
 #include "base/status.h"
+#include "server/cluster/slots.h"
 #include "server/config/values.h"
 #include "server/raft/members.h"
 
@@ -211,17 +212,16 @@ absl::Status FillJoin(const ConfigSources& sources, Config& config) {
   return absl::OkStatus();
 }
 
+std::string PodHost(const DiscoveryConfig& discovery, std::string_view pod) {
+  return fmt::format("{}.{}.{}.svc", pod, discovery.peer_service, discovery.kubernetes_namespace);
+}
+
 absl::Status FillStatefulSet(const ConfigSources& sources, Config& config) {
   DiscoveryConfig& discovery = config.discovery;
-  const std::string prefix = discovery.statefulset + "-";
-  const std::string_view ordinal =
-      std::string_view(config.name).substr(std::min(prefix.size(), config.name.size()));
-  const std::optional<int64_t> number = ParseDecimal(ordinal);
-  if (!config.name.starts_with(prefix) || !number || *number > UINT32_MAX ||
-      fmt::format("{}", *number) != ordinal) {
+  if (cluster::SlotNumber(discovery.statefulset, config.name).value_or(UINT64_MAX) > UINT32_MAX) {
     return Wrong(fmt::format(
-        "--name=\"{}\" must be the name of the pod, {}N; set KVD_NAME from metadata.name",
-        config.name, prefix));
+        "--name=\"{}\" must be the name of the pod, {}-N; set KVD_NAME from metadata.name",
+        config.name, discovery.statefulset));
   }
   if (discovery.kubernetes_namespace.empty()) {
     const absl::StatusOr<std::string> text = sources.read_file(kNamespaceFile);
@@ -234,8 +234,7 @@ absl::Status FillStatefulSet(const ConfigSources& sources, Config& config) {
   if (discovery.peer_service.empty()) discovery.peer_service = discovery.statefulset + "-peer";
   if (discovery.marker_name.empty()) discovery.marker_name = discovery.statefulset + "-cluster";
   ListenOn(kAllAddresses, {kAllAddresses, kPeerPort, DefaultScheme(config.peer_tls)}, config);
-  const std::string host = fmt::format("{}.{}.{}.svc", config.name, discovery.peer_service,
-                                       discovery.kubernetes_namespace);
+  const std::string host = PodHost(discovery, config.name);
   if (config.initial_advertise_peer_urls.empty()) {
     const Url& listens = config.listen_peer_urls.front();
     config.initial_advertise_peer_urls = {{host, listens.port, listens.scheme}};
@@ -266,25 +265,26 @@ std::vector<Flag> DiscoveryFlags() {
        "how long a member must be unreachable before a new, empty disk may replace it",
        kDiscoveryGroup, "10s",
        [](std::string_view text, Config& config) {
-         return ReadDuration(text, absl::Seconds(1), config.discovery.replace_after_inactive);
+         return ReadDuration(text, absl::Seconds(1), config.node.reconciler.replace_after_inactive);
        }},
       {"max-voters", kUsed, kValue,
        "maximum number of voting members; others can only join with --standby-learners",
        kDiscoveryGroup, "7",
        [](std::string_view text, Config& config) {
-         return ReadNumber<uint64_t>(text, 1, raft::kVotersMax, "", config.discovery.max_voters);
+         return ReadNumber<uint64_t>(text, 1, raft::kVotersMax, "",
+                                     config.node.reconciler.max_voters);
        }},
       {"max-catching-up", kUsed, kValue,
        "maximum number of new members that copy the data at the same time", kDiscoveryGroup, "2",
        [](std::string_view text, Config& config) {
          return ReadNumber<uint64_t>(text, 1, raft::kMembersMax, "",
-                                     config.discovery.max_catching_up);
+                                     config.node.reconciler.max_catching_up);
        }},
       {"standby-learners", kUsed, kSwitch,
        "accept more members than --max-voters, as learners without a vote", kDiscoveryGroup,
        "false",
        [](std::string_view text, Config& config) {
-         return ReadSwitch(text, config.discovery.standby_learners);
+         return ReadSwitch(text, config.node.reconciler.standby_learners);
        }},
 
       {"kubernetes-statefulset", kUsed, kValue,
@@ -317,7 +317,7 @@ std::vector<Flag> DiscoveryFlags() {
       {"desired-replicas-poll-interval", kUsed, kValue,
        "how often to read the desired number of members", kKubernetes, "10s",
        [](std::string_view text, Config& config) {
-         return ReadDuration(text, absl::Seconds(1), config.discovery.desired_poll_interval);
+         return ReadDuration(text, absl::Seconds(1), config.node.desired_poll_interval);
        }},
       {"bootstrap-marker", kUsed, kValue,
        "where to record that the cluster exists: configmap or none", kKubernetes, "configmap",
@@ -351,12 +351,13 @@ std::vector<Flag> DiscoveryFlags() {
        "how long a lower desired number of members must last before members are removed",
        kKubernetes, "30s",
        [](std::string_view text, Config& config) {
-         return ReadDuration(text, absl::Seconds(1), config.discovery.stability_window);
+         return ReadDuration(text, absl::Seconds(1), config.node.reconciler.stability_window);
        }},
       {"membership-unreachable-before-remove", kUsed, kValue,
        "how long a surplus member must be unreachable before it is removed", kKubernetes, "30s",
        [](std::string_view text, Config& config) {
-         return ReadDuration(text, absl::Seconds(1), config.discovery.unreachable_before_remove);
+         return ReadDuration(text, absl::Seconds(1),
+                             config.node.reconciler.unreachable_before_remove);
        }},
 
       {"force-new-cluster", kUsed, kOptional,
@@ -365,14 +366,15 @@ std::vector<Flag> DiscoveryFlags() {
       {"restore-from", kUsed, kValue,
        "backup file to create the cluster from; needs --join or Kubernetes", kRecovery, "none",
        [](std::string_view text, Config& config) {
-         config.restore_from = text;
+         config.node.restore_from = text;
          return text.empty() ? Wrong("must name a file") : absl::OkStatus();
        }},
       {"restore-bump-revision", kUsed, kValue,
        "number added to the backup's revision; older revisions read as compacted", kRecovery,
        "1000000000",
        [](std::string_view text, Config& config) {
-         return ReadNumber<uint64_t>(text, 0, uint64_t{1} << 62, "", config.restore_bump);
+         return ReadNumber<uint64_t>(text, 0, uint64_t{1} << 62, "",
+                                     config.node.restore_order.bump);
        }},
 
       {"shutdown-delay", kUsed, kValue,
@@ -393,7 +395,7 @@ std::vector<Flag> DiscoveryFlags() {
       {"shutdown-drain-timeout", kUsed, kValue, "maximum wait for requests in flight", kStopping,
        "5s",
        [](std::string_view text, Config& config) {
-         return ReadDuration(text, absl::ZeroDuration(), config.stop.drain_timeout);
+         return ReadDuration(text, absl::ZeroDuration(), config.drain_timeout);
        }},
       {"termination-grace-period", kUsed, kValue,
        "time after SIGTERM until the platform kills the process; 0s: never", kStopping, "0s",
@@ -406,11 +408,11 @@ std::vector<Flag> DiscoveryFlags() {
 absl::Status FillDiscovery(const ConfigSources& sources, Config& config) {
   const DiscoveryConfig& discovery = config.discovery;
   if (!discovery.on()) {
-    if (config.restore_from.empty()) return absl::OkStatus();
+    if (config.node.restore_from.empty()) return absl::OkStatus();
     return Wrong(
         fmt::format("--restore-from={} needs --join or --kubernetes-statefulset; without them, "
                     "prepare the data directory with \"kvctl snapshot restore\"",
-                    config.restore_from));
+                    config.node.restore_from));
   }
   if (!discovery.join.empty() && !discovery.statefulset.empty()) {
     return Wrong("--join and --kubernetes-statefulset both define the members; remove one of them");
@@ -420,7 +422,7 @@ absl::Status FillDiscovery(const ConfigSources& sources, Config& config) {
     return Wrong(
         fmt::format("--initial-cluster and {} both define the members; remove one of them", flag));
   }
-  if (config.initial_cluster_exists) {
+  if (config.node.initial_cluster_exists) {
     return Wrong(
         fmt::format("--initial-cluster-state=existing needs --initial-cluster; remove it, because "
                     "{} detects an existing cluster",
@@ -431,6 +433,28 @@ absl::Status FillDiscovery(const ConfigSources& sources, Config& config) {
     return Wrong(fmt::format("--initial-advertise-peer-urls with {}: {}", flag, NotReachable(url)));
   }
   return discovery.join.empty() ? FillStatefulSet(sources, config) : FillJoin(sources, config);
+}
+
+void DeriveDiscovery(Config& config) {
+  const DiscoveryConfig& settings = config.discovery;
+  NodeConfig& node = config.node;
+  cluster::Discovery& discovery = node.discovery.emplace();
+  for (const ListedMember& listed : settings.join) {
+    discovery.slots.push_back({.name = listed.name, .peer_urls = Texts(listed.peer_urls)});
+  }
+  discovery.slot_prefix = node.reconciler.slot_prefix = settings.statefulset;
+  discovery.slot_urls =
+      [settings, own = config.initial_advertise_peer_urls.front()](const std::string& name) {
+        return std::vector{Url{PodHost(settings, name), own.port, own.scheme}.Text()};
+      };
+  // Only one member restores the backup; the others replicate its data.
+  discovery.founders_max = node.restore_from.empty() ? settings.max_founders : 1;
+  discovery.has_marker = !settings.statefulset.empty() && settings.marker;
+  discovery.may_found_alone = config.initial_cluster_is_new;
+  discovery.reinitialize = settings.reinitialize;
+  node.count_decides =
+      !settings.statefulset.empty() && settings.desired_from != DiscoveryConfig::DesiredFrom::kNone;
+  if (node.count_decides) config.stop.slot = cluster::SlotNumber(settings.statefulset, config.name);
 }
 
 }  // namespace kv

@@ -16,4 +16,7 @@ std::vector<Flag> DiscoveryFlags();
 // refuses settings that need discovery.
 absl::Status FillDiscovery(const ConfigSources& sources, Config& config);
 
+// Sets the options of the node and of the shutdown that follow from the settings of discovery.
+void DeriveDiscovery(Config& config);
+
 }  // namespace kv

@@ -138,9 +138,9 @@ absl::Status ReadAutoCompaction(Config& config) {
                              periodic ? "hours, or a duration such as 30m" : "revisions"));
   }
   if (periodic) {
-    config.compact_before = number ? absl::Hours(*number) : *duration;
+    config.services.auto_compaction.period = number ? absl::Hours(*number) : *duration;
   } else if (number) {
-    config.compact_revisions = *number;
+    config.services.auto_compaction.revisions = *number;
   } else {
     // etcd keeps one revision for each nanosecond, so it does not compact either.
     config.warnings.push_back(
@@ -198,18 +198,18 @@ std::vector<Flag> UsedFlags() {
       {"enable-grpc-gateway", kUsed, kSwitch, "serve the API as JSON under /v3/ on the client port",
        kMember, "true",
        [](std::string_view text, Config& config) -> absl::Status {
-         ASSIGN_OR_RETURN(config.enable_grpc_gateway, ReadBool(text));
+         ASSIGN_OR_RETURN(config.services.json_gateway, ReadBool(text));
          return absl::OkStatus();
        }},
       {"cors", kUsed, kList, "origins of web pages that may read responses of the client port",
        kMember, "*",
        [](std::string_view text, Config& config) {
-         return ReadAllowList(text, {"*"}, config.cors);
+         return ReadAllowList(text, {"*"}, config.services.allowed_origins);
        }},
       {"host-whitelist", kUsed, kList,
        "host names that HTTP requests without TLS may use; does not apply to gRPC", kMember, "*",
        [](std::string_view text, Config& config) {
-         return ReadAllowList(text, {}, config.host_whitelist);
+         return ReadAllowList(text, {}, config.services.allowed_hosts);
        }},
       {"initial-advertise-peer-urls", kUsed, kList,
        "addresses at which other members can reach this one", kCluster,
@@ -225,14 +225,14 @@ std::vector<Flag> UsedFlags() {
       {"initial-cluster-token", kUsed, kValue,
        "identifies the new cluster; must be the same on all its members", kCluster, "kvd-cluster",
        [](std::string_view text, Config& config) {
-         if (!text.empty()) config.initial_cluster_token = text;
+         if (!text.empty()) config.node.initial_cluster_token = text;
          return text.size() > 1024 ? Wrong("must have at most 1024 characters") : absl::OkStatus();
        }},
       {"initial-cluster-state", kUsed, kValue,
        "new: create a cluster; existing: join a cluster after \"kvctl member add\"", kCluster,
        "new",
        [](std::string_view text, Config& config) {
-         config.initial_cluster_exists = text == "existing";
+         config.node.initial_cluster_exists = text == "existing";
          config.initial_cluster_is_new = text == "new";
          return text == "new" || text == "existing" ? absl::OkStatus()
                                                     : Wrong("must be new or existing");
@@ -241,18 +241,18 @@ std::vector<Flag> UsedFlags() {
        "milliseconds between heartbeats of the leader; up to twice as many while it is idle",
        kConsensus, "100",
        [](std::string_view text, Config& config) {
-         return ReadMilliseconds(text, 10000, config.heartbeat_interval);
+         return ReadMilliseconds(text, 10000, config.node.tick);
        }},
       {"election-timeout", kUsed, kValue,
        "time without a leader before an election starts, in milliseconds", kConsensus, "1000",
        [](std::string_view text, Config& config) {
-         return ReadMilliseconds(text, 50000, config.election_timeout);
+         return ReadMilliseconds(text, 50000, config.services.election_timeout);
        }},
       {"lease-reads", kUsed, kSwitch,
        "answer linearizable reads without asking the other members; relies on clocks", kConsensus,
        "false",
        [](std::string_view text, Config& config) -> absl::Status {
-         ASSIGN_OR_RETURN(config.lease_reads, ReadBool(text));
+         ASSIGN_OR_RETURN(config.node.raft.lease_reads, ReadBool(text));
          return absl::OkStatus();
        }},
       {"busy-poll", kUsed, kSwitch,
@@ -267,19 +267,19 @@ std::vector<Flag> UsedFlags() {
        [](std::string_view text, Config& config) {
          return ReadNumber<int64_t>(text, std::numeric_limits<int64_t>::min(),
                                     std::numeric_limits<int64_t>::max(), "bytes",
-                                    config.quota_backend_bytes);
+                                    config.services.quota_bytes);
        },
        kReloads},
       {"max-request-bytes", kUsed, kValue, "maximum size of a client request in bytes", kLimits,
        "1572864",
        [](std::string_view text, Config& config) {
          return ReadNearestNumber<uint64_t>(text, 1024, 64 << 20, "bytes",
-                                            config.max_request_bytes);
+                                            config.services.request_bytes_max);
        }},
       {"max-txn-ops", kUsed, kValue, "maximum number of operations in a transaction", kLimits,
        "128",
        [](std::string_view text, Config& config) {
-         return ReadNearestNumber<uint64_t>(text, 0, 1000000, "", config.max_txn_ops);
+         return ReadNearestNumber<uint64_t>(text, 0, 1000000, "", config.services.txn_ops_max);
        }},
       {"auto-compaction-mode", kUsed, kValue,
        "unit of --auto-compaction-retention: periodic (time) or revision (number)", kLimits,
@@ -300,43 +300,45 @@ std::vector<Flag> UsedFlags() {
       {"compact-hash-check-time", kUsed, kDuration,
        "interval between comparisons of the members' data", kLimits, "1m",
        [](std::string_view text, Config& config) {
-         return ReadNearestDuration(text, absl::Seconds(1), config.hash_check_interval);
+         return ReadNearestDuration(text, absl::Seconds(1), config.node.state_check_interval);
        }},
       {"max-learners", kUsed, kValue,
        "maximum number of learners added with \"member add --learner\"", kLimits, "1",
        [](std::string_view text, Config& config) {
-         return ReadNearestNumber<uint64_t>(text, 0, raft::kMembersMax, "", config.max_learners);
+         return ReadNearestNumber<uint64_t>(text, 0, raft::kMembersMax, "",
+                                            config.services.learners_max);
        }},
       {"max-concurrent-streams", kUsed, kValue,
        "maximum number of concurrent requests on a client connection", kLimits, "4294967295",
        [](std::string_view text, Config& config) {
          if (ParseInteger(text) == 0) return absl::OkStatus();  // No limit.
-         return ReadNumber<uint32_t>(text, 1, UINT32_MAX, "", config.max_concurrent_streams);
+         return ReadNumber<uint32_t>(text, 1, UINT32_MAX, "",
+                                     config.services.concurrent_streams_max);
        }},
       {"grpc-keepalive-min-time", kUsed, kDuration,
        "minimum interval at which a client may send pings", kLimits, "5s",
        [](std::string_view text, Config& config) {
-         return ReadNearestDuration(text, absl::ZeroDuration(), config.grpc_keepalive_min_time);
+         return ReadNearestDuration(text, absl::ZeroDuration(), config.services.keepalive_min_time);
        }},
       {"grpc-keepalive-interval", kUsed, kDuration,
        "how long a client connection is idle before the server pings it", kLimits, "2h",
        [](std::string_view text, Config& config) {
-         return ReadNearestDuration(text, absl::Seconds(1), config.grpc_keepalive_interval);
+         return ReadNearestDuration(text, absl::Seconds(1), config.services.keepalive_interval);
        }},
       {"grpc-keepalive-timeout", kUsed, kDuration,
        "how long to wait for the ping response before closing the connection", kLimits, "20s",
        [](std::string_view text, Config& config) {
          // In etcd, a timeout of 0 also resets the interval.
          if (ParseGoDuration(text) == absl::ZeroDuration()) {
-           config.grpc_keepalive_interval = Config().grpc_keepalive_interval;
+           config.services.keepalive_interval = Config().services.keepalive_interval;
          }
-         return ReadNearestDuration(text, absl::Seconds(1), config.grpc_keepalive_timeout);
+         return ReadNearestDuration(text, absl::Seconds(1), config.services.keepalive_timeout);
        }},
       {"watch-progress-notify-interval", kUsed, kDuration,
        "interval of progress notifications to idle watchers that requested them", kLimits, "10m",
        [](std::string_view text, Config& config) {
          return ReadNearestDuration(text, absl::Milliseconds(1),
-                                    config.watch_progress_notify_interval);
+                                    config.services.watch_progress_interval);
        }},
       {"memory-bytes", kUsed, kValue, "memory for the log, write buffers and caches, in bytes",
        kLimits, "an eighth of the machine, 180 MiB to 2 GiB; or see --memory-limit-fraction",

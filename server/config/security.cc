@@ -36,9 +36,9 @@ absl::Status ReadField(std::string_view text, tls::Version& target) {
   return absl::OkStatus();
 }
 
-template <auto kPart, auto kField>
+template <auto... kPath>
 absl::Status Sets(std::string_view text, Config& config) {
-  return ReadField(text, config.*kPart.*kField);
+  return ReadField(text, (config.*....*kPath));
 }
 
 const Url* FindWithTls(const std::vector<Url>& urls, bool tls) {
@@ -136,7 +136,7 @@ absl::Status CheckSchemes(Config& config) {
 absl::Status ReadTokenKind(std::string_view text, Config& config) {
   if (text.empty() || text == "simple" || text.starts_with("simple,")) return absl::OkStatus();
   if (!text.starts_with("jwt,")) return Wrong("must be simple or jwt,sign-method=…,priv-key=FILE");
-  auth::JwtSettings& jwt = config.auth.jwt.emplace();
+  auth::JwtSettings& jwt = config.services.auth.jwt.emplace();
   absl::Status adjusted;
   for (const std::string& option : Split(text.substr(4), ',')) {
     const std::string value = option.substr(option.find('=') + 1);
@@ -169,10 +169,10 @@ absl::Status ReadTokenKind(std::string_view text, Config& config) {
 absl::Status CheckUsers(const Config& config) {
   const bool in_pod = !config.discovery.statefulset.empty();
   if (!config.discovery.auth_secret_name.empty() &&
-      (!in_pod || config.auth.root_password_file.empty())) {
+      (!in_pod || config.services.auth.root_password_file.empty())) {
     return Wrong("--auth-secret-name needs --kubernetes-statefulset and --auth-root-password-file");
   }
-  if (config.auth.kubernetes_audience.empty()) return absl::OkStatus();
+  if (config.services.auth.kubernetes_audience.empty()) return absl::OkStatus();
   if (!in_pod) return Wrong("--auth-kubernetes needs --kubernetes-statefulset");
   for (const std::vector<Url>* urls :
        {&config.listen_client_urls, &config.listen_client_http_urls}) {
@@ -266,7 +266,7 @@ std::vector<Flag> SecurityFlags() {
 
       {"auth-root-password-file", kUsed, kValue,
        "enable users for good, and give root the password in this file", kUsers, "none",
-       Sets<&Config::auth, &auth::Settings::root_password_file>},
+       Sets<&Config::services, &api::Options::auth, &auth::Settings::root_password_file>},
       {"auth-token", kUsed, kValue,
        "simple, or jwt,sign-method=RS256,priv-key=FILE[,pub-key=FILE]...[,ttl=5m]", kUsers,
        "simple", ReadTokenKind},
@@ -275,19 +275,19 @@ std::vector<Flag> SecurityFlags() {
        [](std::string_view text, Config& config) {
          int seconds = 0;
          const absl::Status status = ReadNearestNumber(text, 0, INT32_MAX, "seconds", seconds);
-         if (seconds > 0) config.auth.token_ttl = absl::Seconds(seconds);
+         if (seconds > 0) config.services.auth.token_ttl = absl::Seconds(seconds);
          return status;
        }},
       {"bcrypt-cost", kUsed, kValue, "cost of new password hashes; each step doubles the time",
        kUsers, "10",
        [](std::string_view text, Config& config) {
-         absl::Status status = ReadNumber(text, 4, 31, "", config.auth.bcrypt_cost);
+         absl::Status status = ReadNumber(text, 4, 31, "", config.services.auth.bcrypt_cost);
          if (status.ok() || !ParseInteger(text)) return status;
          return Adjusted("the cost must be from 4 to 31, so kvd uses 10");
        }},
       {"auth-kubernetes", kUsed, kValue,
        "let pods log in with a token of their service account for this audience", kUsers, "none",
-       Sets<&Config::auth, &auth::Settings::kubernetes_audience>},
+       Sets<&Config::services, &api::Options::auth, &auth::Settings::kubernetes_audience>},
   };
 }
 

@@ -27,7 +27,7 @@ absl::StatusOr<std::unique_ptr<Platform>> Platform::Open(
   const bool asks_server = discovery.desired_from == DiscoveryConfig::DesiredFrom::kApiServer ||
                            discovery.marker || !discovery.peer_secret_name.empty() ||
                            !discovery.auth_secret_name.empty() ||
-                           !config.auth.kubernetes_audience.empty();
+                           !config.services.auth.kubernetes_audience.empty();
   if (asks_server) {
     absl::StatusOr<kube::ApiClientOptions> options = kube::InPod(environment);
     if (!options.ok()) {

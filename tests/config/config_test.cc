@@ -87,10 +87,12 @@ std::string ShowSecurity(const Config& config, std::string_view what) {
                    2 + static_cast<int>(protocol.max), fmt::join(protocol.cipher_suites, ","))},
       {"years", fmt::format("{}", protocol.self_signed_years)},
       {"users",
-       fmt::format("{} {} {}", config.auth.bcrypt_cost, Milliseconds(config.auth.token_ttl),
-                   config.auth.jwt ? config.auth.jwt->sign_method : "simple")},
-      {"json", fmt::format("{} {} {}", config.enable_grpc_gateway, fmt::join(config.cors, ","),
-                           fmt::join(config.host_whitelist, ","))}};
+       fmt::format("{} {} {}", config.services.auth.bcrypt_cost,
+                   Milliseconds(config.services.auth.token_ttl),
+                   config.services.auth.jwt ? config.services.auth.jwt->sign_method : "simple")},
+      {"json", fmt::format("{} {} {}", config.services.json_gateway,
+                           fmt::join(config.services.allowed_origins, ","),
+                           fmt::join(config.services.allowed_hosts, ","))}};
   return what.empty() ? fmt::format("{}", shown) : shown.at(what);
 }
 
@@ -106,24 +108,25 @@ std::string Show(const Config& config, std::string_view what) {
       {"advertise-peer", [&] { return Join(config.initial_advertise_peer_urls); }},
       {"metrics", [&] { return Join(config.listen_metrics_urls); }},
       {"cluster", [&] { return Join(config.initial_cluster); }},
-      {"token", [&] { return config.initial_cluster_token; }},
-      {"exists", [&] { return fmt::format("{}", config.initial_cluster_exists); }},
-      {"heartbeat", [&] { return Milliseconds(config.heartbeat_interval); }},
-      {"election", [&] { return Milliseconds(config.election_timeout); }},
-      {"ticks", [&] { return fmt::format("{}", config.ElectionTicks()); }},
-      {"quota", [&] { return fmt::format("{}", config.quota_backend_bytes); }},
-      {"request", [&] { return fmt::format("{}", config.max_request_bytes); }},
-      {"ops", [&] { return fmt::format("{}", config.max_txn_ops); }},
+      {"token", [&] { return config.node.initial_cluster_token; }},
+      {"exists", [&] { return fmt::format("{}", config.node.initial_cluster_exists); }},
+      {"heartbeat", [&] { return Milliseconds(config.node.tick); }},
+      {"election", [&] { return Milliseconds(config.services.election_timeout); }},
+      {"ticks", [&] { return fmt::format("{}", config.node.raft.election_ticks); }},
+      {"quota", [&] { return fmt::format("{}", config.services.quota_bytes); }},
+      {"request", [&] { return fmt::format("{}", config.services.request_bytes_max); }},
+      {"ops", [&] { return fmt::format("{}", config.services.txn_ops_max); }},
       {"compaction",
        [&] {
-         const std::string before = absl::FormatDuration(config.compact_before);
-         return fmt::format("{} {}", before == "0" ? "0s" : before, config.compact_revisions);
+         const std::string before = absl::FormatDuration(config.services.auto_compaction.period);
+         return fmt::format("{} {}", before == "0" ? "0s" : before,
+                            config.services.auto_compaction.revisions);
        }},
-      {"streams", [&] { return fmt::format("{}", config.max_concurrent_streams); }},
-      {"ping-min", [&] { return Milliseconds(config.grpc_keepalive_min_time); }},
-      {"ping", [&] { return Milliseconds(config.grpc_keepalive_interval); }},
-      {"ping-timeout", [&] { return Milliseconds(config.grpc_keepalive_timeout); }},
-      {"watch-progress", [&] { return Milliseconds(config.watch_progress_notify_interval); }},
+      {"streams", [&] { return fmt::format("{}", config.services.concurrent_streams_max); }},
+      {"ping-min", [&] { return Milliseconds(config.services.keepalive_min_time); }},
+      {"ping", [&] { return Milliseconds(config.services.keepalive_interval); }},
+      {"ping-timeout", [&] { return Milliseconds(config.services.keepalive_timeout); }},
+      {"watch-progress", [&] { return Milliseconds(config.services.watch_progress_interval); }},
       {"memory", [&] { return fmt::format("{}", config.memory_bytes); }},
       {"level", [&] { return fmt::format("{}", static_cast<int>(config.log_level)); }},
       {"output", [&] { return fmt::format("{}", fmt::join(config.logging.outputs, ",")); }},
@@ -134,8 +137,8 @@ std::string Show(const Config& config, std::string_view what) {
                          : "";
        }},
       {"http", [&] { return Join(config.listen_client_http_urls); }},
-      {"learners", [&] { return fmt::format("{}", config.max_learners); }},
-      {"hash-check", [&] { return Milliseconds(config.hash_check_interval); }},
+      {"learners", [&] { return fmt::format("{}", config.services.learners_max); }},
+      {"hash-check", [&] { return Milliseconds(config.node.state_check_interval); }},
       {"join", [&] { return Join(config.discovery.join); }},
       {"marker", [&] { return config.discovery.marker ? config.discovery.marker_name : "none"; }},
       {"desired",
@@ -498,7 +501,7 @@ TEST_CASE("memory and threads depend on the limits of the container") {
     REQUIRE(line.ok());
     CHECK(line->config.memory_bytes / kMiB == row.memory);
     CHECK(line->config.memory_limit_bytes / kMiB == row.limit);
-    CHECK(line->config.processors == row.processors);
+    CHECK(line->config.services.processors == row.processors);
   }
 }
 
@@ -529,7 +532,7 @@ TEST_CASE("the runtime file beats the configuration file, but not flags and envi
     REQUIRE(line.ok());
     CHECK(line->config.log_level == LogLevel::kError);
     CHECK(line->config.runtime_config_file == "runtime.yaml");
-    return line->config.quota_backend_bytes;
+    return line->config.services.quota_bytes;
   };
   CHECK(quota({}, {}) == 2);
   CHECK(quota({}, {{"KVD_QUOTA_BACKEND_BYTES", "3"}}) == 3);
@@ -1269,8 +1272,8 @@ tls-max-version: 'TLS1.3'
   REQUIRE(line.ok());
   CHECK(line->config.data_dir == "default.kvd");
   CHECK(Join(line->config.initial_cluster) == "default=http://localhost:2380");
-  CHECK(line->config.initial_cluster_token == "etcd-cluster");
-  CHECK(line->config.compact_before == absl::Hours(1));
+  CHECK(line->config.node.initial_cluster_token == "etcd-cluster");
+  CHECK(line->config.services.auto_compaction.period == absl::Hours(1));
 }
 
 TEST_CASE("a port with a certificate has https URLs by default") {
@@ -1331,18 +1334,16 @@ TEST_CASE("--help and --version ignore all other arguments") {
 }
 
 TEST_CASE("the shares of --memory-bytes add up, and write buffers have a limit") {
-  Config config;
   for (const uint64_t memory : {uint64_t{32} << 20, uint64_t{1} << 30, uint64_t{1} << 40}) {
-    config.memory_bytes = memory;
-    const MemoryShares shares = config.Memory();
-    const uint64_t sum = shares.log_bytes + shares.log_memtable_bytes + 2 * shares.memtable_bytes +
-                         shares.block_cache_bytes + shares.record_cache_bytes;
+    const NodeConfig node = Load({fmt::format("--memory-bytes={}", memory)})->config.node;
+    const uint64_t log_bytes = node.raft.max_log_bytes;
+    const uint64_t sum = log_bytes + node.log_memtable_bytes + 2 * node.memtable_bytes +
+                         node.block_cache_bytes + node.record_cache_bytes;
     CHECK(sum <= memory);
     CHECK(sum >= memory / 100 * 99);
-    CHECK(shares.flush_log_bytes == shares.log_bytes / 2);
-    CHECK(shares.outbox_bytes <= shares.log_bytes);
-    CHECK(shares.outbox_bytes >= 2 * shares.inflight_log_bytes);
-    CHECK(shares.log_bytes <= 64 << 20);
+    CHECK(node.flush_log_bytes == log_bytes / 2);
+    CHECK(log_bytes >= 2 * node.raft.max_inflight_bytes);  // An outbox is as large as the log.
+    CHECK(log_bytes <= 64 << 20);
   }
 }
 

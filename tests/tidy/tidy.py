@@ -31,8 +31,8 @@ ARROWS = {
     "server/limits": ["server/kv", "server/rpc"],
     "server/admin": ["server/rpc", "server/watch"],
     "server/services": ["server/admin", "server/auth", "server/limits"],
-    "server/config": ["server/auth"],
-    "server/process": ["server/config", "server/kube", "server/node", "server/services"],
+    "server/config": ["server/node", "server/services"],
+    "server/process": ["server/config", "server/kube"],
     "server": ["server/peers", "server/process"],
     "tests": ["client", "server"],
 }

@@ -61,7 +61,7 @@ absl::Status Apply(const Flag& flag, const Given& given, Config& config) {
     config.warnings.push_back(fmt::format("{} is ignored: {}", given.origin, flag.help));
     return absl::OkStatus();
   }
-  const absl::Status status = flag.apply(given.value, config);
+  const absl::Status status = flag.apply(given.value);
   if (absl::IsOutOfRange(status)) {
     config.warnings.push_back(fmt::format("{}: {}", setting, Message(status)));
   } else if (!status.ok()) {
@@ -194,7 +194,8 @@ absl::Status FillRestoredList(const ConfigSources& sources, Config& config) {
   const absl::StatusOr<std::string> text = sources.read_file(path);
   if (!text.ok()) return absl::OkStatus();
   Config restored;
-  if (const absl::Status read = FindFlag("initial-cluster")->apply(Trim(*text), restored);
+  if (const absl::Status read =
+          FindFlag(MakeFlags(restored), "initial-cluster")->apply(Trim(*text));
       !read.ok()) {
     return Wrong(fmt::format("{}, the --initial-cluster of the restore: {}; correct the file", path,
                              Message(read)));
@@ -267,21 +268,21 @@ void WarnAboutWildcards(Config& config) {
   warn("--initial-advertise-peer-urls", config.initial_advertise_peer_urls);
 }
 
-absl::StatusOr<Settings> ReadSettingsFile(const ConfigSources& sources,
+absl::StatusOr<Settings> ReadSettingsFile(const Flags& flags, const ConfigSources& sources,
                                           const std::optional<Given>& named,
                                           std::vector<std::string>& warnings) {
-  if (!named || named->value.empty()) return Settings();
+  if (!named) return Settings();
   const absl::StatusOr<std::string> text = sources.read_file(named->value);
-  if (text.ok()) return ReadConfigFile(named->value, *text, warnings);
+  if (text.ok()) return ReadConfigFile(flags, named->value, *text, warnings);
   return MakeStatus(absl::StatusCode::kInvalidArgument, "{}=\"{}\": cannot read the file: {}",
                     named->origin, named->value, Message(text.status()));
 }
 
-absl::Status CheckReloads(const Settings& runtime) {
+absl::Status CheckReloads(const Flags& flags, const Settings& runtime) {
   for (const auto& [name, given] : runtime) {
-    if (FindFlag(name)->reloads) continue;
+    if (FindFlag(flags, name)->reloads) continue;
     std::vector<std::string_view> reload;
-    for (const Flag& flag : Flags()) {
+    for (const Flag& flag : flags) {
       if (flag.reloads) reload.push_back(flag.name);
     }
     return Wrong(
@@ -335,50 +336,52 @@ absl::Status FillOwnEntry(const ConfigSources& sources, Config& config) {
 }
 
 // Applies each flag from the first source that has it.
-absl::Status ApplySources(const ConfigSources& sources, const Arguments& arguments,
+absl::Status ApplySources(const Flags& flags, const ConfigSources& sources, Settings arguments,
                           Config& config) {
-  const EnvironmentSettings own = ReadEnvironment(sources.environment, "KVD_", config.warnings);
-  const EnvironmentSettings etcd = ReadEnvironment(sources.environment, "ETCD_", config.warnings);
+  Settings own = ReadEnvironment(flags, sources.environment, "KVD_", config.warnings);
+  Settings etcd = ReadEnvironment(flags, sources.environment, "ETCD_", config.warnings);
   const auto note_etcd = [&config](const Given& used, const Given& of_etcd) {
     if (used.origin == of_etcd.origin) config.etcd_variables.push_back(used.origin);
     if (used.value != of_etcd.value) config.warnings.push_back(Overridden(of_etcd, used));
   };
-  const auto choose = [&](std::optional<Given> SettingsFiles::* file) {
-    std::optional<Given> named = arguments.files.*file;
-    if (!named || named->value.empty()) {
-      named = own.files.*file ? own.files.*file : etcd.files.*file;
+  // Takes the flag that names a file out of the settings.
+  const auto choose = [&](const std::string& flag) {
+    std::optional<Given> named;
+    for (Settings* settings : {&arguments, &own, &etcd}) {
+      const auto given = settings->extract(flag);
+      if (!given || given.mapped().value.empty()) continue;
+      if (!named) named = given.mapped();
+      if (settings == &etcd) note_etcd(*named, given.mapped());
     }
-    if (etcd.files.*file) note_etcd(*named, *(etcd.files.*file));
     return named;
   };
-  const std::optional<Given> config_file = choose(&SettingsFiles::config);
-  const std::optional<Given> runtime_file = choose(&SettingsFiles::runtime);
-  ASSIGN_OR_RETURN(const Settings file, ReadSettingsFile(sources, config_file, config.warnings));
-  ASSIGN_OR_RETURN(const Settings runtime,
-                   ReadSettingsFile(sources, runtime_file, config.warnings));
-  RETURN_IF_ERROR(CheckReloads(runtime));
+  const std::optional<Given> config_file = choose("config-file");
+  const std::optional<Given> runtime_file = choose("runtime-config-file");
+  ASSIGN_OR_RETURN(Settings file, ReadSettingsFile(flags, sources, config_file, config.warnings));
+  ASSIGN_OR_RETURN(Settings runtime,
+                   ReadSettingsFile(flags, sources, runtime_file, config.warnings));
+  RETURN_IF_ERROR(CheckReloads(flags, runtime));
   if (runtime_file) config.runtime_config_file = runtime_file->value;
 
-  for (const Flag& flag : Flags()) {
-    for (const Settings* settings :
-         {&arguments.settings, &own.settings, &runtime, &file, &etcd.settings}) {
+  for (const Flag& flag : flags) {
+    for (const Settings* settings : {&arguments, &own, &runtime, &file, &etcd}) {
       const auto at = settings->find(flag.name);
       if (at == settings->end()) continue;
       RETURN_IF_ERROR(Apply(flag, at->second, config));
-      const auto of_etcd = etcd.settings.find(flag.name);
-      if (of_etcd != etcd.settings.end() && flag.stance != FlagStance::kIgnored) {
+      const auto of_etcd = etcd.find(flag.name);
+      if (of_etcd != etcd.end() && flag.stance != FlagStance::kIgnored) {
         note_etcd(at->second, of_etcd->second);
       }
       break;
     }
   }
   // With discovery, the settings were not written for etcd.
-  if (config_file && !arguments.settings.empty() && !config.discovery.on()) {
-    std::vector<std::string_view> flags;
-    for (const auto& [name, given] : arguments.settings) flags.push_back(given.origin);
+  if (config_file && !arguments.empty() && !config.discovery.on()) {
+    std::vector<std::string_view> origins;
+    for (const auto& [name, given] : arguments) origins.push_back(given.origin);
     config.warnings.push_back(
         fmt::format("kvd uses {} together with {}; etcd would use only the file",
-                    fmt::join(flags, ", "), config_file->value));
+                    fmt::join(origins, ", "), config_file->value));
   }
   return absl::OkStatus();
 }
@@ -458,10 +461,12 @@ Config::Config() {
 }
 
 absl::StatusOr<CommandLine> LoadConfig(const ConfigSources& sources) {
-  ASSIGN_OR_RETURN(const Arguments arguments, ReadArguments(sources.arguments));
   CommandLine line;
+  Config& config = line.config;
+  const Flags flags = MakeFlags(config);
+  ASSIGN_OR_RETURN(const Arguments arguments, ReadArguments(flags, sources.arguments));
   if (arguments.help) {
-    line.print = FlagsHelp();
+    line.print = FlagsHelp(flags);
     return line;
   }
   if (arguments.version) {
@@ -469,8 +474,7 @@ absl::StatusOr<CommandLine> LoadConfig(const ConfigSources& sources) {
         fmt::format("kvd version {}\nAPI version {}\n", api::kKvdVersion, api::kApiVersion);
     return line;
   }
-  Config& config = line.config;
-  RETURN_IF_ERROR(ApplySources(sources, arguments, config));
+  RETURN_IF_ERROR(ApplySources(flags, sources, arguments.settings, config));
   RETURN_IF_ERROR(FillDefaults(sources, config));
   WarnAboutWildcards(config);
   RETURN_IF_ERROR(Validate(config));

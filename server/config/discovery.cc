@@ -110,9 +110,9 @@ absl::Status ReadKubernetesName(std::string_view text, std::string& target) {
   return absl::OkStatus();
 }
 
-absl::Status ReadSwitch(std::string_view text, bool& target) {
-  ASSIGN_OR_RETURN(target, ReadBool(text));
-  return absl::OkStatus();
+absl::Status ReadPath(std::string_view text, std::string& target) {
+  target = text;
+  return text.empty() ? Wrong("must name a file") : absl::OkStatus();
 }
 
 // Reads NAME=CLUSTER, which "kvctl recover plan" prints.
@@ -246,162 +246,96 @@ absl::Status FillStatefulSet(const ConfigSources& sources, Config& config) {
 }  // namespace
 
 // NOLINTNEXTLINE(readability-function-size): a table.
-std::vector<Flag> DiscoveryFlags() {
+Flags DiscoveryFlags(Config& config) {
   using enum FlagStance;
   using enum FlagKind;
   return {
       {"join", kUsed, kList,
        "[name=]host[:port],...: the members that create the cluster; others join them",
        kDiscoveryGroup, "none",
-       [](std::string_view text, Config& config) {
+       [&config](std::string_view text) {
          return ReadJoin(text, DefaultScheme(config.peer_tls), config.discovery.join);
        }},
       {"bootstrap-max-founders", kUsed, kValue,
        "maximum number of members that create the cluster; others join it", kDiscoveryGroup, "3",
-       [](std::string_view text, Config& config) {
-         return ReadNumber<uint64_t>(text, 1, raft::kVotersMax, "", config.discovery.max_founders);
-       }},
+       IntoNumber(config.discovery.max_founders, 1, raft::kVotersMax)},
       {"membership-replace-after-inactive", kUsed, kValue,
        "how long a member must be unreachable before a new, empty disk may replace it",
        kDiscoveryGroup, "10s",
-       [](std::string_view text, Config& config) {
-         return ReadDuration(text, absl::Seconds(1), config.node.reconciler.replace_after_inactive);
-       }},
+       Into(config.node.reconciler.replace_after_inactive, ReadDuration, absl::Seconds(1))},
       {"max-voters", kUsed, kValue,
        "maximum number of voting members; others can only join with --standby-learners",
-       kDiscoveryGroup, "7",
-       [](std::string_view text, Config& config) {
-         return ReadNumber<uint64_t>(text, 1, raft::kVotersMax, "",
-                                     config.node.reconciler.max_voters);
-       }},
+       kDiscoveryGroup, "7", IntoNumber(config.node.reconciler.max_voters, 1, raft::kVotersMax)},
       {"max-catching-up", kUsed, kValue,
        "maximum number of new members that copy the data at the same time", kDiscoveryGroup, "2",
-       [](std::string_view text, Config& config) {
-         return ReadNumber<uint64_t>(text, 1, raft::kMembersMax, "",
-                                     config.node.reconciler.max_catching_up);
-       }},
+       IntoNumber(config.node.reconciler.max_catching_up, 1, raft::kMembersMax)},
       {"standby-learners", kUsed, kSwitch,
        "accept more members than --max-voters, as learners without a vote", kDiscoveryGroup,
-       "false",
-       [](std::string_view text, Config& config) {
-         return ReadSwitch(text, config.node.reconciler.standby_learners);
-       }},
+       "false", Into(config.node.reconciler.standby_learners)},
 
       {"kubernetes-statefulset", kUsed, kValue,
        "StatefulSet whose pods are the members; --name is the pod name", kKubernetes, "none",
-       [](std::string_view text, Config& config) {
-         return ReadKubernetesName(text, config.discovery.statefulset);
-       }},
+       Into(config.discovery.statefulset, ReadKubernetesName)},
       {"kubernetes-namespace", kUsed, kValue, "namespace of the StatefulSet", kKubernetes,
-       "the pod's namespace",
-       [](std::string_view text, Config& config) {
-         return ReadKubernetesName(text, config.discovery.kubernetes_namespace);
-       }},
+       "the pod's namespace", Into(config.discovery.kubernetes_namespace, ReadKubernetesName)},
       {"kubernetes-peer-service", kUsed, kValue, "headless Service that gives each pod a DNS name",
-       kKubernetes, "<statefulset>-peer",
-       [](std::string_view text, Config& config) {
-         return ReadKubernetesName(text, config.discovery.peer_service);
-       }},
+       kKubernetes, "<statefulset>-peer", Into(config.discovery.peer_service, ReadKubernetesName)},
       {"desired-replicas-source", kUsed, kValue,
        "where to read the desired number of members: apiserver, file or none", kKubernetes,
-       "apiserver",
-       [](std::string_view text, Config& config) {
-         return ReadDesiredFrom(text, config.discovery.desired_from);
-       }},
+       "apiserver", Into(config.discovery.desired_from, ReadDesiredFrom)},
       {"desired-replicas-file", kUsed, kValue, "file that holds the desired number of members",
-       kKubernetes, "/etc/kvd/topology/replicas",
-       [](std::string_view text, Config& config) {
-         config.discovery.desired_file = text;
-         return text.empty() ? Wrong("must name a file") : absl::OkStatus();
-       }},
+       kKubernetes, "/etc/kvd/topology/replicas", Into(config.discovery.desired_file, ReadPath)},
       {"desired-replicas-poll-interval", kUsed, kValue,
        "how often to read the desired number of members", kKubernetes, "10s",
-       [](std::string_view text, Config& config) {
-         return ReadDuration(text, absl::Seconds(1), config.node.desired_poll_interval);
-       }},
+       Into(config.node.desired_poll_interval, ReadDuration, absl::Seconds(1))},
       {"bootstrap-marker", kUsed, kValue,
        "where to record that the cluster exists: configmap or none", kKubernetes, "configmap",
-       [](std::string_view text, Config& config) {
-         return ReadEither(text, "configmap", "none", config.discovery.marker);
-       }},
+       Into(config.discovery.marker, ReadEither, "configmap", "none")},
       {"bootstrap-marker-name", kUsed, kValue, "name of the ConfigMap for --bootstrap-marker",
        kKubernetes, "<statefulset>-cluster",
-       [](std::string_view text, Config& config) {
-         return ReadKubernetesName(text, config.discovery.marker_name);
-       }},
+       Into(config.discovery.marker_name, ReadKubernetesName)},
       {"peer-secret-name", kUsed, kValue,
        "Secret in which the members keep their keys for TLS; they fill it if it is empty",
-       kKubernetes, "none",
-       [](std::string_view text, Config& config) {
-         return ReadKubernetesName(text, config.discovery.peer_secret_name);
-       }},
+       kKubernetes, "none", Into(config.discovery.peer_secret_name, ReadKubernetesName)},
       {"auth-secret-name", kUsed, kValue,
        "Secret that the members copy to --auth-root-password-file; they fill it if it is empty",
-       kKubernetes, "none",
-       [](std::string_view text, Config& config) {
-         return ReadKubernetesName(text, config.discovery.auth_secret_name);
-       }},
+       kKubernetes, "none", Into(config.discovery.auth_secret_name, ReadKubernetesName)},
       {"bootstrap-on-total-loss", kUsed, kValue,
        "if all members lost their data: halt, or reinitialize: create a new, empty cluster",
        kKubernetes, "halt",
-       [](std::string_view text, Config& config) {
-         return ReadEither(text, "reinitialize", "halt", config.discovery.reinitialize);
-       }},
+       Into(config.discovery.reinitialize, ReadEither, "reinitialize", "halt")},
       {"membership-stability-window", kUsed, kValue,
        "how long a lower desired number of members must last before members are removed",
        kKubernetes, "30s",
-       [](std::string_view text, Config& config) {
-         return ReadDuration(text, absl::Seconds(1), config.node.reconciler.stability_window);
-       }},
+       Into(config.node.reconciler.stability_window, ReadDuration, absl::Seconds(1))},
       {"membership-unreachable-before-remove", kUsed, kValue,
        "how long a surplus member must be unreachable before it is removed", kKubernetes, "30s",
-       [](std::string_view text, Config& config) {
-         return ReadDuration(text, absl::Seconds(1),
-                             config.node.reconciler.unreachable_before_remove);
-       }},
+       Into(config.node.reconciler.unreachable_before_remove, ReadDuration, absl::Seconds(1))},
 
       {"force-new-cluster", kUsed, kOptional,
        "NAME=CLUSTER: member NAME replaces a cluster that lost its quorum; see kvctl recover plan",
-       kRecovery, "none", ReadForce, /*reloads=*/true},
+       kRecovery, "none", Into(config, ReadForce), /*reloads=*/true},
       {"restore-from", kUsed, kValue,
        "backup file to create the cluster from; needs --join or Kubernetes", kRecovery, "none",
-       [](std::string_view text, Config& config) {
-         config.node.restore_from = text;
-         return text.empty() ? Wrong("must name a file") : absl::OkStatus();
-       }},
+       Into(config.node.restore_from, ReadPath)},
       {"restore-bump-revision", kUsed, kValue,
        "number added to the backup's revision; older revisions read as compacted", kRecovery,
-       "1000000000",
-       [](std::string_view text, Config& config) {
-         return ReadNumber<uint64_t>(text, 0, uint64_t{1} << 62, "",
-                                     config.node.restore_order.bump);
-       }},
+       "1000000000", IntoNumber(config.node.restore_order.bump, 0, uint64_t{1} << 62)},
 
       {"shutdown-delay", kUsed, kValue,
        "how long to serve clients after SIGTERM while reporting \"not ready\"", kStopping, "0s",
-       [](std::string_view text, Config& config) {
-         return ReadDuration(text, absl::ZeroDuration(), config.stop.delay);
-       }},
+       Into(config.stop.delay, ReadDuration, absl::ZeroDuration())},
       {"shutdown-guard-max-wait", kUsed, kValue,
        "maximum wait until the other members have a quorum; 0s: do not wait", kStopping, "0s",
-       [](std::string_view text, Config& config) {
-         return ReadDuration(text, absl::ZeroDuration(), config.stop.guard_max_wait);
-       }},
+       Into(config.stop.guard_max_wait, ReadDuration, absl::ZeroDuration())},
       {"shutdown-leave-timeout", kUsed, kValue,
        "maximum wait for the removal of this member after scaling down", kStopping, "45s",
-       [](std::string_view text, Config& config) {
-         return ReadDuration(text, absl::Seconds(1), config.stop.leave_timeout);
-       }},
+       Into(config.stop.leave_timeout, ReadDuration, absl::Seconds(1))},
       {"shutdown-drain-timeout", kUsed, kValue, "maximum wait for requests in flight", kStopping,
-       "5s",
-       [](std::string_view text, Config& config) {
-         return ReadDuration(text, absl::ZeroDuration(), config.drain_timeout);
-       }},
+       "5s", Into(config.drain_timeout, ReadDuration, absl::ZeroDuration())},
       {"termination-grace-period", kUsed, kValue,
        "time after SIGTERM until the platform kills the process; 0s: never", kStopping, "0s",
-       [](std::string_view text, Config& config) {
-         return ReadDuration(text, absl::ZeroDuration(), config.stop.grace_period);
-       }},
+       Into(config.stop.grace_period, ReadDuration, absl::ZeroDuration())},
   };
 }
 

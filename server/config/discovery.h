@@ -1,15 +1,13 @@
 // Flags for automatic discovery of members (--join, --kubernetes-…), recovery and shutdown.
 #pragma once
 
-#include <vector>
-
 #include "absl/status/status.h"
 #include "server/config/config.h"
 #include "server/config/flags.h"
 
 namespace kv {
 
-std::vector<Flag> DiscoveryFlags();
+Flags DiscoveryFlags(Config& config);
 
 // With discovery: finds the slot of this process and derives from it the name and addresses that
 // the user did not set. `config.name` must be empty if it was not set. Without discovery, it only

@@ -5,7 +5,7 @@
 #include <yaml-cpp/yaml.h>
 
 #include <algorithm>
-#include <limits>
+#include <cstdint>
 #include <map>
 #include <utility>
 
@@ -122,6 +122,7 @@ constexpr std::string_view kCluster = "Cluster";
 constexpr std::string_view kConsensus = "Consensus";
 constexpr std::string_view kLimits = "Limits";
 constexpr std::string_view kLogging = "Logging";
+constexpr std::string_view kOther = "Other";
 
 }  // namespace
 
@@ -154,84 +155,53 @@ namespace {
 constexpr bool kReloads = true;
 
 // NOLINTNEXTLINE(readability-function-size): a table.
-std::vector<Flag> UsedFlags() {
+Flags UsedFlags(Config& config) {
   using enum FlagStance;
   using enum FlagKind;
   return {
       {"name", kUsed, kValue, "unique name of this member", kMember, "default",
-       [](std::string_view text, Config& config) {
+       [&config](std::string_view text) {
          config.name = text;
          return CheckName(text);
        }},
       {"data-dir", kUsed, kValue, "directory for the log and the data", kMember, "<name>.kvd",
-       [](std::string_view text, Config& config) {
-         config.data_dir = text;
-         return absl::OkStatus();
-       }},
+       Into(config.data_dir)},
       {"listen-client-urls", kUsed, kList, "addresses on which to accept client requests", kMember,
-       "http://localhost:2379",
-       [](std::string_view text, Config& config) {
-         return ReadListenUrls(text, config.listen_client_urls);
-       }},
+       "http://localhost:2379", Into(config.listen_client_urls, ReadListenUrls)},
       {"listen-client-http-urls", kUsed, kList,
        "separate addresses for JSON, probes and metrics; --listen-client-urls then serve only gRPC",
-       kMember, "none",
-       [](std::string_view text, Config& config) {
-         return ReadListenUrls(text, config.listen_client_http_urls);
-       }},
+       kMember, "none", Into(config.listen_client_http_urls, ReadListenUrls)},
       {"advertise-client-urls", kUsed, kList, "addresses at which clients can reach this member",
-       kMember, "same as --listen-client-urls",
-       [](std::string_view text, Config& config) {
-         return ReadUrls(text, config.advertise_client_urls);
-       }},
+       kMember, "same as --listen-client-urls", Into(config.advertise_client_urls, ReadUrls)},
       {"listen-peer-urls", kUsed, kList,
        "addresses on which to accept connections from other members", kMember,
-       "http://localhost:2380",
-       [](std::string_view text, Config& config) {
-         return ReadListenUrls(text, config.listen_peer_urls);
-       }},
+       "http://localhost:2380", Into(config.listen_peer_urls, ReadListenUrls)},
       {"listen-metrics-urls", kUsed, kList,
        "addresses of the admin port: health probes, /version, /metrics", kMember, "none",
-       [](std::string_view text, Config& config) {
-         return ReadListenUrls(text, config.listen_metrics_urls);
-       }},
+       Into(config.listen_metrics_urls, ReadListenUrls)},
       {"enable-grpc-gateway", kUsed, kSwitch, "serve the API as JSON under /v3/ on the client port",
-       kMember, "true",
-       [](std::string_view text, Config& config) -> absl::Status {
-         ASSIGN_OR_RETURN(config.services.json_gateway, ReadBool(text));
-         return absl::OkStatus();
-       }},
+       kMember, "true", Into(config.services.json_gateway)},
       {"cors", kUsed, kList, "origins of web pages that may read responses of the client port",
        kMember, "*",
-       [](std::string_view text, Config& config) {
-         return ReadAllowList(text, {"*"}, config.services.allowed_origins);
-       }},
+       Into(config.services.allowed_origins, ReadAllowList, std::vector<std::string>{"*"})},
       {"host-whitelist", kUsed, kList,
        "host names that HTTP requests without TLS may use; does not apply to gRPC", kMember, "*",
-       [](std::string_view text, Config& config) {
-         return ReadAllowList(text, {}, config.services.allowed_hosts);
-       }},
+       Into(config.services.allowed_hosts, ReadAllowList, std::vector<std::string>{})},
       {"initial-advertise-peer-urls", kUsed, kList,
        "addresses at which other members can reach this one", kCluster,
-       "same as --listen-peer-urls",
-       [](std::string_view text, Config& config) {
-         return ReadUrls(text, config.initial_advertise_peer_urls);
-       }},
+       "same as --listen-peer-urls", Into(config.initial_advertise_peer_urls, ReadUrls)},
       {"initial-cluster", kUsed, kList, "all members of a new cluster: name=http://host:port,...",
-       kCluster, "this member alone",
-       [](std::string_view text, Config& config) {
-         return ReadInitialCluster(text, config.initial_cluster);
-       }},
+       kCluster, "this member alone", Into(config.initial_cluster, ReadInitialCluster)},
       {"initial-cluster-token", kUsed, kValue,
        "identifies the new cluster; must be the same on all its members", kCluster, "kvd-cluster",
-       [](std::string_view text, Config& config) {
+       [&config](std::string_view text) {
          if (!text.empty()) config.node.initial_cluster_token = text;
          return text.size() > 1024 ? Wrong("must have at most 1024 characters") : absl::OkStatus();
        }},
       {"initial-cluster-state", kUsed, kValue,
        "new: create a cluster; existing: join a cluster after \"kvctl member add\"", kCluster,
        "new",
-       [](std::string_view text, Config& config) {
+       [&config](std::string_view text) {
          config.node.initial_cluster_exists = text == "existing";
          config.initial_cluster_is_new = text == "new";
          return text == "new" || text == "existing" ? absl::OkStatus()
@@ -239,52 +209,27 @@ std::vector<Flag> UsedFlags() {
        }},
       {"heartbeat-interval", kUsed, kValue,
        "milliseconds between heartbeats of the leader; up to twice as many while it is idle",
-       kConsensus, "100",
-       [](std::string_view text, Config& config) {
-         return ReadMilliseconds(text, 10000, config.node.tick);
-       }},
+       kConsensus, "100", Into(config.node.tick, ReadMilliseconds, 10000)},
       {"election-timeout", kUsed, kValue,
        "time without a leader before an election starts, in milliseconds", kConsensus, "1000",
-       [](std::string_view text, Config& config) {
-         return ReadMilliseconds(text, 50000, config.services.election_timeout);
-       }},
+       Into(config.services.election_timeout, ReadMilliseconds, 50000)},
       {"lease-reads", kUsed, kSwitch,
        "answer linearizable reads without asking the other members; relies on clocks", kConsensus,
-       "false",
-       [](std::string_view text, Config& config) -> absl::Status {
-         ASSIGN_OR_RETURN(config.node.raft.lease_reads, ReadBool(text));
-         return absl::OkStatus();
-       }},
+       "false", Into(config.node.raft.lease_reads)},
       {"busy-poll", kUsed, kSwitch,
        "lower the latency of frequent requests: threads poll for a moment before they sleep",
-       kLimits, "true, unless there is a CPU limit or only one processor",
-       [](std::string_view text, Config& config) -> absl::Status {
-         ASSIGN_OR_RETURN(config.busy_poll, ReadBool(text));
-         return absl::OkStatus();
-       }},
+       kLimits, "true, unless there is a CPU limit or only one processor", Into(config.busy_poll)},
       {"quota-backend-bytes", kUsed, kValue,
        "maximum size of the data in bytes; 0: two fifths of the disk", kLimits, "0",
-       [](std::string_view text, Config& config) {
-         return ReadNumber<int64_t>(text, std::numeric_limits<int64_t>::min(),
-                                    std::numeric_limits<int64_t>::max(), "bytes",
-                                    config.services.quota_bytes);
-       },
-       kReloads},
+       IntoNumber(config.services.quota_bytes, INT64_MIN, INT64_MAX, "bytes"), kReloads},
       {"max-request-bytes", kUsed, kValue, "maximum size of a client request in bytes", kLimits,
-       "1572864",
-       [](std::string_view text, Config& config) {
-         return ReadNearestNumber<uint64_t>(text, 1024, 64 << 20, "bytes",
-                                            config.services.request_bytes_max);
-       }},
+       "1572864", IntoNearest(config.services.request_bytes_max, 1024, 64 << 20, "bytes")},
       {"max-txn-ops", kUsed, kValue, "maximum number of operations in a transaction", kLimits,
-       "128",
-       [](std::string_view text, Config& config) {
-         return ReadNearestNumber<uint64_t>(text, 0, 1000000, "", config.services.txn_ops_max);
-       }},
+       "128", IntoNearest(config.services.txn_ops_max, 0, 1000000)},
       {"auto-compaction-mode", kUsed, kValue,
        "unit of --auto-compaction-retention: periodic (time) or revision (number)", kLimits,
        "periodic",
-       [](std::string_view text, Config& config) {
+       [&config](std::string_view text) {
          if (text.empty()) return absl::OkStatus();
          config.auto_compaction_mode = text;
          return text == "periodic" || text == "revision" ? absl::OkStatus()
@@ -292,42 +237,29 @@ std::vector<Flag> UsedFlags() {
        }},
       {"auto-compaction-retention", kUsed, kValue,
        "history to keep: hours, a duration such as 30m, or a number of revisions; 0: everything",
-       kLimits, "0",
-       [](std::string_view text, Config& config) {
-         config.auto_compaction_retention = text;
-         return absl::OkStatus();
-       }},
+       kLimits, "0", Into(config.auto_compaction_retention)},
       {"compact-hash-check-time", kUsed, kDuration,
        "interval between comparisons of the members' data", kLimits, "1m",
-       [](std::string_view text, Config& config) {
-         return ReadNearestDuration(text, absl::Seconds(1), config.node.state_check_interval);
-       }},
+       Into(config.node.state_check_interval, ReadNearestDuration, absl::Seconds(1))},
       {"max-learners", kUsed, kValue,
        "maximum number of learners added with \"member add --learner\"", kLimits, "1",
-       [](std::string_view text, Config& config) {
-         return ReadNearestNumber<uint64_t>(text, 0, raft::kMembersMax, "",
-                                            config.services.learners_max);
-       }},
+       IntoNearest(config.services.learners_max, 0, raft::kMembersMax)},
       {"max-concurrent-streams", kUsed, kValue,
        "maximum number of concurrent requests on a client connection", kLimits, "4294967295",
-       [](std::string_view text, Config& config) {
+       [&config](std::string_view text) {
          if (ParseInteger(text) == 0) return absl::OkStatus();  // No limit.
          return ReadNumber<uint32_t>(text, 1, UINT32_MAX, "",
                                      config.services.concurrent_streams_max);
        }},
       {"grpc-keepalive-min-time", kUsed, kDuration,
        "minimum interval at which a client may send pings", kLimits, "5s",
-       [](std::string_view text, Config& config) {
-         return ReadNearestDuration(text, absl::ZeroDuration(), config.services.keepalive_min_time);
-       }},
+       Into(config.services.keepalive_min_time, ReadNearestDuration, absl::ZeroDuration())},
       {"grpc-keepalive-interval", kUsed, kDuration,
        "how long a client connection is idle before the server pings it", kLimits, "2h",
-       [](std::string_view text, Config& config) {
-         return ReadNearestDuration(text, absl::Seconds(1), config.services.keepalive_interval);
-       }},
+       Into(config.services.keepalive_interval, ReadNearestDuration, absl::Seconds(1))},
       {"grpc-keepalive-timeout", kUsed, kDuration,
        "how long to wait for the ping response before closing the connection", kLimits, "20s",
-       [](std::string_view text, Config& config) {
+       [&config](std::string_view text) {
          // In etcd, a timeout of 0 also resets the interval.
          if (ParseGoDuration(text) == absl::ZeroDuration()) {
            config.services.keepalive_interval = Config().services.keepalive_interval;
@@ -336,43 +268,33 @@ std::vector<Flag> UsedFlags() {
        }},
       {"watch-progress-notify-interval", kUsed, kDuration,
        "interval of progress notifications to idle watchers that requested them", kLimits, "10m",
-       [](std::string_view text, Config& config) {
-         return ReadNearestDuration(text, absl::Milliseconds(1),
-                                    config.services.watch_progress_interval);
-       }},
+       Into(config.services.watch_progress_interval, ReadNearestDuration, absl::Milliseconds(1))},
       {"memory-bytes", kUsed, kValue, "memory for the log, write buffers and caches, in bytes",
        kLimits, "an eighth of the machine, 180 MiB to 2 GiB; or see --memory-limit-fraction",
-       [](std::string_view text, Config& config) {
-         return ReadNumber<uint64_t>(text, uint64_t{32} << 20, uint64_t{1} << 40, "bytes",
-                                     config.memory_bytes);
-       }},
+       IntoNumber(config.memory_bytes, uint64_t{32} << 20, uint64_t{1} << 40, "bytes")},
       {"memory-limit-fraction", kUsed, kValue,
        "part of the memory limit of the container to use as --memory-bytes", kLimits, "0.5",
-       [](std::string_view text, Config& config) {
-         return ReadFraction(text, config.memory_limit_percent);
-       }},
+       Into(config.memory_limit_percent, ReadFraction)},
       {"log-level", kUsed, kValue, "minimum level of log lines: debug, info, warn or error",
-       kLogging, "info",
-       [](std::string_view text, Config& config) { return ReadLogLevel(text, config.log_level); },
-       kReloads},
+       kLogging, "info", Into(config.log_level, ReadLogLevel), kReloads},
       {"log-outputs", kUsed, kList, "where to write the log: stderr, stdout, or the path of a file",
-       kLogging, "stderr", ReadLogOutputs},
+       kLogging, "stderr", Into(config, ReadLogOutputs)},
       {"enable-log-rotation", kUsed, kSwitch, "start a new log file when the current one is full",
        kLogging, "false",
-       [](std::string_view text, Config& config) -> absl::Status {
+       [&config](std::string_view text) -> absl::Status {
          ASSIGN_OR_RETURN(const bool on, ReadBool(text));
          if (on) config.logging.rotation = LogRotation();
          return absl::OkStatus();
        }},
       {"log-rotation-config-json", kUsed, kValue,
        "size of a log file in MiB, and number of old files to keep; 0 files: 10000", kLogging,
-       R"({"maxsize": 100, "maxbackups": 0})", ReadLogRotation},
+       R"({"maxsize": 100, "maxbackups": 0})", Into(config, ReadLogRotation)},
   };
 }
 
 // Flags that only etcd has. The ignored ones let users of etcd keep their command lines.
 // NOLINTNEXTLINE(readability-function-size): a table.
-std::vector<Flag> ForeignFlags() {
+Flags ForeignFlags() {
   using enum FlagStance;
   using enum FlagKind;
   constexpr std::string_view kStorage = "kvd has another storage engine";
@@ -386,7 +308,7 @@ std::vector<Flag> ForeignFlags() {
   constexpr std::string_view kAlways = "this is always on";
   constexpr std::string_view kProxy = "kvd has no proxy mode";
   constexpr std::string_view kDiscovery = "list the members in --initial-cluster instead";
-  std::vector<Flag> flags = {
+  Flags flags = {
       {"wal-dir", kIgnored, kValue, "the log is in --data-dir"},
       {"snapshot-count", kIgnored, kValue, kSnapshots},
       {"snapshot-catchup-entries", kIgnored, kValue, kSnapshots},
@@ -472,26 +394,28 @@ std::vector<Flag> ForeignFlags() {
 
 }  // namespace
 
-const std::vector<Flag>& Flags() {
-  static const std::vector<Flag> flags = [] {
-    std::vector<Flag> all = UsedFlags();
-    // Flags are read in this order. The URLs of --join depend on the TLS flags.
-    std::ranges::move(SecurityFlags(), std::back_inserter(all));
-    std::ranges::move(DiscoveryFlags(), std::back_inserter(all));
-    std::ranges::move(ForeignFlags(), std::back_inserter(all));
-    return all;
-  }();
+Flags MakeFlags(Config& config) {
+  Flags flags = UsedFlags(config);
+  // Flags are read in this order. The URLs of --join depend on the TLS flags.
+  std::ranges::move(SecurityFlags(config), std::back_inserter(flags));
+  std::ranges::move(DiscoveryFlags(config), std::back_inserter(flags));
+  using enum FlagStance;
+  using enum FlagKind;
+  flags.push_back({"config-file", kUsed, kValue, "YAML file with settings", kOther, "none"});
+  flags.push_back({"runtime-config-file", kUsed, kValue,
+                   "YAML file with settings that can change while kvd runs", kOther, "none"});
+  std::ranges::move(ForeignFlags(), std::back_inserter(flags));
   return flags;
 }
 
-const Flag* FindFlag(std::string_view name) {
-  const auto at = std::ranges::find(Flags(), name, &Flag::name);
-  if (at != Flags().end()) return &*at;
-  if (name == "log-output") return FindFlag("log-outputs");
-  if (name == "snapshot-catch-up-entries") return FindFlag("snapshot-catchup-entries");
+const Flag* FindFlag(const Flags& flags, std::string_view name) {
+  const auto at = std::ranges::find(flags, name, &Flag::name);
+  if (at != flags.end()) return &*at;
+  if (name == "log-output") return FindFlag(flags, "log-outputs");
+  if (name == "snapshot-catch-up-entries") return FindFlag(flags, "snapshot-catchup-entries");
   constexpr std::string_view kOld = "experimental-";
   if (!name.starts_with(kOld) || name.substr(kOld.size()).starts_with(kOld)) return nullptr;
-  return FindFlag(name.substr(kOld.size()));
+  return FindFlag(flags, name.substr(kOld.size()));
 }
 
 std::string VariableOf(std::string_view flag) {
@@ -502,7 +426,7 @@ std::string VariableOf(std::string_view flag) {
   return name;
 }
 
-std::string FlagsHelp() {
+std::string FlagsHelp(const Flags& flags) {
   std::string text =
       "kvd: a replicated key-value store that speaks the etcd v3 API.\n\n"
       "Usage: kvd [--flag=value]...\n\n"
@@ -523,25 +447,22 @@ std::string FlagsHelp() {
                         fallback.empty() ? "" : fmt::format(" [{}]", fallback), help);
   };
   std::vector<std::string_view> groups;
-  for (const Flag& flag : Flags()) {
+  for (const Flag& flag : flags) {
     if (flag.stance == FlagStance::kUsed && std::ranges::find(groups, flag.group) == groups.end()) {
       groups.push_back(flag.group);
     }
   }
   for (const std::string_view group : groups) {
     text += fmt::format("\n{}:\n", group);
-    for (const Flag& flag : Flags()) {
+    for (const Flag& flag : flags) {
       if (flag.group == group) add(fmt::format("--{}", flag.name), flag.help, flag.fallback);
     }
   }
-  text += "\nOther:\n";
-  add("--config-file", "YAML file with settings", "none");
-  add("--runtime-config-file", "YAML file with settings that can change while kvd runs", "none");
   add("-h, --help", "show this help", "");
   add("--version", "show the version", "");
   text += "\nFlags of etcd that kvd accepts and ignores:\n ";
   size_t column = 1;
-  for (const Flag& flag : Flags()) {
+  for (const Flag& flag : flags) {
     // etcd's own help does not list those that have no effect there.
     if (flag.stance != FlagStance::kIgnored || flag.kind == FlagKind::kOptional) continue;
     if (column + flag.name.size() + 3 > 98) {

@@ -4,13 +4,16 @@
 // allowed values ("must be …"); the caller adds the setting and its value.
 #pragma once
 
+#include <functional>
 #include <string>
 #include <string_view>
+#include <type_traits>
 #include <vector>
 
 #include "absl/status/status.h"
 #include "absl/status/statusor.h"
 #include "server/config/config.h"
+#include "server/config/values.h"
 
 namespace kv {
 
@@ -28,6 +31,31 @@ enum class FlagStance {
              // values and etcd's defaults, which `fallback` lists, are accepted.
 };
 
+// Parses the value of a flag and stores it in a field of a Config.
+using FlagReader = std::function<absl::Status(std::string_view text)>;
+
+// A reader that calls read(text, limits..., target).
+template <typename Target, typename Read, typename... Limits>
+FlagReader Into(Target& target, Read read, Limits... limits) {
+  return
+      [&target, read, limits...](std::string_view text) { return read(text, limits..., target); };
+}
+inline FlagReader Into(std::string& target) { return Into(target, ReadString); }
+template <typename Bool>
+FlagReader Into(Bool& target) {
+  return Into(target, ReadSwitch<Bool>);
+}
+template <typename Number>
+FlagReader IntoNumber(Number& target, std::type_identity_t<Number> low,
+                      std::type_identity_t<Number> high, std::string_view unit = "") {
+  return Into(target, ReadNumber<Number>, low, high, unit);
+}
+template <typename Number>
+FlagReader IntoNearest(Number& target, std::type_identity_t<Number> low,
+                       std::type_identity_t<Number> high, std::string_view unit = "") {
+  return Into(target, ReadNearestNumber<Number>, low, high, unit);
+}
+
 struct Flag {
   std::string_view name;
   FlagStance stance = FlagStance::kUsed;
@@ -36,16 +64,22 @@ struct Flag {
   // The other fields are set for kUsed only, except `fallback`.
   std::string_view group = {};
   std::string_view fallback = {};  // The default, as help and errors show it.
-  absl::Status (*apply)(std::string_view, Config&) = nullptr;
+  FlagReader apply = nullptr;      // Null for the flags that name the files with settings.
   // Allowed in --runtime-config-file: it can change while kvd runs, or only matters at the next
   // start.
   bool reloads = false;
 };
 
-// The flags that kvd uses, by group; then those that only etcd has.
-const std::vector<Flag>& Flags();
+// A file with settings must not name another one.
+inline bool NamesFile(const Flag& flag) { return flag.stance == FlagStance::kUsed && !flag.apply; }
+
+using Flags = std::vector<Flag>;
+
+// The flags that kvd uses, by group; then those that only etcd has. They write into `config`, which
+// must outlive them.
+Flags MakeFlags(Config& config);
 // Also finds a flag by a name of older releases of etcd, such as experimental-NAME. Null: unknown.
-const Flag* FindFlag(std::string_view name);
+const Flag* FindFlag(const Flags& flags, std::string_view name);
 
 // Interprets --auto-compaction-retention according to --auto-compaction-mode. Errors name both.
 absl::Status ReadAutoCompaction(Config& config);
@@ -53,6 +87,6 @@ absl::Status ReadAutoCompaction(Config& config);
 // The environment variable of a flag: KVD_DATA_DIR for data-dir.
 std::string VariableOf(std::string_view flag);
 // The output of kvd --help.
-std::string FlagsHelp();
+std::string FlagsHelp(const Flags& flags);
 
 }  // namespace kv

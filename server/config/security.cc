@@ -15,30 +15,11 @@ constexpr std::string_view kPeerTls = "TLS between members";
 constexpr std::string_view kAnyTls = "TLS on all ports";
 constexpr std::string_view kUsers = "Users";
 
-absl::Status ReadField(std::string_view text, std::string& target) {
-  target = text;
-  return absl::OkStatus();
-}
-
-absl::Status ReadField(std::string_view text, bool& target) {
-  ASSIGN_OR_RETURN(target, ReadBool(text));
-  return absl::OkStatus();
-}
-
-absl::Status ReadField(std::string_view text, std::vector<std::string>& target) {
-  return ReadAllowed(text, target);
-}
-
-absl::Status ReadField(std::string_view text, tls::Version& target) {
+absl::Status ReadTlsVersion(std::string_view text, tls::Version& target) {
   if (text.empty()) return absl::OkStatus();
   if (text != "TLS1.2" && text != "TLS1.3") return Wrong("must be TLS1.2 or TLS1.3");
   target = text == "TLS1.2" ? tls::Version::kTls12 : tls::Version::kTls13;
   return absl::OkStatus();
-}
-
-template <auto... kPath>
-absl::Status Sets(std::string_view text, Config& config) {
-  return ReadField(text, (config.*....*kPath));
 }
 
 const Url* FindWithTls(const std::vector<Url>& urls, bool tls) {
@@ -189,90 +170,86 @@ absl::Status CheckUsers(const Config& config) {
 }  // namespace
 
 // NOLINTNEXTLINE(readability-function-size): a table.
-std::vector<Flag> SecurityFlags() {
+Flags SecurityFlags(Config& config) {
   using enum FlagStance;
   using enum FlagKind;
-  using Port = tls::Settings;
-  constexpr auto kClient = &Config::client_tls;
-  constexpr auto kPeer = &Config::peer_tls;
-  constexpr auto kProtocol = &Config::tls_protocol;
+  tls::Settings& client = config.client_tls;
+  tls::Settings& peer = config.peer_tls;
+  tls::Protocol& protocol = config.tls_protocol;
   constexpr std::string_view kNoClient = "kvd does not call its own client port";
   return {
       {"cert-file", kUsed, kValue, "certificate for https:// URLs, with its intermediate CAs (PEM)",
-       kClientTls, "none", Sets<kClient, &Port::cert_file>},
+       kClientTls, "none", Into(client.cert_file)},
       {"key-file", kUsed, kValue, "private key of that certificate (PEM)", kClientTls, "none",
-       Sets<kClient, &Port::key_file>},
+       Into(client.key_file)},
       {"trusted-ca-file", kUsed, kValue, "accept only clients with a certificate from these CAs",
-       kClientTls, "none", Sets<kClient, &Port::trusted_ca_file>},
+       kClientTls, "none", Into(client.trusted_ca_file)},
       {"client-cert-auth", kUsed, kSwitch,
        "the common name of a client certificate is its user; needs --trusted-ca-file", kClientTls,
-       "false", Sets<kClient, &Port::client_cert_auth>},
+       "false", Into(client.client_cert_auth)},
       {"client-crl-file", kUsed, kValue, "list of revoked client certificates (PEM or DER)",
-       kClientTls, "none", Sets<kClient, &Port::crl_file>},
+       kClientTls, "none", Into(client.crl_file)},
       {"client-cert-allowed-cn", kUsed, kList,
        "accept only client certificates with one of these common names", kClientTls, "any",
-       Sets<kClient, &Port::allowed_common_names>},
+       Into(client.allowed_common_names, ReadAllowed)},
       {"client-cert-allowed-hostname", kUsed, kList,
        "accept only client certificates that are valid for one of these hosts", kClientTls, "any",
-       Sets<kClient, &Port::allowed_hostnames>},
+       Into(client.allowed_hostnames, ReadAllowed)},
       {"auto-tls", kUsed, kSwitch, "make a self-signed certificate if there is no --cert-file",
-       kClientTls, "false", Sets<kClient, &Port::auto_tls>},
+       kClientTls, "false", Into(client.auto_tls)},
       {"client-cert-file", kIgnored, kValue, kNoClient},
       {"client-key-file", kIgnored, kValue, kNoClient},
 
       {"peer-secret-file", kUsed, kValue,
        "one or two keys from \"kvctl peer-key\" that all members share; replaces certificates",
-       kPeerTls, "none", Sets<kPeer, &Port::secret_file>},
+       kPeerTls, "none", Into(peer.secret_file)},
       {"peer-cert-file", kUsed, kValue,
        "certificate for https:// peer URLs, with its intermediate CAs (PEM)", kPeerTls, "none",
-       Sets<kPeer, &Port::cert_file>},
+       Into(peer.cert_file)},
       {"peer-key-file", kUsed, kValue, "private key of that certificate (PEM)", kPeerTls, "none",
-       Sets<kPeer, &Port::key_file>},
+       Into(peer.key_file)},
       {"peer-client-cert-file", kUsed, kValue, "certificate for calls to other members", kPeerTls,
-       "same as --peer-cert-file", Sets<kPeer, &Port::client_cert_file>},
+       "same as --peer-cert-file", Into(peer.client_cert_file)},
       {"peer-client-key-file", kUsed, kValue, "private key of that certificate", kPeerTls,
-       "same as --peer-key-file", Sets<kPeer, &Port::client_key_file>},
+       "same as --peer-key-file", Into(peer.client_key_file)},
       {"peer-trusted-ca-file", kUsed, kValue,
        "accept only members with a certificate from these CAs", kPeerTls, "none",
-       Sets<kPeer, &Port::trusted_ca_file>},
+       Into(peer.trusted_ca_file)},
       {"peer-client-cert-auth", kUsed, kSwitch,
        "authenticate members by their certificates; --peer-trusted-ca-file implies it", kPeerTls,
-       "false", Sets<kPeer, &Port::client_cert_auth>},
+       "false", Into(peer.client_cert_auth)},
       {"peer-crl-file", kUsed, kValue, "list of revoked certificates of members (PEM or DER)",
-       kPeerTls, "none", Sets<kPeer, &Port::crl_file>},
+       kPeerTls, "none", Into(peer.crl_file)},
       {"peer-cert-allowed-cn", kUsed, kList,
        "accept only certificates of members with one of these common names", kPeerTls, "any",
-       Sets<kPeer, &Port::allowed_common_names>},
+       Into(peer.allowed_common_names, ReadAllowed)},
       {"peer-cert-allowed-hostname", kUsed, kList,
        "accept only certificates of members that are valid for one of these hosts", kPeerTls, "any",
-       Sets<kPeer, &Port::allowed_hostnames>},
+       Into(peer.allowed_hostnames, ReadAllowed)},
       {"peer-auto-tls", kUsed, kSwitch,
        "make a self-signed certificate; encrypts, but does not authenticate members", kPeerTls,
-       "false", Sets<kPeer, &Port::auto_tls>},
+       "false", Into(peer.auto_tls)},
       {"peer-skip-client-san-verification", kIgnored, kSwitch,
        "kvd never compares the source address of a member with its certificate"},
 
       {"tls-min-version", kUsed, kValue, "oldest version of TLS: TLS1.2 or TLS1.3", kAnyTls,
-       "TLS1.2", Sets<kProtocol, &tls::Protocol::min>},
+       "TLS1.2", Into(protocol.min, ReadTlsVersion)},
       {"tls-max-version", kUsed, kValue, "newest version of TLS; a peer secret always uses TLS1.3",
-       kAnyTls, "TLS1.3", Sets<kProtocol, &tls::Protocol::max>},
+       kAnyTls, "TLS1.3", Into(protocol.max, ReadTlsVersion)},
       {"cipher-suites", kUsed, kList, "cipher suites for TLS 1.2, by their IANA names", kAnyTls,
-       "ECDHE with AES-GCM or ChaCha20", ReadCipherSuites},
+       "ECDHE with AES-GCM or ChaCha20", Into(config, ReadCipherSuites)},
       {"self-signed-cert-validity", kUsed, kValue, "lifetime of self-signed certificates in years",
-       kAnyTls, "1",
-       [](std::string_view text, Config& config) {
-         return ReadNearestNumber(text, 1, 1000, "years", config.tls_protocol.self_signed_years);
-       }},
+       kAnyTls, "1", IntoNearest(config.tls_protocol.self_signed_years, 1, 1000, "years")},
 
       {"auth-root-password-file", kUsed, kValue,
        "enable users for good, and give root the password in this file", kUsers, "none",
-       Sets<&Config::services, &api::Options::auth, &auth::Settings::root_password_file>},
+       Into(config.services.auth.root_password_file)},
       {"auth-token", kUsed, kValue,
        "simple, or jwt,sign-method=RS256,priv-key=FILE[,pub-key=FILE]...[,ttl=5m]", kUsers,
-       "simple", ReadTokenKind},
+       "simple", Into(config, ReadTokenKind)},
       {"auth-token-ttl", kUsed, kValue, "seconds after its last use until a simple token ends",
        kUsers, "300",
-       [](std::string_view text, Config& config) {
+       [&config](std::string_view text) {
          int seconds = 0;
          const absl::Status status = ReadNearestNumber(text, 0, INT32_MAX, "seconds", seconds);
          if (seconds > 0) config.services.auth.token_ttl = absl::Seconds(seconds);
@@ -280,14 +257,14 @@ std::vector<Flag> SecurityFlags() {
        }},
       {"bcrypt-cost", kUsed, kValue, "cost of new password hashes; each step doubles the time",
        kUsers, "10",
-       [](std::string_view text, Config& config) {
+       [&config](std::string_view text) {
          absl::Status status = ReadNumber(text, 4, 31, "", config.services.auth.bcrypt_cost);
          if (status.ok() || !ParseInteger(text)) return status;
          return Adjusted("the cost must be from 4 to 31, so kvd uses 10");
        }},
       {"auth-kubernetes", kUsed, kValue,
        "let pods log in with a token of their service account for this audience", kUsers, "none",
-       Sets<&Config::services, &api::Options::auth, &auth::Settings::kubernetes_audience>},
+       Into(config.services.auth.kubernetes_audience)},
   };
 }
 

@@ -1,15 +1,13 @@
 // The flags for TLS and for users, and the rules between them.
 #pragma once
 
-#include <vector>
-
 #include "absl/status/status.h"
 #include "server/config/config.h"
 #include "server/config/flags.h"
 
 namespace kv {
 
-std::vector<Flag> SecurityFlags();
+Flags SecurityFlags(Config& config);
 
 // Refuses settings that contradict each other or the URLs, and adds warnings about doubtful ones.
 // Call it when the URLs have their defaults. It reads no file.

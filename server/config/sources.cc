@@ -10,14 +10,10 @@
 
 #include "absl/strings/ascii.h"
 #include "base/status.h"
-#include "server/config/flags.h"
 #include "server/config/values.h"
 
 namespace kv {
 namespace {
-
-constexpr std::string_view kConfigFile = "config-file";
-constexpr std::string_view kRuntimeConfigFile = "runtime-config-file";
 
 size_t EditDistance(std::string_view left, std::string_view right) {
   std::vector<size_t> row(right.size() + 1);
@@ -35,12 +31,12 @@ size_t EditDistance(std::string_view left, std::string_view right) {
 }
 
 // The flag with the most similar name, or nothing if none is similar.
-std::string_view NearestFlag(std::string_view name) {
+std::string_view NearestFlag(const Flags& flags, std::string_view name) {
   if (name.starts_with("experimental-"))
     name.remove_prefix(std::string_view("experimental-").size());
   std::string_view nearest;
   size_t least = std::max<size_t>(2, name.size() / 3) + 1;
-  for (const Flag& flag : Flags()) {
+  for (const Flag& flag : flags) {
     if (flag.stance != FlagStance::kUsed) continue;
     const size_t distance = EditDistance(name, flag.name);
     if (distance < least) {
@@ -52,8 +48,8 @@ std::string_view NearestFlag(std::string_view name) {
 }
 
 // "did you mean …? ", or nothing if no flag has a similar name.
-std::string Suggest(std::string_view name, std::string_view prefix) {
-  const std::string_view nearest = NearestFlag(name);
+std::string Suggest(const Flags& flags, std::string_view name, std::string_view prefix) {
+  const std::string_view nearest = NearestFlag(flags, name);
   return nearest.empty() ? "" : fmt::format("did you mean {}{}? ", prefix, nearest);
 }
 
@@ -85,10 +81,10 @@ bool IsForOthers(std::string_view variable) {
          variable.ends_with("_SEED") || std::ranges::find(kOthers, variable) != kOthers.end();
 }
 
-std::string UnknownVariable(std::string_view variable, std::string_view name) {
+std::string UnknownVariable(const Flags& flags, std::string_view variable, std::string_view name) {
   // The scripts of Bitnami's image enable users with ETCD_ROOT_PASSWORD.
   const std::string_view nearest =
-      name == "root-password" ? "auth-root-password-file" : NearestFlag(name);
+      name == "root-password" ? "auth-root-password-file" : NearestFlag(flags, name);
   return fmt::format(
       "{} is ignored, because kvd has no such setting; {}", variable,
       nearest.empty() ? "see kvd --help" : fmt::format("did you mean {}?", VariableOf(nearest)));
@@ -101,11 +97,7 @@ std::string_view FlagName(std::string_view argument) {
   return argument.substr(0, argument.find('='));
 }
 
-bool IsFlag(std::string_view name) {
-  return name == kConfigFile || name == kRuntimeConfigFile || FindFlag(name) != nullptr;
-}
-
-absl::Status UnknownArgument(const std::string& argument) {
+absl::Status UnknownArgument(const Flags& flags, const std::string& argument) {
   if (!argument.starts_with('-')) {
     return MakeStatus(absl::StatusCode::kInvalidArgument,
                       "unexpected argument \"{}\": kvd only takes flags; see kvd --help", argument);
@@ -114,15 +106,15 @@ absl::Status UnknownArgument(const std::string& argument) {
   name.remove_prefix(std::min(name.find_first_not_of('-'), name.size()));
   name = name.substr(0, name.find('='));
   return MakeStatus(absl::StatusCode::kInvalidArgument, "unknown flag {}: {}see kvd --help",
-                    argument.substr(0, argument.find('=')), Suggest(name, "--"));
+                    argument.substr(0, argument.find('=')), Suggest(flags, name, "--"));
 }
 
 // Reads a YAML file as etcd does: keys in any case, merge keys (<<), and the maps in which etcd has
 // the settings of TLS, of sockets and of discovery.
 class FileReader {
  public:
-  FileReader(std::string path, std::vector<std::string>* warnings)
-      : path_(std::move(path)), warnings_(warnings) {}
+  FileReader(const Flags* flags, std::string path, std::vector<std::string>* warnings)
+      : flags_(flags), path_(std::move(path)), warnings_(warnings) {}
 
   // `section` is the key of the map, or empty at the top of the file.
   absl::Status ReadMap(const YAML::Node& map, const std::string& section) {
@@ -177,10 +169,11 @@ class FileReader {
                                Where(key), key.Scalar()));
     }
     const std::string flag_name = FlagOf(name, section);
-    const Flag* flag = FindFlag(flag_name);
-    if (flag == nullptr) {
+    const Flag* flag = FindFlag(*flags_, flag_name);
+    if (flag == nullptr || NamesFile(*flag)) {
       warnings_->push_back(fmt::format("{}: the unknown key \"{}\" is ignored; {}see kvd --help",
-                                       Where(key), name, Suggest(flag_name, "")));
+                                       Where(key), name,
+                                       flag ? "" : Suggest(*flags_, flag_name, "")));
       return absl::OkStatus();
     }
     ASSIGN_OR_RETURN(std::string text, ReadValue(*flag, key, value));
@@ -245,6 +238,7 @@ class FileReader {
     }
   }
 
+  const Flags* const flags_;
   const std::string path_;
   std::vector<std::string>* const warnings_;
   Settings settings_;
@@ -258,7 +252,8 @@ std::string Overridden(const Given& loser, const Given& winner) {
   return fmt::format("{} is ignored, because {} overrides it", loser.origin, winner.origin);
 }
 
-absl::StatusOr<Arguments> ReadArguments(const std::vector<std::string>& arguments) {
+absl::StatusOr<Arguments> ReadArguments(const Flags& flags,
+                                        const std::vector<std::string>& arguments) {
   Arguments result;
   const auto is_on = [](std::string_view argument) {
     const size_t equals = argument.find('=');
@@ -273,60 +268,55 @@ absl::StatusOr<Arguments> ReadArguments(const std::vector<std::string>& argument
     const std::string_view name = FlagName(*at);
     const bool last = at + 1 == arguments.end();
     if (name == "version" || (*at == "--" && last)) continue;
-    if (!IsFlag(name)) return UnknownArgument(*at);
+    const Flag* flag = FindFlag(flags, name);
+    if (flag == nullptr) return UnknownArgument(flags, *at);
     const size_t equals = at->find('=');
     Given given{.value = "true", .origin = at->substr(0, equals)};
-    const Flag* flag = FindFlag(name);
-    const FlagKind kind = flag == nullptr ? FlagKind::kValue : flag->kind;
+    const FlagKind kind = flag->kind;
     if (equals != std::string::npos) {
       given.value = at->substr(equals + 1);
     } else if (kind == FlagKind::kOptional) {
       if (!last && !(at + 1)->starts_with('-')) given.value = *++at;
     } else if (kind != FlagKind::kSwitch) {
       // Go would take the next flag as the value, and so drop a setting.
-      if (last || IsFlag(FlagName(*(at + 1)))) {
+      if (last || FindFlag(flags, FlagName(*(at + 1))) != nullptr) {
         return MakeStatus(absl::StatusCode::kInvalidArgument,
                           "flag {} needs a value; write {}=VALUE, or see kvd --help", given.origin,
                           given.origin);
       }
       given.value = *++at;
     }
-    if (flag != nullptr) {
-      result.settings[std::string(flag->name)] = std::move(given);
-    } else {
-      (name == kConfigFile ? result.files.config : result.files.runtime) = std::move(given);
-    }
+    result.settings[std::string(flag->name)] = std::move(given);
   }
   return result;
 }
 
-EnvironmentSettings ReadEnvironment(
-    const std::map<std::string, std::string, std::less<>>& environment, std::string_view prefix,
-    std::vector<std::string>& warnings) {
-  EnvironmentSettings result;
+Settings ReadEnvironment(const Flags& flags,
+                         const std::map<std::string, std::string, std::less<>>& environment,
+                         std::string_view prefix, std::vector<std::string>& warnings) {
+  Settings result;
   for (const auto& [variable, value] : environment) {
     if (value.empty() || !variable.starts_with(prefix)) continue;
     std::string name = absl::AsciiStrToLower(variable.substr(prefix.size()));
     std::ranges::replace(name, '_', '-');
     Given given{.value = value, .origin = variable};
-    if (const Flag* flag = FindFlag(name)) {
-      const auto [at, added] = result.settings.try_emplace(std::string(flag->name), given);
+    if (const Flag* flag = FindFlag(flags, name)) {
+      const auto [at, added] = result.try_emplace(std::string(flag->name), given);
       if (name == flag->name) std::swap(at->second, given);  // It wins over an old name.
       if (!added && given.value != at->second.value) {
         warnings.push_back(Overridden(given, at->second));
       }
-    } else if (IsFlag(name)) {
-      (name == kConfigFile ? result.files.config : result.files.runtime) = std::move(given);
     } else if (!IsForOthers(variable)) {
-      warnings.push_back(UnknownVariable(variable, name));
+      warnings.push_back(UnknownVariable(flags, variable, name));
     }
   }
   return result;
 }
 
-absl::StatusOr<Settings> ReadConfigFile(const std::string& path, const std::string& text,
+absl::StatusOr<Settings> ReadConfigFile(const Flags& flags, const std::string& path,
+                                        const std::string& text,
                                         std::vector<std::string>& warnings) {
-  FileReader reader(path, &warnings);
+  FileReader reader(&flags, path, &warnings);
   try {
     const YAML::Node root = YAML::Load(text);
     if (!root.IsNull() && !root.IsMap()) {

@@ -4,12 +4,12 @@
 
 #include <functional>
 #include <map>
-#include <optional>
 #include <string>
 #include <string_view>
 #include <vector>
 
 #include "absl/status/statusor.h"
+#include "server/config/flags.h"
 
 namespace kv {
 
@@ -24,37 +24,28 @@ using Settings = std::map<std::string, Given, std::less<>>;
 // The warning about a setting that is given twice, with different values.
 std::string Overridden(const Given& loser, const Given& winner);
 
-// The paths of --config-file and --runtime-config-file.
-struct SettingsFiles {
-  std::optional<Given> config;
-  std::optional<Given> runtime;
-};
-
 struct Arguments {
   Settings settings;
-  SettingsFiles files;
   bool help = false;
   bool version = false;
 };
 
 // Reads --flag=value, --flag value, and both with one dash, as programs in Go do. The last one
 // counts if a flag is repeated.
-absl::StatusOr<Arguments> ReadArguments(const std::vector<std::string>& arguments);
+absl::StatusOr<Arguments> ReadArguments(const Flags& flags,
+                                        const std::vector<std::string>& arguments);
 
-struct EnvironmentSettings {
-  Settings settings;
-  SettingsFiles files;
-};
 // Reads the variables that begin with `prefix`. An empty variable counts as not set. Adds warnings
 // about variables that look like settings but are not.
-EnvironmentSettings ReadEnvironment(
-    const std::map<std::string, std::string, std::less<>>& environment, std::string_view prefix,
-    std::vector<std::string>& warnings);
+Settings ReadEnvironment(const Flags& flags,
+                         const std::map<std::string, std::string, std::less<>>& environment,
+                         std::string_view prefix, std::vector<std::string>& warnings);
 
 // `text` is the content of the file. `path` is used in messages only. An empty value counts as not
 // set, so that the sample file of etcd works. Unknown and repeated keys, which etcd accepts, become
 // warnings.
-absl::StatusOr<Settings> ReadConfigFile(const std::string& path, const std::string& text,
+absl::StatusOr<Settings> ReadConfigFile(const Flags& flags, const std::string& path,
+                                        const std::string& text,
                                         std::vector<std::string>& warnings);
 
 }  // namespace kv

@@ -203,6 +203,11 @@ absl::StatusOr<bool> ReadBool(std::string_view text) {
   return Wrong("must be true or false");
 }
 
+absl::Status ReadString(std::string_view text, std::string& target) {
+  target = text;
+  return absl::OkStatus();
+}
+
 absl::StatusOr<Url> ReadUrl(std::string_view text) {
   absl::StatusOr<Url> url = ParseUrlOrSocket(text, /*port_min=*/0);
   if (url.ok() && url->scheme != Url::Scheme::kNone) return url;

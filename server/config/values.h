@@ -14,6 +14,7 @@
 #include "absl/status/status.h"
 #include "absl/status/statusor.h"
 #include "absl/time/time.h"
+#include "base/status.h"
 #include "server/config/config.h"
 
 namespace kv {
@@ -62,6 +63,12 @@ absl::Status ReadNearestDuration(std::string_view text, absl::Duration low, absl
 // Reads 0.05 to 0.9 and returns it as a percentage.
 absl::Status ReadFraction(std::string_view text, uint64_t& percent);
 absl::StatusOr<bool> ReadBool(std::string_view text);
+template <typename Bool>  // bool or std::optional<bool>.
+absl::Status ReadSwitch(std::string_view text, Bool& target) {
+  ASSIGN_OR_RETURN(target, ReadBool(text));
+  return absl::OkStatus();
+}
+absl::Status ReadString(std::string_view text, std::string& target);
 
 std::vector<std::string> Split(std::string_view text, char separator);
 // The items between commas, trimmed, without empty and repeated ones.

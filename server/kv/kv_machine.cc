@@ -62,7 +62,7 @@ const google::protobuf::Descriptor& BodyTypeOf(uint32_t kind) {
     case kvd::internal::ROLE_GRANT_PERMISSION:
       return *etcdserverpb::AuthRoleGrantPermissionRequest::descriptor();
     default:  // The other bodies contain no messages, so any flat type counts their fields.
-      return *kvd::internal::Seal::descriptor();
+      return *kvd::internal::RequireTls::descriptor();
   }
 }
 
@@ -543,9 +543,9 @@ Reply KvMachine::Execute(Batch& batch, const CommandView& command, const Committ
       return ExecuteMaintenance<kvd::internal::StopPermit>(batch, command, DoStopPermit);
     case kvd::internal::ACKNOWLEDGED:
       return ExecuteMaintenance<kvd::internal::Acknowledged>(batch, command, DoAcknowledged);
-    case kvd::internal::SEAL:
-      if (command.min_version < kSealVersion) return Refused(UnknownKindError(command.kind));
-      return ExecuteMaintenance<kvd::internal::Seal>(batch, command, DoSeal);
+    case kvd::internal::REQUIRE_TLS:
+      if (command.min_version < kRequireTlsVersion) return Refused(UnknownKindError(command.kind));
+      return ExecuteMaintenance<kvd::internal::RequireTls>(batch, command, DoRequireTls);
     default:
       return Refused(UnknownKindError(command.kind));
   }

@@ -99,7 +99,7 @@ std::string Encode(const Maintenance& state) {
   if (!state.acknowledged.empty()) {
     SetAcknowledged(state.acknowledged, message.mutable_acknowledged());
   }
-  message.set_sealed_cluster_id(state.sealed_cluster_id);
+  message.set_tls_required_cluster_id(state.tls_required_cluster_id);
   return message.SerializeAsString();
 }
 
@@ -113,7 +113,7 @@ std::optional<Maintenance> DecodeMaintenance(std::string_view bytes) {
   state.downgrade_target = message.downgrade_target();
   if (message.has_permit()) state.permit = GetPermit(message.permit());
   state.acknowledged = GetAcknowledged(message.acknowledged());
-  state.sealed_cluster_id = message.sealed_cluster_id();
+  state.tls_required_cluster_id = message.tls_required_cluster_id();
   return state;
 }
 
@@ -159,14 +159,14 @@ Reply DoAcknowledged(Maintenance& state, const kvd::internal::Acknowledged& requ
   return {};
 }
 
-std::string SealCommand(uint64_t cluster_id) {
-  kvd::internal::Seal body;
+std::string RequireTlsCommand(uint64_t cluster_id) {
+  kvd::internal::RequireTls body;
   body.set_cluster_id(cluster_id);
-  return EncodeCommand(kvd::internal::SEAL, body.SerializeAsString(), kSealVersion);
+  return EncodeCommand(kvd::internal::REQUIRE_TLS, body.SerializeAsString(), kRequireTlsVersion);
 }
 
-Reply DoSeal(Maintenance& state, const kvd::internal::Seal& request, Revision) {
-  state.sealed_cluster_id = request.cluster_id();
+Reply DoRequireTls(Maintenance& state, const kvd::internal::RequireTls& request, Revision) {
+  state.tls_required_cluster_id = request.cluster_id();
   return {};
 }
 
@@ -216,7 +216,7 @@ absl::Status CheckAlarms(const Maintenance& state, const CommandView& command) {
     case kvd::internal::DOWNGRADE:
     case kvd::internal::STOP_PERMIT:
     case kvd::internal::ACKNOWLEDGED:
-    case kvd::internal::SEAL:
+    case kvd::internal::REQUIRE_TLS:
     case kvd::internal::CLUSTER_VERSION:
     case kvd::internal::LEASE_CHECKPOINT:  // Changes no key, and lease renewals depend on it.
       return absl::OkStatus();

@@ -1,5 +1,5 @@
 // Cluster-wide state besides the keys: alarms, the target version of a downgrade, the permit to
-// stop, and the seal. Value types. Only commands of the log change this state.
+// stop, and whether members require TLS. Value types. Only commands of the log change this state.
 #pragma once
 
 #include <cstdint>
@@ -22,7 +22,7 @@ class DowngradeRequest;
 
 namespace kvd::internal {
 class Acknowledged;
-class Seal;
+class RequireTls;
 class StopPermit;
 }  // namespace kvd::internal
 
@@ -32,8 +32,8 @@ namespace kv {
 inline constexpr uint32_t kMaintenanceVersion = 2;
 // The first machine version with STOP_PERMIT and ACKNOWLEDGED commands.
 inline constexpr uint32_t kMembershipVersion = 3;
-// The first machine version with SEAL commands.
-inline constexpr uint32_t kSealVersion = 8;
+// The first machine version with REQUIRE_TLS commands.
+inline constexpr uint32_t kRequireTlsVersion = 8;
 
 // The maximum number of raised alarms. Clients may raise alarms of any type for any member.
 inline constexpr size_t kAlarmsMax = 256;
@@ -59,7 +59,7 @@ struct Maintenance {
   // A lower bound of the log index up to which each member has acknowledged entries. A member whose
   // log ends before it has lost data.
   std::map<MemberId, Index> acknowledged;
-  uint64_t sealed_cluster_id = 0;  // See server/process/sealer.h.
+  uint64_t tls_required_cluster_id = 0;  // See server/process/tls_enforcer.h.
 
   bool Raised(int32_t type) const;  // By any member.
   bool Raised(const RaisedAlarm& alarm) const;
@@ -81,8 +81,8 @@ std::string StopPermitCommand(const StopPermit& permit, bool given_back);
 // dropped.
 std::string AcknowledgedCommand(const std::map<MemberId, Index>& acknowledged);
 
-std::string SealCommand(uint64_t cluster_id);
-Reply DoSeal(Maintenance& state, const kvd::internal::Seal& request, Revision revision);
+std::string RequireTlsCommand(uint64_t cluster_id);
+Reply DoRequireTls(Maintenance& state, const kvd::internal::RequireTls& request, Revision revision);
 
 // Stores the indexes. An index never decreases.
 Reply DoAcknowledged(Maintenance& state, const kvd::internal::Acknowledged& request,

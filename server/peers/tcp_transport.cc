@@ -69,8 +69,8 @@ class TcpPipe final : public Pipe {
   void Shut() override { shutdown(socket_.get(), SHUT_RDWR); }
 
   absl::Status Check() override {
-    if (credentials_ == nullptr || !credentials_->sealed()) return absl::OkStatus();
-    return absl::UnauthenticatedError("it does not use TLS, and this member is sealed now");
+    if (credentials_ == nullptr || !credentials_->tls_required()) return absl::OkStatus();
+    return absl::UnauthenticatedError("it does not use TLS, which this member now requires");
   }
   RemoteAddress origin() const override { return RemoteAddressOf(socket_.get()); }
 
@@ -303,7 +303,7 @@ TcpTransport::TcpTransport(Runtime* runtime, const tls::Credentials* credentials
 
 bool TcpTransport::UsesTls(const Url& url) const {
   if (url.has_tls()) return true;
-  return credentials_ != nullptr && (credentials_->has_secret() || credentials_->sealed());
+  return credentials_ != nullptr && (credentials_->has_secret() || credentials_->tls_required());
 }
 
 std::unique_ptr<Pipe> TcpTransport::MakePipe(tls::Established connection) const {
@@ -345,7 +345,7 @@ void TcpTransport::OnHandshake(const std::shared_ptr<Dialing>& dialing,
                                absl::StatusOr<tls::Established> connection) {
   if (connection.ok()) return std::move(dialing->dialed)(MakePipe(*std::move(connection)));
   dialing->tls = ++dialing->key < credentials_->context()->keys().size();
-  const bool plaintext_ok = !dialing->url.has_tls() && !credentials_->sealed();
+  const bool plaintext_ok = !dialing->url.has_tls() && !credentials_->tls_required();
   if ((dialing->tls || plaintext_ok) && !absl::IsDeadlineExceeded(connection.status())) {
     return Connect(dialing);
   }

@@ -2,8 +2,8 @@
 // ThreadRuntime.
 //
 // A connection uses TLS if its URL begins with https://, or if this member has a peer secret. A
-// caller tries the keys of the secret in turn. Until the member is sealed
-// (server/process/sealer.h), http:// URLs also work without TLS.
+// caller tries the keys of the secret in turn. Until the member requires TLS
+// (server/process/tls_enforcer.h), http:// URLs also work without TLS.
 #pragma once
 
 #include <string>

@@ -4,6 +4,6 @@ kv_module(process_log SELDOM
 
 if(KVD_GRPC)
   kv_module(process SELDOM
-    SRCS admin_handlers.cc login_sources.cc platform.cc port_security.cc sealer.cc
+    SRCS admin_handlers.cc login_sources.cc platform.cc port_security.cc tls_enforcer.cc
     DEPS kv_process_log kv_node kv_kube kv_services)
 endif()

@@ -15,11 +15,11 @@ namespace {
 
 constexpr absl::Duration kFileLook = absl::Seconds(1);
 constexpr absl::Duration kSecretLook = absl::Seconds(5);
-constexpr std::string_view kSealFile = "sealed";
+constexpr std::string_view kTlsRequiredFile = "tls-required";
 constexpr std::string_view kSecretCopy = "peer-secret";
 // The entries of the Secret.
 constexpr char kKeysEntry[] = "keys";
-constexpr char kSealedEntry[] = "sealed";
+constexpr char kTlsRequiredEntry[] = "tls-required";
 
 std::unique_ptr<tls::Credentials> MakeCredentials(const Config& config, const std::string& port,
                                                   tls::Settings settings,
@@ -85,7 +85,7 @@ absl::Status PortSecurity::LoadFiles() {
 
 absl::Status PortSecurity::OnDiskTaken(std::string disk_uuid, const Platform* platform) {
   platform_ = platform;
-  RETURN_IF_ERROR(LoadSeal());
+  RETURN_IF_ERROR(LoadTlsRequired());
   if (peer_ != nullptr) peer_->SetDisk(std::move(disk_uuid));
   const bool has_secret_object = platform->peer_secret() != nullptr;
   for (tls::Credentials* port : Ports()) {
@@ -102,58 +102,58 @@ absl::Status PortSecurity::OnDiskTaken(std::string disk_uuid, const Platform* pl
   return absl::OkStatus();
 }
 
-absl::Status PortSecurity::LoadSeal() {
+absl::Status PortSecurity::LoadTlsRequired() {
   ASSIGN_OR_RETURN(const bool has_data, FileExists(WatchedDisk(), Path("member")));
   if (!has_data) {
-    may_join_unsealed_ = platform_->marker() != nullptr;
-    return WriteSeal(config_.HasPeerSecret());
+    may_join_plaintext_ = platform_->marker() != nullptr;
+    return WriteTlsRequired(config_.HasPeerSecret());
   }
-  ASSIGN_OR_RETURN(const bool sealed, FileExists(WatchedDisk(), Path(kSealFile)));
-  if (!sealed) return absl::OkStatus();
+  ASSIGN_OR_RETURN(const bool required, FileExists(WatchedDisk(), Path(kTlsRequiredFile)));
+  if (!required) return absl::OkStatus();
   const bool by_certificates = !config_.peer_tls.trusted_ca_file.empty() &&
                                std::ranges::all_of(config_.listen_peer_urls, &Url::has_tls);
   if (!config_.HasPeerSecret() && !by_certificates) {
     return MakeStatus(absl::StatusCode::kInvalidArgument,
                       "{} says that the members of this cluster authenticate each other, but this "
                       "process has no peer secret; set --peer-secret-file again",
-                      Path(kSealFile));
+                      Path(kTlsRequiredFile));
   }
-  peer_->SetSealed(true);
+  peer_->SetTlsRequired(true);
   return absl::OkStatus();
 }
 
-absl::Status PortSecurity::WriteSeal(bool sealed) {
-  const std::string path = Path(kSealFile);
-  RETURN_IF_ERROR(sealed ? WriteFileAtomically(WatchedDisk(), path, "")
-                         : RemoveFile(WatchedDisk(), path));
-  if (peer_ != nullptr) peer_->SetSealed(sealed);
+absl::Status PortSecurity::WriteTlsRequired(bool required) {
+  const std::string path = Path(kTlsRequiredFile);
+  RETURN_IF_ERROR(required ? WriteFileAtomically(WatchedDisk(), path, "")
+                           : RemoveFile(WatchedDisk(), path));
+  if (peer_ != nullptr) peer_->SetTlsRequired(required);
   return absl::OkStatus();
 }
 
-void PortSecurity::Seal() {
-  may_join_unsealed_ = false;
-  if (peer_->sealed()) return;
-  const absl::Status written = WriteSeal(true);
-  if (!written.ok()) return spdlog::warn("cannot seal the peer port: {}", Message(written));
+void PortSecurity::RequireTls() {
+  may_join_plaintext_ = false;
+  if (peer_->tls_required()) return;
+  const absl::Status written = WriteTlsRequired(true);
+  if (!written.ok()) return spdlog::warn("cannot require TLS of peers: {}", Message(written));
   spdlog::info(
-      "sealed: all members have the peer secret; peers without TLS are refused from now on");
+      "TLS required: all members have the peer secret; peers without TLS are refused from now on");
 }
 
 void PortSecurity::OnMember(Network* network, Replica* replica, const KvMachine* machine) {
   if (!config_.HasPeerSecret()) return;
   loop_->Post([this, network, replica, machine] {
-    sealer_.emplace(Sealer::Parts{.network = network,
-                                  .loop = handle_,
-                                  .replica = replica,
-                                  .machine = machine,
-                                  .sealed = [this] { return peer_->sealed(); },
-                                  .seal = [this] { Seal(); }});
-    may_join_unsealed_ = false;
+    enforcer_.emplace(TlsEnforcer::Parts{.network = network,
+                                         .loop = handle_,
+                                         .replica = replica,
+                                         .machine = machine,
+                                         .tls_required = [this] { return peer_->tls_required(); },
+                                         .require_tls = [this] { RequireTls(); }});
+    may_join_plaintext_ = false;
   });
 }
 
 void PortSecurity::Tick() {
-  if (sealer_) sealer_->Tick();
+  if (enforcer_) enforcer_->Tick();
   std::vector<std::string> warnings = {DescribeOpenPeerPort(), DescribeSharedCa(), secret_failure_};
   std::erase(warnings, "");
   for (tls::Credentials* port : Ports()) {
@@ -177,8 +177,8 @@ std::vector<std::string> PortSecurity::warnings() const {
 std::string PortSecurity::DescribeOpenPeerPort() const {
   for (const Url& url : config_.listen_peer_urls) {
     if (config_.HasPeerSecret()) {
-      if (peer_->sealed() || url.has_tls()) continue;
-      const std::string missing = sealer_ ? sealer_->missing() : "";
+      if (peer_->tls_required() || url.has_tls()) continue;
+      const std::string missing = enforcer_ ? enforcer_->missing() : "";
       return "the peer port still accepts connections without TLS, until all members have the peer "
              "secret" +
              (missing.empty() ? "" : "; waiting for " + missing);
@@ -215,8 +215,8 @@ void PortSecurity::ReadSecret() {
 void PortSecurity::OnSecret(const absl::StatusOr<kube::Secret::Content>& content) {
   if (absl::IsAborted(content.status())) return ReadSecret();
   if (!content.ok()) return ReadSecretLater(content.status());
-  if (content->data.contains(kSealedEntry)) Seal();
-  if (may_join_unsealed_) {
+  if (content->data.contains(kTlsRequiredEntry)) RequireTls();
+  if (may_join_plaintext_) {
     return platform_->marker()->Read(OnLoop(handle_, [this](const auto& read) { OnMarker(read); }));
   }
   kube::Secret::Content wanted = *content;
@@ -225,22 +225,24 @@ void PortSecurity::OnSecret(const absl::StatusOr<kube::Secret::Content>& content
     keys = tls::ReadKeyFile(Path(kSecretCopy)).value_or(tls::File()).content;
     if (!ParsePeerSecret(keys).ok()) keys = NewPeerKey();
   }
-  if (peer_->sealed()) wanted.data.emplace(kSealedEntry, "true");
+  if (peer_->tls_required()) wanted.data.emplace(kTlsRequiredEntry, "true");
   if (wanted.data == content->data) return ReadSecretLater(UseKeys(keys));
   platform_->peer_secret()->Write(
       wanted, OnLoop(handle_, [this](const auto& written) { OnSecret(written); }));
 }
 
-// If a cluster exists and has not sealed the Secret, its pods are being updated from a release
-// without the secret. A new pod must be able to join them, or the update would wait for it forever.
+// If a cluster exists and its Secret does not require TLS, its pods are being updated from a
+// release without the secret. A new pod must be able to join them, or the update would wait for it
+// forever.
 void PortSecurity::OnMarker(const absl::StatusOr<cluster::Marker>& marker) {
   if (!marker.ok()) return ReadSecretLater(marker.status());
-  if (may_join_unsealed_ && marker->phase == cluster::Marker::Phase::kFormed) {
+  if (may_join_plaintext_ && marker->phase == cluster::Marker::Phase::kFormed) {
     // Wait first. If somebody has only emptied the Secret, the members soon fill it again.
-    if (++unsealed_looks_ * kFileLook <= 2 * kSecretLook) return ReadSecretLater(absl::OkStatus());
-    if (const absl::Status opened = WriteSeal(false); !opened.ok()) return ReadSecretLater(opened);
+    if (++plaintext_looks_ * kFileLook <= 2 * kSecretLook) return ReadSecretLater(absl::OkStatus());
+    const absl::Status opened = WriteTlsRequired(false);
+    if (!opened.ok()) return ReadSecretLater(opened);
   }
-  may_join_unsealed_ = false;
+  may_join_plaintext_ = false;
   ReadSecret();
 }
 

@@ -1,7 +1,7 @@
 // The TLS credentials of the client port and the peer port, and the loop that keeps them current.
 // Call the functions that start it in the order in which they are declared.
 //
-//   <data>/sealed                  this member refuses peers without TLS (sealer.h)
+//   <data>/tls-required            this member refuses peers without TLS (tls_enforcer.h)
 //   <data>/peer-secret             on Kubernetes: a copy of the Secret's keys
 //   <data>/client.pem, peer.pem    self-signed certificates, with their keys
 #pragma once
@@ -17,7 +17,7 @@
 #include "base/mutex.h"
 #include "server/config/config.h"
 #include "server/process/platform.h"
-#include "server/process/sealer.h"
+#include "server/process/tls_enforcer.h"
 #include "server/runtime/loop_handle.h"
 #include "server/tls/credentials.h"
 
@@ -48,9 +48,9 @@ class PortSecurity {
   std::vector<tls::Credentials*> Ports() const;
   bool ReadsDataDirectory(const tls::Credentials& port) const;
   std::string Path(std::string_view name) const;
-  absl::Status LoadSeal();
-  absl::Status WriteSeal(bool sealed);
-  void Seal();
+  absl::Status LoadTlsRequired();
+  absl::Status WriteTlsRequired(bool required);
+  void RequireTls();
   void Tick();
   std::string DescribeOpenPeerPort() const;
   std::string DescribeSharedCa() const;
@@ -69,11 +69,12 @@ class PortSecurity {
 
   // Of the loop, once OnDiskTaken has returned.
   const Platform* platform_ = nullptr;
-  // The disk is blank, and it is not known yet whether it will join a cluster that is not sealed.
-  bool may_join_unsealed_ = false;
-  int unsealed_looks_ = 0;  // At a Secret without the seal, while a cluster exists.
+  // The disk is blank, and it is not known yet whether it will join a cluster that allows
+  // plaintext.
+  bool may_join_plaintext_ = false;
+  int plaintext_looks_ = 0;  // At a Secret that does not require TLS, while a cluster exists.
   std::string secret_failure_;
-  std::optional<Sealer> sealer_;
+  std::optional<TlsEnforcer> enforcer_;
 
   mutable Mutex mutex_;
   std::vector<std::string> warnings_ ABSL_GUARDED_BY(mutex_);

@@ -1,7 +1,7 @@
 // The current Context of one port. It follows the files that the settings name.
 //
-// context(), disk() and the seal are thread-safe. The other functions block on the disk, and only
-// one thread at a time may call them.
+// context(), disk() and tls_required() are thread-safe. The other functions block on the disk, and
+// only one thread at a time may call them.
 #pragma once
 
 #include <atomic>
@@ -46,9 +46,9 @@ class Credentials {
   bool has_secret() const { return !options_.settings.secret_file.empty(); }
   void SetDisk(std::string uuid);  // See Stream::Options.
   std::string disk() const;
-  // A sealed member neither accepts nor opens connections without TLS (server/process/sealer.h).
-  void SetSealed(bool sealed) { sealed_ = sealed; }
-  bool sealed() const { return sealed_; }
+  // Whether this member refuses peer connections without TLS (server/process/tls_enforcer.h).
+  void SetTlsRequired(bool required) { tls_required_ = required; }
+  bool tls_required() const { return tls_required_; }
 
  private:
   absl::Status RenewSelfSigned() const;
@@ -61,7 +61,7 @@ class Credentials {
   absl::StatusOr<Files> seen_;   // By the last call of Reload.
   absl::StatusOr<Files> tried_;  // By the last call of Use,
   absl::Status result_;          // and its result.
-  std::atomic<bool> sealed_ = false;
+  std::atomic<bool> tls_required_ = false;
 
   mutable Mutex mutex_;
   std::shared_ptr<const Context> context_ ABSL_GUARDED_BY(mutex_);

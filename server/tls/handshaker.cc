@@ -131,7 +131,7 @@ absl::StatusOr<bool> Handshaker::Advance(Handshake& handshake) {
     std::shared_ptr<const Context> context = credentials_->context();
     if (context == nullptr) return absl::UnavailableError("this process has no TLS keys yet");
     if (!handshake.calls() && received.front() != kHandshakeRecord) {
-      if (handshake.plaintext_ok && !credentials_->sealed()) return true;
+      if (handshake.plaintext_ok && !credentials_->tls_required()) return true;
       handshake.received = received.size();
       return absl::UnauthenticatedError("it does not use TLS");
     }

@@ -152,7 +152,7 @@ class PeerTlsTest(unittest.TestCase):
         await_condition("the removal, with its advice", lambda: "change the key" in self.cluster.kvctl(
             "member", "remove", last, endpoints=self.members[0].endpoint, check=False).stderr)
 
-    def test_a_running_cluster_gets_a_secret_and_is_sealed(self):
+    def test_a_running_cluster_gets_a_secret_and_requires_tls(self):
         self.cluster.start()
         for member in self.members:
             self.assertTrue(all(answer_of(each) for each in self.members))
@@ -167,7 +167,7 @@ class PeerTlsTest(unittest.TestCase):
             member.start(self.secret(member))
             self.put_through_all()
         for member in self.members:
-            member.await_log("sealed: ")
+            member.await_log("TLS required: ")
             self.assertEqual(answer_of(member), b"")
         await_condition("the end of the stranger's connection", lambda: not stranger.is_answered())
         for member in self.members:
@@ -320,7 +320,7 @@ class PeerTlsTest(unittest.TestCase):
         first.start()
         self.put_through_all()
 
-    def test_a_follower_that_is_sealed_early_does_not_seal_the_others(self):
+    def test_a_follower_that_requires_tls_early_does_not_bind_the_others(self):
         leader = self.cluster.start().leader()
         early, updated = (member for member in self.members if member is not leader)
         updated.stop()
@@ -333,7 +333,7 @@ class PeerTlsTest(unittest.TestCase):
             return " ".join(re.findall(f"{updated.name}: the peer port still .* waiting for (.*)", status))
 
         await_condition("the stopped member to be missed", lambda: f"{early.name} (" in awaited())
-        (early.data_dir / "sealed").touch()  # As a blank disk has it.
+        (early.data_dir / "tls-required").touch()  # As a blank disk has it.
         early.start(self.secret(early))
         await_condition("its answer", lambda: f"{early.name} (" not in awaited())
         self.assertTrue(answer_of(updated))

@@ -174,14 +174,14 @@ class PodsTest(unittest.TestCase):
             pods.await_members()
             pods.secret = statefulset.empty_secret()
             for pod in reversed(pods.members):
-                self.assertNotIn("sealed", pods.secret.get("data", {}))
+                self.assertNotIn("tls-required", pods.secret.get("data", {}))
                 pod.kill()
                 if pod.name == "kvd-2":
                     shutil.rmtree(pod.data_dir)
                 pods.await_members()
             for pod in pods.members:
-                pod.await_log("sealed: ")
-            await_condition("the seal in the Secret", lambda: "sealed" in pods.secret["data"])
+                pod.await_log("TLS required: ")
+            await_condition("the Secret to require TLS", lambda: "tls-required" in pods.secret["data"])
             self.assertEqual(len(pods.cluster_ids()), 1)
 
     def test_root_gets_a_password_and_pods_log_in_as_their_service_accounts(self):

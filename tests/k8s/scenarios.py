@@ -1217,17 +1217,17 @@ def await_kvctl(release, pod, *command):
     await_condition(f"kvctl {' '.join(command)} in {pod}", succeeds)
 
 
-def await_sealed(release):
-    await_condition("a sealed Secret", lambda: "sealed" in read_secret(release, "kvd-peer"))
-    await_kvctl(release, "kvd-0", "status")  # Warns about each member that is not sealed.
+def await_tls_required(release):
+    await_condition("the Secret to require TLS", lambda: "tls-required" in read_secret(release, "kvd-peer"))
+    await_kvctl(release, "kvd-0", "status")  # Warns about each member that does not require TLS.
 
 
 def s23(options):
-    """a plain install is sealed; a new peer key, 3->5->3, a lost volume"""
+    """a plain install requires TLS; a new peer key, 3->5->3, a lost volume"""
     with Release(options, "kvd-s23") as release:
         release.install()
         cluster = release.cluster_id()
-        await_sealed(release)
+        await_tls_required(release)
         old, new = read_secret(release, "kvd-peer")["keys"], secrets.token_hex(32)
         with release.load() as load:
             write_secret(release, "kvd-peer", keys=f"{new}\n{old}")
@@ -1239,7 +1239,7 @@ def s23(options):
             release.ready(3)
             settle(load)
         judge(release, load, cluster, 3)
-        await_sealed(release)
+        await_tls_required(release)
         if read_secret(release, "kvd-peer")["keys"] != new:
             raise Failed("helm or a new member has replaced the key")
         return [load.report()]
@@ -1257,7 +1257,7 @@ def s24(options):
         with release.load() as load:
             settle(load)
             release.install()
-            await_sealed(release)
+            await_tls_required(release)
             settle(load)
         judge(release, load, cluster, 3)
         if release.ids() != ids or release.restarts():

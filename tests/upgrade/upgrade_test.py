@@ -74,7 +74,7 @@ class UpgradeTest(unittest.TestCase):
                     before = len(writer.acknowledged)
                     await_condition("ten writes", lambda: len(writer.acknowledged) >= before + 10)
             for member in cluster.members:
-                member.await_log("sealed: ")
+                member.await_log("TLS required: ")
             self.assertEqual(writer.finish(), [])
 
     def test_snapshots_pass_between_the_releases(self):

@@ -1,4 +1,4 @@
-#include "server/process/sealer.h"
+#include "server/process/tls_enforcer.h"
 
 #include <utility>
 
@@ -13,26 +13,26 @@ namespace kv {
 namespace {
 
 // The request is the decimal id of the callee. The answer is empty.
-constexpr char kSealCall[] = "seal";
-constexpr absl::Duration kSealCallTimeout = absl::Seconds(5);
+constexpr char kTlsCheckCall[] = "tls-check";
+constexpr absl::Duration kTlsCheckTimeout = absl::Seconds(5);
 
 }  // namespace
 
-Sealer::Sealer(Parts parts) : parts_(std::move(parts)) {
+TlsEnforcer::TlsEnforcer(Parts parts) : parts_(std::move(parts)) {
   const auto serve = [this](const std::string& request, absl::Duration, PeerCaller caller) {
     if (request != std::to_string(parts_.replica->id())) {
       return caller.Answer(absl::NotFoundError("another member answers at its address"));
     }
     caller.Answer(std::string());
   };
-  parts_.network->Handle(kSealCall, ServeOnLoop(parts_.loop, serve));
+  parts_.network->Handle(kTlsCheckCall, ServeOnLoop(parts_.loop, serve));
 }
 
-void Sealer::Tick() {
-  if (parts_.machine->maintenance().sealed_cluster_id == parts_.replica->cluster_id()) {
-    return parts_.seal();
+void TlsEnforcer::Tick() {
+  if (parts_.machine->maintenance().tls_required_cluster_id == parts_.replica->cluster_id()) {
+    return parts_.require_tls();
   }
-  if (awaited_ > 0 || (parts_.sealed() && !parts_.replica->leading())) return;
+  if (awaited_ > 0 || (parts_.tls_required() && !parts_.replica->leading())) return;
   asked_ = parts_.replica->Status().core.members;
   for (const MemberId id : asked_.All()) {
     const std::optional<MemberRecord> record = RecordOf(asked_, id);
@@ -43,7 +43,7 @@ void Sealer::Tick() {
       // Such a call is never repeated without TLS.
       const Url url = ParseUrlOrSocket(text).value_or(Url()).WithTls(true);
       ++awaited_;
-      parts_.network->Call(url.Text(), kSealCall, std::to_string(id), kSealCallTimeout,
+      parts_.network->Call(url.Text(), kTlsCheckCall, std::to_string(id), kTlsCheckTimeout,
                            OnLoop(parts_.loop, [this, name = record->name](const auto& answer) {
                              OnAnswer(name, answer);
                            }));
@@ -52,7 +52,7 @@ void Sealer::Tick() {
   if (awaited_ == 0) EndRound();
 }
 
-void Sealer::OnAnswer(const std::string& name, const absl::StatusOr<std::string>& answer) {
+void TlsEnforcer::OnAnswer(const std::string& name, const absl::StatusOr<std::string>& answer) {
   if (answer.ok()) {
     failures_.erase(name);
   } else if (failures_.contains(name)) {
@@ -61,18 +61,18 @@ void Sealer::OnAnswer(const std::string& name, const absl::StatusOr<std::string>
   if (--awaited_ == 0) EndRound();
 }
 
-void Sealer::EndRound() {
+void TlsEnforcer::EndRound() {
   missing_.clear();
   for (const auto& [name, why] : std::exchange(failures_, {})) {
     missing_ += fmt::format("{}{} ({})", missing_.empty() ? "" : ", ", name, why);
   }
-  if (missing_.empty() && parts_.machine->cluster_version() < kSealVersion) {
+  if (missing_.empty() && parts_.machine->cluster_version() < kRequireTlsVersion) {
     missing_ = "all members to run this release";
   }
   Replica& replica = *parts_.replica;
   if (!missing_.empty() || !replica.leading() || replica.Status().core.members != asked_) return;
   // If the entry is lost, the next round proposes it again.
-  replica.Propose(SealCommand(replica.cluster_id()), kSealCallTimeout, [](ProposalResult) {});
+  replica.Propose(RequireTlsCommand(replica.cluster_id()), kTlsCheckTimeout, [](ProposalResult) {});
 }
 
 }  // namespace kv

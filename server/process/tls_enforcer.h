@@ -1,13 +1,14 @@
-// Ends the time in which a cluster that has just got a peer secret also uses connections without
-// TLS. A member that refuses such connections is called sealed.
+// Makes TLS mandatory between members once all of them have the peer secret. Until then, a cluster
+// that has just got a secret also uses connections without TLS.
 //
 // The leader calls all others over TLS once a second. When all have answered, all have the secret,
-// and the leader proposes the seal to the log. Each member seals itself when it has applied that
-// entry. Until then the others make the same calls, to tell the operator which members are missing.
+// and the leader proposes the command REQUIRE_TLS. Each member requires TLS when it has applied
+// that entry. Until then the others make the same calls, to tell the operator which members are
+// missing.
 //
-// Each member also keeps its seal in a file (port_security.h), because it opens its peer port
-// before it reads its state. A blank disk starts with that file, so the file proves nothing about
-// the others.
+// Each member also records the requirement in a file (port_security.h), because it opens its peer
+// port before it reads its state. A blank disk starts with that file, so the file proves nothing
+// about the others.
 #pragma once
 
 #include <functional>
@@ -25,17 +26,17 @@ namespace kv {
 class KvMachine;
 class Replica;
 
-class Sealer {
+class TlsEnforcer {
  public:
   struct Parts {
     Network* network = nullptr;
-    std::shared_ptr<LoopHandle> loop;  // Runs the sealer. It is closed before the sealer ends.
+    std::shared_ptr<LoopHandle> loop;  // Runs the enforcer, and is closed before it ends.
     Replica* replica = nullptr;
     const KvMachine* machine = nullptr;
-    std::function<bool()> sealed;
-    std::function<void()> seal;
+    std::function<bool()> tls_required;
+    std::function<void()> require_tls;
   };
-  explicit Sealer(Parts parts);
+  explicit TlsEnforcer(Parts parts);
 
   void Tick();  // Call it about once a second.
   // Names the members that have not answered the last calls, with the reasons.

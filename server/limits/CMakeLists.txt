@@ -1,3 +1,3 @@
 kv_module(limits
-  SRCS command_turns.cc deletions.cc memory_guard.cc read_turns.cc space_guard.cc
+  SRCS deletions.cc memory_guard.cc read_scheduler.cc space_guard.cc throttle.cc
   DEPS kv_kv kv_rpc)

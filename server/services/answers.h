@@ -10,7 +10,7 @@
 #include "base/status.h"
 #include "proto/internal/command.pb.h"
 #include "server/kv/command.h"
-#include "server/limits/command_turns.h"
+#include "server/limits/throttle.h"
 #include "server/rpc/call.h"
 #include "server/rpc/errors.h"
 #include "server/rpc/wire.h"
@@ -40,16 +40,16 @@ inline absl::Status CanceledError() {
   return MakeStatus(absl::StatusCode::kCancelled, "the client canceled the request");
 }
 
-// The same when it is the command's turn. `cost`: see CommandTurns; 0: at once.
+// The same when it is the command's turn. `cost`: see Throttle; 0: at once.
 template <typename Response>
-void ProposeInTurn(ServiceContext* context, CommandTurns& turns, const Call& call, uint64_t cost,
+void ProposeInTurn(ServiceContext* context, Throttle& turns, const Call& call, uint64_t cost,
                    std::string command, Done<Encoded<Response>> done) {
   if (cost == 0) return Propose(context, call, std::move(command), std::move(done));
   const absl::Duration deadline = context->runtime().Uptime() + context->TimeFor(call);
   const size_t bytes = command.size();
   turns.Take(call.connection, cost, bytes,
              [context, call = call, deadline, command = std::move(command),
-              done = std::move(done)](CommandTurns::Turn turn) mutable {
+              done = std::move(done)](Throttle::Turn turn) mutable {
                call.deadline = deadline - context->runtime().Uptime();
                if (turn == nullptr || call.deadline <= absl::ZeroDuration()) {
                  return std::move(done)(ToStatus(Error::kTooManyRequests));

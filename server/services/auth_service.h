@@ -14,7 +14,7 @@
 #include "proto/internal/command.pb.h"
 #include "server/auth/passwords.h"
 #include "server/auth/tokens.h"
-#include "server/limits/command_turns.h"
+#include "server/limits/throttle.h"
 #include "server/rpc/call.h"
 #include "server/runtime/loop_handle.h"
 #include "server/services/context.h"
@@ -69,7 +69,7 @@ class AuthService {
   ServiceContext* const context_;
   auth::Tokens* const tokens_;
   AuditLog* const audit_;
-  CommandTurns turns_;
+  Throttle turns_;
 
   // Of the loop.
   bool keeping_tokens_ = false;  // KeepTokens will run again.

@@ -184,8 +184,9 @@ std::optional<Loop::Task> ServiceContext::NextBriefRead() {
 }
 
 std::function<bool()> ServiceContext::TakingTurns(ClientWaits client_waits) {
-  return
-      [client_waits = std::move(client_waits)] { return client_waits() && ReadTurns::Continue(); };
+  return [client_waits = std::move(client_waits)] {
+    return client_waits() && ReadScheduler::Continue();
+  };
 }
 
 bool ServiceContext::learner() const {

@@ -17,7 +17,7 @@
 #include "absl/time/time.h"
 #include "base/mutex.h"
 #include "server/kv/rights.h"
-#include "server/limits/read_turns.h"
+#include "server/limits/read_scheduler.h"
 #include "server/limits/space_guard.h"
 #include "server/replica/replica.h"
 #include "server/rpc/call.h"
@@ -37,7 +37,7 @@ class ServiceContext {
   // Thread pools for reads that may block on the disk. Both outlive the context.
   struct Readers {
     Loop* brief = nullptr;  // For a few keys, so that they never queue behind long reads.
-    ReadTurns* long_ones = nullptr;
+    ReadScheduler* long_ones = nullptr;
     // The size of the responses that the front loops have not taken yet. May be empty.
     std::function<size_t()> queued_response_bytes{};
   };

@@ -181,7 +181,7 @@ void Answer(ServiceContext* context, const Call& call, Consistency consistency, 
 
 // The costs of a command that its length does not show.
 struct Cost {
-  uint64_t bytes = 0;     // See CommandTurns.
+  uint64_t bytes = 0;     // See Throttle.
   int64_t deletions = 0;  // Of single keys.
   bool deletes_range = false;
   uint64_t read_keys = 0;  // At least so many are in the ranges that it reads.
@@ -251,7 +251,7 @@ void AddCost(const KvMachine& machine, const TxnRequest& request, Cost& cost) {
 
 // Proposes a DELETE_RANGE or a TXN, unless it deletes too much or its response would be too large.
 template <typename Request, typename Response>
-void ProposeChecked(ServiceContext* context, CommandTurns& turns, const Call& call,
+void ProposeChecked(ServiceContext* context, Throttle& turns, const Call& call,
                     kvd::internal::Kind kind, Received<Request> request,
                     Done<Encoded<Response>> done) {
   Cost cost;

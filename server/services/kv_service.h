@@ -9,7 +9,7 @@
 #include <string>
 
 #include "proto/etcd/rpc.pb.h"
-#include "server/limits/command_turns.h"
+#include "server/limits/throttle.h"
 #include "server/rpc/call.h"
 #include "server/services/context.h"
 
@@ -43,7 +43,7 @@ class KvService {
                       const Call& call, Received<Request> request, Done<Response> done);
 
   ServiceContext* const context_;
-  CommandTurns turns_;
+  Throttle turns_;
 };
 
 }  // namespace kv::api

@@ -23,7 +23,7 @@
 #include "server/http/server.h"
 #include "server/kv/kv_machine.h"
 #include "server/limits/memory_guard.h"
-#include "server/limits/read_turns.h"
+#include "server/limits/read_scheduler.h"
 #include "server/rpc/errors.h"
 #include "server/rpc/json_gateway.h"
 #include "server/runtime/loop_handle.h"
@@ -130,7 +130,7 @@ class Services::Running {
   Running(Options options, Parts parts)
       : parts_(parts),
         brief_readers_(parts.runtime->NewUnorderedLoop("brief", kBriefReadThreads)),
-        long_readers_(std::make_unique<ReadTurns>(parts.runtime, options.read_threads)),
+        long_readers_(std::make_unique<ReadScheduler>(parts.runtime, options.read_threads)),
         context_(options, parts,
                  {.brief = brief_readers_.get(),
                   .long_ones = long_readers_.get(),
@@ -486,7 +486,7 @@ class Services::Running {
   const Parts parts_;
   const std::shared_ptr<Probes> probes_ = std::make_shared<Probes>();
   std::unique_ptr<Loop> brief_readers_;  // Also read history for watchers, and serve probes.
-  std::unique_ptr<ReadTurns> long_readers_;
+  std::unique_ptr<ReadScheduler> long_readers_;
   ServiceContext context_;
   WatchHub hub_;
   AutoCompactor compactor_;             // Only for the services loop.

@@ -22,10 +22,10 @@
 namespace kv::api {
 
 // Thread-safe. All reads must have ended before it is destroyed.
-class ReadTurns {
+class ReadScheduler {
  public:
   // At most `running_max` reads run at the same time. Four times as many may have begun.
-  ReadTurns(Runtime* runtime, int running_max);
+  ReadScheduler(Runtime* runtime, int running_max);
 
   // Runs `read` when it is the turn of the connection. Returns false, and drops the read, if too
   // many reads wait and this connection has more than its share of them.
@@ -37,7 +37,7 @@ class ReadTurns {
 
  private:
   struct Read {  // A read that has begun. On the stack of its thread.
-    ReadTurns* turns = nullptr;
+    ReadScheduler* turns = nullptr;
     uint64_t address = 0;        // Of the client.
     uint64_t number = 0;         // In the order in which reads began.
     absl::Duration turn_begins;  // Uptime.

@@ -25,7 +25,7 @@
 namespace kv::api {
 
 // Thread-safe. Must outlive all turns.
-class CommandTurns {
+class Throttle {
  public:
   // The cost of commands that may be in the log and not applied at the same time. See Take.
   static constexpr uint64_t kCostMax = uint64_t{4} << 20;

@@ -1,4 +1,4 @@
-#include "server/limits/command_turns.h"
+#include "server/limits/throttle.h"
 
 #include <algorithm>
 #include <catch2/catch_test_macros.hpp>
@@ -9,13 +9,13 @@
 namespace kv::api {
 namespace {
 
-constexpr uint64_t kLarge = CommandTurns::kCostMax;
+constexpr uint64_t kLarge = Throttle::kCostMax;
 
 // Commands that take their turns and keep them until the test ends them.
 struct Commands {
-  CommandTurns turns;
+  Throttle turns;
   std::string begun;  // One letter each; in brackets: refused.
-  std::vector<CommandTurns::Turn> held;
+  std::vector<Throttle::Turn> held;
 
   Commands() = default;
   ~Commands() {
@@ -26,14 +26,14 @@ struct Commands {
 
   void Take(char name, uint64_t cost, size_t bytes = 1) {
     const ConnectionId connection{.address = static_cast<uint64_t>(name), .session = nullptr};
-    turns.Take(connection, cost, bytes, [this, name](CommandTurns::Turn turn) {
+    turns.Take(connection, cost, bytes, [this, name](Throttle::Turn turn) {
       begun += turn == nullptr ? std::string{'(', name, ')'} : std::string(1, name);
       if (turn != nullptr) held.push_back(std::move(turn));
     });
   }
   void EndFirst() {
     // Its end may begin others, which are added to `held`.
-    const CommandTurns::Turn ended = std::move(held.front());
+    const Throttle::Turn ended = std::move(held.front());
     held.erase(held.begin());
   }
 };
@@ -83,25 +83,25 @@ TEST_CASE("an expensive command gets its turn although cheaper ones keep coming"
 TEST_CASE("when the queue is full, it refuses expensive commands, and clients that sent many") {
   Commands commands;
   commands.Take('a', kLarge);
-  commands.Take('b', 3 * kLarge, CommandTurns::kWaitingBytesMax / 2);
-  commands.Take('c', kLarge, CommandTurns::kWaitingBytesMax / 2);
+  commands.Take('b', 3 * kLarge, Throttle::kWaitingBytesMax / 2);
+  commands.Take('c', kLarge, Throttle::kWaitingBytesMax / 2);
   CHECK(commands.begun == "a");
   commands.Take('d', 2 * kLarge);
   CHECK(commands.begun == "a(b)");
-  for (size_t i = 0; i < CommandTurns::kWaitingMax; ++i) commands.Take('e', kLarge);
-  CHECK(commands.turns.waiting() == CommandTurns::kWaitingMax);
+  for (size_t i = 0; i < Throttle::kWaitingMax; ++i) commands.Take('e', kLarge);
+  CHECK(commands.turns.waiting() == Throttle::kWaitingMax);
   CHECK(commands.begun == "a(b)(e)(e)");
 }
 
 TEST_CASE("a long queue of commands that end at once needs no stack") {
-  CommandTurns turns;
-  CommandTurns::Turn first;
-  turns.Take({}, kLarge, 1, [&first](CommandTurns::Turn turn) { first = std::move(turn); });
+  Throttle turns;
+  Throttle::Turn first;
+  turns.Take({}, kLarge, 1, [&first](Throttle::Turn turn) { first = std::move(turn); });
   size_t depth = 0;
   size_t deepest = 0;
   size_t begun = 0;
-  for (size_t i = 0; i < CommandTurns::kWaitingMax; ++i) {
-    turns.Take({}, kLarge, 1, [&](CommandTurns::Turn turn) {
+  for (size_t i = 0; i < Throttle::kWaitingMax; ++i) {
+    turns.Take({}, kLarge, 1, [&](Throttle::Turn turn) {
       deepest = std::max(deepest, ++depth);
       ++begun;
       turn.reset();
@@ -109,7 +109,7 @@ TEST_CASE("a long queue of commands that end at once needs no stack") {
     });
   }
   first.reset();
-  CHECK(begun == CommandTurns::kWaitingMax);
+  CHECK(begun == Throttle::kWaitingMax);
   CHECK(deepest == 1);
 }
 

@@ -1,4 +1,4 @@
-#include "server/limits/command_turns.h"
+#include "server/limits/throttle.h"
 
 #include <algorithm>
 #include <iterator>
@@ -7,7 +7,7 @@
 
 namespace kv::api {
 
-void CommandTurns::Take(const ConnectionId& connection, uint64_t cost, size_t bytes, Begin begin) {
+void Throttle::Take(const ConnectionId& connection, uint64_t cost, size_t bytes, Begin begin) {
   std::vector<Begin> refused;
   {
     const MutexLock lock(mutex_);
@@ -26,12 +26,12 @@ void CommandTurns::Take(const ConnectionId& connection, uint64_t cost, size_t by
   BeginWaiting();
 }
 
-size_t CommandTurns::waiting() const {
+size_t Throttle::waiting() const {
   const MutexLock lock(mutex_);
   return queue_.size();
 }
 
-CommandTurns::Begin CommandTurns::Remove(Queue::iterator command) {
+Throttle::Begin Throttle::Remove(Queue::iterator command) {
   Begin begin = std::move(command->second.begin);
   queue_bytes_ -= command->second.bytes;
   const auto last = last_.find(command->second.connection);
@@ -40,7 +40,7 @@ CommandTurns::Begin CommandTurns::Remove(Queue::iterator command) {
   return begin;
 }
 
-void CommandTurns::BeginWaiting() {
+void Throttle::BeginWaiting() {
   for (bool first = true;; first = false) {
     uint64_t cost = 0;
     Begin begin;
@@ -57,11 +57,11 @@ void CommandTurns::BeginWaiting() {
       begin = Remove(next);
     }
     // Not null, although it owns nothing.
-    std::move(begin)(Turn(this, [cost](CommandTurns* turns) { turns->End(cost); }));
+    std::move(begin)(Turn(this, [cost](Throttle* turns) { turns->End(cost); }));
   }
 }
 
-void CommandTurns::End(uint64_t cost) {
+void Throttle::End(uint64_t cost) {
   {
     const MutexLock lock(mutex_);
     running_cost_ -= cost;

@@ -1,4 +1,4 @@
-#include "server/limits/read_turns.h"
+#include "server/limits/read_scheduler.h"
 
 #include <utility>
 
@@ -11,15 +11,15 @@ constexpr size_t kWaitingMax = 20'000;
 
 }  // namespace
 
-thread_local ReadTurns::Read* ReadTurns::current = nullptr;
+thread_local ReadScheduler::Read* ReadScheduler::current = nullptr;
 
-ReadTurns::ReadTurns(Runtime* runtime, int running_max)
+ReadScheduler::ReadScheduler(Runtime* runtime, int running_max)
     : runtime_(runtime),
       running_max_(running_max),
       begun_max_(kBegunPerRunning * running_max),
       loop_(runtime->NewUnorderedLoop("read", begun_max_)) {}
 
-bool ReadTurns::Post(const ConnectionId& connection, Loop::Task read) {
+bool ReadScheduler::Post(const ConnectionId& connection, Loop::Task read) {
   const MutexLock lock(mutex_);
   Connection& from = connections_[connection];
   if (from.open == running_max_) {
@@ -36,7 +36,7 @@ bool ReadTurns::Post(const ConnectionId& connection, Loop::Task read) {
   return true;
 }
 
-void ReadTurns::GiveTurns() {
+void ReadScheduler::GiveTurns() {
   while (running_ < running_max_ && !turns_.empty()) {
     Turn next = std::move(turns_.front());
     turns_.pop_front();
@@ -53,7 +53,7 @@ void ReadTurns::GiveTurns() {
 }
 
 // There is a paused read, because fewer reads run than have begun.
-void ReadTurns::EndOldest() {
+void ReadScheduler::EndOldest() {
   std::map<uint64_t, int> paused;  // By address.
   for (const Turn& turn : turns_) {
     if (turn.paused != nullptr) ++paused[turn.paused->address];
@@ -74,7 +74,7 @@ void ReadTurns::EndOldest() {
   read.wake.notify_one();
 }
 
-void ReadTurns::Run(Turn turn) {
+void ReadScheduler::Run(Turn turn) {
   Read self;
   self.turns = this;
   self.address = turn.connection.address;
@@ -105,9 +105,9 @@ void ReadTurns::Run(Turn turn) {
   GiveTurns();
 }
 
-bool ReadTurns::Continue() { return current == nullptr || current->turns->Pause(*current); }
+bool ReadScheduler::Continue() { return current == nullptr || current->turns->Pause(*current); }
 
-bool ReadTurns::Pause(Read& read) {
+bool ReadScheduler::Pause(Read& read) {
   if (read.ended) return false;
   if (runtime_->Uptime() < read.turn_begins + kTurn) return true;
   {

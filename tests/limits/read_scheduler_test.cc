@@ -1,4 +1,4 @@
-#include "server/limits/read_turns.h"
+#include "server/limits/read_scheduler.h"
 
 #include <array>
 #include <atomic>
@@ -42,13 +42,13 @@ TEST_CASE("a long read lets another connection have its turn") {
   std::atomic<bool> other_ran = false;
   std::vector<bool> seen;
   {
-    ReadTurns turns(&runtime, 1);
+    ReadScheduler turns(&runtime, 1);
     REQUIRE(turns.Post(Connection(0), [&] {
       posted.wait();
-      seen.push_back(ReadTurns::Continue());
+      seen.push_back(ReadScheduler::Continue());
       seen.push_back(other_ran);  // Not yet: this turn is not over.
       runtime.milliseconds += 10;
-      seen.push_back(ReadTurns::Continue());
+      seen.push_back(ReadScheduler::Continue());
       seen.push_back(other_ran);
       done.count_down();
     }));
@@ -60,7 +60,7 @@ TEST_CASE("a long read lets another connection have its turn") {
     done.wait();
   }
   CHECK(seen == std::vector<bool>{true, false, true, true});
-  CHECK(ReadTurns::Continue());  // On a thread without a read.
+  CHECK(ReadScheduler::Continue());  // On a thread without a read.
 }
 
 TEST_CASE("the reads of one connection wait for those of others") {
@@ -69,7 +69,7 @@ TEST_CASE("the reads of one connection wait for those of others") {
   std::latch done(4);
   std::vector<std::string> order;
   {
-    ReadTurns turns(&runtime, 1);
+    ReadScheduler turns(&runtime, 1);
     const auto read = [&](std::string name) {
       return [&, name = std::move(name)] {
         posted.wait();
@@ -95,13 +95,13 @@ TEST_CASE("if all threads have paused reads, a new read takes the place of the o
   std::atomic<bool> stop = false;
   std::array<std::atomic<bool>, 4> ended = {};
   {
-    ReadTurns turns(&runtime, 1);
+    ReadScheduler turns(&runtime, 1);
     for (size_t i = 0; i < ended.size(); ++i) {
       const auto read = [&, i] {
         begun.count_down();
         while (!stop && !ended[i]) {
           runtime.milliseconds += 10;
-          ended[i] = !ReadTurns::Continue();
+          ended[i] = !ReadScheduler::Continue();
         }
         done.count_down();
       };

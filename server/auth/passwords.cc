@@ -92,17 +92,12 @@ bool Passwords::WasRight(const Job& job) const {
   return known != right_.end() && SameSecret(known->second, Hmac(key_, job.hash + job.password));
 }
 
-void Passwords::Add(const api::ConnectionId& client, Job job) {
+void Passwords::Add(const ConnectionId& client, Job job) {
   absl::StatusOr<std::string> result = job.hash;
   {
     const MutexLock lock(mutex_);
-    size_t of_address = 0;
-    size_t of_connection = 0;
-    if (const auto address = addresses_.find(client.address); address != addresses_.end()) {
-      of_address = address->second.jobs;
-      const auto jobs = address->second.connections.find(client.session);
-      if (jobs != address->second.connections.end()) of_connection = jobs->second.size();
-    }
+    const size_t of_address = queue_.SizeOf(client.address);
+    const size_t of_connection = queue_.SizeOf(client);
     // The limits keep one client from trying a password for many users at once.
     const bool shortcut = job.user && !closed_.contains(*job.user) && of_connection == 0 &&
                           of_address < kJobsForShortcutMax;
@@ -116,11 +111,9 @@ void Passwords::Add(const api::ConnectionId& client, Job job) {
         job.closed_shortcut = true;
         closed_.insert(*job.user);
       }
-      Address& address = addresses_[client.address];
-      if (address.jobs++ == 0) address.place = ++last_place_;
-      if (of_connection == 0) address.turns.push_back(client.session);
-      address.connections[client.session].push_back(std::move(job));
-      UpdateTurn(client.address);
+      // The penalty counts the work, because a job that needs no hash must cost nothing.
+      queue_.Push({.item = std::move(job), .from = client, .cost = 0});
+      UpdatePenalty(client.address);
       return threads_->Post([this] { RunNext(); });
     }
   }
@@ -128,21 +121,12 @@ void Passwords::Add(const api::ConnectionId& client, Job job) {
 }
 
 // The waiting jobs of a stranger count as work, so a single login overtakes bursts of guesses.
-void Passwords::UpdateTurn(uint64_t number) {
-  const auto found = addresses_.find(number);
-  if (found == addresses_.end()) return;
-  Address& address = found->second;
-  turns_.erase(address.turn);
-  if (address.jobs == 0) {
-    addresses_.erase(found);
-    return;
-  }
-  size_t work = trusted_.contains(number) ? 0 : address.jobs;
-  if (const auto computed = computed_.find(number); computed != computed_.end()) {
+void Passwords::UpdatePenalty(uint64_t address) {
+  size_t work = trusted_.contains(address) ? 0 : queue_.SizeOf(address);
+  if (const auto computed = computed_.find(address); computed != computed_.end()) {
     work += computed->second;
   }
-  address.turn = {work, address.place, number};
-  turns_.insert(address.turn);
+  queue_.SetPenalty(address, work);
 }
 
 void Passwords::Trust(uint64_t address) {
@@ -151,36 +135,21 @@ void Passwords::Trust(uint64_t address) {
 }
 
 void Passwords::RunNext() {
-  const auto take = [](auto& queue) {
-    auto first = std::move(queue.front());
-    queue.pop_front();
-    return first;
-  };
   Job job;
-  uint64_t number = 0;
+  uint64_t address = 0;
   {
     const MutexLock lock(mutex_);
-    number = std::get<2>(*turns_.begin());
-    Address& address = addresses_.at(number);
-    const void* connection = take(address.turns);
-    std::deque<Job>& jobs = address.connections.at(connection);
-    job = take(jobs);
-    if (jobs.empty()) {
-      address.connections.erase(connection);
-    } else {
-      address.turns.push_back(connection);
-    }
-    --address.jobs;
-    address.place = ++last_place_;
-    UpdateTurn(number);
+    address = queue_.front().from.address;
+    job = queue_.Pop();
+    UpdatePenalty(address);
   }
-  absl::StatusOr<std::string> result = Run(number, job);
+  absl::StatusOr<std::string> result = Run(address, job);
   {
     const MutexLock lock(mutex_);
     if (job.user && job.closed_shortcut) closed_.erase(*job.user);
-    if (job.user && result.ok()) Trust(number);
-    if (addresses_.empty() || computed_.size() >= kRememberedMax) computed_.clear();
-    UpdateTurn(number);
+    if (job.user && result.ok()) Trust(address);
+    if (queue_.empty() || computed_.size() >= kRememberedMax) computed_.clear();
+    UpdatePenalty(address);
   }
   std::move(job.done)(std::move(result));
 }

@@ -1,7 +1,7 @@
 // Hashes and checks passwords with bcrypt, on threads of their own. Thread-safe.
 //
-// A hash takes about 80 ms, so jobs wait. The client address that has caused the least work goes
-// first, and the connections of one address take turns.
+// A hash takes about 80 ms, so jobs wait in a FairQueue. The client address that has caused the
+// least work goes first.
 //
 // A password that was right before is recognized at once, by a keyed hash in memory. A client that
 // gets no quick answer therefore knows that its password is wrong. So this shortcut is closed for
@@ -9,19 +9,18 @@
 #pragma once
 
 #include <cstdint>
-#include <deque>
 #include <map>
 #include <memory>
 #include <optional>
 #include <set>
 #include <string>
 #include <string_view>
-#include <tuple>
 
 #include "absl/functional/any_invocable.h"
 #include "absl/status/statusor.h"
 #include "base/mutex.h"
 #include "server/http/call_context.h"
+#include "server/runtime/fair_queue.h"
 #include "server/runtime/runtime.h"
 
 namespace kv::auth {
@@ -57,29 +56,18 @@ class Passwords {
     std::optional<size_t> user = {};  // The hash of the name, if the job verifies a password.
     bool closed_shortcut = false;
   };
-  // The work that an address has caused, its place among equals, and the address. Least first.
-  using Turn = std::tuple<size_t, uint64_t, uint64_t>;
-  struct Address {
-    std::map<const void*, std::deque<Job>> connections;  // Those with jobs that have not begun.
-    std::deque<const void*> turns;
-    size_t jobs = 0;
-    uint64_t place = 0;
-    Turn turn;  // Its element of `turns_`.
-  };
 
-  void Add(const api::ConnectionId& client, Job job);
+  void Add(const ConnectionId& client, Job job);
   void RunNext();
   absl::StatusOr<std::string> Run(uint64_t address, const Job& job);
-  void UpdateTurn(uint64_t number) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
+  void UpdatePenalty(uint64_t address) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
   void Trust(uint64_t address) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
   bool WasRight(const Job& job) const ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
 
   const int cost_;
   const std::string key_;
   Mutex mutex_;
-  std::map<uint64_t, Address> addresses_ ABSL_GUARDED_BY(mutex_);
-  std::set<Turn> turns_ ABSL_GUARDED_BY(mutex_);
-  uint64_t last_place_ ABSL_GUARDED_BY(mutex_) = 0;
+  FairQueue<Job> queue_ ABSL_GUARDED_BY(mutex_);
   // By address: the hashes that were computed for it since the last moment when no job waited.
   std::map<uint64_t, size_t> computed_ ABSL_GUARDED_BY(mutex_);
   std::set<uint64_t> trusted_ ABSL_GUARDED_BY(mutex_);  // Addresses that sent a right password.

@@ -2,7 +2,6 @@
 #pragma once
 
 #include <atomic>
-#include <compare>
 #include <cstddef>
 #include <cstdint>
 #include <memory>
@@ -11,6 +10,7 @@
 
 #include "absl/time/time.h"
 #include "base/login.h"
+#include "server/runtime/fair_queue.h"
 
 namespace kv::api {
 
@@ -32,13 +32,6 @@ class ClientWaits {
 
  private:
   std::weak_ptr<const std::atomic<bool>> cancelled_;  // Exists until the service has responded.
-};
-
-// Tells clients apart, so that they can take turns.
-struct ConnectionId {
-  uint64_t address = 0;           // RemoteAddress::number.
-  const void* session = nullptr;  // Never dereferenced.
-  friend auto operator<=>(const ConnectionId&, const ConnectionId&) = default;
 };
 
 struct Call {

@@ -1,43 +1,23 @@
 #include "server/limits/throttle.h"
 
-#include <algorithm>
-#include <iterator>
 #include <utility>
 #include <vector>
 
 namespace kv::api {
 
-void Throttle::Take(const ConnectionId& connection, uint64_t cost, size_t bytes, Begin begin) {
-  std::vector<Begin> refused;
+void Throttle::Acquire(const ConnectionId& connection, uint64_t cost, size_t bytes, Begin begin) {
+  std::vector<Begin> shed;
   {
     const MutexLock lock(mutex_);
-    auto& [place, count] = last_[connection];
-    place = std::max(place, begun_cost_) + cost;
-    ++count;
-    queue_.emplace(
-        place,
-        Waiting{.connection = connection, .cost = cost, .bytes = bytes, .begin = std::move(begin)});
-    queue_bytes_ += bytes;
-    while (queue_.size() > kWaitingMax || queue_bytes_ > kWaitingBytesMax) {
-      refused.push_back(Remove(std::prev(queue_.end())));
-    }
+    shed = queue_.Push({std::move(begin), connection, cost, bytes});
   }
-  for (Begin& each : refused) std::move(each)(nullptr);
+  for (Begin& refused : shed) std::move(refused)(nullptr);
   BeginWaiting();
 }
 
 size_t Throttle::waiting() const {
   const MutexLock lock(mutex_);
   return queue_.size();
-}
-
-Throttle::Begin Throttle::Remove(Queue::iterator command) {
-  Begin begin = std::move(command->second.begin);
-  queue_bytes_ -= command->second.bytes;
-  const auto last = last_.find(command->second.connection);
-  if (--last->second.second == 0) last_.erase(last);
-  queue_.erase(command);
-  return begin;
 }
 
 void Throttle::BeginWaiting() {
@@ -47,21 +27,19 @@ void Throttle::BeginWaiting() {
     {
       const MutexLock lock(mutex_);
       if (first && beginning_) return;
-      const auto next = queue_.begin();
-      beginning_ = next != queue_.end() &&
-                   (running_cost_ == 0 || running_cost_ + next->second.cost <= kCostMax);
+      beginning_ = !queue_.empty() &&
+                   (running_cost_ == 0 || running_cost_ + queue_.front().cost <= kCostMax);
       if (!beginning_) return;
-      cost = next->second.cost;
-      begun_cost_ += cost;
+      cost = queue_.front().cost;
       running_cost_ += cost;
-      begin = Remove(next);
+      begin = queue_.Pop();
     }
-    // Not null, although it owns nothing.
-    std::move(begin)(Turn(this, [cost](Throttle* turns) { turns->End(cost); }));
+    // The ticket is not null, although it owns nothing.
+    std::move(begin)(Ticket(this, [cost](Throttle* throttle) { throttle->Release(cost); }));
   }
 }
 
-void Throttle::End(uint64_t cost) {
+void Throttle::Release(uint64_t cost) {
   {
     const MutexLock lock(mutex_);
     running_cost_ -= cost;

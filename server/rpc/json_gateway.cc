@@ -7,17 +7,17 @@
 
 #include <algorithm>
 #include <atomic>
-#include <cctype>
-#include <map>
 #include <optional>
 #include <string>
 #include <string_view>
 #include <utility>
 #include <vector>
 
+#include "absl/strings/ascii.h"
 #include "base/mutex.h"
 #include "base/status.h"
 #include "server/rpc/json_paths.h"
+#include "server/runtime/fair_queue.h"
 
 namespace kv::api {
 namespace {
@@ -43,7 +43,7 @@ absl::Status InvalidJson(const pb::Descriptor& type, std::string_view error) {
   const size_t end = error.find(": invalid value ");
   const std::string_view field = error.substr(0, end);
   const bool names_field = end != std::string_view::npos && std::ranges::all_of(field, [](char c) {
-                             return std::isalnum(static_cast<unsigned char>(c)) != 0 ||
+                             return absl::ascii_isalnum(static_cast<unsigned char>(c)) ||
                                     std::string_view("_.[]()").find(c) != std::string_view::npos;
                            });
   if (!names_field) {
@@ -102,18 +102,18 @@ Outgoing OnlyStatus(absl::Status status) {
 
 }  // namespace
 
-// Threads on which the connections take turns, so that one with many tasks does not delay others.
+// A thread pool behind a FairQueue, so that a client with many tasks does not delay others.
 class JsonGateway::FairPool {
  public:
-  // Before each task, the pool checks for `checks_max` waiting tasks whether their client is gone.
-  // This is only worth its time if the messages are large.
+  // From time to time, the pool looks for waiting tasks whose client is gone. It checks at most
+  // `checks_max` of them for each task that it runs. That only pays if the messages are large.
   FairPool(Runtime* runtime, std::string_view name, int threads, size_t checks_max)
       : checks_max_(checks_max), threads_(runtime->NewUnorderedLoop(name, threads)) {}
 
   void Post(ConnectionId connection, ClientWaits client_waits, Loop::Task task) {
     {
       const MutexLock lock(mutex_);
-      waiting_.emplace(connection, Waiting{std::move(client_waits), std::move(task)});
+      waiting_.Push({{std::move(client_waits), std::move(task)}, connection});
     }
     threads_->Post([this] { RunNext(); });
   }
@@ -125,32 +125,26 @@ class JsonGateway::FairPool {
   };
 
   void RunNext() {
-    for (Loop::Task& task : TakeNext()) std::move(task)();
+    for (Waiting& next : TakeNext()) std::move(next.task)();
   }
 
   // Tasks whose client is gone come first, because they only free their memory.
-  std::vector<Loop::Task> TakeNext() {
+  std::vector<Waiting> TakeNext() {
     const MutexLock lock(mutex_);
-    std::vector<Loop::Task> tasks;
-    auto at = waiting_.upper_bound(last_);
-    for (size_t left = std::min(waiting_.size(), checks_max_); left > 0; --left) {
-      if (at == waiting_.end()) at = waiting_.begin();
-      const auto checked = at++;
-      if (checked->second.client_waits()) continue;
-      tasks.push_back(std::move(waiting_.extract(checked).mapped().task));
+    std::vector<Waiting> tasks;
+    checks_saved_ += checks_max_;
+    if (checks_saved_ >= waiting_.size()) {
+      checks_saved_ = 0;
+      tasks = waiting_.RemoveIf([](const Waiting& task) { return !task.client_waits(); });
     }
-    if (waiting_.empty()) return tasks;
-    at = waiting_.upper_bound(last_);
-    if (at == waiting_.end()) at = waiting_.begin();
-    last_ = at->first;
-    tasks.push_back(std::move(waiting_.extract(at).mapped().task));
+    if (!waiting_.empty()) tasks.push_back(waiting_.Pop());
     return tasks;
   }
 
   const size_t checks_max_;
   Mutex mutex_;
-  std::multimap<ConnectionId, Waiting> waiting_ ABSL_GUARDED_BY(mutex_);
-  ConnectionId last_ ABSL_GUARDED_BY(mutex_);
+  FairQueue<Waiting> waiting_ ABSL_GUARDED_BY(mutex_);
+  size_t checks_saved_ ABSL_GUARDED_BY(mutex_) = 0;
   const std::unique_ptr<Loop> threads_;
 };
 

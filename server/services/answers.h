@@ -40,30 +40,30 @@ inline absl::Status CanceledError() {
   return MakeStatus(absl::StatusCode::kCancelled, "the client canceled the request");
 }
 
-// The same when it is the command's turn. `cost`: see Throttle; 0: at once.
+// The same once `throttle` has given the command a ticket. A command of cost 0 needs none.
 template <typename Response>
-void ProposeInTurn(ServiceContext* context, Throttle& turns, const Call& call, uint64_t cost,
-                   std::string command, Done<Encoded<Response>> done) {
+void ProposeThrottled(ServiceContext* context, Throttle& throttle, const Call& call, uint64_t cost,
+                      std::string command, Done<Encoded<Response>> done) {
   if (cost == 0) return Propose(context, call, std::move(command), std::move(done));
   const absl::Duration deadline = context->runtime().Uptime() + context->TimeFor(call);
   const size_t bytes = command.size();
-  turns.Take(call.connection, cost, bytes,
-             [context, call = call, deadline, command = std::move(command),
-              done = std::move(done)](Throttle::Turn turn) mutable {
-               call.deadline = deadline - context->runtime().Uptime();
-               if (turn == nullptr || call.deadline <= absl::ZeroDuration()) {
-                 return std::move(done)(ToStatus(Error::kTooManyRequests));
-               }
-               if (!call.client_waits()) {
-                 return std::move(done)(CanceledError());
-               }
-               Propose<Response>(context, call, std::move(command),
-                                 [turn = std::move(turn), done = std::move(done)](
-                                     absl::StatusOr<Encoded<Response>> response) mutable {
-                                   turn.reset();
-                                   std::move(done)(std::move(response));
-                                 });
-             });
+  throttle.Acquire(call.connection, cost, bytes,
+                   [context, call = call, deadline, command = std::move(command),
+                    done = std::move(done)](Throttle::Ticket ticket) mutable {
+                     call.deadline = deadline - context->runtime().Uptime();
+                     if (ticket == nullptr || call.deadline <= absl::ZeroDuration()) {
+                       return std::move(done)(ToStatus(Error::kTooManyRequests));
+                     }
+                     if (!call.client_waits()) {
+                       return std::move(done)(CanceledError());
+                     }
+                     Propose<Response>(context, call, std::move(command),
+                                       [ticket = std::move(ticket), done = std::move(done)](
+                                           absl::StatusOr<Encoded<Response>> response) mutable {
+                                         ticket.reset();
+                                         std::move(done)(std::move(response));
+                                       });
+                   });
 }
 
 template <typename Response>

@@ -233,8 +233,8 @@ void AuthService::Change(const Call& call, Kind kind, std::string body, Changed 
                          [this, call, command = EncodeCommand(kind, std::move(body), kUsersVersion),
                           done = std::move(done)](absl::Status capable) mutable {
                            if (!capable.ok()) return std::move(done)(std::move(capable));
-                           ProposeInTurn(context_, turns_, call, kUsersBytesMax, std::move(command),
-                                         std::move(done));
+                           ProposeThrottled(context_, throttle_, call, kUsersBytesMax,
+                                            std::move(command), std::move(done));
                          });
 }
 

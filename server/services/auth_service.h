@@ -69,7 +69,7 @@ class AuthService {
   ServiceContext* const context_;
   auth::Tokens* const tokens_;
   AuditLog* const audit_;
-  Throttle turns_;
+  Throttle throttle_;
 
   // Of the loop.
   bool keeping_tokens_ = false;  // KeepTokens will run again.

@@ -251,7 +251,7 @@ void AddCost(const KvMachine& machine, const TxnRequest& request, Cost& cost) {
 
 // Proposes a DELETE_RANGE or a TXN, unless it deletes too much or its response would be too large.
 template <typename Request, typename Response>
-void ProposeChecked(ServiceContext* context, Throttle& turns, const Call& call,
+void ProposeChecked(ServiceContext* context, Throttle& throttle, const Call& call,
                     kvd::internal::Kind kind, Received<Request> request,
                     Done<Encoded<Response>> done) {
   Cost cost;
@@ -264,11 +264,12 @@ void ProposeChecked(ServiceContext* context, Throttle& turns, const Call& call,
   const bool returns_much =
       cost.returned > std::max<uint64_t>(fitting, 1) || cost.read_keys > kReadRowsMax / 2;
   if (!returns_much && !cost.deletes_range && cost.deletions <= kBriefOpsMax) {
-    return ProposeInTurn(context, turns, call, cost.bytes, std::move(command), std::move(done));
+    return ProposeThrottled(context, throttle, call, cost.bytes, std::move(command),
+                            std::move(done));
   }
   auto shared = std::make_shared<Done<Encoded<Response>>>(std::move(done));
   const absl::Duration deadline = context->runtime().Uptime() + context->TimeFor(call);
-  auto check = [=, &turns, call = call, message = std::move(request.message),
+  auto check = [=, &throttle, call = call, message = std::move(request.message),
                 command = std::move(command)]() mutable {
     if (!call.client_waits()) return std::move(*shared)(CanceledError());
     const View view =
@@ -278,7 +279,7 @@ void ProposeChecked(ServiceContext* context, Throttle& turns, const Call& call,
     call.deadline = deadline - context->runtime().Uptime();
     if (call.deadline <= absl::ZeroDuration()) status.Update(ToStatus(Error::kTooManyRequests));
     if (!status.ok()) return std::move(*shared)(std::move(status));
-    ProposeInTurn(context, turns, call, cost.bytes, std::move(command), std::move(*shared));
+    ProposeThrottled(context, throttle, call, cost.bytes, std::move(command), std::move(*shared));
   };
   // A member that is behind would see too few keys.
   context->Read(call, Consistency::kLinearizable,
@@ -383,8 +384,8 @@ void KvService::Put(const Call& call, Received<PutRequest> request,
   }
   if (!status.ok()) return std::move(done)(std::move(status));
   context_->metrics().CountPut(request.message.key().size() + request.message.value().size());
-  ProposeInTurn(context_, turns_, call, request.message.ignore_value() ? kValueCost : 0,
-                EncodeCommand(kvd::internal::PUT, std::move(request.bytes)), std::move(done));
+  ProposeThrottled(context_, throttle_, call, request.message.ignore_value() ? kValueCost : 0,
+                   EncodeCommand(kvd::internal::PUT, std::move(request.bytes)), std::move(done));
 }
 
 void KvService::DeleteRange(const Call& call, Received<DeleteRangeRequest> request,
@@ -397,7 +398,7 @@ void KvService::DeleteRange(const Call& call, Received<DeleteRangeRequest> reque
   status.Update(CheckEntryBytes(request.bytes.size(), context_->options().request_bytes_max));
   if (!status.ok()) return std::move(done)(std::move(status));
   context_->metrics().CountDelete();
-  ProposeChecked(context_, turns_, call, kvd::internal::DELETE_RANGE, std::move(request),
+  ProposeChecked(context_, throttle_, call, kvd::internal::DELETE_RANGE, std::move(request),
                  std::move(done));
 }
 
@@ -420,7 +421,8 @@ void KvService::Txn(const Call& call, Received<TxnRequest> request,
   context_->metrics().CountTxn();
   CountOps(request.message);
   if (only_reads) return ReadTxn(call, std::move(request.message), std::move(done));
-  ProposeChecked(context_, turns_, call, kvd::internal::TXN, std::move(request), std::move(done));
+  ProposeChecked(context_, throttle_, call, kvd::internal::TXN, std::move(request),
+                 std::move(done));
 }
 
 void KvService::ReadTxn(const Call& call, TxnRequest request, Done<Encoded<TxnResponse>> done) {

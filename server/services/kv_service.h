@@ -43,7 +43,7 @@ class KvService {
                       const Call& call, Received<Request> request, Done<Response> done);
 
   ServiceContext* const context_;
-  Throttle turns_;
+  Throttle throttle_;
 };
 
 }  // namespace kv::api

@@ -78,15 +78,15 @@ void Handshaker::Begin(std::unique_ptr<Handshake> handshake) {
     const int on = 1;
     setsockopt(socket, IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);
     handshake->watch = SocketsOf(*loop_).Watch(socket, [this, number] { OnReady(number); });
-    addresses_[handshake->from.number].open.insert(number);
+    by_address_[handshake->from.number].insert(number);
     open_[number] = std::move(handshake);
     if (!std::exchange(ticks_, true)) loop_->PostAfter(kTick, [this] { Tick(); });
     if (open_.size() <= options_.open_max) return;
-    const auto loser = std::ranges::max_element(addresses_, {}, [](const auto& entry) {
-      const std::set<uint64_t>& open = entry.second.open;
-      return std::pair(entry.first == kOwnCalls ? 0 : open.size(), UINT64_MAX - *open.begin());
+    const auto loser = std::ranges::max_element(by_address_, {}, [](const auto& entry) {
+      const auto& [address, open] = entry;
+      return std::pair(address == kOwnCalls ? 0 : open.size(), UINT64_MAX - *open.begin());
     });
-    End(*loser->second.open.begin(),
+    End(*loser->second.begin(),
         MakeStatus(absl::StatusCode::kResourceExhausted,
                    "{} handshakes are open, and its address has begun the most",
                    options_.open_max));
@@ -96,21 +96,16 @@ void Handshaker::Begin(std::unique_ptr<Handshake> handshake) {
 void Handshaker::OnReady(uint64_t number) {
   const auto found = open_.find(number);
   if (found == open_.end() || std::exchange(found->second->ready, true)) return;
-  addresses_.at(found->second->from.number).ready.push_back(number);
+  ready_.Push({.item = number, .from = {.address = found->second->from.number}});
   if (!std::exchange(runs_, true)) loop_->Post([this] { RunNext(); });
 }
 
 // One step for each task, so that the loop sees new connections between two signatures.
 void Handshaker::RunNext() {
-  const auto is_ready = [](const auto& entry) { return !entry.second.ready.empty(); };
-  auto next = std::find_if(addresses_.upper_bound(last_address_), addresses_.end(), is_ready);
-  if (next == addresses_.end()) next = std::ranges::find_if(addresses_, is_ready);
-  runs_ = next != addresses_.end();
+  runs_ = !ready_.empty();
   if (!runs_) return;
   loop_->Post([this] { RunNext(); });
-  last_address_ = next->first;
-  Handshake& handshake = *open_.at(next->second.ready.front());
-  next->second.ready.pop_front();
+  Handshake& handshake = *open_.at(ready_.Pop());
   handshake.ready = false;
   const absl::StatusOr<bool> complete = Advance(handshake);
   if (!complete.ok() || *complete) End(handshake.number, complete.status());
@@ -158,10 +153,10 @@ absl::StatusOr<bool> Handshaker::Advance(Handshake& handshake) {
 void Handshaker::End(uint64_t number, const absl::Status& result) {
   const std::unique_ptr<Handshake> handshake = std::move(open_.extract(number).mapped());
   handshake->watch.reset();
-  Address& address = addresses_.at(handshake->from.number);
-  address.open.erase(number);
-  if (handshake->ready) std::erase(address.ready, number);
-  if (address.open.empty()) addresses_.erase(handshake->from.number);
+  std::set<uint64_t>& of_address = by_address_.at(handshake->from.number);
+  of_address.erase(number);
+  if (of_address.empty()) by_address_.erase(handshake->from.number);
+  if (handshake->ready) ready_.RemoveIf([number](uint64_t each) { return each == number; });
   if (result.ok()) return std::move(handshake->done)(std::move(handshake->connection));
 
   std::move(handshake->done)(result);

@@ -1,13 +1,12 @@
 // Runs the TLS handshakes of one port on a thread of its own, and hands over finished connections.
 // A signature takes milliseconds, which would delay all requests of a loop.
 //
-// The addresses of the other ends take turns. If too many handshakes are open, the address with the
-// most loses its oldest. Thread-safe. The destructor closes open handshakes without a callback.
+// The steps of handshakes wait in a FairQueue. If too many handshakes are open, the address with
+// the most loses its oldest. Thread-safe. The destructor closes open handshakes without a callback.
 #pragma once
 
 #include <cstddef>
 #include <cstdint>
-#include <deque>
 #include <map>
 #include <memory>
 #include <set>
@@ -17,6 +16,7 @@
 #include "absl/status/statusor.h"
 #include "absl/time/time.h"
 #include "base/descriptor.h"
+#include "server/runtime/fair_queue.h"
 #include "server/runtime/runtime.h"
 #include "server/tls/credentials.h"
 #include "server/tls/stream.h"
@@ -55,10 +55,6 @@ class Handshaker {
 
  private:
   struct Handshake;
-  struct Address {
-    std::set<uint64_t> open;     // Numbers of handshakes; the oldest is first.
-    std::deque<uint64_t> ready;  // Their sockets have changed.
-  };
 
   void Begin(std::unique_ptr<Handshake> handshake);
   void OnReady(uint64_t number);
@@ -74,8 +70,8 @@ class Handshaker {
   // Of the loop.
   uint64_t last_number_ = 0;
   std::map<uint64_t, std::unique_ptr<Handshake>> open_;  // By number.
-  std::map<uint64_t, Address> addresses_;
-  uint64_t last_address_ = 0;                     // Its turn was the last one.
+  std::map<uint64_t, std::set<uint64_t>> by_address_;    // The numbers of `open_`.
+  FairQueue<uint64_t> ready_;                     // The handshakes whose sockets have changed.
   bool runs_ = false;                             // RunNext is posted.
   bool ticks_ = false;                            // Tick is posted.
   std::map<std::string, absl::Duration> logged_;  // When, by reason. There are few reasons.

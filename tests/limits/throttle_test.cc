@@ -11,11 +11,11 @@ namespace {
 
 constexpr uint64_t kLarge = Throttle::kCostMax;
 
-// Commands that take their turns and keep them until the test ends them.
+// Commands that get their tickets and keep them until the test ends them.
 struct Commands {
-  Throttle turns;
+  Throttle throttle;
   std::string begun;  // One letter each; in brackets: refused.
-  std::vector<Throttle::Turn> held;
+  std::vector<Throttle::Ticket> held;
 
   Commands() = default;
   ~Commands() {
@@ -26,14 +26,14 @@ struct Commands {
 
   void Take(char name, uint64_t cost, size_t bytes = 1) {
     const ConnectionId connection{.address = static_cast<uint64_t>(name), .session = nullptr};
-    turns.Take(connection, cost, bytes, [this, name](Throttle::Turn turn) {
-      begun += turn == nullptr ? std::string{'(', name, ')'} : std::string(1, name);
-      if (turn != nullptr) held.push_back(std::move(turn));
+    throttle.Acquire(connection, cost, bytes, [this, name](Throttle::Ticket ticket) {
+      begun += ticket == nullptr ? std::string{'(', name, ')'} : std::string(1, name);
+      if (ticket != nullptr) held.push_back(std::move(ticket));
     });
   }
   void EndFirst() {
     // Its end may begin others, which are added to `held`.
-    const Throttle::Turn ended = std::move(held.front());
+    const Throttle::Ticket ended = std::move(held.front());
     held.erase(held.begin());
   }
 };
@@ -50,7 +50,7 @@ TEST_CASE("commands run together until they cost too much") {
   CHECK(commands.begun == "abc");
 }
 
-TEST_CASE("a command above the limit has its turn alone, and cheap ones overtake it") {
+TEST_CASE("a command above the limit runs alone, and cheap ones overtake it") {
   Commands commands;
   commands.Take('a', 1);
   commands.Take('b', 10 * kLarge);
@@ -67,7 +67,7 @@ TEST_CASE("a command above the limit has its turn alone, and cheap ones overtake
   CHECK(commands.held.empty());
 }
 
-TEST_CASE("an expensive command gets its turn although cheaper ones keep coming") {
+TEST_CASE("an expensive command begins although cheaper ones keep coming") {
   Commands commands;
   commands.Take('a', kLarge);
   commands.Take('X', 10 * kLarge);
@@ -89,22 +89,22 @@ TEST_CASE("when the queue is full, it refuses expensive commands, and clients th
   commands.Take('d', 2 * kLarge);
   CHECK(commands.begun == "a(b)");
   for (size_t i = 0; i < Throttle::kWaitingMax; ++i) commands.Take('e', kLarge);
-  CHECK(commands.turns.waiting() == Throttle::kWaitingMax);
+  CHECK(commands.throttle.waiting() == Throttle::kWaitingMax);
   CHECK(commands.begun == "a(b)(e)(e)");
 }
 
 TEST_CASE("a long queue of commands that end at once needs no stack") {
-  Throttle turns;
-  Throttle::Turn first;
-  turns.Take({}, kLarge, 1, [&first](Throttle::Turn turn) { first = std::move(turn); });
+  Throttle throttle;
+  Throttle::Ticket first;
+  throttle.Acquire({}, kLarge, 1, [&first](Throttle::Ticket ticket) { first = std::move(ticket); });
   size_t depth = 0;
   size_t deepest = 0;
   size_t begun = 0;
   for (size_t i = 0; i < Throttle::kWaitingMax; ++i) {
-    turns.Take({}, kLarge, 1, [&](Throttle::Turn turn) {
+    throttle.Acquire({}, kLarge, 1, [&](Throttle::Ticket ticket) {
       deepest = std::max(deepest, ++depth);
       ++begun;
-      turn.reset();
+      ticket.reset();
       --depth;
     });
   }

@@ -1,0 +1,204 @@
+// A queue that is fair to clients: weighted fair queuing on two levels, between client addresses
+// and between the connections of each address.
+//
+// The items of one connection keep their order. Each item has a cost. All addresses that wait get
+// the same share of the total cost, and so do the connections of one address. So a cheap item
+// overtakes expensive ones, no item starves, and a client with many items delays mostly itself.
+// Equal costs result in round robin. The algorithm is self-clocked fair queuing (Golestani, 1994).
+//
+// The queue is a deterministic value. It has no clock and no lock, and it does not prefer a client
+// for the number of its address or connection.
+#pragma once
+
+#include <algorithm>
+#include <compare>
+#include <cstddef>
+#include <cstdint>
+#include <iterator>
+#include <list>
+#include <map>
+#include <utility>
+#include <vector>
+
+namespace kv {
+
+// Identifies the connection of a client.
+struct ConnectionId {
+  uint64_t address = 0;           // RemoteAddress::number.
+  const void* session = nullptr;  // Never dereferenced.
+  friend auto operator<=>(const ConnectionId&, const ConnectionId&) = default;
+};
+
+template <typename Item>
+class FairQueue {
+ public:
+  struct Entry {
+    Item item;
+    ConnectionId from;
+    uint64_t cost = 1;
+    size_t bytes = 0;  // The memory that the item holds while it waits.
+  };
+
+  FairQueue() = default;  // Without bounds.
+  explicit FairQueue(size_t size_max, size_t bytes_max = SIZE_MAX)
+      : size_max_(size_max), bytes_max_(bytes_max) {}
+
+  // Adds an item behind the others of its connection. Returns the items that were shed to keep the
+  // bounds, possibly the new one. The loser is the address with the most waiting cost. Its
+  // connection with the most waiting cost loses its newest item.
+  std::vector<Item> Push(Entry entry) {
+    Insert(End::kBack, std::move(entry));
+    std::vector<Item> shed;
+    while (size_ > size_max_ || bytes_ > bytes_max_) {
+      const Entries& entries = addresses_.heaviest().connections.heaviest().entries;
+      shed.push_back(Remove(std::prev(entries.end()), Position::kKeep));
+    }
+    return shed;
+  }
+  // Adds an item ahead of the others of its connection. Sheds nothing.
+  void PushFront(Entry entry) { Insert(End::kFront, std::move(entry)); }
+
+  // The next item. The queue must not be empty.
+  const Entry& front() const { return addresses_.next().front(); }
+  Item Pop() {
+    return Remove(addresses_.next().connections.next().entries.begin(), Position::kServed);
+  }
+
+  // Removes and returns the items for which `matches` is true. Looks at all items.
+  template <typename Matches>
+  std::vector<Item> RemoveIf(Matches matches) {
+    std::vector<typename Entries::const_iterator> found;
+    for (const auto& address : addresses_.by_finish) {
+      const auto& connections = addresses_.flows.at(address.second).connections;
+      for (const auto& connection : connections.by_finish) {
+        const Entries& entries = connections.flows.at(connection.second).entries;
+        for (auto entry = entries.begin(); entry != entries.end(); ++entry) {
+          if (matches(entry->item)) found.push_back(entry);
+        }
+      }
+    }
+    std::vector<Item> removed;
+    for (const auto entry : found) removed.push_back(Remove(entry, Position::kKeep));
+    return removed;
+  }
+
+  // Moves a connection and its address behind the others, as if they had just begun to wait.
+  void Defer(ConnectionId connection) {
+    Change(connection, Position::kLast, [](Address&, Connection&) {});
+  }
+  // Delays an address as if its next item cost that much more. Ends when it has no items.
+  void SetPenalty(uint64_t address, uint64_t penalty) {
+    addresses_.Change(address, Position::kKeep, [&](Address& flow) { flow.penalty = penalty; });
+  }
+
+  bool empty() const { return size_ == 0; }
+  size_t size() const { return size_; }
+  size_t SizeOf(uint64_t address) const { return addresses_.SizeOf(address); }
+  size_t SizeOf(ConnectionId connection) const {
+    const auto address = addresses_.flows.find(connection.address);
+    if (address == addresses_.flows.end()) return 0;
+    return address->second.connections.SizeOf(connection.session);
+  }
+
+ private:
+  using Entries = std::list<Entry>;
+  enum class End { kFront, kBack };
+  // What a change does to the position of a flow. kServed is kLast, and advances the virtual time.
+  enum class Position { kKeep, kLast, kServed };
+
+  // An address or a connection that has items.
+  struct Flow {
+    size_t size = 0;
+    uint64_t backlog = 0;  // The cost of its items.
+    uint64_t start = 0;    // The virtual time at which its next item began to wait.
+    uint64_t finish = 0;   // That time plus the cost of the item.
+    uint64_t penalty = 0;
+    uint64_t sequence = 0;  // Decides between equals. 0: the flow is new.
+  };
+
+  // The flows that share one level.
+  template <typename Key, typename Child>
+  struct Level {
+    const Child& next() const { return flows.at(by_finish.begin()->second); }
+    const Child& heaviest() const { return flows.at(by_backlog.rbegin()->second); }
+    size_t SizeOf(Key key) const { return flows.contains(key) ? flows.at(key).size : 0; }
+
+    // Calls `change` with the flow, and sorts the flow in again.
+    template <typename Function>
+    void Change(Key key, Position position, Function change) {
+      Child& flow = flows[key];
+      by_finish.erase({flow.finish + flow.penalty, flow.sequence});
+      by_backlog.erase({flow.backlog, flow.sequence});
+      if (position == Position::kServed) virtual_time = std::max(virtual_time, flow.finish);
+      change(flow);
+      if (flow.size == 0) {
+        flows.erase(key);
+        return;
+      }
+      if (flow.sequence == 0 || position != Position::kKeep) {
+        flow.start = virtual_time;
+        flow.sequence = ++last_sequence;
+      }
+      flow.finish = flow.start + flow.front().cost;
+      by_finish[{flow.finish + flow.penalty, flow.sequence}] = key;
+      by_backlog[{flow.backlog, flow.sequence}] = key;
+    }
+
+    std::map<Key, Child> flows;
+    std::map<std::pair<uint64_t, uint64_t>, Key> by_finish;
+    std::map<std::pair<uint64_t, uint64_t>, Key> by_backlog;
+    uint64_t virtual_time = 0;  // The latest finish of an item that was served.
+    uint64_t last_sequence = 0;
+  };
+  struct Connection : Flow {
+    const Entry& front() const { return entries.front(); }
+    Entries entries;
+  };
+  struct Address : Flow {
+    const Entry& front() const { return connections.next().front(); }
+    Level<const void*, Connection> connections;
+  };
+
+  template <typename Function>
+  void Change(ConnectionId id, Position position, Function change) {
+    addresses_.Change(id.address, position, [&](Address& address) {
+      address.connections.Change(id.session, position,
+                                 [&](Connection& connection) { change(address, connection); });
+    });
+  }
+
+  void Insert(End end, Entry entry) {
+    ++size_;
+    bytes_ += entry.bytes;
+    Change(entry.from, Position::kKeep, [&](Flow& address, Connection& connection) {
+      for (Flow* flow : {&address, static_cast<Flow*>(&connection)}) {
+        ++flow->size;
+        flow->backlog += entry.cost;
+      }
+      Entries& entries = connection.entries;
+      entries.insert(end == End::kFront ? entries.begin() : entries.end(), std::move(entry));
+    });
+  }
+
+  Item Remove(typename Entries::const_iterator entry, Position position) {
+    --size_;
+    bytes_ -= entry->bytes;
+    Entries removed;
+    Change(entry->from, position, [&](Flow& address, Connection& connection) {
+      for (Flow* flow : {&address, static_cast<Flow*>(&connection)}) {
+        --flow->size;
+        flow->backlog -= entry->cost;
+      }
+      removed.splice(removed.end(), connection.entries, entry);
+    });
+    return std::move(removed.front().item);
+  }
+
+  size_t size_max_ = SIZE_MAX;
+  size_t bytes_max_ = SIZE_MAX;
+  size_t size_ = 0;
+  size_t bytes_ = 0;
+  Level<uint64_t, Address> addresses_;
+};
+
+}  // namespace kv

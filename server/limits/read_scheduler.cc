@@ -1,127 +1,151 @@
 #include "server/limits/read_scheduler.h"
 
-#include <utility>
+#include <algorithm>
+#include <condition_variable>
+#include <vector>
+
+#include "absl/time/time.h"
 
 namespace kv::api {
 namespace {
 
-constexpr absl::Duration kTurn = absl::Milliseconds(10);
-constexpr int kBegunPerRunning = 4;
-constexpr size_t kWaitingMax = 20'000;
+// Probes and watchers share the pool of point reads, and wait behind at most this many of them.
+constexpr int kPointTasksMax = 16;
+// Point reads can make responses faster than the front loops take them, and no budget counts a
+// response before that. So they pause while this much is queued.
+constexpr size_t kQueuedResponseBytesMax = size_t{8} << 20;
+constexpr absl::Duration kPointReadPause = absl::Milliseconds(1);
+constexpr int kDeferredMax = 32;  // Connections that must wait. Then the task pauses, too.
+
+constexpr absl::Duration kTimeSlice = absl::Milliseconds(10);
+constexpr size_t kLongReadsWaitingMax = 20'000;
 
 }  // namespace
 
-thread_local ReadScheduler::Read* ReadScheduler::current = nullptr;
+// A long read that has begun. It is on the stack of its thread.
+struct ReadScheduler::LongRead {
+  ConnectionId connection;
+  uint64_t number = 0;       // In the order in which reads began.
+  absl::Duration slice_end;  // Uptime.
+  bool ended = false;        // It no longer counts as running or paused.
+  std::condition_variable wake = {};
+};
 
-ReadScheduler::ReadScheduler(Runtime* runtime, int running_max)
-    : runtime_(runtime),
-      running_max_(running_max),
-      begun_max_(kBegunPerRunning * running_max),
-      loop_(runtime->NewUnorderedLoop("read", begun_max_)) {}
+ReadScheduler::ReadScheduler(Parts parts)
+    : parts_(std::move(parts)), long_reads_(kLongReadsWaitingMax) {}
 
-bool ReadScheduler::Post(const ConnectionId& connection, Loop::Task read) {
+void ReadScheduler::Post(Request request, Task task) {
+  std::vector<Waiting> shed;  // Destroyed after the lock, because that answers their callers.
   const MutexLock lock(mutex_);
-  Connection& from = connections_[connection];
-  if (from.open == running_max_) {
-    if (waiting_ >= kWaitingMax && from.waiting.size() >= kWaitingMax / connections_.size()) {
-      return false;
+  if (stopped_) return;
+  const ConnectionId connection = request.connection;
+  if (request.kind == Kind::kLong) {
+    shed = long_reads_.Push({{std::move(request), std::move(task)}, connection});
+    for (const Waiting& read : shed) {
+      if (read.paused != nullptr) Wake(*read.paused, /*ended=*/true);
     }
-    from.waiting.push_back(std::move(read));
-    ++waiting_;
-    return true;
+    return StartLongReads();
   }
-  ++from.open;
-  turns_.push_back({.connection = connection, .read = std::move(read)});
-  GiveTurns();
-  return true;
+  if (request.must_wait) ++paced_;
+  point_reads_.Push({{std::move(request), std::move(task)}, connection});
+  if (point_tasks_ == kPointTasksMax) return;
+  ++point_tasks_;
+  parts_.point_pool->Post([this] { RunPointRead(); });
 }
 
-void ReadScheduler::GiveTurns() {
-  while (running_ < running_max_ && !turns_.empty()) {
-    Turn next = std::move(turns_.front());
-    turns_.pop_front();
+void ReadScheduler::Stop() {
+  FairQueue<Waiting> point_reads;  // Both are destroyed after the lock.
+  FairQueue<Waiting> long_reads;
+  const MutexLock lock(mutex_);
+  stopped_ = true;
+  std::swap(point_reads, point_reads_);
+  std::swap(long_reads, long_reads_);
+  while (!paused_.empty()) Wake(*paused_.begin()->second, /*ended=*/true);
+}
+
+void ReadScheduler::RunPointRead() {
+  const bool has_room = parts_.queued_response_bytes() <= kQueuedResponseBytesMax;
+  std::optional<Waiting> read;
+  {
+    const MutexLock lock(mutex_);
+    if (point_reads_.empty()) {
+      --point_tasks_;
+      return;
+    }
+    if (has_room) read = TakePointRead();
+  }
+  if (!read) return parts_.point_pool->PostAfter(kPointReadPause, [this] { RunPointRead(); });
+  std::move(read->task)(std::cref(read->request.client_waits));
+  parts_.point_pool->Post([this] { RunPointRead(); });
+}
+
+std::optional<ReadScheduler::Waiting> ReadScheduler::TakePointRead() {
+  for (int deferred = 0; deferred < kDeferredMax; ++deferred) {
+    const Request& next = point_reads_.front().item.request;
+    if (!next.must_wait || !next.must_wait()) {
+      if (next.must_wait) --paced_;
+      return point_reads_.Pop();
+    }
+    point_reads_.Defer(next.connection);
+  }
+  return std::nullopt;
+}
+
+void ReadScheduler::StartLongReads() {
+  while (running_ < parts_.running_max && !long_reads_.empty()) {
+    Waiting next = long_reads_.Pop();
     ++running_;
     if (next.paused != nullptr) {
-      next.paused->paused = false;
-      next.paused->wake.notify_one();
+      Wake(*next.paused, /*ended=*/false);
       continue;
     }
-    if (begun_ == begun_max_) EndOldest();
-    ++begun_;
-    loop_->Post([this, next = std::move(next)]() mutable { Run(std::move(next)); });
+    if (running_ + paused_.size() > kThreadsPerRunningRead * parts_.running_max) EndOldest();
+    parts_.long_pool->Post([this, next = std::move(next), number = ++last_number_]() mutable {
+      RunLongRead(std::move(next), number);
+    });
   }
 }
 
-// There is a paused read, because fewer reads run than have begun.
-void ReadScheduler::EndOldest() {
-  std::map<uint64_t, int> paused;  // By address.
-  for (const Turn& turn : turns_) {
-    if (turn.paused != nullptr) ++paused[turn.paused->address];
-  }
-  const auto rank = [&paused](const Turn& turn) {
-    return std::pair(-paused[turn.paused->address], turn.paused->number);
-  };
-  auto oldest = turns_.end();
-  for (auto turn = turns_.begin(); turn != turns_.end(); ++turn) {
-    if (turn->paused == nullptr) continue;
-    if (oldest == turns_.end() || rank(*turn) < rank(*oldest)) oldest = turn;
-  }
-  Read& read = *oldest->paused;
-  turns_.erase(oldest);
-  --begun_;
-  read.ended = true;
-  read.paused = false;
+void ReadScheduler::RunLongRead(Waiting waiting, uint64_t number) {
+  LongRead read{waiting.request.connection, number, parts_.runtime->Uptime() + kTimeSlice};
+  std::move(waiting.task)([&] { return waiting.request.client_waits() && Continue(read); });
+  waiting.task = nullptr;  // Frees what the read holds before the next one begins.
+  const MutexLock lock(mutex_);
+  if (!read.ended) --running_;
+  long_reads_.Defer(read.connection);
+  StartLongReads();
+}
+
+bool ReadScheduler::Continue(LongRead& read) {
+  if (read.ended) return false;
+  if (parts_.runtime->Uptime() < read.slice_end) return true;
+  const MutexLock lock(mutex_);
+  // Ahead of the new reads of its connection, so a connection has at most `running_max` threads.
+  long_reads_.PushFront({{.request = {}, .paused = &read}, read.connection});
+  long_reads_.Defer(read.connection);
+  paused_[read.number] = &read;
+  --running_;
+  StartLongReads();
+  while (paused_.contains(read.number)) mutex_.Await(read.wake);
+  read.slice_end = parts_.runtime->Uptime() + kTimeSlice;
+  return !read.ended;
+}
+
+void ReadScheduler::Wake(LongRead& read, bool ended) {
+  paused_.erase(read.number);
+  read.ended = ended;
   read.wake.notify_one();
 }
 
-void ReadScheduler::Run(Turn turn) {
-  Read self;
-  self.turns = this;
-  self.address = turn.connection.address;
-  self.turn_begins = runtime_->Uptime();
-  {
-    const MutexLock lock(mutex_);
-    self.number = ++last_number_;
-  }
-  current = &self;
-  std::move(turn.read)();
-  turn.read = nullptr;  // Destroy its captures now.
-  current = nullptr;
-
-  const MutexLock lock(mutex_);
-  if (!self.ended) {
-    --running_;
-    --begun_;
-  }
-  const auto from = connections_.find(turn.connection);
-  if (!from->second.waiting.empty()) {
-    turns_.push_back(
-        {.connection = turn.connection, .read = std::move(from->second.waiting.front())});
-    from->second.waiting.pop_front();
-    --waiting_;
-  } else if (--from->second.open == 0) {
-    connections_.erase(from);
-  }
-  GiveTurns();
-}
-
-bool ReadScheduler::Continue() { return current == nullptr || current->turns->Pause(*current); }
-
-bool ReadScheduler::Pause(Read& read) {
-  if (read.ended) return false;
-  if (runtime_->Uptime() < read.turn_begins + kTurn) return true;
-  {
-    const MutexLock lock(mutex_);
-    if (!turns_.empty()) {
-      read.paused = true;
-      turns_.push_back({.connection = {}, .read = nullptr, .paused = &read});
-      --running_;
-      GiveTurns();
-      while (read.paused) mutex_.Await(read.wake);
-    }
-  }
-  read.turn_begins = runtime_->Uptime();
-  return !read.ended;
+void ReadScheduler::EndOldest() {
+  std::map<uint64_t, int> counts;  // By address.
+  for (const auto& [number, read] : paused_) ++counts[read->connection.address];
+  const auto count = [&counts](const auto& read) {
+    return counts[read.second->connection.address];
+  };
+  LongRead* const oldest = std::ranges::max_element(paused_, {}, count)->second;
+  long_reads_.RemoveIf([oldest](const Waiting& read) { return read.paused == oldest; });
+  Wake(*oldest, /*ended=*/true);
 }
 
 }  // namespace kv::api

@@ -1,80 +1,114 @@
-// The threads for reads that may take long, such as lists and hashes of all keys.
+// Runs the reads of clients that may block on the disk. Reads wait in a FairQueue.
 //
-// Connections take turns, so that a client with many or long reads does not keep others waiting. A
-// read runs for 10 ms. Then, if other reads wait, it pauses until its next turn. A paused read
-// keeps its thread and what it has read so far, so only a few may have begun. If a new read needs a
-// thread, a paused read ends: the oldest one of the client address that has the most.
+// A point read reads a few keys. Point reads have their own threads, so they never wait behind long
+// reads, such as lists and hashes of all keys.
+//
+// A long read runs for a time slice of 10 ms. Then it pauses if reads of other connections wait. A
+// paused read keeps its thread and what it has read, so only a few may have begun. If a new read
+// needs a thread, a paused read ends: the oldest one of the client address that has the most.
+// In the simulation no read pauses, because time does not pass during a task.
 #pragma once
 
-#include <condition_variable>
+#include <atomic>
 #include <cstddef>
 #include <cstdint>
-#include <deque>
+#include <functional>
 #include <map>
-#include <memory>
+#include <optional>
+#include <type_traits>
+#include <utility>
 
 #include "absl/base/thread_annotations.h"
-#include "absl/time/time.h"
+#include "absl/functional/any_invocable.h"
+#include "absl/status/status.h"
 #include "base/mutex.h"
 #include "server/http/call_context.h"
+#include "server/rpc/errors.h"
+#include "server/runtime/caller.h"
+#include "server/runtime/fair_queue.h"
 #include "server/runtime/runtime.h"
 
 namespace kv::api {
 
-// Thread-safe. All reads must have ended before it is destroyed.
+// A long read calls this every few milliseconds, on its own thread. The call blocks while the read
+// is paused. If it returns false, the read must end.
+using Wanted = std::function<bool()>;
+
+// Thread-safe. Call Stop, then stop both pools, then destroy the scheduler.
 class ReadScheduler {
  public:
-  // At most `running_max` reads run at the same time. Four times as many may have begun.
-  ReadScheduler(Runtime* runtime, int running_max);
+  static constexpr int kThreadsPerRunningRead = 4;  // For it and for paused reads.
 
-  // Runs `read` when it is the turn of the connection. Returns false, and drops the read, if too
-  // many reads wait and this connection has more than its share of them.
-  bool Post(const ConnectionId& connection, Loop::Task read);
+  struct Parts {
+    Runtime* runtime = nullptr;
+    Loop* point_pool = nullptr;  // Others may use it too.
+    Loop* long_pool = nullptr;   // With kThreadsPerRunningRead * running_max threads.
+    size_t running_max = 1;      // Long reads that run at the same time.
+    // The size of the responses that the front loops have not taken yet.
+    std::function<size_t()> queued_response_bytes = [] { return size_t{0}; };
+  };
+  explicit ReadScheduler(Parts parts);
 
-  // A read calls this every few milliseconds. It blocks while it is the turn of other reads. If it
-  // returns false, the read must end. On threads of others it does nothing and returns true.
-  static bool Continue();
+  enum class Kind { kPoint, kLong };
+  struct Request {
+    Kind kind = Kind::kLong;
+    ConnectionId connection;
+    ClientWaits client_waits;
+    // While this returns true, a point read does not begin, nor do later ones of its connection.
+    std::function<bool()> must_wait = nullptr;
+  };
+  static Request Long(const Call& call) {
+    return {Kind::kLong, call.connection, call.client_waits};
+  }
+
+  // Calls `read(const Wanted&)` on a reading thread, and passes its Status or StatusOr to `done`.
+  // Passes an error instead if the client has left or the queue has shed the read.
+  template <typename Read, typename Result = std::invoke_result_t<Read&, const Wanted&>>
+  void Run(Request request, Read read, typename Caller<Result>::Done done) {
+    Task task = [client_waits = request.client_waits, read = std::move(read),
+                 caller =
+                     Caller<Result>(std::move(done), shed_error_)](const Wanted& wanted) mutable {
+      caller.Answer(client_waits() ? read(wanted) : Result(CanceledError()));
+    };
+    Post(std::move(request), std::move(task));
+  }
+
+  // Whether point reads with `must_wait` are queued.
+  bool has_paced_reads() const { return paced_.load(std::memory_order_relaxed) > 0; }
+
+  // Refuses all reads that wait, and all later ones. Ends the paused ones.
+  void Stop();
 
  private:
-  struct Read {  // A read that has begun. On the stack of its thread.
-    ReadScheduler* turns = nullptr;
-    uint64_t address = 0;        // Of the client.
-    uint64_t number = 0;         // In the order in which reads began.
-    absl::Duration turn_begins;  // Uptime.
-    bool paused = false;
-    bool ended = false;  // Others have its place now.
-    std::condition_variable wake;
-  };
-  struct Turn {  // A new read or a paused one.
-    ConnectionId connection;
-    Loop::Task read = nullptr;
-    Read* paused = nullptr;
-  };
-  struct Connection {
-    int open = 0;  // Reads that have begun or are in turns_: running_max_ at most.
-    std::deque<Loop::Task> waiting;
+  struct LongRead;
+  using Task = absl::AnyInvocable<void(const Wanted&) &&>;
+  struct Waiting {
+    Request request;
+    Task task = nullptr;         // Either a new read,
+    LongRead* paused = nullptr;  // or a long read that has begun.
   };
 
-  void GiveTurns() ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
+  void Post(Request request, Task task);
+  void RunPointRead();
+  std::optional<Waiting> TakePointRead() ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
+  void StartLongReads() ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
+  void RunLongRead(Waiting waiting, uint64_t number);
+  bool Continue(LongRead& read);
+  void Wake(LongRead& read, bool ended) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
   void EndOldest() ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
-  void Run(Turn turn);
-  bool Pause(Read& read);
 
-  static thread_local Read* current;
-
-  Runtime* const runtime_;
-  const int running_max_;
-  const int begun_max_;
+  const Parts parts_;
+  const absl::Status shed_error_ = ToStatus(Error::kTooManyRequests);
+  std::atomic<size_t> paced_ = 0;  // Waiting point reads that have `must_wait`.
 
   Mutex mutex_;
-  std::map<ConnectionId, Connection> connections_ ABSL_GUARDED_BY(mutex_);  // With open reads.
-  std::deque<Turn> turns_ ABSL_GUARDED_BY(mutex_);
-  size_t waiting_ ABSL_GUARDED_BY(mutex_) = 0;  // Of all connections.
-  int running_ ABSL_GUARDED_BY(mutex_) = 0;
-  int begun_ ABSL_GUARDED_BY(mutex_) = 0;  // Running or paused.
+  bool stopped_ ABSL_GUARDED_BY(mutex_) = false;
+  FairQueue<Waiting> point_reads_ ABSL_GUARDED_BY(mutex_);  // Bounded by the clients' memory.
+  int point_tasks_ ABSL_GUARDED_BY(mutex_) = 0;  // Calls of RunPointRead that are posted or run.
+  FairQueue<Waiting> long_reads_ ABSL_GUARDED_BY(mutex_);
+  size_t running_ ABSL_GUARDED_BY(mutex_) = 0;
+  std::map<uint64_t, LongRead*> paused_ ABSL_GUARDED_BY(mutex_);  // By number.
   uint64_t last_number_ ABSL_GUARDED_BY(mutex_) = 0;
-
-  const std::unique_ptr<Loop> loop_;
 };
 
 }  // namespace kv::api

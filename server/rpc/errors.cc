@@ -156,6 +156,8 @@ absl::Status ToStatus(ReplicaError error) {
   KV_CHECK(false, "unknown replica error");
 }
 
+absl::Status CanceledError() { return absl::CancelledError("the client canceled the request"); }
+
 absl::Status OfRead(absl::Status status) {
   return absl::IsCancelled(status) ? ToStatus(Error::kTooManyRequests) : status;
 }

@@ -92,6 +92,8 @@ absl::Status ToStatus(Error error);
 // happened; no client retries a write automatically on that text.
 absl::Status ToStatus(ReplicaError error);
 
+// For a request whose client has disconnected, has canceled it, or has timed out.
+absl::Status CanceledError();
 // The client's error for a failed read. A read that was cancelled although its client still waits
 // had to end for the reads of other connections.
 absl::Status OfRead(absl::Status status);

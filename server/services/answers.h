@@ -36,10 +36,6 @@ void Propose(ServiceContext* context, const Call& call, std::string command,
       });
 }
 
-inline absl::Status CanceledError() {
-  return MakeStatus(absl::StatusCode::kCancelled, "the client canceled the request");
-}
-
 // The same once `throttle` has given the command a ticket. A command of cost 0 needs none.
 template <typename Response>
 void ProposeThrottled(ServiceContext* context, Throttle& throttle, const Call& call, uint64_t cost,
@@ -87,17 +83,32 @@ Received<Message> Receive(Message message) {
   return {.message = std::move(message), .bytes = std::move(bytes)};
 }
 
-// Returns a callback for another service: it passes the response through `convert` to `done`.
+// Returns a callback that passes an error to `done` as it is, and a value through `convert`.
+template <typename From, typename To, typename Convert>
+Done<From> Mapped(Done<To> done, Convert convert) {
+  return [done = std::move(done), convert = std::move(convert)](absl::StatusOr<From> from) mutable {
+    if (!from.ok()) return std::move(done)(from.status());
+    std::move(done)(convert(*std::move(from)));
+  };
+}
+
+// The same for the encoded response of another service.
 template <typename From, typename To, typename Convert>
 Done<Encoded<From>> Converted(Done<To> done, Convert convert) {
-  return [done = std::move(done),
-          convert = std::move(convert)](absl::StatusOr<Encoded<From>> answer) mutable {
-    From response;
-    absl::Status status = answer.status();
-    if (status.ok()) status = Decode(answer->bytes, &response);
-    if (!status.ok()) return std::move(done)(std::move(status));
-    std::move(done)(convert(std::move(response)));
-  };
+  return Mapped<Encoded<From>>(std::move(done),
+                               [convert](const Encoded<From>& encoded) -> absl::StatusOr<To> {
+                                 From response;
+                                 RETURN_IF_ERROR(Decode(encoded.bytes, &response));
+                                 return convert(std::move(response));
+                               });
+}
+
+// A response that has only the header of another one.
+template <typename To, typename From>
+To WithHeaderOf(const From& from) {
+  To response;
+  *response.mutable_header() = from.header();
+  return response;
 }
 
 }  // namespace kv::api

@@ -1,8 +1,6 @@
 #include "server/services/context.h"
 
 #include <algorithm>
-#include <string_view>
-#include <vector>
 
 #include "base/check.h"
 #include "base/mark.h"
@@ -15,13 +13,6 @@ namespace kv::api {
 namespace {
 
 constexpr int kLeaderlessElections = 3;  // Election timeouts until LeaderLost.
-// Probes and watchers use the same threads as brief reads, and wait behind at most this many reads.
-constexpr int kBriefTasksMax = 16;
-// Brief reads can make responses faster than the front loops take them, and no budget counts a
-// response before that. So they pause while this much is queued.
-constexpr size_t kQueuedResponseBytesMax = size_t{8} << 20;
-constexpr absl::Duration kBriefReadPause = absl::Milliseconds(1);
-constexpr int kPassedConnectionsMax = 32;  // Whose reads must wait. Then the task pauses, too.
 
 }  // namespace
 
@@ -29,11 +20,12 @@ absl::Duration RequestTimeout(const Options& options) {
   return absl::Seconds(5) + 2 * options.election_timeout;
 }
 
-ServiceContext::ServiceContext(const Options& options, const Services::Parts& parts,
-                               Readers readers)
+ServiceContext::ServiceContext(const Options& options, const Services::Parts& parts, Loop* pool,
+                               ReadScheduler* reads)
     : options_(options),
       parts_(parts),
-      readers_(std::move(readers)),
+      pool_(pool),
+      reads_(reads),
       space_({.replica = parts.replica,
               .machine = parts.machine,
               .measure_disk = options.measure_disk},
@@ -134,59 +126,6 @@ void ServiceContext::Read(const Call& call, Consistency consistency, Then then) 
   replica().Read(TimeFor(call), [then = std::move(then)](ReadResult result) mutable {
     std::move(then)(ToStatus(result.error));
   });
-}
-
-absl::Status ServiceContext::ReadLater(Length length, const ConnectionId& connection,
-                                       Loop::Task work, std::function<bool()> must_wait) {
-  if (length == Length::kBrief) {
-    const MutexLock lock(mutex_);
-    if (must_wait) ++paced_reads_;
-    brief_reads_.emplace(connection, BriefRead{std::move(work), std::move(must_wait)});
-    if (brief_tasks_ < kBriefTasksMax) {
-      ++brief_tasks_;
-      readers_.brief->Post([this] { RunBriefRead(); });
-    }
-    return absl::OkStatus();
-  }
-  return readers_.long_ones->Post(connection, std::move(work)) ? absl::OkStatus()
-                                                               : ToStatus(Error::kTooManyRequests);
-}
-
-void ServiceContext::RunBriefRead() {
-  std::optional<Loop::Task> read = NextBriefRead();
-  if (!read) return;
-  if (*read == nullptr) return After(kBriefReadPause, [this] { RunBriefRead(); });
-  std::move (*read)();
-  readers_.brief->Post([this] { RunBriefRead(); });
-}
-
-// The oldest read of the next connection. Null: no read may begin now. Nothing: there is none, and
-// the task ends.
-std::optional<Loop::Task> ServiceContext::NextBriefRead() {
-  const size_t queued = readers_.queued_response_bytes ? readers_.queued_response_bytes() : 0;
-  const MutexLock lock(mutex_);
-  if (brief_reads_.empty()) {
-    --brief_tasks_;
-    return std::nullopt;
-  }
-  for (int passed = 0; queued <= kQueuedResponseBytesMax && passed < kPassedConnectionsMax;
-       ++passed) {
-    auto next = brief_reads_.upper_bound(last_reader_);
-    if (next == brief_reads_.end()) next = brief_reads_.begin();
-    last_reader_ = next->first;
-    if (next->second.must_wait) {
-      if (next->second.must_wait()) continue;
-      --paced_reads_;
-    }
-    return std::move(brief_reads_.extract(next).mapped().work);
-  }
-  return Loop::Task();
-}
-
-std::function<bool()> ServiceContext::TakingTurns(ClientWaits client_waits) {
-  return [client_waits = std::move(client_waits)] {
-    return client_waits() && ReadScheduler::Continue();
-  };
 }
 
 bool ServiceContext::learner() const {

@@ -5,17 +5,13 @@
 #include <atomic>
 #include <cstddef>
 #include <cstdint>
-#include <functional>
-#include <map>
 #include <memory>
-#include <optional>
 #include <string>
 #include <utility>
 
 #include "absl/functional/any_invocable.h"
 #include "absl/status/status.h"
 #include "absl/time/time.h"
-#include "base/mutex.h"
 #include "server/kv/rights.h"
 #include "server/limits/read_scheduler.h"
 #include "server/limits/space_guard.h"
@@ -34,14 +30,9 @@ namespace kv::api {
 // Thread-safe. Outlives every call.
 class ServiceContext {
  public:
-  // Thread pools for reads that may block on the disk. Both outlive the context.
-  struct Readers {
-    Loop* brief = nullptr;  // For a few keys, so that they never queue behind long reads.
-    ReadScheduler* long_ones = nullptr;
-    // The size of the responses that the front loops have not taken yet. May be empty.
-    std::function<size_t()> queued_response_bytes{};
-  };
-  ServiceContext(const Options& options, const Services::Parts& parts, Readers readers);
+  // `pool` runs short tasks that may block on the disk. Both pointers must outlive the context.
+  ServiceContext(const Options& options, const Services::Parts& parts, Loop* pool,
+                 ReadScheduler* reads);
 
   const Options& options() const { return options_; }
   Runtime& runtime() const { return *parts_.runtime; }
@@ -49,6 +40,7 @@ class ServiceContext {
   KvMachine& machine() const { return *parts_.machine; }
   Metrics& metrics() const { return *parts_.metrics; }
   LeaseKeeper& leases() const { return *parts_.leases; }
+  ReadScheduler& reads() const { return *reads_; }
 
   // The checks that etcd makes on every call before it looks at the request. A learner serves only
   // some methods.
@@ -93,23 +85,8 @@ class ServiceContext {
   void CatchUp(Then then) const;
   // Waits until all members support the machine version. A new cluster needs a moment for that.
   void AwaitVersion(uint32_t version, absl::Duration timeout, Then then);
-  // Runs `work`, which may block on the disk, on a reading thread. Connections take turns. Fails if
-  // too many long reads are queued. While `must_wait` returns true, a brief read does not begin,
-  // nor do the later ones of its connection.
-  enum class Length { kBrief, kLong };
-  absl::Status ReadLater(Length length, const ConnectionId& connection, Loop::Task work,
-                         std::function<bool()> must_wait = nullptr);
-  // Many linearizable reads were released together, and some of them still wait: for the raft loop,
-  // or for a reading thread with `must_wait`.
-  bool InBurstOfReads() const {
-    return replica().answers_delayed() || paced_reads_.load(std::memory_order_relaxed) > 0;
-  }
-  // For KvMachine::Wanted: ends a long read if its client is gone, and lets other connections have
-  // their turn.
-  static std::function<bool()> TakingTurns(ClientWaits client_waits);
-  void After(absl::Duration delay, Loop::Task task) {
-    readers_.brief->PostAfter(delay, std::move(task));
-  }
+  // Runs `task` on a thread that may block on the disk, but only for a short time.
+  void After(absl::Duration delay, Loop::Task task) { pool_->PostAfter(delay, std::move(task)); }
 
   // Shutdown has begun: calls without a time limit end themselves.
   void BeginStop() { stopping_ = true; }
@@ -123,30 +100,17 @@ class ServiceContext {
   void Refresh();
 
  private:
-  struct BriefRead {
-    Loop::Task work;
-    std::function<bool()> must_wait;
-  };
-
-  void RunBriefRead();
-  std::optional<Loop::Task> NextBriefRead();
-
   // Constant after construction.
   const Options options_;
   const Services::Parts parts_;
-  const Readers readers_;
+  Loop* const pool_;
+  ReadScheduler* const reads_;
 
   SpaceGuard space_;
   std::atomic<bool> stopping_ = false;
   std::atomic<bool> was_learner_ = false;  // At the last Refresh.
-  std::atomic<size_t> paced_reads_ = 0;    // Those of `brief_reads_` that have `must_wait`.
   // CatchUp has succeeded since the start. Shared, because its answer may come after the end.
   const std::shared_ptr<std::atomic<bool>> caught_up_ = std::make_shared<std::atomic<bool>>(false);
-
-  Mutex mutex_;
-  std::multimap<ConnectionId, BriefRead> brief_reads_ ABSL_GUARDED_BY(mutex_);
-  ConnectionId last_reader_ ABSL_GUARDED_BY(mutex_);
-  int brief_tasks_ ABSL_GUARDED_BY(mutex_) = 0;  // Calls of RunBriefRead that are posted or run.
 };
 
 }  // namespace kv::api

@@ -40,14 +40,14 @@ using etcdserverpb::TxnResponse;
 using Consistency = ServiceContext::Consistency;
 using OnLearner = ServiceContext::OnLearner;
 
-constexpr int kBriefOpsMax = 8;  // Per transaction, comparisons included.
+constexpr int kPointOpsMax = 8;  // Per transaction, comparisons included.
 constexpr uint64_t kAtOnceBytesMax = uint64_t{64} << 10;
 constexpr uint64_t kBurstAtOnceBytesMax = uint64_t{4} << 10;  // See Answer.
 constexpr uint64_t kPageBytes = uint64_t{1} << 20;
 
-bool IsBrief(const TxnRequest& txn) {
+bool IsPointRead(const TxnRequest& txn) {
   auto one_key = [](const RequestOp& op) { return ReadsOneCurrentKey(op.request_range()); };
-  return txn.compare_size() + txn.success_size() + txn.failure_size() <= kBriefOpsMax &&
+  return txn.compare_size() + txn.success_size() + txn.failure_size() <= kPointOpsMax &&
          std::all_of(txn.compare().begin(), txn.compare().end(),
                      [](const auto& compare) { return compare.range_end().empty(); }) &&
          std::all_of(txn.success().begin(), txn.success().end(), one_key) &&
@@ -68,17 +68,14 @@ struct RangeWork {
   RangeRequest request;
   std::weak_ptr<CallMemory> memory;
 
-  ServiceContext::Length length() const {
-    return ReadsOneCurrentKey(request) ? ServiceContext::Length::kBrief
-                                       : ServiceContext::Length::kLong;
-  }
+  bool is_point_read() const { return ReadsOneCurrentKey(request); }
   // Nothing if the read may have to wait for the disk, or copies much.
   std::optional<absl::StatusOr<RangeResponse>> AtOnce(uint64_t bytes_max) const {
     auto response = context->machine().RangeAtOnce(request, bytes_max);
     if (response && !response->ok()) return std::nullopt;
     return response;
   }
-  absl::StatusOr<Encoded<RangeResponse>> Read(const KvMachine::Wanted& wanted) const {
+  absl::StatusOr<Encoded<RangeResponse>> Read(const Wanted& wanted) const {
     // Pages have the order of the keys and no filters.
     const bool in_pages = !request.range_end().empty() && !request.count_only() &&
                           request.sort_target() == RangeRequest::KEY &&
@@ -95,7 +92,7 @@ struct RangeWork {
 
  private:
   // Encodes one page after the other, so that a long list is in memory only once.
-  absl::StatusOr<Encoded<RangeResponse>> ReadPages(const KvMachine::Wanted& wanted) const {
+  absl::StatusOr<Encoded<RangeResponse>> ReadPages(const Wanted& wanted) const {
     const size_t bytes_max = context->options().range_bytes_max;
     HeldMemory held(memory);
     ASSIGN_OR_RETURN(const std::unique_ptr<RangePages> pages,
@@ -119,11 +116,9 @@ struct TxnWork {
   std::weak_ptr<CallMemory> memory;
   size_t bytes_max;
 
-  ServiceContext::Length length() const {
-    return IsBrief(request) ? ServiceContext::Length::kBrief : ServiceContext::Length::kLong;
-  }
+  bool is_point_read() const { return IsPointRead(request); }
   std::optional<absl::StatusOr<TxnResponse>> AtOnce(uint64_t) const { return std::nullopt; }
-  absl::StatusOr<Encoded<TxnResponse>> Read(const KvMachine::Wanted& wanted) const {
+  absl::StatusOr<Encoded<TxnResponse>> Read(const Wanted& wanted) const {
     size_t bytes = 0;
     for (const auto* ops : {&request.success(), &request.failure()}) {
       for (const RequestOp& op : *ops) bytes += context->ExpectedBytes(op.request_range());
@@ -147,36 +142,30 @@ bool ClientIsBusy(const std::weak_ptr<CallMemory>& memory) {
 template <typename Response, typename Work>
 void Answer(ServiceContext* context, const Call& call, Consistency consistency, Work work,
             Done<Encoded<Response>> done) {
-  context->Read(call, consistency,
-                [context, consistency, connection = call.connection,
+  using Result = absl::StatusOr<Encoded<Response>>;
+  auto answer = [context, consistency, connection = call.connection,
                  client_waits = call.client_waits, login = call.login, work = std::move(work),
                  done = std::move(done)](absl::Status status) mutable {
-                  if (!status.ok()) return std::move(done)(std::move(status));
-                  const bool burst =
-                      consistency == Consistency::kLinearizable && context->InBurstOfReads();
-                  auto known = work.AtOnce(burst ? kBurstAtOnceBytesMax : kAtOnceBytesMax);
-                  status = context->RightsOf(login).Check(work.request);
-                  if (!status.ok()) return std::move(done)(std::move(status));
-                  if (known)
-                    return std::move(done)(EncodeAnswer<Response>(*context, *std::move(known)));
-                  const ServiceContext::Length length = work.length();
-                  std::function<bool()> must_wait;
-                  if (burst) must_wait = std::bind_front(ClientIsBusy, work.memory);
-                  // Shared, because ReadLater destroys a refused task together with its captures.
-                  auto shared = std::make_shared<Done<Encoded<Response>>>(std::move(done));
-                  status = context->ReadLater(
-                      length, connection,
-                      [client_waits, login = std::move(login), work = std::move(work), shared] {
-                        // Skip requests whose client has disconnected or timed out.
-                        if (!client_waits()) return std::move(*shared)(CanceledError());
-                        auto response = work.Read(ServiceContext::TakingTurns(client_waits));
-                        absl::Status allowed = work.context->RightsOf(login).Check(work.request);
-                        if (!allowed.ok()) response = std::move(allowed);
-                        std::move (*shared)(std::move(response));
-                      },
-                      std::move(must_wait));
-                  if (!status.ok()) std::move (*shared)(std::move(status));
-                });
+    if (!status.ok()) return std::move(done)(std::move(status));
+    // Many reads were released together, and some still wait for the raft loop or a thread.
+    const bool burst = consistency == Consistency::kLinearizable &&
+                       (context->replica().answers_delayed() || context->reads().has_paced_reads());
+    auto known = work.AtOnce(burst ? kBurstAtOnceBytesMax : kAtOnceBytesMax);
+    status = context->RightsOf(login).Check(work.request);
+    if (!status.ok()) return std::move(done)(std::move(status));
+    if (known) return std::move(done)(EncodeAnswer<Response>(*context, *std::move(known)));
+    ReadScheduler::Request request{
+        work.is_point_read() ? ReadScheduler::Kind::kPoint : ReadScheduler::Kind::kLong, connection,
+        std::move(client_waits)};
+    if (burst) request.must_wait = std::bind_front(ClientIsBusy, work.memory);
+    auto read = [login = std::move(login), work = std::move(work)](const Wanted& wanted) -> Result {
+      Result response = work.Read(wanted);
+      RETURN_IF_ERROR(work.context->RightsOf(login).Check(work.request));
+      return response;
+    };
+    context->reads().Run(std::move(request), std::move(read), std::move(done));
+  };
+  context->Read(call, consistency, std::move(answer));
 }
 
 // The costs of a command that its length does not show.
@@ -263,32 +252,30 @@ void ProposeChecked(ServiceContext* context, Throttle& throttle, const Call& cal
   const uint64_t fitting = reply_max / (context->options().request_bytes_max + kKeyValueFrameBytes);
   const bool returns_much =
       cost.returned > std::max<uint64_t>(fitting, 1) || cost.read_keys > kReadRowsMax / 2;
-  if (!returns_much && !cost.deletes_range && cost.deletions <= kBriefOpsMax) {
+  if (!returns_much && !cost.deletes_range && cost.deletions <= kPointOpsMax) {
     return ProposeThrottled(context, throttle, call, cost.bytes, std::move(command),
                             std::move(done));
   }
-  auto shared = std::make_shared<Done<Encoded<Response>>>(std::move(done));
+  auto check = [=, message = std::move(request.message)](const Wanted& wanted) -> absl::Status {
+    const View view = context->machine().Latest().WithCancel(wanted);
+    RETURN_IF_ERROR(CheckDeletions(view, message, context->options().deletion_bytes_max));
+    return returns_much ? OfRead(CheckReply(view, message, reply_max)) : absl::OkStatus();
+  };
   const absl::Duration deadline = context->runtime().Uptime() + context->TimeFor(call);
-  auto check = [=, &throttle, call = call, message = std::move(request.message),
-                command = std::move(command)]() mutable {
-    if (!call.client_waits()) return std::move(*shared)(CanceledError());
-    const View view =
-        context->machine().Latest().WithCancel(ServiceContext::TakingTurns(call.client_waits));
-    absl::Status status = CheckDeletions(view, message, context->options().deletion_bytes_max);
-    if (status.ok() && returns_much) status = OfRead(CheckReply(view, message, reply_max));
+  auto propose = [=, &throttle, call = call, command = std::move(command),
+                  done = std::move(done)](absl::Status checked) mutable {
+    if (!checked.ok()) return std::move(done)(std::move(checked));
     call.deadline = deadline - context->runtime().Uptime();
-    if (call.deadline <= absl::ZeroDuration()) status.Update(ToStatus(Error::kTooManyRequests));
-    if (!status.ok()) return std::move(*shared)(std::move(status));
-    ProposeThrottled(context, throttle, call, cost.bytes, std::move(command), std::move(*shared));
+    if (call.deadline <= absl::ZeroDuration())
+      return std::move(done)(ToStatus(Error::kTooManyRequests));
+    ProposeThrottled(context, throttle, call, cost.bytes, std::move(command), std::move(done));
   };
   // A member that is behind would see too few keys.
   context->Read(call, Consistency::kLinearizable,
-                [context, shared, from = call.connection,
-                 check = std::move(check)](absl::Status status) mutable {
-                  if (status.ok())
-                    status =
-                        context->ReadLater(ServiceContext::Length::kLong, from, std::move(check));
-                  if (!status.ok()) std::move (*shared)(std::move(status));
+                [context, from = ReadScheduler::Long(call), check = std::move(check),
+                 propose = std::move(propose)](absl::Status status) mutable {
+                  if (!status.ok()) return propose(std::move(status));
+                  context->reads().Run(std::move(from), std::move(check), std::move(propose));
                 });
 }
 

@@ -2,7 +2,6 @@
 
 #include <algorithm>
 #include <functional>
-#include <future>
 #include <limits>
 #include <memory>
 #include <optional>
@@ -125,14 +124,6 @@ class KeepAliveStream final : public WaitingCall,
   bool ended_ ABSL_GUARDED_BY(mutex_) = false;
 };
 
-LeaseTimeToLiveResponse NoSuchLease(int64_t id, int64_t revision) {
-  LeaseTimeToLiveResponse response;
-  response.mutable_header()->set_revision(revision);
-  response.set_id(id);
-  response.set_ttl(-1);
-  return response;
-}
-
 // Once a revoke has deleted a part of the lease's keys, no error may say that nothing happened.
 Done<Encoded<LeaseRevokeResponse>> AfterFirstPart(Done<Encoded<LeaseRevokeResponse>> done) {
   return [done = std::move(done)](absl::StatusOr<Encoded<LeaseRevokeResponse>> response) mutable {
@@ -147,12 +138,11 @@ Done<Encoded<LeaseRevokeResponse>> AfterFirstPart(Done<Encoded<LeaseRevokeRespon
 
 // Appends the keys of a lease to an encoded LeaseTimeToLiveResponse. A long read.
 absl::Status AppendKeysOfLease(const ServiceContext& context, const Call& call, int64_t lease,
-                               std::string& response) {
+                               const Wanted& wanted, std::string& response) {
   constexpr size_t kStepBytes = size_t{64} << 10;
   const size_t bytes_max = context.options().range_bytes_max;
   const View view = context.machine().Latest();
   const Rights rights = context.RightsOf(call.login);  // After the view (KvMachine::users).
-  const auto wanted = ServiceContext::TakingTurns(call.client_waits);
   HeldMemory held(call.memory);
   size_t counted = 0;
   LeaseTimeToLiveResponse one;
@@ -167,6 +157,40 @@ absl::Status AppendKeysOfLease(const ServiceContext& context, const Call& call, 
     held.Resize(counted);
     return wanted() ? absl::OkStatus() : CanceledError();
   });
+}
+
+// `seconds`: the TTL that the leader has reported. Nothing: it does not know the lease.
+absl::StatusOr<Encoded<LeaseTimeToLiveResponse>> DescribeLease(
+    const ServiceContext& context, const Call& call, const LeaseTimeToLiveRequest& request,
+    std::optional<int64_t> seconds, const Wanted& wanted) {
+  LeaseTimeToLiveResponse response;
+  response.mutable_header()->set_revision(context.machine().head().revision);
+  response.set_id(request.id());
+  const std::optional<Lease> lease =
+      seconds ? context.machine().FindLease(request.id()) : std::nullopt;
+  response.set_ttl(lease ? *seconds : -1);
+  if (lease) response.set_grantedttl(lease->ttl);
+  auto encoded = EncodeAnswer<LeaseTimeToLiveResponse>(context, std::move(response));
+  if (lease && request.keys()) {
+    RETURN_IF_ERROR(OfRead(AppendKeysOfLease(context, call, request.id(), wanted, encoded->bytes)));
+  }
+  return encoded;
+}
+
+// Fails unless the client may read the keys of all these leases. A long read.
+absl::StatusOr<Encoded<LeaseLeasesResponse>> ListLeases(const ServiceContext& context,
+                                                        const Login& login,
+                                                        const std::vector<int64_t>& ids,
+                                                        const Wanted& wanted) {
+  LeaseLeasesResponse response;
+  response.mutable_header()->set_revision(context.machine().head().revision);
+  const Rights rights = context.machine().RightsWithLeases(login);
+  for (const int64_t id : ids) {
+    if (!rights.unlimited() && !wanted()) return OfRead(CanceledError());
+    RETURN_IF_ERROR(rights.CheckLease(Rights::Access::kRead, id));
+    response.add_leases()->set_id(id);
+  }
+  return EncodeAnswer<LeaseLeasesResponse>(context, std::move(response));
 }
 
 }  // namespace
@@ -268,86 +292,51 @@ void LeaseService::TimeToLive(const Call& call, const LeaseTimeToLiveRequest& re
                               Done<Encoded<LeaseTimeToLiveResponse>> done) {
   absl::Status status = context_->Admit(call, OnLearner::kRefused);
   if (!status.ok()) return std::move(done)(std::move(status));
-  const auto answer = [context = context_, request,
-                       call](int64_t seconds) -> absl::StatusOr<Encoded<LeaseTimeToLiveResponse>> {
-    const int64_t revision = context->machine().head().revision;
-    const std::optional<Lease> lease = context->machine().FindLease(request.id());
-    if (!lease)
-      return EncodeAnswer<LeaseTimeToLiveResponse>(*context, NoSuchLease(request.id(), revision));
-    LeaseTimeToLiveResponse response;
-    response.mutable_header()->set_revision(revision);
-    response.set_id(request.id());
-    response.set_ttl(seconds);
-    response.set_grantedttl(lease->ttl);
-    auto encoded = EncodeAnswer<LeaseTimeToLiveResponse>(*context, std::move(response));
-    if (!encoded.ok() || !request.keys()) return encoded;
-    const absl::Status listed = AppendKeysOfLease(*context, call, request.id(), encoded->bytes);
-    if (!listed.ok()) return OfRead(listed);
-    return encoded;
+  auto describe = [context = context_, call, request,
+                   done = std::move(done)](LeaseAnswer left) mutable {
+    if (left.error != ReplicaError::kNone) return std::move(done)(ToStatus(left.error));
+    ReadScheduler::Request from = ReadScheduler::Long(call);
+    if (!request.keys() || !left.seconds) from.kind = ReadScheduler::Kind::kPoint;
+    auto read = [=](const Wanted& wanted) {
+      return DescribeLease(*context, call, request, left.seconds, wanted);
+    };
+    context->reads().Run(std::move(from), std::move(read), std::move(done));
   };
-  context_->Read(
-      call, ServiceContext::Consistency::kLinearizable,
-      [context = context_, connection = call.connection, request, answer,
-       time = context_->TimeFor(call), done = std::move(done)](absl::Status read) mutable {
-        if (!read.ok()) return std::move(done)(std::move(read));
-        context->leases().TimeLeft(
-            request.id(), time,
-            [context, connection, request, answer,
-             done = std::move(done)](LeaseAnswer left) mutable {
-              if (left.error != ReplicaError::kNone) return std::move(done)(ToStatus(left.error));
-              if (!left.seconds) {
-                return std::move(done)(EncodeAnswer<LeaseTimeToLiveResponse>(
-                    *context, NoSuchLease(request.id(), context->machine().head().revision)));
-              }
-              // Shared, because ReadLater destroys a refused task with its captures.
-              auto shared =
-                  std::make_shared<Done<Encoded<LeaseTimeToLiveResponse>>>(std::move(done));
-              absl::Status posted = context->ReadLater(
-                  request.keys() ? ServiceContext::Length::kLong : ServiceContext::Length::kBrief,
-                  connection, [shared, answer, seconds = *left.seconds] {
-                    std::move (*shared)(answer(seconds));
-                  });
-              if (!posted.ok()) std::move (*shared)(std::move(posted));
-            });
-      });
+  context_->replica().Read(context_->TimeFor(call),
+                           [context = context_, id = request.id(), time = context_->TimeFor(call),
+                            describe = std::move(describe)](ReadResult read) mutable {
+                             if (read.error != ReplicaError::kNone)
+                               return describe({.error = read.error});
+                             context->leases().TimeLeft(id, time, std::move(describe));
+                           });
 }
 
-// On a reading thread, of which each connection has few: to sort a million leases takes the lease
-// loop a while, and renewals wait for it.
 void LeaseService::Leases(const Call& call, Done<Encoded<LeaseLeasesResponse>> done) {
   absl::Status status = context_->Admit(call, OnLearner::kRefused);
   if (!status.ok()) return std::move(done)(std::move(status));
-  context_->Read(
-      call, ServiceContext::Consistency::kLinearizable,
-      [context = context_, connection = call.connection, client_waits = call.client_waits,
-       login = call.login, done = std::move(done)](absl::Status read) mutable {
-        if (!read.ok()) return std::move(done)(std::move(read));
-        // Shared, because ReadLater destroys a refused task with its captures.
-        auto shared = std::make_shared<Done<Encoded<LeaseLeasesResponse>>>(std::move(done));
-        absl::Status posted = context->ReadLater(
-            ServiceContext::Length::kLong, connection, [context, client_waits, login, shared] {
-              std::promise<std::vector<int64_t>> ids;
-              if (client_waits()) {
-                context->leases().InOrder(
-                    [&ids](std::vector<int64_t> sorted) { ids.set_value(std::move(sorted)); });
-              } else {
-                ids.set_value({});
-              }
-              LeaseLeasesResponse response;
-              response.mutable_header()->set_revision(context->machine().head().revision);
-              const std::vector<int64_t> sorted = ids.get_future().get();
-              const Rights rights = context->machine().RightsWithLeases(login);
-              const auto wanted = ServiceContext::TakingTurns(client_waits);
-              for (const int64_t id : sorted) {
-                absl::Status allowed = rights.CheckLease(Rights::Access::kRead, id);
-                if (!rights.unlimited() && !wanted()) allowed = CanceledError();
-                if (!allowed.ok()) return std::move(*shared)(OfRead(std::move(allowed)));
-                response.add_leases()->set_id(id);
-              }
-              std::move (*shared)(EncodeAnswer<LeaseLeasesResponse>(*context, std::move(response)));
-            });
-        if (!posted.ok()) std::move (*shared)(std::move(posted));
-      });
+  context_->Read(call, ServiceContext::Consistency::kLinearizable,
+                 [this, call, done = std::move(done)](absl::Status read) mutable {
+                   if (!read.ok()) return std::move(done)(std::move(read));
+                   // One at a time, because renewals wait while the lease loop sorts a million
+                   // leases.
+                   sorts_.Acquire(
+                       call.connection, Throttle::kCostMax, /*bytes=*/0,
+                       std::bind_front(&LeaseService::SortAndList, this, call, std::move(done)));
+                 });
+}
+
+void LeaseService::SortAndList(const Call& call, Done<Encoded<LeaseLeasesResponse>> done,
+                               Throttle::Ticket ticket) {
+  if (ticket == nullptr) return std::move(done)(ToStatus(Error::kTooManyRequests));
+  if (!call.client_waits()) return std::move(done)(CanceledError());
+  context_->leases().InOrder([context = context_, call, ticket = std::move(ticket),
+                              done = std::move(done)](std::vector<int64_t> ids) mutable {
+    ticket.reset();  // Before the response, after which the service may be destroyed.
+    auto held = std::make_unique<HeldMemory>(call.memory, ids.size() * sizeof(int64_t));
+    auto list = [context, login = call.login, ids = std::move(ids), held = std::move(held)](
+                    const Wanted& wanted) { return ListLeases(*context, login, ids, wanted); };
+    context->reads().Run(ReadScheduler::Long(call), std::move(list), std::move(done));
+  });
 }
 
 }  // namespace kv::api

@@ -8,6 +8,7 @@
 #include <cstdint>
 
 #include "proto/etcd/rpc.pb.h"
+#include "server/limits/throttle.h"
 #include "server/rpc/call.h"
 #include "server/services/context.h"
 #include "server/services/waiting_calls.h"
@@ -42,10 +43,14 @@ class LeaseService {
   void RevokeAll(const Call& call, std::string request,
                  Done<Encoded<etcdserverpb::LeaseRevokeResponse>> done);
 
+  void SortAndList(const Call& call, Done<Encoded<etcdserverpb::LeaseLeasesResponse>> done,
+                   Throttle::Ticket ticket);
+
   ServiceContext* const context_;
   WaitingCalls* const waiting_;
   const Authenticator* const authenticator_;
   const int64_t ttl_min_;
+  Throttle sorts_;  // Of all leases.
   // Starts at random, so that two members choose different ids. Ascends, so that tables sorted by
   // id grow in one place.
   std::atomic<uint64_t> next_id_;

@@ -160,51 +160,28 @@ void MaintenanceService::ListAlarms(const Call& call, int32_t type,
                  });
 }
 
-template <typename Response, typename Compute>
-void MaintenanceService::HashLater(const Call& call, Compute compute, Done<Response> done) {
-  absl::Status status = context_->Admit(call, ServiceContext::OnLearner::kRefused);
-  if (!status.ok()) return std::move(done)(std::move(status));
-  auto shared = std::make_shared<Done<Response>>(std::move(done));
-  // Stop when the client gives up. Otherwise its retries would find all reading threads busy.
-  const auto wanted = [context = context_, go_on = ServiceContext::TakingTurns(call.client_waits)] {
-    return !context->stopping() && go_on();
-  };
-  status = context_->ReadLater(ServiceContext::Length::kLong, call.connection,
-                               [context = context_, compute = std::move(compute), wanted, shared] {
-                                 absl::StatusOr<Response> response = compute(*context, wanted);
-                                 if (response.ok()) {
-                                   context->FillHeader(response->mutable_header());
-                                 } else if (context->stopping()) {
-                                   response = ToStatus(Error::kStopped);
-                                 } else {
-                                   response = OfRead(response.status());
-                                 }
-                                 std::move (*shared)(std::move(response));
-                               });
-  if (!status.ok()) std::move (*shared)(std::move(status));
-}
-
 void MaintenanceService::HashKv(const Call& call, HashKVRequest request,
                                 Done<HashKVResponse> done) {
-  HashLater<HashKVResponse>(
-      call,
-      [revision = request.revision()](const ServiceContext& context, const auto& wanted) {
-        return context.machine().HashKv(revision, wanted);
-      },
-      std::move(done));
+  absl::Status status = context_->Admit(call, ServiceContext::OnLearner::kRefused);
+  if (!status.ok()) return std::move(done)(std::move(status));
+  auto hash = [context = context_, revision = request.revision()](
+                  const Wanted& wanted) -> absl::StatusOr<HashKVResponse> {
+    absl::StatusOr<HashKVResponse> response =
+        context->machine().HashKv(revision, [&] { return !context->stopping() && wanted(); });
+    if (!response.ok())
+      return context->stopping() ? ToStatus(Error::kStopped) : OfRead(response.status());
+    context->FillHeader(response->mutable_header());
+    return response;
+  };
+  context_->reads().Run(ReadScheduler::Long(call), hash, std::move(done));
 }
 
 void MaintenanceService::Hash(const Call& call, HashRequest, Done<HashResponse> done) {
-  HashLater<HashResponse>(
-      call,
-      [](const ServiceContext& context, const auto& wanted) -> absl::StatusOr<HashResponse> {
-        ASSIGN_OR_RETURN(const HashKVResponse keys, context.machine().HashKv(0, wanted));
-        HashResponse response;
-        response.mutable_header()->set_revision(keys.header().revision());
-        response.set_hash(keys.hash());
-        return response;
-      },
-      std::move(done));
+  HashKv(call, {}, Mapped<HashKVResponse>(std::move(done), [](const HashKVResponse& keys) {
+           auto response = WithHeaderOf<HashResponse>(keys);
+           response.set_hash(keys.hash());
+           return response;
+         }));
 }
 
 void MaintenanceService::Defragment(const Call& call, DefragmentRequest,

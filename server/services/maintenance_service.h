@@ -40,9 +40,6 @@ class MaintenanceService {
 
  private:
   void ListAlarms(const Call& call, int32_t type, Done<Encoded<etcdserverpb::AlarmResponse>> done);
-  // Runs `compute`, which reads the whole store, on a reading thread.
-  template <typename Response, typename Compute>
-  void HashLater(const Call& call, Compute compute, Done<Response> done);
 
   ServiceContext* const context_;
   Backups backups_;

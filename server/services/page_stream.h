@@ -50,26 +50,26 @@ class PageStream {
         writer_(writer) {}
 
   static void ReadPage(std::unique_ptr<PageStream> self) {
-    ServiceContext* context = self->context_;
-    Writer<Response>* writer = self->writer_;
-    const ConnectionId connection = self->call_.connection;
-    absl::Status posted = context->ReadLater(
-        ServiceContext::Length::kLong, connection, [self = std::move(self)]() mutable {
-          PageStream* stream = self.get();
-          absl::Status status = stream->SendPage(std::move(self));
-          if (!status.ok()) stream->writer_->Finish(OfRead(std::move(status)));
+    PageStream& stream = *self;
+    stream.context_->reads().Run(
+        ReadScheduler::Long(stream.call_),
+        [self = std::move(self)](const Wanted& wanted) mutable {
+          self->wanted_ = &wanted;
+          return OfRead(self->SendPage(self));
+        },
+        [writer = stream.writer_](absl::Status status) {
+          if (!status.ok()) writer->Finish(std::move(status));
         });
-    if (!posted.ok()) writer->Finish(std::move(posted));
   }
 
   // Takes ownership of `self` only if it returns OK.
-  absl::Status SendPage(std::unique_ptr<PageStream>&& self) {
+  absl::Status SendPage(std::unique_ptr<PageStream>& self) {
     if (call_.require_leader && context_->LeaderLost()) return ToStatus(Error::kNoLeader);
     absl::StatusOr<std::unique_ptr<RangePages>> opened = std::move(pages_);
     if (*opened == nullptr) {
-      opened = context_->machine().OpenRange(request_, context_->options().request_bytes_max,
-                                             ServiceContext::TakingTurns(call_.client_waits),
-                                             context_->UnpagedBytesMax());
+      opened = context_->machine().OpenRange(
+          request_, context_->options().request_bytes_max, [this] { return (*wanted_)(); },
+          context_->UnpagedBytesMax());
       const bool sorts = request_.sort_target() != etcdserverpb::RangeRequest::KEY;
       if (sorts) held_.Resize(context_->ExpectedBytes(request_));
     }
@@ -98,6 +98,7 @@ class PageStream {
   const etcdserverpb::RangeRequest request_;
   const Shape shape_;
   Writer<Response>* const writer_;
+  const Wanted* wanted_ = nullptr;  // Of the current page. Each page is a read of its own.
   std::unique_ptr<RangePages> pages_;
   HeldMemory held_{call_.memory};
 };

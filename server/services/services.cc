@@ -62,7 +62,8 @@ constexpr absl::Duration kProbeReadTimeout = absl::Seconds(3);
 constexpr absl::Duration kProbeLoopTimeout = absl::Milliseconds(100);
 constexpr Index kLagMax = 5000;  // Committed entries that a ready member may still have to apply.
 // More than processors, because these threads mostly wait for the disk.
-constexpr int kBriefReadThreads = 4;
+constexpr int kPointReadThreads = 4;
+constexpr int kLongReadsRunning = 2;
 
 // The transport accepts messages larger than request_bytes_max by this much, so that clients get
 // etcd's error instead of the transport's.
@@ -129,13 +130,16 @@ class Services::Running {
  public:
   Running(Options options, Parts parts)
       : parts_(parts),
-        brief_readers_(parts.runtime->NewUnorderedLoop("brief", kBriefReadThreads)),
-        long_readers_(std::make_unique<ReadScheduler>(parts.runtime, options.read_threads)),
-        context_(options, parts,
-                 {.brief = brief_readers_.get(),
-                  .long_ones = long_readers_.get(),
-                  .queued_response_bytes = [this] { return server_.queued_response_bytes(); }}),
-        hub_(parts.runtime, parts.machine, brief_readers_.get(),
+        point_pool_(parts.runtime->NewUnorderedLoop("point-read", kPointReadThreads)),
+        long_pool_(parts.runtime->NewUnorderedLoop(
+            "read", ReadScheduler::kThreadsPerRunningRead * kLongReadsRunning)),
+        reads_({.runtime = parts.runtime,
+                .point_pool = point_pool_.get(),
+                .long_pool = long_pool_.get(),
+                .running_max = kLongReadsRunning,
+                .queued_response_bytes = [this] { return server_.queued_response_bytes(); }}),
+        context_(options, parts, point_pool_.get(), &reads_),
+        hub_(parts.runtime, parts.machine, point_pool_.get(),
              // Never reached, because the same clients run out of the client port's memory first.
              {.watcher_bytes_max = options.memory_bytes_max}),
         compactor_(options.auto_compaction),
@@ -193,9 +197,9 @@ class Services::Running {
     auth_.Stop();
     running_probes_.AwaitNone();
     hub_.Stop();
-    brief_readers_->Stop();
-    brief_readers_.reset();
-    long_readers_.reset();
+    reads_.Stop();
+    point_pool_->Stop();
+    long_pool_->Stop();
     parts_.metrics->Watch(nullptr);
   }
 
@@ -467,9 +471,8 @@ class Services::Running {
   }
 
   void ReadLocally(Probe::Done done) {
-    // Not through ServiceContext::ReadLater, where it would wait for the turns of all connections.
-    brief_readers_->Post(
-        [this, done = std::move(done)]() mutable { std::move(done)(ReadOneKey()); });
+    // Not through the ReadScheduler, where it would wait for the reads of all clients.
+    point_pool_->Post([this, done = std::move(done)]() mutable { std::move(done)(ReadOneKey()); });
   }
 
   void ReadLinearizably(Probe::Done done) {
@@ -485,8 +488,9 @@ class Services::Running {
 
   const Parts parts_;
   const std::shared_ptr<Probes> probes_ = std::make_shared<Probes>();
-  std::unique_ptr<Loop> brief_readers_;  // Also read history for watchers, and serve probes.
-  std::unique_ptr<ReadScheduler> long_readers_;
+  const std::unique_ptr<Loop> point_pool_;  // Also reads history for watchers, and serves probes.
+  const std::unique_ptr<Loop> long_pool_;
+  ReadScheduler reads_;
   ServiceContext context_;
   WatchHub hub_;
   AutoCompactor compactor_;             // Only for the services loop.

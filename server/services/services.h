@@ -68,7 +68,6 @@ struct Options {
   auth::Settings auth = {};
   bool certificates_name_users = false;  // --client-cert-auth
   uint64_t processors = 1;               // That the process may use.
-  int read_threads = 2;                  // For long reads.
 };
 
 // The time limit of a request: 5 s and two election timeouts, as in etcd.

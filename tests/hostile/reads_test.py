@@ -89,7 +89,7 @@ class ReadsTest(unittest.TestCase):
     def test_all_keys_of_a_lease(self):
         self.attack("/etcdserverpb.Lease/LeaseTimeToLive", field(1, LEASE) + field(2, True))
 
-    def test_brief_reads_of_large_values_do_not_go_first(self):
+    def test_point_reads_of_large_values_do_not_go_first(self):
         with Siege(users=WITH_TLS) as siege, contextlib.ExitStack() as attackers:
             keys = [f"large{number}" for number in range(80)]  # More than the cache of records holds.
             for key in keys:

@@ -3,6 +3,7 @@
 #include <array>
 #include <atomic>
 #include <catch2/catch_test_macros.hpp>
+#include <functional>
 #include <latch>
 #include <memory>
 #include <string>
@@ -11,6 +12,7 @@
 #include <vector>
 
 #include "server/runtime/thread_runtime.h"
+#include "tests/runtime/fake_runtime.h"
 
 namespace kv::api {
 namespace {
@@ -33,34 +35,60 @@ class ClockRuntime final : public Runtime {
   ThreadRuntime threads_;
 };
 
-ConnectionId Connection(uint64_t number) { return {.address = number, .session = nullptr}; }
+// A scheduler that runs one long read at a time.
+struct Reads {
+  explicit Reads(Runtime* runtime)
+      : pool(runtime->NewUnorderedLoop("read", ReadScheduler::kThreadsPerRunningRead)),
+        scheduler({.runtime = runtime, .point_pool = pool.get(), .long_pool = pool.get()}) {}
+  ~Reads() {
+    scheduler.Stop();
+    pool->Stop();
+  }
 
-TEST_CASE("a long read lets another connection have its turn") {
+  void Post(uint64_t address, std::function<void(const Wanted&)> read,
+            std::function<bool()> must_wait = nullptr) {
+    const auto kind = must_wait ? ReadScheduler::Kind::kPoint : ReadScheduler::Kind::kLong;
+    scheduler.Run(
+        {kind, {.address = address}, {}, std::move(must_wait)},
+        [read = std::move(read)](const Wanted& wanted) {
+          read(wanted);
+          return absl::OkStatus();
+        },
+        [this, address](const absl::Status& status) {
+          if (!status.ok()) refused.push_back(address);
+        });
+  }
+
+  std::vector<uint64_t> refused;
+  const std::unique_ptr<Loop> pool;
+  ReadScheduler scheduler;
+};
+
+TEST_CASE("a long read pauses for another connection") {
   ClockRuntime runtime;
   std::latch posted(1);
   std::latch done(2);
   std::atomic<bool> other_ran = false;
   std::vector<bool> seen;
   {
-    ReadScheduler turns(&runtime, 1);
-    REQUIRE(turns.Post(Connection(0), [&] {
+    Reads reads(&runtime);
+    reads.Post(0, [&](const Wanted& wanted) {
       posted.wait();
-      seen.push_back(ReadScheduler::Continue());
-      seen.push_back(other_ran);  // Not yet: this turn is not over.
+      seen.push_back(wanted());
+      seen.push_back(other_ran);  // Not yet: this time slice is not over.
       runtime.milliseconds += 10;
-      seen.push_back(ReadScheduler::Continue());
+      seen.push_back(wanted());
       seen.push_back(other_ran);
       done.count_down();
-    }));
-    REQUIRE(turns.Post(Connection(1), [&] {
+    });
+    reads.Post(1, [&](const Wanted&) {
       other_ran = true;
       done.count_down();
-    }));
+    });
     posted.count_down();
     done.wait();
   }
   CHECK(seen == std::vector<bool>{true, false, true, true});
-  CHECK(ReadScheduler::Continue());  // On a thread without a read.
 }
 
 TEST_CASE("the reads of one connection wait for those of others") {
@@ -69,18 +97,16 @@ TEST_CASE("the reads of one connection wait for those of others") {
   std::latch done(4);
   std::vector<std::string> order;
   {
-    ReadScheduler turns(&runtime, 1);
+    Reads reads(&runtime);
     const auto read = [&](std::string name) {
-      return [&, name = std::move(name)] {
+      return [&, name = std::move(name)](const Wanted&) {
         posted.wait();
         order.push_back(name);
         done.count_down();
       };
     };
-    for (const std::string name : {"a1", "a2", "a3"}) {
-      REQUIRE(turns.Post(Connection(0), read(name)));
-    }
-    REQUIRE(turns.Post(Connection(1), read("b1")));
+    for (const std::string name : {"a1", "a2", "a3"}) reads.Post(0, read(name));
+    reads.Post(1, read("b1"));
     posted.count_down();
     done.wait();
   }
@@ -95,20 +121,20 @@ TEST_CASE("if all threads have paused reads, a new read takes the place of the o
   std::atomic<bool> stop = false;
   std::array<std::atomic<bool>, 4> ended = {};
   {
-    ReadScheduler turns(&runtime, 1);
+    Reads reads(&runtime);
     for (size_t i = 0; i < ended.size(); ++i) {
-      const auto read = [&, i] {
+      const auto read = [&, i](const Wanted& wanted) {
         begun.count_down();
         while (!stop && !ended[i]) {
           runtime.milliseconds += 10;
-          ended[i] = !ReadScheduler::Continue();
+          ended[i] = !wanted();
         }
         done.count_down();
       };
-      REQUIRE(turns.Post(Connection(i), read));
+      reads.Post(i, read);
     }
     begun.wait();
-    REQUIRE(turns.Post(Connection(4), [&] { last_done.count_down(); }));
+    reads.Post(4, [&](const Wanted&) { last_done.count_down(); });
     last_done.wait();
     stop = true;
     done.wait();
@@ -117,6 +143,35 @@ TEST_CASE("if all threads have paused reads, a new read takes the place of the o
   CHECK_FALSE(ended[1].load());
   CHECK_FALSE(ended[2].load());
   CHECK_FALSE(ended[3].load());
+}
+
+TEST_CASE("if too many long reads wait, the client with the most gets an error") {
+  test::FakeRuntime runtime;
+  Reads reads(&runtime);
+  while (reads.refused.empty()) reads.Post(1, [](const Wanted&) {});
+  bool other_ran = false;
+  reads.Post(2, [&](const Wanted&) { other_ran = true; });
+  CHECK(reads.refused == std::vector<uint64_t>{1, 1});
+  runtime.RunOne();
+  runtime.RunOne();
+  CHECK(other_ran);
+}
+
+TEST_CASE("a point read that must wait delays only its own connection") {
+  test::FakeRuntime runtime;
+  Reads reads(&runtime);
+  bool busy = true;
+  std::string order;
+  reads.Post(1, [&](const Wanted&) { order += 'a'; }, [&] { return busy; });
+  reads.Post(1, [&](const Wanted&) { order += 'b'; }, [] { return false; });
+  reads.Post(2, [&](const Wanted&) { order += 'x'; }, [] { return false; });
+  runtime.RunFor(absl::Milliseconds(10));
+  CHECK(order == "x");
+  CHECK(reads.scheduler.has_paced_reads());
+  busy = false;
+  runtime.RunFor(absl::Milliseconds(10));
+  CHECK(order == "xab");
+  CHECK_FALSE(reads.scheduler.has_paced_reads());
 }
 
 }  // namespace

@@ -25,7 +25,7 @@ MemberApi::MemberApi(Runtime* runtime, Node* node, absl::Duration election_timeo
                 .machine = &node->machine(),
                 .metrics = nullptr,  // The simulation reads no metrics.
                 .leases = &node->leases()},
-               {.brief = readers_.get(), .long_ones = nullptr}) {
+               readers_.get(), /*reads=*/nullptr) {
   Beat();
 }
 

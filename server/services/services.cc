@@ -190,7 +190,6 @@ class Services::Running {
     handle_->Close();
     loop_->Stop();  // Before the health that it tells.
     health_.Stop();
-    watch_.Stop();
     maintenance_.Stop();
     waiting_.Stop();
     server_.Stop(grace);
@@ -339,10 +338,7 @@ class Services::Running {
     const bool serving = !draining_ && parts_.replica->leader() != 0;
     if (serving != serving_) health_.SetServing(serving);
     serving_ = serving;
-    if (context_.LeaderLost()) {
-      watch_.EndWithoutLeader();
-      waiting_.EndWithoutLeader();
-    }
+    if (context_.LeaderLost()) waiting_.EndWithoutLeader();
   }
 
   // On the services loop: compacts as --auto-compaction-* demands. If that fails, the next
@@ -512,7 +508,7 @@ class Services::Running {
   LeaseService lease_{&context_, &waiting_, &authenticator_};
   MaintenanceService maintenance_{&context_};
   ClusterService cluster_{&context_};
-  WatchService watch_{&context_, &hub_, &authenticator_};
+  WatchService watch_{&context_, &hub_, &waiting_, &authenticator_};
   InnerCalls inner_{&kv_, &lease_};
   LockQueue lock_queue_{&context_, &inner_, &hub_, &waiting_};
   LockService lock_{&context_, &inner_, &lock_queue_};

@@ -1,7 +1,5 @@
 #include "server/services/waiting_calls.h"
 
-#include <algorithm>
-#include <iterator>
 #include <utility>
 #include <vector>
 
@@ -13,7 +11,8 @@ void WaitingCalls::Add(std::shared_ptr<WaitingCall> call) {
   {
     const MutexLock lock(mutex_);
     if (!stopped_) {
-      calls_.insert(std::move(call));
+      call->number_ = ++last_number_;
+      calls_.emplace(last_number_, std::move(call));
       return;
     }
   }
@@ -22,27 +21,28 @@ void WaitingCalls::Add(std::shared_ptr<WaitingCall> call) {
 
 void WaitingCalls::Remove(const std::shared_ptr<WaitingCall>& call) {
   const MutexLock lock(mutex_);
-  calls_.erase(call);
+  calls_.erase(call->number_);
 }
 
 void WaitingCalls::EndWithoutLeader() {
   std::vector<std::shared_ptr<WaitingCall>> lost;
   {
     const MutexLock lock(mutex_);
-    std::copy_if(calls_.begin(), calls_.end(), std::back_inserter(lost),
-                 [](const auto& call) { return call->needs_leader(); });
+    for (const auto& [number, call] : calls_) {
+      if (call->needs_leader()) lost.push_back(call);
+    }
   }
   for (const auto& call : lost) call->End(ToStatus(Error::kNoLeader));
 }
 
 void WaitingCalls::Stop() {
-  std::set<std::shared_ptr<WaitingCall>> calls;
+  std::map<uint64_t, std::shared_ptr<WaitingCall>> calls;
   {
     const MutexLock lock(mutex_);
     stopped_ = true;
     calls.swap(calls_);
   }
-  for (const auto& call : calls) call->End(ToStatus(Error::kStopped));
+  for (const auto& [number, call] : calls) call->End(ToStatus(Error::kStopped));
 }
 
 }  // namespace kv::api

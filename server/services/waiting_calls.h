@@ -1,8 +1,9 @@
-// Calls that wait without a time limit, for example for a lock. A shutdown ends them.
+// Calls that wait without a time limit, such as locks and watches. A shutdown ends them.
 #pragma once
 
+#include <cstdint>
+#include <map>
 #include <memory>
-#include <set>
 
 #include "absl/base/thread_annotations.h"
 #include "absl/status/status.h"
@@ -20,10 +21,13 @@ class WaitingCall {
   bool needs_leader() const { return needs_leader_; }
 
  private:
+  friend class WaitingCalls;
+
   const bool needs_leader_;
+  uint64_t number_ = 0;  // Guarded by the mutex of WaitingCalls.
 };
 
-// Thread-safe.
+// Thread-safe. Ends calls in the order in which they were added.
 class WaitingCalls {
  public:
   // After Stop, ends the call at once.
@@ -35,7 +39,8 @@ class WaitingCalls {
  private:
   Mutex mutex_;
   bool stopped_ ABSL_GUARDED_BY(mutex_) = false;
-  std::set<std::shared_ptr<WaitingCall>> calls_ ABSL_GUARDED_BY(mutex_);
+  uint64_t last_number_ ABSL_GUARDED_BY(mutex_) = 0;
+  std::map<uint64_t, std::shared_ptr<WaitingCall>> calls_ ABSL_GUARDED_BY(mutex_);
 };
 
 }  // namespace kv::api

@@ -1,15 +1,15 @@
 #include "server/services/watch_service.h"
 
-#include <algorithm>
 #include <atomic>
 #include <deque>
 #include <functional>
+#include <memory>
 #include <optional>
 #include <string>
 #include <string_view>
 #include <utility>
-#include <vector>
 
+#include "base/mutex.h"
 #include "base/status.h"
 #include "server/http/client_memory.h"
 #include "server/http/error_text.h"
@@ -80,11 +80,13 @@ WatchSpec OrderOf(const WatchCreateRequest& request) {
 
 }  // namespace
 
-class WatchService::Stream final : public WatchSink, public std::enable_shared_from_this<Stream> {
+class WatchService::Stream final : public WaitingCall,
+                                   public WatchSink,
+                                   public std::enable_shared_from_this<Stream> {
  public:
   Stream(WatchService* service, const Call& call, Reader<Request>* reader, Writer<Response>* writer)
-      : service_(service),
-        needs_leader_(call.require_leader),
+      : WaitingCall(call.require_leader),
+        service_(service),
         login_(call.login),
         token_ended_(service->authenticator_->TokenEnded(call)),
         memory_(call.memory),
@@ -102,14 +104,13 @@ class WatchService::Stream final : public WatchSink, public std::enable_shared_f
     {
       const MutexLock lock(mutex_);
       if (ended_) return;
-      writer_->OnGone(
-          [self = shared_from_this()] { self->service_->End(self, absl::CancelledError()); });
+      writer_->OnGone([self = shared_from_this()] { self->End(absl::CancelledError()); });
     }
     ReadNext();
   }
 
   // Ends the stream, unless it has ended. Nothing is written or read afterwards.
-  void End(absl::Status status) {
+  void End(absl::Status status) override {
     {
       const MutexLock lock(mutex_);
       if (std::exchange(ended_, true)) return;
@@ -118,9 +119,8 @@ class WatchService::Stream final : public WatchSink, public std::enable_shared_f
       writer_->Finish(std::move(status));
     }
     service_->hub_->Close(id_);
+    service_->waiting_calls_->Remove(shared_from_this());
   }
-
-  bool needs_leader() const { return needs_leader_; }
 
   bool full() const override {
     if (full_) return true;
@@ -303,7 +303,6 @@ class WatchService::Stream final : public WatchSink, public std::enable_shared_f
   }
 
   WatchService* const service_;
-  const bool needs_leader_;
   const Login login_;
   const std::function<bool()> token_ended_;
   const std::weak_ptr<CallMemory> memory_;
@@ -326,50 +325,17 @@ class WatchService::Stream final : public WatchSink, public std::enable_shared_f
   size_t waiting_bytes_ ABSL_GUARDED_BY(mutex_) = 0;
 };
 
-WatchService::WatchService(ServiceContext* context, WatchHub* hub,
+WatchService::WatchService(ServiceContext* context, WatchHub* hub, WaitingCalls* waiting,
                            const Authenticator* authenticator)
-    : context_(context), hub_(hub), authenticator_(authenticator) {}
+    : context_(context), hub_(hub), waiting_calls_(waiting), authenticator_(authenticator) {}
 
 void WatchService::Watch(const Call& call, Reader<Request>* reader, Writer<Response>* writer) {
   absl::Status status = context_->Admit(call, ServiceContext::OnLearner::kRefused);
   if (!status.ok()) return writer->Finish(std::move(status));
   const auto stream = std::make_shared<Stream>(this, call, reader, writer);
   stream->Open();
-  {
-    const MutexLock lock(mutex_);
-    if (!stopped_) streams_.insert(stream);
-    status = stopped_ ? ToStatus(Error::kStopped) : absl::OkStatus();
-  }
-  if (!status.ok()) return stream->End(std::move(status));
+  waiting_calls_->Add(stream);
   stream->Begin();
-}
-
-void WatchService::End(const std::shared_ptr<Stream>& stream, absl::Status status) {
-  {
-    const MutexLock lock(mutex_);
-    streams_.erase(stream);
-  }
-  stream->End(std::move(status));
-}
-
-void WatchService::EndWithoutLeader() {
-  std::vector<std::shared_ptr<Stream>> lost;
-  {
-    const MutexLock lock(mutex_);
-    std::copy_if(streams_.begin(), streams_.end(), std::back_inserter(lost),
-                 [](const auto& stream) { return stream->needs_leader(); });
-  }
-  for (const auto& stream : lost) End(stream, ToStatus(Error::kNoLeader));
-}
-
-void WatchService::Stop() {
-  std::set<std::shared_ptr<Stream>> streams;
-  {
-    const MutexLock lock(mutex_);
-    stopped_ = true;
-    streams.swap(streams_);
-  }
-  for (const auto& stream : streams) stream->End(ToStatus(Error::kStopped));
 }
 
 absl::Duration WatchService::ProgressInterval() const {

@@ -6,15 +6,10 @@
 // example after a large value with many watchers, each stream may only queue one message.
 #pragma once
 
-#include <memory>
-#include <set>
-
-#include "absl/base/thread_annotations.h"
-#include "absl/status/status.h"
-#include "base/mutex.h"
 #include "proto/etcd/rpc.pb.h"
 #include "server/rpc/call.h"
 #include "server/services/context.h"
+#include "server/services/waiting_calls.h"
 #include "server/watch/watch_hub.h"
 
 namespace kv::api {
@@ -28,28 +23,21 @@ class WatchService {
   using Response = Encoded<etcdserverpb::WatchResponse>;
 
   // All outlive every stream.
-  WatchService(ServiceContext* context, WatchHub* hub, const Authenticator* authenticator);
+  WatchService(ServiceContext* context, WatchHub* hub, WaitingCalls* waiting,
+               const Authenticator* authenticator);
 
   void Watch(const Call& call, Reader<Request>* reader, Writer<Response>* writer);
-
-  // Ends the streams of clients that sent `hasleader`.
-  void EndWithoutLeader();
-  void Stop();  // Ends all streams and refuses new ones.
 
  private:
   class Stream;
 
-  void End(const std::shared_ptr<Stream>& stream, absl::Status status);
   // The interval plus up to 10 %, so that the streams do not all report progress at once.
   absl::Duration ProgressInterval() const;
 
   ServiceContext* const context_;
   WatchHub* const hub_;
+  WaitingCalls* const waiting_calls_;
   const Authenticator* const authenticator_;
-
-  Mutex mutex_;
-  bool stopped_ ABSL_GUARDED_BY(mutex_) = false;
-  std::set<std::shared_ptr<Stream>> streams_ ABSL_GUARDED_BY(mutex_);
 };
 
 }  // namespace kv::api

@@ -10,7 +10,6 @@
 #include "base/check.h"
 #include "base/status.h"
 #include "base/x509/certificates.h"
-#include "server/auth/secrets.h"
 
 namespace kv::auth {
 namespace {
@@ -23,10 +22,10 @@ constexpr size_t kJobsOfConnectionMax = 256;
 constexpr size_t kJobsOfAddressMax = 4096;
 constexpr size_t kJobsForShortcutMax = 8;  // Of an address.
 
-std::string NewSalt(int cost) {
+std::string NewSalt(int cost, const std::string& secret) {
   std::array<char, CRYPT_GENSALT_OUTPUT_SIZE> salt{};
-  KV_CHECK(crypt_gensalt_rn("$2b$", static_cast<unsigned>(cost), nullptr, 0, salt.data(),
-                            salt.size()) != nullptr,
+  KV_CHECK(crypt_gensalt_rn("$2b$", static_cast<unsigned>(cost), secret.data(),
+                            static_cast<int>(secret.size()), salt.data(), salt.size()) != nullptr,
            "libxcrypt cannot make a salt for bcrypt");
   return salt.data();
 }
@@ -59,8 +58,10 @@ absl::StatusOr<std::string> ReadRootPassword(const std::string& path) {
                     path);
 }
 
-Passwords::Passwords(Runtime* runtime, int cost, int threads)
-    : cost_(cost), key_(RandomSecret()), threads_(runtime->NewUnorderedLoop("bcrypt", threads)) {}
+Passwords::Passwords(Runtime* runtime, int cost, int threads, Sources sources)
+    : cost_(cost),
+      sources_(std::move(sources)),
+      threads_(runtime->NewUnorderedLoop("bcrypt", threads)) {}
 
 absl::Status Passwords::CheckHash(const std::string& hash) const {
   const int cost_max = std::max(cost_, kImportedCostMax);
@@ -82,7 +83,7 @@ void Passwords::Hash(const api::Call& call, std::string password, Done done) {
 void Passwords::Verify(const api::Call& call, std::string_view user, std::string password,
                        std::string hash, Done done) {
   if (!CheckPassword(password).ok()) return std::move(done)(WrongPassword());
-  if (hash.empty()) hash = NewSalt(cost_);  // No hash equals a bare salt.
+  if (hash.empty()) hash = NewSalt(cost_, sources_.secret());  // No hash equals a bare salt.
   Add(call.connection, {std::move(password), std::move(hash), call.client_waits, std::move(done),
                         std::hash<std::string_view>()(user)});
 }
@@ -161,7 +162,8 @@ absl::StatusOr<std::string> Passwords::Run(uint64_t address, const Job& job) {
     if (WasRight(job)) return job.hash;
     ++computed_[address];
   }
-  std::string hash = Bcrypt(job.password, job.hash.empty() ? NewSalt(cost_) : job.hash);
+  std::string hash =
+      Bcrypt(job.password, job.hash.empty() ? NewSalt(cost_, sources_.secret()) : job.hash);
   if (!job.hash.empty() && !SameSecret(hash, job.hash)) return WrongPassword();
   const MutexLock lock(mutex_);
   if (right_.size() >= kRememberedMax) right_.clear();

@@ -19,6 +19,7 @@
 #include "absl/functional/any_invocable.h"
 #include "absl/status/statusor.h"
 #include "base/mutex.h"
+#include "server/auth/secrets.h"
 #include "server/http/call_context.h"
 #include "server/runtime/fair_queue.h"
 #include "server/runtime/runtime.h"
@@ -32,7 +33,7 @@ absl::StatusOr<std::string> ReadRootPassword(const std::string& path);
 
 class Passwords {
  public:
-  Passwords(Runtime* runtime, int cost, int threads);
+  Passwords(Runtime* runtime, int cost, int threads, Sources sources = {});
   ~Passwords() { threads_->Stop(); }
 
   // Refuses a text that is no bcrypt hash, or one that would take far too long to check.
@@ -65,7 +66,8 @@ class Passwords {
   bool WasRight(const Job& job) const ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
 
   const int cost_;
-  const std::string key_;
+  const Sources sources_;
+  const std::string key_ = sources_.secret();
   Mutex mutex_;
   FairQueue<Job> queue_ ABSL_GUARDED_BY(mutex_);
   // By address: the hashes that were computed for it since the last moment when no job waited.

@@ -3,6 +3,8 @@
 #include <openssl/hmac.h>
 #include <openssl/rand.h>
 
+#include <ctime>
+
 #include "absl/strings/escaping.h"
 #include "base/check.h"
 
@@ -13,6 +15,12 @@ std::string RandomSecret() {
   KV_CHECK(RAND_priv_bytes(reinterpret_cast<unsigned char*>(secret.data()), kSecretBytes) == 1,
            "OpenSSL gave no random numbers");
   return secret;
+}
+
+absl::Time CoarseNow() {
+  timespec now{};
+  clock_gettime(CLOCK_REALTIME_COARSE, &now);
+  return absl::TimeFromTimespec(now);
 }
 
 std::string Hmac(std::string_view key, std::string_view bytes) {

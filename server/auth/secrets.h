@@ -2,15 +2,27 @@
 #pragma once
 
 #include <cstddef>
+#include <functional>
 #include <optional>
 #include <string>
 #include <string_view>
+
+#include "absl/time/time.h"
 
 namespace kv::auth {
 
 inline constexpr size_t kSecretBytes = 32;
 
 std::string RandomSecret();
+// The time of day. It moves every few milliseconds, and is cheaper to read than an exact one.
+absl::Time CoarseNow();
+
+// The clock and the secrets of passwords and tokens. The simulation replaces both.
+struct Sources {
+  std::function<absl::Time()> now = CoarseNow;
+  std::function<std::string()> secret = RandomSecret;  // kSecretBytes.
+};
+
 std::string Hmac(std::string_view key, std::string_view bytes);  // With SHA-256.
 // The time that it takes does not tell where the two differ.
 bool SameSecret(std::string_view a, std::string_view b);

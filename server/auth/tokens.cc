@@ -83,7 +83,7 @@ std::optional<std::string> Tokens::KeyCommand(absl::Time now) const {
   }
   kvd::internal::SigningKey body;
   body.set_cluster_id(parts_.cluster_id);
-  body.set_key(RandomSecret());
+  body.set_key(parts_.sources.secret());
   body.set_created(absl::ToUnixMillis(now));
   body.set_removed_members(SumOfRemoved(members));
   return EncodeCommand(kvd::internal::SIGNING_KEY, body.SerializeAsString(), kKeyRotationVersion);

@@ -16,7 +16,7 @@
 // The leader replaces the key every hour and after a member was removed. Disabling users drops it.
 // A restored cluster has another id, and accepts neither the records nor the key of its backup.
 //
-// A recorded token ends between 1 and 1.1 times its TTL after its last use on any member. A member
+// A recorded token expires 1 to 1.1 times its TTL after its last use on any member. A member
 // that sees a use records a later end, at most once in a twentieth of the TTL. Logins of one user
 // at one member within such a period get the same token, so no user can make many of them.
 //
@@ -55,6 +55,7 @@ class Tokens {
     uint64_t member_id = 0;
     const JwtKeys* jwt = nullptr;                 // If the settings ask for JWTs.
     ServiceAccounts* service_accounts = nullptr;  // May be null.
+    Sources sources = {};
   };
   Tokens(Settings settings, const Parts& parts) : settings_(std::move(settings)), parts_(parts) {}
 
@@ -91,7 +92,7 @@ class Tokens {
 
   const Settings settings_;
   const Parts parts_;
-  const std::string nonce_key_ = RandomSecret();
+  const std::string nonce_key_ = parts_.sources.secret();
 
   Mutex mutex_;
   // Recorded tokens and genuine JWTs, so that each is verified once.

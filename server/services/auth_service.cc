@@ -7,7 +7,6 @@
 #include <utility>
 
 #include "absl/strings/escaping.h"
-#include "absl/time/clock.h"
 #include "base/status.h"
 #include "server/kv/kv_machine.h"
 #include "server/services/answers.h"
@@ -82,7 +81,8 @@ AuthService::AuthService(ServiceContext* context, auth::Tokens* tokens, AuditLog
       audit_(audit),
       loop_(context->runtime().NewLoop("auth")),
       passwords_(&context->runtime(), context->options().auth.bcrypt_cost,
-                 static_cast<int>(std::clamp<uint64_t>(context->options().processors / 4, 1, 8))) {
+                 static_cast<int>(std::clamp<uint64_t>(context->options().processors / 4, 1, 8)),
+                 context->sources()) {
   handle_->Open(loop_.get());
 }
 
@@ -162,7 +162,7 @@ void AuthService::VerifyPassword(const Call& call, pb::AuthenticateRequest reque
 }
 
 void AuthService::IssueToken(const Login& login, bool has_quorum, LoggedIn done) {
-  absl::StatusOr<std::string> token = tokens_->Issue(login, absl::Now());
+  absl::StatusOr<std::string> token = tokens_->Issue(login, context_->sources().now());
   if (!token.ok()) return std::move(done)(token.status());
   // Without its record, the other members would refuse the token after the next change of the key.
   const bool waits = has_quorum && tokens_->NeedsRecord(*token);
@@ -270,7 +270,7 @@ void AuthService::KeepTokens() {
   if (!keeping_tokens_) return;
   RecordTokens();
   std::optional<std::string> command;
-  if (context_->replica().leading()) command = tokens_->KeyCommand(absl::Now());
+  if (context_->replica().leading()) command = tokens_->KeyCommand(context_->sources().now());
   if (!command) return After(kKeepTokensEvery, &AuthService::KeepTokens);
   const auto proposed = [this](const ProposalResult& result) {
     if (result.error == ReplicaError::kNone && result.reply.status.ok()) {
@@ -292,7 +292,7 @@ void AuthService::RecordTokens() {
       if (!unrecorded_.empty()) RecordTokens();
     });
   };
-  std::optional<std::string> command = tokens_->RecordCommand(absl::Now());
+  std::optional<std::string> command = tokens_->RecordCommand(context_->sources().now());
   if (!command) return proposed({});
   context_->replica().Propose(
       *std::move(command), context_->options().election_timeout,

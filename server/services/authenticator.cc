@@ -1,10 +1,8 @@
 #include "server/services/authenticator.h"
 
-#include <ctime>
 #include <memory>
 #include <utility>
 
-#include "absl/time/clock.h"
 #include "server/kv/kv_machine.h"
 #include "server/services/rpc_service.h"
 
@@ -15,7 +13,7 @@ namespace {
 // calls have the token of the one before.
 struct AcceptedToken {
   std::shared_ptr<const Users> users;  // By which it was accepted.
-  int64_t time = 0;         // CoarseTime. So a token may outlast its end by a few milliseconds.
+  absl::Time time;          // Coarse, so a token may outlast its end by a few milliseconds.
   ConnectionId connection;  // So that the time of a comparison tells nothing about the token of
                             // another client.
   std::string token;
@@ -23,27 +21,20 @@ struct AcceptedToken {
 };
 thread_local AcceptedToken last_accepted;
 
-// A clock that moves every few milliseconds, and is cheaper to read than an exact one.
-int64_t CoarseTime() {
-  timespec now{};
-  clock_gettime(CLOCK_REALTIME_COARSE, &now);
-  return int64_t{now.tv_sec} * 1'000'000'000 + now.tv_nsec;
-}
-
 }  // namespace
 
 Authenticator::Verdict Authenticator::Identify(Call& call, Need need) const {
   std::shared_ptr<const Users> users = context_->machine().users();
   bool behind = false;
-  int64_t time = 0;
+  absl::Time time;
   if (!call.token.empty()) {
-    time = CoarseTime();
+    time = context_->sources().now();
     if (need != Need::kRoot && last_accepted.users == users && last_accepted.time == time &&
         last_accepted.connection == call.connection && last_accepted.token == call.token) {
       call.login = last_accepted.login;
       return {};
     }
-    call.login = tokens_->Use(call.token, absl::Now());
+    call.login = tokens_->Use(call.token, time);
     const uint64_t named =
         call.login.user.empty() ? auth::Tokens::RevisionOf(call.token) : call.login.revision;
     // AuthEnable does not count as a revision, but tokens exist only after it.
@@ -67,7 +58,8 @@ Authenticator::Verdict Authenticator::Identify(Call& call, Need need) const {
 std::function<bool()> Authenticator::TokenEnded(const Call& call) const {
   if (!call.login.ends_with_token) return [] { return false; };
   return [this, token = call.token] {
-    return tokens_->Use(token, absl::Now()).user.empty() && context_->machine().users()->enabled;
+    return tokens_->Use(token, context_->sources().now()).user.empty() &&
+           context_->machine().users()->enabled;
   };
 }
 

@@ -41,6 +41,7 @@ class ServiceContext {
   Metrics& metrics() const { return *parts_.metrics; }
   LeaseKeeper& leases() const { return *parts_.leases; }
   ReadScheduler& reads() const { return *reads_; }
+  const auth::Sources& sources() const { return parts_.sources; }
 
   // The checks that etcd makes on every call before it looks at the request. A learner serves only
   // some methods.

@@ -497,7 +497,8 @@ class Services::Running {
                         .cluster_id = parts_.replica->cluster_id(),
                         .member_id = parts_.replica->id(),
                         .jwt = parts_.jwt,
-                        .service_accounts = parts_.service_accounts}};
+                        .service_accounts = parts_.service_accounts,
+                        .sources = parts_.sources}};
   AuditLog audit_{parts_.runtime};
   Authenticator authenticator_{&context_, &tokens_, &audit_};
   AuthService auth_{&context_, &tokens_, &audit_};

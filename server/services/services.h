@@ -17,6 +17,7 @@
 #include "absl/time/time.h"
 #include "server/admin/metrics.h"
 #include "server/admin/probes.h"
+#include "server/auth/secrets.h"
 #include "server/auth/settings.h"
 #include "server/http/server.h"
 #include "server/replica/replica.h"
@@ -86,6 +87,7 @@ class Services {
     // Null unless Options::auth asks for them.
     const auth::JwtKeys* jwt = nullptr;
     auth::ServiceAccounts* service_accounts = nullptr;
+    auth::Sources sources = {};
   };
   Services(Options options, Parts parts);
   ~Services();  // Stops at once if it was not stopped.

@@ -1,4 +1,4 @@
-// All gRPC services of a member, and the client port that serves them.
+// The services of a member (service_set.h) on the client port, with their probes and gauges.
 //
 // A service checks the limits of a request (validate.h), calls the Replica or the KvMachine, and
 // responds. Services have no persistent state. Call Start() when the process has become a member,
@@ -89,7 +89,7 @@ class Services {
     auth::ServiceAccounts* service_accounts = nullptr;
     auth::Sources sources = {};
   };
-  Services(Options options, Parts parts);
+  Services(const Options& options, const Parts& parts);
   ~Services();  // Stops at once if it was not stopped.
   Services(const Services&) = delete;
   Services& operator=(const Services&) = delete;

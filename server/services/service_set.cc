@@ -1,0 +1,218 @@
+#include "server/services/service_set.h"
+
+#include <google/protobuf/descriptor.h>
+
+#include <utility>
+
+#include "proto/grpc/reflection_v1alpha.pb.h"
+#include "server/services/answers.h"
+#include "server/services/new_voter.h"
+
+namespace kv::api {
+namespace {
+
+using namespace etcdserverpb;  // NOLINT(google-build-using-namespace): most of its names are used.
+
+// For the sizes of disk and database, and the membership.
+constexpr absl::Duration kRefreshInterval = absl::Seconds(1);
+// More than processors, because these threads mostly wait for the disk.
+constexpr int kPointReadThreads = 4;
+constexpr int kLongReadsRunning = 2;
+
+const google::protobuf::ServiceDescriptor* FindService(const std::string& name) {
+  // One reference per .proto file keeps the linker from dropping its descriptors.
+  static_cast<void>(RangeRequest::descriptor());
+  static_cast<void>(v3lockpb::LockRequest::descriptor());
+  static_cast<void>(v3electionpb::LeaderRequest::descriptor());
+  static_cast<void>(kvd::v1::PutRequest::descriptor());
+  static_cast<void>(kvd::v1::NodeStatusRequest::descriptor());
+  static_cast<void>(grpc::health::v1::HealthCheckRequest::descriptor());
+  static_cast<void>(grpc::reflection::v1::ServerReflectionRequest::descriptor());
+  static_cast<void>(grpc::reflection::v1alpha::Anchor::descriptor());
+  return google::protobuf::DescriptorPool::generated_pool()->FindServiceByName(name);
+}
+
+}  // namespace
+
+ServiceSet::ServiceSet(const Options& options, const Services::Parts& parts,
+                       Environment environment)
+    : parts_(parts),
+      environment_(std::move(environment)),
+      point_pool_(parts.runtime->NewUnorderedLoop("point-read", kPointReadThreads)),
+      long_pool_(parts.runtime->NewUnorderedLoop(
+          "read", ReadScheduler::kThreadsPerRunningRead * kLongReadsRunning)),
+      reads_({.runtime = parts.runtime,
+              .point_pool = point_pool_.get(),
+              .long_pool = long_pool_.get(),
+              .running_max = kLongReadsRunning,
+              .queued_response_bytes = environment_.queued_response_bytes}),
+      context_(options, parts, point_pool_.get(), &reads_),
+      hub_(parts.runtime, parts.machine, point_pool_.get(), environment_.watch),
+      compactor_(options.auto_compaction),
+      loop_(parts.runtime->NewLoop("services")) {}
+
+RpcMethods ServiceSet::TakeMethods() {
+  AddStoreServices();
+  AddOperatorServices();
+  for (auto& [path, method] : methods_) method = ServeAsNewVoter(&context_, std::move(method));
+  return std::move(methods_);
+}
+
+void ServiceSet::Start() {
+  handle_->Open(loop_.get());
+  loop_->Post([this] { Refresh(); });
+  parts_.replica->NotifyWhenActive(OnLoop(handle_, [this] { FollowReplica(); }));
+}
+
+void ServiceSet::Drain() {
+  draining_ = true;
+  handle_->Post([this] { FollowReplica(); });
+}
+
+void ServiceSet::BeginStop() {
+  draining_ = true;
+  context_.BeginStop();
+  handle_->Close();
+  loop_->Stop();  // Before `health_`, which it notifies.
+  health_.Stop();
+  maintenance_.Stop();
+  waiting_.Stop();
+}
+
+void ServiceSet::Stop() {
+  auth_.Stop();
+  hub_.Stop();
+  reads_.Stop();
+  point_pool_->Stop();
+  long_pool_->Stop();
+}
+
+RpcService ServiceSet::Add(const std::string& name) {
+  health_.AddService(name);
+  reflection_.AddService(name);
+  return RpcService(FindService(name), parts_.runtime, parts_.metrics, &methods_,
+                    std::bind_front(&Authenticator::Guard, &authenticator_), &audit_);
+}
+
+void ServiceSet::AddStoreServices() {
+  RpcService kv = Add("etcdserverpb.KV");
+  kv.AddUnary("KV/Range", &kv_, &KvService::Range);
+  kv.AddUnary("KV/Put", &kv_, &KvService::Put);
+  kv.AddUnary("KV/DeleteRange", &kv_, &KvService::DeleteRange);
+  kv.AddUnary("KV/Txn", &kv_, &KvService::Txn);
+  kv.AddUnary("KV/Compact", &kv_, &KvService::Compact);
+  kv.AddServerStream("KV/RangeStream", &kv_, &KvService::RangeStream);
+
+  RpcService small = Add("kvd.v1.KV");
+  small.AddUnary("KV/Put", &small_kv_, &SmallKvService::Put);
+  small.AddUnary("KV/Get", &small_kv_, &SmallKvService::Get);
+  small.AddUnary("KV/Delete", &small_kv_, &SmallKvService::Delete);
+  small.AddServerStream("KV/Scan", &small_kv_, &SmallKvService::Scan);
+
+  RpcService lease = Add("etcdserverpb.Lease");
+  lease.AddUnary("Lease/LeaseGrant", &lease_, &LeaseService::Grant);
+  lease.AddUnary("Lease/LeaseRevoke", &lease_, &LeaseService::Revoke);
+  lease.AddBidiStream("Lease/LeaseKeepAlive", &lease_, &LeaseService::KeepAlive);
+  lease.AddUnary("Lease/LeaseTimeToLive", &lease_, &LeaseService::TimeToLive);
+  lease.AddUnary<LeaseLeasesRequest, Encoded<LeaseLeasesResponse>>(
+      "Lease/LeaseLeases", [this](const Call& call, const LeaseLeasesRequest&, auto done) {
+        lease_.Leases(call, std::move(done));
+      });
+
+  Add("etcdserverpb.Watch").AddBidiStream("Watch/Watch", &watch_, &WatchService::Watch);
+
+  RpcService lock = Add("v3lockpb.Lock");
+  lock.AddWaiting("Lock/Lock", &lock_, &LockService::Lock);
+  lock.AddUnary("Lock/Unlock", &lock_, &LockService::Unlock);
+
+  RpcService election = Add("v3electionpb.Election");
+  election.AddWaiting("Election/Campaign", &election_, &ElectionService::Campaign);
+  election.AddUnary("Election/Proclaim", &election_, &ElectionService::Proclaim);
+  election.AddUnary("Election/Leader", &election_, &ElectionService::Leader);
+  election.AddServerStream("Election/Observe", &election_, &ElectionService::Observe);
+  election.AddUnary("Election/Resign", &election_, &ElectionService::Resign);
+}
+
+void ServiceSet::AddOperatorServices() {
+  RpcService admin = Add("kvd.v1.Admin");
+  admin_.AddTo(admin);
+
+  RpcService users = Add("etcdserverpb.Auth");
+  auth_.Start(users);
+
+  RpcService maintenance = Add("etcdserverpb.Maintenance");
+  maintenance.AddUnary("Maintenance/Status", &maintenance_, &MaintenanceService::Status);
+  maintenance.AddUnary("Maintenance/Alarm", &maintenance_, &MaintenanceService::Alarm);
+  maintenance.AddUnary("Maintenance/HashKV", &maintenance_, &MaintenanceService::HashKv);
+  maintenance.AddUnary("Maintenance/Hash", &maintenance_, &MaintenanceService::Hash);
+  maintenance.AddUnary("Maintenance/Defragment", &maintenance_, &MaintenanceService::Defragment);
+  maintenance.AddUnary("Maintenance/MoveLeader", &maintenance_, &MaintenanceService::MoveLeader);
+  maintenance.AddUnary("Maintenance/Downgrade", &maintenance_, &MaintenanceService::Downgrade);
+  maintenance.AddServerStream("Maintenance/Snapshot", &maintenance_, &MaintenanceService::Snapshot);
+
+  RpcService cluster = Add("etcdserverpb.Cluster");
+  cluster.AddUnary("Cluster/MemberList", &cluster_, &ClusterService::MemberList);
+  cluster.AddUnary("Cluster/MemberAdd", &cluster_, &ClusterService::MemberAdd);
+  cluster.AddUnary("Cluster/MemberRemove", &cluster_, &ClusterService::MemberRemove);
+  cluster.AddUnary("Cluster/MemberUpdate", &cluster_, &ClusterService::MemberUpdate);
+  cluster.AddUnary("Cluster/MemberPromote", &cluster_, &ClusterService::MemberPromote);
+
+  using grpc::health::v1::HealthCheckRequest;
+  using grpc::health::v1::HealthCheckResponse;
+  RpcService health = Add("grpc.health.v1.Health");
+  health.AddUnary<HealthCheckRequest, HealthCheckResponse>(
+      "Health/Check", [this](const Call&, const HealthCheckRequest& request, auto done) {
+        health_.Check(request, std::move(done));
+      });
+  health.AddServerStream<HealthCheckRequest, HealthCheckResponse>(
+      "Health/Watch", [this](const Call&, const HealthCheckRequest& request, auto* writer) {
+        health_.Watch(request, writer);
+      });
+
+  for (const char* name :
+       {"grpc.reflection.v1.ServerReflection", "grpc.reflection.v1alpha.ServerReflection"}) {
+    Add(name).AddBidiStream<ReflectionService::Request, ReflectionService::Response>(
+        "ServerReflection/ServerReflectionInfo",
+        [this](const Call&, auto* reader, auto* writer) { reflection_.Info(reader, writer); });
+  }
+}
+
+void ServiceSet::Refresh() {
+  context_.Refresh();
+  environment_.each_second();
+  audit_.ReportDropped();
+  Compact();
+  FollowReplica();
+  loop_->PostAfter(kRefreshInterval, [this] { Refresh(); });
+}
+
+// On the services loop: reacts to changes of the state and of the leader.
+void ServiceSet::FollowReplica() {
+  context_.space().KeepAlarm();
+  if (auto users = parts_.machine->users(); users != users_) {
+    users_ = std::move(users);
+    hub_.CheckRights();
+    if (users_->enabled) auth_.StartKeepingTokens();
+  }
+  const bool serving = !draining_ && parts_.replica->leader() != 0;
+  if (serving != serving_) health_.SetServing(serving);
+  serving_ = serving;
+  if (context_.LeaderLost()) waiting_.EndWithoutLeader();
+}
+
+// On the services loop: compacts as --auto-compaction-* demands. If that fails, the next
+// compaction includes it.
+void ServiceSet::Compact() {
+  using Role = AutoCompactor::Role;
+  const Head head = parts_.machine->head();
+  const auto revision = compactor_.Next(parts_.runtime->Uptime(),
+                                        parts_.replica->leading() ? Role::kLeader : Role::kOther,
+                                        head.revision, head.compacted);
+  if (!revision) return;
+  CompactionRequest request;
+  request.set_revision(*revision);
+  parts_.replica->Propose(EncodeCommand(kvd::internal::COMPACT, request.SerializeAsString()),
+                          RequestTimeout(context_.options()), [](const ProposalResult&) {});
+}
+
+}  // namespace kv::api

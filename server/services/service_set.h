@@ -1,0 +1,92 @@
+// All services of a member and the table of their methods, without a port. The client port
+// (services.h) and the simulation pass calls to these methods.
+#pragma once
+
+#include <atomic>
+#include <functional>
+#include <memory>
+#include <string>
+
+#include "server/runtime/loop_handle.h"
+#include "server/services/auth_service.h"
+#include "server/services/authenticator.h"
+#include "server/services/cluster_service.h"
+#include "server/services/election_service.h"
+#include "server/services/health_service.h"
+#include "server/services/lock_service.h"
+#include "server/services/maintenance_service.h"
+#include "server/services/reflection_service.h"
+#include "server/services/rpc_service.h"
+#include "server/services/small_kv_service.h"
+#include "server/services/watch_service.h"
+
+namespace kv::api {
+
+class ServiceSet {
+ public:
+  struct Environment {
+    std::function<size_t()> queued_response_bytes = [] { return size_t{0}; };
+    std::function<void()> each_second = [] {};  // Runs on the services loop.
+    WatchHubOptions watch = {};
+  };
+  ServiceSet(const Options& options, const Services::Parts& parts, Environment environment);
+
+  RpcMethods TakeMethods();  // Call it once. The set must outlive every call.
+  void Start();              // Starts the periodic work.
+  void Drain();              // See Services::Drain.
+  void BeginStop();          // Ends the periodic work, and the calls that have no time limit.
+  void Stop();               // After BeginStop and the last call.
+
+  ServiceContext& context() { return context_; }
+  WatchHub& hub() { return hub_; }
+  bool draining() const { return draining_; }
+
+ private:
+  RpcService Add(const std::string& name);
+  void AddStoreServices();
+  void AddOperatorServices();
+  void Refresh();
+  void FollowReplica();
+  void Compact();
+
+  const Services::Parts parts_;
+  const Environment environment_;
+  const std::unique_ptr<Loop> point_pool_;  // Also reads history for watchers, and serves probes.
+  const std::unique_ptr<Loop> long_pool_;
+  ReadScheduler reads_;
+  ServiceContext context_;
+  WatchHub hub_;
+  AutoCompactor compactor_;             // Only for the services loop.
+  std::shared_ptr<const Users> users_;  // Likewise: those that the hub was last told to check.
+  auth::Tokens tokens_{context_.options().auth,
+                       {.machine = parts_.machine,
+                        .cluster_id = parts_.replica->cluster_id(),
+                        .member_id = parts_.replica->id(),
+                        .jwt = parts_.jwt,
+                        .service_accounts = parts_.service_accounts,
+                        .sources = parts_.sources}};
+  AuditLog audit_{parts_.runtime};
+  Authenticator authenticator_{&context_, &tokens_, &audit_};
+  AuthService auth_{&context_, &tokens_, &audit_};
+  KvService kv_{&context_};
+  SmallKvService small_kv_{&context_, &kv_};
+  AdminService admin_{parts_.admin};
+  WaitingCalls waiting_;
+  LeaseService lease_{&context_, &waiting_, &authenticator_};
+  MaintenanceService maintenance_{&context_};
+  ClusterService cluster_{&context_};
+  WatchService watch_{&context_, &hub_, &waiting_, &authenticator_};
+  InnerCalls inner_{&kv_, &lease_};
+  LockQueue lock_queue_{&context_, &inner_, &hub_, &waiting_};
+  LockService lock_{&context_, &inner_, &lock_queue_};
+  ElectionService election_{&context_, &inner_, &hub_, &waiting_, &lock_queue_};
+  HealthService health_;
+  ReflectionService reflection_;
+  RpcMethods methods_;
+  std::atomic<bool> draining_ = false;
+  bool serving_ = false;  // Only for the services loop.
+  const std::shared_ptr<LoopHandle> handle_ = std::make_shared<LoopHandle>();
+  const std::unique_ptr<Loop> loop_;
+};
+
+}  // namespace kv::api

@@ -1,13 +1,14 @@
 # The HTTP server of the client port and the admin port. It knows neither services nor a store.
 kv_module(http
-  SRCS call.cc call_session.cc connection.cc error_text.cc http1_session.cc
-       http2_request_check.cc http2_session.cc listen_url.cc loop.cc plain_http.cc server.cc
+  SRCS call.cc call_session.cc connection.cc http1_session.cc
+       http2_session.cc listen_url.cc loop.cc plain_http.cc server.cc
   ALONE http1_parser.cc
-  DEPS kv_client_memory kv_grpc_wire kv_entry kv_tls kv_base absl::status absl::statusor absl::time absl::any_invocable
-       fmt::fmt spdlog::spdlog PkgConfig::nghttp2 ZLIB::ZLIB absl::strings Boost::headers)
+  DEPS kv_client_memory kv_http2 kv_entry kv_tls kv_base absl::status absl::statusor absl::time absl::any_invocable
+       fmt::fmt spdlog::spdlog absl::strings Boost::headers)
 # Apart from the rest, so that its test can be built with mutants.
 kv_module(client_memory SRCS client_memory.cc DEPS absl::core_headers)
-# The members' own connections use this, too.
-kv_module(grpc_wire
-  SRCS flood_guard.cc grpc_wire.cc
-  DEPS absl::status absl::statusor absl::time fmt::fmt PkgConfig::nghttp2 ZLIB::ZLIB)
+# gRPC over HTTP/2, without sockets. The peer port uses it, too.
+kv_module(http2
+  SRCS error_text.cc flood_guard.cc grpc_wire.cc http2_endpoint.cc http2_request_check.cc
+  DEPS absl::status absl::statusor absl::strings absl::time fmt::fmt spdlog::spdlog
+       PkgConfig::nghttp2 ZLIB::ZLIB)

@@ -22,9 +22,8 @@ int64_t LargeBytes(const Outgoing& outgoing) {
 
 }  // namespace
 
-HttpCall::HttpCall(HttpLoop* loop, CallSession* session, int32_t stream,
-                   std::shared_ptr<ConnectionMemory> memory)
-    : loop_(loop), queue_(loop->queue()), stream_(stream), session_(session) {
+HttpCall::HttpCall(HttpLoop* loop, CallSession* session, std::shared_ptr<ConnectionMemory> memory)
+    : loop_(loop), queue_(loop->queue()), session_(session) {
   memory_.connection = std::move(memory);
 }
 

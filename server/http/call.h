@@ -18,13 +18,12 @@
 #include "server/http/call_context.h"
 #include "server/http/client_memory.h"
 #include "server/http/grpc_wire.h"
-#include "server/http/http2_request_check.h"
+#include "server/http/http2_endpoint.h"
 
 namespace kv::api {
 
 class CallSession;
 class Http1Session;
-struct Http2Callbacks;
 class Http2Session;
 class HttpLoop;
 class LoopQueue;
@@ -92,10 +91,11 @@ class RpcCall {
 };
 
 // One request and its response: an HTTP/2 stream, or one exchange on an HTTP/1 connection.
-class HttpCall final : public RpcCall, public std::enable_shared_from_this<HttpCall> {
+class HttpCall final : public RpcCall,
+                       public std::enable_shared_from_this<HttpCall>,
+                       private Http2Stream {
  public:
-  HttpCall(HttpLoop* loop, CallSession* session, int32_t stream,
-           std::shared_ptr<ConnectionMemory> memory);
+  HttpCall(HttpLoop* loop, CallSession* session, std::shared_ptr<ConnectionMemory> memory);
   ~HttpCall() override;
 
   void Send(Outgoing outgoing) override;
@@ -107,7 +107,6 @@ class HttpCall final : public RpcCall, public std::enable_shared_from_this<HttpC
  private:
   friend class CallSession;
   friend class Http1Session;
-  friend struct Http2Callbacks;
   friend class Http2Session;
   friend class HttpLoop;
 
@@ -124,7 +123,6 @@ class HttpCall final : public RpcCall, public std::enable_shared_from_this<HttpC
 
   HttpLoop* const loop_;  // Outlives all running calls. Only for the loop's thread.
   const std::shared_ptr<LoopQueue> queue_;
-  const int32_t stream_;
 
   // Constant once the service has started.
   const RpcMethod* method_ = nullptr;
@@ -137,11 +135,8 @@ class HttpCall final : public RpcCall, public std::enable_shared_from_this<HttpC
   size_t index_ = 0;                           // In the session's calls.
   bool open_ = true;                           // The stream is.
   std::optional<absl::Duration> deadline_at_;  // Uptime.
-  absl::Duration last_progress_;  // When the client last sent or took a message or 64 KiB.
-  size_t progress_bytes_ = 0;     // Since then.
-  Http2RequestCheck check_;
-  bool malformed_ = false;  // As `check_` has found.
-  size_t header_bytes_ = 0;
+  absl::Duration last_progress_;      // When the client last sent or took a message or 64 KiB.
+  size_t progress_bytes_ = 0;         // Since then.
   size_t kept_header_bytes_ = 0;      // Of the header values that the call has copied.
   std::unique_ptr<PlainHttp> plain_;  // Null for gRPC.
   Verb verb_ = Verb::kOther;
@@ -156,15 +151,12 @@ class HttpCall final : public RpcCall, public std::enable_shared_from_this<HttpC
   bool ended_ = false;           // The client's status is decided.
 
   MessageDeframer in_;
-  size_t unconsumed_bytes_ = 0;  // Received, but the stream's window is not yet opened for them.
-  bool in_closed_ = false;       // By the client.
+  bool in_closed_ = false;  // By the client.
   Next next_;
   Task on_gone_;
 
   bool headers_sent_ = false;  // Or submitted.
   Outgoing out_;
-  size_t sent_bytes_ = 0;    // Of prefix and message.
-  size_t framed_bytes_ = 0;  // Size of the DATA frame that nghttp2 sends next.
 };
 
 }  // namespace kv::api

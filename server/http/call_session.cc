@@ -39,8 +39,8 @@ const RpcMethod* FindMethod(const RpcMethods& methods, std::string_view path) {
 
 }  // namespace
 
-HttpCall& CallSession::NewCall(int32_t stream) {
-  auto call = std::make_shared<HttpCall>(loop_, this, stream, connection_->memory());
+HttpCall& CallSession::NewCall() {
+  auto call = std::make_shared<HttpCall>(loop_, this, connection_->memory());
   call->index_ = calls_.size();
   call->call_.local = connection_->peer().local;
   call->call_.address = connection_->peer().text;
@@ -298,7 +298,7 @@ void CallSession::Deliver(HttpCall& call, Outgoing outgoing) {
   if (outgoing.message) {
     KV_CHECK(!call.out_.message, "a service wrote a message before the previous one was sent");
     call.out_ = std::move(outgoing);
-    call.sent_bytes_ = 0;
+    call.sent_bytes = 0;
     Submit(call);
   } else if (ends) {
     SubmitStatus(call, *outgoing.status);
@@ -335,7 +335,7 @@ void CallSession::OnMessageSent(HttpCall& call) {
   if (call.plain_ != nullptr && !call.plain_->last_line.empty()) {
     call.out_.message = std::exchange(call.plain_->last_line, {});
   }
-  call.sent_bytes_ = 0;
+  call.sent_bytes = 0;
   if (call.out_.ready) loop_->Defer(std::exchange(call.out_.ready, nullptr), true);
   call.Recount();
 }
@@ -346,7 +346,7 @@ void CallSession::Fail(HttpCall& call, const absl::Status& status) {
   // No status can follow a part of a message, or pass a window that the client keeps closed.
   const bool blocked =
       call.headers_sent_ && (IsWindowClosed(call) || (call.plain_ != nullptr && call.out_.message));
-  if (call.sent_bytes_ > 0 || call.framed_bytes_ > 0 || blocked) return ResetStream(call);
+  if (call.sent_bytes > 0 || call.framed_bytes > 0 || blocked) return ResetStream(call);
   Cancel(call);
   SubmitStatus(call, Shortened(status));
   call.Recount();

@@ -33,7 +33,7 @@ class CallSession : public HttpSession {
 
  protected:
   // The steps of a call, in order.
-  HttpCall& NewCall(int32_t stream);
+  HttpCall& NewCall();
   void OnHeader(HttpCall& call, std::string_view name, std::string_view value);  // Lower-case name.
   void OnPlainHeaders(HttpCall& call);
   void OnData(HttpCall& call, std::string_view bytes);
@@ -77,7 +77,5 @@ class CallSession : public HttpSession {
   void Cancel(HttpCall& call);  // Tells the service that the client is gone.
   void Remove(HttpCall& call);
 };
-
-inline constexpr std::string_view kGrpcEncodings = "identity,gzip";
 
 }  // namespace kv::api

@@ -156,11 +156,11 @@ bool HttpConnection::Process(std::string_view plain, absl::Duration began) {
 // The next bytes for the socket; empty if there are none. Nothing: the connection must close.
 std::optional<std::string_view> HttpConnection::NextOutput() {
   if (!unsent_.empty()) return unsent_;
-  std::vector<uint8_t>& out = loop_->out_buffer();
+  std::string& out = loop_->out_buffer();
   out.clear();
   if (!session_->FillOutput()) return std::nullopt;
-  if (tls_ == nullptr) return View(out, out.size());
-  if (!tls_->Encrypt(View(out, out.size()))) return std::nullopt;
+  if (tls_ == nullptr) return out;
+  if (!tls_->Encrypt(out)) return std::nullopt;
   if (session_->finished()) tls_->Close();
   unsent_ = tls_->TakeOutput();
   return unsent_;

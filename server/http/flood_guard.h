@@ -24,8 +24,7 @@ class FloodGuard {
 
   // On a connection for a single call, headers and pings use the budget, too.
   enum class Calls { kMany, kOne };
-  explicit FloodGuard(absl::Duration now, Calls calls = Calls::kMany)
-      : calls_(calls), counted_at_(now) {}
+  explicit FloodGuard(Calls calls) : calls_(calls) {}
 
   // Takes all bytes of the connection as they arrive. False: the budget is exhausted. It parses the
   // frame headers itself because nghttp2 does not report all of these frames.

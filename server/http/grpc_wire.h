@@ -16,6 +16,8 @@
 
 namespace kv::api {
 
+inline constexpr std::string_view kGrpcEncodings = "identity,gzip";  // That requests may have.
+
 // The header `grpc-timeout`: up to eight digits and a unit. Nothing if it is malformed.
 std::optional<absl::Duration> ParseTimeout(std::string_view text);
 

@@ -8,7 +8,6 @@
 #include <algorithm>
 #include <cstdint>
 #include <utility>
-#include <vector>
 
 #include "server/http/loop.h"
 #include "server/http/plain_http.h"
@@ -64,7 +63,7 @@ size_t Http1Session::bytes() const {
 }
 
 void Http1Session::OnRequestBegin() {
-  call_ = &NewCall(0);
+  call_ = &NewCall();
   call_->plain_ = std::make_unique<PlainHttp>();
   in_headers_ = true;
   connection_->CloseAt(loop_->now() + loop_->options().handshake_timeout);
@@ -117,7 +116,7 @@ void Http1Session::SubmitReset(HttpCall&) {
 
 bool Http1Session::FillOutput() {
   if (reset_) return false;
-  const std::vector<uint8_t>& out = loop_->out_buffer();
+  const std::string& out = loop_->out_buffer();
   while (out.size() < out.capacity()) {
     if (!framing_.empty()) {
       framing_.erase(0, Write(framing_));
@@ -133,10 +132,9 @@ bool Http1Session::FillOutput() {
 }
 
 size_t Http1Session::Write(std::string_view bytes) {
-  std::vector<uint8_t>& out = loop_->out_buffer();
+  std::string& out = loop_->out_buffer();
   const size_t size = std::min(bytes.size(), out.capacity() - out.size());
-  const auto* from = reinterpret_cast<const uint8_t*>(bytes.data());
-  out.insert(out.end(), from, from + size);
+  out += bytes.substr(0, size);
   return size;
 }
 
@@ -147,10 +145,10 @@ void Http1Session::WriteMessage(HttpCall& call) {
     framing_ += fmt::format("{:x}\r\n", message.size());
     return;
   }
-  const size_t written = Write(message.substr(call.sent_bytes_));
+  const size_t written = Write(message.substr(call.sent_bytes));
   call.Progress(written);
-  call.sent_bytes_ += written;
-  if (call.sent_bytes_ < message.size()) return;
+  call.sent_bytes += written;
+  if (call.sent_bytes < message.size()) return;
   if (std::exchange(in_chunk_, false)) framing_ += "\r\n";
   OnMessageSent(call);
 }

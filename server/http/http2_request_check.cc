@@ -8,7 +8,7 @@
 #include <utility>
 
 #include "absl/strings/ascii.h"
-#include "server/http/plain_http.h"
+#include "absl/strings/match.h"
 
 namespace kv::api {
 namespace {
@@ -33,7 +33,7 @@ bool Http2RequestCheck::AddHeader(std::string_view name, std::string_view value)
   if (!Passes(nghttp2_check_header_value, value)) return false;
   if (name.starts_with(':')) return !pseudo_headers_ended_ && AddPseudoHeader(name, value);
   pseudo_headers_ended_ = true;
-  if (name == "te") return value == "trailers" || ToLowerAscii(value) == "trailers";
+  if (name == "te") return absl::EqualsIgnoreCase({value.data(), value.size()}, "trailers");
   if (name == "host") return AddOnce(kHost);
   if (name == "content-length") {
     uint64_t length = 0;

@@ -1,30 +1,24 @@
-// HTTP/2 on one connection, with a call on each stream. libnghttp2 does the framing.
+// HTTP/2 on one connection of a client: a call on each stream of an Http2Endpoint.
 #pragma once
 
-#include <nghttp2/nghttp2.h>
-
-#include <cstdint>
 #include <string_view>
 
 #include "absl/status/status.h"
 #include "absl/time/time.h"
 #include "server/http/call.h"
 #include "server/http/call_session.h"
-#include "server/http/flood_guard.h"
+#include "server/http/http2_endpoint.h"
 
 namespace kv::api {
 
-class Http2Session final : public CallSession {
+class Http2Session final : public CallSession, private Http2Endpoint::Owner {
  public:
   Http2Session(HttpLoop* loop, HttpConnection* connection);
-  ~Http2Session() override;
-  Http2Session(const Http2Session&) = delete;
-  Http2Session& operator=(const Http2Session&) = delete;
 
   bool Receive(std::string_view bytes) override;
   bool FillOutput() override;
   bool wants_input() const override;
-  size_t bytes() const override;
+  size_t bytes() const override { return endpoint_.bytes(); }
   bool finished() const override;
   bool idle() const override { return calls_.empty(); }
   bool Tick() override;
@@ -33,34 +27,38 @@ class Http2Session final : public CallSession {
   void OnClose() override;
 
  private:
-  friend struct Http2Callbacks;
+  static HttpCall& CallOf(Http2Stream& stream) { return static_cast<HttpCall&>(stream); }
 
-  void OnSettings();
-  void OnPing();
-  // Sends GOAWAY with ENHANCE_YOUR_CALM and the reason. The connection closes soon after.
-  void RejectFlood(std::string_view reason);
-  bool HasRoomFor(size_t bytes);  // In the output. Counts a frame.
+  // For the endpoint.
+  void OnSettings() override { connection_->CloseAt(absl::InfiniteDuration()); }
+  void OnFlood(std::string_view reason) override;
+  Http2Stream* OnRequest() override;
+  void OnHeader(Http2Stream& stream, std::string_view name, std::string_view value) override {
+    CallSession::OnHeader(CallOf(stream), name, value);
+  }
+  void OnHeaders(Http2Stream& stream, const absl::Status& error) override;
+  void OnData(Http2Stream& stream, std::string_view bytes) override;
+  void OnEndOfStream(Http2Stream& stream) override { CallSession::OnEndOfStream(CallOf(stream)); }
+  void OnMalformed(Http2Stream& stream) override;
+  void OnStreamClose(Http2Stream& stream, std::string_view) override {
+    CallSession::OnStreamClose(CallOf(stream));
+  }
+  Http2Endpoint::Body NextBody(Http2Stream& stream) override;
+  void OnSent(Http2Stream& stream, size_t bytes, bool message_ends) override;
+  bool OnResponseSent(Http2Stream& stream) override;
 
-  void OnBeginHeaders(int32_t stream);
-  void OnHeaders(HttpCall& call);
-  // Resets the stream of a request that is not `valid`. Returns whether the request is still valid.
-  bool Require(HttpCall& call, bool valid);
+  // For CallSession.
   void SubmitOutput(HttpCall& call) override;
-  void SubmitOnlyStatus(HttpCall& call, const absl::Status& status);
-  void SubmitHttpError(HttpCall& call, std::string_view code);
-  void SubmitReset(HttpCall& call) override;
-  bool IsWindowClosed(const HttpCall& call) const override;
+  void SubmitReset(HttpCall& call) override { endpoint_.Reset(call); }
+  bool IsWindowClosed(const HttpCall& call) const override {
+    return endpoint_.IsWindowClosed(call);
+  }
   void OpenWindow(HttpCall& call) override;
 
-  nghttp2_session* session_ = nullptr;
-  bool flooded_ = false;     // Further input is dropped.
-  int frames_left_ = 0;      // Of this turn's output.
-  bool in_headers_ = false;  // A header block is incomplete.
-
+  Http2Endpoint endpoint_;
   absl::Duration last_input_;
   absl::Duration pinged_at_;  // When the server last sent a ping.
   bool awaits_pong_ = false;
-  FloodGuard flood_guard_;
 };
 
 }  // namespace kv::api

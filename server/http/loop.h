@@ -114,7 +114,7 @@ class HttpLoop {
   // Whether a connection that has worked since `began` has used up its share of this turn.
   bool ShareIsUsed(absl::Duration began) const { return Clock() - began >= kShare; }
   std::vector<uint8_t>& in_buffer() { return in_buffer_; }
-  std::vector<uint8_t>& out_buffer() { return out_buffer_; }
+  std::string& out_buffer() { return out_buffer_; }
 
   // Runs `task`, or `callback` with `argument`, later in this turn, when no function of a session
   // or of nghttp2 is on the stack.
@@ -191,7 +191,7 @@ class HttpLoop {
   std::deque<HttpConnection*> busy_;
   std::vector<LoopQueue::Task> deferred_;
   std::vector<uint8_t> in_buffer_;
-  std::vector<uint8_t> out_buffer_;
+  std::string out_buffer_;
   LoopQueue::Items queued_;
   absl::Duration now_;
   absl::Duration next_tick_;

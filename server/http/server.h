@@ -6,7 +6,8 @@
 //   HttpLoop        one thread with an epoll set; a connection stays on its loop
 //   HttpConnection  one socket, its buffers and its time limit, whatever the protocol
 //   CallSession     the calls of a connection, whatever the version of HTTP
-//   Http2Session    adds HTTP/2: streams, flow control, floods, keepalive
+//   Http2Session    adds HTTP/2: a call on each stream, and keepalive
+//   Http2Endpoint   frames, flow control and floods; the peer port uses it, too
 //   Http1Session    adds HTTP/1: one call at a time
 //   HttpCall        one request and its response; its service may answer from any thread
 //   MemoryBudget    what clients make this process hold

@@ -110,10 +110,7 @@ bool Connection::Receive(uint64_t reader) {
   if (*got > 0) {
     last_input_ = runtime_->Uptime();
     pinged_ = false;
-    const std::string_view input(buffer.data(), *got);
-    absl::Status valid = calls() || flood_guard_.AllowFrames(input, /*open_streams=*/1, last_input_)
-                             ? stream_.Receive(input)
-                             : absl::ResourceExhaustedError("it has sent too many control frames");
+    absl::Status valid = stream_.Receive({buffer.data(), *got}, last_input_);
     if (!valid.ok()) Lose(std::move(valid));
   }
   Flush();
@@ -123,13 +120,9 @@ bool Connection::Receive(uint64_t reader) {
 std::optional<Connection::Event> Connection::Next(uint64_t reader) {
   MutexLock lock(mutex_);
   if (reader != reader_) return std::nullopt;
-  if (!ended_ && !accepted_) {
-    const bool accepted = calls() ? stream_.accepted() : !stream_.method().empty();
-    if (accepted) {
-      accepted_ = true;
-      if (calls()) return Event{.kind = Event::Kind::kAccepted};
-      return Event{.kind = Event::Kind::kMethod, .message = stream_.method()};
-    }
+  if (!ended_ && stream_.accepted() && !std::exchange(accepted_, true)) {
+    if (calls()) return Event{.kind = Event::Kind::kAccepted};
+    return Event{.kind = Event::Kind::kMethod, .message = stream_.method()};
   }
   if (!ended_) {
     if (paused_) return std::nullopt;
@@ -259,7 +252,7 @@ void Connection::Tick() {
   } else if (silence >= (calls() ? kCalleeSilence : kCallerSilence)) {
     Lose(MakeStatus(absl::StatusCode::kUnavailable, "it has not answered for {}",
                     absl::FormatDuration(absl::Trunc(silence, absl::Seconds(1)))));
-  } else if (!calls() && stream_.method().empty() && now - begun_ >= kMethodTimeout) {
+  } else if (!calls() && !stream_.accepted() && now - begun_ >= kMethodTimeout) {
     Lose(MakeStatus(absl::StatusCode::kDeadlineExceeded, "no request headers received within {}",
                     absl::FormatDuration(kMethodTimeout)));
   } else if (now - last_progress_ >= kMessageTimeout) {

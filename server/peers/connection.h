@@ -16,7 +16,6 @@
 #include "absl/time/time.h"
 #include "base/mutex.h"
 #include "server/http/client_memory.h"
-#include "server/http/flood_guard.h"
 #include "server/peers/grpc_stream.h"
 #include "server/peers/transport.h"
 #include "server/runtime/loop_handle.h"
@@ -116,7 +115,6 @@ class Connection final : public std::enable_shared_from_this<Connection> {
   uint64_t reader_ ABSL_GUARDED_BY(mutex_) = 0;  // Counts the changes of `loop_`.
   absl::Duration last_input_ ABSL_GUARDED_BY(mutex_);
   bool pinged_ ABSL_GUARDED_BY(mutex_) = false;  // Since the last input.
-  api::FloodGuard flood_guard_ ABSL_GUARDED_BY(mutex_){begun_, api::FloodGuard::Calls::kOne};
   // When the caller's message last made enough progress, and the bytes received until then.
   absl::Duration last_progress_ ABSL_GUARDED_BY(mutex_) = begun_;
   uint64_t progress_bytes_ ABSL_GUARDED_BY(mutex_) = 0;

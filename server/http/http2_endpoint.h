@@ -1,0 +1,143 @@
+// One end of an HTTP/2 connection that carries gRPC, for the client port (Http2Session) and for the
+// peer port (GrpcStream). No other class drives libnghttp2.
+//
+// It parses and writes frames, checks requests, frames outgoing messages and their status, controls
+// the flow, and detects floods. Its owner decides what the streams mean. Bytes go in, and bytes
+// come out: it uses no socket, thread or clock, so the simulation runs it, too. Not thread-safe.
+// Sources: RFC 9113, and PROTOCOL-HTTP2.md of the gRPC project.
+#pragma once
+
+#include <nghttp2/nghttp2.h>
+
+#include <cstddef>
+#include <cstdint>
+#include <span>
+#include <string>
+#include <string_view>
+#include <utility>
+
+#include "absl/status/status.h"
+#include "absl/time/time.h"
+#include "server/http/flood_guard.h"
+#include "server/http/http2_request_check.h"
+
+namespace kv::api {
+
+// The endpoint's state of one stream. The owner derives its call from it, so that a stream needs no
+// allocation of its own. It must exist until OnStreamClose or Detach.
+struct Http2Stream {
+  int32_t id = 0;
+  Http2RequestCheck check;
+  bool malformed = false;       // As `check` has found.
+  size_t header_bytes = 0;      // Received.
+  size_t unconsumed_bytes = 0;  // Received, but the window is not yet opened for them.
+  size_t sent_bytes = 0;        // Of the current message, with its prefix.
+  size_t framed_bytes = 0;      // Size of the DATA frame that nghttp2 sends next.
+};
+
+class Http2Endpoint {
+ public:
+  struct Options {
+    bool is_client = false;
+    FloodGuard::Calls calls = FloodGuard::Calls::kMany;
+    uint32_t streams_max = 0;       // That the other end may open.
+    int32_t window_bytes = 0;       // Of each stream, and of the connection.
+    uint32_t header_bytes_max = 0;  // Of one stream.
+    absl::Duration ping_interval_min = absl::ZeroDuration();
+  };
+
+  // What a stream has to send next.
+  struct Body {
+    const std::string* message = nullptr;  // Null: there is none now.
+    const absl::Status* status = nullptr;  // If not null, the stream ends after `message`.
+    bool is_grpc = true;                   // Otherwise there are no prefixes and no trailers.
+  };
+
+  // Runs within Receive, FillOutput and RejectFlood. It may call all other functions.
+  class Owner {
+   public:
+    virtual ~Owner() = default;
+    virtual void OnSettings() {}
+    virtual void OnFlood(std::string_view reason) = 0;  // Further input is dropped.
+
+    // The input of a stream, in order. Only a client gets the fields of trailers.
+    virtual Http2Stream* OnRequest() = 0;  // Returns null to refuse the stream.
+    virtual void OnHeader(Http2Stream& stream, std::string_view name, std::string_view value) = 0;
+    // The headers are complete. They are valid, unless `error` says that they are too large.
+    virtual void OnHeaders(Http2Stream& stream, const absl::Status& error) = 0;
+    virtual void OnData(Http2Stream& stream, std::string_view bytes) = 0;  // See OpenWindow.
+    virtual void OnEndOfStream(Http2Stream& stream) = 0;
+    virtual void OnMalformed(Http2Stream& stream) = 0;  // No input follows. Call Reset.
+    virtual void OnStreamClose(Http2Stream& stream, std::string_view reason) = 0;
+
+    // The output of a stream. The message is copied only once, into the output of FillOutput.
+    virtual Body NextBody(Http2Stream& stream) = 0;
+    virtual void OnSent(Http2Stream& stream, size_t bytes, bool message_ends) = 0;
+    // The response is complete. Returns whether to reset the stream, so that the client stops.
+    virtual bool OnResponseSent(Http2Stream&) { return false; }
+  };
+
+  Http2Endpoint(Owner* owner, const Options& options);
+  ~Http2Endpoint() { nghttp2_session_del(session_); }
+  Http2Endpoint(const Http2Endpoint&) = delete;
+  Http2Endpoint& operator=(const Http2Endpoint&) = delete;
+
+  // Both return false if the connection must close at once. `now` is the uptime.
+  bool Receive(std::string_view bytes, absl::Duration now);
+  // Appends the next frames until `output` has `room` bytes, and at least one if it is empty.
+  bool FillOutput(std::string& output, size_t room);
+
+  // One of these sends the headers of a stream. Its body comes from NextBody.
+  void Request(Http2Stream& stream, std::string_view method);
+  void Respond(const Http2Stream& stream);
+  void RespondWithStatus(const Http2Stream& stream, const absl::Status& status);  // No body.
+  using Headers = std::span<const std::pair<std::string_view, std::string>>;
+  void RespondPlain(const Http2Stream& stream, int code, Headers headers, bool has_body);
+
+  // NextBody has something new.
+  void Resume(const Http2Stream& stream) { nghttp2_session_resume_data(session_, stream.id); }
+  // Lets the other end send as many bytes again as OnData has got. Until then it is held back, on
+  // this stream only.
+  void OpenWindow(Http2Stream& stream);
+  void Reset(const Http2Stream& stream);
+  void Detach(const Http2Stream& stream);  // The owner gets no further call for the stream.
+  bool IsWindowClosed(const Http2Stream& stream) const;  // By the other end.
+  bool HasSentAll(const Http2Stream& stream) const;
+
+  void Ping() { nghttp2_submit_ping(session_, NGHTTP2_FLAG_NONE, nullptr); }
+  // The other end may open no more streams.
+  void GoAway(uint32_t code = NGHTTP2_NO_ERROR, std::string_view reason = {});
+  void RejectFlood(std::string_view reason);  // Sends GOAWAY with the reason, and calls OnFlood.
+
+  bool flooded() const { return flooded_; }
+  bool expects_input() const { return nghttp2_session_want_read(session_) != 0; }
+  bool has_output() const { return nghttp2_session_want_write(session_) != 0; }
+  size_t queued_frames() const { return nghttp2_session_get_outbound_queue_size(session_); }
+  size_t bytes() const;  // Memory in use that the other end can make grow.
+
+ private:
+  struct Callbacks;
+
+  Http2Stream* Find(int32_t id) const;  // Null if the stream was refused or is detached.
+  void OnBeginRequest(int32_t id);
+  void OnRequestFrame(Http2Stream& stream, const nghttp2_frame& frame);
+  // Reports a request that is not `valid`. Returns whether the request is still valid.
+  bool Require(Http2Stream& stream, bool valid);
+  bool HasRoomFor(size_t bytes);  // In the output. Counts a frame.
+
+  Owner* const owner_;
+  const Options options_;
+  nghttp2_session* session_ = nullptr;
+  FloodGuard flood_guard_;
+  bool flooded_ = false;
+  bool in_headers_ = false;  // The header block of a request is incomplete.
+  size_t open_requests_ = 0;
+  absl::Duration now_;  // Of the last input.
+
+  // Only during FillOutput.
+  std::string* output_ = nullptr;
+  size_t room_ = 0;
+  int frames_left_ = 0;
+};
+
+}  // namespace kv::api

@@ -4,4 +4,4 @@ kv_module(base SELDOM
   DEPS OpenSSL::Crypto absl::status absl::statusor absl::strings fmt::fmt)
 kv_module(x509 SELDOM
   SRCS x509/certificates.cc x509/chain.cc x509/names.cc
-  DEPS kv_base OpenSSL::SSL absl::time)
+  DEPS kv_base OpenSSL::SSL absl::strings absl::time)

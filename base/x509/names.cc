@@ -8,6 +8,8 @@
 #include <string_view>
 #include <vector>
 
+#include "absl/strings/ascii.h"
+
 namespace kv::tls {
 namespace {
 
@@ -21,16 +23,11 @@ std::string BytesOf(const ASN1_STRING* text) {
   return {bytes, bytes + ASN1_STRING_length(text)};
 }
 
-std::string LowerCase(std::string text) {
-  for (char& c : text) c = c >= 'A' && c <= 'Z' ? static_cast<char>(c - 'A' + 'a') : c;
-  return text;
-}
-
 // Empty for the kinds of names that Go ignores.
 std::optional<Name> NameOf(const GENERAL_NAME& name) {
   if (name.type == GEN_IPADD) return Name{name.type, BytesOf(name.d.ip)};
   if (name.type != GEN_DNS && name.type != GEN_EMAIL && name.type != GEN_URI) return std::nullopt;
-  return Name{name.type, LowerCase(BytesOf(name.d.ia5))};
+  return Name{name.type, absl::AsciiStrToLower(BytesOf(name.d.ia5))};
 }
 
 std::vector<Name> NamesOf(const X509& certificate) {
@@ -128,7 +125,7 @@ bool IsAddress(const std::string& host) { return !AddressBytes(host).empty(); }
 bool IsValidFor(const X509& certificate, const std::string& host) {
   const std::string address =
       AddressBytes(host.substr(0, host.find('%')));  // Without an IPv6 zone.
-  const std::string whole = LowerCase(host);
+  const std::string whole = absl::AsciiStrToLower(host);
   const std::string_view domain(whole.data(), whole.size() - (whole.ends_with('.') ? 1 : 0));
   return std::ranges::any_of(NamesOf(certificate), [&](const Name& name) {
     if (!address.empty()) {

@@ -5,6 +5,7 @@
 #include <algorithm>
 #include <utility>
 
+#include "absl/strings/match.h"
 #include "base/check.h"
 #include "base/status.h"
 #include "server/http/loop.h"
@@ -94,7 +95,7 @@ void CallSession::OnHeader(HttpCall& call, std::string_view name, std::string_vi
 
 void CallSession::OnMetadata(HttpCall& call, std::string_view name, std::string_view value) {
   constexpr std::string_view kJsonPrefix = "grpc-metadata-";
-  constexpr std::string_view kBearer = "bearer ";
+  constexpr absl::string_view kBearer = "bearer ";
   if (call.plain_ != nullptr && name.starts_with(kJsonPrefix))
     name.remove_prefix(kJsonPrefix.size());
   if (name == "hasleader") {
@@ -103,8 +104,8 @@ void CallSession::OnMetadata(HttpCall& call, std::string_view name, std::string_
     call.call_.token = value;
     call.kept_header_bytes_ += value.size();
   } else if (name == "authorization" && call.call_.token.empty()) {
-    if (ToLowerAscii(value.substr(0, kBearer.size())) == kBearer)
-      value.remove_prefix(kBearer.size());
+    const bool bearer = absl::StartsWithIgnoreCase({value.data(), value.size()}, kBearer);
+    if (bearer) value.remove_prefix(kBearer.size());
     call.call_.token = value;
     call.kept_header_bytes_ += value.size();
   } else if (name == "client-api-version") {

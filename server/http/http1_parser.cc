@@ -8,6 +8,7 @@
 #include <netinet/in.h>
 
 #include <algorithm>
+#include <boost/beast/core/string.hpp>
 #include <boost/beast/http/basic_parser.hpp>
 #include <boost/beast/http/error.hpp>
 #include <boost/beast/http/status.hpp>
@@ -17,7 +18,6 @@
 #include <utility>
 
 #include "absl/strings/ascii.h"
-#include "server/http/plain_http.h"
 
 namespace kv::api {
 namespace {
@@ -135,7 +135,7 @@ class BeastParser final : public Http1Parser, private beast::http::basic_parser<
                        Error&) override {
     head_.is_http11 = version == 11;
     std::string target(StdView(sent_target));
-    const std::string scheme = ToLowerAscii(target.substr(0, target.find("://")));
+    const std::string scheme = absl::AsciiStrToLower(target.substr(0, target.find("://")));
     if (scheme.size() < target.size() && (scheme == "http" || scheme == "https")) {
       target.erase(0, scheme.size() + 3);
       url_host_ = target.substr(0, target.find_first_of("/?"));
@@ -165,11 +165,12 @@ class BeastParser final : public Http1Parser, private beast::http::basic_parser<
     } else if (field == beast::http::field::content_length) {
       if (!std::ranges::all_of(value, IsDigit)) Refuse(400, "Content-Length must be one number");
     } else if (field == beast::http::field::transfer_encoding) {
-      CheckTransferEncoding(ToLowerAscii(value));
+      CheckTransferEncoding(absl::AsciiStrToLower(std::string(value)));
     } else if (field == beast::http::field::expect) {
-      head_.expects_continue = head_.is_http11 && ToLowerAscii(value) == "100-continue";
+      head_.expects_continue = head_.is_http11 && beast::iequals(sent_value, "100-continue");
     }
-    if (refusal_code_ == 0) listener_->OnRequestHeader(ToLowerAscii(StdView(name)), value);
+    if (refusal_code_ != 0) return;
+    listener_->OnRequestHeader(absl::AsciiStrToLower(std::string(StdView(name))), value);
   }
 
   // RFC 9112, sections 6.1 and 6.3. Beast refuses "chunked" twice, and with Content-Length.

@@ -6,7 +6,9 @@
 #include <array>
 #include <charconv>
 #include <cstdint>
+#include <nlohmann/json.hpp>
 
+#include "absl/strings/match.h"
 #include "base/status.h"
 #include "server/http/error_text.h"
 
@@ -22,8 +24,6 @@ int HttpCodeOf(absl::StatusCode code) {
   const auto number = static_cast<size_t>(code);
   return number < kByGrpcCode.size() ? kByGrpcCode[number] : 500;
 }
-
-char LowerAscii(char c) { return c >= 'A' && c <= 'Z' ? static_cast<char>(c - 'A' + 'a') : c; }
 
 std::string PercentDecode(std::string_view text) {
   std::string decoded;
@@ -137,26 +137,15 @@ bool IsHostAllowed(const std::vector<std::string>& allowed, std::string_view aut
   const std::string_view host = authority.starts_with('[')
                                     ? authority.substr(1, authority.find(']') - 1)
                                     : authority.substr(0, authority.find(':'));
-  return std::ranges::any_of(allowed, [host](std::string_view name) {
-    return std::ranges::equal(name, host, {}, LowerAscii, LowerAscii);
+  return std::ranges::any_of(allowed, [host](const std::string& name) {
+    return absl::EqualsIgnoreCase(name, {host.data(), host.size()});
   });
 }
 
-std::string ToLowerAscii(std::string_view text) {
-  std::string lower(text);
-  std::ranges::transform(lower, lower.begin(), LowerAscii);
-  return lower;
-}
-
 std::string QuoteJson(std::string_view text) {
-  const bool is_utf8 = IsUtf8(text);
-  std::string quoted = "\"";
-  for (const char c : text) {
-    const auto byte = static_cast<unsigned char>(c);
-    if (c == '"' || c == '\\') quoted += '\\';
-    quoted += byte < 0x20 || (byte >= 0x80 && !is_utf8) ? ' ' : c;
-  }
-  return quoted + '"';
+  using nlohmann::json;
+  return json(text).dump(/*indent=*/-1, ' ', /*ensure_ascii=*/false,
+                         json::error_handler_t::replace);
 }
 
 }  // namespace kv::api

@@ -2,7 +2,6 @@
 
 #include <atomic>
 #include <utility>
-#include <vector>
 
 #include "base/status.h"
 #include "proto/internal/parse.h"
@@ -23,23 +22,26 @@ absl::Status Unsent(const std::string& target, std::string_view why) {
   return MakeStatus(absl::StatusCode::kUnavailable, "cannot reach {}: {}", target, why);
 }
 
-}  // namespace
-
-class CallLink::Stream final : public Connection::Handler {
- public:
-  explicit Stream(std::shared_ptr<CallLink> link) : link_(std::move(link)) {}
-
-  void OnAccepted() override { link_->OnAccepted(); }
-  void OnMessage(std::string bytes) override {
-    pb::CallAnswer answer;
-    if (ParseFromPeer(bytes, answer)) link_->OnAnswer(answer);
+std::string EncodeCallAnswer(uint64_t id, absl::StatusOr<std::string> result,
+                             size_t body_bytes_max) {
+  // The caller would end the connection because of such an answer, and all other calls with it.
+  if (result.ok() && result->size() > body_bytes_max) {
+    result =
+        MakeStatus(absl::StatusCode::kUnknown, "the answer has {} bytes, more than the limit of {}",
+                   result->size(), body_bytes_max);
   }
-  void OnRoom() override { link_->OnRoom(); }
-  void OnEnd(const absl::Status& why) override { link_->OnEnd(why); }
+  pb::CallAnswer answer;
+  answer.set_id(id);
+  if (result.ok()) {
+    answer.set_body(*std::move(result));
+  } else {
+    answer.set_code(static_cast<uint32_t>(result.status().code()));
+    answer.set_message(std::string(Message(result.status())));
+  }
+  return answer.SerializeAsString();
+}
 
- private:
-  const std::shared_ptr<CallLink> link_;
-};
+}  // namespace
 
 CallLink::CallLink(std::shared_ptr<PeerPort> port, std::string target)
     : port_(std::move(port)), target_(std::move(target)) {}
@@ -59,16 +61,16 @@ void CallLink::Call(const std::string& method, std::string request, absl::Durati
 std::string_view CallLink::Queue(Pending& call, bool* dial) {
   MutexLock lock(mutex_);
   if (closed_) return "this process is stopping";
-  if (unsent_.size() >= kUnsentMax) return "too many calls are waiting";
-  call.number = next_number_++;
-  unsent_.push_back(std::move(call));
+  if (unsent_ >= kUnsentMax) return "too many calls are waiting";
+  calls_.emplace_hint(calls_.end(), next_number_++, std::move(call));
+  ++unsent_;
   *dial = !std::exchange(dialing_, true);
   if (accepted_) SendQueued();
   return {};
 }
 
 void CallLink::Dial() {
-  port_->Begin(target_, kAskMethod, std::make_unique<Stream>(shared_from_this()),
+  port_->Begin(target_, kAskMethod, shared_from_this(),
                [self = shared_from_this()](absl::StatusOr<std::shared_ptr<Connection>> connection) {
                  if (!connection.ok()) return self->OnEnd(connection.status());
                  {
@@ -93,77 +95,70 @@ void CallLink::OnRoom() {
 
 void CallLink::SendQueued() {
   const absl::Duration now = port_->runtime()->Uptime();
-  for (; !unsent_.empty() && connection_->has_room(); unsent_.pop_front()) {
-    Pending& next = unsent_.front();
+  auto it = calls_.upper_bound(last_sent_);
+  for (; it != calls_.end() && connection_->has_room(); ++it) {
+    Pending& next = it->second;
     pb::Call call;
-    call.set_id(next.number);
+    call.set_id(it->first);
     call.set_method(next.method);
     call.set_body(std::exchange(next.request, {}));
     call.set_deadline_ms(EncodeDeadline(next.deadline - now));
     connection_->Send(call.SerializeAsString());
-    sent_.emplace(next.number, std::move(next));
+    next.sent = true;
+    last_sent_ = it->first;
+    --unsent_;
   }
 }
 
-void CallLink::OnAnswer(pb::CallAnswer& answer) {
+void CallLink::OnMessage(std::string bytes) {
+  pb::CallAnswer answer;
+  if (!ParseFromPeer(bytes, answer)) return;
   Network::CallDone done;
   {
     MutexLock lock(mutex_);
-    auto it = sent_.find(answer.id());
-    if (it == sent_.end()) return;
+    auto it = calls_.find(answer.id());
+    if (it == calls_.end() || !it->second.sent) return;
     done = std::move(it->second.done);
-    sent_.erase(it);
+    calls_.erase(it);
   }
   if (answer.code() == 0) return std::move(done)(std::move(*answer.mutable_body()));
   std::move(done)(absl::Status(static_cast<absl::StatusCode>(answer.code()), answer.message()));
 }
 
 void CallLink::OnEnd(const absl::Status& why) {
-  std::deque<Pending> unsent;
-  std::map<uint64_t, Pending> sent;
+  Calls calls;
   {
     MutexLock lock(mutex_);
     connection_.reset();
     dialing_ = accepted_ = false;
-    unsent.swap(unsent_);
-    sent.swap(sent_);
+    calls.swap(calls_);
+    unsent_ = 0;
   }
-  for (Pending& call : unsent) std::move(call.done)(Unsent(target_, Message(why)));
-  for (auto& [number, call] : sent) {
-    std::move(call.done)(MakeStatus(absl::StatusCode::kUnknown,
-                                    "lost the connection to {} before it answered: {}", target_,
-                                    Message(why)));
+  const absl::Status lost =
+      MakeStatus(absl::StatusCode::kUnknown, "lost the connection to {} before it answered: {}",
+                 target_, Message(why));
+  for (auto& [number, call] : calls) {
+    std::move(call.done)(call.sent ? lost : Unsent(target_, Message(why)));
   }
 }
 
 bool CallLink::Sweep(absl::Duration now) {
-  std::vector<Network::CallDone> unsent;
-  std::vector<Network::CallDone> sent;
+  Calls expired;
   bool waiting = false;
   {
     MutexLock lock(mutex_);
-    for (auto it = unsent_.begin(); it != unsent_.end();) {
-      if (it->deadline > now) {
-        ++it;
-        continue;
-      }
-      unsent.push_back(std::move(it->done));
-      it = unsent_.erase(it);
+    for (auto next = calls_.begin(); next != calls_.end();) {
+      const auto it = next++;
+      if (it->second.deadline > now) continue;
+      if (!it->second.sent) --unsent_;
+      expired.insert(calls_.extract(it));
     }
-    for (auto it = sent_.begin(); it != sent_.end();) {
-      if (it->second.deadline > now) {
-        ++it;
-        continue;
-      }
-      sent.push_back(std::move(it->second.done));
-      it = sent_.erase(it);
-    }
-    waiting = !unsent_.empty() || !sent_.empty();
+    waiting = !calls_.empty();
   }
-  for (Network::CallDone& done : unsent) std::move(done)(Unsent(target_, "deadline exceeded"));
-  for (Network::CallDone& done : sent) {
-    std::move(done)(
-        MakeStatus(absl::StatusCode::kDeadlineExceeded, "{} did not answer in time", target_));
+  for (auto& [number, call] : expired) {
+    std::move(call.done)(call.sent
+                             ? absl::DeadlineExceededError(target_ + " did not answer in time")
+                             : Unsent(target_, "deadline exceeded"));
   }
   return waiting;
 }
@@ -191,46 +186,6 @@ class CallTable::Session final : public Connection::Handler {
   void OnEnd(const absl::Status&) override { connection_.Close(absl::OkStatus()); }
 
  private:
-  // Sends the answer to one call, on any thread, also after the end of the connection.
-  class Answer {
-   public:
-    Answer(std::shared_ptr<Connection> connection, std::shared_ptr<std::atomic<int>> open,
-           uint64_t id, size_t body_bytes_max)
-        : connection_(std::move(connection)),
-          open_(std::move(open)),
-          id_(id),
-          body_bytes_max_(body_bytes_max) {
-      if (open_->fetch_add(1) + 1 < kOpenCallsMax) return;
-      connection_->Pause();
-      if (*open_ < kOpenCallsMax) connection_->Resume();  // One was answered in the meantime.
-    }
-
-    void operator()(absl::StatusOr<std::string> result) {
-      // The caller would end the connection because of it, and all other calls with it.
-      if (result.ok() && result->size() > body_bytes_max_) {
-        result = MakeStatus(absl::StatusCode::kUnknown,
-                            "the answer has {} bytes, more than the limit of {}", result->size(),
-                            body_bytes_max_);
-      }
-      pb::CallAnswer answer;
-      answer.set_id(id_);
-      if (result.ok()) {
-        answer.set_body(*std::move(result));
-      } else {
-        answer.set_code(static_cast<uint32_t>(result.status().code()));
-        answer.set_message(std::string(Message(result.status())));
-      }
-      connection_->Send(answer.SerializeAsString());
-      if (open_->fetch_sub(1) == kOpenCallsMax) connection_->Resume();
-    }
-
-   private:
-    std::shared_ptr<Connection> connection_;
-    std::shared_ptr<std::atomic<int>> open_;
-    uint64_t id_;
-    size_t body_bytes_max_;
-  };
-
   const std::shared_ptr<CallTable> table_;
   Connection& connection_;  // Owns this handler.
   const std::shared_ptr<std::atomic<int>> open_ = std::make_shared<std::atomic<int>>(0);
@@ -239,11 +194,19 @@ class CallTable::Session final : public Connection::Handler {
 void CallTable::Session::OnMessage(std::string bytes) {
   pb::Call call;
   if (!ParseFromPeer(bytes, call)) return connection_.Cut();
+  if (open_->fetch_add(1) + 1 >= kOpenCallsMax) {
+    connection_.Pause();
+    if (*open_ < kOpenCallsMax) connection_.Resume();  // One was answered in the meantime.
+  }
+  // Runs on any thread, also after the end of the connection.
+  auto answer = [connection = connection_.shared_from_this(), open = open_, id = call.id(),
+                 bytes_max = table_->message_bytes_max_](absl::StatusOr<std::string> result) {
+    connection->Send(EncodeCallAnswer(id, std::move(result), bytes_max - kCallFrameBytes));
+    if (open->fetch_sub(1) == kOpenCallsMax) connection->Resume();
+  };
   // If the function drops the call, the outcome is unknown.
   Caller<absl::StatusOr<std::string>> caller(
-      Answer(connection_.shared_from_this(), open_, call.id(),
-             table_->message_bytes_max_ - kCallFrameBytes),
-      MakeStatus(absl::StatusCode::kUnknown, "the call was dropped without an answer"));
+      std::move(answer), absl::UnknownError("the call was dropped without an answer"));
   const std::shared_ptr<const Network::Serve> serve = table_->Find(call.method());
   if (serve == nullptr) {
     return caller.Answer(MakeStatus(absl::StatusCode::kUnavailable,
@@ -271,8 +234,8 @@ std::shared_ptr<const Network::Serve> CallTable::Find(const std::string& method)
   return it == serves_.end() ? nullptr : it->second;
 }
 
-std::unique_ptr<Connection::Handler> CallTable::Accept(Connection& connection) {
-  return std::make_unique<Session>(shared_from_this(), connection);
+std::shared_ptr<Connection::Handler> CallTable::Accept(Connection& connection) {
+  return std::make_shared<Session>(shared_from_this(), connection);
 }
 
 }  // namespace kv

@@ -4,7 +4,6 @@
 // earlier certainly had no effect, and its error is UNAVAILABLE.
 #pragma once
 
-#include <deque>
 #include <map>
 #include <memory>
 #include <string>
@@ -14,16 +13,12 @@
 #include "server/peers/connection.h"
 #include "server/peers/peer_port.h"
 
-namespace kvd::internal {
-class CallAnswer;
-}  // namespace kvd::internal
-
 namespace kv {
 
 inline constexpr std::string_view kAskMethod = "/kvd.internal.Peer/Ask";
 
 // The caller's side: all calls to one address. Thread-safe.
-class CallLink : public std::enable_shared_from_this<CallLink> {
+class CallLink final : public Connection::Handler, public std::enable_shared_from_this<CallLink> {
  public:
   CallLink(std::shared_ptr<PeerPort> port, std::string target);
 
@@ -35,23 +30,23 @@ class CallLink : public std::enable_shared_from_this<CallLink> {
   bool outdated();  // See Connection.
 
  private:
-  class Stream;
   struct Pending {
-    uint64_t number = 0;
     absl::Duration deadline;
     std::string method;
     std::string request;
     Network::CallDone done;
+    bool sent = false;
   };
+  using Calls = std::map<uint64_t, Pending>;  // By number.
 
   // Takes `call` and returns an empty string, or returns the reason why not. Sets `dial` if a
   // connection must be opened.
   std::string_view Queue(Pending& call, bool* dial);
   void Dial();
-  void OnAccepted();
-  void OnRoom();
-  void OnAnswer(kvd::internal::CallAnswer& answer);
-  void OnEnd(const absl::Status& why);
+  void OnAccepted() override;
+  void OnRoom() override;
+  void OnMessage(std::string bytes) override;
+  void OnEnd(const absl::Status& why) override;
   void SendQueued() ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
 
   const std::shared_ptr<PeerPort> port_;
@@ -63,8 +58,9 @@ class CallLink : public std::enable_shared_from_this<CallLink> {
   std::shared_ptr<Connection> connection_ ABSL_GUARDED_BY(mutex_);
   bool accepted_ ABSL_GUARDED_BY(mutex_) = false;
   uint64_t next_number_ ABSL_GUARDED_BY(mutex_) = 1;
-  std::deque<Pending> unsent_ ABSL_GUARDED_BY(mutex_);
-  std::map<uint64_t, Pending> sent_ ABSL_GUARDED_BY(mutex_);
+  Calls calls_ ABSL_GUARDED_BY(mutex_);
+  uint64_t last_sent_ ABSL_GUARDED_BY(mutex_) = 0;  // Calls are sent in the order of their numbers.
+  size_t unsent_ ABSL_GUARDED_BY(mutex_) = 0;
 };
 
 // The callee's side: the functions that other processes may call. Thread-safe.
@@ -73,7 +69,7 @@ class CallTable : public std::enable_shared_from_this<CallTable> {
   explicit CallTable(size_t message_bytes_max) : message_bytes_max_(message_bytes_max) {}
 
   void Handle(const std::string& method, Network::Serve serve);
-  std::unique_ptr<Connection::Handler> Accept(Connection& connection);
+  std::shared_ptr<Connection::Handler> Accept(Connection& connection);
 
  private:
   class Session;

@@ -22,7 +22,7 @@ constexpr absl::Duration kTryNewKey = absl::Seconds(2);       // The callee may 
 }  // namespace
 
 Connection::Connection(Runtime* runtime, std::unique_ptr<Pipe> pipe, std::string_view method,
-                       const Limits& limits, std::unique_ptr<Handler> handler)
+                       const Limits& limits, std::shared_ptr<Handler> handler)
     : runtime_(runtime),
       ahead_bytes_(limits.ahead_bytes),
       begun_(runtime->Uptime()),

@@ -38,7 +38,7 @@ class Connection final : public std::enable_shared_from_this<Connection> {
   };
   // At the callee: returns the handler for a method; null if there is no such method.
   using Answerer =
-      std::function<std::unique_ptr<Handler>(Connection& connection, const std::string& method)>;
+      std::function<std::shared_ptr<Handler>(Connection& connection, const std::string& method)>;
 
   struct Limits {
     size_t message_bytes = 0;
@@ -49,7 +49,7 @@ class Connection final : public std::enable_shared_from_this<Connection> {
 
   // The caller's end.
   Connection(Runtime* runtime, std::unique_ptr<Pipe> pipe, std::string_view method,
-             const Limits& limits, std::unique_ptr<Handler> handler);
+             const Limits& limits, std::shared_ptr<Handler> handler);
   // The callee's end. Its memory counts in `budget`, which may cut it.
   Connection(Runtime* runtime, std::unique_ptr<Pipe> pipe, const Limits& limits, Answerer answerer,
              std::shared_ptr<api::MemoryBudget> budget);
@@ -120,7 +120,7 @@ class Connection final : public std::enable_shared_from_this<Connection> {
   uint64_t progress_bytes_ ABSL_GUARDED_BY(mutex_) = 0;
 
   // Only for the loop that reads.
-  std::unique_ptr<Handler> handler_;
+  std::shared_ptr<Handler> handler_;
   std::shared_ptr<api::MemoryBudget> budget_;      // Null at the caller.
   std::shared_ptr<api::ConnectionMemory> memory_;  // From the first ReadOn on.
   int64_t counted_bytes_ = 0;                      // In `memory_`.

@@ -33,12 +33,13 @@ void MoveSome(std::deque<raft::Envelope>& queue, size_t enough, pb::EnvelopeBatc
 
 }  // namespace
 
-size_t Outbox::Add(std::vector<raft::Envelope>& envelopes, const PeerNetworkOptions& options) {
-  size_t dropped = 0;
+bool Outbox::Add(std::vector<raft::Envelope>& envelopes, const PeerNetworkOptions& options) {
+  bool all = true;
   for (raft::Envelope& envelope : envelopes) {
     const size_t bytes = EnvelopeBytes(envelope);
     if (bytes_ > 0 && bytes_ + bytes > options.outbox_bytes_max) {
-      ++dropped;
+      if (options.send_failed) options.send_failed(envelope.to);
+      all = false;
       continue;
     }
     bytes_ += bytes;
@@ -48,7 +49,7 @@ size_t Outbox::Add(std::vector<raft::Envelope>& envelopes, const PeerNetworkOpti
     }
     (append != nullptr ? appends_ : urgent_).push_back(std::move(envelope));
   }
-  return dropped;
+  return all;
 }
 
 template <typename Message>
@@ -113,7 +114,7 @@ void PeerLink::Open() {
     }
     target = *std::move(found);
   }
-  port_->Begin(target, kExchangeMethod, std::make_unique<Stream>(weak_from_this(), attempt),
+  port_->Begin(target, kExchangeMethod, std::make_shared<Stream>(weak_from_this(), attempt),
                [self = weak_from_this(), attempt](auto connection) {
                  if (const auto link = self.lock()) link->OnDialed(attempt, std::move(connection));
                });
@@ -254,17 +255,12 @@ bool PeerLink::connected() const {
 }
 
 bool PeerLink::Send(std::vector<raft::Envelope>& envelopes) {
-  size_t dropped = 0;
   bool overflowed = false;
   {
     MutexLock lock(mutex_);
     if (!accepted_) return false;
-    dropped = outbox_.Add(envelopes, port_->options());
-    overflowed = dropped > 0 && !std::exchange(overflowed_, true);
+    overflowed = !outbox_.Add(envelopes, port_->options()) && !std::exchange(overflowed_, true);
     SendQueued();
-  }
-  for (; dropped > 0; --dropped) {
-    if (port_->options().send_failed) port_->options().send_failed(id_);
   }
   if (overflowed) {
     spdlog::warn("member {:x} or the network to it is too slow: dropping messages", id_);
@@ -303,8 +299,11 @@ class PeerSessions::Session final : public Connection::Handler {
     if (message.has_batch()) sessions_->port_->Deliver(peer_, message.batch());
   }
   void OnRoom() override {
-    std::vector<raft::Envelope> none;
-    sessions_->Send(peer_, none);
+    MutexLock lock(sessions_->mutex_);
+    const auto found = sessions_->sessions_.find(peer_);
+    if (found == sessions_->sessions_.end()) return;
+    auto& [connection, outbox] = found->second;
+    outbox.Send<pb::FromPeer>(peer_, *connection, sessions_->port_->options());
   }
   void OnEnd(const absl::Status&) override {
     connection_.Close(absl::OkStatus());
@@ -352,18 +351,20 @@ class PeerSessions::Session final : public Connection::Handler {
   MemberId peer_ = 0;       // 0: no handshake was accepted.
 };
 
-std::unique_ptr<Connection::Handler> PeerSessions::Accept(Connection& connection) {
-  return std::make_unique<Session>(shared_from_this(), connection);
+std::shared_ptr<Connection::Handler> PeerSessions::Accept(Connection& connection) {
+  return std::make_shared<Session>(shared_from_this(), connection);
 }
 
-size_t PeerSessions::Send(MemberId to, std::vector<raft::Envelope>& envelopes) {
+void PeerSessions::Send(MemberId to, std::vector<raft::Envelope>& envelopes) {
+  const PeerNetworkOptions& options = port_->options();
   MutexLock lock(mutex_);
-  const auto found = sessions_.find(to);
-  if (found == sessions_.end()) return envelopes.size();
-  auto& [connection, outbox] = found->second;
-  const size_t dropped = outbox.Add(envelopes, port_->options());
-  outbox.Send<pb::FromPeer>(to, *connection, port_->options());
-  return dropped;
+  if (const auto found = sessions_.find(to); found != sessions_.end()) {
+    auto& [connection, outbox] = found->second;
+    outbox.Add(envelopes, options);
+    outbox.Send<pb::FromPeer>(to, *connection, options);
+  } else if (options.send_failed) {
+    for (const raft::Envelope& dropped : envelopes) options.send_failed(dropped.to);
+  }
 }
 
 void PeerSessions::Clear() {

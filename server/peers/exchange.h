@@ -24,8 +24,8 @@ inline constexpr std::string_view kExchangeMethod = "/kvd.internal.Peer/Exchange
 // rejected. All others overtake them. Not thread-safe.
 class Outbox {
  public:
-  // Returns how many of them it has dropped, because too much waits.
-  size_t Add(std::vector<raft::Envelope>& envelopes, const PeerNetworkOptions& options);
+  // Returns false if it has dropped some, because too much waits.
+  bool Add(std::vector<raft::Envelope>& envelopes, const PeerNetworkOptions& options);
   // Sends while the connection has room. Message is ToPeer or FromPeer.
   template <typename Message>
   void Send(MemberId to, Connection& connection, const PeerNetworkOptions& options);
@@ -104,11 +104,10 @@ class PeerSessions : public std::enable_shared_from_this<PeerSessions> {
  public:
   explicit PeerSessions(std::shared_ptr<PeerPort> port) : port_(std::move(port)) {}
 
-  std::unique_ptr<Connection::Handler> Accept(Connection& connection);
+  std::shared_ptr<Connection::Handler> Accept(Connection& connection);
   // Sends envelopes on the connection that their receiver opened, because this member has none to
-  // the receiver's address. Returns how many were dropped, because there is no such connection
-  // or too much waits for it.
-  size_t Send(MemberId to, std::vector<raft::Envelope>& envelopes);
+  // the receiver's address. Drops them if there is no such connection, or if too much waits.
+  void Send(MemberId to, std::vector<raft::Envelope>& envelopes);
   void Clear();  // When the network stops.
 
  private:

@@ -1,7 +1,5 @@
 #include "server/peers/peer_network.h"
 
-#include <map>
-#include <set>
 #include <utility>
 
 #include "base/status.h"
@@ -19,68 +17,30 @@ constexpr absl::Duration kProbeInterval = absl::Seconds(5);
 
 }  // namespace
 
-class PeerNetwork::Impl {
- public:
-  Impl(Runtime* runtime, std::unique_ptr<Transport> transport, PeerNetworkOptions options)
-      : port_(std::make_shared<PeerPort>(runtime, std::move(transport), std::move(options))),
-        sessions_(std::make_shared<PeerSessions>(port_)),
-        downloads_(std::make_shared<SnapshotReceivers>(port_)),
-        table_(std::make_shared<CallTable>(port_->options().message_bytes_max)) {
-    table_->Handle(kProbeCall, [](std::string request, absl::Duration, Answer answer) {
-      std::move(answer)(std::move(request));
-    });
-  }
+PeerNetwork::PeerNetwork(Runtime* runtime, std::unique_ptr<Transport> transport,
+                         PeerNetworkOptions options)
+    : port_(std::make_shared<PeerPort>(runtime, std::move(transport), std::move(options))),
+      sessions_(std::make_shared<PeerSessions>(port_)),
+      downloads_(std::make_shared<SnapshotReceivers>(port_)),
+      table_(std::make_shared<CallTable>(port_->options().message_bytes_max)) {
+  table_->Handle(kProbeCall, [](std::string request, absl::Duration, Answer answer) {
+    std::move(answer)(std::move(request));
+  });
+}
 
-  absl::Status Listen();
-  int listening_port() const { return listening_port_; }
-  void Stop();
+void PeerNetwork::Start(const LocalIdentity& self, Handlers handlers) {
+  port_->Start(self, std::move(handlers));
+  if (port_->options().round_trip) port_->loop().PostAfter(kProbeInterval, [this] { Probe(); });
+}
 
-  void Start(const LocalIdentity& self, Handlers handlers) {
-    port_->Start(self, std::move(handlers));
-    if (port_->options().round_trip) ProbeLater();
-  }
-  void SetPeers(std::vector<PeerAddress> peers);
-  void Send(std::vector<raft::Envelope> envelopes);
-  void SendSnapshot(raft::Envelope offer, Snapshot snapshot, SnapshotDone done);
-  void Call(const std::string& address, const std::string& method, std::string request,
-            absl::Duration deadline, CallDone done);
-  void Handle(const std::string& method, Serve serve) { table_->Handle(method, std::move(serve)); }
-  std::vector<MemberId> Connected() const;
+void PeerNetwork::Handle(const std::string& method, Serve serve) {
+  table_->Handle(method, std::move(serve));
+}
 
- private:
-  std::shared_ptr<PeerLink> Link(MemberId member) const {
-    MutexLock lock(mutex_);
-    auto it = links_.find(member);
-    return it == links_.end() ? nullptr : it->second;
-  }
-  std::vector<std::shared_ptr<PeerLink>> Links() const;
-  void SendTo(MemberId to, std::vector<raft::Envelope> envelopes);
-  void ProbeLater() {
-    port_->loop().PostAfter(kProbeInterval, [this] { Probe(); });
-  }
-  void Probe();
-  void SweepLater() ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
-  void Sweep();
-
-  const std::shared_ptr<PeerPort> port_;
-  const std::shared_ptr<PeerSessions> sessions_;
-  const std::shared_ptr<SnapshotReceivers> downloads_;
-  const std::shared_ptr<CallTable> table_;
-  int listening_port_ = 0;
-
-  mutable Mutex mutex_;
-  bool stopped_ ABSL_GUARDED_BY(mutex_) = false;
-  std::map<MemberId, std::shared_ptr<PeerLink>> links_ ABSL_GUARDED_BY(mutex_);
-  std::map<std::string, std::shared_ptr<CallLink>> calls_ ABSL_GUARDED_BY(mutex_);
-  // Links with an old key. They get no new calls, so no call fails when the key is dropped.
-  std::set<std::shared_ptr<CallLink>> retired_ ABSL_GUARDED_BY(mutex_);
-  bool sweep_posted_ ABSL_GUARDED_BY(mutex_) = false;
-};
-
-absl::Status PeerNetwork::Impl::Listen() {
+absl::Status PeerNetwork::Listen() {
   // Runs on the loop of the port, which ends in Stop.
   const auto answer = [this](Connection& connection,
-                             const std::string& method) -> std::unique_ptr<Connection::Handler> {
+                             const std::string& method) -> std::shared_ptr<Connection::Handler> {
     if (method == kExchangeMethod) return sessions_->Accept(connection);
     if (method == kSnapshotMethod) return downloads_->Accept(connection);
     if (method == kAskMethod) return table_->Accept(connection);
@@ -96,7 +56,7 @@ absl::Status PeerNetwork::Impl::Listen() {
   return absl::OkStatus();
 }
 
-void PeerNetwork::Impl::Stop() {
+void PeerNetwork::Stop() {
   std::map<MemberId, std::shared_ptr<PeerLink>> links;
   std::map<std::string, std::shared_ptr<CallLink>> calls;
   std::set<std::shared_ptr<CallLink>> retired;
@@ -114,7 +74,7 @@ void PeerNetwork::Impl::Stop() {
   sessions_->Clear();
 }
 
-void PeerNetwork::Impl::SetPeers(std::vector<PeerAddress> peers) {
+void PeerNetwork::SetPeers(std::vector<PeerAddress> peers) {
   port_->SetPeers(peers);
   std::vector<std::shared_ptr<PeerLink>> fresh;
   std::vector<std::pair<std::shared_ptr<PeerLink>, PeerAddress>> kept;
@@ -140,28 +100,23 @@ void PeerNetwork::Impl::SetPeers(std::vector<PeerAddress> peers) {
   for (auto& [link, peer] : kept) link->Move(peer);
 }
 
-void PeerNetwork::Impl::Send(std::vector<raft::Envelope> envelopes) {
+void PeerNetwork::Send(std::vector<raft::Envelope> envelopes) {
   std::map<MemberId, std::vector<raft::Envelope>> receivers;
   for (raft::Envelope& each : envelopes) receivers[each.to].push_back(std::move(each));
-  for (auto& [to, theirs] : receivers) SendTo(to, std::move(theirs));
+  for (auto& [to, theirs] : receivers) {
+    const std::shared_ptr<PeerLink> link = Link(to);
+    if (link == nullptr || !link->Send(theirs)) sessions_->Send(to, theirs);
+  }
 }
 
-void PeerNetwork::Impl::SendTo(MemberId to, std::vector<raft::Envelope> envelopes) {
-  const std::shared_ptr<PeerLink> link = Link(to);
-  if (link != nullptr && link->Send(envelopes)) return;
-  const size_t dropped = sessions_->Send(to, envelopes);
-  if (!port_->options().send_failed) return;
-  for (size_t i = 0; i < dropped; ++i) port_->options().send_failed(to);
-}
-
-void PeerNetwork::Impl::SendSnapshot(raft::Envelope offer, Snapshot snapshot, SnapshotDone done) {
+void PeerNetwork::SendSnapshot(raft::Envelope offer, Snapshot snapshot, SnapshotDone done) {
   const std::shared_ptr<PeerLink> link = Link(offer.to);
   if (link == nullptr) return std::move(done)(false);
   kv::SendSnapshot(port_, link->peer(), link->url(), offer, std::move(snapshot), std::move(done));
 }
 
-void PeerNetwork::Impl::Call(const std::string& address, const std::string& method,
-                             std::string request, absl::Duration deadline, CallDone done) {
+void PeerNetwork::Call(const std::string& address, const std::string& method, std::string request,
+                       absl::Duration deadline, CallDone done) {
   absl::StatusOr<std::string> target = DialTarget(address);
   if (!target.ok()) {
     return std::move(done)(
@@ -183,12 +138,12 @@ void PeerNetwork::Impl::Call(const std::string& address, const std::string& meth
   link->Call(method, std::move(request), deadline, std::move(done));
 }
 
-void PeerNetwork::Impl::SweepLater() {
+void PeerNetwork::SweepLater() {
   if (std::exchange(sweep_posted_, true)) return;
   port_->loop().PostAfter(kSweep, [this] { Sweep(); });
 }
 
-void PeerNetwork::Impl::Sweep() {
+void PeerNetwork::Sweep() {
   std::map<std::string, std::shared_ptr<CallLink>> links;
   std::set<std::shared_ptr<CallLink>> retired;
   {
@@ -215,14 +170,20 @@ void PeerNetwork::Impl::Sweep() {
   if ((waiting || !retired_.empty()) && !stopped_) SweepLater();
 }
 
-std::vector<std::shared_ptr<PeerLink>> PeerNetwork::Impl::Links() const {
+std::shared_ptr<PeerLink> PeerNetwork::Link(MemberId member) const {
+  MutexLock lock(mutex_);
+  const auto it = links_.find(member);
+  return it == links_.end() ? nullptr : it->second;
+}
+
+std::vector<std::shared_ptr<PeerLink>> PeerNetwork::Links() const {
   MutexLock lock(mutex_);
   std::vector<std::shared_ptr<PeerLink>> links;
   for (const auto& [member, link] : links_) links.push_back(link);
   return links;
 }
 
-std::vector<MemberId> PeerNetwork::Impl::Connected() const {
+std::vector<MemberId> PeerNetwork::Connected() const {
   std::vector<MemberId> members;
   for (const std::shared_ptr<PeerLink>& link : Links()) {
     if (link->connected()) members.push_back(link->id());
@@ -230,7 +191,7 @@ std::vector<MemberId> PeerNetwork::Impl::Connected() const {
   return members;
 }
 
-void PeerNetwork::Impl::Probe() {
+void PeerNetwork::Probe() {
   for (const std::shared_ptr<PeerLink>& link : Links()) {
     if (!link->connected()) continue;
     Call(link->url(), kProbeCall, {}, kProbeInterval,
@@ -239,31 +200,7 @@ void PeerNetwork::Impl::Probe() {
            if (answer.ok()) port_->options().round_trip(id, port_->runtime()->Uptime() - begun);
          });
   }
-  if (!port_->stopping()) ProbeLater();
+  if (!port_->stopping()) port_->loop().PostAfter(kProbeInterval, [this] { Probe(); });
 }
-
-PeerNetwork::PeerNetwork(Runtime* runtime, std::unique_ptr<Transport> transport,
-                         PeerNetworkOptions options)
-    : impl_(std::make_unique<Impl>(runtime, std::move(transport), std::move(options))) {}
-PeerNetwork::~PeerNetwork() { impl_->Stop(); }
-absl::Status PeerNetwork::Listen() { return impl_->Listen(); }
-int PeerNetwork::port() const { return impl_->listening_port(); }
-void PeerNetwork::Stop() { impl_->Stop(); }
-void PeerNetwork::Start(const LocalIdentity& self, Handlers handlers) {
-  impl_->Start(self, std::move(handlers));
-}
-void PeerNetwork::SetPeers(std::vector<PeerAddress> peers) { impl_->SetPeers(std::move(peers)); }
-void PeerNetwork::Send(std::vector<raft::Envelope> envelopes) { impl_->Send(std::move(envelopes)); }
-void PeerNetwork::SendSnapshot(raft::Envelope offer, Snapshot snapshot, SnapshotDone done) {
-  impl_->SendSnapshot(std::move(offer), std::move(snapshot), std::move(done));
-}
-void PeerNetwork::Call(const std::string& address, const std::string& method, std::string request,
-                       absl::Duration deadline, CallDone done) {
-  impl_->Call(address, method, std::move(request), deadline, std::move(done));
-}
-void PeerNetwork::Handle(const std::string& method, Serve serve) {
-  impl_->Handle(method, std::move(serve));
-}
-std::vector<MemberId> PeerNetwork::Connected() const { return impl_->Connected(); }
 
 }  // namespace kv

@@ -9,7 +9,7 @@
 //   CallTable       the functions that other processes may call
 //   snapshots.h     snapshots, each on a connection of its own
 //   Connection      one call on one pipe: any thread sends, one loop reads
-//   GrpcStream      its bytes, as a value
+//   GrpcStream      its messages and bytes, on the Http2Endpoint that clients use, too
 //   Pipe, Transport sockets with or without TLS, or their simulation
 //
 // Each member opens a connection to every other one and sends its envelopes on it in batches,
@@ -23,11 +23,14 @@
 
 #include <cstdint>
 #include <functional>
+#include <map>
 #include <memory>
+#include <set>
 #include <string>
 #include <vector>
 
 #include "absl/status/status.h"
+#include "base/mutex.h"
 #include "server/peers/transport.h"
 #include "server/replica/network.h"
 #include "server/runtime/runtime.h"
@@ -37,6 +40,13 @@ class Env;
 }
 
 namespace kv {
+
+class CallLink;
+class CallTable;
+class PeerLink;
+class PeerPort;
+class PeerSessions;
+class SnapshotReceivers;
 
 struct PeerNetworkOptions {
   std::vector<std::string> listen_urls;  // Peer URLs, or "host:port".
@@ -63,15 +73,14 @@ struct PeerNetworkOptions {
 class PeerNetwork final : public Network {
  public:
   PeerNetwork(Runtime* runtime, std::unique_ptr<Transport> transport, PeerNetworkOptions options);
-  // Calls Stop.
-  ~PeerNetwork() override;
+  ~PeerNetwork() override { Stop(); }
   PeerNetwork(const PeerNetwork&) = delete;
   PeerNetwork& operator=(const PeerNetwork&) = delete;
 
   // Opens the peer port. An error contains the address.
   absl::Status Listen();
   // The port of the first listen URL, also if that says port 0 (any free port). Call Listen first.
-  int port() const;
+  int port() const { return listening_port_; }
   // Closes all connections and answers all calls. No callback begins after it returns.
   void Stop();
 
@@ -87,8 +96,25 @@ class PeerNetwork final : public Network {
   std::vector<MemberId> Connected() const;
 
  private:
-  class Impl;
-  std::unique_ptr<Impl> impl_;
+  std::shared_ptr<PeerLink> Link(MemberId member) const;  // Null if the member is unknown.
+  std::vector<std::shared_ptr<PeerLink>> Links() const;
+  void Probe();  // Measures the round trip to each peer.
+  void SweepLater() ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
+  void Sweep();  // Fails the calls whose deadline has passed.
+
+  const std::shared_ptr<PeerPort> port_;
+  const std::shared_ptr<PeerSessions> sessions_;
+  const std::shared_ptr<SnapshotReceivers> downloads_;
+  const std::shared_ptr<CallTable> table_;
+  int listening_port_ = 0;
+
+  mutable Mutex mutex_;
+  bool stopped_ ABSL_GUARDED_BY(mutex_) = false;
+  std::map<MemberId, std::shared_ptr<PeerLink>> links_ ABSL_GUARDED_BY(mutex_);
+  std::map<std::string, std::shared_ptr<CallLink>> calls_ ABSL_GUARDED_BY(mutex_);
+  // Links with an old key. They get no new calls, so no call fails when the key is dropped.
+  std::set<std::shared_ptr<CallLink>> retired_ ABSL_GUARDED_BY(mutex_);
+  bool sweep_posted_ ABSL_GUARDED_BY(mutex_) = false;
 };
 
 }  // namespace kv

@@ -63,15 +63,11 @@ void PeerPort::SetPeers(const std::vector<PeerAddress>& peers) {
 }
 
 void PeerPort::Stop() {
-  std::vector<std::weak_ptr<Connection>> connections;
   {
     MutexLock lock(mutex_);
     stopping_ = true;
-    connections.swap(connections_);
   }
-  for (const std::weak_ptr<Connection>& each : connections) {
-    if (const auto connection = each.lock()) connection->Cut();
-  }
+  for (const auto& connection : OpenConnections()) connection->Cut();
   loop_handle_->Close();
   disk_->Stop();
   loop_->Stop();
@@ -103,7 +99,7 @@ void PeerPort::Accept(std::unique_ptr<Pipe> pipe, const Connection::Answerer& an
 }
 
 void PeerPort::Begin(const std::string& target, std::string_view method,
-                     std::unique_ptr<Connection::Handler> handler, Begun begun) {
+                     std::shared_ptr<Connection::Handler> handler, Begun begun) {
   transport_->Dial(target, kDialTimeout, *loop_,
                    [this, method, handler = std::move(handler),
                     begun = std::move(begun)](absl::StatusOr<std::unique_ptr<Pipe>> pipe) mutable {
@@ -126,16 +122,20 @@ void PeerPort::Add(const std::shared_ptr<Connection>& connection) {
   connections_.push_back(connection);
 }
 
+std::vector<std::shared_ptr<Connection>> PeerPort::OpenConnections() {
+  std::vector<std::shared_ptr<Connection>> open;
+  MutexLock lock(mutex_);
+  for (const auto& each : connections_) {
+    if (auto connection = each.lock()) open.push_back(std::move(connection));
+  }
+  connections_.assign(open.begin(), open.end());
+  return open;
+}
+
 // Cuts one connection if too many are open: the oldest one of the machine that has opened the most.
 void PeerPort::MakeRoom() {
-  std::vector<std::shared_ptr<Connection>> accepted;
-  {
-    MutexLock lock(mutex_);
-    for (const auto& each : connections_) {
-      auto connection = each.lock();
-      if (connection != nullptr && !connection->calls()) accepted.push_back(std::move(connection));
-    }
-  }
+  std::vector<std::shared_ptr<Connection>> accepted = OpenConnections();
+  std::erase_if(accepted, [](const auto& connection) { return connection->calls(); });
   if (accepted.size() < kAcceptedMax) return;
   std::map<uint64_t, int> counts;
   for (const auto& connection : accepted) ++counts[connection->origin().number];
@@ -149,15 +149,7 @@ void PeerPort::MakeRoom() {
 
 void PeerPort::TickLater() {
   loop_->PostAfter(kTick, [this] {
-    std::vector<std::shared_ptr<Connection>> connections;
-    {
-      MutexLock lock(mutex_);
-      std::erase_if(connections_, [](const auto& connection) { return connection.expired(); });
-      for (const auto& each : connections_) {
-        if (auto connection = each.lock()) connections.push_back(std::move(connection));
-      }
-    }
-    for (const auto& connection : connections) connection->Tick();
+    for (const auto& connection : OpenConnections()) connection->Tick();
     TickLater();
   });
 }
@@ -167,15 +159,15 @@ std::shared_ptr<const Network::Handlers> PeerPort::handlers() const {
   return stopping_ ? nullptr : handlers_;
 }
 
-void PeerPort::Warn(std::string_view sentence) {
+void PeerPort::Warn(std::string_view message) {
   const absl::Duration now = runtime_->Uptime();
   {
     MutexLock lock(mutex_);
     std::erase_if(warned_, [now](const auto& said) { return now - said.second >= kWarnAgain; });
-    if (warned_.size() >= kWarnedMax || warned_.contains(sentence)) return;
-    warned_.emplace(sentence, now);
+    if (warned_.size() >= kWarnedMax || warned_.contains(message)) return;
+    warned_.emplace(message, now);
   }
-  spdlog::warn("{}", sentence);
+  spdlog::warn("{}", message);
 }
 
 void PeerPort::FillHandshake(const PeerAddress* asked, pb::Handshake* handshake) const {

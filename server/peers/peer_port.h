@@ -41,12 +41,12 @@ class PeerPort {
   // nothing is read before ReadOn.
   using Begun = absl::AnyInvocable<void(absl::StatusOr<std::shared_ptr<Connection>>) &&>;
   void Begin(const std::string& target, std::string_view method,
-             std::unique_ptr<Connection::Handler> handler, Begun begun);
+             std::shared_ptr<Connection::Handler> handler, Begun begun);
   // Reads a connection for Raft messages on the loop of the replica, if there is one.
   void ReadForReplica(Connection& connection);
 
   // Logs a warning, but the same one at most every ten seconds.
-  void Warn(std::string_view sentence);
+  void Warn(std::string_view message);
 
   // Fills in this process's handshake for the peer `asked`; null: the peer is not known yet.
   void FillHandshake(const PeerAddress* asked, kvd::internal::Handshake* handshake) const;
@@ -92,6 +92,7 @@ class PeerPort {
   std::shared_ptr<const Network::Handlers> handlers() const;
   Connection::Limits Limits() const;
   void Accept(std::unique_ptr<Pipe> pipe, const Connection::Answerer& answerer);
+  std::vector<std::shared_ptr<Connection>> OpenConnections();  // Forgets the others.
   void MakeRoom();
   void Add(const std::shared_ptr<Connection>& connection);
   void TickLater();

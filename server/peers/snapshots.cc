@@ -19,24 +19,39 @@ namespace {
 namespace pb = kvd::internal;
 
 // Reads a piece on a disk thread and sends it, then the next when there is room.
-class Upload : public std::enable_shared_from_this<Upload> {
+class Upload final : public Connection::Handler, public std::enable_shared_from_this<Upload> {
  public:
-  Upload(std::shared_ptr<PeerPort> port, MemberId to, Snapshot snapshot)
-      : port_(std::move(port)), to_(to), reader_(port_->options().env, std::move(snapshot)) {}
+  Upload(std::shared_ptr<PeerPort> port, MemberId to, Snapshot snapshot, Caller<bool> caller)
+      : port_(std::move(port)),
+        to_(to),
+        caller_(std::move(caller)),
+        reader_(port_->options().env, std::move(snapshot)) {}
 
   void Begin(const std::shared_ptr<Connection>& connection, std::string header) {
     connection_ = connection;
     connection->Send(std::move(header));
     connection->ReadOn(port_->loop_handle());
-    Continue();
-  }
-  // Does nothing while a piece is being read.
-  void Continue() {
-    if (reading_.exchange(true)) return;
-    port_->disk().Post([self = shared_from_this()] { self->SendPieces(); });
+    OnRoom();
   }
 
  private:
+  void OnRoom() override {
+    if (reading_.exchange(true)) return;
+    port_->disk().Post([self = shared_from_this()] { self->SendPieces(); });
+  }
+  void OnMessage(std::string bytes) override {
+    pb::SnapshotTaken taken;
+    if (ParseFromPeer(bytes, taken)) refusal_ = taken.refusal();
+  }
+  void OnEnd(const absl::Status& why) override {
+    const bool delivered = why.ok() && refusal_.has_value() && refusal_->empty();
+    if (!delivered) {
+      port_->Warn(fmt::format("member {:x} did not accept the snapshot: {}", to_,
+                              why.ok() ? refusal_.value_or("") : Message(why)));
+    }
+    caller_.Answer(delivered);
+  }
+
   void SendPieces() {
     while (const std::shared_ptr<Connection> connection = connection_.lock()) {
       absl::StatusOr<std::string> piece = reader_.Next();
@@ -59,36 +74,10 @@ class Upload : public std::enable_shared_from_this<Upload> {
   const std::shared_ptr<PeerPort> port_;
   const MemberId to_;
   std::weak_ptr<Connection> connection_;  // Owns this.
-  SnapshotReader reader_;
-  std::atomic<bool> reading_ = false;
-};
-
-class UploadStream final : public Connection::Handler {
- public:
-  UploadStream(std::shared_ptr<PeerPort> port, MemberId to, std::shared_ptr<Upload> upload,
-               Caller<bool> caller)
-      : port_(std::move(port)), to_(to), upload_(std::move(upload)), caller_(std::move(caller)) {}
-
-  void OnMessage(std::string bytes) override {
-    pb::SnapshotTaken taken;
-    if (ParseFromPeer(bytes, taken)) refusal_ = taken.refusal();
-  }
-  void OnRoom() override { upload_->Continue(); }
-  void OnEnd(const absl::Status& why) override {
-    const bool delivered = why.ok() && refusal_.has_value() && refusal_->empty();
-    if (!delivered) {
-      port_->Warn(fmt::format("member {:x} did not accept the snapshot: {}", to_,
-                              why.ok() ? refusal_.value_or("") : Message(why)));
-    }
-    caller_.Answer(delivered);
-  }
-
- private:
-  const std::shared_ptr<PeerPort> port_;
-  const MemberId to_;
-  const std::shared_ptr<Upload> upload_;
   Caller<bool> caller_;
-  std::optional<std::string> refusal_;
+  std::optional<std::string> refusal_;  // The receiver's answer. Empty: it has the snapshot.
+  SnapshotReader reader_;
+  std::atomic<bool> reading_ = false;  // A disk thread has `reader_`.
 };
 
 }  // namespace
@@ -103,9 +92,8 @@ void SendSnapshot(const std::shared_ptr<PeerPort>& port, const PeerAddress& to,
   port->FillHandshake(&to, first.mutable_header()->mutable_handshake());
   EncodeEnvelope(offer, first.mutable_header()->mutable_offer());
   first.mutable_header()->set_manifest(EncodeManifest(snapshot.manifest));
-  auto upload = std::make_shared<Upload>(port, to.id, std::move(snapshot));
-  auto stream = std::make_unique<UploadStream>(port, to.id, upload, std::move(caller));
-  port->Begin(*target, kSnapshotMethod, std::move(stream),
+  auto upload = std::make_shared<Upload>(port, to.id, std::move(snapshot), std::move(caller));
+  port->Begin(*target, kSnapshotMethod, upload,
               [port, to = to.id, upload, header = first.SerializeAsString()](
                   absl::StatusOr<std::shared_ptr<Connection>> connection) mutable {
                 if (connection.ok()) return upload->Begin(*connection, std::move(header));
@@ -115,7 +103,8 @@ void SendSnapshot(const std::shared_ptr<PeerPort>& port, const PeerAddress& to,
 }
 
 // Writes the pieces on a disk thread, one after the other. Reads the next when one is written.
-class SnapshotReceivers::Download : public std::enable_shared_from_this<Download> {
+class SnapshotReceivers::Download final : public Connection::Handler,
+                                          public std::enable_shared_from_this<Download> {
  public:
   Download(std::shared_ptr<SnapshotReceivers> receivers, std::weak_ptr<Connection> connection)
       : receivers_(std::move(receivers)), connection_(std::move(connection)) {}
@@ -127,13 +116,13 @@ class SnapshotReceivers::Download : public std::enable_shared_from_this<Download
   Download(const Download&) = delete;
   Download& operator=(const Download&) = delete;
 
-  void Take(Connection& connection, std::string bytes) {
-    connection.Pause();
+  void OnMessage(std::string bytes) override {
+    connection_.lock()->Pause();
     port().disk().Post(
         [self = shared_from_this(), bytes = std::move(bytes)] { self->Write(bytes); });
   }
   // The sender has finished, or the connection is lost.
-  void End(const absl::Status& why) {
+  void OnEnd(const absl::Status& why) override {
     port().disk().Post([self = shared_from_this(), why] { self->Finish(why); });
   }
 
@@ -225,21 +214,8 @@ class SnapshotReceivers::Download : public std::enable_shared_from_this<Download
   bool refused_ = false;
 };
 
-class SnapshotReceivers::Stream final : public Connection::Handler {
- public:
-  Stream(Connection& connection, std::shared_ptr<Download> download)
-      : connection_(connection), download_(std::move(download)) {}
-  void OnMessage(std::string bytes) override { download_->Take(connection_, std::move(bytes)); }
-  void OnEnd(const absl::Status& why) override { download_->End(why); }
-
- private:
-  Connection& connection_;  // Owns this handler.
-  const std::shared_ptr<Download> download_;
-};
-
-std::unique_ptr<Connection::Handler> SnapshotReceivers::Accept(Connection& connection) {
-  return std::make_unique<Stream>(
-      connection, std::make_shared<Download>(shared_from_this(), connection.weak_from_this()));
+std::shared_ptr<Connection::Handler> SnapshotReceivers::Accept(Connection& connection) {
+  return std::make_shared<Download>(shared_from_this(), connection.weak_from_this());
 }
 
 }  // namespace kv

@@ -24,11 +24,10 @@ class SnapshotReceivers : public std::enable_shared_from_this<SnapshotReceivers>
  public:
   explicit SnapshotReceivers(std::shared_ptr<PeerPort> port) : port_(std::move(port)) {}
 
-  std::unique_ptr<Connection::Handler> Accept(Connection& connection);
+  std::shared_ptr<Connection::Handler> Accept(Connection& connection);
 
  private:
   class Download;
-  class Stream;
 
   const std::shared_ptr<PeerPort> port_;
   Mutex mutex_;

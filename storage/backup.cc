@@ -13,7 +13,6 @@ namespace kv {
 namespace {
 
 constexpr std::string_view kBackupKind = "kvd backup";
-constexpr uint32_t kBackupFormat = 1;
 constexpr uint64_t kBlockBytes = 512;
 constexpr uint64_t kHeaderBytesMax = uint64_t{16} << 20;
 constexpr size_t kReadBytes = size_t{1} << 20;
@@ -96,7 +95,7 @@ absl::StatusOr<std::string> ComputeSum(rocksdb::Env* env, const std::string& pat
 }
 
 absl::StatusOr<BackupHeader> DecodeBackupHeader(std::string_view bytes, const std::string& path) {
-  ASSIGN_OR_RETURN(const Record record, DecodeRecord(bytes, kBackupKind, kBackupFormat, path));
+  ASSIGN_OR_RETURN(const Record record, DecodeRecord(bytes, kBackupKind, path));
   ByteReader reader(record.body);
   BackupHeader header;
   header.cluster_id = reader.U64();
@@ -105,9 +104,7 @@ absl::StatusOr<BackupHeader> DecodeBackupHeader(std::string_view bytes, const st
   header.compacted = static_cast<Revision>(reader.U64());
   header.keys = static_cast<int64_t>(reader.U64());
   const std::string_view manifest = reader.Bytes();
-  // Only a newer format may have more fields.
-  const bool ends = reader.ok() && (record.format > kBackupFormat || reader.AtEnd());
-  if (!ends || header.revision < 1 || header.keys < 0) {
+  if (!record.WasReadBy(reader) || header.revision < 1 || header.keys < 0) {
     return DamagedBackup(path, "its header contains impossible values");
   }
   ASSIGN_OR_RETURN(header.manifest, DecodeManifest(manifest));
@@ -173,10 +170,7 @@ absl::Status WriteOut(Input& input, const std::string& path, const SnapshotFile&
 }  // namespace
 
 std::string EncodeBackupHeader(const BackupHeader& header) {
-  Record record{.kind = std::string(kBackupKind),
-                .format = kBackupFormat,
-                .minimum_reader = kBackupFormat,
-                .body = {}};
+  Record record{.kind = std::string(kBackupKind)};
   PutU64(record.body, header.cluster_id);
   PutU32(record.body, header.machine_version);
   PutU64(record.body, static_cast<uint64_t>(header.revision));

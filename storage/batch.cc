@@ -135,7 +135,7 @@ void Batch::Put(std::string_view key, std::string value, int64_t lease) {
   record->mod = revision;
   record->version = old == nullptr ? 1 : old->version + 1;
   record->lease = lease;
-  if (stores_values_apart_ && value.size() >= kApartBytesMin) {
+  if (value.size() >= kApartBytesMin) {
     record->apart = {.bytes = static_cast<uint32_t>(value.size()), .checksum = Crc32c(value)};
   }
   record->value = std::move(value);
@@ -182,16 +182,6 @@ void Batch::Write(PendingKeys::value_type& key, std::shared_ptr<KeyRecord> recor
   head_.keys += (record->tombstone ? 0 : 1) - (old == nullptr ? 0 : 1);
   cost_ += kChangeCost + key.first.size() + record->value.size() +
            (old == nullptr ? 0 : old->value_bytes());
-  const bool again = !versions.empty() && versions.back()->mod == record->mod;
-  if (again && !keep_each_change_) {
-    // The last change wins and keeps the history position of the first one.
-    const auto change = std::find_if(changes_.rbegin(), changes_.rend(),
-                                     [&key](const Change& each) { return each.key == &key; });
-    record->sub = change->record->sub;
-    change->record = record;
-    versions.back() = std::move(record);
-    return;
-  }
   record->sub = sub_++;
   changes_.push_back({.key = &key, .record = record, .previous = old});
   versions.push_back(std::move(record));

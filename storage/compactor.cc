@@ -88,7 +88,7 @@ absl::StatusOr<bool> Mvcc::CompactStep(size_t rows_max) {
 
   const MutexLock lock(write_mutex_);
   const uint64_t row_bytes = row_bytes_ - step.freed;
-  step.writes.Put(NoteKey("size"), EncodeSize(row_bytes, head(), compaction));
+  PutSize(row_bytes, step.writes);
   RETURN_IF_ERROR(database_->Write(step.writes, Sync::kNo));
   row_bytes_ = row_bytes;
   deleted_bytes_ += step.freed;

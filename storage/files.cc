@@ -15,10 +15,11 @@
 namespace kv {
 namespace {
 
-// The frame of a record: kind, format, minimum reader and body length before the body, and a
+// The frame of a record: kind, magic, format, minimum reader and body length before the body, and a
 // checksum after it.
-constexpr size_t kKindBytes = 16;
-static_assert(kRecordHeadBytes == kKindBytes + 3 * sizeof(uint32_t));
+constexpr size_t kKindBytes = 12;
+constexpr std::string_view kMagic = ".kvd";  // Development builds wrote zeros here.
+static_assert(kRecordHeadBytes == kKindBytes + kMagic.size() + 3 * sizeof(uint32_t));
 constexpr size_t kFrameBytes = kRecordHeadBytes + sizeof(uint32_t);
 constexpr size_t kCopyBytes = size_t{1} << 20;
 
@@ -205,10 +206,15 @@ std::string ParentDirectory(const std::string& path) {
   return slash == 0 ? "/" : path.substr(0, slash);
 }
 
+bool Record::WasReadBy(const ByteReader& reader) const {
+  return format > kDiskFormat ? reader.ok() : reader.AtEnd();
+}
+
 std::string EncodeRecord(const Record& record) {
   KV_CHECK(record.kind.size() <= kKindBytes, record.kind);
   std::string bytes = record.kind;
   bytes.resize(kKindBytes, '\0');
+  bytes += kMagic;
   PutU32(bytes, record.format);
   PutU32(bytes, record.minimum_reader);
   PutBytes(bytes, record.body);
@@ -222,7 +228,7 @@ uint64_t RecordBytes(std::string_view head) {
 }
 
 absl::StatusOr<Record> DecodeRecord(std::string_view bytes, std::string_view kind,
-                                    uint32_t reader_format, std::string_view origin) {
+                                    std::string_view origin) {
   if (bytes.size() < kFrameBytes) {
     return MakeStatus(absl::StatusCode::kDataLoss,
                       "{} is damaged: it has only {} bytes, too few for a file of kind \"{}\"; "
@@ -241,8 +247,14 @@ absl::StatusOr<Record> DecodeRecord(std::string_view bytes, std::string_view kin
   ByteReader reader(bytes.substr(0, bytes.size() - sizeof(uint32_t)));
   std::string found(reader.Take(kKindBytes));
   while (!found.empty() && found.back() == '\0') found.pop_back();
-  Record record;
-  record.kind = found;
+  if (reader.Take(kMagic.size()) != kMagic) {
+    return MakeStatus(absl::StatusCode::kFailedPrecondition,
+                      "{} was written by a development build of kvd, whose data this kvd cannot "
+                      "read; run \"kvctl export\" on a cluster of that build, and \"kvctl import\" "
+                      "on a new cluster with empty data directories",
+                      origin);
+  }
+  Record record{.kind = found};
   record.format = reader.U32();
   record.minimum_reader = reader.U32();
   record.body = std::string(reader.Bytes());
@@ -257,18 +269,18 @@ absl::StatusOr<Record> DecodeRecord(std::string_view bytes, std::string_view kin
                       "{} is a file of kind \"{}\" instead of \"{}\"; put the right file there",
                       origin, found, kind);
   }
-  if (record.minimum_reader > reader_format) {
+  if (record.minimum_reader > kDiskFormat) {
     return MakeStatus(
         absl::StatusCode::kFailedPrecondition,
         "{} was written by a newer release: it needs a reader of format {}, but this release reads "
         "formats up to {}; start the release that wrote it, or a newer one",
-        origin, record.minimum_reader, reader_format);
+        origin, record.minimum_reader, kDiskFormat);
   }
   return record;
 }
 
 absl::StatusOr<std::optional<Record>> ReadRecord(rocksdb::Env* env, const std::string& path,
-                                                 std::string_view kind, uint32_t reader_format) {
+                                                 std::string_view kind) {
   // A process may have died between its rename and its sync. The file is then visible, but a power
   // loss could still take it back. The caller will depend on what it reads, so sync it first.
   ASSIGN_OR_RETURN(const bool exists, FileExists(env, path));
@@ -276,7 +288,7 @@ absl::StatusOr<std::optional<Record>> ReadRecord(rocksdb::Env* env, const std::s
   RETURN_IF_ERROR(SyncDirectory(env, ParentDirectory(path)));
   ASSIGN_OR_RETURN(const std::optional<std::string> bytes, ReadFile(env, path));
   if (!bytes) return std::nullopt;
-  ASSIGN_OR_RETURN(Record record, DecodeRecord(*bytes, kind, reader_format, path));
+  ASSIGN_OR_RETURN(Record record, DecodeRecord(*bytes, kind, path));
   return record;
 }
 

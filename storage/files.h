@@ -23,6 +23,8 @@ class Status;
 
 namespace kv {
 
+class ByteReader;
+
 // The last part of an error about damaged data of a member: the next step for the operator.
 inline constexpr std::string_view kReplaceMemberStep =
     "check the disk, then remove this member and add it again with an empty data directory; if no "
@@ -59,30 +61,35 @@ absl::Status CopyFile(rocksdb::Env* env, const std::string& from, const std::str
 // The part of a path before its last slash; "." if there is none.
 std::string ParentDirectory(const std::string& path);
 
+// The format of everything that this release writes to a disk or into a backup.
+inline constexpr uint32_t kDiskFormat = 1;
+
 // The content of a small kvd file: a body in a frame. The frame says what the file is, which format
 // it has and which releases may read it, and ends with a checksum. The frame never changes, so
 // every release can tell whether it may read the files of any other release.
 struct Record {
-  std::string kind;             // For example "identity"; at most 16 bytes of ASCII.
-  uint32_t format = 1;          // Format of the body.
-  uint32_t minimum_reader = 1;  // A reader that knows only older formats must refuse the file.
-  std::string body;
+  std::string kind;  // For example "identity"; at most 12 bytes of ASCII.
+  uint32_t format = kDiskFormat;
+  uint32_t minimum_reader = kDiskFormat;  // A reader of an older format must refuse the file.
+  std::string body = {};
+
+  // Whether `reader` has read the body to its end. A newer format may append fields.
+  bool WasReadBy(const ByteReader& reader) const;
 };
 
 std::string EncodeRecord(const Record& record);
 // The length of an encoded record, from its first kRecordHeadBytes.
 inline constexpr size_t kRecordHeadBytes = 28;
 uint64_t RecordBytes(std::string_view head);
-// Decodes a record of the given kind. `reader_format` is the newest format that the caller knows.
-// Fails if the record is damaged, has another kind or needs a newer reader. The error names
-// `origin` (a path) and the next step.
+// Decodes a record of the given kind. Fails if the record is damaged, has another kind, is from a
+// development build or needs a newer reader. The error names `origin` (a path) and the next step.
 absl::StatusOr<Record> DecodeRecord(std::string_view bytes, std::string_view kind,
-                                    uint32_t reader_format, std::string_view origin);
+                                    std::string_view origin);
 
 // Reads the record at `path`; returns nothing if there is no file. The record is durable when it
 // returns, even if its writer died before the last sync, so callers may act on it.
 absl::StatusOr<std::optional<Record>> ReadRecord(rocksdb::Env* env, const std::string& path,
-                                                 std::string_view kind, uint32_t reader_format);
+                                                 std::string_view kind);
 absl::Status WriteRecord(rocksdb::Env* env, const std::string& path, const Record& record);
 
 // Append fixed-width little-endian integers to `bytes`.

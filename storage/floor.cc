@@ -14,7 +14,6 @@
 namespace kv {
 namespace {
 
-constexpr uint32_t kFloorFormat = 1;
 constexpr std::string_view kFloorKind = "kvd floor";
 constexpr size_t kSlotBytes = 4096;
 constexpr size_t kRecordBytes = 16 + 3 * 4 + 8 * 8 + 4;  // A record with eight integers.
@@ -27,7 +26,7 @@ struct Slot {
 
 absl::StatusOr<Slot> DecodeSlot(std::string_view bytes, std::string_view origin) {
   ASSIGN_OR_RETURN(const Record record,
-                   DecodeRecord(bytes.substr(0, kRecordBytes), kFloorKind, kFloorFormat, origin));
+                   DecodeRecord(bytes.substr(0, kRecordBytes), kFloorKind, origin));
   ByteReader reader(record.body);
   Slot slot;
   slot.sequence = reader.U64();
@@ -186,8 +185,7 @@ absl::Status Floor::Write(const Mark& mark) {
 }
 
 std::string Floor::EncodeSlot(const Mark& mark, uint64_t sequence) const {
-  Record record{
-      .kind = std::string(kFloorKind), .format = kFloorFormat, .minimum_reader = 1, .body = {}};
+  Record record{.kind = std::string(kFloorKind)};
   for (const uint64_t field : {sequence, owner_.cluster_id, owner_.member_id, mark.term, mark.vote,
                                mark.commit, mark.last.index, mark.last.term}) {
     PutU64(record.body, field);

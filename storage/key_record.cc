@@ -93,10 +93,6 @@ size_t EncodedBytes(const RecordView& record) {
          VarintBytes(static_cast<uint64_t>(record.lease)) + value;
 }
 
-uint64_t ApartRowBytes(const RecordView& record) {
-  return record.apart ? kValueKeyBytes + record.apart.bytes : 0;
-}
-
 bool DecodeKeyRecord(std::string_view bytes, RecordView& record) {
   record = {};
   if (!TakeVarint(bytes, record.mod) || !TakeVarint(bytes, record.sub) ||

@@ -49,8 +49,6 @@ RecordView ViewOf(const KeyRecord& record);
 void AppendKeyRecord(std::string& out, const RecordView& record);
 bool DecodeKeyRecord(std::string_view bytes, RecordView& record);  // False if malformed.
 KeyRecordPtr CopyKeyRecord(const RecordView& view);
-// The size of the row that contains the value, if it is stored apart; else 0.
-uint64_t ApartRowBytes(const RecordView& record);
 size_t EncodedBytes(const RecordView& record);  // As AppendKeyRecord writes it.
 
 // A row of the history: one change of one key, with the version that it replaced. No other row has

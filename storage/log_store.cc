@@ -11,7 +11,6 @@
 namespace kv {
 namespace {
 
-constexpr uint32_t kLogFormat = 1;
 constexpr std::string_view kLogKind = "kvd log";
 constexpr std::string_view kFormatKey = "f";
 constexpr std::string_view kHardStateKey = "h";
@@ -153,8 +152,7 @@ absl::StatusOr<LogStore::Contents> LogStore::Load() {
   const std::shared_ptr<const DatabaseView> view = database_->View();
   ASSIGN_OR_RETURN(const std::optional<std::string> format, view->Get(kFormatKey));
   if (format) {
-    RETURN_IF_ERROR(
-        DecodeRecord(*format, kLogKind, kLogFormat, "the format record of the Raft log").status());
+    RETURN_IF_ERROR(DecodeRecord(*format, kLogKind, "the format record of the Raft log").status());
   }
   Contents contents;
   ASSIGN_OR_RETURN(const std::optional<Pair> hard_state,
@@ -263,10 +261,7 @@ void LogStore::Append(Draft& draft, std::span<const EntryPtr> entries) const {
 absl::Status LogStore::Write(Draft draft, Sync sync) {
   KV_CHECK(loaded_, "the log was written before Load was called");
   if (!formatted_) {
-    draft.writes.Put(std::string(kFormatKey), EncodeRecord({.kind = std::string(kLogKind),
-                                                            .format = kLogFormat,
-                                                            .minimum_reader = 1,
-                                                            .body = {}}));
+    draft.writes.Put(std::string(kFormatKey), EncodeRecord({.kind = std::string(kLogKind)}));
   }
   RETURN_IF_ERROR(database_->Write(draft.writes, sync));
   formatted_ = true;

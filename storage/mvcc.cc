@@ -11,6 +11,7 @@
 namespace kv {
 namespace {
 
+constexpr char kStateKind[] = "kvd state";
 constexpr std::string_view kFormatNote = "format";
 constexpr std::string_view kCompactionNote = "compaction";
 constexpr std::string_view kSizeNote = "size";
@@ -95,19 +96,17 @@ absl::StatusOr<Mvcc::Compaction> Mvcc::DecodeCompaction(std::string_view bytes) 
   return compaction;
 }
 
-std::string Mvcc::EncodeSize(uint64_t row_bytes, const Head& head, const Compaction& compaction) {
-  std::string out;
-  PutU64(out, row_bytes);
-  PutU64(out, head.applied.index);
-  return out + EncodeCompaction(compaction);
+void Mvcc::PutSize(uint64_t row_bytes, WriteSet& writes) {
+  std::string size;
+  PutU64(size, row_bytes);
+  writes.Put(NoteKey(kSizeNote), size);
 }
 
 absl::Status Mvcc::Create(Database& database, Position applied,
                           const std::map<std::string, std::string, std::less<>>& notes) {
   WriteSet writes;
-  std::string format;
-  PutU32(format, kFormat);
-  writes.Put(NoteKey(kFormatNote), std::move(format));
+  writes.Put(NoteKey(kFormatNote), EncodeRecord({.kind = kStateKind}));
+  PutSize(0, writes);
   Head head;
   head.applied = applied;
   writes.Put(NoteKey(kHeadNote), EncodeHead(head));
@@ -123,16 +122,7 @@ absl::StatusOr<std::shared_ptr<Mvcc>> Mvcc::Open(std::shared_ptr<Database> datab
   found.data = database->View();
   ASSIGN_OR_RETURN(const std::optional<std::string> format, found.data->Get(NoteKey(kFormatNote)));
   if (!format) return DamagedStateError("is empty, or kvd did not write it");
-  ByteReader reader(*format);
-  const uint32_t version = reader.U32();
-  if (!reader.AtEnd()) return DamagedStateError("has a malformed format number");
-  if (version > kFormat) {
-    return MakeStatus(absl::StatusCode::kFailedPrecondition,
-                      "the state database has format {}, but this release reads formats up to {}; "
-                      "start the newer release that wrote it",
-                      version, kFormat);
-  }
-  if (version < kFormat) return DamagedStateError("was written by an unreleased version of kvd");
+  RETURN_IF_ERROR(DecodeRecord(*format, kStateKind, "the state database").status());
   ASSIGN_OR_RETURN(found.head, ReadHead(*found.data));
   ASSIGN_OR_RETURN(const std::optional<std::string> compaction,
                    found.data->Get(NoteKey(kCompactionNote)));
@@ -141,7 +131,9 @@ absl::StatusOr<std::shared_ptr<Mvcc>> Mvcc::Open(std::shared_ptr<Database> datab
   ASSIGN_OR_RETURN(const bool loaded, LoadCounts(found));
   if (!loaded) RETURN_IF_ERROR(RebuildCounts(found));
   RETURN_IF_ERROR(LoadLeases(found));
-  RETURN_IF_ERROR(LoadSize(found));
+  ASSIGN_OR_RETURN(const std::optional<std::string> size, found.data->Get(NoteKey(kSizeNote)));
+  if (!size) return DamagedStateError("does not contain its size");
+  found.row_bytes = ByteReader(*size).U64();
 
   // No make_shared: the constructor is private.
   std::shared_ptr<Mvcc> store(new Mvcc(std::move(database), options, std::move(found)));
@@ -222,49 +214,6 @@ absl::Status Mvcc::LoadLeases(Found& found) {
     found.leases.emplace(*id, *lease);
   }
   return rows->status();
-}
-
-// Reads all rows if the note is missing or does not fit: after an older release, and after a
-// restore.
-absl::Status Mvcc::LoadSize(Found& found) {
-  ASSIGN_OR_RETURN(const std::optional<std::string> note, found.data->Get(NoteKey(kSizeNote)));
-  if (note) {
-    found.row_bytes = ByteReader(*note).U64();
-    if (*note == EncodeSize(found.row_bytes, found.head, found.compaction)) return absl::OkStatus();
-  }
-  // An older release kept the values that the compacted revision replaced. Compact that one again.
-  Compaction& compaction = found.compaction;
-  if (compaction.finished > 0 && compaction.finished == compaction.target) --compaction.finished;
-  found.row_bytes = 0;
-  const KeyRange all = KeyRange::Everything();
-  // Values that are stored apart count where a record refers to them. Their table is not read.
-  const auto none = [](std::string_view) { return uint64_t{0}; };
-  const auto of_current = [](std::string_view bytes) {
-    RecordView record;
-    return DecodeKeyRecord(bytes, record) ? ApartRowBytes(record) : 0;
-  };
-  const auto of_history = [](std::string_view bytes) {
-    const std::optional<HistoryRow> row = DecodeHistoryRow(bytes);
-    return row ? ApartRowBytes(row->previous) : 0;
-  };
-  struct Table {
-    std::string lower;
-    std::string upper;
-    std::function<uint64_t(std::string_view)> apart;
-  };
-  const std::array<Table, 4> tables = {
-      {{CurrentLower(all), CurrentUpper(all), of_current},
-       {MilestoneLower(all), MilestoneUpper(all), none},
-       {HistoryLower(0), HistoryUpper(found.head.revision), of_history},
-       {AttachedLower(0), AttachedUpper(-1), none}}};
-  for (const Table& table : tables) {
-    const std::unique_ptr<Cursor> rows = found.data->NewCursor(table.lower, table.upper);
-    for (rows->Seek(table.lower); rows->Valid(); rows->Next()) {
-      found.row_bytes += rows->key().size() + rows->value().size() + table.apart(rows->value());
-    }
-    RETURN_IF_ERROR(rows->status());
-  }
-  return absl::OkStatus();
 }
 
 std::optional<Lease> Mvcc::FindLease(int64_t id) const {
@@ -382,10 +331,7 @@ absl::Status Mvcc::Commit(Batch batch, Position applied, uint64_t digest) {
   }
   const uint64_t row_bytes = row_bytes_ + static_cast<uint64_t>(grown);
   deleted_bytes_ += replaced;
-  {
-    const MutexLock state_lock(state_mutex_);
-    writes.Put(NoteKey(kSizeNote), EncodeSize(row_bytes, batch.head_, compaction_));
-  }
+  PutSize(row_bytes, writes);
   RETURN_IF_ERROR(database_->Write(writes, Sync::kNo));
   row_bytes_ = row_bytes;
   const bool compacts = head().compacted != batch.head_.compacted;

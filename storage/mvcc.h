@@ -236,11 +236,7 @@ class Batch {
   // with ResourceExhausted, and counts are too small. Null: no limit.
   void LimitRows(uint64_t* left) { rows_left_ = left; }
 
-  // Whether a command that changes a key twice makes two events, as in etcd. Otherwise the last
-  // change replaces the first.
-  void KeepEachChange(bool keep) { keep_each_change_ = keep; }
-  // Whether to store the large values of the following puts apart from their keys (key_record.h).
-  void StoreValuesApart(bool apart) { stores_values_apart_ = apart; }
+  // A command that changes a key twice makes two events, as in etcd.
   void Put(std::string_view key, std::string value, int64_t lease);
   struct Deleted {
     std::string key;
@@ -292,8 +288,6 @@ class Batch {
   uint32_t sub_ = 0;
   uint64_t cost_ = 0;
   uint64_t* rows_left_ = nullptr;
-  bool keep_each_change_ = false;
-  bool stores_values_apart_ = false;
   PendingKeys pending_;
   std::vector<Change> changes_;
   std::map<std::string, std::string, std::less<>> notes_;
@@ -310,8 +304,6 @@ struct MvccOptions {
 
 class Mvcc : public std::enable_shared_from_this<Mvcc> {
  public:
-  static constexpr uint32_t kFormat = 2;
-
   // Initializes an empty database with an empty map at position `applied`. Durable when it returns.
   static absl::Status Create(Database& database, Position applied,
                              const std::map<std::string, std::string, std::less<>>& notes);
@@ -389,9 +381,8 @@ class Mvcc : public std::enable_shared_from_this<Mvcc> {
   };
   static std::string EncodeCompaction(const Compaction& compaction);
   static absl::StatusOr<Compaction> DecodeCompaction(std::string_view bytes);
-  // The note with row_bytes_. It is valid only for this head and this progress of compaction,
-  // because an older release changes the state without updating it.
-  static std::string EncodeSize(uint64_t row_bytes, const Head& head, const Compaction& compaction);
+  // Adds row_bytes_ to a write that changes it.
+  static void PutSize(uint64_t row_bytes, WriteSet& writes);
 
   // The content of the database when it was opened.
   struct Found {
@@ -406,7 +397,6 @@ class Mvcc : public std::enable_shared_from_this<Mvcc> {
   static absl::StatusOr<bool> LoadCounts(Found& found);
   static absl::Status RebuildCounts(Found& found);
   static absl::Status LoadLeases(Found& found);
-  static absl::Status LoadSize(Found& found);
   // Returns the number of bytes that it wrote; 0 if there is no value that is stored apart.
   absl::StatusOr<uint64_t> MoveValues() ABSL_EXCLUSIVE_LOCKS_REQUIRED(cleaning_mutex_);
   std::optional<Current> FindCached(std::string_view key) const;  // In the record cache.

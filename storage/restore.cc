@@ -13,7 +13,6 @@ namespace kv {
 namespace {
 
 constexpr std::string_view kRestoreKind = "kvd restore";
-constexpr uint32_t kRestoreFormat = 1;
 constexpr std::string_view kDirectory = "restore";
 constexpr std::string_view kUnfinished = "restore.part";
 // Far more than any cluster reaches, and far below the maximum of the type.
@@ -29,10 +28,7 @@ std::string OrderIn(const std::string& restore) { return restore + "/ORDER"; }
 std::string SnapshotIn(const std::string& restore) { return restore + "/snapshot"; }
 
 Record Encode(const RestoreOrder& order) {
-  Record record{.kind = std::string(kRestoreKind),
-                .format = kRestoreFormat,
-                .minimum_reader = kRestoreFormat,
-                .body = {}};
+  Record record{.kind = std::string(kRestoreKind)};
   PutU64(record.body, order.cluster_id);
   PutU64(record.body, static_cast<uint64_t>(order.revision));
   PutU64(record.body, order.bump);
@@ -49,7 +45,7 @@ absl::StatusOr<RestoreOrder> Decode(const Record& record, const std::string& pat
   order.bump = reader.U64();
   order.mark_compacted = reader.U8() != 0;
   order.sha256 = std::string(reader.Bytes());
-  if (!reader.ok() || (record.format <= kRestoreFormat && !reader.AtEnd())) {
+  if (!record.WasReadBy(reader)) {
     return MakeStatus(absl::StatusCode::kDataLoss,
                       "{} is damaged: it has the wrong length; empty the data directory and run "
                       "\"kvctl snapshot restore\" again",
@@ -158,8 +154,7 @@ absl::StatusOr<std::optional<PendingRestore>> FindRestore(rocksdb::Env* env,
   // Make the rename durable before anything depends on it.
   RETURN_IF_ERROR(SyncDirectory(env, data_dir));
   const std::string path = OrderIn(restore);
-  ASSIGN_OR_RETURN(const std::optional<Record> record,
-                   ReadRecord(env, path, kRestoreKind, kRestoreFormat));
+  ASSIGN_OR_RETURN(const std::optional<Record> record, ReadRecord(env, path, kRestoreKind));
   if (!record) {
     return MakeStatus(
         absl::StatusCode::kDataLoss,

@@ -12,7 +12,6 @@
 namespace kv {
 namespace {
 
-constexpr uint32_t kSnapshotFormat = 1;
 constexpr std::string_view kSnapshotKind = "kvd snapshot";
 constexpr size_t kVerifyBytes = size_t{1} << 20;
 constexpr size_t kNameBytesMax = 128;
@@ -59,10 +58,7 @@ uint64_t SnapshotManifest::TotalBytes() const {
 }
 
 std::string EncodeManifest(const SnapshotManifest& manifest) {
-  Record record{.kind = std::string(kSnapshotKind),
-                .format = manifest.format,
-                .minimum_reader = manifest.minimum_reader,
-                .body = {}};
+  Record record{.kind = std::string(kSnapshotKind)};
   PutU64(record.body, manifest.position.index);
   PutU64(record.body, manifest.position.term);
   PutBytes(record.body, manifest.members);
@@ -77,12 +73,8 @@ std::string EncodeManifest(const SnapshotManifest& manifest) {
 
 absl::StatusOr<SnapshotManifest> DecodeManifest(std::string_view bytes) {
   ASSIGN_OR_RETURN(const Record record,
-                   DecodeRecord(bytes, kSnapshotKind, kSnapshotFormat, "the snapshot's manifest"));
-  SnapshotManifest manifest{.format = record.format,
-                            .minimum_reader = record.minimum_reader,
-                            .position = {},
-                            .members = {},
-                            .files = {}};
+                   DecodeRecord(bytes, kSnapshotKind, "the snapshot's manifest"));
+  SnapshotManifest manifest;
   ByteReader reader(record.body);
   manifest.position.index = reader.U64();
   manifest.position.term = reader.U64();
@@ -103,8 +95,7 @@ absl::StatusOr<SnapshotManifest> DecodeManifest(std::string_view bytes) {
     }
     manifest.files.push_back(std::move(file));
   }
-  // Only a newer format may have more fields.
-  if (!reader.ok() || (manifest.format <= kSnapshotFormat && !reader.AtEnd())) {
+  if (!record.WasReadBy(reader)) {
     return MakeStatus(absl::StatusCode::kInvalidArgument,
                       "the snapshot is invalid: its manifest {}; take a new snapshot",
                       reader.ok() ? "has unknown extra fields" : "is cut off");

@@ -29,10 +29,8 @@ struct SnapshotFile {
 };
 
 struct SnapshotManifest {
-  uint32_t format = 1;          // Format of the manifest and the database.
-  uint32_t minimum_reader = 1;  // A reader that knows only older formats must refuse it.
-  Position position;            // The last log entry that the state includes.
-  std::string members;          // The configuration at `position` (raft::Members, encoded).
+  Position position;    // The last log entry that the state includes.
+  std::string members;  // The configuration at `position` (raft::Members, encoded).
   std::vector<SnapshotFile> files;
 
   uint64_t TotalBytes() const;

@@ -85,7 +85,7 @@ function(kvd_process_tests TIER ALONE)
 endfunction()
 
 foreach(folder base storage runtime raft replica kv watch cluster node kube auth http peers rpc limits
-               admin services config process client sim fuzz e2e hostile compat chart bench tidy)
+               admin services config process client sim fuzz e2e hostile compat chart bench tidy upgrade)
   add_subdirectory(${folder})
 endforeach()
 
@@ -93,7 +93,7 @@ endforeach()
 # starts with them, while the test `build` compiles the other tests. Those depend on it. A run of
 # selected tests does not include it.
 if(KVD_GRPC AND NOT KVD_SANITIZE)
-  add_custom_target(programs DEPENDS kvd kvctl kvd_failpoints kvbench greet)
+  add_custom_target(programs DEPENDS kvd kvctl kvd_failpoints kvd_next kvbench greet)
   cmake_host_system_information(RESULT cores QUERY NUMBER_OF_LOGICAL_CORES)
   add_test(NAME build COMMAND nice -n 19 ${CMAKE_COMMAND} --build ${PROJECT_BINARY_DIR} -j ${cores})
   set_tests_properties(build PROPERTIES TIMEOUT 5000)

@@ -71,8 +71,7 @@ std::optional<std::string> Tokens::KeyCommand(absl::Time now) const {
   const std::shared_ptr<const Users> users = parts_.machine->users();
   const raft::Members members = parts_.machine->members();
   // A leader that has removed itself must not know the next key.
-  if (parts_.jwt != nullptr || !users->enabled || !members.IsMember(parts_.member_id) ||
-      parts_.machine->cluster_version() < kKeyRotationVersion) {
+  if (parts_.jwt != nullptr || !users->enabled || !members.IsMember(parts_.member_id)) {
     return std::nullopt;
   }
   const SigningKey& key = users->signing_key;
@@ -86,7 +85,7 @@ std::optional<std::string> Tokens::KeyCommand(absl::Time now) const {
   body.set_key(parts_.sources.secret());
   body.set_created(absl::ToUnixMillis(now));
   body.set_removed_members(SumOfRemoved(members));
-  return EncodeCommand(kvd::internal::SIGNING_KEY, body.SerializeAsString(), kKeyRotationVersion);
+  return EncodeCommand(kvd::internal::SIGNING_KEY, body.SerializeAsString());
 }
 
 TokenId Tokens::IdOf(const std::string& token) const {
@@ -219,7 +218,6 @@ uint64_t Tokens::RevisionOf(const std::string& token) {
 }
 
 std::optional<std::string> Tokens::RecordCommand(absl::Time now) {
-  const bool can_record = parts_.machine->cluster_version() >= kKeyRotationVersion;
   const std::shared_ptr<const TokenEnds> shared = parts_.machine->token_ends();
   const int64_t milliseconds = absl::ToUnixMillis(now);
   const MutexLock lock(mutex_);
@@ -228,7 +226,7 @@ std::optional<std::string> Tokens::RecordCommand(absl::Time now) {
     return token.second < milliseconds ||
            (recorded != shared->end() && recorded->second >= token.second);
   });
-  if (unshared_.empty() || !can_record) return std::nullopt;
+  if (unshared_.empty()) return std::nullopt;
   return ExtendTokensCommand(unshared_, milliseconds);
 }
 

@@ -330,11 +330,8 @@ std::string Bootstrap::FaultOf(const Peer& peer, const NodeStatus& node_status) 
   if (node_status.name != peer.listed.name) {
     return fmt::format("the address belongs to \"{}\"; check {}", node_status.name, Source());
   }
-  if (node_status.protocol_max < kProtocolMin || node_status.protocol_min > kProtocolMax) {
-    return fmt::format("speaks protocol {}..{}, this build {}..{}; run the same release",
-                       node_status.protocol_min, node_status.protocol_max, kProtocolMin,
-                       kProtocolMax);
-  }
+  std::string protocol_fault = ProtocolFault(node_status.protocol_min, node_status.protocol_max);
+  if (!protocol_fault.empty()) return protocol_fault;
   if (node_status.state == State::kHalted) return "is HALTED; its log has the reason";
   if (node_status.state == State::kRemoved) {
     return fmt::format("was removed from cluster {}{}", Id(node_status.cluster_id),

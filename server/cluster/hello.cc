@@ -128,8 +128,6 @@ void SetNodeStatus(const NodeStatus& from, pb::NodeStatus* to) {
   to->set_version(from.version);
   to->set_protocol_min(from.protocol_min);
   to->set_protocol_max(from.protocol_max);
-  to->set_format(from.format);
-  to->set_min_reader_version(from.minimum_reader);
   SetStrings(from.peer_urls, to->mutable_peer_urls());
   SetStrings(from.client_urls, to->mutable_client_urls());
   to->set_leader_id(from.leader);
@@ -156,8 +154,6 @@ std::optional<NodeStatus> GetNodeStatus(const pb::NodeStatus& from) {
   node_status.version = from.version();
   node_status.protocol_min = from.protocol_min();
   node_status.protocol_max = from.protocol_max();
-  node_status.format = from.format();
-  node_status.minimum_reader = from.min_reader_version();
   node_status.peer_urls = GetStrings(from.peer_urls());
   node_status.client_urls = GetStrings(from.client_urls());
   node_status.leader = from.leader_id();

@@ -10,14 +10,6 @@ namespace kv::cluster {
 namespace {
 
 constexpr char kKind[] = "identity";
-// The oldest reader of what EncodeIdentity writes.
-constexpr uint32_t kMinimumReader = 1;
-// The first format ends before `formed`, the second before `supersedes`, the third before
-// `published_urls`, the fourth before the founders' `backup` and `learner`.
-constexpr uint32_t kFirstFormat = 1;
-constexpr uint32_t kSecondFormat = 2;
-constexpr uint32_t kThirdFormat = 3;
-constexpr uint32_t kFourthFormat = 4;
 
 bool IsUuid(std::string_view text) {
   return text.size() == 32 && std::ranges::all_of(text, [](char c) {
@@ -48,6 +40,8 @@ void PutFounding(std::string& bytes, const FoundingRecord& record) {
     PutU64(bytes, founder.member_id);
     PutStrings(bytes, founder.peer_urls);
     PutStrings(bytes, founder.client_urls);
+    PutBytes(bytes, founder.backup);
+    PutU8(bytes, founder.learner ? 1 : 0);
   }
 }
 
@@ -64,6 +58,8 @@ FoundingRecord TakeFounding(ByteReader& reader) {
     founder.member_id = reader.U64();
     founder.peer_urls = TakeStrings(reader);
     founder.client_urls = TakeStrings(reader);
+    founder.backup = std::string(reader.Bytes());
+    founder.learner = reader.U8() != 0;
   }
   return record;
 }
@@ -127,8 +123,7 @@ bool FoundingRecord::HasBackup() const {
 }
 
 std::string EncodeIdentity(const Identity& identity) {
-  Record record{
-      .kind = kKind, .format = kIdentityFormat, .minimum_reader = kMinimumReader, .body = {}};
+  Record record{.kind = kKind};
   std::string& body = record.body;
   PutU8(body, static_cast<uint8_t>(identity.state));
   PutBytes(body, identity.node_uuid);
@@ -144,17 +139,11 @@ std::string EncodeIdentity(const Identity& identity) {
   PutU64(body, identity.supersedes);
   PutU64(body, identity.superseded_by);
   PutStrings(body, identity.published_urls);
-  if (identity.record) {
-    for (const Founder& founder : identity.record->founders) {
-      PutBytes(body, founder.backup);
-      PutU8(body, founder.learner ? 1 : 0);
-    }
-  }
   return EncodeRecord(record);
 }
 
 absl::StatusOr<Identity> DecodeIdentity(std::string_view bytes, std::string_view origin) {
-  ASSIGN_OR_RETURN(const Record record, DecodeRecord(bytes, kKind, kIdentityFormat, origin));
+  ASSIGN_OR_RETURN(const Record record, DecodeRecord(bytes, kKind, origin));
   ByteReader reader(record.body);
   Identity identity;
   const uint8_t state = reader.U8();
@@ -166,24 +155,13 @@ absl::StatusOr<Identity> DecodeIdentity(std::string_view bytes, std::string_view
   identity.name = std::string(reader.Bytes());
   identity.data_laid = reader.U8() != 0;
   if (reader.U8() != 0) identity.record = TakeFounding(reader);
-  if (record.format > kFirstFormat) {
-    identity.formed = reader.U8() != 0;
-    identity.next_uuid = std::string(reader.Bytes());
-  }
-  if (record.format > kSecondFormat) {
-    identity.supersedes = reader.U64();
-    identity.superseded_by = reader.U64();
-  }
-  if (record.format > kThirdFormat) identity.published_urls = TakeStrings(reader);
-  if (record.format > kFourthFormat && identity.record) {
-    for (Founder& founder : identity.record->founders) {
-      founder.backup = std::string(reader.Bytes());
-      founder.learner = reader.U8() != 0;
-    }
-  }
+  identity.formed = reader.U8() != 0;
+  identity.next_uuid = std::string(reader.Bytes());
+  identity.supersedes = reader.U64();
+  identity.superseded_by = reader.U64();
+  identity.published_urls = TakeStrings(reader);
   std::string_view fault;
-  // A newer format may append fields that this reader need not know.
-  if (!reader.ok() || (record.format <= kIdentityFormat && !reader.AtEnd())) {
+  if (!record.WasReadBy(reader)) {
     fault = "its fields end too early or too late";
   } else if (state > static_cast<uint8_t>(State::kStale)) {
     fault = "an unknown state";

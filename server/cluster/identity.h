@@ -98,8 +98,6 @@ struct Identity {
   friend bool operator==(const Identity&, const Identity&) = default;
 };
 
-inline constexpr uint32_t kIdentityFormat = 5;
-
 std::string EncodeIdentity(const Identity& identity);
 // `origin` is the path, for errors.
 absl::StatusOr<Identity> DecodeIdentity(std::string_view bytes, std::string_view origin);

@@ -32,11 +32,8 @@ Message ToMessage(const JoinRequest& request) {
 
 template <typename Message>
 absl::StatusOr<JoinRequest> FromMessage(std::string_view what, const Message& message) {
-  if (message.protocol_max() < kProtocolMin || message.protocol_min() > kProtocolMax) {
-    return InvalidMessage(fmt::format("{} in protocol {}..{}; this build speaks {}..{}", what,
-                                      message.protocol_min(), message.protocol_max(), kProtocolMin,
-                                      kProtocolMax));
-  }
+  const std::string fault = ProtocolFault(message.protocol_min(), message.protocol_max());
+  if (!fault.empty()) return InvalidMessage(fmt::format("{} whose sender {}", what, fault));
   if (message.node_uuid().empty()) return InvalidMessage(fmt::format("{} without a disk", what));
   JoinRequest request;
   request.name = message.name();

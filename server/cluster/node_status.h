@@ -7,14 +7,11 @@
 #include <string>
 #include <vector>
 
+#include "proto/internal/protocol.h"
 #include "server/cluster/identity.h"
 #include "server/raft/members.h"
 
 namespace kv::cluster {
-
-// Versions of the calls in hello.h and join.h that this build speaks.
-inline constexpr uint32_t kProtocolMin = 1;
-inline constexpr uint32_t kProtocolMax = 1;
 
 // The log of a running member.
 struct Holding {
@@ -39,8 +36,6 @@ struct NodeStatus {
   std::string version;
   uint32_t protocol_min = kProtocolMin;
   uint32_t protocol_max = kProtocolMax;
-  uint32_t format = kIdentityFormat;
-  uint32_t minimum_reader = 1;
   std::vector<std::string> peer_urls;
   std::vector<std::string> client_urls;
   MemberId leader = 0;  // As far as this member knows; 0: none.

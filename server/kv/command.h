@@ -14,7 +14,7 @@ enum Kind : int;
 
 namespace kv {
 
-// `min_version` is the lowest machine version that can apply the command.
+// `min_version` is the lowest machine version that can apply the command (machine_version.h).
 std::string EncodeCommand(kvd::internal::Kind kind, std::string body, uint32_t min_version = 1);
 
 // Marks an encoded command as the request of a client, whose rights the machine must check.

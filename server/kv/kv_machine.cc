@@ -24,7 +24,7 @@ constexpr std::string_view kMembersNote = "members";
 constexpr std::string_view kClusterVersionNote = "cluster_version";
 constexpr std::string_view kMaintenanceNote = "maintenance";
 constexpr std::string_view kUsersNote = "users";
-constexpr std::string_view kTokensNote = "token-ends";  // "tokens" had shorter ids.
+constexpr std::string_view kTokensNote = "token-ends";
 // History rows per compaction step. A step blocks commits for a few milliseconds.
 constexpr size_t kCompactionRows = 256;
 // Commands whose keys are prefetched together: few enough to stay in the processor's cache until
@@ -88,12 +88,6 @@ absl::Status CheckBlank(const KvMachineOptions& options, const StateDirectory& d
                     options.data_dir);
 }
 
-std::string EncodeVersion(uint32_t version) {
-  std::string out;
-  PutU32(out, version);
-  return out;
-}
-
 template <typename Request>
 std::optional<Request> Parse(std::string_view body) {
   Request request;
@@ -104,9 +98,6 @@ std::optional<Request> Parse(std::string_view body) {
 // The member that proposed the command did not check it. All members refuse it alike.
 Reply MalformedBody(std::string_view what) { return Refused(MalformedCommandError(what)); }
 
-// Up to this machine version, earlier releases applied a command whatever version the cluster had.
-constexpr uint32_t kUncheckedVersion = 3;
-
 // Returns an error if no member applies the command. The decision depends only on the log, so all
 // members agree: a command that needs a newer version follows the entry that raises the cluster to
 // it, and a member that is too old stops at that entry.
@@ -115,7 +106,7 @@ absl::Status CheckFormat(const std::optional<CommandView>& command, uint32_t clu
     return MakeStatus(absl::StatusCode::kInvalidArgument,
                       "malformed command: it cannot be decoded; nothing was changed");
   }
-  if (command->min_version > std::max(cluster_version, kUncheckedVersion)) {
+  if (command->min_version > cluster_version) {
     return MakeStatus(absl::StatusCode::kInvalidArgument,
                       "malformed command: it needs machine version {}, but the cluster runs "
                       "version {}; nothing was changed",
@@ -127,15 +118,6 @@ absl::Status CheckFormat(const std::optional<CommandView>& command, uint32_t clu
 absl::Status UnknownKindError(uint32_t kind) {
   return MakeStatus(absl::StatusCode::kInvalidArgument,
                     "malformed command: its kind {} is unknown; nothing was changed", kind);
-}
-
-// A state of a newer release may contain what this build cannot read.
-absl::Status CheckVersion(uint32_t version) {
-  if (version <= kMachineVersion) return absl::OkStatus();
-  return MakeStatus(absl::StatusCode::kFailedPrecondition,
-                    "the state needs machine version {}, but this kvd supports only {}; start the "
-                    "newer release that wrote it",
-                    version, kMachineVersion);
 }
 
 // Most commands are puts, and a put spends most of its time on loading the record that it replaces.
@@ -317,7 +299,7 @@ class KvMachine::Compactions : public std::enable_shared_from_this<Compactions> 
   std::vector<Waiter> waiters_ ABSL_GUARDED_BY(mutex_);
 };
 
-absl::StatusOr<KvMachine::Notes> KvMachine::ReadNotes(const View& view) {
+absl::StatusOr<KvMachine::Notes> KvMachine::ReadNotes(const View& view, uint32_t machine_version) {
   Notes notes;
   ASSIGN_OR_RETURN(const std::optional<std::string> members, view.Note(kMembersNote));
   std::optional<raft::Members> decoded;
@@ -331,7 +313,13 @@ absl::StatusOr<KvMachine::Notes> KvMachine::ReadNotes(const View& view) {
   notes.maintenance = *std::move(maintenance);
   ASSIGN_OR_RETURN(const std::optional<std::string> version, view.Note(kClusterVersionNote));
   if (version) notes.cluster_version = ByteReader(*version).U32();
-  RETURN_IF_ERROR(CheckVersion(notes.cluster_version));
+  if (notes.cluster_version > machine_version) {
+    return MakeStatus(
+        absl::StatusCode::kFailedPrecondition,
+        "the state needs machine version {}, but this kvd supports only {}; start the "
+        "newer release that wrote it",
+        notes.cluster_version, machine_version);
+  }
   ASSIGN_OR_RETURN(const std::optional<std::string> users_note, view.Note(kUsersNote));
   ASSIGN_OR_RETURN(const std::optional<std::string> tokens_note, view.Note(kTokensNote));
   std::optional<Users> users = users_note ? DecodeUsers(*users_note) : Users();
@@ -351,9 +339,8 @@ absl::Status KvMachine::Create(const KvMachineOptions& options, Position at,
   StateDirectory directory = DirectoryOf(options);
   RETURN_IF_ERROR(CheckBlank(options, directory));
   ASSIGN_OR_RETURN(std::unique_ptr<Database> database, directory.Create());
-  RETURN_IF_ERROR(Mvcc::Create(*database, at,
-                               {{std::string(kMembersNote), raft::Encode(members)},
-                                {std::string(kClusterVersionNote), EncodeVersion(1)}}));
+  RETURN_IF_ERROR(
+      Mvcc::Create(*database, at, {{std::string(kMembersNote), raft::Encode(members)}}));
   database.reset();
   return directory.Switch();
 }
@@ -371,7 +358,7 @@ absl::Status KvMachine::CreateFromSnapshot(const KvMachineOptions& options, Posi
                   .notes = {{std::string(kMembersNote), raft::Encode(members)}}}));
   ASSIGN_OR_RETURN(const std::shared_ptr<Mvcc> store,
                    Mvcc::Open(database, {.cache_bytes = options.record_cache_bytes}));
-  RETURN_IF_ERROR(ReadNotes(store->Latest()).status());
+  RETURN_IF_ERROR(ReadNotes(store->Latest(), options.machine_version).status());
   // Opening the store wrote to it. Make that durable before the switch.
   RETURN_IF_ERROR(store->Flush());
   return directory.Switch();
@@ -384,7 +371,7 @@ absl::StatusOr<std::unique_ptr<KvMachine>> KvMachine::Open(KvMachineOptions opti
   ASSIGN_OR_RETURN(std::shared_ptr<Mvcc> store,
                    Mvcc::Open(std::move(database), {.cache_bytes = options.record_cache_bytes,
                                                     .cache_hash = options.record_cache_hash}));
-  ASSIGN_OR_RETURN(Notes notes, ReadNotes(store->Latest()));
+  ASSIGN_OR_RETURN(Notes notes, ReadNotes(store->Latest(), options.machine_version));
   return std::unique_ptr<KvMachine>(
       new KvMachine(std::move(options), std::move(directory), std::move(store), std::move(notes)));
 }
@@ -450,7 +437,6 @@ std::vector<Reply> KvMachine::Apply(std::span<const Committed> run) {
     if (entry.kind == EntryKind::kCommand) {
       const std::optional<CommandView> command = ReadCommand(entry.data);
       absl::Status sound = CheckFormat(command, pending_cluster_version_);
-      batch.StoreValuesApart(pending_cluster_version_ >= kApartValuesVersion);
       reply = sound.ok() ? Execute(batch, *command, committed, lease_changes)
                          : Refused(std::move(sound));
       batch.Finish();
@@ -504,10 +490,8 @@ Reply KvMachine::Execute(Batch& batch, const CommandView& command, const Committ
   if (absl::Status status = Authorize(batch, command); !status.ok())
     return Refused(std::move(status));
   // These change no key, so no alarm forbids them.
-  if (command.min_version >= kUsersVersion) {
-    if (ChangesUsers(command.kind)) return ExecuteUsers(batch, command);
-    if (command.kind == kvd::internal::TOKEN_EXTENSION) return ExecuteTokens(batch, command);
-  }
+  if (ChangesUsers(command.kind)) return ExecuteUsers(batch, command);
+  if (command.kind == kvd::internal::TOKEN_EXTENSION) return ExecuteTokens(batch, command);
   if (absl::Status status = CheckAlarms(pending_maintenance_, command); !status.ok()) {
     return {.status = std::move(status), .body = {}};
   }
@@ -518,13 +502,12 @@ Reply KvMachine::Execute(Batch& batch, const CommandView& command, const Committ
     }
     case kvd::internal::DELETE_RANGE: {
       const auto request = Parse<etcdserverpb::DeleteRangeRequest>(command.body);
-      return request ? DoDeleteRange(batch, *request, command.min_version, wants_reply)
+      return request ? DoDeleteRange(batch, *request, wants_reply)
                      : MalformedBody("DeleteRangeRequest");
     }
     case kvd::internal::TXN: {
       const auto request = Parse<etcdserverpb::TxnRequest>(command.body);
-      return request ? DoTxn(batch, *request, command.min_version, wants_reply)
-                     : MalformedBody("TxnRequest");
+      return request ? DoTxn(batch, *request, wants_reply) : MalformedBody("TxnRequest");
     }
     case kvd::internal::COMPACT:
       return ExecuteCompaction(batch, command, wants_reply);
@@ -544,7 +527,6 @@ Reply KvMachine::Execute(Batch& batch, const CommandView& command, const Committ
     case kvd::internal::ACKNOWLEDGED:
       return ExecuteMaintenance<kvd::internal::Acknowledged>(batch, command, DoAcknowledged);
     case kvd::internal::REQUIRE_TLS:
-      if (command.min_version < kRequireTlsVersion) return Refused(UnknownKindError(command.kind));
       return ExecuteMaintenance<kvd::internal::RequireTls>(batch, command, DoRequireTls);
     default:
       return Refused(UnknownKindError(command.kind));
@@ -603,7 +585,7 @@ Reply KvMachine::ExecuteTokens(Batch& batch, const CommandView& command) {
 absl::Status KvMachine::CheckCommand(std::string_view bytes) const {
   const std::optional<CommandView> command = ReadCommand(bytes);
   // The member that forwards it may already have applied a higher cluster version than this one.
-  RETURN_IF_ERROR(CheckFormat(command, kMachineVersion));
+  RETURN_IF_ERROR(CheckFormat(command, options_.machine_version));
   // Members that are too old stop at this command, so only the leader itself proposes it.
   const bool raises = command->kind == kvd::internal::CLUSTER_VERSION;
   const bool known = command->kind != kvd::internal::UNSPECIFIED &&
@@ -622,13 +604,15 @@ absl::Status KvMachine::CheckCommand(std::string_view bytes) const {
 Reply KvMachine::ExecuteClusterVersion(Batch& batch, const CommandView& command) {
   const auto request = Parse<kvd::internal::ClusterVersion>(command.body);
   if (!request) return MalformedBody("ClusterVersion");
-  KV_CHECK(request->version() <= kMachineVersion,
+  KV_CHECK(request->version() <= options_.machine_version,
            fmt::format("the cluster needs machine version {}, but this kvd supports only {}; start "
                        "the newer release that the other members run",
-                       request->version(), kMachineVersion));
+                       request->version(), options_.machine_version));
   if (request->version() > pending_cluster_version_) {
     pending_cluster_version_ = request->version();
-    batch.SetNote(kClusterVersionNote, EncodeVersion(request->version()));
+    std::string encoded;
+    PutU32(encoded, request->version());
+    batch.SetNote(kClusterVersionNote, std::move(encoded));
   }
   kvd::internal::ClusterVersion response;
   response.set_version(pending_cluster_version_);
@@ -671,7 +655,7 @@ absl::StatusOr<Snapshot> KvMachine::Take(const std::string& path) {
 
 absl::StatusOr<KvMachine::Copied> KvMachine::Copy(const std::string& path) {
   ASSIGN_OR_RETURN(const View view, store()->Checkpoint(path));
-  ASSIGN_OR_RETURN(const Notes notes, ReadNotes(view));
+  ASSIGN_OR_RETURN(const Notes notes, ReadNotes(view, options_.machine_version));
   Copied copied{.snapshot = {}, .head = view.head(), .cluster_version = notes.cluster_version};
   ASSIGN_OR_RETURN(copied.snapshot, SealSnapshot(options_.env, path, copied.head.applied,
                                                  raft::Encode(notes.members)));
@@ -718,7 +702,7 @@ absl::Status KvMachine::Adopt(const Snapshot& snapshot) {
                       snapshot.manifest.position.index, snapshot.manifest.position.term,
                       applied.index, applied.term);
   }
-  ASSIGN_OR_RETURN(Notes notes, ReadNotes(next->Latest()));
+  ASSIGN_OR_RETURN(Notes notes, ReadNotes(next->Latest(), options_.machine_version));
   // Opening the store wrote to it. Make that durable before the switch.
   RETURN_IF_ERROR(next->Flush());
   RETURN_IF_ERROR(directory_.Switch());

@@ -22,6 +22,7 @@
 #include "server/kv/apply_listener.h"
 #include "server/kv/command.h"
 #include "server/kv/lease_commands.h"
+#include "server/kv/machine_version.h"
 #include "server/kv/maintenance.h"
 #include "server/kv/range.h"
 #include "server/kv/rights.h"
@@ -40,16 +41,10 @@ class TxnResponse;
 
 namespace kv {
 
-// The newest machine version that this build supports. A member stops if the cluster needs a newer
-// one.
-inline constexpr uint32_t kMachineVersion = 9;
-// Since this version, large values are stored apart from their keys (storage/key_record.h). Older
-// releases cannot read such a state.
-inline constexpr uint32_t kApartValuesVersion = 5;
-
 struct KvMachineOptions {
   rocksdb::Env* env = nullptr;
-  std::string data_dir;  // Must exist. Contains STATE and state-000001, …
+  std::string data_dir;                        // Must exist. Contains STATE and state-000001, …
+  uint32_t machine_version = kMachineVersion;  // The member stops if the cluster needs a newer one.
   size_t memtable_bytes = size_t{28} << 20;
   size_t block_cache_bytes = size_t{40} << 20;
   size_t record_cache_bytes = size_t{52} << 20;
@@ -182,7 +177,7 @@ class KvMachine : public Machine {
 
   KvMachine(KvMachineOptions options, StateDirectory directory, std::shared_ptr<Mvcc> store,
             Notes notes);
-  static absl::StatusOr<Notes> ReadNotes(const View& view);
+  static absl::StatusOr<Notes> ReadNotes(const View& view, uint32_t machine_version);
   std::shared_ptr<Mvcc> store() const;
   std::shared_ptr<ApplyListener> apply_listener() const;
   void NotifyListener(AppliedRevisions applied);

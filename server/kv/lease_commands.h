@@ -15,9 +15,6 @@
 
 namespace kv {
 
-// The first machine version with leases. Until the whole cluster supports it, no lease is granted.
-inline constexpr uint32_t kLeaseMachineVersion = 2;
-
 inline constexpr int64_t kLeaseTtlMax = 9'000'000'000;  // Seconds, as in etcd.
 // All leases are kept in memory, so their number is limited.
 inline constexpr size_t kLeasesMax = size_t{1} << 20;

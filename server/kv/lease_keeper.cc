@@ -33,8 +33,7 @@ std::string ExpiryCommand(uint64_t term, const std::vector<Lease>& leases) {
     expired->set_id(lease.id);
     expired->set_granted(lease.granted);
   }
-  return EncodeCommand(kvd::internal::LEASE_EXPIRE, expiry.SerializeAsString(),
-                       kLeaseMachineVersion);
+  return EncodeCommand(kvd::internal::LEASE_EXPIRE, expiry.SerializeAsString());
 }
 
 std::string CheckpointCommand(uint64_t term, const std::vector<Lease>& leases) {
@@ -46,8 +45,7 @@ std::string CheckpointCommand(uint64_t term, const std::vector<Lease>& leases) {
     checkpoint->set_granted(lease.granted);
     checkpoint->set_remaining(lease.remaining);
   }
-  return EncodeCommand(kvd::internal::LEASE_CHECKPOINT, checkpoints.SerializeAsString(),
-                       kLeaseMachineVersion);
+  return EncodeCommand(kvd::internal::LEASE_CHECKPOINT, checkpoints.SerializeAsString());
 }
 
 std::string Encode(const LeaseAnswer& answer) {

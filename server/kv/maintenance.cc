@@ -60,7 +60,7 @@ std::string AlarmCommand(const RaisedAlarm& alarm, AlarmRequest::AlarmAction act
   request.set_action(action);
   request.set_memberid(alarm.member);
   request.set_alarm(static_cast<etcdserverpb::AlarmType>(alarm.type));
-  return EncodeCommand(kvd::internal::ALARM, request.SerializeAsString(), kMaintenanceVersion);
+  return EncodeCommand(kvd::internal::ALARM, request.SerializeAsString());
 }
 
 std::map<MemberId, Index> GetAcknowledged(const kvd::internal::Acknowledged& message) {
@@ -121,7 +121,7 @@ std::string StopPermitCommand(const StopPermit& permit, bool given_back) {
   kvd::internal::StopPermit body;
   SetPermit(permit, &body);
   body.set_given_back(given_back);
-  return EncodeCommand(kvd::internal::STOP_PERMIT, body.SerializeAsString(), kMembershipVersion);
+  return EncodeCommand(kvd::internal::STOP_PERMIT, body.SerializeAsString());
 }
 
 Reply DoStopPermit(Maintenance& state, const kvd::internal::StopPermit& request, Revision) {
@@ -146,7 +146,7 @@ Reply DoStopPermit(Maintenance& state, const kvd::internal::StopPermit& request,
 std::string AcknowledgedCommand(const std::map<MemberId, Index>& acknowledged) {
   kvd::internal::Acknowledged body;
   SetAcknowledged(acknowledged, &body);
-  return EncodeCommand(kvd::internal::ACKNOWLEDGED, body.SerializeAsString(), kMembershipVersion);
+  return EncodeCommand(kvd::internal::ACKNOWLEDGED, body.SerializeAsString());
 }
 
 Reply DoAcknowledged(Maintenance& state, const kvd::internal::Acknowledged& request, Revision) {
@@ -162,7 +162,7 @@ Reply DoAcknowledged(Maintenance& state, const kvd::internal::Acknowledged& requ
 std::string RequireTlsCommand(uint64_t cluster_id) {
   kvd::internal::RequireTls body;
   body.set_cluster_id(cluster_id);
-  return EncodeCommand(kvd::internal::REQUIRE_TLS, body.SerializeAsString(), kRequireTlsVersion);
+  return EncodeCommand(kvd::internal::REQUIRE_TLS, body.SerializeAsString());
 }
 
 Reply DoRequireTls(Maintenance& state, const kvd::internal::RequireTls& request, Revision) {

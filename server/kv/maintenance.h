@@ -28,13 +28,6 @@ class StopPermit;
 
 namespace kv {
 
-// The first machine version with ALARM and DOWNGRADE commands.
-inline constexpr uint32_t kMaintenanceVersion = 2;
-// The first machine version with STOP_PERMIT and ACKNOWLEDGED commands.
-inline constexpr uint32_t kMembershipVersion = 3;
-// The first machine version with REQUIRE_TLS commands.
-inline constexpr uint32_t kRequireTlsVersion = 8;
-
 // The maximum number of raised alarms. Clients may raise alarms of any type for any member.
 inline constexpr size_t kAlarmsMax = 256;
 

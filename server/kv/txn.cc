@@ -33,16 +33,16 @@ constexpr uint64_t kReadKeyCost = 64;
 // The work that a command asks for besides what it contains. Refuses the command above the limits.
 class CommandWork {
  public:
-  CommandWork() = default;  // Without limits.
-  explicit CommandWork(uint32_t version) : version_(version) {}
+  // Reads outside the apply loop need no limits: they delay nobody, and can be cancelled.
+  enum class Limits { kEnforced, kNone };
+  explicit CommandWork(Limits limits = Limits::kEnforced) : limited_(limits == Limits::kEnforced) {}
 
-  bool limited() const { return version_ >= kTxnRulesVersion; }
   bool exceeded() const { return exceeded_; }
   uint64_t cost() const { return static_cast<uint64_t>(keys_) * kReadKeyCost + compared_bytes_; }
 
   absl::Status AddKeys(int64_t keys) {
     keys_ += keys;
-    if (!limited() || keys_ <= kCommandKeysMax) return absl::OkStatus();
+    if (!limited_ || keys_ <= kCommandKeysMax) return absl::OkStatus();
     exceeded_ = true;
     return MakeStatus(absl::StatusCode::kResourceExhausted,
                       "the request compares and deletes more than {} keys, the limit for one "
@@ -52,7 +52,7 @@ class CommandWork {
   }
   absl::Status KeepValue(const KeyRecord& record) {
     kept_bytes_ += record.value_bytes();
-    if (!limited() || kept_bytes_ <= kKeptBytesMax) return absl::OkStatus();
+    if (!limited_ || kept_bytes_ <= kKeptBytesMax) return absl::OkStatus();
     exceeded_ = true;
     return MakeStatus(absl::StatusCode::kResourceExhausted,
                       "the transaction keeps values of more than {} bytes with ignore_value, the "
@@ -61,9 +61,7 @@ class CommandWork {
   }
   absl::Status CompareValue(uint64_t bytes) {
     compared_bytes_ += bytes;
-    if (version_ < kComparedBytesVersion || compared_bytes_ <= kComparedBytesMax) {
-      return absl::OkStatus();
-    }
+    if (!limited_ || compared_bytes_ <= kComparedBytesMax) return absl::OkStatus();
     exceeded_ = true;
     return MakeStatus(absl::StatusCode::kResourceExhausted,
                       "the transaction compares values of more than {} bytes, the limit for one "
@@ -72,7 +70,7 @@ class CommandWork {
   }
 
  private:
-  const uint32_t version_ = 0;
+  const bool limited_;
   bool exceeded_ = false;
   int64_t keys_ = 0;
   uint64_t kept_bytes_ = 0;
@@ -191,13 +189,11 @@ class PathReader {
 struct Bounds {
   Revision revision = 0;
   Revision compacted = 0;
-  bool negative = false;  // Accepts every negative revision, as before kTxnRulesVersion.
 };
 
 // As in etcd, a negative revision means the newest one, unless the history was compacted up to it.
 absl::Status CheckRead(const RangeRequest& request, const Bounds& bounds) {
   if (request.revision() == 0) return absl::OkStatus();
-  if (request.revision() < 0 && bounds.negative) return absl::OkStatus();
   if (request.revision() > bounds.revision) return FutureRevisionError();
   if (request.revision() < bounds.compacted) return CompactedError();
   return absl::OkStatus();
@@ -213,7 +209,7 @@ absl::Status CheckPut(const ReadSource& source, const PutView& put, CommandWork&
 
 absl::Status CheckDeletion(const ReadSource& source, const DeleteRangeRequest& request,
                            CommandWork& work) {
-  if (!work.limited() || request.range_end().empty()) return absl::OkStatus();
+  if (request.range_end().empty()) return absl::OkStatus();
   ASSIGN_OR_RETURN(const int64_t keys,
                    source.Count(KeyRange::FromRequest(request.key(), request.range_end())));
   return work.AddKeys(kRangeKeys + keys);
@@ -442,7 +438,7 @@ absl::Status CheckReply(const View& view, const DeleteRangeRequest& request, uin
 }
 
 absl::Status CheckReply(const View& view, const TxnRequest& request, uint64_t bytes_max) {
-  CommandWork work;  // Does not delay others, and can be cancelled.
+  CommandWork work(CommandWork::Limits::kNone);
   Path path;
   RETURN_IF_ERROR(EvaluateCompares(ReadSource(view), request, work, path));
   PathReader taken(path);
@@ -455,7 +451,7 @@ bool OrdersValues(const Compare& compare) {
 }
 
 Reply DoPut(Batch& batch, const PutView& put, bool wants_reply) {
-  CommandWork work;
+  CommandWork work(CommandWork::Limits::kNone);  // A put keeps at most one value.
   if (absl::Status status = CheckPut(ReadSource(batch, 0), put, work); !status.ok()) {
     return Refused(std::move(status));
   }
@@ -465,9 +461,8 @@ Reply DoPut(Batch& batch, const PutView& put, bool wants_reply) {
   return Replied(budget, response);
 }
 
-Reply DoDeleteRange(Batch& batch, const DeleteRangeRequest& request, uint32_t version,
-                    bool wants_reply) {
-  CommandWork work(version);
+Reply DoDeleteRange(Batch& batch, const DeleteRangeRequest& request, bool wants_reply) {
+  CommandWork work;
   if (absl::Status status = CheckDeletion(ReadSource(batch, 0), request, work); !status.ok()) {
     return Refused(std::move(status));
   }
@@ -477,20 +472,16 @@ Reply DoDeleteRange(Batch& batch, const DeleteRangeRequest& request, uint32_t ve
   return Replied(budget, response);
 }
 
-Reply DoTxn(Batch& batch, const TxnRequest& request, uint32_t version, bool wants_reply) {
-  if (MUTANT("kv.new_rules_for_old_commands")) version = kComparedBytesVersion;
-  const bool new_rules = version >= kTxnRulesVersion;
+Reply DoTxn(Batch& batch, const TxnRequest& request, bool wants_reply) {
   const ReadSource source(batch, 0);
-  CommandWork work(version);
+  CommandWork work;
   Path path;
   absl::Status status = EvaluateCompares(source, request, work, path);
   if (!work.exceeded()) RequireDisk(status);
   if (status.ok()) {
     PathReader checked(path);
-    status = Check(
-        source,
-        {.revision = batch.revision(), .compacted = batch.compacted(), .negative = !new_rules},
-        request, checked, work);
+    status = Check(source, {.revision = batch.revision(), .compacted = batch.compacted()}, request,
+                   checked, work);
   }
   batch.AddCost(work.cost());
   if (!status.ok()) {
@@ -501,7 +492,6 @@ Reply DoTxn(Batch& batch, const TxnRequest& request, uint32_t version, bool want
   ReplyBudget budget(wants_reply);
   TxnResponse response;
   PathReader taken(path);
-  batch.KeepEachChange(new_rules);
   Execute(batch, request, taken, budget, response);
   batch.AddCost((kReadRowsMax - budget.rows) * kReadKeyCost);
   response.mutable_header()->set_revision(batch.read_revision());
@@ -511,7 +501,7 @@ Reply DoTxn(Batch& batch, const TxnRequest& request, uint32_t version, bool want
 absl::Status AnswerTxn(const View& view, const TxnRequest& request, uint64_t bytes_max,
                        TxnResponse& response) {
   const ReadSource now(view);
-  CommandWork work;  // Does not delay others, and can be cancelled.
+  CommandWork work(CommandWork::Limits::kNone);
   Path path;
   RETURN_IF_ERROR(EvaluateCompares(now, request, work, path));
   PathReader checked(path);

@@ -28,19 +28,6 @@ class TxnResponse;
 
 namespace kv {
 
-// Since this machine version, DELETE_RANGE and TXN have the limits below. Also, a transaction
-// refuses a range at a compacted negative revision, and a key that it changes twice has two events,
-// as in etcd. Commands with a lower min_version keep the result that older members gave them.
-inline constexpr uint32_t kTxnRulesVersion = 4;
-// Since this machine version, kComparedBytesMax holds, too.
-inline constexpr uint32_t kComparedBytesVersion = 7;
-
-// The min_version for a new DELETE_RANGE or TXN.
-constexpr uint32_t TxnVersionFor(uint32_t cluster_version) {
-  if (cluster_version >= kComparedBytesVersion) return kComparedBytesVersion;
-  return cluster_version >= kTxnRulesVersion ? kTxnRulesVersion : 1;
-}
-
 // Keys that one command may compare and delete. A key counts once for each range that it is in.
 inline constexpr int64_t kCommandKeysMax = 100'000;
 // Bytes of the values that one transaction may write again with `ignore_value`.
@@ -54,14 +41,13 @@ inline constexpr uint64_t kReadRowsMax = 200'000;
 // forward it.
 inline constexpr uint64_t kReplyBytesMax = uint64_t{32} << 20;
 
-// Apply a command to the batch. `version` is the command's min_version. The caller must call
-// Finish(). If `wants_reply` is false, the response is not built. If the response is too large, the
-// command still takes effect, and the error is AppliedWithoutResponse. CheckReply makes that rare.
+// Apply a command to the batch. The caller must call Finish(). If `wants_reply` is false, the
+// response is not built. If the response is too large, the command still takes effect, and the
+// error is AppliedWithoutResponse. CheckReply makes that rare.
 Reply DoPut(Batch& batch, const PutView& put, bool wants_reply);
-Reply DoDeleteRange(Batch& batch, const etcdserverpb::DeleteRangeRequest& request, uint32_t version,
+Reply DoDeleteRange(Batch& batch, const etcdserverpb::DeleteRangeRequest& request,
                     bool wants_reply);
-Reply DoTxn(Batch& batch, const etcdserverpb::TxnRequest& request, uint32_t version,
-            bool wants_reply);
+Reply DoTxn(Batch& batch, const etcdserverpb::TxnRequest& request, bool wants_reply);
 
 // Fails with RESOURCE_EXHAUSTED if, with the keys of `view`, the response to the command would have
 // more than `bytes_max` bytes or pass more than kReadRowsMax keys. Call it before the command is

@@ -63,8 +63,7 @@ absl::Status Enable(Users& state, const etcdserverpb::AuthEnableRequest&) {
 
 absl::Status Disable(Users& state, const etcdserverpb::AuthDisableRequest&) {
   if (std::exchange(state.enabled, false)) state.disabled_revision = ++state.revision;
-  // Anybody may download a backup from now on. Older machine versions keep their key.
-  if (state.signing_key.created != 0) state.signing_key = {};
+  state.signing_key = {};  // Anybody may download a backup from now on.
   return absl::OkStatus();
 }
 
@@ -153,8 +152,7 @@ absl::Status RevokePermission(Users& state,
 }
 
 absl::Status SetSigningKey(Users& state, const kvd::internal::SigningKey& request) {
-  const bool is_first = state.signing_key.cluster_id != request.cluster_id();
-  if (request.created() == 0 ? is_first : state.enabled) {
+  if (state.enabled) {
     state.signing_key = {request.key(), request.cluster_id(), request.created(),
                          request.removed_members()};
   }
@@ -207,6 +205,8 @@ std::string Encode(const Users& state) {
   PutU64(out, state.disabled_revision);
   PutBytes(out, state.signing_key.secret);
   PutU64(out, state.signing_key.cluster_id);
+  PutU64(out, static_cast<uint64_t>(state.signing_key.created));
+  PutU64(out, state.signing_key.removed_members);
   PutU64(out, state.users.size());
   for (const auto& [name, user] : state.users) {
     PutBytes(out, name);
@@ -226,10 +226,6 @@ std::string Encode(const Users& state) {
       PutBytes(out, each.range_end);
     }
   }
-  if (state.signing_key.created != 0) {  // Older machine versions cannot read these.
-    PutU64(out, static_cast<uint64_t>(state.signing_key.created));
-    PutU64(out, state.signing_key.removed_members);
-  }
   return out;
 }
 
@@ -244,6 +240,8 @@ std::optional<Users> DecodeUsers(std::string_view bytes) {
   state.disabled_revision = in.U64();
   state.signing_key.secret = in.Bytes();
   state.signing_key.cluster_id = in.U64();
+  state.signing_key.created = static_cast<int64_t>(in.U64());
+  state.signing_key.removed_members = in.U64();
   repeat([&] {
     User& user = state.users[std::string(in.Bytes())];
     user.password_hash = in.Bytes();
@@ -259,10 +257,6 @@ std::optional<Users> DecodeUsers(std::string_view bytes) {
     });
     UpdateRanges(role);
   });
-  if (!in.rest().empty()) {
-    state.signing_key.created = static_cast<int64_t>(in.U64());
-    state.signing_key.removed_members = in.U64();
-  }
   if (!in.AtEnd()) return std::nullopt;
   return state;
 }
@@ -352,8 +346,7 @@ std::string ExtendTokensCommand(const TokenEnds& later, int64_t now) {
   kvd::internal::TokenExtension body;
   body.set_ends(Encode(later));
   body.set_now(now);
-  return EncodeCommand(kvd::internal::TOKEN_EXTENSION, body.SerializeAsString(),
-                       kKeyRotationVersion);
+  return EncodeCommand(kvd::internal::TOKEN_EXTENSION, body.SerializeAsString());
 }
 
 absl::Status ExtendTokens(TokenEnds& ends, const CommandView& command) {

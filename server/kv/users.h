@@ -20,10 +20,6 @@
 
 namespace kv {
 
-// The first machine version with users.
-inline constexpr uint32_t kUsersVersion = 6;
-// The first machine version that replaces the signing key and records issued tokens.
-inline constexpr uint32_t kKeyRotationVersion = 9;
 inline constexpr size_t kUsersBytesMax = size_t{4} << 20;  // Encoded; a user takes about 100.
 inline constexpr char kRoot[] = "root";                    // The name of a user and of a role.
 
@@ -52,7 +48,7 @@ struct User {
 struct SigningKey {
   std::string secret = {};
   uint64_t cluster_id = 0;       // It is valid only in this cluster. 0: there is no key.
-  int64_t created = 0;           // Unix milliseconds. 0: before kKeyRotationVersion.
+  int64_t created = 0;           // Unix milliseconds.
   uint64_t removed_members = 0;  // The sum of their ids when it was made.
 };
 

@@ -86,10 +86,7 @@ void SpaceGuard::RaiseAlarm(int64_t bytes, absl::Duration deadline,
   // Without the writes on their way, which may come to nothing.
   const bool fits =
       limit == 0 || static_cast<int64_t>(parts_.machine->data_bytes()) + bytes < limit;
-  if (fits || parts_.machine->cluster_version() < kMaintenanceVersion ||
-      parts_.machine->maintenance().Raised(alarm)) {
-    return std::move(done)();
-  }
+  if (fits || parts_.machine->maintenance().Raised(alarm)) return std::move(done)();
   if (MUTANT("quota.refuses_in_silence")) return std::move(done)();
   MARK("quota.member_without_space");
   parts_.replica->Propose(
@@ -99,7 +96,7 @@ void SpaceGuard::RaiseAlarm(int64_t bytes, absl::Duration deadline,
 
 void SpaceGuard::KeepAlarm() {
   KvMachine& machine = *parts_.machine;
-  if (machine.cluster_version() < kMaintenanceVersion || *proposing_) return;
+  if (*proposing_) return;
   if (MUTANT("quota.refuses_in_silence")) return;
   const Maintenance state = machine.maintenance();
   const RaisedAlarm mine{.type = etcdserverpb::NOSPACE, .member = parts_.replica->id()};

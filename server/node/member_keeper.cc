@@ -302,8 +302,7 @@ void MemberKeeper::OnPermit(std::string bytes, absl::Duration deadline, BytesCal
                           .boot_epoch = request->boot_epoch(),
                           .unknown_reason = request->reason() != pb::PermitRequest::RESTART};
   const auto [verdict, why_not] = permits_->DecidePermit(AsHeld(wanted), PermitFacts());
-  const bool noted = parts_.machine->cluster_version() >= kMembershipVersion;
-  if (verdict == cluster::Permits::Verdict::kNote && noted) {
+  if (verdict == cluster::Permits::Verdict::kNote) {
     return NotePermit(wanted, deadline, std::move(caller));
   }
   caller.Answer(PermitAnswer(verdict != cluster::Permits::Verdict::kWait, why_not));
@@ -413,7 +412,6 @@ void MemberKeeper::NoteAcknowledged(const ReplicaStatus& status) {
   const absl::Duration now = parts_.runtime->Uptime();
   if (now - noted_ < options_.note_interval) return;
   noted_ = now;
-  if (parts_.machine->cluster_version() < kMembershipVersion) return;
   const auto worth =
       cluster::NewAcknowledged({.self = parts_.replica->id(),
                                 .members = status.core.members,

@@ -300,7 +300,7 @@ cluster::BootstrapOptions Node::MakeBootstrapOptions() const {
                                     .token_hash = cluster::HashToken(config_.initial_cluster_token),
                                     .config_hash = {},
                                     .version = config_.version,
-                                    .machine_version = kMachineVersion,
+                                    .machine_version = config_.machine_version,
                                     .cluster_exists = config_.initial_cluster_exists,
                                     .backup = HeldBackup()};
   if (options.discovery) options.discovery->has_marker = config_.marker != nullptr;
@@ -461,6 +461,7 @@ absl::StatusOr<std::unique_ptr<LogStore>> Node::OpenLogStore(bool create) {
 KvMachineOptions Node::MachineOptions() {
   return {.env = env_,
           .data_dir = Path("member"),
+          .machine_version = config_.machine_version,
           .memtable_bytes = config_.memtable_bytes,
           .block_cache_bytes = config_.block_cache_bytes,
           .record_cache_bytes = config_.record_cache_bytes,
@@ -484,7 +485,7 @@ void Node::StartReplica(OpenLog log) {
                      .name = config_.name,
                      .node_uuid = identity_.node_uuid,
                      .boot_epoch = identity_.boot_epoch,
-                     .machine_version = kMachineVersion,
+                     .machine_version = config_.machine_version,
                      .peer_urls = config_.peer_urls};
   ReplicaOptions options;
   options.tick = config_.tick;

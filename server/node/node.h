@@ -74,6 +74,7 @@ struct NodeConfig {
   std::vector<std::string> peer_urls;    // Advertised to the other members.
   std::vector<std::string> client_urls;  // Advertised to clients.
   std::string version;                   // Of this build.
+  uint32_t machine_version = kMachineVersion;
 
   // --force-new-cluster: the cluster that is lost except for this member's disk, which founds a new
   // one with its data (server/cluster/force.h). 0: none. Ignored if the disk has another cluster.

@@ -103,9 +103,7 @@ void StateCheck::BeginLater(absl::Duration delay) {
 }
 
 void StateCheck::Begin() {
-  if (!parts_.replica->leading() || parts_.machine->cluster_version() < kMaintenanceVersion) {
-    return BeginLater(interval_);
-  }
+  if (!parts_.replica->leading()) return BeginLater(interval_);
   parts_.work->Post(
       [this, view = parts_.machine->Latest(), runtime = parts_.runtime, handle = handle_] {
         const absl::Duration begun = runtime->Uptime();

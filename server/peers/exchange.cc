@@ -326,7 +326,6 @@ class PeerSessions::Session final : public Connection::Handler {
     pb::HandshakeAnswer* answer = reply.mutable_handshake();
     port.FillHandshake(nullptr, answer->mutable_self());
     port.FillKnowledge(message.handshake(), answer);
-    answer->set_protocol(1);
     answer->set_refusal(message.has_handshake() ? port.CheckHandshake(message.handshake())
                                                 : "the first message must be a handshake");
     connection_.Send(reply.SerializeAsString());

@@ -10,6 +10,7 @@
 #include "base/url.h"
 #include "proto/internal/parse.h"
 #include "proto/internal/peer.pb.h"
+#include "proto/internal/protocol.h"
 #include "server/replica/peer_codec.h"
 
 namespace kv {
@@ -17,8 +18,6 @@ namespace {
 
 namespace pb = kvd::internal;
 
-constexpr uint32_t kProtocolMin = 1;
-constexpr uint32_t kProtocolMax = 1;
 constexpr int kDiskThreads = 2;
 constexpr absl::Duration kDialTimeout = absl::Seconds(2);
 constexpr absl::Duration kTick = absl::Seconds(1);
@@ -211,12 +210,10 @@ PeerKnowledge PeerPort::KnowledgeOf(MemberId member, const std::string& node_uui
 }
 
 std::string PeerPort::CheckIdentity(const pb::Handshake& theirs, Index acknowledged) const {
-  if (theirs.protocol_min() > kProtocolMax || theirs.protocol_max() < kProtocolMin) {
-    return fmt::format(
-        "incompatible versions: member {:x} (version {}) supports peer protocols {} to {}, this "
-        "member (version {}) supports {} to {}; upgrade the older one step by step",
-        theirs.member_id(), theirs.version(), theirs.protocol_min(), theirs.protocol_max(),
-        options_.version, kProtocolMin, kProtocolMax);
+  const std::string fault = ProtocolFault(theirs.protocol_min(), theirs.protocol_max());
+  if (!fault.empty()) {
+    return fmt::format("incompatible versions: member {:x} (version {}) {}", theirs.member_id(),
+                       theirs.version(), fault);
   }
   if (theirs.cluster_id() != self_.cluster_id) {
     return fmt::format("{} belongs to cluster {:x}, but {} to cluster {:x}", theirs.name(),

@@ -19,7 +19,6 @@ constexpr std::string_view kTlsRequiredFile = "tls-required";
 constexpr std::string_view kSecretCopy = "peer-secret";
 // The entries of the Secret.
 constexpr char kKeysEntry[] = "keys";
-constexpr char kTlsRequiredEntry[] = "tls-required";
 
 std::unique_ptr<tls::Credentials> MakeCredentials(const Config& config, const std::string& port,
                                                   tls::Settings settings,
@@ -105,7 +104,7 @@ absl::Status PortSecurity::OnDiskTaken(std::string disk_uuid, const Platform* pl
 absl::Status PortSecurity::LoadTlsRequired() {
   ASSIGN_OR_RETURN(const bool has_data, FileExists(WatchedDisk(), Path("member")));
   if (!has_data) {
-    may_join_plaintext_ = platform_->marker() != nullptr;
+    awaits_keys_ = platform_->marker() != nullptr;
     return WriteTlsRequired(config_.HasPeerSecret());
   }
   ASSIGN_OR_RETURN(const bool required, FileExists(WatchedDisk(), Path(kTlsRequiredFile)));
@@ -131,7 +130,6 @@ absl::Status PortSecurity::WriteTlsRequired(bool required) {
 }
 
 void PortSecurity::RequireTls() {
-  may_join_plaintext_ = false;
   if (peer_->tls_required()) return;
   const absl::Status written = WriteTlsRequired(true);
   if (!written.ok()) return spdlog::warn("cannot require TLS of peers: {}", Message(written));
@@ -148,7 +146,6 @@ void PortSecurity::OnMember(Network* network, Replica* replica, const KvMachine*
                                          .machine = machine,
                                          .tls_required = [this] { return peer_->tls_required(); },
                                          .require_tls = [this] { RequireTls(); }});
-    may_join_plaintext_ = false;
   });
 }
 
@@ -215,34 +212,30 @@ void PortSecurity::ReadSecret() {
 void PortSecurity::OnSecret(const absl::StatusOr<kube::Secret::Content>& content) {
   if (absl::IsAborted(content.status())) return ReadSecret();
   if (!content.ok()) return ReadSecretLater(content.status());
-  if (content->data.contains(kTlsRequiredEntry)) RequireTls();
-  if (may_join_plaintext_) {
-    return platform_->marker()->Read(OnLoop(handle_, [this](const auto& read) { OnMarker(read); }));
-  }
   kube::Secret::Content wanted = *content;
   std::string& keys = wanted.data[kKeysEntry];
-  if (keys.empty()) {
-    keys = tls::ReadKeyFile(Path(kSecretCopy)).value_or(tls::File()).content;
-    if (!ParsePeerSecret(keys).ok()) keys = NewPeerKey();
+  if (!keys.empty()) return ReadSecretLater(UseKeys(keys));
+  keys = tls::ReadKeyFile(Path(kSecretCopy)).value_or(tls::File()).content;
+  if (!ParsePeerSecret(keys).ok()) {
+    if (awaits_keys_) {
+      return platform_->marker()->Read(
+          OnLoop(handle_, [this](const auto& read) { OnMarker(read); }));
+    }
+    keys = NewPeerKey();
   }
-  if (peer_->tls_required()) wanted.data.emplace(kTlsRequiredEntry, "true");
-  if (wanted.data == content->data) return ReadSecretLater(UseKeys(keys));
   platform_->peer_secret()->Write(
       wanted, OnLoop(handle_, [this](const auto& written) { OnSecret(written); }));
 }
 
-// If a cluster exists and its Secret does not require TLS, its pods are being updated from a
-// release without the secret. A new pod must be able to join them, or the update would wait for it
-// forever.
+// If a cluster exists, somebody has emptied its Secret, and the members soon fill it again. A blank
+// disk waits for that, because a new key would lock the members out.
 void PortSecurity::OnMarker(const absl::StatusOr<cluster::Marker>& marker) {
   if (!marker.ok()) return ReadSecretLater(marker.status());
-  if (may_join_plaintext_ && marker->phase == cluster::Marker::Phase::kFormed) {
-    // Wait first. If somebody has only emptied the Secret, the members soon fill it again.
-    if (++plaintext_looks_ * kFileLook <= 2 * kSecretLook) return ReadSecretLater(absl::OkStatus());
-    const absl::Status opened = WriteTlsRequired(false);
-    if (!opened.ok()) return ReadSecretLater(opened);
+  const bool formed = marker->phase == cluster::Marker::Phase::kFormed;
+  if (formed && ++empty_looks_ * kFileLook <= 2 * kSecretLook) {
+    return ReadSecretLater(absl::OkStatus());
   }
-  may_join_plaintext_ = false;
+  awaits_keys_ = false;
   ReadSecret();
 }
 

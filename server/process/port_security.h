@@ -69,10 +69,8 @@ class PortSecurity {
 
   // Of the loop, once OnDiskTaken has returned.
   const Platform* platform_ = nullptr;
-  // The disk is blank, and it is not known yet whether it will join a cluster that allows
-  // plaintext.
-  bool may_join_plaintext_ = false;
-  int plaintext_looks_ = 0;  // At a Secret that does not require TLS, while a cluster exists.
+  bool awaits_keys_ = false;  // The disk is blank, and must not fill an empty Secret yet.
+  int empty_looks_ = 0;       // At an empty Secret, while a cluster exists.
   std::string secret_failure_;
   std::optional<TlsEnforcer> enforcer_;
 

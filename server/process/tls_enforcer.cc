@@ -66,9 +66,6 @@ void TlsEnforcer::EndRound() {
   for (const auto& [name, why] : std::exchange(failures_, {})) {
     missing_ += fmt::format("{}{} ({})", missing_.empty() ? "" : ", ", name, why);
   }
-  if (missing_.empty() && parts_.machine->cluster_version() < kRequireTlsVersion) {
-    missing_ = "all members to run this release";
-  }
   Replica& replica = *parts_.replica;
   if (!missing_.empty() || !replica.leading() || replica.Status().core.members != asked_) return;
   // If the entry is lost, the next round proposes it again.

@@ -21,8 +21,6 @@ namespace pb = kvd::internal;
 
 constexpr absl::Duration kRaiseDeadline = absl::Seconds(10);
 constexpr absl::Duration kVerifyDeadline = absl::Seconds(3);
-// The first machine version whose members answer kVerifyCall.
-constexpr uint32_t kVerifyVersion = 4;
 constexpr absl::Duration kVerifyPause = absl::Seconds(1);  // After a message that was not true.
 // Changes that wait, and likewise transfers. Each batch of the raft loop looks at all of them.
 constexpr size_t kChangesMax = 256;
@@ -143,11 +141,6 @@ void Replica::Verify(MemberId member, Claim claim, absl::AnyInvocable<void(bool)
   // NOLINTNEXTLINE(bugprone-compare-pointer-to-member-virtual-function): it is not virtual.
   const bool snapshot = claim == &pb::VerifyResponse::sends_snapshot;
   if (snapshot || urls.empty()) urls = peer->second.AllUrls();
-  // Older releases do not serve the call.
-  const auto met = met_.find(member);
-  if (snapshot && met != met_.end() && met->second.machine_version < kVerifyVersion) {
-    return std::move(done)(true);
-  }
   AskAt(std::move(urls), NewForward<pb::VerifyRequest>(self_, member).SerializeAsString(), claim,
         std::move(done));
 }

@@ -229,13 +229,8 @@ void AuthService::Change(const Call& call, Kind kind, std::string body, Changed 
   absl::Status status = context_->Admit(call, ServiceContext::OnLearner::kRefused);
   if (status.ok()) status = CheckEntryBytes(body.size(), context_->options().request_bytes_max);
   if (!status.ok()) return std::move(done)(std::move(status));
-  context_->AwaitVersion(kUsersVersion, context_->TimeFor(call),
-                         [this, call, command = EncodeCommand(kind, std::move(body), kUsersVersion),
-                          done = std::move(done)](absl::Status capable) mutable {
-                           if (!capable.ok()) return std::move(done)(std::move(capable));
-                           ProposeThrottled(context_, throttle_, call, kUsersBytesMax,
-                                            std::move(command), std::move(done));
-                         });
+  ProposeThrottled(context_, throttle_, call, kUsersBytesMax, EncodeCommand(kind, std::move(body)),
+                   std::move(done));
 }
 
 template <typename Request, typename Response>
@@ -310,8 +305,7 @@ void AuthService::KeepRootPassword() {
   if (std::exchange(root_file_error_, password.status()) != password.status() && !password.ok()) {
     spdlog::warn("--auth-root-password-file: {}", Message(password.status()));
   }
-  if (!password.ok() || context_->machine().cluster_version() < kUsersVersion ||
-      (state->enabled && !context_->replica().leading())) {
+  if (!password.ok() || (state->enabled && !context_->replica().leading())) {
     return After(kRootPasswordLook, &AuthService::KeepRootPassword);
   }
   const User* root = state->Find(kRoot);
@@ -337,9 +331,8 @@ void AuthService::SetRootPassword(std::string password, std::string replaced_has
     kvd::internal::Password body;
     body.set_hash(*hash);
     body.set_replaced_hash(replaced_hash);
-    context_->replica().Propose(
-        EncodeCommand(Kind::ROOT_PASSWORD, body.SerializeAsString(), kUsersVersion),
-        RequestTimeout(context_->options()), OnLoop(handle_, proposed));
+    context_->replica().Propose(EncodeCommand(Kind::ROOT_PASSWORD, body.SerializeAsString()),
+                                RequestTimeout(context_->options()), OnLoop(handle_, proposed));
   };
   passwords_.Hash({}, std::move(password), OnLoop(handle_, hashed));
 }

@@ -45,11 +45,6 @@ Rights ServiceContext::RightsOf(const Login& login) const { return {machine().us
 
 absl::Status ServiceContext::CheckUsersReady() const {
   if (!users_required() || machine().users()->enabled) return absl::OkStatus();
-  // A cluster that is being updated from a release without users keeps serving. But the others may
-  // have finished the update while this member was down.
-  const bool caught_up = *caught_up_;
-  const uint32_t version = machine().cluster_version();
-  if (caught_up && version > 1 && version < kUsersVersion) return absl::OkStatus();
   return absl::UnavailableError(
       "users are not enabled yet on this member, as --auth-root-password-file demands; it needs a "
       "leader for that; try again");
@@ -59,20 +54,7 @@ void ServiceContext::CatchUp(Then then) const {
   if (LeaderLost()) return std::move(then)(ToStatus(Error::kNoLeader));
   Call call;
   call.deadline = options_.election_timeout;
-  Read(call, Consistency::kLinearizable,
-       [caught_up = caught_up_, then = std::move(then)](absl::Status status) mutable {
-         if (status.ok()) *caught_up = true;
-         std::move(then)(std::move(status));
-       });
-}
-
-void ServiceContext::AwaitVersion(uint32_t version, absl::Duration timeout, Then then) {
-  constexpr absl::Duration kDelay = absl::Milliseconds(50);
-  if (machine().cluster_version() >= version) return std::move(then)(absl::OkStatus());
-  if (timeout <= kDelay || stopping()) return std::move(then)(ToStatus(Error::kNotCapable));
-  After(kDelay, [=, this, then = std::move(then)]() mutable {
-    AwaitVersion(version, timeout - kDelay, std::move(then));
-  });
+  Read(call, Consistency::kLinearizable, std::move(then));
 }
 
 absl::Duration ServiceContext::TimeFor(const Call& call) const {
@@ -140,7 +122,6 @@ bool ServiceContext::LeaderLost() const {
 void ServiceContext::Refresh() {
   was_learner_ = machine().members().IsLearner(replica().id());
   space_.Measure();
-  if (users_required() && !*caught_up_) CatchUp([](const absl::Status&) {});
 }
 
 }  // namespace kv::api

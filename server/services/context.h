@@ -84,8 +84,6 @@ class ServiceContext {
   // The same before a request is refused for lack of a right that may just have been granted. Gives
   // up soon if there is no quorum.
   void CatchUp(Then then) const;
-  // Waits until all members support the machine version. A new cluster needs a moment for that.
-  void AwaitVersion(uint32_t version, absl::Duration timeout, Then then);
   // Runs `task` on a thread that may block on the disk, but only for a short time.
   void After(absl::Duration delay, Loop::Task task) { pool_->PostAfter(delay, std::move(task)); }
 
@@ -110,8 +108,6 @@ class ServiceContext {
   SpaceGuard space_;
   std::atomic<bool> stopping_ = false;
   std::atomic<bool> was_learner_ = false;  // At the last Refresh.
-  // CatchUp has succeeded since the start. Shared, because its answer may come after the end.
-  const std::shared_ptr<std::atomic<bool>> caught_up_ = std::make_shared<std::atomic<bool>>(false);
 };
 
 }  // namespace kv::api

@@ -245,8 +245,7 @@ void ProposeChecked(ServiceContext* context, Throttle& throttle, const Call& cal
                     Done<Encoded<Response>> done) {
   Cost cost;
   AddCost(context->machine(), request.message, cost);
-  std::string command = EncodeCommand(kind, std::move(request.bytes),
-                                      TxnVersionFor(context->machine().cluster_version()));
+  std::string command = EncodeCommand(kind, std::move(request.bytes));
   // The checks take a round of heartbeats and a reading thread, so common commands skip them.
   const uint64_t reply_max = std::min<uint64_t>(kReplyBytesMax, call.response_bytes_max);
   const uint64_t fitting = reply_max / (context->options().request_bytes_max + kKeyValueFrameBytes);

@@ -221,16 +221,9 @@ void LeaseService::Grant(const Call& call, const LeaseGrantRequest& request,
   LeaseGrantRequest granted;
   granted.set_id(request.id());
   granted.set_ttl(std::max(request.ttl(), ttl_min_));
-  context_->AwaitVersion(
-      kLeaseMachineVersion, context_->TimeFor(call),
-      [this, call, granted, done = std::move(done)](absl::Status capable) mutable {
-        if (!capable.ok()) return std::move(done)(std::move(capable));
-        if (granted.id() == 0) return GrantAny(call, std::move(granted), std::move(done));
-        Propose(context_, call,
-                EncodeCommand(kvd::internal::LEASE_GRANT, granted.SerializeAsString(),
-                              kLeaseMachineVersion),
-                std::move(done));
-      });
+  if (granted.id() == 0) return GrantAny(call, std::move(granted), std::move(done));
+  Propose(context_, call, EncodeCommand(kvd::internal::LEASE_GRANT, granted.SerializeAsString()),
+          std::move(done));
 }
 
 // The id is positive, as in etcd.
@@ -249,17 +242,12 @@ void LeaseService::GrantAny(Call call, LeaseGrantRequest request,
         }
         std::move(done)(std::move(response));
       };
-  Propose(context_, call, EncodeCommand(kvd::internal::LEASE_GRANT, body, kLeaseMachineVersion),
-          std::move(taken_again));
+  Propose(context_, call, EncodeCommand(kvd::internal::LEASE_GRANT, body), std::move(taken_again));
 }
 
 void LeaseService::Revoke(const Call& call, Received<LeaseRevokeRequest> request,
                           Done<Encoded<LeaseRevokeResponse>> done) {
   absl::Status status = context_->Admit(call, OnLearner::kRefused);
-  // Before this machine version no lease can have been granted.
-  if (status.ok() && context_->machine().cluster_version() < kLeaseMachineVersion) {
-    status = ToStatus(Error::kLeaseNotFound);
-  }
   if (!status.ok()) return std::move(done)(std::move(status));
   request.message.DiscardUnknownFields();  // Any user could fill the log with them.
   RevokeAll(call, request.message.SerializeAsString(), std::move(done));
@@ -267,7 +255,7 @@ void LeaseService::Revoke(const Call& call, Received<LeaseRevokeRequest> request
 
 void LeaseService::RevokeAll(const Call& call, std::string request,
                              Done<Encoded<LeaseRevokeResponse>> done) {
-  std::string command = EncodeCommand(kvd::internal::LEASE_REVOKE, request, kLeaseMachineVersion);
+  std::string command = EncodeCommand(kvd::internal::LEASE_REVOKE, request);
   Propose<LeaseRevokeResponse>(
       context_, call, std::move(command),
       [this, call, request = std::move(request),

@@ -132,11 +132,7 @@ void MaintenanceService::Alarm(const Call& call, Received<AlarmRequest> request,
   }
   status = context_->RightsOf(call.login).CheckRoot();
   if (!status.ok()) return std::move(done)(std::move(status));
-  if (context_->machine().cluster_version() < kMaintenanceVersion) {
-    return std::move(done)(ToStatus(Error::kNotCapable));
-  }
-  Propose(context_, call,
-          EncodeCommand(kvd::internal::ALARM, std::move(request.bytes), kMaintenanceVersion),
+  Propose(context_, call, EncodeCommand(kvd::internal::ALARM, std::move(request.bytes)),
           std::move(done));
 }
 
@@ -242,14 +238,9 @@ void MaintenanceService::Downgrade(const Call& call, Received<DowngradeRequest> 
           std::move(done)(Answer(*context));
         });
   }
-  if (context_->machine().cluster_version() < kMaintenanceVersion) {
-    return std::move(done)(ToStatus(Error::kNotCapable));
-  }
   request.message.set_version(*target);
   Propose<DowngradeResponse>(
-      context_, call,
-      EncodeCommand(kvd::internal::DOWNGRADE, request.message.SerializeAsString(),
-                    kMaintenanceVersion),
+      context_, call, EncodeCommand(kvd::internal::DOWNGRADE, request.message.SerializeAsString()),
       [context = context_,
        done = std::move(done)](absl::StatusOr<Encoded<DowngradeResponse>> response) mutable {
         if (!response.ok()) return std::move(done)(std::move(response));

@@ -17,7 +17,6 @@ absl::Time At(int64_t seconds) { return absl::FromUnixSeconds(1'800'000'000 + se
 // process that has just started.
 struct TokenCluster : MachineFixture {
   TokenCluster() {
-    RaiseClusterVersion();
     for (const char* user : {"ann", "bob"}) SetPassword(Kind::USER_ADD, user, "hash");
     SetPassword(Kind::ROOT_PASSWORD, kRoot, "hash");
     Commit(Member().KeyCommand(At(0)));
@@ -33,7 +32,7 @@ struct TokenCluster : MachineFixture {
     kvd::internal::Password body;
     body.set_user(user);
     body.set_hash(hash);
-    REQUIRE(Do(kind, body, kUsersVersion).status.ok());
+    REQUIRE(Do(kind, body).status.ok());
   }
   uint64_t revision() { return machine().users()->revision; }
   std::string LogIn(const std::string& user, absl::Time now) {
@@ -120,11 +119,11 @@ TEST_CASE("a copy of the state makes no token that outlives the password or the 
   }
   SECTION("users were disabled") {
     const std::optional<std::string> late_key = member.KeyCommand(At(3600));
-    cluster.Do(Kind::AUTH_DISABLE, etcdserverpb::AuthDisableRequest(), kUsersVersion);
+    cluster.Do(Kind::AUTH_DISABLE, etcdserverpb::AuthDisableRequest());
     cluster.Commit(late_key);
     CHECK(cluster.machine().users()->signing_key.secret.empty());
     CHECK_FALSE(member.KeyCommand(At(0)));
-    cluster.Do(Kind::AUTH_ENABLE, etcdserverpb::AuthEnableRequest(), kUsersVersion);
+    cluster.Do(Kind::AUTH_ENABLE, etcdserverpb::AuthEnableRequest());
     CHECK_FALSE(cluster.Accepts(cluster.Sign("ann", At(0)), At(0)));
     CHECK(cluster.Accepts(cluster.LogIn("ann", At(0)), At(0)));  // Needs no key.
     cluster.Commit(member.KeyCommand(At(0)));

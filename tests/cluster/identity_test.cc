@@ -137,15 +137,15 @@ TEST_CASE("what cannot be is refused although its checksum holds") {
 
 TEST_CASE("a newer format that this build may read is read, one that it may not is refused") {
   const absl::StatusOr<Record> record =
-      DecodeRecord(EncodeIdentity(Member()), "identity", kIdentityFormat, "identity");
+      DecodeRecord(EncodeIdentity(Member()), "identity", "identity");
   REQUIRE(record.ok());
   Record newer = *record;
-  newer.format = kIdentityFormat + 1;
+  newer.format = kDiskFormat + 1;
   newer.body += "fields of the future";
   const absl::StatusOr<Identity> read = DecodeIdentity(EncodeRecord(newer), "identity");
   REQUIRE(read.ok());
   CHECK(*read == Member());
-  newer.minimum_reader = kIdentityFormat + 1;
+  newer.minimum_reader = kDiskFormat + 1;
   CHECK_FALSE(DecodeIdentity(EncodeRecord(newer), "identity").ok());
 }
 

@@ -325,7 +325,6 @@ class MembersTest(unittest.TestCase):
             leader = cluster.leader()
             original = next(m for m in cluster.members if m is not leader)
             # A copy that lacks an entry is refused for another reason. So nothing may follow this put.
-            await_condition("the cluster's version", lambda: "raising the cluster to it" in leader.log())
             cluster.kvctl("put", "k", "v", endpoints=original.endpoint)
             self.assertEqual(original.stop(), 0)
             copy = Member(cluster, "copy")

@@ -168,20 +168,17 @@ class PodsTest(unittest.TestCase):
             pods.await_members()
             self.assertEqual(len(pods.cluster_ids()), 1)
 
-    def test_a_volume_is_lost_during_the_update_that_brings_the_secret(self):
+    def test_a_rolling_update_brings_the_secret(self):
         with statefulset.Pods(3) as pods:
             pods.secret = None
             pods.await_members()
             pods.secret = statefulset.empty_secret()
             for pod in reversed(pods.members):
-                self.assertNotIn("tls-required", pods.secret.get("data", {}))
+                self.assertFalse(any("TLS required: " in each.log() for each in pods.members))
                 pod.kill()
-                if pod.name == "kvd-2":
-                    shutil.rmtree(pod.data_dir)
                 pods.await_members()
             for pod in pods.members:
                 pod.await_log("TLS required: ")
-            await_condition("the Secret to require TLS", lambda: "tls-required" in pods.secret["data"])
             self.assertEqual(len(pods.cluster_ids()), 1)
 
     def test_root_gets_a_password_and_pods_log_in_as_their_service_accounts(self):

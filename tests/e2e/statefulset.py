@@ -185,7 +185,7 @@ class Pods(Cluster):
         self.wanted = self.says = wanted
         self.api_refuses = 0  # An HTTP status that the API server returns for every GET. 0: none.
         self.marker = {"metadata": {"name": "kvd-cluster", "resourceVersion": "1"}}
-        self.secret = empty_secret()  # None: new processes do without, as older releases do.
+        self.secret = empty_secret()  # None: new processes do without.
         self.root_secret = empty_secret()
         self.key_set = {"keys": []}
         self.servers = contextlib.ExitStack()

@@ -49,7 +49,7 @@ class FuzzedMember {
     services_.emplace(options, api::Services::Parts{&runtime_, &node_.replica(), &node_.machine(),
                                                     &metrics_, &node_.leases()});
     KV_CHECK(services_->Start().ok(), "the client port does not open");
-    Propose(RaiseClusterVersion(kMachineVersion));
+    Propose(RaiseClusterVersion(kMachineVersion));  // Waits until the member is the leader.
   }
   ~FuzzedMember() {
     services_->Stop(absl::ZeroDuration());

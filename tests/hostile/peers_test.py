@@ -205,7 +205,7 @@ class PeersTest(unittest.TestCase):
             count = 5_000_000
             nested_txn = field(2, field(4, field(2, b"") * count))
             for kind, body in (3, nested_txn), (8, field(2, b"") * count), (2, field(15, 1) * count):
-                command = field(1, kind) + field(2, 2) + field(4, body)
+                command = field(1, kind) + field(2, 1) + field(4, body)
                 with Stream(leader.peer_port, ASK, forward(1, identity_of(leader), [command])) as stream:
                     self.assertIn(b"more than 250000 fields", stream.read()[4])
 

@@ -1218,7 +1218,7 @@ def await_kvctl(release, pod, *command):
 
 
 def await_tls_required(release):
-    await_condition("the Secret to require TLS", lambda: "tls-required" in read_secret(release, "kvd-peer"))
+    await_condition("the keys in the Secret", lambda: "keys" in read_secret(release, "kvd-peer"))
     await_kvctl(release, "kvd-0", "status")  # Warns about each member that does not require TLS.
 
 

@@ -27,11 +27,10 @@ uint64_t Dice::Next() {
   return mixed ^ (mixed >> 31);
 }
 
-std::string EncodeCommand(kvd::internal::Kind kind, const google::protobuf::MessageLite& body,
-                          uint32_t min_version) {
+std::string EncodeCommand(kvd::internal::Kind kind, const google::protobuf::MessageLite& body) {
   kvd::internal::Command command;
   command.set_kind(kind);
-  command.set_min_version(min_version);
+  command.set_min_version(1);
   command.set_body(body.SerializeAsString());
   return command.SerializeAsString();
 }
@@ -49,6 +48,7 @@ std::vector<std::string> KeysOfLease(const KvMachine& machine, int64_t lease) {
 MachineFixture::MachineFixture(size_t record_cache_bytes, rocksdb::Env* env) {
   options_.env = env;
   options_.data_dir = path();
+  options_.machine_version = kVersion;
   options_.memtable_bytes = size_t{4} << 20;
   options_.record_cache_bytes = record_cache_bytes;
   options_.batch_cost_max = uint64_t{16} << 10;
@@ -92,15 +92,8 @@ std::vector<Reply> MachineFixture::Apply(const std::vector<EntryPtr>& entries, s
   return replies;
 }
 
-Reply MachineFixture::Do(kvd::internal::Kind kind, const google::protobuf::MessageLite& body,
-                         uint32_t min_version) {
-  return Apply({Append(EntryKind::kCommand, EncodeCommand(kind, body, min_version))}).front();
-}
-
-void MachineFixture::RaiseClusterVersion() {
-  kvd::internal::ClusterVersion version;
-  version.set_version(kMachineVersion);
-  REQUIRE(Do(kvd::internal::CLUSTER_VERSION, version).status.ok());
+Reply MachineFixture::Do(kvd::internal::Kind kind, const google::protobuf::MessageLite& body) {
+  return Apply({Append(EntryKind::kCommand, EncodeCommand(kind, body))}).front();
 }
 
 bool MachineFixture::WorkOnce() {

@@ -37,13 +37,14 @@ class Dice {
   uint64_t state_;
 };
 
-std::string EncodeCommand(kvd::internal::Kind kind, const google::protobuf::MessageLite& body,
-                          uint32_t min_version = 1);
+std::string EncodeCommand(kvd::internal::Kind kind, const google::protobuf::MessageLite& body);
 
 std::vector<std::string> KeysOfLease(const KvMachine& machine, int64_t lease);  // In order.
 
 class MachineFixture {
  public:
+  static constexpr uint32_t kVersion = 3;  // The newest that the machine supports.
+
   // Creates a machine at entry 1 with one voter.
   explicit MachineFixture(size_t record_cache_bytes = size_t{1} << 20,
                           rocksdb::Env* env = rocksdb::Env::Default());
@@ -59,10 +60,7 @@ class MachineFixture {
   // Applies entries in runs of at most `run` and returns the replies. Batches end early, because
   // batch_cost_max is small.
   std::vector<Reply> Apply(const std::vector<EntryPtr>& entries, size_t run = 64);
-  Reply Do(kvd::internal::Kind kind, const google::protobuf::MessageLite& body,
-           uint32_t min_version = 1);
-  // As if all members of the cluster had this release: commands of its version are accepted.
-  void RaiseClusterVersion();
+  Reply Do(kvd::internal::Kind kind, const google::protobuf::MessageLite& body);
 
   // Runs all tasks that the machine posted to the work loop, including those that they post.
   void Work();

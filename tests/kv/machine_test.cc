@@ -290,10 +290,30 @@ TEST_CASE("the cluster version never goes down") {
     return answer.version();
   };
   CHECK(fixture.machine().cluster_version() == 1);
-  CHECK(move_to(kMachineVersion) == kMachineVersion);
-  CHECK(move_to(0) == kMachineVersion);
+  CHECK(move_to(MachineFixture::kVersion) == MachineFixture::kVersion);
+  CHECK(move_to(0) == MachineFixture::kVersion);
   fixture.CrashAndRecover();
-  CHECK(fixture.machine().cluster_version() == kMachineVersion);
+  CHECK(fixture.machine().cluster_version() == MachineFixture::kVersion);
+}
+
+TEST_CASE("a command takes effect only once the cluster has the version that it needs") {
+  MachineFixture fixture;
+  const auto put = [&fixture] {
+    const std::string command = EncodeCommand(PUT, PutOf("a", "1").SerializeAsString(), 2);
+    return fixture.Apply({fixture.Append(EntryKind::kCommand, command)}).front().status;
+  };
+  CHECK(Describe(put()).find("it needs machine version 2") != std::string::npos);
+  kvd::internal::ClusterVersion version;
+  version.set_version(2);
+  REQUIRE(fixture.Do(CLUSTER_VERSION, version).status.ok());
+  CHECK(put().ok());
+
+  REQUIRE(fixture.machine().Flush().ok());
+  fixture.Close();
+  KvMachineOptions older = fixture.options();
+  older.machine_version = 1;
+  CHECK(Describe(KvMachine::Open(older).status()).find("start the newer release") !=
+        std::string::npos);
 }
 
 // Another member may have appended these. If they stopped a member, they would stop it again at
@@ -304,7 +324,7 @@ TEST_CASE(
   unknown.set_kind(static_cast<kvd::internal::Kind>(77));
   kvd::internal::Command early;
   early.set_kind(PUT);
-  early.set_min_version(kMachineVersion + 1);
+  early.set_min_version(MachineFixture::kVersion + 1);
   for (const std::string& command : {std::string("\xff\xff"), std::string(),
                                      unknown.SerializeAsString(), early.SerializeAsString()}) {
     MachineFixture fixture;
@@ -320,7 +340,7 @@ TEST_CASE(
   CHECK(fixture.machine().CheckCommand(EncodeCommand(PUT, PutOf("a", "1"))).ok());
   // It stops members that are too old, so only the leader decides about it.
   kvd::internal::ClusterVersion version;
-  version.set_version(kMachineVersion);
+  version.set_version(MachineFixture::kVersion);
   CHECK_FALSE(fixture.machine().CheckCommand(EncodeCommand(CLUSTER_VERSION, version)).ok());
 }
 
@@ -347,7 +367,7 @@ TEST_CASE("a member stops when the cluster needs a newer machine version") {
   };
   TheCheckHook() = [](std::string_view failure) { throw Stopped{std::string(failure)}; };
   kvd::internal::ClusterVersion version;
-  version.set_version(kMachineVersion + 1);
+  version.set_version(MachineFixture::kVersion + 1);
   std::string why;
   {
     MachineFixture fixture;
@@ -399,22 +419,20 @@ etcdserverpb::DeleteRangeRequest DeletionOf(int first, int end) {
   return request;
 }
 
-TEST_CASE(
-    "a command that compares, deletes or reads too many keys is refused, but not an old one") {
+TEST_CASE("a command that compares, deletes or reads too many keys is refused") {
   constexpr int kCount = static_cast<int>(kCommandKeysMax) + 1000;
   MachineFixture fixture;
-  fixture.RaiseClusterVersion();
   PutKeys(fixture, kCount);
-  const auto refusal = [&fixture](kvd::internal::Kind kind, const auto& request, uint32_t version) {
+  const auto refusal = [&fixture](kvd::internal::Kind kind, const auto& request) {
     const int64_t keys = fixture.machine().head().keys;
-    const Reply reply = fixture.Do(kind, request, version);
+    const Reply reply = fixture.Do(kind, request);
     if (!reply.status.ok()) CHECK(fixture.machine().head().keys == keys);
     return Describe(reply.status);
   };
   constexpr std::string_view kTooMany =
       "RESOURCE_EXHAUSTED: the request compares and deletes more than 100000 keys";
 
-  CHECK(refusal(DELETE_RANGE, DeletionOf(0, kCount), kTxnRulesVersion).starts_with(kTooMany));
+  CHECK(refusal(DELETE_RANGE, DeletionOf(0, kCount)).starts_with(kTooMany));
   etcdserverpb::TxnRequest compare;
   etcdserverpb::Compare& all = *compare.add_compare();
   all.set_key("k");
@@ -422,15 +440,14 @@ TEST_CASE(
   all.set_target(etcdserverpb::Compare::VERSION);
   all.set_result(etcdserverpb::Compare::GREATER);
   compare.add_success()->mutable_request_delete_range()->set_key("none");
-  CHECK(refusal(TXN, compare, kTxnRulesVersion).starts_with(kTooMany));
-  CHECK(refusal(TXN, compare, 1) == "OK");
+  CHECK(refusal(TXN, compare).starts_with(kTooMany));
 
   // The whole transaction counts, nested ones too.
   etcdserverpb::TxnRequest parts;
   *parts.add_success()->mutable_request_delete_range() = DeletionOf(0, 60'000);
   *parts.add_success()->mutable_request_txn()->add_success()->mutable_request_delete_range() =
       DeletionOf(60'000, kCount);
-  CHECK(refusal(TXN, parts, kTxnRulesVersion).starts_with(kTooMany));
+  CHECK(refusal(TXN, parts).starts_with(kTooMany));
 
   // The effect of a read does not depend on the client, so only its response is refused.
   etcdserverpb::TxnRequest reads;
@@ -443,24 +460,20 @@ TEST_CASE(
   *reads.add_success()->mutable_request_put() = PutOf("put", "beside");
   CHECK(Describe(CheckReply(fixture.machine().Latest(), reads, kReplyBytesMax))
             .starts_with("RESOURCE_EXHAUSTED: the ranges of the request pass more than 200000"));
-  CHECK(Describe(fixture.Do(TXN, reads, kTxnRulesVersion).status)
-            .starts_with("UNKNOWN: the request was applied, but"));
+  CHECK(
+      Describe(fixture.Do(TXN, reads).status).starts_with("UNKNOWN: the request was applied, but"));
   CHECK(Value(fixture.machine(), "put") == "beside");
 
-  CHECK(refusal(DELETE_RANGE, DeletionOf(0, 60'000), kTxnRulesVersion) == "OK");
+  CHECK(refusal(DELETE_RANGE, DeletionOf(0, 60'000)) == "OK");
   CHECK(fixture.machine().head().keys == kCount - 60'000 + 1);
-  PutKeys(fixture, 60'000);
-  CHECK(refusal(TXN, parts, 1) == "OK");
-  CHECK(fixture.machine().head().keys == 1);
 }
 
-TEST_CASE("a transaction that compares too many bytes is refused, but not an old one") {
+TEST_CASE("a transaction that compares too many bytes is refused") {
   using etcdserverpb::Compare;
   MachineFixture fixture;
-  fixture.RaiseClusterVersion();
   fixture.Do(PUT, PutOf("k", std::string(kComparedBytesMax / 32, 'x')));
   for (const std::string end : {"", "l"}) {
-    const auto succeeds = [&](int count, Compare::CompareResult result, uint32_t version) {
+    const auto succeeds = [&](int count, Compare::CompareResult result) {
       etcdserverpb::TxnRequest txn;
       for (int i = 0; i < count; ++i) {
         Compare& compare = *txn.add_compare();
@@ -470,19 +483,17 @@ TEST_CASE("a transaction that compares too many bytes is refused, but not an old
         compare.set_result(result);
       }
       etcdserverpb::TxnResponse response;
-      return response.ParseFromString(fixture.Do(TXN, txn, version).body) && response.succeeded();
+      return response.ParseFromString(fixture.Do(TXN, txn).body) && response.succeeded();
     };
-    CHECK(succeeds(32, Compare::GREATER, kComparedBytesVersion));
-    CHECK_FALSE(succeeds(33, Compare::GREATER, kComparedBytesVersion));
-    CHECK(succeeds(33, Compare::GREATER, kTxnRulesVersion));
-    CHECK(succeeds(33, Compare::NOT_EQUAL, kComparedBytesVersion));  // Reads no value.
-    CHECK_FALSE(succeeds(1, Compare::EQUAL, kComparedBytesVersion));
+    CHECK(succeeds(32, Compare::GREATER));
+    CHECK_FALSE(succeeds(33, Compare::GREATER));
+    CHECK(succeeds(33, Compare::NOT_EQUAL));  // Reads no value.
+    CHECK_FALSE(succeeds(1, Compare::EQUAL));
   }
 }
 
-TEST_CASE("a transaction that writes too many old values again is refused, but not an old one") {
+TEST_CASE("a transaction that writes too many old values again is refused") {
   MachineFixture fixture;
-  fixture.RaiseClusterVersion();
   etcdserverpb::TxnRequest txn;
   for (uint64_t bytes = 0; bytes <= kKeptBytesMax; bytes += uint64_t{1} << 20) {
     const std::string key = "k" + std::to_string(bytes);
@@ -492,12 +503,11 @@ TEST_CASE("a transaction that writes too many old values again is refused, but n
     put.set_ignore_value(true);
   }
   const Revision revision = fixture.machine().head().revision;
-  const Reply refused = fixture.Do(TXN, txn, kTxnRulesVersion);
+  const Reply refused = fixture.Do(TXN, txn);
   CHECK(Describe(refused.status).find("with ignore_value, the limit") != std::string::npos);
   CHECK(fixture.machine().head().revision == revision);
-  CHECK(fixture.Do(TXN, txn, 1).status.ok());
   txn.mutable_success()->RemoveLast();
-  CHECK(fixture.Do(TXN, txn, kTxnRulesVersion).status.ok());
+  CHECK(fixture.Do(TXN, txn).status.ok());
 }
 
 TEST_CASE("Durable() advances with a flush") {
@@ -511,7 +521,6 @@ TEST_CASE("Durable() advances with a flush") {
 
 TEST_CASE("RangeAtOnce answers only from memory") {
   MachineFixture fixture;
-  fixture.RaiseClusterVersion();
   const std::string large(kApartBytesMin, 'v');
   fixture.Do(PUT, PutOf("k", large));
   etcdserverpb::RangeRequest get;
@@ -611,7 +620,6 @@ TEST_CASE("readers on other threads see only complete revisions") {
 
 TEST_CASE("a transaction reads a bounded amount of large values that it does not return") {
   MachineFixture fixture;
-  fixture.RaiseClusterVersion();
   constexpr uint64_t kMiB = 1 << 20;
   for (int i = 0; i < 10; ++i) {
     REQUIRE(fixture.Do(PUT, PutOf(fmt::format("k{}", i), std::string(kMiB, 'x'))).status.ok());

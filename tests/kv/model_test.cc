@@ -329,8 +329,6 @@ TEST_CASE("the machine and the model answer random commands and reads alike") {
       }
       CheckReads(workload, fixture.machine(), model);
       CheckLeases(fixture.machine(), model);
-      // From then on, large values are stored apart.
-      if (workload.dice().OneIn(30)) fixture.RaiseClusterVersion();
       if (workload.dice().OneIn(3)) fixture.WorkOnce();
       if (workload.dice().OneIn(10)) REQUIRE(fixture.machine().Flush().ok());
       if (workload.dice().OneIn(20)) fixture.CrashAndRecover();

@@ -12,6 +12,7 @@
 #include <thread>
 
 #include "base/status.h"
+#include "storage/files.h"
 #include "storage/past.h"
 #include "tests/kv/machine_fixture.h"
 #include "tests/rounds.h"
@@ -132,7 +133,6 @@ TEST_CASE("the size of the data is exact, and survives a restart") {
   std::shared_ptr<Mvcc> store = OpenMvcc(database);
   for (int round = 0; round < 300; ++round) {
     Batch batch(*store);
-    batch.StoreValuesApart(round > 100);
     for (uint64_t commands = 1 + dice.Below(4); commands > 0; --commands) {
       const std::string key = Key(dice.Below(40));
       if (dice.OneIn(4)) {
@@ -152,17 +152,6 @@ TEST_CASE("the size of the data is exact, and survives a restart") {
       REQUIRE(store->data_bytes() == before);
     }
   }
-  // An older release writes without updating the size. Then opening the store counts all rows.
-  WriteSet writes;
-  Head head = store->head();
-  ++head.applied.index;
-  writes.Put(NoteKey(kHeadNote), EncodeHead(head));
-  writes.Put(AttachedKey(99, "unknown"), "");
-  REQUIRE(database->Write(writes, Sync::kNo).ok());
-  const uint64_t before = store->data_bytes();
-  store = OpenMvcc(database);
-  CHECK(store->data_bytes() == before + AttachedKey(99, "unknown").size());
-
   // Nothing is left of deleted values.
   Batch batch(*store);
   batch.DeleteRange(KeyRange::Everything());
@@ -190,13 +179,12 @@ void AwaitSize(
 
 // Puts the first `keys` keys, one in each batch. Each value is the key's number and the same
 // `bytes` random bytes, which the database cannot compress. Returns these bytes.
-std::string PutLargeValues(Mvcc& store, uint64_t keys, size_t bytes, bool apart = true) {
+std::string PutLargeValues(Mvcc& store, uint64_t keys, size_t bytes) {
   Dice dice(7);
   std::string value(bytes, 'x');
   for (char& byte : value) byte = static_cast<char>(dice.Below(256));
   for (uint64_t key = 0; key < keys; ++key) {
     Batch batch(store);
-    batch.StoreValuesApart(apart);
     batch.Put(Key(key), std::to_string(key) + value, 0);
     batch.Finish();
     Commit(store, std::move(batch));
@@ -205,28 +193,28 @@ std::string PutLargeValues(Mvcc& store, uint64_t keys, size_t bytes, bool apart 
 }
 
 TEST_CASE("a compaction frees the values that the compacted revision deleted") {
-  const bool apart = GENERATE(false, true);
+  const size_t value_bytes = GENERATE(kApartBytesMin - 8, size_t{100'000});
   // With the larger memtable, there are so few files that the database has never merged them.
   const size_t memtable_bytes = GENERATE(size_t{1} << 20, size_t{16} << 20);
-  CAPTURE(apart, memtable_bytes);
+  CAPTURE(value_bytes, memtable_bytes);
   const test::TemporaryDirectory directory;
   const std::shared_ptr<Mvcc> store = CreateMvcc(directory.path("db"), memtable_bytes);
   // 60 MB, which is more than the database holds in memory.
-  constexpr uint64_t kKeys = 600;
-  const std::string value = PutLargeValues(*store, kKeys, 100'000, apart);
+  const uint64_t keys = 60'000'000 / value_bytes;
+  const std::string value = PutLargeValues(*store, keys, value_bytes);
   Batch batch(*store);
-  REQUIRE(batch.DeleteRange(KeyRange::Everything()).size() == kKeys);
+  REQUIRE(batch.DeleteRange(KeyRange::Everything()).size() == keys);
   batch.Finish();
   Commit(*store, std::move(batch));
-  CHECK(store->data_bytes() > kKeys * value.size());
+  CHECK(store->data_bytes() > keys * value.size());
   CompactAll(*store);
-  CHECK(store->data_bytes() < uint64_t{100} * kKeys);
+  CHECK(store->data_bytes() < 100 * keys);
   AwaitSize(*store, size_t{32} << 20);
   // A watch from the compacted revision still gets its deletions.
   const absl::StatusOr<std::vector<RevisionEvents>> events =
       store->Latest().History(store->head().revision, 1000);
   REQUIRE(events.ok());
-  CHECK(events->front().events.size() == kKeys);
+  CHECK(events->front().events.size() == keys);
 }
 
 TEST_CASE("a store that is short of space frees the space of a deleted third") {
@@ -264,7 +252,6 @@ TEST_CASE("files of which some large values are left make room") {
   AwaitSize(*store, 2 * data + (size_t{32} << 20), Mvcc::Space::kEnough, [&] {
     if (++calls % 4 != 0) return;
     Batch batch(*store);
-    batch.StoreValuesApart(true);
     batch.Put("hot", std::string(size_t{33} << 20, 'x'), 0);
     batch.Finish();
     batch.Put("hot", "", 0);
@@ -295,7 +282,6 @@ TEST_CASE("the events of a batch are those of the history, also of keys that cha
     return out;
   };
   Batch batch(*store);
-  batch.KeepEachChange(true);
   batch.Put("a", "1", 0);
   batch.Finish();
   batch.Put("b", "2", 0);
@@ -335,7 +321,6 @@ TEST_CASE("the events of a revision hold a bounded amount of the values that it 
   };
   constexpr uint64_t kKeys = 40;
   Batch puts(*store);
-  puts.StoreValuesApart(true);
   for (uint64_t key = 0; key < kKeys; ++key) puts.Put(Key(key), value, 0);
   puts.Finish();
   Commit(*store, std::move(puts));
@@ -679,7 +664,8 @@ TEST_CASE("a database of a newer format is refused") {
   CHECK(Mvcc::Open(database, {}).status().code() == absl::StatusCode::kDataLoss);
   REQUIRE(Mvcc::Create(*database, {.index = 1, .term = 1}, {}).ok());
   WriteSet newer;
-  newer.Put(NoteKey("format"), std::string("\x03\0\0\0", 4));
+  newer.Put(NoteKey("format"),
+            EncodeRecord({.kind = "kvd state", .format = 3, .minimum_reader = 3}));
   REQUIRE(database->Write(newer, Sync::kNo).ok());
   const absl::Status refused = Mvcc::Open(database, {}).status();
   CHECK(refused.code() == absl::StatusCode::kFailedPrecondition);

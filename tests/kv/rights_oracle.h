@@ -69,7 +69,7 @@ class RightsDice {
   explicit RightsDice(std::function<uint64_t(uint64_t)> below) : below_(std::move(below)) {}
 
   static std::string Command(kvd::internal::Kind kind, const google::protobuf::MessageLite& body) {
-    return EncodeCommand(kind, body.SerializeAsString(), kUsersVersion);
+    return EncodeCommand(kind, body.SerializeAsString());
   }
   // The commands that lead to the state of a new RightsOracle. Users and roles are named 0, 1
   // and 2.
@@ -109,8 +109,7 @@ class RightsDice {
     const uint64_t choice = below_(40);
     if (choice < 5) {
       const bool on = choice > 0;
-      return {EncodeCommand(on ? kvd::internal::AUTH_ENABLE : kvd::internal::AUTH_DISABLE, "",
-                            kUsersVersion),
+      return {EncodeCommand(on ? kvd::internal::AUTH_ENABLE : kvd::internal::AUTH_DISABLE, ""),
               [=](RightsOracle& oracle) { oracle.enabled = on; }};
     }
     if (choice < 12) {

@@ -11,13 +11,12 @@ namespace {
 // A machine with the users of a new RightsOracle, and the leases 1 and 2.
 struct MachineWithUsers : MachineFixture {
   MachineWithUsers() {
-    RaiseClusterVersion();
     for (const std::string& command : test::RightsDice::Setup()) REQUIRE(Run(command).ok());
     for (const int64_t id : {1, 2}) {
       etcdserverpb::LeaseGrantRequest grant;
       grant.set_id(id);
       grant.set_ttl(10);
-      REQUIRE(Do(kvd::internal::LEASE_GRANT, grant, kLeaseMachineVersion).status.ok());
+      REQUIRE(Do(kvd::internal::LEASE_GRANT, grant).status.ok());
     }
   }
   absl::Status Run(const std::string& command) {
@@ -82,7 +81,7 @@ TEST_CASE("a command whose login has ended on its way to the log is refused") {
   const uint64_t revision = fixture.machine().users()->revision;
   kvd::internal::Password password;
   password.set_user("0");
-  REQUIRE(fixture.Do(kvd::internal::USER_CHANGE_PASSWORD, password, kUsersVersion).status.ok());
+  REQUIRE(fixture.Do(kvd::internal::USER_CHANGE_PASSWORD, password).status.ok());
   CHECK(run({"0", revision}) == InvalidTokenError());
   CHECK(run({"0", revision + 1}).ok());
   CHECK(run({"1", revision}).ok());

@@ -235,7 +235,6 @@ std::string ToldReply(const Reply& reply) {
 
 class Vocabulary {
  public:
-  Vocabulary() { fixture_.RaiseClusterVersion(); }
   std::string Run(const ScriptBlock& block) {
     const ScriptLine line = block.Command();
     std::string out;
@@ -277,7 +276,7 @@ class Vocabulary {
                  const ScriptLine& line) {
     kvd::internal::Command command;
     command.set_kind(kind);
-    command.set_min_version(line.Has("old") ? 1 : kMachineVersion);
+    command.set_min_version(1);
     command.set_body(line.Has("broken") ? "\xff\xff" : request.SerializeAsString());
     queued_.push_back(fixture_.Append(EntryKind::kCommand, command.SerializeAsString()));
     told_.push_back(&ToldReply<Response>);

@@ -606,23 +606,12 @@ void RotOneValue(const std::string& member_dir) {
   REQUIRE((*database)->Flush().ok());
 }
 
-// The hub carries no handshakes, by which members learn what all of them can run.
-void RaiseClusterVersion(Nodes& nodes) {
-  REQUIRE(nodes.runtime().RunUntil([&] { return nodes.Leader() != nullptr; }));
-  // Only the leader may propose it.
-  nodes.Leader()->replica().Propose(kv::RaiseClusterVersion(kMachineVersion), absl::Seconds(10),
-                                    [](const ProposalResult&) {});
-  REQUIRE(nodes.runtime().RunUntil(
-      [&] { return nodes.node("a").machine().cluster_version() == kMachineVersion; }));
-}
-
 TEST_CASE("members that hold different keys raise CORRUPT for the one that is alone") {
   const bool dead_url = GENERATE(false, true);
   CAPTURE(dead_url);
   Nodes nodes({"a", "b", "c"}, dead_url);
   nodes.StartAll();
   nodes.AwaitAllServe();
-  RaiseClusterVersion(nodes);
   nodes.Put("a", "k", "v");
   REQUIRE(nodes.Get("b", "k") == "v");
   REQUIRE(nodes.node("b").machine().Flush().ok());
@@ -645,7 +634,6 @@ TEST_CASE("members that hold the same raise nothing") {
   Nodes nodes({"a", "b", "c"});
   nodes.StartAll();
   nodes.AwaitAllServe();
-  RaiseClusterVersion(nodes);
   nodes.Put("a", "k", "v");
   const absl::Duration begun = nodes.runtime().Uptime();
   nodes.runtime().RunUntil([&] { return nodes.runtime().Uptime() - begun > absl::Minutes(4); },

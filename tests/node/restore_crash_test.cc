@@ -106,7 +106,6 @@ Taken TakeBackup() {
   Must(lone.started());
   REQUIRE(lone.AwaitLead());
   KvMachine& machine = lone.node().machine();
-  REQUIRE(lone.runtime().RunUntil([&] { return machine.cluster_version() == kMachineVersion; }));
   etcdserverpb::LeaseGrantRequest grant;
   grant.set_id(kLease);
   grant.set_ttl(1000);

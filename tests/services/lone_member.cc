@@ -108,10 +108,6 @@ LoneMember::LoneMember(Options options, Cluster cluster)
   parts.on_leader_change = [this](MemberId) { leases_->OnLeadership(); };
   ReplicaOptions replica;
   replica.tick = absl::Milliseconds(20);
-  replica.raise_cluster_version = [this](uint32_t version) -> std::optional<std::string> {
-    if (machine_->cluster_version() >= version) return std::nullopt;
-    return kv::RaiseClusterVersion(version);
-  };
   LeaseKeeper::Parts leases = LeaseParts(runtime_, machine_, replica_);
   leases.election_timeout = options_.election_timeout;
   leases.metrics = metrics_.ForLeases();
@@ -129,7 +125,6 @@ LoneMember::LoneMember(Options options, Cluster cluster)
     std::promise<ReplicaError> leads;
     replica_->Read(absl::Seconds(30), [&](ReadResult result) { leads.set_value(result.error); });
     if (leads.get_future().get() != ReplicaError::kNone) throw std::runtime_error("no leader");
-    RaiseClusterVersion();
   }
 
   if (options_.listen_client_urls.empty()) options_.listen_client_urls = {"http://127.0.0.1:0"};
@@ -150,14 +145,6 @@ void LoneMember::Connect() {
   kv_ = etcdserverpb::KV::NewStub(channel_);
   maintenance_ = etcdserverpb::Maintenance::NewStub(channel_);
   lease_ = etcdserverpb::Lease::NewStub(channel_);
-}
-
-// The cluster only consists of this build, so all features are enabled at once.
-void LoneMember::RaiseClusterVersion() {
-  std::promise<ReplicaError> raised;
-  replica_->Propose(kv::RaiseClusterVersion(kMachineVersion), absl::Seconds(30),
-                    [&](const ProposalResult& result) { raised.set_value(result.error); });
-  if (raised.get_future().get() != ReplicaError::kNone) throw std::runtime_error("no version");
 }
 
 LoneMember::~LoneMember() {

@@ -48,7 +48,6 @@ class LoneMember {
   grpc::Status Put(const std::string& key, const std::string& value);
 
  private:
-  void RaiseClusterVersion();
   void Connect();
 
   const test::TemporaryDirectory directory_;

@@ -108,7 +108,7 @@ int64_t CostOf(const Request& request) {
 
 std::string EncodeCommand(const Request& request, uint32_t cluster_version) {
   kvd::internal::Command command;
-  command.set_min_version(TxnVersionFor(cluster_version));
+  command.set_min_version(cluster_version);
   switch (request.kind) {
     case Kind::kPut: {
       etcdserverpb::PutRequest put;
@@ -144,7 +144,6 @@ std::string EncodeCommand(const Request& request, uint32_t cluster_version) {
       etcdserverpb::LeaseGrantRequest grant;
       grant.set_id(request.lease);
       grant.set_ttl(request.ttl);
-      command.set_min_version(kLeaseMachineVersion);
       command.set_kind(kvd::internal::LEASE_GRANT);
       command.set_body(grant.SerializeAsString());
       break;
@@ -152,7 +151,6 @@ std::string EncodeCommand(const Request& request, uint32_t cluster_version) {
     case Kind::kRevoke: {
       etcdserverpb::LeaseRevokeRequest revoke;
       revoke.set_id(request.lease);
-      command.set_min_version(kLeaseMachineVersion);
       command.set_kind(kvd::internal::LEASE_REVOKE);
       command.set_body(revoke.SerializeAsString());
       break;
@@ -163,7 +161,6 @@ std::string EncodeCommand(const Request& request, uint32_t cluster_version) {
                                      : etcdserverpb::AlarmRequest::ACTIVATE);
       alarm.set_memberid(request.alarm.member);
       alarm.set_alarm(static_cast<etcdserverpb::AlarmType>(request.alarm.type));
-      command.set_min_version(kMaintenanceVersion);
       command.set_kind(kvd::internal::ALARM);
       command.set_body(alarm.SerializeAsString());
       break;
@@ -421,8 +418,7 @@ void Workload::Ask(size_t client) {
   if (stopped_) return;
   Host* host = DrawHost(clients_[client]);
   if (host == nullptr) return Think(client);
-  // The API refuses leases while the cluster is too young for them.
-  Request request = Draw(host->machine().cluster_version() >= kLeaseMachineVersion);
+  Request request = Draw();
   const Time deadline = scheduler_.Draw(options_.deadline);
   history_->Issue(*host, std::move(request), absl::Nanoseconds(deadline),
                   [this, client](const Operation& operation) {
@@ -524,11 +520,11 @@ void Workload::KeepAlive(int64_t lease, Time every, Time until) {
   });
 }
 
-Request Workload::Draw(bool leases) {
+Request Workload::Draw() {
   Request request;
-  uint64_t total =
-      options_.puts + options_.deletes + options_.ranges + options_.txns + options_.compactions;
-  if (leases) total += options_.grants + options_.revokes + options_.alarms;
+  const uint64_t total = options_.puts + options_.deletes + options_.ranges + options_.txns +
+                         options_.compactions + options_.grants + options_.revokes +
+                         options_.alarms;
   uint64_t drawn = scheduler_.Below(total);
   if (drawn < options_.puts) {
     request.kind = Kind::kPut;

@@ -86,7 +86,7 @@ class Workload {
   };
   void Think(size_t client);
   void Ask(size_t client);
-  Request Draw(bool leases);
+  Request Draw();
   Request DrawTxn();
   Request DrawOfLease(Kind kind);
   Request DrawAlarm();

@@ -173,6 +173,8 @@ NodeConfig Cluster::ConfigOf(const Host& host, Process* process) {
   config.version = "sim";
   config.tick = options_.tick;
   config.raft = options_.raft;
+  config.machine_version =
+      host.machine_version != 0 ? host.machine_version : options_.machine_version;
   if (host.election_ticks != 0) config.raft.election_ticks = host.election_ticks;
   config.state_check_interval = absl::Nanoseconds(options_.state_check_interval);
   config.note_interval = absl::Nanoseconds(options_.note_interval);

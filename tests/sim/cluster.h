@@ -50,6 +50,8 @@ struct ClusterOptions {
   size_t founders_max = 3;  // With `pods` or `join`.
   bool trace = false;
   bool trace_wire = false;  // The timeline also shows every envelope.
+  // Of the members. It is ahead of a new cluster, so that the leader must raise the version.
+  uint32_t machine_version = kMachineVersion + 1;
 };
 
 struct Host;
@@ -93,6 +95,7 @@ struct Host {
   bool retired = false;        // It never starts again.
   uint64_t disk_bytes = 0;     // Size of its disk, as far as the API knows. 0: no limit.
   int election_ticks = 0;      // From its next start on. 0: as ClusterOptions says.
+  uint32_t machine_version = 0;  // Likewise.
 
   bool up() const { return process != nullptr; }
   bool serving() const { return process != nullptr && process->serving(); }

@@ -43,7 +43,6 @@ OF_SCENARIOS = {
 # Random runs of kvsim rarely reach these bugs, so their DIRECTED_TESTS are tried first.
 DIRECTED = {
     "acknowledged.unheeded",
-    "kv.new_rules_for_old_commands",
     "lease.clocks_are_trusted",
     "mvcc.compaction_leaves_values",
     "mvcc.milestone_of_the_last_change",

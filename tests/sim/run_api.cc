@@ -231,7 +231,6 @@ const Operation& Run::AwaitResponse(OperationId id) {
 // Gives one member a quota, which is reached, emptied and reached again.
 void Run::CheckQuota() {
   if (swarm_.weights[static_cast<size_t>(Fault::kQuota)] == 0) return;
-  if (cluster_.AwaitLeader().machine().cluster_version() < kMaintenanceVersion) return;
   // A member that had a limit may still have proposed an alarm.
   scheduler_.RunFor(6 * kSecond);
   LiftAlarms();
@@ -327,7 +326,6 @@ void Run::CheckRottenState() {
   const ClusterOptions& options = swarm_.cluster;
   if (options.real_rocksdb || options.state_check_interval > 10 * kSecond) return;
   const Host& leader = cluster_.AwaitLeader();
-  if (leader.machine().cluster_version() < kMaintenanceVersion) return;
   std::vector<Host*> holders;
   for (const MemberId id : leader.core().members().All()) {
     Host* host = cluster_.HostOf(id);

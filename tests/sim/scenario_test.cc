@@ -1017,9 +1017,6 @@ TEST_CASE("a read at an old revision returns a key that was deleted later") {
 // ---- leases, alarms, watchers
 
 OperationId AskGrant(Story& story, int64_t lease, int64_t ttl) {
-  story.cluster().Await(
-      "leases", [&] { return story.Leader().machine().cluster_version() >= kLeaseMachineVersion; },
-      30 * kSecond);
   return story.Ask(story.Leader(), {.kind = Kind::kGrant, .lease = lease, .ttl = ttl});
 }
 
@@ -1135,9 +1132,6 @@ TEST_CASE(
 
 TEST_CASE("a full member raises NOSPACE once, and all members refuse puts until it is cleared") {
   Story story(3);
-  story.cluster().Await(
-      "alarms", [&] { return story.Leader().machine().cluster_version() >= kMaintenanceVersion; },
-      30 * kSecond);
   story.AwaitAllCaughtUp();
   Host& bounded = story.Follower(0);
   story.cluster().SetQuota(bounded, 1);
@@ -1160,9 +1154,6 @@ TEST_CASE("a full member raises NOSPACE once, and all members refuse puts until 
 TEST_CASE(
     "a small disk fills up, is emptied and fills up again, and the cluster needs no operator") {
   Story story(3);
-  story.cluster().Await(
-      "alarms", [&] { return story.Leader().machine().cluster_version() >= kMaintenanceVersion; },
-      30 * kSecond);
   Host& small = story.Follower();
   story.cluster().SetDiskSize(small, 100'000);
   const RaisedAlarm full{.type = 1, .member = small.id};
@@ -1190,11 +1181,25 @@ TEST_CASE(
   story.CheckHistory();
 }
 
+TEST_CASE("the cluster's machine version rises after the last member is upgraded") {
+  Story story(3, 7, [](ClusterOptions& options) { options.machine_version = 1; });
+  for (Host& host : story.cluster().hosts()) {
+    story.RunFor(5 * kSecond);
+    CHECK(story.Leader().machine().cluster_version() == 1);
+    story.cluster().Crash(host);
+    host.machine_version = 2;
+    story.cluster().Start(host);
+    story.AwaitCaughtUp(host);
+    story.PutMany(story.Leader(), 3);
+  }
+  story.cluster().Await(
+      "version 2", [&] { return story.Leader().machine().cluster_version() == 2; }, 30 * kSecond);
+  story.PutMany(story.Leader(), 3);
+  story.CheckHistory();
+}
+
 TEST_CASE("the alarm of a removed member ends") {
   Story story(4);
-  story.cluster().Await(
-      "alarms", [&] { return story.Leader().machine().cluster_version() >= kMaintenanceVersion; },
-      30 * kSecond);
   Host& removed = story.Follower();
   Request raise = AlarmOf(Alarm::Type::kNoSpace, false);
   raise.alarm.member = removed.id;

@@ -57,10 +57,6 @@ class UsersRun {
           options.raft.max_log_bytes = 16 << 10;  // A member that was away needs a snapshot.
           options.flush_log_bytes = 2 << 10;
         }) {
-    cluster_.Await(
-        "the version with users",
-        [this] { return story_.Leader().machine().cluster_version() >= kUsersVersion; },
-        30 * kSecond);
     for (const std::string& command : test::RightsDice::Setup()) {
       Propose(story_.Leader(), command, {});
       cluster_.Await("a reply", [this] { return actions_.back().reply.has_value(); }, 30 * kSecond);

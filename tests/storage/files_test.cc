@@ -5,6 +5,7 @@
 
 #include <filesystem>
 
+#include "base/entry.h"
 #include "base/status.h"
 #include "storage/disk_watch.h"
 #include "storage/prepared_logs.h"
@@ -20,11 +21,11 @@ const Record kIdentity{.kind = "identity", .format = 1, .minimum_reader = 1, .bo
 TEST_CASE("a record is decoded as it was encoded") {
   FaultDisk disk;
   REQUIRE(CreateDirectory(disk.env(), "/d").ok());
-  const auto none = ReadRecord(disk.env(), "/d/identity", "identity", 1);
+  const auto none = ReadRecord(disk.env(), "/d/identity", "identity");
   REQUIRE(none.ok());
   CHECK_FALSE(none->has_value());
   REQUIRE(WriteRecord(disk.env(), "/d/identity", kIdentity).ok());
-  const auto found = ReadRecord(disk.env(), "/d/identity", "identity", 1);
+  const auto found = ReadRecord(disk.env(), "/d/identity", "identity");
   REQUIRE(found.ok());
   CHECK((*found)->body == "who I am");
   CHECK((*found)->format == 1);
@@ -67,7 +68,7 @@ TEST_CASE("every flipped bit in a record is detected, and the error names the fi
   for (size_t i = 0; i < bytes.size() * 8; ++i) {
     std::string flipped = bytes;
     flipped[i / 8] = static_cast<char>(flipped[i / 8] ^ (1 << (i % 8)));
-    const auto decoded = DecodeRecord(flipped, "identity", 1, "/data/identity");
+    const auto decoded = DecodeRecord(flipped, "identity", "/data/identity");
     REQUIRE_FALSE(decoded.ok());
     CHECK(Says(decoded.status(), "/data/identity"));
   }
@@ -76,23 +77,37 @@ TEST_CASE("every flipped bit in a record is detected, and the error names the fi
 TEST_CASE("every shortened record is refused") {
   const std::string bytes = EncodeRecord(kIdentity);
   for (size_t length = 0; length < bytes.size(); ++length) {
-    CHECK_FALSE(DecodeRecord(bytes.substr(0, length), "identity", 1, "f").ok());
+    CHECK_FALSE(DecodeRecord(bytes.substr(0, length), "identity", "f").ok());
   }
 }
 
 TEST_CASE("a record that needs a newer reader is refused with both formats") {
   Record newer = kIdentity;
   newer.format = 7;
+  CHECK(DecodeRecord(EncodeRecord(newer), "identity", "/data/identity").ok());
   newer.minimum_reader = 3;
-  const auto refused = DecodeRecord(EncodeRecord(newer), "identity", 2, "/data/identity");
+  const auto refused = DecodeRecord(EncodeRecord(newer), "identity", "/data/identity");
   REQUIRE(refused.status().code() == absl::StatusCode::kFailedPrecondition);
   CHECK(Says(refused.status(), "format 3"));
-  CHECK(Says(refused.status(), "up to 2"));
-  CHECK(DecodeRecord(EncodeRecord(newer), "identity", 3, "/data/identity").ok());
+  CHECK(Says(refused.status(), "up to 1"));
+}
+
+// Every disk, snapshot and backup begins with a record.
+TEST_CASE("a record of a development build is refused, although it names format 1") {
+  std::string bytes = "identity";
+  bytes.resize(16, '\0');
+  PutU32(bytes, 1);
+  PutU32(bytes, 1);
+  PutBytes(bytes, "who I was");
+  PutU32(bytes, Crc32c(bytes));
+  const auto refused = DecodeRecord(bytes, "identity", "/data/identity");
+  REQUIRE(refused.status().code() == absl::StatusCode::kFailedPrecondition);
+  CHECK(Says(refused.status(), "/data/identity was written by a development build"));
+  CHECK(Says(refused.status(), "kvctl export"));
 }
 
 TEST_CASE("a record of another kind is refused with both kinds") {
-  const auto refused = DecodeRecord(EncodeRecord(kIdentity), "kvd floor", 1, "/data/FLOOR");
+  const auto refused = DecodeRecord(EncodeRecord(kIdentity), "kvd floor", "/data/FLOOR");
   REQUIRE_FALSE(refused.ok());
   CHECK(Says(refused.status(), "identity"));
   CHECK(Says(refused.status(), "kvd floor"));
@@ -132,7 +147,7 @@ TEST_CASE("a record that ReadRecord returned survives a power loss") {
   REQUIRE(disk.image().Find("/d/identity").has_value());
   REQUIRE_FALSE(
       disk.image().AfterPowerLoss(PowerLoss::kDropAll, 1).Find("/d/identity").has_value());
-  REQUIRE(ReadRecord(disk.env(), "/d/identity", "identity", 1).value().has_value());
+  REQUIRE(ReadRecord(disk.env(), "/d/identity", "identity").value().has_value());
   CHECK(disk.image().AfterPowerLoss(PowerLoss::kDropAll, 1).Find("/d/identity").has_value());
 }
 
@@ -188,7 +203,7 @@ TEST_CASE("the files work on the real file system too") {
   rocksdb::Env* env = rocksdb::Env::Default();
   REQUIRE(CreateDirectory(env, root).ok());
   REQUIRE(WriteRecord(env, root + "/identity", kIdentity).ok());
-  CHECK(ReadRecord(env, root + "/identity", "identity", 1).value()->body == "who I am");
+  CHECK(ReadRecord(env, root + "/identity", "identity").value()->body == "who I am");
   CHECK(SyncFile(env, root + "/identity").ok());
   CHECK_FALSE(ReadFile(env, root + "/none").value().has_value());
   CHECK(RemoveDirectory(env, root).ok());

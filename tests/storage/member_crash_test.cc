@@ -49,12 +49,6 @@ EntryPtr SomeEntry(Index index, Term term, Dice& dice) {
     return std::string(dice.Below(2 * kApartBytesMin), static_cast<char>('a' + dice.Below(26)));
   };
   std::string data;
-  if (index == kLast / 4) {  // From then on, large values are stored apart.
-    kvd::internal::ClusterVersion version;
-    version.set_version(kMachineVersion);
-    return MakeEntry(index, term, EntryKind::kCommand,
-                     Command(kvd::internal::CLUSTER_VERSION, version));
-  }
   const uint64_t draw = dice.Below(10);
   if (draw == 0) return MakeEntry(index, term, EntryKind::kEmpty, "");
   if (draw < 7) {

@@ -117,10 +117,10 @@ TEST_CASE("a manifest is decoded as it was encoded, and invalid ones are refused
   SnapshotManifest twice = manifest;
   twice.files = {manifest.files[0], manifest.files[0]};
   CHECK_FALSE(DecodeManifest(EncodeManifest(twice)).ok());
-  SnapshotManifest newer = manifest;
+  Record newer = DecodeRecord(EncodeManifest(manifest), "kvd snapshot", "manifest").value();
   newer.format = 9;
   newer.minimum_reader = 9;
-  const auto refused = DecodeManifest(EncodeManifest(newer));
+  const auto refused = DecodeManifest(EncodeRecord(newer));
   CHECK(refused.status().code() == absl::StatusCode::kFailedPrecondition);
   CHECK(Says(refused.status(), "format 9"));
 }

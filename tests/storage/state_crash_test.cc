@@ -202,7 +202,7 @@ absl::StatusOr<Found> ReadState(FaultDisk& disk, uint64_t generation) {
 }
 
 absl::StatusOr<Found> OpenMember(FaultDisk& disk) {
-  ASSIGN_OR_RETURN(const auto record, ReadRecord(disk.env(), "/data/STATE", kKind, 1));
+  ASSIGN_OR_RETURN(const auto record, ReadRecord(disk.env(), "/data/STATE", kKind));
   if (!record) return Found{};
   ByteReader reader(record->body);
   return ReadState(disk, reader.U64());

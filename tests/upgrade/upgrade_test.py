@@ -1,9 +1,8 @@
-"""Updates a cluster member by member, under load, from the release in KVD_OLD_BIN to this one.
+"""Updates a cluster member by member, under load, from kvd to kvd_next.
 
-Run it as `./dev test upgrade`, which builds the commit that tests/upgrade/since names.
+kvd_next is the same program with one more machine version (server/kv/machine_version.h).
 """
 
-import os
 import pathlib
 import subprocess
 import sys
@@ -11,12 +10,11 @@ import threading
 import unittest
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent / "e2e"))
-from certificates import write_secret  # noqa: E402
 from cluster import BIN, Cluster, await_condition, kvctl  # noqa: E402
-from users import Client  # noqa: E402
 
-OLD = pathlib.Path(os.environ["KVD_OLD_BIN"]).resolve() / "kvd"
-NEW = BIN / "kvd"
+OLD = BIN / "kvd"
+NEW = BIN / "kvd_next"
+RAISED = "raising the cluster to it"
 
 
 class Writer(threading.Thread):
@@ -54,27 +52,40 @@ class UpgradeTest(unittest.TestCase):
     def replace(self, cluster, member, program):
         self.assertEqual(member.stop(), 0)
         cluster.program = program
-        member.start(*([f"--peer-secret-file={cluster.folder / 'secret'}"] if program == NEW else []))
+        member.start()
         cluster.await_healthy()
         for each in cluster.members:  # Also forwards between the releases.
             cluster.kvctl("put", "through", each.name, endpoints=each.endpoint)
             self.assertIn(each.name, cluster.kvctl("get", "through", endpoints=each.endpoint).stdout)
 
-    def test_a_cluster_is_updated_and_gets_a_peer_secret_under_load(self):
+    def test_the_version_rises_after_the_last_member_and_then_the_old_release_is_refused(self):
         with Cluster(3) as cluster:
-            cluster.program = OLD
             cluster.start()
             writer = Writer(cluster)
             writer.start()
-            write_secret(cluster.folder / "secret")
-            # Members can go back until the last one is updated, which raises the machine version.
+
+            def raised():
+                return any(RAISED in member.log() for member in cluster.members)
+
+            # Members can go back until the last one is updated.
             for program, members in (NEW, 2), (OLD, 2), (NEW, 3):
                 for member in cluster.members[:members]:
+                    self.assertFalse(raised())
                     self.replace(cluster, member, program)
                     before = len(writer.acknowledged)
                     await_condition("ten writes", lambda: len(writer.acknowledged) >= before + 10)
-            for member in cluster.members:
-                member.await_log("TLS required: ")
+            await_condition("the new machine version", raised)
+
+            # The old release stops at its state, or at the entry that raised the version.
+            member = cluster.members[0]
+            self.assertEqual(member.stop(), 0)
+            cluster.program = OLD
+            member.start()
+            self.assertNotEqual(member.await_exit(), 0)
+            self.assertRegex(member.log(), r"needs machine version \d+, .*start the newer release")
+            cluster.program = NEW
+            member.start()
+            cluster.await_healthy()
             self.assertEqual(writer.finish(), [])
 
     def test_snapshots_pass_between_the_releases(self):
@@ -95,27 +106,6 @@ class UpgradeTest(unittest.TestCase):
                 revision = leader.status()["header"]["revision"]
                 await_condition("the late member to have it all",
                                 lambda: late.status()["header"]["revision"] >= revision)
-
-    def test_a_member_that_needs_users_serves_strangers_only_if_the_cluster_is_still_old(self):
-        with Cluster(3) as cluster:
-            cluster.program = OLD
-            first, second, _ = cluster.start().members
-            cluster.kvctl("lease", "grant", "100")  # Waits until the cluster has its machine version.
-            cluster.kvctl("put", "k", "secret", endpoints=first.endpoint)
-            cluster.kvctl("snapshot", "save", cluster.folder / "backup", endpoints=first.endpoint)  # Flushes.
-            for member in cluster.members:
-                member.kill()
-            cluster.program = NEW
-            first.start(f"--auth-root-password-file={write_secret(cluster.folder / 'password')}")
-            first.await_log("waiting for a leader")
-
-            def read():
-                return Client(first).ask("KV/Range", "k", f7=True)
-
-            self.assertIn("users are not enabled yet", str(read()))
-            cluster.program = OLD
-            second.start()
-            await_condition("the value", lambda: "secret" in str(read()))
 
 
 if __name__ == "__main__":

@@ -67,8 +67,8 @@ TEST_CASE("the index finds exactly the watchers of a key") {
 }
 
 // Priorities that a client can calculate would let it choose an order of ranges that turns the tree
-// into a list. These are the ones of older releases, which ran out of stack here.
-TEST_CASE("the tree of ranges stays flat for the worst order of an older release") {
+// into a list. With such priorities, it ran out of stack here.
+TEST_CASE("the tree of ranges stays flat for the worst order of predictable priorities") {
   constexpr uint64_t kRanges = 100'000;
   const auto priority = [](uint64_t value) {
     value *= 0x9e3779b97f4a7c15;

@@ -1,0 +1,27 @@
+// The versions of the protocol between members (peer.proto) that this build speaks. The handshake
+// and the calls that make a process a member name the sender's versions.
+#pragma once
+
+#include <fmt/format.h>
+
+#include <cstdint>
+#include <string>
+
+namespace kv {
+
+// Protocol 1 belongs to the development builds, whose commands had other effects.
+inline constexpr uint32_t kProtocolMin = 2;
+inline constexpr uint32_t kProtocolMax = 2;
+
+// Why this build cannot work with a process that speaks the protocols `min` to `max`. The text
+// follows the name of that process. Empty: it can.
+inline std::string ProtocolFault(uint32_t min, uint32_t max) {
+  if (max >= kProtocolMin && min <= kProtocolMax) return {};
+  return fmt::format("speaks protocols {} to {}, but this kvd speaks {} to {}; {}", min, max,
+                     kProtocolMin, kProtocolMax,
+                     max < 2 ? "it is a development build; run this kvd there, with an empty data "
+                               "directory"
+                             : "upgrade the older one, one release at a time");
+}
+
+}  // namespace kv

@@ -1,0 +1,1 @@
+kvd_process_tests(upgrade OFF upgrade)

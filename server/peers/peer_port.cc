@@ -49,8 +49,7 @@ PeerPort::PeerPort(Runtime* runtime, std::unique_ptr<Transport> transport,
 
 void PeerPort::Start(const LocalIdentity& self, Network::Handlers handlers) {
   MutexLock lock(mutex_);
-  KV_CHECK(!started_, "a network can be started only once");
-  started_ = true;
+  KV_CHECK(handlers_ == nullptr, "a network can be started only once");
   self_ = self;
   handlers_ = std::make_shared<const Network::Handlers>(std::move(handlers));
 }
@@ -198,17 +197,6 @@ Index PeerPort::AcknowledgedBy(MemberId member) const {
   return now != nullptr && now->acknowledged_by ? now->acknowledged_by(member) : 0;
 }
 
-PeerKnowledge PeerPort::KnowledgeOf(MemberId member, const std::string& node_uuid) const {
-  PeerKnowledge known{.acknowledged = AcknowledgedBy(member)};
-  MutexLock lock(mutex_);
-  known.by = self_.member_id;
-  const auto newest = newest_.find(member);
-  if (newest != newest_.end() && newest->second.node_uuid == node_uuid) {
-    known.newest_boot_epoch = newest->second.boot_epoch;
-  }
-  return known;
-}
-
 std::string PeerPort::CheckIdentity(const pb::Handshake& theirs, Index acknowledged) const {
   const std::string fault = ProtocolFault(theirs.protocol_min(), theirs.protocol_max());
   if (!fault.empty()) {
@@ -258,7 +246,7 @@ std::string PeerPort::CheckHandshake(const pb::Handshake& theirs) const {
   const Index acknowledged = AcknowledgedBy(theirs.member_id());
   MutexLock lock(mutex_);
   if (stopping_) return "the called member is shutting down";
-  if (!started_) return "the called member is still starting";
+  if (handlers_ == nullptr) return "the called member is still starting";
   if (theirs.cluster_id() == self_.cluster_id &&
       (theirs.to_member_id() != self_.member_id ||
        (!theirs.to_node_uuid().empty() && theirs.to_node_uuid() != self_.node_uuid))) {
@@ -305,9 +293,12 @@ std::string PeerPort::CheckAnswer(const PeerAddress& asked, const std::string& u
 }
 
 void PeerPort::FillKnowledge(const pb::Handshake& theirs, pb::HandshakeAnswer* answer) const {
-  const PeerKnowledge known = KnowledgeOf(theirs.member_id(), theirs.node_uuid());
-  answer->set_acknowledged_index(known.acknowledged);
-  answer->set_newest_boot_epoch(known.newest_boot_epoch);
+  answer->set_acknowledged_index(AcknowledgedBy(theirs.member_id()));
+  MutexLock lock(mutex_);
+  const auto newest = newest_.find(theirs.member_id());
+  if (newest != newest_.end() && newest->second.node_uuid == theirs.node_uuid()) {
+    answer->set_newest_boot_epoch(newest->second.boot_epoch);
+  }
 }
 
 void PeerPort::CheckOwnDisk(const PeerKnowledge& known) {

@@ -85,7 +85,6 @@ class PeerPort {
   };
 
   Index AcknowledgedBy(MemberId member) const;
-  PeerKnowledge KnowledgeOf(MemberId member, const std::string& node_uuid) const;
   void CheckOwnDisk(const PeerKnowledge& known);
   std::string CheckIdentity(const kvd::internal::Handshake& theirs, Index acknowledged) const
       ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
@@ -104,10 +103,9 @@ class PeerPort {
   const std::shared_ptr<api::MemoryBudget> budget_;
 
   mutable Mutex mutex_;
-  bool started_ ABSL_GUARDED_BY(mutex_) = false;
   bool stopping_ ABSL_GUARDED_BY(mutex_) = false;
   LocalIdentity self_ ABSL_GUARDED_BY(mutex_);
-  std::shared_ptr<const Network::Handlers> handlers_ ABSL_GUARDED_BY(mutex_);
+  std::shared_ptr<const Network::Handlers> handlers_ ABSL_GUARDED_BY(mutex_);  // From Start on.
   std::map<MemberId, std::string> uuids_ ABSL_GUARDED_BY(mutex_);  // From the configuration.
   // The latest start of each member that answered at its address.
   std::map<MemberId, Incarnation> newest_ ABSL_GUARDED_BY(mutex_);

@@ -176,7 +176,7 @@ class Server::Running {
   ThreadRuntime runtime_{config_.busy_poll.value_or(false)};
   // Keeps running while all other loops wait for the disk, and while later fields are destroyed.
   absl::Duration disk_reported_ = -absl::InfiniteDuration();
-  const std::unique_ptr<Loop> disk_loop_ = runtime_.NewLoop("disk-watch");
+  const std::unique_ptr<Loop> disk_loop_ = runtime_.NewSequence("disk-watch");
   api::Metrics metrics_;
   PortSecurity security_;
   api::AdminServer admin_;
@@ -205,7 +205,7 @@ Server::Running::Running(Config config, std::function<void(int exit_status)> end
                MakeNetworkOptions()),
       platform_(Platform::Open(&runtime_, config_, EnvironmentVariable)),
       node_(runtime_, network_, WatchedDisk(), MakeNodeConfig()),
-      loop_(runtime_.NewLoop("server")) {}
+      loop_(runtime_.NewSequence("server")) {}
 
 // The callbacks run only after `node_` was created.
 api::AdminOptions Server::Running::MakeAdminOptions() {

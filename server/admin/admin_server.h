@@ -67,7 +67,7 @@ class AdminServer {
   std::atomic<bool> started_ = false;
   Mutex probes_mutex_;
   std::shared_ptr<Probes> probes_ ABSL_GUARDED_BY(probes_mutex_) = std::make_shared<Probes>();
-  const std::unique_ptr<Loop> routes_loop_ = runtime_->NewLoop("routes");
+  const std::unique_ptr<Loop> routes_loop_ = runtime_->NewSequence("routes");
   HttpServer server_;  // Last: its destructor ends the handlers, which use the rest.
 };
 

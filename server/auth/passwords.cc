@@ -61,7 +61,7 @@ absl::StatusOr<std::string> ReadRootPassword(const std::string& path) {
 Passwords::Passwords(Runtime* runtime, int cost, int threads, Sources sources)
     : cost_(cost),
       sources_(std::move(sources)),
-      threads_(runtime->NewUnorderedLoop("bcrypt", threads)) {}
+      threads_(runtime->NewWorkQueue("bcrypt", threads)) {}
 
 absl::Status Passwords::CheckHash(const std::string& hash) const {
   const int cost_max = std::max(cost_, kImportedCostMax);

@@ -76,7 +76,7 @@ class Passwords {
   std::set<size_t> closed_ ABSL_GUARDED_BY(mutex_);     // Users whose shortcut is closed.
   // By bcrypt hash: the keyed hash of its password.
   std::map<std::string, std::string> right_ ABSL_GUARDED_BY(mutex_);
-  const std::unique_ptr<Loop> threads_;
+  const std::unique_ptr<Executor> threads_;
 };
 
 }  // namespace kv::auth

@@ -14,7 +14,7 @@ StoppingDriver::StoppingDriver(Parts parts, StoppingOptions options)
       began_(parts_.runtime->Uptime()),
       handle_(std::make_shared<LoopHandle>()),
       stopping_(options),
-      loop_(parts_.runtime->NewLoop("kvd-stopping")) {
+      loop_(parts_.runtime->NewSequence("kvd-stopping")) {
   handle_->Open(loop_.get());
 }
 

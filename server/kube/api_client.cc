@@ -69,8 +69,8 @@ class ApiClient::Running {
  public:
   Running(Runtime* runtime, ApiClientOptions options)
       : options_(std::move(options)),
-        watch_loop_(runtime->NewLoop("kvd-kube-end")),
-        loop_(runtime->NewLoop("kvd-kube")) {}
+        watch_loop_(runtime->NewSequence("kvd-kube-end")),
+        loop_(runtime->NewSequence("kvd-kube")) {}
 
   ~Running() {
     {

@@ -81,7 +81,7 @@ void StatefulSetReplicas::Read(absl::AnyInvocable<void(DesiredCount) &&> done) {
 }
 
 ReplicasFile::ReplicasFile(Runtime* runtime, std::string path)
-    : path_(std::move(path)), loop_(runtime->NewLoop("kvd-desired")) {}
+    : path_(std::move(path)), loop_(runtime->NewSequence("kvd-desired")) {}
 
 void ReplicasFile::Read(absl::AnyInvocable<void(DesiredCount) &&> done) {
   loop_->Post([this, done = std::move(done)]() mutable { std::move(done)(ReadNumberFile(path_)); });

@@ -64,7 +64,7 @@ void ProcessEvents(ares_channel channel, absl::Duration step) {
 }  // namespace
 
 ServiceNames::ServiceNames(Runtime* runtime, ServiceNamesOptions options)
-    : options_(std::move(options)), runtime_(runtime), loop_(runtime->NewLoop("kvd-names")) {}
+    : options_(std::move(options)), runtime_(runtime), loop_(runtime->NewSequence("kvd-names")) {}
 
 ServiceNames::~ServiceNames() {
   ending_ = true;

@@ -71,7 +71,7 @@ std::optional<LeaseAnswer> Decode(std::string_view bytes) {
 LeaseKeeper::LeaseKeeper(Parts parts)
     : parts_(std::move(parts)),
       lessor_(parts_.election_timeout),
-      loop_(parts_.runtime->NewNimbleLoop("lease", nullptr)) {
+      loop_(parts_.runtime->NewSequence("lease")) {
   handle_->Open(loop_.get());
 }
 
@@ -80,10 +80,6 @@ LeaseKeeper::~LeaseKeeper() { Close(); }
 void LeaseKeeper::Close() {
   handle_->Close();
   loop_->Stop();
-}
-
-void LeaseKeeper::PostLong(Loop::Task task) {
-  handle_->With([&task](Loop& loop) { loop.PostAfter(absl::ZeroDuration(), std::move(task)); });
 }
 
 void LeaseKeeper::OnLeases(std::vector<LeaseChange> changes) {
@@ -104,7 +100,7 @@ void LeaseKeeper::OnLeases(std::vector<LeaseChange> changes) {
 }
 
 void LeaseKeeper::OnLeadership() {
-  PostLong([this] {
+  handle_->Post([this] {
     loop_->AssertCurrent();
     CheckLeadership();
   });
@@ -129,7 +125,7 @@ void LeaseKeeper::CheckLeadership() {
   // After the confirmation all entries of earlier leaders are applied here, and no other leader
   // renews leases.
   parts_.confirm(kConfirmTimeout, OnLoop(handle_, [this, term = term_](ReadResult result) {
-                   PostLong([this, term, result] {
+                   handle_->Post([this, term, result] {
                      loop_->AssertCurrent();
                      OnEstablished(term, result);
                    });
@@ -377,7 +373,7 @@ void LeaseKeeper::OnForwarded(Request request, absl::StatusOr<std::string> answe
 }
 
 void LeaseKeeper::InOrder(absl::AnyInvocable<void(std::vector<int64_t>) &&> done) {
-  PostLong([this, caller = Caller<std::vector<int64_t>>(std::move(done), {})]() mutable {
+  handle_->Post([this, caller = Caller<std::vector<int64_t>>(std::move(done), {})]() mutable {
     loop_->AssertCurrent();
     std::vector<int64_t> ids;
     if (established_ && LeadsIn(term_)) {

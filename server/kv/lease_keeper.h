@@ -128,9 +128,6 @@ class LeaseKeeper {
   void ExpireAgain(const std::vector<Lease>& leases) KV_LEASE_LOOP;
   void Checkpoint() KV_LEASE_LOOP;
 #undef KV_LEASE_LOOP
-  // For a task whose time grows with the number of leases. It must not delay a thread that runs the
-  // loop on the way to its own work (turn.h).
-  void PostLong(Loop::Task task);
   absl::Duration Now() const { return parts_.runtime->Uptime(); }
   bool LeadsIn(uint64_t term) const;
 

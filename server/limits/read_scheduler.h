@@ -41,9 +41,9 @@ class ReadScheduler {
 
   struct Parts {
     Runtime* runtime = nullptr;
-    Loop* point_pool = nullptr;  // Others may use it too.
-    Loop* long_pool = nullptr;   // With kThreadsPerRunningRead * running_max threads.
-    size_t running_max = 1;      // Long reads that run at the same time.
+    Executor* point_pool = nullptr;  // Others may use it too.
+    Executor* long_pool = nullptr;   // With kThreadsPerRunningRead * running_max threads.
+    size_t running_max = 1;          // Long reads that run at the same time.
     // The size of the responses that the front loops have not taken yet.
     std::function<size_t()> queued_response_bytes = [] { return size_t{0}; };
   };

@@ -45,7 +45,7 @@ Node::Node(Runtime& runtime, Network& network, rocksdb::Env* env, NodeConfig con
       env_(env),
       config_(std::move(config)),
       handle_(std::make_shared<LoopHandle>()),
-      loop_(runtime.NewLoop("node")) {
+      loop_(runtime.NewSequence("node")) {
   handle_->Open(loop_.get());
 }
 
@@ -324,7 +324,7 @@ void Node::OnMember(absl::Status status) {
 }
 
 absl::StatusOr<Node::OpenLog> Node::OpenData() {
-  if (!work_loop_) work_loop_ = runtime_.NewUnorderedLoop("machine-work", kWorkThreads);
+  if (!work_loop_) work_loop_ = runtime_.NewWorkQueue("machine-work", kWorkThreads);
   if (!identity_.data_laid) {
     MARK("node.lay_down");
     RETURN_IF_ERROR(PrepareBackup());

@@ -288,7 +288,7 @@ class Node {
   mutable Mutex membership_mutex_;
   MembershipStatus membership_status_ ABSL_GUARDED_BY(membership_mutex_);
 
-  std::unique_ptr<Loop> work_loop_;  // Outlives the machine, which posts to it.
+  std::unique_ptr<Executor> work_loop_;  // Outlives the machine, which posts to it.
   std::unique_ptr<KvMachine> machine_;
   // Machine and replica call the keeper, which uses both. So it is closed before they are
   // destroyed, and destroyed after them.

@@ -50,7 +50,7 @@ class StateCheck {
     Replica* replica = nullptr;
     KvMachine* machine = nullptr;
     Loop* loop = nullptr;
-    Loop* work = nullptr;  // For reading all keys, which takes long.
+    Executor* work = nullptr;  // For reading all keys, which takes long.
     std::function<void(std::string_view line)> log;
   };
   StateCheck(Parts parts, absl::Duration interval);

@@ -42,7 +42,7 @@ PeerPort::PeerPort(Runtime* runtime, std::unique_ptr<Transport> transport,
       options_(std::move(options)),
       budget_(std::make_shared<api::MemoryBudget>(options_.memory_bytes_max)),
       loop_(runtime->NewLoop("kvd-peers")),
-      disk_(runtime->NewUnorderedLoop("kvd-snapshot", kDiskThreads)) {
+      disk_(runtime->NewWorkQueue("kvd-snapshot", kDiskThreads)) {
   loop_handle_->Open(loop_.get());
   TickLater();
 }

@@ -74,7 +74,7 @@ class PeerPort {
   const PeerNetworkOptions& options() const { return options_; }
   Loop& loop() { return *loop_; }
   const std::shared_ptr<LoopHandle>& loop_handle() const { return loop_handle_; }
-  Loop& disk() { return *disk_; }
+  Executor& disk() { return *disk_; }
 
  private:
   struct Incarnation {  // One start of a process on one disk.
@@ -113,8 +113,8 @@ class PeerPort {
   std::vector<std::weak_ptr<Connection>> connections_ ABSL_GUARDED_BY(mutex_);  // Oldest first.
 
   const std::shared_ptr<LoopHandle> loop_handle_ = std::make_shared<LoopHandle>();
-  std::unique_ptr<Loop> loop_;  // Connects, accepts, and reads calls and snapshots.
-  std::unique_ptr<Loop> disk_;  // Reads and writes snapshot files.
+  std::unique_ptr<Loop> loop_;      // Connects, accepts, and reads calls and snapshots.
+  std::unique_ptr<Executor> disk_;  // Reads and writes snapshot files.
 };
 
 // Returns a peer URL as Transport::Dial takes it, or an error that says what is wrong with it.

@@ -29,7 +29,7 @@ absl::Status LoginSources::Start(const Platform* platform) {
   const bool has_secret = platform->root_secret() != nullptr;
   if (!has_secret) RETURN_IF_ERROR(tls::ReadKeyFile(settings_->root_password_file).status());
   if (!has_secret && settings_->kubernetes_audience.empty()) return absl::OkStatus();
-  loop_ = runtime_->NewLoop("kube-logins");
+  loop_ = runtime_->NewSequence("kube-logins");
   handle_->Open(loop_.get());
   if (has_secret) loop_->Post([this] { ReadPassword(); });
   if (settings_->kubernetes_audience.empty()) return absl::OkStatus();

@@ -51,7 +51,7 @@ PortSecurity::PortSecurity(Runtime* runtime, const Config& config, ReportExpiry 
       client_(MakeCredentials(config, "client", config.client_tls, config.advertise_client_urls)),
       peer_(MakeCredentials(config, "peer", PeerSettings(config),
                             config.initial_advertise_peer_urls)),
-      loop_(runtime->NewLoop("tls-files")) {
+      loop_(runtime->NewSequence("tls-files")) {
   handle_->Open(loop_.get());
 }
 

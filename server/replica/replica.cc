@@ -133,9 +133,9 @@ Replica::Replica(LocalIdentity self, ReplicaOptions options, Parts parts, raft::
     if (apply_progress_.Advance(applied.index)) ToRaft([] {});
   };
   applier_ = std::make_unique<Applier>(std::move(apply));
-  backlog_loop_ = runtime_->NewLoop("kvd-backlog");
-  copy_loop_ = runtime_->NewLoop("kvd-copy");
-  work_loop_ = runtime_->NewUnorderedLoop("kvd-work", kWorkThreads);
+  backlog_loop_ = runtime_->NewSequence("kvd-backlog");
+  copy_loop_ = runtime_->NewSequence("kvd-copy");
+  work_loop_ = runtime_->NewWorkQueue("kvd-work", kWorkThreads);
   raft_loop_ = runtime_->NewNimbleLoop("kvd-raft", [this] {
     raft_loop_->AssertCurrent();
     const Turn turn;

@@ -449,7 +449,7 @@ class Replica {
   Backlog backlog_ ABSL_GUARDED_BY(*backlog_loop_);
   std::unique_ptr<Loop> backlog_loop_;
   std::unique_ptr<Loop> copy_loop_;  // Makes snapshots, which takes long for a large state.
-  std::unique_ptr<Loop> work_loop_;
+  std::unique_ptr<Executor> work_loop_;
   std::unique_ptr<Loop> raft_loop_;
 };
 

@@ -108,7 +108,7 @@ class JsonGateway::FairPool {
   // From time to time, the pool looks for waiting tasks whose client is gone. It checks at most
   // `checks_max` of them for each task that it runs. That only pays if the messages are large.
   FairPool(Runtime* runtime, std::string_view name, int threads, size_t checks_max)
-      : checks_max_(checks_max), threads_(runtime->NewUnorderedLoop(name, threads)) {}
+      : checks_max_(checks_max), threads_(runtime->NewWorkQueue(name, threads)) {}
 
   void Post(ConnectionId connection, ClientWaits client_waits, Loop::Task task) {
     {
@@ -145,7 +145,7 @@ class JsonGateway::FairPool {
   Mutex mutex_;
   FairQueue<Waiting> waiting_ ABSL_GUARDED_BY(mutex_);
   size_t checks_saved_ ABSL_GUARDED_BY(mutex_) = 0;
-  const std::unique_ptr<Loop> threads_;
+  const std::unique_ptr<Executor> threads_;
 };
 
 // The call that a gRPC method gets in place of the client's call, whose messages are JSON.

@@ -17,22 +17,29 @@
 
 namespace kv {
 
-// An event loop: a queue of tasks that run one at a time, in the order posted.
+// Runs tasks on other threads. Thread-safe.
 //
-// A component with mutable state owns a loop and annotates the state ABSL_GUARDED_BY(loop_), which
-// clang checks. Declare the loop as the last member, so that it is destroyed first, together with
+// Declare an executor as the last member of its owner, so that it is destroyed first, together with
 // its queued tasks.
-class ABSL_LOCKABLE Loop {
+class Executor {
  public:
   using Task = absl::AnyInvocable<void() &&>;
-  using Beat = std::function<void()>;
-  virtual ~Loop() = default;  // Calls Stop.
-  // Waits for the running task, then drops all queued tasks and all that are posted later. If a
-  // running task may still post to this loop, call Stop before you destroy the loop. Must not be
-  // called from a task of this loop. A second call does nothing.
+  virtual ~Executor() = default;  // Calls Stop.
+  // Waits for the running tasks, and drops all queued tasks and all that are posted later. If a
+  // running task may still post to this executor, call Stop before you destroy it. Must not be
+  // called from one of its tasks. A second call does nothing.
   virtual void Stop() = 0;
   virtual void Post(Task task) = 0;
   virtual void PostAfter(absl::Duration delay, Task task) = 0;
+};
+
+// An executor whose tasks run one at a time, in the order posted: an event loop or a sequence.
+//
+// A component with mutable state owns one, and annotates the state ABSL_GUARDED_BY(*loop_), which
+// clang checks.
+class ABSL_LOCKABLE Loop : public Executor {
+ public:
+  using Beat = std::function<void()>;
   virtual void AssertCurrent() const ABSL_ASSERT_EXCLUSIVE_LOCK() = 0;
 };
 
@@ -57,8 +64,14 @@ class Runtime {
   virtual std::unique_ptr<Loop> NewUrgentLoop(std::string_view name, Loop::Beat beat) {
     return NewLoop(name, std::move(beat));
   }
-  // A thread pool: tasks run in parallel and in any order. AssertCurrent() checks nothing.
-  virtual std::unique_ptr<Loop> NewUnorderedLoop(std::string_view name, int threads) = 0;
+
+  // The next two have no thread of their own: they use the threads of a shared pool while they have
+  // tasks. Their tasks may block, which delays no other executor. The runtime must outlive them.
+  //
+  // A sequence runs its tasks one at a time, in order.
+  virtual std::unique_ptr<Loop> NewSequence(std::string_view name) { return NewLoop(name); }
+  // A work queue runs up to `threads_max` tasks at a time, in any order.
+  virtual std::unique_ptr<Executor> NewWorkQueue(std::string_view name, int threads_max) = 0;
 };
 
 }  // namespace kv

@@ -403,43 +403,6 @@ class ABSL_LOCKABLE ThreadLoop final : public SocketLoop {
   std::thread thread_;
 };
 
-class ABSL_LOCKABLE UnorderedThreadLoop final : public Loop {
- public:
-  UnorderedThreadLoop(std::string_view name, int threads) {
-    KV_CHECK(threads > 0, "a loop without threads");
-    for (int i = 0; i < threads; ++i) {
-      NameThread(threads_.emplace_back([this] { Run(); }), name);
-    }
-  }
-  ~UnorderedThreadLoop() override { Stop(); }
-  void Stop() override {
-    queue_.Close();
-    for (std::thread& thread : threads_) {
-      if (thread.joinable()) thread.join();
-    }
-    queue_.Drop();
-  }
-  void Post(Task task) override { queue_.Post(std::move(task)); }
-  void PostAfter(absl::Duration delay, Task task) override {
-    queue_.PostAfter(delay, std::move(task));
-  }
-  void AssertCurrent() const ABSL_ASSERT_EXCLUSIVE_LOCK() override {}
-
- private:
-  void Run() {
-    std::deque<Task> taken;
-    while (!queue_.closed()) {
-      queue_.Await();
-      queue_.Take(taken, 1);
-      for (Task& task : taken) std::move(task)();
-      taken.clear();
-    }
-  }
-
-  Queue queue_{nullptr};
-  std::vector<std::thread> threads_;
-};
-
 }  // namespace
 
 ThreadRuntime::ThreadRuntime(bool busy_poll) : start_(SinceBoot()), busy_poll_(busy_poll) {}
@@ -465,8 +428,17 @@ std::unique_ptr<Loop> ThreadRuntime::NewUrgentLoop(std::string_view name, Loop::
   return std::make_unique<ThreadLoop>(name, std::move(beat), ThreadLoop::Kind::kUrgent, busy_poll_);
 }
 
-std::unique_ptr<Loop> ThreadRuntime::NewUnorderedLoop(std::string_view name, int threads) {
-  return std::make_unique<UnorderedThreadLoop>(name, threads);
+std::unique_ptr<Loop> ThreadRuntime::NewSequence(std::string_view name) {
+  return pool().NewQueue(name, 1);
+}
+
+std::unique_ptr<Executor> ThreadRuntime::NewWorkQueue(std::string_view name, int threads_max) {
+  return pool().NewQueue(name, threads_max);
+}
+
+WorkerPool& ThreadRuntime::pool() {
+  std::call_once(has_pool_, [this] { pool_.emplace(NewLoop("kvd-timers")); });
+  return *pool_;
 }
 
 }  // namespace kv

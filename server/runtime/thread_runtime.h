@@ -8,10 +8,13 @@
 
 #include <functional>
 #include <memory>
+#include <mutex>
+#include <optional>
 #include <string_view>
 
 #include "base/check.h"
 #include "server/runtime/runtime.h"
+#include "server/runtime/worker_pool.h"
 
 namespace kv {
 
@@ -43,11 +46,16 @@ class ThreadRuntime final : public Runtime {
   std::unique_ptr<Loop> NewLoop(std::string_view name, Loop::Beat beat) override;
   std::unique_ptr<Loop> NewNimbleLoop(std::string_view name, Loop::Beat beat) override;
   std::unique_ptr<Loop> NewUrgentLoop(std::string_view name, Loop::Beat beat) override;
-  std::unique_ptr<Loop> NewUnorderedLoop(std::string_view name, int threads) override;
+  std::unique_ptr<Loop> NewSequence(std::string_view name) override;
+  std::unique_ptr<Executor> NewWorkQueue(std::string_view name, int threads_max) override;
 
  private:
+  WorkerPool& pool();
+
   const absl::Duration start_;  // Since the machine was started, including the time of suspension.
   const bool busy_poll_;
+  std::once_flag has_pool_;
+  std::optional<WorkerPool> pool_;
 };
 
 }  // namespace kv

@@ -79,7 +79,7 @@ AuthService::AuthService(ServiceContext* context, auth::Tokens* tokens, AuditLog
     : context_(context),
       tokens_(tokens),
       audit_(audit),
-      loop_(context->runtime().NewLoop("auth")),
+      loop_(context->runtime().NewSequence("auth")),
       passwords_(&context->runtime(), context->options().auth.bcrypt_cost,
                  static_cast<int>(std::clamp<uint64_t>(context->options().processors / 4, 1, 8)),
                  context->sources()) {

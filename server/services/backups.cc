@@ -75,7 +75,7 @@ class Backups::Stream : public std::enable_shared_from_this<Stream> {
 };
 
 Backups::Backups(Runtime* runtime, Open open)
-    : open_(std::move(open)), loop_(runtime->NewLoop("backup")) {}
+    : open_(std::move(open)), loop_(runtime->NewSequence("backup")) {}
 
 Backups::~Backups() = default;
 

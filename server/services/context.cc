@@ -20,7 +20,7 @@ absl::Duration RequestTimeout(const Options& options) {
   return absl::Seconds(5) + 2 * options.election_timeout;
 }
 
-ServiceContext::ServiceContext(const Options& options, const Services::Parts& parts, Loop* pool,
+ServiceContext::ServiceContext(const Options& options, const Services::Parts& parts, Executor* pool,
                                ReadScheduler* reads)
     : options_(options),
       parts_(parts),

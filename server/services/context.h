@@ -31,7 +31,7 @@ namespace kv::api {
 class ServiceContext {
  public:
   // `pool` runs short tasks that may block on the disk. Both pointers must outlive the context.
-  ServiceContext(const Options& options, const Services::Parts& parts, Loop* pool,
+  ServiceContext(const Options& options, const Services::Parts& parts, Executor* pool,
                  ReadScheduler* reads);
 
   const Options& options() const { return options_; }
@@ -102,7 +102,7 @@ class ServiceContext {
   // Constant after construction.
   const Options options_;
   const Services::Parts parts_;
-  Loop* const pool_;
+  Executor* const pool_;
   ReadScheduler* const reads_;
 
   SpaceGuard space_;

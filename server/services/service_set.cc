@@ -38,8 +38,8 @@ ServiceSet::ServiceSet(const Options& options, const Services::Parts& parts,
                        Environment environment)
     : parts_(parts),
       environment_(std::move(environment)),
-      point_pool_(parts.runtime->NewUnorderedLoop("point-read", kPointReadThreads)),
-      long_pool_(parts.runtime->NewUnorderedLoop(
+      point_pool_(parts.runtime->NewWorkQueue("point-read", kPointReadThreads)),
+      long_pool_(parts.runtime->NewWorkQueue(
           "read", ReadScheduler::kThreadsPerRunningRead * kLongReadsRunning)),
       reads_({.runtime = parts.runtime,
               .point_pool = point_pool_.get(),
@@ -49,7 +49,7 @@ ServiceSet::ServiceSet(const Options& options, const Services::Parts& parts,
       context_(options, parts, point_pool_.get(), &reads_),
       hub_(parts.runtime, parts.machine, point_pool_.get(), environment_.watch),
       compactor_(options.auto_compaction),
-      loop_(parts.runtime->NewLoop("services")) {}
+      loop_(parts.runtime->NewSequence("services")) {}
 
 RpcMethods ServiceSet::TakeMethods() {
   AddStoreServices();

@@ -51,8 +51,9 @@ class ServiceSet {
 
   const Services::Parts parts_;
   const Environment environment_;
-  const std::unique_ptr<Loop> point_pool_;  // Also reads history for watchers, and serves probes.
-  const std::unique_ptr<Loop> long_pool_;
+  // Also reads history for watchers, and serves probes.
+  const std::unique_ptr<Executor> point_pool_;
+  const std::unique_ptr<Executor> long_pool_;
   ReadScheduler reads_;
   ServiceContext context_;
   WatchHub hub_;

@@ -115,7 +115,8 @@ class WatchHub::Inbox final : public ApplyListener, public std::enable_shared_fr
   std::atomic<size_t> bytes_ = 0;  // Memory for events that the hub has not processed yet.
 };
 
-WatchHub::WatchHub(Runtime* runtime, KvMachine* machine, Loop* work, const WatchHubOptions& options)
+WatchHub::WatchHub(Runtime* runtime, KvMachine* machine, Executor* work,
+                   const WatchHubOptions& options)
     : machine_(machine),
       work_(work),
       options_(options),

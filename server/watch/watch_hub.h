@@ -104,7 +104,7 @@ class WatchHub {
   using StreamId = uint64_t;
 
   // `machine` and `work` must outlive the hub. `work` may run tasks in any order.
-  WatchHub(Runtime* runtime, KvMachine* machine, Loop* work, const WatchHubOptions& options);
+  WatchHub(Runtime* runtime, KvMachine* machine, Executor* work, const WatchHubOptions& options);
   ~WatchHub();
   WatchHub(const WatchHub&) = delete;
   WatchHub& operator=(const WatchHub&) = delete;
@@ -188,7 +188,7 @@ class WatchHub {
 
   // Constant after construction.
   KvMachine* const machine_;
-  Loop* const work_;
+  Executor* const work_;
   const WatchHubOptions options_;
   const std::shared_ptr<Inbox> inbox_;
 

@@ -25,8 +25,8 @@ class ClockRuntime final : public Runtime {
   std::unique_ptr<Loop> NewLoop(std::string_view name, Loop::Beat beat) override {
     return threads_.NewLoop(name, std::move(beat));
   }
-  std::unique_ptr<Loop> NewUnorderedLoop(std::string_view name, int threads) override {
-    return threads_.NewUnorderedLoop(name, threads);
+  std::unique_ptr<Executor> NewWorkQueue(std::string_view name, int threads) override {
+    return threads_.NewWorkQueue(name, threads);
   }
 
   std::atomic<int64_t> milliseconds = 0;
@@ -38,7 +38,7 @@ class ClockRuntime final : public Runtime {
 // A scheduler that runs one long read at a time.
 struct Reads {
   explicit Reads(Runtime* runtime)
-      : pool(runtime->NewUnorderedLoop("read", ReadScheduler::kThreadsPerRunningRead)),
+      : pool(runtime->NewWorkQueue("read", ReadScheduler::kThreadsPerRunningRead)),
         scheduler({.runtime = runtime, .point_pool = pool.get(), .long_pool = pool.get()}) {}
   ~Reads() {
     scheduler.Stop();
@@ -60,7 +60,7 @@ struct Reads {
   }
 
   std::vector<uint64_t> refused;
-  const std::unique_ptr<Loop> pool;
+  const std::unique_ptr<Executor> pool;
   ReadScheduler scheduler;
 };
 

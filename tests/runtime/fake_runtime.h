@@ -26,7 +26,7 @@ class FakeRuntime final : public Runtime {
   std::unique_ptr<Loop> NewLoop(std::string_view, Loop::Beat beat) override {
     return std::make_unique<FakeLoop>(this, /*ordered=*/true, std::move(beat));
   }
-  std::unique_ptr<Loop> NewUnorderedLoop(std::string_view, int) override {
+  std::unique_ptr<Executor> NewWorkQueue(std::string_view, int) override {
     return std::make_unique<FakeLoop>(this, /*ordered=*/false, nullptr);
   }
 

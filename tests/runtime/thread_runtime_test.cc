@@ -15,6 +15,14 @@
 #include "server/runtime/turn.h"
 
 namespace kv {
+namespace {
+
+// Makes the test run twice: with an event loop and with a sequence.
+std::unique_ptr<Loop> EachKindOfLoop(Runtime& runtime) {
+  return GENERATE(true, false) ? runtime.NewLoop("test") : runtime.NewSequence("test");
+}
+
+}  // namespace
 
 TEST_CASE("a loop runs tasks one at a time, in the order posted by each thread") {
   ThreadRuntime runtime;
@@ -24,7 +32,7 @@ TEST_CASE("a loop runs tasks one at a time, in the order posted by each thread")
   int running = 0;
   std::promise<void> all;
   int left = kThreads * kTasks;
-  std::unique_ptr<Loop> loop = runtime.NewLoop("test");
+  std::unique_ptr<Loop> loop = EachKindOfLoop(runtime);
   std::vector<std::thread> posters;
   for (int t = 0; t < kThreads; ++t) {
     posters.emplace_back([&, t] {
@@ -53,7 +61,7 @@ TEST_CASE("a task posted by a task runs after all earlier ones") {
   std::vector<int> order;
   std::promise<void> done;
   std::promise<void> gate;
-  std::unique_ptr<Loop> loop = runtime.NewLoop("test");
+  std::unique_ptr<Loop> loop = EachKindOfLoop(runtime);
   loop->Post([&] { gate.get_future().wait(); });
   loop->Post([&] {
     order.push_back(1);
@@ -74,7 +82,7 @@ TEST_CASE("timers come no earlier than asked for, and in the order of their time
   std::vector<int> order;
   std::vector<absl::Duration> late;
   std::promise<void> done;
-  std::unique_ptr<Loop> loop = runtime.NewLoop("test");
+  std::unique_ptr<Loop> loop = EachKindOfLoop(runtime);
   absl::Duration begun = runtime.Uptime();
   for (int delay : {30, 10, 20, 0}) {
     loop->PostAfter(absl::Milliseconds(delay), [&, delay] {
@@ -95,7 +103,7 @@ TEST_CASE("stopping a loop waits for the running task and destroys the others") 
   std::promise<void> begun;
   std::atomic<bool> finished = false;
   std::atomic<bool> ran_later = false;
-  std::unique_ptr<Loop> loop = runtime.NewLoop("test");
+  std::unique_ptr<Loop> loop = EachKindOfLoop(runtime);
   loop->Post([&] {
     begun.set_value();
     // A loop that ends drops what is posted at once: until then this task goes on.
@@ -123,7 +131,7 @@ TEST_CASE("stopping a loop waits for the running task and destroys the others") 
 
 TEST_CASE("the destructor of a dropped task may post to the loop") {
   ThreadRuntime runtime;
-  std::unique_ptr<Loop> loop = runtime.NewLoop("test");
+  std::unique_ptr<Loop> loop = EachKindOfLoop(runtime);
   std::promise<void> gate;
   std::promise<void> begun;
   loop->Post([&] {
@@ -141,7 +149,7 @@ TEST_CASE("the destructor of a dropped task may post to the loop") {
   SUCCEED();
 }
 
-TEST_CASE("an unordered loop runs tasks on all of its threads at once") {
+TEST_CASE("a work queue runs as many tasks at once as it may") {
   ThreadRuntime runtime;
   constexpr int kThreads = 3;
   std::atomic<int> inside = 0;
@@ -149,7 +157,7 @@ TEST_CASE("an unordered loop runs tasks on all of its threads at once") {
   std::shared_future<void> everybody = all_inside.get_future().share();
   std::atomic<int> done = 0;
   std::promise<void> all_done;
-  std::unique_ptr<Loop> loop = runtime.NewUnorderedLoop("test", kThreads);
+  std::unique_ptr<Executor> loop = runtime.NewWorkQueue("test", kThreads);
   for (int i = 0; i < kThreads; ++i) {
     loop->Post([&] {
       if (++inside == kThreads) all_inside.set_value();
@@ -159,6 +167,31 @@ TEST_CASE("an unordered loop runs tasks on all of its threads at once") {
   }
   all_done.get_future().wait();
   CHECK(inside == kThreads);
+}
+
+TEST_CASE("a work queue whose tasks hang keeps to its limit, and delays no other queue") {
+  ThreadRuntime runtime;
+  std::promise<void> gate;
+  const std::shared_future<void> open = gate.get_future().share();
+  std::atomic<int> begun = 0;
+  std::vector<std::unique_ptr<Executor>> hanging;
+  for (int queue = 0; queue < 10; ++queue) {
+    hanging.push_back(runtime.NewWorkQueue("hangs", 2));
+    for (int task = 0; task < 5; ++task) {
+      hanging.back()->Post([&begun, open] {
+        ++begun;
+        open.wait();
+      });
+    }
+  }
+  while (begun < 20) std::this_thread::yield();
+  std::promise<void> ran;
+  const std::unique_ptr<Loop> other = runtime.NewSequence("other");
+  other->PostAfter(absl::Milliseconds(1), [&ran] { ran.set_value(); });
+  ran.get_future().wait();
+  other->Stop();
+  CHECK(begun == 20);
+  gate.set_value();
 }
 
 TEST_CASE("threads carry the name of their loop, cut to what the kernel takes") {

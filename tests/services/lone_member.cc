@@ -76,7 +76,7 @@ void LayLog(const std::string& path) {
 LoneMember::LoneMember(Options options, Cluster cluster)
     : options_(std::move(options)),
       network_(std::make_unique<test::NoNetwork>()),
-      work_(runtime_.NewUnorderedLoop("work", 2)) {
+      work_(runtime_.NewWorkQueue("work", 2)) {
   rocksdb::Env* env = rocksdb::Env::Default();
   KvMachineOptions machine;
   machine.env = env;

@@ -55,7 +55,7 @@ class LoneMember {
   Metrics metrics_;
   ThreadRuntime runtime_;
   std::unique_ptr<Network> network_;
-  std::unique_ptr<Loop> work_;
+  std::unique_ptr<Executor> work_;
   std::unique_ptr<KvMachine> machine_;
   std::unique_ptr<LeaseKeeper> leases_;
   std::unique_ptr<Replica> replica_;

@@ -400,7 +400,7 @@ void Cluster::Found(Time limit) {
 WatchHub& Cluster::HubOf(Host& host) {
   Process& process = *host.process;
   if (process.hub == nullptr) {
-    process.watch_work = process.runtime->NewUnorderedLoop("watch-work", 2);
+    process.watch_work = process.runtime->NewWorkQueue("watch-work", 2);
     process.hub = std::make_unique<WatchHub>(process.runtime.get(), &host.machine(),
                                              process.watch_work.get(), options_.watch);
   }

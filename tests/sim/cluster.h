@@ -67,7 +67,7 @@ struct Process {
   std::function<void()> unplug;  // Nothing is sent or received any more.
   std::unique_ptr<Node> node;
   // For watchers. Null until the first one comes.
-  std::unique_ptr<Loop> watch_work;
+  std::unique_ptr<Executor> watch_work;
   std::unique_ptr<WatchHub> hub;
   std::shared_ptr<MemberApi> api;  // Null until the first API request.
   std::optional<absl::Status> started;

@@ -18,7 +18,7 @@ api::Options OptionsOf(absl::Duration election_timeout,
 
 MemberApi::MemberApi(Runtime* runtime, Node* node, absl::Duration election_timeout,
                      std::function<std::optional<DiskSpace>()> measure_disk)
-    : readers_(runtime->NewUnorderedLoop("readers", 2)),
+    : readers_(runtime->NewWorkQueue("readers", 2)),
       context_(OptionsOf(election_timeout, std::move(measure_disk)),
                {.runtime = runtime,
                 .replica = &node->replica(),

@@ -29,7 +29,7 @@ class MemberApi {
  private:
   void Beat();
 
-  const std::unique_ptr<Loop> readers_;
+  const std::unique_ptr<Executor> readers_;
   api::ServiceContext context_;
   api::ClusterService members_{&context_};
 };

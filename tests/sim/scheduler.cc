@@ -249,7 +249,7 @@ std::unique_ptr<Loop> SimRuntime::NewLoop(std::string_view name, Loop::Beat beat
   return std::make_unique<SimLoop>(this, KindOf(name), /*ordered=*/true, std::move(beat));
 }
 
-std::unique_ptr<Loop> SimRuntime::NewUnorderedLoop(std::string_view name, int) {
+std::unique_ptr<Executor> SimRuntime::NewWorkQueue(std::string_view name, int) {
   return std::make_unique<SimLoop>(this, KindOf(name), /*ordered=*/false, nullptr);
 }
 

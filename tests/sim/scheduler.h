@@ -179,7 +179,7 @@ class SimRuntime final : public Runtime {
   uint64_t Random() override { return chance_.Next(); }
   using Runtime::NewLoop;
   std::unique_ptr<Loop> NewLoop(std::string_view name, Loop::Beat beat) override;
-  std::unique_ptr<Loop> NewUnorderedLoop(std::string_view name, int threads) override;
+  std::unique_ptr<Executor> NewWorkQueue(std::string_view name, int threads) override;
 
   // Sets the speed of this process's clock, in thousandths of virtual time.
   void SetClockRate(int64_t permille);

@@ -167,7 +167,7 @@ class Sink final : public WatchSink {
 class Member {
  public:
   explicit Member(const WatchHubOptions& options = {})
-      : work_(runtime_.NewUnorderedLoop("work", 1)),
+      : work_(runtime_.NewWorkQueue("work", 1)),
         hub_(std::make_unique<WatchHub>(&runtime_, &second_.machine(), work_.get(), options)) {}
 
   WatchHub& hub() { return *hub_; }
@@ -259,7 +259,7 @@ class Member {
   size_t followed_ = 0;
   std::map<std::string, std::string> now_;
   std::vector<Change> history_;
-  std::unique_ptr<Loop> work_;
+  std::unique_ptr<Executor> work_;
   std::unique_ptr<WatchHub> hub_;
 };
 

@@ -1,0 +1,54 @@
+// The threads that all sequences and work queues of a ThreadRuntime share.
+//
+// A queue with a task to run gets an idle thread, or else a new one. So a queue never waits for the
+// tasks of another queue, even if those wait for a disk that hangs. The limits of the queues bound
+// the number of threads. A thread ends when it has been idle for a few seconds.
+#pragma once
+
+#include <condition_variable>
+#include <deque>
+#include <list>
+#include <memory>
+#include <string_view>
+#include <thread>
+#include <vector>
+
+#include "base/mutex.h"
+#include "server/runtime/runtime.h"
+
+namespace kv {
+
+// Thread-safe. Must outlive its queues.
+class WorkerPool {
+ public:
+  // `timers` runs the timers of all queues. Each only moves a task into its queue.
+  explicit WorkerPool(std::unique_ptr<Loop> timers) : timers_(std::move(timers)) {}
+  ~WorkerPool();
+
+  // The queue runs at most `threads_max` tasks at a time. With one, they run in order.
+  std::unique_ptr<Loop> NewQueue(std::string_view name, int threads_max);
+
+ private:
+  class Queue;
+  struct Worker {
+    std::thread thread;
+    std::condition_variable wake;
+  };
+  using Workers = std::list<Worker>;
+
+  void Run(Executor::Task job);  // On an idle thread, or else on a new one.
+  void Work(Workers::iterator self);
+  bool AwaitJob(Worker& self) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
+
+  const std::unique_ptr<Loop> timers_;
+  Mutex mutex_;
+  std::condition_variable worker_ended_;
+  bool closed_ ABSL_GUARDED_BY(mutex_) = false;
+  std::deque<Executor::Task> jobs_ ABSL_GUARDED_BY(mutex_);
+  Workers workers_ ABSL_GUARDED_BY(mutex_);
+  // The last one gets the next job, so that the first ones can end.
+  std::vector<Worker*> idle_ ABSL_GUARDED_BY(mutex_);
+  std::thread ended_ ABSL_GUARDED_BY(mutex_);  // The next thread that ends joins it.
+};
+
+}  // namespace kv

@@ -23,32 +23,42 @@ int64_t LargeBytes(const Outgoing& outgoing) {
 }  // namespace
 
 HttpCall::HttpCall(HttpLoop* loop, CallSession* session, std::shared_ptr<ConnectionMemory> memory)
-    : loop_(loop), queue_(loop->queue()), session_(session) {
+    : loop_(loop), event_loop_(loop->event_loop()), session_(session) {
   memory_.connection = std::move(memory);
 }
 
 HttpCall::~HttpCall() = default;
 
-void HttpCall::Post(Task task) { queue_->Post(std::move(task)); }
+void HttpCall::Post(Task task) { event_loop_->Post(std::move(task)); }
 
 bool HttpCall::within_message() const {
   return plain_ == nullptr ? in_.within_message() : plain_->splitter.bytes() > 0;
 }
 
 void HttpCall::Send(Outgoing outgoing) {
-  memory_.connection->AddResponses(LargeBytes(outgoing));  // Until Deliver.
-  if (queue_->IsCurrent()) {
-    Deliver(std::move(outgoing));
+  if (event_loop_->IsCurrent()) return Deliver(std::move(outgoing));
+  memory_.connection->AddQueued(LargeBytes(outgoing));
+  if (outgoing.status) {
+    // Most calls have only this part. A task that holds only a pointer needs no allocation.
+    last_ = std::move(outgoing);
+    Post([self = shared_from_this()] { self->DeliverQueued(std::move(self->last_)); });
   } else {
-    queue_->Post(shared_from_this(), std::move(outgoing));
+    Post([self = shared_from_this(), outgoing = std::move(outgoing)]() mutable {
+      self->DeliverQueued(std::move(outgoing));
+    });
   }
 }
 
+void HttpCall::DeliverQueued(Outgoing outgoing) {
+  memory_.connection->AddQueued(-LargeBytes(outgoing));
+  Deliver(std::move(outgoing));
+}
+
 void HttpCall::RunOnLoop(Task task) {
-  if (queue_->IsCurrent()) {
+  if (event_loop_->IsCurrent()) {
     std::move(task)();
   } else {
-    queue_->Post(std::move(task));
+    event_loop_->Post(std::move(task));
   }
 }
 
@@ -80,7 +90,6 @@ void HttpCall::OnGone(Task task) {
 }
 
 void HttpCall::Deliver(Outgoing outgoing) {
-  memory_.connection->AddResponses(-LargeBytes(outgoing));
   const bool ends = outgoing.status.has_value();
   if (ends) {
     running_ = false;

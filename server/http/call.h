@@ -20,13 +20,16 @@
 #include "server/http/grpc_wire.h"
 #include "server/http/http2_endpoint.h"
 
+namespace kv {
+class EventLoop;
+}  // namespace kv
+
 namespace kv::api {
 
 class CallSession;
 class Http1Session;
 class Http2Session;
 class HttpLoop;
-class LoopQueue;
 struct PlainHttp;
 class RpcCall;
 
@@ -108,12 +111,12 @@ class HttpCall final : public RpcCall,
   friend class CallSession;
   friend class Http1Session;
   friend class Http2Session;
-  friend class HttpLoop;
 
   enum class Verb { kPost, kGet, kHead, kOptions, kOther };
 
   void RunOnLoop(Task task);
   void Deliver(Outgoing outgoing);
+  void DeliverQueued(Outgoing outgoing);
   void Recount();  // Updates the memory that the loop counts for this call.
   // The client has sent or taken so many bytes.
   void Progress(size_t bytes);
@@ -122,13 +125,14 @@ class HttpCall final : public RpcCall,
   int64_t bytes() const { return static_cast<int64_t>(held_bytes_) + memory_.service_bytes; }
 
   HttpLoop* const loop_;  // Outlives all running calls. Only for the loop's thread.
-  const std::shared_ptr<LoopQueue> queue_;
+  const std::shared_ptr<EventLoop> event_loop_;
 
   // Constant once the service has started.
   const RpcMethod* method_ = nullptr;
 
   std::atomic<bool> cancelled_ = false;  // Set by the loop: the client gets nothing more.
   CallMemory memory_;
+  Outgoing last_;  // The part with the status, on its way to the loop.
 
   // Of the loop's thread.
   CallSession* session_;                       // Null once it is gone.

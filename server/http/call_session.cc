@@ -182,14 +182,13 @@ void CallSession::Route(HttpCall& call) {
     return Respond(call, {405, "Method Not Allowed\n"});
   }
   call.plain_->respond_by = loop_->now() + loop_->options().handler_timeout;
-  route->second(request,
-                [queue = loop_->queue(), weak = call.weak_from_this()](HttpResponse response) {
-                  queue->Post([weak, response = std::move(response)]() mutable {
-                    const std::shared_ptr<HttpCall> self = weak.lock();
-                    if (self != nullptr && self->open_)
-                      self->session_->Respond(*self, std::move(response));
-                  });
-                });
+  route->second(request, [event_loop = loop_->event_loop(),
+                          weak = call.weak_from_this()](HttpResponse response) {
+    event_loop->Post([weak, response = std::move(response)]() mutable {
+      const std::shared_ptr<HttpCall> self = weak.lock();
+      if (self != nullptr && self->open_) self->session_->Respond(*self, std::move(response));
+    });
+  });
 }
 
 void CallSession::Respond(HttpCall& call, HttpResponse response) {

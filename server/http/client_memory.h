@@ -38,6 +38,8 @@ class MemoryBudget {
   // heaviest connections shed memory.
   void Add(int64_t bytes);
   int64_t held_bytes() const { return held_bytes_.load(std::memory_order_relaxed); }
+  // Large responses that wait for their loop. held_bytes counts them once the loop has taken them.
+  int64_t queued_bytes() const { return queued_bytes_.load(std::memory_order_relaxed); }
   // More than half of the budget is in use. Services that can wait should queue less.
   bool crowded() const { return held_bytes_.load(std::memory_order_relaxed) > bytes_max_ / 2; }
 
@@ -50,6 +52,7 @@ class MemoryBudget {
 
   const int64_t bytes_max_;
   std::atomic<int64_t> held_bytes_ = 0;
+  std::atomic<int64_t> queued_bytes_ = 0;
   Mutex mutex_;
   // Those that can be told to shed memory. The others are about to hold less.
   std::unordered_set<ConnectionMemory*> connections_ ABSL_GUARDED_BY(mutex_);
@@ -93,6 +96,11 @@ class ConnectionMemory : public std::enable_shared_from_this<ConnectionMemory> {
   // Counts large responses from when a service makes them until they are sent, for busy_reading.
   void AddResponses(int64_t bytes) {
     if (bytes != 0) response_bytes_.fetch_add(bytes, std::memory_order_relaxed);
+  }
+  // The same for a response that waits for its loop, which the budget counts too.
+  void AddQueued(int64_t bytes) {
+    AddResponses(bytes);
+    if (bytes != 0) budget_->queued_bytes_.fetch_add(bytes, std::memory_order_relaxed);
   }
   // The client reads, and has enough responses to read for now. A client that does not read stops
   // being busy after a second or two, so that it cannot keep work waiting.

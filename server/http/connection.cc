@@ -20,10 +20,10 @@
 namespace kv::api {
 namespace {
 
-constexpr int kReadsMax = 4;               // Per connection and turn.
+constexpr int kReadsMax = 4;               // Per connection and batch.
 constexpr size_t kSendBytesMax = 1 << 20;  // Likewise.
 constexpr absl::Duration kClosingTime = absl::Seconds(1);
-// The session gets its input in pieces of this size, so that a turn can end between them. With
+// The session gets its input in pieces of this size, so that a batch can end between them. With
 // gzip, one piece can hold a whole request of the largest size.
 constexpr size_t kPieceBytes = 2 << 10;
 // Of socket, HttpConnection and session.
@@ -54,15 +54,17 @@ HttpConnection::HttpConnection(HttpLoop* loop, tls::Established connection, Serv
       serves_(serves),
       memory_(std::make_shared<ConnectionMemory>(
           loop->budget(), peer_.number,
-          [this, queue = loop->queue()](std::shared_ptr<ConnectionMemory> memory) {
-            queue->Post([this, memory = std::move(memory)] {
+          [this, event_loop = loop->event_loop()](std::shared_ptr<ConnectionMemory> memory) {
+            event_loop->Post([this, memory = std::move(memory)] {
               // Otherwise the connection may be destroyed.
               if (memory->open()) Shed();
             });
           })),
       last_taken_(loop->now()),
       events_(EPOLLIN),
-      close_at_(loop->now() + loop->options().handshake_timeout) {
+      close_at_(loop->now() + loop->options().handshake_timeout),
+      watch_(
+          loop->event_loop()->Watch(fd(), events_, [this](uint32_t events) { OnEvent(events); })) {
   Recount();
 }
 
@@ -137,7 +139,8 @@ bool HttpConnection::Consume(std::string_view received, absl::Duration began) {
   return Process(received, began) && open;
 }
 
-// Passes bytes to the session until the turn that began at `began` is over. False: as for Consume.
+// Passes bytes to the session until the share that began at `began` is used up. False: as for
+// Consume.
 bool HttpConnection::Process(std::string_view plain, absl::Duration began) {
   if (stage_ != Stage::kOpen) return true;
   SendSoon();
@@ -204,7 +207,7 @@ void HttpConnection::Send() {
   if (blocked || sent_bytes_ >= kUncheckedBytes) CheckSocket();
   Recount();
   const uint32_t events = (WantsInput() ? EPOLLIN : 0U) | (blocked ? EPOLLOUT : 0U);
-  if (events != std::exchange(events_, events)) loop_->SetEvents(this, events);
+  if (events != std::exchange(events_, events)) watch_->SetEvents(events);
 }
 
 void HttpConnection::CheckSocket() {

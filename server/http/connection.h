@@ -10,15 +10,16 @@
 
 #include <cstdint>
 #include <memory>
+#include <optional>
 #include <string>
 #include <string_view>
 
-#include <optional>
 #include "absl/time/time.h"
 #include "base/descriptor.h"
 #include "base/socket_address.h"
 #include "server/http/client_memory.h"
 #include "server/http/server.h"
+#include "server/runtime/poller.h"
 #include "server/tls/handshaker.h"
 
 namespace kv::api {
@@ -57,10 +58,9 @@ class HttpConnection {
  public:
   HttpConnection(HttpLoop* loop, tls::Established connection, Serves serves);
 
-  void OnEvent(uint32_t events);
   // Sends until there is no more output, the socket is full, or the connection is busy.
   void Send();
-  void Continue();  // The turn of a busy connection has come.
+  void Continue();  // Gives a busy connection its next share of a batch.
   void Tick();
   void Drain();  // Closes after the last response.
   void Close();  // At once. The kernel still sends what the socket has taken.
@@ -73,8 +73,9 @@ class HttpConnection {
   void CloseAt(absl::Duration uptime) { close_at_ = uptime; }
 
   // Whether the client has sent nothing yet, waits for nothing, or waits for an answer.
-  enum class Use { kSilent, kIdle, kBusy };
+  enum class Use { kSilent, kIdle, kBusy, kClosed };
   Use use() const {
+    if (closed()) return Use::kClosed;
     if (session_ == nullptr) return Use::kSilent;
     return session_->idle() ? Use::kIdle : Use::kBusy;
   }
@@ -88,6 +89,7 @@ class HttpConnection {
  private:
   enum class Stage { kOpen, kClosing, kClosed };
 
+  void OnEvent(uint32_t events);
   void Receive();
   bool Consume(std::string_view received, absl::Duration began);
   bool Process(std::string_view plain, absl::Duration began);
@@ -107,7 +109,7 @@ class HttpConnection {
   Stage stage_ = Stage::kOpen;
   std::shared_ptr<HttpSession> session_;  // Null until the first byte: idle sockets are cheap.
   std::string first_bytes_;               // Too few to tell the protocol.
-  std::string unprocessed_;               // Input for the next turn, decrypted.
+  std::string unprocessed_;               // Input for the next batch, decrypted.
   std::string unsent_;                    // Output that the socket did not take.
   // Of the socket's buffers in the kernel, as CheckSocket found them.
   size_t unread_bytes_ = 0;    // Sent, but the client has not received them.
@@ -122,6 +124,7 @@ class HttpConnection {
   bool has_more_input_ = false;
   bool has_more_output_ = false;
   absl::Duration close_at_;
+  const std::unique_ptr<SocketWatch> watch_;
 };
 
 }  // namespace kv::api

@@ -160,8 +160,8 @@ void Http1Session::EndResponse() {
   if (draining_) return;
   parser_ = Http1Parser::Make(this);
   if (input_.empty()) return;
-  // In the next turn, so that many requests in one packet do not delay other connections.
-  loop_->queue()->Post([weak = weak_from_this()] {
+  // In the next batch, so that many requests in one packet do not delay other connections.
+  loop_->event_loop()->Post([weak = weak_from_this()] {
     const std::shared_ptr<Http1Session> self = weak.lock();
     if (self == nullptr || self->connection_->closed()) return;
     self->Parse();

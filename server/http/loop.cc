@@ -7,15 +7,14 @@
 #include <spdlog/spdlog.h>
 #include <sys/epoll.h>
 #include <sys/socket.h>
-#include <unistd.h>
 
 #include <algorithm>
-#include <array>
 #include <atomic>
 #include <cerrno>
 #include <cstring>
 #include <unordered_map>
 
+#include "base/descriptors.h"
 #include "server/http/connection.h"
 
 namespace kv::api {
@@ -24,8 +23,8 @@ namespace {
 constexpr size_t kInBytes = 16 << 10;
 constexpr size_t kOutBytes = 256 << 10;
 constexpr absl::Duration kStoppingTick = absl::Milliseconds(20);
-constexpr absl::Duration kBusyShare = absl::Milliseconds(5);     // Of a turn, for busy connections.
-constexpr absl::Duration kForOthersMax = absl::Milliseconds(2);  // See RunForOthers.
+constexpr absl::Duration kBusyShare = absl::Milliseconds(5);  // Of a batch, for busy connections.
+constexpr absl::Duration kAcceptPause = absl::Milliseconds(100);
 constexpr absl::Duration kReportEvery = absl::Minutes(1);
 
 // Of all loops of the process.
@@ -50,78 +49,6 @@ size_t HandshakesMax(const HttpOptions& options) {
                    options.memory_bytes_max / 4 / tls::Handshaker::kBytesMax});
 }
 
-template <typename Add>
-void LoopQueue::PostAndWake(Add add) {
-  {
-    MutexLock lock(mutex_);
-    if (closed_) return;
-    add(items_);
-    if (!asleep_) return;
-  }
-  if (!Turn::Owe(shared_from_this())) Wake();
-}
-
-void LoopQueue::Wake() {
-  {
-    MutexLock lock(mutex_);
-    if (!std::exchange(asleep_, false)) return;
-  }
-  const uint64_t one = 1;
-  // The write fails only if the counter is at its maximum, which takes 2^64 posts. epoll reports
-  // each write (EPOLLET), so the loop never reads the counter.
-  [[maybe_unused]] const ssize_t written = write(wake_.get(), &one, sizeof one);
-}
-
-void LoopQueue::Enter() {
-  running_.Lock();
-  MutexLock lock(mutex_);
-  asleep_ = false;
-}
-
-void LoopQueue::Leave() { running_.Unlock(); }
-
-void LoopQueue::RunOrWake() {
-  if (!running_.TryLock()) return Wake();
-  const bool more = loop_ != nullptr && loop_->RunForOthers();
-  running_.Unlock();
-  if (more) Wake();
-}
-
-void LoopQueue::Post(Task task) {
-  PostAndWake([&](Items& items) { items.tasks.push_back(std::move(task)); });
-}
-
-void LoopQueue::Post(std::shared_ptr<HttpCall> call, Outgoing outgoing) {
-  PostAndWake([&](Items& items) {
-    if (outgoing.message) items.response_bytes += outgoing.message->size();
-    items.outgoing.emplace_back(std::move(call), std::move(outgoing));
-  });
-}
-
-size_t LoopQueue::response_bytes() {
-  MutexLock lock(mutex_);
-  return items_.response_bytes;
-}
-
-bool LoopQueue::PrepareToSleep() {
-  MutexLock lock(mutex_);
-  asleep_ = items_.empty();
-  return asleep_;
-}
-
-void LoopQueue::Take(Items* items) {
-  MutexLock lock(mutex_);
-  std::swap(*items, items_);
-  items_.response_bytes = 0;
-}
-
-void LoopQueue::Close() {
-  Items dropped;  // Destroyed after the lock is released.
-  MutexLock lock(mutex_);
-  closed_ = true;
-  std::swap(dropped, items_);
-}
-
 HttpLoop::HttpLoop(Runtime* runtime, const HttpOptions& options, const RpcMethods* methods,
                    const HttpRoutes* routes, std::shared_ptr<MemoryBudget> budget)
     : runtime_(runtime),
@@ -131,46 +58,52 @@ HttpLoop::HttpLoop(Runtime* runtime, const HttpOptions& options, const RpcMethod
       budget_(std::move(budget)),
       tick_(TickOf(options)),
       open_max_(ShareDescriptors().clients - static_cast<int>(HandshakesMax(options))),
-      epoll_(epoll_create1(EPOLL_CLOEXEC)),
-      busy_poll_(runtime->busy_poll()),
       in_buffer_(kInBytes) {
   out_buffer_.reserve(kOutBytes);
+  // Only calls of methods need the lowest latency. The handlers of the admin port may take long.
+  const bool fast = !methods->empty();
+  std::shared_ptr<Loop> loop = runtime->NewLoop(
+      options.thread_name,
+      {.after_batch = [this] { FinishBatch(); }, .polls = fast, .runs_inline = fast});
+  event_loop_ = {loop, &AsEventLoop(*loop)};
 }
 
 HttpLoop::~HttpLoop() = default;
 
-void HttpLoop::Start(std::vector<Listener> listeners) {
-  listeners_ = std::move(listeners);
-  epoll_event event{.events = EPOLLIN | EPOLLET, .data = {.ptr = nullptr}};
-  epoll_ctl(epoll_.get(), EPOLL_CTL_ADD, queue_->wake_fd(), &event);
-  SetAccepting(true);
-  thread_ = runtime_->NewLoop(options_.thread_name);
-  thread_->Post([this] { Run(); });
+void HttpLoop::Listen(std::vector<Listener> listeners) {
+  event_loop_->Post([this, listeners = std::move(listeners)]() mutable {
+    listeners_ = std::move(listeners);
+    for (Listener& listener : listeners_) {
+      listener.watch = event_loop_->Watch(listener.socket.get(), EPOLLIN,
+                                          [this, &listener](uint32_t) { Accept(listener); });
+    }
+  });
 }
 
 void HttpLoop::Adopt(tls::Established connection, Serves serves) {
-  queue_->Post([this, serves, connection = std::move(connection)]() mutable {
-    if (stopping_) return;
+  event_loop_->Post([this, serves, connection = std::move(connection)]() mutable {
+    if (stage_ != Stage::kServing) return;
     MakeRoom();
     const int on = 1;
-    const int fd = connection.socket.get();
-    setsockopt(fd, IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);
+    setsockopt(connection.socket.get(), IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);
     connections_.push_back(std::make_unique<HttpConnection>(this, std::move(connection), serves));
     ++open_connections;
-    epoll_event event{.events = EPOLLIN, .data = {.ptr = connections_.back().get()}};
-    epoll_ctl(epoll_.get(), EPOLL_CTL_ADD, fd, &event);
+    if (!ticks_) TickAfter(tick_);
   });
+}
+
+void HttpLoop::ConnectionClosed() {
+  ++closed_;
+  --open_connections;
 }
 
 void HttpLoop::MakeRoom() {
   // A server with a limit of its own, such as that of the admin port, is not there to make room for
   // clients.
-  const auto is_full = [this] {
-    return options_.connections_max != SIZE_MAX ? connections_.size() >= options_.connections_max
-                                                : open_connections >= open_max_;
-  };
-  if (is_full()) RemoveClosed();
-  if (!is_full() || connections_.empty()) return;
+  const size_t open = connections_.size() - closed_;
+  const bool is_full = options_.connections_max != SIZE_MAX ? open >= options_.connections_max
+                                                            : open_connections >= open_max_;
+  if (!is_full || open == 0) return;
   // Close one of those that no client needs now. Of these, the larger group loses. So silent
   // connections do not push out clients that pause, and clients that pause do not push out a new
   // one that is about to send its first request. Within the group, the address with the most
@@ -194,82 +127,20 @@ void HttpLoop::MakeRoom() {
 }
 
 void HttpLoop::BeginStop(absl::Duration grace) {
-  queue_->Post([this, grace] { Stop(grace); });
-}
-
-void HttpLoop::Stop(absl::Duration grace) {
-  stopping_ = true;
-  stop_at_ = now_ + grace;
-  next_tick_ = now_;
-  listeners_.clear();
-  for (const auto& connection : connections_) connection->Drain();
-}
-
-void HttpLoop::Run() {
-  queue_->Enter();
-  queue_->Open(this);
-  next_tick_ = runtime_->Uptime();
-  while (!stopping_ || !connections_.empty() || running_calls_ > 0) {
-    Turn turn;
-    Wait();
-    turn.Finish();  // Other loops need not wait until this one has sent everything.
-    ContinueBusy();
-    RunQueued();
-    if (now_ >= next_tick_) Tick();
-    RunDeferredAndSend();
-    turn.Finish();
-    RunDeferredAndSend();  // Requests that waited for nothing have their responses now.
-    if (stopping_ && now_ >= stop_at_) {
+  event_loop_->Post([this, grace] {
+    stage_ = Stage::kStopping;
+    listeners_.clear();
+    for (const auto& connection : connections_) connection->Drain();
+    TickAfter(absl::ZeroDuration());
+    event_loop_->PostAfter(grace, [this] {
       for (const auto& connection : connections_) connection->Close();
-      RunDeferredAndSend();
-    }
-    if (has_closed_) RemoveClosed();
-    removed_.clear();
-  }
-  RunDeferredAndSend();
-  queue_->Open(nullptr);
-  queue_->Close();
-  queue_->Leave();
+    });
+  });
 }
 
-bool HttpLoop::RunForOthers() {
-  const bool was_empty = connections_.empty();
-  now_ = runtime_->Uptime();
-  const absl::Duration until = now_ + kForOthersMax;
-  RunQueued(until);
-  RunDeferredAndSend(until);
-  return Passed(until) || !busy_.empty() || has_closed_ || !removed_.empty() || stopping_ ||
-         (was_empty && !connections_.empty());
-}
-
-void HttpLoop::Wait() {
-  std::array<epoll_event, 256> events;
-  int timeout = -1;
-  if (!connections_.empty() || stopping_ || now_ < accept_again_at_) {
-    const absl::Duration left =
-        (stopping_ ? std::min(next_tick_, stop_at_) : next_tick_) - runtime_->Uptime();
-    timeout = static_cast<int>(absl::ToInt64Milliseconds(std::max(left, absl::ZeroDuration()))) + 1;
-  }
-  // Loops that ran at the end of the turn may have answered requests.
-  const bool has_work = !busy_.empty() || !deferred_.empty() || !sending_.empty();
-  if (has_work || !queue_->PrepareToSleep()) timeout = 0;
-  // Poll only after a response, because its client may send the next request at once.
-  const bool may_poll = responded_;
-  queue_->Leave();
-  const int ready =
-      may_poll ? busy_poll_.Wait(epoll_.get(), events, timeout)
-               : epoll_wait(epoll_.get(), events.data(), static_cast<int>(events.size()), timeout);
-  queue_->Enter();
-  responded_ = false;
-  now_ = runtime_->Uptime();
-  for (int i = 0; i < ready; ++i) {
-    const epoll_event& event = events[static_cast<size_t>(i)];
-    if (event.data.ptr == this) {
-      for (const Listener& listener : listeners_) Accept(listener);
-    } else if (event.data.ptr != nullptr) {
-      static_cast<HttpConnection*>(event.data.ptr)->OnEvent(event.events);
-    }
-  }
+void HttpLoop::Join() {
+  stopped_.get_future().wait();
+  event_loop_->Stop();
 }
 
 void HttpLoop::Accept(const Listener& listener) {
@@ -280,7 +151,7 @@ void HttpLoop::Accept(const Listener& listener) {
       if (errno == ECONNABORTED || errno == EINTR) continue;
       if (errno == EAGAIN) return;
       ReportShortage(std::strerror(errno));
-      return PauseAccepting();
+      return SetAccepting(false);
     }
     if (open_connections >= open_max_) {
       ReportShortage(fmt::format("{} are open", open_connections.load()));
@@ -289,30 +160,39 @@ void HttpLoop::Accept(const Listener& listener) {
   }
 }
 
-// The process is out of file descriptors or memory. Clients wait in the kernel's queue. An
-// immediate retry would spin.
-void HttpLoop::PauseAccepting() {
-  if (now_ < accept_again_at_) return;
-  accept_again_at_ = now_ + absl::Milliseconds(100);
-  next_tick_ = std::min(next_tick_, accept_again_at_);
-  SetAccepting(false);
+// Accepting pauses when the process is out of file descriptors or memory, because an immediate
+// retry would spin. Clients wait in the kernel's queue.
+void HttpLoop::SetAccepting(bool on) {
+  if (std::exchange(accepting_, on) == on) return;
+  for (const Listener& listener : listeners_) listener.watch->SetEvents(on ? EPOLLIN : 0U);
+  if (!on) event_loop_->PostAfter(kAcceptPause, [this] { SetAccepting(true); });
 }
 
 void HttpLoop::ReportShortage(std::string_view what) {
   shortages.fetch_add(1, std::memory_order_relaxed);
-  if (now_ - shortage_reported_ < kReportEvery) return;
-  shortage_reported_ = now_;
+  if (now() - shortage_reported_ < kReportEvery) return;
+  shortage_reported_ = now();
   spdlog::warn(
       "too many connections on {}: {}; connections without requests are closed for new ones; raise "
       "the limit of open files (ulimit -n, or LimitNOFILE in a systemd unit)",
       fmt::join(options_.listen_urls, ","), what);
 }
 
-void HttpLoop::SetAccepting(bool on) {
-  for (const Listener& listener : listeners_) {
-    epoll_event event{.events = EPOLLIN, .data = {.ptr = this}};
-    epoll_ctl(epoll_.get(), on ? EPOLL_CTL_ADD : EPOLL_CTL_DEL, listener.socket.get(), &event);
+void HttpLoop::FinishBatch() {
+  // The thread of another loop only sends the responses.
+  const bool own_thread = !event_loop_->IsInline();
+  if (own_thread) ContinueBusy();
+  RunDeferredAndSend();
+  if (own_thread && closed_ > 0) RemoveClosed();
+  if (!busy_.empty() || !deferred_.empty() || !sending_.empty() || closed_ > 0) {
+    event_loop_->PostAfter(absl::ZeroDuration(), [] {});  // Another batch, on the loop's thread.
+  } else if (stage_ == Stage::kStopping && connections_.empty() && running_calls_ == 0) {
+    stage_ = Stage::kStopped;
+    stopped_.set_value();
   }
+  // Poll only after a response, because its client may send the next request at once.
+  if (!std::exchange(responded_, false) && own_thread) event_loop_->SkipPoll();
+  now_.reset();
 }
 
 void HttpLoop::ContinueBusy() {
@@ -324,69 +204,41 @@ void HttpLoop::ContinueBusy() {
   }
 }
 
-bool HttpLoop::Passed(absl::Duration until) const {
-  return until != absl::InfiniteDuration() && Clock() >= until;
-}
-
-// Runs and removes the first items. Those that `run` appends stay.
-template <typename Item, typename Function>
-void HttpLoop::RunUntil(absl::Duration until, std::vector<Item>& items, Function run) {
-  size_t done = 0;
-  for (const size_t count = items.size(); done < count && !Passed(until); ++done) {
-    run(std::move(items[done]));
+// Runs until nothing is deferred and each connection has sent what it can in this batch.
+void HttpLoop::RunDeferredAndSend() {
+  while ((!deferred_.empty() || !sending_.empty()) && !event_loop_->MustYield()) {
+    if (!deferred_.empty()) {
+      std::move(deferred_.front())();
+      deferred_.pop_front();
+    } else {
+      sending_.front()->Send();
+      sending_.pop_front();
+    }
   }
-  items.erase(items.begin(), items.begin() + static_cast<std::ptrdiff_t>(done));
-}
-
-void HttpLoop::RunQueued(absl::Duration until) {
-  // What an earlier call has left comes first, so that the parts of a response stay in order.
-  for (bool taken = false; !taken && !Passed(until);) {
-    taken = queued_.empty();
-    if (taken) queue_->Take(&queued_);
-    RunUntil(until, queued_.tasks, [](LoopQueue::Task task) { std::move(task)(); });
-    RunUntil(until, queued_.outgoing,
-             [](auto next) { next.first->Deliver(std::move(next.second)); });
-  }
-}
-
-// Runs until nothing is deferred and each connection has sent what it can in this turn.
-void HttpLoop::RunDeferredAndSend(absl::Duration until) {
-  while ((!deferred_.empty() || !sending_.empty()) && !Passed(until)) {
-    RunUntil(until, deferred_, [](LoopQueue::Task task) { std::move(task)(); });
-    if (!deferred_.empty()) continue;
-    RunUntil(until, sending_, [](HttpConnection* connection) { connection->Send(); });
-  }
-}
-
-void HttpLoop::Tick() {
-  if (accept_again_at_ != absl::ZeroDuration() && now_ >= accept_again_at_) {
-    accept_again_at_ = absl::ZeroDuration();
-    SetAccepting(true);
-  }
-  // Connections with many open streams take long. The rest gets its tick in the next turns.
-  const absl::Duration began = Clock();
-  while (ticked_ < connections_.size()) {
-    connections_[ticked_++]->Tick();
-    if (ShareIsUsed(began)) return;
-  }
-  ticked_ = 0;
-  next_tick_ = now_ + (stopping_ ? kStoppingTick : tick_);
-}
-
-void HttpLoop::SetEvents(HttpConnection* connection, uint32_t events) const {
-  epoll_event event{.events = events, .data = {.ptr = connection}};
-  epoll_ctl(epoll_.get(), EPOLL_CTL_MOD, connection->fd(), &event);
 }
 
 void HttpLoop::RemoveClosed() {
-  has_closed_ = false;
   const auto closed = [](const auto& connection) { return connection->closed(); };
   std::erase_if(busy_, closed);
-  std::erase_if(sending_, closed);
-  for (auto& connection : connections_) {
-    if (connection->closed()) removed_.push_back(std::move(connection));
+  std::erase_if(connections_, closed);
+  closed_ = 0;
+}
+
+void HttpLoop::TickAfter(absl::Duration delay) {
+  ticks_ = true;
+  event_loop_->PostAfter(delay, [this] { Tick(); });
+}
+
+void HttpLoop::Tick() {
+  // Connections with many open streams take long. The rest gets its tick in the next batches.
+  const absl::Duration began = Clock();
+  while (ticked_ < connections_.size()) {
+    connections_[ticked_++]->Tick();
+    if (ShareIsUsed(began)) return TickAfter(absl::ZeroDuration());
   }
-  open_connections -= static_cast<int>(std::erase(connections_, nullptr));
+  ticked_ = 0;
+  ticks_ = false;
+  if (!connections_.empty()) TickAfter(stage_ == Stage::kServing ? tick_ : kStoppingTick);
 }
 
 }  // namespace kv::api

@@ -54,12 +54,10 @@ absl::Status HttpServer::Start(Runtime* runtime, const HttpOptions& options, Rpc
   budget_ = std::make_shared<MemoryBudget>(options.memory_bytes_max);
   for (int i = 0; i < options.loops; ++i) {
     loops_.push_back(std::make_unique<HttpLoop>(runtime, options, &methods_, &routes_, budget_));
-    queues_.push_back(loops_.back()->queue());
   }
   // The first loop accepts for all loops. If each loop had listeners of its own, the kernel would
   // leave some loops idle when there are few connections.
-  for (size_t i = 1; i < loops_.size(); ++i) loops_[i]->Start({});
-  loops_[0]->Start(std::move(listeners));
+  loops_[0]->Listen(std::move(listeners));
   return absl::OkStatus();
 }
 
@@ -79,9 +77,7 @@ std::function<void(Descriptor)> HttpServer::Acceptor(bool with_tls, bool without
 uint64_t HttpServer::client_bytes() const { return static_cast<uint64_t>(budget_->held_bytes()); }
 
 size_t HttpServer::queued_response_bytes() const {
-  size_t bytes = 0;
-  for (const auto& queue : queues_) bytes += queue->response_bytes();
-  return bytes;
+  return budget_ == nullptr ? 0 : static_cast<size_t>(budget_->queued_bytes());
 }
 
 void HttpServer::Stop(absl::Duration grace) {

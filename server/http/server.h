@@ -3,7 +3,7 @@
 //
 //   HttpServer      opens the listening sockets and distributes connections over its loops
 //   tls::Handshaker for https:// URLs: the TLS handshake, before a loop gets the connection
-//   HttpLoop        one thread with an epoll set; a connection stays on its loop
+//   HttpLoop        the connections of one event loop; a connection stays on its loop
 //   HttpConnection  one socket, its buffers and its time limit, whatever the protocol
 //   CallSession     the calls of a connection, whatever the version of HTTP
 //   Http2Session    adds HTTP/2: a call on each stream, and keepalive
@@ -16,14 +16,14 @@
 // one 3-6 us, and the distribution's version has known CVEs.
 #pragma once
 
+#include <atomic>
 #include <cstddef>
 #include <cstdint>
+#include <functional>
 #include <memory>
 #include <string>
 #include <vector>
 
-#include <atomic>
-#include <functional>
 #include "absl/status/status.h"
 #include "absl/time/time.h"
 #include "base/descriptor.h"
@@ -104,7 +104,7 @@ class HttpServer {
 
   int port() const { return port_; }  // Of the first URL.
   uint64_t client_bytes() const;      // The memory that clients use. Only after Start.
-  // Responses that wait for their loop, and that client_bytes does not count yet. Only after Start.
+  // Large responses that wait for their loop, and that client_bytes does not count yet.
   size_t queued_response_bytes() const;
 
  private:
@@ -115,7 +115,6 @@ class HttpServer {
   HttpRoutes routes_;
   std::shared_ptr<MemoryBudget> budget_;
   std::vector<std::unique_ptr<HttpLoop>> loops_;
-  std::vector<std::shared_ptr<LoopQueue>> queues_;  // Of these loops. They remain after Stop.
   std::atomic<size_t> next_loop_ = 0;
   std::unique_ptr<tls::Handshaker> handshaker_;  // Null without TLS.
   int port_ = 0;

@@ -17,7 +17,7 @@
 #include "base/url.h"
 #include "server/http/listen_url.h"
 #include "server/peers/tls_pipe.h"
-#include "server/runtime/thread_runtime.h"
+#include "server/runtime/event_loop.h"
 
 namespace kv {
 namespace {
@@ -54,7 +54,7 @@ class TcpPipe final : public Pipe {
   bool Watch(const std::shared_ptr<LoopHandle>& loop, std::function<void()> ready) override {
     return loop->With([&](Loop& open) {
       watch_.reset();
-      watch_ = SocketsOf(open).Watch(socket_.get(), std::move(ready));
+      watch_ = AsEventLoop(open).Watch(socket_.get(), std::move(ready));
     });
   }
   void Unwatch() override { watch_.reset(); }
@@ -92,7 +92,7 @@ class Attempt final : public std::enable_shared_from_this<Attempt> {
  public:
   using Connected = absl::AnyInvocable<void(absl::StatusOr<Descriptor>) &&>;
 
-  Attempt(SocketLoop* loop, Url url, absl::Duration timeout, Connected dialed)
+  Attempt(EventLoop* loop, Url url, absl::Duration timeout, Connected dialed)
       : loop_(loop), url_(std::move(url)), timeout_(timeout), dialed_(std::move(dialed)) {}
   ~Attempt() { EndLookup(); }
   Attempt(const Attempt&) = delete;
@@ -237,7 +237,7 @@ class Attempt final : public std::enable_shared_from_this<Attempt> {
     std::exchange(dialed_, nullptr)(std::move(result));
   }
 
-  SocketLoop* const loop_;
+  EventLoop* const loop_;
   const Url url_;
   const absl::Duration timeout_;
   Connected dialed_;  // Null: answered.
@@ -259,12 +259,12 @@ class TcpTransport::Listener final : public std::enable_shared_from_this<Listene
   Listener(Descriptor socket, std::function<void(Descriptor)> accept)
       : socket_(std::move(socket)), accept_(std::move(accept)) {}
 
-  void Begin(SocketLoop& loop) {
+  void Begin(EventLoop& loop) {
     watch_ = loop.Watch(socket_.get(), [this, &loop] { AcceptAll(loop); });
   }
 
  private:
-  void AcceptAll(SocketLoop& loop) {
+  void AcceptAll(EventLoop& loop) {
     while (true) {
       Descriptor socket(accept4(socket_.get(), nullptr, nullptr, SOCK_NONBLOCK | SOCK_CLOEXEC));
       if (socket.get() >= 0) {
@@ -287,7 +287,7 @@ class TcpTransport::Listener final : public std::enable_shared_from_this<Listene
 
 // One call of Dial. It may take several connections.
 struct TcpTransport::Dialing {
-  SocketLoop* loop;
+  EventLoop* loop;
   Url url;
   absl::Duration timeout;  // For each connection, and for each handshake.
   Dialed dialed;
@@ -317,7 +317,7 @@ void TcpTransport::Dial(const std::string& target, absl::Duration timeout, Loop&
   const absl::StatusOr<Url> url = ParseUrlOrSocket(target, 0);
   KV_CHECK(url.ok(), "not host:port: " + target);
   auto dialing = std::make_shared<Dialing>(
-      Dialing{&SocketsOf(loop), *url, timeout, std::move(dialed), UsesTls(*url)});
+      Dialing{&AsEventLoop(loop), *url, timeout, std::move(dialed), UsesTls(*url)});
   loop.Post([this, dialing] { Connect(dialing); });
 }
 
@@ -371,7 +371,7 @@ absl::StatusOr<int> TcpTransport::Listen(const std::string& text, Loop& loop, Ac
   ASSIGN_OR_RETURN(api::Listeners listeners, api::OpenListeners(url));
   for (Descriptor& socket : listeners.sockets) {
     listeners_.push_back(std::make_shared<Listener>(std::move(socket), on_socket));
-    listeners_.back()->Begin(SocketsOf(loop));
+    listeners_.back()->Begin(AsEventLoop(loop));
   }
   return listeners.port;
 }

@@ -9,7 +9,6 @@
 
 #include "base/check.h"
 #include "base/status.h"
-#include "server/runtime/turn.h"
 
 namespace kv {
 namespace {
@@ -26,10 +25,7 @@ Applier::Applier(Parts parts)
       applied_(std::move(parts.applied)),
       fatal_(std::move(parts.fatal)),
       measured_(std::move(parts.measured)),
-      loop_(runtime_->NewLoop("kvd-apply", [this] {
-        loop_->AssertCurrent();
-        ApplyQueued();
-      })) {}
+      loop_(runtime_->NewLoop("kvd-apply", {.after_batch = [this] { ApplyQueued(); }})) {}
 
 void Applier::Submit(std::vector<Work> work) {
   loop_->Post([this, work = std::move(work)]() mutable {
@@ -39,6 +35,7 @@ void Applier::Submit(std::vector<Work> work) {
 }
 
 void Applier::ApplyQueued() {
+  loop_->AssertCurrent();
   std::vector<Work> work = std::exchange(queued_, {});
   std::span<Work> rest = work;
   while (!rest.empty() && !failed_) {
@@ -62,7 +59,6 @@ size_t Applier::ApplySome(std::span<Work> run) {
     spdlog::warn("slow apply: applying {} log entries took {} ms", run.size(),
                  absl::ToInt64Milliseconds(took));
   }
-  const Turn turn;  // Sends the responses.
   applied_(run.back().entry->position());
   for (size_t i = 0; i < run.size(); ++i) {
     Work done = std::move(run[i]);  // Frees the entry before the next run.

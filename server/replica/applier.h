@@ -49,7 +49,7 @@ class Applier {
   void Close(Loop::Task closed);
 
  private:
-  void ApplyQueued() ABSL_EXCLUSIVE_LOCKS_REQUIRED(*loop_);
+  void ApplyQueued();
   // Applies the first entries of `run`, and returns their number.
   size_t ApplySome(std::span<Work> run) ABSL_EXCLUSIVE_LOCKS_REQUIRED(*loop_);
 

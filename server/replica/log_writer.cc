@@ -7,7 +7,6 @@
 
 #include "base/mark.h"
 #include "base/status.h"
-#include "server/runtime/turn.h"
 
 namespace kv {
 namespace {
@@ -31,10 +30,8 @@ LogWriter::LogWriter(Parts parts)
       done_(std::move(parts.done)),
       fatal_(std::move(parts.fatal)),
       synced_(std::move(parts.synced)),
-      loop_(runtime_->NewUrgentLoop("kvd-log", [this] {
-        loop_->AssertCurrent();
-        CommitQueued();
-      })) {}
+      loop_(runtime_->NewLoop("kvd-log",
+                              {.after_batch = [this] { CommitQueued(); }, .polls = true})) {}
 
 void LogWriter::Submit(raft::Write write, Index commit) {
   loop_->Post([this, write = std::move(write), commit]() mutable {
@@ -46,6 +43,7 @@ void LogWriter::Submit(raft::Write write, Index commit) {
 }
 
 void LogWriter::CommitQueued() {
+  loop_->AssertCurrent();
   if (failed_ || queued_.empty()) return;
   std::vector<raft::Write> writes;
   std::vector<LogUpdate> updates;
@@ -72,10 +70,7 @@ void LogWriter::CommitQueued() {
                    absl::ToInt64Milliseconds(took));
     }
   }
-  {
-    const Turn turn;  // The raft loop may be waiting for this write.
-    done_(std::move(writes));
-  }
+  done_(std::move(writes));
   RaiseFloorLater();
   if (!queued_.empty()) loop_->Post([] {});  // The next batch writes the rest.
 }

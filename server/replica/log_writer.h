@@ -59,7 +59,7 @@ class LogWriter {
   void Close(Index commit, Loop::Task closed);
 
  private:
-  void CommitQueued() ABSL_EXCLUSIVE_LOCKS_REQUIRED(*loop_);
+  void CommitQueued();
   void RaiseFloor() ABSL_EXCLUSIVE_LOCKS_REQUIRED(*loop_);
   void RaiseFloorLater() ABSL_EXCLUSIVE_LOCKS_REQUIRED(*loop_);
   // Returns false if the disk failed, now or earlier. `what` describes the operation.

@@ -13,7 +13,6 @@
 #include "server/replica/forward.h"
 #include "server/replica/log_writer.h"
 #include "server/runtime/loop_handle.h"
-#include "server/runtime/turn.h"
 #include "storage/files.h"
 
 namespace kv {
@@ -136,11 +135,12 @@ Replica::Replica(LocalIdentity self, ReplicaOptions options, Parts parts, raft::
   backlog_loop_ = runtime_->NewSequence("kvd-backlog");
   copy_loop_ = runtime_->NewSequence("kvd-copy");
   work_loop_ = runtime_->NewWorkQueue("kvd-work", kWorkThreads);
-  raft_loop_ = runtime_->NewNimbleLoop("kvd-raft", [this] {
+  const auto after_batch = [this] {
     raft_loop_->AssertCurrent();
-    const Turn turn;
     if (!closed_) OnBatchEnd();
-  });
+  };
+  raft_loop_ = runtime_->NewLoop("kvd-raft",
+                                 {.after_batch = after_batch, .polls = true, .runs_inline = true});
   handle_->Open(raft_loop_.get());
 }
 

@@ -1,3 +1,3 @@
 kv_module(runtime
-  SRCS busy_poll.cc thread_runtime.cc turn.cc worker_pool.cc
+  SRCS busy_poll.cc event_loop.cc poller.cc thread_runtime.cc worker_pool.cc
   DEPS kv_base absl::any_invocable absl::time spdlog::spdlog Threads::Threads)

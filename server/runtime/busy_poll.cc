@@ -4,6 +4,7 @@
 
 #include <algorithm>
 #include <atomic>
+#include <chrono>
 
 namespace kv {
 namespace {
@@ -31,19 +32,20 @@ void PollBalance::Record(absl::Duration limit, absl::Duration waited, absl::Dura
   if (waited >= kIdleWait) balance_ = std::min(balance_, kPollBalanceAfterIdle);
 }
 
-int BusyPoll::Wait(int epoll, std::span<epoll_event> events, int timeout) {
+int BusyPoll::Wait(int epoll, std::span<epoll_event> events, int timeout, bool may_poll) {
+  using Clock = std::chrono::steady_clock;
   const auto wait = [&](int milliseconds) {
     return epoll_wait(epoll, events.data(), static_cast<int>(events.size()), milliseconds);
   };
-  if (!enabled_ || timeout == 0) return wait(timeout);
+  if (!may_poll || timeout == 0) return wait(timeout);
   const Clock::time_point begun = Clock::now();
   Clock::duration polled{};
   int count = 0;
   if (balance_.polls()) {
-    const bool may_poll = ++pollers <= kPollersMax;
+    const bool admitted = ++pollers <= kPollersMax;
     // Under load there are events at once, and the thread must keep its processor.
     count = wait(0);
-    while (may_poll && count == 0 && polled < kPollLimit) {
+    while (admitted && count == 0 && polled < kPollLimit) {
       sched_yield();  // The thread that makes the next event may be waiting for this processor.
       count = wait(0);
       polled = Clock::now() - begun;

@@ -8,7 +8,6 @@
 
 #include <sys/epoll.h>
 
-#include <chrono>
 #include <span>
 
 #include "absl/time/time.h"
@@ -34,15 +33,10 @@ class PollBalance {
 // Used by one thread.
 class BusyPoll {
  public:
-  explicit BusyPoll(bool enabled) : enabled_(enabled) {}
-
   // Like epoll_wait. `timeout` is in milliseconds. Polling may make the wait up to 1 ms longer.
-  int Wait(int epoll, std::span<epoll_event> events, int timeout);
+  int Wait(int epoll, std::span<epoll_event> events, int timeout, bool may_poll);
 
  private:
-  using Clock = std::chrono::steady_clock;
-
-  const bool enabled_;
   PollBalance balance_;
 };
 

@@ -9,7 +9,6 @@
 #include <functional>
 #include <memory>
 #include <string_view>
-#include <utility>
 
 #include "absl/base/thread_annotations.h"
 #include "absl/functional/any_invocable.h"
@@ -39,8 +38,18 @@ class Executor {
 // clang checks.
 class ABSL_LOCKABLE Loop : public Executor {
  public:
-  using Beat = std::function<void()>;
   virtual void AssertCurrent() const ABSL_ASSERT_EXCLUSIVE_LOCK() = 0;
+};
+
+struct LoopOptions {
+  // Called on the loop after each batch of tasks. So the tasks can collect work, and this hook does
+  // all of it at once.
+  std::function<void()> after_batch = nullptr;
+  // The thread may poll for a moment before it sleeps (busy_poll.h).
+  bool polls = false;
+  // Other loops with this option may run the tasks on their threads, one thread at a time
+  // (event_loop.h). Only for a loop that never blocks.
+  bool runs_inline = false;
 };
 
 class Runtime {
@@ -49,21 +58,10 @@ class Runtime {
   // Monotonic, and goes on while the machine is suspended. No decision depends on wall time.
   virtual absl::Duration Uptime() = 0;
   virtual uint64_t Random() = 0;
-  // Whether nimble, urgent and front loops may poll before they sleep (busy_poll.h).
-  virtual bool busy_poll() const { return false; }
-  std::unique_ptr<Loop> NewLoop(std::string_view name) { return NewLoop(name, nullptr); }
-  // `beat` is called on the loop after each batch of queued tasks. So tasks can collect work, and
-  // the beat does all of it at once. May be null.
-  virtual std::unique_ptr<Loop> NewLoop(std::string_view name, Loop::Beat beat) = 0;
-  // The same for tasks that never block. Other threads may run the loop, one at a time (turn.h).
-  // But only its own thread runs the tasks of PostAfter, so those may take long.
-  virtual std::unique_ptr<Loop> NewNimbleLoop(std::string_view name, Loop::Beat beat) {
-    return NewLoop(name, std::move(beat));
-  }
-  // The same for a loop that others wait for. It may poll.
-  virtual std::unique_ptr<Loop> NewUrgentLoop(std::string_view name, Loop::Beat beat) {
-    return NewLoop(name, std::move(beat));
-  }
+
+  // An event loop with a thread of its own: for sockets, and for work that each request waits for.
+  virtual std::unique_ptr<Loop> NewLoop(std::string_view name, LoopOptions options) = 0;
+  std::unique_ptr<Loop> NewLoop(std::string_view name) { return NewLoop(name, {}); }
 
   // The next two have no thread of their own: they use the threads of a shared pool while they have
   // tasks. Their tasks may block, which delays no other executor. The runtime must outlive them.

@@ -13,7 +13,7 @@
 
 #include "base/socket_address.h"
 #include "base/status.h"
-#include "server/runtime/thread_runtime.h"
+#include "server/runtime/event_loop.h"
 
 namespace kv::tls {
 namespace {
@@ -77,7 +77,7 @@ void Handshaker::Begin(std::unique_ptr<Handshake> handshake) {
     const int socket = handshake->connection.socket.get();
     const int on = 1;
     setsockopt(socket, IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);
-    handshake->watch = SocketsOf(*loop_).Watch(socket, [this, number] { OnReady(number); });
+    handshake->watch = AsEventLoop(*loop_).Watch(socket, [this, number] { OnReady(number); });
     by_address_[handshake->from.number].insert(number);
     open_[number] = std::move(handshake);
     if (!std::exchange(ticks_, true)) loop_->PostAfter(kTick, [this] { Tick(); });

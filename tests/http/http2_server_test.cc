@@ -22,7 +22,6 @@
 #include "server/rpc/server_stream.h"
 #include "server/rpc/unary.h"
 #include "server/runtime/thread_runtime.h"
-#include "server/runtime/turn.h"
 #include "tests/allocated_bytes.h"
 #include "tests/http/http2_client.h"
 
@@ -180,7 +179,7 @@ bool AnswersCalls(Port& port) {
 
 }  // namespace
 
-TEST_CASE("a thread with a turn runs a front loop only briefly, and the tasks stay in order") {
+TEST_CASE("another loop runs a front loop inline only briefly, and the tasks stay in order") {
   constexpr int kTasks = 30;  // Of at least a millisecond each.
   ThreadRuntime runtime;
   std::promise<std::shared_ptr<RpcCall>> started;
@@ -196,24 +195,25 @@ TEST_CASE("a thread with a turn runs a front loop only briefly, and the tasks st
   Http2Client client(server.port());
   client.Send(Unary(1, "/t/Keep", Bytes("x")));
   const std::shared_ptr<RpcCall> call = started.get_future().get();
-  const std::thread::id self = std::this_thread::get_id();
+  const std::unique_ptr<Loop> other = runtime.NewLoop("other", {.runs_inline = true});
   // The loop's own thread takes all tasks if it is awake, so this may need several attempts.
-  for (int borrowed = 0; borrowed == 0;) {
+  for (int inline_runs = 0; inline_runs == 0;) {
     std::vector<int> order;
     std::promise<void> done;
     for (const int first : {0, kTasks / 2}) {
-      const Turn turn;
-      for (int i = first; i < first + kTasks / 2; ++i) {
-        call->Post([&, i] {
-          std::this_thread::sleep_for(std::chrono::milliseconds(1));
-          if (std::this_thread::get_id() == self) ++borrowed;
-          order.push_back(i);
-          if (order.size() == kTasks) done.set_value();
-        });
-      }
+      other->Post([&, first] {
+        for (int i = first; i < first + kTasks / 2; ++i) {
+          call->Post([&, i, of_other = std::this_thread::get_id()] {
+            std::this_thread::sleep_for(std::chrono::milliseconds(1));
+            if (std::this_thread::get_id() == of_other) ++inline_runs;
+            order.push_back(i);
+            if (order.size() == kTasks) done.set_value();
+          });
+        }
+      });
     }
     done.get_future().wait();
-    CHECK(borrowed <= 4);
+    CHECK(inline_runs <= 4);
     CHECK(std::ranges::is_sorted(order));
   }
   call->Send({.message = Bytes("y"), .ready = nullptr, .status = absl::OkStatus()});

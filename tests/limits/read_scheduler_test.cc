@@ -22,8 +22,8 @@ class ClockRuntime final : public Runtime {
  public:
   absl::Duration Uptime() override { return absl::Milliseconds(milliseconds.load()); }
   uint64_t Random() override { return threads_.Random(); }
-  std::unique_ptr<Loop> NewLoop(std::string_view name, Loop::Beat beat) override {
-    return threads_.NewLoop(name, std::move(beat));
+  std::unique_ptr<Loop> NewLoop(std::string_view name, LoopOptions options) override {
+    return threads_.NewLoop(name, std::move(options));
   }
   std::unique_ptr<Executor> NewWorkQueue(std::string_view name, int threads) override {
     return threads_.NewWorkQueue(name, threads);

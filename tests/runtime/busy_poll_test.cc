@@ -74,13 +74,13 @@ TEST_CASE("a wait with polling returns each event once, and ends at its timeout"
   const Descriptor signal(eventfd(0, 0));
   epoll_event watched{.events = EPOLLIN | EPOLLET, .data = {.u64 = 7}};
   REQUIRE(epoll_ctl(epoll.get(), EPOLL_CTL_ADD, signal.get(), &watched) == 0);
-  BusyPoll poll(/*enabled=*/true);
+  BusyPoll poll;
   std::array<epoll_event, 4> events{};
   for (int round = 1; round <= 100; ++round) {
     REQUIRE(eventfd_write(signal.get(), 1) == 0);
-    REQUIRE(poll.Wait(epoll.get(), events, -1) == 1);
+    REQUIRE(poll.Wait(epoll.get(), events, -1, /*may_poll=*/true) == 1);
     CHECK(uint64_t{events[0].data.u64} == 7);
-    if (round % 20 == 0) CHECK(poll.Wait(epoll.get(), events, 1) == 0);
+    if (round % 20 == 0) CHECK(poll.Wait(epoll.get(), events, 1, /*may_poll=*/true) == 0);
   }
 }
 

@@ -23,8 +23,8 @@ class FakeRuntime final : public Runtime {
   absl::Duration Uptime() override { return now_; }
   uint64_t Random() override { return chance_.Next(); }
   using Runtime::NewLoop;
-  std::unique_ptr<Loop> NewLoop(std::string_view, Loop::Beat beat) override {
-    return std::make_unique<FakeLoop>(this, /*ordered=*/true, std::move(beat));
+  std::unique_ptr<Loop> NewLoop(std::string_view, LoopOptions options) override {
+    return std::make_unique<FakeLoop>(this, /*ordered=*/true, std::move(options.after_batch));
   }
   std::unique_ptr<Executor> NewWorkQueue(std::string_view, int) override {
     return std::make_unique<FakeLoop>(this, /*ordered=*/false, nullptr);
@@ -41,9 +41,9 @@ class FakeRuntime final : public Runtime {
     if (item.task != nullptr) {
       std::move(item.task)();
       item.task = nullptr;
-      item.loop->BeatLater();
+      item.loop->EndBatchLater();
     } else {
-      item.loop->Beat();
+      item.loop->EndBatch();
     }
     current_ = before;
     return true;
@@ -66,8 +66,8 @@ class FakeRuntime final : public Runtime {
  private:
   class ABSL_LOCKABLE FakeLoop final : public Loop {
    public:
-    FakeLoop(FakeRuntime* runtime, bool ordered, Loop::Beat beat)
-        : runtime_(runtime), ordered_(ordered), beat_(std::move(beat)) {}
+    FakeLoop(FakeRuntime* runtime, bool ordered, std::function<void()> after_batch)
+        : runtime_(runtime), ordered_(ordered), after_batch_(std::move(after_batch)) {}
     ~FakeLoop() override { Stop(); }
     void Stop() override {
       // The destructor of a dropped task may post again. Such posts are ignored.
@@ -93,21 +93,21 @@ class FakeRuntime final : public Runtime {
       KV_CHECK(!ordered_ || runtime_->current_ == this, "called from outside its loop");
     }
 
-    // Queues the beat after all present tasks. An item without a task is a beat.
-    void BeatLater() {
-      if (!beat_ || std::exchange(beat_due_, true)) return;
+    // Queues the end of the batch after all present tasks. An item without a task ends a batch.
+    void EndBatchLater() {
+      if (!after_batch_ || std::exchange(batch_ends_, true)) return;
       Post(nullptr);
     }
-    void Beat() {
-      beat_due_ = false;
-      beat_();
+    void EndBatch() {
+      batch_ends_ = false;
+      after_batch_();
     }
 
    private:
     FakeRuntime* const runtime_;
     const bool ordered_;
-    const Loop::Beat beat_;
-    bool beat_due_ = false;
+    const std::function<void()> after_batch_;
+    bool batch_ends_ = false;
     bool gone_ = false;
   };
   struct Item {

@@ -4,15 +4,15 @@
 #include <catch2/catch_test_macros.hpp>
 #include <catch2/generators/catch_generators.hpp>
 
+#include <algorithm>
 #include <atomic>
+#include <chrono>
 #include <future>
 #include <memory>
 #include <set>
 #include <string>
 #include <thread>
 #include <vector>
-
-#include "server/runtime/turn.h"
 
 namespace kv {
 namespace {
@@ -207,69 +207,73 @@ TEST_CASE("threads carry the name of their loop, cut to what the kernel takes") 
   CHECK(name.get_future().get() == "a-name-that-is-");
 }
 
-TEST_CASE("the beat of a loop runs once after each batch of tasks") {
+TEST_CASE("the hook of a loop runs once after each batch of tasks") {
   ThreadRuntime runtime;
   int noted = 0;
-  std::vector<int> beats;  // How much had been noted by each.
+  std::vector<int> batches;  // How much had been noted by each.
   std::promise<void> gate;
   std::promise<void> done;
-  std::unique_ptr<Loop> loop = runtime.NewLoop("test", [&] {
-    beats.push_back(noted);
-    if (noted == 101) done.set_value();
-  });
+  std::unique_ptr<Loop> loop = runtime.NewLoop("test", {.after_batch = [&] {
+                                                 batches.push_back(noted);
+                                                 if (noted == 101) done.set_value();
+                                               }});
   loop->Post([&] { gate.get_future().wait(); });
   for (int i = 0; i < 100; ++i) loop->Post([&] { ++noted; });
   loop->PostAfter(absl::Milliseconds(1), [&] { ++noted; });
   gate.set_value();
   done.get_future().wait();
   loop.reset();
-  REQUIRE(!beats.empty());
-  CHECK(beats.size() <= 3);
-  CHECK(beats.back() == 101);
+  REQUIRE(!batches.empty());
+  CHECK(batches.size() <= 3);
+  CHECK(batches.back() == 101);
 }
 
-TEST_CASE("a thread with a turn runs the tasks of a nimble loop, but never its timers") {
+TEST_CASE("a loop runs the tasks of a sleeping loop inline, but never its timers") {
   ThreadRuntime runtime;
-  const std::thread::id self = std::this_thread::get_id();
-  const std::unique_ptr<Loop> loop = runtime.NewNimbleLoop("test", nullptr);
+  const std::unique_ptr<Loop> loop = runtime.NewLoop("test", {.runs_inline = true});
+  const std::unique_ptr<Loop> poster = runtime.NewLoop("poster", {.runs_inline = true});
   // The loop's own thread takes a task whenever it is awake, so this may need several attempts.
-  for (int borrowed = 0; borrowed < 100;) {
+  for (int inline_runs = 0; inline_runs < 100;) {
+    std::thread::id of_poster;
     std::thread::id of_task;
     std::promise<std::thread::id> of_timer;
-    {
-      const Turn turn;
+    poster->Post([&] {
+      of_poster = std::this_thread::get_id();
       loop->Post([&] {
         of_task = std::this_thread::get_id();
+        loop->Post([] {});  // Another batch follows while the timer is due.
         loop->PostAfter(absl::ZeroDuration(),
                         [&] { of_timer.set_value(std::this_thread::get_id()); });
-        loop->Post([] {});  // Another batch follows while the timer is due.
       });
-    }
-    REQUIRE(of_timer.get_future().get() != self);
-    if (of_task == self) ++borrowed;
+    });
+    const std::thread::id timer = of_timer.get_future().get();
+    REQUIRE(timer != of_poster);
+    if (of_task == of_poster) ++inline_runs;
   }
 }
 
-TEST_CASE("a thread with a turn leaves most of a long queue to the loop's own thread") {
-  constexpr int kTasks = 20'000;
+TEST_CASE("an inline run leaves most of a long queue to the loop's own thread, in order") {
+  constexpr size_t kTasks = 20;  // Of at least a millisecond each.
   ThreadRuntime runtime;
-  const std::thread::id self = std::this_thread::get_id();
-  const std::unique_ptr<Loop> loop = runtime.NewNimbleLoop("test", nullptr);
+  const std::unique_ptr<Loop> loop = runtime.NewLoop("test", {.runs_inline = true});
+  const std::unique_ptr<Loop> poster = runtime.NewLoop("poster", {.runs_inline = true});
   // The loop's own thread takes all tasks if it is awake, so this may need several attempts.
-  for (int borrowed = 0; borrowed == 0;) {
-    int ran = 0;
+  for (int inline_runs = 0; inline_runs == 0;) {
+    std::vector<size_t> order;
     std::promise<void> done;
-    {
-      const Turn turn;
-      for (int i = 0; i < kTasks; ++i) {
-        loop->Post([&] {
-          if (std::this_thread::get_id() == self) ++borrowed;
-          if (++ran == kTasks) done.set_value();
+    poster->Post([&] {
+      for (size_t i = 0; i < kTasks; ++i) {
+        loop->Post([&, i, of_poster = std::this_thread::get_id()] {
+          std::this_thread::sleep_for(std::chrono::milliseconds(1));
+          if (std::this_thread::get_id() == of_poster) ++inline_runs;
+          order.push_back(i);
+          if (order.size() == kTasks) done.set_value();
         });
       }
-    }
+    });
     done.get_future().wait();
-    CHECK(borrowed <= kTasks / 2);
+    CHECK(inline_runs <= 2);
+    CHECK(std::ranges::is_sorted(order));
   }
 }
 
@@ -285,8 +289,9 @@ TEST_CASE("tasks that are passed between loops are never lost") {
   constexpr int kHops = 20000;
   std::promise<void> done;
   int hops = 0;  // Belongs to whoever has the ball.
-  std::unique_ptr<Loop> first = runtime.NewNimbleLoop("first", nullptr);
-  std::unique_ptr<Loop> second = runtime.NewUrgentLoop("second", nullptr);
+  const LoopOptions options{.polls = true, .runs_inline = GENERATE(false, true)};
+  std::unique_ptr<Loop> first = runtime.NewLoop("first", options);
+  std::unique_ptr<Loop> second = runtime.NewLoop("second", options);
   std::function<void(Loop*, Loop*)> play = [&](Loop* here, Loop* there) {
     if (++hops == kHops) return done.set_value();
     there->Post([&play, here, there] { play(there, here); });

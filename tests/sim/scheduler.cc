@@ -123,10 +123,10 @@ void Scheduler::Run(SimLoop* loop, Loop::Task&& task) {
   if (task != nullptr) {
     std::move(task)();
     task = nullptr;
-    if (loop != nullptr && loop->beat_) loop->BeatLater();
+    if (loop != nullptr && loop->after_batch_) loop->EndBatchLater();
   } else {
-    loop->beat_due_ = false;
-    loop->beat_();
+    loop->batch_ends_ = false;
+    loop->after_batch_();
   }
   current_ = before;
   // `loop` still exists: loops end only in events that belong to no loop.
@@ -166,12 +166,13 @@ bool Scheduler::RunUntil(const std::function<bool()>& happened, Time limit) {
   return true;
 }
 
-SimLoop::SimLoop(SimRuntime* runtime, LoopKind kind, bool ordered, Beat beat)
+SimLoop::SimLoop(SimRuntime* runtime, LoopKind kind, bool ordered,
+                 std::function<void()> after_batch)
     : runtime_(runtime),
       scheduler_(runtime->scheduler_),
       kind_(kind),
       ordered_(ordered),
-      beat_(std::move(beat)),
+      after_batch_(std::move(after_batch)),
       ordinal_(++runtime->scheduler_->loops_) {
   runtime_->loops_.push_back(this);
 }
@@ -203,11 +204,11 @@ void SimLoop::Post(Task task) {
   if (!gone_) Take(std::move(task), TakesAtOnce());
 }
 
-// Schedules the beat after the task that has just run: immediately, or later so that more tasks can
-// queue up before it.
-void SimLoop::BeatLater() {
-  if (beat_due_) return;
-  beat_due_ = true;
+// Schedules the end of the batch after the task that has just run: immediately, or later so that
+// more tasks can queue up before it.
+void SimLoop::EndBatchLater() {
+  if (batch_ends_) return;
+  batch_ends_ = true;
   Take(nullptr, TakesAtOnce());
 }
 
@@ -245,8 +246,9 @@ absl::Duration SimRuntime::Uptime() {
   return absl::Nanoseconds(uptime_then_ + passed / 1000 * rate_permille_);
 }
 
-std::unique_ptr<Loop> SimRuntime::NewLoop(std::string_view name, Loop::Beat beat) {
-  return std::make_unique<SimLoop>(this, KindOf(name), /*ordered=*/true, std::move(beat));
+std::unique_ptr<Loop> SimRuntime::NewLoop(std::string_view name, LoopOptions options) {
+  return std::make_unique<SimLoop>(this, KindOf(name), /*ordered=*/true,
+                                   std::move(options.after_batch));
 }
 
 std::unique_ptr<Executor> SimRuntime::NewWorkQueue(std::string_view name, int) {

@@ -104,7 +104,7 @@ class Scheduler {
   static constexpr size_t kChainMax = 64;
 
   // Tasks are passed by reference, here and in SimLoop: this path is hot, and a move costs calls.
-  void Run(SimLoop* loop, Loop::Task&& task);  // Null task: runs the loop's beat.
+  void Run(SimLoop* loop, Loop::Task&& task);  // Null task: ends a batch.
   void RunChain();
   uint32_t Insert(Time when, Loop::Task&& task, SimLoop* loop);
   void Push(Time when, uint32_t slot);
@@ -134,7 +134,7 @@ class SimRuntime;
 // A loop of a simulated process. Its tasks run in the scheduler's queue.
 class ABSL_LOCKABLE SimLoop final : public Loop {
  public:
-  SimLoop(SimRuntime* runtime, LoopKind kind, bool ordered, Beat beat);
+  SimLoop(SimRuntime* runtime, LoopKind kind, bool ordered, std::function<void()> after_batch);
   ~SimLoop() override { Stop(); }
 
   void Stop() override;
@@ -151,7 +151,7 @@ class ABSL_LOCKABLE SimLoop final : public Loop {
   void Enqueue(Time when, Task&& task);
   bool TakesAtOnce();
   void Take(Task&& task, bool at_once);
-  void BeatLater();
+  void EndBatchLater();
   bool held() const;
   void Resume();  // Schedules the tasks that waited while the loop was held, in their order.
 
@@ -159,10 +159,10 @@ class ABSL_LOCKABLE SimLoop final : public Loop {
   Scheduler* const scheduler_;
   const LoopKind kind_;
   const bool ordered_;
-  const Beat beat_;
+  const std::function<void()> after_batch_;
   const uint32_t ordinal_;
   bool gone_ = false;
-  bool beat_due_ = false;
+  bool batch_ends_ = false;
   Time last_ = 0;  // When the last queued task is due; an ordered loop runs later ones after it.
   uint32_t first_slot_ = Scheduler::kNone;
   std::deque<std::pair<uint32_t, uint64_t>> waiting_;  // Slot and ticket of tasks due while held.
@@ -178,7 +178,7 @@ class SimRuntime final : public Runtime {
   absl::Duration Uptime() override;
   uint64_t Random() override { return chance_.Next(); }
   using Runtime::NewLoop;
-  std::unique_ptr<Loop> NewLoop(std::string_view name, Loop::Beat beat) override;
+  std::unique_ptr<Loop> NewLoop(std::string_view name, LoopOptions options) override;
   std::unique_ptr<Executor> NewWorkQueue(std::string_view name, int threads) override;
 
   // Sets the speed of this process's clock, in thousandths of virtual time.

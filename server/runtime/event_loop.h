@@ -1,0 +1,98 @@
+// The event loop of production: one thread that waits for sockets, tasks and timers.
+//
+// It works in batches. A batch runs the callbacks of the sockets that are ready, then all queued
+// tasks, then the timers that are due, then LoopOptions::after_batch. So a member that got no
+// processor for a while handles its peers' messages before its own election timeout. A post to a
+// loop that is awake costs no system call.
+//
+// Inline execution: to wake a thread takes 30 µs and more. So if a loop with `runs_inline` posts to
+// another such loop that sleeps, its thread runs the tasks of that loop itself, for 2 ms at most.
+// Only the loop's own thread runs timers and the callbacks of sockets.
+#pragma once
+
+#include <atomic>
+#include <chrono>
+#include <cstdint>
+#include <deque>
+#include <functional>
+#include <map>
+#include <memory>
+#include <mutex>
+#include <optional>
+#include <string_view>
+#include <thread>
+#include <vector>
+
+#include "base/mutex.h"
+#include "server/runtime/poller.h"
+#include "server/runtime/runtime.h"
+
+namespace kv {
+
+class ABSL_LOCKABLE EventLoop final : public Loop {
+ public:
+  // `name` is the thread's name, cut to 15 characters.
+  EventLoop(std::string_view name, LoopOptions options);
+  ~EventLoop() override { Stop(); }
+
+  void Stop() override;
+  void Post(Task task) override;
+  void PostAfter(absl::Duration delay, Task task) override;
+  void AssertCurrent() const ABSL_ASSERT_EXCLUSIVE_LOCK() override;
+  bool IsCurrent() const;  // Whether the calling thread runs this loop.
+
+  // Calls `ready` on this loop when epoll reports one of `events` for `socket`. Thread-safe.
+  // Returns null if the loop has stopped.
+  [[nodiscard]] std::unique_ptr<SocketWatch> Watch(int socket, uint32_t events,
+                                                   Poller::Ready ready) {
+    return poller_->Watch(socket, events, std::move(ready));
+  }
+  // Edge-triggered: calls `ready` once at the beginning, and once each time that `socket` has
+  // received bytes, takes bytes again after it was full, or was closed.
+  [[nodiscard]] std::unique_ptr<SocketWatch> Watch(int socket, std::function<void()> ready);
+
+  // The rest is only for code that runs on this loop.
+  bool IsInline() const { return inline_until_.has_value(); }  // On the thread of another loop.
+  // Whether an inline run has used up its time. Leave further work to a timer then.
+  bool MustYield() const { return IsInline() && Clock::now() >= *inline_until_; }
+  void SkipPoll() { skips_poll_ = true; }  // No work is expected soon: the next wait does not poll.
+
+ private:
+  using Clock = std::chrono::steady_clock;
+  // The right to run the loop. Other threads refer to it, so it may outlive the loop.
+  struct Runner {
+    std::mutex mutex;
+    EventLoop* loop = nullptr;  // Null after Stop.
+    std::shared_ptr<Poller> poller;
+  };
+
+  void Run();
+  int PrepareToSleep();  // Returns the timeout of the wait.
+  bool RunTasks();       // Returns whether there were any.
+  void RunInlineTargets();
+  void RunInline();
+  void Wake();
+
+  const LoopOptions options_;
+  const std::shared_ptr<Poller> poller_ = std::make_shared<Poller>();
+  const std::shared_ptr<Runner> runner_ = std::make_shared<Runner>();
+
+  Mutex mutex_;
+  std::atomic<bool> closed_ = false;             // Set with the mutex.
+  bool asleep_ ABSL_GUARDED_BY(mutex_) = false;  // The thread sleeps, and was not signaled yet.
+  std::deque<Task> tasks_ ABSL_GUARDED_BY(mutex_);
+  std::multimap<Clock::time_point, Task> timers_ ABSL_GUARDED_BY(mutex_);
+
+  // Of the thread that holds the mutex of `runner_`.
+  std::deque<Task> batch_;
+  std::optional<Clock::time_point> inline_until_;
+  bool skips_poll_ = false;
+  std::vector<std::shared_ptr<Runner>> inline_targets_;  // Sleeping loops that this one posted to.
+
+  std::thread thread_;
+};
+
+// Each loop from ThreadRuntime::NewLoop is an EventLoop. Those of the simulation are not.
+EventLoop& AsEventLoop(Loop& loop);
+
+}  // namespace kv

@@ -1,0 +1,81 @@
+// The place where an event loop sleeps: an epoll instance with the sockets that the loop watches,
+// and a signal by which other threads wake it.
+#pragma once
+
+#include <sys/epoll.h>
+
+#include <array>
+#include <atomic>
+#include <cstdint>
+#include <functional>
+#include <memory>
+#include <unordered_map>
+#include <utility>
+
+#include "base/descriptor.h"
+#include "base/mutex.h"
+#include "server/runtime/busy_poll.h"
+
+namespace kv {
+
+class SocketWatch;
+
+class Poller : public std::enable_shared_from_this<Poller> {
+ public:
+  using Ready = std::function<void(uint32_t events)>;
+
+  Poller();
+
+  // Thread-safe.
+  std::unique_ptr<SocketWatch> Watch(int socket, uint32_t events, Ready ready);
+  void Signal();
+  void Close();  // Drops the callbacks. Later calls of Watch return null.
+
+  // Only for the loop's thread. Sleeps until a signal, an event of a socket, or the timeout in
+  // milliseconds; -1 is none.
+  void Wait(int timeout, bool may_poll);
+  // Calls the callbacks of the sockets that Wait has found. Returns whether there were any.
+  bool Dispatch();
+
+ private:
+  friend class SocketWatch;
+  static constexpr uint64_t kSignal = 0;
+
+  void Control(int operation, int socket, uint32_t events, uint64_t id) const;
+  std::shared_ptr<const Ready> Find(uint64_t id);
+  void Unwatch(int socket, uint64_t id);
+
+  const Descriptor epoll_;
+  const Descriptor signal_;
+  std::atomic<uint64_t> last_id_ = kSignal;
+
+  Mutex mutex_;
+  bool closed_ ABSL_GUARDED_BY(mutex_) = false;
+  // By id, not by socket, because an old event may arrive after a socket's number was used again.
+  std::unordered_map<uint64_t, std::shared_ptr<const Ready>> watched_ ABSL_GUARDED_BY(mutex_);
+
+  // Of the loop's thread.
+  BusyPoll busy_poll_;
+  std::array<epoll_event, 256> events_{};
+  int found_ = 0;
+};
+
+// A socket is watched until this is destroyed. That may happen on any thread, also after the loop
+// is gone, but before the socket is closed. A callback that has begun then still ends.
+class SocketWatch {
+ public:
+  SocketWatch(std::shared_ptr<Poller> poller, int socket, uint64_t id)
+      : poller_(std::move(poller)), socket_(socket), id_(id) {}
+  ~SocketWatch() { poller_->Unwatch(socket_, id_); }
+  SocketWatch(const SocketWatch&) = delete;
+  SocketWatch& operator=(const SocketWatch&) = delete;
+
+  void SetEvents(uint32_t events) { poller_->Control(EPOLL_CTL_MOD, socket_, events, id_); }
+
+ private:
+  const std::shared_ptr<Poller> poller_;
+  const int socket_;
+  const uint64_t id_;
+};
+
+}  // namespace kv

@@ -1,16 +1,15 @@
 #include "server/http/connection.h"
 
 #include <linux/sockios.h>
+#include <spdlog/spdlog.h>
 #include <sys/epoll.h>
 #include <sys/ioctl.h>
 #include <sys/socket.h>
 
 #include <algorithm>
-#include <cerrno>
 #include <utility>
 #include <vector>
 
-#include <spdlog/spdlog.h>
 #include "absl/time/clock.h"
 #include "base/status.h"
 #include "server/http/http1_session.h"
@@ -35,10 +34,6 @@ constexpr absl::Duration kReadingPause = absl::Seconds(1);
 // The socket's buffers are the heaviest part of a connection if they are this fraction (1/8).
 constexpr int64_t kHeavyPart = 8;
 
-std::string_view View(const std::vector<uint8_t>& bytes, size_t size) {
-  return {reinterpret_cast<const char*>(bytes.data()), size};
-}
-
 size_t BytesIn(int socket, unsigned long queue) {  // NOLINT(google-runtime-int): as ioctl has it.
   int bytes = 0;
   return ioctl(socket, queue, &bytes) == 0 ? static_cast<size_t>(bytes) : 0;
@@ -48,8 +43,7 @@ size_t BytesIn(int socket, unsigned long queue) {  // NOLINT(google-runtime-int)
 
 HttpConnection::HttpConnection(HttpLoop* loop, tls::Established connection, Serves serves)
     : loop_(loop),
-      socket_(std::move(connection.socket)),
-      tls_(std::move(connection.stream)),
+      socket_(std::move(connection)),
       peer_(RemoteAddressOf(fd())),
       serves_(serves),
       memory_(std::make_shared<ConnectionMemory>(
@@ -97,7 +91,7 @@ void HttpConnection::Continue() {
 }
 
 void HttpConnection::Receive() {
-  std::vector<uint8_t>& buffer = loop_->in_buffer();
+  std::vector<char>& buffer = loop_->in_buffer();
   const absl::Duration began = loop_->Clock();
   if (!unprocessed_.empty()) {
     if (!Process(std::exchange(unprocessed_, {}), began)) Close();
@@ -105,29 +99,21 @@ void HttpConnection::Receive() {
   }
   int reads = 0;
   do {
-    const ssize_t got = recv(fd(), buffer.data(), buffer.size(), 0);
-    if (got < 0 && (errno == EAGAIN || errno == EINTR)) return;
-    if (got <= 0) return Close();
-    if (stage_ == Stage::kClosing) continue;
-    const auto size = static_cast<size_t>(got);
-    if (!Consume(View(buffer, size), began)) return Close();
-    if (size < buffer.size() || !WantsInput()) return;
+    std::string decrypted;
+    const Socket::Input input = socket_.Read(buffer, decrypted);
+    if (!Consume(input.bytes, began) || input.ended) return Close();
+    if (input.received < buffer.size() || !WantsInput()) return;
   } while (++reads < kReadsMax && !has_more_input_);
 }
 
 // False: the connection must close at once.
 bool HttpConnection::Consume(std::string_view received, absl::Duration began) {
+  if (received.empty()) return true;
   std::string plain;
-  bool open = true;
-  if (tls_ != nullptr) {
-    open = tls_->Decrypt(received, plain);
-    received = plain;
-  }
-  if (received.empty()) return open;
   if (session_ == nullptr) {
     constexpr std::string_view kHttp2Start = "PRI ";
     first_bytes_ += received;
-    if (first_bytes_.size() < kHttp2Start.size()) return open;
+    if (first_bytes_.size() < kHttp2Start.size()) return true;
     plain = std::exchange(first_bytes_, {});
     received = plain;
     if (received.starts_with(kHttp2Start) && !loop_->methods().empty()) {
@@ -136,7 +122,7 @@ bool HttpConnection::Consume(std::string_view received, absl::Duration began) {
       session_ = std::make_shared<Http1Session>(loop_, this);
     }
   }
-  return Process(received, began) && open;
+  return Process(received, began);
 }
 
 // Passes bytes to the session until the share that began at `began` is used up. False: as for
@@ -156,17 +142,13 @@ bool HttpConnection::Process(std::string_view plain, absl::Duration began) {
   return true;
 }
 
-// The next bytes for the socket; empty if there are none. Nothing: the connection must close.
-std::optional<std::string_view> HttpConnection::NextOutput() {
-  if (!unsent_.empty()) return unsent_;
+// Returns how many bytes the kernel took. Nothing: the connection must close.
+std::optional<size_t> HttpConnection::SendNext() {
+  if (socket_.unsent_bytes() > 0) return socket_.Flush();
   std::string& out = loop_->out_buffer();
   out.clear();
   if (!session_->FillOutput()) return std::nullopt;
-  if (tls_ == nullptr) return out;
-  if (!tls_->Encrypt(out)) return std::nullopt;
-  if (session_->finished()) tls_->Close();
-  unsent_ = tls_->TakeOutput();
-  return unsent_;
+  return socket_.Write(out, /*last=*/tls() != nullptr && session_->finished());
 }
 
 void HttpConnection::SendSoon() {
@@ -186,18 +168,13 @@ void HttpConnection::Send() {
       ContinueLater();
       break;
     }
-    const std::optional<std::string_view> next = NextOutput();
-    if (!next) return Close();
-    const std::string_view bytes = *next;
-    if (bytes.empty()) break;
-    const ssize_t sent = send(fd(), bytes.data(), bytes.size(), MSG_NOSIGNAL);
-    if (sent < 0 && errno != EAGAIN && errno != EINTR) return Close();
-    const auto taken = static_cast<size_t>(std::max<ssize_t>(sent, 0));
-    total += taken;
-    blocked = taken < bytes.size();
-    std::string(bytes.substr(taken)).swap(unsent_);  // An assignment would keep the memory.
+    const std::optional<size_t> sent = SendNext();
+    if (!sent) return Close();
+    total += *sent;
+    blocked = socket_.unsent_bytes() > 0;
+    if (*sent == 0) break;
   }
-  if (unsent_.empty() && session_->finished()) {
+  if (socket_.unsent_bytes() == 0 && session_->finished()) {
     stage_ = Stage::kClosing;
     CloseAt(loop_->now() + kClosingTime);
     shutdown(fd(), SHUT_WR);
@@ -219,17 +196,17 @@ void HttpConnection::CheckSocket() {
 }
 
 void HttpConnection::Recount() {
-  const size_t bytes = kConnectionBytes + (tls_ == nullptr ? 0 : tls::Stream::kBytes) +
-                       unprocessed_.size() + unsent_.size() + unread_bytes_ + waiting_bytes_ +
-                       sent_bytes_ + (session_ == nullptr ? 0 : session_->bytes());
+  const size_t bytes = kConnectionBytes + socket_.bytes() + unprocessed_.size() + unread_bytes_ +
+                       waiting_bytes_ + sent_bytes_ + (session_ == nullptr ? 0 : session_->bytes());
   loop_->Recount(*memory_, std::exchange(held_bytes_, bytes), bytes);
 }
 
 void HttpConnection::Tick() {
   if (loop_->now() >= close_at_) return stage_ == Stage::kClosing ? Close() : Abort();
-  if (tls_ != nullptr && stage_ == Stage::kOpen) {
-    if (const absl::Status trusted = tls_->Recheck(loop_->options().tls->context(), absl::Now());
-        !trusted.ok()) {
+  if (tls() != nullptr && stage_ == Stage::kOpen) {
+    const absl::Status trusted =
+        socket_.tls()->Recheck(loop_->options().tls->context(), absl::Now());
+    if (!trusted.ok()) {
       spdlog::info("closed a connection of client {}: {}", peer_.text, Message(trusted));
       return Abort();
     }
@@ -248,7 +225,7 @@ void HttpConnection::Tick() {
 
 void HttpConnection::Shed() {
   if (!loop_->budget()->crowded()) return memory_->OnShed();  // It has freed enough by itself.
-  const auto buffered = static_cast<int64_t>(unsent_.size() + unread_bytes_);
+  const auto buffered = static_cast<int64_t>(socket_.unsent_bytes() + unread_bytes_);
   const bool by_socket = buffered >= memory_->bytes() / kHeavyPart;
   if (by_socket || stage_ != Stage::kOpen || session_ == nullptr || !session_->Shed()) {
     return Abort();
@@ -266,13 +243,8 @@ void HttpConnection::Drain() {
 
 void HttpConnection::Close() {
   if (stage_ == Stage::kClosed) return;
-  if (tls_ != nullptr && stage_ == Stage::kOpen && unsent_.empty()) {
-    tls_->Close();
-    const std::string alert = tls_->TakeOutput();
-    send(fd(), alert.data(), alert.size(), MSG_NOSIGNAL);
-  }
   stage_ = Stage::kClosed;
-  shutdown(fd(), SHUT_RDWR);
+  socket_.Shut();
   if (session_ != nullptr) session_->OnClose();
   loop_->Recount(*memory_, std::exchange(held_bytes_, 0), 0);
   memory_->Close();

@@ -15,12 +15,11 @@
 #include <string_view>
 
 #include "absl/time/time.h"
-#include "base/descriptor.h"
 #include "base/socket_address.h"
 #include "server/http/client_memory.h"
 #include "server/http/server.h"
+#include "server/http/socket.h"
 #include "server/runtime/poller.h"
-#include "server/tls/handshaker.h"
 
 namespace kv::api {
 
@@ -79,8 +78,8 @@ class HttpConnection {
     if (session_ == nullptr) return Use::kSilent;
     return session_->idle() ? Use::kIdle : Use::kBusy;
   }
-  int fd() const { return socket_.get(); }
-  const tls::Stream* tls() const { return tls_.get(); }  // Null without TLS.
+  int fd() const { return socket_.fd(); }
+  const tls::Stream* tls() const { return socket_.tls(); }  // Null without TLS.
   const RemoteAddress& peer() const { return peer_; }
   Serves serves() const { return serves_; }
   const std::shared_ptr<ConnectionMemory>& memory() const { return memory_; }
@@ -93,7 +92,7 @@ class HttpConnection {
   void Receive();
   bool Consume(std::string_view received, absl::Duration began);
   bool Process(std::string_view plain, absl::Duration began);
-  std::optional<std::string_view> NextOutput();
+  std::optional<size_t> SendNext();
   void ContinueLater();
   bool WantsInput() const;
   void CheckSocket();  // Asks the kernel how much its buffers hold.
@@ -101,8 +100,7 @@ class HttpConnection {
   void Shed();
 
   HttpLoop* const loop_;
-  const Descriptor socket_;
-  const std::unique_ptr<tls::Stream> tls_;  // Null without TLS.
+  Socket socket_;
   const RemoteAddress peer_;
   const Serves serves_;
   const std::shared_ptr<ConnectionMemory> memory_;
@@ -110,7 +108,6 @@ class HttpConnection {
   std::shared_ptr<HttpSession> session_;  // Null until the first byte: idle sockets are cheap.
   std::string first_bytes_;               // Too few to tell the protocol.
   std::string unprocessed_;               // Input for the next batch, decrypted.
-  std::string unsent_;                    // Output that the socket did not take.
   // Of the socket's buffers in the kernel, as CheckSocket found them.
   size_t unread_bytes_ = 0;    // Sent, but the client has not received them.
   size_t waiting_bytes_ = 0;   // Received, while the session takes no input.

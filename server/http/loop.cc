@@ -2,8 +2,6 @@
 
 #include <fmt/format.h>
 #include <fmt/ranges.h>
-#include <netinet/in.h>
-#include <netinet/tcp.h>
 #include <spdlog/spdlog.h>
 #include <sys/epoll.h>
 #include <sys/socket.h>
@@ -84,8 +82,6 @@ void HttpLoop::Adopt(tls::Established connection, Serves serves) {
   event_loop_->Post([this, serves, connection = std::move(connection)]() mutable {
     if (stage_ != Stage::kServing) return;
     MakeRoom();
-    const int on = 1;
-    setsockopt(connection.socket.get(), IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);
     connections_.push_back(std::make_unique<HttpConnection>(this, std::move(connection), serves));
     ++open_connections;
     if (!ticks_) TickAfter(tick_);

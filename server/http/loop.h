@@ -65,7 +65,7 @@ class HttpLoop {
   absl::Duration Clock() const { return runtime_->Uptime(); }
   // Whether a connection that has worked since `began` has used up its share of this batch.
   bool ShareIsUsed(absl::Duration began) const { return Clock() - began >= kShare; }
-  std::vector<uint8_t>& in_buffer() { return in_buffer_; }
+  std::vector<char>& in_buffer() { return in_buffer_; }
   std::string& out_buffer() { return out_buffer_; }
 
   // Runs `task`, or `callback` with `argument`, later in this batch, when no function of a session
@@ -130,7 +130,7 @@ class HttpLoop {
   std::deque<HttpConnection*> sending_;
   std::deque<HttpConnection*> busy_;
   std::deque<Loop::Task> deferred_;
-  std::vector<uint8_t> in_buffer_;
+  std::vector<char> in_buffer_;
   std::string out_buffer_;
   std::optional<absl::Duration> now_;
   bool responded_ = false;  // To a call, in this batch.

@@ -3,5 +3,5 @@ kv_module(peers
   SRCS calls.cc connection.cc exchange.cc grpc_stream.cc peer_network.cc peer_port.cc snapshots.cc
   DEPS kv_replica kv_http2 kv_client_memory kv_base kv_proto)
 kv_module(peer_sockets
-  SRCS tcp_transport.cc tls_pipe.cc
+  SRCS tcp_transport.cc
   DEPS kv_peers kv_http PkgConfig::cares)

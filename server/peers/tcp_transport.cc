@@ -3,6 +3,7 @@
 #include <ares.h>
 #include <netinet/in.h>
 #include <netinet/tcp.h>
+#include <spdlog/spdlog.h>
 #include <sys/socket.h>
 
 #include <algorithm>
@@ -11,12 +12,13 @@
 #include <map>
 #include <utility>
 
+#include "absl/time/clock.h"
 #include "base/check.h"
 #include "base/descriptor.h"
 #include "base/status.h"
 #include "base/url.h"
 #include "server/http/listen_url.h"
-#include "server/peers/tls_pipe.h"
+#include "server/http/socket.h"
 #include "server/runtime/event_loop.h"
 
 namespace kv {
@@ -26,6 +28,7 @@ constexpr absl::Duration kLookupTick = absl::Milliseconds(100);
 constexpr int kLookupTimeoutMs = 1000;  // For one name server. Then the next one is asked.
 constexpr int kLookupReads = 16;        // More than a long answer by TCP takes.
 constexpr absl::Duration kAcceptAgain = absl::Milliseconds(100);
+constexpr int kEmptyReadsMax = 1000;  // Bounds the work for TLS records without content.
 // Bytes that the kernel takes before it sends them. The rest waits in the link, where urgent
 // messages can overtake it.
 constexpr int kUnsentInKernel = 128 << 10;
@@ -44,45 +47,67 @@ void Set(int socket, int level, int option, Value value) {
 
 class TcpPipe final : public Pipe {
  public:
-  TcpPipe(Descriptor socket, const tls::Credentials* credentials)
-      : socket_(std::move(socket)), credentials_(credentials) {
-    Set(socket_.get(), IPPROTO_TCP, TCP_NODELAY, 1);
-    Set(socket_.get(), IPPROTO_TCP, TCP_NOTSENT_LOWAT, kUnsentInKernel);
-    Set(socket_.get(), IPPROTO_TCP, TCP_USER_TIMEOUT, kUnacknowledgedMs);
+  TcpPipe(tls::Established connection, const tls::Credentials* credentials)
+      : socket_(std::move(connection)), credentials_(credentials) {
+    Set(socket_.fd(), IPPROTO_TCP, TCP_NOTSENT_LOWAT, kUnsentInKernel);
+    Set(socket_.fd(), IPPROTO_TCP, TCP_USER_TIMEOUT, kUnacknowledgedMs);
   }
 
   bool Watch(const std::shared_ptr<LoopHandle>& loop, std::function<void()> ready) override {
     return loop->With([&](Loop& open) {
       watch_.reset();
-      watch_ = AsEventLoop(open).Watch(socket_.get(), std::move(ready));
+      watch_ = AsEventLoop(open).Watch(socket_.fd(), std::move(ready));
     });
   }
   void Unwatch() override { watch_.reset(); }
 
   std::optional<size_t> Read(char* to, size_t room) override {
-    const ssize_t got = recv(socket_.get(), to, room, 0);
-    return got == 0 ? std::nullopt : Moved(got);
+    for (int reads = 0; unread_.empty(); ++reads) {
+      if (ended_ || reads == kEmptyReadsMax) return std::nullopt;
+      const api::Socket::Input input = socket_.Read({to, room}, unread_);
+      ended_ = input.ended;
+      if (!ended_ && (input.received == 0 || socket_.tls() == nullptr)) return input.received;
+    }
+    const size_t size = unread_.copy(to, room);
+    unread_.erase(0, size);
+    return size;
   }
+  // Bytes count as taken only when the kernel has all of them, so that the caller offers no more.
   std::optional<size_t> Write(std::string_view bytes) override {
-    return Moved(send(socket_.get(), bytes.data(), bytes.size(), MSG_NOSIGNAL));
+    const bool begins = socket_.unsent_bytes() == 0;
+    if (begins) writing_ = bytes.size();
+    if (!(begins ? socket_.Write(bytes) : socket_.Flush())) return std::nullopt;
+    return socket_.unsent_bytes() == 0 ? writing_ : 0;
   }
-  void Shut() override { shutdown(socket_.get(), SHUT_RDWR); }
+  void Shut() override { socket_.Shut(); }
 
   absl::Status Check() override {
-    if (credentials_ == nullptr || !credentials_->tls_required()) return absl::OkStatus();
-    return absl::UnauthenticatedError("it does not use TLS, which this member now requires");
+    tls::Stream* const stream = socket_.tls();
+    if (stream == nullptr) {
+      if (credentials_ == nullptr || !credentials_->tls_required()) return absl::OkStatus();
+      return absl::UnauthenticatedError("it does not use TLS, which this member now requires");
+    }
+    // The certificates of members tend to expire together. If that ended their connections, the
+    // cluster would lose its quorum.
+    if (absl::Now() > stream->expiry() && !std::exchange(warned_, true)) {
+      spdlog::warn(
+          "certificate expired: that of peer {} (common name {:?}) or of its CA; the open "
+          "connection stays, but new ones fail unless the certificate has been replaced",
+          origin().text, stream->common_name());
+    }
+    return stream->Recheck(credentials_->context(), /*now=*/std::nullopt);
   }
-  RemoteAddress origin() const override { return RemoteAddressOf(socket_.get()); }
+  bool has_old_key() const override { return socket_.tls() && socket_.tls()->has_old_key(); }
+  size_t bytes() const override { return socket_.bytes() + unread_.capacity(); }
+  RemoteAddress origin() const override { return RemoteAddressOf(socket_.fd()); }
 
  private:
-  static std::optional<size_t> Moved(ssize_t result) {
-    if (result >= 0) return static_cast<size_t>(result);
-    if (errno == EAGAIN || errno == EINTR) return 0;
-    return std::nullopt;
-  }
-
-  const Descriptor socket_;
+  api::Socket socket_;
   const tls::Credentials* const credentials_;  // May be null.
+  std::string unread_;                         // Decrypted.
+  bool ended_ = false;                         // Nothing follows `unread_`.
+  size_t writing_ = 0;                         // The size of the last bytes that the socket got.
+  bool warned_ = false;                        // Of an expired certificate.
   std::shared_ptr<void> watch_;                // Ends before the socket.
 };
 
@@ -307,9 +332,7 @@ bool TcpTransport::UsesTls(const Url& url) const {
 }
 
 std::unique_ptr<Pipe> TcpTransport::MakePipe(tls::Established connection) const {
-  auto pipe = std::make_unique<TcpPipe>(std::move(connection.socket), credentials_);
-  if (connection.stream == nullptr) return pipe;
-  return std::make_unique<TlsPipe>(std::move(pipe), std::move(connection.stream), credentials_);
+  return std::make_unique<TcpPipe>(std::move(connection), credentials_);
 }
 
 void TcpTransport::Dial(const std::string& target, absl::Duration timeout, Loop& loop,

@@ -6,10 +6,10 @@
 // (server/process/tls_enforcer.h), http:// URLs also work without TLS.
 #pragma once
 
+#include <memory>
 #include <string>
 #include <vector>
 
-#include <memory>
 #include "base/url.h"
 #include "server/peers/transport.h"
 #include "server/tls/handshaker.h"

@@ -1,0 +1,51 @@
+// The sockets of the client port and the peer port: how they move bytes, with or without TLS. No
+// function blocks.
+#pragma once
+
+#include <cstddef>
+#include <memory>
+#include <optional>
+#include <span>
+#include <string>
+#include <string_view>
+
+#include "base/descriptor.h"
+#include "server/tls/handshaker.h"
+
+namespace kv::api {
+
+// A connected socket. The destructor closes it. Not thread-safe.
+class Socket {
+ public:
+  explicit Socket(tls::Established connection);
+
+  struct Input {
+    std::string_view bytes = {};  // Decrypted.
+    size_t received = 0;          // From the kernel.
+    bool ended = false;           // Nothing follows `bytes`.
+  };
+  // Receives once. The bytes are in `buffer`, or with TLS in `decrypted`, which must be empty.
+  Input Read(std::span<char> buffer, std::string& decrypted);
+
+  // Write sends `bytes`, and keeps those that the kernel does not take. Call Flush instead until
+  // none are unsent. Both return how many bytes the kernel took, or nothing if the connection has
+  // failed.
+  std::optional<size_t> Write(std::string_view bytes, bool last = false);
+  std::optional<size_t> Flush() { return Send(unsent_); }
+  size_t unsent_bytes() const { return unsent_.size(); }
+
+  void Shut();  // Ends the connection in both directions.
+
+  int fd() const { return descriptor_.get(); }
+  tls::Stream* tls() const { return tls_.get(); }  // Null without TLS.
+  size_t bytes() const { return unsent_.size() + (tls_ ? tls::Stream::kBytes : 0); }  // Of memory.
+
+ private:
+  std::optional<size_t> Send(std::string_view bytes);
+
+  const Descriptor descriptor_;
+  const std::unique_ptr<tls::Stream> tls_;
+  std::string unsent_;  // Encrypted.
+};
+
+}  // namespace kv::api

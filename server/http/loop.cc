@@ -3,16 +3,13 @@
 #include <fmt/format.h>
 #include <fmt/ranges.h>
 #include <spdlog/spdlog.h>
-#include <sys/epoll.h>
-#include <sys/socket.h>
 
 #include <algorithm>
 #include <atomic>
-#include <cerrno>
-#include <cstring>
 #include <unordered_map>
 
 #include "base/descriptors.h"
+#include "base/status.h"
 #include "server/http/connection.h"
 
 namespace kv::api {
@@ -22,7 +19,6 @@ constexpr size_t kInBytes = 16 << 10;
 constexpr size_t kOutBytes = 256 << 10;
 constexpr absl::Duration kStoppingTick = absl::Milliseconds(20);
 constexpr absl::Duration kBusyShare = absl::Milliseconds(5);  // Of a batch, for busy connections.
-constexpr absl::Duration kAcceptPause = absl::Milliseconds(100);
 constexpr absl::Duration kReportEvery = absl::Minutes(1);
 
 // Of all loops of the process.
@@ -70,10 +66,15 @@ HttpLoop::~HttpLoop() = default;
 
 void HttpLoop::Listen(std::vector<Listener> listeners) {
   event_loop_->Post([this, listeners = std::move(listeners)]() mutable {
-    listeners_ = std::move(listeners);
-    for (Listener& listener : listeners_) {
-      listener.watch = event_loop_->Watch(listener.socket.get(), EPOLLIN,
-                                          [this, &listener](uint32_t) { Accept(listener); });
+    for (Listener& listener : listeners) {
+      const auto accept = [this,
+                           on_accept = listener.on_accept](absl::StatusOr<Descriptor> socket) {
+        if (!socket.ok()) return ReportShortage(Message(socket.status()));
+        const int open = open_connections;
+        if (open >= open_max_) ReportShortage(fmt::format("{} are open", open));
+        on_accept(*std::move(socket));
+      };
+      listeners_.push_back(AcceptOn(*event_loop_, std::move(listener.socket), accept));
     }
   });
 }
@@ -137,31 +138,6 @@ void HttpLoop::BeginStop(absl::Duration grace) {
 void HttpLoop::Join() {
   stopped_.get_future().wait();
   event_loop_->Stop();
-}
-
-void HttpLoop::Accept(const Listener& listener) {
-  while (true) {
-    Descriptor socket(
-        accept4(listener.socket.get(), nullptr, nullptr, SOCK_NONBLOCK | SOCK_CLOEXEC));
-    if (socket.get() < 0) {
-      if (errno == ECONNABORTED || errno == EINTR) continue;
-      if (errno == EAGAIN) return;
-      ReportShortage(std::strerror(errno));
-      return SetAccepting(false);
-    }
-    if (open_connections >= open_max_) {
-      ReportShortage(fmt::format("{} are open", open_connections.load()));
-    }
-    listener.on_accept(std::move(socket));
-  }
-}
-
-// Accepting pauses when the process is out of file descriptors or memory, because an immediate
-// retry would spin. Clients wait in the kernel's queue.
-void HttpLoop::SetAccepting(bool on) {
-  if (std::exchange(accepting_, on) == on) return;
-  for (const Listener& listener : listeners_) listener.watch->SetEvents(on ? EPOLLIN : 0U);
-  if (!on) event_loop_->PostAfter(kAcceptPause, [this] { SetAccepting(true); });
 }
 
 void HttpLoop::ReportShortage(std::string_view what) {

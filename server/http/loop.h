@@ -38,7 +38,6 @@ class HttpLoop {
   struct Listener {
     Descriptor socket;
     std::function<void(Descriptor)> on_accept;  // Called on this loop with each new connection.
-    std::unique_ptr<SocketWatch> watch = nullptr;
   };
 
   HttpLoop(Runtime* runtime, const HttpOptions& options, const RpcMethods* methods,
@@ -102,8 +101,6 @@ class HttpLoop {
 
   enum class Stage { kServing, kStopping, kStopped };
 
-  void Accept(const Listener& listener);
-  void SetAccepting(bool on);
   void ReportShortage(std::string_view what);
   void MakeRoom();
   void FinishBatch();
@@ -123,8 +120,7 @@ class HttpLoop {
 
   // Of the loop.
   Stage stage_ = Stage::kServing;
-  std::vector<Listener> listeners_;
-  bool accepting_ = true;
+  std::vector<std::shared_ptr<void>> listeners_;
   std::vector<std::unique_ptr<HttpConnection>> connections_;  // Oldest first.
   size_t closed_ = 0;  // So many of `connections_` are closed. The end of a batch removes them.
   std::deque<HttpConnection*> sending_;

@@ -6,9 +6,52 @@
 
 #include <algorithm>
 #include <cerrno>
+#include <cstring>
 #include <utility>
 
 namespace kv::api {
+namespace {
+
+constexpr absl::Duration kAcceptPause = absl::Milliseconds(100);  // An immediate retry would spin.
+
+struct Accepting : std::enable_shared_from_this<Accepting> {
+  Accepting(Descriptor socket, OnAccept callback)
+      : listener(std::move(socket)), accept(std::move(callback)) {}
+
+  void AcceptAll(EventLoop& loop) {
+    while (!paused) {
+      Descriptor socket(accept4(listener.get(), nullptr, nullptr, SOCK_NONBLOCK | SOCK_CLOEXEC));
+      if (socket.get() >= 0) {
+        accept(std::move(socket));
+      } else if (errno == EAGAIN) {
+        return;
+      } else if (errno != ECONNABORTED && errno != EINTR) {
+        accept(absl::ResourceExhaustedError(std::strerror(errno)));
+        paused = true;
+        loop.PostAfter(kAcceptPause, [weak = weak_from_this(), &loop] {
+          if (const auto self = weak.lock()) {
+            self->paused = false;
+            self->AcceptAll(loop);
+          }
+        });
+      }
+    }
+  }
+
+  const Descriptor listener;
+  const OnAccept accept;
+  bool paused = false;
+  std::unique_ptr<SocketWatch> watch;  // Ends before the socket.
+};
+
+}  // namespace
+
+std::shared_ptr<void> AcceptOn(EventLoop& loop, Descriptor listener, OnAccept accept) {
+  auto self = std::make_shared<Accepting>(std::move(listener), std::move(accept));
+  self->watch =
+      loop.Watch(self->listener.get(), [raw = self.get(), &loop] { raw->AcceptAll(loop); });
+  return self;
+}
 
 Socket::Socket(tls::Established connection)
     : descriptor_(std::move(connection.socket)), tls_(std::move(connection.stream)) {

@@ -1,18 +1,27 @@
-// The sockets of the client port and the peer port: how they move bytes, with or without TLS. No
-// function blocks.
+// The sockets of the client port and the peer port: how they accept connections, and how they move
+// bytes, with or without TLS. No function blocks.
 #pragma once
 
 #include <cstddef>
+#include <functional>
 #include <memory>
 #include <optional>
 #include <span>
 #include <string>
 #include <string_view>
 
+#include "absl/status/statusor.h"
 #include "base/descriptor.h"
+#include "server/runtime/event_loop.h"
 #include "server/tls/handshaker.h"
 
 namespace kv::api {
+
+// Passes each connection of `listener` to `accept`, on `loop`, until the result is destroyed.
+// Destroy it on the loop, or after the loop has stopped. `accept` gets an error if the process is
+// out of files or memory. Connections then wait in the kernel's queue for a moment.
+using OnAccept = std::function<void(absl::StatusOr<Descriptor>)>;
+[[nodiscard]] std::shared_ptr<void> AcceptOn(EventLoop& loop, Descriptor listener, OnAccept accept);
 
 // A connected socket. The destructor closes it. Not thread-safe.
 class Socket {

@@ -27,8 +27,7 @@ namespace {
 constexpr absl::Duration kLookupTick = absl::Milliseconds(100);
 constexpr int kLookupTimeoutMs = 1000;  // For one name server. Then the next one is asked.
 constexpr int kLookupReads = 16;        // More than a long answer by TCP takes.
-constexpr absl::Duration kAcceptAgain = absl::Milliseconds(100);
-constexpr int kEmptyReadsMax = 1000;  // Bounds the work for TLS records without content.
+constexpr int kEmptyReadsMax = 1000;    // Bounds the work for TLS records without content.
 // Bytes that the kernel takes before it sends them. The rest waits in the link, where urgent
 // messages can overtake it.
 constexpr int kUnsentInKernel = 128 << 10;
@@ -279,37 +278,6 @@ class Attempt final : public std::enable_shared_from_this<Attempt> {
 
 }  // namespace
 
-class TcpTransport::Listener final : public std::enable_shared_from_this<Listener> {
- public:
-  Listener(Descriptor socket, std::function<void(Descriptor)> accept)
-      : socket_(std::move(socket)), accept_(std::move(accept)) {}
-
-  void Begin(EventLoop& loop) {
-    watch_ = loop.Watch(socket_.get(), [this, &loop] { AcceptAll(loop); });
-  }
-
- private:
-  void AcceptAll(EventLoop& loop) {
-    while (true) {
-      Descriptor socket(accept4(socket_.get(), nullptr, nullptr, SOCK_NONBLOCK | SOCK_CLOEXEC));
-      if (socket.get() >= 0) {
-        accept_(std::move(socket));
-      } else if (errno == EAGAIN) {
-        return;
-      } else if (errno != ECONNABORTED && errno != EINTR) {
-        // The process is out of files or memory. Connections wait in the kernel's queue.
-        return loop.PostAfter(kAcceptAgain, [self = weak_from_this(), &loop] {
-          if (const auto listener = self.lock()) listener->AcceptAll(loop);
-        });
-      }
-    }
-  }
-
-  const Descriptor socket_;
-  const std::function<void(Descriptor)> accept_;
-  std::shared_ptr<void> watch_;
-};
-
 // One call of Dial. It may take several connections.
 struct TcpTransport::Dialing {
   EventLoop* loop;
@@ -381,9 +349,10 @@ void TcpTransport::OnHandshake(const std::shared_ptr<Dialing>& dialing,
 absl::StatusOr<int> TcpTransport::Listen(const std::string& text, Loop& loop, Accept accept) {
   ASSIGN_OR_RETURN(const Url url, ParseUrlOrSocket(text, 0));
   if (UsesTls(url) && credentials_ == nullptr) return NoKeys();
-  const auto on_socket = [this, url, &loop, accept](Descriptor socket) {
-    if (!UsesTls(url)) return accept(MakePipe({std::move(socket)}));
-    handshaker_->Accept(std::move(socket), /*plaintext_ok=*/!url.has_tls(),
+  const auto on_socket = [this, url, &loop, accept](absl::StatusOr<Descriptor> socket) {
+    if (!socket.ok()) return;
+    if (!UsesTls(url)) return accept(MakePipe({*std::move(socket)}));
+    handshaker_->Accept(*std::move(socket), /*plaintext_ok=*/!url.has_tls(),
                         [this, &loop, accept](absl::StatusOr<tls::Established> connection) {
                           if (!connection.ok()) return;
                           loop.Post([accept, pipe = MakePipe(*std::move(connection))]() mutable {
@@ -393,8 +362,7 @@ absl::StatusOr<int> TcpTransport::Listen(const std::string& text, Loop& loop, Ac
   };
   ASSIGN_OR_RETURN(api::Listeners listeners, api::OpenListeners(url));
   for (Descriptor& socket : listeners.sockets) {
-    listeners_.push_back(std::make_shared<Listener>(std::move(socket), on_socket));
-    listeners_.back()->Begin(AsEventLoop(loop));
+    listeners_.push_back(api::AcceptOn(AsEventLoop(loop), std::move(socket), on_socket));
   }
   return listeners.port;
 }

@@ -27,7 +27,6 @@ class TcpTransport final : public Transport {
   void StopListening() override;
 
  private:
-  class Listener;
   struct Dialing;
 
   bool UsesTls(const Url& url) const;
@@ -38,7 +37,7 @@ class TcpTransport final : public Transport {
 
   const tls::Credentials* const credentials_ = nullptr;
   std::unique_ptr<tls::Handshaker> handshaker_;  // Null without credentials.
-  std::vector<std::shared_ptr<Listener>> listeners_;
+  std::vector<std::shared_ptr<void>> listeners_;
 };
 
 }  // namespace kv

@@ -33,6 +33,7 @@
 
 #include "base/standard_files.h"
 #include "base/status.h"
+#include "base/text.h"
 #include "server/config/config.h"
 #include "server/process/process_log.h"
 #include "server/server.h"
@@ -106,13 +107,7 @@ std::vector<std::string> Resolve(const std::string& host) {
 kv::ConfigSources Sources(int argc, char** argv, SettingsFiles* files) {
   kv::ConfigSources sources;
   sources.arguments.assign(argv + 1, argv + argc);
-  for (char** entry = environ; *entry != nullptr; ++entry) {
-    const std::string text = *entry;
-    const size_t equals = text.find('=');
-    if (equals != std::string::npos) {
-      sources.environment[text.substr(0, equals)] = text.substr(equals + 1);
-    }
-  }
+  sources.environment = kv::ProcessVariables();
   sources.read_file = [files](const std::string& path) { return files->Read(path); };
   sources.exists = [](const std::string& path) { return access(path.c_str(), F_OK) == 0; };
   sources.resolve = Resolve;

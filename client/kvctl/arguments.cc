@@ -16,11 +16,10 @@ std::optional<int64_t> ParseInt(std::string_view text) {
 
 // Returns the expected form if `text` is not a valid value of this type.
 std::optional<std::string> WhyInvalid(FlagType type, const std::string& text) {
-  bool flag = false;
   absl::Duration duration;
   switch (type) {
     case FlagType::kBool:
-      if (!ParseBool(text, flag)) return "use true or false";
+      if (!ParseBool(text)) return "use true or false";
       break;
     case FlagType::kInt:
       if (!ParseInt(text)) return "use a whole number";
@@ -67,14 +66,6 @@ std::string_view TypeName(FlagType type) {
   return "";
 }
 
-std::string EnvironmentName(std::string_view prefix, std::string_view flag) {
-  std::string name = std::string(prefix) + "_";
-  for (char c : flag) {
-    name += c == '-' ? '_' : (c >= 'a' && c <= 'z' ? static_cast<char>(c - 'a' + 'A') : c);
-  }
-  return name;
-}
-
 const Command* FindChild(const Command& parent, std::string_view name) {
   for (const Command& child : parent.children) {
     if (child.name == name) return &child;
@@ -105,19 +96,6 @@ std::vector<const Command*> CommandChain(const Command& root, std::string_view p
 
 }  // namespace
 
-bool ParseBool(std::string_view text, bool& value) {
-  for (std::string_view word : {"1", "t", "T", "TRUE", "true", "True"}) {
-    if (text == word) return value = true;
-  }
-  for (std::string_view word : {"0", "f", "F", "FALSE", "false", "False"}) {
-    if (text == word) {
-      value = false;
-      return true;
-    }
-  }
-  return false;
-}
-
 bool Arguments::Given(std::string_view flag) const { return given_.contains(flag); }
 
 const std::string& Arguments::String(std::string_view flag) const {
@@ -127,8 +105,7 @@ const std::string& Arguments::String(std::string_view flag) const {
 }
 
 bool Arguments::Bool(std::string_view flag) const {
-  bool value = false;
-  return ParseBool(String(flag), value) && value;
+  return ParseBool(String(flag)).value_or(false);
 }
 
 int64_t Arguments::Int(std::string_view flag) const { return ParseInt(String(flag)).value_or(0); }
@@ -136,19 +113,6 @@ int64_t Arguments::Int(std::string_view flag) const { return ParseInt(String(fla
 absl::Duration Arguments::Duration(std::string_view flag) const {
   absl::Duration value;
   return absl::ParseDuration(String(flag), &value) ? value : absl::ZeroDuration();
-}
-
-std::vector<std::string> SplitAtCommas(std::string_view text) {
-  std::vector<std::string> parts;
-  while (!text.empty()) {
-    size_t comma = text.find(',');
-    std::string_view part = text.substr(0, comma);
-    while (part.starts_with(' ')) part.remove_prefix(1);
-    while (part.ends_with(' ')) part.remove_suffix(1);
-    if (!part.empty()) parts.emplace_back(part);
-    text = comma == std::string_view::npos ? "" : text.substr(comma + 1);
-  }
-  return parts;
 }
 
 std::vector<std::string> Arguments::Strings(std::string_view flag) const {
@@ -302,9 +266,8 @@ absl::StatusOr<Arguments> Parse(const Command& root, const std::vector<Flag>& gl
 }
 
 absl::Status AddEnvironment(const Command& root, const std::vector<Flag>& global,
-                            const std::map<std::string, std::string>& environment,
-                            std::string_view prefix, Arguments& arguments,
-                            std::vector<std::string>& warnings) {
+                            const Variables& environment, std::string_view prefix,
+                            Arguments& arguments, std::vector<std::string>& warnings) {
   std::vector<Flag> inherited = global;
   std::vector<const Command*> chain = CommandChain(root, arguments.path);
   for (size_t i = 0; i + 1 < chain.size(); ++i) {
@@ -313,7 +276,7 @@ absl::Status AddEnvironment(const Command& root, const std::vector<Flag>& global
   const Arguments on_command_line = arguments;
   std::set<std::string> known;
   for (const Flag& flag : inherited) {
-    std::string name = EnvironmentName(prefix, flag.name);
+    std::string name = VariableOf(prefix, flag.name);
     known.insert(name);
     auto found = environment.find(name);
     if (found == environment.end() || found->second.empty()) continue;

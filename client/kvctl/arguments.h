@@ -6,7 +6,6 @@
 // keys and values are arbitrary bytes.
 #pragma once
 
-#include <charconv>
 #include <cstdint>
 #include <functional>
 #include <map>
@@ -18,6 +17,8 @@
 #include "absl/status/status.h"
 #include "absl/status/statusor.h"
 #include "absl/time/time.h"
+#include "base/status.h"
+#include "base/text.h"
 
 namespace kv::kvctl {
 
@@ -25,15 +26,6 @@ namespace kv::kvctl {
 inline absl::Status Refused(std::string text,
                             absl::StatusCode code = absl::StatusCode::kInvalidArgument) {
   return absl::Status(code, text);
-}
-
-// The whole of `text` as a number; nullopt if it is none or does not fit.
-template <typename Number>
-std::optional<Number> ParseNumber(std::string_view text, int base = 10) {
-  Number number = 0;
-  const auto [end, error] = std::from_chars(text.data(), text.data() + text.size(), number, base);
-  if (error != std::errc() || end != text.data() + text.size()) return std::nullopt;
-  return number;
 }
 
 enum class FlagType { kBool, kInt, kString, kStrings, kDuration };
@@ -49,9 +41,6 @@ struct Flag {
   // set the same thing in another way.
   std::vector<std::string_view> overridden_by = {};
 };
-
-// Splits a list at its commas, trims spaces and drops empty parts.
-std::vector<std::string> SplitAtCommas(std::string_view text);
 
 class Arguments;
 
@@ -102,12 +91,8 @@ absl::StatusOr<Arguments> Parse(const Command& root, const std::vector<Flag>& gl
 // overrides its variable. Fails if a variable that is used has an invalid value. Adds a warning for
 // each unknown variable that begins with the prefix.
 absl::Status AddEnvironment(const Command& root, const std::vector<Flag>& global,
-                            const std::map<std::string, std::string>& environment,
-                            std::string_view prefix, Arguments& arguments,
-                            std::vector<std::string>& warnings);
-
-// Accepts the spellings that Go accepts. Returns false if `text` is none of them.
-bool ParseBool(std::string_view text, bool& value);
+                            const Variables& environment, std::string_view prefix,
+                            Arguments& arguments, std::vector<std::string>& warnings);
 
 // The text that --help prints for the command in `arguments`.
 std::string Help(const Command& root, const std::vector<Flag>& global, const Arguments& arguments);

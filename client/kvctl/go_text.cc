@@ -8,15 +8,18 @@
 #include <array>
 #include <cmath>
 #include <iterator>
+#include <nlohmann/json.hpp>
+
+#include "absl/strings/ascii.h"
+#include "absl/strings/escaping.h"
+#include "absl/strings/str_replace.h"
+#include "base/text.h"
 
 namespace kv::kvctl {
 namespace {
 
 namespace protobuf = google::protobuf;
 using protobuf::FieldDescriptor;
-
-constexpr std::string_view kBase64 =
-    "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
 
 // False for control and format characters, separators except the space, and private use.
 bool Printable(uint32_t point) {
@@ -115,7 +118,7 @@ std::string FieldName(const FieldDescriptor* field) {
   std::string name;
   bool begins = true;
   for (char c : field->name()) {
-    if (c != '_') name += begins && c >= 'a' && c <= 'z' ? static_cast<char>(c - 'a' + 'A') : c;
+    if (c != '_') name += begins ? absl::ascii_toupper(static_cast<unsigned char>(c)) : c;
     begins = c == '_';
   }
   if (name.ends_with("Id")) name.back() = 'D';
@@ -157,22 +160,6 @@ void AppendFieldLines(std::string& out, const protobuf::Message& message, bool h
 
 }  // namespace
 
-Rune FirstRune(std::string_view text) {
-  auto byte = [&](size_t i) { return static_cast<uint8_t>(text[i]); };
-  Rune bad{.point = byte(0), .bytes = 1, .valid = false};
-  if (byte(0) < 0x80) return {.point = byte(0), .bytes = 1, .valid = true};
-  size_t bytes = byte(0) >= 0xF0 ? 4 : byte(0) >= 0xE0 ? 3 : byte(0) >= 0xC2 ? 2 : 0;
-  if (bytes == 0 || byte(0) > 0xF4 || text.size() < bytes) return bad;
-  uint32_t point = byte(0) & (0xFFu >> (bytes + 1));
-  for (size_t i = 1; i < bytes; ++i) {
-    if ((byte(i) & 0xC0) != 0x80) return bad;
-    point = point << 6 | (byte(i) & 0x3Fu);
-  }
-  constexpr std::array<uint32_t, 5> kLeast = {0, 0, 0x80, 0x800, 0x10000};
-  if (point < kLeast[bytes] || point > 0x10FFFF || (point >= 0xD800 && point <= 0xDFFF)) return bad;
-  return {.point = point, .bytes = bytes, .valid = true};
-}
-
 std::string GoJson(const protobuf::Message& message, bool hex_ids) {
   std::string out;
   AppendJson(out, message, hex_ids);
@@ -186,47 +173,23 @@ std::string FieldLines(const protobuf::Message& message, bool hex, std::string_v
 }
 
 std::string GoJsonString(std::string_view text) {
-  std::string out = "\"";
-  while (!text.empty()) {
-    Rune rune = FirstRune(text);
-    std::string_view raw = text.substr(0, rune.bytes);
-    text.remove_prefix(rune.bytes);
-    if (!rune.valid) {
-      out += "\\ufffd";
-      continue;
-    }
-    switch (rune.point) {
-      case '"':
-        out += "\\\"";
-        break;
-      case '\\':
-        out += "\\\\";
-        break;
-      case '\b':
-        out += "\\b";
-        break;
-      case '\f':
-        out += "\\f";
-        break;
-      case '\n':
-        out += "\\n";
-        break;
-      case '\r':
-        out += "\\r";
-        break;
-      case '\t':
-        out += "\\t";
-        break;
-      default:
-        if (rune.point < 0x20 || rune.point == '<' || rune.point == '>' || rune.point == '&' ||
-            rune.point == 0x2028 || rune.point == 0x2029) {
-          fmt::format_to(std::back_inserter(out), "\\u{:04x}", rune.point);
-        } else {
-          out += raw;
-        }
-    }
+  std::string out;
+  while (true) {
+    const size_t valid = Utf8Bytes(text);
+    const std::string quoted = nlohmann::json(text.substr(0, valid)).dump();
+    out.append(quoted, 1, quoted.size() - 2);
+    if (valid == text.size()) break;
+    out += "\\ufffd";  // Go replaces each invalid byte.
+    text.remove_prefix(valid + 1);
   }
-  return out + "\"";
+  // Go also escapes the characters that have a meaning in HTML and JavaScript.
+  absl::StrReplaceAll({{"<", "\\u003c"},
+                       {">", "\\u003e"},
+                       {"&", "\\u0026"},
+                       {"\u2028", "\\u2028"},
+                       {"\u2029", "\\u2029"}},
+                      &out);
+  return "\"" + out + "\"";
 }
 
 std::string GoQuoted(std::string_view text) {
@@ -305,55 +268,16 @@ std::string HumanBytes(uint64_t bytes) {
 }
 
 std::string Base64(std::string_view bytes) {
-  std::string out;
-  out.reserve((bytes.size() + 2) / 3 * 4);
-  for (size_t i = 0; i < bytes.size(); i += 3) {
-    uint32_t group = 0;
-    size_t count = std::min<size_t>(3, bytes.size() - i);
-    for (size_t j = 0; j < 3; ++j) {
-      group = group << 8 | (j < count ? static_cast<uint8_t>(bytes[i + j]) : 0u);
-    }
-    for (size_t j = 0; j < 4; ++j) {
-      out += j <= count ? kBase64[group >> (18 - 6 * j) & 63] : '=';
-    }
-  }
-  return out;
+  return absl::Base64Escape({bytes.data(), bytes.size()});
 }
 
 std::optional<std::string> FromBase64(std::string_view text) {
-  static constexpr auto kValues = [] {
-    std::array<int8_t, 256> values{};
-    values.fill(-1);
-    for (size_t i = 0; i < kBase64.size(); ++i) {
-      values[static_cast<uint8_t>(kBase64[i])] = static_cast<int8_t>(i);
-    }
-    return values;
-  }();
-  if (text.size() % 4 != 0) return std::nullopt;
-  size_t padding = text.ends_with("==") ? 2 : text.ends_with("=") ? 1 : 0;
-  size_t digits = text.size() - padding;
-  std::string out;
-  out.reserve(text.size() / 4 * 3);
-  uint32_t group = 0;
-  for (size_t i = 0; i < digits; ++i) {
-    int8_t value = kValues[static_cast<uint8_t>(text[i])];
-    if (value < 0) return std::nullopt;
-    group = group << 6 | static_cast<uint32_t>(value);
-    if (i % 4 == 3) {
-      for (int shift : {16, 8, 0}) out += static_cast<char>(group >> shift & 0xFF);
-      group = 0;
-    }
+  std::string bytes;
+  // Abseil also accepts spaces, missing padding, and unused bits that are not zero.
+  if (!absl::Base64Unescape({text.data(), text.size()}, &bytes) || Base64(bytes) != text) {
+    return std::nullopt;
   }
-  // The unused bits must be zero. Otherwise several texts would decode to the same bytes.
-  if (padding == 2) {
-    if ((group & 0xF) != 0) return std::nullopt;
-    out += static_cast<char>(group >> 4 & 0xFF);
-  } else if (padding == 1) {
-    if ((group & 0x3) != 0) return std::nullopt;
-    out += static_cast<char>(group >> 10 & 0xFF);
-    out += static_cast<char>(group >> 2 & 0xFF);
-  }
-  return out;
+  return bytes;
 }
 
 }  // namespace kv::kvctl

@@ -12,14 +12,6 @@
 
 namespace kv::kvctl {
 
-// One UTF-8 character. Surrogates and over-long encodings are invalid, as in Go.
-struct Rune {
-  uint32_t point = 0;
-  size_t bytes = 1;
-  bool valid = false;  // If false, `point` is the first byte.
-};
-Rune FirstRune(std::string_view text);  // `text` is not empty.
-
 // A range of code points; `last` belongs to it.
 struct RuneSpan {
   uint32_t first, last;

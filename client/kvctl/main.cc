@@ -5,7 +5,6 @@
 #include <cstdio>
 #include <cstdlib>
 #include <cstring>
-#include <map>
 #include <string>
 #include <vector>
 
@@ -15,20 +14,8 @@
 #include "client/kvctl/completion.h"
 #include "client/kvctl/session.h"
 
-extern char** environ;
-
 namespace kv::kvctl {
 namespace {
-
-std::map<std::string, std::string> Environment() {
-  std::map<std::string, std::string> all;
-  for (char** entry = environ; *entry != nullptr; ++entry) {
-    std::string text = *entry;
-    size_t equals = text.find('=');
-    if (equals != std::string::npos) all.emplace(text.substr(0, equals), text.substr(equals + 1));
-  }
-  return all;
-}
 
 int FailBadly(const absl::Status& status) { return Fail(kError, Text(status)); }
 
@@ -54,7 +41,7 @@ int Run(const std::vector<std::string>& words) {
   if (!arguments->command->offline) {
     std::vector<std::string> warnings;
     absl::Status status =
-        AddEnvironment(Root(), GlobalFlags(), Environment(), "KVCTL", *arguments, warnings);
+        AddEnvironment(Root(), GlobalFlags(), ProcessVariables(), "KVCTL", *arguments, warnings);
     for (const std::string& warning : warnings) Warn(warning);
     if (!status.ok()) return FailBadly(status);
   }

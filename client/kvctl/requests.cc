@@ -2,19 +2,13 @@
 
 #include <fmt/format.h>
 
+#include "absl/strings/ascii.h"
 #include "client/kvctl/session.h"
 
 namespace kv::kvctl {
 namespace {
 
 constexpr char kZero = '\0';
-
-std::string Upper(std::string text) {
-  for (char& c : text) {
-    if (c >= 'a' && c <= 'z') c = static_cast<char>(c - 'a' + 'A');
-  }
-  return text;
-}
 
 // Sets key and range end from the arguments <key> [range_end], --prefix and --from-key.
 template <typename Request>
@@ -44,7 +38,7 @@ absl::Status SetRange(const Arguments& arguments, Request& request) {
 }
 
 absl::Status SetSort(const Arguments& arguments, pb::RangeRequest& request) {
-  std::string order = Upper(arguments.String("order"));
+  std::string order = absl::AsciiStrToUpper(arguments.String("order"));
   if (order == "ASCEND") {
     request.set_sort_order(pb::RangeRequest::ASCEND);
   } else if (order == "DESCEND") {
@@ -53,7 +47,7 @@ absl::Status SetSort(const Arguments& arguments, pb::RangeRequest& request) {
     return Refused("bad sort order " + arguments.String("order") + "; use ASCEND or DESCEND",
                    absl::StatusCode::kUnimplemented);
   }
-  std::string target = Upper(arguments.String("sort-by"));
+  std::string target = absl::AsciiStrToUpper(arguments.String("sort-by"));
   if (target == "CREATE") {
     request.set_sort_target(pb::RangeRequest::CREATE);
   } else if (target == "MODIFY") {

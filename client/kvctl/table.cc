@@ -2,6 +2,8 @@
 
 #include <algorithm>
 
+#include "absl/strings/ascii.h"
+#include "base/text.h"
 #include "client/kvctl/go_text.h"
 
 namespace kv::kvctl {
@@ -26,11 +28,7 @@ size_t Width(std::string_view text) {
 std::string Table(const Row& head, const std::vector<Row>& rows) {
   Row titles;
   for (const std::string& name : head) {
-    std::string title;
-    for (char c : name) {
-      title += c == '_' ? ' ' : (c >= 'a' && c <= 'z' ? static_cast<char>(c - 'a' + 'A') : c);
-    }
-    titles.push_back(title);
+    std::ranges::replace(titles.emplace_back(absl::AsciiStrToUpper(name)), '_', ' ');
   }
   auto trimmed = [](std::string_view cell) {
     while (cell.starts_with(' ')) cell.remove_prefix(1);
@@ -74,9 +72,7 @@ std::string Columns(const Row& head, const std::vector<Row>& rows, size_t left,
                     const Row& colours) {
   std::vector<size_t> widths(head.size());
   std::vector<Row> all = {head};
-  for (std::string& title : all[0]) {
-    for (char& c : title) c = c >= 'a' && c <= 'z' ? static_cast<char>(c - 'a' + 'A') : c;
-  }
+  for (std::string& title : all[0]) absl::AsciiStrToUpper(&title);
   all.insert(all.end(), rows.begin(), rows.end());
   for (const Row& row : all) {
     for (size_t i = 0; i < row.size(); ++i) widths[i] = std::max(widths[i], Width(row[i]));

@@ -2,15 +2,14 @@
 
 #include <fmt/format.h>
 
+#include "absl/strings/ascii.h"
 #include "client/kvctl/requests.h"
 #include "client/kvctl/session.h"
 
 namespace kv::kvctl {
 namespace {
 
-bool IsSpace(char c) {
-  return c == ' ' || c == '\t' || c == '\r' || c == '\n' || c == '\f' || c == '\v';
-}
+bool IsSpace(char c) { return absl::ascii_isspace(static_cast<unsigned char>(c)); }
 
 void SkipSpace(std::string_view& text) {
   while (!text.empty() && IsSpace(text[0])) text.remove_prefix(1);
@@ -207,12 +206,9 @@ absl::StatusOr<pb::RequestOp> ParseOperation(std::string_view line) {
   auto refuse = [&](absl::StatusCode code, std::string_view why) {
     return Refused(fmt::format("invalid txn request: {}: {}", line, why), code);
   };
-  auto because = [&](const absl::Status& status) {
-    return refuse(status.code(), {status.message().data(), status.message().size()});
-  };
+  auto because = [&](const absl::Status& status) { return refuse(status.code(), Message(status)); };
   auto unreadable = [&](const absl::Status& status) {
-    return refuse(absl::StatusCode::kOutOfRange,
-                  {status.message().data(), status.message().size()});
+    return refuse(absl::StatusCode::kOutOfRange, Message(status));
   };
   if (!words.ok()) return unreadable(words.status());
   static const Command commands = {.name = "txn",

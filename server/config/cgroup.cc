@@ -3,11 +3,10 @@
 #include <fmt/format.h>
 
 #include <algorithm>
-#include <charconv>
 #include <string_view>
 #include <vector>
 
-#include "server/config/values.h"
+#include "base/text.h"
 
 namespace kv {
 namespace {
@@ -17,13 +16,6 @@ using ReadText = std::function<absl::StatusOr<std::string>(const std::string& pa
 constexpr std::string_view kMount = "/sys/fs/cgroup";
 // In version 1, a larger value means "no limit".
 constexpr uint64_t kMemoryMax = uint64_t{1} << 60;
-
-std::optional<uint64_t> Number(std::string_view text) {
-  uint64_t number = 0;
-  const auto [end, error] = std::from_chars(text.data(), text.data() + text.size(), number);
-  if (error != std::errc() || end != text.data() + text.size()) return std::nullopt;
-  return number;
-}
 
 std::vector<std::string> Words(const ReadText& read_file, const std::string& path) {
   const absl::StatusOr<std::string> text = read_file(path);
@@ -54,10 +46,12 @@ void ReadVersion2(const ReadText& read_file, std::string_view path, CgroupLimits
   for (const std::string& group : Upwards(path)) {
     const std::string folder = fmt::format("{}{}", kMount, group);
     for (const std::string& word : Words(read_file, folder + "/memory.max")) {
-      Lower(limits.memory_bytes, Number(word));  // "max" means no limit.
+      Lower(limits.memory_bytes, ParseNumber<uint64_t>(word));  // "max" means no limit.
     }
     const std::vector<std::string> quota = Words(read_file, folder + "/cpu.max");
-    if (quota.size() == 2) LowerByQuota(limits.millicpus, Number(quota[0]), Number(quota[1]));
+    if (quota.size() == 2)
+      LowerByQuota(limits.millicpus, ParseNumber<uint64_t>(quota[0]),
+                   ParseNumber<uint64_t>(quota[1]));
   }
 }
 
@@ -65,7 +59,8 @@ void ReadVersion1(const ReadText& read_file, std::string_view controller, std::s
                   CgroupLimits& limits) {
   const auto number = [&read_file](const std::string& file) -> std::optional<uint64_t> {
     const std::vector<std::string> words = Words(read_file, file);
-    return words.empty() ? std::nullopt : Number(words.front());  // -1 means no limit.
+    return words.empty() ? std::nullopt
+                         : ParseNumber<uint64_t>(words.front());  // -1 means no limit.
   };
   for (const std::string& group : Upwards(path)) {
     const std::string folder = fmt::format("{}/{}{}", kMount, controller, group);

@@ -38,7 +38,7 @@ Url EtcdDefaultPeerUrl() { return {"localhost", 2380}; }
 // Whether a flag that kvd refuses is empty or has a default value of etcd.
 bool IsEtcdDefault(const Flag& flag, std::string_view value) {
   if (value.empty()) return true;
-  if (flag.kind == FlagKind::kSwitch) return ReadBool(value) == ReadBool(flag.fallback);
+  if (flag.kind == FlagKind::kSwitch) return ParseBool(value) == ParseBool(flag.fallback);
   if (flag.kind == FlagKind::kDuration) {
     return ParseGoDuration(value) == ParseGoDuration(flag.fallback);
   }
@@ -49,9 +49,8 @@ absl::Status Apply(const Flag& flag, const Given& given, Config& config) {
   const bool secret = flag.name == "discovery-user" || flag.name == "discovery-password";
   const std::string setting =
       secret ? given.origin : fmt::format("{}=\"{}\"", given.origin, given.value);
-  if (flag.kind == FlagKind::kSwitch) {
-    const absl::Status status = ReadBool(given.value).status();
-    if (!status.ok()) return Wrong(fmt::format("{}: {}", setting, Message(status)));
+  if (flag.kind == FlagKind::kSwitch && !ParseBool(given.value)) {
+    return Wrong(setting + ": must be true or false");
   }
   if (flag.stance == FlagStance::kRefused) {
     if (IsEtcdDefault(flag, given.value)) return absl::OkStatus();

@@ -11,7 +11,6 @@
 
 #include <cstdint>
 #include <functional>
-#include <map>
 #include <optional>
 #include <string>
 #include <string_view>
@@ -19,6 +18,7 @@
 
 #include "absl/status/statusor.h"
 #include "absl/time/time.h"
+#include "base/text.h"
 #include "base/url.h"
 #include "server/cluster/stopping.h"
 #include "server/node/node.h"
@@ -132,7 +132,7 @@ struct Config {
 // the process (cgroup.h) and, under Kubernetes, the namespace.
 struct ConfigSources {
   std::vector<std::string> arguments;  // Without the program's name.
-  std::map<std::string, std::string, std::less<>> environment;
+  Variables environment;
   std::function<absl::StatusOr<std::string>(const std::string& path)> read_file;
   std::function<bool(const std::string& path)> exists = [](const std::string&) { return false; };
   // The addresses of a host, in any form that can be compared.

@@ -4,7 +4,6 @@
 #include <fmt/ranges.h>
 
 #include <algorithm>
-#include <charconv>
 #include <map>
 #include <set>
 #include <utility>
@@ -117,12 +116,11 @@ absl::Status ReadPath(std::string_view text, std::string& target) {
 
 // Reads NAME=CLUSTER, which "kvctl recover plan" prints.
 absl::Status ReadForce(std::string_view text, Config& config) {
-  if (!ReadBool(text).value_or(true)) return absl::OkStatus();  // etcd's default value.
+  if (!ParseBool(text).value_or(true)) return absl::OkStatus();  // etcd's default value.
   const size_t equals = text.rfind('=');
   const std::string_view id = equals == std::string_view::npos ? "" : text.substr(equals + 1);
-  const auto [end, error] =
-      std::from_chars(id.data(), id.data() + id.size(), config.force_cluster_id, 16);
-  if (error != std::errc() || end != id.data() + id.size() || config.force_cluster_id == 0) {
+  config.force_cluster_id = ParseNumber<uint64_t>(id, 16).value_or(0);
+  if (config.force_cluster_id == 0) {
     return Wrong(
         "must be NAME=CLUSTER: the surviving member and the id of the lost cluster; \"kvctl "
         "recover plan\" prints both");

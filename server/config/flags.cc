@@ -281,9 +281,8 @@ Flags UsedFlags(Config& config) {
        kLogging, "stderr", Into(config, ReadLogOutputs)},
       {"enable-log-rotation", kUsed, kSwitch, "start a new log file when the current one is full",
        kLogging, "false",
-       [&config](std::string_view text) -> absl::Status {
-         ASSIGN_OR_RETURN(const bool on, ReadBool(text));
-         if (on) config.logging.rotation = LogRotation();
+       [&config](std::string_view text) {
+         if (ParseBool(text) == true) config.logging.rotation = LogRotation();
          return absl::OkStatus();
        }},
       {"log-rotation-config-json", kUsed, kValue,
@@ -416,14 +415,6 @@ const Flag* FindFlag(const Flags& flags, std::string_view name) {
   constexpr std::string_view kOld = "experimental-";
   if (!name.starts_with(kOld) || name.substr(kOld.size()).starts_with(kOld)) return nullptr;
   return FindFlag(flags, name.substr(kOld.size()));
-}
-
-std::string VariableOf(std::string_view flag) {
-  std::string name = "KVD_";
-  for (const char c : flag) {
-    name += c == '-' ? '_' : static_cast<char>(c >= 'a' && c <= 'z' ? c - 'a' + 'A' : c);
-  }
-  return name;
 }
 
 std::string FlagsHelp(const Flags& flags) {

@@ -40,10 +40,17 @@ FlagReader Into(Target& target, Read read, Limits... limits) {
   return
       [&target, read, limits...](std::string_view text) { return read(text, limits..., target); };
 }
-inline FlagReader Into(std::string& target) { return Into(target, ReadString); }
-template <typename Bool>
-FlagReader Into(Bool& target) {
-  return Into(target, ReadSwitch<Bool>);
+// For a string, and for a switch. The value of a switch is checked before its reader is called.
+template <typename Target>
+FlagReader Into(Target& target) {
+  return [&target](std::string_view text) {
+    if constexpr (std::is_same_v<Target, std::string>) {
+      target = text;
+    } else {
+      target = ParseBool(text).value_or(false);
+    }
+    return absl::OkStatus();
+  };
 }
 template <typename Number>
 FlagReader IntoNumber(Number& target, std::type_identity_t<Number> low,
@@ -84,8 +91,6 @@ const Flag* FindFlag(const Flags& flags, std::string_view name);
 // Interprets --auto-compaction-retention according to --auto-compaction-mode. Errors name both.
 absl::Status ReadAutoCompaction(Config& config);
 
-// The environment variable of a flag: KVD_DATA_DIR for data-dir.
-std::string VariableOf(std::string_view flag);
 // The output of kvd --help.
 std::string FlagsHelp(const Flags& flags);
 

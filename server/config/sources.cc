@@ -85,9 +85,9 @@ std::string UnknownVariable(const Flags& flags, std::string_view variable, std::
   // The scripts of Bitnami's image enable users with ETCD_ROOT_PASSWORD.
   const std::string_view nearest =
       name == "root-password" ? "auth-root-password-file" : NearestFlag(flags, name);
-  return fmt::format(
-      "{} is ignored, because kvd has no such setting; {}", variable,
-      nearest.empty() ? "see kvd --help" : fmt::format("did you mean {}?", VariableOf(nearest)));
+  return fmt::format("{} is ignored, because kvd has no such setting; {}", variable,
+                     nearest.empty() ? "see kvd --help"
+                                     : fmt::format("did you mean {}?", VariableOf("KVD", nearest)));
 }
 
 // Returns "name" for --name, -name and --name=value, and nothing for an argument without a dash.
@@ -257,7 +257,8 @@ absl::StatusOr<Arguments> ReadArguments(const Flags& flags,
   Arguments result;
   const auto is_on = [](std::string_view argument) {
     const size_t equals = argument.find('=');
-    return equals == std::string_view::npos || ReadBool(argument.substr(equals + 1)).value_or(true);
+    return equals == std::string_view::npos ||
+           ParseBool(argument.substr(equals + 1)).value_or(true);
   };
   for (const std::string& argument : arguments) {
     result.help |= FlagName(argument) == "h" || FlagName(argument) == "help";
@@ -291,9 +292,8 @@ absl::StatusOr<Arguments> ReadArguments(const Flags& flags,
   return result;
 }
 
-Settings ReadEnvironment(const Flags& flags,
-                         const std::map<std::string, std::string, std::less<>>& environment,
-                         std::string_view prefix, std::vector<std::string>& warnings) {
+Settings ReadEnvironment(const Flags& flags, const Variables& environment, std::string_view prefix,
+                         std::vector<std::string>& warnings) {
   Settings result;
   for (const auto& [variable, value] : environment) {
     if (value.empty() || !variable.starts_with(prefix)) continue;

@@ -37,9 +37,8 @@ absl::StatusOr<Arguments> ReadArguments(const Flags& flags,
 
 // Reads the variables that begin with `prefix`. An empty variable counts as not set. Adds warnings
 // about variables that look like settings but are not.
-Settings ReadEnvironment(const Flags& flags,
-                         const std::map<std::string, std::string, std::less<>>& environment,
-                         std::string_view prefix, std::vector<std::string>& warnings);
+Settings ReadEnvironment(const Flags& flags, const Variables& environment, std::string_view prefix,
+                         std::vector<std::string>& warnings);
 
 // `text` is the content of the file. `path` is used in messages only. An empty value counts as not
 // set, so that the sample file of etcd works. Unknown and repeated keys, which etcd accepts, become

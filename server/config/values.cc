@@ -12,7 +12,6 @@
 
 #include "absl/strings/str_replace.h"
 #include "base/status.h"
-#include "server/http/grpc_wire.h"
 
 namespace kv {
 namespace {
@@ -103,22 +102,10 @@ absl::Status ReadNearestDuration(std::string_view text, absl::Duration low,
                               absl::FormatDuration(target)));
 }
 
-std::vector<std::string> Split(std::string_view text, char separator) {
-  std::vector<std::string> parts;
-  while (true) {
-    const size_t at = text.find(separator);
-    parts.emplace_back(text.substr(0, at));
-    if (at == std::string_view::npos) return parts;
-    text.remove_prefix(at + 1);
-  }
-}
-
 std::vector<std::string> SplitList(std::string_view text) {
-  std::vector<std::string> items;
-  std::set<std::string> seen = {""};
-  for (const std::string& part : Split(text, ',')) {
-    if (seen.emplace(Trim(part)).second) items.emplace_back(Trim(part));
-  }
+  std::vector<std::string> items = SplitAtCommas(text);
+  std::set<std::string> seen;
+  std::erase_if(items, [&seen](const std::string& item) { return !seen.insert(item).second; });
   return items;
 }
 
@@ -128,12 +115,6 @@ absl::Status ReadAllowed(std::string_view text, std::vector<std::string>& target
   if (!target.empty()) return absl::OkStatus();
   if (text.empty()) return Adjusted("the list is empty, so kvd allows everything");
   return Wrong("has only empty entries");
-}
-
-std::string_view Trim(std::string_view text) {
-  const size_t first = text.find_first_not_of(" \t\r\n");
-  if (first == std::string_view::npos) return "";
-  return text.substr(first, text.find_last_not_of(" \t\r\n") - first + 1);
 }
 
 bool IsWildcard(const Url& url) { return url.host == "0.0.0.0" || url.host == "::"; }
@@ -173,10 +154,10 @@ absl::Status ReadListenUrls(std::string_view text, std::vector<Url>& target) {
 }
 
 absl::Status CheckName(std::string_view name) {
-  const bool good = !name.empty() && name.size() <= kNameBytesMax && api::IsUtf8(name) &&
-                    std::ranges::none_of(name, [](unsigned char c) {
-                      return c < ' ' || c == 0x7f || c == ',' || c == '=';
-                    });
+  const bool good =
+      !name.empty() && name.size() <= kNameBytesMax && Utf8Bytes(name) == name.size() &&
+      std::ranges::none_of(
+          name, [](unsigned char c) { return c < ' ' || c == 0x7f || c == ',' || c == '='; });
   if (good) return absl::OkStatus();
   return Wrong(
       fmt::format("must be 1 to {} bytes of printable UTF-8 without comma and =", kNameBytesMax));
@@ -190,21 +171,6 @@ absl::Status ReadFraction(std::string_view text, uint64_t& percent) {
     return Wrong("must be a number from 0.05 to 0.9 with at most two decimals");
   }
   percent = static_cast<uint64_t>(digits);
-  return absl::OkStatus();
-}
-
-absl::StatusOr<bool> ReadBool(std::string_view text) {
-  for (const std::string_view word : {"true", "True", "TRUE", "t", "T", "1"}) {
-    if (text == word) return true;
-  }
-  for (const std::string_view word : {"false", "False", "FALSE", "f", "F", "0"}) {
-    if (text == word) return false;
-  }
-  return Wrong("must be true or false");
-}
-
-absl::Status ReadString(std::string_view text, std::string& target) {
-  target = text;
   return absl::OkStatus();
 }
 

@@ -14,7 +14,7 @@
 #include "absl/status/status.h"
 #include "absl/status/statusor.h"
 #include "absl/time/time.h"
-#include "base/status.h"
+#include "base/text.h"
 #include "server/config/config.h"
 
 namespace kv {
@@ -62,20 +62,11 @@ absl::Status ReadDuration(std::string_view text, absl::Duration low, absl::Durat
 absl::Status ReadNearestDuration(std::string_view text, absl::Duration low, absl::Duration& target);
 // Reads 0.05 to 0.9 and returns it as a percentage.
 absl::Status ReadFraction(std::string_view text, uint64_t& percent);
-absl::StatusOr<bool> ReadBool(std::string_view text);
-template <typename Bool>  // bool or std::optional<bool>.
-absl::Status ReadSwitch(std::string_view text, Bool& target) {
-  ASSIGN_OR_RETURN(target, ReadBool(text));
-  return absl::OkStatus();
-}
-absl::Status ReadString(std::string_view text, std::string& target);
 
-std::vector<std::string> Split(std::string_view text, char separator);
 // The items between commas, trimmed, without empty and repeated ones.
 std::vector<std::string> SplitList(std::string_view text);
 // Reads a list that restricts access. An empty one restricts nothing, and is Adjusted.
 absl::Status ReadAllowed(std::string_view text, std::vector<std::string>& target);
-std::string_view Trim(std::string_view text);  // Removes spaces and newlines at both ends.
 
 // Whether the host is 0.0.0.0 or ::, to which other machines cannot connect.
 bool IsWildcard(const Url& url);

@@ -70,7 +70,7 @@ TEST_CASE("the error names the wrong part of the command line") {
 }
 
 TEST_CASE("a flag on the command line overrides its environment variable") {
-  std::map<std::string, std::string> environment = {
+  Variables environment = {
       {"KVCTL_WRITE_OUT", "json"}, {"KVCTL_CLUSTER", "true"}, {"KVCTL_LIMIT", "5"}, {"HOME", "/"}};
   std::vector<std::string> warnings;
 

@@ -15,7 +15,7 @@
 #include <vector>
 
 #include "base/status.h"
-#include "server/config/flags.h"
+#include "base/text.h"
 
 namespace kv {
 namespace {
@@ -1126,7 +1126,7 @@ struct EtcdSetting {
 // settings, as variables of kvd.
 std::vector<EtcdSetting> LoadInThreeWays(const EtcdFlag& flag, const std::string& value,
                                          const Environment& others) {
-  const std::string variable = "ETCD" + VariableOf(flag.name).substr(3);
+  const std::string variable = VariableOf("ETCD", flag.name);
   Environment environment = others;
   environment[variable] = value;
   std::string in_file = flag.type == "text" || flag.type == "urls" ? "'" + value + "'" : value;
@@ -1169,7 +1169,7 @@ Environment NeededBeside(const std::string& name) {
   for (const char* file :
        {"cert-file", "key-file", "trusted-ca-file", "peer-cert-file", "peer-key-file",
         "peer-trusted-ca-file", "peer-client-cert-file", "peer-client-key-file"}) {
-    if (file != name) files[VariableOf(file)] = "file";
+    if (file != name) files[VariableOf("KVD", file)] = "file";
   }
   return std::regex_search(name, std::regex("cert|-file")) ? files : Environment();
 }

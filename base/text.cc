@@ -1,0 +1,88 @@
+#include "base/text.h"
+
+#include <fmt/format.h>
+#include <unistd.h>
+
+#include <algorithm>
+#include <array>
+
+#include "absl/strings/ascii.h"
+
+namespace kv {
+
+std::optional<bool> ParseBool(std::string_view text) {
+  for (const std::string_view word : {"true", "True", "TRUE", "t", "T", "1"}) {
+    if (text == word) return true;
+  }
+  for (const std::string_view word : {"false", "False", "FALSE", "f", "F", "0"}) {
+    if (text == word) return false;
+  }
+  return std::nullopt;
+}
+
+std::string_view Trim(std::string_view text) {
+  const absl::string_view trimmed = absl::StripAsciiWhitespace({text.data(), text.size()});
+  return {trimmed.data(), trimmed.size()};
+}
+
+std::vector<std::string> Split(std::string_view text, char separator) {
+  std::vector<std::string> parts;
+  while (true) {
+    const size_t at = text.find(separator);
+    parts.emplace_back(text.substr(0, at));
+    if (at == std::string_view::npos) return parts;
+    text.remove_prefix(at + 1);
+  }
+}
+
+std::vector<std::string> SplitAtCommas(std::string_view text) {
+  std::vector<std::string> items;
+  for (const std::string& part : Split(text, ',')) {
+    if (!Trim(part).empty()) items.emplace_back(Trim(part));
+  }
+  return items;
+}
+
+Rune FirstRune(std::string_view text) {
+  auto byte = [&](size_t i) { return static_cast<uint8_t>(text[i]); };
+  Rune bad{.point = byte(0), .bytes = 1, .valid = false};
+  if (byte(0) < 0x80) return {.point = byte(0), .bytes = 1, .valid = true};
+  size_t bytes = byte(0) >= 0xF0 ? 4 : byte(0) >= 0xE0 ? 3 : byte(0) >= 0xC2 ? 2 : 0;
+  if (bytes == 0 || byte(0) > 0xF4 || text.size() < bytes) return bad;
+  uint32_t point = byte(0) & (0xFFu >> (bytes + 1));
+  for (size_t i = 1; i < bytes; ++i) {
+    if ((byte(i) & 0xC0) != 0x80) return bad;
+    point = point << 6 | (byte(i) & 0x3Fu);
+  }
+  constexpr std::array<uint32_t, 5> kLeast = {0, 0, 0x80, 0x800, 0x10000};
+  if (point < kLeast[bytes] || point > 0x10FFFF || (point >= 0xD800 && point <= 0xDFFF)) return bad;
+  return {.point = point, .bytes = bytes, .valid = true};
+}
+
+size_t Utf8Bytes(std::string_view text) {
+  size_t bytes = 0;
+  while (bytes < text.size()) {
+    const Rune rune = FirstRune(text.substr(bytes));
+    if (!rune.valid) break;
+    bytes += rune.bytes;
+  }
+  return bytes;
+}
+
+Variables ProcessVariables() {
+  Variables variables;
+  for (char** entry = environ; *entry != nullptr; ++entry) {
+    const std::string_view text = *entry;
+    const size_t equals = text.find('=');
+    if (equals != text.npos) variables.emplace(text.substr(0, equals), text.substr(equals + 1));
+  }
+  return variables;
+}
+
+std::string VariableOf(std::string_view prefix, std::string_view flag) {
+  std::string name = absl::AsciiStrToUpper(fmt::format("{}_{}", prefix, flag));
+  std::ranges::replace(name, '-', '_');
+  return name;
+}
+
+}  // namespace kv

@@ -1,0 +1,49 @@
+// Small parsers for the texts that users give to kvd and to kvctl.
+#pragma once
+
+#include <charconv>
+#include <cstddef>
+#include <cstdint>
+#include <functional>
+#include <map>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <vector>
+
+namespace kv {
+
+// Returns nothing unless the whole text is a number that fits into the type.
+template <typename Number>
+std::optional<Number> ParseNumber(std::string_view text, int base = 10) {
+  Number number = 0;
+  const auto [end, error] = std::from_chars(text.data(), text.data() + text.size(), number, base);
+  if (error != std::errc() || end != text.data() + text.size()) return std::nullopt;
+  return number;
+}
+
+// Accepts the spellings that Go accepts: true, True, TRUE, t, T, 1, and the same for false.
+std::optional<bool> ParseBool(std::string_view text);
+
+std::string_view Trim(std::string_view text);  // Removes white space at both ends.
+std::vector<std::string> Split(std::string_view text, char separator);
+// The items between commas, trimmed, without empty ones.
+std::vector<std::string> SplitAtCommas(std::string_view text);
+
+// One UTF-8 character. Surrogates and over-long encodings are invalid, as in Go.
+struct Rune {
+  uint32_t point = 0;
+  size_t bytes = 1;
+  bool valid = false;  // If false, `point` is the first byte.
+};
+Rune FirstRune(std::string_view text);  // `text` is not empty.
+// The length of the longest prefix that is valid UTF-8.
+size_t Utf8Bytes(std::string_view text);
+
+// Environment variables, by name.
+using Variables = std::map<std::string, std::string, std::less<>>;
+Variables ProcessVariables();
+// The variable for a flag: KVD_DATA_DIR for the flag data-dir and the prefix KVD.
+std::string VariableOf(std::string_view prefix, std::string_view flag);
+
+}  // namespace kv

@@ -1,6 +1,6 @@
 kv_module(entry SRCS entry.cc DEPS PkgConfig::isal)
 kv_module(base SELDOM
-  SRCS peer_key.cc sha256.cc socket_address.cc text.cc url.cc
+  SRCS member_list.cc peer_key.cc sha256.cc socket_address.cc text.cc url.cc
   DEPS OpenSSL::Crypto absl::status absl::statusor absl::strings fmt::fmt)
 kv_module(x509 SELDOM
   SRCS x509/certificates.cc x509/chain.cc x509/names.cc

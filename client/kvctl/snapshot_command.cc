@@ -6,6 +6,7 @@
 #include <string>
 #include <string_view>
 
+#include "base/member_list.h"
 #include "base/status.h"
 #include "client/kvctl/commands.h"
 #include "client/kvctl/session.h"
@@ -86,6 +87,11 @@ int RestoreSnapshot(const Arguments& arguments) {
         "--mark-compacted and --bump-revision must be used together; to keep the revisions, "
         "use only --bump-revision=0");
   }
+  const std::string& list = arguments.String("initial-cluster");
+  std::vector<ListedMember> members;
+  if (const absl::Status read = ReadMemberList(list, members); !list.empty() && !read.ok()) {
+    return Fail(kBadArguments, fmt::format("--initial-cluster=\"{}\": {}", list, Message(read)));
+  }
   std::string data_dir = arguments.String("data-dir");
   if (data_dir.empty()) data_dir = arguments.String("name") + ".kvd";
   while (data_dir.size() > 1 && data_dir.back() == '/') data_dir.pop_back();
@@ -94,8 +100,7 @@ int RestoreSnapshot(const Arguments& arguments) {
   absl::StatusOr<Backup> backup =
       PrepareRestore(rocksdb::Env::Default(), arguments.rest.front(),
                      arguments.Bool("skip-hash-check") ? SumCheck::kNo : SumCheck::kYes, data_dir,
-                     {.bump = static_cast<uint64_t>(bump), .mark_compacted = mark},
-                     arguments.String("initial-cluster"));
+                     {.bump = static_cast<uint64_t>(bump), .mark_compacted = mark}, list);
   if (!backup.ok()) return Fail(kError, Message(backup.status()));
   Print(fmt::format(
       "Restored {} keys at revision {} of cluster {:x} into {}; the next revision will be {}.\n"

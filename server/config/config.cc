@@ -192,14 +192,12 @@ absl::Status FillRestoredList(const ConfigSources& sources, Config& config) {
   const std::string path = fmt::format("{}/{}", config.data_dir, kInitialClusterFile);
   const absl::StatusOr<std::string> text = sources.read_file(path);
   if (!text.ok()) return absl::OkStatus();
-  Config restored;
-  if (const absl::Status read =
-          FindFlag(MakeFlags(restored), "initial-cluster")->apply(Trim(*text));
-      !read.ok()) {
+  std::vector<ListedMember> restored;
+  if (const absl::Status read = ReadMemberList(*text, restored); !read.ok()) {
     return Wrong(fmt::format("{}, the --initial-cluster of the restore: {}; correct the file", path,
                              Message(read)));
   }
-  if (restored.initial_cluster.size() < 2) return absl::OkStatus();
+  if (restored.size() < 2) return absl::OkStatus();
   const bool is_member = HasMemberData(sources, config);
   if (!config.initial_cluster.empty()) {
     if (is_member) return absl::OkStatus();
@@ -209,8 +207,8 @@ absl::Status FillRestoredList(const ConfigSources& sources, Config& config) {
         Trim(*text)));
     return absl::OkStatus();
   }
-  const auto self = std::ranges::find(restored.initial_cluster, config.name, &ListedMember::name);
-  if (self == restored.initial_cluster.end()) {
+  const auto self = std::ranges::find(restored, config.name, &ListedMember::name);
+  if (self == restored.end()) {
     if (is_member) return absl::OkStatus();
     return Wrong(
         fmt::format("the backup in {} was restored for the members {}, but --name={}; set "
@@ -220,7 +218,7 @@ absl::Status FillRestoredList(const ConfigSources& sources, Config& config) {
   if (config.initial_advertise_peer_urls.empty()) {
     config.initial_advertise_peer_urls = self->peer_urls;
   }
-  if (!is_member) config.initial_cluster = std::move(restored.initial_cluster);
+  if (!is_member) config.initial_cluster = std::move(restored);
   return absl::OkStatus();
 }
 

@@ -18,6 +18,7 @@
 
 #include "absl/status/statusor.h"
 #include "absl/time/time.h"
+#include "base/member_list.h"
 #include "base/text.h"
 #include "base/url.h"
 #include "server/cluster/stopping.h"
@@ -26,12 +27,6 @@
 #include "server/tls/settings.h"
 
 namespace kv {
-
-struct ListedMember {
-  std::string name;
-  std::vector<Url> peer_urls;  // Sorted.
-  friend bool operator==(const ListedMember&, const ListedMember&) = default;
-};
 
 // Automatic discovery of members, used instead of --initial-cluster. The slots for members are the
 // entries of --join, in that order, or the pods of a StatefulSet.

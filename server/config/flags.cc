@@ -19,37 +19,7 @@
 namespace kv {
 namespace {
 
-absl::Status ReadInitialCluster(std::string_view text, std::vector<ListedMember>& target) {
-  std::map<std::string, std::vector<Url>> listed;
-  std::map<Url, std::string> owners;
-  for (const std::string_view entry : SplitList(text)) {
-    const size_t equals = entry.find('=');
-    if (equals == std::string_view::npos) {
-      return Wrong(
-          fmt::format("\"{}\" must be name=http://host:port; separate members with commas", entry));
-    }
-    const std::string name(entry.substr(0, equals));
-    if (absl::Status status = CheckName(name); !status.ok()) {
-      return Wrong(fmt::format("the name \"{}\" {}", name, Message(status)));
-    }
-    ASSIGN_OR_RETURN(const Url url, ReadUrl(Trim(entry.substr(equals + 1))));
-    if (const auto [owner, added] = owners.emplace(url, name); !added) {
-      return Wrong(fmt::format("{} is listed for both \"{}\" and \"{}\"; use different URLs",
-                               url.Text(), owner->second, name));
-    }
-    listed[name].push_back(url);
-  }
-  if (listed.empty()) return Wrong("must list a member");
-  if (listed.size() > raft::kVotersMax) {
-    return Wrong(fmt::format("must list at most {} members; add others later", raft::kVotersMax));
-  }
-  target.clear();
-  for (auto& [name, urls] : listed) {
-    std::ranges::sort(urls);
-    target.push_back({.name = name, .peer_urls = urls});
-  }
-  return absl::OkStatus();
-}
+static_assert(kListedMembersMax == raft::kVotersMax);
 
 absl::Status ReadLogLevel(std::string_view text, LogLevel& target) {
   static const std::map<std::string_view, LogLevel> levels = {
@@ -191,7 +161,7 @@ Flags UsedFlags(Config& config) {
        "addresses at which other members can reach this one", kCluster,
        "same as --listen-peer-urls", Into(config.initial_advertise_peer_urls, ReadUrls)},
       {"initial-cluster", kUsed, kList, "all members of a new cluster: name=http://host:port,...",
-       kCluster, "this member alone", Into(config.initial_cluster, ReadInitialCluster)},
+       kCluster, "this member alone", Into(config.initial_cluster, ReadMemberList)},
       {"initial-cluster-token", kUsed, kValue,
        "identifies the new cluster; must be the same on all its members", kCluster, "kvd-cluster",
        [&config](std::string_view text) {

@@ -16,7 +16,6 @@
 namespace kv {
 namespace {
 
-constexpr size_t kNameBytesMax = 255;
 constexpr absl::Duration kOneYear = absl::Hours(24 * 365);
 
 bool IsIp(const std::string& host) {
@@ -153,16 +152,6 @@ absl::Status ReadListenUrls(std::string_view text, std::vector<Url>& target) {
   return absl::OkStatus();
 }
 
-absl::Status CheckName(std::string_view name) {
-  const bool good =
-      !name.empty() && name.size() <= kNameBytesMax && Utf8Bytes(name) == name.size() &&
-      std::ranges::none_of(
-          name, [](unsigned char c) { return c < ' ' || c == 0x7f || c == ',' || c == '='; });
-  if (good) return absl::OkStatus();
-  return Wrong(
-      fmt::format("must be 1 to {} bytes of printable UTF-8 without comma and =", kNameBytesMax));
-}
-
 absl::Status ReadFraction(std::string_view text, uint64_t& percent) {
   const bool shaped = text.starts_with("0.") && text.size() >= 3 && text.size() <= 4;
   int64_t digits = shaped ? ParseDecimal(text.substr(2)).value_or(0) : 0;
@@ -172,13 +161,6 @@ absl::Status ReadFraction(std::string_view text, uint64_t& percent) {
   }
   percent = static_cast<uint64_t>(digits);
   return absl::OkStatus();
-}
-
-absl::StatusOr<Url> ReadUrl(std::string_view text) {
-  absl::StatusOr<Url> url = ParseUrlOrSocket(text, /*port_min=*/0);
-  if (url.ok() && url->scheme != Url::Scheme::kNone) return url;
-  const std::string_view what = url.ok() ? "is not an http URL" : Message(url.status());
-  return Wrong(fmt::format("\"{}\" {}; write http://host:port", text, what));
 }
 
 }  // namespace kv

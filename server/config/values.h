@@ -73,12 +73,9 @@ bool IsWildcard(const Url& url);
 std::string NotReachable(const Url& url);  // The error text for such a URL.
 // The scheme of the URLs that kvd chooses itself: https if the port has a certificate.
 Url::Scheme DefaultScheme(const tls::Settings& port);
-absl::StatusOr<Url> ReadUrl(std::string_view text);
 // An empty text means no URLs.
 absl::Status ReadUrls(std::string_view text, std::vector<Url>& target);
 // Refuses host names other than localhost, because they may resolve differently later.
 absl::Status ReadListenUrls(std::string_view text, std::vector<Url>& target);
-// Checks the name of a member.
-absl::Status CheckName(std::string_view name);
 
 }  // namespace kv

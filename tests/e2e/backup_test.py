@@ -223,6 +223,10 @@ class BackupTest(unittest.TestCase):
             self.assertEqual(flagged.returncode, 128)
             flagged = restore(good, cluster.folder / "x", "--bump-revision=5", "--mark-compacted=false")
             self.assertEqual(flagged.returncode, 128)
+            flagged = restore(good, cluster.folder / "x", "--initial-cluster=http://localhost:2380")
+            self.assertEqual(flagged.returncode, 128)
+            self.assertIn("must be name=http://host:port", flagged.stderr)
+            self.assertFalse((cluster.folder / "x").exists())
             plain = restore(good, cluster.folder / "plain", "--bump-revision=0",
                             "--initial-cluster=default=http://localhost:2380")
             self.assertEqual(plain.returncode, 0, plain.stderr)

@@ -1,15 +1,15 @@
-// The command line parser of kvctl, and the help texts made from the same tables.
+// The tables that describe the commands and flags of kvctl, and a command line that was read with
+// them. The help pages and the shell completion come from the same tables.
 //
-// It follows etcdctl's rules. Flags may stand anywhere: `--flag value`, `--flag=value`, `-w json`
-// or `-wjson`. `--` ends the flags, so that data may begin with a dash. A command may be shortened
-// as long as it stays unambiguous. All other arguments are data and are taken as they are, because
-// keys and values are arbitrary bytes.
+// The syntax is that of base/command_line.h. A command may be shortened as long as it stays
+// unambiguous.
 #pragma once
 
 #include <cstdint>
 #include <functional>
 #include <map>
 #include <optional>
+#include <set>
 #include <string>
 #include <string_view>
 #include <vector>
@@ -65,7 +65,7 @@ class Arguments {
   std::string path;                 // Of the command, such as "endpoint status".
   std::vector<std::string> rest;    // All words that are neither commands nor flags.
   std::optional<size_t> separator;  // How many words of `rest` stand before `--`.
-  bool help = false;                // --help was given.
+  std::vector<Flag> flags;  // Those of the parents, then those of the command. No global ones.
 
   // Values of flags: of the command, of its parents, and global ones.
   bool Given(std::string_view flag) const;  // Set on the command line or in the environment.
@@ -74,15 +74,16 @@ class Arguments {
   const std::string& String(std::string_view flag) const;
   std::vector<std::string> Strings(std::string_view flag) const;  // Split at commas.
   absl::Duration Duration(std::string_view flag) const;
+  void Set(const Flag& flag, const std::string& value);  // `value` must be valid for the flag.
 
  private:
-  friend class Parser;
-  std::map<std::string, std::string, std::less<>> values_;  // Of every flag; valid for its type.
-  std::map<std::string, bool, std::less<>> given_;
+  friend absl::StatusOr<Arguments> Parse(const Command& root, const std::vector<Flag>& global, const std::vector<std::string>& words);
+  std::map<std::string, std::string, std::less<>> values_;  // Of every flag.
+  std::set<std::string, std::less<>> given_;
 };
 
 // Parses `words`, the command line without the program's name. The message of an error is for the
-// user.
+// user. `root` has no flags of its own, and must outlive the result.
 absl::StatusOr<Arguments> Parse(const Command& root, const std::vector<Flag>& global,
                                 const std::vector<std::string>& words);
 
@@ -95,7 +96,7 @@ absl::Status AddEnvironment(const Command& root, const std::vector<Flag>& global
                             Arguments& arguments, std::vector<std::string>& warnings);
 
 // The text that --help prints for the command in `arguments`.
-std::string Help(const Command& root, const std::vector<Flag>& global, const Arguments& arguments);
+std::string Help(const Arguments& arguments);
 std::string FlagTable(const std::vector<Flag>& flags);
 
 }  // namespace kv::kvctl

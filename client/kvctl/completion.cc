@@ -8,10 +8,7 @@ namespace {
 // Follows the words before the cursor to the command and flags that they name.
 class Position {
  public:
-  Position(const Command& root, const std::vector<Flag>& global) : at_(&root) {
-    Allow(global);
-    Allow(root.flags);
-  }
+  Position(const Command& root, const std::vector<Flag>& global) : at_(&root) { Allow(global); }
 
   void Pass(std::string_view word) {
     if (awaited_ != nullptr) {

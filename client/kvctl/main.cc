@@ -34,8 +34,8 @@ int Run(const std::vector<std::string>& words) {
   }
   absl::StatusOr<Arguments> arguments = Parse(Root(), GlobalFlags(), words);
   if (!arguments.ok()) return FailBadly(arguments.status());
-  if (arguments->help || arguments->command->run == nullptr) {
-    Print(Help(Root(), GlobalFlags(), *arguments));
+  if (arguments->Bool("help") || arguments->command->run == nullptr) {
+    Print(Help(*arguments));
     return kOk;
   }
   if (!arguments->command->offline) {

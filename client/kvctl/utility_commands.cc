@@ -23,7 +23,7 @@ int PrintOptions(const Arguments&) {
   Print(
       "All commands accept these flags. They can also be set as environment variables\n"
       "KVCTL_<NAME>, for example KVCTL_ENDPOINTS or KVCTL_WRITE_OUT. A flag overrides its\n"
-      "variable.\n\n" +
+      "variable.\n" +
       FlagTable(GlobalFlags()));
   return kOk;
 }
@@ -48,7 +48,7 @@ int ShowHelp(const Arguments& arguments) {
   if (!named.ok()) {
     return Fail(kError, Text(named.status()));
   }
-  Print(Help(Root(), GlobalFlags(), *named));
+  Print(Help(*named));
   return kOk;
 }
 

@@ -387,6 +387,16 @@ const Flag* FindFlag(const Flags& flags, std::string_view name) {
   return FindFlag(flags, name.substr(kOld.size()));
 }
 
+cli::Option OptionOf(const Flag& flag) {
+  return {.name = flag.name,
+          .takes = flag.kind == FlagKind::kSwitch     ? cli::Takes::kNothing
+                   : flag.kind == FlagKind::kOptional ? cli::Takes::kOptionalValue
+                                                      : cli::Takes::kValue,
+          .label = fmt::format("[{}]", flag.fallback),
+          .help = std::string(flag.help),
+          .group = flag.group};
+}
+
 std::string FlagsHelp(const Flags& flags) {
   std::string text =
       "kvd: a replicated key-value store that speaks the etcd v3 API.\n\n"
@@ -402,25 +412,14 @@ std::string FlagsHelp(const Flags& flags) {
       "kvd reads the files again on SIGHUP, and every 10 seconds if there is a runtime file. Then\n"
       "log-level and quota-backend-bytes change at once, all other settings at the next start.\n\n"
       "Default values are in brackets. Commas separate the values of a list.\n";
-  const auto add = [&text](std::string_view name, std::string_view help,
-                           std::string_view fallback) {
-    text += fmt::format("  {}{}\n      {}\n", name,
-                        fallback.empty() ? "" : fmt::format(" [{}]", fallback), help);
-  };
-  std::vector<std::string_view> groups;
+  cli::Syntax syntax;
   for (const Flag& flag : flags) {
-    if (flag.stance == FlagStance::kUsed && std::ranges::find(groups, flag.group) == groups.end()) {
-      groups.push_back(flag.group);
-    }
+    if (flag.stance == FlagStance::kUsed) syntax.options.push_back(OptionOf(flag));
   }
-  for (const std::string_view group : groups) {
-    text += fmt::format("\n{}:\n", group);
-    for (const Flag& flag : flags) {
-      if (flag.group == group) add(fmt::format("--{}", flag.name), flag.help, flag.fallback);
-    }
-  }
-  add("-h, --help", "show this help", "");
-  add("--version", "show the version", "");
+  syntax.options.push_back(
+      {.name = "help", .letter = 'h', .help = "show this help", .group = kOther});
+  syntax.options.push_back({.name = "version", .help = "show the version", .group = kOther});
+  text += cli::Help(syntax);
   text += "\nFlags of etcd that kvd accepts and ignores:\n ";
   size_t column = 1;
   for (const Flag& flag : flags) {

@@ -12,6 +12,7 @@
 
 #include "absl/status/status.h"
 #include "absl/status/statusor.h"
+#include "base/command_line.h"
 #include "server/config/config.h"
 #include "server/config/values.h"
 
@@ -91,6 +92,7 @@ const Flag* FindFlag(const Flags& flags, std::string_view name);
 // Interprets --auto-compaction-retention according to --auto-compaction-mode. Errors name both.
 absl::Status ReadAutoCompaction(Config& config);
 
+cli::Option OptionOf(const Flag& flag);
 // The output of kvd --help.
 std::string FlagsHelp(const Flags& flags);
 

@@ -9,6 +9,7 @@
 #include <utility>
 
 #include "absl/strings/ascii.h"
+#include "base/command_line.h"
 #include "base/status.h"
 #include "server/config/values.h"
 
@@ -107,6 +108,19 @@ absl::Status UnknownArgument(const Flags& flags, const std::string& argument) {
   name = name.substr(0, name.find('='));
   return MakeStatus(absl::StatusCode::kInvalidArgument, "unknown flag {}: {}see kvd --help",
                     argument.substr(0, argument.find('=')), Suggest(flags, name, "--"));
+}
+
+// Refuses a flag that lacks its value. CLI11, like Go, would take the next flag as the value, and
+// so drop a setting.
+absl::Status CheckValues(const Flags& flags, const std::vector<std::string>& arguments) {
+  for (auto at = arguments.begin(); at != arguments.end(); ++at) {
+    const Flag* flag = at->find('=') == at->npos ? FindFlag(flags, FlagName(*at)) : nullptr;
+    if (flag == nullptr || OptionOf(*flag).takes != cli::Takes::kValue) continue;
+    const std::string_view next = at + 1 == arguments.end() ? flag->name : FlagName(at[1]);
+    if (next != "version" && FindFlag(flags, next) == nullptr) continue;
+    return Wrong(fmt::format("flag {0} needs a value; write {0}=VALUE, or see kvd --help", *at));
+  }
+  return absl::OkStatus();
 }
 
 // Reads a YAML file as etcd does: keys in any case, merge keys (<<), and the maps in which etcd has
@@ -255,40 +269,32 @@ std::string Overridden(const Given& loser, const Given& winner) {
 absl::StatusOr<Arguments> ReadArguments(const Flags& flags,
                                         const std::vector<std::string>& arguments) {
   Arguments result;
-  const auto is_on = [](std::string_view argument) {
-    const size_t equals = argument.find('=');
-    return equals == std::string_view::npos ||
-           ParseBool(argument.substr(equals + 1)).value_or(true);
-  };
+  cli::Syntax syntax;
+  std::vector<std::string> words;  // With the current name of each flag, and with two dashes.
   for (const std::string& argument : arguments) {
-    result.help |= FlagName(argument) == "h" || FlagName(argument) == "help";
-    result.version |= FlagName(argument) == "version" && is_on(argument);
+    const std::string_view name = FlagName(argument);
+    const size_t equals = std::min(argument.find('='), argument.size());
+    const std::string value = argument.substr(equals);  // With its "=".
+    result.help |= name == "h" || name == "help";
+    result.version |= name == "version" && (value.empty() || ParseBool(value.substr(1)) != false);
+    const Flag* flag = FindFlag(flags, name);
+    if (flag == nullptr) {
+      if (name != "version") words.push_back(argument);
+      continue;
+    }
+    words.push_back(fmt::format("--{}{}", flag->name, value));
+    // Only the flags that occur are declared, because CLI11 compares each with all others.
+    const auto [at, added] = result.settings.try_emplace(std::string(flag->name));
+    if (added) syntax.options.push_back(OptionOf(*flag));
+    at->second.origin = argument.substr(0, equals);
   }
   if (result.help || result.version) return result;
-  for (auto at = arguments.begin(); at != arguments.end(); ++at) {
-    const std::string_view name = FlagName(*at);
-    const bool last = at + 1 == arguments.end();
-    if (name == "version" || (*at == "--" && last)) continue;
-    const Flag* flag = FindFlag(flags, name);
-    if (flag == nullptr) return UnknownArgument(flags, *at);
-    const size_t equals = at->find('=');
-    Given given{.value = "true", .origin = at->substr(0, equals)};
-    const FlagKind kind = flag->kind;
-    if (equals != std::string::npos) {
-      given.value = at->substr(equals + 1);
-    } else if (kind == FlagKind::kOptional) {
-      if (!last && !(at + 1)->starts_with('-')) given.value = *++at;
-    } else if (kind != FlagKind::kSwitch) {
-      // Go would take the next flag as the value, and so drop a setting.
-      if (last || FindFlag(flags, FlagName(*(at + 1))) != nullptr) {
-        return MakeStatus(absl::StatusCode::kInvalidArgument,
-                          "flag {} needs a value; write {}=VALUE, or see kvd --help", given.origin,
-                          given.origin);
-      }
-      given.value = *++at;
-    }
-    result.settings[std::string(flag->name)] = std::move(given);
-  }
+  RETURN_IF_ERROR(CheckValues(flags, arguments));
+  const cli::Parsed parsed = cli::Parse(syntax, words);
+  if (parsed.unknown_flag) return UnknownArgument(flags, *parsed.unknown_flag);
+  if (!parsed.words.empty())
+    return UnknownArgument(flags, parsed.separator == size_t{0} ? "--" : parsed.words[0]);
+  for (const auto& [name, value] : parsed.flags) result.settings[name].value = value;
   return result;
 }
 

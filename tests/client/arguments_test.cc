@@ -33,6 +33,24 @@ TEST_CASE("keys and values may look like flags, commands or anything else") {
   CHECK(Read({"put", "k", "-"})->rest == std::vector<std::string>{"k", "-"});
 }
 
+TEST_CASE("the value of a flag may look like anything, too") {
+  for (const std::string word :
+       {"", "--", "-5", "++", "[a,b]", "{}", "get", "--hex", "--hex=", "-w=x", "=a", "true"}) {
+    INFO(word);
+    for (const std::vector<std::string>& words :
+         {std::vector<std::string>{"--password", word, "get", "a", "--", "b"},
+          {"get", "--password", word, "a", "--", "b"},
+          {"get", "--password=" + word, "a", "--", "b"}}) {
+      auto arguments = Read(words);
+      REQUIRE(arguments.ok());
+      CHECK(arguments->String("password") == word);
+      CHECK(arguments->rest == std::vector<std::string>{"a", "b"});
+      CHECK(arguments->separator == size_t{1});
+    }
+  }
+  CHECK_FALSE(Read({"txn", "-i=false"})->Bool("interactive"));
+}
+
 TEST_CASE("flags may stand anywhere and in any spelling") {
   for (const std::vector<std::string>& words :
        {std::vector<std::string>{"-w", "json", "get", "a", "--limit", "3", "--prefix"},
@@ -60,6 +78,8 @@ TEST_CASE("commands may be shortened if they stay unambiguous") {
 
 TEST_CASE("the error names the wrong part of the command line") {
   CHECK(Complaint({"nope"}).find("unknown command \"nope\"") != std::string::npos);
+  CHECK(Complaint({"nope", "del", "a"}).find("unknown command \"nope\"") != std::string::npos);
+  CHECK(Complaint({"--prefix", "del", "a"}).starts_with("unknown flag: --prefix"));
   CHECK(Complaint({"member", "nope"}).find("\"kvctl member\"") != std::string::npos);
   CHECK(Complaint({"get", "a", "--nope"}).find("unknown flag: --nope") != std::string::npos);
   CHECK(Complaint({"get", "-5"}).find("unknown shorthand flag: '5'") != std::string::npos);
@@ -119,7 +139,7 @@ TEST_CASE("every command has help and completion for its flags") {
           words.emplace_back(child.name);
           auto arguments = Read(words);
           REQUIRE(arguments.ok());
-          std::string help = Help(Root(), GlobalFlags(), *arguments);
+          std::string help = Help(*arguments);
           CHECK(help.find(child.summary) != std::string::npos);
           for (const Flag& flag : child.flags) {
             INFO(flag.name);

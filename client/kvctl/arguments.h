@@ -44,6 +44,9 @@ struct Flag {
 
 class Arguments;
 
+// The exit code of a command, or an error for main() to print.
+using Outcome = absl::StatusOr<int>;
+
 struct Command {
   std::string_view name;
   std::string_view group = {};      // Heading in the help of kvctl; top-level commands only.
@@ -51,7 +54,7 @@ struct Command {
   std::string_view arguments = {};  // For the usage line, such as "<key> [range_end]".
   std::string_view text = {};       // Details and examples.
   std::vector<Flag> flags = {};
-  std::function<int(const Arguments&)> run = nullptr;  // Returns the exit code.
+  std::function<Outcome(const Arguments&)> run = nullptr;
   std::vector<Command> children = {};
   bool offline = false;  // Needs no connection, so KVCTL_… variables are ignored.
   // Environment variables that the command itself reads, without the prefix.
@@ -77,7 +80,8 @@ class Arguments {
   void Set(const Flag& flag, const std::string& value);  // `value` must be valid for the flag.
 
  private:
-  friend absl::StatusOr<Arguments> Parse(const Command& root, const std::vector<Flag>& global, const std::vector<std::string>& words);
+  friend absl::StatusOr<Arguments> Parse(const Command& root, const std::vector<Flag>& global,
+                                         const std::vector<std::string>& words);
   std::map<std::string, std::string, std::less<>> values_;  // Of every flag.
   std::set<std::string, std::less<>> given_;
 };

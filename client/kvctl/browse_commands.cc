@@ -23,20 +23,19 @@ absl::Status OnlyTextOrJson(const Session& session) {
 
 constexpr size_t kTreeLinesMax = 10'000;
 
-int ShowTree(const Arguments& arguments) {
+Outcome ShowTree(const Arguments& arguments) {
   if (arguments.rest.size() > 1) return Fail(kBadArguments, "tree command needs at most a prefix");
   if (arguments.Int("depth") < 0) return Fail(kBadArguments, "--depth must not be negative");
   const bool sizes = arguments.Bool("sizes");
-  absl::StatusOr<Session> session = Session::Open(arguments);
-  if (!session.ok()) return Fail(session.status());
-  if (absl::Status can = OnlyTextOrJson(*session); !can.ok()) return Fail(can);
+  ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
+  RETURN_IF_ERROR(OnlyTextOrJson(session));
 
   const std::string prefix = arguments.rest.empty() ? "" : arguments.rest[0];
   pb::RangeRequest request = KeysBelow(prefix);
   request.set_keys_only(!sizes);
   request.set_revision(arguments.Int("rev"));
-  const auto client = session->Connect();
-  Pages pages(client.get(), request, session->call_options());
+  const auto client = session.Connect();
+  Pages pages(client.get(), request, session.call_options());
   Tree tree(static_cast<size_t>(arguments.Int("depth")), kTreeLinesMax);
   for (;;) {
     absl::StatusOr<const mvccpb::KeyValue*> pair = pages.Next();
@@ -45,8 +44,8 @@ int ShowTree(const Arguments& arguments) {
     const std::string_view key = (*pair)->key();
     tree.Add(key.substr(prefix.size()), key.size() + (*pair)->value().size());
   }
-  Print(session->style().format == Format::kJson ? TreeJson(tree, prefix, sizes)
-                                                 : TreeText(tree, prefix, sizes));
+  Print(session.style().format == Format::kJson ? TreeJson(tree, prefix, sizes)
+                                                : TreeText(tree, prefix, sizes));
   if (tree.cut()) {
     Warn(fmt::format(
         "the tree has more than {} lines, so only depth {} is shown; use a longer prefix "
@@ -93,24 +92,23 @@ std::string ChangeText(const KeyChange& change, bool keys_only) {
   return fmt::format("\033[{}m{}\033[0m\n", added ? 32 : removed ? 31 : 33, line);
 }
 
-int ShowDiff(const Arguments& arguments) {
+Outcome ShowDiff(const Arguments& arguments) {
   if (arguments.rest.size() > 1) return Fail(kBadArguments, "diff command needs at most a prefix");
   if (arguments.Int("rev") <= 0) {
     return Fail(kBadArguments,
                 "diff command needs --rev, the older revision; `kvctl get KEY -w json` shows "
                 "revisions");
   }
-  absl::StatusOr<Session> session = Session::Open(arguments);
-  if (!session.ok()) return Fail(session.status());
-  if (absl::Status can = OnlyTextOrJson(*session); !can.ok()) return Fail(can);
+  ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
+  RETURN_IF_ERROR(OnlyTextOrJson(session));
   const bool keys_only = arguments.Bool("keys-only");
-  const bool json = session->style().format == Format::kJson;
-  const auto client = session->Connect();
+  const bool json = session.style().format == Format::kJson;
+  const auto client = session.Connect();
   pb::RangeRequest request = KeysBelow(arguments.rest.empty() ? "" : arguments.rest[0]);
   request.set_keys_only(keys_only);
   const auto pages_at = [&](int64_t revision) {
     request.set_revision(revision);
-    return Pages(client.get(), request, session->call_options());
+    return Pages(client.get(), request, session.call_options());
   };
   Pages old_side = pages_at(arguments.Int("rev"));
   Pages new_side = pages_at(std::max<int64_t>(0, arguments.Int("rev2")));

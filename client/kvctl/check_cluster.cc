@@ -178,12 +178,11 @@ class ClusterCheck {
   bool well_ = true;
 };
 
-int CheckCluster(const Arguments& arguments) {
+Outcome CheckCluster(const Arguments& arguments) {
   const int64_t wanted = arguments.Int("members");
   if (wanted < 0) return Fail(kBadArguments, "--members must not be negative");
-  absl::StatusOr<Session> session = Session::Open(arguments);
-  if (!session.ok()) return Fail(session.status());
-  return ClusterCheck(*session, wanted).Run() ? kOk : kError;
+  ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
+  return ClusterCheck(session, wanted).Run() ? kOk : kError;
 }
 
 }  // namespace

@@ -148,40 +148,36 @@ bool PrintVerdict(const LoadReport& report, int64_t rate) {
   return well;
 }
 
-int CheckPerf(const Arguments& arguments) {
-  absl::StatusOr<Workload> load = WorkloadIn(arguments);
-  if (!load.ok()) return Fail(load.status());
+Outcome CheckPerf(const Arguments& arguments) {
+  ASSIGN_OR_RETURN(Workload load, WorkloadIn(arguments));
   const absl::Duration time = arguments.Duration("duration");
   if (time < absl::Seconds(1) || time > absl::Hours(24)) {
     return Fail(kBadArguments, "--duration must be between 1s and 24h");
   }
-  absl::StatusOr<Session> session = Session::Open(arguments);
-  if (!session.ok()) return Fail(session.status());
-  LoadCheck check(arguments, *session);
-  if (absl::Status empty = check.RefuseUsedPrefix(); !empty.ok()) return Fail(empty);
+  ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
+  LoadCheck check(arguments, session);
+  RETURN_IF_ERROR(check.RefuseUsedPrefix());
   const LoadReport report = check.Run({.prefix = {},
                                        .key_bytes = 256,
                                        .value_bytes = 1024,
-                                       .clients = load->clients,
-                                       .rate = static_cast<double>(load->rate),
+                                       .clients = load.clients,
+                                       .rate = static_cast<double>(load.rate),
                                        .time_max = absl::ToChronoNanoseconds(time),
                                        .call = {}},
                                       "s", absl::ToInt64Seconds(time), true);
-  if (absl::Status clean = check.CleanUp(); !clean.ok()) return Fail(clean);
+  RETURN_IF_ERROR(check.CleanUp());
   if (Interrupted()) return Fail(kNotHealthy, "interrupted; the keys of the check are deleted");
-  return PrintVerdict(report, load->rate) ? kOk : kError;
+  return PrintVerdict(report, load.rate) ? kOk : kError;
 }
 
-int CheckDatascale(const Arguments& arguments) {
-  absl::StatusOr<Workload> load = WorkloadIn(arguments);
-  if (!load.ok()) return Fail(load.status());
-  absl::StatusOr<Session> session = Session::Open(arguments);
-  if (!session.ok()) return Fail(session.status());
-  LoadCheck check(arguments, *session);
-  if (absl::Status empty = check.RefuseUsedPrefix(); !empty.ok()) return Fail(empty);
-  const std::string endpoint = session->options().endpoints[0];
-  auto status = session->Connect(endpoint)->CallAndWait(client::kStatus, pb::StatusRequest(),
-                                                        session->call_options());
+Outcome CheckDatascale(const Arguments& arguments) {
+  ASSIGN_OR_RETURN(Workload load, WorkloadIn(arguments));
+  ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
+  LoadCheck check(arguments, session);
+  RETURN_IF_ERROR(check.RefuseUsedPrefix());
+  const std::string endpoint = session.options().endpoints[0];
+  auto status = session.Connect(endpoint)->CallAndWait(client::kStatus, pb::StatusRequest(),
+                                                       session.call_options());
   if (!status.ok()) return Fail(status);
   const auto memory = [&] {
     return ResidentMemory(endpoint, arguments.String("metrics-url"),
@@ -195,17 +191,17 @@ int CheckDatascale(const Arguments& arguments) {
   Print(
       fmt::format("Start data scale check for work load [{} key-value pairs, 1024 bytes per "
                   "key-value, {} concurrent clients].\n",
-                  load->keys, load->clients));
+                  load.keys, load.clients));
   std::fflush(stdout);
   const LoadReport report = check.Run({.prefix = {},
                                        .key_bytes = 512,
                                        .value_bytes = 512,
-                                       .clients = load->clients,
-                                       .puts_max = load->keys,
+                                       .clients = load.clients,
+                                       .puts_max = load.keys,
                                        .call = {}},
-                                      "pairs", load->keys, false);
+                                      "pairs", load.keys, false);
   const absl::StatusOr<double> after = memory();
-  if (absl::Status clean = check.CleanUp(); !clean.ok()) return Fail(clean);
+  RETURN_IF_ERROR(check.CleanUp());
   if (Interrupted()) return Fail(kNotHealthy, "interrupted; the keys of the check are deleted");
   if (!after.ok()) {
     Print("FAIL: Could not read process_resident_memory_bytes after the put operations.\n");

@@ -96,16 +96,15 @@ int KeepFile(std::string_view what, const std::string& key, const std::string& p
 
 }  // namespace
 
-int Edit(const Arguments& arguments) {
+Outcome Edit(const Arguments& arguments) {
   if (arguments.rest.size() != 1)
     return Fail(kBadArguments, "edit command needs 1 argument: a key");
-  absl::StatusOr<Session> session = Session::Open(arguments);
-  if (!session.ok()) return Fail(session.status());
+  ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   const std::string& key = arguments.rest[0];
-  const auto client = session->Connect();
+  const auto client = session.Connect();
   pb::RangeRequest range;
   range.set_key(key);
-  auto found = client->CallAndWait(client::kRange, range, session->call_options());
+  auto found = client->CallAndWait(client::kRange, range, session.call_options());
   if (!found.ok()) return Fail(found);
   const mvccpb::KeyValue* before =
       found.response.kvs_size() == 0 ? nullptr : &found.response.kvs(0);
@@ -131,7 +130,7 @@ int Edit(const Arguments& arguments) {
     return kOk;
   }
   auto answer = client->CallAndWait(client::kTxn, PutIfUntouched(key, before, *value),
-                                    session->call_options());
+                                    session.call_options());
   if (!answer.ok()) return KeepFile(ErrorText(answer), key, *path);
   if (!answer.response.succeeded()) {
     return KeepFile(fmt::format("{} is not written: {}", GoQuoted(key), Meanwhile(answer.response)),

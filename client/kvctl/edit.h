@@ -5,6 +5,6 @@
 
 namespace kv::kvctl {
 
-int Edit(const Arguments& arguments);
+Outcome Edit(const Arguments& arguments);
 
 }  // namespace kv::kvctl

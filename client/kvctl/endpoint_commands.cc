@@ -89,55 +89,51 @@ EndpointHealth AskHealth(const Session& session, const std::string& endpoint) {
   return health;
 }
 
-int ShowHealth(const Arguments& arguments) {
-  absl::StatusOr<Session> session = Session::Open(arguments);
-  if (!session.ok()) return Fail(session.status());
-  if (auto can = session->CanShow(std::vector<EndpointHealth>()); !can.ok()) return Fail(can);
-  absl::StatusOr<std::vector<std::string>> endpoints = EndpointsOf(arguments, *session);
-  if (!endpoints.ok()) return Fail(endpoints.status());
+Outcome ShowHealth(const Arguments& arguments) {
+  ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
+  RETURN_IF_ERROR(session.CanShow(std::vector<EndpointHealth>()));
+  ASSIGN_OR_RETURN(std::vector<std::string> endpoints, EndpointsOf(arguments, session));
   std::vector<EndpointHealth> list = AskAll<EndpointHealth>(
-      *endpoints, [&](const std::string& endpoint) { return AskHealth(*session, endpoint); });
+      endpoints, [&](const std::string& endpoint) { return AskHealth(session, endpoint); });
   bool all_well = true;
   for (const EndpointHealth& health : list) {
     if (health.healthy) continue;
     all_well = false;
-    if (session->style().format == Format::kSimple) {
+    if (session.style().format == Format::kSimple) {
       fmt::print(stderr, "{} is unhealthy: failed to commit proposal: {}\n", health.endpoint,
                  health.error);
     }
   }
-  Print(*Show(list, session->style()));
+  Print(*Show(list, session.style()));
   return all_well ? kOk : Fail(kError, "unhealthy cluster");
 }
 
 // Prints the responses of all endpoints. Failed endpoints are reported on stderr.
 template <typename Item, typename Method, typename Make>
-int ShowAnswers(const Arguments& arguments, const Method& method,
-                const typename Method::Request& request, std::string_view what, Make make,
-                std::string* error) {
-  absl::StatusOr<Session> session = Session::Open(arguments);
-  if (!session.ok()) return Fail(session.status());
-  if (auto can = session->CanShow(std::vector<Item>()); !can.ok()) return Fail(can);
-  absl::StatusOr<std::vector<std::string>> endpoints = EndpointsOf(arguments, *session);
-  if (!endpoints.ok()) return Fail(endpoints.status());
+Outcome ShowAnswers(const Arguments& arguments, const Method& method,
+                    const typename Method::Request& request, std::string_view what, Make make,
+                    std::string* error) {
+  ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
+  RETURN_IF_ERROR(session.CanShow(std::vector<Item>()));
+  ASSIGN_OR_RETURN(std::vector<std::string> endpoints, EndpointsOf(arguments, session));
   using Answered = client::Answer<typename Method::Response>;
-  std::vector<Answered> answers = AskAll<Answered>(*endpoints, [&](const std::string& endpoint) {
-    return AskEndpoint(*session, endpoint, method, request);
+  std::vector<Answered> answers = AskAll<Answered>(endpoints, [&](const std::string& endpoint) {
+    return AskEndpoint(session, endpoint, method, request);
   });
   std::vector<Item> list;
   for (size_t i = 0; i < answers.size(); ++i) {
     if (answers[i].ok()) {
-      list.push_back(make((*endpoints)[i], std::move(answers[i].response)));
+      list.push_back(make(endpoints[i], std::move(answers[i].response)));
       continue;
     }
     *error = ErrorText(answers[i]);
-    fmt::print(stderr, "Failed to get the {} of endpoint {} ({})\n", what, (*endpoints)[i], *error);
+    fmt::print(stderr, "Failed to get the {} of endpoint {} ({})\n", what, endpoints[i], *error);
   }
-  Print(*Show(list, session->style()));
+  Print(*Show(list, session.style()));
   return error->empty() ? kOk : kError;
 }
 
-int ShowEndpointStatus(const Arguments& arguments) {
+Outcome ShowEndpointStatus(const Arguments& arguments) {
   std::string error;
   return ShowAnswers<EndpointStatus>(
       arguments, client::kStatus, pb::StatusRequest(), "status",
@@ -147,17 +143,18 @@ int ShowEndpointStatus(const Arguments& arguments) {
       &error);
 }
 
-int ShowHashes(const Arguments& arguments) {
+Outcome ShowHashes(const Arguments& arguments) {
   pb::HashKVRequest request;
   request.set_revision(arguments.Int("rev"));
   std::string error;
-  int code = ShowAnswers<EndpointHash>(
+  Outcome code = ShowAnswers<EndpointHash>(
       arguments, client::kHashKV, request, "hash",
       [](const std::string& endpoint, pb::HashKVResponse response) {
         return EndpointHash{.endpoint = endpoint, .hash = std::move(response)};
       },
       &error);
-  return error.empty() ? code : Fail(kError, error);
+  if (!error.empty()) return Fail(kError, error);
+  return code;
 }
 
 }  // namespace

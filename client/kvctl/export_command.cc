@@ -12,25 +12,23 @@
 namespace kv::kvctl {
 namespace {
 
-int RunExport(const Arguments& arguments) {
+Outcome RunExport(const Arguments& arguments) {
   Arguments ranged = arguments;
   bool everything = ranged.rest.empty();
   if (everything) ranged.rest.emplace_back();
   if (ranged.rest.size() > 2) {
     return Fail(kBadArguments, "export command needs at most a key and a range_end");
   }
-  absl::StatusOr<pb::RangeRequest> request = RangeRequestFrom(ranged);
-  if (!request.ok()) return Fail(request.status());
+  ASSIGN_OR_RETURN(pb::RangeRequest request, RangeRequestFrom(ranged));
   if (everything) {
-    request->set_key(std::string(1, '\0'));
-    request->set_range_end(std::string(1, '\0'));
+    request.set_key(std::string(1, '\0'));
+    request.set_range_end(std::string(1, '\0'));
   }
-  absl::StatusOr<Session> session = Session::Open(arguments);
-  if (!session.ok()) return Fail(session.status());
+  ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
 
-  auto client = session->Connect();
+  auto client = session.Connect();
   bool bar = Fancy(STDERR_FILENO) && isatty(STDOUT_FILENO) == 0;
-  Pages pages(client.get(), *request, session->call_options());
+  Pages pages(client.get(), request, session.call_options());
   for (int64_t exported = 0;;) {
     absl::StatusOr<const mvccpb::KeyValue*> pair = pages.Next();
     if (!pair.ok()) return Fail(kError, Text(pair.status()));

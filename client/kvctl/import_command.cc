@@ -345,19 +345,18 @@ absl::StatusOr<Progress> ResumePoint(const Arguments& arguments, const ImportOpt
   }
   Progress fresh{.line = 0, .cluster_id = status.response.header().cluster_id()};
   if (options.progress_path.empty()) return fresh;
-  absl::StatusOr<std::optional<Progress>> found = LoadProgress(options.progress_path);
-  if (!found.ok()) return found.status();
-  if (!*found) return fresh;
-  if ((*found)->cluster_id != fresh.cluster_id) {
+  ASSIGN_OR_RETURN(std::optional<Progress> found, LoadProgress(options.progress_path));
+  if (!found) return fresh;
+  if (found->cluster_id != fresh.cluster_id) {
     return Refused(
         fmt::format("{} records an import into cluster {:x}, but this is cluster {:x}; "
                     "remove the progress file to import from the first line",
-                    options.progress_path, (*found)->cluster_id, fresh.cluster_id));
+                    options.progress_path, found->cluster_id, fresh.cluster_id));
   }
-  return **found;
+  return *found;
 }
 
-int RunImport(const Arguments& arguments) {
+Outcome RunImport(const Arguments& arguments) {
   if (arguments.rest.size() != 1) {
     return Fail(kBadArguments, "import command needs 1 argument: a file, or - for standard input");
   }
@@ -375,13 +374,12 @@ int RunImport(const Arguments& arguments) {
                                            GoDuration(timeout)));
   }
   options.timeout = absl::ToChronoNanoseconds(timeout);
-  absl::StatusOr<Session> session = Session::Open(arguments);
-  if (!session.ok()) return Fail(session.status());
-  Format format = session->style().format;
+  ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
+  Format format = session.style().format;
   if (format != Format::kSimple && format != Format::kJson) {
     return Fail(kBadFeature, std::string(Name(format)) + " not supported as output format");
   }
-  options.call = session->call_options();
+  options.call = session.call_options();
 
   bool from_stdin = options.file == "-";
   std::FILE* file = from_stdin ? stdin : std::fopen(options.file.c_str(), "rb");
@@ -400,7 +398,7 @@ int RunImport(const Arguments& arguments) {
   }
   CatchInterrupts();
 
-  std::unique_ptr<client::Client> client = session->Connect();
+  std::unique_ptr<client::Client> client = session.Connect();
   absl::StatusOr<Progress> start = ResumePoint(arguments, options, *client);
   int code = kOk;
   if (!start.ok()) {

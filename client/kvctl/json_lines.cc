@@ -31,14 +31,12 @@ absl::StatusOr<ImportedPair> ParseLine(std::string_view line) {
   if (!object.is_object()) {
     return Refused("not a JSON object; expected {\"key\":\"<base64>\",\"value\":\"<base64>\"}");
   }
-  absl::StatusOr<std::string> key = BytesField(object, "key");
-  if (!key.ok()) return key.status();
-  if (key->empty()) return Refused("\"key\" is missing or empty");
-  absl::StatusOr<std::string> value = BytesField(object, "value");
-  if (!value.ok()) return value.status();
+  ASSIGN_OR_RETURN(std::string key, BytesField(object, "key"));
+  if (key.empty()) return Refused("\"key\" is missing or empty");
+  ASSIGN_OR_RETURN(std::string value, BytesField(object, "value"));
   auto lease = object.find("lease");
   bool has_lease = lease != object.end() && !(lease->is_number() && *lease == 0);
-  return ImportedPair{.key = *std::move(key), .value = *std::move(value), .has_lease = has_lease};
+  return ImportedPair{.key = std::move(key), .value = std::move(value), .has_lease = has_lease};
 }
 
 std::string FormatLine(const mvccpb::KeyValue& pair) { return GoJson(pair) + "\n"; }

@@ -19,18 +19,17 @@ std::string ReadStdin() {
   return all;
 }
 
-int PutKey(const Arguments& arguments) {
+Outcome PutKey(const Arguments& arguments) {
   bool value_missing = false;
-  absl::StatusOr<pb::PutRequest> request = PutRequestFrom(arguments, &value_missing);
-  if (!request.ok()) return Fail(request.status());
+  ASSIGN_OR_RETURN(pb::PutRequest request, PutRequestFrom(arguments, &value_missing));
   if (value_missing) {
-    request->set_value(ReadStdin());
-    if (request->value().empty()) {
+    request.set_value(ReadStdin());
+    if (request.value().empty()) {
       return Fail(kBadArguments,
                   "put command needs 1 argument and input from stdin or 2 arguments");
     }
   }
-  return CallAndShow(Session::Open(arguments), client::kPut, *request);
+  return CallAndShow(Session::Open(arguments), client::kPut, request);
 }
 
 int GetKeysAsStream(const Session& session, const pb::RangeRequest& request) {
@@ -47,23 +46,21 @@ int GetKeysAsStream(const Session& session, const pb::RangeRequest& request) {
   return kOk;
 }
 
-int GetKeys(const Arguments& arguments) {
-  absl::StatusOr<pb::RangeRequest> request = RangeRequestFrom(arguments);
-  if (!request.ok()) return Fail(request.status());
-  absl::StatusOr<Session> session = Session::Open(arguments);
-  if (!session.ok()) return Fail(session.status());
-  if (request->count_only() && session->style().format != Format::kFields) {
+Outcome GetKeys(const Arguments& arguments) {
+  ASSIGN_OR_RETURN(pb::RangeRequest request, RangeRequestFrom(arguments));
+  ASSIGN_OR_RETURN(Session session, Session::Open(arguments));
+  if (request.count_only() && session.style().format != Format::kFields) {
     return Fail(kBadArguments, "--count-only is only for `--write-out=fields`");
   }
   if (arguments.Bool("print-value-only")) {
-    if (session->style().format != Format::kSimple) {
+    if (session.style().format != Format::kSimple) {
       return Fail(kBadArguments, "print-value-only is only for `--write-out=simple`");
     }
-    session->style().values_only = true;
+    session.style().values_only = true;
   }
-  if (absl::Status can = session->CanShow(pb::RangeResponse()); !can.ok()) return Fail(can);
-  if (arguments.Bool("stream")) return GetKeysAsStream(*session, *request);
-  return CallAndShow(session, client::kRange, *request);
+  RETURN_IF_ERROR(session.CanShow(pb::RangeResponse()));
+  if (arguments.Bool("stream")) return GetKeysAsStream(session, request);
+  return CallAndShow(session, client::kRange, request);
 }
 
 std::vector<Flag> DeletionFlags() {
@@ -74,12 +71,10 @@ std::vector<Flag> DeletionFlags() {
   return flags;
 }
 
-int DeleteKeys(const Arguments& arguments) {
-  absl::StatusOr<pb::DeleteRangeRequest> request = DeleteRequestFrom(arguments);
-  if (!request.ok()) return Fail(request.status());
-  absl::StatusOr<Session> session = Session::Open(arguments);
-  if (!session.ok()) return Fail(session.status());
-  if (absl::Status can = session->CanShow(pb::DeleteRangeResponse()); !can.ok()) return Fail(can);
+Outcome DeleteKeys(const Arguments& arguments) {
+  ASSIGN_OR_RETURN(pb::DeleteRangeRequest request, DeleteRequestFrom(arguments));
+  ASSIGN_OR_RETURN(Session session, Session::Open(arguments));
+  RETURN_IF_ERROR(session.CanShow(pb::DeleteRangeResponse()));
   if (arguments.rest.size() > 1 && !arguments.Bool("range")) {
     Warn(
         fmt::format("Keys between {} and {} will be deleted. Please interrupt the command within "
@@ -87,26 +82,25 @@ int DeleteKeys(const Arguments& arguments) {
                     GoQuoted(arguments.rest[0]), GoQuoted(arguments.rest[1])));
     std::this_thread::sleep_for(std::chrono::seconds(2));
   }
-  if (!arguments.Bool("in-parts")) return CallAndShow(session, client::kDeleteRange, *request);
-  auto deleted = DeleteInParts(session->Connect().get(), *request, session->call_options());
+  if (!arguments.Bool("in-parts")) return CallAndShow(session, client::kDeleteRange, request);
+  auto deleted = DeleteInParts(session.Connect().get(), request, session.call_options());
   if (!deleted.ok()) return Fail(deleted);
-  Print(*Show(deleted.response, session->style()));
+  Print(*Show(deleted.response, session.style()));
   return kOk;
 }
 
-int CompactHistory(const Arguments& arguments) {
+Outcome CompactHistory(const Arguments& arguments) {
   if (arguments.rest.size() != 1) return Fail(kBadArguments, "compaction command needs 1 argument");
   const std::string& text = arguments.rest[0];
   const auto revision = ParseNumber<int64_t>(text);
   if (!revision) {
     return Fail(kError, fmt::format("bad revision \"{}\"; write a whole number", text));
   }
-  absl::StatusOr<Session> session = Session::Open(arguments);
-  if (!session.ok()) return Fail(session.status());
+  ASSIGN_OR_RETURN(Session session, Session::Open(arguments));
   pb::CompactionRequest request;
   request.set_revision(*revision);
   request.set_physical(arguments.Bool("physical"));
-  auto answer = session->Connect()->CallAndWait(client::kCompact, request, session->call_options());
+  auto answer = session.Call(client::kCompact, request);
   if (!answer.ok()) return Fail(answer);
   Print(fmt::format("compacted revision {}\n", *revision));
   return kOk;

@@ -17,7 +17,7 @@ absl::StatusOr<int64_t> LeaseIdFrom(const Arguments& arguments, std::string_view
   return Refused(fmt::format("bad lease ID \"{}\"; write it in hexadecimal", arguments.rest[0]));
 }
 
-int GrantLease(const Arguments& arguments) {
+Outcome GrantLease(const Arguments& arguments) {
   if (arguments.rest.size() != 1) {
     return Fail(kBadArguments, "lease grant command needs a TTL in seconds as argument");
   }
@@ -31,21 +31,19 @@ int GrantLease(const Arguments& arguments) {
   return CallAndShow(Session::Open(arguments), client::kLeaseGrant, request);
 }
 
-int RevokeLease(const Arguments& arguments) {
-  absl::StatusOr<int64_t> id = LeaseIdFrom(arguments, "revoke");
-  if (!id.ok()) return Fail(id.status());
+Outcome RevokeLease(const Arguments& arguments) {
+  ASSIGN_OR_RETURN(const int64_t id, LeaseIdFrom(arguments, "revoke"));
   pb::LeaseRevokeRequest request;
-  request.set_id(*id);
+  request.set_id(id);
   return CallAndShow(
       Session::Open(arguments), client::kLeaseRevoke, request,
-      [&id](const pb::LeaseRevokeResponse& r) { return RevokedLease{.id = *id, .response = r}; });
+      [&id](const pb::LeaseRevokeResponse& r) { return RevokedLease{.id = id, .response = r}; });
 }
 
-int ShowTimeToLive(const Arguments& arguments) {
-  absl::StatusOr<int64_t> id = LeaseIdFrom(arguments, "timetolive");
-  if (!id.ok()) return Fail(id.status());
+Outcome ShowTimeToLive(const Arguments& arguments) {
+  ASSIGN_OR_RETURN(const int64_t id, LeaseIdFrom(arguments, "timetolive"));
   pb::LeaseTimeToLiveRequest request;
-  request.set_id(*id);
+  request.set_id(id);
   request.set_keys(arguments.Bool("keys"));
   return CallAndShow(Session::Open(arguments), client::kLeaseTimeToLive, request,
                      [&request](const pb::LeaseTimeToLiveResponse& r) {
@@ -53,7 +51,7 @@ int ShowTimeToLive(const Arguments& arguments) {
                      });
 }
 
-int ListLeases(const Arguments& arguments) {
+Outcome ListLeases(const Arguments& arguments) {
   return CallAndShow(Session::Open(arguments), client::kLeaseLeases, pb::LeaseLeasesRequest());
 }
 
@@ -80,22 +78,18 @@ int RenewUntilGone(client::Client& to, const Session& session, int64_t id) {
   return kOk;
 }
 
-int KeepLeaseAlive(const Arguments& arguments) {
-  absl::StatusOr<int64_t> id = LeaseIdFrom(arguments, "keep-alive");
-  if (!id.ok()) return Fail(id.status());
-  absl::StatusOr<Session> session = Session::Open(arguments);
-  if (!session.ok()) return Fail(session.status());
-  if (absl::Status can = session->CanShow(pb::LeaseKeepAliveResponse()); !can.ok()) {
-    return Fail(can);
-  }
-  const std::unique_ptr<client::Client> to = session->Connect();
-  if (!arguments.Bool("once")) return RenewUntilGone(*to, *session, *id);
-  auto answer = client::RenewLease(to.get(), *id, session->call_options());
+Outcome KeepLeaseAlive(const Arguments& arguments) {
+  ASSIGN_OR_RETURN(const int64_t id, LeaseIdFrom(arguments, "keep-alive"));
+  ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
+  RETURN_IF_ERROR(session.CanShow(pb::LeaseKeepAliveResponse()));
+  const std::unique_ptr<client::Client> to = session.Connect();
+  if (!arguments.Bool("once")) return RenewUntilGone(*to, session, id);
+  auto answer = client::RenewLease(to.get(), id, session.call_options());
   if (!answer.ok()) return Fail(kBadConnection, ErrorText(answer));
   if (answer.response.ttl() <= 0) {
     return Fail(kBadConnection, "etcdserver: requested lease not found");
   }
-  Print(*Show(answer.response, session->style()));
+  Print(*Show(answer.response, session.style()));
   return kOk;
 }
 

@@ -60,12 +60,10 @@ struct LeaseSession {
 };
 
 absl::StatusOr<LeaseSession> OpenLeaseSession(const Arguments& arguments) {
-  absl::StatusOr<Session> session = Session::Open(arguments);
-  if (!session.ok()) return session.status();
-  absl::Status can = session->CanShow(pb::RangeResponse());
-  if (!can.ok()) return can;
+  ASSIGN_OR_RETURN(Session session, Session::Open(arguments));
+  RETURN_IF_ERROR(session.CanShow(pb::RangeResponse()));
   LeaseSession held{
-      .session = *std::move(session), .client = nullptr, .lease = 0, .wakeups = new Wakeups};
+      .session = std::move(session), .client = nullptr, .lease = 0, .wakeups = new Wakeups};
   OnInterrupt([wakeups = held.wakeups] { wakeups->Add(Wakeup::kInterrupted); });
   held.client = held.session.Connect().release();
   return held;
@@ -154,49 +152,43 @@ int RunWithLock(const LeaseSession& held, const v3lockpb::LockResponse& locked,
   return end.code;
 }
 
-int HoldLock(const Arguments& arguments) {
+Outcome HoldLock(const Arguments& arguments) {
   if (arguments.rest.empty()) {
     return Fail(kBadArguments,
                 "lock takes a lock name argument and an optional command to execute");
   }
-  absl::StatusOr<LeaseSession> held = OpenLeaseSession(arguments);
-  if (!held.ok()) return Fail(held.status());
-  if (absl::Status status = TakeLease(*held, arguments.Int("ttl")); !status.ok()) {
-    return Fail(status);
-  }
+  ASSIGN_OR_RETURN(LeaseSession held, OpenLeaseSession(arguments));
+  RETURN_IF_ERROR(TakeLease(held, arguments.Int("ttl")));
   v3lockpb::LockRequest request;
   request.set_name(arguments.rest[0]);
-  request.set_lease(held->lease);
+  request.set_lease(held.lease);
   int code = kOk;
-  const auto locked = AwaitTurn(*held, client::kLock, request, "session expired", code);
+  const auto locked = AwaitTurn(held, client::kLock, request, "session expired", code);
   if (!locked) return code;
   if (arguments.rest.size() > 1) {
-    return RunWithLock(*held, *locked, {arguments.rest.begin() + 1, arguments.rest.end()});
+    return RunWithLock(held, *locked, {arguments.rest.begin() + 1, arguments.rest.end()});
   }
-  absl::StatusOr<pb::RangeResponse> own = GetKey(*held, locked->key());
-  if (!own.ok()) return Fail(own.status());
-  if (own->kvs().empty()) return Fail(kError, "lock lost on init");
-  PrintNow(*own, held->session.style());
-  if (held->wakeups->Await() == Wakeup::kExpired) return Fail(kError, "session expired");
-  return EndSession(*held);
+  ASSIGN_OR_RETURN(pb::RangeResponse own, GetKey(held, locked->key()));
+  if (own.kvs().empty()) return Fail(kError, "lock lost on init");
+  PrintNow(own, held.session.style());
+  if (held.wakeups->Await() == Wakeup::kExpired) return Fail(kError, "session expired");
+  return EndSession(held);
 }
 
-int HoldLeadership(const Arguments& arguments) {
-  absl::StatusOr<LeaseSession> held = OpenLeaseSession(arguments);
-  if (!held.ok()) return Fail(held.status());
-  if (absl::Status status = TakeLease(*held, kElectionTtl); !status.ok()) return Fail(status);
+Outcome HoldLeadership(const Arguments& arguments) {
+  ASSIGN_OR_RETURN(LeaseSession held, OpenLeaseSession(arguments));
+  RETURN_IF_ERROR(TakeLease(held, kElectionTtl));
   v3electionpb::CampaignRequest request;
   request.set_name(arguments.rest[0]);
   request.set_value(arguments.rest[1]);
-  request.set_lease(held->lease);
+  request.set_lease(held.lease);
   int code = kOk;
-  const auto won = AwaitTurn(*held, client::kCampaign, request, "elect: session expired", code);
+  const auto won = AwaitTurn(held, client::kCampaign, request, "elect: session expired", code);
   if (!won) return code;
-  absl::StatusOr<pb::RangeResponse> own = GetKey(*held, won->leader().key());
-  if (!own.ok()) return Fail(own.status());
-  PrintNow(*own, held->session.style());
-  if (held->wakeups->Await() == Wakeup::kExpired) return Fail(kError, "elect: session expired");
-  return EndSession(*held);
+  ASSIGN_OR_RETURN(pb::RangeResponse own, GetKey(held, won->leader().key()));
+  PrintNow(own, held.session.style());
+  if (held.wakeups->Await() == Wakeup::kExpired) return Fail(kError, "elect: session expired");
+  return EndSession(held);
 }
 
 enum class Until { kFirstPut, kDeletion };
@@ -258,18 +250,17 @@ void Observe(const LeaseSession& held, const std::string& name) {
   }
 }
 
-int ListenToElection(const Arguments& arguments) {
-  absl::StatusOr<LeaseSession> held = OpenLeaseSession(arguments);
-  if (!held.ok()) return Fail(held.status());
-  std::thread([held = *held, name = arguments.rest[0]] {
+Outcome ListenToElection(const Arguments& arguments) {
+  ASSIGN_OR_RETURN(LeaseSession held, OpenLeaseSession(arguments));
+  std::thread([held = held, name = arguments.rest[0]] {
     Observe(held, name);
     held.wakeups->Add(Wakeup::kExpired);
   }).detach();
-  if (held->wakeups->Await() == Wakeup::kExpired) return Fail(kError, "elect: observer lost");
+  if (held.wakeups->Await() == Wakeup::kExpired) return Fail(kError, "elect: observer lost");
   return kOk;
 }
 
-int Elect(const Arguments& arguments) {
+Outcome Elect(const Arguments& arguments) {
   const size_t count = arguments.rest.size();
   if (count != 1 && count != 2) {
     return Fail(kBadArguments,

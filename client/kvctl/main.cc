@@ -48,7 +48,8 @@ int Run(const std::vector<std::string>& words) {
   // gRPC reads this once, at the first connection. Its own log is off by default, because every
   // failure reaches the user through a status.
   setenv("GRPC_VERBOSITY", arguments->Bool("debug") ? "DEBUG" : "NONE", 0);
-  return arguments->command->run(*arguments);
+  const Outcome outcome = arguments->command->run(*arguments);
+  return outcome.ok() ? *outcome : Fail(outcome.status());
 }
 
 }  // namespace

@@ -10,18 +10,16 @@
 namespace kv::kvctl {
 namespace {
 
-int ListAlarms(const Arguments& arguments) {
-  if (!arguments.rest.empty()) return Fail(Refused("alarm list command accepts no arguments"));
+Outcome ListAlarms(const Arguments& arguments) {
+  if (!arguments.rest.empty()) return Refused("alarm list command accepts no arguments");
   return CallAndShow(Session::Open(arguments), client::kAlarmGet, pb::AlarmRequest());
 }
 
-int DisarmAlarms(const Arguments& arguments) {
-  if (!arguments.rest.empty()) return Fail(Refused("alarm disarm command accepts no arguments"));
-  absl::StatusOr<Session> session = Session::Open(arguments);
-  if (!session.ok()) return Fail(session.status());
-  if (absl::Status can = session->CanShow(pb::AlarmResponse()); !can.ok()) return Fail(can);
-  auto raised = session->Connect()->CallAndWait(client::kAlarmGet, pb::AlarmRequest(),
-                                                session->call_options());
+Outcome DisarmAlarms(const Arguments& arguments) {
+  if (!arguments.rest.empty()) return Refused("alarm disarm command accepts no arguments");
+  ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
+  RETURN_IF_ERROR(session.CanShow(pb::AlarmResponse()));
+  auto raised = session.Call(client::kAlarmGet, pb::AlarmRequest());
   if (!raised.ok()) return Fail(raised);
   pb::AlarmResponse disarmed;
   for (const pb::AlarmMember& alarm : raised.response.alarms()) {
@@ -29,26 +27,25 @@ int DisarmAlarms(const Arguments& arguments) {
     request.set_action(pb::AlarmRequest::DEACTIVATE);
     request.set_memberid(alarm.memberid());
     request.set_alarm(alarm.alarm());
-    auto answer =
-        session->Connect()->CallAndWait(client::kAlarmChange, request, session->call_options());
+    auto answer = session.Call(client::kAlarmChange, request);
     if (!answer.ok()) return Fail(answer);
     disarmed.mutable_alarms()->MergeFrom(answer.response.alarms());
   }
-  Print(*Show(disarmed, session->style()));
+  Print(*Show(disarmed, session.style()));
   return kOk;
 }
 
-int Defragment(const Arguments& arguments) {
-  absl::StatusOr<Session> session = Session::Open(arguments);
-  if (!session.ok()) return Fail(session.status());
-  absl::StatusOr<std::vector<std::string>> endpoints = session->options().endpoints;
-  if (arguments.Bool("cluster")) endpoints = session->MemberEndpoints();
-  if (!endpoints.ok()) return Fail(endpoints.status());
+Outcome Defragment(const Arguments& arguments) {
+  ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
+  std::vector<std::string> endpoints = session.options().endpoints;
+  if (arguments.Bool("cluster")) {
+    ASSIGN_OR_RETURN(endpoints, session.MemberEndpoints());
+  }
   int code = kOk;
-  for (const std::string& endpoint : *endpoints) {
+  for (const std::string& endpoint : endpoints) {
     const auto begin = std::chrono::steady_clock::now();
-    auto answer = session->Connect(endpoint)->CallAndWait(
-        client::kDefragment, pb::DefragmentRequest(), session->call_options());
+    auto answer = session.Connect(endpoint)->CallAndWait(
+        client::kDefragment, pb::DefragmentRequest(), session.call_options());
     const std::string took = GoDuration(absl::FromChrono(std::chrono::steady_clock::now() - begin));
     if (answer.ok()) {
       Print(fmt::format("Finished defragmenting etcd member[{}]. took {}\n", endpoint, took));
@@ -61,13 +58,13 @@ int Defragment(const Arguments& arguments) {
   return code;
 }
 
-int ChangeVersion(const Arguments& arguments, pb::DowngradeRequest::DowngradeAction action,
-                  std::string_view verb) {
+Outcome ChangeVersion(const Arguments& arguments, pb::DowngradeRequest::DowngradeAction action,
+                      std::string_view verb) {
   pb::DowngradeRequest request;
   request.set_action(action);
   if (action != pb::DowngradeRequest::CANCEL) {
-    if (arguments.rest.empty()) return Fail(Refused("TARGET_VERSION not provided"));
-    if (arguments.rest.size() > 1) return Fail(Refused("too many arguments"));
+    if (arguments.rest.empty()) return Refused("TARGET_VERSION not provided");
+    if (arguments.rest.size() > 1) return Refused("too many arguments");
     request.set_version(arguments.rest[0]);
   }
   return CallAndShow(Session::Open(arguments), client::kDowngrade, request,
@@ -79,29 +76,27 @@ int ChangeVersion(const Arguments& arguments, pb::DowngradeRequest::DowngradeAct
                      });
 }
 
-int MoveLeader(const Arguments& arguments) {
-  if (arguments.rest.size() != 1) return Fail(Refused("move-leader command needs 1 argument"));
-  const absl::StatusOr<uint64_t> target = MemberIdFrom(arguments);
-  if (!target.ok()) return Fail(target.status());
-  absl::StatusOr<Session> session = Session::Open(arguments);
-  if (!session.ok()) return Fail(session.status());
+Outcome MoveLeader(const Arguments& arguments) {
+  if (arguments.rest.size() != 1) return Refused("move-leader command needs 1 argument");
+  ASSIGN_OR_RETURN(const uint64_t target, MemberIdFrom(arguments));
+  ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   // Only the leader accepts the request.
-  for (const std::string& endpoint : session->options().endpoints) {
-    auto status = session->Connect(endpoint)->CallAndWait(client::kStatus, pb::StatusRequest(),
-                                                          session->call_options());
+  for (const std::string& endpoint : session.options().endpoints) {
+    auto status = session.Connect(endpoint)->CallAndWait(client::kStatus, pb::StatusRequest(),
+                                                         session.call_options());
     if (!status.ok()) return Fail(status);
     const uint64_t leader = status.response.leader();
     if (status.response.header().member_id() != leader) continue;
     pb::MoveLeaderRequest request;
-    request.set_targetid(*target);
-    auto answer = session->Connect(endpoint)->CallAndWait(client::kMoveLeader, request,
-                                                          session->call_options());
+    request.set_targetid(target);
+    auto answer = session.Connect(endpoint)->CallAndWait(client::kMoveLeader, request,
+                                                         session.call_options());
     if (!answer.ok()) return Fail(answer);
-    Print(fmt::format("Leadership transferred from {:x} to {:x}\n", leader, *target));
+    Print(fmt::format("Leadership transferred from {:x} to {:x}\n", leader, target));
     return kOk;
   }
-  return Fail(Refused(fmt::format("no leader endpoint given at [{}]",
-                                  fmt::join(session->options().endpoints, " "))));
+  return Refused(
+      fmt::format("no leader endpoint given at [{}]", fmt::join(session.options().endpoints, " ")));
 }
 
 }  // namespace

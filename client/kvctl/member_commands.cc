@@ -10,11 +10,10 @@
 namespace kv::kvctl {
 namespace {
 
-int ListMembers(const Arguments& arguments) {
-  absl::StatusOr<bool> serializable = Serializable(arguments.String("consistency"));
-  if (!serializable.ok()) return Fail(serializable.status());
+Outcome ListMembers(const Arguments& arguments) {
+  ASSIGN_OR_RETURN(const bool serializable, Serializable(arguments.String("consistency")));
   pb::MemberListRequest request;
-  request.set_linearizable(!*serializable);
+  request.set_linearizable(!serializable);
   return CallAndShow(Session::Open(arguments), client::kMemberList, request);
 }
 
@@ -26,8 +25,8 @@ absl::StatusOr<std::vector<std::string>> PeerUrls(const Arguments& arguments) {
 
 // Sends a change of the members. `describe` makes the text of the simple format.
 template <typename Method, typename Describe>
-int ChangeMembers(const Arguments& arguments, const Method& method,
-                  const typename Method::Request& request, Describe describe) {
+Outcome ChangeMembers(const Arguments& arguments, const Method& method,
+                      const typename Method::Request& request, Describe describe) {
   return CallAndShow(Session::Open(arguments), method, request,
                      [&](const typename Method::Response& response) {
                        return Change{.response = response, .text = describe(response)};
@@ -57,13 +56,12 @@ std::string AddedText(const std::string& name, const pb::MemberAddResponse& resp
       cluster, advertised);
 }
 
-int AddMember(const Arguments& arguments) {
-  if (arguments.rest.empty()) return Fail(Refused("member name not provided"));
-  if (arguments.rest.size() > 1) return Fail(Refused("too many arguments"));
-  absl::StatusOr<std::vector<std::string>> urls = PeerUrls(arguments);
-  if (!urls.ok()) return Fail(urls.status());
+Outcome AddMember(const Arguments& arguments) {
+  if (arguments.rest.empty()) return Refused("member name not provided");
+  if (arguments.rest.size() > 1) return Refused("too many arguments");
+  ASSIGN_OR_RETURN(std::vector<std::string> urls, PeerUrls(arguments));
   pb::MemberAddRequest request;
-  for (const std::string& url : *urls) request.add_peerurls(url);
+  for (const std::string& url : urls) request.add_peerurls(url);
   request.set_islearner(arguments.Bool("learner"));
   return ChangeMembers(arguments, client::kMemberAdd, request,
                        [&](const pb::MemberAddResponse& response) {
@@ -74,23 +72,21 @@ int AddMember(const Arguments& arguments) {
 bool HasPeerSecret(const Arguments& arguments) {
   const absl::StatusOr<Session> session = Session::Open(arguments);
   if (!session.ok()) return false;
-  return session->Connect()
-      ->CallAndWait(client::kNodeStatus, kvd::v1::NodeStatusRequest(), session->call_options())
+  return session->Call(client::kNodeStatus, kvd::v1::NodeStatusRequest())
       .response.has_peer_secret();
 }
 
-int RemoveMember(const Arguments& arguments) {
-  absl::StatusOr<uint64_t> id = MemberIdFrom(arguments);
-  if (!id.ok()) return Fail(id.status());
+Outcome RemoveMember(const Arguments& arguments) {
+  ASSIGN_OR_RETURN(const uint64_t id, MemberIdFrom(arguments));
   pb::MemberRemoveRequest request;
-  request.set_id(*id);
+  request.set_id(id);
   const bool has_secret = HasPeerSecret(arguments);  // The endpoint may be the removed member.
-  const int result =
+  Outcome result =
       ChangeMembers(arguments, client::kMemberRemove, request, [&](const auto& response) {
-        return fmt::format("Member {:16x} removed from cluster {:16x}\n", *id,
+        return fmt::format("Member {:16x} removed from cluster {:16x}\n", id,
                            response.header().cluster_id());
       });
-  if (result == kOk && has_secret) {
+  if (result.value_or(kError) == kOk && has_secret) {
     fmt::print(stderr,
                "The removed member still knows the peer secret. If you no longer trust its "
                "machine, change the key: see \"kvctl help peer-key\".\n");
@@ -98,27 +94,24 @@ int RemoveMember(const Arguments& arguments) {
   return result;
 }
 
-int UpdateMember(const Arguments& arguments) {
-  absl::StatusOr<uint64_t> id = MemberIdFrom(arguments);
-  if (!id.ok()) return Fail(id.status());
-  absl::StatusOr<std::vector<std::string>> urls = PeerUrls(arguments);
-  if (!urls.ok()) return Fail(urls.status());
+Outcome UpdateMember(const Arguments& arguments) {
+  ASSIGN_OR_RETURN(const uint64_t id, MemberIdFrom(arguments));
+  ASSIGN_OR_RETURN(std::vector<std::string> urls, PeerUrls(arguments));
   pb::MemberUpdateRequest request;
-  request.set_id(*id);
-  for (const std::string& url : *urls) request.add_peerurls(url);
+  request.set_id(id);
+  for (const std::string& url : urls) request.add_peerurls(url);
   return ChangeMembers(arguments, client::kMemberUpdate, request, [&](const auto& response) {
-    return fmt::format("Member {:16x} updated in cluster {:16x}\n", *id,
+    return fmt::format("Member {:16x} updated in cluster {:16x}\n", id,
                        response.header().cluster_id());
   });
 }
 
-int PromoteMember(const Arguments& arguments) {
-  absl::StatusOr<uint64_t> id = MemberIdFrom(arguments);
-  if (!id.ok()) return Fail(id.status());
+Outcome PromoteMember(const Arguments& arguments) {
+  ASSIGN_OR_RETURN(const uint64_t id, MemberIdFrom(arguments));
   pb::MemberPromoteRequest request;
-  request.set_id(*id);
+  request.set_id(id);
   return ChangeMembers(arguments, client::kMemberPromote, request, [&](const auto& response) {
-    return fmt::format("Member {:16x} promoted in cluster {:16x}\n", *id,
+    return fmt::format("Member {:16x} promoted in cluster {:16x}\n", id,
                        response.header().cluster_id());
   });
 }

@@ -215,7 +215,7 @@ std::string NextStep(int64_t next, bool compacted) {
   return fmt::format("; run it again with --rev {} to continue", next);
 }
 
-int MakeMirror(const Arguments& arguments) {
+Outcome MakeMirror(const Arguments& arguments) {
   if (arguments.rest.size() != 1) {
     return Fail(kBadArguments, "make-mirror takes one destination argument");
   }
@@ -231,31 +231,30 @@ int MakeMirror(const Arguments& arguments) {
   }
   if (!arguments.Bool("no-dest-prefix") && plan.to_prefix.empty()) plan.to_prefix = plan.prefix;
   if (plan.ops_max < 1) return Fail(kBadArguments, "--max-txn-ops must be at least 1");
-  absl::StatusOr<Session> session = Session::Open(arguments);
-  if (!session.ok()) return Fail(session.status());
-  plan.call = session->call_options();
+  ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
+  plan.call = session.call_options();
   const auto next = std::make_shared<NextRevision>(plan.revision);
   OnInterrupt([next] {
     std::_Exit(Fail(kInterrupted, "interrupted" + NextStep(*next, /*compacted=*/false)));
   });
-  auto to = session->ConnectElsewhere(arguments, arguments.rest[0], "dest-");
-  if (!to.ok()) return Fail(to.status());
-  const std::unique_ptr<client::Client> from = session->Connect();
+  ASSIGN_OR_RETURN(const std::unique_ptr<client::Client> to,
+                   session.ConnectElsewhere(arguments, arguments.rest[0], "dest-"));
+  const std::unique_ptr<client::Client> from = session.Connect();
   // A watcher retries forever, so check first that both clusters can be reached.
   std::vector<uint64_t> ids;
-  for (client::Client* one : {from.get(), to->get()}) {
+  for (client::Client* one : {from.get(), to.get()}) {
     auto found = one->CallAndWait(client::kStatus, pb::StatusRequest(), plan.call);
     if (!found.ok()) return Fail(found);
     ids.push_back(found.response.header().cluster_id());
   }
-  if (ids[0] == ids[1] && FeedsBack(plan) && SameCluster(from.get(), to->get(), plan.call)) {
+  if (ids[0] == ids[1] && FeedsBack(plan) && SameCluster(from.get(), to.get(), plan.call)) {
     return Fail(kBadArguments,
                 fmt::format("the destination {} is the source cluster {:x}, so copied keys "
                             "would be copied again; name another cluster, or use a --prefix and a "
                             "--dest-prefix that do not begin with each other",
                             arguments.rest[0], ids[0]));
   }
-  const absl::Status end = Mirror(from.get(), to->get(), std::move(plan), next).Run();
+  const absl::Status end = Mirror(from.get(), to.get(), std::move(plan), next).Run();
   return Fail(kError, Text(end) + NextStep(*next, end.code() == absl::StatusCode::kOutOfRange));
 }
 

@@ -26,7 +26,7 @@ Pages::Pages(client::Client* client, pb::RangeRequest request, client::CallOptio
 
 absl::StatusOr<const mvccpb::KeyValue*> Pages::Next() {
   if (at_ == page_.kvs_size() && more_) {
-    if (absl::Status status = LoadPage(); !status.ok()) return status;
+    RETURN_IF_ERROR(LoadPage());
   }
   if (at_ == page_.kvs_size()) return nullptr;
   return &page_.kvs(at_++);

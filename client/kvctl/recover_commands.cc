@@ -75,16 +75,15 @@ Planned AskForPlan(const Session& session) {
   return best;
 }
 
-int ShowPlan(const Arguments& arguments) {
-  if (!arguments.rest.empty()) return Fail(Refused("too many arguments"));
-  absl::StatusOr<Session> session = Session::Open(arguments);
-  if (!session.ok()) return Fail(session.status());
-  const Format format = session->style().format;
+Outcome ShowPlan(const Arguments& arguments) {
+  if (!arguments.rest.empty()) return Refused("too many arguments");
+  ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
+  const Format format = session.style().format;
   if (format != Format::kSimple && format != Format::kJson) {
     return Fail(kBadFeature, fmt::format("{} not supported as output format", Name(format)));
   }
-  const Planned planned = AskForPlan(*session);
-  if (!planned.ok()) return Fail(Refused(ErrorText(planned), planned.status.code()));
+  const Planned planned = AskForPlan(session);
+  if (!planned.ok()) return Refused(ErrorText(planned), planned.status.code());
   if (format == Format::kSimple) {
     Print(PlanText(planned.response));
     return kOk;
@@ -99,19 +98,17 @@ int ShowPlan(const Arguments& arguments) {
   return kOk;
 }
 
-int ForgetCluster(const Arguments& arguments) {
-  if (arguments.rest.size() != 1) return Fail(Refused("cluster ID is not provided"));
+Outcome ForgetCluster(const Arguments& arguments) {
+  if (arguments.rest.size() != 1) return Refused("cluster ID is not provided");
   const std::string& text = arguments.rest[0];
   const auto id = ParseNumber<uint64_t>(text, 16);
   if (!id) {
-    return Fail(Refused(fmt::format("bad cluster ID arg ({}), expecting ID in Hex", text)));
+    return Refused(fmt::format("bad cluster ID arg ({}), expecting ID in Hex", text));
   }
-  absl::StatusOr<Session> session = Session::Open(arguments);
-  if (!session.ok()) return Fail(session.status());
+  ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   kvd::v1::ForgetClusterRequest request;
   request.set_cluster_id(*id);
-  auto answer =
-      session->Connect()->CallAndWait(client::kForgetCluster, request, session->call_options());
+  auto answer = session.Call(client::kForgetCluster, request);
   if (!answer.ok()) return Fail(answer);
   Print(fmt::format("Cluster {:x} is forgotten. The processes now form a new cluster\n", *id));
   return kOk;

@@ -211,17 +211,16 @@ absl::StatusOr<pb::RangeRequest> RangeRequestFrom(const Arguments& arguments) {
   if (request.keys_only() && request.count_only()) {
     return Refused("`--keys-only` and `--count-only` cannot be set at the same time, choose one");
   }
-  absl::StatusOr<bool> serializable = Serializable(arguments.String("consistency"));
-  if (!serializable.ok()) return serializable.status();
-  request.set_serializable(*serializable);
-  if (absl::Status status = SetRange(arguments, request); !status.ok()) return status;
-  if (absl::Status status = SetSort(arguments, request); !status.ok()) return status;
+  ASSIGN_OR_RETURN(const bool serializable, Serializable(arguments.String("consistency")));
+  request.set_serializable(serializable);
+  RETURN_IF_ERROR(SetRange(arguments, request));
+  RETURN_IF_ERROR(SetSort(arguments, request));
   request.set_limit(arguments.Int("limit"));
   auto positive = [&](std::string_view flag) { return std::max<int64_t>(0, arguments.Int(flag)); };
   request.set_revision(positive("rev"));
   for (auto [low, high] :
        {std::pair{"min-create-rev", "max-create-rev"}, std::pair{"min-mod-rev", "max-mod-rev"}}) {
-    if (absl::Status status = CheckBounds(arguments, low, high); !status.ok()) return status;
+    RETURN_IF_ERROR(CheckBounds(arguments, low, high));
   }
   request.set_min_create_revision(positive("min-create-rev"));
   request.set_max_create_revision(positive("max-create-rev"));
@@ -235,7 +234,7 @@ absl::StatusOr<pb::DeleteRangeRequest> DeleteRequestFrom(const Arguments& argume
     return Refused("del command needs one argument as key and an optional argument as range_end");
   }
   pb::DeleteRangeRequest request;
-  if (absl::Status status = SetRange(arguments, request); !status.ok()) return status;
+  RETURN_IF_ERROR(SetRange(arguments, request));
   request.set_prev_kv(arguments.Bool("prev-kv"));
   return request;
 }
@@ -245,7 +244,7 @@ absl::StatusOr<pb::WatchCreateRequest> WatchRequestFrom(const Arguments& argumen
     return Refused("bad number of arguments");
   }
   pb::WatchCreateRequest request;
-  if (absl::Status status = SetRange(arguments, request); !status.ok()) return status;
+  RETURN_IF_ERROR(SetRange(arguments, request));
   request.set_start_revision(arguments.Int("rev"));
   request.set_prev_kv(arguments.Bool("prev-kv"));
   request.set_progress_notify(arguments.Bool("progress-notify"));

@@ -72,9 +72,7 @@ absl::Status AddTls(const Arguments& arguments, const std::string& prefix,
   for (auto [flag, content] : {std::pair<std::string_view, std::string*>{"cacert", &options.ca_pem},
                                {"cert", &options.cert_pem},
                                {"key", &options.key_pem}}) {
-    absl::StatusOr<std::string> read = ReadFlagFile(arguments, fmt::format("{}{}", prefix, flag));
-    if (!read.ok()) return read.status();
-    *content = *std::move(read);
+    ASSIGN_OR_RETURN(*content, ReadFlagFile(arguments, fmt::format("{}{}", prefix, flag)));
     // Otherwise the password would be sent without TLS.
     if (content->empty() && arguments.Given(prefix + std::string(flag))) {
       return Refused(fmt::format("--{}{}: the file is empty", prefix, flag));
@@ -297,15 +295,12 @@ absl::StatusOr<Session> Session::Open(const Arguments& arguments, bool sends_pas
   session.command_timeout_ = arguments.Duration("command-timeout");
 
   client::Options& options = session.options_;
-  if (absl::Status status = AddTls(arguments, "", options); !status.ok()) return status;
+  RETURN_IF_ERROR(AddTls(arguments, "", options));
   const bool logs_in =
       !arguments.String("user").empty() || !arguments.String("auth-jwt-token").empty();
   session.protects_secrets_ =
       (logs_in || sends_password) && !arguments.Bool("insecure-credentials");
-  absl::StatusOr<std::vector<std::string>> endpoints =
-      EndpointsFrom(arguments, session.protects_secrets_);
-  if (!endpoints.ok()) return endpoints.status();
-  options.endpoints = *std::move(endpoints);
+  ASSIGN_OR_RETURN(options.endpoints, EndpointsFrom(arguments, session.protects_secrets_));
   // DNS may be forged, so a certificate for the host that it names proves nothing.
   if (!arguments.Bool("insecure-discovery")) {
     options.server_name = arguments.String("discovery-srv");
@@ -313,17 +308,14 @@ absl::StatusOr<Session> Session::Open(const Arguments& arguments, bool sends_pas
   if (options.endpoints.empty()) {
     return Refused("no endpoint is given; set --endpoints", absl::StatusCode::kUnavailable);
   }
-  if (absl::Status status = client::Client::Check(options); !status.ok()) return status;
-  absl::StatusOr<int> send = ByteLimit(arguments, "max-request-bytes", options.send_bytes_max);
-  if (!send.ok()) return send.status();
-  options.send_bytes_max = *send;
-  absl::StatusOr<int> receive = ByteLimit(arguments, "max-recv-bytes", 0);
-  if (!receive.ok()) return receive.status();
-  options.receive_bytes_max = *receive;
+  RETURN_IF_ERROR(client::Client::Check(options));
+  ASSIGN_OR_RETURN(options.send_bytes_max,
+                   ByteLimit(arguments, "max-request-bytes", options.send_bytes_max));
+  ASSIGN_OR_RETURN(options.receive_bytes_max, ByteLimit(arguments, "max-recv-bytes", 0));
   options.dial_timeout = arguments.Duration("dial-timeout");
   options.keepalive_time = arguments.Duration("keepalive-time");
   options.keepalive_timeout = arguments.Duration("keepalive-timeout");
-  if (absl::Status status = AddUser(arguments, "", options); !status.ok()) return status;
+  RETURN_IF_ERROR(AddUser(arguments, "", options));
   return session;
 }
 
@@ -364,24 +356,20 @@ absl::StatusOr<std::unique_ptr<client::Client>> Session::ConnectElsewhere(
     const Arguments& arguments, const std::string& endpoints, std::string_view prefix) const {
   client::Options options;
   options.endpoints = SplitAtCommas(endpoints);
-  if (absl::Status status = AddTls(arguments, std::string(prefix), options); !status.ok()) {
-    return status;
-  }
-  if (absl::Status status = client::Client::Check(options); !status.ok()) return status;
+  RETURN_IF_ERROR(AddTls(arguments, std::string(prefix), options));
+  RETURN_IF_ERROR(client::Client::Check(options));
   options.dial_timeout = options_.dial_timeout;
   options.keepalive_time = options_.keepalive_time;
   options.keepalive_timeout = options_.keepalive_timeout;
   options.send_bytes_max = options_.send_bytes_max;
-  if (absl::Status status = AddUser(arguments, std::string(prefix), options); !status.ok()) {
-    return status;
-  }
+  RETURN_IF_ERROR(AddUser(arguments, std::string(prefix), options));
   return std::make_unique<client::Client>(std::move(options));
 }
 
 absl::StatusOr<std::vector<std::string>> Session::MemberEndpoints() const {
   pb::MemberListRequest request;
   request.set_linearizable(true);
-  auto answer = Connect()->CallAndWait(client::kMemberList, request, call_options());
+  auto answer = Call(client::kMemberList, request);
   if (!answer.ok()) {
     return Refused("failed to fetch endpoints from the member list: " + ErrorText(answer),
                    absl::StatusCode::kUnknown);

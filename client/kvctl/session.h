@@ -38,9 +38,7 @@ void Print(std::string_view text);
 // Prints "Error: …" to stderr and returns `code`.
 int Fail(Exit code, std::string_view text);
 // The message of a status.
-inline std::string Text(const absl::Status& status) {
-  return {status.message().data(), status.message().size()};
-}
+inline std::string Text(const absl::Status& status) { return std::string(Message(status)); }
 // Prints the message and chooses the exit code: 128 for InvalidArgument (wrong command line), 3 for
 // OutOfRange (wrong input), 4 for Unimplemented, 2 for Unavailable, 1 for everything else.
 int Fail(const absl::Status& status);
@@ -73,6 +71,11 @@ class Session {
   // user has not named.
   std::unique_ptr<client::Client> Connect() const;
   std::unique_ptr<client::Client> Connect(const std::string& endpoint) const;
+  // Sends one request to any of the endpoints, and waits for the answer.
+  template <typename Method>
+  auto Call(const Method& method, const typename Method::Request& request) const {
+    return Connect()->CallAndWait(method, request, call_options());
+  }
   // A client for another cluster ("host:port,host:port"). Its TLS and user flags begin with
   // `prefix`; all other settings are those of this session.
   absl::StatusOr<std::unique_ptr<client::Client>> ConnectElsewhere(const Arguments& arguments,
@@ -115,14 +118,13 @@ int Fail(const client::Answer<Response>& answer) {
   return Fail(kError, text);
 }
 
-// Sends the request, prints what `shown` makes of the response, and returns the exit code.
+// Sends the request, prints what `shown` makes of the response.
 template <typename Method, typename Shown = std::identity>
-int CallAndShow(const absl::StatusOr<Session>& session, const Method& method,
-                const typename Method::Request& request, Shown shown = {}) {
-  if (!session.ok()) return Fail(session.status());
-  absl::Status can = session->CanShow(shown(typename Method::Response()));
-  if (!can.ok()) return Fail(can);
-  auto answer = session->Connect()->CallAndWait(method, request, session->call_options());
+Outcome CallAndShow(const absl::StatusOr<Session>& session, const Method& method,
+                    const typename Method::Request& request, Shown shown = {}) {
+  RETURN_IF_ERROR(session.status());
+  RETURN_IF_ERROR(session->CanShow(shown(typename Method::Response())));
+  auto answer = session->Call(method, request);
   if (!answer.ok()) return Fail(answer);
   Print(*Show(shown(answer.response), session->style()));
   return kOk;

@@ -23,27 +23,26 @@ void CreatePrivateFiles() { umask(077); }
 
 int FailToSave(const absl::Status& status) { return Fail(kInterrupted, Message(status)); }
 
-int SaveSnapshot(const Arguments& arguments) {
+Outcome SaveSnapshot(const Arguments& arguments) {
   if (arguments.rest.size() != 1) {
     return Fail(kBadArguments, "snapshot save expects one argument");
   }
   const std::string& path = arguments.rest.front();
-  absl::StatusOr<Session> session = Session::Open(arguments);
-  if (!session.ok()) return Fail(session.status());
+  ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   CreatePrivateFiles();
   absl::StatusOr<BackupFile> file = BackupFile::Create(rocksdb::Env::Default(), path);
   if (!file.ok()) return FailToSave(file.status());
 
-  client::CallOptions options = session->call_options();
+  client::CallOptions options = session.call_options();
   // The time depends on the size of the store, so there is no default timeout.
   if (!arguments.Given("command-timeout")) options.timeout = absl::InfiniteDuration();
   std::string version;
-  auto answer = session->Connect()->StreamAndWait(client::kSnapshot, pb::SnapshotRequest(), options,
-                                                  [&](const pb::SnapshotResponse& response) {
-                                                    if (version.empty())
-                                                      version = response.version();
-                                                    return file->Append(response.blob());
-                                                  });
+  auto answer = session.Connect()->StreamAndWait(client::kSnapshot, pb::SnapshotRequest(), options,
+                                                 [&](const pb::SnapshotResponse& response) {
+                                                   if (version.empty())
+                                                     version = response.version();
+                                                   return file->Append(response.blob());
+                                                 });
   if (!answer.ok()) return Fail(kInterrupted, ErrorText(answer));
   if (absl::Status whole = file->Finish(); !whole.ok()) return FailToSave(whole);
   Print(fmt::format("Snapshot saved at {}\n", path));
@@ -51,13 +50,12 @@ int SaveSnapshot(const Arguments& arguments) {
   return kOk;
 }
 
-int ShowBackupStatus(const Arguments& arguments) {
+Outcome ShowBackupStatus(const Arguments& arguments) {
   if (arguments.rest.size() != 1) {
     return Fail(kBadArguments, "snapshot status requires exactly one argument");
   }
-  absl::StatusOr<Session> session = Session::Open(arguments);
-  if (!session.ok()) return Fail(session.status());
-  if (absl::Status status = session->CanShow(BackupStatus()); !status.ok()) return Fail(status);
+  ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
+  RETURN_IF_ERROR(session.CanShow(BackupStatus()));
   absl::StatusOr<Backup> backup =
       ReadBackup(rocksdb::Env::Default(), arguments.rest.front(), SumCheck::kYes);
   if (!backup.ok()) return Fail(kError, Message(backup.status()));
@@ -66,11 +64,11 @@ int ShowBackupStatus(const Arguments& arguments) {
                             .keys = backup->header.keys,
                             .bytes = backup->bytes,
                             .version = std::string(kBackupVersion)};
-  Print(*Show(status, session->style()));
+  Print(*Show(status, session.style()));
   return kOk;
 }
 
-int RestoreSnapshot(const Arguments& arguments) {
+Outcome RestoreSnapshot(const Arguments& arguments) {
   if (arguments.rest.size() != 1) {
     return Fail(kBadArguments, "snapshot restore requires exactly one argument");
   }

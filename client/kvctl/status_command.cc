@@ -84,23 +84,21 @@ std::string ClusterFields(const std::vector<Row>& rows) {
   return out;
 }
 
-int ShowClusterStatus(const Arguments& arguments) {
-  absl::StatusOr<Session> session = Session::Open(arguments);
-  if (!session.ok()) return Fail(session.status());
-  if (session->style().format == Format::kProtobuf) {
+Outcome ShowClusterStatus(const Arguments& arguments) {
+  ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
+  if (session.style().format == Format::kProtobuf) {
     return Fail(kBadFeature, "protobuf not supported as output format");
   }
-  absl::StatusOr<ClusterSurvey> cluster = SurveyCluster(*session);
-  if (!cluster.ok()) return Fail(cluster.status());
+  ASSIGN_OR_RETURN(ClusterSurvey cluster, SurveyCluster(session));
   std::vector<Row> rows;
   bool all_well = true;
-  for (const MemberSurvey& line : cluster->members) {
-    rows.push_back(ClusterRow(*cluster, line));
+  for (const MemberSurvey& line : cluster.members) {
+    rows.push_back(ClusterRow(cluster, line));
     if (!line.status || !Errors(line).empty()) all_well = false;
   }
-  switch (session->style().format) {
+  switch (session.style().format) {
     case Format::kJson:
-      Print(ClusterJson(*cluster));
+      Print(ClusterJson(cluster));
       break;
     case Format::kTable:
       Print(Table(kClusterHead, rows));
@@ -113,12 +111,12 @@ int ShowClusterStatus(const Arguments& arguments) {
                     Fancy(STDOUT_FILENO) ? RowColours(rows) : Row()));
   }
   std::fflush(stdout);
-  for (const MemberSurvey& line : cluster->members) {
+  for (const MemberSurvey& line : cluster.members) {
     for (const std::string& warning : line.warnings) {
       fmt::print(stderr, "Warning: {}: {}\n", line.name, warning);
     }
   }
-  if (cluster->leader == 0) return Fail(kNotHealthy, "the cluster has no leader");
+  if (cluster.leader == 0) return Fail(kNotHealthy, "the cluster has no leader");
   return all_well ? kOk : Fail(kNotHealthy, "the cluster has errors; see the last column");
 }
 

@@ -93,7 +93,7 @@ class Top {
   std::map<uint64_t, Counted> last_;  // By member ID.
 };
 
-int RunTop(const Arguments& arguments) {
+Outcome RunTop(const Arguments& arguments) {
   if (!arguments.rest.empty()) return Fail(kBadArguments, "top command accepts no arguments");
   const absl::Duration interval = arguments.Duration("interval");
   if (interval < absl::Milliseconds(100)) {
@@ -101,15 +101,14 @@ int RunTop(const Arguments& arguments) {
   }
   const int64_t count = arguments.Int("count");
   if (count < 0) return Fail(kBadArguments, "--count must not be negative");
-  absl::StatusOr<Session> session = Session::Open(arguments);
-  if (!session.ok()) return Fail(session.status());
-  if (session->style().format != Format::kSimple) {
-    return Fail(kBadFeature, std::string(Name(session->style().format)) +
+  ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
+  if (session.style().format != Format::kSimple) {
+    return Fail(kBadFeature, std::string(Name(session.style().format)) +
                                  " not supported as output format; use `kvctl status` instead");
   }
-  Top top(*session);
+  Top top(session);
   absl::StatusOr<std::string> table = top.Refresh();
-  if (!table.ok()) return Fail(table.status());
+  RETURN_IF_ERROR(table.status());
   const bool redraw = Fancy(STDOUT_FILENO);
   if (redraw) Print("\033[H\033[2J" + *table);
   for (int64_t shown = 0; count == 0 || shown < count; ++shown) {

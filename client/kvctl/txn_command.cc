@@ -61,11 +61,10 @@ bool ReadOnly(const pb::TxnRequest& txn) {
   return reads(txn.success()) && reads(txn.failure());
 }
 
-int Txn(const Arguments& arguments) {
+Outcome Txn(const Arguments& arguments) {
   if (!arguments.rest.empty()) return Fail(kBadArguments, "txn command does not accept argument");
-  absl::StatusOr<Session> session = Session::Open(arguments);
-  if (!session.ok()) return Fail(session.status());
-  if (absl::Status can = session->CanShow(pb::TxnResponse()); !can.ok()) return Fail(can);
+  ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
+  RETURN_IF_ERROR(session.CanShow(pb::TxnResponse()));
   bool interactive = arguments.Bool("interactive");
   pb::TxnRequest request;
   absl::Status status = ReadTxn(

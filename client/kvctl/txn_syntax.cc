@@ -197,7 +197,7 @@ absl::StatusOr<pb::Compare> ParseCompare(std::string_view line) {
   } else {
     return Malformed(line, fmt::format("unknown operator \"{}\"; use =, !=, > or <", op));
   }
-  if (absl::Status status = SetTarget(line, target, *value, compare); !status.ok()) return status;
+  RETURN_IF_ERROR(SetTarget(line, target, *value, compare));
   return compare;
 }
 

@@ -17,8 +17,8 @@ constexpr std::string_view kUsersGroup = "Users";
 
 // Sends a request that changes users or roles. `text` is the line of the simple format.
 template <typename Method>
-int ChangeUsers(const Arguments& arguments, const Method& method,
-                const typename Method::Request& request, const std::string& text) {
+Outcome ChangeUsers(const Arguments& arguments, const Method& method,
+                    const typename Method::Request& request, const std::string& text) {
   bool has_password = false;
   if constexpr (requires { request.password(); }) has_password = !request.password().empty();
   return CallAndShow(Session::Open(arguments, has_password), method, request,
@@ -27,11 +27,10 @@ int ChangeUsers(const Arguments& arguments, const Method& method,
                      });
 }
 
-int EnableAuth(const Arguments& arguments) {
-  const absl::StatusOr<Session> session = Session::Open(arguments);
-  if (!session.ok()) return Fail(session.status());
-  const auto cluster = session->Connect();
-  const client::CallOptions call = session->call_options();
+Outcome EnableAuth(const Arguments& arguments) {
+  ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
+  const auto cluster = session.Connect();
+  const client::CallOptions call = session.call_options();
   auto enabled = cluster->CallAndWait(client::kAuthEnable, {}, call);
   if (enabled.status.message() == "etcdserver: root user does not have root role") {
     pb::AuthRoleAddRequest role;
@@ -50,7 +49,7 @@ int EnableAuth(const Arguments& arguments) {
   return kOk;
 }
 
-int DisableAuth(const Arguments& arguments) {
+Outcome DisableAuth(const Arguments& arguments) {
   absl::StatusOr<Session> session = Session::Open(arguments);
   if (session.ok()) session->style() = {};  // etcdctl ignores the format here.
   return CallAndShow(session, client::kAuthDisable, {}, [](const auto& response) {
@@ -58,7 +57,7 @@ int DisableAuth(const Arguments& arguments) {
   });
 }
 
-int ShowAuthStatus(const Arguments& arguments) {
+Outcome ShowAuthStatus(const Arguments& arguments) {
   return CallAndShow(Session::Open(arguments), client::kAuthStatus, {}, [](const auto& response) {
     return Change{.response = response,
                   .text = fmt::format("Authentication Status: {}\nAuthRevision: {}\n",
@@ -88,7 +87,7 @@ absl::StatusOr<std::string> ReadNewPassword(const Arguments& arguments) {
   return *password;
 }
 
-int CreateUser(const Arguments& arguments) {
+Outcome CreateUser(const Arguments& arguments) {
   DisableCoreFiles();
   const std::string& word = arguments.rest[0];
   pb::AuthUserAddRequest request;
@@ -105,31 +104,29 @@ int CreateUser(const Arguments& arguments) {
     request.set_name(word.substr(0, colon));
     request.set_password(word.substr(colon + 1));
   } else {
-    const absl::StatusOr<std::string> password = ReadNewPassword(arguments);
-    if (!password.ok()) return Fail(password.status());
-    request.set_password(*password);
+    ASSIGN_OR_RETURN(const std::string password, ReadNewPassword(arguments));
+    request.set_password(password);
   }
   return ChangeUsers(arguments, client::kUserAdd, request, "User " + request.name() + " created");
 }
 
-int DeleteUser(const Arguments& arguments) {
+Outcome DeleteUser(const Arguments& arguments) {
   pb::AuthUserDeleteRequest request;
   request.set_name(arguments.rest[0]);
   return ChangeUsers(arguments, client::kUserDelete, request,
                      "User " + request.name() + " deleted");
 }
 
-int ChangePassword(const Arguments& arguments) {
+Outcome ChangePassword(const Arguments& arguments) {
   DisableCoreFiles();
-  const absl::StatusOr<std::string> password = ReadNewPassword(arguments);
-  if (!password.ok()) return Fail(password.status());
+  ASSIGN_OR_RETURN(const std::string password, ReadNewPassword(arguments));
   pb::AuthUserChangePasswordRequest request;
   request.set_name(arguments.rest[0]);
-  request.set_password(*password);
+  request.set_password(password);
   return ChangeUsers(arguments, client::kUserChangePassword, request, "Password updated");
 }
 
-int ShowRole(const absl::StatusOr<Session>& session, const std::string& name) {
+Outcome ShowRole(const absl::StatusOr<Session>& session, const std::string& name) {
   pb::AuthRoleGetRequest request;
   request.set_role(name);
   return CallAndShow(session, client::kRoleGet, request, [&](const auto& response) {
@@ -137,9 +134,8 @@ int ShowRole(const absl::StatusOr<Session>& session, const std::string& name) {
   });
 }
 
-int GetUser(const Arguments& arguments) {
-  const absl::StatusOr<Session> session = Session::Open(arguments);
-  if (!session.ok()) return Fail(session.status());
+Outcome GetUser(const Arguments& arguments) {
+  ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   pb::AuthUserGetRequest request;
   request.set_name(arguments.rest[0]);
   const std::string title = "User: " + request.name() + "\n";
@@ -150,18 +146,18 @@ int GetUser(const Arguments& arguments) {
       return Change{.response = response, .text = text + "\n"};
     });
   }
-  const auto user =
-      session->Connect()->CallAndWait(client::kUserGet, request, session->call_options());
+  const auto user = session.Call(client::kUserGet, request);
   if (!user.ok()) return Fail(user);
   Print(title);
   for (const std::string& role : user.response.roles()) {
     Print("\n");
-    if (const int code = ShowRole(session, role); code != kOk) return code;
+    ASSIGN_OR_RETURN(const int code, ShowRole(session, role));
+    if (code != kOk) return code;
   }
   return kOk;
 }
 
-int ListUsers(const Arguments& arguments) {
+Outcome ListUsers(const Arguments& arguments) {
   return CallAndShow(Session::Open(arguments), client::kUserList, {}, [](const auto& response) {
     std::string text;
     for (const std::string& user : response.users()) text += user + "\n";
@@ -169,7 +165,7 @@ int ListUsers(const Arguments& arguments) {
   });
 }
 
-int GrantRole(const Arguments& arguments) {
+Outcome GrantRole(const Arguments& arguments) {
   pb::AuthUserGrantRoleRequest request;
   request.set_user(arguments.rest[0]);
   request.set_role(arguments.rest[1]);
@@ -177,7 +173,7 @@ int GrantRole(const Arguments& arguments) {
                      "Role " + request.role() + " is granted to user " + request.user());
 }
 
-int RevokeRole(const Arguments& arguments) {
+Outcome RevokeRole(const Arguments& arguments) {
   pb::AuthUserRevokeRoleRequest request;
   request.set_name(arguments.rest[0]);
   request.set_role(arguments.rest[1]);
@@ -185,24 +181,24 @@ int RevokeRole(const Arguments& arguments) {
                      "Role " + request.role() + " is revoked from user " + request.name());
 }
 
-int CreateRole(const Arguments& arguments) {
+Outcome CreateRole(const Arguments& arguments) {
   pb::AuthRoleAddRequest request;
   request.set_name(arguments.rest[0]);
   return ChangeUsers(arguments, client::kRoleAdd, request, "Role " + request.name() + " created");
 }
 
-int DeleteRole(const Arguments& arguments) {
+Outcome DeleteRole(const Arguments& arguments) {
   pb::AuthRoleDeleteRequest request;
   request.set_role(arguments.rest[0]);
   return ChangeUsers(arguments, client::kRoleDelete, request,
                      "Role " + request.role() + " deleted");
 }
 
-int GetRole(const Arguments& arguments) {
+Outcome GetRole(const Arguments& arguments) {
   return ShowRole(Session::Open(arguments), arguments.rest[0]);
 }
 
-int ListRoles(const Arguments& arguments) {
+Outcome ListRoles(const Arguments& arguments) {
   return CallAndShow(Session::Open(arguments), client::kRoleList, {});
 }
 
@@ -223,41 +219,39 @@ absl::StatusOr<authpb::Permission> PermittedKeys(const Arguments& arguments, siz
   return keys;
 }
 
-int GrantPermission(const Arguments& arguments) {
+Outcome GrantPermission(const Arguments& arguments) {
   authpb::Permission::Type type{};
   if (!authpb::Permission::Type_Parse(absl::AsciiStrToUpper(arguments.rest[1]), &type)) {
     return Fail(kBadArguments,
                 fmt::format("invalid permission type {}; use read, write or readwrite",
                             GoQuoted(arguments.rest[1])));
   }
-  const absl::StatusOr<authpb::Permission> keys = PermittedKeys(arguments, 2);
-  if (!keys.ok()) return Fail(keys.status());
+  ASSIGN_OR_RETURN(const authpb::Permission keys, PermittedKeys(arguments, 2));
   pb::AuthRoleGrantPermissionRequest request;
   request.set_name(arguments.rest[0]);
-  *request.mutable_perm() = *keys;
+  *request.mutable_perm() = keys;
   request.mutable_perm()->set_permtype(type);
   return ChangeUsers(arguments, client::kRoleGrantPermission, request,
                      "Role " + request.name() + " updated");
 }
 
-int RevokePermission(const Arguments& arguments) {
-  const absl::StatusOr<authpb::Permission> keys = PermittedKeys(arguments, 1);
-  if (!keys.ok()) return Fail(keys.status());
+Outcome RevokePermission(const Arguments& arguments) {
+  ASSIGN_OR_RETURN(const authpb::Permission keys, PermittedKeys(arguments, 1));
   pb::AuthRoleRevokePermissionRequest request;
   request.set_role(arguments.rest[0]);
-  request.set_key(keys->key());
-  request.set_range_end(keys->range_end());
+  request.set_key(keys.key());
+  request.set_range_end(keys.range_end());
   return ChangeUsers(
       arguments, client::kRoleRevokePermission, request,
       fmt::format("Permission of {} {} is revoked from role {}",
-                  keys->range_end().empty() ? "key" : "range",
-                  KeyRangeText(arguments.rest[1], keys->range_end()), request.role()));
+                  keys.range_end().empty() ? "key" : "range",
+                  KeyRangeText(arguments.rest[1], keys.range_end()), request.role()));
 }
 
 // Calls `run` only with `required` arguments and at most `optional` more.
-std::function<int(const Arguments&)> WithArguments(int (*run)(const Arguments&), size_t required,
-                                                   size_t optional = 0) {
-  return [=](const Arguments& arguments) {
+std::function<Outcome(const Arguments&)> WithArguments(Outcome (*run)(const Arguments&),
+                                                       size_t required, size_t optional = 0) {
+  return [=](const Arguments& arguments) -> Outcome {
     const size_t given = arguments.rest.size();
     if (given >= required && given <= required + optional) return run(arguments);
     return Fail(kBadArguments,

@@ -9,17 +9,17 @@
 namespace kv::kvctl {
 namespace {
 
-int PrintVersion(const Arguments&) {
+Outcome PrintVersion(const Arguments&) {
   Print("kvctl version: " KVD_VERSION "\nAPI version: 3.7\n");
   return kOk;
 }
 
-int PrintPeerKey(const Arguments&) {
+Outcome PrintPeerKey(const Arguments&) {
   Print(NewPeerKey());
   return kOk;
 }
 
-int PrintOptions(const Arguments&) {
+Outcome PrintOptions(const Arguments&) {
   Print(
       "All commands accept these flags. They can also be set as environment variables\n"
       "KVCTL_<NAME>, for example KVCTL_ENDPOINTS or KVCTL_WRITE_OUT. A flag overrides its\n"
@@ -28,7 +28,7 @@ int PrintOptions(const Arguments&) {
   return kOk;
 }
 
-int PrintCompletion(const Arguments& arguments) {
+Outcome PrintCompletion(const Arguments& arguments) {
   if (arguments.rest.size() != 1) {
     return Fail(kError, fmt::format("accepts 1 arg(s), received {}; use bash, zsh or fish",
                                     arguments.rest.size()));
@@ -43,7 +43,7 @@ int PrintCompletion(const Arguments& arguments) {
   return kOk;
 }
 
-int ShowHelp(const Arguments& arguments) {
+Outcome ShowHelp(const Arguments& arguments) {
   absl::StatusOr<Arguments> named = Parse(Root(), GlobalFlags(), arguments.rest);
   if (!named.ok()) {
     return Fail(kError, Text(named.status()));

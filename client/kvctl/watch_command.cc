@@ -46,9 +46,7 @@ absl::StatusOr<WatchOrder> OrderFrom(Arguments arguments) {
     rest = {key};
     if (!range_end.empty()) rest.push_back(range_end);
   }
-  absl::StatusOr<pb::WatchCreateRequest> request = WatchRequestFrom(arguments);
-  if (!request.ok()) return request.status();
-  order.request = *std::move(request);
+  ASSIGN_OR_RETURN(order.request, WatchRequestFrom(arguments));
   return order;
 }
 
@@ -118,48 +116,43 @@ struct RunningWatch {
   std::thread thread;
 };
 
-int WatchLines(client::Client* client, WatchOutput* output) {
+Outcome WatchLines(client::Client* client, WatchOutput* output) {
   static const Command commands = {
       .name = "", .children = {{.name = "watch", .flags = WatchFlags()}, {.name = "progress"}}};
   std::list<RunningWatch> watches;
   std::string line;
   while (std::getline(std::cin, line) && !std::cin.eof()) {
-    absl::StatusOr<std::vector<std::string>> words = SplitWords(line);
-    if (!words.ok()) return Fail(words.status());
-    if (words->empty() || ((*words)[0] != "watch" && (*words)[0] != "progress")) {
+    ASSIGN_OR_RETURN(std::vector<std::string> words, SplitWords(line));
+    if (words.empty() || (words[0] != "watch" && words[0] != "progress")) {
       PrintLine(fmt::format("Invalid command: {} (watch and progress supported)", line));
       continue;
     }
-    if ((*words)[0] == "progress") {
+    if (words[0] == "progress") {
       for (RunningWatch& each : watches) each.watcher.AskProgress();
       continue;
     }
-    absl::StatusOr<Arguments> arguments = Parse(commands, {}, *words);
-    if (!arguments.ok()) return Fail(arguments.status());
-    absl::StatusOr<WatchOrder> order = OrderFrom(*std::move(arguments));
-    if (!order.ok()) return Fail(order.status());
-    watches.emplace_back(client, *std::move(order), output);
+    ASSIGN_OR_RETURN(Arguments arguments, Parse(commands, {}, words));
+    ASSIGN_OR_RETURN(WatchOrder order, OrderFrom(std::move(arguments)));
+    watches.emplace_back(client, std::move(order), output);
   }
   return Fail(kInvalidInput, "error reading watch request line: EOF");
 }
 
-int RunWatch(const Arguments& arguments) {
-  absl::StatusOr<Session> session = Session::Open(arguments);
-  if (!session.ok()) return Fail(session.status());
-  if (absl::Status can = session->CanShow(pb::WatchResponse()); !can.ok()) return Fail(can);
-  WatchOutput output{.style = session->style(), .mutex = {}};
+Outcome RunWatch(const Arguments& arguments) {
+  ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
+  RETURN_IF_ERROR(session.CanShow(pb::WatchResponse()));
+  WatchOutput output{.style = session.style(), .mutex = {}};
   const bool lines = arguments.Bool("interactive");
-  absl::StatusOr<WatchOrder> order =
-      lines ? absl::StatusOr<WatchOrder>(WatchOrder()) : OrderFrom(arguments);
-  if (!order.ok()) return Fail(order.status());
+  ASSIGN_OR_RETURN(WatchOrder order,
+                   lines ? absl::StatusOr<WatchOrder>(WatchOrder()) : OrderFrom(arguments));
 
   // A watcher retries forever, so check first that the cluster can be reached.
-  const std::unique_ptr<client::Client> client = session->Connect();
-  auto found = client->CallAndWait(client::kStatus, pb::StatusRequest(), session->call_options());
+  const std::unique_ptr<client::Client> client = session.Connect();
+  auto found = client->CallAndWait(client::kStatus, pb::StatusRequest(), session.call_options());
   if (!found.ok()) return Fail(found);
   if (lines) return WatchLines(client.get(), &output);
-  client::Watcher watcher(client.get(), order->request);
-  if (!PrintEvents(watcher, *order, output)) return kError;
+  client::Watcher watcher(client.get(), order.request);
+  if (!PrintEvents(watcher, order, output)) return kError;
   return Fail(kNotHealthy, "watch is canceled by the server");
 }
 

@@ -184,8 +184,7 @@ int Run(kv::Config config, kv::ConfigSources sources) {
     return 1;
   }
   // The log has threads, which must start after the signals are blocked.
-  if (const absl::Status status = kv::OpenProcessLog(config.logging, config.log_level);
-      !status.ok()) {
+  if (const absl::Status status = kv::OpenProcessLog(config.logging); !status.ok()) {
     return RefuseConfig(status);
   }
   const auto tell = [events](uint64_t event) {

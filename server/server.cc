@@ -387,7 +387,7 @@ void Server::Running::Reload(const Config& now) {
     if (std::ranges::count(warnings_, warning) == 0) spdlog::warn("{}", warning);
   }
   warnings_ = now.warnings;
-  const spdlog::level::level_enum level = SpdlogLevel(now.log_level);
+  const spdlog::level::level_enum level = now.logging.level;
   if (const auto before = spdlog::default_logger()->level(); level != before) {
     spdlog::info("log-level changed from {} to {}", spdlog::level::to_string_view(before),
                  spdlog::level::to_string_view(level));

@@ -9,6 +9,8 @@
 // decides which cluster is joined or replaced, is never ignored: kvd obeys it or does not start.
 #pragma once
 
+#include <spdlog/common.h>
+
 #include <cstdint>
 #include <functional>
 #include <optional>
@@ -50,14 +52,13 @@ struct DiscoveryConfig {
   bool on() const { return !join.empty() || !statefulset.empty(); }
 };
 
-enum class LogLevel { kDebug, kInfo, kWarn, kError };
-
 struct LogRotation {
   uint64_t file_bytes_max = uint64_t{100} << 20;
   uint64_t old_files_max = 10'000;  // Stands for all. A rotation looks for each of these names.
 };
 
 struct LogConfig {
+  spdlog::level::level_enum level = spdlog::level::info;
   std::vector<std::string> outputs = {"stderr"};  // "stderr", "stdout", or the path of a file.
   std::optional<LogRotation> rotation = {};       // Of the files.
 };
@@ -103,8 +104,6 @@ struct Config {
   uint64_t memory_limit_percent = 50;  // --memory-limit-fraction
   uint64_t memory_limit_bytes = 0;     // Memory limit of the container; 0: unknown.
 
-  // Logging.
-  LogLevel log_level = LogLevel::kInfo;
   LogConfig logging;
 
   // Read again every ten seconds. Empty: none.

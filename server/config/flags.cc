@@ -21,11 +21,11 @@ namespace {
 
 static_assert(kListedMembersMax == raft::kVotersMax);
 
-absl::Status ReadLogLevel(std::string_view text, LogLevel& target) {
-  static const std::map<std::string_view, LogLevel> levels = {
-      {"debug", LogLevel::kDebug}, {"info", LogLevel::kInfo},    {"warn", LogLevel::kWarn},
-      {"error", LogLevel::kError}, {"dpanic", LogLevel::kError}, {"panic", LogLevel::kError},
-      {"fatal", LogLevel::kError}, {"warning", LogLevel::kWarn}, {"", LogLevel::kInfo}};
+absl::Status ReadLogLevel(std::string_view text, spdlog::level::level_enum& target) {
+  using enum spdlog::level::level_enum;
+  static const std::map<std::string_view, spdlog::level::level_enum> levels = {
+      {"debug", debug}, {"info", info}, {"warn", warn},    {"error", err}, {"dpanic", err},
+      {"panic", err},   {"fatal", err}, {"warning", warn}, {"", info}};
   const auto at = levels.find(absl::AsciiStrToLower(std::string(text)));
   if (at == levels.end()) return Wrong("must be debug, info, warn or error");
   target = at->second;
@@ -246,7 +246,7 @@ Flags UsedFlags(Config& config) {
        "part of the memory limit of the container to use as --memory-bytes", kLimits, "0.5",
        Into(config.memory_limit_percent, ReadFraction)},
       {"log-level", kUsed, kValue, "minimum level of log lines: debug, info, warn or error",
-       kLogging, "info", Into(config.log_level, ReadLogLevel), kReloads},
+       kLogging, "info", Into(config.logging.level, ReadLogLevel), kReloads},
       {"log-outputs", kUsed, kList, "where to write the log: stderr, stdout, or the path of a file",
        kLogging, "stderr", Into(config, ReadLogOutputs)},
       {"enable-log-rotation", kUsed, kSwitch, "start a new log file when the current one is full",

@@ -187,28 +187,14 @@ void LineWriter::WriteQueued() {
   lost_ += std::ranges::count(std::string_view(text).substr(std::max(written, report_bytes)), '\n');
 }
 
-spdlog::level::level_enum SpdlogLevel(LogLevel level) {
-  switch (level) {
-    case LogLevel::kDebug:
-      return spdlog::level::debug;
-    case LogLevel::kInfo:
-      return spdlog::level::info;
-    case LogLevel::kWarn:
-      return spdlog::level::warn;
-    case LogLevel::kError:
-      return spdlog::level::err;
-  }
-  return spdlog::level::info;
-}
-
-absl::Status OpenProcessLog(const LogConfig& config, LogLevel level) {
+absl::Status OpenProcessLog(const LogConfig& config) {
   static Runtime* const runtime = new ThreadRuntime;
   for (const std::string& name : config.outputs) {
     ASSIGN_OR_RETURN(LogOutput output, OpenLogOutput(name, config));
     LogWriters().push_back(new LineWriter(runtime, std::move(output), kQueueBytesMax));
   }
   auto logger = std::make_shared<spdlog::logger>("kvd", std::make_shared<LineSink>());
-  logger->set_level(SpdlogLevel(level));
+  logger->set_level(config.level);
   logger->set_pattern("%Y-%m-%dT%H:%M:%S.%eZ %l %v", spdlog::pattern_time_type::utc);
   spdlog::set_default_logger(std::move(logger));
   TheCheckHook() = [](std::string_view failure) {

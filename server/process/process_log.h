@@ -66,8 +66,7 @@ class LineWriter {
 // Opens the log. From then on, a failed check, an error of the disk and an exception that nobody
 // catches say why the process ends. Call it once, before other threads log. Fails if a file
 // cannot be opened.
-absl::Status OpenProcessLog(const LogConfig& config, LogLevel level);
-spdlog::level::level_enum SpdlogLevel(LogLevel level);
+absl::Status OpenProcessLog(const LogConfig& config);
 
 // Waits until everything logged so far is written, for at most a second per output. Call it before
 // the process ends.

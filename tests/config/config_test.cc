@@ -128,7 +128,8 @@ std::string Show(const Config& config, std::string_view what) {
       {"ping-timeout", [&] { return Milliseconds(config.services.keepalive_timeout); }},
       {"watch-progress", [&] { return Milliseconds(config.services.watch_progress_interval); }},
       {"memory", [&] { return fmt::format("{}", config.memory_bytes); }},
-      {"level", [&] { return fmt::format("{}", static_cast<int>(config.log_level)); }},
+      {"level",
+       [&] { return fmt::format("{}", spdlog::level::to_string_view(config.logging.level)); }},
       {"output", [&] { return fmt::format("{}", fmt::join(config.logging.outputs, ",")); }},
       {"rotation",
        [&] {
@@ -287,7 +288,7 @@ TEST_CASE("valid settings") {
       {{"--grpc-keepalive-interval=90s"}, {}, "", "ping", "90000"},
       {{"--grpc-keepalive-timeout=1m30s"}, {}, "", "ping-timeout", "90000"},
       {{"--watch-progress-notify-interval=5s"}, {}, "", "watch-progress", "5000"},
-      {{"--log-level=debug"}, {}, "", "level", "0"},
+      {{"--log-level=debug"}, {}, "", "level", "debug"},
       {{"--log-outputs=stdout"}, {}, "", "output", "stdout"},
       {{"--log-outputs=default"}, {}, "", "output", "stderr"},
       // Environment.
@@ -530,7 +531,7 @@ TEST_CASE("the runtime file beats the configuration file, but not flags and envi
         Load(std::move(arguments), environment, "quota-backend-bytes: 1\nlog-level: error",
              {{"runtime.yaml", "quota-backend-bytes: 2"}});
     REQUIRE(line.ok());
-    CHECK(line->config.log_level == LogLevel::kError);
+    CHECK(line->config.logging.level == spdlog::level::err);
     CHECK(line->config.runtime_config_file == "runtime.yaml");
     return line->config.services.quota_bytes;
   };
@@ -903,7 +904,7 @@ TEST_CASE("values are read as Go reads them") {
       {{"--watch-progress-notify-interval=5000µs"}, {}, "", "watch-progress", "5"},
       {{"--auto-compaction-retention=010"}, {}, "", "compaction", "10h 0"},
       {{"--memory-limit-fraction=0.08"}, {}, "", "warnings", ""},
-      {{"--log-level=DEBUG"}, {}, "", "level", "0"},
+      {{"--log-level=DEBUG"}, {}, "", "level", "debug"},
       {{"--name=nœud 1"}, {}, "", "name", "nœud 1"},
       // An empty value is the default.
       {{"--data-dir=", "--config-file=", "--listen-client-urls=", "--listen-peer-urls=",

@@ -19,13 +19,10 @@ constexpr absl::Duration kSlowApply = absl::Seconds(1);
 
 }  // namespace
 
-Applier::Applier(Parts parts)
-    : runtime_(parts.runtime),
-      machine_(parts.machine),
-      applied_(std::move(parts.applied)),
-      fatal_(std::move(parts.fatal)),
-      measured_(std::move(parts.measured)),
-      loop_(runtime_->NewLoop("kvd-apply", {.after_batch = [this] { ApplyQueued(); }})) {}
+Applier::Applier(const ReplicaParts& parts, Applied applied)
+    : parts_(parts),
+      applied_(std::move(applied)),
+      loop_(parts_.runtime->NewLoop("kvd-apply", {.after_batch = [this] { ApplyQueued(); }})) {}
 
 void Applier::Submit(std::vector<Work> work) {
   loop_->Post([this, work = std::move(work)]() mutable {
@@ -49,12 +46,12 @@ size_t Applier::ApplySome(std::span<Work> run) {
   for (const Work& work : run) {
     committed.push_back({.entry = work.entry, .wants_reply = static_cast<bool>(work.caller)});
   }
-  absl::Duration begun = runtime_->Uptime();
-  std::vector<Reply> replies = machine_->Apply(committed);
+  absl::Duration begun = parts_.runtime->Uptime();
+  std::vector<Reply> replies = parts_.machine->Apply(committed);
   KV_CHECK(!replies.empty() && replies.size() <= run.size(), "one reply for each applied entry");
   run = run.first(replies.size());
-  absl::Duration took = runtime_->Uptime() - begun;
-  if (measured_) measured_(took, run.size());
+  absl::Duration took = parts_.runtime->Uptime() - begun;
+  if (parts_.metrics.applied) parts_.metrics.applied(took, run.size());
   if (took > kSlowApply) {
     spdlog::warn("slow apply: applying {} log entries took {} ms", run.size(),
                  absl::ToInt64Milliseconds(took));
@@ -74,11 +71,11 @@ void Applier::Adopt(Snapshot snapshot, Loop::Task adopted) {
     loop_->AssertCurrent();
     ApplyQueued();
     if (failed_) return;
-    if (absl::Status status = machine_->Adopt(snapshot); !status.ok()) {
+    if (absl::Status status = parts_.machine->Adopt(snapshot); !status.ok()) {
       failed_ = true;
-      fatal_(fmt::format("cannot install the snapshot of index {}, term {}: {}",
-                         snapshot.manifest.position.index, snapshot.manifest.position.term,
-                         Describe(status)));
+      parts_.fatal(fmt::format("cannot install the snapshot of index {}, term {}: {}",
+                               snapshot.manifest.position.index, snapshot.manifest.position.term,
+                               Describe(status)));
       return;
     }
     std::move(adopted)();

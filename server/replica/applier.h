@@ -9,11 +9,10 @@
 #include <functional>
 #include <memory>
 #include <span>
-#include <string_view>
 #include <vector>
 
 #include "absl/base/thread_annotations.h"
-#include "server/replica/machine.h"
+#include "server/replica/replica_parts.h"
 #include "server/replica/result.h"
 #include "server/runtime/caller.h"
 #include "server/runtime/runtime.h"
@@ -29,16 +28,8 @@ class Applier {
   // Called when the machine has applied everything up to a position. Runs on the apply loop, before
   // the replies are sent.
   using Applied = std::function<void(Position)>;
-  using Fatal = std::function<void(std::string_view sentence)>;
-  struct Parts {
-    Runtime* runtime = nullptr;
-    Machine* machine = nullptr;
-    Applied applied;
-    Fatal fatal;
-    std::function<void(absl::Duration took, size_t entries)> measured;  // May be empty.
-  };
 
-  explicit Applier(Parts parts);
+  Applier(const ReplicaParts& parts, Applied applied);
 
   // Entries must come in the order of the log. Any thread may call it; only the raft loop does.
   void Submit(std::vector<Work> work);
@@ -58,11 +49,8 @@ class Applier {
   bool failed_ ABSL_GUARDED_BY(*loop_) = false;
 
   // Constant after construction.
-  Runtime* const runtime_;
-  Machine* const machine_;
+  const ReplicaParts& parts_;
   const Applied applied_;
-  const Fatal fatal_;
-  const std::function<void(absl::Duration, size_t)> measured_;
 
   // Last member, so that it is destroyed first, with its queued tasks.
   const std::unique_ptr<Loop> loop_;

@@ -84,17 +84,7 @@ void Encode(const raft::MemberChange& change, pb::ChangeMembersRequest* out) {
   for (const raft::MemberTarget& target : change.targets) {
     pb::ChangeMembersRequest::Target* to = out->add_targets();
     to->set_id(target.id);
-    switch (target.fate) {
-      case raft::MemberFate::kVoter:
-        to->set_fate(pb::ChangeMembersRequest::VOTER);
-        break;
-      case raft::MemberFate::kLearner:
-        to->set_fate(pb::ChangeMembersRequest::LEARNER);
-        break;
-      case raft::MemberFate::kRemoved:
-        to->set_fate(pb::ChangeMembersRequest::REMOVED);
-        break;
-    }
+    to->set_fate(static_cast<uint32_t>(target.fate));
     if (target.record) to->set_record(*target.record);
   }
   if (change.from) out->set_from(raft::Encode(*change.from));
@@ -112,19 +102,8 @@ std::optional<raft::MemberChange> DecodeChange(const pb::ChangeMembersRequest& i
   for (const pb::ChangeMembersRequest::Target& target : in.targets()) {
     raft::MemberTarget& to = change.targets.emplace_back();
     to.id = target.id();
-    switch (target.fate()) {
-      case pb::ChangeMembersRequest::VOTER:
-        to.fate = raft::MemberFate::kVoter;
-        break;
-      case pb::ChangeMembersRequest::LEARNER:
-        to.fate = raft::MemberFate::kLearner;
-        break;
-      case pb::ChangeMembersRequest::REMOVED:
-        to.fate = raft::MemberFate::kRemoved;
-        break;
-      default:
-        return std::nullopt;
-    }
+    if (target.fate() > static_cast<uint32_t>(raft::MemberFate::kRemoved)) return std::nullopt;
+    to.fate = static_cast<raft::MemberFate>(target.fate());
     if (target.has_record()) to.record = target.record();
   }
   return change;
@@ -146,17 +125,6 @@ std::optional<MembersResult> DecodeResult(const pb::ChangeMembersResponse& in) {
   return MembersResult{.error = *error,
                        .refusal = static_cast<raft::ChangeRefusal>(in.refusal()),
                        .members = std::move(*members)};
-}
-
-std::string Encode(ReplicaError error) {
-  pb::TransferLeadershipResponse message;
-  message.set_error(static_cast<uint32_t>(error));
-  return message.SerializeAsString();
-}
-
-std::optional<ReplicaError> DecodeReplicaError(std::string_view bytes) {
-  const auto message = ParseMessage<pb::TransferLeadershipResponse>(bytes);
-  return message ? ErrorOf(message->error()) : std::nullopt;
 }
 
 std::string Encode(const MemberRecord& record) {

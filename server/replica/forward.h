@@ -1,6 +1,6 @@
-// Calls between the replicas of a cluster: "propose", "change-members" and "transfer-leadership",
-// with which a member forwards requests of its own clients to the leader, and "verify"
-// (proto/internal/peer.proto). Also the member record.
+// Calls between the replicas of a cluster: "propose" and "change-members", with which a member
+// forwards requests of its own clients to the leader, and "verify" (proto/internal/peer.proto).
+// Also the member record.
 //
 // Converts between the replica's types and messages. Decode functions accept any input: they return
 // nothing if it is malformed or contains a value that this build does not know. Stateless.
@@ -22,13 +22,14 @@
 namespace kvd::internal {
 class ChangeMembersRequest;
 class ChangeMembersResponse;
+class ProposeRequest;
+class VerifyResponse;
 }  // namespace kvd::internal
 
 namespace kv {
 
 inline constexpr char kProposeCall[] = "propose";
 inline constexpr char kChangeMembersCall[] = "change-members";
-inline constexpr char kTransferLeadershipCall[] = "transfer-leadership";
 inline constexpr char kVerifyCall[] = "verify";
 
 // Deadlines are sent as the time left, in whole milliseconds: 0 if the deadline has passed, one day
@@ -59,6 +60,16 @@ std::optional<Message> ParseMessage(std::string_view bytes) {
   return message;
 }
 
+template <typename Message>
+std::optional<Message> ParseAnswer(const absl::StatusOr<std::string>& answer) {
+  return answer.ok() ? ParseMessage<Message>(*answer) : std::nullopt;
+}
+
+// Whether the callee has not begun a forwarded request, and the leader should get it again.
+inline bool ShouldRetry(ReplicaError error) {
+  return error == ReplicaError::kNoLeader || error == ReplicaError::kStopped;
+}
+
 // Returns nothing also if the request is for another member: an address may have a new owner.
 template <typename Request>
 std::optional<Request> ParseForward(std::string_view bytes, const LocalIdentity& self) {
@@ -78,10 +89,6 @@ void Encode(const raft::MemberChange& change, kvd::internal::ChangeMembersReques
 std::optional<raft::MemberChange> DecodeChange(const kvd::internal::ChangeMembersRequest& in);
 void Encode(const MembersResult& result, kvd::internal::ChangeMembersResponse* out);
 std::optional<MembersResult> DecodeResult(const kvd::internal::ChangeMembersResponse& in);
-
-// A TransferLeadershipResponse.
-std::string Encode(ReplicaError error);
-std::optional<ReplicaError> DecodeReplicaError(std::string_view bytes);
 
 // The data of one member that the cluster's configuration stores, besides its id and role.
 struct MemberRecord {

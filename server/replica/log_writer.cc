@@ -23,15 +23,13 @@ size_t EntryBytes(const LogUpdate& update) {
 
 }  // namespace
 
-LogWriter::LogWriter(Parts parts)
-    : store_(std::move(parts.store)),
+LogWriter::LogWriter(ReplicaParts& parts, Done done)
+    : store_(std::move(parts.log_store)),
       floor_(std::move(parts.floor)),
-      runtime_(parts.runtime),
-      done_(std::move(parts.done)),
-      fatal_(std::move(parts.fatal)),
-      synced_(std::move(parts.synced)),
-      loop_(runtime_->NewLoop("kvd-log",
-                              {.after_batch = [this] { CommitQueued(); }, .polls = true})) {}
+      parts_(parts),
+      done_(std::move(done)),
+      loop_(parts_.runtime->NewLoop("kvd-log",
+                                    {.after_batch = [this] { CommitQueued(); }, .polls = true})) {}
 
 void LogWriter::Submit(raft::Write write, Index commit) {
   loop_->Post([this, write = std::move(write), commit]() mutable {
@@ -60,11 +58,11 @@ void LogWriter::CommitQueued() {
   queued_.erase(queued_.begin(), queued_.begin() + static_cast<std::ptrdiff_t>(taken));
 
   if (!updates.empty()) {
-    absl::Duration begun = runtime_->Uptime();
+    absl::Duration begun = parts_.runtime->Uptime();
     if (!Succeeded(floor_->LowerFor(updates), "lowering the log's floor")) return;
     if (!Succeeded(store_->Commit(updates), "writing the log")) return;
-    absl::Duration took = runtime_->Uptime() - begun;
-    if (synced_) synced_(took, entries, bytes);
+    absl::Duration took = parts_.runtime->Uptime() - begun;
+    if (parts_.metrics.log_synced) parts_.metrics.log_synced(took, entries, bytes);
     if (took > kSlowSync) {
       spdlog::warn("slow disk: syncing {} log entries took {} ms", entries,
                    absl::ToInt64Milliseconds(took));
@@ -133,7 +131,7 @@ bool LogWriter::Succeeded(const absl::Status& status, std::string_view what) {
   if (!status.ok() && !failed_) {
     MARK("replica.log_failed");
     failed_ = true;
-    fatal_(
+    parts_.fatal(
         fmt::format("disk error: {} failed: {}; writes that were not durable are not acknowledged",
                     what, Describe(status)));
   }

@@ -13,11 +13,7 @@
 #include <vector>
 
 #include "absl/base/thread_annotations.h"
-#include "absl/functional/any_invocable.h"
-#include "server/raft/core.h"
-#include "server/runtime/runtime.h"
-#include "storage/floor.h"
-#include "storage/log_store.h"
+#include "server/replica/replica_parts.h"
 
 namespace kv {
 
@@ -25,18 +21,9 @@ class LogWriter {
  public:
   // Called on the log loop when writes are durable, in the order submitted.
   using Done = std::function<void(std::vector<raft::Write>)>;
-  using Fatal = std::function<void(std::string_view sentence)>;
-  using Synced = std::function<void(absl::Duration took, size_t entries, size_t bytes)>;
-  struct Parts {
-    Runtime* runtime = nullptr;
-    std::unique_ptr<LogStore> store;
-    std::unique_ptr<Floor> floor;
-    Done done;
-    Fatal fatal;
-    Synced synced;  // For metrics; may be empty.
-  };
 
-  explicit LogWriter(Parts parts);
+  LogWriter(ReplicaParts& parts, Done done);  // Takes the log store and the floor out of `parts`.
+  void Stop() { loop_->Stop(); }              // Drops all queued and later work.
 
   // Any thread may call it; only the raft loop does. Writes become durable in the order submitted.
   // `commit` is the current commit index, to which the floor is raised periodically.
@@ -75,10 +62,8 @@ class LogWriter {
   bool failed_ ABSL_GUARDED_BY(*loop_) = false;
 
   // Constant after construction.
-  Runtime* const runtime_;
+  const ReplicaParts& parts_;
   const Done done_;
-  const Fatal fatal_;
-  const Synced synced_;
 
   // Last member, so that it is destroyed first, with its queued tasks.
   const std::unique_ptr<Loop> loop_;

@@ -15,11 +15,15 @@
 #include "absl/status/statusor.h"
 #include "absl/time/time.h"
 #include "server/raft/message.h"
+#include "server/runtime/caller.h"
 #include "storage/snapshot.h"
 
 namespace kv {
 
 class LoopHandle;
+
+// Waits for the answer to a call between members.
+using PeerCaller = Caller<absl::StatusOr<std::string>>;
 
 // Where a member can be reached.
 struct PeerAddress {

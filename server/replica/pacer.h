@@ -21,11 +21,15 @@ namespace kv {
 
 class Pacer {
  public:
+  // After Admits has refused, ask again after this time.
+  static constexpr absl::Duration kInterval = absl::Milliseconds(5);
+
   explicit Pacer(uint64_t log_bytes_max);
 
   // The machine flushes, or has flushed, this many bytes of the log.
   void FlushBegins(uint64_t bytes, absl::Duration now);
   void FlushEnds(absl::Duration now);
+  bool flushing() const { return flushing_; }
 
   // Whether an entry may be appended now, to a log of this size.
   bool Admits(uint64_t log_bytes, absl::Duration now);

@@ -9,19 +9,20 @@
 #include "base/mark.h"
 #include "base/status.h"
 #include "proto/internal/peer.pb.h"
-#include "server/replica/applier.h"
-#include "server/replica/forward.h"
-#include "server/replica/log_writer.h"
-#include "server/runtime/loop_handle.h"
-#include "storage/files.h"
+#include "server/replica/membership_changes.h"
+#include "server/replica/proposals.h"
+#include "server/replica/reads.h"
+#include "server/replica/snapshots.h"
 
 namespace kv {
 namespace {
 
-constexpr int kWorkThreads = 2;
-constexpr absl::Duration kLeaseMax = absl::Milliseconds(300);
-// After a restart a member votes for nobody for so long (raft::Options::silent_ticks): more than a
-// lease lasts.
+namespace pb = kvd::internal;
+
+constexpr size_t kReadsMax = 100'000;  // Waiting at the same time.
+constexpr absl::Duration kRaiseDeadline = absl::Seconds(10);
+// After a restart a member votes for nobody for so long (raft::Options::silent_ticks): longer than
+// a leader lease lasts.
 constexpr absl::Duration kSilence = absl::Milliseconds(600);
 // A client that waits for each response sends its next command earlier. Its append tells followers
 // of the commit, and they wake up once for each command, not twice.
@@ -29,11 +30,8 @@ constexpr absl::Duration kCommitNotice = absl::Milliseconds(1);
 // A voter that stalls delays one round of reads by this time. A shorter one costs more wake-ups.
 constexpr absl::Duration kRoundDelay = absl::Milliseconds(5);
 // An idle leader sends a heartbeat only every second tick, because heartbeats take most of the
-// processor time of an idle cluster. With the default tick, its lease does not end between two.
+// processor time of an idle cluster. With the default tick, the leader lease outlasts the gap.
 constexpr int kIdleTicks = 2;
-// The share of one batch for the callbacks of requests. Heartbeats and votes wait for that long.
-constexpr absl::Duration kAnswerTimeMax = absl::Milliseconds(2);
-constexpr int kAnswersMax = 1024;
 
 LocalIdentity WithSilence(LocalIdentity self, const ReplicaOptions& options) {
   // The first tick may come at once.
@@ -49,15 +47,9 @@ ReplicaOptions WithTimes(ReplicaOptions options) {
   return options;
 }
 
-void EndProcess(std::string_view sentence) {
-  spdlog::critical("{}", sentence);
-  FailCheck(__FILE__, __LINE__, "the disk works", sentence);
-}
-
-void EmptyDirectory(rocksdb::Env* env, const std::string& path) {
-  absl::Status status = RemoveDirectory(env, path);
-  if (status.ok()) status = CreateDirectory(env, path);
-  if (!status.ok()) spdlog::error("cannot empty {}: {}", path, Describe(status));
+void EndProcess(std::string_view message) {
+  spdlog::critical("{}", message);
+  FailCheck(__FILE__, __LINE__, "the disk works", message);
 }
 
 }  // namespace
@@ -83,491 +75,435 @@ std::string_view Describe(ReplicaError error) {
 Replica::Replica(LocalIdentity self, ReplicaOptions options, Parts parts, raft::StoredState stored)
     : self_(WithSilence(std::move(self), options)),
       options_(WithTimes(std::move(options))),
-      runtime_(parts.runtime),
-      network_(parts.network),
-      machine_(parts.machine),
-      env_(parts.env),
-      fatal_(parts.fatal ? std::move(parts.fatal) : EndProcess),
-      noted_of_(std::move(parts.noted_of)),
-      found_stale_(std::move(parts.found_stale)),
-      on_leader_change_(std::move(parts.on_leader_change)),
-      metrics_(std::move(parts.metrics)),
-      handle_(std::make_shared<LoopHandle>()),
-      core_(self_.member_id, options_.raft, std::move(stored), runtime_->Random()),
-      pacer_(options_.raft.max_log_bytes),
-      backlog_(env_, options_.data_dir + "/outgoing/backlog") {
-  EmptyDirectory(env_, options_.data_dir + "/outgoing");
-  EmptyDirectory(env_, options_.data_dir + "/incoming");
-  applied_ = core_.applied();
-  flushed_ = core_.log().base().index;
-  term_ = core_.term();
-  leaderless_since_ = absl::ToInt64Nanoseconds(runtime_->Uptime());
-  handle_->last_index = core_.log().last_index();
-  status_.core = core_.status();
-  status_.commit = core_.commit();
-  status_.applied = machine_->applied();
-  status_.last = core_.log().last();
-  status_.stable_index = core_.log().stable();
-  status_.log_bytes = core_.log().bytes();
-
-  LogWriter::Parts log;
-  log.runtime = runtime_;
-  log.store = std::move(parts.log_store);
-  log.floor = std::move(parts.floor);
-  log.fatal = fatal_;
-  log.synced = metrics_.log_synced;
-  // Send promises from the log loop, which saves a hop through the raft loop.
-  log.done = [this](std::vector<raft::Write> writes) {
+      parts_(std::move(parts)),
+      core_(self_.member_id, options_.raft, std::move(stored), parts_.runtime->Random()),
+      board_(std::make_shared<StatusBoard>(core_, parts_.runtime->Uptime())),
+      leader_lease_(std::make_unique<LeaderLease>()),
+      loop_(std::make_unique<RaftLoop>(*parts_.runtime, core_, [this] {
+        loop_->AssertCurrent();
+        AfterBatch();
+      })) {
+  if (!parts_.fatal) parts_.fatal = EndProcess;
+  // The log loop sends these messages itself, which saves a hop through the raft loop.
+  log_ = std::make_unique<LogWriter>(parts_, [this](std::vector<raft::Write> writes) {
     for (raft::Write& write : writes) Send(std::move(write.promises));
-    if (log_progress_.Advance(writes.back().id)) ToRaft([] {});
-  };
-  log_ = std::make_unique<LogWriter>(std::move(log));
-
-  Applier::Parts apply;
-  apply.runtime = runtime_;
-  apply.machine = machine_;
-  apply.fatal = fatal_;
-  apply.measured = metrics_.applied;
-  apply.applied = [this](Position applied) {
-    if (apply_progress_.Advance(applied.index)) ToRaft([] {});
-  };
-  applier_ = std::make_unique<Applier>(std::move(apply));
-  backlog_loop_ = runtime_->NewSequence("kvd-backlog");
-  copy_loop_ = runtime_->NewSequence("kvd-copy");
-  work_loop_ = runtime_->NewWorkQueue("kvd-work", kWorkThreads);
-  const auto after_batch = [this] {
-    raft_loop_->AssertCurrent();
-    if (!closed_) OnBatchEnd();
-  };
-  raft_loop_ = runtime_->NewLoop("kvd-raft",
-                                 {.after_batch = after_batch, .polls = true, .runs_inline = true});
-  handle_->Open(raft_loop_.get());
+    if (log_progress_.Advance(writes.back().id)) loop_->WakeUp();
+  });
+  applier_ = std::make_unique<Applier>(parts_, [this](Position applied) {
+    if (apply_progress_.Advance(applied.index)) loop_->WakeUp();
+  });
+  flusher_ = std::make_unique<Flusher>(options_, parts_, *loop_, core_, *log_);
+  snapshots_ = std::make_unique<Snapshots>(options_, parts_, *loop_, core_);
+  peers_ = std::make_unique<PeerDirectory>(self_, *parts_.network, *loop_, core_);
+  proposals_ = std::make_unique<Proposals>(options_, parts_, *loop_, core_, *peers_, *flusher_);
+  reads_ = std::make_unique<Reads>(parts_.metrics, *loop_, core_);
+  changes_ = std::make_unique<MembershipChanges>(*parts_.machine, *loop_, core_, *peers_);
 }
 
-// Stops the raft loop first, because it posts to all others. Their later tasks for it are dropped
-// by the closed handle. The destructors of the callers answer all open requests.
+// The raft loop posts to all other loops, and the log loop posts to the apply loop. So these two
+// stop before any part is destroyed. The destructors of the callers answer all open requests.
 Replica::~Replica() {
   stopping_.store(true);
-  handle_->Close();
-  raft_loop_->Stop();
-  backlog_loop_->Stop();
-  copy_loop_->Stop();
-  work_loop_->Stop();
-  applier_.reset();
-  log_.reset();
+  loop_->Stop();
+  log_->Stop();
 }
 
 void Replica::Start() {
   Network::Handlers handlers;
-  handlers.loop = handle_;
-  handlers.receive = OnLoop(handle_, [this](raft::Envelope envelope) {
-    raft_loop_->AssertCurrent();
-    if (closed_) return;
-    if (std::holds_alternative<raft::Removed>(envelope.message)) {
-      return OnToldRemoved(std::move(envelope));
-    }
-    // An offer arrives with its files (receive_snapshot). Without them it could not be adopted.
-    if (std::holds_alternative<raft::SnapshotOffer>(envelope.message)) return;
-    core_.Step(std::move(envelope));
+  handlers.loop = loop_->handle();
+  handlers.receive = loop_->Bind([this](raft::Envelope envelope) {
+    loop_->AssertCurrent();
+    OnEnvelope(std::move(envelope));
   });
-  handlers.receive_snapshot = OnLoop(handle_, [this](raft::Envelope offer, Snapshot snapshot) {
-    raft_loop_->AssertCurrent();
-    if (!closed_) OnSnapshotReceived(std::move(offer), std::move(snapshot));
+  handlers.receive_snapshot = loop_->Bind([this](raft::Envelope offer, Snapshot snapshot) {
+    loop_->AssertCurrent();
+    snapshots_->OnReceived(std::move(offer), std::move(snapshot));
   });
-  handlers.verify_snapshot = [this, handle = handle_](MemberId from, auto done) {
-    handle->Post([this, from, caller = Caller<bool>(std::move(done), false)]() mutable {
-      raft_loop_->AssertCurrent();
-      if (closed_) return;
-      Verify(from, &kvd::internal::VerifyResponse::sends_snapshot,
-             [caller = std::move(caller)](bool sends) mutable { caller.Answer(sends); });
-    });
+  auto verify = loop_->Bind([this](MemberId from, Caller<bool> caller) {
+    loop_->AssertCurrent();
+    peers_->VerifySnapshot(from, std::move(caller));
+  });
+  handlers.verify_snapshot = [verify](MemberId from, auto done) mutable {
+    verify(from, Caller<bool>(std::move(done), false));
   };
-  handlers.peer_lost = OnLoop(handle_, [this](MemberId peer) {
-    raft_loop_->AssertCurrent();
-    if (closed_) return;
+  handlers.peer_lost = loop_->Bind([this](MemberId peer) {
+    loop_->AssertCurrent();
     core_.Unreachable(peer);
-    PublishFollowers();
+    board_->PublishFollowers(core_);
   });
-  handlers.peer_met = OnLoop(handle_, [this](LocalIdentity peer) {
-    raft_loop_->AssertCurrent();
-    if (!closed_) OnPeerMet(std::move(peer));
+  handlers.peer_met = loop_->Bind([this](LocalIdentity peer) {
+    loop_->AssertCurrent();
+    peers_->OnHandshake(std::move(peer));
+    SetMembers(core_.members());
+    RaiseClusterVersion();
   });
-  handlers.acknowledged_by = [this, handle = handle_](MemberId peer) {
-    return handle->Ask([this, peer] { return AcknowledgedBy(peer); }).value_or(0);
+  // Every member reads the index recorded in the log. Only the leader knows the progress since
+  // then.
+  handlers.acknowledged_by = [this, handle = loop_->handle()](MemberId peer) -> Index {
+    if (MUTANT("acknowledged.unheeded")) return 0;
+    const auto acknowledged = [this, peer] {
+      return std::max(parts_.noted_of ? parts_.noted_of(peer) : 0, board_->AcknowledgedBy(peer));
+    };
+    return handle->Ask(acknowledged).value_or(0);
   };
-  handlers.found_stale = found_stale_;
-  handlers.last_index = [handle = handle_] {
-    return handle->last_index.load(std::memory_order_relaxed);
-  };
+  handlers.found_stale = parts_.found_stale;
+  handlers.last_index = [board = board_] { return board->Get().last.index; };
   ServeCalls();
-  network_->Start(self_, std::move(handlers));
-  ToRaft([this] {
-    raft_loop_->AssertCurrent();
-    SetPeers(core_.members());
+  parts_.network->Start(self_, std::move(handlers));
+  loop_->Post([this] {
+    loop_->AssertCurrent();
+    SetMembers(core_.members());
     TickLater();
   });
+}
+
+// Parses requests on the network's thread and serves them on the raft loop. A request that is
+// dropped before it is served certainly had no effect, and its caller is told so.
+template <typename Request>
+void Replica::ServeCall(const char* method, auto serve) {
+  auto on_loop = loop_->Bind([this, serve](Request request, PeerCaller caller) {
+    loop_->AssertCurrent();
+    // A removed member may only ask whether it was removed.
+    const bool refused = !std::is_same_v<Request, pb::VerifyRequest> &&
+                         core_.WasRemoved(request.header().from_member_id());
+    if (!refused && !shutdown_) serve(request, std::move(caller));
+  });
+  parts_.network->Handle(method, [self = self_, on_loop](std::string bytes, absl::Duration,
+                                                         Network::Answer answer) mutable {
+    PeerCaller caller(std::move(answer), NotServed());
+    std::optional<Request> request = ParseForward<Request>(bytes, self);
+    if (request) on_loop(*std::move(request), std::move(caller));
+  });
+}
+
+void Replica::ServeCalls() {
+  ServeCall<pb::ProposeRequest>(kProposeCall, [this](auto& request, PeerCaller caller) {
+    loop_->AssertCurrent();
+    proposals_->Serve(request, std::move(caller), inflight_proposals_);
+  });
+  ServeCall<pb::ChangeMembersRequest>(kChangeMembersCall, [this](auto& request, PeerCaller caller) {
+    loop_->AssertCurrent();
+    changes_->Serve(request, std::move(caller));
+  });
+  ServeCall<pb::VerifyRequest>(kVerifyCall, [this](auto& request, PeerCaller caller) {
+    loop_->AssertCurrent();
+    pb::VerifyResponse response;
+    response.set_removed(core_.WasRemoved(request.header().from_member_id()));
+    response.set_sends_snapshot(snapshots_->IsSendingTo(request.header().from_member_id()));
+    caller.Answer(response.SerializeAsString());
+  });
+}
+
+void Replica::Propose(std::string command, absl::Duration deadline, ProposalDone done) {
+  Proposals::Proposal proposal{.command = std::move(command),
+                               .deadline = loop_->Now() + deadline,
+                               .caller = {std::move(done), {.error = ReplicaError::kStopped}}};
+  if (stopping_.load()) return;
+  if (!Proposals::Admit(proposal, inflight_proposals_, options_, parts_.metrics)) return;
+  loop_->Post([this, admitted = std::move(proposal)]() mutable {
+    loop_->AssertCurrent();
+    proposals_->Add(std::move(admitted));
+  });
+}
+
+void Replica::Read(absl::Duration deadline, ReadDone done) {
+  if (options_.raft.lease_reads) return ReadByClock(deadline, std::move(done));
+  ReadByRound(deadline, std::move(done));
+}
+
+void Replica::ReadByClock(absl::Duration deadline, ReadDone done) {
+  const Index applied = apply_progress_.Get();
+  if (stopping_.load() || !leader_lease_->AllowsRead(applied, *parts_.runtime)) {
+    return ReadByRound(deadline, std::move(done));
+  }
+  MARK("replica.read_at_once");
+  std::move(done)({.index = applied});
+}
+
+void Replica::ReadByRound(absl::Duration deadline, ReadDone done) {
+  Reads::Read read{loop_->Now() + deadline, {std::move(done), {.error = ReplicaError::kStopped}}};
+  if (stopping_.load()) return;
+  if (inflight_reads_.requests.load(std::memory_order_relaxed) >= kReadsMax) {
+    if (parts_.metrics.read_failed) parts_.metrics.read_failed();
+    return read.caller.Answer({.error = ReplicaError::kOverloaded});
+  }
+  read.caller.Hold(&inflight_reads_, 0);
+  loop_->Post([this, admitted = std::move(read)]() mutable {
+    loop_->AssertCurrent();
+    if (!shutdown_) reads_->Add(std::move(admitted));
+  });
+}
+
+void Replica::ChangeMembers(raft::MemberChange change, absl::Duration deadline, MembersDone done) {
+  RequestChange(std::move(change), std::nullopt, deadline, std::move(done));
+}
+
+void Replica::TransferLeadership(MemberId to, absl::Duration deadline, TransferDone done) {
+  RequestChange({}, to, deadline, [done = std::move(done)](const MembersResult& result) mutable {
+    std::move(done)(result.error);
+  });
+}
+
+void Replica::RequestChange(raft::MemberChange change, std::optional<MemberId> transfer_to,
+                            absl::Duration deadline, MembersDone done) {
+  MembershipChanges::Request request{
+      .change = std::move(change),
+      .transfer_to = transfer_to,
+      .deadline = loop_->Now() + deadline,
+      .caller = {std::move(done), {.error = ReplicaError::kStopped}}};
+  if (stopping_.load()) return;
+  loop_->Post([this, posted = std::move(request)]() mutable {
+    loop_->AssertCurrent();
+    if (!shutdown_) changes_->Add(std::move(posted));
+  });
+}
+
+void Replica::AskLeader(const char* method, std::string body, absl::Duration deadline,
+                        Network::CallDone done) {
+  PeerCaller caller(std::move(done), MakeStatus(absl::StatusCode::kUnavailable, "no leader"));
+  loop_->Post([this, method, body = std::move(body), until = loop_->Now() + deadline,
+               caller = std::move(caller)]() mutable {
+    loop_->AssertCurrent();
+    if (shutdown_ || core_.status().leader == 0) return;
+    peers_->AskLeader(method, std::move(body), until, std::move(caller));
+  });
+}
+
+void Replica::AnswerAsLeader(const char* method, Network::Serve serve) {
+  parts_.network->Handle(
+      method,
+      [self = self_, handle = loop_->handle(), machine = parts_.machine, serve = std::move(serve)](
+          std::string bytes, absl::Duration deadline, Network::Answer answer) {
+        std::optional<pb::LeaderCall> call = ParseForward<pb::LeaderCall>(bytes, self);
+        if (!call) return std::move(answer)(NotServed());
+        const MemberId from = call->header().from_member_id();
+        if (handle->Ask([&] { return machine->members().IsRemoved(from); }).value_or(false)) {
+          return std::move(answer)(
+              MakeStatus(absl::StatusCode::kPermissionDenied, "member {:x} was removed", from));
+        }
+        serve(std::move(*call->mutable_body()), deadline, std::move(answer));
+      });
+}
+
+void Replica::OnEnvelope(raft::Envelope envelope) {
+  if (std::holds_alternative<raft::Removed>(envelope.message)) {
+    return peers_->VerifyRemoval(std::move(envelope));
+  }
+  // An offer arrives with its files (receive_snapshot). Without them it could not be adopted.
+  if (std::holds_alternative<raft::SnapshotOffer>(envelope.message)) return;
+  core_.Step(std::move(envelope));
 }
 
 void Replica::TickLater() {
-  raft_loop_->PostAfter(options_.tick, [this] {
-    raft_loop_->AssertCurrent();
-    if (closed_) return;
-    OnTick();
+  loop_->PostAfter(options_.tick, [this] {
+    loop_->AssertCurrent();
+    core_.SetTime(absl::ToInt64Nanoseconds(loop_->Now()));
+    core_.Tick();
+    proposals_->OnTick();
+    loop_->OnTick();
+    reads_->OnTick();
+    changes_->OnTick();
+    flusher_->OnTick();
+    RaiseClusterVersion();
+    board_->PublishFollowers(core_);
+    NotifyIfActive();
     TickLater();
   });
 }
 
-void Replica::ToRaft(Loop::Task task) { handle_->Post(std::move(task)); }
-
-absl::Duration Replica::TimeLeft(absl::Duration deadline) const {
-  return std::max(deadline - runtime_->Uptime(), absl::ZeroDuration());
-}
-
-void Replica::OnBatchEnd() {
-  core_.SetTime(absl::ToInt64Nanoseconds(runtime_->Uptime()));
-  UpdateProgress();
-  UpdateFlow();
-  ProposeGathered();
-  ReadGathered();
-  ServeChanges();
-  ServeTransfers();
+void Replica::AfterBatch() {
+  core_.SetTime(absl::ToInt64Nanoseconds(loop_->Now()));
+  if (raft::WriteId id = log_progress_.Get(); id > core_.persisted()) core_.Persisted(id);
+  if (Index index = apply_progress_.Get(); index > core_.applied()) OnApplied(index);
+  flusher_->UpdateFlow();
+  proposals_->Submit();
+  reads_->StartRound();
+  changes_->Advance();
   for (bool more = true; more;) {
     raft::Output output = core_.TakeOutput();
-    // Promises without a write are sent at once, which may cause more output.
+    // An empty write may be durable at once, which may cause more output.
     more = output.write && output.write->update.empty();
     HandleOutput(std::move(output));
   }
-  if (const raft::Time due = core_.next_due(); due > 0) ScheduleBatchAt(absl::Nanoseconds(due));
-  Publish();
-  AnswerSome();
-  CloseIfDrained();
-  RequestWakeUp();
-}
-
-void Replica::AnswerSome() {
-  if (answers_.empty()) return;
-  const absl::Duration until = runtime_->Uptime() + kAnswerTimeMax;
-  int answered = 0;
-  do {
-    std::move(answers_.front())();
-    answers_.pop_front();
-  } while (!answers_.empty() && ++answered < kAnswersMax && runtime_->Uptime() < until);
-  answers_delayed_.store(!answers_.empty(), std::memory_order_relaxed);
-  if (!answers_.empty()) ScheduleBatch();
-}
-
-// The timer stays if its reason goes away. So a stream of requests costs one timer per delay, not
-// one per request. The minimum delay keeps a timer that fires early from being set again at once.
-void Replica::ScheduleBatchAt(absl::Duration due) {
-  if (batch_at_ <= due) return;
-  batch_at_ = due;
-  raft_loop_->PostAfter(std::max(TimeLeft(due), kCommitNotice), [this, due] {
-    raft_loop_->AssertCurrent();
-    if (batch_at_ == due) batch_at_ = absl::InfiniteDuration();
-  });
-}
-
-void Replica::UpdateProgress() {
-  if (raft::WriteId persisted = log_progress_.Get(); persisted > persisted_) {
-    persisted_ = persisted;
-    core_.Persisted(persisted);
-  }
-  if (Index applied = apply_progress_.Get(); applied > applied_) OnApplied(applied);
+  if (const raft::Time due = core_.next_due(); due > 0) loop_->WakeUpAt(absl::Nanoseconds(due));
+  board_->PublishLog(core_);
+  loop_->RunSomeAnswers();
+  if (!CloseIfDrained()) RequestWakeUp();
 }
 
 void Replica::RequestWakeUp() {
-  bool log = core_.AwaitsDisk() || !proposals_.empty();
-  bool machine = log_full_ || !parked_.empty() || !granted_.empty() || !changes_.empty();
-  bool news = log_progress_.WakeOnAdvance(log, persisted_);
-  if (apply_progress_.WakeOnAdvance(machine, applied_) || news) ScheduleBatch();
+  const bool awaits_disk = core_.AwaitsDisk() || proposals_->AwaitsDisk();
+  const bool awaits_apply = proposals_->log_full() || loop_->has_parked_answers() ||
+                            reads_->AwaitsApply() || changes_->AwaitsApply();
+  const bool synced = log_progress_.WakeOnAdvance(awaits_disk, core_.persisted());
+  if (apply_progress_.WakeOnAdvance(awaits_apply, core_.applied()) || synced) loop_->WakeUp();
 }
 
 void Replica::HandleOutput(raft::Output&& output) {
-  PublishLease();
-  // The write comes first, so that the disk works during everything else.
-  if (output.write) {
-    written_ = output.write->id;
-    for (const EntryPtr& entry : output.write->update.entries) {
-      if (core_.status().role != raft::Role::kLeader) pacer_.Took(raft::EntryBytes(*entry));
-    }
-    if (output.write->update.empty() && persisted_ + 1 == written_) {
-      // There is nothing to sync, and no earlier write to wait for.
-      Send(std::move(output.write->promises));
-      persisted_ = written_;
-      core_.Persisted(written_);
-    } else {
-      if (MUTANT("replica.promises_before_write")) {
-        Send(std::exchange(output.write->promises, {}));
-      }
-      log_->Submit(*std::move(output.write), core_.commit());
-    }
+  leader_lease_->Publish(core_);
+  // The write and the committed entries come first, so that their loops work during the rest.
+  if (output.write) Write(*std::move(output.write));
+  if (!output.committed.empty()) {
+    changes_->OnCommitted(output.committed);
+    applier_->Submit(proposals_->OnCommitted(std::move(output.committed)));
   }
-  // The apply loop works while the messages are sent.
-  if (!output.committed.empty()) OnCommitted(std::move(output.committed));
-  for (const raft::ReadGrant& grant : output.reads) OnGranted(grant);
+  for (const raft::ReadGrant& grant : output.reads) reads_->OnGranted(grant);
   Send(std::move(output.messages));
-  // This comes before OnCoreStatus, which retries the dropped reads if the leader changed.
-  for (raft::ReadId dropped : output.dropped_reads) OnDropped(dropped);
-  if (output.status) OnCoreStatus(*output.status);
-  KeepBacklog(output);
-  for (MemberId member : output.need_snapshot) SendSnapshot(member);
-  if (output.adopt) Adopt(*output.adopt);
-  for (const raft::SnapshotOffer& offer : output.refused_snapshots) DropSnapshot(offer.at);
+  // This comes before OnStatusChange, which retries the dropped reads if the leader changed.
+  for (raft::ReadId dropped : output.dropped_reads) reads_->OnDropped(dropped);
+  if (output.status) OnStatusChange(*output.status);
+  snapshots_->UpdateBacklog(output);
+  for (MemberId member : output.need_snapshot) snapshots_->Send(member);
+  if (output.adopt) {
+    const Index index = output.adopt->at.index;
+    proposals_->OnSnapshot(index);
+    changes_->OnSnapshot(index);
+    snapshots_->Adopt(*output.adopt, *log_, *applier_, [this, index] {
+      loop_->AssertCurrent();
+      flusher_->OnSnapshotAdopted(index);
+      OnApplied(index);
+    });
+  }
+  for (const raft::SnapshotOffer& offer : output.refused_snapshots) snapshots_->Discard(offer.at);
   if (output.drop) {
     log_->DropThrough(*output.drop);
-    hold_ = log_full_ = false;
-    ScheduleBatch();
+    proposals_->Resume();
+    loop_->WakeUp();
   }
+}
+
+void Replica::Write(raft::Write&& write) {
+  // A leader's pacer has counted the entries as proposals.
+  if (core_.status().role != raft::Role::kLeader) {
+    for (const EntryPtr& entry : write.update.entries) {
+      flusher_->pacer().Took(raft::EntryBytes(*entry));
+    }
+  }
+  if (write.update.empty() && core_.persisted() + 1 == write.id) {
+    // There is nothing to sync, and no earlier write to wait for.
+    Send(std::move(write.promises));
+    return core_.Persisted(write.id);
+  }
+  if (MUTANT("replica.promises_before_write")) Send(std::exchange(write.promises, {}));
+  log_->Submit(std::move(write), core_.commit());
 }
 
 void Replica::Send(std::vector<raft::Envelope> envelopes) {
-  if (!envelopes.empty()) network_->Send(std::move(envelopes));
+  if (!envelopes.empty()) parts_.network->Send(std::move(envelopes));
 }
 
-void Replica::ScheduleBatch() {
-  raft_loop_->Post([] {});
+void Replica::OnApplied(Index index) {
+  core_.Applied(index);
+  loop_->OnApplied();
+  reads_->OnApplied();
+  flusher_->FlushIfDue(proposals_->log_full());
 }
 
-void Replica::OnTick() {
-  core_.SetTime(absl::ToInt64Nanoseconds(runtime_->Uptime()));
-  core_.Tick();
-  tick_passed_ = true;
-  SweepDeadlines();
-  hold_ = log_full_ = hold_reads_ = false;
-  RaiseClusterVersion();
-  RestIfIdle();
-  FlushIfDue();
-  PublishFollowers();
-  ReportSlowFollowers();
-  NotifyIfActive();
+void Replica::OnStatusChange(const raft::CoreStatus& status) {
+  proposals_->OnStatusChange();
+  reads_->Resume();
+  changes_->Resume();
+  loop_->WakeUp();
+  if (status.role != raft::Role::kLeader) raised_to_ = 0;
+  if (status.removed) spdlog::warn("raft: this member was removed from the cluster");
+  SetMembers(status.members);
+  const MemberId before = leader();
+  board_->PublishCore(status, loop_->Now());
+  if (status.leader == before) return;
+  if (status.leader == 0) {
+    spdlog::warn("raft: no leader at term {}: requests wait for an election", status.term);
+  } else {
+    spdlog::info("raft: member {:x} became leader at term {}{}", status.leader, status.term,
+                 leading() ? " (this member)" : "");
+  }
+  peers_->OnLeaderChange(status.leader);
+  if (parts_.metrics.leader_changed) parts_.metrics.leader_changed(status.leader);
+  if (parts_.on_leader_change) parts_.on_leader_change(status.leader);
+}
+
+void Replica::SetMembers(const raft::Members& members) {
+  core_.SetLease(absl::ToInt64Nanoseconds(LeaderLease::LengthFor(members, *peers_)));
+  peers_->SetMembers(members);
+}
+
+void Replica::RaiseClusterVersion() {
+  if (!options_.raise_cluster_version || !core_.status().established || shutdown_) return;
+  uint32_t least = self_.machine_version;
+  for (MemberId member : core_.members().All()) {
+    const LocalIdentity* identity = peers_->IdentityOf(member);
+    if (identity == nullptr) return;
+    least = std::min(least, identity->machine_version);
+  }
+  if (least <= raised_to_) return;
+  raised_to_ = least;
+  std::optional<std::string> command = options_.raise_cluster_version(least);
+  if (!command) return;
+  spdlog::info("all members support machine version {}: raising the cluster to it", least);
+  // It counts as forwarded, so that it goes to no other leader. That one proposes this itself.
+  proposals_->Add({.command = *std::move(command),
+                   .deadline = loop_->Now() + kRaiseDeadline,
+                   .forwarded = true});
 }
 
 void Replica::NotifyWhenActive(std::function<void()> notify) {
-  ToRaft([this, notify = std::move(notify)]() mutable {
-    raft_loop_->AssertCurrent();
-    notify_active_ = std::move(notify);
+  loop_->Post([this, notify = std::move(notify)]() mutable {
+    loop_->AssertCurrent();
+    listener_.notify = std::move(notify);
   });
 }
 
 void Replica::NotifyIfActive() {
-  // apply_progress_ counts applied entries only. After a snapshot, applied_ is ahead of it.
-  const Index applied = std::max(applied_, apply_progress_.Get());
-  const bool idle = applied == notified_applied_ && leader() == notified_leader_ && leader() != 0;
-  if (idle || !notify_active_) return;
-  notified_applied_ = applied;
-  notified_leader_ = leader();
-  notify_active_();
-}
-
-void Replica::PublishFollowers() {
-  std::vector<raft::FollowerStatus> followers = core_.Followers();
-  const Index commit = core_.commit();
-  MutexLock lock(status_mutex_);
-  status_.followers = std::move(followers);
-  followers_commit_ = commit;
-}
-
-// Before anything is sent: the messages may help another member to lead, or tell a follower of a
-// commit, whose client then reads here.
-void Replica::PublishLease() {
-  raft::Time end = core_.lease_end();
-  if (MUTANT("replica.lease_not_withdrawn") && end == 0) end = lease_end_.load();
-  lease_commit_.store(core_.commit());
-  lease_end_.store(end);
-}
-
-// Half of the shortest time for which a voter is silent, because clocks may differ.
-void Replica::UpdateLeaseLength(const raft::Members& members) {
-  absl::Duration length = kLeaseMax;
-  for (const std::vector<MemberId>* voters : {&members.voters, &members.outgoing}) {
-    for (const MemberId id : *voters) {
-      const auto met = met_.find(id);
-      const absl::Duration silence = id == self_.member_id ? self_.silence
-                                     : met == met_.end()   ? absl::ZeroDuration()
-                                                           : met->second.silence;
-      if (MUTANT("replica.lease_by_own_timeout") && id != self_.member_id) continue;
-      if (MUTANT("replica.lease_without_promise") && silence == absl::ZeroDuration()) continue;
-      length = std::min(length, silence / 2);
-    }
-  }
-  if (MUTANT("replica.lease_too_long")) length *= 6;
-  core_.SetLease(absl::ToInt64Nanoseconds(length));
-}
-
-void Replica::OnCoreStatus(const raft::CoreStatus& core) {
-  hold_ = log_full_ = hold_reads_ = false;
-  ScheduleBatch();
-  if (core.role != raft::Role::kLeader) raised_to_ = 0;
-  if (core.role != raft::Role::kLeader && !waiters_.empty()) {
-    MARK("replica.lose_leadership_with_waiters");
-    if (MUTANT("replica.lost_leadership_refuses_writes")) {
-      for (auto& [index, waiter] : waiters_) {
-        QueueFailure(waiter.caller, ReplicaError::kNotAccepted);
-      }
-      waiters_.clear();
-    }
-  }
-  term_.store(core.term, std::memory_order_relaxed);
-  MemberId before = leader_.exchange(core.leader, std::memory_order_relaxed);
-  if (before != core.leader) {
-    // The old leader may hang.
-    for (auto& [number, call] : leader_calls_) {
-      if (MUTANT("replica.old_leader_is_awaited")) break;
-      if (call.to != core.leader) QueueAnswer(call.caller, {OutcomeUnknown()});
-    }
-    std::erase_if(leader_calls_, [](const auto& call) { return !call.second.caller; });
-    if (core.leader == 0) {
-      spdlog::warn("raft: no leader at term {}: requests wait for an election", core.term);
-      leaderless_since_.store(absl::ToInt64Nanoseconds(runtime_->Uptime()));
-    } else {
-      leaderless_since_.store(-1);
-      spdlog::info("raft: member {:x} became leader at term {}{}", core.leader, core.term,
-                   core.leader == id() ? " (this member)" : "");
-    }
-    if (metrics_.leader_changed) metrics_.leader_changed(core.leader);
-  }
-  if (core.removed) spdlog::warn("raft: this member was removed from the cluster");
-  SetPeers(core.members);
-  {
-    MutexLock lock(status_mutex_);
-    status_.core = core;
-  }
-  if (before != core.leader && on_leader_change_) on_leader_change_(core.leader);
-}
-
-void Replica::Publish() {
-  handle_->last_index.store(core_.log().last_index(), std::memory_order_relaxed);
-  MutexLock lock(status_mutex_);
-  status_.commit = core_.commit();
-  status_.last = core_.log().last();
-  status_.stable_index = core_.log().stable();
-  status_.log_bytes = core_.log().bytes();
-}
-
-// Every member reads the value recorded in the log. Only the leader knows the progress since then.
-Index Replica::AcknowledgedBy(MemberId member) const {
-  if (MUTANT("acknowledged.unheeded")) return 0;
-  Index acknowledged = noted_of_ ? noted_of_(member) : 0;
-  MutexLock lock(status_mutex_);
-  for (const raft::FollowerStatus& follower : status_.followers) {
-    if (follower.id != member) continue;
-    // Not today's commit index: if another member leads by now, it has committed other entries.
-    Index commit = followers_commit_;
-    if (MUTANT("acknowledged.by_two_leaders")) commit = status_.commit;
-    acknowledged = std::max(acknowledged, std::min(follower.match, commit));
-  }
-  return acknowledged;
+  // apply_progress_ counts applied entries only. After a snapshot, the core is ahead of it.
+  const Index applied = std::max(core_.applied(), apply_progress_.Get());
+  const bool idle = applied == listener_.applied && leader() == listener_.leader && leader() != 0;
+  if (idle || !listener_.notify) return;
+  listener_.applied = applied;
+  listener_.leader = leader();
+  listener_.notify();
 }
 
 ReplicaStatus Replica::Status() const {
-  ReplicaStatus status;
-  {
-    MutexLock lock(status_mutex_);
-    status = status_;
-  }
-  status.applied = machine_->applied();
+  ReplicaStatus status = board_->Get();
+  status.applied = parts_.machine->applied();
   status.log_buffer_bytes = log_->Memory().write_buffers;
-  status.inflight_bytes = inflight_proposals_.bytes.load(std::memory_order_relaxed);
+  status.inflight_bytes = inflight_bytes();
   status.proposals_pending = inflight_proposals_.requests.load(std::memory_order_relaxed);
   status.leaderless = leaderless();
   return status;
 }
 
-absl::Duration Replica::leaderless() const {
-  int64_t since = leaderless_since_.load();
-  if (since < 0) return absl::ZeroDuration();
-  return runtime_->Uptime() - absl::Nanoseconds(since);
-}
+bool Replica::answers_delayed() const { return loop_->answers_delayed(); }
 
 void Replica::Stop(absl::Duration drain, absl::AnyInvocable<void() &&> stopped) {
   stopping_.store(true);
-  ToRaft([this, drain, stopped = std::move(stopped)]() mutable {
-    raft_loop_->AssertCurrent();
-    KV_CHECK(!stop_by_, "stopped twice");
-    stop_by_ = runtime_->Uptime() + drain;
-    stopped_ = std::move(stopped);
-    // Propose what has been gathered, so that it finishes within `drain`.
-    tick_passed_ = true;
-    hold_ = false;
-    ProposeGathered();
-    for (Proposal& proposal : proposals_) QueueFailure(proposal.caller, ReplicaError::kStopped);
-    proposals_.clear();
+  loop_->Post([this, drain, stopped = std::move(stopped)]() mutable {
+    loop_->AssertCurrent();
+    KV_CHECK(!shutdown_, "stopped twice");
+    shutdown_ = Shutdown{loop_->Now() + drain, std::move(stopped)};
+    proposals_->Drain();
+    changes_->Drain();
     // If no member can take over, there is no successor, and CloseIfDrained does not wait for one.
     if (core_.status().role == raft::Role::kLeader) core_.TransferLeadership(0);
   });
 }
 
-void Replica::CloseIfDrained() {
-  if (!stop_by_) return;
-  const raft::CoreStatus& core = core_.status();
-  bool handed_over = core.role != raft::Role::kLeader || core.successor == 0;
-  bool drained = waiters_.empty() && forwards_.empty() && parked_.empty();
-  if (!(handed_over && drained) && runtime_->Uptime() < *stop_by_) return;
-  if (!(handed_over && drained)) MARK("replica.stopped_before_it_was_drained");
-  closed_ = true;
-  AnswerAll();
+bool Replica::CloseIfDrained() {
+  if (!shutdown_) return false;
+  if (core_.status().successor != 0 || !proposals_->drained() || loop_->has_parked_answers()) {
+    if (loop_->Now() < shutdown_->deadline) return false;
+    MARK("replica.stopped_before_it_was_drained");
+  }
+  loop_->Close();
+  proposals_.reset();
+  reads_.reset();
+  changes_.reset();
+  peers_.reset();
   // Apply and sync everything that was submitted before the floor is written.
-  applier_->Close([this, commit = core_.commit(), stopped = std::move(stopped_)]() mutable {
-    log_->Close(commit, std::move(stopped));
-  });
-}
-
-void Replica::AnswerAll() {
-  for (Loop::Task& answer : std::exchange(answers_, {})) std::move(answer)();
-  proposals_.clear();
-  waiters_.clear();
-  forwards_.clear();
-  leader_calls_.clear();
-  std::multimap<Index, Parked> parked = std::exchange(parked_, {});
-  for (auto& [index, waiting] : parked) std::move(waiting.answer)();
-  reads_.clear();
-  read_rounds_.clear();
-  granted_.clear();
-  changes_.clear();
-  forwarded_changes_.clear();
-  transfers_.clear();
-  forwarded_transfers_.clear();
-}
-
-void Replica::SweepDeadlines() {
-  absl::Duration now = runtime_->Uptime();
-  auto over = [now](const auto& waiting) { return waiting.deadline <= now; };
-  bool leaderless = core_.status().leader == 0;
-
-  for (Proposal& proposal : proposals_) {
-    if (!over(proposal)) continue;
-    MARK("replica.no_leader_in_time");
-    const bool full = log_full_ || (paced_ && leading());
-    QueueFailure(proposal.caller, full ? ReplicaError::kOverloaded : ReplicaError::kNoLeader);
-  }
-  std::erase_if(proposals_, over);
-  for (auto it = waiters_.begin(); it != waiters_.end();) {
-    if (over(it->second)) {
-      MARK("replica.proposal_outlives_its_deadline");
-      ReplicaError error = ReplicaError::kUnknown;
-      if (MUTANT("replica.late_write_is_refused")) error = ReplicaError::kNotAccepted;
-      QueueFailure(it->second.caller, error);
-      it = waiters_.erase(it);
-    } else {
-      ++it;
-    }
-  }
-  for (auto& [number, forward] : forwards_) {
-    for (Proposal& proposal : forward.proposals) {
-      if (over(proposal)) QueueFailure(proposal.caller, ReplicaError::kUnknown);
-    }
-  }
-  for (auto it = parked_.begin(); it != parked_.end();) {
-    if (over(it->second)) {
-      MARK("replica.parked_answer_at_its_deadline");
-      answers_.push_back(std::move(it->second.answer));
-      it = parked_.erase(it);
-    } else {
-      ++it;
-    }
-  }
-  SweepReads(leaderless ? ReplicaError::kNoLeader : ReplicaError::kUnknown);
-  SweepChanges();
+  applier_->Close(
+      [this, commit = core_.commit(), stopped = std::move(shutdown_->stopped)]() mutable {
+        log_->Close(commit, std::move(stopped));
+      });
+  return true;
 }
 
 }  // namespace kv

@@ -6,15 +6,11 @@
 #include <utility>
 
 #include "absl/status/status.h"
-#include "absl/status/statusor.h"
 #include "absl/time/time.h"
 #include "server/replica/network.h"
-#include "server/runtime/caller.h"
 #include "server/runtime/loop_handle.h"
 
 namespace kv {
-
-using PeerCaller = Caller<absl::StatusOr<std::string>>;
 
 // Returns a handler for Network::Handle and Replica::AnswerAsLeader. It runs
 // `serve(request, deadline, caller)` on the handle's loop. If the loop stops before that, the

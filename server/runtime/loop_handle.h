@@ -2,14 +2,12 @@
 // example those of the network: once the handle is closed, it drops whatever they post.
 #pragma once
 
-#include <atomic>
 #include <memory>
 #include <optional>
 #include <tuple>
 #include <type_traits>
 #include <utility>
 
-#include "base/entry.h"
 #include "base/mutex.h"
 #include "server/runtime/runtime.h"
 
@@ -46,8 +44,6 @@ class LoopHandle {
     if (loop_ == nullptr) return std::nullopt;
     return question();
   }
-
-  std::atomic<Index> last_index = 0;  // Of the replica's log. Handshakes contain it.
 
  private:
   Mutex mutex_;

@@ -132,7 +132,6 @@ TEST_CASE("random bytes decode to a message or to nothing") {
       if (auto request = ParseMessage<pb::ChangeMembersRequest>(bytes))
         (void)DecodeChange(*request);
       if (auto answer = ParseMessage<pb::ChangeMembersResponse>(bytes)) (void)DecodeResult(*answer);
-      (void)DecodeReplicaError(bytes);
       (void)DecodeMemberRecord(bytes);
     }
   }

@@ -1,0 +1,92 @@
+#include "server/replica/flusher.h"
+
+#include <spdlog/spdlog.h>
+
+#include <algorithm>
+
+#include "base/status.h"
+
+namespace kv {
+namespace {
+
+// A member is idle when its log has not grown for this long. Smaller buffers are not worth a write.
+constexpr absl::Duration kIdle = absl::Seconds(10);
+constexpr uint64_t kIdleBufferBytes = uint64_t{8} << 20;
+constexpr absl::Duration kSlowReport = absl::Minutes(1);  // Between warnings about slow followers.
+
+}  // namespace
+
+Flusher::Flusher(const ReplicaOptions& options, const ReplicaParts& parts, RaftLoop& loop,
+                 raft::Core& core, LogWriter& log)
+    : options_(options),
+      parts_(parts),
+      loop_(loop),
+      core_(core),
+      log_(log),
+      pacer_(options.raft.max_log_bytes),
+      flushed_(core.log().base().index),
+      flush_loop_(parts.runtime->NewSequence("kvd-flush")) {}
+
+void Flusher::FlushIfDue(bool log_full) {
+  const Index flushed = std::max(flushed_, core_.log().base().index);
+  if (pacer_.flushing() || core_.applied() <= flushed) return;
+  const uint64_t due = core_.log().BytesIn(flushed, core_.applied());
+  const bool idle = idle_since_ == absl::InfiniteDuration();
+  if (due < options_.flush_log_bytes / (idle ? 8 : 1) && !log_full) return;
+  pacer_.FlushBegins(due, loop_.Now());
+  auto done = loop_.Bind([this](Position durable) {
+    pacer_.FlushEnds(loop_.Now());
+    if (durable.index <= flushed_) return;
+    flushed_ = durable.index;
+    core_.DropThrough(durable);
+  });
+  flush_loop_->Post([this, done]() mutable {
+    if (MUTANT("replica.log_dropped_before_flush")) return done(parts_.machine->applied());
+    const absl::Status status = parts_.machine->Flush();
+    const absl::StatusOr<Position> durable = status.ok() ? parts_.machine->Durable() : status;
+    if (durable.ok()) return done(*durable);
+    parts_.fatal(fmt::format("disk error: cannot flush the state: {}", Describe(durable.status())));
+  });
+}
+
+// A commit needs a quorum, so clients get the rate of the quorum's disks. A slower minority falls
+// behind, and only its own clients wait for it.
+void Flusher::UpdateFlow() {
+  bool holds = core_.status().role != raft::Role::kLeader &&
+               !pacer_.Admits(core_.log().bytes(), loop_.Now());
+  if (MUTANT("replica.only_the_leader_is_paced")) holds = false;
+  core_.SetFlow(holds ? raft::Flow::kHold : raft::Flow::kOpen);
+  if (holds) loop_.WakeUpAt(loop_.Now() + Pacer::kInterval);
+}
+
+// After a load, the buffers of both databases are full. An idle member gives that memory back.
+void Flusher::OnTick() {
+  if (core_.log().last_index() != idle_at_) {
+    idle_at_ = core_.log().last_index();
+    idle_since_ = loop_.Now();
+  } else if (loop_.Now() - idle_since_ >= kIdle) {
+    idle_since_ = absl::InfiniteDuration();
+    if (log_.Memory().write_buffers >= kIdleBufferBytes) log_.Rest();
+  }
+  FlushIfDue(/*log_full=*/false);
+  ReportSlowFollowers();
+}
+
+void Flusher::ReportSlowFollowers() {
+  const absl::Duration now = loop_.Now();
+  if (now < next_slow_report_) return;
+  const raft::Log& log = core_.log();
+  for (const raft::FollowerStatus& follower : core_.Followers()) {
+    if (follower.flow == raft::Flow::kOpen || !follower.active || follower.match < log.base().index)
+      continue;
+    const uint64_t behind = log.BytesIn(std::min(follower.match, core_.commit()), core_.commit());
+    if (behind < options_.raft.max_log_bytes / 4) continue;
+    spdlog::warn(
+        "member {:x} is {} bytes behind and waits for its disk; if this message repeats, that disk "
+        "is too slow for the load",
+        follower.id, behind);
+    next_slow_report_ = now + kSlowReport;
+  }
+}
+
+}  // namespace kv

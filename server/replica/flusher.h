@@ -1,0 +1,45 @@
+// Keeps the log short. The machine has no log of its own, so the log may drop only entries that the
+// machine's files contain. The Flusher flushes the machine in the background, and then tells the
+// core to drop them. Its Pacer slows the growth of the log during a flush. Runs on the raft loop.
+#pragma once
+
+#include <memory>
+
+#include "server/replica/log_writer.h"
+#include "server/replica/pacer.h"
+#include "server/replica/raft_loop.h"
+#include "server/replica/replica_parts.h"
+
+namespace kv {
+
+class Flusher {
+ public:
+  Flusher(const ReplicaOptions& options, const ReplicaParts& parts, RaftLoop& loop,
+          raft::Core& core, LogWriter& log);
+
+  // Begins a flush if enough entries are applied. If the log is full, one entry is enough.
+  void FlushIfDue(bool log_full);
+  void OnSnapshotAdopted(Index index) { flushed_ = index; }
+  // Makes a follower tell the leader to hold while its pacer allows no more entries.
+  void UpdateFlow();
+  void OnTick();
+  Pacer& pacer() { return pacer_; }
+
+ private:
+  void ReportSlowFollowers();
+
+  const ReplicaOptions& options_;
+  const ReplicaParts& parts_;
+  RaftLoop& loop_;
+  raft::Core& core_;
+  LogWriter& log_;
+  Pacer pacer_;
+  Index flushed_;  // The machine's files contain this index.
+  // Since when the log has ended at this index. Infinite: the member has given its memory back.
+  Index idle_at_ = 0;
+  absl::Duration idle_since_ = absl::InfiniteDuration();
+  absl::Duration next_slow_report_;
+  const std::unique_ptr<Loop> flush_loop_;
+};
+
+}  // namespace kv

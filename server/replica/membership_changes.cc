@@ -1,0 +1,218 @@
+#include "server/replica/membership_changes.h"
+
+#include <algorithm>
+#include <utility>
+#include <vector>
+
+#include "proto/internal/peer.pb.h"
+
+namespace kv {
+namespace {
+
+namespace pb = kvd::internal;
+
+// Changes that wait, and likewise transfers. The raft loop looks at all of them after each batch.
+constexpr std::ptrdiff_t kChangesMax = 256;
+
+// Checks MemberChange::guard on the leader.
+raft::ChangeRefusal CheckGuard(const raft::MemberChange& change, const raft::Core& core) {
+  const std::vector<raft::FollowerStatus> followers = core.Followers();
+  // FollowerStatus::active stays true for a while after a connection is lost, but the state changes
+  // to kProbe at once.
+  const auto active = [&](MemberId id) {
+    const auto follower = std::ranges::find(followers, id, &raft::FollowerStatus::id);
+    if (follower == followers.end()) return id == core.self();
+    return follower->active && follower->state == raft::Progress::State::kReplicate;
+  };
+  std::vector<MemberId> voters = core.members().voters;
+  switch (change.guard) {
+    case raft::MemberGuard::kNone:
+      break;
+    case raft::MemberGuard::kAllActive:
+      if (!std::ranges::all_of(voters, active)) return raft::ChangeRefusal::kInactive;
+      break;
+    case raft::MemberGuard::kQuorumActive:
+      // Also if the targets do not answer: they may return just in time to commit the change, and
+      // without them there would be no quorum.
+      for (const raft::MemberTarget& target : change.targets) std::erase(voters, target.id);
+      if (std::ranges::count_if(voters, active) <= std::ssize(voters) / 2) {
+        return raft::ChangeRefusal::kInactive;
+      }
+      break;
+    case raft::MemberGuard::kCaughtUp:
+      const Index enough = core.log().last_index() - core.log().last_index() / 10;
+      for (const raft::MemberTarget& target : change.targets) {
+        const auto follower = std::ranges::find(followers, target.id, &raft::FollowerStatus::id);
+        if (target.fate != raft::MemberFate::kVoter || follower == followers.end()) continue;
+        if (!follower->active || follower->match < enough) return raft::ChangeRefusal::kNotCaughtUp;
+      }
+  }
+  return raft::ChangeRefusal::kNone;
+}
+
+}  // namespace
+
+void MembershipChanges::Add(Request request) {
+  const auto same_kind = [&request](const Open& other) {
+    return other.caller && other.transfer_to.has_value() == request.transfer_to.has_value();
+  };
+  if (std::ranges::count_if(open_, same_kind) >= kChangesMax) {
+    return request.caller.Answer({.error = ReplicaError::kOverloaded});
+  }
+  open_.push_back({std::move(request)});
+}
+
+void MembershipChanges::Serve(const pb::ChangeMembersRequest& request, PeerCaller caller) {
+  std::optional<raft::MemberChange> change = DecodeChange(request);
+  if (!change) return;
+  caller.Otherwise(OutcomeUnknown());
+  auto done = [&machine = machine_, peer = std::move(caller)](const MembersResult& result) mutable {
+    pb::ChangeMembersResponse response;
+    Encode(result, &response);
+    response.set_index(machine.applied().index);
+    peer.Answer(response.SerializeAsString());
+  };
+  Add({.change = *std::move(change),
+       .transfer_to =
+           request.has_transfer_to() ? std::optional(request.transfer_to()) : std::nullopt,
+       .deadline = loop_.Now() + DecodeDeadline(request.deadline_ms()),
+       .forwarded = true,
+       .caller = {std::move(done), {.error = ReplicaError::kStopped}}});
+}
+
+void MembershipChanges::Advance() {
+  const raft::CoreStatus& status = core_.status();
+  for (Open& request : open_) {
+    if (!request.caller || request.stage == Stage::kAtLeader) continue;
+    if (request.stage == Stage::kBegun) {
+      AnswerIfFinished(request);
+    } else if (status.leader != 0 && request.transfer_to == status.leader) {
+      request.caller.Answer({});
+    } else if (status.role == raft::Role::kLeader) {
+      request.transfer_to ? BeginTransfer(request) : BeginChange(request);
+    } else if (request.forwarded) {
+      request.caller.Answer({.error = ReplicaError::kNoLeader});
+    } else if (status.leader != 0 && !paused_) {
+      Forward(request);
+    }
+  }
+  open_.remove_if([](const Open& open) { return !open.caller && open.stage != Stage::kAtLeader; });
+}
+
+void MembershipChanges::BeginChange(Open& change) {
+  change.last_try.refusal = CheckGuard(change.change, core_);
+  if (change.last_try.refusal == raft::ChangeRefusal::kNone) {
+    change.last_try = core_.ChangeMembers(change.change);
+  }
+  switch (const raft::ChangeRefusal refusal = change.last_try.refusal) {
+    case raft::ChangeRefusal::kNone:
+      change.stage = Stage::kBegun;
+      return change.caller.Otherwise({.error = ReplicaError::kUnknown});
+    case raft::ChangeRefusal::kNotLeader:
+    case raft::ChangeRefusal::kUnderWay:
+    case raft::ChangeRefusal::kNotEstablished:
+    case raft::ChangeRefusal::kTransferring:
+      return;  // Temporary: try again.
+    case raft::ChangeRefusal::kNothingChanges:
+      return change.caller.Answer({.members = core_.members()});
+    default:
+      return change.caller.Answer({.error = ReplicaError::kNotAccepted, .refusal = refusal});
+  }
+}
+
+void MembershipChanges::BeginTransfer(Open& transfer) {
+  // The other refusals are temporary.
+  const raft::TransferRefusal refusal = core_.TransferLeadership(*transfer.transfer_to);
+  if (refusal == raft::TransferRefusal::kNone) transfer.stage = Stage::kBegun;
+  if (refusal == raft::TransferRefusal::kNotVoter) {
+    transfer.caller.Answer({.error = ReplicaError::kNotAccepted});
+  }
+}
+
+void MembershipChanges::AnswerIfFinished(Open& request) {
+  if (request.transfer_to) {
+    const raft::CoreStatus& status = core_.status();
+    if (status.successor != 0 || status.leader == 0) return;
+    const bool as_asked = status.role != raft::Role::kLeader &&
+                          (request.transfer_to == 0U || request.transfer_to == status.leader);
+    request.caller.Answer({.error = as_asked ? ReplicaError::kNone : ReplicaError::kNotAccepted});
+  } else if (core_.applied() >= request.last_try.position.index) {
+    raft::Members members = machine_.members();
+    if (!members.IsJoint()) return request.caller.Answer({.members = std::move(members)});
+    MARK("replica.change_waits_for_leaving_joint");
+  }
+}
+
+void MembershipChanges::Forward(Open& request) {
+  const absl::Duration left = loop_.TimeLeft(request.deadline);
+  auto call = NewForward<pb::ChangeMembersRequest>(peers_.self(), core_.status().leader);
+  Encode(request.change, &call);
+  if (request.transfer_to) call.set_transfer_to(*request.transfer_to);
+  call.set_deadline_ms(EncodeDeadline(left));
+  request.stage = Stage::kAtLeader;
+  request.caller.Otherwise({.error = ReplicaError::kUnknown});
+  peers_.CallLeader(
+      kChangeMembersCall, call.SerializeAsString(), left,
+      loop_.Bind([this, &request](const auto& answer) { OnForwardAnswered(request, answer); }));
+}
+
+void MembershipChanges::OnForwardAnswered(Open& request,
+                                          const absl::StatusOr<std::string>& answer) {
+  request.stage = Stage::kWaiting;
+  if (!request.caller) return;
+  const auto response = ParseAnswer<pb::ChangeMembersResponse>(answer);
+  std::optional<MembersResult> result = response ? DecodeResult(*response) : std::nullopt;
+  // A transfer may be repeated without harm, so it is also sent again after an unknown outcome.
+  const bool repeatable = result ? ShouldRetry(result->error)
+                                 : request.transfer_to || absl::IsUnavailable(answer.status());
+  if (repeatable && draining_) {
+    request.caller.Answer({.error = ReplicaError::kStopped});
+  } else if (repeatable) {
+    request.transfer_to ? MARK("replica.transfer_sent_again") : MARK("replica.change_sent_again");
+    request.caller.Otherwise({.error = ReplicaError::kStopped});
+    paused_ = true;
+  } else if (!result) {
+    MARK("replica.change_outcome_unknown");
+    request.caller.Answer({.error = ReplicaError::kUnknown});
+  } else {
+    const bool changed = !request.transfer_to && result->error == ReplicaError::kNone;
+    loop_.AnswerWhenApplied(changed ? response->index() : 0, request.deadline, request.caller,
+                            *std::move(result));
+  }
+}
+
+// A change has failed if another leader's entry is committed in place of its own.
+void MembershipChanges::OnCommitted(std::span<const EntryPtr> entries) {
+  for (Open& change : open_) {
+    const Position own = change.last_try.position;
+    if (own.index < entries.front()->index || own.index > entries.back()->index) continue;
+    if (entries[own.index - entries.front()->index]->term == own.term) continue;
+    change.caller.Answer({.error = ReplicaError::kNotAccepted});
+  }
+}
+
+void MembershipChanges::OnSnapshot(Index through) {
+  for (Open& change : open_) {
+    const Index index = change.last_try.position.index;
+    if (index > 0 && index <= through) change.caller.Answer({.error = ReplicaError::kUnknown});
+  }
+}
+
+void MembershipChanges::OnTick() {
+  for (Open& request : open_) {
+    if (request.deadline > loop_.Now()) continue;
+    const raft::ChangeRefusal refusal = request.last_try.refusal;
+    if (request.stage == Stage::kBegun && request.transfer_to) {
+      request.caller.Answer({.error = ReplicaError::kNotAccepted});
+    } else if (request.stage != Stage::kWaiting) {
+      request.caller.Answer({.error = ReplicaError::kUnknown});
+    } else if (refusal != raft::ChangeRefusal::kNone) {
+      request.caller.Answer({.error = ReplicaError::kNotAccepted, .refusal = refusal});
+    } else {
+      request.caller.Answer({.error = ReplicaError::kNoLeader});
+    }
+  }
+  Resume();
+}
+
+}  // namespace kv

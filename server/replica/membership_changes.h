@@ -1,0 +1,71 @@
+// The requests to change the members of the cluster, or to transfer its leadership.
+//
+// The leader passes a request to the core, and tries again while another change or transfer is in
+// progress. A follower forwards it to the leader. It sends a change again only if that certainly
+// had no effect. Runs on the raft loop. The destructor answers all requests: with kStopped, or with
+// kUnknown if they were appended or forwarded.
+#pragma once
+
+#include <list>
+#include <optional>
+#include <span>
+#include <string>
+
+#include "server/replica/machine.h"
+#include "server/replica/peer_directory.h"
+#include "server/replica/raft_loop.h"
+#include "server/replica/result.h"
+
+namespace kv {
+
+class MembershipChanges {
+ public:
+  struct Request {
+    raft::MemberChange change{};
+    std::optional<MemberId> transfer_to{};  // If set, this is a transfer, and `change` is empty.
+    absl::Duration deadline;
+    bool forwarded = false;  // From another member: refused, not forwarded, if this is no leader.
+    Caller<MembersResult> caller;
+  };
+
+  MembershipChanges(const Machine& machine, RaftLoop& loop, raft::Core& core, PeerDirectory& peers)
+      : machine_(machine), loop_(loop), core_(core), peers_(peers) {}
+
+  void Add(Request request);  // Answers kOverloaded if too many wait.
+  // Adds the request that a follower has forwarded.
+  void Serve(const kvd::internal::ChangeMembersRequest& request, PeerCaller caller);
+  void Advance();  // Begins, forwards or answers each request, as far as that is possible now.
+  void OnCommitted(std::span<const EntryPtr> entries);
+  void OnSnapshot(Index through);  // A snapshot replaces the entries up to this index.
+  void OnTick();                   // Fails the requests whose deadline has passed.
+  void Resume() { paused_ = false; }
+  void Drain() { draining_ = true; }  // The member stops, so it forwards no request again.
+  bool AwaitsApply() const { return !open_.empty(); }
+
+ private:
+  enum class Stage : uint8_t {
+    kWaiting,
+    kAtLeader,  // Forwarded. The request stays in the list until the network has answered.
+    kBegun,     // The core of this member has accepted it.
+  };
+  struct Open : Request {
+    Stage stage = Stage::kWaiting;
+    raft::ChangeResult last_try{};  // Of a change: the position of its entry, or the refusal.
+  };
+
+  void BeginChange(Open& change);
+  void BeginTransfer(Open& transfer);
+  void AnswerIfFinished(Open& request);
+  void Forward(Open& request);
+  void OnForwardAnswered(Open& request, const absl::StatusOr<std::string>& answer);
+
+  const Machine& machine_;
+  RaftLoop& loop_;
+  raft::Core& core_;
+  PeerDirectory& peers_;
+  std::list<Open> open_;
+  bool draining_ = false;
+  bool paused_ = false;  // The leader has not taken a request. Forward none until Resume or OnTick.
+};
+
+}  // namespace kv

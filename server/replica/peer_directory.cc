@@ -1,0 +1,167 @@
+#include "server/replica/peer_directory.h"
+
+#include <spdlog/spdlog.h>
+
+#include <algorithm>
+#include <iterator>
+#include <set>
+#include <utility>
+
+#include "base/status.h"
+#include "proto/internal/peer.pb.h"
+
+namespace kv {
+namespace {
+
+namespace pb = kvd::internal;
+
+constexpr absl::Duration kVerifyDeadline = absl::Seconds(3);
+constexpr absl::Duration kVerifyPause = absl::Seconds(1);  // After a message that was not true.
+constexpr size_t kStrangersMax = 8;  // Members that are met but not in the configuration.
+
+}  // namespace
+
+void PeerDirectory::SetMembers(const raft::Members& members) {
+  std::map<MemberId, PeerAddress> peers;
+  std::set<std::string> urls;  // Of the current members.
+  for (MemberId member : members.All()) {
+    std::optional<MemberRecord> record = RecordOf(members, member);
+    if (record) urls.insert(record->peer_urls.begin(), record->peer_urls.end());
+    if (member == self_.member_id) continue;
+    PeerAddress& peer = peers[member];
+    peer.id = member;
+    if (record) {
+      peer.urls = std::move(record->peer_urls);
+      peer.node_uuid = std::move(record->node_uuid);
+    }
+  }
+  for (const auto& [member, met] : met_) {
+    if (members.IsRemoved(member)) continue;
+    PeerAddress& peer = peers[member];
+    if (peer.id == 0) peer = {.id = member, .node_uuid = met.node_uuid, .urls = {}};
+    if (!peer.node_uuid.empty() && peer.node_uuid != met.node_uuid) continue;
+    std::ranges::copy_if(met.peer_urls, std::back_inserter(peer.named_urls),
+                         [&peer](const std::string& url) {
+                           return std::ranges::find(peer.urls, url) == peer.urls.end();
+                         });
+  }
+  // Keep the address of a removed member, so that it can be told of its removal, unless another
+  // member uses that address now.
+  for (const auto& [member, peer] : addresses_) {
+    const bool replaced = std::ranges::any_of(
+        peer.AllUrls(), [&urls](const std::string& url) { return urls.contains(url); });
+    if (members.IsRemoved(member) && !replaced) peers.emplace(member, peer);
+  }
+  if (peers == addresses_) return;
+  addresses_ = std::move(peers);
+  std::vector<PeerAddress> addresses;
+  for (const auto& [member, peer] : addresses_) addresses.push_back(peer);
+  network_.SetPeers(std::move(addresses));
+}
+
+void PeerDirectory::OnHandshake(LocalIdentity peer) {
+  const MemberId id = peer.member_id;
+  const raft::Members& members = core_.members();
+  std::erase_if(met_, [&](const auto& met) { return members.IsRemoved(met.first); });
+  const auto strangers = std::ranges::count_if(
+      met_, [&](const auto& met) { return !members.IsMember(met.first) && met.first != id; });
+  if (!members.IsMember(id) && static_cast<size_t>(strangers) >= kStrangersMax) return;
+  met_.insert_or_assign(id, std::move(peer));
+}
+
+const LocalIdentity* PeerDirectory::IdentityOf(MemberId member) const {
+  if (member == self_.member_id) return &self_;
+  const auto met = met_.find(member);
+  return met == met_.end() ? nullptr : &met->second;
+}
+
+PeerAddress PeerDirectory::AddressOf(MemberId member) const {
+  const auto peer = addresses_.find(member);
+  return peer == addresses_.end() ? PeerAddress() : peer->second;
+}
+
+// Also asks at the URLs of the handshake, because a member that was away may learn the new address
+// of the sender only from this snapshot.
+void PeerDirectory::VerifySnapshot(MemberId member, Caller<bool> caller) {
+  Verify(member, AddressOf(member).AllUrls(),
+         [caller = std::move(caller)](const pb::VerifyResponse& response) mutable {
+           caller.Answer(response.sends_snapshot());
+         });
+}
+
+// A member that believes it was removed never starts again from its disk. So a sender that is in
+// the configuration must confirm at the URLs that the configuration has.
+void PeerDirectory::VerifyRemoval(raft::Envelope envelope) {
+  if (MUTANT("replica.removal_not_verified")) return core_.Step(std::move(envelope));
+  if (std::exchange(verifying_removal_, true)) return;
+  const PeerAddress sender = AddressOf(envelope.from);
+  Verify(envelope.from, sender.urls.empty() ? sender.named_urls : sender.urls,
+         [this, envelope](const pb::VerifyResponse& response) {
+           if (response.removed()) return core_.Step(envelope);
+           spdlog::warn(
+               "ignored the message that this member was removed from the cluster: its sender, "
+               "member {:x}, does not confirm it at its peer URL",
+               envelope.from);
+           loop_.PostAfter(kVerifyPause, [this] { verifying_removal_ = false; });
+         });
+}
+
+// Asks at the next URL if nobody answers at one.
+void PeerDirectory::Verify(MemberId member, std::vector<std::string> urls, Verified done) {
+  if (urls.empty()) return std::move(done)({});
+  const std::string url = std::move(urls.front());
+  urls.erase(urls.begin());
+  auto answered = [this, member, rest = std::move(urls),
+                   done = std::move(done)](const absl::StatusOr<std::string>& answer) mutable {
+    if (absl::IsUnavailable(answer.status())) {
+      return Verify(member, std::move(rest), std::move(done));
+    }
+    std::move(done)(ParseAnswer<pb::VerifyResponse>(answer).value_or(pb::VerifyResponse()));
+  };
+  network_.Call(url, kVerifyCall, NewForward<pb::VerifyRequest>(self_, member).SerializeAsString(),
+                kVerifyDeadline, loop_.Bind(std::move(answered)));
+}
+
+void PeerDirectory::CallLeader(const char* method, std::string request, absl::Duration time_left,
+                               Network::CallDone done) {
+  const MemberId leader = core_.status().leader;
+  const auto peer = addresses_.find(leader);
+  const auto urls = peer == addresses_.end() ? std::vector<std::string>() : peer->second.AllUrls();
+  if (urls.empty()) {
+    return std::move(done)(MakeStatus(absl::StatusCode::kUnavailable,
+                                      "the address of member {:x} is not known", leader));
+  }
+  size_t used = unreached_->load(std::memory_order_relaxed);
+  network_.Call(urls[used % urls.size()], method, std::move(request), time_left,
+                [unreached = unreached_, used,
+                 done = std::move(done)](absl::StatusOr<std::string> answer) mutable {
+                  // Several calls may have failed together: move on by one URL.
+                  if (absl::IsUnavailable(answer.status())) {
+                    unreached->compare_exchange_strong(used, used + 1);
+                  }
+                  std::move(done)(std::move(answer));
+                });
+}
+
+void PeerDirectory::AskLeader(const char* method, std::string body, absl::Duration deadline,
+                              PeerCaller caller) {
+  const MemberId leader = core_.status().leader;
+  auto request = NewForward<pb::LeaderCall>(self_, leader);
+  request.set_body(std::move(body));
+  caller.Otherwise(OutcomeUnknown());
+  const auto call = leader_calls_.insert(leader_calls_.end(), {leader, std::move(caller)});
+  CallLeader(method, request.SerializeAsString(), loop_.TimeLeft(deadline),
+             loop_.Bind([this, call](absl::StatusOr<std::string> answer) {
+               loop_.Answer(call->caller, std::move(answer));
+               leader_calls_.erase(call);
+             }));
+}
+
+void PeerDirectory::OnLeaderChange(MemberId leader) {
+  if (MUTANT("replica.old_leader_is_awaited")) return;
+  for (LeaderCall& call : leader_calls_) {
+    if (call.to != leader) loop_.Answer(call.caller, {OutcomeUnknown()});
+  }
+}
+
+}  // namespace kv

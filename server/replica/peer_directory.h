@@ -1,0 +1,67 @@
+// The other members, as this member knows them from the configuration and from their handshakes.
+//
+// Tells the network their addresses, and calls the leader. Anybody can connect in the name of a
+// member, so a snapshot or a removal counts only after that member has confirmed it at its own
+// address. Runs on the raft loop. The destructor answers all open calls of AskLeader.
+#pragma once
+
+#include <atomic>
+#include <list>
+#include <map>
+#include <memory>
+#include <string>
+#include <vector>
+
+#include "server/replica/forward.h"
+#include "server/replica/network.h"
+#include "server/replica/raft_loop.h"
+
+namespace kv {
+
+class PeerDirectory {
+ public:
+  PeerDirectory(const LocalIdentity& self, Network& network, RaftLoop& loop, raft::Core& core)
+      : self_(self), network_(network), loop_(loop), core_(core) {}
+
+  void SetMembers(const raft::Members& members);
+  void OnHandshake(LocalIdentity peer);  // Call SetMembers afterwards.
+  // What a member said about itself in its last handshake; null if there was none.
+  const LocalIdentity* IdentityOf(MemberId member) const;
+  const LocalIdentity& self() const { return self_; }
+
+  // Finds out whether `member` itself sends the snapshot that arrives in its name.
+  void VerifySnapshot(MemberId member, Caller<bool> caller);
+  // Passes the message raft::Removed to the core if its sender confirms it.
+  void VerifyRemoval(raft::Envelope envelope);
+
+  // Network::Call to the current leader. After a call that did not reach it, uses its next URL.
+  void CallLeader(const char* method, std::string request, absl::Duration time_left,
+                  Network::CallDone done);
+  // Replica::AskLeader. There must be a leader.
+  void AskLeader(const char* method, std::string body, absl::Duration deadline, PeerCaller caller);
+  // Answers the calls of AskLeader to earlier leaders, because those may hang.
+  void OnLeaderChange(MemberId leader);
+
+ private:
+  struct LeaderCall {
+    MemberId to = 0;
+    PeerCaller caller;
+  };
+  // The response is empty if the member did not answer.
+  using Verified = absl::AnyInvocable<void(const kvd::internal::VerifyResponse&) &&>;
+  void Verify(MemberId member, std::vector<std::string> urls, Verified done);
+  PeerAddress AddressOf(MemberId member) const;  // Without URLs if the member is not known.
+
+  const LocalIdentity& self_;
+  Network& network_;
+  RaftLoop& loop_;
+  raft::Core& core_;
+  std::map<MemberId, PeerAddress> addresses_;
+  std::map<MemberId, LocalIdentity> met_;  // By their handshakes.
+  std::list<LeaderCall> leader_calls_;     // Each stays until the network has answered.
+  // Counts the calls that did not reach the leader. The network's threads increase it.
+  const std::shared_ptr<std::atomic<size_t>> unreached_ = std::make_shared<std::atomic<size_t>>(0);
+  bool verifying_removal_ = false;
+};
+
+}  // namespace kv

@@ -1,0 +1,102 @@
+// The proposals of this member, from their arrival until they are committed or have failed.
+//
+// A leader appends them to the log in batches. A follower forwards them to the leader, and sends a
+// command again only if it certainly had no effect. So a command is applied at most once, and only
+// the error kUnknown leaves open whether it was. Runs on the raft loop. The destructor answers all
+// proposals: with kStopped, or with kUnknown if they were appended or forwarded.
+#pragma once
+
+#include <list>
+#include <map>
+#include <optional>
+#include <string>
+#include <vector>
+
+#include "server/replica/applier.h"
+#include "server/replica/flusher.h"
+#include "server/replica/peer_directory.h"
+#include "server/replica/raft_loop.h"
+#include "server/replica/replica_parts.h"
+#include "server/replica/result.h"
+
+namespace kv {
+
+class Proposals {
+ public:
+  struct Proposal {
+    std::string command;
+    absl::Duration deadline;
+    bool forwarded = false;  // From another member: refused, not forwarded, if this is no leader.
+    Caller<ProposalResult> caller{};
+  };
+  // Counts the proposal in `inflight` until it is answered. If that would exceed the limit, answers
+  // it with kOverloaded and returns false. Any thread.
+  static bool Admit(Proposal& proposal, Inflight& inflight, const ReplicaOptions& options,
+                    const ReplicaMetrics& metrics);
+
+  Proposals(const ReplicaOptions& options, const ReplicaParts& parts, RaftLoop& loop,
+            raft::Core& core, PeerDirectory& peers, Flusher& flusher)
+      : options_(options),
+        parts_(parts),
+        loop_(loop),
+        core_(core),
+        peers_(peers),
+        flusher_(flusher) {}
+
+  void Add(Proposal proposal);
+  // Admits and adds the proposals that a follower has forwarded.
+  void Serve(kvd::internal::ProposeRequest& request, PeerCaller caller, Inflight& inflight);
+  // Appends or forwards the proposals that have gathered, unless they must wait.
+  void Submit();
+  // Returns each entry with the caller that waits for its reply, if there is one.
+  std::vector<Applier::Work> OnCommitted(std::vector<EntryPtr> entries);
+  void OnSnapshot(Index through);  // A snapshot replaces the entries up to this index.
+  void OnStatusChange();
+  void OnTick();  // Fails the proposals whose deadline has passed.
+  void Resume() { pause_ = Pause::kNone; }
+  // Submits for the last time. The proposals that remain, and all later ones, fail with kStopped.
+  void Drain();
+
+  bool AwaitsDisk() const { return !gathered_.empty(); }
+  bool log_full() const { return pause_ == Pause::kLogFull; }
+  bool drained() const { return appended_.empty() && forwards_.empty(); }
+
+ private:
+  // Why Submit does nothing. A tick, a change of the core's status and a shorter log end any pause.
+  enum class Pause : uint8_t {
+    kNone,
+    kLogFull,  // The leader waits until the machine is flushed.
+    kPaced,    // The leader's pacer allows no more. This pause also ends after Pacer::kInterval.
+    kRefused,  // The leader has not taken the proposals that this follower forwarded.
+  };
+  struct Appended {  // Waits for its entry, which was appended in `term`, to commit.
+    Term term = 0;
+    absl::Duration deadline;
+    Caller<ProposalResult> caller;
+  };
+  struct Forward {  // One call to the leader `to`. It stays until the network has answered.
+    MemberId to = 0;
+    std::vector<Proposal> proposals{};
+  };
+
+  void AppendGathered();
+  void ForwardGathered(MemberId leader);
+  void OnForwardAnswered(Forward& forward, std::optional<std::vector<ProposalResult>> results);
+  void Fail(Caller<ProposalResult>& caller, ReplicaError error);
+
+  const ReplicaOptions& options_;
+  const ReplicaParts& parts_;
+  RaftLoop& loop_;
+  raft::Core& core_;
+  PeerDirectory& peers_;
+  Flusher& flusher_;
+  std::vector<Proposal> gathered_;
+  std::map<Index, Appended> appended_;
+  std::list<Forward> forwards_;
+  Pause pause_ = Pause::kNone;
+  bool pace_timer_set_ = false;
+  bool may_wait_for_disk_ = true;  // False from each tick until the next append.
+  bool draining_ = false;
+};
+
+}  // namespace kv

@@ -1,0 +1,79 @@
+#include "server/replica/raft_loop.h"
+
+namespace kv {
+namespace {
+
+// One portion of answers. Heartbeats and votes wait for that long.
+constexpr absl::Duration kAnswerTimeMax = absl::Milliseconds(2);
+constexpr int kAnswersMax = 1024;
+// Keeps a timer that fires early from being set again at once.
+constexpr absl::Duration kWakeUpDelayMin = absl::Milliseconds(1);
+
+}  // namespace
+
+RaftLoop::RaftLoop(Runtime& runtime, const raft::Core& core, std::function<void()> after_batch)
+    : runtime_(runtime),
+      core_(core),
+      loop_(runtime.NewLoop("kvd-raft", {.after_batch = UnlessClosed(std::move(after_batch)),
+                                         .polls = true,
+                                         .runs_inline = true})) {
+  handle_->Open(loop_.get());
+}
+
+void RaftLoop::Stop() {
+  handle_->Close();
+  loop_->Stop();
+  answers_.clear();
+  parked_.clear();
+}
+
+void RaftLoop::WakeUp() {
+  loop_->Post([] {});
+}
+
+// The timer stays if its reason goes away. So a stream of requests costs one timer per delay, not
+// one per request.
+void RaftLoop::WakeUpAt(absl::Duration due) {
+  if (wake_up_at_ <= due) return;
+  wake_up_at_ = due;
+  loop_->PostAfter(std::max(TimeLeft(due), kWakeUpDelayMin), [this, due] {
+    if (wake_up_at_ == due) wake_up_at_ = absl::InfiniteDuration();
+  });
+}
+
+void RaftLoop::OnApplied() {
+  while (!parked_.empty() && parked_.begin()->first <= core_.applied()) {
+    answers_.push_back(std::move(parked_.begin()->second.answer));
+    parked_.erase(parked_.begin());
+  }
+}
+
+void RaftLoop::OnTick() {
+  const absl::Duration now = Now();
+  for (auto& [index, parked] : parked_) {
+    if (parked.deadline > now) continue;
+    MARK("replica.parked_answer_at_its_deadline");
+    answers_.push_back(std::move(parked.answer));
+  }
+  std::erase_if(parked_, [now](const auto& parked) { return parked.second.deadline <= now; });
+}
+
+void RaftLoop::RunSomeAnswers() {
+  if (answers_.empty()) return;
+  const absl::Duration until = Now() + kAnswerTimeMax;
+  int answered = 0;
+  do {
+    std::move(answers_.front())();
+    answers_.pop_front();
+  } while (!answers_.empty() && ++answered < kAnswersMax && Now() < until);
+  answers_delayed_.store(!answers_.empty(), std::memory_order_relaxed);
+  if (!answers_.empty()) WakeUp();
+}
+
+void RaftLoop::Close() {
+  closed_ = true;
+  for (Loop::Task& answer : std::exchange(answers_, {})) std::move(answer)();
+  for (auto& [index, parked] : std::exchange(parked_, {})) std::move(parked.answer)();
+}
+
+}  // namespace kv

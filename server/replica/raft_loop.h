@@ -1,0 +1,99 @@
+// The raft loop: the event loop on which the Raft core and the parts of a Replica run.
+//
+// No task runs after Close, so a task may use a part that is destroyed at that moment. One event
+// can end any number of requests, so the loop queues their answers and runs the callbacks in short
+// portions. Heartbeats and votes go out between the portions.
+#pragma once
+
+#include <algorithm>
+#include <atomic>
+#include <deque>
+#include <functional>
+#include <map>
+#include <memory>
+#include <utility>
+
+#include "base/mark.h"
+#include "server/raft/core.h"
+#include "server/runtime/caller.h"
+#include "server/runtime/loop_handle.h"
+#include "server/runtime/runtime.h"
+
+namespace kv {
+
+class ABSL_LOCKABLE RaftLoop {
+ public:
+  // `after_batch` runs after each batch of tasks. `core` tells which entries are applied.
+  RaftLoop(Runtime& runtime, const raft::Core& core, std::function<void()> after_batch);
+  // Waits for the running task, and drops all other tasks and answers. Call it before the
+  // destructor.
+  void Stop();
+
+  // Any thread may call the functions of this group.
+  absl::Duration Now() const { return runtime_.Uptime(); }  // Deadlines are values of this clock.
+  absl::Duration TimeLeft(absl::Duration deadline) const {
+    return std::max(deadline - Now(), absl::ZeroDuration());
+  }
+  void Post(auto task) { handle_->Post(UnlessClosed(std::move(task))); }
+  // Returns a callback that posts `task` with its arguments. The callback may outlive the loop.
+  auto Bind(auto task) { return OnLoop(handle_, UnlessClosed(std::move(task))); }
+  void WakeUp();  // Makes `after_batch` run again.
+  bool answers_delayed() const { return answers_delayed_.load(std::memory_order_relaxed); }
+  const std::shared_ptr<LoopHandle>& handle() const { return handle_; }
+  void AssertCurrent() const ABSL_ASSERT_EXCLUSIVE_LOCK() { loop_->AssertCurrent(); }
+
+  // Only the loop itself may call the rest.
+  void PostAfter(absl::Duration delay, auto task) {
+    loop_->PostAfter(delay, UnlessClosed(std::move(task)));
+  }
+  // Wakes the loop at `due` or earlier. After an earlier wake-up, ask again.
+  void WakeUpAt(absl::Duration due);
+
+  template <typename Result>
+  void Answer(Caller<Result>& caller, Result result) {
+    if (caller) answers_.push_back(AnswerTask(caller, std::move(result)));
+  }
+  // Parks a leader's answer until this member has applied `index` too, or until the deadline.
+  template <typename Result>
+  void AnswerWhenApplied(Index index, absl::Duration deadline, Caller<Result>& caller,
+                         Result result) {
+    if (!caller || index <= core_.applied()) return Answer(caller, std::move(result));
+    MARK("replica.answer_waits_for_own_apply");
+    parked_.emplace(index, Parked{deadline, AnswerTask(caller, std::move(result))});
+  }
+  bool has_parked_answers() const { return !parked_.empty(); }
+  void OnApplied();
+  void OnTick();
+  void RunSomeAnswers();
+  void Close();  // Runs all answers, also the parked ones.
+
+ private:
+  struct Parked {
+    absl::Duration deadline;
+    Loop::Task answer;
+  };
+
+  auto UnlessClosed(auto task) {
+    return [this, run = std::move(task)](auto&&... arguments) mutable {
+      if (!closed_) run(std::forward<decltype(arguments)>(arguments)...);
+    };
+  }
+  template <typename Result>
+  static Loop::Task AnswerTask(Caller<Result>& caller, Result result) {
+    return [waiting = std::move(caller), answer = std::move(result)]() mutable {
+      waiting.Answer(std::move(answer));
+    };
+  }
+
+  Runtime& runtime_;
+  const raft::Core& core_;
+  const std::shared_ptr<LoopHandle> handle_ = std::make_shared<LoopHandle>();
+  std::atomic<bool> answers_delayed_ = false;
+  bool closed_ = false;
+  absl::Duration wake_up_at_ = absl::InfiniteDuration();  // The next timer of WakeUpAt.
+  std::deque<Loop::Task> answers_;
+  std::multimap<Index, Parked> parked_;
+  const std::unique_ptr<Loop> loop_;
+};
+
+}  // namespace kv

@@ -1,0 +1,103 @@
+#include "server/replica/reads.h"
+
+#include <algorithm>
+#include <iterator>
+#include <utility>
+
+namespace kv {
+namespace {
+
+constexpr absl::Duration kLeaderLeaseMax = absl::Milliseconds(300);
+
+// For how long a voter refuses to elect another leader after it has answered a heartbeat. Only the
+// voter knows that, because it depends on its own election timeout. 0 if it has not said so.
+absl::Duration SilenceOf(MemberId voter, const PeerDirectory& peers) {
+  if (MUTANT("replica.lease_by_own_timeout")) return peers.self().silence;
+  const LocalIdentity* identity = peers.IdentityOf(voter);
+  if (identity != nullptr && identity->silence > absl::ZeroDuration()) return identity->silence;
+  return MUTANT("replica.lease_without_promise") ? absl::InfiniteDuration() : absl::ZeroDuration();
+}
+
+}  // namespace
+
+void Reads::StartRound() {
+  if (gathered_.empty() || paused_) return;
+  confirming_.emplace(next_id_, std::exchange(gathered_, {}));
+  core_.Read(next_id_++);
+}
+
+void Reads::OnGranted(const raft::ReadGrant& grant) {
+  auto round = confirming_.extract(grant.id);
+  if (!round || round.mapped().empty()) return;
+  if (grant.index <= core_.applied() || MUTANT("replica.read_before_applied")) {
+    return Succeed(round.mapped());
+  }
+  MARK("replica.read_waits_for_apply");
+  granted_.emplace(grant.index, std::move(round.mapped()));
+}
+
+// The reads get a new round with a new id, so that a late reply to the old one confirms nothing.
+// They wait for a tick or a new leader, because without a leader the core would drop them at once.
+void Reads::OnDropped(raft::ReadId id) {
+  auto round = confirming_.extract(id);
+  if (!round) return;
+  MARK("replica.read_round_dropped");
+  if (MUTANT("replica.dropped_read_is_answered")) return Succeed(round.mapped());
+  std::ranges::move(round.mapped(), std::back_inserter(gathered_));
+  paused_ = true;
+}
+
+void Reads::OnApplied() {
+  while (!granted_.empty() && granted_.begin()->first <= core_.applied()) {
+    Succeed(granted_.begin()->second);
+    granted_.erase(granted_.begin());
+  }
+}
+
+void Reads::Succeed(Round& round) {
+  for (Read& read : round) loop_.Answer(read.caller, {.index = core_.applied()});
+}
+
+void Reads::OnTick() {
+  const auto error = core_.status().leader == 0 ? ReplicaError::kNoLeader : ReplicaError::kUnknown;
+  const auto expire = [this, error, now = loop_.Now()](Round& round) {
+    for (Read& read : round) {
+      if (read.deadline > now) continue;
+      MARK("replica.read_outlives_its_deadline");
+      if (metrics_.read_failed) metrics_.read_failed();
+      loop_.Answer(read.caller, {.error = error});
+    }
+    std::erase_if(round, [](const Read& read) { return !read.caller; });
+  };
+  expire(gathered_);
+  for (auto& [id, round] : confirming_) expire(round);
+  for (auto& [index, round] : granted_) expire(round);
+  std::erase_if(granted_, [](const auto& round) { return round.second.empty(); });
+  Resume();
+}
+
+// The lease must end before any voter, old or new, may elect another leader. It lasts only half of
+// the shortest silence, because the clocks of the members may run at different rates.
+absl::Duration LeaderLease::LengthFor(const raft::Members& members, const PeerDirectory& peers) {
+  absl::Duration length = kLeaderLeaseMax;
+  for (MemberId voter : members.voters) length = std::min(length, SilenceOf(voter, peers) / 2);
+  for (MemberId voter : members.outgoing) length = std::min(length, SilenceOf(voter, peers) / 2);
+  return MUTANT("replica.lease_too_long") ? length * 6 : length;
+}
+
+void LeaderLease::Publish(const raft::Core& core) {
+  commit_.store(core.commit());
+  if (MUTANT("replica.lease_not_withdrawn") && core.lease_end() == 0) return;
+  end_.store(core.lease_end());
+}
+
+// In this order: the commit index may be read after the lease has ended, but not before it began.
+bool LeaderLease::AllowsRead(Index applied, Runtime& clock) const {
+  const raft::Time end = end_.load();
+  if (end == 0) return false;
+  const bool expired = absl::ToInt64Nanoseconds(clock.Uptime()) >= end;
+  if (expired && !MUTANT("replica.lease_counts_ticks")) return false;
+  return applied >= commit_.load() || MUTANT("replica.lease_read_before_applied");
+}
+
+}  // namespace kv

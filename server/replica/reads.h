@@ -1,0 +1,68 @@
+// Linearizable reads: by a round of heartbeats (Reads), or at once by the leader lease.
+#pragma once
+
+#include <atomic>
+#include <map>
+#include <vector>
+
+#include "server/replica/peer_directory.h"
+#include "server/replica/raft_loop.h"
+#include "server/replica/replica_parts.h"
+#include "server/replica/result.h"
+
+namespace kv {
+
+// The reads that wait. A read succeeds when the leader has confirmed its commit index in a round
+// that began after the read, and this member has applied that index. Runs on the raft loop. The
+// destructor answers all reads with kStopped.
+class Reads {
+ public:
+  struct Read {
+    absl::Duration deadline;
+    Caller<ReadResult> caller;
+  };
+
+  Reads(const ReplicaMetrics& metrics, RaftLoop& loop, raft::Core& core)
+      : metrics_(metrics), loop_(loop), core_(core) {}
+
+  void Add(Read read) { gathered_.push_back(std::move(read)); }
+  void StartRound();  // For all reads that were added since the last one.
+  void OnGranted(const raft::ReadGrant& grant);
+  void OnDropped(raft::ReadId id);  // Pauses the rounds until Resume or OnTick.
+  void OnApplied();
+  void OnTick();  // Fails the reads whose deadline has passed.
+  void Resume() { paused_ = false; }
+  bool AwaitsApply() const { return !granted_.empty(); }
+
+ private:
+  using Round = std::vector<Read>;
+  void Succeed(Round& round);
+
+  const ReplicaMetrics& metrics_;
+  RaftLoop& loop_;
+  raft::Core& core_;
+  Round gathered_;
+  std::map<raft::ReadId, Round> confirming_;
+  std::multimap<Index, Round> granted_;  // By the index that must be applied.
+  raft::ReadId next_id_ = 1;
+  bool paused_ = false;
+};
+
+// The core's leader lease, for other threads: until it ends, no other member can be leader.
+class LeaderLease {
+ public:
+  // The longest lease that is safe with these voters (raft::Core::SetLease).
+  static absl::Duration LengthFor(const raft::Members& members, const PeerDirectory& peers);
+
+  // The raft loop must call this before it sends the messages of an output. They may help another
+  // member to become leader, or tell a follower of a commit, whose client then reads here.
+  void Publish(const raft::Core& core);
+  // Whether a read of the state at index `applied` is linearizable now. Any thread.
+  bool AllowsRead(Index applied, Runtime& clock) const;
+
+ private:
+  std::atomic<raft::Time> end_ = 0;  // 0: there is no lease.
+  std::atomic<Index> commit_ = 0;    // Nobody was told of a higher commit index.
+};
+
+}  // namespace kv

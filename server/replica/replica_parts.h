@@ -1,0 +1,70 @@
+// The settings of a Replica, and the things outside of it that it uses.
+#pragma once
+
+#include <cstdint>
+#include <functional>
+#include <memory>
+#include <optional>
+#include <string>
+#include <string_view>
+
+#include "absl/time/time.h"
+#include "server/raft/core.h"
+#include "server/replica/machine.h"
+#include "server/replica/network.h"
+#include "server/runtime/runtime.h"
+#include "storage/floor.h"
+#include "storage/log_store.h"
+
+namespace kv {
+
+struct ReplicaOptions {
+  absl::Duration tick = absl::Milliseconds(100);  // --heartbeat-interval: one tick.
+  raft::Options raft;
+  size_t inflight_bytes_max = size_t{64} << 20;  // Proposals that are not answered yet.
+  // The machine is flushed when more log than this is applied but not in its files.
+  size_t flush_log_bytes = size_t{16} << 20;
+  std::string data_dir;  // Contains outgoing/ and incoming/, the directories for snapshots.
+  // Returns the command that raises the cluster's machine version to `version`, or nothing if the
+  // cluster has that version already. The leader calls it when all members have announced their
+  // newest version in a handshake; `version` is the lowest of them. Runs on the raft loop and must
+  // be cheap. May be empty.
+  std::function<std::optional<std::string>(uint32_t version)> raise_cluster_version;
+};
+
+// Callbacks for metrics. They run on the replica's loops. Each may be empty.
+struct ReplicaMetrics {
+  std::function<void(absl::Duration took, size_t entries, size_t bytes)> log_synced;
+  std::function<void(absl::Duration took, size_t entries)> applied;
+  std::function<void()> proposal_failed;  // A proposal was answered with an error.
+  std::function<void()> read_failed;
+  std::function<void(MemberId leader)> leader_changed;  // 0: no leader is known.
+  std::function<void(bool delivered, absl::Duration took, uint64_t bytes)> snapshot_sent;
+  std::function<void(absl::Duration took, uint64_t bytes)> snapshot_adopted;
+};
+
+// The pointers must stay valid until the replica is destroyed.
+struct ReplicaParts {
+  Runtime* runtime = nullptr;
+  Network* network = nullptr;
+  Machine* machine = nullptr;
+  rocksdb::Env* env = nullptr;          // The file system of ReplicaOptions::data_dir.
+  std::unique_ptr<LogStore> log_store;  // The replica's LogWriter takes these two.
+  std::unique_ptr<Floor> floor;
+  // Must end the process, because the disk failed. If it returns, the replica acknowledges nothing
+  // more. By default it logs the message and aborts.
+  std::function<void(std::string_view message)> fatal;
+  // Returns the last index that a member is known to have acknowledged, as recorded in the
+  // replicated log. The replica adds what it knows itself. Any thread. May be empty.
+  std::function<Index(MemberId)> noted_of;
+  // Another member has proof that this member's disk lost acknowledged data, for example because an
+  // old copy was restored. The member must stop (Network::FoundStale). Any thread. May be empty.
+  std::function<void(std::string evidence)> found_stale;
+  // Called when the leader that this member knows changes; 0: none is known. Runs on the raft loop,
+  // once per change and in their order. term(), leader() and Status() already return the new
+  // values. May be empty.
+  std::function<void(MemberId leader)> on_leader_change;
+  ReplicaMetrics metrics;
+};
+
+}  // namespace kv

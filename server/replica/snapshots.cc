@@ -1,0 +1,162 @@
+#include "server/replica/snapshots.h"
+
+#include <spdlog/spdlog.h>
+
+#include <algorithm>
+#include <utility>
+
+#include "base/check.h"
+#include "base/status.h"
+#include "storage/files.h"
+
+namespace kv {
+namespace {
+
+constexpr int kFailuresCounted = 9;  // The longest pause: 2^9 ticks.
+
+}  // namespace
+
+Snapshots::Snapshots(const ReplicaOptions& options, const ReplicaParts& parts, RaftLoop& loop,
+                     raft::Core& core)
+    : options_(options),
+      parts_(parts),
+      loop_(loop),
+      core_(core),
+      backlog_(parts.env, options.data_dir + "/outgoing/backlog"),
+      backlog_loop_(parts.runtime->NewSequence("kvd-backlog")),
+      copy_loop_(parts.runtime->NewSequence("kvd-copy")),
+      remove_loop_(parts.runtime->NewSequence("kvd-remove")) {
+  for (const std::string& path : {options.data_dir + "/outgoing", options.data_dir + "/incoming"}) {
+    absl::Status status = RemoveDirectory(parts.env, path);
+    if (status.ok()) status = CreateDirectory(parts.env, path);
+    if (!status.ok()) spdlog::error("cannot empty {}: {}", path, Describe(status));
+  }
+}
+
+void Snapshots::Send(MemberId to) {
+  if (!sending_.insert(to).second) return;
+  const std::string path = fmt::format("{}/outgoing/{}", options_.data_dir, next_directory_++);
+  auto taken = loop_.Bind([this, to, path](absl::StatusOr<Snapshot> snapshot) {
+    if (snapshot.ok()) return Offer(to, *std::move(snapshot));
+    spdlog::error("cannot create a snapshot for member {:x}: {}", to, Describe(snapshot.status()));
+    OnSent(to, {}, path, /*delivered=*/false);
+  });
+  copy_loop_->Post([this, path, taken]() mutable { taken(parts_.machine->Take(path)); });
+}
+
+void Snapshots::Offer(MemberId to, Snapshot snapshot) {
+  const Position at = snapshot.manifest.position;
+  const uint64_t bytes = snapshot.manifest.TotalBytes();
+  raft::Envelope offer{
+      .from = core_.self(),
+      .to = to,
+      .term = core_.term(),
+      .message = raft::SnapshotOffer{.at = at, .members = snapshot.manifest.members}};
+  spdlog::info("sending a snapshot to member {:x}: index {}, {} bytes", to, at.index, bytes);
+  auto sent = [this, to, at, bytes, path = snapshot.path, begun = loop_.Now()](bool delivered) {
+    const absl::Duration took = loop_.Now() - begun;
+    if (parts_.metrics.snapshot_sent) parts_.metrics.snapshot_sent(delivered, took, bytes);
+    if (delivered) {
+      spdlog::info("sent the snapshot of index {} to member {:x} in {} ms", at.index, to,
+                   absl::ToInt64Milliseconds(took));
+    } else {
+      spdlog::warn("failed to send the snapshot of index {} to member {:x} after {} ms", at.index,
+                   to, absl::ToInt64Milliseconds(took));
+    }
+    OnSent(to, at, path, delivered);
+  };
+  parts_.network->SendSnapshot(std::move(offer), std::move(snapshot), loop_.Bind(std::move(sent)));
+}
+
+void Snapshots::OnSent(MemberId to, Position at, const std::string& path, bool delivered) {
+  RemoveLater(path);
+  const auto end = [this, to, at, delivered] {
+    sending_.erase(to);
+    core_.SnapshotSent(to, at, delivered);
+  };
+  if (delivered) {
+    failures_.erase(to);
+    return end();
+  }
+  // A snapshot reads the whole state, so the pause before the next one doubles after each failure.
+  failures_[to] = std::min(failures_[to] + 1, kFailuresCounted);
+  loop_.PostAfter(options_.tick * (1 << failures_[to]), end);
+}
+
+void Snapshots::UpdateBacklog(raft::Output& output) {
+  if (!output.release && !output.keep && output.fetches.empty()) return;
+  backlog_loop_->Post([this, release = output.release, keep = std::move(output.keep),
+                       fetches = std::move(output.fetches)] {
+    backlog_loop_->AssertCurrent();
+    if (release) backlog_.Clear();
+    absl::Status status = keep ? backlog_.Append(*keep) : absl::OkStatus();
+    for (const raft::Fetch& fetch : fetches) {
+      if (!status.ok()) break;
+      absl::StatusOr<Backlog::Part> read = backlog_.Read(fetch.after, fetch.bytes_max);
+      status = read.status();
+      if (!status.ok()) break;
+      loop_.Post([this, to = fetch.to, part = *std::move(read)]() mutable {
+        core_.Fetched(to, part.prev, std::move(part.entries));
+      });
+    }
+    if (status.ok()) return;
+    spdlog::warn(
+        "cannot keep old log entries for a slow follower; it may need a second snapshot: {}",
+        Describe(status));
+    backlog_.Clear();
+    loop_.Post([this] { core_.BacklogLost(); });
+  });
+}
+
+void Snapshots::OnReceived(raft::Envelope envelope, Snapshot snapshot) {
+  const auto* offer = std::get_if<raft::SnapshotOffer>(&envelope.message);
+  if (offer == nullptr || offer->at != snapshot.manifest.position ||
+      offer->members != snapshot.manifest.members) {
+    spdlog::error("discarded a snapshot from member {:x}: its files do not match its offer",
+                  envelope.from);
+    return RemoveLater(std::move(snapshot.path));
+  }
+  const bool is_new = received_.try_emplace(offer->at, snapshot).second;
+  if (!is_new) return RemoveLater(std::move(snapshot.path));
+  core_.Step(std::move(envelope));
+}
+
+// The order makes recovery possible after a crash at any point: the log store records the adoption,
+// the machine switches to the new state, the log is reset (by the core's next write).
+void Snapshots::Adopt(const raft::SnapshotOffer& offer, LogWriter& log, Applier& applier,
+                      Loop::Task adopted) {
+  auto received = received_.extract(offer.at);
+  KV_CHECK(!received.empty(), "the core adopts only received snapshots");
+  Snapshot& snapshot = received.mapped();
+  auto done = loop_.Bind([this, offer, bytes = snapshot.manifest.TotalBytes(), begun = loop_.Now(),
+                          then = std::move(adopted)]() mutable {
+    const absl::Duration took = loop_.Now() - begun;
+    if (parts_.metrics.snapshot_adopted) parts_.metrics.snapshot_adopted(took, bytes);
+    MARK("replica.snapshot_adopted");
+    spdlog::info("installed a snapshot: index {}, {} bytes, took {} ms", offer.at.index, bytes,
+                 absl::ToInt64Milliseconds(took));
+    std::optional<raft::Members> members = raft::DecodeMembers(offer.members);
+    KV_CHECK(members.has_value(), "the core checked the configuration");
+    core_.SnapshotAdopted(offer.at, *std::move(members));
+    std::move(then)();
+  });
+  log.BeginAdopting(offer.at,
+                    [&applier, files = std::move(snapshot), done = std::move(done)]() mutable {
+                      applier.Adopt(std::move(files), std::move(done));
+                    });
+}
+
+void Snapshots::Discard(Position at) {
+  MARK("replica.snapshot_not_needed");
+  if (auto received = received_.extract(at)) RemoveLater(std::move(received.mapped().path));
+}
+
+void Snapshots::RemoveLater(std::string path) {
+  remove_loop_->Post([env = parts_.env, path = std::move(path)] {
+    if (absl::Status status = RemoveDirectory(env, path); !status.ok()) {
+      spdlog::error("cannot remove {}: {}", path, Describe(status));
+    }
+  });
+}
+
+}  // namespace kv

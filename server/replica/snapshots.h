@@ -1,0 +1,56 @@
+// Sends snapshots to the followers that need them, and installs those that this member receives.
+//
+// A follower gets one snapshot at a time, and the core hears of the end of each. The entries that
+// the log drops meanwhile stay in the Backlog. Owns the directories outgoing/ and incoming/, and
+// empties them at the start. Runs on the raft loop; all work on files runs on loops of its own.
+#pragma once
+
+#include <map>
+#include <memory>
+#include <set>
+#include <string>
+
+#include "server/replica/applier.h"
+#include "server/replica/backlog.h"
+#include "server/replica/log_writer.h"
+#include "server/replica/raft_loop.h"
+#include "server/replica/replica_parts.h"
+
+namespace kv {
+
+class Snapshots {
+ public:
+  Snapshots(const ReplicaOptions& options, const ReplicaParts& parts, RaftLoop& loop,
+            raft::Core& core);
+
+  void Send(MemberId to);
+  bool IsSendingTo(MemberId member) const { return sending_.contains(member); }
+  void UpdateBacklog(raft::Output& output);  // Handles `release`, `keep` and `fetches`.
+
+  // Offers the snapshot to the core, which then asks for Adopt or Discard.
+  void OnReceived(raft::Envelope envelope, Snapshot snapshot);
+  // Calls `adopted` on the raft loop when the machine and the core have the new state.
+  void Adopt(const raft::SnapshotOffer& offer, LogWriter& log, Applier& applier,
+             Loop::Task adopted);
+  void Discard(Position at);
+
+ private:
+  void Offer(MemberId to, Snapshot snapshot);
+  void OnSent(MemberId to, Position at, const std::string& path, bool delivered);
+  void RemoveLater(std::string path);
+
+  const ReplicaOptions& options_;
+  const ReplicaParts& parts_;
+  RaftLoop& loop_;
+  raft::Core& core_;
+  std::set<MemberId> sending_;
+  std::map<MemberId, int> failures_;  // Consecutive.
+  std::map<Position, Snapshot> received_;
+  uint64_t next_directory_ = 1;
+  Backlog backlog_ ABSL_GUARDED_BY(*backlog_loop_);
+  const std::unique_ptr<Loop> backlog_loop_;
+  const std::unique_ptr<Loop> copy_loop_;  // Makes snapshots, which takes long for a large state.
+  const std::unique_ptr<Loop> remove_loop_;
+};
+
+}  // namespace kv

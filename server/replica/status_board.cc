@@ -1,0 +1,58 @@
+#include "server/replica/status_board.h"
+
+#include <algorithm>
+#include <utility>
+
+#include "base/mark.h"
+
+namespace kv {
+
+StatusBoard::StatusBoard(const raft::Core& core, absl::Duration now)
+    : leaderless_since_(absl::ToInt64Nanoseconds(now)) {
+  PublishCore(core.status(), now);
+  PublishLog(core);
+}
+
+void StatusBoard::PublishCore(const raft::CoreStatus& core, absl::Duration now) {
+  term_.store(core.term, std::memory_order_relaxed);
+  if (leader_.exchange(core.leader, std::memory_order_relaxed) != core.leader) {
+    leaderless_since_.store(core.leader == 0 ? absl::ToInt64Nanoseconds(now) : -1);
+  }
+  MutexLock lock(mutex_);
+  status_.core = core;
+}
+
+void StatusBoard::PublishLog(const raft::Core& core) {
+  MutexLock lock(mutex_);
+  status_.commit = core.commit();
+  status_.last = core.log().last();
+  status_.stable_index = core.log().stable();
+  status_.log_bytes = core.log().bytes();
+}
+
+void StatusBoard::PublishFollowers(const raft::Core& core) {
+  std::vector<raft::FollowerStatus> followers = core.Followers();
+  MutexLock lock(mutex_);
+  status_.followers = std::move(followers);
+  followers_commit_ = core.commit();
+}
+
+ReplicaStatus StatusBoard::Get() const {
+  MutexLock lock(mutex_);
+  return status_;
+}
+
+Index StatusBoard::AcknowledgedBy(MemberId member) const {
+  MutexLock lock(mutex_);
+  // Not today's commit index: if another member leads by now, it has committed other entries.
+  const Index commit = MUTANT("acknowledged.by_two_leaders") ? status_.commit : followers_commit_;
+  const auto follower = std::ranges::find(status_.followers, member, &raft::FollowerStatus::id);
+  return follower == status_.followers.end() ? 0 : std::min(follower->match, commit);
+}
+
+absl::Duration StatusBoard::leaderless(absl::Duration now) const {
+  const int64_t since = leaderless_since_.load();
+  return since < 0 ? absl::ZeroDuration() : now - absl::Nanoseconds(since);
+}
+
+}  // namespace kv

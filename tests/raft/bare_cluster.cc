@@ -5,7 +5,7 @@
 #include <utility>
 
 #include "base/check.h"
-#include "server/raft/describe.h"
+#include "tests/raft/describe.h"
 
 namespace kv::raft {
 namespace {

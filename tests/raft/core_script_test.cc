@@ -1,5 +1,5 @@
 // Runs the text scripts in tests/raft/scripts on bare cores, and compares the cores' outputs with
-// the recorded ones. tests/raft/scripts/README.md lists the commands; server/raft/describe.h prints
+// the recorded ones. tests/raft/scripts/README.md lists the commands; tests/raft/describe.h prints
 // outputs.
 #include <algorithm>
 #include <catch2/catch_test_macros.hpp>
@@ -9,8 +9,8 @@
 #include <utility>
 
 #include "base/check.h"
-#include "server/raft/describe.h"
 #include "tests/raft/bare_cluster.h"
+#include "tests/raft/describe.h"
 #include "tests/script.h"
 
 namespace kv::raft {

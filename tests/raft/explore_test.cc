@@ -23,8 +23,8 @@
 
 #include "base/check.h"
 #include "base/mark.h"
-#include "server/raft/describe.h"
 #include "tests/raft/bare_member.h"
+#include "tests/raft/describe.h"
 
 namespace kv::raft {
 namespace {

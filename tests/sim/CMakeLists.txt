@@ -6,7 +6,7 @@ kv_batches(sources sim
   watchers.cc)
 add_library(kv_sim STATIC ${sources})
 target_link_libraries(kv_sim PRIVATE kv_test_flags
-  PUBLIC kv_node_sim kv_peers_sim kv_watch_sim kv_services_sim kv_fault_disk)
+  PUBLIC kv_node_sim kv_peers_sim kv_watch_sim kv_services_sim kv_fault_disk kv_describe)
 target_include_directories(kv_sim PUBLIC ${PROJECT_SOURCE_DIR})
 
 add_executable(kvsim kvsim.cc)

@@ -16,9 +16,9 @@
 #include "server/cluster/identity.h"
 #include "server/kv/kv_machine.h"
 #include "server/peers/peer_network.h"
-#include "server/raft/describe.h"
 #include "server/replica/forward.h"
 #include "storage/files.h"
+#include "tests/raft/describe.h"
 #include "tests/sim/member_api.h"
 #include "tests/sim/sim_transport.h"
 

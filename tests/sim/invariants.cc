@@ -8,7 +8,7 @@
 #include "proto/etcd/rpc.pb.h"
 #include "proto/internal/command.pb.h"
 #include "server/kv/command.h"
-#include "server/raft/describe.h"
+#include "tests/raft/describe.h"
 
 namespace kv::sim {
 namespace {

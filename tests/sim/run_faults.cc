@@ -5,7 +5,7 @@
 #include <set>
 #include <utility>
 
-#include "server/raft/describe.h"
+#include "tests/raft/describe.h"
 #include "tests/sim/run.h"
 
 namespace kv::sim {

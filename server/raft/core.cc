@@ -11,11 +11,12 @@ namespace {
 
 // Messages that are sent after a write is durable (README.md, rules 5, 10, 36).
 template <typename T>
-constexpr bool kIsPromise = std::is_same_v<T, AppendReply> || std::is_same_v<T, VoteReply> ||
-                            std::is_same_v<T, VoteRequest>;
+constexpr bool kWaitsForSync = std::is_same_v<T, AppendReply> || std::is_same_v<T, VoteReply> ||
+                               std::is_same_v<T, VoteRequest>;
 
-bool IsPromise(const Message& message) {
-  return std::visit([](const auto& m) { return kIsPromise<std::decay_t<decltype(m)>>; }, message);
+bool WaitsForSync(const Message& message) {
+  return std::visit([](const auto& m) { return kWaitsForSync<std::decay_t<decltype(m)>>; },
+                    message);
 }
 
 bool IsPossible(Position position, Term sender_term) {
@@ -240,9 +241,9 @@ void Core::BecomeFollower(Term term, MemberId leader) {
 void Core::EnterTerm(Term term, MemberId vote) {
   KV_CHECK(term > hard_state_.term && term <= kTermMax);
   hard_state_ = {.term = term, .vote = vote};
-  // Promises of an older term are for a leader or candidate that is gone. They may be about entries
-  // that the new leader overwrites before they are written.
-  promises_.clear();
+  // Waiting messages of an older term are for a leader or candidate that is gone. They may be about
+  // entries that the new leader overwrites before they are written.
+  after_sync_.clear();
 }
 
 void Core::HearLeader(MemberId from) {
@@ -256,11 +257,11 @@ void Core::HearLeader(MemberId from) {
 }
 
 void Core::Send(MemberId to, Message message) {
-  bool waits = IsPromise(message);
+  bool waits = WaitsForSync(message);
   if (MUTANT("raft.vote_reply_before_durable") && std::holds_alternative<VoteReply>(message)) {
     waits = false;
   }
-  auto& queue = waits ? promises_ : messages_;
+  auto& queue = waits ? after_sync_ : messages_;
   // One allocation for the messages to all followers: each output takes the buffer with it.
   if (queue.capacity() == 0) queue.reserve(log_.members().voters.size());
   queue.push_back(
@@ -344,7 +345,7 @@ Output Core::TakeOutput() {
 
 void Core::TakeWrite(Output& output) {
   const bool state_changed = hard_state_ != hard_state_given_;
-  if (!state_changed && !log_.HasUnwritten() && promises_.empty()) return;
+  if (!state_changed && !log_.HasUnwritten() && after_sync_.empty()) return;
   const WriteId id = ++last_write_;
   Write& write = output.write.emplace();
   write.id = id;
@@ -354,7 +355,7 @@ void Core::TakeWrite(Output& output) {
     hard_state_given_ = hard_state_;
     hard_states_in_flight_.emplace_back(id, hard_state_);
   }
-  write.promises = std::exchange(promises_, {});
+  write.after_sync = std::exchange(after_sync_, {});
 }
 
 void Core::TakeCommitted(Output& output) {
@@ -437,7 +438,7 @@ void Core::KeepForStragglers(Index through, Output& output) {
   output.keep = Kept{.after = base, .entries = log_.Slice(base.index, through, bytes)};
 }
 
-// A follower's acknowledgement is a promise of the write, so it is sent without the core.
+// A follower's acknowledgement goes out with the end of the write, without the core.
 bool Core::AwaitsDisk() const {
   if (std::holds_alternative<Candidate>(role_) || adopting_) return true;
   return commit_ > given_ || (IsLeader() && commit_ < log_.last_index());
@@ -498,11 +499,11 @@ void Core::CheckInvariants() const {
   KV_CHECK(hard_state_given_.term <= hard_state_.term);
   KV_CHECK(persisted_ <= last_write_);
   KV_CHECK(!backlog_ || backlog_->index < log_.base().index);
-  KV_CHECK(std::all_of(promises_.begin(), promises_.end(), [this](const Envelope& envelope) {
-    return IsPromise(envelope.message) && envelope.term == hard_state_.term;
+  KV_CHECK(std::all_of(after_sync_.begin(), after_sync_.end(), [this](const Envelope& envelope) {
+    return WaitsForSync(envelope.message) && envelope.term == hard_state_.term;
   }));
   KV_CHECK(std::none_of(messages_.begin(), messages_.end(),
-                        [](const Envelope& envelope) { return IsPromise(envelope.message); }));
+                        [](const Envelope& envelope) { return WaitsForSync(envelope.message); }));
   KV_CHECK(election_elapsed_ >= 0 && election_timeout_ >= options_.election_ticks);
   KV_CHECK(election_timeout_ < 2 * options_.election_ticks);
   const bool forwards = !forwarded_.asked.empty() || !forwarded_.gathering.empty();

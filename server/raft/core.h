@@ -93,9 +93,9 @@ struct CoreStatus {
 
 // One write to the log store. Writes become durable in the order of their ids.
 struct Write {
-  WriteId id = 0;                  // 1, 2, 3, …
-  LogUpdate update;                // May be empty. Then it is durable when all earlier writes are.
-  std::vector<Envelope> promises;  // Messages to send after this write is durable, never before.
+  WriteId id = 0;    // 1, 2, 3, …
+  LogUpdate update;  // May be empty. Then it is durable when all earlier writes are.
+  std::vector<Envelope> after_sync;  // Send these after this write is durable, never before.
 };
 
 // A linearizable read may run once the machine has applied `index`.
@@ -125,7 +125,7 @@ struct Output {
   std::vector<Envelope> messages;
 
   // Sync this to disk, in the order of ids. Then call Persisted(write->id) and send
-  // write->promises. If the write fails, the process must end.
+  // write->after_sync. If the write fails, the process must end.
   std::optional<Write> write;
 
   // Apply these in order, then call Applied(). They are committed, and durable on this member.
@@ -336,7 +336,7 @@ class Core {
   void BecomeFollower(Term term, MemberId leader);
   void EnterTerm(Term term, MemberId vote);
   void HearLeader(MemberId from);
-  void Send(MemberId to, Message message);  // Promises go out with the next write.
+  void Send(MemberId to, Message message);  // Some messages wait for the next write.
   void DropReads();
   void CommitThrough(Index index);
   void RefreshStatus();
@@ -459,7 +459,7 @@ class Core {
 
   // Collected for the next output.
   std::vector<Envelope> messages_;
-  std::vector<Envelope> promises_;
+  std::vector<Envelope> after_sync_;
   std::vector<ReadGrant> grants_;
   std::vector<ReadId> dropped_reads_;
   std::vector<MemberId> need_snapshot_;

@@ -72,8 +72,8 @@ void Core::TakeEntries(std::vector<EntryPtr>& entries) {
   for (; entry != entries.end(); ++entry) log_.Append(std::move(*entry));
 }
 
-// The leader need not wait for the next heartbeat to learn that a hold has ended. This reply is a
-// promise, so it does not overtake the replies that still say kHold.
+// The leader need not wait for the next heartbeat to learn that a hold has ended. This reply waits
+// for the earlier writes, so it does not overtake the replies that still say kHold.
 void Core::SetFlow(Flow flow) {
   if (std::exchange(flow_, flow) == flow || FlowHere() == Flow::kHold) return;
   if (leader_ == 0 || IsLeader()) return;

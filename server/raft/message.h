@@ -1,8 +1,8 @@
 // The Raft messages: one struct for each, and a variant of all.
 //
 // Messages may be lost, duplicated, delayed and reordered; each one makes sense on its own.
-// VoteRequest, VoteReply and AppendReply are promises about the sender's disk: they are sent after
-// a write is durable (Write::promises). All others are sent at once.
+// VoteRequest, VoteReply and AppendReply state what is on the sender's disk, so they are sent after
+// a write is durable (Write::after_sync). All others are sent at once.
 #pragma once
 
 #include <cstdint>

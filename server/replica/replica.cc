@@ -86,7 +86,7 @@ Replica::Replica(LocalIdentity self, ReplicaOptions options, Parts parts, raft::
   if (!parts_.fatal) parts_.fatal = EndProcess;
   // The log loop sends these messages itself, which saves a hop through the raft loop.
   log_ = std::make_unique<LogWriter>(parts_, [this](std::vector<raft::Write> writes) {
-    for (raft::Write& write : writes) Send(std::move(write.promises));
+    for (raft::Write& write : writes) Send(std::move(write.after_sync));
     if (log_progress_.Advance(writes.back().id)) loop_->WakeUp();
   });
   applier_ = std::make_unique<Applier>(parts_, [this](Position applied) {
@@ -381,10 +381,10 @@ void Replica::Write(raft::Write&& write) {
   }
   if (write.update.empty() && core_.persisted() + 1 == write.id) {
     // There is nothing to sync, and no earlier write to wait for.
-    Send(std::move(write.promises));
+    Send(std::move(write.after_sync));
     return core_.Persisted(write.id);
   }
-  if (MUTANT("replica.promises_before_write")) Send(std::exchange(write.promises, {}));
+  if (MUTANT("replica.promises_before_write")) Send(std::exchange(write.after_sync, {}));
   log_->Submit(std::move(write), core_.commit());
 }
 

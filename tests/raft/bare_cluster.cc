@@ -139,7 +139,7 @@ bool BareCluster::FinishWrite(MemberId id) {
   BareMember& member = members_.at(id);
   if (!member.running() || member.writing().empty()) return false;
   Trace(id, "wrote #" + std::to_string(member.writing().front().id));
-  for (const Envelope& promise : member.FinishWrite()) Send(promise);
+  for (const Envelope& sent : member.FinishWrite()) Send(sent);
   Collect(id);
   return true;
 }

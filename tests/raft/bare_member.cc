@@ -131,7 +131,7 @@ std::vector<Envelope> BareMember::SyncWrite() {
   writing_.pop_front();
   disk_.Write(write.update);
   unheard_.push_back(write.id);
-  return std::move(write.promises);
+  return std::move(write.after_sync);
 }
 
 void BareMember::HearOfWrites() {
@@ -139,9 +139,9 @@ void BareMember::HearOfWrites() {
 }
 
 std::vector<Envelope> BareMember::FinishWrite() {
-  std::vector<Envelope> promises = SyncWrite();
+  std::vector<Envelope> after_sync = SyncWrite();
   HearOfWrites();
-  return promises;
+  return after_sync;
 }
 
 void BareMember::WriteUnheard() {

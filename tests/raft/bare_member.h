@@ -46,9 +46,9 @@ class BareMember {
   // Takes the core's output. Queues its write, committed entries and adoption for the functions
   // below. Answers its backlog requests at once.
   Output Take();
-  // Finishes the oldest write: durable, and reported to the core. Returns its promises.
+  // Finishes the oldest write: durable, and reported to the core. Returns Write::after_sync.
   std::vector<Envelope> FinishWrite();
-  // The same in two steps, because the log loop sends promises before the core learns of the write.
+  // The same in two steps, because the log loop sends those before the core learns of the write.
   // So replies to them may come earlier than that.
   std::vector<Envelope> SyncWrite();
   void HearOfWrites();

@@ -143,10 +143,11 @@ std::string Describe(const Write& write) {
   if (write.update.hard_state) out += " state=" + State(*write.update.hard_state);
   if (write.update.reset) out += " reset=" + Describe(*write.update.reset);
   if (!write.update.entries.empty()) out += " entries=" + Entries(write.update.entries);
-  if (!write.promises.empty()) {
-    out += " promises=[" +
-           Join(write.promises, ", ", [](const Envelope& envelope) { return Describe(envelope); }) +
-           "]";
+  if (!write.after_sync.empty()) {
+    out +=
+        " after_sync=[" +
+        Join(write.after_sync, ", ", [](const Envelope& envelope) { return Describe(envelope); }) +
+        "]";
   }
   return out;
 }

@@ -179,7 +179,7 @@ class Recorder {
   std::map<Index, Members> configurations_;
 };
 
-bool IsPromise(const Message& message) {
+bool WaitsForSync(const Message& message) {
   if (std::holds_alternative<VoteRequest>(message)) return true;
   if (const auto* reply = std::get_if<VoteReply>(&message)) return reply->vote == Vote::kGranted;
   if (const auto* reply = std::get_if<AppendReply>(&message)) {
@@ -550,29 +550,29 @@ class World {
       return std::to_string(member.id()) + " finishes " + Describe(member.writing().front());
     });
     const bool late = chance_.Below(100) < swarm_.late_news;
-    const std::vector<Envelope> promises = late ? member.SyncWrite() : member.FinishWrite();
+    const std::vector<Envelope> after_sync = late ? member.SyncWrite() : member.FinishWrite();
     const HardState now = member.disk().hard_state;
     // §3.8: on disk too, the term never goes back, and a vote is given once in it.
     KV_CHECK(now.term >= before.term, "the term on disk went back");
     KV_CHECK(now.term > before.term || before.vote == 0 || now.vote == before.vote,
              "the vote on disk changed within its term");
     recorder_.SawDurableVote(member.id(), now);
-    for (const Envelope& promise : promises) CheckPromise(member, promise);
-    for (const Envelope& promise : promises) Send(promise);
+    for (const Envelope& sent : after_sync) CheckDurable(member, sent);
+    for (const Envelope& sent : after_sync) Send(sent);
     After(node);
   }
 
   // What a member says of its disk is true when it says it.
-  static void CheckPromise(const BareMember& member, const Envelope& promise) {
+  static void CheckDurable(const BareMember& member, const Envelope& sent) {
     const BareDisk& disk = member.disk();
-    if (!IsPromise(promise.message)) return;
-    KV_CHECK(disk.hard_state.term >= promise.term, "a promise of a term that is not durable");
-    if (std::holds_alternative<VoteReply>(promise.message)) {
-      KV_CHECK(disk.hard_state.vote == promise.to, "a vote that is not durable");
-    } else if (std::holds_alternative<VoteRequest>(promise.message)) {
+    if (!WaitsForSync(sent.message)) return;
+    KV_CHECK(disk.hard_state.term >= sent.term, "a message of a term that is not durable");
+    if (std::holds_alternative<VoteReply>(sent.message)) {
+      KV_CHECK(disk.hard_state.vote == sent.to, "a vote that is not durable");
+    } else if (std::holds_alternative<VoteRequest>(sent.message)) {
       KV_CHECK(disk.hard_state.vote == member.id(), "a candidacy that is not durable");
     } else {
-      const Index match = std::get<Accepted>(std::get<AppendReply>(promise.message).verdict).match;
+      const Index match = std::get<Accepted>(std::get<AppendReply>(sent.message).verdict).match;
       KV_CHECK(disk.last_index() >= match, "an acknowledgement of what is not durable");
     }
   }
@@ -599,7 +599,7 @@ class World {
     Output output = member.Take();
     Check(node);
     for (const Envelope& envelope : output.messages) {
-      CheckPromise(member, envelope);  // True already, or it would wait for a write.
+      CheckDurable(member, envelope);  // True already, or it would wait for a write.
       KV_CHECK(envelope.from == member.id());
       Send(envelope);
     }

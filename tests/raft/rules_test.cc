@@ -177,7 +177,7 @@ TEST_CASE("5 a vote is durable before it is given") {
   REQUIRE(cluster[1].writing().size() == 1);
   const Write& write = cluster[1].writing().front();
   CHECK(write.update.hard_state == HardState{.term = 2, .vote = 2});
-  CHECK(write.promises.size() == 1);
+  CHECK(write.after_sync.size() == 1);
   cluster.FinishWrite(1);
   CHECK(cluster[1].disk().hard_state == HardState{.term = 2, .vote = 2});
   CHECK(CountSent(cluster, 1, "vote-reply") == 1);
@@ -757,7 +757,7 @@ TEST_CASE("41 the end of an overwritten write does not make new entries durable"
   CHECK(cluster.core(1).log().stable() == 3);
 }
 
-TEST_CASE("42 a promise that was not handed out is dropped when its term ends") {
+TEST_CASE("42 a message that waits for a sync is dropped when its term ends") {
   BareCluster cluster = Three();
   Core& core = cluster.core(1);
   core.Step({.from = 2,
@@ -767,7 +767,7 @@ TEST_CASE("42 a promise that was not handed out is dropped when its term ends") 
   core.Step({.from = 3, .to = 1, .term = 3, .message = Heartbeat{.commit = 1, .round = 0}});
   const Output output = core.TakeOutput();
   REQUIRE(output.write);
-  CHECK(output.write->promises.empty());
+  CHECK(output.write->after_sync.empty());
   for (const Envelope& envelope : output.messages) {
     CHECK(KindOf(envelope.message) != "append-reply");
   }

@@ -49,9 +49,9 @@ struct Options {
   uint64_t max_log_bytes = uint64_t{32} << 20;
   uint64_t max_backlog_bytes = uint64_t{1} << 30;  // The backlog on disk (Output::keep).
   // After a restart a member votes for nobody for so many ticks, because it has forgotten which
-  // heartbeats it had answered. At least as long as the longest lease (SetLease).
+  // heartbeats it had answered. At least as long as the longest leader lease (SetLeaderLease).
   int silent_ticks = 0;
-  // While a leader has a lease, it grants reads without a round of heartbeats.
+  // During the leader lease, the leader grants reads without a round of heartbeats.
   bool lease_reads = false;
   // Followers learn of a commit with the next append, or after this time. At once if one of them
   // forwarded the command or a read: it has a client that waits.
@@ -212,13 +212,14 @@ class Core {
 
   // Inputs. Call any number of them, then TakeOutput.
 
-  // The time, for leases and the delays in Options. Call it before Tick and before TakeOutput.
+  // The time, for the leader lease and the delays in Options. Call it before Tick and before
+  // TakeOutput.
   void SetTime(Time now) { now_ = now; }
   // A leader whose heartbeat was answered by a majority leads alone for this long after it was
   // sent, so it need not ask before each read. At most half as long as any voter, once it has
   // answered a heartbeat, refuses to vote for others: election_ticks less one, of its own. 0: no
-  // leases, every read is confirmed by a round of heartbeats.
-  void SetLease(Time length) { lease_length_ = length; }
+  // leader lease, every read is confirmed by a round of heartbeats.
+  void SetLeaderLease(Time length) { leader_lease_length_ = length; }
   void Tick();
   void Step(Envelope received);
   // Appends all or none; not empty. `forwarded`: followers wait for the commit of some.
@@ -255,7 +256,7 @@ class Core {
 
   // This member is the only leader before this time; 0: it may not be. Before the messages of an
   // Output are sent, nobody may rely on an earlier answer any more.
-  Time lease_end() const {
+  Time leader_lease_end() const {
     const auto* leader = std::get_if<Leader>(&role_);
     return leader == nullptr ? 0 : leader->lease_end;
   }
@@ -311,12 +312,12 @@ class Core {
     Index confirming_index = 0;        // and the commit index at its start.
     Time ask_all_at = 0;               // When the other voters get that round; 0: all have it.
     std::vector<OpenRead> gathering;   // These wait for the next round.
-    // When the rounds were sent that a majority has not answered yet. Only with leases.
+    // When the rounds were sent that a majority has not answered yet. For the leader lease.
     std::deque<std::pair<ReadRound, Time>> sent;
     Time lease_end = 0;
     Index awaited = 0;                    // Followers wait for the commit of entries through here.
     Time untold_since = 0;                // Some follower does not know of a commit; 0: all do.
-    bool has_asked_for_election = false;  // It has sent a TimeoutNow, so it has no lease.
+    bool has_asked_for_election = false;  // It has sent a TimeoutNow, and lost its leader lease.
   };
   // Reads that this follower forwards to the leader.
   struct ForwardedReads {
@@ -404,7 +405,7 @@ class Core {
   void TickDisk(Leader& leader);
   void StartReadRound(Leader& leader);
   void BeginRound(Leader& leader);
-  void ExtendLease(Leader& leader);
+  void ExtendLeaderLease(Leader& leader);
   void AskForElection(Leader& leader, MemberId successor);
   void GrantReads(const std::vector<OpenRead>& reads, Index index);
   void On(MemberId from, const AppendReply& reply);
@@ -419,7 +420,7 @@ class Core {
   const Options options_;
   SplitMix64 random_;
   Time now_ = 0;
-  Time lease_length_ = 0;
+  Time leader_lease_length_ = 0;
 
   HardState hard_state_;
   std::variant<Follower, PreCandidate, Candidate, Leader> role_;

@@ -53,14 +53,14 @@ void Core::TickLeader(Leader& leader) {
   if (++leader.heartbeat_elapsed < options_.heartbeat_ticks) return;
   if (leader.heartbeat_elapsed < options_.idle_heartbeat_ticks && IsIdle(leader)) return;
   leader.heartbeat_elapsed = 0;
-  // A heartbeat with the number of an earlier one would extend no lease.
-  if (lease_length_ > 0) BeginRound(leader);
+  // A heartbeat with the number of an earlier one would not extend the leader lease.
+  if (leader_lease_length_ > 0) BeginRound(leader);
   for (auto& [id, follower] : leader.followers) {
     follower.nudge = true;
     follower.asked_first = false;  // The next round for reads finds out again who answers first.
     SendHeartbeat(id, follower, leader.round);
   }
-  ExtendLease(leader);  // Only a sole voter need not wait for an answer.
+  ExtendLeaderLease(leader);  // Only a sole voter need not wait for an answer.
   if (leader.successor != 0) MARK("raft.transfer_asked_again");
   HandOver(leader);
 }
@@ -140,7 +140,7 @@ ChangeResult Core::ChangeMembers(const MemberChange& change) {
 }
 
 void Core::FollowMembers(Leader& leader) {
-  // No lease until a majority of these members has answered.
+  // No leader lease until a majority of these members has answered.
   const Time old_end = std::exchange(leader.lease_end, 0);
   if (MUTANT("raft.lease_of_old_members")) leader.lease_end = old_end;
   const std::vector<MemberId> all = log_.members().All();
@@ -432,14 +432,14 @@ void Core::StartReadRound(Leader& leader) {
 void Core::BeginRound(Leader& leader) {
   ++leader.round;
   if (MUTANT("raft.read_round_used_again")) --leader.round;
-  if (lease_length_ > 0 && !leader.has_asked_for_election) {
+  if (leader_lease_length_ > 0 && !leader.has_asked_for_election) {
     leader.sent.emplace_back(leader.round, now_);
   }
 }
 
 // A voter that answered a heartbeat votes for nobody else for a while. So if a majority has
 // answered one, there is no other leader until some time after it was sent.
-void Core::ExtendLease(Leader& leader) {
+void Core::ExtendLeaderLease(Leader& leader) {
   bool established = commit_ >= leader.term_start;
   if (MUTANT("raft.lease_before_own_commit")) established = true;
   if (!established || !log_.members().IsVoter(self_)) return;
@@ -449,7 +449,7 @@ void Core::ExtendLease(Leader& leader) {
   while (!leader.sent.empty() && leader.sent.front().first <= answered) {
     Time since = leader.sent.front().second;
     if (MUTANT("raft.lease_since_the_answer")) since = now_;
-    if (lease_length_ > 0) leader.lease_end = since + lease_length_;
+    if (leader_lease_length_ > 0) leader.lease_end = since + leader_lease_length_;
     leader.sent.pop_front();
   }
 }
@@ -508,7 +508,7 @@ void Core::On(MemberId from, const HeartbeatReply& reply) {
   follower.active = follower.responsive = true;
   follower.flow = reply.flow;
   follower.round = std::max(follower.round, reply.round);
-  ExtendLease(*leader);
+  ExtendLeaderLease(*leader);
   // Once per heartbeat interval, so that many rounds of reads do not cause many probes.
   if (!std::exchange(follower.nudge, false)) return;
   follower.HeardFrom();

@@ -88,13 +88,13 @@ void LogWriter::RaiseFloor() {
   Succeeded(floor_->Raise(commit_, *store_), "writing the log's floor");
 }
 
-void LogWriter::BeginAdopting(Position position, Loop::Task noted) {
-  loop_->Post([this, position, noted = std::move(noted)]() mutable {
+void LogWriter::BeginAdopting(Position position, Loop::Task recorded) {
+  loop_->Post([this, position, recorded = std::move(recorded)]() mutable {
     loop_->AssertCurrent();
     if (failed_) return;
-    if (MUTANT("replica.adoption_not_noted")) return std::move(noted)();
+    if (MUTANT("replica.adoption_not_noted")) return std::move(recorded)();
     if (Succeeded(store_->BeginAdopting(position), "recording a snapshot in the log")) {
-      std::move(noted)();
+      std::move(recorded)();
     }
   });
 }

@@ -33,8 +33,8 @@ class LogWriter {
   DatabaseMemory Memory() const ABSL_NO_THREAD_SAFETY_ANALYSIS { return store_->Memory(); }
 
   // Records durably that the snapshot at `position` is about to become the machine's state. Then
-  // calls `noted` on the log loop.
-  void BeginAdopting(Position position, Loop::Task noted);
+  // calls `recorded` on the log loop.
+  void BeginAdopting(Position position, Loop::Task recorded);
 
   // Deletes the log up to and including `position`. Not synced.
   void DropThrough(Position position);

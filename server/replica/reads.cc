@@ -87,8 +87,8 @@ absl::Duration LeaderLease::LengthFor(const raft::Members& members, const PeerDi
 
 void LeaderLease::Publish(const raft::Core& core) {
   commit_.store(core.commit());
-  if (MUTANT("replica.lease_not_withdrawn") && core.lease_end() == 0) return;
-  end_.store(core.lease_end());
+  if (MUTANT("replica.lease_not_withdrawn") && core.leader_lease_end() == 0) return;
+  end_.store(core.leader_lease_end());
 }
 
 // In this order: the commit index may be read after the lease has ended, but not before it began.

@@ -51,7 +51,7 @@ class Reads {
 // The core's leader lease, for other threads: until it ends, no other member can be leader.
 class LeaderLease {
  public:
-  // The longest lease that is safe with these voters (raft::Core::SetLease).
+  // The longest lease that is safe with these voters (raft::Core::SetLeaderLease).
   static absl::Duration LengthFor(const raft::Members& members, const PeerDirectory& peers);
 
   // The raft loop must call this before it sends the messages of an output. They may help another

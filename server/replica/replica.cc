@@ -422,7 +422,7 @@ void Replica::OnStatusChange(const raft::CoreStatus& status) {
 }
 
 void Replica::SetMembers(const raft::Members& members) {
-  core_.SetLease(absl::ToInt64Nanoseconds(LeaderLease::LengthFor(members, *peers_)));
+  core_.SetLeaderLease(absl::ToInt64Nanoseconds(LeaderLease::LengthFor(members, *peers_)));
   peers_->SetMembers(members);
 }
 

@@ -1703,7 +1703,7 @@ BareCluster Leased() {
   Options options;
   options.lease_reads = true;
   BareCluster cluster = Led(options);
-  cluster.core(1).SetLease(100);
+  cluster.core(1).SetLeaderLease(100);
   cluster.core(1).SetTime(1000);
   cluster.Tick(1);
   cluster.core(1).SetTime(1050);
@@ -1713,7 +1713,7 @@ BareCluster Leased() {
 
 TEST_CASE("91 a lease counts from the heartbeat that a majority answered") {
   BareCluster cluster = Leased();
-  REQUIRE(cluster.core(1).lease_end() == 1100);
+  REQUIRE(cluster.core(1).leader_lease_end() == 1100);
   cluster.core(1).SetTime(1099);
   cluster.Read(1, 7);
   CHECK(cluster.record(1).reads.back() == ReadGrant{.id = 7, .index = 2});
@@ -1724,29 +1724,29 @@ TEST_CASE("91 a lease counts from the heartbeat that a majority answered") {
   CHECK(cluster.CountOnNetwork({.from = 1, .kind = "heartbeat"}) == 2);
   // An answer to an earlier heartbeat is no news.
   Hear(cluster, 2, 1, 2, HeartbeatReply{.round = 1, .flow = Flow::kOpen});
-  CHECK(cluster.core(1).lease_end() == 1100);
+  CHECK(cluster.core(1).leader_lease_end() == 1100);
   cluster.Settle();
   CHECK(cluster.record(1).reads.back().id == 8);
-  CHECK(cluster.core(1).lease_end() == 1200);
+  CHECK(cluster.core(1).leader_lease_end() == 1200);
 }
 
 TEST_CASE("92 a leader that asks for an election, or gets new members, loses its lease") {
   BareCluster cluster = Leased();
   CHECK(cluster.Change(1, {.targets = {{.id = 4, .fate = MemberFate::kVoter, .record = {}}}})
             .refusal == ChangeRefusal::kNone);
-  CHECK(cluster.core(1).lease_end() == 0);
+  CHECK(cluster.core(1).leader_lease_end() == 0);
 
   cluster = Leased();
   CHECK(cluster.Transfer(1, 2) == TransferRefusal::kNone);
   cluster.DropAll({});
-  CHECK(cluster.core(1).lease_end() == 0);
+  CHECK(cluster.core(1).leader_lease_end() == 0);
   cluster.Tick(1, 12);  // The transfer has failed.
   cluster.DropAll({.kind = "timeout-now"});
   REQUIRE(cluster.core(1).status().successor == 0);
   cluster.Tick(1);
   cluster.Settle();
   REQUIRE(cluster.core(1).status().role == Role::kLeader);
-  CHECK(cluster.core(1).lease_end() == 0);
+  CHECK(cluster.core(1).leader_lease_end() == 0);
 }
 
 TEST_CASE(

@@ -22,7 +22,7 @@ class LeaseStory : public Story {
         old(Leader()) {
     REQUIRE(IsDone(Put(old, "k", "old")));
     RunFor(kSecond);
-    REQUIRE(old.core().lease_end() > 0);
+    REQUIRE(old.core().leader_lease_end() > 0);
   }
 
   // Drops all messages of this type until Release, and keeps the first one.
@@ -93,7 +93,7 @@ TEST_CASE("the voter with the shortest election timeout decides the length of a 
     story.cluster().Start(*follower);
     story.RunFor(2 * kSecond);
   }
-  REQUIRE(story.old.core().lease_end() > 0);
+  REQUIRE(story.old.core().leader_lease_end() > 0);
   story.old.process->runtime->Pause();
   story.cluster().Isolate(story.old);
   story.CheckOldLeaderIsNotStale();
@@ -106,9 +106,9 @@ TEST_CASE("there is no lease while a voter does not state its election timeout")
   story.cluster().Crash(voter);
   story.cluster().Start(voter);
   story.RunFor(2 * kSecond);
-  const raft::Time end = story.old.core().lease_end();
+  const raft::Time end = story.old.core().leader_lease_end();
   story.RunFor(kSecond);
-  CHECK(story.old.core().lease_end() == end);  // It is not extended any more.
+  CHECK(story.old.core().leader_lease_end() == end);  // It is not extended any more.
   CHECK(story.Get(story.old, "k") == "old");
 }
 
@@ -122,7 +122,7 @@ TEST_CASE("a new leader has no lease before it has committed an entry of its ter
       [&] { return others[0]->replica().leading() || others[1]->replica().leading(); },
       20 * kSecond);
   story.RunFor(500 * kMillisecond);  // Its heartbeats are answered.
-  for (const Host* host : others) CHECK(host->core().lease_end() == 0);
+  for (const Host* host : others) CHECK(host->core().leader_lease_end() == 0);
 }
 
 TEST_CASE("late replies to heartbeats give no lease") {

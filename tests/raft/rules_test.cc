@@ -1749,6 +1749,26 @@ TEST_CASE("92 a leader that asks for an election, or gets new members, loses its
   CHECK(cluster.core(1).leader_lease_end() == 0);
 }
 
+TEST_CASE("92 in a joint configuration, the leader lease needs the old and the new majority") {
+  // The old voters are 1, 2 and 3; the new ones are 1, 4 and 5.
+  for (const auto& [first, second] : {std::pair<MemberId, MemberId>{2, 4}, {4, 2}}) {
+    BareCluster cluster = Leased();
+    REQUIRE(cluster
+                .Change(1, {.targets = {{.id = 2, .fate = MemberFate::kRemoved, .record = {}},
+                                        {.id = 3, .fate = MemberFate::kRemoved, .record = {}},
+                                        {.id = 4, .fate = MemberFate::kVoter, .record = {}},
+                                        {.id = 5, .fate = MemberFate::kVoter, .record = {}}}})
+                .joint);
+    cluster.Tick(1);
+    const HeartbeatReply reply{.round =
+                                   std::get<Heartbeat>(cluster.network().back().message).round};
+    Hear(cluster, first, 1, 2, reply);
+    CHECK(cluster.core(1).leader_lease_end() == 0);
+    Hear(cluster, second, 1, 2, reply);
+    CHECK(cluster.core(1).leader_lease_end() == 1150);
+  }
+}
+
 TEST_CASE(
     "93 followers learn of a commit with the next append, or later, or at once if one waits") {
   Options options;

@@ -81,7 +81,7 @@ bool WantsBefore(const Progress& follower, Index index) {
 bool Output::empty() const {
   return messages.empty() && !write && committed.empty() && reads.empty() &&
          dropped_reads.empty() && need_snapshot.empty() && !release && !keep && fetches.empty() &&
-         !adopt && refused_snapshots.empty() && !drop && !status;
+         !adopt && refused_snapshots.empty() && !drop && !status && !lost;
 }
 
 Core::Core(MemberId self, const Options& options, StoredState stored, uint64_t seed)
@@ -333,6 +333,7 @@ Output Core::TakeOutput() {
   ForgetOldEntries(output);
   TakeWrite(output);
   TakeCommitted(output);
+  output.lost = std::exchange(lost_, {});
   output.messages = std::exchange(messages_, {});
   output.reads = std::exchange(grants_, {});
   output.dropped_reads = std::exchange(dropped_reads_, {});

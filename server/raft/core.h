@@ -119,8 +119,17 @@ struct Fetch {
   uint64_t bytes_max = 0;
 };
 
+// The leader knows that this member acknowledged an entry past the end of its log.
+struct LostEntries {
+  MemberId leader = 0;
+  Index acknowledged = 0;
+};
+
 // The actions that a Core requests from its shell. An empty field requests nothing.
 struct Output {
+  // This disk is an old copy, or lost synced data. End the process before you do anything else.
+  std::optional<LostEntries> lost;
+
   // Send these at once, in any order. The protocol tolerates their loss.
   std::vector<Envelope> messages;
 
@@ -466,6 +475,7 @@ class Core {
   std::vector<MemberId> need_snapshot_;
   std::vector<Fetch> fetches_;
   std::vector<SnapshotOffer> refused_snapshots_;
+  std::optional<LostEntries> lost_;
   CoreStatus status_;
   bool status_changed_ = true;
   uint64_t status_members_version_ = 0;

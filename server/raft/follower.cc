@@ -84,10 +84,10 @@ void Core::SetFlow(Flow flow) {
 void Core::On(MemberId from, const Heartbeat& heartbeat) {
   HearLeader(from);
   if (!adopting_) {
-    KV_CHECK(heartbeat.commit <= log_.last_index(),
-             "this member lost log entries that it had acknowledged: its log ends at entry " +
-                 std::to_string(log_.last_index()) + ", but it acknowledged entry " +
-                 std::to_string(heartbeat.commit));
+    if (heartbeat.commit > log_.last_index()) {
+      lost_ = {.leader = from, .acknowledged = heartbeat.commit};
+      return;
+    }
     CommitThrough(heartbeat.commit);
   }
   if (heartbeat.round > 0) {

@@ -340,6 +340,14 @@ void Replica::RequestWakeUp() {
 }
 
 void Replica::HandleOutput(raft::Output&& output) {
+  // Handshakes usually find this first, but what they know may be one tick old.
+  if (output.lost) {
+    const PeerKnowledge known{.by = output.lost->leader, .acknowledged = output.lost->acknowledged};
+    parts_.fatal(fmt::format(
+        "this disk is older than what its member acknowledged: {}; the member must join the "
+        "cluster again with an empty data directory",
+        StaleEvidence(known, core_.log().last_index(), self_.boot_epoch)));
+  }
   leader_lease_->Publish(core_);
   // The write and the committed entries come first, so that their loops work during the rest.
   if (output.write) Write(*std::move(output.write));

@@ -92,6 +92,7 @@ void BareMember::Crash() {
 
 Output BareMember::Take() {
   Output output = core_->TakeOutput();
+  KV_CHECK(!output.lost, "the member lost log entries that it had acknowledged");
   if (output.write) writing_.push_back(*output.write);
   committed_.insert(committed_.end(), output.committed.begin(), output.committed.end());
   if (output.adopt) {

@@ -194,6 +194,9 @@ NodeConfig Cluster::ConfigOf(const Host& host, Process* process) {
     if (std::this_thread::get_id() != thread) return;
     Host& ending = this->host(number);
     ending.refusal = sentence;
+    if (ending.refusal.find("must join the cluster again") != std::string::npos && !ending.rotten) {
+      FailRun(fmt::format("{} ended although its disk is intact: {}", ending.name, ending.refusal));
+    }
     if (tracing()) Note(&ending, fmt::format("ends: {}", sentence));
     scheduler_.After(0, [this, number, life = process->number] {
       Host& dying = this->host(number);

@@ -814,7 +814,8 @@ TEST_CASE("a follower with a wiped disk returns under its old address as a new m
 
 // Returns a follower that was restarted with an old copy of its disk and has found that it is too
 // old. `since` runs after the copy was made and the follower was stopped.
-Host& PutBackOldDisk(Story& story, const std::function<void(Host& old)>& since) {
+Host& PutBackOldDisk(Story& story, const std::function<void(Host& old)>& since,
+                     Time restore = kSecond) {
   Host& old = story.Follower();
   story.PutMany(story.Leader(), 10);
   story.AwaitCaughtUp(old);
@@ -824,7 +825,7 @@ Host& PutBackOldDisk(Story& story, const std::function<void(Host& old)>& since) 
   story.PutMany(story.Leader(), 10);
   story.AwaitCaughtUp(old);
   story.cluster().Crash(old);
-  story.RunFor(kSecond);  // A restore takes time. The leader notices the lost connection.
+  story.RunFor(restore);
   since(old);
   story.cluster().PutBack(old, std::move(copy));
   story.cluster().Start(old);
@@ -854,6 +855,13 @@ TEST_CASE("the leader detects an old copy of a disk, and the member stays out") 
   CHECK(!Story::IsDone(story.operation(lonely)));
   story.cluster().Start(other);
   CHECK(Story::IsDone(story.Put(story.Leader(), "k", "x")));
+  story.CheckHistory();
+}
+
+TEST_CASE("an old copy of a disk is detected before the leader notices the lost connection") {
+  Story story(3);
+  PutBackOldDisk(story, [](Host&) {}, /*restore=*/0);
+  CHECK(Story::IsDone(story.Put(story.Leader(), "k", "v")));
   story.CheckHistory();
 }
 

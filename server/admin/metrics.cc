@@ -2,7 +2,6 @@
 
 #include <dirent.h>
 #include <fmt/format.h>
-#include <prometheus/collectable.h>
 #include <prometheus/counter.h>
 #include <prometheus/family.h>
 #include <prometheus/gauge.h>
@@ -12,16 +11,17 @@
 #include <sys/resource.h>
 #include <unistd.h>
 
+#include <algorithm>
 #include <array>
 #include <atomic>
-#include <charconv>
 #include <fstream>
 #include <map>
-#include <mutex>
 #include <string>
 #include <utility>
 
 #include "absl/base/thread_annotations.h"
+#include "absl/strings/numbers.h"
+#include "absl/strings/str_split.h"
 #include "base/mutex.h"
 #include "base/version.h"
 #include "server/http/server.h"
@@ -73,17 +73,32 @@ constexpr std::array<std::string_view, 17> kCodes = {
 
 std::string Hex(uint64_t id) { return fmt::format("{:x}", id); }
 
-MetricFamily One(std::string name, std::string help, MetricType type, double value,
-                 std::vector<ClientMetric::Label> labels = {}) {
-  ClientMetric metric;
-  metric.label = std::move(labels);
-  if (type == MetricType::Counter) {
-    metric.counter.value = value;
-  } else {
-    metric.gauge.value = value;
+// The metrics that are computed for each scrape.
+class MetricsPage {
+ public:
+  using Labels = std::vector<ClientMetric::Label>;
+
+  explicit MetricsPage(std::vector<MetricFamily> families) : families_(std::move(families)) {}
+
+  void AddGauge(const char* name, const char* help, auto value, Labels labels = {}) {
+    Add(name, help, MetricType::Gauge, std::move(labels)).gauge.value = static_cast<double>(value);
   }
-  return {std::move(name), std::move(help), type, {std::move(metric)}};
-}
+  void AddCounter(const char* name, const char* help, auto value, Labels labels = {}) {
+    Add(name, help, MetricType::Counter, std::move(labels)).counter.value =
+        static_cast<double>(value);
+  }
+  std::string Text() const { return prometheus::TextSerializer().Serialize(families_); }
+
+ private:
+  ClientMetric& Add(const char* name, const char* help, MetricType type, Labels labels) {
+    auto family = std::ranges::find(families_, name, &MetricFamily::name);
+    if (family == families_.end()) family = families_.insert(family, {name, help, type, {}});
+    family->metric.emplace_back().label = std::move(labels);
+    return family->metric.back();
+  }
+
+  std::vector<MetricFamily> families_;
+};
 
 size_t CountOpenFiles() {
   DIR* directory = opendir("/proc/self/fd");
@@ -104,116 +119,98 @@ double BootTime() {
   return 0;
 }
 
-// The fields of /proc/self/stat after the command's name. The first is field 3 in proc(5).
-std::vector<std::string> ProcessStat() {
-  std::ifstream file("/proc/self/stat");
+// A number of /proc/self/stat, counted from 1 as in proc(5). 0 if it cannot be read.
+double ProcessStat(size_t field) {
   std::string line;
-  std::getline(file, line);
-  std::vector<std::string> fields;
-  size_t at = line.rfind(')');
-  while (at != std::string::npos && at + 1 < line.size()) {
-    const size_t begin = line.find_first_not_of(' ', at + 1);
-    if (begin == std::string::npos) break;
-    at = line.find(' ', begin);
-    fields.push_back(line.substr(begin, at == std::string::npos ? at : at - begin));
-  }
-  return fields;
-}
-
-double Number(const std::vector<std::string>& fields, size_t field) {
+  std::getline(std::ifstream("/proc/self/stat"), line);
+  // Field 2 is the name of the command in parentheses. It may contain spaces.
+  const std::vector<std::string> fields = absl::StrSplit(line.substr(line.rfind(')') + 1), ' ');
   double value = 0;
-  if (field < fields.size()) {
-    std::from_chars(fields[field].data(), fields[field].data() + fields[field].size(), value);
-  }
-  return value;
+  return field - 2 < fields.size() && absl::SimpleAtod(fields[field - 2], &value) ? value : 0;
 }
 
-void AddProcess(std::vector<MetricFamily>* page) {
-  const std::vector<std::string> stat = ProcessStat();
+void AddProcess(MetricsPage& page) {
   const auto ticks = static_cast<double>(sysconf(_SC_CLK_TCK));
-
-  const auto files = static_cast<double>(CountOpenFiles());
+  const size_t files = CountOpenFiles();
   rlimit limit{};
   getrlimit(RLIMIT_NOFILE, &limit);
-  const auto files_max = static_cast<double>(limit.rlim_cur);
-  const auto gauge = MetricType::Gauge;
-  page->push_back(One("process_cpu_seconds_total", "CPU time of the process, user and system.",
-                      MetricType::Counter, (Number(stat, 11) + Number(stat, 12)) / ticks));
-  page->push_back(One("process_start_time_seconds",
-                      "Start time of the process in seconds since the epoch.", gauge,
-                      BootTime() + Number(stat, 19) / ticks));
-  page->push_back(
-      One("process_virtual_memory_bytes", "Address space in use.", gauge, Number(stat, 20)));
-  page->push_back(One("process_resident_memory_bytes", "Memory in use.", gauge,
-                      static_cast<double>(ResidentBytes())));
-  page->push_back(One("process_open_fds", "Open file descriptors.", gauge, files));
-  page->push_back(One("process_max_fds", "Limit of open file descriptors.", gauge, files_max));
-  page->push_back(One("kvd_descriptor_shortages_total",
-                      "New connections that found too many files and connections open.",
-                      MetricType::Counter, static_cast<double>(DescriptorShortages())));
-  page->push_back(One("os_fd_used", "Open file descriptors.", gauge, files));
-  page->push_back(One("os_fd_limit", "Limit of open file descriptors.", gauge, files_max));
+  page.AddCounter("process_cpu_seconds_total", "CPU time of the process, user and system.",
+                  (ProcessStat(14) + ProcessStat(15)) / ticks);
+  page.AddGauge("process_start_time_seconds",
+                "Start time of the process in seconds since the epoch.",
+                BootTime() + ProcessStat(22) / ticks);
+  page.AddGauge("process_virtual_memory_bytes", "Address space in use.", ProcessStat(23));
+  page.AddGauge("process_resident_memory_bytes", "Memory in use.", ResidentBytes());
+  page.AddGauge("process_open_fds", "Open file descriptors.", files);
+  page.AddGauge("process_max_fds", "Limit of open file descriptors.", limit.rlim_cur);
+  page.AddCounter("kvd_descriptor_shortages_total",
+                  "New connections that found too many files and connections open.",
+                  DescriptorShortages());
+  page.AddGauge("os_fd_used", "Open file descriptors.", files);
+  page.AddGauge("os_fd_limit", "Limit of open file descriptors.", limit.rlim_cur);
 }
 
-void AddGauges(const Gauges& g, std::vector<MetricFamily>* page) {
-  const auto gauge = [page](std::string name, std::string help, double value) {
-    page->push_back(One(std::move(name), std::move(help), MetricType::Gauge, value));
-  };
+void AddVersions(MetricsPage& page) {
+  page.AddGauge("etcd_server_version", "The etcd version whose API this member speaks, as a label.",
+                1, {{"server_version", std::string(kApiVersion)}});
+  page.AddGauge("etcd_cluster_version",
+                "The etcd version whose API this cluster speaks, as a label.", 1,
+                {{"cluster_version", std::string(kApiMinorVersion)}});
+  page.AddGauge("kvd_build_info", "This build of kvd, as a label.", 1,
+                {{"version", std::string(kKvdVersion)}});
+}
+
+void AddGauges(const Gauges& g, MetricsPage& page) {
   const raft::CoreStatus& core = g.replica.core;
-  const auto number = [](auto value) { return static_cast<double>(value); };
-  gauge("etcd_server_has_leader", "1 if a leader is known.", core.leader != 0 ? 1 : 0);
-  gauge("etcd_server_is_leader", "1 if this member is the leader.",
-        core.leader != 0 && core.leader == g.member_id ? 1 : 0);
-  gauge("etcd_server_is_learner", "1 if this member is a learner.", g.learner ? 1 : 0);
-  page->push_back(One("etcd_server_id", "The member's id, as a label.", MetricType::Gauge, 1,
-                      {{"server_id", Hex(g.member_id)}}));
-  gauge("etcd_server_proposals_committed_total", "Index of the last committed entry.",
-        number(g.replica.commit));
-  gauge("etcd_server_proposals_applied_total", "Index of the last applied entry.",
-        number(g.replica.applied.index));
-  gauge("etcd_server_proposals_pending", "Proposals waiting to be committed and applied.",
-        number(g.replica.proposals_pending));
-  gauge("etcd_server_quota_backend_bytes",
-        "Maximum size of the data: the quota or what the disk allows, whichever is less.",
-        number(g.db_bytes_max));
-  gauge("etcd_mvcc_db_total_size_in_bytes",
-        "Size of the data: keys with their values and old versions.", number(g.db_bytes));
-  gauge("etcd_mvcc_db_total_size_in_use_in_bytes",
-        "The same. There is nothing that a defragmentation would free.", number(g.db_bytes));
-  gauge("kvd_storage_state_file_bytes",
-        "Size of the files that hold the data, with what is deleted and not cleaned up yet.",
-        number(g.db_file_bytes));
-  gauge("etcd_debugging_mvcc_current_revision", "Current revision of the store.",
-        number(g.revision));
-  gauge("etcd_debugging_mvcc_compact_revision", "Revision that the store is compacted to.",
-        number(g.compact_revision));
-  gauge("etcd_debugging_mvcc_watch_stream_total", "Open watch streams.", number(g.watch.streams));
-  gauge("etcd_debugging_mvcc_watcher_total", "Open watches.", number(g.watch.watchers));
-  gauge("etcd_debugging_mvcc_slow_watcher_total",
-        "Watches that lag behind or whose client does not read.", number(g.watch.slow));
-  gauge("etcd_debugging_mvcc_pending_events_total", "Events not yet processed by the watch hub.",
-        number(g.watch.unheard));
-  page->push_back(One("etcd_debugging_mvcc_events_total", "Events sent to watchers.",
-                      MetricType::Counter, number(g.watch.told)));
-  gauge("kvd_raft_term", "The current term.", number(core.term));
-  gauge("kvd_raft_last_index", "Index of the last entry in the log.", number(g.replica.last.index));
-  gauge("kvd_raft_durable_index", "Index of the last entry synced to this member's disk.",
-        number(g.replica.stable_index));
-  gauge("kvd_raft_log_bytes", "Size of the log kept in memory.", number(g.replica.log_bytes));
-  MetricFamily memory = {
-      "kvd_memory_bytes", "What the process uses memory for.", MetricType::Gauge, {}};
+  page.AddGauge("etcd_server_has_leader", "1 if a leader is known.", core.leader != 0 ? 1 : 0);
+  page.AddGauge("etcd_server_is_leader", "1 if this member is the leader.",
+                core.leader != 0 && core.leader == g.member_id ? 1 : 0);
+  page.AddGauge("etcd_server_is_learner", "1 if this member is a learner.", g.learner ? 1 : 0);
+  page.AddGauge("etcd_server_id", "The member's id, as a label.", 1,
+                {{"server_id", Hex(g.member_id)}});
+  page.AddGauge("etcd_server_proposals_committed_total", "Index of the last committed entry.",
+                g.replica.commit);
+  page.AddGauge("etcd_server_proposals_applied_total", "Index of the last applied entry.",
+                g.replica.applied.index);
+  page.AddGauge("etcd_server_proposals_pending", "Proposals waiting to be committed and applied.",
+                g.replica.proposals_pending);
+  page.AddGauge("etcd_server_quota_backend_bytes",
+                "Maximum size of the data: the quota or what the disk allows, whichever is less.",
+                g.db_bytes_max);
+  page.AddGauge("etcd_mvcc_db_total_size_in_bytes",
+                "Size of the data: keys with their values and old versions.", g.db_bytes);
+  page.AddGauge("etcd_mvcc_db_total_size_in_use_in_bytes",
+                "The same. There is nothing that a defragmentation would free.", g.db_bytes);
+  page.AddGauge(
+      "kvd_storage_state_file_bytes",
+      "Size of the files that hold the data, with what is deleted and not cleaned up yet.",
+      g.db_file_bytes);
+  page.AddGauge("etcd_debugging_mvcc_current_revision", "Current revision of the store.",
+                g.revision);
+  page.AddGauge("etcd_debugging_mvcc_compact_revision", "Revision that the store is compacted to.",
+                g.compact_revision);
+  page.AddGauge("etcd_debugging_mvcc_watch_stream_total", "Open watch streams.", g.watch.streams);
+  page.AddGauge("etcd_debugging_mvcc_watcher_total", "Open watches.", g.watch.watchers);
+  page.AddGauge("etcd_debugging_mvcc_slow_watcher_total",
+                "Watches that lag behind or whose client does not read.", g.watch.slow);
+  page.AddGauge("etcd_debugging_mvcc_pending_events_total",
+                "Events not yet processed by the watch hub.", g.watch.unheard);
+  page.AddCounter("etcd_debugging_mvcc_events_total", "Events sent to watchers.", g.watch.told);
+  page.AddGauge("kvd_raft_term", "The current term.", core.term);
+  page.AddGauge("kvd_raft_last_index", "Index of the last entry in the log.", g.replica.last.index);
+  page.AddGauge("kvd_raft_durable_index", "Index of the last entry synced to this member's disk.",
+                g.replica.stable_index);
+  page.AddGauge("kvd_raft_log_bytes", "Size of the log kept in memory.", g.replica.log_bytes);
   for (const auto& [use, bytes] :
        {std::pair{"log", g.replica.log_bytes + g.replica.log_buffer_bytes},
         {"write_buffers", g.db_memory.write_buffers},
         {"caches", g.db_memory.caches},
         {"clients", g.client_bytes}}) {
-    memory.metric.push_back(
-        std::move(One({}, {}, MetricType::Gauge, number(bytes), {{"use", use}}).metric.front()));
+    page.AddGauge("kvd_memory_bytes", "What the process uses memory for.", bytes, {{"use", use}});
   }
-  page->push_back(std::move(memory));
-  gauge("kvd_inflight_bytes", "Bytes of proposals in progress.", number(g.replica.inflight_bytes));
-  gauge("kvd_leaderless_seconds", "Seconds since this member last knew a leader.",
-        absl::ToDoubleSeconds(g.replica.leaderless));
+  page.AddGauge("kvd_inflight_bytes", "Bytes of proposals in progress.", g.replica.inflight_bytes);
+  page.AddGauge("kvd_leaderless_seconds", "Seconds since this member last knew a leader.",
+                absl::ToDoubleSeconds(g.replica.leaderless));
 }
 
 // The connections to a peer.
@@ -222,47 +219,34 @@ struct PeerConnection {
   uint64_t lost = 0;  // How often it broke.
 };
 
-void AddPeers(const Gauges& g, const std::map<MemberId, PeerConnection>& peers,
-              std::vector<MetricFamily>* page) {
-  MetricFamily known = {
-      "etcd_network_known_peers", "Members of the cluster.", MetricType::Gauge, {}};
-  MetricFamily active = {
-      "etcd_network_active_peers", "1 if this member is connected to the peer.", known.type, {}};
-  MetricFamily lost = {"etcd_network_disconnected_peers_total",
-                       "Lost connections to a peer.",
-                       MetricType::Counter,
-                       {}};
-  const auto add = [&g](MetricFamily& family, MemberId peer, double value) {
-    MetricFamily one =
-        One({}, {}, family.type, value, {{"Local", Hex(g.member_id)}, {"Remote", Hex(peer)}});
-    family.metric.push_back(std::move(one.metric.front()));
-  };
+void AddPeers(const Gauges& g, std::map<MemberId, PeerConnection> peers, MetricsPage& page) {
   for (const MemberId member : g.replica.core.members.All()) {
-    add(known, member, 1);
+    const MetricsPage::Labels labels = {{"Local", Hex(g.member_id)}, {"Remote", Hex(member)}};
+    page.AddGauge("etcd_network_known_peers", "Members of the cluster.", 1, labels);
     if (member == g.member_id) continue;
-    const auto peer = peers.find(member);
-    const PeerConnection connection = peer == peers.end() ? PeerConnection() : peer->second;
-    add(active, member, connection.active ? 1 : 0);
-    add(lost, member, static_cast<double>(connection.lost));
+    page.AddGauge("etcd_network_active_peers", "1 if this member is connected to the peer.",
+                  peers[member].active, labels);
+    page.AddCounter("etcd_network_disconnected_peers_total", "Lost connections to a peer.",
+                    peers[member].lost, labels);
   }
-  for (MetricFamily* family : {&known, &active, &lost}) page->push_back(std::move(*family));
 }
 
 // A counter or histogram for each peer, made when the peer is first met.
 template <typename Metric>
 class PerPeer {
  public:
-  template <typename... Args>
-  Metric& Of(Family<Metric>& family, const char* label, MemberId id, const Args&... args) {
+  PerPeer(const char* label, Family<Metric>& family) : label_(label), family_(family) {}
+
+  Metric& Of(MemberId id, const auto&... buckets) {
     MutexLock lock(mutex_);
-    auto at = metrics_.find(id);
-    if (at == metrics_.end()) {
-      at = metrics_.emplace(id, &family.Add({{label, Hex(id)}}, args...)).first;
-    }
-    return *at->second;
+    Metric*& metric = metrics_[id];
+    if (metric == nullptr) metric = &family_.Add({{label_, Hex(id)}}, buckets...);
+    return *metric;
   }
 
  private:
+  const char* const label_;
+  Family<Metric>& family_;
   Mutex mutex_;
   std::map<MemberId, Metric*> metrics_ ABSL_GUARDED_BY(mutex_);
 };
@@ -270,8 +254,7 @@ class PerPeer {
 }  // namespace
 
 uint64_t ResidentBytes() {
-  return static_cast<uint64_t>(Number(ProcessStat(), 21)) *
-         static_cast<uint64_t>(sysconf(_SC_PAGESIZE));
+  return static_cast<uint64_t>(ProcessStat(24)) * static_cast<uint64_t>(sysconf(_SC_PAGESIZE));
 }
 
 // The registry owns all metrics. Families are created at once, their metrics when a label first
@@ -326,21 +309,17 @@ struct Metrics::State {
                                              "Duration of installing a snapshot from the leader.")
                                     .Add({}, Doubling(0.1, 14));
 
-  Family<Counter>& peer_sent =
-      NewCounter("etcd_network_peer_sent_bytes_total", "Bytes sent to a peer.");
-  Family<Counter>& peer_received =
-      NewCounter("etcd_network_peer_received_bytes_total", "Bytes received from a peer.");
-  Family<Counter>& peer_failed = NewCounter("etcd_network_peer_sent_failures_total",
-                                            "Messages that could not be sent to a peer.");
-  Family<Counter>& peer_receive_failed =
-      NewCounter("etcd_network_peer_received_failures_total", "Malformed messages from a peer.");
-  Family<Histogram>& peer_took =
-      NewHistogram("etcd_network_peer_round_trip_time_seconds", "Round-trip time to a peer.");
-  PerPeer<Counter> peers_sent;
-  PerPeer<Counter> peers_received;
-  PerPeer<Counter> peers_failed;
-  PerPeer<Counter> peers_receive_failed;
-  PerPeer<Histogram> peers_took;
+  PerPeer<Counter> peer_sent{
+      "To", NewCounter("etcd_network_peer_sent_bytes_total", "Bytes sent to a peer.")};
+  PerPeer<Counter> peer_received{
+      "From", NewCounter("etcd_network_peer_received_bytes_total", "Bytes received from a peer.")};
+  PerPeer<Counter> peer_send_failed{"To", NewCounter("etcd_network_peer_sent_failures_total",
+                                                     "Messages that could not be sent to a peer.")};
+  PerPeer<Counter> peer_receive_failed{
+      "From",
+      NewCounter("etcd_network_peer_received_failures_total", "Malformed messages from a peer.")};
+  PerPeer<Histogram> peer_took{"To", NewHistogram("etcd_network_peer_round_trip_time_seconds",
+                                                  "Round-trip time to a peer.")};
 
   Family<prometheus::Gauge>& certificate_days =
       prometheus::BuildGauge()
@@ -385,28 +364,14 @@ struct Metrics::State {
   std::function<Gauges()> gauges ABSL_GUARDED_BY(gauges_mutex);
 };
 
-namespace {
-
-class CountedRpc final : public RpcMetrics {
+class Metrics::CountedRpc final : public RpcMetrics {
  public:
-  struct Families {
-    Family<Counter>& started;
-    Family<Counter>& handled;
-    Family<Counter>& received;
-    Family<Counter>& sent;
-    Family<Histogram>& took;
-    Counter& received_bytes;
-    Counter& sent_bytes;
-  };
-  CountedRpc(Families families, prometheus::Labels labels)
-      : handled_family_(families.handled),
-        took_family_(families.took),
+  CountedRpc(State* state, prometheus::Labels labels)
+      : state_(state),
         labels_(std::move(labels)),
-        started_(families.started.Add(labels_)),
-        received_(families.received.Add(labels_)),
-        sent_(families.sent.Add(labels_)),
-        received_bytes_(families.received_bytes),
-        sent_bytes_(families.sent_bytes) {}
+        started_(state->rpc_started.Add(labels_)),
+        received_(state->rpc_received.Add(labels_)),
+        sent_(state->rpc_sent.Add(labels_)) {}
 
   void Started() override { started_.Increment(); }
 
@@ -416,13 +381,13 @@ class CountedRpc final : public RpcMetrics {
     if (counter == nullptr) {
       prometheus::Labels labels = labels_;
       labels["grpc_code"] = std::string(kCodes[index]);
-      counter = &handled_family_.Add(labels);  // The same one for the same labels.
+      counter = &state_->rpc_handled.Add(labels);  // The same one for the same labels.
       handled_[index].store(counter, std::memory_order_release);
     }
     counter->Increment();
     Histogram* histogram = took_.load(std::memory_order_acquire);
     if (histogram == nullptr) {
-      histogram = &took_family_.Add(labels_, RpcBuckets());
+      histogram = &state_->rpc_took.Add(labels_, RpcBuckets());
       took_.store(histogram, std::memory_order_release);
     }
     histogram->Observe(absl::ToDoubleSeconds(took));
@@ -430,49 +395,24 @@ class CountedRpc final : public RpcMetrics {
 
   void Received(size_t bytes) override {
     received_.Increment();
-    received_bytes_.Increment(static_cast<double>(bytes));
+    state_->client_received_bytes.Increment(static_cast<double>(bytes));
   }
   void Sent(size_t bytes) override {
     sent_.Increment();
-    sent_bytes_.Increment(static_cast<double>(bytes));
+    state_->client_sent_bytes.Increment(static_cast<double>(bytes));
   }
 
  private:
-  Family<Counter>& handled_family_;
-  Family<Histogram>& took_family_;
+  State* const state_;
   const prometheus::Labels labels_;
   Counter& started_;
   Counter& received_;
   Counter& sent_;
-  Counter& received_bytes_;
-  Counter& sent_bytes_;
   std::array<std::atomic<Counter*>, kCodes.size()> handled_{};
   std::atomic<Histogram*> took_ = nullptr;
 };
 
-}  // namespace
-
-Metrics::Metrics() : state_(std::make_unique<State>()) {
-  prometheus::BuildGauge()
-      .Name("etcd_server_version")
-      .Help("The etcd version whose API this member speaks, as a label.")
-      .Register(state_->registry)
-      .Add({{"server_version", std::string(kApiVersion)}})
-      .Set(1);
-  prometheus::BuildGauge()
-      .Name("etcd_cluster_version")
-      .Help("The etcd version whose API this cluster speaks, as a label.")
-      .Register(state_->registry)
-      .Add({{"cluster_version", std::string(kApiMinorVersion)}})
-      .Set(1);
-  prometheus::BuildGauge()
-      .Name("kvd_build_info")
-      .Help("This build of kvd, as a label.")
-      .Register(state_->registry)
-      .Add({{"version", std::string(kKvdVersion)}})
-      .Set(1);
-}
-
+Metrics::Metrics() : state_(std::make_unique<State>()) {}
 Metrics::~Metrics() = default;
 
 ReplicaMetrics Metrics::ForReplica() {
@@ -513,21 +453,16 @@ LeaseMetrics Metrics::ForLeases() {
 }
 
 void Metrics::PeerSent(MemberId to, size_t bytes) {
-  state_->peers_sent.Of(state_->peer_sent, "To", to).Increment(static_cast<double>(bytes));
+  state_->peer_sent.Of(to).Increment(static_cast<double>(bytes));
 }
 
 void Metrics::PeerReceived(MemberId from, size_t bytes) {
-  state_->peers_received.Of(state_->peer_received, "From", from)
-      .Increment(static_cast<double>(bytes));
+  state_->peer_received.Of(from).Increment(static_cast<double>(bytes));
 }
 
-void Metrics::PeerSendFailed(MemberId to) {
-  state_->peers_failed.Of(state_->peer_failed, "To", to).Increment();
-}
+void Metrics::PeerSendFailed(MemberId to) { state_->peer_send_failed.Of(to).Increment(); }
 
-void Metrics::PeerReceiveFailed(MemberId from) {
-  state_->peers_receive_failed.Of(state_->peer_receive_failed, "From", from).Increment();
-}
+void Metrics::PeerReceiveFailed(MemberId from) { state_->peer_receive_failed.Of(from).Increment(); }
 
 void Metrics::PeerConnected(MemberId peer, bool connected) {
   MutexLock lock(state_->connections_mutex);
@@ -537,8 +472,7 @@ void Metrics::PeerConnected(MemberId peer, bool connected) {
 }
 
 void Metrics::PeerRoundTrip(MemberId to, absl::Duration took) {
-  state_->peers_took.Of(state_->peer_took, "To", to, RoundTripBuckets())
-      .Observe(absl::ToDoubleSeconds(took));
+  state_->peer_took.Of(to, RoundTripBuckets()).Observe(absl::ToDoubleSeconds(took));
 }
 
 void Metrics::SetCertificateExpiry(const std::string& port, absl::Duration left) {
@@ -550,12 +484,9 @@ RpcMetrics* Metrics::ForRpc(std::string_view service, std::string_view method, R
   std::unique_ptr<RpcMetrics>& rpc = state_->rpcs[fmt::format("{}/{}", service, method)];
   if (rpc == nullptr) {
     rpc = std::make_unique<CountedRpc>(
-        CountedRpc::Families{state_->rpc_started, state_->rpc_handled, state_->rpc_received,
-                             state_->rpc_sent, state_->rpc_took, state_->client_received_bytes,
-                             state_->client_sent_bytes},
-        prometheus::Labels{{"grpc_service", std::string(service)},
-                           {"grpc_method", std::string(method)},
-                           {"grpc_type", std::string(ToString(type))}});
+        state_.get(), prometheus::Labels{{"grpc_service", std::string(service)},
+                                         {"grpc_method", std::string(method)},
+                                         {"grpc_type", std::string(ToString(type))}});
   }
   return rpc.get();
 }
@@ -587,7 +518,7 @@ void Metrics::CountProbe(std::string_view type, std::string_view name, bool ok) 
 void Metrics::CountHealth(bool ok) { (ok ? state_->health_good : state_->health_bad).Increment(); }
 
 std::string Metrics::Scrape() {
-  std::vector<MetricFamily> page = state_->registry.Collect();
+  MetricsPage page(state_->registry.Collect());
   std::map<MemberId, PeerConnection> connections;
   {
     MutexLock lock(state_->connections_mutex);
@@ -597,12 +528,13 @@ std::string Metrics::Scrape() {
     MutexLock lock(state_->gauges_mutex);
     if (state_->gauges) {
       const Gauges gauges = state_->gauges();
-      AddGauges(gauges, &page);
-      AddPeers(gauges, connections, &page);
+      AddGauges(gauges, page);
+      AddPeers(gauges, std::move(connections), page);
     }
   }
-  AddProcess(&page);
-  return prometheus::TextSerializer().Serialize(page);
+  AddVersions(page);
+  AddProcess(page);
+  return page.Text();
 }
 
 }  // namespace kv::api

@@ -79,6 +79,7 @@ class Metrics {
 
  private:
   struct State;
+  class CountedRpc;
   std::unique_ptr<State> state_;
 };
 

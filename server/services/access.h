@@ -1,5 +1,5 @@
-// The rights that a caller needs for each method of each service while users are enabled. A method
-// without a row does not compile. The rules are those of etcd 3.7.
+// For each method of each service: the rights that a caller needs while users are enabled, and the
+// members that serve it. A method without a row does not compile. The rules are those of etcd 3.7.
 #pragma once
 
 #include <array>
@@ -18,24 +18,31 @@ enum class Need {
   kRoot,                  // The role root.
 };
 
+enum class ServedBy {
+  kVoters,
+  kMembers,  // Learners too.
+  kProcess,  // In any state. Such a method is not etcd's, and ignores etcd's metadata.
+};
+
 struct AccessRule {
   std::string_view method;  // Service/Method, without the package.
   Need need;
   // If it is set, each call gets a line in the log (audit_log.h). {name} stands for that field of
   // the request. Never name a field that may contain a secret.
   std::string_view purpose = {};
+  ServedBy served_by = ServedBy::kVoters;
 };
 
 inline constexpr auto kAccessRules = std::to_array<AccessRule>({
-    {"KV/Range", Need::kRights},
+    {"KV/Range", Need::kRights, {}, ServedBy::kMembers},  // Learners serve only serializable reads.
     {"KV/RangeStream", Need::kRights},
     {"KV/Put", Need::kRights},  // Of etcdserverpb and of kvd.v1.
     {"KV/DeleteRange", Need::kRights},
     {"KV/Txn", Need::kRights},
     {"KV/Compact", Need::kRoot, "compact the history up to revision {revision}"},
-    {"KV/Get", Need::kRights},
+    {"KV/Get", Need::kRights, {}, ServedBy::kMembers},
     {"KV/Delete", Need::kRights},
-    {"KV/Scan", Need::kRights},
+    {"KV/Scan", Need::kRights, {}, ServedBy::kMembers},
     {"Watch/Watch", Need::kRightsForEachMessage},
 
     {"Lease/LeaseGrant", Need::kLogin},
@@ -59,17 +66,17 @@ inline constexpr auto kAccessRules = std::to_array<AccessRule>({
     {"Cluster/MemberUpdate", Need::kRoot, "move member {ID} to {peerURLs}"},
     {"Cluster/MemberPromote", Need::kRoot, "make member {ID} a voter"},
 
-    {"Maintenance/Status", Need::kLogin},
+    {"Maintenance/Status", Need::kLogin, {}, ServedBy::kMembers},
     // Root, except to list the alarms.
     {"Maintenance/Alarm", Need::kRights, "{action} the alarm {alarm} of member {memberID}"},
     {"Maintenance/Defragment", Need::kRoot},
     {"Maintenance/Hash", Need::kRoot},
     {"Maintenance/HashKV", Need::kRoot},
-    {"Maintenance/Snapshot", Need::kRoot, "download a backup"},
+    {"Maintenance/Snapshot", Need::kRoot, "download a backup", ServedBy::kMembers},
     {"Maintenance/MoveLeader", Need::kRoot, "make member {targetID} the leader"},
     {"Maintenance/Downgrade", Need::kRoot, "{action} a downgrade to version {version}"},
 
-    {"Auth/Authenticate", Need::kNothing},
+    {"Auth/Authenticate", Need::kNothing, {}, ServedBy::kMembers},
     {"Auth/AuthStatus", Need::kNothing},
     {"Auth/AuthEnable", Need::kRoot, "enable authentication"},
     {"Auth/AuthDisable", Need::kRoot, "disable authentication"},
@@ -90,13 +97,13 @@ inline constexpr auto kAccessRules = std::to_array<AccessRule>({
      "revoke from role {role} the permission on key {key} with range end {range_end}"},
 
     // A process that is not a member knows no users, and has its own rule (waiting_port.h).
-    {"Admin/NodeStatus", Need::kLogin},
-    {"Admin/RecoverPlan", Need::kRoot},
-    {"Admin/ForgetCluster", Need::kRoot, "give up cluster {cluster_id}"},
+    {"Admin/NodeStatus", Need::kLogin, {}, ServedBy::kProcess},
+    {"Admin/RecoverPlan", Need::kRoot, {}, ServedBy::kProcess},
+    {"Admin/ForgetCluster", Need::kRoot, "give up cluster {cluster_id}", ServedBy::kProcess},
 
-    {"Health/Check", Need::kNothing},
-    {"Health/Watch", Need::kNothing},
-    {"ServerReflection/ServerReflectionInfo", Need::kNothing},
+    {"Health/Check", Need::kNothing, {}, ServedBy::kProcess},
+    {"Health/Watch", Need::kNothing, {}, ServedBy::kProcess},
+    {"ServerReflection/ServerReflectionInfo", Need::kNothing, {}, ServedBy::kProcess},
 });
 
 // A method with its row, which the compiler looks up.
@@ -113,6 +120,7 @@ class Method {
   std::string_view service() const { return rule_.method.substr(0, rule_.method.find('/')); }
   std::string_view name() const { return rule_.method.substr(service().size() + 1); }
   Need need() const { return rule_.need; }
+  ServedBy served_by() const { return rule_.served_by; }
   std::string_view purpose() const { return rule_.purpose; }
 
  private:

@@ -129,8 +129,6 @@ void AuthService::FillHeader(pb::ResponseHeader* header) const {
 
 // A learner answers too, or no user could ask it for its status.
 void AuthService::Authenticate(const Call& call, pb::AuthenticateRequest request, LoggedIn done) {
-  absl::Status status = context_->Admit(call, ServiceContext::OnLearner::kServed);
-  if (!status.ok()) return std::move(done)(std::move(status));
   context_->CatchUp(
       OnLoop(handle_, [this, call, request = std::move(request),
                        done = std::move(done)](const absl::Status& caught_up) mutable {
@@ -226,8 +224,7 @@ void AuthService::ChangeWithHash(const Call& call, Kind kind, Request request, C
 
 // One change at a time, because each writes all users and roles again.
 void AuthService::Change(const Call& call, Kind kind, std::string body, Changed done) {
-  absl::Status status = context_->Admit(call, ServiceContext::OnLearner::kRefused);
-  if (status.ok()) status = CheckEntryBytes(body.size(), context_->options().request_bytes_max);
+  absl::Status status = CheckEntryBytes(body.size(), context_->options().request_bytes_max);
   if (!status.ok()) return std::move(done)(std::move(status));
   ProposeThrottled(context_, throttle_, call, kUsersBytesMax, EncodeCommand(kind, std::move(body)),
                    std::move(done));
@@ -235,8 +232,6 @@ void AuthService::Change(const Call& call, Kind kind, std::string body, Changed 
 
 template <typename Request, typename Response>
 void AuthService::Describe(const Call& call, Request request, Done<Response> done) {
-  absl::Status admitted = context_->Admit(call, ServiceContext::OnLearner::kRefused);
-  if (!admitted.ok()) return std::move(done)(std::move(admitted));
   context_->Read(call, ServiceContext::Consistency::kLinearizable,
                  OnLoop(handle_, [this, login = call.login, request = std::move(request),
                                   done = std::move(done)](absl::Status status) mutable {

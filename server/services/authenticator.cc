@@ -65,6 +65,12 @@ std::function<bool()> Authenticator::TokenEnded(const Call& call) const {
 
 RpcMethod Authenticator::Guard(const Method& rule, RpcMetrics* metrics, RpcMethod method) const {
   const Need need = rule.need();
+  method.start = [=, this, start = std::move(method.start)](auto call, std::string message) {
+    absl::Status status = context_->Admit(call->call(), rule.served_by());
+    if (status.ok()) return start(std::move(call), std::move(message));
+    if (need == Need::kRoot || !rule.purpose().empty()) audit_->Refused(call->call(), rule, status);
+    RefuseCall(*call, metrics, std::move(status));
+  };
   if (need == Need::kNothing) return method;
   auto start = std::make_shared<decltype(method.start)>(std::move(method.start));
   method.start = [this, rule, need, metrics, start](auto call, std::string message) {

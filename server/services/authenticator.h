@@ -23,7 +23,8 @@ class Authenticator {
   Authenticator(ServiceContext* context, auth::Tokens* tokens, AuditLog* audit)
       : context_(context), tokens_(tokens), audit_(audit) {}
 
-  // Returns a method that sets Call::login, and starts `method` if the caller has what it needs.
+  // Returns a method that sets Call::login, and starts `method` if the caller has what it needs
+  // and ServiceContext::Admit accepts the call.
   RpcMethod Guard(const Method& rule, RpcMetrics* metrics, RpcMethod method) const;
 
   // For a stream with many requests. Returns a function that tells whether the login has ended with

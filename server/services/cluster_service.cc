@@ -146,8 +146,6 @@ void ChangeMembers(ServiceContext* context, const Call& call, MembersCall::Plan 
 template <typename Response>
 void ChangeAndList(ServiceContext* context, const Call& call, MembersCall::Plan plan,
                    Done<Response> done) {
-  absl::Status admitted = context->Admit(call, ServiceContext::OnLearner::kRefused);
-  if (!admitted.ok()) return std::move(done)(std::move(admitted));
   ChangeMembers(context, call, std::move(plan),
                 [context, done = std::move(done)](absl::StatusOr<raft::Members> members) mutable {
                   if (!members.ok()) return std::move(done)(members.status());
@@ -159,8 +157,6 @@ void ChangeAndList(ServiceContext* context, const Call& call, MembersCall::Plan 
 
 void ClusterService::MemberList(const Call& call, MemberListRequest request,
                                 Done<MemberListResponse> done) {
-  absl::Status admitted = context_->Admit(call, ServiceContext::OnLearner::kRefused);
-  if (!admitted.ok()) return std::move(done)(std::move(admitted));
   context_->Read(
       call,
       request.linearizable() ? ServiceContext::Consistency::kLinearizable
@@ -173,8 +169,6 @@ void ClusterService::MemberList(const Call& call, MemberListRequest request,
 
 void ClusterService::MemberAdd(const Call& call, MemberAddRequest request,
                                Done<MemberAddResponse> done) {
-  absl::Status status = context_->Admit(call, ServiceContext::OnLearner::kRefused);
-  if (!status.ok()) return std::move(done)(std::move(status));
   auto urls = CheckPeerUrls({request.peerurls().begin(), request.peerurls().end()});
   if (!urls.ok()) return std::move(done)(urls.status());
   NewMember added{.peer_urls = *std::move(urls), .learner = request.islearner()};

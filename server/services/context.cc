@@ -32,10 +32,9 @@ ServiceContext::ServiceContext(const Options& options, const Services::Parts& pa
              options.quota_bytes),
       was_learner_(machine().members().IsLearner(replica().id())) {}
 
-absl::Status ServiceContext::Admit(const Call& call, OnLearner on_learner) const {
-  if (on_learner == OnLearner::kRefused && learner()) {
-    return ToStatus(Error::kNotSupportedForLearner);
-  }
+absl::Status ServiceContext::Admit(const Call& call, ServedBy served_by) const {
+  if (served_by == ServedBy::kProcess) return absl::OkStatus();
+  if (served_by == ServedBy::kVoters && learner()) return ToStatus(Error::kNotSupportedForLearner);
   if (!call.api_version_ok) return ToStatus(Error::kInvalidClientApiVersion);
   if (call.require_leader && replica().leader() == 0) return ToStatus(Error::kNoLeader);
   return absl::OkStatus();

@@ -18,6 +18,7 @@
 #include "server/replica/replica.h"
 #include "server/rpc/call.h"
 #include "server/runtime/runtime.h"
+#include "server/services/access.h"
 #include "server/services/services.h"
 
 namespace etcdserverpb {
@@ -43,10 +44,8 @@ class ServiceContext {
   ReadScheduler& reads() const { return *reads_; }
   const auth::Sources& sources() const { return parts_.sources; }
 
-  // The checks that etcd makes on every call before it looks at the request. A learner serves only
-  // some methods.
-  enum class OnLearner { kServed, kRefused };
-  absl::Status Admit(const Call& call, OnLearner on_learner) const;
+  // The checks that etcd makes on every call before it looks at the request.
+  absl::Status Admit(const Call& call, ServedBy served_by) const;
 
   // By the users that this member has applied. The keys of leases are not checked.
   Rights RightsOf(const Login& login) const;

@@ -62,9 +62,7 @@ class ElectionService::Observer final : public WaitingCall,
         service_(service),
         call_(std::move(call)),
         prefix_(PrefixOf(name)),
-        writer_(writer) {
-    call_.require_leader = false;  // WaitingCalls enforces it.
-  }
+        writer_(writer) {}
 
   // Must be called first, after the constructor.
   void AwaitGone() {
@@ -191,7 +189,7 @@ class ElectionService::Observer final : public WaitingCall,
   }
 
   const ElectionService* const service_;
-  Call call_;
+  const Call call_;
   const std::string prefix_;
   bool has_leader_ = false;  // Used by one step at a time.
 
@@ -206,8 +204,6 @@ class ElectionService::Observer final : public WaitingCall,
 
 void ElectionService::Campaign(const Call& call, CampaignRequest request,
                                Writer<CampaignResponse>* writer) {
-  absl::Status status = context_->Admit(call, ServiceContext::OnLearner::kRefused);
-  if (!status.ok()) return writer->Finish(std::move(status));
   const std::string name = request.name();
   queue_->Acquire(
       call,
@@ -231,9 +227,7 @@ void ElectionService::Campaign(const Call& call, CampaignRequest request,
 
 void ElectionService::Proclaim(const Call& call, ProclaimRequest request,
                                Done<ProclaimResponse> done) {
-  absl::Status status = context_->Admit(call, ServiceContext::OnLearner::kRefused);
-  if (status.ok() && !request.has_leader()) status = NoLeaderKey();
-  if (!status.ok()) return std::move(done)(std::move(status));
+  if (!request.has_leader()) return std::move(done)(NoLeaderKey());
   Done<TxnResponse> proclaimed =
       [done = std::move(done)](absl::StatusOr<TxnResponse> response) mutable {
         if (!response.ok()) return std::move(done)(response.status());
@@ -258,8 +252,6 @@ void ElectionService::Proclaim(const Call& call, ProclaimRequest request,
 
 void ElectionService::Leader(const Call& call, const LeaderRequest& request,
                              Done<LeaderResponse> done) {
-  absl::Status status = context_->Admit(call, ServiceContext::OnLearner::kRefused);
-  if (!status.ok()) return std::move(done)(std::move(status));
   inner_->Range(call, OldestUnder(PrefixOf(request.name())),
                 [done = std::move(done)](absl::StatusOr<RangeResponse> response) mutable {
                   if (!response.ok()) return std::move(done)(response.status());
@@ -275,8 +267,6 @@ void ElectionService::Leader(const Call& call, const LeaderRequest& request,
 
 void ElectionService::Observe(const Call& call, LeaderRequest request,
                               Writer<LeaderResponse>* writer) {
-  absl::Status status = context_->Admit(call, ServiceContext::OnLearner::kRefused);
-  if (!status.ok()) return writer->Finish(std::move(status));
   const auto observer = std::make_shared<Observer>(this, call, request.name(), writer);
   observer->AwaitGone();
   waiting_->Add(observer);
@@ -285,9 +275,7 @@ void ElectionService::Observe(const Call& call, LeaderRequest request,
 
 void ElectionService::Resign(const Call& call, const ResignRequest& request,
                              Done<ResignResponse> done) {
-  absl::Status status = context_->Admit(call, ServiceContext::OnLearner::kRefused);
-  if (status.ok() && !request.has_leader()) status = NoLeaderKey();
-  if (!status.ok()) return std::move(done)(std::move(status));
+  if (!request.has_leader()) return std::move(done)(NoLeaderKey());
   TxnRequest txn = IfStillLeader(request.leader());
   txn.add_success()->mutable_request_delete_range()->set_key(request.leader().key());
   inner_->Txn(call, std::move(txn),

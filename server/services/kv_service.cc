@@ -38,7 +38,6 @@ using etcdserverpb::RequestOp;
 using etcdserverpb::TxnRequest;
 using etcdserverpb::TxnResponse;
 using Consistency = ServiceContext::Consistency;
-using OnLearner = ServiceContext::OnLearner;
 
 constexpr int kPointOpsMax = 8;  // Per transaction, comparisons included.
 constexpr uint64_t kAtOnceBytesMax = uint64_t{64} << 10;
@@ -328,9 +327,8 @@ class CompactionWait : public std::enable_shared_from_this<CompactionWait> {
 }  // namespace
 
 void KvService::Range(const Call& call, RangeRequest request, Done<Encoded<RangeResponse>> done) {
-  absl::Status status =
-      context_->Admit(call, request.serializable() ? OnLearner::kServed : OnLearner::kRefused);
-  if (status.ok()) status = CheckRange(request);
+  const bool refused = !request.serializable() && context_->learner();
+  absl::Status status = refused ? ToStatus(Error::kNotSupportedForLearner) : CheckRange(request);
   if (!status.ok()) return std::move(done)(std::move(status));
   context_->metrics().CountRange();
   const Consistency consistency = ServiceContext::ConsistencyOf(request.serializable());
@@ -358,9 +356,7 @@ void KvService::RefuseOrRepeat(void (KvService::*method)(const Call&, Received<R
 
 void KvService::Put(const Call& call, Received<PutRequest> request,
                     Done<Encoded<PutResponse>> done) {
-  absl::Status status = context_->Admit(call, OnLearner::kRefused);
-  if (!status.ok()) return std::move(done)(std::move(status));
-  status = CheckPut(request.message);
+  absl::Status status = CheckPut(request.message);
   if (status.ok() && !context_->RightsOf(call.login).Check(request.message).ok()) {
     return RefuseOrRepeat(&KvService::Put, call, std::move(request), std::move(done));
   }
@@ -376,8 +372,7 @@ void KvService::Put(const Call& call, Received<PutRequest> request,
 
 void KvService::DeleteRange(const Call& call, Received<DeleteRangeRequest> request,
                             Done<Encoded<DeleteRangeResponse>> done) {
-  absl::Status status = context_->Admit(call, OnLearner::kRefused);
-  status.Update(CheckDeleteRange(request.message));
+  absl::Status status = CheckDeleteRange(request.message);
   if (status.ok() && !context_->RightsOf(call.login).Check(request.message).ok()) {
     return RefuseOrRepeat(&KvService::DeleteRange, call, std::move(request), std::move(done));
   }
@@ -390,9 +385,7 @@ void KvService::DeleteRange(const Call& call, Received<DeleteRangeRequest> reque
 
 void KvService::Txn(const Call& call, Received<TxnRequest> request,
                     Done<Encoded<TxnResponse>> done) {
-  absl::Status status = context_->Admit(call, OnLearner::kRefused);
-  if (!status.ok()) return std::move(done)(std::move(status));
-  status = CheckTxn(request.message, context_->options().txn_ops_max);
+  absl::Status status = CheckTxn(request.message, context_->options().txn_ops_max);
   if (status.ok() && !context_->RightsOf(call.login).Check(request.message).ok()) {
     return RefuseOrRepeat(&KvService::Txn, call, std::move(request), std::move(done));
   }
@@ -424,8 +417,6 @@ void KvService::ReadTxn(const Call& call, TxnRequest request, Done<Encoded<TxnRe
 
 void KvService::Compact(const Call& call, Received<CompactionRequest> request,
                         Done<Encoded<CompactionResponse>> done) {
-  absl::Status status = context_->Admit(call, OnLearner::kRefused);
-  if (!status.ok()) return std::move(done)(std::move(status));
   if (request.message.physical()) {
     done = [context = context_, revision = request.message.revision(),
             done = std::move(done)](absl::StatusOr<Encoded<CompactionResponse>> response) mutable {
@@ -439,8 +430,7 @@ void KvService::Compact(const Call& call, Received<CompactionRequest> request,
 
 void KvService::RangeStream(const Call& call, RangeRequest request,
                             Writer<RangeStreamResponse>* writer) {
-  absl::Status status = context_->Admit(call, OnLearner::kRefused);
-  if (status.ok()) status = CheckRangeStream(request);
+  absl::Status status = CheckRangeStream(request);
   if (!status.ok()) return writer->Finish(std::move(status));
   context_->metrics().CountRange();
   PageStream<RangeStreamResponse>::Begin(context_, call, std::move(request), ToStreamed, writer);

@@ -30,7 +30,6 @@ using etcdserverpb::LeaseRevokeRequest;
 using etcdserverpb::LeaseRevokeResponse;
 using etcdserverpb::LeaseTimeToLiveRequest;
 using etcdserverpb::LeaseTimeToLiveResponse;
-using OnLearner = ServiceContext::OnLearner;
 
 // As in etcd, every user may grant leases. But a user who cannot attach a key to them must not use
 // up the leases or the quota of the others. Such a user gets none if the cluster has this many.
@@ -205,19 +204,13 @@ LeaseService::LeaseService(ServiceContext* context, WaitingCalls* waiting,
 
 void LeaseService::Grant(const Call& call, const LeaseGrantRequest& request,
                          Done<Encoded<LeaseGrantResponse>> done) {
-  absl::Status status = context_->Admit(call, OnLearner::kRefused);
   if (context_->machine().lease_count() >= kLeasesForReadersMax &&
       !context_->RightsOf(call.login).MayWriteAnyKey()) {
-    status.Update(ToStatus(Error::kTooManyRequests));
+    return std::move(done)(ToStatus(Error::kTooManyRequests));
   }
-  if (status.ok() && !context_->space().HasRoom(kLeaseCost)) {
-    return context_->RaiseNoSpace(call, kLeaseCost,
-                                  [done = std::move(done)](absl::Status refused) mutable {
-                                    std::move(done)(std::move(refused));
-                                  });
-  }
-  if (status.ok() && request.ttl() > kLeaseTtlMax) status = ToStatus(Error::kLeaseTtlTooLarge);
-  if (!status.ok()) return std::move(done)(std::move(status));
+  if (!context_->space().HasRoom(kLeaseCost))
+    return context_->RaiseNoSpace(call, kLeaseCost, std::move(done));
+  if (request.ttl() > kLeaseTtlMax) return std::move(done)(ToStatus(Error::kLeaseTtlTooLarge));
   LeaseGrantRequest granted;
   granted.set_id(request.id());
   granted.set_ttl(std::max(request.ttl(), ttl_min_));
@@ -247,8 +240,6 @@ void LeaseService::GrantAny(Call call, LeaseGrantRequest request,
 
 void LeaseService::Revoke(const Call& call, Received<LeaseRevokeRequest> request,
                           Done<Encoded<LeaseRevokeResponse>> done) {
-  absl::Status status = context_->Admit(call, OnLearner::kRefused);
-  if (!status.ok()) return std::move(done)(std::move(status));
   request.message.DiscardUnknownFields();  // Any user could fill the log with them.
   RevokeAll(call, request.message.SerializeAsString(), std::move(done));
 }
@@ -269,8 +260,6 @@ void LeaseService::RevokeAll(const Call& call, std::string request,
 
 void LeaseService::KeepAlive(const Call& call, Reader<LeaseKeepAliveRequest>* reader,
                              Writer<LeaseKeepAliveResponse>* writer) {
-  absl::Status status = context_->Admit(call, OnLearner::kRefused);
-  if (!status.ok()) return writer->Finish(std::move(status));
   std::make_shared<KeepAliveStream>(context_, waiting_, call, authenticator_->TokenEnded(call),
                                     reader, writer)
       ->Begin();
@@ -278,8 +267,6 @@ void LeaseService::KeepAlive(const Call& call, Reader<LeaseKeepAliveRequest>* re
 
 void LeaseService::TimeToLive(const Call& call, const LeaseTimeToLiveRequest& request,
                               Done<Encoded<LeaseTimeToLiveResponse>> done) {
-  absl::Status status = context_->Admit(call, OnLearner::kRefused);
-  if (!status.ok()) return std::move(done)(std::move(status));
   auto describe = [context = context_, call, request,
                    done = std::move(done)](LeaseAnswer left) mutable {
     if (left.error != ReplicaError::kNone) return std::move(done)(ToStatus(left.error));
@@ -300,8 +287,6 @@ void LeaseService::TimeToLive(const Call& call, const LeaseTimeToLiveRequest& re
 }
 
 void LeaseService::Leases(const Call& call, Done<Encoded<LeaseLeasesResponse>> done) {
-  absl::Status status = context_->Admit(call, OnLearner::kRefused);
-  if (!status.ok()) return std::move(done)(std::move(status));
   context_->Read(call, ServiceContext::Consistency::kLinearizable,
                  [this, call, done = std::move(done)](absl::Status read) mutable {
                    if (!read.ok()) return std::move(done)(std::move(read));

@@ -28,9 +28,7 @@ class LockQueue::Waiter final : public WaitingCall,
         call_(std::move(call)),
         request_(std::move(request)),
         prefix_(PrefixOf(request_.name)),
-        done_(std::move(done)) {
-    call_.require_leader = false;  // It was asked for when the call came.
-  }
+        done_(std::move(done)) {}
 
   void Begin() {
     inner()->WithLease(call_, request_.lease,
@@ -205,7 +203,7 @@ class LockQueue::Waiter final : public WaitingCall,
   }
 
   const LockQueue* const queue_;
-  Call call_;
+  const Call call_;
   const PlaceRequest request_;
   const std::string prefix_;
   Place place_;  // Used by one step at a time.

@@ -14,8 +14,6 @@ using v3lockpb::UnlockRequest;
 using v3lockpb::UnlockResponse;
 
 void LockService::Lock(const Call& call, LockRequest request, Writer<LockResponse>* writer) {
-  absl::Status status = context_->Admit(call, ServiceContext::OnLearner::kRefused);
-  if (!status.ok()) return writer->Finish(std::move(status));
   queue_->Acquire(
       call,
       {.kind = PlaceRequest::Kind::kLock,
@@ -34,8 +32,6 @@ void LockService::Lock(const Call& call, LockRequest request, Writer<LockRespons
 
 void LockService::Unlock(const Call& call, const UnlockRequest& request,
                          Done<UnlockResponse> done) {
-  absl::Status status = context_->Admit(call, ServiceContext::OnLearner::kRefused);
-  if (!status.ok()) return std::move(done)(std::move(status));
   DeleteRangeRequest deletion;
   deletion.set_key(request.key());
   inner_->Delete(call, std::move(deletion),

@@ -90,9 +90,7 @@ MaintenanceService::MaintenanceService(ServiceContext* context)
         return OpenBackup(*context, ++number);
       }) {}
 
-void MaintenanceService::Status(const Call& call, StatusRequest, Done<StatusResponse> done) {
-  absl::Status admitted = context_->Admit(call, ServiceContext::OnLearner::kServed);
-  if (!admitted.ok()) return std::move(done)(std::move(admitted));
+void MaintenanceService::Status(const Call&, StatusRequest, Done<StatusResponse> done) {
   const ReplicaStatus replica = context_->replica().Status();
   const Head head = context_->machine().head();
   const auto bytes = static_cast<int64_t>(context_->machine().data_bytes());
@@ -124,8 +122,7 @@ void MaintenanceService::Status(const Call& call, StatusRequest, Done<StatusResp
 
 void MaintenanceService::Alarm(const Call& call, Received<AlarmRequest> request,
                                Done<Encoded<AlarmResponse>> done) {
-  absl::Status status = context_->Admit(call, ServiceContext::OnLearner::kRefused);
-  if (status.ok()) status = CheckAlarmAction(request.message);
+  absl::Status status = CheckAlarmAction(request.message);
   if (!status.ok()) return std::move(done)(std::move(status));
   if (request.message.action() == AlarmRequest::GET) {
     return ListAlarms(call, request.message.alarm(), std::move(done));
@@ -158,8 +155,6 @@ void MaintenanceService::ListAlarms(const Call& call, int32_t type,
 
 void MaintenanceService::HashKv(const Call& call, HashKVRequest request,
                                 Done<HashKVResponse> done) {
-  absl::Status status = context_->Admit(call, ServiceContext::OnLearner::kRefused);
-  if (!status.ok()) return std::move(done)(std::move(status));
   auto hash = [context = context_, revision = request.revision()](
                   const Wanted& wanted) -> absl::StatusOr<HashKVResponse> {
     absl::StatusOr<HashKVResponse> response =
@@ -180,17 +175,12 @@ void MaintenanceService::Hash(const Call& call, HashRequest, Done<HashResponse> 
          }));
 }
 
-void MaintenanceService::Defragment(const Call& call, DefragmentRequest,
-                                    Done<DefragmentResponse> done) {
-  absl::Status status = context_->Admit(call, ServiceContext::OnLearner::kRefused);
-  if (!status.ok()) return std::move(done)(std::move(status));
+void MaintenanceService::Defragment(const Call&, DefragmentRequest, Done<DefragmentResponse> done) {
   std::move(done)(DefragmentResponse());
 }
 
 void MaintenanceService::Snapshot(const Call& call, SnapshotRequest,
                                   Writer<SnapshotResponse>* writer) {
-  absl::Status admitted = context_->Admit(call, ServiceContext::OnLearner::kServed);
-  if (!admitted.ok()) return writer->Finish(std::move(admitted));
   backups_.Send(writer, [context = context_, login = call.login] {
     return context->RightsOf(login).CheckRoot();
   });
@@ -198,13 +188,11 @@ void MaintenanceService::Snapshot(const Call& call, SnapshotRequest,
 
 void MaintenanceService::MoveLeader(const Call& call, MoveLeaderRequest request,
                                     Done<MoveLeaderResponse> done) {
-  absl::Status status = context_->Admit(call, ServiceContext::OnLearner::kRefused);
-  if (status.ok() && !context_->replica().leading()) status = ToStatus(Error::kNotLeader);
+  if (!context_->replica().leading()) return std::move(done)(ToStatus(Error::kNotLeader));
   const MemberId target = request.targetid();
-  if (status.ok() && !context_->machine().members().IsVoter(target)) {
-    status = ToStatus(Error::kBadLeaderTransferee);
+  if (!context_->machine().members().IsVoter(target)) {
+    return std::move(done)(ToStatus(Error::kBadLeaderTransferee));
   }
-  if (!status.ok()) return std::move(done)(std::move(status));
   context_->replica().TransferLeadership(
       target, context_->TimeFor(call), [done = std::move(done)](ReplicaError error) mutable {
         if (error == ReplicaError::kNone) return std::move(done)(MoveLeaderResponse());
@@ -216,17 +204,14 @@ void MaintenanceService::MoveLeader(const Call& call, MoveLeaderRequest request,
 
 void MaintenanceService::Downgrade(const Call& call, Received<DowngradeRequest> request,
                                    Done<Encoded<DowngradeResponse>> done) {
-  absl::Status status = context_->Admit(call, ServiceContext::OnLearner::kRefused);
   const auto action = request.message.action();
-  if (status.ok() && !DowngradeRequest::DowngradeAction_IsValid(action)) {
-    status = MakeStatus(absl::StatusCode::kUnknown, "etcdserver: unknown method");
+  if (!DowngradeRequest::DowngradeAction_IsValid(action)) {
+    return std::move(done)(absl::UnknownError("etcdserver: unknown method"));
   }
-  absl::StatusOr<std::string> target{std::string()};
-  if (status.ok() && action != DowngradeRequest::CANCEL) {
-    target = DowngradeTarget(request.message.version());
-    status = target.status();
-  }
-  if (!status.ok()) return std::move(done)(std::move(status));
+  const absl::StatusOr<std::string> target = action == DowngradeRequest::CANCEL
+                                                 ? std::string()
+                                                 : DowngradeTarget(request.message.version());
+  if (!target.ok()) return std::move(done)(target.status());
   if (action == DowngradeRequest::VALIDATE) {
     return context_->Read(
         call, ServiceContext::Consistency::kLinearizable,

@@ -178,10 +178,9 @@ void SmallKvService::Delete(const Call& call, DeleteRequest request, Done<Delete
 }
 
 void SmallKvService::Scan(const Call& call, ScanRequest request, Writer<ScanResponse>* writer) {
-  absl::Status status =
-      context_->Admit(call, request.allow_stale() ? ServiceContext::OnLearner::kServed
-                                                  : ServiceContext::OnLearner::kRefused);
-  if (!status.ok()) return writer->Finish(std::move(status));
+  if (!request.allow_stale() && context_->learner()) {
+    return writer->Finish(ToStatus(Error::kNotSupportedForLearner));
+  }
   absl::StatusOr<RangeRequest> range = ToRange(request);
   if (!range.ok()) return writer->Finish(range.status());
   context_->metrics().CountRange();

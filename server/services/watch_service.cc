@@ -330,8 +330,6 @@ WatchService::WatchService(ServiceContext* context, WatchHub* hub, WaitingCalls*
     : context_(context), hub_(hub), waiting_calls_(waiting), authenticator_(authenticator) {}
 
 void WatchService::Watch(const Call& call, Reader<Request>* reader, Writer<Response>* writer) {
-  absl::Status status = context_->Admit(call, ServiceContext::OnLearner::kRefused);
-  if (!status.ok()) return writer->Finish(std::move(status));
   const auto stream = std::make_shared<Stream>(this, call, reader, writer);
   stream->Open();
   waiting_calls_->Add(stream);

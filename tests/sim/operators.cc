@@ -338,6 +338,11 @@ const MemberOperation& Operators::Ask(Host& host, MemberRequest request, absl::D
   api::ClusterService& service = cluster_->ApiOf(host).members();
   api::Call call;
   call.deadline = deadline;
+  const absl::Status admitted = cluster_->ApiOf(host).context().Admit(call, api::ServedBy::kVoters);
+  if (!admitted.ok()) {
+    answered(admitted);
+    return operation;
+  }
   const MemberRequest& asked = operation.request;
   switch (asked.kind) {
     case MemberKind::kAddLearner:

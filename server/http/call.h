@@ -11,6 +11,7 @@
 #include <string>
 #include <string_view>
 #include <unordered_map>
+#include <utility>
 
 #include "absl/functional/any_invocable.h"
 #include "absl/status/status.h"
@@ -60,6 +61,10 @@ struct Outgoing {
       ready;  // Called once: true if sent, false if the client is gone.
   std::optional<absl::Status> status;
 };
+
+inline Outgoing OnlyStatus(absl::Status status) {
+  return {std::nullopt, nullptr, std::move(status)};
+}
 
 // A call as its service sees it.
 //

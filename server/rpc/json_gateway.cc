@@ -94,12 +94,6 @@ bool WritesKeys(const pb::MethodDescriptor& method) {
   return method.name() == "Put" || method.name() == "DeleteRange" || method.name() == "Txn";
 }
 
-Outgoing OnlyStatus(absl::Status status) {
-  Outgoing outgoing;
-  outgoing.status = std::move(status);
-  return outgoing;
-}
-
 }  // namespace
 
 // A thread pool behind a FairQueue, so that a client with many tasks does not delay others.

@@ -35,9 +35,7 @@ class StreamWriter : public Writer<Response> {
   void Finish(absl::Status status) override {
     const std::unique_ptr<StreamWriter> self(this);
     metrics_->Handled(status.code(), runtime_->Uptime() - began_);
-    Outgoing outgoing;
-    outgoing.status = std::move(status);
-    call_->Send(std::move(outgoing));
+    call_->Send(OnlyStatus(std::move(status)));
   }
 
   void OnGone(absl::AnyInvocable<void() &&> gone) override { call_->OnGone(std::move(gone)); }

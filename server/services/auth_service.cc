@@ -122,11 +122,6 @@ void AuthService::Stop() {
   loop_->Stop();
 }
 
-void AuthService::FillHeader(pb::ResponseHeader* header) const {
-  context_->FillHeader(header);
-  header->set_revision(context_->machine().head().revision);
-}
-
 // A learner answers too, or no user could ask it for its status.
 void AuthService::Authenticate(const Call& call, pb::AuthenticateRequest request, LoggedIn done) {
   context_->CatchUp(
@@ -165,7 +160,7 @@ void AuthService::IssueToken(const Login& login, bool has_quorum, LoggedIn done)
   // Without its record, the other members would refuse the token after the next change of the key.
   const bool waits = has_quorum && tokens_->NeedsRecord(*token);
   pb::AuthenticateResponse response;
-  FillHeader(response.mutable_header());
+  context_->FillCurrentHeader(response.mutable_header());
   response.set_token(*std::move(token));
   if (!waits) return std::move(done)(std::move(response));
   handle_->Post([this, respond = std::bind_front(std::move(done), std::move(response))]() mutable {
@@ -240,7 +235,7 @@ void AuthService::Describe(const Call& call, Request request, Done<Response> don
                    if (status.ok())
                      status = Asker{*state, login, Rights(state, login)}.Fill(request, response);
                    if (!status.ok()) return std::move(done)(std::move(status));
-                   FillHeader(response.mutable_header());
+                   context_->FillCurrentHeader(response.mutable_header());
                    std::move(done)(std::move(response));
                  }));
 }

@@ -58,7 +58,6 @@ class AuthService {
   void Change(const Call& call, kvd::internal::Kind kind, std::string body, Changed done);
   template <typename Request, typename Response>
   void Describe(const Call& call, Request request, Done<Response> done);
-  void FillHeader(etcdserverpb::ResponseHeader* header) const;
 
   void KeepTokens();
   void RecordTokens();

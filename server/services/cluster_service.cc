@@ -11,6 +11,7 @@
 #include "server/kv/kv_machine.h"
 #include "server/raft/describe.h"
 #include "server/rpc/errors.h"
+#include "server/services/answers.h"
 #include "server/services/member_changes.h"
 
 namespace kv::api {
@@ -41,8 +42,8 @@ void Fill(const ShownMember& shown, Member* member) {
 
 // A response with all members. Its header has no revision, as etcd's.
 template <typename Response>
-Response AnswerWith(const ServiceContext& context, const raft::Members& members) {
-  Response response;
+Response AnswerWith(const ServiceContext& context, const raft::Members& members,
+                    Response response = {}) {
   context.FillHeader(response.mutable_header());
   for (const ShownMember& shown : ShownMembers(members)) Fill(shown, response.add_members());
   return response;
@@ -137,20 +138,16 @@ class MembersCall : public std::enable_shared_from_this<MembersCall> {
   Done<raft::Members> done_;
 };
 
-void ChangeMembers(ServiceContext* context, const Call& call, MembersCall::Plan plan,
-                   Done<raft::Members> done) {
-  std::make_shared<MembersCall>(context, call, std::move(plan), std::move(done))->Begin();
-}
-
-// Changes the members and responds with the new list.
+// Changes the members, and responds with `response` and the new list.
 template <typename Response>
 void ChangeAndList(ServiceContext* context, const Call& call, MembersCall::Plan plan,
-                   Done<Response> done) {
-  ChangeMembers(context, call, std::move(plan),
-                [context, done = std::move(done)](absl::StatusOr<raft::Members> members) mutable {
-                  if (!members.ok()) return std::move(done)(members.status());
-                  std::move(done)(AnswerWith<Response>(*context, *members));
-                });
+                   Done<Response> done, Response response = {}) {
+  const auto list = [=](const raft::Members& members) {
+    return AnswerWith(*context, members, response);
+  };
+  std::make_shared<MembersCall>(context, call, std::move(plan),
+                                Mapped<raft::Members>(std::move(done), list))
+      ->Begin();
 }
 
 }  // namespace
@@ -158,9 +155,7 @@ void ChangeAndList(ServiceContext* context, const Call& call, MembersCall::Plan 
 void ClusterService::MemberList(const Call& call, MemberListRequest request,
                                 Done<MemberListResponse> done) {
   context_->Read(
-      call,
-      request.linearizable() ? ServiceContext::Consistency::kLinearizable
-                             : ServiceContext::Consistency::kSerializable,
+      call, ServiceContext::ConsistencyOf(!request.linearizable()),
       [context = context_, done = std::move(done)](absl::Status status) mutable {
         if (!status.ok()) return std::move(done)(std::move(status));
         std::move(done)(AnswerWith<MemberListResponse>(*context, context->machine().members()));
@@ -175,21 +170,16 @@ void ClusterService::MemberAdd(const Call& call, MemberAddRequest request,
   while (added.id == 0) added.id = context_->runtime().Random();
   // The response shows the member as requested, because another request may already have removed
   // it.
-  etcdserverpb::Member told;
+  MemberAddResponse response;
+  Member& told = *response.mutable_member();
   told.set_id(added.id);
   told.mutable_peerurls()->Assign(added.peer_urls.begin(), added.peer_urls.end());
   told.set_islearner(added.learner);
-  ChangeMembers(
+  ChangeAndList<MemberAddResponse>(
       context_, call,
       [added = std::move(added), learners_max = context_->options().learners_max](
           const raft::Members& members) { return PlanAdd(members, added, learners_max); },
-      [context = context_, told = std::move(told),
-       done = std::move(done)](absl::StatusOr<raft::Members> members) mutable {
-        if (!members.ok()) return std::move(done)(members.status());
-        auto response = AnswerWith<MemberAddResponse>(*context, *members);
-        *response.mutable_member() = std::move(told);
-        std::move(done)(std::move(response));
-      });
+      std::move(done), std::move(response));
 }
 
 void ClusterService::MemberRemove(const Call& call, MemberRemoveRequest request,

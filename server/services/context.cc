@@ -66,6 +66,11 @@ void ServiceContext::FillHeader(etcdserverpb::ResponseHeader* header) const {
   header->set_raft_term(replica().term());
 }
 
+void ServiceContext::FillCurrentHeader(etcdserverpb::ResponseHeader* header) const {
+  FillHeader(header);
+  header->set_revision(machine().head().revision);
+}
+
 std::string ServiceContext::WithHeader(std::string response) const {
   // Field 1. Its length fits into one byte, because a revision takes at most 11 bytes.
   constexpr char kHeaderTag = 0x0a;

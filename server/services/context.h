@@ -58,7 +58,9 @@ class ServiceContext {
 
   // Sets cluster_id, member_id and raft_term, and keeps the revision.
   void FillHeader(etcdserverpb::ResponseHeader* header) const;
-  // The same for an encoded response of the machine. Its first field must be the header.
+  // Sets these and the current revision.
+  void FillCurrentHeader(etcdserverpb::ResponseHeader* header) const;
+  // FillHeader for an encoded response of the machine. Its first field must be the header.
   std::string WithHeader(std::string response) const;
 
   // Responses that cannot be read in pages are in memory twice: as a message, and encoded.

@@ -129,7 +129,7 @@ class ElectionService::Observer final : public WaitingCall,
     if (response.kvs().empty()) {
       has_leader_ = false;
       WatchSpec order;
-      order.range = KeyRange::FromRequest(prefix_, EndOf(prefix_));
+      order.range = KeyRange::FromRequest(prefix_, EndOfPrefix(prefix_));
       order.start = seen + 1;
       order.deletions = false;
       return Watch(std::move(order));
@@ -228,14 +228,11 @@ void ElectionService::Campaign(const Call& call, CampaignRequest request,
 void ElectionService::Proclaim(const Call& call, ProclaimRequest request,
                                Done<ProclaimResponse> done) {
   if (!request.has_leader()) return std::move(done)(NoLeaderKey());
-  Done<TxnResponse> proclaimed =
-      [done = std::move(done)](absl::StatusOr<TxnResponse> response) mutable {
-        if (!response.ok()) return std::move(done)(response.status());
-        if (!response->succeeded()) return std::move(done)(NotLeader());
-        ProclaimResponse answer;
-        *answer.mutable_header() = std::move(*response->mutable_header());
-        std::move(done)(std::move(answer));
-      };
+  Done<TxnResponse> proclaimed = Mapped<TxnResponse>(
+      std::move(done), [](const TxnResponse& response) -> absl::StatusOr<ProclaimResponse> {
+        if (!response.succeeded()) return NotLeader();
+        return WithHeaderOf<ProclaimResponse>(response);
+      });
   const int64_t lease = request.leader().lease();
   inner_->WithLease(call, lease,
                     [this, call, request = std::move(request),
@@ -252,17 +249,14 @@ void ElectionService::Proclaim(const Call& call, ProclaimRequest request,
 
 void ElectionService::Leader(const Call& call, const LeaderRequest& request,
                              Done<LeaderResponse> done) {
+  const auto respond = [](const RangeResponse& oldest) -> absl::StatusOr<LeaderResponse> {
+    if (oldest.kvs().empty()) return Inner("election: no leader");
+    auto response = WithHeaderOf<LeaderResponse>(oldest);
+    *response.mutable_kv() = oldest.kvs(0);
+    return response;
+  };
   inner_->Range(call, OldestUnder(PrefixOf(request.name())),
-                [done = std::move(done)](absl::StatusOr<RangeResponse> response) mutable {
-                  if (!response.ok()) return std::move(done)(response.status());
-                  if (response->kvs().empty()) {
-                    return std::move(done)(Inner("election: no leader"));
-                  }
-                  LeaderResponse leader;
-                  *leader.mutable_header() = std::move(*response->mutable_header());
-                  *leader.mutable_kv() = std::move(*response->mutable_kvs(0));
-                  std::move(done)(std::move(leader));
-                });
+                Mapped<RangeResponse>(std::move(done), respond));
 }
 
 void ElectionService::Observe(const Call& call, LeaderRequest request,
@@ -279,12 +273,7 @@ void ElectionService::Resign(const Call& call, const ResignRequest& request,
   TxnRequest txn = IfStillLeader(request.leader());
   txn.add_success()->mutable_request_delete_range()->set_key(request.leader().key());
   inner_->Txn(call, std::move(txn),
-              [done = std::move(done)](absl::StatusOr<TxnResponse> response) mutable {
-                if (!response.ok()) return std::move(done)(response.status());
-                ResignResponse resigned;
-                *resigned.mutable_header() = std::move(*response->mutable_header());
-                std::move(done)(std::move(resigned));
-              });
+              Mapped<TxnResponse>(std::move(done), WithHeaderOf<ResignResponse, TxnResponse>));
 }
 
 }  // namespace kv::api

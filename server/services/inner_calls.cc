@@ -1,5 +1,6 @@
 #include "server/services/inner_calls.h"
 
+#include <functional>
 #include <utility>
 
 #include "base/status.h"
@@ -33,7 +34,7 @@ Done<Encoded<Response>> Decoded(Done<Response> done) {
 RangeRequest OneUnder(const std::string& prefix, RangeRequest::SortOrder order) {
   RangeRequest request;
   request.set_key(prefix);
-  request.set_range_end(EndOf(prefix));
+  request.set_range_end(EndOfPrefix(prefix));
   request.set_sort_target(RangeRequest::CREATE);
   request.set_sort_order(order);
   request.set_limit(1);
@@ -67,12 +68,9 @@ void InnerCalls::WithLease(const Call& call, int64_t lease, Done<int64_t> done) 
   if (lease != 0) return std::move(done)(lease);
   LeaseGrantRequest request;
   request.set_ttl(kOwnLeaseTtl);
-  Done<LeaseGrantResponse> granted =
-      [done = std::move(done)](absl::StatusOr<LeaseGrantResponse> response) mutable {
-        if (!response.ok()) return std::move(done)(response.status());
-        std::move(done)(response->id());
-      };
-  lease_->Grant(call, request, Decoded(std::move(granted)));
+  lease_->Grant(
+      call, request,
+      Decoded(Mapped<LeaseGrantResponse>(std::move(done), std::mem_fn(&LeaseGrantResponse::id))));
 }
 
 absl::Status Inner(const absl::Status& status) { return Inner(TextForClients(status)); }
@@ -82,8 +80,10 @@ absl::Status Inner(std::string_view text) {
 
 std::string PrefixOf(const std::string& name) { return name + '/'; }
 
-std::string EndOf(std::string prefix) {
-  prefix.back() = '/' + 1;
+std::string EndOfPrefix(std::string prefix) {
+  while (!prefix.empty() && static_cast<unsigned char>(prefix.back()) == 0xff) prefix.pop_back();
+  if (prefix.empty()) return {'\0'};
+  prefix.back() = static_cast<char>(static_cast<unsigned char>(prefix.back()) + 1);
   return prefix;
 }
 

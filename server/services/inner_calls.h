@@ -42,7 +42,8 @@ absl::Status Inner(std::string_view text);
 
 // The keys of a lock or an election have the prefix NAME/.
 std::string PrefixOf(const std::string& name);
-std::string EndOf(std::string prefix);  // The range end of that prefix.
+// The range end that selects all keys with the prefix.
+std::string EndOfPrefix(std::string prefix);
 // The oldest key under the prefix.
 etcdserverpb::RangeRequest OldestUnder(const std::string& prefix);
 // The newest key under the prefix that is older than `revision`.

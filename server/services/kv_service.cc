@@ -8,6 +8,7 @@
 #include <memory>
 #include <optional>
 #include <string>
+#include <type_traits>
 #include <utility>
 
 #include "base/status.h"
@@ -37,12 +38,13 @@ using etcdserverpb::RangeStreamResponse;
 using etcdserverpb::RequestOp;
 using etcdserverpb::TxnRequest;
 using etcdserverpb::TxnResponse;
-using Consistency = ServiceContext::Consistency;
 
 constexpr int kPointOpsMax = 8;  // Per transaction, comparisons included.
 constexpr uint64_t kAtOnceBytesMax = uint64_t{64} << 10;
 constexpr uint64_t kBurstAtOnceBytesMax = uint64_t{4} << 10;  // See Answer.
 constexpr uint64_t kPageBytes = uint64_t{1} << 20;
+
+bool IsPointRead(const RangeRequest& range) { return ReadsOneCurrentKey(range); }
 
 bool IsPointRead(const TxnRequest& txn) {
   auto one_key = [](const RequestOp& op) { return ReadsOneCurrentKey(op.request_range()); };
@@ -61,71 +63,57 @@ RangeStreamResponse ToStreamed(const ServiceContext& context, RangeResponse page
   return response;
 }
 
-// The read of a request. TxnWork has the same members.
-struct RangeWork {
-  ServiceContext* context;
-  RangeRequest request;
+// The parts of a Call that limit the memory of its read.
+struct ReadBudget {
   std::weak_ptr<CallMemory> memory;
-
-  bool is_point_read() const { return ReadsOneCurrentKey(request); }
-  // Nothing if the read may have to wait for the disk, or copies much.
-  std::optional<absl::StatusOr<RangeResponse>> AtOnce(uint64_t bytes_max) const {
-    auto response = context->machine().RangeAtOnce(request, bytes_max);
-    if (response && !response->ok()) return std::nullopt;
-    return response;
-  }
-  absl::StatusOr<Encoded<RangeResponse>> Read(const Wanted& wanted) const {
-    // Pages have the order of the keys and no filters.
-    const bool in_pages = !request.range_end().empty() && !request.count_only() &&
-                          request.sort_target() == RangeRequest::KEY &&
-                          CheckRangeStream(request).ok();
-    if (!in_pages) {
-      const HeldMemory held(memory, context->ExpectedBytes(request));
-      return EncodeAnswer(*context,
-                          context->machine().Range(request, context->UnpagedBytesMax(), wanted));
-    }
-    absl::StatusOr<Encoded<RangeResponse>> response = ReadPages(wanted);
-    if (!response.ok()) return OfRead(response.status());
-    return response;
-  }
-
- private:
-  // Encodes one page after the other, so that a long list is in memory only once.
-  absl::StatusOr<Encoded<RangeResponse>> ReadPages(const Wanted& wanted) const {
-    const size_t bytes_max = context->options().range_bytes_max;
-    HeldMemory held(memory);
-    ASSIGN_OR_RETURN(const std::unique_ptr<RangePages> pages,
-                     context->machine().OpenRange(request, kPageBytes, wanted));
-    Encoded<RangeResponse> response;
-    for (bool last = false; !last;) {
-      RangeResponse page;
-      ASSIGN_OR_RETURN(last, pages->Next(page));
-      if (last) context->FillHeader(page.mutable_header());
-      page.AppendToString(&response.bytes);
-      if (response.bytes.size() > bytes_max) return TooLargeError(bytes_max);
-      held.Resize(response.bytes.size());
-      if (!wanted()) return CanceledError();
-    }
-    return response;
-  }
+  size_t response_bytes_max;
 };
-struct TxnWork {
-  ServiceContext* context;
-  TxnRequest request;
-  std::weak_ptr<CallMemory> memory;
-  size_t bytes_max;
 
-  bool is_point_read() const { return IsPointRead(request); }
-  std::optional<absl::StatusOr<TxnResponse>> AtOnce(uint64_t) const { return std::nullopt; }
-  absl::StatusOr<Encoded<TxnResponse>> Read(const Wanted& wanted) const {
-    size_t bytes = 0;
-    for (const auto* ops : {&request.success(), &request.failure()}) {
-      for (const RequestOp& op : *ops) bytes += context->ExpectedBytes(op.request_range());
-    }
-    const HeldMemory held(memory, std::min(bytes, bytes_max));
-    return EncodeAnswer(*context, context->machine().ReadTxn(request, bytes_max, wanted));
+// Encodes one page after the other, so that a long list is in memory only once.
+absl::StatusOr<Encoded<RangeResponse>> ReadPages(const ServiceContext& context,
+                                                 const RangeRequest& request,
+                                                 const ReadBudget& budget, const Wanted& wanted) {
+  const size_t bytes_max = context.options().range_bytes_max;
+  HeldMemory held(budget.memory);
+  ASSIGN_OR_RETURN(const std::unique_ptr<RangePages> pages,
+                   context.machine().OpenRange(request, kPageBytes, wanted));
+  Encoded<RangeResponse> response;
+  for (bool last = false; !last;) {
+    RangeResponse page;
+    ASSIGN_OR_RETURN(last, pages->Next(page));
+    if (last) context.FillHeader(page.mutable_header());
+    page.AppendToString(&response.bytes);
+    if (response.bytes.size() > bytes_max) return TooLargeError(bytes_max);
+    held.Resize(response.bytes.size());
+    if (!wanted()) return CanceledError();
   }
-};
+  return response;
+}
+
+absl::StatusOr<Encoded<RangeResponse>> ReadFromDisk(const ServiceContext& context,
+                                                    const RangeRequest& request,
+                                                    const ReadBudget& budget,
+                                                    const Wanted& wanted) {
+  // Pages have the order of the keys and no filters.
+  const bool in_pages = !request.range_end().empty() && !request.count_only() &&
+                        request.sort_target() == RangeRequest::KEY &&
+                        CheckRangeStream(request).ok();
+  if (in_pages) return ReadPages(context, request, budget, wanted);
+  const HeldMemory held(budget.memory, context.ExpectedBytes(request));
+  return EncodeAnswer(context, context.machine().Range(request, context.UnpagedBytesMax(), wanted));
+}
+
+absl::StatusOr<Encoded<TxnResponse>> ReadFromDisk(const ServiceContext& context,
+                                                  const TxnRequest& request,
+                                                  const ReadBudget& budget, const Wanted& wanted) {
+  const size_t bytes_max = std::min(context.UnpagedBytesMax(), budget.response_bytes_max);
+  size_t bytes = 0;
+  for (const auto* ops : {&request.success(), &request.failure()}) {
+    for (const RequestOp& op : *ops) bytes += context.ExpectedBytes(op.request_range());
+  }
+  const HeldMemory held(budget.memory, std::min(bytes, bytes_max));
+  return EncodeAnswer(context, context.machine().ReadTxn(request, bytes_max, wanted));
+}
 
 bool ClientIsBusy(const std::weak_ptr<CallMemory>& memory) {
   const std::shared_ptr<CallMemory> call = memory.lock();
@@ -138,33 +126,39 @@ bool ClientIsBusy(const std::weak_ptr<CallMemory>& memory) {
 //
 // In a burst, neither the raft loop nor the clients' memory can take all responses at once. So the
 // reading threads make the large ones, and only as fast as each client reads them.
-template <typename Response, typename Work>
-void Answer(ServiceContext* context, const Call& call, Consistency consistency, Work work,
+template <typename Request, typename Response>
+void Answer(ServiceContext* context, const Call& call, bool serializable, Request request,
             Done<Encoded<Response>> done) {
-  using Result = absl::StatusOr<Encoded<Response>>;
-  auto answer = [context, consistency, connection = call.connection,
-                 client_waits = call.client_waits, login = call.login, work = std::move(work),
+  using Kind = ReadScheduler::Kind;
+  auto answer = [=, connection = call.connection, client_waits = call.client_waits,
+                 login = call.login, budget = ReadBudget{call.memory, call.response_bytes_max},
+                 request = std::move(request),
                  done = std::move(done)](absl::Status status) mutable {
     if (!status.ok()) return std::move(done)(std::move(status));
     // Many reads were released together, and some still wait for the raft loop or a thread.
-    const bool burst = consistency == Consistency::kLinearizable &&
+    const bool burst = !serializable &&
                        (context->replica().answers_delayed() || context->reads().has_paced_reads());
-    auto known = work.AtOnce(burst ? kBurstAtOnceBytesMax : kAtOnceBytesMax);
-    status = context->RightsOf(login).Check(work.request);
+    std::optional<absl::StatusOr<Response>> known;
+    if constexpr (std::is_same_v<Request, RangeRequest>) {
+      known =
+          context->machine().RangeAtOnce(request, burst ? kBurstAtOnceBytesMax : kAtOnceBytesMax);
+    }
+    status = context->RightsOf(login).Check(request);
     if (!status.ok()) return std::move(done)(std::move(status));
-    if (known) return std::move(done)(EncodeAnswer<Response>(*context, *std::move(known)));
-    ReadScheduler::Request request{
-        work.is_point_read() ? ReadScheduler::Kind::kPoint : ReadScheduler::Kind::kLong, connection,
-        std::move(client_waits)};
-    if (burst) request.must_wait = std::bind_front(ClientIsBusy, work.memory);
-    auto read = [login = std::move(login), work = std::move(work)](const Wanted& wanted) -> Result {
-      Result response = work.Read(wanted);
-      RETURN_IF_ERROR(work.context->RightsOf(login).Check(work.request));
+    if (known && known->ok()) return std::move(done)(EncodeAnswer(*context, *std::move(known)));
+    ReadScheduler::Request from{IsPointRead(request) ? Kind::kPoint : Kind::kLong, connection,
+                                std::move(client_waits)};
+    if (burst) from.must_wait = std::bind_front(ClientIsBusy, budget.memory);
+    auto read = [context, budget, login = std::move(login), request = std::move(request)](
+                    const Wanted& wanted) -> absl::StatusOr<Encoded<Response>> {
+      auto response = ReadFromDisk(*context, request, budget, wanted);
+      RETURN_IF_ERROR(context->RightsOf(login).Check(request));
+      RETURN_IF_ERROR(OfRead(response.status()));
       return response;
     };
-    context->reads().Run(std::move(request), std::move(read), std::move(done));
+    context->reads().Run(std::move(from), std::move(read), std::move(done));
   };
-  context->Read(call, consistency, std::move(answer));
+  context->Read(call, ServiceContext::ConsistencyOf(serializable), std::move(answer));
 }
 
 // The costs of a command that its length does not show.
@@ -269,7 +263,7 @@ void ProposeChecked(ServiceContext* context, Throttle& throttle, const Call& cal
     ProposeThrottled(context, throttle, call, cost.bytes, std::move(command), std::move(done));
   };
   // A member that is behind would see too few keys.
-  context->Read(call, Consistency::kLinearizable,
+  context->Read(call, ServiceContext::Consistency::kLinearizable,
                 [context, from = ReadScheduler::Long(call), check = std::move(check),
                  propose = std::move(propose)](absl::Status status) mutable {
                   if (!status.ok()) return propose(std::move(status));
@@ -283,9 +277,19 @@ template <typename Response>
 void RefuseForSpace(ServiceContext* context, const Call& call, int64_t bytes,
                     const absl::Status& valid, Done<Encoded<Response>> done) {
   if (!valid.ok()) return std::move(done)(ToStatus(Error::kNoSpace));
-  context->RaiseNoSpace(call, bytes, [done = std::move(done)](absl::Status refused) mutable {
-    std::move(done)(std::move(refused));
-  });
+  context->RaiseNoSpace(call, bytes, std::move(done));
+}
+
+void CountOps(Metrics& metrics, const TxnRequest& request) {
+  for (const auto* ops : {&request.success(), &request.failure()}) {
+    for (const RequestOp& op : *ops) {
+      const PutRequest& put = op.request_put();
+      if (op.has_request_range()) metrics.CountRange();
+      if (op.has_request_delete_range()) metrics.CountDelete();
+      if (op.has_request_put()) metrics.CountPut(put.key().size() + put.value().size());
+      if (op.has_request_txn()) CountOps(metrics, op.request_txn());
+    }
+  }
 }
 
 // Responds to a physical compaction once the compacted revisions are deleted. That can take long,
@@ -331,11 +335,8 @@ void KvService::Range(const Call& call, RangeRequest request, Done<Encoded<Range
   absl::Status status = refused ? ToStatus(Error::kNotSupportedForLearner) : CheckRange(request);
   if (!status.ok()) return std::move(done)(std::move(status));
   context_->metrics().CountRange();
-  const Consistency consistency = ServiceContext::ConsistencyOf(request.serializable());
-  Answer<RangeResponse>(
-      context_, call, consistency,
-      RangeWork{.context = context_, .request = std::move(request), .memory = call.memory},
-      std::move(done));
+  const bool serializable = request.serializable();
+  Answer(context_, call, serializable, std::move(request), std::move(done));
 }
 
 template <typename Request, typename Response>
@@ -398,21 +399,13 @@ void KvService::Txn(const Call& call, Received<TxnRequest> request,
   }
   if (!status.ok()) return std::move(done)(std::move(status));
   context_->metrics().CountTxn();
-  CountOps(request.message);
-  if (only_reads) return ReadTxn(call, std::move(request.message), std::move(done));
+  CountOps(context_->metrics(), request.message);
+  if (only_reads) {
+    const bool serializable = OnlySerializable(request.message);
+    return Answer(context_, call, serializable, std::move(request.message), std::move(done));
+  }
   ProposeChecked(context_, throttle_, call, kvd::internal::TXN, std::move(request),
                  std::move(done));
-}
-
-void KvService::ReadTxn(const Call& call, TxnRequest request, Done<Encoded<TxnResponse>> done) {
-  const Consistency consistency = ServiceContext::ConsistencyOf(OnlySerializable(request));
-  Answer<TxnResponse>(
-      context_, call, consistency,
-      TxnWork{.context = context_,
-              .request = std::move(request),
-              .memory = call.memory,
-              .bytes_max = std::min(context_->UnpagedBytesMax(), call.response_bytes_max)},
-      std::move(done));
 }
 
 void KvService::Compact(const Call& call, Received<CompactionRequest> request,
@@ -434,20 +427,6 @@ void KvService::RangeStream(const Call& call, RangeRequest request,
   if (!status.ok()) return writer->Finish(std::move(status));
   context_->metrics().CountRange();
   PageStream<RangeStreamResponse>::Begin(context_, call, std::move(request), ToStreamed, writer);
-}
-
-void KvService::CountOps(const TxnRequest& request) const {
-  for (const auto* ops : {&request.success(), &request.failure()}) {
-    for (const RequestOp& op : *ops) {
-      if (op.has_request_range()) context_->metrics().CountRange();
-      if (op.has_request_delete_range()) context_->metrics().CountDelete();
-      if (op.has_request_put()) {
-        context_->metrics().CountPut(op.request_put().key().size() +
-                                     op.request_put().value().size());
-      }
-      if (op.has_request_txn()) CountOps(op.request_txn());
-    }
-  }
 }
 
 }  // namespace kv::api

@@ -5,9 +5,6 @@
 // is in memory, the current thread responds; otherwise a reading thread does.
 #pragma once
 
-#include <cstdint>
-#include <string>
-
 #include "proto/etcd/rpc.pb.h"
 #include "server/limits/throttle.h"
 #include "server/rpc/call.h"
@@ -33,9 +30,6 @@ class KvService {
                    Writer<etcdserverpb::RangeStreamResponse>* writer);
 
  private:
-  void ReadTxn(const Call& call, etcdserverpb::TxnRequest request,
-               Done<Encoded<etcdserverpb::TxnResponse>> done);
-  void CountOps(const etcdserverpb::TxnRequest& request) const;
   // For a write that the client has no right to, as far as this member knows: catches up, and then
   // refuses it or calls `method` again. So a forbidden write never reaches the log.
   template <typename Request, typename Response>

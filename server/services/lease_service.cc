@@ -100,8 +100,7 @@ class KeepAliveStream final : public WaitingCall,
 
   void Answer(int64_t id, int64_t ttl) {
     LeaseKeepAliveResponse response;
-    context_->FillHeader(response.mutable_header());
-    response.mutable_header()->set_revision(context_->machine().head().revision);
+    context_->FillCurrentHeader(response.mutable_header());
     response.set_id(id);
     response.set_ttl(ttl);
     const MutexLock lock(mutex_);

@@ -35,12 +35,8 @@ void LockService::Unlock(const Call& call, const UnlockRequest& request,
   DeleteRangeRequest deletion;
   deletion.set_key(request.key());
   inner_->Delete(call, std::move(deletion),
-                 [done = std::move(done)](absl::StatusOr<DeleteRangeResponse> response) mutable {
-                   if (!response.ok()) return std::move(done)(response.status());
-                   UnlockResponse unlocked;
-                   *unlocked.mutable_header() = std::move(*response->mutable_header());
-                   std::move(done)(std::move(unlocked));
-                 });
+                 Mapped<DeleteRangeResponse>(std::move(done),
+                                             WithHeaderOf<UnlockResponse, DeleteRangeResponse>));
 }
 
 }  // namespace kv::api

@@ -4,7 +4,6 @@
 
 #include "proto/etcd/lock.pb.h"
 #include "server/rpc/call.h"
-#include "server/services/context.h"
 #include "server/services/inner_calls.h"
 #include "server/services/lock_queue.h"
 
@@ -13,8 +12,7 @@ namespace kv::api {
 // Thread-safe.
 class LockService {
  public:
-  LockService(ServiceContext* context, InnerCalls* inner, LockQueue* queue)
-      : context_(context), inner_(inner), queue_(queue) {}
+  LockService(InnerCalls* inner, LockQueue* queue) : inner_(inner), queue_(queue) {}
 
   void Lock(const Call& call, v3lockpb::LockRequest request,
             Writer<v3lockpb::LockResponse>* writer);
@@ -22,7 +20,6 @@ class LockService {
               Done<v3lockpb::UnlockResponse> done);
 
  private:
-  ServiceContext* const context_;
   InnerCalls* const inner_;
   LockQueue* const queue_;
 };

@@ -75,12 +75,11 @@ absl::StatusOr<std::unique_ptr<BackupSource>> OpenBackup(const ServiceContext& c
                                         std::move(header));
 }
 
-Encoded<DowngradeResponse> Answer(const ServiceContext& context) {
+DowngradeResponse DowngradeAnswer(const ServiceContext& context) {
   DowngradeResponse response;
-  response.mutable_header()->set_revision(context.machine().head().revision);
-  context.FillHeader(response.mutable_header());
+  context.FillCurrentHeader(response.mutable_header());
   response.set_version(std::string(kApiMinorVersion));
-  return {.bytes = response.SerializeAsString()};
+  return response;
 }
 
 }  // namespace
@@ -141,8 +140,7 @@ void MaintenanceService::ListAlarms(const Call& call, int32_t type,
                  [context = context_, type, done = std::move(done)](absl::Status read) mutable {
                    if (!read.ok()) return std::move(done)(std::move(read));
                    AlarmResponse response;
-                   response.mutable_header()->set_revision(context->machine().head().revision);
-                   context->FillHeader(response.mutable_header());
+                   context->FillCurrentHeader(response.mutable_header());
                    for (const RaisedAlarm& alarm : context->machine().maintenance().alarms) {
                      if (type != etcdserverpb::NONE && type != alarm.type) continue;
                      etcdserverpb::AlarmMember* member = response.add_alarms();
@@ -202,15 +200,14 @@ void MaintenanceService::MoveLeader(const Call& call, MoveLeaderRequest request,
       });
 }
 
-void MaintenanceService::Downgrade(const Call& call, Received<DowngradeRequest> request,
-                                   Done<Encoded<DowngradeResponse>> done) {
-  const auto action = request.message.action();
+void MaintenanceService::Downgrade(const Call& call, DowngradeRequest request,
+                                   Done<DowngradeResponse> done) {
+  const auto action = request.action();
   if (!DowngradeRequest::DowngradeAction_IsValid(action)) {
     return std::move(done)(absl::UnknownError("etcdserver: unknown method"));
   }
-  const absl::StatusOr<std::string> target = action == DowngradeRequest::CANCEL
-                                                 ? std::string()
-                                                 : DowngradeTarget(request.message.version());
+  const absl::StatusOr<std::string> target =
+      action == DowngradeRequest::CANCEL ? std::string() : DowngradeTarget(request.version());
   if (!target.ok()) return std::move(done)(target.status());
   if (action == DowngradeRequest::VALIDATE) {
     return context_->Read(
@@ -220,17 +217,15 @@ void MaintenanceService::Downgrade(const Call& call, Received<DowngradeRequest> 
             read = ToStatus(Error::kDowngradeInProcess);
           }
           if (!read.ok()) return std::move(done)(std::move(read));
-          std::move(done)(Answer(*context));
+          std::move(done)(DowngradeAnswer(*context));
         });
   }
-  request.message.set_version(*target);
+  request.set_version(*target);
   Propose<DowngradeResponse>(
-      context_, call, EncodeCommand(kvd::internal::DOWNGRADE, request.message.SerializeAsString()),
-      [context = context_,
-       done = std::move(done)](absl::StatusOr<Encoded<DowngradeResponse>> response) mutable {
-        if (!response.ok()) return std::move(done)(std::move(response));
-        std::move(done)(Answer(*context));
-      });
+      context_, call, EncodeCommand(kvd::internal::DOWNGRADE, request.SerializeAsString()),
+      Mapped<Encoded<DowngradeResponse>>(std::move(done), [context = context_](const auto&) {
+        return DowngradeAnswer(*context);
+      }));
 }
 
 }  // namespace kv::api

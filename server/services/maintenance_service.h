@@ -35,8 +35,8 @@ class MaintenanceService {
   void MoveLeader(const Call& call, etcdserverpb::MoveLeaderRequest request,
                   Done<etcdserverpb::MoveLeaderResponse> done);
   // Checks and records a downgrade as etcd does. It has no other effect in kvd.
-  void Downgrade(const Call& call, Received<etcdserverpb::DowngradeRequest> request,
-                 Done<Encoded<etcdserverpb::DowngradeResponse>> done);
+  void Downgrade(const Call& call, etcdserverpb::DowngradeRequest request,
+                 Done<etcdserverpb::DowngradeResponse> done);
 
  private:
   void ListAlarms(const Call& call, int32_t type, Done<Encoded<etcdserverpb::AlarmResponse>> done);

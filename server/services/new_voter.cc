@@ -62,9 +62,7 @@ class LearnerCall final : public RpcCall, public std::enable_shared_from_this<Le
         self->DecideOnLoop(wait - kVoteCheckInterval);
       });
     }
-    Outgoing refusal;
-    refusal.status = Refusal();
-    client_->Send(std::move(refusal));
+    client_->Send(OnlyStatus(Refusal()));
   }
 
   ServiceContext* const context_;

@@ -22,9 +22,7 @@ RpcType TypeOf(const MethodDescriptor& method) {
 void RefuseCall(RpcCall& call, RpcMetrics* metrics, absl::Status status) {
   metrics->Started();
   metrics->Handled(status.code(), absl::ZeroDuration());
-  Outgoing refusal;
-  refusal.status = std::move(status);
-  call.Send(std::move(refusal));
+  call.Send(OnlyStatus(std::move(status)));
 }
 
 RpcService::RpcService(const google::protobuf::ServiceDescriptor* descriptor, Runtime* runtime,

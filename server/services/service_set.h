@@ -79,7 +79,7 @@ class ServiceSet {
   WatchService watch_{&context_, &hub_, &waiting_, &authenticator_};
   InnerCalls inner_{&kv_, &lease_};
   LockQueue lock_queue_{&context_, &inner_, &hub_, &waiting_};
-  LockService lock_{&context_, &inner_, &lock_queue_};
+  LockService lock_{&inner_, &lock_queue_};
   ElectionService election_{&context_, &inner_, &hub_, &waiting_, &lock_queue_};
   HealthService health_;
   ReflectionService reflection_;

@@ -47,13 +47,6 @@ void FillPair(mvccpb::KeyValue* kv, kvd::v1::Pair* pair) {
   pair->set_version(kv->version());
 }
 
-std::string EndOfPrefix(std::string prefix) {
-  while (!prefix.empty() && static_cast<unsigned char>(prefix.back()) == 0xff) prefix.pop_back();
-  if (prefix.empty()) return std::string(kEnd);
-  prefix.back() = static_cast<char>(static_cast<unsigned char>(prefix.back()) + 1);
-  return prefix;
-}
-
 absl::StatusOr<RangeRequest> ToRange(const ScanRequest& scan) {
   RangeRequest range;
   switch (scan.range_case()) {

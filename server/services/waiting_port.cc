@@ -90,13 +90,10 @@ absl::Status WaitingPort::Start(const std::vector<std::string>& listen_urls,
                   runtime_, metrics_, &methods, std::bind_front(&WaitingPort::Guard, this),
                   &audit_);
   admin_.AddTo(rpcs);
-  methods.emplace(std::string(kAnyPath),
-                  RpcMethod{.takes_stream = true, .start = [this](const auto& call, const auto&) {
-                              Outgoing refusal;
-                              refusal.status = MakeStatus(absl::StatusCode::kUnavailable, "{}{}",
-                                                          kNoMemberHere, reason_());
-                              call->Send(std::move(refusal));
-                            }});
+  const auto refuse = [this](const auto& call, const auto&) {
+    call->Send(OnlyStatus(absl::UnavailableError(fmt::format("{}{}", kNoMemberHere, reason_()))));
+  };
+  methods.emplace(kAnyPath, RpcMethod{.takes_stream = true, .start = refuse});
   HttpOptions options;
   options.listen_urls = listen_urls;
   options.tls = tls;

@@ -24,7 +24,7 @@ void HealthService::Stop() {
   for (const auto& watcher : watchers) End(watcher, ToStatus(Error::kStopped));
 }
 
-void HealthService::Check(const Request& request, Done<Response> done) {
+void HealthService::Check(const Call&, const Request& request, Done<Response> done) {
   if (!names_.contains(request.service())) {
     return std::move(done)(
         MakeStatus(absl::StatusCode::kNotFound, "unknown service {}", request.service()));
@@ -37,7 +37,7 @@ void HealthService::Check(const Request& request, Done<Response> done) {
   std::move(done)(std::move(response));
 }
 
-void HealthService::Watch(const Request& request, Writer<Response>* writer) {
+void HealthService::Watch(const Call&, const Request& request, Writer<Response>* writer) {
   auto watcher = std::make_shared<Watcher>();
   watcher->writer = writer;
   watcher->known = names_.contains(request.service());

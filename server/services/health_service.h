@@ -25,8 +25,8 @@ class HealthService {
   void SetServing(bool serving);
   void Stop();  // Sets NOT_SERVING and ends all watches.
 
-  void Check(const Request& request, Done<Response> done);
-  void Watch(const Request& request, Writer<Response>* writer);
+  void Check(const Call& call, const Request& request, Done<Response> done);
+  void Watch(const Call& call, const Request& request, Writer<Response>* writer);
 
  private:
   using Status = Response::ServingStatus;

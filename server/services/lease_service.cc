@@ -285,7 +285,8 @@ void LeaseService::TimeToLive(const Call& call, const LeaseTimeToLiveRequest& re
                            });
 }
 
-void LeaseService::Leases(const Call& call, Done<Encoded<LeaseLeasesResponse>> done) {
+void LeaseService::Leases(const Call& call, const etcdserverpb::LeaseLeasesRequest&,
+                          Done<Encoded<LeaseLeasesResponse>> done) {
   context_->Read(call, ServiceContext::Consistency::kLinearizable,
                  [this, call, done = std::move(done)](absl::Status read) mutable {
                    if (!read.ok()) return std::move(done)(std::move(read));

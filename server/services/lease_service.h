@@ -31,7 +31,8 @@ class LeaseService {
                  Writer<etcdserverpb::LeaseKeepAliveResponse>* writer);
   void TimeToLive(const Call& call, const etcdserverpb::LeaseTimeToLiveRequest& request,
                   Done<Encoded<etcdserverpb::LeaseTimeToLiveResponse>> done);
-  void Leases(const Call& call, Done<Encoded<etcdserverpb::LeaseLeasesResponse>> done);
+  void Leases(const Call& call, const etcdserverpb::LeaseLeasesRequest& request,
+              Done<Encoded<etcdserverpb::LeaseLeasesResponse>> done);
 
  private:
   // Waits until all members support leases, then grants the lease.

@@ -21,14 +21,15 @@ using grpc::reflection::v1::FileDescriptorResponse;
 
 const DescriptorPool& Pool() { return *DescriptorPool::generated_pool(); }
 
-// Adds the files that `file` imports, then `file` itself, each once.
+// Adds `file` and the files that it imports, each once. The requested file comes first, because
+// some tools only look at the first.
 void AddFile(const FileDescriptor& file, std::set<const FileDescriptor*>* seen,
              FileDescriptorResponse* files) {
   if (!seen->insert(&file).second) return;
-  for (int i = 0; i < file.dependency_count(); ++i) AddFile(*file.dependency(i), seen, files);
   google::protobuf::FileDescriptorProto proto;
   file.CopyTo(&proto);
   files->add_file_descriptor_proto(proto.SerializeAsString());
+  for (int i = 0; i < file.dependency_count(); ++i) AddFile(*file.dependency(i), seen, files);
 }
 
 const FileDescriptor* FileOfExtension(const ExtensionRequest& request) {
@@ -49,22 +50,17 @@ void SetFile(const FileDescriptor* file, const std::string& asked,
     return SetError(absl::StatusCode::kNotFound, "not found: " + asked, response);
   }
   std::set<const FileDescriptor*> seen;
-  FileDescriptorResponse* files = response->mutable_file_descriptor_response();
-  AddFile(*file, &seen, files);
-  // The requested file comes first, because some tools only look at the first.
-  for (int i = 0, j = files->file_descriptor_proto_size() - 1; i < j; ++i, --j) {
-    files->mutable_file_descriptor_proto()->SwapElements(i, j);
-  }
+  AddFile(*file, &seen, response->mutable_file_descriptor_response());
 }
 
 }  // namespace
 
-void ReflectionService::Info(Reader<Request>* reader, Writer<Response>* writer) const {
+void ReflectionService::Info(const Call&, Reader<Request>* reader, Writer<Response>* writer) {
   reader->Read([this, reader, writer](std::optional<Request> request) {
     if (!request) return writer->Finish(absl::OkStatus());
     writer->Write(Answer(*request), [this, reader, writer](bool taken) {
       if (!taken) return writer->Finish(absl::CancelledError());
-      Info(reader, writer);
+      Info({}, reader, writer);
     });
   });
 }

@@ -18,7 +18,7 @@ class ReflectionService {
   void AddService(std::string name) { names_.insert(std::move(name)); }
 
   // Answers requests until the client closes its side.
-  void Info(Reader<Request>* reader, Writer<Response>* writer) const;
+  void Info(const Call& call, Reader<Request>* reader, Writer<Response>* writer);
 
  private:
   Response Answer(const Request& request) const;

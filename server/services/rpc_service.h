@@ -35,11 +35,13 @@ class RpcService {
   RpcService(const google::protobuf::ServiceDescriptor* descriptor, Runtime* runtime,
              Metrics* metrics, RpcMethods* methods, AccessGuard guard, AuditLog* audit);
 
-  // `method` must exist in the service and have this type.
-  template <typename Request, typename Response, typename Function>
-  void AddUnary(const Method& method, Function function) {
-    auto audited = [audit = audit_, method, function = std::move(function)](
-                       const Call& call, Request&& request, Done<Response>&& done) {
+  // Each of these adds a member function of `service`, which must outlive the methods. `method`
+  // must exist in the .proto file and have this type.
+  template <typename Service, typename Request, typename Response>
+  void AddUnary(const Method& method, Service* service,
+                void (Service::*function)(const Call&, Request, Done<Response>)) {
+    using Value = std::remove_cvref_t<Request>;
+    auto audited = [=, audit = audit_](const Call& call, Value&& request, Done<Response>&& done) {
       if (std::optional<std::string> description = Describe(call, method, request)) {
         done = [audit, text = *std::move(description),
                 respond = std::move(done)](absl::StatusOr<Response> response) mutable {
@@ -47,36 +49,9 @@ class RpcService {
           std::move(respond)(std::move(response));
         };
       }
-      function(call, std::move(request), std::move(done));
+      (service->*function)(call, std::move(request), std::move(done));
     };
-    Add(method, RpcType::kUnary,
-        Unary<Request, Response>(runtime_, MetricsOf(method), std::move(audited)));
-  }
-  template <typename Request, typename Response, typename Function>
-  void AddServerStream(const Method& method, Function function) {
-    auto audited = [method, function = std::move(function)](const Call& call, Request&& request,
-                                                            Writer<Response>* writer) {
-      if (const auto description = Describe(call, method, request)) AuditLog::Started(*description);
-      function(call, std::move(request), writer);
-    };
-    Add(method, RpcType::kServerStream,
-        ServerStream<Request, Response>(runtime_, MetricsOf(method), std::move(audited)));
-  }
-  template <typename Request, typename Response, typename Function>
-  void AddBidiStream(const Method& method, Function function) {
-    Add(method, RpcType::kBidiStream,
-        BidiStream<Request, Response>(runtime_, MetricsOf(method), std::move(function)));
-  }
-
-  // The same for a member function of `service`, which must outlive the methods.
-  template <typename Service, typename Request, typename Response>
-  void AddUnary(const Method& method, Service* service,
-                void (Service::*function)(const Call&, Request, Done<Response>)) {
-    using Value = std::remove_cvref_t<Request>;
-    AddUnary<Value, Response>(
-        method, [service, function](const Call& call, Value request, Done<Response> done) {
-          (service->*function)(call, std::move(request), std::move(done));
-        });
+    Add(method, RpcType::kUnary, Unary<Value, Response>(runtime_, MetricsOf(method), audited));
   }
   // A unary method that may wait without a time limit. Its service writes one message to a stream,
   // so that it is notified when the client disconnects.
@@ -84,28 +59,26 @@ class RpcService {
   void AddWaiting(const Method& method, Service* service,
                   void (Service::*function)(const Call&, Request, Writer<Response>*)) {
     Add(method, RpcType::kUnary,
-        ServerStream<Request, Response>(
-            runtime_, MetricsOf(method),
-            [service, function](const Call& call, Request request, Writer<Response>* writer) {
-              (service->*function)(call, std::move(request), writer);
-            }));
+        ServerStream<Request, Response>(runtime_, MetricsOf(method),
+                                        std::bind_front(function, service)));
   }
   template <typename Service, typename Request, typename Response>
   void AddServerStream(const Method& method, Service* service,
                        void (Service::*function)(const Call&, Request, Writer<Response>*)) {
-    AddServerStream<Request, Response>(
-        method, [service, function](const Call& call, Request request, Writer<Response>* writer) {
-          (service->*function)(call, std::move(request), writer);
-        });
+    using Value = std::remove_cvref_t<Request>;
+    auto audited = [=](const Call& call, Value&& request, Writer<Response>* writer) {
+      if (const auto description = Describe(call, method, request)) AuditLog::Started(*description);
+      (service->*function)(call, std::move(request), writer);
+    };
+    Add(method, RpcType::kServerStream,
+        ServerStream<Value, Response>(runtime_, MetricsOf(method), audited));
   }
   template <typename Service, typename Request, typename Response>
   void AddBidiStream(const Method& method, Service* service,
                      void (Service::*function)(const Call&, Reader<Request>*, Writer<Response>*)) {
-    AddBidiStream<Request, Response>(
-        method,
-        [service, function](const Call& call, Reader<Request>* reader, Writer<Response>* writer) {
-          (service->*function)(call, reader, writer);
-        });
+    Add(method, RpcType::kBidiStream,
+        BidiStream<Request, Response>(runtime_, MetricsOf(method),
+                                      std::bind_front(function, service)));
   }
 
  private:

@@ -114,10 +114,7 @@ void ServiceSet::AddStoreServices() {
   lease.AddUnary("Lease/LeaseRevoke", &lease_, &LeaseService::Revoke);
   lease.AddBidiStream("Lease/LeaseKeepAlive", &lease_, &LeaseService::KeepAlive);
   lease.AddUnary("Lease/LeaseTimeToLive", &lease_, &LeaseService::TimeToLive);
-  lease.AddUnary<LeaseLeasesRequest, Encoded<LeaseLeasesResponse>>(
-      "Lease/LeaseLeases", [this](const Call& call, const LeaseLeasesRequest&, auto done) {
-        lease_.Leases(call, std::move(done));
-      });
+  lease.AddUnary("Lease/LeaseLeases", &lease_, &LeaseService::Leases);
 
   Add("etcdserverpb.Watch").AddBidiStream("Watch/Watch", &watch_, &WatchService::Watch);
 
@@ -157,23 +154,14 @@ void ServiceSet::AddOperatorServices() {
   cluster.AddUnary("Cluster/MemberUpdate", &cluster_, &ClusterService::MemberUpdate);
   cluster.AddUnary("Cluster/MemberPromote", &cluster_, &ClusterService::MemberPromote);
 
-  using grpc::health::v1::HealthCheckRequest;
-  using grpc::health::v1::HealthCheckResponse;
   RpcService health = Add("grpc.health.v1.Health");
-  health.AddUnary<HealthCheckRequest, HealthCheckResponse>(
-      "Health/Check", [this](const Call&, const HealthCheckRequest& request, auto done) {
-        health_.Check(request, std::move(done));
-      });
-  health.AddServerStream<HealthCheckRequest, HealthCheckResponse>(
-      "Health/Watch", [this](const Call&, const HealthCheckRequest& request, auto* writer) {
-        health_.Watch(request, writer);
-      });
+  health.AddUnary("Health/Check", &health_, &HealthService::Check);
+  health.AddServerStream("Health/Watch", &health_, &HealthService::Watch);
 
   for (const char* name :
        {"grpc.reflection.v1.ServerReflection", "grpc.reflection.v1alpha.ServerReflection"}) {
-    Add(name).AddBidiStream<ReflectionService::Request, ReflectionService::Response>(
-        "ServerReflection/ServerReflectionInfo",
-        [this](const Call&, auto* reader, auto* writer) { reflection_.Info(reader, writer); });
+    Add(name).AddBidiStream("ServerReflection/ServerReflectionInfo", &reflection_,
+                            &ReflectionService::Info);
   }
 }
 

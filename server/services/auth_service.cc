@@ -227,9 +227,8 @@ void AuthService::Change(const Call& call, Kind kind, std::string body, Changed 
 
 template <typename Request, typename Response>
 void AuthService::Describe(const Call& call, Request request, Done<Response> done) {
-  context_->Read(call, ServiceContext::Consistency::kLinearizable,
-                 OnLoop(handle_, [this, login = call.login, request = std::move(request),
-                                  done = std::move(done)](absl::Status status) mutable {
+  context_->Read(call, OnLoop(handle_, [this, login = call.login, request = std::move(request),
+                                        done = std::move(done)](absl::Status status) mutable {
                    const std::shared_ptr<const Users> state = context_->machine().users();
                    Response response;
                    if (status.ok())

@@ -89,11 +89,10 @@ class MembersCall : public std::enable_shared_from_this<MembersCall> {
     if (call_.deadline <= absl::ZeroDuration()) {
       return std::move(done_)(api::ToStatus(Error::kTimeout));
     }
-    context_->Read(call_, ServiceContext::Consistency::kLinearizable,
-                   [self = shared_from_this()](absl::Status read) {
-                     if (!read.ok()) return std::move(self->done_)(std::move(read));
-                     self->Propose();
-                   });
+    context_->Read(call_, [self = shared_from_this()](absl::Status read) {
+      if (!read.ok()) return std::move(self->done_)(std::move(read));
+      self->Propose();
+    });
   }
 
  private:
@@ -155,7 +154,7 @@ void ChangeAndList(ServiceContext* context, const Call& call, MembersCall::Plan 
 void ClusterService::MemberList(const Call& call, MemberListRequest request,
                                 Done<MemberListResponse> done) {
   context_->Read(
-      call, ServiceContext::ConsistencyOf(!request.linearizable()),
+      call, !request.linearizable(),
       [context = context_, done = std::move(done)](absl::Status status) mutable {
         if (!status.ok()) return std::move(done)(std::move(status));
         std::move(done)(AnswerWith<MemberListResponse>(*context, context->machine().members()));

@@ -53,7 +53,7 @@ void ServiceContext::CatchUp(Then then) const {
   if (LeaderLost()) return std::move(then)(ToStatus(Error::kNoLeader));
   Call call;
   call.deadline = options_.election_timeout;
-  Read(call, Consistency::kLinearizable, std::move(then));
+  Read(call, std::move(then));
 }
 
 absl::Duration ServiceContext::TimeFor(const Call& call) const {
@@ -104,11 +104,7 @@ void ServiceContext::RaiseNoSpace(const Call& call, int64_t bytes, Then then) {
   });
 }
 
-void ServiceContext::Read(const Call& call, Consistency consistency, Then then) const {
-  if (consistency == Consistency::kSerializable) {
-    std::move(then)(absl::OkStatus());
-    return;
-  }
+void ServiceContext::Read(const Call& call, Then then) const {
   replica().Read(TimeFor(call), [then = std::move(then)](ReadResult result) mutable {
     std::move(then)(ToStatus(result.error));
   });

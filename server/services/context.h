@@ -20,6 +20,7 @@
 #include "server/runtime/runtime.h"
 #include "server/services/access.h"
 #include "server/services/services.h"
+#include "server/services/waiting_calls.h"
 
 namespace etcdserverpb {
 class RangeRequest;
@@ -42,6 +43,7 @@ class ServiceContext {
   Metrics& metrics() const { return *parts_.metrics; }
   LeaseKeeper& leases() const { return *parts_.leases; }
   ReadScheduler& reads() const { return *reads_; }
+  WaitingCalls& waiting() { return waiting_; }
   const auth::Sources& sources() const { return parts_.sources; }
 
   // The checks that etcd makes on every call before it looks at the request.
@@ -75,20 +77,20 @@ class ServiceContext {
   using Then = absl::AnyInvocable<void(absl::Status) &&>;
   void RaiseNoSpace(const Call& call, int64_t bytes, Then then);
 
-  // Prepares a read. `then` runs on any thread: with OK when this member has applied everything
-  // that the read must see, or with etcd's error.
-  enum class Consistency { kLinearizable, kSerializable };
-  static Consistency ConsistencyOf(bool serializable) {
-    return serializable ? Consistency::kSerializable : Consistency::kLinearizable;
+  // Prepares a linearizable read. `then` runs on any thread: with OK when this member has applied
+  // everything that the read must see, or with etcd's error.
+  void Read(const Call& call, Then then) const;
+  // The same, but a serializable read need not wait.
+  void Read(const Call& call, bool serializable, Then then) const {
+    serializable ? std::move(then)(absl::OkStatus()) : Read(call, std::move(then));
   }
-  void Read(const Call& call, Consistency consistency, Then then) const;
-  // The same before a request is refused for lack of a right that may just have been granted. Gives
+  // Read, before a request is refused for lack of a right that may just have been granted. Gives
   // up soon if there is no quorum.
   void CatchUp(Then then) const;
   // Runs `task` on a thread that may block on the disk, but only for a short time.
   void After(absl::Duration delay, Loop::Task task) { pool_->PostAfter(delay, std::move(task)); }
 
-  // Shutdown has begun: calls without a time limit end themselves.
+  // Shutdown has begun: work without a time limit ends itself.
   void BeginStop() { stopping_ = true; }
   bool stopping() const { return stopping_.load(std::memory_order_relaxed); }
 
@@ -107,6 +109,7 @@ class ServiceContext {
   ReadScheduler* const reads_;
 
   SpaceGuard space_;
+  WaitingCalls waiting_;
   std::atomic<bool> stopping_ = false;
   std::atomic<bool> was_learner_ = false;  // At the last Refresh.
 };

@@ -91,7 +91,7 @@ class ElectionService::Observer final : public WaitingCall,
       std::exchange(writer_, nullptr)->Finish(std::move(status));
     }
     if (watch != 0) service_->hub_->Close(watch);
-    service_->waiting_->Remove(shared_from_this());
+    service_->context_->waiting().Remove(shared_from_this());
   }
 
   bool full() const override { return full_.load(); }
@@ -263,7 +263,7 @@ void ElectionService::Observe(const Call& call, LeaderRequest request,
                               Writer<LeaderResponse>* writer) {
   const auto observer = std::make_shared<Observer>(this, call, request.name(), writer);
   observer->AwaitGone();
-  waiting_->Add(observer);
+  context_->waiting().Add(observer);
   observer->LookUp();
 }
 

@@ -7,7 +7,6 @@
 #include "server/services/context.h"
 #include "server/services/inner_calls.h"
 #include "server/services/lock_queue.h"
-#include "server/services/waiting_calls.h"
 #include "server/watch/watch_hub.h"
 
 namespace kv::api {
@@ -16,9 +15,8 @@ namespace kv::api {
 class ElectionService {
  public:
   // All outlive every call.
-  ElectionService(ServiceContext* context, InnerCalls* inner, WatchHub* hub, WaitingCalls* waiting,
-                  LockQueue* queue)
-      : context_(context), inner_(inner), hub_(hub), waiting_(waiting), queue_(queue) {}
+  ElectionService(ServiceContext* context, InnerCalls* inner, WatchHub* hub, LockQueue* queue)
+      : context_(context), inner_(inner), hub_(hub), queue_(queue) {}
 
   void Campaign(const Call& call, v3electionpb::CampaignRequest request,
                 Writer<v3electionpb::CampaignResponse>* writer);
@@ -37,7 +35,6 @@ class ElectionService {
   ServiceContext* const context_;
   InnerCalls* const inner_;
   WatchHub* const hub_;
-  WaitingCalls* const waiting_;
   LockQueue* const queue_;
 };
 

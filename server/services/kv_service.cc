@@ -158,7 +158,7 @@ void Answer(ServiceContext* context, const Call& call, bool serializable, Reques
     };
     context->reads().Run(std::move(from), std::move(read), std::move(done));
   };
-  context->Read(call, ServiceContext::ConsistencyOf(serializable), std::move(answer));
+  context->Read(call, serializable, std::move(answer));
 }
 
 // The costs of a command that its length does not show.
@@ -263,12 +263,11 @@ void ProposeChecked(ServiceContext* context, Throttle& throttle, const Call& cal
     ProposeThrottled(context, throttle, call, cost.bytes, std::move(command), std::move(done));
   };
   // A member that is behind would see too few keys.
-  context->Read(call, ServiceContext::Consistency::kLinearizable,
-                [context, from = ReadScheduler::Long(call), check = std::move(check),
-                 propose = std::move(propose)](absl::Status status) mutable {
-                  if (!status.ok()) return propose(std::move(status));
-                  context->reads().Run(std::move(from), std::move(check), std::move(propose));
-                });
+  context->Read(call, [context, from = ReadScheduler::Long(call), check = std::move(check),
+                       propose = std::move(propose)](absl::Status status) mutable {
+    if (!status.ok()) return propose(std::move(status));
+    context->reads().Run(std::move(from), std::move(check), std::move(propose));
+  });
 }
 
 // As in etcd, the error about space comes before the others. But only a valid request raises the
@@ -294,34 +293,25 @@ void CountOps(Metrics& metrics, const TxnRequest& request) {
 
 // Responds to a physical compaction once the compacted revisions are deleted. That can take long,
 // so a shutdown ends the wait.
-class CompactionWait : public std::enable_shared_from_this<CompactionWait> {
+class CompactionWait final : public WaitingCall,
+                             public std::enable_shared_from_this<CompactionWait> {
  public:
-  static void Begin(ServiceContext* context, int64_t revision, Encoded<CompactionResponse> response,
-                    Done<Encoded<CompactionResponse>> done) {
-    auto wait = std::make_shared<CompactionWait>(context, std::move(response), std::move(done));
-    context->machine().AwaitCompacted(
-        revision, [wait](absl::Status status) { wait->Answer(std::move(status)); });
-    wait->CheckForStop();
-  }
-
   CompactionWait(ServiceContext* context, Encoded<CompactionResponse> response,
                  Done<Encoded<CompactionResponse>> done)
-      : context_(context), response_(std::move(response)), done_(std::move(done)) {}
+      : WaitingCall(/*needs_leader=*/false),
+        context_(context),
+        response_(std::move(response)),
+        done_(std::move(done)) {}
 
- private:
-  void CheckForStop() {
-    if (answered_.load()) return;
-    if (context_->stopping()) return Answer(ToStatus(Error::kStopped));
-    context_->After(absl::Milliseconds(100), [self = shared_from_this()] { self->CheckForStop(); });
-  }
-
-  void Answer(absl::Status status) {
+  void End(absl::Status status) override {
     if (answered_.exchange(true)) return;
+    context_->waiting().Remove(shared_from_this());
     if (status.ok()) return std::move(done_)(std::move(response_));
     std::move(done_)(AppliedWithoutResponse(fmt::format(
         "this member has not deleted the compacted revisions yet: {}", Message(status))));
   }
 
+ private:
   ServiceContext* const context_;
   std::atomic<bool> answered_ = false;
   Encoded<CompactionResponse> response_;
@@ -414,7 +404,11 @@ void KvService::Compact(const Call& call, Received<CompactionRequest> request,
     done = [context = context_, revision = request.message.revision(),
             done = std::move(done)](absl::StatusOr<Encoded<CompactionResponse>> response) mutable {
       if (!response.ok()) return std::move(done)(std::move(response));
-      CompactionWait::Begin(context, revision, *std::move(response), std::move(done));
+      KvMachine& machine = context->machine();  // At shutdown, the context may be gone after Add.
+      const auto wait =
+          std::make_shared<CompactionWait>(context, *std::move(response), std::move(done));
+      context->waiting().Add(wait);
+      machine.AwaitCompacted(revision, std::bind_front(&CompactionWait::End, wait));
     };
   }
   Propose(context_, call, EncodeCommand(kvd::internal::COMPACT, std::move(request.bytes)),

@@ -42,19 +42,17 @@ constexpr int64_t kLeaseCost = 64;
 class KeepAliveStream final : public WaitingCall,
                               public std::enable_shared_from_this<KeepAliveStream> {
  public:
-  KeepAliveStream(ServiceContext* context, WaitingCalls* waiting, const Call& call,
-                  std::function<bool()> token_ended, Reader<LeaseKeepAliveRequest>* reader,
-                  Writer<LeaseKeepAliveResponse>* writer)
+  KeepAliveStream(ServiceContext* context, const Call& call, std::function<bool()> token_ended,
+                  Reader<LeaseKeepAliveRequest>* reader, Writer<LeaseKeepAliveResponse>* writer)
       : WaitingCall(call.require_leader),
         context_(context),
-        waiting_(waiting),
         login_(call.login),
         token_ended_(std::move(token_ended)),
         reader_(reader),
         writer_(writer) {}
 
   void Begin() {
-    waiting_->Add(shared_from_this());
+    context_->waiting().Add(shared_from_this());
     ReadNext();
   }
 
@@ -64,7 +62,7 @@ class KeepAliveStream final : public WaitingCall,
       if (std::exchange(ended_, true)) return;
       writer_->Finish(std::move(status));
     }
-    waiting_->Remove(shared_from_this());
+    context_->waiting().Remove(shared_from_this());
   }
 
  private:
@@ -111,7 +109,6 @@ class KeepAliveStream final : public WaitingCall,
   }
 
   ServiceContext* const context_;
-  WaitingCalls* const waiting_;
   const Login login_;
   const std::function<bool()> token_ended_;
 
@@ -193,10 +190,8 @@ absl::StatusOr<Encoded<LeaseLeasesResponse>> ListLeases(const ServiceContext& co
 
 }  // namespace
 
-LeaseService::LeaseService(ServiceContext* context, WaitingCalls* waiting,
-                           const Authenticator* authenticator)
+LeaseService::LeaseService(ServiceContext* context, const Authenticator* authenticator)
     : context_(context),
-      waiting_(waiting),
       authenticator_(authenticator),
       ttl_min_(LeaseTtlMin(context->options().election_timeout)),
       next_id_(context->runtime().Random()) {}
@@ -259,8 +254,8 @@ void LeaseService::RevokeAll(const Call& call, std::string request,
 
 void LeaseService::KeepAlive(const Call& call, Reader<LeaseKeepAliveRequest>* reader,
                              Writer<LeaseKeepAliveResponse>* writer) {
-  std::make_shared<KeepAliveStream>(context_, waiting_, call, authenticator_->TokenEnded(call),
-                                    reader, writer)
+  std::make_shared<KeepAliveStream>(context_, call, authenticator_->TokenEnded(call), reader,
+                                    writer)
       ->Begin();
 }
 
@@ -287,15 +282,13 @@ void LeaseService::TimeToLive(const Call& call, const LeaseTimeToLiveRequest& re
 
 void LeaseService::Leases(const Call& call, const etcdserverpb::LeaseLeasesRequest&,
                           Done<Encoded<LeaseLeasesResponse>> done) {
-  context_->Read(call, ServiceContext::Consistency::kLinearizable,
-                 [this, call, done = std::move(done)](absl::Status read) mutable {
-                   if (!read.ok()) return std::move(done)(std::move(read));
-                   // One at a time, because renewals wait while the lease loop sorts a million
-                   // leases.
-                   sorts_.Acquire(
-                       call.connection, Throttle::kCostMax, /*bytes=*/0,
-                       std::bind_front(&LeaseService::SortAndList, this, call, std::move(done)));
-                 });
+  context_->Read(call, [this, call, done = std::move(done)](absl::Status read) mutable {
+    if (!read.ok()) return std::move(done)(std::move(read));
+    // One at a time, because renewals wait while the lease loop sorts a million
+    // leases.
+    sorts_.Acquire(call.connection, Throttle::kCostMax, /*bytes=*/0,
+                   std::bind_front(&LeaseService::SortAndList, this, call, std::move(done)));
+  });
 }
 
 void LeaseService::SortAndList(const Call& call, Done<Encoded<LeaseLeasesResponse>> done,

@@ -11,7 +11,6 @@
 #include "server/limits/throttle.h"
 #include "server/rpc/call.h"
 #include "server/services/context.h"
-#include "server/services/waiting_calls.h"
 
 namespace kv::api {
 
@@ -20,7 +19,7 @@ class Authenticator;
 class LeaseService {
  public:
   // All outlive every call.
-  LeaseService(ServiceContext* context, WaitingCalls* waiting, const Authenticator* authenticator);
+  LeaseService(ServiceContext* context, const Authenticator* authenticator);
 
   void Grant(const Call& call, const etcdserverpb::LeaseGrantRequest& request,
              Done<Encoded<etcdserverpb::LeaseGrantResponse>> done);
@@ -48,7 +47,6 @@ class LeaseService {
                    Throttle::Ticket ticket);
 
   ServiceContext* const context_;
-  WaitingCalls* const waiting_;
   const Authenticator* const authenticator_;
   const int64_t ttl_min_;
   Throttle sorts_;  // Of all leases.

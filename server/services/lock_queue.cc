@@ -189,7 +189,7 @@ class LockQueue::Waiter final : public WaitingCall,
     }
     if (watch != 0) queue_->hub_->Close(watch);
     if (waiting && own_key == OwnKey::kDelete) DeleteKey();
-    queue_->waiting_->Remove(shared_from_this());
+    queue_->context_->waiting().Remove(shared_from_this());
     std::move(done)(std::move(place));
   }
 
@@ -220,7 +220,7 @@ void LockQueue::Acquire(const Call& call, PlaceRequest request, const OnGone& on
   on_gone([weak = std::weak_ptr<Waiter>(waiter)] {
     if (const auto gone = weak.lock()) gone->End(absl::CancelledError());
   });
-  waiting_->Add(waiter);
+  context_->waiting().Add(waiter);
   waiter->Begin();
 }
 

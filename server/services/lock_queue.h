@@ -13,7 +13,6 @@
 #include "server/rpc/call.h"
 #include "server/services/context.h"
 #include "server/services/inner_calls.h"
-#include "server/services/waiting_calls.h"
 #include "server/watch/watch_hub.h"
 
 namespace kv::api {
@@ -37,8 +36,8 @@ struct Place {
 class LockQueue {
  public:
   // All outlive every call.
-  LockQueue(ServiceContext* context, InnerCalls* inner, WatchHub* hub, WaitingCalls* waiting)
-      : context_(context), inner_(inner), hub_(hub), waiting_(waiting) {}
+  LockQueue(ServiceContext* context, InnerCalls* inner, WatchHub* hub)
+      : context_(context), inner_(inner), hub_(hub) {}
 
   // Responds when the client is first in the queue. A lease has at most one place per queue. If the
   // client disconnects while it waits, its key is deleted. If this member shuts down, the key
@@ -52,7 +51,6 @@ class LockQueue {
   ServiceContext* const context_;
   InnerCalls* const inner_;
   WatchHub* const hub_;
-  WaitingCalls* const waiting_;
 };
 
 }  // namespace kv::api

@@ -136,7 +136,7 @@ void MaintenanceService::Alarm(const Call& call, Received<AlarmRequest> request,
 // linearizable read has the same effect.
 void MaintenanceService::ListAlarms(const Call& call, int32_t type,
                                     Done<Encoded<AlarmResponse>> done) {
-  context_->Read(call, ServiceContext::Consistency::kLinearizable,
+  context_->Read(call,
                  [context = context_, type, done = std::move(done)](absl::Status read) mutable {
                    if (!read.ok()) return std::move(done)(std::move(read));
                    AlarmResponse response;
@@ -211,8 +211,7 @@ void MaintenanceService::Downgrade(const Call& call, DowngradeRequest request,
   if (!target.ok()) return std::move(done)(target.status());
   if (action == DowngradeRequest::VALIDATE) {
     return context_->Read(
-        call, ServiceContext::Consistency::kLinearizable,
-        [context = context_, done = std::move(done)](absl::Status read) mutable {
+        call, [context = context_, done = std::move(done)](absl::Status read) mutable {
           if (read.ok() && !context->machine().maintenance().downgrade_target.empty()) {
             read = ToStatus(Error::kDowngradeInProcess);
           }

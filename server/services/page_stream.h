@@ -27,11 +27,10 @@ class PageStream {
 
   static void Begin(ServiceContext* context, const Call& call, etcdserverpb::RangeRequest request,
                     Shape shape, Writer<Response>* writer) {
-    const ServiceContext::Consistency consistency =
-        ServiceContext::ConsistencyOf(request.serializable());
+    const bool serializable = request.serializable();
     auto stream = std::unique_ptr<PageStream>(
         new PageStream(context, call, std::move(request), shape, writer));
-    context->Read(call, consistency, [stream = std::move(stream)](absl::Status status) mutable {
+    context->Read(call, serializable, [stream = std::move(stream)](absl::Status status) mutable {
       if (!status.ok()) {
         stream->writer_->Finish(std::move(status));
       } else {

@@ -76,7 +76,7 @@ void ServiceSet::BeginStop() {
   loop_->Stop();  // Before `health_`, which it notifies.
   health_.Stop();
   maintenance_.Stop();
-  waiting_.Stop();
+  context_.waiting().Stop();
 }
 
 void ServiceSet::Stop() {
@@ -185,7 +185,7 @@ void ServiceSet::FollowReplica() {
   const bool serving = !draining_ && parts_.replica->leader() != 0;
   if (serving != serving_) health_.SetServing(serving);
   serving_ = serving;
-  if (context_.LeaderLost()) waiting_.EndWithoutLeader();
+  if (context_.LeaderLost()) context_.waiting().EndWithoutLeader();
 }
 
 // On the services loop: compacts as --auto-compaction-* demands. If that fails, the next

@@ -119,7 +119,7 @@ class WatchService::Stream final : public WaitingCall,
       writer_->Finish(std::move(status));
     }
     service_->hub_->Close(id_);
-    service_->waiting_calls_->Remove(shared_from_this());
+    service_->context_->waiting().Remove(shared_from_this());
   }
 
   bool full() const override {
@@ -325,14 +325,14 @@ class WatchService::Stream final : public WaitingCall,
   size_t waiting_bytes_ ABSL_GUARDED_BY(mutex_) = 0;
 };
 
-WatchService::WatchService(ServiceContext* context, WatchHub* hub, WaitingCalls* waiting,
+WatchService::WatchService(ServiceContext* context, WatchHub* hub,
                            const Authenticator* authenticator)
-    : context_(context), hub_(hub), waiting_calls_(waiting), authenticator_(authenticator) {}
+    : context_(context), hub_(hub), authenticator_(authenticator) {}
 
 void WatchService::Watch(const Call& call, Reader<Request>* reader, Writer<Response>* writer) {
   const auto stream = std::make_shared<Stream>(this, call, reader, writer);
   stream->Open();
-  waiting_calls_->Add(stream);
+  context_->waiting().Add(stream);
   stream->Begin();
 }
 

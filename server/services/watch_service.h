@@ -9,7 +9,6 @@
 #include "proto/etcd/rpc.pb.h"
 #include "server/rpc/call.h"
 #include "server/services/context.h"
-#include "server/services/waiting_calls.h"
 #include "server/watch/watch_hub.h"
 
 namespace kv::api {
@@ -23,8 +22,7 @@ class WatchService {
   using Response = Encoded<etcdserverpb::WatchResponse>;
 
   // All outlive every stream.
-  WatchService(ServiceContext* context, WatchHub* hub, WaitingCalls* waiting,
-               const Authenticator* authenticator);
+  WatchService(ServiceContext* context, WatchHub* hub, const Authenticator* authenticator);
 
   void Watch(const Call& call, Reader<Request>* reader, Writer<Response>* writer);
 
@@ -36,7 +34,6 @@ class WatchService {
 
   ServiceContext* const context_;
   WatchHub* const hub_;
-  WaitingCalls* const waiting_calls_;
   const Authenticator* const authenticator_;
 };
 

@@ -27,16 +27,21 @@ constexpr int kRsaBitsMin = 2048;        // RFC 7518 §3.3
 
 using Jws = std::unique_ptr<cjose_jws_t, decltype(&cjose_jws_release)>;
 
+// The decoded header, claims and signature of a token. Nothing if the token is malformed.
 // Hazard: libcjose ends the process on some malformed base64. So check all of it first.
-bool IsBase64Url(const std::string& text) { return DecodeBase64Url(text).has_value(); }
+std::optional<std::vector<std::string>> PartsOf(std::string_view token) {
+  if (token.size() > kJwtBytesMax || std::ranges::count(token, '.') != 2) return std::nullopt;
+  std::vector<std::string> parts = absl::StrSplit(std::string(token), '.');
+  for (std::string& part : parts) {
+    std::optional<std::string> bytes = DecodeBase64Url(part);
+    if (!bytes) return std::nullopt;
+    part = *std::move(bytes);
+  }
+  return parts;
+}
 
-// The header (0) or the claims (1) of a token. No object if the token is malformed.
-json PartOf(std::string_view token, size_t number) {
-  if (token.size() > kJwtBytesMax) return {};
-  const std::vector<std::string> parts = absl::StrSplit(std::string(token), '.');
-  if (parts.size() != 3 || !std::ranges::all_of(parts, IsBase64Url)) return {};
-  return json::parse(DecodeBase64Url(parts[number]).value_or(""), nullptr,
-                     /*allow_exceptions=*/false);
+json ParseJson(const std::string& text) {
+  return json::parse(text, nullptr, /*allow_exceptions=*/false);
 }
 
 // The part of a JSON Web Key that libcjose needs to verify signatures. Null: the key is malformed.
@@ -44,7 +49,7 @@ json PublicPartOf(json jwk) {
   json part = {{"kty", jwk["kty"]}, {"crv", jwk["crv"]}};
   for (const char* number : {"n", "e", "x", "y"}) {
     if (!jwk.contains(number)) continue;
-    if (!jwk[number].is_string() || !IsBase64Url(jwk[number].get<std::string>())) return {};
+    if (!jwk[number].is_string() || !DecodeBase64Url(jwk[number].get<std::string>())) return {};
     part[number] = jwk[number];
   }
   return part;
@@ -131,7 +136,8 @@ size_t SignatureBytes(const std::string& method, const cjose_jwk_t* jwk) {
 }  // namespace
 
 std::optional<Claims> PeekClaims(std::string_view token) {
-  const json all = PartOf(token, 1);
+  const auto parts = PartsOf(token);
+  const json all = parts ? ParseJson(parts->at(1)) : json();
   if (!all.is_object()) return std::nullopt;
   const auto time = [&all](const char* name, absl::Time missing) {
     return all.contains(name) ? absl::UnixEpoch() + absl::Seconds(all[name].get<double>())
@@ -185,7 +191,7 @@ absl::StatusOr<JwtKeys> JwtKeys::Load(const JwtSettings& settings) {
 
 absl::StatusOr<JwtKeys> JwtKeys::FromKeySet(const std::string& text) {
   JwtKeys made;
-  json set = json::parse(text, nullptr, /*allow_exceptions=*/false);
+  json set = ParseJson(text);
   for (json jwk : set.is_object() ? set["keys"] : json()) {
     if (!jwk.is_object() || !jwk["alg"].is_string() || jwk["kty"] == "oct") continue;
     auto key = std::make_shared<Key>(PublicPartOf(jwk).dump(), jwk["alg"].get<std::string>());
@@ -218,12 +224,11 @@ absl::StatusOr<std::string> JwtKeys::Sign(const Claims& claims) const {
 }
 
 bool JwtKeys::Verify(std::string_view token) const {
-  if (!PartOf(token, 0).is_object()) return false;
-  const std::string signature =
-      DecodeBase64Url(std::string(token.substr(token.rfind('.') + 1))).value_or("");
+  const auto parts = PartsOf(token);
+  if (!parts || !ParseJson(parts->front()).is_object()) return false;
   const bool valid = std::ranges::any_of(keys_, [&](const std::shared_ptr<const Key>& key) {
     // Hazard: libcjose reads beyond a short HMAC, and accepts ECDSA signatures of any length.
-    if (signature.size() != key->signature_bytes) return false;
+    if (parts->back().size() != key->signature_bytes) return false;
     const Jws jws(cjose_jws_import(token.data(), token.size(), nullptr), cjose_jws_release);
     if (jws == nullptr) return false;
     const char* method =

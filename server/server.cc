@@ -213,6 +213,7 @@ api::AdminOptions Server::Running::MakeAdminOptions() {
   options.urls = Texts(config_.listen_metrics_urls);
   options.tls = security_.client();
   options.idle = [this] { return !node_.membership_status().waits.empty(); };
+  options.waits_for = [this] { return Waits(); };
   options.stopping = [this] {
     return phase_ == Phase::kWaiting ? stopping_driver_->waits_for() : "";
   };
@@ -306,7 +307,6 @@ absl::Status Server::Running::Start() {
   // if the port is not available.
   RETURN_IF_ERROR(api::CheckListenUrls(options_.listen_client_urls));
   RETURN_IF_ERROR(api::CheckListenUrls(options_.listen_client_http_urls));
-  admin_.SetProbes(std::make_shared<api::Probes>([this] { return Waits(); }));
   RETURN_IF_ERROR(admin_.Start());
   node_.Start([this](absl::Status status) { OnStarted(std::move(status)); });
   loop_->PostAfter(kWaitingPortDelay, [this] { OpenWaitingPort(); });
@@ -350,13 +350,13 @@ void Server::Running::Serve() {
                            .replica = &node_.replica(),
                            .machine = &node_.machine(),
                            .metrics = &metrics_,
+                           .probes = &admin_.probes(),
                            .leases = &node_.leases(),
                            .admin = MakeAdminHandlers(&node_, &security_, MakeDeployment(config_)),
                            .jwt = logins_.jwt(),
                            .service_accounts = logins_.service_accounts()});
   serving_ = true;
   if (const absl::Status status = services_->Start(); !status.ok()) return End(status);
-  admin_.SetProbes(services_->probes());
   admin_.SetStarted();
   AwaitLeader();
 }

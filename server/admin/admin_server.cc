@@ -4,6 +4,7 @@
 
 #include <algorithm>
 #include <cstdint>
+#include <functional>
 #include <optional>
 #include <string>
 #include <string_view>
@@ -50,15 +51,11 @@ std::string Remarks() {
 HttpRoutes AdminServer::Routes() {
   HttpRoutes routes;
   for (const ProbeKind kind : {ProbeKind::kLive, ProbeKind::kReady}) {
-    const HttpHandler handler = [this, kind](const HttpRequest& request, HttpRespond respond) {
-      AnswerProbes(kind, request, std::move(respond));
-    };
+    const HttpHandler handler = std::bind_front(&AdminServer::AnswerProbes, this, kind);
     routes[fmt::format("/{}", NameOf(kind))] = handler;
     routes[fmt::format("/{}/", NameOf(kind))] = handler;
   }
-  routes["/health"] = [this](const HttpRequest& request, HttpRespond respond) {
-    AnswerHealth(request, std::move(respond));
-  };
+  routes["/health"] = std::bind_front(&AdminServer::AnswerHealth, this);
   routes["/startupz"] = [this](const HttpRequest&, HttpRespond respond) {
     const bool started = started_ || (options_.idle && options_.idle());
     std::move(respond)(started
@@ -116,27 +113,16 @@ absl::Status AdminServer::Start() {
   return server_.Start(runtime_, http, {}, Routes());
 }
 
-void AdminServer::SetProbes(std::shared_ptr<Probes> probes) {
-  MutexLock lock(probes_mutex_);
-  probes_ = std::move(probes);
-}
-
-std::shared_ptr<Probes> AdminServer::probes() {
-  MutexLock lock(probes_mutex_);
-  return probes_;
-}
-
 // /livez and /readyz ask all probes of their kind; /readyz/NAME asks one.
 void AdminServer::AnswerProbes(ProbeKind kind, const HttpRequest& request, HttpRespond respond) {
-  const std::shared_ptr<Probes> probes = this->probes();
   const size_t slash = request.path.rfind('/');
   const std::string only = slash == 0 ? std::string() : request.path.substr(slash + 1);
-  if (!only.empty() && !probes->Has(kind, only)) {
+  if (!only.empty() && !probes_.Has(kind, only)) {
     return std::move(respond)({404, "404 page not found\n"});
   }
   std::string stopping;
   if (kind == ProbeKind::kReady && options_.stopping) stopping = options_.stopping();
-  probes->Ask(
+  probes_.Ask(
       kind,
       [&](std::string_view name) { return only.empty() ? !Excludes(request, name) : name == only; },
       [metrics = metrics_, kind, verbose = request.query.contains("verbose"),
@@ -168,7 +154,7 @@ void AdminServer::AnswerHealth(const HttpRequest& request, HttpRespond respond) 
   const ProbeKind kind = serializable != request.query.end() && serializable->second == "true"
                              ? ProbeKind::kHealthSerializable
                              : ProbeKind::kHealth;
-  probes()->Ask(
+  probes_.Ask(
       kind,
       [&request](std::string_view name) {  // Only alarms can be excluded.
         return !((name == "NOSPACE" || name == "CORRUPT") && Excludes(request, name));

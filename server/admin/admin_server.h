@@ -10,10 +10,8 @@
 #include <string>
 #include <vector>
 
-#include "absl/base/thread_annotations.h"
 #include "absl/status/status.h"
 #include "absl/time/time.h"
-#include "base/mutex.h"
 #include "server/admin/metrics.h"
 #include "server/admin/probes.h"
 #include "server/http/server.h"
@@ -27,11 +25,13 @@ struct AdminOptions {
   size_t connections_max = 256;           // One more closes the oldest.
   absl::Duration request_timeout = absl::Seconds(5);  // To send a request; to take the response.
   absl::Duration probe_timeout = absl::Seconds(4);    // Below the usual timeout of a prober.
-  // Both are called from any thread and may be empty.
+  // These are called from any thread and may be empty.
   //
   // Whether the process waits for something outside: other founders, a leader, a person. /startupz
   // then succeeds, because a restart would not help.
   std::function<bool()> idle = {};
+  // What a process waits for before it serves, shown by /readyz.
+  std::function<std::string()> waits_for = {};
   // The reason why a stopping process still waits, shown by /readyz?verbose; empty: none.
   std::function<std::string()> stopping = {};
 };
@@ -50,14 +50,12 @@ class AdminServer {
 
   // Thread-safe. /startupz succeeds from now on: the storage is open and the ports listen.
   void SetStarted() { started_ = true; }
-  // Thread-safe. Sets the member's probes (Services::probes()).
-  void SetProbes(std::shared_ptr<Probes> probes);
+  Probes& probes() { return probes_; }  // The services open and close them.
 
   int port() const { return server_.port(); }  // Of the first URL.
 
  private:
   HttpRoutes Routes();
-  std::shared_ptr<Probes> probes();
   void AnswerProbes(ProbeKind kind, const HttpRequest& request, HttpRespond respond);
   void AnswerHealth(const HttpRequest& request, HttpRespond respond);
 
@@ -65,8 +63,7 @@ class AdminServer {
   const AdminOptions options_;
   Metrics* const metrics_;
   std::atomic<bool> started_ = false;
-  Mutex probes_mutex_;
-  std::shared_ptr<Probes> probes_ ABSL_GUARDED_BY(probes_mutex_) = std::make_shared<Probes>();
+  Probes probes_{options_.waits_for};
   const std::unique_ptr<Loop> routes_loop_ = runtime_->NewSequence("routes");
   HttpServer server_;  // Last: its destructor ends the handlers, which use the rest.
 };

@@ -2,23 +2,23 @@
 
 #include <atomic>
 #include <cstddef>
+#include <memory>
+#include <optional>
 #include <utility>
 
 namespace kv::api {
-namespace {
 
-// Collects the answers of one Probes::Ask.
-struct Round {
-  Probes::Answers answers;
-  std::atomic<size_t> open;
-  Probes::Done done;
+// Collects the answers of one Ask.
+struct Probes::Round {
+  Answers answers;
+  // The probes that have not answered, and one for Ask itself. So `done` never runs under the lock.
+  std::atomic<size_t> open = 1;
+  Done done;
 };
-
-}  // namespace
 
 void Probes::Open(Set set) {
   MutexLock lock(mutex_);
-  open_ = was_open_ = true;
+  open_ = true;
   set_ = std::move(set);
 }
 
@@ -29,42 +29,44 @@ void Probes::Close(std::string_view reason) {
   set_.clear();
 }
 
-std::string Probes::WhyClosed() const {
-  {
-    MutexLock lock(mutex_);
-    if (was_open_ || !waits_for_) return reason_;
-  }
-  std::string reason = waits_for_();
+void Probes::AwaitIdle() {
   MutexLock lock(mutex_);
-  return reason.empty() ? reason_ : reason;
+  while (rounds_ > 0) mutex_.Await(idle_);
 }
 
 void Probes::Ask(ProbeKind kind, const std::function<bool(std::string_view)>& wanted, Done done) {
   auto round = std::make_shared<Round>();
   round->done = std::move(done);
-  const std::string why_closed = WhyClosed();  // Calls waits_for_, so not under the lock.
+  std::optional<std::string> closed;  // The reason.
   {
     // Probes are started under the lock, so that none starts after Close.
     MutexLock lock(mutex_);
-    std::vector<const Probe*> asked;
+    ++rounds_;
+    if (!open_) closed = reason_;
+    round->answers.reserve(set_.size());  // Probes keep pointers to their answers.
     for (const auto& [probe_kind, probe] : set_) {
-      if (probe_kind == kind && wanted(probe.name)) asked.push_back(&probe);
-    }
-    for (const Probe* probe : asked) round->answers.push_back({probe->name, absl::OkStatus()});
-    if (!open_) {
-      round->answers.push_back(
-          {std::string(kClosed), absl::Status(absl::StatusCode::kUnavailable, why_closed)});
-    }
-    // One more than there are probes, for this function: so `done` never runs under the lock.
-    round->open = asked.size() + 1;
-    for (size_t i = 0; i < asked.size(); ++i) {
-      asked[i]->ask([round, i](absl::Status status) {
-        round->answers[i].status = std::move(status);
-        if (--round->open == 0) std::move(round->done)(std::move(round->answers));
+      if (probe_kind != kind || !wanted(probe.name)) continue;
+      ++round->open;
+      round->answers.push_back({probe.name, absl::OkStatus()});
+      probe.ask([this, round, answer = &round->answers.back()](absl::Status status) {
+        answer->status = std::move(status);
+        CountDown(*round);
       });
     }
   }
-  if (--round->open == 0) std::move(round->done)(std::move(round->answers));
+  if (closed) {
+    if (closed->empty() && waits_for_) closed = waits_for_();
+    if (closed->empty()) closed = "the member has not started to serve";
+    round->answers.push_back({std::string(kClosed), absl::UnavailableError(*closed)});
+  }
+  CountDown(*round);
+}
+
+void Probes::CountDown(Round& round) {
+  if (--round.open > 0) return;
+  std::move(round.done)(std::move(round.answers));
+  MutexLock lock(mutex_);
+  if (--rounds_ == 0) idle_.notify_all();
 }
 
 bool Probes::Has(ProbeKind kind, std::string_view name) const {

@@ -1,10 +1,11 @@
 // Health probes of a member. The admin port serves their results as /livez, /readyz and /health.
 #pragma once
 
+#include <condition_variable>
 #include <functional>
-#include <memory>
 #include <string>
 #include <string_view>
+#include <utility>
 #include <vector>
 
 #include "absl/base/thread_annotations.h"
@@ -38,6 +39,7 @@ class Probes {
   void Open(Set set);
   // No probe is started after it returns. `reason` is reported from then on.
   void Close(std::string_view reason);
+  void AwaitIdle();  // Blocks until all probes that were started have answered.
 
   struct Answer {
     std::string name;
@@ -52,13 +54,16 @@ class Probes {
   bool Has(ProbeKind kind, std::string_view name) const;
 
  private:
-  std::string WhyClosed() const;
+  struct Round;
+
+  void CountDown(Round& round);
 
   const std::function<std::string()> waits_for_;
   mutable Mutex mutex_;
-  bool was_open_ ABSL_GUARDED_BY(mutex_) = false;
   bool open_ ABSL_GUARDED_BY(mutex_) = false;
-  std::string reason_ ABSL_GUARDED_BY(mutex_) = "the member has not started to serve";
+  std::string reason_ ABSL_GUARDED_BY(mutex_);  // Of Close.
+  int rounds_ ABSL_GUARDED_BY(mutex_) = 0;      // Calls of Ask that are not answered yet.
+  std::condition_variable idle_;
   Set set_ ABSL_GUARDED_BY(mutex_);
 };
 

@@ -1,11 +1,9 @@
 #include "server/services/services.h"
 
 #include <algorithm>
-#include <condition_variable>
-#include <string_view>
+#include <functional>
 #include <utility>
 
-#include "base/mutex.h"
 #include "base/status.h"
 #include "proto/internal/parse.h"
 #include "server/limits/memory_guard.h"
@@ -49,28 +47,6 @@ HttpOptions ClientPortOptions(const Options& options) {
   return front;
 }
 
-// Counts operations in progress.
-class Pending {
- public:
-  void Begin() {
-    MutexLock lock(mutex_);
-    ++count_;
-  }
-  void End() {
-    MutexLock lock(mutex_);
-    if (--count_ == 0) none_.notify_all();
-  }
-  void AwaitNone() {
-    MutexLock lock(mutex_);
-    while (count_ > 0) mutex_.Await(none_);
-  }
-
- private:
-  Mutex mutex_;
-  std::condition_variable none_;
-  int count_ ABSL_GUARDED_BY(mutex_) = 0;
-};
-
 }  // namespace
 
 class Services::Running {
@@ -94,7 +70,7 @@ class Services::Running {
         server_.Start(parts_.runtime, http, std::move(methods), context_.options().routes));
     started_ = true;
     parts_.metrics->Watch([this] { return ReadGauges(); });
-    OpenProbes();
+    if (parts_.probes != nullptr) OpenProbes();
     services_.Start();
     return absl::OkStatus();
   }
@@ -105,15 +81,14 @@ class Services::Running {
   void Stop(absl::Duration grace) {
     if (!started_) return;
     started_ = false;
-    probes_->Close("the member is stopping");
+    if (parts_.probes != nullptr) parts_.probes->Close("the member is stopping");
     services_.BeginStop();
     server_.Stop(grace);
-    running_probes_.AwaitNone();
+    if (parts_.probes != nullptr) parts_.probes->AwaitIdle();
     services_.Stop();
     parts_.metrics->Watch(nullptr);
   }
 
-  std::shared_ptr<Probes> probes() const { return probes_; }
   int port() const { return server_.port(); }
 
  private:
@@ -150,15 +125,12 @@ class Services::Running {
 
   void OpenProbes() {
     Probes::Set set;
-    const auto add = [this, &set](ProbeKind kind, std::string name, auto ask) {
-      const auto counted = [this, ask = std::move(ask)](Probe::Done done) {
-        running_probes_.Begin();
-        ask([this, done = std::move(done)](absl::Status status) mutable {
-          std::move(done)(std::move(status));
-          running_probes_.End();
-        });
-      };
-      set.push_back({kind, {.name = std::move(name), .ask = counted}});
+    const auto add = [&set](ProbeKind kind, std::string name,
+                            std::function<void(Probe::Done)> ask) {
+      set.push_back({kind, {std::move(name), std::move(ask)}});
+    };
+    const auto add_check = [&add](ProbeKind kind, std::string name, auto check) {
+      add(kind, std::move(name), [check](Probe::Done done) { std::move(done)(check()); });
     };
     const auto local_read = [this](Probe::Done done) { ReadLocally(std::move(done)); };
     const auto shared_read = [this](Probe::Done done) { ReadLinearizably(std::move(done)); };
@@ -171,41 +143,34 @@ class Services::Running {
     });
     add(ProbeKind::kReady, "serializable_read", local_read);
     add(ProbeKind::kReady, "linearizable_read", shared_read);
-    add(ProbeKind::kReady, "non_learner", [this](Probe::Done done) {
-      std::move(done)(context_.learner() ? ToStatus(Error::kNotSupportedForLearner)
-                                         : absl::OkStatus());
+    add_check(ProbeKind::kReady, "non_learner", [this] {
+      return context_.learner() ? ToStatus(Error::kNotSupportedForLearner) : absl::OkStatus();
     });
-    add(ProbeKind::kReady, "applied", [this](Probe::Done done) {
+    add_check(ProbeKind::kReady, "applied", [this] {
       const ReplicaStatus status = parts_.replica->Status();
       const Index lag = status.commit - std::min(status.commit, status.applied.index);
-      std::move(done)(lag <= kLagMax
-                          ? absl::OkStatus()
-                          : MakeStatus(absl::StatusCode::kUnavailable,
-                                       "{} committed entries are not applied yet, limit {}", lag,
-                                       kLagMax));
+      if (lag <= kLagMax) return absl::OkStatus();
+      return MakeStatus(absl::StatusCode::kUnavailable,
+                        "{} committed entries are not applied yet, limit {}", lag, kLagMax);
     });
-    add(ProbeKind::kReady, "not_draining", [this](Probe::Done done) {
-      std::move(done)(services_.draining() ? MakeStatus(absl::StatusCode::kUnavailable,
-                                                        "the member is shutting down")
-                                           : absl::OkStatus());
+    add_check(ProbeKind::kReady, "not_draining", [this] {
+      return services_.draining() ? absl::UnavailableError("the member is shutting down")
+                                  : absl::OkStatus();
     });
-    const auto no_alarm = [this](etcdserverpb::AlarmType type, std::string_view text) {
-      return [this, type, text](Probe::Done done) {
-        std::move(done)(parts_.machine->maintenance().Raised(type)
-                            ? MakeStatus(absl::StatusCode::kUnavailable, "{} {}", text,
-                                         etcdserverpb::AlarmType_Name(type))
-                            : absl::OkStatus());
+    const auto no_alarm = [this](etcdserverpb::AlarmType type, const char* error) {
+      return [this, type, error] {
+        return parts_.machine->maintenance().Raised(type) ? absl::UnavailableError(error)
+                                                          : absl::OkStatus();
       };
     };
-    add(ProbeKind::kReady, "data_corruption", no_alarm(CORRUPT, "alarm activated:"));
+    add_check(ProbeKind::kReady, "data_corruption", no_alarm(CORRUPT, "alarm activated: CORRUPT"));
     for (const ProbeKind kind : {ProbeKind::kHealth, ProbeKind::kHealthSerializable}) {
-      add(kind, "NOSPACE", no_alarm(NOSPACE, "ALARM"));
-      add(kind, "CORRUPT", no_alarm(CORRUPT, "ALARM"));
+      add_check(kind, "NOSPACE", no_alarm(NOSPACE, "ALARM NOSPACE"));
+      add_check(kind, "CORRUPT", no_alarm(CORRUPT, "ALARM CORRUPT"));
     }
     add(ProbeKind::kHealth, "health", [this, shared_read](Probe::Done done) {
       if (parts_.replica->leader() == 0) {
-        std::move(done)(MakeStatus(absl::StatusCode::kUnavailable, "RAFT NO LEADER"));
-        return;
+        return std::move(done)(absl::UnavailableError("RAFT NO LEADER"));
       }
       shared_read([done = std::move(done)](absl::Status status) mutable {
         std::move(done)(status.ok() ? status
@@ -214,10 +179,9 @@ class Services::Running {
     });
     add(ProbeKind::kHealthSerializable, "health", local_read);
     if (context_.users_required()) {
-      add(ProbeKind::kReady, "users",
-          [this](Probe::Done done) { std::move(done)(context_.CheckUsersReady()); });
+      add_check(ProbeKind::kReady, "users", [this] { return context_.CheckUsersReady(); });
     }
-    probes_->Open(std::move(set));
+    parts_.probes->Open(std::move(set));
   }
 
   absl::Status ReadOneKey() const {
@@ -234,24 +198,19 @@ class Services::Running {
   }
 
   void ReadLinearizably(Probe::Done done) {
-    parts_.replica->Read(kProbeReadTimeout,
-                         [this, done = std::move(done)](ReadResult result) mutable {
-                           if (result.error != ReplicaError::kNone) {
-                             std::move(done)(ToStatus(result.error));
-                           } else {
-                             ReadLocally(std::move(done));
-                           }
-                         });
+    Call call;
+    call.deadline = kProbeReadTimeout;
+    context_.Read(call, [this, done = std::move(done)](absl::Status status) mutable {
+      status.ok() ? ReadLocally(std::move(done)) : std::move(done)(std::move(status));
+    });
   }
 
   const Parts parts_;
-  const std::shared_ptr<Probes> probes_ = std::make_shared<Probes>();
   MemoryGuard memory_guard_;  // Only for the services loop.
   ServiceSet services_;
   ServiceContext& context_ = services_.context();
   std::optional<JsonGateway> json_;
   HttpServer server_;
-  Pending running_probes_;
   bool started_ = false;
 };
 
@@ -262,7 +221,6 @@ absl::Status Services::Start() { return running_->Start(); }
 void Services::Drain() { running_->Drain(); }
 void Services::SetQuota(int64_t bytes) { running_->SetQuota(bytes); }
 void Services::Stop(absl::Duration grace) { running_->Stop(grace); }
-std::shared_ptr<Probes> Services::probes() const { return running_->probes(); }
 int Services::port() const { return running_->port(); }
 
 }  // namespace kv::api

@@ -82,6 +82,7 @@ class Services {
     Replica* replica = nullptr;
     KvMachine* machine = nullptr;
     Metrics* metrics = nullptr;
+    Probes* probes = nullptr;  // Open while the services run. May be null.
     LeaseKeeper* leases = nullptr;
     AdminHandlers admin = {};
     // Null unless Options::auth asks for them.
@@ -106,9 +107,6 @@ class Services {
   // Accepts no new requests, lets running ones finish for at most `grace`, and cancels the rest.
   // Blocks until no service is running.
   void Stop(absl::Duration grace);
-
-  // The probes for the admin port. They may outlive the services; then they fail.
-  std::shared_ptr<Probes> probes() const;
 
   int port() const;  // Of the first URL.
 

@@ -87,13 +87,11 @@ struct Admin {
     options.urls = {"http://127.0.0.1:0"};
     server = std::make_unique<AdminServer>(&runtime, options, &metrics);
     REQUIRE(Describe(server->Start()) == "OK");
-    server->SetProbes(probes);
   }
   int port() const { return server->port(); }
 
   ThreadRuntime runtime;
   Metrics metrics;
-  std::shared_ptr<Probes> probes = std::make_shared<Probes>();
   std::unique_ptr<AdminServer> server;
 };
 
@@ -114,11 +112,12 @@ TEST_CASE("before the member serves, /livez succeeds, /startupz and /readyz fail
 
 TEST_CASE("probes respond as in etcd") {
   Admin admin;
-  admin.probes->Open({{ProbeKind::kReady, Fixed("good", absl::OkStatus())},
-                      {ProbeKind::kReady, Fixed("bad", Bad("etcdserver: no leader"))},
-                      {ProbeKind::kLive, Fixed("serializable_read", absl::OkStatus())},
-                      {ProbeKind::kHealth, Fixed("health", Bad("RAFT NO LEADER"))},
-                      {ProbeKind::kHealthSerializable, Fixed("health", absl::OkStatus())}});
+  admin.server->probes().Open(
+      {{ProbeKind::kReady, Fixed("good", absl::OkStatus())},
+       {ProbeKind::kReady, Fixed("bad", Bad("etcdserver: no leader"))},
+       {ProbeKind::kLive, Fixed("serializable_read", absl::OkStatus())},
+       {ProbeKind::kHealth, Fixed("health", Bad("RAFT NO LEADER"))},
+       {ProbeKind::kHealthSerializable, Fixed("health", absl::OkStatus())}});
   CHECK(Ask(admin.port(), "/livez").body == "ok\n");
   CHECK(Ask(admin.port(), "/livez?verbose").body == "[+]serializable_read ok\nok\n");
   CHECK(Ask(admin.port(), "/livez/serializable_read").body == "ok\n");
@@ -139,7 +138,7 @@ TEST_CASE("probes respond as in etcd") {
   CHECK(Ask(admin.port(), "/health?serializable=true").body ==
         "{\"health\":\"true\",\"reason\":\"\"}");
 
-  admin.probes->Close("the member is stopping");
+  admin.server->probes().Close("the member is stopping");
   CHECK(Ask(admin.port(), "/readyz").code == 503);
 }
 
@@ -206,10 +205,10 @@ TEST_CASE("a probe that does not answer times out") {
   Admin admin({.probe_timeout = absl::Milliseconds(200)});
   std::vector<Probe::Done> kept;
   std::promise<void> asked;
-  admin.probes->Open({{ProbeKind::kReady, {"stuck", [&](Probe::Done done) {
-                                             kept.push_back(std::move(done));
-                                             asked.set_value();
-                                           }}}});
+  admin.server->probes().Open({{ProbeKind::kReady, {"stuck", [&](Probe::Done done) {
+                                                      kept.push_back(std::move(done));
+                                                      asked.set_value();
+                                                    }}}});
   std::thread other([&] {
     asked.get_future().wait();
     CHECK(Ask(admin.port(), "/livez").code == 200);  // Served meanwhile.

@@ -47,7 +47,7 @@ class FuzzedMember {
     api::Options options{.listen_client_urls = {"unix://" + socket_path_}};
     options.auth.bcrypt_cost = 4;
     services_.emplace(options, api::Services::Parts{&runtime_, &node_.replica(), &node_.machine(),
-                                                    &metrics_, &node_.leases()});
+                                                    &metrics_, nullptr, &node_.leases()});
     KV_CHECK(services_->Start().ok(), "the client port does not open");
     Propose(RaiseClusterVersion(kMachineVersion));  // Waits until the member is the leader.
   }

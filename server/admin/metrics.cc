@@ -50,19 +50,8 @@ Buckets RpcBuckets() { return {.005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10}
 
 constexpr absl::Duration kSlowApply = absl::Milliseconds(100);
 
-std::string_view ToString(RpcType type) {
-  switch (type) {
-    case RpcType::kUnary:
-      return "unary";
-    case RpcType::kClientStream:
-      return "client_stream";
-    case RpcType::kServerStream:
-      return "server_stream";
-    case RpcType::kBidiStream:
-      return "bidi_stream";
-  }
-  return "unary";
-}
+// In the order of RpcType.
+constexpr std::array kRpcTypes = {"unary", "client_stream", "server_stream", "bidi_stream"};
 
 // Spelled as in the Prometheus library for grpc-go, because alerting rules use these names.
 constexpr std::array<std::string_view, 17> kCodes = {
@@ -486,7 +475,7 @@ RpcMetrics* Metrics::ForRpc(std::string_view service, std::string_view method, R
     rpc = std::make_unique<CountedRpc>(
         state_.get(), prometheus::Labels{{"grpc_service", std::string(service)},
                                          {"grpc_method", std::string(method)},
-                                         {"grpc_type", std::string(ToString(type))}});
+                                         {"grpc_type", kRpcTypes[static_cast<size_t>(type)]}});
   }
   return rpc.get();
 }

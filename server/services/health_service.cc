@@ -61,15 +61,12 @@ void HealthService::Notify(const std::shared_ptr<Watcher>& watcher) {
   watcher->sent = status;
   Response response;
   response.set_status(status);
-  watcher->writer->Write(std::move(response),
-                         [this, watcher](bool taken) { OnTaken(watcher, taken); });
-}
-
-void HealthService::OnTaken(const std::shared_ptr<Watcher>& watcher, bool taken) {
-  if (!taken) return;  // OnGone ends it.
-  MutexLock lock(mutex_);
-  watcher->writing = false;
-  if (watchers_.contains(watcher)) Notify(watcher);
+  watcher->writer->Write(std::move(response), [this, watcher](bool taken) {
+    if (!taken) return;  // OnGone ends it.
+    MutexLock lock(mutex_);
+    watcher->writing = false;
+    if (watchers_.contains(watcher)) Notify(watcher);
+  });
 }
 
 void HealthService::End(const std::shared_ptr<Watcher>& watcher, absl::Status status) {

@@ -232,21 +232,16 @@ void LeaseService::GrantAny(Call call, LeaseGrantRequest request,
   Propose(context_, call, EncodeCommand(kvd::internal::LEASE_GRANT, body), std::move(taken_again));
 }
 
-void LeaseService::Revoke(const Call& call, Received<LeaseRevokeRequest> request,
+void LeaseService::Revoke(const Call& call, LeaseRevokeRequest request,
                           Done<Encoded<LeaseRevokeResponse>> done) {
-  request.message.DiscardUnknownFields();  // Any user could fill the log with them.
-  RevokeAll(call, request.message.SerializeAsString(), std::move(done));
-}
-
-void LeaseService::RevokeAll(const Call& call, std::string request,
-                             Done<Encoded<LeaseRevokeResponse>> done) {
-  std::string command = EncodeCommand(kvd::internal::LEASE_REVOKE, request);
+  request.DiscardUnknownFields();  // Any user could fill the log with them.
+  std::string command = EncodeCommand(kvd::internal::LEASE_REVOKE, request.SerializeAsString());
   Propose<LeaseRevokeResponse>(
       context_, call, std::move(command),
       [this, call, request = std::move(request),
        done = std::move(done)](absl::StatusOr<Encoded<LeaseRevokeResponse>> response) mutable {
         if (response.status() == LeaseHasMoreError()) {
-          return RevokeAll(call, std::move(request), AfterFirstPart(std::move(done)));
+          return Revoke(call, std::move(request), AfterFirstPart(std::move(done)));
         }
         std::move(done)(std::move(response));
       });

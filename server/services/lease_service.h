@@ -23,7 +23,8 @@ class LeaseService {
 
   void Grant(const Call& call, const etcdserverpb::LeaseGrantRequest& request,
              Done<Encoded<etcdserverpb::LeaseGrantResponse>> done);
-  void Revoke(const Call& call, Received<etcdserverpb::LeaseRevokeRequest> request,
+  // Repeats its command until all keys of the lease are deleted.
+  void Revoke(const Call& call, etcdserverpb::LeaseRevokeRequest request,
               Done<Encoded<etcdserverpb::LeaseRevokeResponse>> done);
   // Renews leases, one request at a time, until the client closes its side.
   void KeepAlive(const Call& call, Reader<etcdserverpb::LeaseKeepAliveRequest>* reader,
@@ -34,14 +35,9 @@ class LeaseService {
               Done<Encoded<etcdserverpb::LeaseLeasesResponse>> done);
 
  private:
-  // Waits until all members support leases, then grants the lease.
   // Grants the lease under an id that this member chooses.
   void GrantAny(Call call, etcdserverpb::LeaseGrantRequest request,
                 Done<Encoded<etcdserverpb::LeaseGrantResponse>> done);
-
-  // Repeats the command until all keys of the lease are deleted.
-  void RevokeAll(const Call& call, std::string request,
-                 Done<Encoded<etcdserverpb::LeaseRevokeResponse>> done);
 
   void SortAndList(const Call& call, Done<Encoded<etcdserverpb::LeaseLeasesResponse>> done,
                    Throttle::Ticket ticket);

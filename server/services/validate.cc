@@ -81,14 +81,11 @@ std::optional<Written> CheckOverlaps(const Ops& ops);
 // the same key. False: a key conflicts with `written`.
 bool AddNested(const TxnRequest& txn, Written* written) {
   std::optional<Written> then = CheckOverlaps(txn.success());
-  if (!then) return false;
   std::optional<Written> otherwise = CheckOverlaps(txn.failure());
-  if (!otherwise) return false;
-  for (std::string_view put : then->puts) {
-    if (Collides(put, *written)) return false;
-  }
-  for (std::string_view put : otherwise->puts) {
-    if (Collides(put, *written)) return false;
+  if (!then || !otherwise) return false;
+  const auto collides = [written](std::string_view put) { return Collides(put, *written); };
+  if (std::ranges::any_of(then->puts, collides) || std::ranges::any_of(otherwise->puts, collides)) {
+    return false;
   }
   if (written->puts.size() < then->puts.size()) written->puts.swap(then->puts);
   written->puts.merge(then->puts);

@@ -61,6 +61,14 @@ std::string_view TextOf(WatchRefusal refusal) {
   return {};
 }
 
+WatchResponse Cancellation(int64_t id, std::string_view reason = {}) {
+  WatchResponse response;
+  response.set_watch_id(id);
+  response.set_canceled(true);
+  response.set_cancel_reason(std::string(reason));
+  return response;
+}
+
 WatchSpec OrderOf(const WatchCreateRequest& request) {
   // An empty key means the smallest possible one. Without a range end no event ever matches it.
   const std::string key = request.key().empty() ? std::string(1, '\0') : request.key();
@@ -137,41 +145,27 @@ class WatchService::Stream final : public WaitingCall,
     WatchResponse response;
     response.set_watch_id(id);
     response.set_created(true);
-    Send(response, revision);
+    Send(std::move(response), revision);
   }
   void Refused(WatchRefusal refusal, Revision revision) override {
-    WatchResponse response;
-    response.set_watch_id(kNoId);
+    WatchResponse response = Cancellation(kNoId, TextOf(refusal));
     response.set_created(true);
-    response.set_canceled(true);
-    response.set_cancel_reason(std::string(TextOf(refusal)));
-    Send(response, revision);
+    Send(std::move(response), revision);
   }
-  void Canceled(int64_t id, Revision revision) override {
-    WatchResponse response;
-    response.set_watch_id(id);
-    response.set_canceled(true);
-    Send(response, revision);
-  }
+  void Canceled(int64_t id, Revision revision) override { Send(Cancellation(id), revision); }
   // Without a revision and without a reason, as etcd says it.
   void Compacted(int64_t id, Revision compacted) override {
-    WatchResponse response;
-    response.set_watch_id(id);
-    response.set_canceled(true);
+    WatchResponse response = Cancellation(id);
     response.set_compact_revision(compacted);
-    Send(response, 0);
+    Send(std::move(response), 0);
   }
   void Failed(int64_t id, const absl::Status& status) override {
-    WatchResponse response;
-    response.set_watch_id(id);
-    response.set_canceled(true);
-    response.set_cancel_reason(std::string(TextForClients(status)));
-    Send(response, 0);
+    Send(Cancellation(id, TextForClients(status)), 0);
   }
   void Progress(std::optional<int64_t> id, Revision revision) override {
     WatchResponse response;
     response.set_watch_id(id.value_or(kNoId));
-    Send(response, revision);
+    Send(std::move(response), revision);
   }
 
   // Splits the events of one revision only if the client asked for fragments, at the same size as
@@ -252,7 +246,7 @@ class WatchService::Stream final : public WaitingCall,
     response.mutable_header()->set_revision(revision);
     return response.SerializeAsString();
   }
-  void Send(WatchResponse& response, Revision revision) { Put(EncodeHead(response, revision)); }
+  void Send(WatchResponse response, Revision revision) { Put(EncodeHead(response, revision)); }
 
   void Put(std::string bytes) {
     const MutexLock lock(mutex_);

@@ -45,7 +45,7 @@ std::map<std::string, std::vector<std::string>> BackupsOf(const std::vector<Foun
 
 // The first `count` of `disks`, and every further one with a backup. At most `count` are voters.
 std::vector<Founder> ChooseFounders(std::vector<Founder> disks, size_t count) {
-  bool restores = !BackupsOf(disks).empty();
+  bool restores = HoldsBackup(disks);
   if (MUTANT("founding.blank_disk_votes")) restores = false;
   std::vector<Founder> founders;
   size_t voters = 0;
@@ -426,6 +426,7 @@ std::string Bootstrap::RestoreConflict() const {
     if (!KeepsBackupFrom(*peer.member)) return "";
     if (conflict.empty()) conflict = BackupBesideCluster(*peer.member);
   }
+  if (conflict.empty()) conflict = UnlistedBackup();
   return conflict.empty() ? DifferentBackups() : conflict;
 }
 
@@ -443,7 +444,7 @@ std::string Bootstrap::BackupBesideCluster(const NodeStatus& member) const {
             "add\", and ");
 }
 
-std::string Bootstrap::DifferentBackups() const {
+std::vector<Founder> Bootstrap::RequiredDisks() const {
   std::vector<Founder> disks(1);
   disks.back().name = options_.name;
   disks.back().backup = options_.backup;
@@ -452,13 +453,20 @@ std::string Bootstrap::DifferentBackups() const {
     disks.emplace_back().name = name;
     disks.back().backup = peer.answers.rbegin()->second.backup;
   }
-  const auto backups = BackupsOf(disks);
-  if (unlisted_ && unlisted_round_ + kRoundsKept > round_ && !backups.contains(unlisted_->backup)) {
-    return fmt::format(
-        "\"{0}\" holds a restored backup ({1}), but it is not one of the members that found the "
-        "cluster. Next: restore that backup on \"{2}\", or stop \"{0}\"",
-        unlisted_->name, unlisted_->backup, options_.name);
-  }
+  return disks;
+}
+
+std::string Bootstrap::UnlistedBackup() const {
+  if (!unlisted_ || unlisted_round_ + kRoundsKept <= round_) return "";
+  if (BackupsOf(RequiredDisks()).contains(unlisted_->backup)) return "";
+  return fmt::format(
+      "\"{0}\" holds a restored backup ({1}), but it is not one of the members that create the "
+      "cluster. Next: restore that backup on \"{2}\", or stop \"{0}\"",
+      unlisted_->name, unlisted_->backup, options_.name);
+}
+
+std::string Bootstrap::DifferentBackups() const {
+  const auto backups = BackupsOf(RequiredDisks());
   if (backups.size() < 2) return "";
   std::vector<std::string> held;
   for (const auto& [backup, names] : backups) {
@@ -482,8 +490,7 @@ void Bootstrap::ProposeIfAllAnswered(Output& output) {
   const bool may_found = identity_.state == State::kBlank || identity_.state == State::kPromised;
   if (!may_found || !IsCoordinator() || !BoundTo(identity_.node_uuid).empty()) return;
   std::optional<std::vector<Founder>> founders = AnsweringFounders();
-  if (!founders || !MayPropose()) return;
-  if (!DifferentBackups().empty() && !MUTANT("founding.backups_not_compared")) return;
+  if (!founders || !MayPropose(*founders) || !UnlistedBackup().empty()) return;
   // After a crash of the coordinator its promise still holds: it continues with the same founders.
   const bool again = identity_.state == State::kPromised &&
                      identity_.record->token_hash == options_.token_hash &&

@@ -25,11 +25,12 @@
 //
 // A disk may hold a restored backup. It takes part in the same agreement, with these rules:
 // - All backups must be equal. Otherwise nothing is founded.
-// - Every disk with the backup is a founder, and only those begin as voters. So no leader lacks the
-//   data. The other founders begin as learners, and get a snapshot from the leader.
+// - Every disk with the backup is a founder. Only such disks begin as voters, up to the maximum
+//   number of founders, so no leader lacks the data. The other founders begin as learners. Those
+//   without the backup get a snapshot from the leader.
 // - A disk with a backup does not join a running cluster, because that would discard the backup.
 //   The exception is a disk that --join does not list, if the cluster began with the same backup.
-// - While such an unlisted disk calls, no cluster is founded without its backup.
+// - As long as such an unlisted disk sends Hellos, no cluster is created without its backup.
 #pragma once
 
 #include <cstdint>
@@ -190,7 +191,7 @@ class Bootstrap {
   // Why this disk promises nothing now, whatever the record; empty: it may promise.
   virtual std::string WhyNoPromise() const;
   // Whether the coordinator may propose a record once all processes have answered.
-  virtual bool MayPropose() { return true; }
+  virtual bool MayPropose(const std::vector<Founder>& /*founders*/) { return true; }
   // Whether promises that were made before are void.
   virtual bool ArePromisesVoid() const { return false; }
   // All founders have promised the proposal.
@@ -213,7 +214,8 @@ class Bootstrap {
   bool IsCoordinator() const {
     return !required_.empty() && required_.front().name == options_.name;
   }
-  // The founders, once all required processes gave good answers in two rounds in a row.
+  // The founders, once all required processes gave good answers in two rounds in a row, and
+  // hold no different backups.
   std::optional<std::vector<Founder>> AnsweringFounders() const;
   void ContinueFounding(Output& output);
   void FoundIfAllPromised(Output& output);
@@ -249,6 +251,8 @@ class Bootstrap {
   std::string FaultOf(const FoundingRecord& record) const;
   bool HasExpectedFounders(const FoundingRecord& record) const;
   std::string BackupBesideCluster(const NodeStatus& member) const;
+  std::vector<Founder> RequiredDisks() const;  // Only name and backup, from the latest responses.
+  std::string UnlistedBackup() const;
   std::string DifferentBackups() const;
   bool BeganWithOwnBackup(const NodeStatus& member) const;
   // An earlier promise that only another disk may replace; empty: none.
@@ -261,7 +265,7 @@ class Bootstrap {
   std::string config_hash_;
   uint64_t join_requests_ = 0;
   std::optional<raft::Members> joined_;
-  // The last process with a backup that called although it is not required, and in which round.
+  // The last process with a backup that sent a Hello although it is not required, and the round.
   std::optional<NodeStatus> unlisted_;
   uint64_t unlisted_round_ = 0;
 };

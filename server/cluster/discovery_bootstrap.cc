@@ -242,23 +242,17 @@ std::string DiscoveryBootstrap::WhyNoPromise() const {
   return "";
 }
 
-bool DiscoveryBootstrap::MayPropose() {
+bool DiscoveryBootstrap::MayPropose(const std::vector<Founder>& founders) {
   if (!halted_.empty() || !Members().empty() || joining_) return false;
   if (MustKnowNames() && !names_) return false;
   if (discovery_.has_marker) return MarkerAllowsFounding();
   // An operator who restores a backup asks for a new cluster.
-  if (founders_ > 1 || discovery_.may_found_alone || HasBackup()) return true;
+  if (founders_ > 1 || discovery_.may_found_alone || HoldsBackup(founders)) return true;
   waits_.alone = fmt::format(
       "\"{}\" would found alone, and no marker shows whether it had a cluster before; if it had "
       "none, start it once with --initial-cluster-state=new",
       options_.name);
   return false;
-}
-
-bool DiscoveryBootstrap::HasBackup() const {
-  const std::optional<std::vector<Founder>> founders = AnsweringFounders();
-  return founders && std::ranges::any_of(
-                         *founders, [](const Founder& founder) { return !founder.backup.empty(); });
 }
 
 bool DiscoveryBootstrap::IsMarkedAsFormed() const {
@@ -275,13 +269,13 @@ bool DiscoveryBootstrap::MarkerAllowsFounding() const {
 // Every wanted slot has answered, none is a member, and yet the marker says that there was a
 // cluster.
 bool DiscoveryBootstrap::IsTotalLoss() {
-  if (halted_.empty() || lost_) {
-    lost_ = discovery_.has_marker && IsMarkedAsFormed() && !discovery_.reinitialize &&
-            IsRequired(options_.name) && AnsweringFounders().has_value();
-    if (MUTANT("founding.formed_is_refounded")) lost_ = false;
-    halted_.clear();
-  }
-  if (lost_ && HasBackup()) {
+  if (!halted_.empty() && !lost_) return true;
+  const std::optional<std::vector<Founder>> founders = AnsweringFounders();
+  lost_ = discovery_.has_marker && IsMarkedAsFormed() && !discovery_.reinitialize &&
+          IsRequired(options_.name) && founders;
+  if (MUTANT("founding.formed_is_refounded")) lost_ = false;
+  halted_.clear();
+  if (lost_ && HoldsBackup(*founders)) {
     halted_ = fmt::format(
         "a backup is restored, but the marker still names cluster {:x}. Next: \"kvctl cluster "
         "forget {:x}\" to found a new cluster with the backup",
@@ -292,7 +286,7 @@ bool DiscoveryBootstrap::IsTotalLoss() {
         "\"kvctl cluster forget {:x}\" to found a new cluster",
         marker_->cluster_id, marker_->cluster_id);
   }
-  return !halted_.empty();
+  return lost_;
 }
 
 void DiscoveryBootstrap::OnAllPromised(Output& output) {
@@ -406,7 +400,7 @@ std::vector<std::string> DiscoveryBootstrap::Missing() const {
   if (MustKnowNames() && !names_) add(waits_.names);
   for (const std::string& wait : Bootstrap::Missing()) add(wait);
   if (!options_.backup.empty() && !required_.empty() && !IsRequired(options_.name)) {
-    add(fmt::format("a cluster with this backup; \"{}\" is not one of the members that found it",
+    add(fmt::format("a cluster with this backup; \"{}\" is not one of the members that create it",
                     options_.name));
   }
   if (!IsCoordinator() && missing.empty()) {

@@ -37,7 +37,7 @@ class DiscoveryBootstrap final : public Bootstrap {
  protected:
   void OnMemberMet(const NodeStatus& member, Output& output) override;
   std::string WhyNoPromise() const override;
-  bool MayPropose() override;
+  bool MayPropose(const std::vector<Founder>& founders) override;
   bool ArePromisesVoid() const override { return IsMarkedAsFormed(); }
   void OnAllPromised(Output& output) override;
   std::string Forget(uint64_t cluster_id, Output& output) override;
@@ -64,7 +64,6 @@ class DiscoveryBootstrap final : public Bootstrap {
   // Why the members are not asked to admit this disk; empty: they are.
   std::string WhyNotJoin(const NodeStatus& member) const;
 
-  bool HasBackup() const;  // All wanted slots have answered, and one of them holds a backup.
   bool MarkerAllowsFounding() const;
   bool IsMarkedAsFormed() const;
   bool IsTotalLoss();

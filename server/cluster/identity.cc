@@ -118,7 +118,7 @@ const Founder* FoundingRecord::Find(std::string_view name) const {
   return at == founders.end() ? nullptr : &*at;
 }
 
-bool FoundingRecord::HasBackup() const {
+bool HoldsBackup(const std::vector<Founder>& founders) {
   return std::ranges::any_of(founders, [](const Founder& one) { return !one.backup.empty(); });
 }
 

@@ -58,6 +58,7 @@ struct Founder {
   bool learner = false;  // It begins without a vote, and is promoted when it has caught up.
   friend bool operator==(const Founder&, const Founder&) = default;
 };
+bool HoldsBackup(const std::vector<Founder>& founders);  // Whether any of them does.
 
 // The record F that all founders promise before the cluster exists. Every id is random.
 struct FoundingRecord {
@@ -68,7 +69,6 @@ struct FoundingRecord {
   std::vector<Founder> founders;  // By name, or by slot. The first is the coordinator.
 
   const Founder* Find(std::string_view name) const;
-  bool HasBackup() const;  // Whether the cluster begins with a backup that founders hold.
   friend bool operator==(const FoundingRecord&, const FoundingRecord&) = default;
 };
 

@@ -169,7 +169,7 @@ absl::Status Node::LoadIdentity() {
                         path, ToString(identity_.state), Path("member")));
       }
       if (config_.initial_cluster_exists && identity_.state == cluster::State::kPromised &&
-          !identity_.record->HasBackup()) {
+          !HoldsBackup(identity_.record->founders)) {
         return Refuse(fmt::format(
             "{} has promised to found a cluster, and the founding has not finished; finish it with "
             "--initial-cluster-state=new, or empty the data directory to join another cluster",

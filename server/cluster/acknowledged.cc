@@ -10,8 +10,8 @@ std::optional<Acknowledged> NewAcknowledged(const AcknowledgedFacts& facts) {
   Acknowledged now;
   bool changed = false;
   for (const MemberId id : facts.members.All()) {
-    const auto noted = facts.noted.find(id);
-    now[id] = noted == facts.noted.end() ? 0 : noted->second;
+    const auto recorded = facts.recorded.find(id);
+    now[id] = recorded == facts.recorded.end() ? 0 : recorded->second;
   }
   if (now.size() < 2) return std::nullopt;
   const auto reached = [&](MemberId id, Index index) {

@@ -22,7 +22,7 @@ struct AcknowledgedFacts {  // The state of a leader.
   Index commit = 0;
   Index stable = 0;  // Last durable index of the leader's own log.
   std::vector<raft::FollowerStatus> followers;
-  Acknowledged noted;  // The last record in the log, as applied.
+  Acknowledged recorded;  // The last record in the log, as applied.
 };
 
 // The next record for the log. Nothing if no member acknowledged more than one entry since the last

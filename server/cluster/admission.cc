@@ -14,17 +14,16 @@ namespace {
 
 using JoinKind = JoinAnswer::Kind;
 
-JoinDecision Refused(std::string sentence) {
-  return {
-      .kind = JoinKind::kRefused, .sentence = std::move(sentence), .member_id = 0, .change = {}};
+JoinDecision Refused(std::string reason) {
+  return {.kind = JoinKind::kRefused, .reason = std::move(reason), .member_id = 0, .change = {}};
 }
 
-JoinDecision Retry(std::string sentence) {
-  return {.kind = JoinKind::kRetry, .sentence = std::move(sentence), .member_id = 0, .change = {}};
+JoinDecision Retry(std::string reason) {
+  return {.kind = JoinKind::kRetry, .reason = std::move(reason), .member_id = 0, .change = {}};
 }
 
 JoinDecision Granted(MemberId id, std::optional<raft::MemberChange> change) {
-  return {.kind = JoinKind::kGranted, .sentence = {}, .member_id = id, .change = std::move(change)};
+  return {.kind = JoinKind::kGranted, .reason = {}, .member_id = id, .change = std::move(change)};
 }
 
 // The functions below return why the request is not granted, or an empty string.
@@ -35,7 +34,7 @@ std::string NotOpenToJoin(const raft::Members& members, const JoinRequest& reque
                           const JoinFacts& facts) {
   const bool discovered = std::ranges::any_of(members.All(), [&members](MemberId id) {
     const std::optional<MemberRecord> record = RecordOf(members, id);
-    return record && record->kept;
+    return record && record->managed;
   });
   if ((discovered && facts.discovers) || MUTANT("join.listed_cluster_admits")) return {};
   return fmt::format(
@@ -90,7 +89,7 @@ std::string SlotNotDesired(const ReconcilerOptions& options, const JoinRequest& 
 std::string TakenByManualMember(const raft::Members& members, const JoinRequest& request) {
   for (const MemberId id : members.All()) {
     const std::optional<MemberRecord> record = RecordOf(members, id);
-    if (!record || (record->kept && record->name == request.name)) continue;
+    if (!record || (record->managed && record->name == request.name)) continue;
     const bool shares = ShareAny(request.peer_urls, record->peer_urls);
     if (!shares && record->name != request.name) continue;
     return fmt::format(
@@ -137,7 +136,7 @@ size_t CountCatchingUp(const ReconcilerOptions& options, const raft::Members& me
     const std::optional<MemberRecord> record = RecordOf(members, id);
     const MemberActivity& activity = ActivityOf(activities, id);
     // A learner that disappeared must not block others for long.
-    return record && record->kept && !activity.caught_up &&
+    return record && record->managed && !activity.caught_up &&
            activity.silent_for < options.replace_after_inactive;
   }));
 }
@@ -166,7 +165,7 @@ JoinDecision AddMember(const raft::Members& members, const JoinRequest& request,
                                                           .peer_urls = request.peer_urls,
                                                           .client_urls = request.client_urls,
                                                           .node_uuid = request.node_uuid,
-                                                          .kept = true})});
+                                                          .managed = true})});
   // A lost learner is removed at once, a lost voter only when its replacement can vote.
   for (const MemberId holder : holders) {
     bool stays = members.IsVoter(holder);

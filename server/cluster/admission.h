@@ -29,7 +29,7 @@ struct JoinFacts {
 
 struct JoinDecision {
   JoinAnswer::Kind kind = JoinAnswer::Kind::kRetry;
-  std::string sentence;                      // The reason, unless granted.
+  std::string reason;                        // The reason, unless granted.
   MemberId member_id = 0;                    // If granted: the member id of the disk.
   std::optional<raft::MemberChange> change;  // If granted: the change to make first.
 };

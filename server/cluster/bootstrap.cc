@@ -177,7 +177,7 @@ void Bootstrap::SayHello(Output& output) {
   }
 }
 
-void Bootstrap::NoteMember(const NodeStatus& member) {
+void Bootstrap::RememberMember(const NodeStatus& member) {
   Peer& peer = peers_.at(member.name);
   peer.answers.clear();
   peer.reason.clear();
@@ -212,7 +212,7 @@ Bootstrap::Output Bootstrap::OnJoinResponse(const std::string& name,
   joining_ = false;
   if (IsMember() || !halted_.empty()) return output;
   if (!response.ok() || response->kind != JoinAnswer::Kind::kGranted) {
-    const std::string reason(response.ok() ? response->sentence : Message(response.status()));
+    const std::string reason(response.ok() ? response->reason : Message(response.status()));
     join_wait_ = fmt::format("\"{}\": {}", name, reason);
     if (!MustClaim()) return output;
     peers_.at(name).reason = reason;
@@ -300,7 +300,7 @@ void Bootstrap::OnMemberMet(const NodeStatus& member, Output& output) {
   if (IsMissedCommit(member)) {
     BecomeFounder(*identity_.record, output);
   } else if (!options_.backup.empty()) {
-    NoteMember(member);
+    RememberMember(member);
   } else {
     output.halt = ContradictionWith(member);
   }

@@ -113,7 +113,7 @@ class Bootstrap {
     bool read_names = false;             // Answered by OnNames.
     // Under discovery: this disk of a former member is to become a blank disk. Nothing else is set.
     bool begin_anew = false;
-    // With a list: the process must stop. A sentence with the reason and the next step.
+    // With a list: the process must stop. The reason and the next step.
     std::optional<std::string> halt;
   };
 
@@ -145,7 +145,7 @@ class Bootstrap {
   virtual Output OnMarkerRead(const absl::StatusOr<Marker>& /*marker*/) { return {}; }
   virtual Output OnMarkerWritten(const absl::Status& /*status*/) { return {}; }
   // Under discovery: the owner found a contradiction and this process must not go on.
-  void Halt(std::string sentence) { halted_ = std::move(sentence); }
+  void Halt(std::string reason) { halted_ = std::move(reason); }
 
   // The response to Hello.
   NodeStatus node_status() const;
@@ -202,7 +202,7 @@ class Bootstrap {
   bool MustClaim() const;
   void AskToJoin(Request::Kind kind, const std::vector<std::string>& names, Output& output);
   void SayHello(Output& output);
-  void NoteMember(const NodeStatus& member);
+  void RememberMember(const NodeStatus& member);
   // Whether this disk holds a backup that it must not give up for the cluster of `member`.
   bool KeepsBackupFrom(const NodeStatus& member) const;
   // Sets the processes to ask, `candidates`. A cluster is founded only if all of `required`

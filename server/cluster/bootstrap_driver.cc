@@ -254,8 +254,8 @@ void BootstrapDriver::Forget(uint64_t cluster_id, Forgotten done) {
   CarryOut(std::move(output));
 }
 
-void BootstrapDriver::Halt(std::string sentence) {
-  bootstrap_->Halt(std::move(sentence));
+void BootstrapDriver::Halt(std::string reason) {
+  bootstrap_->Halt(std::move(reason));
   if (finished_ && !ticking_) {
     Tick();
   } else {

@@ -63,7 +63,7 @@ class BootstrapDriver {
   // No callback reaches the loop after this. Any thread; before the loop is destroyed.
   void Close();
   // Under discovery: the owner found a contradiction. Before or after Start, on the loop.
-  void Halt(std::string sentence);
+  void Halt(std::string reason);
 
   // Bootstrap::OnForgetRequest. `done` gets the result of the write to the marker. On the loop.
   using Forgotten = absl::AnyInvocable<void(absl::Status) &&>;

@@ -148,7 +148,7 @@ void DiscoveryBootstrap::OnMemberMet(const NodeStatus& member, Output& output) {
     return;
   }
   if (IsMissedCommit(member)) return BecomeFounder(*identity_.record, output);
-  NoteMember(member);  // The next tick looks at all members together.
+  RememberMember(member);  // The next tick looks at all members together.
 }
 
 std::vector<const NodeStatus*> DiscoveryBootstrap::Members() const {

@@ -6,7 +6,7 @@
 // the others join it. A slot that does not answer is waited for. A contradiction never ends the
 // process: it becomes HALTED, does nothing more, and says why.
 //
-// A marker (outside.h), if there is one, remembers what emptied disks forget. The coordinator sets
+// A marker (platform.h), if there is one, remembers what emptied disks forget. The coordinator sets
 // it to "forming F" before it becomes a member of F. If it says "formed", no other cluster is
 // founded beside the one that it names. Without a marker, or if the marker is to be ignored, the
 // number of wanted slots could be too low to find every member. Then every process that has a name

@@ -15,16 +15,16 @@ using ForceKind = ForceDecision::Kind;
 
 ForceDecision Over(const ForceFacts& facts, std::string_view evidence, uint64_t now) {
   return {.kind = ForceKind::kOver,
-          .sentence = fmt::format("cluster {:x} was given up before: {} cluster {:x}. "
-                                  "--force-new-cluster has no effect",
-                                  facts.cluster_id, evidence, now)};
+          .reason = fmt::format("cluster {:x} was given up before: {} cluster {:x}. "
+                                "--force-new-cluster has no effect",
+                                facts.cluster_id, evidence, now)};
 }
 
 ForceDecision Refused(const ForceFacts& facts, std::string_view why) {
   return {.kind = ForceKind::kRefused,
-          .sentence = fmt::format("cluster {:x} is not lost: {}. Next: remove "
-                                  "--force-new-cluster and start this member again",
-                                  facts.cluster_id, why)};
+          .reason = fmt::format("cluster {:x} is not lost: {}. Next: remove "
+                                "--force-new-cluster and start this member again",
+                                facts.cluster_id, why)};
 }
 
 }  // namespace

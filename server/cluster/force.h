@@ -31,7 +31,7 @@ struct ForceDecision {
     kRefused,  // The cluster is not lost.
   };
   Kind kind = Kind::kForce;
-  std::string sentence{};  // Unless kForce: the reason and the next step.
+  std::string reason{};  // Unless kForce: the reason and the next step.
 };
 ForceDecision DecideForceNewCluster(const ForceFacts& facts);
 

@@ -57,7 +57,7 @@ Forming::Output Forming::OnMarkerRead(const absl::StatusOr<Marker>& marker) {
   }
   // The marker names this cluster as forming, the lost one before it, or none (deleted or given
   // up).
-  reason_ = "the leader's first commit and its note in the marker";
+  reason_ = "the leader to commit an entry and to write the marker";
   if (!leads_) return output;
   asking_ = true;
   output.write = marker->Naming(cluster_id_, Marker::Phase::kFormed);

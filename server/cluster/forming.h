@@ -1,4 +1,4 @@
-// Forming decides when a new member may serve clients: once the marker (outside.h) says that its
+// Forming decides when a new member may serve clients: once the marker (platform.h) says that its
 // cluster is formed. The leader writes that after its first commit by a quorum.
 //
 // Two clusters may be created with the same marker by mistake. Then only one of them can ever

@@ -53,7 +53,7 @@ absl::StatusOr<JoinAnswer> ReadGrant(std::string_view what, const Message& messa
     return InvalidMessage(fmt::format("an answer to {} that contradicts itself", what));
   }
   return JoinAnswer{.kind = JoinAnswer::Kind::kGranted,
-                    .sentence = {},
+                    .reason = {},
                     .cluster_id = message.cluster_id(),
                     .member_id = message.member_id(),
                     .members = *std::move(members)};
@@ -99,7 +99,7 @@ absl::StatusOr<JoinRequest> DecodeJoinRequest(std::string_view bytes) {
 std::string Encode(const JoinAnswer& answer) {
   pb::JoinResponse message;
   message.set_kind(ToWire(answer.kind));
-  message.set_sentence(answer.sentence);
+  message.set_reason(answer.reason);
   message.set_cluster_id(answer.cluster_id);
   message.set_member_id(answer.member_id);
   message.set_members(raft::Encode(answer.members));
@@ -114,9 +114,9 @@ absl::StatusOr<JoinAnswer> DecodeJoinAnswer(std::string_view bytes) {
     case pb::JoinResponse::GRANTED:
       return ReadGrant("a join", message);
     case pb::JoinResponse::REFUSED:
-      return JoinAnswer{.kind = JoinAnswer::Kind::kRefused, .sentence = message.sentence()};
+      return JoinAnswer{.kind = JoinAnswer::Kind::kRefused, .reason = message.reason()};
     case pb::JoinResponse::RETRY:
-      return JoinAnswer{.kind = JoinAnswer::Kind::kRetry, .sentence = message.sentence()};
+      return JoinAnswer{.kind = JoinAnswer::Kind::kRetry, .reason = message.reason()};
     default:
       return InvalidMessage("an answer to a join of an unknown kind");
   }
@@ -134,7 +134,7 @@ absl::StatusOr<JoinRequest> DecodeClaim(std::string_view bytes) {
 
 std::string EncodeClaimAnswer(const JoinAnswer& answer) {
   pb::ClaimResponse message;
-  message.set_refusal(answer.sentence);
+  message.set_refusal(answer.reason);
   message.set_cluster_id(answer.cluster_id);
   message.set_member_id(answer.member_id);
   message.set_members(raft::Encode(answer.members));
@@ -146,7 +146,7 @@ absl::StatusOr<JoinAnswer> DecodeClaimAnswer(std::string_view bytes) {
   if (!ParseFromPeer(bytes, message))
     return InvalidMessage("an answer to a claim that cannot be read");
   if (message.refusal().empty()) return ReadGrant("a claim", message);
-  return JoinAnswer{.kind = JoinAnswer::Kind::kRefused, .sentence = message.refusal()};
+  return JoinAnswer{.kind = JoinAnswer::Kind::kRefused, .reason = message.refusal()};
 }
 
 }  // namespace kv::cluster

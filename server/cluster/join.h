@@ -6,7 +6,7 @@
 //   permit   a member that is about to stop asks whether it may do so now
 // Each may be repeated without harm. The messages are those of proto/internal/peer.proto. A join
 // and a claim share one request and one answer here. Decoding validates them: an error is a
-// sentence for the log of the sender.
+// reason for the log of the sender.
 #pragma once
 
 #include <cstdint>
@@ -46,11 +46,11 @@ struct JoinRequest {
 struct JoinAnswer {
   enum class Kind {
     kGranted,  // The disk is member `member_id`; `members` has its record.
-    kRefused,  // Final for this disk with these settings; `sentence` has the next step.
-    kRetry,    // Not now; `sentence` has the reason. Never to a claim.
+    kRefused,  // Final for this disk with these settings; `reason` has the next step.
+    kRetry,    // Not now; `reason` has the reason. Never to a claim.
   };
   Kind kind = Kind::kRetry;
-  std::string sentence;
+  std::string reason;
   uint64_t cluster_id = 0;
   MemberId member_id = 0;
   raft::Members members{};

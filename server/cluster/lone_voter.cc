@@ -23,19 +23,19 @@ LoneDecision Hear(const LoneVoter& self, const NodeStatus& other) {
   if (other.state != State::kMember) {
     // A member that this disk knows may be waiting for this one.
     if (known) return {};
-    return {.kind = LoneKind::kWaits, .sentence = "is HALTED; its log has the reason"};
+    return {.kind = LoneKind::kWaits, .reason = "is HALTED; its log has the reason"};
   }
   if (!known) {
     return {.kind = LoneKind::kStale,
-            .sentence = fmt::format("it does not know member {:x} (\"{}\") of its own cluster",
-                                    other.member_id, other.name)};
+            .reason = fmt::format("it does not know member {:x} (\"{}\") of its own cluster",
+                                  other.member_id, other.name)};
   }
-  if (!other.holds) return {.kind = LoneKind::kWaits, .sentence = "has not opened its log yet"};
+  if (!other.holds) return {.kind = LoneKind::kWaits, .reason = "has not opened its log yet"};
   if (other.holds->commit <= self.last_index) return {};
   return {.kind = LoneKind::kStale,
-          .sentence = fmt::format("its log ends at entry {}, and \"{}\" knows that entry {} is "
-                                  "committed",
-                                  self.last_index, other.name, other.holds->commit)};
+          .reason = fmt::format("its log ends at entry {}, and \"{}\" knows that entry {} is "
+                                "committed",
+                                self.last_index, other.name, other.holds->commit)};
 }
 
 }  // namespace
@@ -92,7 +92,7 @@ LoneDecision DecideMayLeadAlone(const LoneVoter& self, const Others& others,
         MARK("lone_voter.is_told");
         return heard;
       }
-      reason = std::move(heard.sentence);
+      reason = std::move(heard.reason);
     } else if (waited < kPatience || !others.doubtful.contains(who.name)) {
       reason = Message(node_status.status());
       lost |= !others.doubtful.contains(who.name);
@@ -104,7 +104,7 @@ LoneDecision DecideMayLeadAlone(const LoneVoter& self, const Others& others,
   MARK("lone_voter.waits");
   return {
       .kind = LoneKind::kWaits,
-      .sentence = fmt::format(
+      .reason = fmt::format(
           "to confirm that cluster {:x} has no other leader: its member is the only voter on this "
           "disk, which may be an old copy; no answer yet: {}{}",
           self.cluster_id, fmt::join(open, "; "),

@@ -54,7 +54,7 @@ struct LoneDecision {
     kStale,  // The disk is an old copy.
   };
   Kind kind = Kind::kLeads;
-  std::string sentence{};  // The reason to wait, or the evidence for an old copy.
+  std::string reason{};  // The reason to wait, or the evidence for an old copy.
 };
 // `seen`: the answers of `others`. `waited`: the time since the first question.
 LoneDecision DecideMayLeadAlone(const LoneVoter& self, const Others& others,

@@ -15,7 +15,7 @@ struct Survey {
   size_t awaited = 0;
   PeersSurveyed done;
 
-  void Note(size_t who, const absl::StatusOr<std::string>& answer) {
+  void OnAnswer(size_t who, const absl::StatusOr<std::string>& answer) {
     // One good answer is enough, whatever the other URLs return.
     absl::StatusOr<NodeStatus>& known = peers[who].node_status;
     if (!known.ok()) known = answer.ok() ? DecodeHelloAnswer(*answer) : answer.status();
@@ -45,7 +45,7 @@ void SurveyPeers(Network* network, const std::shared_ptr<LoopHandle>& handle,
     for (const std::string& url : others[who].peer_urls) {
       network->Call(url, kHelloCall, hello, deadline,
                     OnLoop(handle, [survey, who](const absl::StatusOr<std::string>& answer) {
-                      survey->Note(who, answer);
+                      survey->OnAnswer(who, answer);
                     }));
     }
   }

@@ -42,21 +42,21 @@ Permits::Decision Permits::DecidePermit(const HeldPermit& wanted, const Facts& f
   Update(facts);
   const MemberId id = wanted.member;
   // A learner does not count for the quorum.
-  if (!facts.members.IsVoter(id)) return {.verdict = Verdict::kGranted, .sentence = {}};
+  if (!facts.members.IsVoter(id)) return {.verdict = Verdict::kGranted, .reason = {}};
   requests_[id] = {.unknown_reason = wanted.unknown_reason, .at = facts.now};
   const bool has_it =
       facts.held && facts.held->member == id && facts.held->boot_epoch == wanted.boot_epoch;
-  if (has_it) return {.verdict = Verdict::kGranted, .sentence = {}};
-  if (AllStopForUnknownReason(facts)) return {.verdict = Verdict::kGranted, .sentence = {}};
+  if (has_it) return {.verdict = Verdict::kGranted, .reason = {}};
+  if (AllStopForUnknownReason(facts)) return {.verdict = Verdict::kGranted, .reason = {}};
   bool other_stops = facts.held && facts.held->member != id;
   if (MUTANT("permit.many_at_a_time")) other_stops = false;
   if (other_stops) {
     return {.verdict = Verdict::kWait,
-            .sentence = fmt::format("{} is restarting; waiting for it for one minute at most",
-                                    NameOf(facts.members, facts.held->member))};
+            .reason = fmt::format("{} is restarting; waiting for it for one minute at most",
+                                  NameOf(facts.members, facts.held->member))};
   }
   if (facts.members.IsJoint()) {
-    return {.verdict = Verdict::kWait, .sentence = "a membership change is in progress"};
+    return {.verdict = Verdict::kWait, .reason = "a membership change is in progress"};
   }
   std::vector<MemberId> rest = facts.members.voters;
   std::erase(rest, id);
@@ -67,11 +67,11 @@ Permits::Decision Permits::DecidePermit(const HeldPermit& wanted, const Facts& f
   const bool few = facts.members.voters.size() <= 2;
   bool may_stop = few || IsMajority(active, facts.members.voters);
   if (MUTANT("permit.quorum_not_guarded")) may_stop = true;
-  if (may_stop) return {.verdict = Verdict::kNote, .sentence = {}};
+  if (may_stop) return {.verdict = Verdict::kRecord, .reason = {}};
   return {
       .verdict = Verdict::kWait,
-      .sentence = fmt::format("without this member only {} of {} voters would be active: no quorum",
-                              active, facts.members.voters.size())};
+      .reason = fmt::format("without this member only {} of {} voters would be active: no quorum",
+                            active, facts.members.voters.size())};
 }
 
 std::optional<HeldPermit> Permits::Overdue(const Facts& facts) {

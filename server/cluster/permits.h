@@ -35,11 +35,11 @@ class Permits {
   enum class Verdict {
     kWait,
     kGranted,  // Granted without an entry in the log.
-    kNote,     // Granted once the permit is committed to the log.
+    kRecord,   // Granted once the permit is committed to the log.
   };
   struct Decision {
     Verdict verdict = Verdict::kWait;
-    std::string sentence;  // The reason for kWait.
+    std::string reason;  // The reason for kWait.
   };
 
   Decision DecidePermit(const HeldPermit& wanted, const Facts& facts);

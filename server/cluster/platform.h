@@ -3,7 +3,7 @@
 //
 // server/kube implements them for Kubernetes, tests/sim for the simulation. A call returns at once.
 // `done` is called once, from any thread, within the implementation's own time limit, and never
-// after the object is destroyed. Source: kubernetes.md §3.0, §3.4, §3.5.
+// after the object is destroyed.
 #pragma once
 
 #include <algorithm>

@@ -147,7 +147,7 @@ bool Reconciler::MayBeDesired(std::string_view name) const {
 std::optional<Reconciler::Candidate> Reconciler::CandidateOf(const Facts& facts, MemberId id,
                                                              Output& output) const {
   const std::optional<MemberRecord> record = RecordOf(facts.members, id);
-  bool automatic = record && record->kept;
+  bool automatic = record && record->managed;
   if (MUTANT("reconciler.added_learners_promoted")) automatic = record.has_value();
   if (!automatic) return std::nullopt;
   const MemberActivity& activity = ActivityOf(activities_, id);
@@ -217,8 +217,9 @@ bool Reconciler::ExpectsMoreLearners(const Facts& facts,
   return std::ranges::any_of(facts.members.learners, [&](MemberId id) {
     const std::optional<MemberRecord> record = RecordOf(facts.members, id);
     const MemberActivity& activity = ActivityOf(activities_, id);
-    return record && record->kept && activity.active && !activity.caught_up && !activity.leaving &&
-           MayBeDesired(record->name) && SlotHolders(facts.members, record->name).size() == 1;
+    return record && record->managed && activity.active && !activity.caught_up &&
+           !activity.leaving && MayBeDesired(record->name) &&
+           SlotHolders(facts.members, record->name).size() == 1;
   });
 }
 
@@ -277,7 +278,7 @@ bool Reconciler::MayRemove(const Facts& facts, MemberId id) {
   const std::optional<MemberRecord> record = RecordOf(facts.members, id);
   const auto request = leave_requests_.find(id);
   const bool asked = request != leave_requests_.end();
-  if (!record || !record->kept || !SlotNumber(options_.slot_prefix, record->name)) {
+  if (!record || !record->managed || !SlotNumber(options_.slot_prefix, record->name)) {
     if (asked) why_not_removed_[id] = "it was not added automatically; use \"kvctl member remove\"";
     return false;
   }

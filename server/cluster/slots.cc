@@ -49,7 +49,7 @@ std::vector<MemberId> SlotHolders(const raft::Members& members, std::string_view
   std::vector<MemberId> holders;
   for (const MemberId id : members.All()) {
     const std::optional<MemberRecord> record = RecordOf(members, id);
-    if (record && record->kept && record->name == name) holders.push_back(id);
+    if (record && record->managed && record->name == name) holders.push_back(id);
   }
   return holders;
 }

@@ -18,7 +18,7 @@
 
 namespace kv::cluster {
 
-// The leader only changes members that joined automatically (MemberRecord::kept). If slots have
+// The leader only changes members that joined automatically (MemberRecord::managed). If slots have
 // numbers, their names must be numbered, too.
 struct ReconcilerOptions {
   std::string slot_prefix;  // "kvd": slots are kvd-0, kvd-1, …; empty: slots have no numbers.

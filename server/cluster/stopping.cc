@@ -184,9 +184,9 @@ void Stopping::CheckTimeouts(absl::Duration now, Output& output) {
   }
 }
 
-void Stopping::ReportWait(absl::Duration now, const absl::StatusOr<std::string>& sentence,
+void Stopping::ReportWait(absl::Duration now, const absl::StatusOr<std::string>& answer,
                           Output& output) {
-  waits_for_ = sentence.ok() ? *sentence : std::string(Message(sentence.status()));
+  waits_for_ = answer.ok() ? *answer : std::string(Message(answer.status()));
   if (reported_ && now - *reported_ < kReportPeriod) return;
   reported_ = now;
   output.lines.push_back(fmt::format("{}: {}",
@@ -197,26 +197,26 @@ void Stopping::ReportWait(absl::Duration now, const absl::StatusOr<std::string>&
 }
 
 Stopping::Output Stopping::PermitAnswered(absl::Duration now,
-                                          const absl::StatusOr<std::string>& sentence) {
+                                          const absl::StatusOr<std::string>& answer) {
   Output output;
   if (step_ != Step::kPermit) return output;
-  if (sentence.ok() && sentence->empty()) {
+  if (answer.ok() && answer->empty()) {
     BeginDelay(now, "the leader permits it; it remains a member", output);
   } else {
-    ReportWait(now, sentence, output);
+    ReportWait(now, answer, output);
   }
   return output;
 }
 
 Stopping::Output Stopping::LeaveAnswered(absl::Duration now,
-                                         const absl::StatusOr<std::string>& sentence) {
+                                         const absl::StatusOr<std::string>& answer) {
   Output output;
   if (step_ != Step::kLeave) return output;
-  if (sentence.ok() && sentence->empty()) {
+  if (answer.ok() && answer->empty()) {
     Finish("it was removed from the cluster", output);
   } else {
-    refused_ = sentence.ok();
-    ReportWait(now, sentence, output);
+    refused_ = answer.ok();
+    ReportWait(now, answer, output);
   }
   return output;
 }

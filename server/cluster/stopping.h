@@ -8,7 +8,7 @@
 // read until the end, because it may change late.
 //
 // Pure: every input carries the time since SIGTERM. The owner calls Tick several times a second and
-// performs the outputs. Source: kubernetes.md §3.0.11–3.0.14, §3.5, §3.7.
+// performs the outputs.
 #pragma once
 
 #include <cstdint>
@@ -64,9 +64,9 @@ class Stopping {
   Output Tick(absl::Duration now, const Facts& facts);
   Output DesiredRead(absl::Duration now, const DesiredCount& count);
   // Empty: the permit is granted. Otherwise the reason to wait. An error: no answer.
-  Output PermitAnswered(absl::Duration now, const absl::StatusOr<std::string>& sentence);
+  Output PermitAnswered(absl::Duration now, const absl::StatusOr<std::string>& answer);
   // Empty: the member was removed. Otherwise the reason to wait. An error: no answer.
-  Output LeaveAnswered(absl::Duration now, const absl::StatusOr<std::string>& sentence);
+  Output LeaveAnswered(absl::Duration now, const absl::StatusOr<std::string>& answer);
   // A second signal came: stop without further waits.
   Output SkipWaits();
 
@@ -83,7 +83,7 @@ class Stopping {
   void CheckTimeouts(absl::Duration now, Output& output);
   void BeginDelay(absl::Duration now, std::string_view why, Output& output);
   void Finish(std::string_view why, Output& output);
-  void ReportWait(absl::Duration now, const absl::StatusOr<std::string>& sentence, Output& output);
+  void ReportWait(absl::Duration now, const absl::StatusOr<std::string>& answer, Output& output);
   Plan PlanFor(const DesiredCount& count) const;
   absl::Duration LeaveDeadline() const;
 

@@ -49,9 +49,9 @@ void StoppingDriver::Tick() {
 
 StoppingDriver::Answered StoppingDriver::AnswerTo(
     Stopping::Output (Stopping::*input)(absl::Duration, const absl::StatusOr<std::string>&)) {
-  return OnLoop(handle_, [this, input](const absl::StatusOr<std::string>& sentence) {
+  return OnLoop(handle_, [this, input](const absl::StatusOr<std::string>& answer) {
     loop_->AssertCurrent();
-    Perform((stopping_.*input)(Now(), sentence));
+    Perform((stopping_.*input)(Now(), answer));
   });
 }
 

@@ -36,7 +36,7 @@ absl::Status NotLeading() {
 
 std::string RetryJoin(std::string sentence) {
   return Encode(cluster::JoinAnswer{
-      .kind = cluster::JoinAnswer::Kind::kRetry, .sentence = std::move(sentence), .members = {}});
+      .kind = cluster::JoinAnswer::Kind::kRetry, .reason = std::move(sentence), .members = {}});
 }
 
 template <typename Request>
@@ -50,7 +50,7 @@ absl::StatusOr<Request> ParseRequestOfMember(std::string_view bytes) {
 std::string LeaveAnswer(bool done, const std::string& why_not = {}, uint64_t cluster_id = 0) {
   pb::LeaveResponse response;
   response.set_done(done);
-  response.set_sentence(why_not);
+  response.set_reason(why_not);
   response.set_cluster_id(cluster_id);
   return response.SerializeAsString();
 }
@@ -58,7 +58,7 @@ std::string LeaveAnswer(bool done, const std::string& why_not = {}, uint64_t clu
 std::string PermitAnswer(bool granted, const std::string& why_not) {
   pb::PermitResponse response;
   response.set_granted(granted);
-  response.set_sentence(why_not);
+  response.set_reason(why_not);
   return response.SerializeAsString();
 }
 
@@ -74,7 +74,7 @@ PeerCaller DecodeFor(MemberKeeper::Answered done, bool (Response::*yes)() const)
         const std::optional<Response> answer = ParseMessage<Response>(*bytes);
         if (!answer)
           return std::move(done)(absl::InvalidArgumentError("the leader's answer is malformed"));
-        std::move(done)((*answer.*yes)() ? std::string() : answer->sentence());
+        std::move(done)((*answer.*yes)() ? std::string() : answer->reason());
       },
       NotLeading()};
 }
@@ -203,15 +203,15 @@ void MemberKeeper::Admit(PendingJoin& joining, std::set<std::string> answering) 
     refusal_logged_ = now;
     parts_.log(fmt::format("refused a process that asked to join: name={:?} reason={:?}",
                            joining.request.name.substr(0, kLoggedBytesMax),
-                           decision.sentence.substr(0, kLoggedBytesMax)));
+                           decision.reason.substr(0, kLoggedBytesMax)));
   }
   joining.caller.Answer(Encode(cluster::JoinAnswer{
-      .kind = decision.kind, .sentence = std::move(decision.sentence), .members = {}}));
+      .kind = decision.kind, .reason = std::move(decision.reason), .members = {}}));
 }
 
 void MemberKeeper::AddMember(cluster::JoinDecision decision, PendingJoin& joining) {
   cluster::JoinAnswer granted{.kind = cluster::JoinAnswer::Kind::kGranted,
-                              .sentence = {},
+                              .reason = {},
                               .cluster_id = parts_.replica->cluster_id(),
                               .member_id = decision.member_id,
                               .members = parts_.machine->members()};
@@ -302,7 +302,7 @@ void MemberKeeper::OnPermit(std::string bytes, absl::Duration deadline, BytesCal
                           .boot_epoch = request->boot_epoch(),
                           .unknown_reason = request->reason() != pb::PermitRequest::RESTART};
   const auto [verdict, why_not] = permits_->DecidePermit(AsHeld(wanted), PermitFacts());
-  if (verdict == cluster::Permits::Verdict::kNote) {
+  if (verdict == cluster::Permits::Verdict::kRecord) {
     return NotePermit(wanted, deadline, std::move(caller));
   }
   caller.Answer(PermitAnswer(verdict != cluster::Permits::Verdict::kWait, why_not));
@@ -418,7 +418,7 @@ void MemberKeeper::NoteAcknowledged(const ReplicaStatus& status) {
                                 .commit = status.commit,
                                 .stable = status.stable_index,
                                 .followers = status.followers,
-                                .noted = parts_.machine->maintenance().acknowledged});
+                                .recorded = parts_.machine->maintenance().acknowledged});
   // No retry: if the entry is lost, the next call proposes it again.
   if (worth) {
     parts_.replica->Propose(AcknowledgedCommand(*worth), kKeeperDeadline, [](ProposalResult) {});

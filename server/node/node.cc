@@ -424,18 +424,18 @@ absl::Status Node::CreateState(Position at) {
 // before it has a vote.
 raft::Members Node::FirstMembers() const {
   if (!identity_.record) return bootstrap_->joined().value_or(raft::Members());
-  const bool kept = config_.discovery.has_value();
+  const bool managed = config_.discovery.has_value();
   raft::Members members;
   for (const cluster::Founder& founder : identity_.record->founders) {
     (founder.learner ? members.learners : members.voters).push_back(founder.member_id);
-    // The leader promotes a kept learner anyway.
-    const bool joins_as_voter = founder.learner && !kept;
+    // The leader promotes a managed learner anyway.
+    const bool joins_as_voter = founder.learner && !managed;
     members.records[founder.member_id] = Encode(MemberRecord{.name = founder.name,
                                                              .peer_urls = founder.peer_urls,
                                                              .client_urls = founder.client_urls,
                                                              .node_uuid = founder.node_uuid,
                                                              .joins_as_voter = joins_as_voter,
-                                                             .kept = kept});
+                                                             .managed = managed});
   }
   std::ranges::sort(members.voters);
   std::ranges::sort(members.learners);

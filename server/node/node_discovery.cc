@@ -152,16 +152,16 @@ void Node::OnOthersSurveyed(const cluster::Others& others,
   const absl::Duration now = runtime_.Uptime();
   cluster::LoneDecision decision =
       cluster::DecideMayLeadAlone(sole_voter_->voter, others, seen, now - sole_voter_->since);
-  if (decision.kind == cluster::LoneDecision::Kind::kStale) return EndAsStale(decision.sentence);
+  if (decision.kind == cluster::LoneDecision::Kind::kStale) return EndAsStale(decision.reason);
   if (decision.kind == cluster::LoneDecision::Kind::kLeads) {
     return StartReplica(std::move(std::exchange(sole_voter_, nullptr)->log));
   }
   if (!sole_voter_->logged || now - *sole_voter_->logged >= kReportInterval) {
     sole_voter_->logged = now;
     Log(LineLevel::kInfo,
-        fmt::format("this member does not become leader yet; waiting {}", decision.sentence));
+        fmt::format("this member does not become leader yet; waiting {}", decision.reason));
   }
-  SetMembershipStatus(identity_.state, {std::move(decision.sentence)});
+  SetMembershipStatus(identity_.state, {std::move(decision.reason)});
   loop_->PostAfter(kSurveyPause, [this] {
     loop_->AssertCurrent();
     LookForOtherMembers();

@@ -141,7 +141,7 @@ void Node::OnClaim(const cluster::JoinRequest& claim, absl::Duration deadline, P
         MakeStatus(absl::StatusCode::kUnavailable, "the members are changing right now"));
   }
   cluster::ClaimDecision decision = cluster::DecideClaim(members, claim);
-  cluster::JoinAnswer answer{.sentence = std::move(decision.refusal),
+  cluster::JoinAnswer answer{.reason = std::move(decision.refusal),
                              .cluster_id = identity_.cluster_id,
                              .member_id = decision.member_id,
                              .members = std::move(members)};

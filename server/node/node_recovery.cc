@@ -91,10 +91,10 @@ void Node::OnLossSurveyed(cluster::ForceFacts facts, int rounds) {
   const cluster::ForceDecision decision = cluster::DecideForceNewCluster(facts);
   using Kind = cluster::ForceDecision::Kind;
   if (decision.kind == Kind::kRefused) {
-    return Answer(MakeStatus(absl::StatusCode::kFailedPrecondition, "{}", decision.sentence));
+    return Answer(MakeStatus(absl::StatusCode::kFailedPrecondition, "{}", decision.reason));
   }
   if (decision.kind == Kind::kOver) {
-    Log(LineLevel::kWarn, decision.sentence);
+    Log(LineLevel::kWarn, decision.reason);
   } else if (++rounds < kLossSurveys) {
     return ConfirmLossLater(std::move(facts), rounds);
   } else if (absl::Status status = FoundFromOwnData(); !status.ok()) {

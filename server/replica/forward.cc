@@ -134,7 +134,7 @@ std::string Encode(const MemberRecord& record) {
   for (const std::string& url : record.client_urls) message.add_client_urls(url);
   message.set_node_uuid(record.node_uuid);
   message.set_joins_as_voter(record.joins_as_voter);
-  message.set_kept(record.kept);
+  message.set_managed(record.managed);
   return message.SerializeAsString();
 }
 
@@ -146,7 +146,7 @@ std::optional<MemberRecord> DecodeMemberRecord(std::string_view bytes) {
                       .client_urls = {message->client_urls().begin(), message->client_urls().end()},
                       .node_uuid = message->node_uuid(),
                       .joins_as_voter = message->joins_as_voter(),
-                      .kept = message->kept()};
+                      .managed = message->managed()};
 }
 
 std::optional<MemberRecord> RecordOf(const raft::Members& members, MemberId id) {

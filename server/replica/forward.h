@@ -97,7 +97,7 @@ struct MemberRecord {
   std::vector<std::string> client_urls;
   std::string node_uuid;        // Of the member's disk. Empty until a disk has claimed the record.
   bool joins_as_voter = false;  // A learner that becomes a voter once it has started and caught up.
-  bool kept = false;            // Joined automatically: the leader promotes, replaces, removes it.
+  bool managed = false;         // Came by discovery: the leader promotes, replaces and removes it.
   friend bool operator==(const MemberRecord&, const MemberRecord&) = default;
 };
 std::string Encode(const MemberRecord& record);

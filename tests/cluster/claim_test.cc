@@ -83,10 +83,10 @@ TEST_CASE("claims and answers come back from their bytes") {
   CHECK_FALSE(DecodeClaim("nonsense").ok());
   CHECK_FALSE(DecodeClaim(EncodeClaim(ClaimOf("", "http://d:2380"))).ok());
   JoinAnswer granted{
-      .kind = JoinAnswer::Kind::kGranted, .sentence = {}, .cluster_id = 7, .member_id = 2};
+      .kind = JoinAnswer::Kind::kGranted, .reason = {}, .cluster_id = 7, .member_id = 2};
   granted.members = Added(false);
   CHECK(*DecodeClaimAnswer(EncodeClaimAnswer(granted)) == granted);
-  const JoinAnswer refused{.kind = JoinAnswer::Kind::kRefused, .sentence = "no"};
+  const JoinAnswer refused{.kind = JoinAnswer::Kind::kRefused, .reason = "no"};
   CHECK(*DecodeClaimAnswer(EncodeClaimAnswer(refused)) == refused);
   // A grant for a disk that is no member is invalid.
   granted.member_id = 9;

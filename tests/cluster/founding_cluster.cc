@@ -327,7 +327,7 @@ void FoundingCluster::Deliver(size_t index) {
         if (!packet.is_failure) {
           answer = JoinAnswer{.kind = packet.refusal->empty() ? JoinAnswer::Kind::kGranted
                                                               : JoinAnswer::Kind::kRetry,
-                              .sentence = *packet.refusal,
+                              .reason = *packet.refusal,
                               .cluster_id = packet.cluster_id,
                               .member_id = packet.member_id,
                               .members = {}};

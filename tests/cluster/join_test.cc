@@ -23,7 +23,7 @@ JoinRequest SomeJoin() {
 
 JoinAnswer SomeGrant() {
   JoinAnswer answer{
-      .kind = JoinAnswer::Kind::kGranted, .sentence = {}, .cluster_id = 7, .member_id = 2};
+      .kind = JoinAnswer::Kind::kGranted, .reason = {}, .cluster_id = 7, .member_id = 2};
   answer.members.voters = {1};
   answer.members.learners = {2};
   return answer;
@@ -40,7 +40,7 @@ TEST_CASE("joins and their answers come back from their bytes") {
 
   CHECK(*DecodeJoinAnswer(Encode(SomeGrant())) == SomeGrant());
   for (const JoinAnswer::Kind kind : {JoinAnswer::Kind::kRefused, JoinAnswer::Kind::kRetry}) {
-    const JoinAnswer answer{.kind = kind, .sentence = "because"};
+    const JoinAnswer answer{.kind = kind, .reason = "because"};
     CHECK(*DecodeJoinAnswer(Encode(answer)) == answer);
   }
 }

@@ -123,11 +123,10 @@ TEST_CASE("a member that votes alone leads once nobody says otherwise") {
 TEST_CASE("an old disk of a member that voted alone is told by whoever came since") {
   const LoneDecision stranger = Asked().HearsNothing().Hears(State::kMember, 7, 9).Decides();
   CHECK(stranger.kind == LoneKind::kStale);
-  CHECK(stranger.sentence == "it does not know member 9 (\"kvd-1\") of its own cluster");
+  CHECK(stranger.reason == "it does not know member 9 (\"kvd-1\") of its own cluster");
   const LoneDecision voter = Asked().Hears(State::kMember, 7, 2, Index{11}).Decides();
   CHECK(voter.kind == LoneKind::kStale);
-  CHECK(voter.sentence ==
-        "its log ends at entry 10, and \"kvd-1\" knows that entry 11 is committed");
+  CHECK(voter.reason == "its log ends at entry 10, and \"kvd-1\" knows that entry 11 is committed");
 }
 
 TEST_CASE("who does not answer is waited for, and named") {
@@ -136,9 +135,8 @@ TEST_CASE("who does not answer is waited for, and named") {
   doubtful.doubtful = {"kvd-1"};
   const LoneDecision silent = Asked().HearsNothing().Decides(doubtful);
   CHECK(silent.kind == LoneKind::kWaits);
-  CHECK(
-      silent.sentence.ends_with("; no answer yet: kvd-1 (http://kvd-1:2380): connection refused"));
-  CHECK(Asked().HearsNothing().Decides(exists).sentence.ends_with("delete its pod"));
+  CHECK(silent.reason.ends_with("; no answer yet: kvd-1 (http://kvd-1:2380): connection refused"));
+  CHECK(Asked().HearsNothing().Decides(exists).reason.ends_with("delete its pod"));
   CHECK(Asked().Hears(State::kMember, 7, 2).Decides().kind == LoneKind::kWaits);
   CHECK(Asked().Hears(State::kHalted, 7, 9).Decides().kind == LoneKind::kWaits);
   Others unknown;

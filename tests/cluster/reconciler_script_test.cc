@@ -115,7 +115,7 @@ class Vocabulary {
       }
       out += fmt::format("{}: {}: {}\n", disk,
                          decision.kind == JoinAnswer::Kind::kRetry ? "not now" : "refused",
-                         decision.sentence);
+                         decision.reason);
     }
     return out;
   }
@@ -127,7 +127,7 @@ class Vocabulary {
       const Permits::Decision decision = world().AskPermit(
           disk, line.Has("unknown") ? PermitReason::kUnknown : PermitReason::kRestart);
       const bool granted = decision.verdict != Permits::Verdict::kWait;
-      out += fmt::format("{}: {}\n", disk, granted ? "granted" : decision.sentence);
+      out += fmt::format("{}: {}\n", disk, granted ? "granted" : decision.reason);
       if (granted && !line.Has("linger")) world().Crash(disk);
     }
     return out;

@@ -26,15 +26,15 @@ void ReconcilerWorld::Break(const std::string& why) {
   if (broken_.empty()) broken_ = fmt::format("{} s: {}", seconds_, why);
 }
 
-void ReconcilerWorld::Add(const std::string& disk, bool voter, bool kept) {
+void ReconcilerWorld::Add(const std::string& disk, bool voter, bool managed) {
   Disk& added = disks_[disk];
-  added = {.slot = SlotOf(disk), .uuid = "uuid of " + disk, .id = next_id_++, .kept = kept};
+  added = {.slot = SlotOf(disk), .uuid = "uuid of " + disk, .id = next_id_++, .managed = managed};
   (voter ? members_.voters : members_.learners).push_back(added.id);
   members_.records[added.id] = Encode(MemberRecord{.name = added.slot,
                                                    .peer_urls = {"http://" + added.slot},
                                                    .client_urls = {},
                                                    .node_uuid = added.uuid,
-                                                   .kept = kept});
+                                                   .managed = managed});
 }
 
 void ReconcilerWorld::Crash(const std::string& disk) { disks_.at(disk).up = false; }
@@ -196,7 +196,7 @@ void ReconcilerWorld::JudgeChange(const raft::MemberChange& change, const raft::
   bool fell = false;  // Somebody goes because fewer are wanted.
   for (const raft::MemberTarget& target : change.targets) {
     const std::optional<MemberRecord> record = RecordOf(members_, target.id);
-    if (record && !record->kept) Break("a member that a person added is touched");
+    if (record && !record->managed) Break("a member that a person added is touched");
     if (target.fate == raft::MemberFate::kVoter) JudgePromoted(target.id);
     if (target.fate == raft::MemberFate::kRemoved) {
       JudgeRemoved(change, target.id);
@@ -242,8 +242,7 @@ JoinDecision ReconcilerWorld::Join(const std::string& name, const std::string& t
   Disk& disk = disks_[name];
   if (disk.uuid.empty()) disk = {.slot = SlotOf(name), .uuid = "uuid of " + name};
   if (leader_ == 0 || !IsUp(leader_) || !HasQuorum()) {
-    return {
-        .kind = JoinAnswer::Kind::kRetry, .sentence = "no leader", .member_id = 0, .change = {}};
+    return {.kind = JoinAnswer::Kind::kRetry, .reason = "no leader", .member_id = 0, .change = {}};
   }
   const JoinRequest request{.name = disk.slot,
                             .node_uuid = disk.uuid,
@@ -304,7 +303,7 @@ void ReconcilerWorld::JudgePermit(const Disk& disk) {
 
 Permits::Decision ReconcilerWorld::AskPermit(const std::string& name, PermitReason reason) {
   Disk& disk = disks_.at(name);
-  if (leader_ == 0) return {.verdict = Permits::Verdict::kWait, .sentence = "no leader"};
+  if (leader_ == 0) return {.verdict = Permits::Verdict::kWait, .reason = "no leader"};
   Permits::Decision decision =
       permits_->DecidePermit({.member = disk.id,
                               .boot_epoch = disk.boot_epoch,
@@ -313,7 +312,7 @@ Permits::Decision ReconcilerWorld::AskPermit(const std::string& name, PermitReas
                               .members = members_,
                               .activities = reconciler_->activities(),
                               .held = permit_});
-  if (decision.verdict != Permits::Verdict::kNote) return decision;
+  if (decision.verdict != Permits::Verdict::kRecord) return decision;
   JudgePermit(disk);
   permit_ = HeldPermit{.member = disk.id,
                        .boot_epoch = disk.boot_epoch,

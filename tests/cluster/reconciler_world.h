@@ -26,7 +26,7 @@ class ReconcilerWorld {
     bool cut = false;      // The leader does not hear it; who asks it by address does.
     bool deaf = false;     // Its address belongs to another process by now.
     bool refused = false;  // For good.
-    bool kept = true;
+    bool managed = true;
     uint64_t boot_epoch = 1;
     uint64_t back_at = 0;  // Stopped with a permit until then; 0: not.
   };
@@ -34,7 +34,7 @@ class ReconcilerWorld {
   explicit ReconcilerWorld(ReconcilerOptions options) : options_(std::move(options)) {}
 
   // Before anything else: who is a member already.
-  void Add(const std::string& disk, bool voter, bool kept);
+  void Add(const std::string& disk, bool voter, bool managed);
   void Crash(const std::string& disk);
   void Start(const std::string& disk);
   void SetLag(const std::string& disk, bool lags) { disks_.at(disk).lags = lags; }

@@ -124,9 +124,9 @@ class RecoveryVocabulary {
       case ForceDecision::Kind::kForce:
         return "goes on alone\n";
       case ForceDecision::Kind::kOver:
-        return "over: " + decision.sentence + "\n";
+        return "over: " + decision.reason + "\n";
       case ForceDecision::Kind::kRefused:
-        return "refused: " + decision.sentence + "\n";
+        return "refused: " + decision.reason + "\n";
     }
     return "?\n";
   }

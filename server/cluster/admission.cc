@@ -32,6 +32,7 @@ JoinDecision Granted(MemberId id, std::optional<raft::MemberChange> change) {
 // operator must have chosen discovery, when the cluster was created and now.
 std::string NotOpenToJoin(const raft::Members& members, const JoinRequest& request,
                           const JoinFacts& facts) {
+  if (request.added) return {};
   const bool discovered = std::ranges::any_of(members.All(), [&members](MemberId id) {
     const std::optional<MemberRecord> record = RecordOf(members, id);
     return record && record->managed;
@@ -44,7 +45,8 @@ std::string NotOpenToJoin(const raft::Members& members, const JoinRequest& reque
 }
 
 std::string Incompatible(const JoinRequest& request, const JoinFacts& facts) {
-  bool same_token = request.token_hash == facts.token_hash;
+  // As in etcd, a member that was added needs no token.
+  bool same_token = request.added || request.token_hash == facts.token_hash;
   if (MUTANT("join.any_token")) same_token = true;
   if (!same_token) {
     return "its --initial-cluster-token differs from that of the cluster; use the same token";
@@ -60,14 +62,16 @@ std::string Incompatible(const JoinRequest& request, const JoinFacts& facts) {
 
 // Handles a repeated request of a disk that already has a member id. It must be refused once the
 // cluster relies on data that this member acknowledged, because the disk is blank.
-JoinDecision GrantAgain(const raft::Members& members, MemberId id, const JoinFacts& facts) {
+JoinDecision GrantAgain(const raft::Members& members, MemberId id, const JoinRequest& request,
+                        const JoinFacts& facts) {
   bool relied_on = members.IsVoter(id) || ActivityOf(facts.activities, id).acknowledged;
   if (MUTANT("join.forgetful_disk_is_granted_again")) relied_on = false;
   if (!relied_on) return Granted(id, {});
-  return Refused(
-      fmt::format("this disk belongs to {}, but its data is gone: an old copy of the disk was "
-                  "restored; delete the whole data directory to join as a new member",
-                  NameOf(members, id)));
+  return Refused(fmt::format(
+      "this disk belongs to {}, but its data is gone: an old copy of the disk was "
+      "restored; {}delete the whole data directory to join as a new member",
+      NameOf(members, id),
+      request.added ? "run \"kvctl member remove\" and \"kvctl member add\", then " : ""));
 }
 
 std::string SlotNotDesired(const ReconcilerOptions& options, const JoinRequest& request,
@@ -156,8 +160,20 @@ std::string TooManyMembers(const ReconcilerOptions& options, const raft::Members
   return {};
 }
 
-JoinDecision AddMember(const raft::Members& members, const JoinRequest& request,
-                       const std::vector<MemberId>& holders, MemberId id) {
+// Under discovery: creates a record for the disk's slot.
+JoinDecision AddManagedMember(const ReconcilerOptions& options, const raft::Members& members,
+                              const JoinRequest& request, const JoinFacts& facts) {
+  const std::vector<MemberId> holders = SlotHolders(members, request.name);
+  std::string why = SlotNotDesired(options, request, facts);
+  if (why.empty()) why = TakenByManualMember(members, request);
+  for (const MemberId holder : holders) {
+    if (why.empty()) why = NotReplaceable(options, members, holder, facts);
+  }
+  if (why.empty()) why = TooManyMembers(options, members, !holders.empty(), facts);
+  if (!why.empty()) return Retry(std::move(why));
+  const MemberId id = facts.fresh_id;
+  if (id == 0 || members.IsMember(id) || members.IsRemoved(id))
+    return Retry("retrying with another id");
   raft::MemberChange change;
   change.targets.push_back({.id = id,
                             .fate = raft::MemberFate::kLearner,
@@ -177,41 +193,52 @@ JoinDecision AddMember(const raft::Members& members, const JoinRequest& request,
   return Granted(id, std::move(change));
 }
 
+// Binds the disk to the record that `member add` created for one of its peer URLs.
+JoinDecision BindAddedMember(const raft::Members& members, const JoinRequest& request) {
+  const std::string urls = fmt::format("{}", fmt::join(request.peer_urls, ","));
+  std::string refusal = fmt::format(
+      "no member with the peer URL {0} was added to the cluster; \"kvctl member add {1} "
+      "--peer-urls={0}\" first",
+      urls, request.name);
+  for (const MemberId id : members.All()) {
+    std::optional<MemberRecord> record = RecordOf(members, id);
+    if (!record || !ShareAny(record->peer_urls, request.peer_urls)) continue;
+    if (!record->node_uuid.empty()) {
+      refusal = fmt::format(
+          "the record of {} belongs to another disk, that of {}; a disk that was emptied cannot "
+          "come back under its old id: \"kvctl member remove {:x}\", then \"kvctl member add {}\"",
+          urls, NameOf(members, id), id, request.name);
+      continue;
+    }
+    record->node_uuid = request.node_uuid;
+    record->name = request.name;
+    record->client_urls = request.client_urls;
+    return Granted(id, RecordChange(members, id, *record));
+  }
+  return Refused(std::move(refusal));
+}
+
 }  // namespace
 
 JoinDecision DecideAdmission(const ReconcilerOptions& options, const raft::Members& members,
                              const JoinRequest& request, const JoinFacts& facts) {
-  if (std::string why = NotOpenToJoin(members, request, facts); !why.empty()) {
-    return Refused(std::move(why));
-  }
-  if (std::string why = Incompatible(request, facts); !why.empty()) return Refused(std::move(why));
+  if (members.IsJoint()) return Retry("a membership change is in progress");
+  std::string why = NotOpenToJoin(members, request, facts);
+  if (why.empty()) why = Incompatible(request, facts);
+  if (!why.empty()) return Refused(std::move(why));
   for (const MemberId id : members.All()) {
     const std::optional<MemberRecord> record = RecordOf(members, id);
-    if (record && record->node_uuid == request.node_uuid) return GrantAgain(members, id, facts);
+    if (record && record->node_uuid == request.node_uuid)
+      return GrantAgain(members, id, request, facts);
   }
-  if (std::string why = SlotNotDesired(options, request, facts); !why.empty()) {
-    return Retry(std::move(why));
-  }
-  if (std::string why = TakenByManualMember(members, request); !why.empty()) {
-    return Retry(std::move(why));
-  }
-  const std::vector<MemberId> holders = SlotHolders(members, request.name);
-  for (const MemberId holder : holders) {
-    std::string why = NotReplaceable(options, members, holder, facts);
-    if (!why.empty()) return Retry(std::move(why));
-  }
-  if (std::string why = TooManyMembers(options, members, !holders.empty(), facts); !why.empty()) {
-    return Retry(std::move(why));
-  }
-  const MemberId id = facts.fresh_id;
-  if (id == 0 || members.IsMember(id) || members.IsRemoved(id))
-    return Retry("retrying with another id");
-  return AddMember(members, request, holders, id);
+  return request.added ? BindAddedMember(members, request)
+                       : AddManagedMember(options, members, request, facts);
 }
 
 std::vector<MemberRecord> HoldersToReplace(const raft::Members& members,
                                            const JoinRequest& request) {
   std::vector<MemberRecord> replaced;
+  if (request.added) return replaced;
   for (const MemberId id : SlotHolders(members, request.name)) {
     std::optional<MemberRecord> record = RecordOf(members, id);
     if (record->node_uuid != request.node_uuid) replaced.push_back(*std::move(record));

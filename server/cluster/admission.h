@@ -1,9 +1,16 @@
-// Decides whether a new member may join the cluster. The leader calls it when a process with a
-// blank disk asks to join (join.h). Pure.
+// Decides whether a blank disk may join the cluster, and as which member. The leader calls it for
+// each request `join` (join.h). Pure.
 //
-// Guarantees: a cluster whose members are all managed by an operator admits nobody. A slot has one
-// member, except while a replacement for a lost member catches up. A member that still answers is
-// never replaced. A disk that lost acknowledged data never gets its old member id back.
+// A disk joins as a learner; reconciler.h promotes it. It gets a member's record in one of two
+// ways:
+// - An operator has created the record with `member add`. The first disk that asks with its peer
+//   URL is bound to it. After that, no other disk can have the record.
+// - Under discovery, the leader creates a record for the disk's slot, and manages that member.
+//
+// Guarantees: without discovery, only members that were added are admitted. A slot has one member,
+// except while a replacement for a lost member catches up. A member that still answers, or that an
+// operator added, is never replaced. A disk that lost acknowledged data never gets its old member
+// id back.
 #pragma once
 
 #include <optional>
@@ -24,7 +31,7 @@ struct JoinFacts {
   MemberActivities activities;
   std::set<std::string> answering;  // UUIDs of the disks that just answered a Hello.
   MemberId fresh_id = 0;            // A random id for the new member.
-  bool discovers = true;            // The leader runs with --join, or in a StatefulSet.
+  bool discovers = false;           // The leader runs with --join, or in a StatefulSet.
 };
 
 struct JoinDecision {
@@ -33,7 +40,6 @@ struct JoinDecision {
   MemberId member_id = 0;                    // If granted: the member id of the disk.
   std::optional<raft::MemberChange> change;  // If granted: the change to make first.
 };
-// `members` must not be a joint configuration.
 JoinDecision DecideAdmission(const ReconcilerOptions& options, const raft::Members& members,
                              const JoinRequest& request, const JoinFacts& facts);
 

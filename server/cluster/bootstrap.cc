@@ -11,7 +11,6 @@
 #include "base/mark.h"
 #include "base/status.h"
 #include "server/cluster/discovery_bootstrap.h"
-#include "server/cluster/slots.h"
 
 namespace kv::cluster {
 namespace {
@@ -61,10 +60,6 @@ std::vector<Founder> ChooseFounders(std::vector<Founder> disks, size_t count) {
 }
 
 }  // namespace
-
-std::optional<uint64_t> Discovery::Ordinal(std::string_view name) const {
-  return counts_slots() ? SlotNumber(slot_prefix, name) : std::nullopt;
-}
 
 Listed Discovery::Slot(const std::string& name) const {
   return {.name = name, .peer_urls = slot_urls(name)};
@@ -132,7 +127,7 @@ bool Bootstrap::IsMember() const {
   return identity_.state == State::kMember && (identity_.record || identity_.data_laid || joined_);
 }
 
-bool Bootstrap::MustClaim() const {
+bool Bootstrap::JoinsAsAdded() const {
   return !options_.discovery && !IsMember() && options_.backup.empty() &&
          (options_.cluster_exists || identity_.state == State::kMember);
 }
@@ -152,7 +147,7 @@ Bootstrap::Output Bootstrap::Tick() {
   Output output;
   if (IsMember()) return output;
   ++round_;
-  if (!MustClaim()) {
+  if (!JoinsAsAdded()) {
     SayHello(output);
     ContinueFounding(output);
   } else if (peers_.empty()) {
@@ -162,7 +157,7 @@ Bootstrap::Output Bootstrap::Tick() {
   } else {
     std::vector<std::string> names;
     for (const auto& [name, peer] : peers_) names.push_back(name);
-    AskToJoin(Request::Kind::kClaim, names, output);
+    AskToJoin(names, output);
   }
   return output;
 }
@@ -188,11 +183,10 @@ void Bootstrap::RememberMember(const NodeStatus& member) {
 // Joining.
 
 // Asks the next of `names`. One request at a time.
-void Bootstrap::AskToJoin(Request::Kind kind, const std::vector<std::string>& names,
-                          Output& output) {
+void Bootstrap::AskToJoin(const std::vector<std::string>& names, Output& output) {
   if (std::exchange(joining_, true)) return;
   output.requests.push_back(
-      {.kind = kind, .to = names[join_requests_++ % names.size()], .record = {}});
+      {.kind = Request::Kind::kJoin, .to = names[join_requests_++ % names.size()], .record = {}});
 }
 
 JoinRequest Bootstrap::MakeJoinRequest() const {
@@ -203,7 +197,7 @@ JoinRequest Bootstrap::MakeJoinRequest() const {
           .version = options_.version,
           .machine_version = options_.machine_version,
           .token_hash = options_.token_hash,
-          .slot = options_.discovery ? options_.discovery->Ordinal(options_.name) : std::nullopt};
+          .added = !options_.discovery};
 }
 
 Bootstrap::Output Bootstrap::OnJoinResponse(const std::string& name,
@@ -214,9 +208,9 @@ Bootstrap::Output Bootstrap::OnJoinResponse(const std::string& name,
   if (!response.ok() || response->kind != JoinAnswer::Kind::kGranted) {
     const std::string reason(response.ok() ? response->reason : Message(response.status()));
     join_wait_ = fmt::format("\"{}\": {}", name, reason);
-    if (!MustClaim()) return output;
+    if (!JoinsAsAdded()) return output;
     peers_.at(name).reason = reason;
-    if (response.ok()) output.halt = reason;
+    if (response.ok() && response->kind == JoinAnswer::Kind::kRefused) output.halt = reason;
     return output;
   }
   if (identity_.state == State::kMember && (identity_.cluster_id != response->cluster_id ||
@@ -246,6 +240,12 @@ Bootstrap::Output Bootstrap::OnJoinResponse(const std::string& name,
   joined_ = response->members;
   output.persist = identity_;
   return output;
+}
+
+std::string Bootstrap::WhyNotAdmit() const {
+  if (IsMember() || options_.backup.empty()) return "it does not run as a member of a cluster yet";
+  return "it holds a restored backup and waits to create a new cluster; to take part in that, an "
+         "empty disk needs --initial-cluster-state=new";
 }
 
 // Founding: the survey.
@@ -280,7 +280,8 @@ Bootstrap::Output Bootstrap::OnHelloResponse(const std::string& name, uint64_t r
 
 Bootstrap::Output Bootstrap::OnHelloRequest(const NodeStatus& from) {
   Output output;
-  if (!IsMember() && !MustClaim() && from.state == State::kMember && peers_.contains(from.name)) {
+  if (!IsMember() && !JoinsAsAdded() && from.state == State::kMember &&
+      peers_.contains(from.name)) {
     OnMemberMet(from, output);
   }
   if (!from.backup.empty() && from.token_hash == options_.token_hash && !required_.empty() &&
@@ -597,7 +598,7 @@ Bootstrap::Output Bootstrap::OnPrepareRequest(const FoundingRecord& record) {
 }
 
 std::string Bootstrap::WhyNoPromise() const {
-  if (!MustClaim()) return "";
+  if (!JoinsAsAdded()) return "";
   return fmt::format("\"{}\" joins a running cluster (--initial-cluster-state=existing)",
                      options_.name);
 }

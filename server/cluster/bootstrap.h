@@ -6,8 +6,8 @@
 // The settings choose one of three ways:
 //   found      --initial-cluster: all listed members found one cluster together. A blank disk that
 //              meets a member of a running cluster stops with an error.
-//   claim      --initial-cluster with --initial-cluster-state=existing: the disk asks the listed
-//              members for the record that `member add` made for its peer URLs.
+//   added      --initial-cluster with --initial-cluster-state=existing: the disk asks the listed
+//              members to admit it as the member that `member add` created for its peer URLs.
 //   discovery  --join, or a StatefulSet: see discovery_bootstrap.h.
 //
 // Founding is a unanimous agreement in two phases. The first founder is the coordinator. It waits
@@ -72,8 +72,6 @@ struct Discovery {
   // Of a StatefulSet: the slot of that name, and `count` slots from number `first` on.
   Listed Slot(const std::string& name) const;
   std::vector<Listed> Slots(uint64_t first, uint64_t count) const;
-  // The number of a StatefulSet's slot.
-  std::optional<uint64_t> Ordinal(std::string_view name) const;
 };
 
 struct BootstrapOptions {
@@ -94,7 +92,7 @@ class Bootstrap {
  public:
   // A request to another process. Its response is an input.
   struct Request {
-    enum class Kind { kHello, kPrepare, kCommit, kJoin, kClaim };
+    enum class Kind { kHello, kPrepare, kCommit, kJoin };
     Kind kind = Kind::kHello;
     std::string to;                        // A name among peers().
     uint64_t round = 0;                    // kHello: part of the response.
@@ -126,13 +124,12 @@ class Bootstrap {
   Bootstrap(const Bootstrap&) = delete;
   Bootstrap& operator=(const Bootstrap&) = delete;
 
-  // Inputs. Responses may come late, twice or never; those to kJoin and kClaim come exactly once.
+  // Inputs. Responses may come late, twice or never; those to kJoin come exactly once.
   virtual Output Tick();  // About once a second: begins a round.
   Output OnHelloResponse(const std::string& name, uint64_t round,
                          const absl::StatusOr<NodeStatus>& response);
   Output OnPrepareResponse(const std::string& name, const FoundingRecord& record,
                            const absl::StatusOr<std::string>& refusal);
-  // To kJoin and kClaim.
   Output OnJoinResponse(const std::string& name, const absl::StatusOr<JoinAnswer>& response);
   Output OnHelloRequest(const NodeStatus& from);
   Output OnPrepareRequest(const FoundingRecord& record);
@@ -147,6 +144,8 @@ class Bootstrap {
   // Under discovery: the owner found a contradiction and this process must not go on.
   void Halt(std::string reason) { halted_ = std::move(reason); }
 
+  // The response to another disk's request to join, until this process runs as a member.
+  std::string WhyNotAdmit() const;
   // The response to Hello.
   NodeStatus node_status() const;
   const Identity& identity() const { return identity_; }
@@ -199,8 +198,8 @@ class Bootstrap {
   // Why a cluster may not be given up; empty: it may, and `write_marker` is set.
   virtual std::string Forget(uint64_t cluster_id, Output& output);
 
-  bool MustClaim() const;
-  void AskToJoin(Request::Kind kind, const std::vector<std::string>& names, Output& output);
+  bool JoinsAsAdded() const;  // With a list: whether this disk joins instead of founding.
+  void AskToJoin(const std::vector<std::string>& names, Output& output);
   void SayHello(Output& output);
   void RememberMember(const NodeStatus& member);
   // Whether this disk holds a backup that it must not give up for the cluster of `member`.
@@ -238,7 +237,7 @@ class Bootstrap {
   size_t founders_ = 0;  // The first ones of required_.
   std::map<std::string, Peer, std::less<>> peers_;
   std::optional<Proposal> proposal_;  // Of the coordinator.
-  bool joining_ = false;              // A response to kJoin or kClaim is outstanding.
+  bool joining_ = false;              // A response to kJoin is outstanding.
   std::string join_wait_;             // Why no member has admitted this disk yet.
   std::string halted_;
   bool lost_ = false;  // `halted_` says that all disks are lost. An operator may revoke it.

@@ -45,6 +45,7 @@ void BootstrapDriver::Start(Done done) {
   Serve(kHelloCall, &BootstrapDriver::ServeHello);
   Serve(kPrepareCall, &BootstrapDriver::ServePrepare);
   Serve(kCommitCall, &BootstrapDriver::ServeCommit);
+  Serve(kJoinCall, &BootstrapDriver::ServeJoin);  // A running member replaces this handler.
   if (bootstrap_->IsMember() && bootstrap_->halted().empty()) return Finish(absl::OkStatus());
   std::vector<std::string> others;
   for (const Listed& peer : peers()) others.push_back(peer.name);
@@ -144,16 +145,11 @@ void BootstrapDriver::Send(const Bootstrap::Request& request) {
       return call(kCommitCall, EncodeRecordRequest(*request.record), kCallTimeout,
                   [](const absl::StatusOr<std::string>&) {});
     case Kind::kJoin:
-    case Kind::kClaim: {
-      const bool claims = request.kind == Kind::kClaim;
-      const JoinRequest join = bootstrap_->MakeJoinRequest();
-      return call(
-          claims ? kClaimCall : kJoinCall, claims ? EncodeClaim(join) : Encode(join), kJoinTimeout,
-          [this, request, claims](const absl::StatusOr<std::string>& answer) {
-            CarryOut(bootstrap_->OnJoinResponse(
-                request.to, DecodeAnswer(answer, claims ? DecodeClaimAnswer : DecodeJoinAnswer)));
-          });
-    }
+      return call(kJoinCall, Encode(bootstrap_->MakeJoinRequest()), kJoinTimeout,
+                  [this, request](const absl::StatusOr<std::string>& answer) {
+                    CarryOut(bootstrap_->OnJoinResponse(request.to,
+                                                        DecodeAnswer(answer, DecodeJoinAnswer)));
+                  });
   }
 }
 
@@ -232,6 +228,10 @@ void BootstrapDriver::ServeCommit(const std::string& request, PeerCaller caller)
   const absl::StatusOr<FoundingRecord> record = DecodeRecordRequest(request);
   if (!record.ok()) return caller.Answer(record.status());
   CarryOut(bootstrap_->OnCommitRequest(*record), std::move(caller));
+}
+
+void BootstrapDriver::ServeJoin(const std::string& /*request*/, PeerCaller caller) {
+  caller.Answer(Encode(JoinAnswer{.reason = bootstrap_->WhyNotAdmit()}));
 }
 
 NodeStatus BootstrapDriver::node_status() const {

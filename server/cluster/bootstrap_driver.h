@@ -80,6 +80,7 @@ class BootstrapDriver {
   void ServeHello(const std::string& request, PeerCaller caller);
   void ServePrepare(const std::string& request, PeerCaller caller);
   void ServeCommit(const std::string& request, PeerCaller caller);
+  void ServeJoin(const std::string& request, PeerCaller caller);
   void Tick();
   void CarryOut(Bootstrap::Output output, PeerCaller caller = {});
   void Send(const Bootstrap::Request& request);

@@ -176,7 +176,7 @@ bool DiscoveryBootstrap::JoinMembers(Output& output) {
   }
   std::vector<std::string> names;
   for (const NodeStatus* member : members) names.push_back(member->name);
-  AskToJoin(Request::Kind::kJoin, names, output);
+  AskToJoin(names, output);
   if (join_wait_.empty()) {
     join_wait_ = fmt::format("\"{}\" to admit this disk", output.requests.back().to);
   }

@@ -2,7 +2,7 @@
 // that every start reads first.
 //
 //   BLANK --prepare--> PROMISED(F) --commit--> MEMBER --removed--> REMOVED
-//      \------------ join or claim granted ---------^ \                |
+//      \---------------- join granted --------------^ \                |
 //      ^               acknowledged data is missing --> STALE          |
 //      ^------------------ under discovery: with another uuid --/------/
 //

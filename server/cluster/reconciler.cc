@@ -114,6 +114,7 @@ void Reconciler::Track(const Facts& facts) {
   for (const raft::FollowerStatus& follower : facts.followers) {
     if (facts.members.IsMember(follower.id)) TrackFollower(facts, follower);
   }
+  last_commit_ = facts.commit;
   activities_[facts.self] = {.active = true, .acknowledged = true, .caught_up = true};
   for (auto& [id, activity] : activities_) {
     activity.stopping = id == facts.permitted;
@@ -127,7 +128,8 @@ void Reconciler::TrackFollower(const Facts& facts, const raft::FollowerStatus& f
           .first->second;
   const bool active = follower.active && follower.state == raft::Progress::State::kReplicate;
   if (active) tracked.last_active = facts.now;
-  if (!active || !KeepsUp(follower, facts.commit)) {
+  // The status of a follower is older than the commit index, by many entries under a heavy load.
+  if (!active || !KeepsUp(follower, last_commit_.value_or(facts.commit))) {
     tracked.keeps_up_since.reset();
   } else if (!tracked.keeps_up_since) {
     tracked.keeps_up_since = facts.now;
@@ -146,16 +148,20 @@ bool Reconciler::MayBeDesired(std::string_view name) const {
 
 std::optional<Reconciler::Candidate> Reconciler::CandidateOf(const Facts& facts, MemberId id,
                                                              Output& output) const {
-  const std::optional<MemberRecord> record = RecordOf(facts.members, id);
-  bool automatic = record && record->managed;
-  if (MUTANT("reconciler.added_learners_promoted")) automatic = record.has_value();
-  if (!automatic) return std::nullopt;
+  std::optional<MemberRecord> record = RecordOf(facts.members, id);
   const MemberActivity& activity = ActivityOf(activities_, id);
-  if (!MayBeDesired(record->name) || !activity.caught_up || activity.stopping || activity.leaving) {
+  if (!record || id == facts.self || !activity.active || activity.stopping || activity.leaving)
     return std::nullopt;
+  const std::optional<absl::Duration> keeps_up_since = tracked_.at(id).keeps_up_since;
+  if (!keeps_up_since) return std::nullopt;
+  // The operator has decided, and clients already see a voter. So no delay and no limit applies.
+  if (std::exchange(record->joins_as_voter, false)) {
+    return Candidate{.id = id, .ready_since = *keeps_up_since, .record = Encode(*record)};
   }
-  Candidate candidate{
-      .id = id, .lost = 0, .ready_since = *tracked_.at(id).keeps_up_since + kKeepsUpFor};
+  bool managed = record->managed;
+  if (MUTANT("reconciler.added_learners_promoted")) managed = true;
+  if (!managed || !MayBeDesired(record->name) || !activity.caught_up) return std::nullopt;
+  Candidate candidate{.id = id, .ready_since = *keeps_up_since + kKeepsUpFor};
   for (const MemberId holder : SlotHolders(facts.members, record->name)) {
     if (!facts.members.IsVoter(holder)) continue;
     const MemberActivity& held = ActivityOf(activities_, holder);
@@ -186,7 +192,7 @@ std::vector<Reconciler::Candidate> Reconciler::Candidates(const Facts& facts,
   size_t voters = facts.members.voters.size();
   for (const Candidate& candidate : ready) {
     if (candidate.lost == 0) {
-      bool full = voters >= options_.max_voters;
+      bool full = voters >= options_.max_voters && !candidate.record;
       if (MUTANT("reconciler.voters_without_end")) full = false;
       if (full) {
         if (options_.standby_learners) continue;
@@ -226,7 +232,7 @@ bool Reconciler::ExpectsMoreLearners(const Facts& facts,
 void Reconciler::Promote(const Facts& facts, Output& output) const {
   std::vector<Candidate> chosen = Candidates(facts, output);
   if (ExpectsMoreLearners(facts, chosen)) {
-    std::erase_if(chosen, [](const Candidate& candidate) { return candidate.lost == 0; });
+    std::erase_if(chosen, [](const Candidate& one) { return one.lost == 0 && !one.record; });
   }
   if (chosen.empty()) return;
   raft::MemberChange change;
@@ -234,7 +240,8 @@ void Reconciler::Promote(const Facts& facts, Output& output) const {
   std::vector<MemberId> promoted;
   std::vector<MemberId> lost;
   for (const Candidate& candidate : chosen) {
-    change.targets.push_back({.id = candidate.id, .fate = raft::MemberFate::kVoter, .record = {}});
+    change.targets.push_back(
+        {.id = candidate.id, .fate = raft::MemberFate::kVoter, .record = candidate.record});
     voters.push_back(candidate.id);
     promoted.push_back(candidate.id);
     if (candidate.lost == 0) continue;

@@ -8,7 +8,8 @@
 // - A change never lowers the number of voters that may fail, unless the desired count fell.
 // - Nothing is removed while the desired count is unknown or 0, or while the platform deletes all.
 // - A change leaves an active majority.
-// - Members that a person added (MemberAdd) are never changed.
+// - A member that an operator added is never replaced or removed. It is promoted only if it was
+//   added as a voter (MemberRecord::joins_as_voter).
 #pragma once
 
 #include <map>
@@ -77,6 +78,8 @@ class Reconciler {
     MemberId id = 0;
     MemberId lost = 0;  // The lost voter that it replaces; 0: none.
     absl::Duration ready_since;
+    // Set if an operator added it as a voter: its record after the promotion.
+    std::optional<std::string> record{};
   };
 
   void Track(const Facts& facts);
@@ -99,6 +102,7 @@ class Reconciler {
   const ReconcilerOptions options_;
   std::map<MemberId, Tracked> tracked_;
   MemberActivities activities_;
+  std::optional<Index> last_commit_;  // At the previous Tick.
   std::map<MemberId, Request> leave_requests_;
   std::map<MemberId, std::string> why_not_removed_;
   std::optional<Reading> reading_;  // Nothing if the last read failed.

@@ -54,6 +54,15 @@ std::vector<MemberId> SlotHolders(const raft::Members& members, std::string_view
   return holders;
 }
 
+raft::MemberChange RecordChange(const raft::Members& members, MemberId id,
+                                const MemberRecord& record) {
+  const auto fate = members.IsVoter(id) ? raft::MemberFate::kVoter : raft::MemberFate::kLearner;
+  raft::MemberChange change;
+  change.targets.push_back({.id = id, .fate = fate, .record = Encode(record)});
+  change.from = members;
+  return change;
+}
+
 std::string DescribeQuorum(std::string_view slot_prefix, const raft::Members& members) {
   const size_t quorum = members.voters.size() / 2 + 1;
   std::vector<std::string> names;

@@ -18,8 +18,8 @@
 
 namespace kv::cluster {
 
-// The leader only changes members that joined automatically (MemberRecord::managed). If slots have
-// numbers, their names must be numbered, too.
+// These apply to the members that came by discovery (MemberRecord::managed). If slots have numbers,
+// the names of those members must be numbered, too.
 struct ReconcilerOptions {
   std::string slot_prefix;  // "kvd": slots are kvd-0, kvd-1, …; empty: slots have no numbers.
   // An unreachable surplus member is removed only if the desired count was the same for this long,
@@ -58,6 +58,11 @@ bool ShareAny(const std::vector<std::string>& left, const std::vector<std::strin
 std::string NameOf(const raft::Members& members, MemberId id);  // "kvd-3 (member 1f)"
 // Members of this name that joined automatically: usually one, or two while one replaces the other.
 std::vector<MemberId> SlotHolders(const raft::Members& members, std::string_view name);
+
+// The change that gives member `id` another record. It fails if the members have changed meanwhile,
+// so it cannot revert a promotion.
+raft::MemberChange RecordChange(const raft::Members& members, MemberId id,
+                                const MemberRecord& record);
 
 // Text for users about the members that a leader needs: "2 of kvd-0, kvd-1, kvd-2". If slots have
 // numbers, it adds the number of pods that this takes.

@@ -181,9 +181,6 @@ void MemberKeeper::GreetHolders(const std::shared_ptr<PendingJoin>& joining) {
 void MemberKeeper::Admit(PendingJoin& joining, std::set<std::string> answering) {
   if (!Leads()) return joining.caller.Answer(NotLeading());
   const raft::Members members = parts_.machine->members();
-  if (members.IsJoint()) {
-    return joining.caller.Answer(RetryJoin("a membership change is in progress"));
-  }
   cluster::JoinFacts facts{.cluster_version = parts_.machine->cluster_version(),
                            .token_hash = options_.self.token_hash,
                            .counted = parts_.desired != nullptr,

@@ -522,7 +522,6 @@ void Node::StartReplica(OpenLog log) {
                                        std::move(log.stored));
   ServeLeases();
   replica_->Start();
-  ServeClaims();
   state_check_ = std::make_unique<StateCheck>(
       StateCheck::Parts{.runtime = &runtime_,
                         .network = &network_,

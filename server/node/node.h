@@ -219,11 +219,7 @@ class Node {
   void Publish(const raft::CoreStatus& core) KV_NODE_LOOP;
   void NotePublished() KV_NODE_LOOP;
   std::string OwnRecord(const raft::Members& members) const KV_NODE_LOOP;
-  void GiveVote(const raft::Members& members) KV_NODE_LOOP;
   void Change(raft::MemberChange change, std::string_view what) KV_NODE_LOOP;
-  void ServeClaims();
-  void OnClaim(const cluster::JoinRequest& claim, absl::Duration deadline,
-               PeerCaller caller) KV_NODE_LOOP;
   void EndAsRemoved() KV_NODE_LOOP;
   void EndAsStale(std::string_view evidence) KV_NODE_LOOP;
   void EndAsSuperseded(uint64_t by) KV_NODE_LOOP;

@@ -1,13 +1,12 @@
 // The membership duties of a running member: it publishes its name and addresses,
-// binds new disks to the records that were added for them, gives added voters their vote, and ends
-// when it is no longer a member.
+// and ends when it is no longer a member.
 #include <fmt/format.h>
 
 #include <utility>
 
 #include "base/mark.h"
 #include "base/status.h"
-#include "server/cluster/claim.h"
+#include "server/cluster/slots.h"
 #include "server/node/node.h"
 #include "server/raft/describe.h"
 #include "server/replica/forward.h"
@@ -33,7 +32,6 @@ void Node::TickMembership() {
   const ReplicaStatus status = replica_->Status();
   if (status.core.removed) return EndAsRemoved();
   if (!changing_ && status.core.leader != 0) Publish(status.core);
-  if (!changing_ && status.core.role == raft::Role::kLeader) GiveVote(status.core.members);
   if (!changing_) keeper_->Tick();
   LogMissingLeader(status);
   TickMembershipLater();
@@ -91,13 +89,6 @@ std::string Node::OwnRecord(const raft::Members& members) const {
   return Encode(*record);
 }
 
-void Node::GiveVote(const raft::Members& members) {
-  std::optional<raft::MemberChange> change = cluster::NextVoter(members);
-  if (!change) return;
-  const MemberId id = change->targets.front().id;
-  Change(*std::move(change), fmt::format("giving an added voter its vote: member={:x}", id));
-}
-
 void Node::Change(raft::MemberChange change, std::string_view what) {
   changing_ = true;
   const auto done = [this, what = std::string(what)](const MembersResult& result) {
@@ -110,59 +101,6 @@ void Node::Change(raft::MemberChange change, std::string_view what) {
     Log(LineLevel::kDebug, fmt::format("{} reason={}; trying again", what, reason));
   };
   replica_->ChangeMembers(std::move(change), kChangeDeadline, OnLoop(handle_, done));
-}
-
-void Node::ServeClaims() {
-  const auto serve = [this](const std::string& request, absl::Duration deadline,
-                            PeerCaller caller) {
-    loop_->AssertCurrent();
-    absl::StatusOr<cluster::JoinRequest> claim = cluster::DecodeClaim(request);
-    if (stopping_) return;
-    if (!claim.ok()) return caller.Answer(claim.status());
-    // The record may have been added through another member just now.
-    replica_->Read(
-        deadline, OnLoop(handle_, [this, deadline, claim = *std::move(claim),
-                                   caller = std::move(caller)](const ReadResult& read) mutable {
-          loop_->AssertCurrent();
-          if (read.error == ReplicaError::kNone) {
-            return OnClaim(claim, deadline, std::move(caller));
-          }
-          caller.Answer(MakeStatus(absl::StatusCode::kUnavailable, "{}", Describe(read.error)));
-        }));
-  };
-  network_.Handle(cluster::kClaimCall, ServeOnLoop(handle_, serve));
-}
-
-void Node::OnClaim(const cluster::JoinRequest& claim, absl::Duration deadline, PeerCaller caller) {
-  if (stopping_) return;
-  raft::Members members = machine_->members();
-  if (members.IsJoint()) {
-    return caller.Answer(
-        MakeStatus(absl::StatusCode::kUnavailable, "the members are changing right now"));
-  }
-  cluster::ClaimDecision decision = cluster::DecideClaim(members, claim);
-  cluster::JoinAnswer answer{.reason = std::move(decision.refusal),
-                             .cluster_id = identity_.cluster_id,
-                             .member_id = decision.member_id,
-                             .members = std::move(members)};
-  if (!decision.change) return caller.Answer(cluster::EncodeClaimAnswer(answer));
-  Log(LineLevel::kInfo,
-      fmt::format("a new process takes the place that was added for member {:x}: name={} uuid={}",
-                  answer.member_id, claim.name, claim.node_uuid));
-  replica_->ChangeMembers(
-      *std::move(decision.change), deadline,
-      [answer = std::move(answer), caller = std::move(caller)](MembersResult result) mutable {
-        if (result.error != ReplicaError::kNone) {
-          return caller.Answer(
-              MakeStatus(absl::StatusCode::kUnavailable, "{}", Describe(result.error)));
-        }
-        answer.members = std::move(result.members);
-        if (!answer.members.IsMember(answer.member_id)) {
-          return caller.Answer(
-              MakeStatus(absl::StatusCode::kUnavailable, "the member was removed meanwhile"));
-        }
-        caller.Answer(cluster::EncodeClaimAnswer(answer));
-      });
 }
 
 void Node::EndAsRemoved() {

@@ -95,7 +95,7 @@ struct MemberRecord {
   std::string name;  // Empty until the member has started once.
   std::vector<std::string> peer_urls;
   std::vector<std::string> client_urls;
-  std::string node_uuid;        // Of the member's disk. Empty until a disk has claimed the record.
+  std::string node_uuid;        // Of the member's disk. Empty until a disk has joined as it.
   bool joins_as_voter = false;  // A learner that becomes a voter once it has started and caught up.
   bool managed = false;         // Came by discovery: the leader promotes, replaces and removes it.
   friend bool operator==(const MemberRecord&, const MemberRecord&) = default;

@@ -12,7 +12,7 @@
 namespace kv::api {
 namespace {
 
-// The leader gives one added voter its vote per second.
+// The leader looks for learners to promote once a second.
 constexpr absl::Duration kVoteWait = absl::Seconds(3);
 constexpr absl::Duration kVoteCheckInterval = absl::Milliseconds(50);
 

@@ -9,6 +9,7 @@
 #include "server/cluster/forming.h"
 #include "server/cluster/hello.h"
 #include "server/cluster/join.h"
+#include "server/cluster/slots.h"
 
 namespace kv::cluster {
 namespace {
@@ -87,7 +88,7 @@ TEST_CASE("a blank disk joins the members it meets, once at a time") {
   const JoinRequest request = bootstrap.MakeJoinRequest();
   CHECK(request.name == "c");
   CHECK(request.node_uuid == MakeNodeUuid(0, 0xc));
-  CHECK_FALSE(request.slot.has_value());
+  CHECK_FALSE(request.added);
   bootstrap.OnJoinResponse("a", MakeStatus(absl::StatusCode::kUnavailable, "no leader"));
   CHECK(Contains(bootstrap.Missing().front(), "no leader"));
   bootstrap.OnHelloResponse("a", 3, MemberAt("a", 7, 0xa));
@@ -282,13 +283,11 @@ TEST_CASE("a crash between the grant and the first files asks again, and wants t
 }
 
 TEST_CASE("slots are named by their number and nothing else") {
-  Discovery discovery;
-  discovery.slot_prefix = "kvd";
-  CHECK(discovery.Ordinal("kvd-0") == 0);
-  CHECK(discovery.Ordinal("kvd-12") == 12);
+  CHECK(SlotNumber("kvd", "kvd-0") == 0);
+  CHECK(SlotNumber("kvd", "kvd-12") == 12);
   for (const char* name : {"kvd", "kvd-", "kvd-01", "kvd-1x", "kvd--1", "other-1", "kvd-1-2"}) {
     INFO(name);
-    CHECK_FALSE(discovery.Ordinal(name).has_value());
+    CHECK_FALSE(SlotNumber("kvd", name).has_value());
   }
 }
 

@@ -31,8 +31,6 @@ std::string_view ToString(Bootstrap::Request::Kind kind) {
       return "commit";
     case Bootstrap::Request::Kind::kJoin:
       return "join";
-    case Bootstrap::Request::Kind::kClaim:
-      return "claim";
   }
   return "?";
 }
@@ -321,7 +319,6 @@ void FoundingCluster::Deliver(size_t index) {
       }
       case Bootstrap::Request::Kind::kCommit:
         return;
-      case Bootstrap::Request::Kind::kClaim:
       case Bootstrap::Request::Kind::kJoin: {
         absl::StatusOr<JoinAnswer> answer = refused;
         if (!packet.is_failure) {
@@ -347,7 +344,6 @@ void FoundingCluster::Deliver(size_t index) {
     case Bootstrap::Request::Kind::kCommit:
       Carry(to, bootstrap.OnCommitRequest(*packet.request.record), &packet);
       return;
-    case Bootstrap::Request::Kind::kClaim:
     case Bootstrap::Request::Kind::kJoin:
       AnswerJoin(packet);
       return;

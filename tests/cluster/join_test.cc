@@ -18,7 +18,7 @@ JoinRequest SomeJoin() {
           .version = "1.2.3",
           .machine_version = 4,
           .token_hash = "t",
-          .slot = 3};
+          .added = false};
 }
 
 JoinAnswer SomeGrant() {
@@ -32,10 +32,7 @@ JoinAnswer SomeGrant() {
 TEST_CASE("joins and their answers come back from their bytes") {
   JoinRequest request = SomeJoin();
   CHECK(*DecodeJoinRequest(Encode(request)) == request);
-  // Slot 0 is a number, no slot is none.
-  request.slot = 0;
-  CHECK(*DecodeJoinRequest(Encode(request)) == request);
-  request.slot.reset();
+  request.added = true;
   CHECK(*DecodeJoinRequest(Encode(request)) == request);
 
   CHECK(*DecodeJoinAnswer(Encode(SomeGrant())) == SomeGrant());

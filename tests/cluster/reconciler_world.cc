@@ -251,14 +251,15 @@ JoinDecision ReconcilerWorld::Join(const std::string& name, const std::string& t
                             .version = "1",
                             .machine_version = machine_version,
                             .token_hash = token,
-                            .slot = {}};
+                            .added = false};
   JoinFacts facts{.cluster_version = 3,
                   .token_hash = "token",
                   .counted = counted_,
                   .desired = reconciler_->desired(),
                   .activities = reconciler_->activities(),
                   .answering = {},
-                  .fresh_id = next_id_++};
+                  .fresh_id = next_id_++,
+                  .discovers = true};
   for (const MemberRecord& rival : HoldersToReplace(members_, request)) {
     for (const auto& [other, at] : disks_) {
       if (at.uuid == rival.node_uuid && at.up && !at.deaf) facts.answering.insert(at.uuid);

@@ -1,5 +1,5 @@
 // Nodes with a list of members: several in one thread and virtual time, on real files. Founding,
-// restarts, claims and errors.
+// restarts, joins and errors.
 #include "server/node/node.h"
 
 #include <rocksdb/env.h>
@@ -438,7 +438,7 @@ NodeConfig JoiningConfig(Nodes& nodes, const std::string& name) {
   return config;
 }
 
-TEST_CASE("a blank disk claims the record that was added for it, and is a learner") {
+TEST_CASE("a blank disk gets the record that was added for it, and is a learner") {
   Nodes nodes({"a", "b", "c"});
   nodes.StartAll();
   nodes.AwaitAllServe();
@@ -464,7 +464,7 @@ TEST_CASE("a blank disk claims the record that was added for it, and is a learne
   nodes.Crash("d");
   fs::remove_all(nodes.DataDir("d"));
   nodes.Start("d", JoiningConfig(nodes, "d"));
-  CHECK(Contains(nodes.Refusal("d"), "was claimed by another disk"));
+  CHECK(Contains(nodes.Refusal("d"), "belongs to another disk"));
 }
 
 TEST_CASE("a disk for which nothing was added is told so") {
@@ -474,6 +474,19 @@ TEST_CASE("a disk for which nothing was added is told so") {
   nodes.Start("d", JoiningConfig(nodes, "d"));
   CHECK(Contains(nodes.Refusal("d"), "no member with the peer URL http://d:2380 was added"));
   CHECK_FALSE(fs::exists(nodes.DataDir("d") + "/member"));
+}
+
+TEST_CASE("a process that is no member yet says so to a disk that asks to join") {
+  Nodes nodes({"a", "b"});
+  nodes.Start("a");
+  NodeConfig config = nodes.ConfigOf("b");
+  config.initial_cluster_exists = true;
+  nodes.Start("b", config);
+  CHECK(nodes.runtime().RunUntil([&] {
+    const std::vector<std::string> waits = nodes.node("b").membership_status().waits;
+    return !waits.empty() && Contains(waits.front(), "does not run as a member of a cluster yet");
+  }));
+  CHECK_FALSE(nodes.process("b").started.has_value());
 }
 
 TEST_CASE("an added voter gets its vote once it has started") {

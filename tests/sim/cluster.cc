@@ -45,7 +45,7 @@ std::string UrlOf(const std::string& name) { return fmt::format("http://{}:2380"
 bool IsFinal(const std::string& refusal) {
   return refusal.find("was removed") != std::string::npos ||
          refusal.find("was added to the cluster") != std::string::npos ||
-         refusal.find("was claimed by another disk") != std::string::npos;
+         refusal.find("belongs to another disk") != std::string::npos;
 }
 
 bool IsSafeToRefuse(const Host& host) {

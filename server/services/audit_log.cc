@@ -8,7 +8,6 @@
 #include <map>
 #include <utility>
 
-#include "absl/strings/escaping.h"
 #include "absl/strings/str_replace.h"
 #include "base/status.h"
 #include "proto/etcd/rpc.pb.h"
@@ -19,22 +18,11 @@ namespace {
 
 using google::protobuf::FieldDescriptor;
 
-// Of failures: so many lines at once, and then one in each interval.
-constexpr int kAuditBurst = 10;
-constexpr absl::Duration kAuditInterval = absl::Seconds(1);
-constexpr size_t kAuditTextBytesMax = 200;
+constexpr absl::Duration kDroppedReportInterval = absl::Seconds(10);
 constexpr int kAuditListMax = 4;
 
-// The result is printable ASCII, so a client can neither forge a line nor control a terminal.
-std::string AuditQuoted(std::string_view text) {
-  std::string quoted =
-      '"' + absl::CHexEscape(std::string(text.substr(0, kAuditTextBytesMax))) + '"';
-  if (text.size() > kAuditTextBytesMax) quoted += fmt::format("... ({} bytes)", text.size());
-  return quoted;
-}
-
 std::string CallerAndMethod(const Call& call, const Method& method) {
-  std::string user = "user " + AuditQuoted(call.login.user);
+  std::string user = "user " + QuoteForLog(call.login.user);
   if (call.login.user.empty()) user = "a client without a valid login";
   return fmt::format("{} from {} called {}/{}", user, call.address, method.service(),
                      method.name());
@@ -60,11 +48,11 @@ std::string FieldText(const google::protobuf::Message& message, const FieldDescr
     default:
       return {};
   }
-  if (!field->is_repeated()) return AuditQuoted(values.GetString(message, field));
+  if (!field->is_repeated()) return QuoteForLog(values.GetString(message, field));
   const int size = values.FieldSize(message, field);
   std::string list;
   for (int i = 0; i < std::min(size, kAuditListMax); ++i) {
-    list += (i == 0 ? "" : ", ") + AuditQuoted(values.GetRepeatedString(message, field, i));
+    list += (i == 0 ? "" : ", ") + QuoteForLog(values.GetRepeatedString(message, field, i));
   }
   return fmt::format("[{}{}]", list, size > kAuditListMax ? ", ..." : "");
 }
@@ -105,7 +93,7 @@ void AuditLog::Finished(const std::string& description, const absl::Status& stat
     return spdlog::warn("audit: {}: timed out, and may have taken effect", description);
   }
   if (Admit(calls_))
-    spdlog::warn("audit: {}: failed: {}", description, AuditQuoted(Message(status)));
+    spdlog::warn("audit: {}: failed: {}", description, QuoteForLog(Message(status)));
 }
 
 void AuditLog::Refused(const Call& call, const Method& method, const absl::Status& status) {
@@ -115,7 +103,7 @@ void AuditLog::Refused(const Call& call, const Method& method, const absl::Statu
 
 void AuditLog::LoginFailed(const Call& call, std::string_view user, std::string_view reason) {
   if (!Admit(logins_)) return;
-  spdlog::warn("audit: the login of user {} from {} failed: {}", AuditQuoted(user), call.address,
+  spdlog::warn("audit: the login of user {} from {} failed: {}", QuoteForLog(user), call.address,
                reason);
 }
 
@@ -123,11 +111,7 @@ bool AuditLog::Admit(Limit& limit) {
   ReportDropped();
   const absl::Duration now = runtime_->Uptime();
   const MutexLock lock(mutex_);
-  const absl::Duration paid_until = std::max(limit.paid_until, now) + kAuditInterval;
-  if (paid_until <= now + kAuditBurst * kAuditInterval) {
-    limit.paid_until = paid_until;
-    return true;
-  }
+  if (limit.rate.Allow(now)) return true;
   ++limit.dropped;
   return false;
 }
@@ -139,7 +123,7 @@ void AuditLog::ReportDropped() {
     {
       const MutexLock lock(mutex_);
       if (limit->dropped == 0 || now < limit->next_report) continue;
-      limit->next_report = now + kAuditBurst * kAuditInterval;
+      limit->next_report = now + kDroppedReportInterval;
       dropped = std::exchange(limit->dropped, 0);
     }
     spdlog::warn("audit: further {} that were not logged because of the rate limit: {}",

@@ -12,6 +12,7 @@
 
 #include "absl/status/status.h"
 #include "absl/time/time.h"
+#include "base/log_limit.h"
 #include "base/mutex.h"
 #include "server/http/call_context.h"
 #include "server/runtime/runtime.h"
@@ -44,7 +45,7 @@ class AuditLog {
  private:
   struct Limit {
     std::string_view events;
-    absl::Duration paid_until = -absl::InfiniteDuration();  // Uptime.
+    LogLimit rate{.interval = absl::Seconds(1), .burst = 10};
     absl::Duration next_report = absl::ZeroDuration();
     uint64_t dropped = 0;
   };

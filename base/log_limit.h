@@ -1,0 +1,39 @@
+// Limits for log lines that repeat, or that a stranger can cause: on their rate and on their text.
+#pragma once
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <cstddef>
+#include <string>
+#include <string_view>
+
+#include "absl/strings/escaping.h"
+#include "absl/time/time.h"
+
+namespace kv {
+
+// Allows `burst` lines at once, and then one in each `interval`. Not thread-safe.
+struct LogLimit {
+  bool Allow(absl::Duration now) {
+    const absl::Duration next = std::max(paid_until, now) + interval;
+    if (next > now + burst * interval) return false;
+    paid_until = next;
+    return true;
+  }
+
+  absl::Duration interval = absl::Seconds(10);
+  int burst = 1;
+  absl::Duration paid_until = -absl::InfiniteDuration();
+};
+
+// Quotes and shortens a text from outside. The result is printable ASCII, so its author can neither
+// forge a line nor control a terminal.
+inline std::string QuoteForLog(std::string_view text) {
+  constexpr size_t kBytesMax = 200;
+  std::string quoted = '"' + absl::CHexEscape(std::string(text.substr(0, kBytesMax))) + '"';
+  if (text.size() > kBytesMax) quoted += fmt::format("... ({} bytes)", text.size());
+  return quoted;
+}
+
+}  // namespace kv

@@ -15,7 +15,8 @@ if(KVD_GRPC)
   # The same program with the failpoints of base/failpoint.h: the files that contain
   # failpoints are compiled again. The program has its own folder, from which an image can be packed.
   if(KVD_TESTS)
-    add_executable(kvd_failpoints $<TARGET_OBJECTS:kvd_main> node/node.cc node/node_discovery.cc cluster/bootstrap_driver.cc)
+    add_executable(kvd_failpoints $<TARGET_OBJECTS:kvd_main>
+      node/data_directory.cc node/membership.cc cluster/bootstrap_driver.cc)
     target_compile_definitions(kvd_failpoints PRIVATE KVD_FAILPOINTS=1)
     target_compile_options(kvd_failpoints PRIVATE -O0)
     target_link_libraries(kvd_failpoints PRIVATE kv_flags kv_server kv_allocator)

@@ -102,18 +102,6 @@ uint64_t MostLogMemtableBytes(const std::string& data_dir) {
   return disk == 0 ? UINT64_MAX : disk / kShareOfDisk;
 }
 
-// A member moves to a new address if its URLs differ from those of its last start. URLs that kvd
-// has only guessed must not cause that.
-std::vector<std::string> OwnPeerUrls(const Config& config) {
-  if (config.peer_urls_are_guessed) {
-    const auto identity = cluster::ReadIdentity(WatchedDisk(), config.data_dir + "/identity");
-    if (identity.ok() && *identity && !(*identity)->published_urls.empty()) {
-      return (*identity)->published_urls;
-    }
-  }
-  return Texts(config.initial_advertise_peer_urls);
-}
-
 // Warns if other users of the machine can reach the data or a secret. tls::Credentials does the
 // same for the keys of the ports.
 void WarnAboutOpenFiles(const Config& config) {
@@ -248,7 +236,8 @@ PeerNetworkOptions Server::Running::MakeNetworkOptions() {
 
 NodeConfig Server::Running::MakeNodeConfig() {
   NodeConfig node = config_.node;
-  node.peer_urls = OwnPeerUrls(config_);
+  node.peer_urls = Texts(config_.initial_advertise_peer_urls);
+  node.peer_urls_are_guessed = config_.peer_urls_are_guessed;
   node.log_memtable_bytes = std::min(node.log_memtable_bytes, MostLogMemtableBytes(node.data_dir));
   if (node.discovery && platform_.ok()) {
     node.desired = (*platform_)->desired();

@@ -73,6 +73,21 @@ std::vector<Listed> Discovery::Slots(uint64_t first, uint64_t count) const {
   return counted;
 }
 
+NodeStatus StatusOf(const BootstrapOptions& options, const Identity& identity) {
+  return {.name = options.name,
+          .node_uuid = identity.node_uuid,
+          .state = identity.state,
+          .cluster_id = identity.cluster_id,
+          .member_id = identity.member_id,
+          .boot_epoch = identity.boot_epoch,
+          .record = identity.record,
+          .token_hash = options.token_hash,
+          .config_hash = {},
+          .version = options.version,
+          .peer_urls = options.peer_urls,
+          .client_urls = options.client_urls};
+}
+
 std::unique_ptr<Bootstrap> Bootstrap::Make(BootstrapOptions options, Identity identity,
                                            uint64_t seed) {
   if (options.discovery) {
@@ -702,20 +717,11 @@ std::string Bootstrap::Forget(uint64_t /*cluster_id*/, Output& /*output*/) {
 }
 
 NodeStatus Bootstrap::node_status() const {
-  NodeStatus node_status;
-  node_status.name = options_.name;
+  NodeStatus node_status = StatusOf(options_, identity_);
   node_status.node_uuid = uuid();
   // After a total loss this process goes on asking, and answers as the blank disk that it is.
-  node_status.state = halted_.empty() || lost_ ? identity_.state : State::kHalted;
-  node_status.cluster_id = identity_.cluster_id;
-  node_status.member_id = identity_.member_id;
-  node_status.boot_epoch = identity_.boot_epoch;
-  node_status.record = identity_.record;
-  node_status.token_hash = options_.token_hash;
+  if (!halted_.empty() && !lost_) node_status.state = State::kHalted;
   node_status.config_hash = config_hash_;
-  node_status.version = options_.version;
-  node_status.peer_urls = options_.peer_urls;
-  node_status.client_urls = options_.client_urls;
   if (!IsMember()) node_status.backup = options_.backup;
   return node_status;
 }

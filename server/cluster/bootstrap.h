@@ -88,6 +88,9 @@ struct BootstrapOptions {
   std::string backup{};         // As Founder::backup. With a backup, `cluster_exists` is ignored.
 };
 
+// What a process says about itself, as far as its settings and its disk tell.
+NodeStatus StatusOf(const BootstrapOptions& options, const Identity& identity);
+
 class Bootstrap {
  public:
   // A request to another process. Its response is an input.

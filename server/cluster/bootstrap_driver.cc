@@ -172,15 +172,11 @@ void BootstrapDriver::ReadPlatform(const Bootstrap::Output& output) {
     }));
   }
   if (output.read_names && !std::exchange(reading_names_, true)) {
-    const auto done = [this](const absl::StatusOr<std::vector<std::string>>& names) {
-      reading_names_ = false;
-      CarryOut(bootstrap_->OnNames(names));
-    };
-    if (parts_.names != nullptr) {
-      parts_.names->Read(OnLoop(handle_, done));
-    } else {
-      done(MakeStatus(absl::StatusCode::kUnavailable, "the peers have no DNS service"));
-    }
+    ReadNames(parts_.names,
+              OnLoop(handle_, [this](const absl::StatusOr<std::vector<std::string>>& names) {
+                reading_names_ = false;
+                CarryOut(bootstrap_->OnNames(names));
+              }));
   }
   if (output.read_desired && !std::exchange(reading_desired_, true)) {
     const auto done = [this](const DesiredCount& desired) {

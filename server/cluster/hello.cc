@@ -218,25 +218,25 @@ absl::StatusOr<NodeStatus> DecodeHelloAnswer(std::string_view bytes) {
 }
 
 std::string EncodeRecordRequest(const FoundingRecord& record) {
-  pb::PrepareRequest request;
+  pb::FoundingRequest request;
   SetRecord(record, request.mutable_record());
   return request.SerializeAsString();
 }
 
 absl::StatusOr<FoundingRecord> DecodeRecordRequest(std::string_view bytes) {
-  pb::PrepareRequest request;
+  pb::FoundingRequest request;
   if (!ParseFromPeer(bytes, request) || !request.has_record()) return Malformed("founding record");
   return GetRecord(request.record());
 }
 
 std::string EncodeRefusal(std::string_view refusal) {
-  pb::PrepareResponse response;
+  pb::FoundingResponse response;
   response.set_refusal(std::string(refusal));
   return response.SerializeAsString();
 }
 
 absl::StatusOr<std::string> DecodeRefusal(std::string_view bytes) {
-  pb::PrepareResponse response;
+  pb::FoundingResponse response;
   if (!ParseFromPeer(bytes, response)) return Malformed("answer to prepare or commit");
   return response.refusal();
 }

@@ -18,6 +18,8 @@ struct PeerStatus {
   absl::StatusOr<NodeStatus> node_status;  // Or why there was no answer.
 };
 
+inline constexpr absl::Duration kSurveyTimeout = absl::Seconds(2);
+
 // Sends a Hello from `self` to all URLs of each of `others`. `done` gets the results in the order
 // of `others`. It is called once on the handle's loop, when all have answered or the timeout
 // `deadline` has passed, and never after the handle was closed.

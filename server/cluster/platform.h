@@ -10,6 +10,7 @@
 #include <cstddef>
 #include <cstdint>
 #include <string>
+#include <utility>
 #include <vector>
 
 #include "absl/functional/any_invocable.h"
@@ -48,6 +49,13 @@ class NamesSource {
   virtual ~NamesSource() = default;
   virtual void Read(absl::AnyInvocable<void(absl::StatusOr<std::vector<std::string>>) &&> done) = 0;
 };
+
+// As NamesSource::Read. If `source` is null, `done` gets an error at once.
+template <typename Done>
+void ReadNames(NamesSource* source, Done done) {
+  if (source != nullptr) return source->Read(std::move(done));
+  done(absl::UnavailableError("the peers have no DNS service"));
+}
 
 // The cluster that the slots belong to. It is kept outside their volumes, so it survives their
 // loss.

@@ -3,6 +3,7 @@
 #include <fmt/format.h>
 
 #include <algorithm>
+#include <functional>
 #include <utility>
 
 #include "base/mark.h"
@@ -12,7 +13,6 @@
 #include "proto/internal/parse.h"
 #include "proto/internal/peer.pb.h"
 #include "server/replica/forward.h"
-#include "server/runtime/caller.h"
 
 namespace kv {
 namespace {
@@ -60,52 +60,35 @@ std::vector<MemberId> DivergentMembers(MemberId leader,
   return differing;
 }
 
-StateCheck::StateCheck(Parts parts, absl::Duration interval)
-    : parts_(std::move(parts)), interval_(interval), handle_(std::make_shared<LoopHandle>()) {
-  handle_->Open(parts_.loop);
-}
-
-StateCheck::~StateCheck() { handle_->Close(); }
-
 void StateCheck::Start() {
-  Serve();
-  BeginLater(interval_);
+  context_.network.Handle(kStateHashCall,
+                          ServeOnLoop(context_.handle, std::bind_front(&StateCheck::Serve, this)));
+  BeginLater();
 }
 
-void StateCheck::Serve() {
-  parts_.network->Handle(kStateHashCall, [machine = parts_.machine, work = parts_.work,
-                                          self = parts_.replica->id(), handle = handle_](
-                                             const std::string& request, absl::Duration,
-                                             Network::Answer answer) {
-    // The caller also answers if the loop stops and drops the task.
-    Caller<absl::StatusOr<std::string>> caller(
-        std::move(answer), MakeStatus(absl::StatusCode::kUnavailable, "the member is stopping"));
-    kvd::internal::StateHashRequest message;
-    if (!ParseFromPeer(request, message) || message.to_member_id() != self) {
-      return caller.Answer(
-          MakeStatus(absl::StatusCode::kNotFound, "the request is for another member"));
-    }
-    // The machine exists while the handle is open. The view then keeps its data alive.
-    handle->Post(
-        [machine, work, revision = message.revision(), caller = std::move(caller)]() mutable {
-          absl::StatusOr<View> view = machine->At(revision);
-          if (!view.ok()) return caller.Answer(view.status());
-          work->Post([view = *std::move(view), caller = std::move(caller)]() mutable {
-            absl::StatusOr<StateHash> hash = HashOf(view);
-            caller.Answer(hash.ok() ? absl::StatusOr<std::string>(Encode(*hash)) : hash.status());
-          });
-        });
+void StateCheck::Serve(const std::string& request, absl::Duration /*deadline*/, PeerCaller caller) {
+  kvd::internal::StateHashRequest message;
+  if (!ParseFromPeer(request, message) || message.to_member_id() != replica_.id()) {
+    return caller.Answer(
+        MakeStatus(absl::StatusCode::kNotFound, "the request is for another member"));
+  }
+  absl::StatusOr<View> view = machine_.At(message.revision());
+  if (!view.ok()) return caller.Answer(view.status());
+  // The view keeps its data alive, even if the machine is destroyed meanwhile.
+  context_.work->Post([view = *std::move(view), caller = std::move(caller)]() mutable {
+    absl::StatusOr<StateHash> hash = HashOf(view);
+    caller.Answer(hash.ok() ? absl::StatusOr<std::string>(Encode(*hash)) : hash.status());
   });
 }
 
-void StateCheck::BeginLater(absl::Duration delay) {
-  parts_.loop->PostAfter(delay, OnLoop(handle_, [this] { Begin(); }));
+void StateCheck::BeginLater(absl::Duration at_least) {
+  context_.After(std::max(context_.config.state_check_interval, at_least), [this] { Begin(); });
 }
 
 void StateCheck::Begin() {
-  if (!parts_.replica->leading()) return BeginLater(interval_);
-  parts_.work->Post(
-      [this, view = parts_.machine->Latest(), runtime = parts_.runtime, handle = handle_] {
+  if (!replica_.leading()) return BeginLater();
+  context_.work->Post(
+      [this, view = machine_.Latest(), runtime = &context_.runtime, handle = context_.handle] {
         const absl::Duration begun = runtime->Uptime();
         absl::StatusOr<StateHash> own = HashOf(view);
         const absl::Duration took = runtime->Uptime() - begun;
@@ -113,17 +96,17 @@ void StateCheck::Begin() {
           if (own.ok()) {
             AskOthers(*own, took);
           } else {
-            parts_.log(fmt::format("cannot compute the hash of all keys: reason={}",
-                                   Message(own.status())));
+            context_.Warn(fmt::format("cannot compute the hash of all keys: reason={}",
+                                      Message(own.status())));
           }
-          BeginLater(std::max(interval_, kPauseFactor * took));
+          BeginLater(kPauseFactor * took);
         });
       });
 }
 
 void StateCheck::AskOthers(const StateHash& own, absl::Duration took) {
-  const MemberId self = parts_.replica->id();
-  const raft::Members members = parts_.machine->members();
+  const MemberId self = replica_.id();
+  const raft::Members members = machine_.members();
   auto round = std::make_shared<Round>();
   round->revision = own.revision;
   round->timeout = kCallTimeout + 2 * took;
@@ -152,14 +135,14 @@ void StateCheck::Ask(const std::shared_ptr<Round>& round, MemberId member,
     }
     if (--round->awaited == 0) Evaluate(*round);
   };
-  parts_.network->Call(url, kStateHashCall, request.SerializeAsString(), round->timeout,
-                       OnLoop(handle_, answered));
+  context_.network.Call(url, kStateHashCall, request.SerializeAsString(), round->timeout,
+                        OnLoop(context_.handle, answered));
 }
 
 void StateCheck::Evaluate(const Round& round) {
-  for (const MemberId member : DivergentMembers(parts_.replica->id(), round.answers)) {
+  for (const MemberId member : DivergentMembers(replica_.id(), round.answers)) {
     MARK("state_check.member_differs");
-    parts_.log(fmt::format(
+    context_.Warn(fmt::format(
         "data corruption: the keys of member {0:x} differ from those of the other members at "
         "revision {1}; writes are refused until the alarm CORRUPT is disarmed. Next: \"kvctl "
         "member remove {0:x}\", add it again with an empty data directory, then \"kvctl alarm "
@@ -171,9 +154,9 @@ void StateCheck::Evaluate(const Round& round) {
 
 void StateCheck::Raise(MemberId member) {
   const RaisedAlarm raised{.type = etcdserverpb::CORRUPT, .member = member};
-  if (parts_.machine->maintenance().Raised(raised)) return;
+  if (machine_.maintenance().Raised(raised)) return;
   // No retry: the next check finds the difference again.
-  parts_.replica->Propose(RaiseAlarmCommand(raised), kRaiseDeadline, [](const ProposalResult&) {});
+  replica_.Propose(RaiseAlarmCommand(raised), kRaiseDeadline, [](const ProposalResult&) {});
 }
 
 }  // namespace kv

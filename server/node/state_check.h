@@ -3,27 +3,19 @@
 //
 // A check starts one interval after the last one, or later if reading the whole state takes long:
 // it may use five percent of a thread. A check skips members that lag or have another compaction
-// revision. Public functions are thread-safe.
+// revision. It runs on the node's loop, and reads the keys on the node's thread pool.
 #pragma once
 
 #include <cstdint>
-#include <functional>
 #include <map>
 #include <memory>
-#include <optional>
 #include <string>
-#include <string_view>
 #include <vector>
 
-#include "absl/base/thread_annotations.h"
-#include "absl/status/statusor.h"
 #include "absl/time/time.h"
 #include "base/entry.h"
-#include "server/kv/kv_machine.h"
-#include "server/replica/network.h"
-#include "server/replica/replica.h"
-#include "server/runtime/loop_handle.h"
-#include "server/runtime/runtime.h"
+#include "server/node/context.h"
+#include "server/replica/serve_on_loop.h"
 
 namespace kv {
 
@@ -44,20 +36,8 @@ std::vector<MemberId> DivergentMembers(MemberId leader,
 
 class StateCheck {
  public:
-  struct Parts {  // All must outlive it.
-    Runtime* runtime = nullptr;
-    Network* network = nullptr;
-    Replica* replica = nullptr;
-    KvMachine* machine = nullptr;
-    Loop* loop = nullptr;
-    Executor* work = nullptr;  // For reading all keys, which takes long.
-    std::function<void(std::string_view line)> log;
-  };
-  StateCheck(Parts parts, absl::Duration interval);
-  ~StateCheck();
-  StateCheck(const StateCheck&) = delete;
-  StateCheck& operator=(const StateCheck&) = delete;
-
+  StateCheck(NodeContext& context, Replica& replica, KvMachine& machine)
+      : context_(context), replica_(replica), machine_(machine) {}
   void Start();
 
  private:
@@ -68,8 +48,8 @@ class StateCheck {
     std::map<MemberId, StateHash> answers;
   };
 
-  void Serve();
-  void BeginLater(absl::Duration delay);
+  void Serve(const std::string& request, absl::Duration deadline, PeerCaller caller);
+  void BeginLater(absl::Duration at_least = absl::ZeroDuration());
   void Begin();
   void AskOthers(const StateHash& own, absl::Duration took);
   // Tries the member's peer URLs in their order, until the member answers at one of them.
@@ -77,9 +57,9 @@ class StateCheck {
   void Evaluate(const Round& round);
   void Raise(MemberId member);
 
-  const Parts parts_;
-  const absl::Duration interval_;
-  const std::shared_ptr<LoopHandle> handle_;
+  NodeContext& context_;
+  Replica& replica_;
+  KvMachine& machine_;
 };
 
 }  // namespace kv

@@ -177,7 +177,7 @@ NodeConfig Cluster::ConfigOf(const Host& host, Process* process) {
       host.machine_version != 0 ? host.machine_version : options_.machine_version;
   if (host.election_ticks != 0) config.raft.election_ticks = host.election_ticks;
   config.state_check_interval = absl::Nanoseconds(options_.state_check_interval);
-  config.note_interval = absl::Nanoseconds(options_.note_interval);
+  config.acknowledged_interval = absl::Nanoseconds(options_.note_interval);
   config.inflight_bytes_max = options_.inflight_bytes_max;
   config.flush_log_bytes = options_.flush_log_bytes;
   config.record_cache_bytes = size_t{64} << 10;
@@ -325,7 +325,7 @@ void Cluster::Restore(Host& host, std::string_view backup, uint64_t bump) {
   KV_CHECK(restored.ok(), Describe(restored.status()));
   replaced_disks_.push_back(std::exchange(host.disk, std::move(disk)));
   host.id = 0;
-  if (cluster_id_ == 0) invariants_.BeginsAt(kRestoredPosition);
+  if (cluster_id_ == 0) invariants_.BeginsAt(cluster::kRestoredPosition);
 }
 
 void Cluster::LosePower(Host& host) {
@@ -364,12 +364,10 @@ void Cluster::Terminate(Host& host, std::function<void(std::string_view line)> s
     if (facts.member) facts.leaderless = process->node->replica().leaderless();
     return facts;
   };
-  parts.ask_permit = [process](cluster::PermitReason reason, MemberKeeper::Answered done) {
+  parts.ask_permit = [process](cluster::PermitReason reason, Membership::Answered done) {
     process->node->AskPermit(reason, std::move(done));
   };
-  parts.ask_leave = [process](MemberKeeper::Answered done) {
-    process->node->Leave(std::move(done));
-  };
+  parts.ask_leave = [process](Membership::Answered done) { process->node->Leave(std::move(done)); };
   parts.log = [this, number = host.number, said = std::move(said)](std::string_view line) {
     if (tracing()) Note(&this->host(number), std::string(line));
     said(line);
@@ -588,15 +586,15 @@ void Cluster::MakeMember(Host& host) {
                      *contents)
              .status());
     LogUpdate begin;
-    begin.hard_state = HardState{.term = kFoundingPosition.term, .vote = 0};
-    begin.reset = kFoundingPosition;
+    begin.hard_state = HardState{.term = cluster::kFoundingPosition.term, .vote = 0};
+    begin.reset = cluster::kFoundingPosition;
     must(log.Commit({&begin, 1}));
   }
   KvMachineOptions machine;
   machine.env = env;
   machine.data_dir = kDataDir + "/member";
   machine.open_database = host.disk->opener();
-  must(KvMachine::Create(machine, kFoundingPosition, members));
+  must(KvMachine::Create(machine, cluster::kFoundingPosition, members));
   must(cluster::WriteIdentity(env, kDataDir + "/identity",
                               {.state = cluster::State::kMember,
                                .node_uuid = host.uuid,

@@ -123,10 +123,10 @@ class RestoreRun {
   void CheckVotersHave(const std::string& value) {
     for (Host& host : cluster_.hosts()) {
       if (!host.serving() || !host.core().members().IsVoter(host.id)) continue;
-      if (host.core().log().last_index() < kRestoredPosition.index) {
+      if (host.core().log().last_index() < cluster::kRestoredPosition.index) {
         FailRun(host.name + " votes without the data of the backup");
       }
-      if (host.machine().applied().index >= kRestoredPosition.index &&
+      if (host.machine().applied().index >= cluster::kRestoredPosition.index &&
           SavedValueOn(host) != value) {
         FailRun(host.name + " has other data than the backup");
       }

@@ -1,0 +1,139 @@
+// The settings of a node, and what its parts share: the runtime, the node's loop, the log, and the
+// status that operators see.
+#pragma once
+
+#include <cstdint>
+#include <functional>
+#include <memory>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <utility>
+#include <vector>
+
+#include "absl/time/time.h"
+#include "base/mutex.h"
+#include "server/cluster/bootstrap.h"
+#include "server/cluster/slots.h"
+#include "server/kv/kv_machine.h"
+#include "server/kv/lease_keeper.h"
+#include "server/replica/replica.h"
+#include "server/runtime/loop_handle.h"
+#include "server/runtime/runtime.h"
+#include "storage/restore.h"
+
+namespace kv {
+
+enum class LineLevel { kDebug, kInfo, kWarn };
+
+struct NodeConfig {
+  std::string name = "default";
+  std::string data_dir;
+  std::vector<cluster::Listed> initial_cluster;  // Sorted by name; holds `name`.
+  std::string initial_cluster_token;
+  bool initial_cluster_exists = false;
+  // Instead of initial_cluster: the members find each other. After a contradiction the process
+  // does not end: it stays up as HALTED.
+  std::optional<cluster::Discovery> discovery;
+  // Null where the platform has none; `marker` sets Discovery::has_marker. They outlive the node.
+  cluster::DesiredSource* desired = nullptr;
+  cluster::NamesSource* names = nullptr;
+  cluster::MarkerStore* marker = nullptr;
+  std::vector<std::string> peer_urls;    // Advertised to the other members.
+  bool peer_urls_are_guessed = false;    // If so, a member keeps those that it has published.
+  std::vector<std::string> client_urls;  // Advertised to clients.
+  std::string version;                   // Of this build.
+  uint32_t machine_version = kMachineVersion;
+
+  // --force-new-cluster: the cluster that is lost except for this member's disk, which creates a
+  // new one with its data (server/cluster/force.h). 0: none. Ignored if the disk has another
+  // cluster.
+  uint64_t force_new_cluster = 0;
+  // Under discovery: a backup that a cluster of one founder begins with. Empty: no data.
+  std::string restore_from;
+  RestoreOrder restore_order;
+
+  absl::Duration tick = absl::Milliseconds(100);
+  raft::Options raft;
+  size_t inflight_bytes_max = size_t{64} << 20;
+  size_t command_fields_max = SIZE_MAX;  // Of a command that another member forwards.
+  size_t flush_log_bytes = size_t{16} << 20;
+  size_t log_memtable_bytes = size_t{16} << 20;
+  size_t memtable_bytes = size_t{28} << 20;
+  size_t block_cache_bytes = size_t{40} << 20;
+  size_t record_cache_bytes = size_t{52} << 20;
+
+  absl::Duration state_check_interval = absl::Minutes(1);
+  absl::Duration acknowledged_interval = absl::Seconds(10);  // server/cluster/acknowledged.h
+
+  cluster::ReconcilerOptions reconciler;
+  bool count_decides = true;  // False: the desired count is used for founding only.
+  absl::Duration desired_poll_interval = absl::Seconds(10);  // Of the leader.
+
+  OpenDatabase open_database;  // RocksDB under the node's Env when empty.
+  // Called after the identity was read and before any network traffic: the place to open ports. May
+  // be empty.
+  std::function<absl::Status()> disk_taken;
+  std::function<void(LineLevel, std::string_view line)> log;
+  // The process must end, for this reason: the disk failed, or it lost acknowledged data. May
+  // return; the node sends nothing more that others could rely on. Called on any loop.
+  std::function<void(std::string_view message)> fatal;
+  // This member was removed, and its disk says so: the process may end without an error. If empty,
+  // `fatal` is called.
+  std::function<void(std::string_view message)> removed;
+  ReplicaMetrics metrics;
+  LeaseMetrics lease_metrics;
+};
+
+// The membership of a process, as an operator sees it.
+struct MembershipStatus {
+  cluster::State state = cluster::State::kBlank;
+  // The reasons why the process does not serve clients yet, each with names. When halted:
+  // the contradiction. Empty: nothing.
+  std::vector<std::string> waits;
+};
+
+// Node owns it. It outlives all parts of the node, which run on `loop`.
+class NodeContext {
+ public:
+  NodeContext(Runtime& its_runtime, Network& its_network, rocksdb::Env* its_env,
+              NodeConfig settings)
+      : runtime(its_runtime), network(its_network), env(its_env), config(std::move(settings)) {
+    handle->Open(loop.get());
+  }
+
+  void Info(std::string_view line) const { config.log(LineLevel::kInfo, line); }
+  void Warn(std::string_view line) const { config.log(LineLevel::kWarn, line); }
+
+  // Runs `task` on the loop after `delay`, if the node is still active then.
+  void After(absl::Duration delay, Loop::Task task) {
+    loop->PostAfter(delay, [this, task = std::move(task)]() mutable {
+      if (active) std::move(task)();
+    });
+  }
+
+  // These two are thread-safe.
+  void Report(cluster::State state, std::vector<std::string> waits) {
+    const MutexLock lock(mutex_);
+    status_ = {.state = state, .waits = std::move(waits)};
+  }
+  MembershipStatus status() const {
+    const MutexLock lock(mutex_);
+    return status_;
+  }
+
+  Runtime& runtime;
+  Network& network;
+  rocksdb::Env* const env;
+  const NodeConfig config;
+  bool active = true;  // False once the node stops or halts: its parts then start nothing new.
+  const std::shared_ptr<LoopHandle> handle = std::make_shared<LoopHandle>();
+  const std::unique_ptr<Executor> work = runtime.NewWorkQueue("machine-work", /*threads_max=*/2);
+  const std::unique_ptr<Loop> loop = runtime.NewSequence("node");
+
+ private:
+  mutable Mutex mutex_;
+  MembershipStatus status_ ABSL_GUARDED_BY(mutex_);
+};
+
+}  // namespace kv

@@ -1,0 +1,478 @@
+#include "server/node/data_directory.h"
+
+#include <fmt/format.h>
+#include <rocksdb/env.h>
+
+#include <algorithm>
+#include <iterator>
+#include <utility>
+
+#include "base/failpoint.h"
+#include "base/mark.h"
+#include "base/status.h"
+#include "server/replica/forward.h"
+#include "server/replica/recovery.h"
+#include "storage/files.h"
+
+namespace kv {
+namespace {
+
+constexpr size_t kLogBlockCacheBytes = size_t{1} << 20;  // Only a start reads the log's database.
+constexpr std::string_view kAside = "removed-";
+// Only an operator can decide whether this data is still needed, so it is never deleted.
+constexpr std::string_view kSuperseded = "superseded-";
+
+absl::Status Refuse(std::string_view message) {
+  return MakeStatus(absl::StatusCode::kFailedPrecondition, "{}", message);
+}
+
+absl::Status CheckNotEtcd(rocksdb::Env* env, const std::string& data_dir) {
+  // With --wal-dir, etcd has no member/wal.
+  const std::string snapshots = data_dir + "/member/snap";
+  ASSIGN_OR_RETURN(const bool found, FileExists(env, snapshots));
+  if (!found) return absl::OkStatus();
+  return MakeStatus(absl::StatusCode::kFailedPrecondition,
+                    "{} is a data directory of etcd, which kvd cannot read ({} exists); start kvd "
+                    "with an empty --data-dir. To copy the keys, start etcd with the old directory "
+                    "and run \"kvctl --endpoints ETCD export | kvctl --endpoints KVD import -\"",
+                    data_dir, snapshots);
+}
+
+// `managed`: the cluster was created under discovery.
+raft::Members FoundingMembers(const cluster::FoundingRecord& record, bool managed) {
+  raft::Members members;
+  for (const cluster::Founder& founder : record.founders) {
+    (founder.learner ? members.learners : members.voters).push_back(founder.member_id);
+    // The leader promotes a managed learner anyway.
+    const bool joins_as_voter = founder.learner && !managed;
+    members.records[founder.member_id] = Encode(MemberRecord{.name = founder.name,
+                                                             .peer_urls = founder.peer_urls,
+                                                             .client_urls = founder.client_urls,
+                                                             .node_uuid = founder.node_uuid,
+                                                             .joins_as_voter = joins_as_voter,
+                                                             .managed = managed});
+  }
+  std::ranges::sort(members.voters);
+  std::ranges::sort(members.learners);
+  return members;
+}
+
+}  // namespace
+
+DataDirectory::DataDirectory(NodeContext& context, OnLeases on_leases)
+    : context_(context),
+      config_(context.config),
+      env_(context.env),
+      on_leases_(std::move(on_leases)),
+      peer_urls_(config_.peer_urls) {}
+
+DataDirectory::~DataDirectory() {
+  if (lock_ != nullptr) env_->UnlockFile(lock_);
+}
+
+std::string DataDirectory::Path(std::string_view name) const {
+  return fmt::format("{}/{}", config_.data_dir, name);
+}
+
+std::string DataDirectory::NewUuid() {
+  const uint64_t high = context_.runtime.Random();
+  return cluster::MakeNodeUuid(high, context_.runtime.Random());
+}
+
+absl::Status DataDirectory::Write(cluster::Identity identity) {
+  RETURN_IF_ERROR(cluster::WriteIdentity(env_, Path("identity"), identity));
+  identity_ = std::move(identity);
+  return absl::OkStatus();
+}
+
+// Taking the disk.
+
+absl::StatusOr<bool> DataDirectory::TryLock() {
+  RETURN_IF_ERROR(CreateDirectories(env_, config_.data_dir));
+  const std::string path = Path("LOCK");
+  const rocksdb::Status locked = env_->LockFile(path, &lock_);
+  if (locked.ok()) return true;
+  lock_ = nullptr;
+  // RocksDB first opens the file. Only a later error means that another process holds the lock.
+  if (locked.ToString().find("open a file for lock") == std::string::npos) return false;
+  return FromRocks(
+      locked, fmt::format("cannot lock {}; check the directory's owner and permissions", path));
+}
+
+absl::Status DataDirectory::Load() {
+  RETURN_IF_ERROR(CheckNotEtcd(env_, config_.data_dir));
+  RETURN_IF_ERROR(LoadIdentity());
+  return LoadBackup();
+}
+
+absl::Status DataDirectory::LoadIdentity() {
+  const std::string path = Path("identity");
+  ASSIGN_OR_RETURN(std::optional<cluster::Identity> identity, cluster::ReadIdentity(env_, path));
+  ASSIGN_OR_RETURN(const bool has_member, FileExists(env_, Path("member")));
+  if (!identity && has_member) {
+    return Refuse(fmt::format(
+        "{} is missing beside {}: this disk holds a member's data, but not who it is; restore the "
+        "file, or replace the member: \"kvctl member remove\" and \"kvctl member add\" on a live "
+        "member, and start with an empty data directory",
+        path, Path("member")));
+  }
+  if (!identity) identity.emplace().node_uuid = NewUuid();
+  identity_ = *std::move(identity);
+  // A member moves to a new address if its URLs differ from those of its last start. URLs that kvd
+  // has only guessed must not cause that.
+  if (config_.peer_urls_are_guessed && !identity_.published_urls.empty()) {
+    peer_urls_ = identity_.published_urls;
+  }
+  RETURN_IF_ERROR(CheckIdentity(has_member));
+  const bool ended =
+      identity_.state == cluster::State::kRemoved || identity_.state == cluster::State::kStale;
+  if (ended && identity_.next_uuid.empty()) identity_.next_uuid = NewUuid();
+  ++identity_.boot_epoch;
+  return Write(identity_);
+}
+
+absl::Status DataDirectory::CheckIdentity(bool has_member) const {
+  const cluster::State state = identity_.state;
+  const bool renamed = state != cluster::State::kBlank && identity_.name != config_.name;
+  if (config_.discovery && renamed) {
+    return Refuse(fmt::format(
+        "{} holds the data of \"{}\", and this is \"{}\"; start each member with its own volume",
+        config_.data_dir, identity_.name, config_.name));
+  }
+  if (state == cluster::State::kRemoved && !config_.discovery) {
+    return Refuse(
+        fmt::format("this member was removed from its cluster and cannot come back: member={:x} "
+                    "cluster={:x}; empty {} and add it as a new one with \"kvctl member add {}\"",
+                    identity_.member_id, identity_.cluster_id, config_.data_dir, config_.name));
+  }
+  if (state == cluster::State::kStale && !config_.discovery) {
+    return Refuse(fmt::format("{} is older than what its member {:x} acknowledged: {}",
+                              config_.data_dir, identity_.member_id, StaleNextStep()));
+  }
+  if ((state == cluster::State::kBlank || state == cluster::State::kPromised) && has_member) {
+    return Refuse(fmt::format(
+        "{} says that this disk is {}, but {} exists; one of them is from another disk: restore "
+        "the right one, or start with an empty data directory",
+        Path("identity"), ToString(state), Path("member")));
+  }
+  if (state == cluster::State::kPromised && config_.initial_cluster_exists &&
+      !HoldsBackup(identity_.record->founders)) {
+    return Refuse(fmt::format(
+        "{} has promised to found a cluster, and the founding has not finished; finish it with "
+        "--initial-cluster-state=new, or empty the data directory to join another cluster",
+        Path("identity")));
+  }
+  const bool listed = std::ranges::find(config_.initial_cluster, identity_.name,
+                                        &cluster::Listed::name) != config_.initial_cluster.end();
+  if (state == cluster::State::kMember && renamed && listed) {
+    return Refuse(fmt::format(
+        "{} holds the data of member \"{}\", which --initial-cluster lists beside this one, "
+        "\"{}\"; correct --data-dir or --name",
+        config_.data_dir, identity_.name, config_.name));
+  }
+  return absl::OkStatus();
+}
+
+// The backup stays until the state made from it is durable. After a crash before that, the next
+// start makes the state again.
+absl::Status DataDirectory::LoadBackup() {
+  if (identity_.data_laid) return RemoveRestore(env_, config_.data_dir);
+  // FirstBackup makes an interrupted attempt again.
+  if (!config_.restore_from.empty()) RETURN_IF_ERROR(AbandonRestore(env_, config_.data_dir));
+  ASSIGN_OR_RETURN(const std::optional<PendingRestore> restore,
+                   FindRestore(env_, config_.data_dir));
+  if (restore) backup_ = restore->order.Describe();
+  RETURN_IF_ERROR(CheckPromisedBackup());
+  if (!restore) return absl::OkStatus();
+  if (!config_.restore_from.empty() && identity_.state == cluster::State::kBlank) {
+    return Refuse(fmt::format(
+        "there are two backups: --restore-from={}, and one that was restored into {} ({}); remove "
+        "the flag, or empty the data directory",
+        config_.restore_from, config_.data_dir, backup_));
+  }
+  // Before any promise, so that the other disks are not bound to a damaged one.
+  RETURN_IF_ERROR(VerifySnapshot(env_, restore->snapshot).status());
+  context_.Info(
+      fmt::format("this disk holds a restored backup of cluster {:x} for a new cluster: {}",
+                  restore->order.cluster_id, backup_));
+  return absl::OkStatus();
+}
+
+// The other founders rely on what the record says about this disk.
+absl::Status DataDirectory::CheckPromisedBackup() const {
+  if (identity_.state == cluster::State::kBlank) return absl::OkStatus();
+  const cluster::Founder* self =
+      identity_.record ? identity_.record->Find(identity_.name) : nullptr;
+  const std::string promised = self == nullptr ? "" : self->backup;
+  if (promised == backup_) return absl::OkStatus();
+  if (!promised.empty()) {
+    return Refuse(fmt::format(
+        "{} has promised to found a cluster with a backup ({}), but {} does not hold it "
+        "any more; empty the data directory and restore the backup again",
+        config_.data_dir, promised, Path("restore")));
+  }
+  // A disk that joined discards its backup. An only founder may have got one after its promise,
+  // from FirstBackup or ForcedRecovery.
+  if (identity_.state == cluster::State::kMember &&
+      (!identity_.record || identity_.record->founders.size() == 1)) {
+    return absl::OkStatus();
+  }
+  return Refuse(fmt::format(
+      "{} holds a backup to be restored, and a disk that is {} already; restore into an "
+      "empty data directory",
+      config_.data_dir, ToString(identity_.state)));
+}
+
+// Log and state.
+
+absl::StatusOr<MemberData> DataDirectory::Open(const std::optional<raft::Members>& joined) {
+  if (!identity_.data_laid) {
+    MARK("node.lay_down");
+    // A member that joined begins with the members that admitted it. The log brings the current
+    // ones before it has a vote.
+    RETURN_IF_ERROR(CreateData(
+        identity_.record ? FoundingMembers(*identity_.record, config_.discovery.has_value())
+                         : joined.value_or(raft::Members())));
+  }
+  for (const std::string_view part : {"member/log", "member/STATE"}) {
+    ASSIGN_OR_RETURN(const bool exists, FileExists(env_, Path(part)));
+    if (exists) continue;
+    return Refuse(fmt::format(
+        "{0} is missing: the data of member {1:x} is lost, and a member that forgot must not vote; "
+        "\"kvctl member remove {1:x}\" and \"kvctl member add {2}\" on a live member, and start "
+        "with an empty data directory",
+        Path(part), identity_.member_id, config_.name));
+  }
+  const absl::Duration begun = context_.runtime.Uptime();
+  MemberData data;
+  ASSIGN_OR_RETURN(LogStore::Contents contents, OpenLog(/*create=*/false, data));
+  const Position last = contents.last();
+  ASSIGN_OR_RETURN(data.machine, KvMachine::Open(MachineOptions()));
+  const raft::Members members = data.machine->members();
+  // Only a founder is in every configuration of its log. A member that joined later first replays
+  // older ones, and may have been stopped while it did.
+  if (identity_.record && !members.IsMember(identity_.member_id) &&
+      !members.IsRemoved(identity_.member_id)) {
+    return Refuse(
+        fmt::format("{} holds the state of a cluster that does not know member {:x}; it "
+                    "is from another disk: restore the right one, or replace the member",
+                    Path("member"), identity_.member_id));
+  }
+  ASSIGN_OR_RETURN(data.stored,
+                   Recover(std::move(contents), *data.log, *data.floor, *data.machine));
+  data.stored.first_start = identity_.boot_epoch == 1;
+  context_.Info(fmt::format("log and state are open: log={} term={} state={} took={}ms", last.index,
+                            data.stored.hard_state.term, data.stored.applied,
+                            absl::ToInt64Milliseconds(context_.runtime.Uptime() - begun)));
+  return data;
+}
+
+// Until data_laid is durable, this member has sent nothing, so data that a crash left incomplete is
+// made again. After that, a missing log or state is lost data and an error.
+absl::Status DataDirectory::CreateData(const raft::Members& members) {
+  ASSIGN_OR_RETURN(const std::optional<PendingRestore> restore, FirstBackup());
+  const Position at = restore ? cluster::kRestoredPosition : cluster::kFoundingPosition;
+  RETURN_IF_ERROR(RemoveDirectory(env_, Path("member")));
+  RETURN_IF_ERROR(CreateDirectory(env_, Path("member")));
+  {
+    MemberData data;
+    RETURN_IF_ERROR(OpenLog(/*create=*/true, data).status());
+    LogUpdate begin;
+    begin.hard_state = HardState{.term = at.term, .vote = 0};
+    begin.reset = at;
+    RETURN_IF_ERROR(data.log->Commit({&begin, 1}));
+  }
+  FAILPOINT("member.log_laid", true);
+  RETURN_IF_ERROR(CreateState(at, members, restore));
+  FAILPOINT("member.state_laid", true);
+  const std::optional<MemberRecord> record = RecordOf(members, identity_.member_id);
+  if (record) identity_.published_urls = record->peer_urls;
+  identity_.data_laid = true;
+  RETURN_IF_ERROR(Write(identity_));
+  FAILPOINT("member.data_laid", true);
+  return RemoveRestore(env_, config_.data_dir);
+}
+
+// The backup that the new state is made from. A disk that joined gets its data from the leader.
+// Only a cluster with one founder begins with the backup of restore_from.
+absl::StatusOr<std::optional<PendingRestore>> DataDirectory::FirstBackup() {
+  if (!identity_.record) return std::optional<PendingRestore>();
+  ASSIGN_OR_RETURN(std::optional<PendingRestore> restore, FindRestore(env_, config_.data_dir));
+  if (restore || config_.restore_from.empty() || identity_.record->founders.size() > 1)
+    return restore;
+  const absl::StatusOr<Backup> backup = AddRestore(env_, config_.restore_from, SumCheck::kYes,
+                                                   config_.data_dir, config_.restore_order);
+  if (!backup.ok()) {
+    return MakeStatus(absl::StatusCode::kFailedPrecondition,
+                      "the cluster cannot begin with the backup {}: {}; name a good one, and start "
+                      "this member again",
+                      config_.restore_from, Message(backup.status()));
+  }
+  context_.Info(fmt::format("beginning with a backup: path={} backup_of={:x} revision={}",
+                            config_.restore_from, backup->header.cluster_id,
+                            backup->header.revision));
+  return FindRestore(env_, config_.data_dir);
+}
+
+absl::Status DataDirectory::CreateState(Position at, raft::Members members,
+                                        const std::optional<PendingRestore>& restore) {
+  if (!restore) return KvMachine::Create(MachineOptions(), at, members);
+  ASSIGN_OR_RETURN(const Snapshot snapshot, VerifySnapshot(env_, restore->snapshot));
+  // Members of a cluster that was given up for this one learn it when they come back. A cluster
+  // that began with any other backup says nothing to them: theirs may still be in use.
+  const auto before = raft::DecodeMembers(snapshot.manifest.members);
+  if (before && identity_.supersedes != 0) {
+    members.removed = before->removed;
+    std::ranges::copy(before->All(), std::back_inserter(members.removed));
+    std::erase_if(members.removed, [&members](MemberId id) { return members.IsMember(id); });
+    std::ranges::sort(members.removed);
+  }
+  return KvMachine::CreateFromSnapshot(
+      MachineOptions(), at, members, snapshot,
+      {.revision_bump = restore->order.bump, .mark_compacted = restore->order.mark_compacted});
+}
+
+// Opens the log and its floor into `data`, and returns what the log holds.
+absl::StatusOr<LogStore::Contents> DataDirectory::OpenLog(bool create, MemberData& data) {
+  DatabaseOptions options{
+      .write_ahead_log = true,
+      .memtable_bytes = config_.log_memtable_bytes,
+      .block_cache_bytes = kLogBlockCacheBytes,
+      .create_if_missing = create,
+      .on_background_error = [this](const absl::Status& status) {
+        config_.fatal(fmt::format("the log cannot be written: {}", Message(status)));
+      }};
+  const std::string path = Path("member/log");
+  ASSIGN_OR_RETURN(std::unique_ptr<Database> database,
+                   config_.open_database ? config_.open_database(path, options)
+                                         : OpenRocksDatabase(env_, path, options));
+  data.log = std::make_unique<LogStore>(std::move(database));
+  ASSIGN_OR_RETURN(LogStore::Contents contents, data.log->Load());
+  ASSIGN_OR_RETURN(data.floor, Floor::Open(env_, Path("member/log/FLOOR"),
+                                           {.cluster_id = identity_.cluster_id,
+                                            .member_id = identity_.member_id},
+                                           contents));
+  return contents;
+}
+
+KvMachineOptions DataDirectory::MachineOptions() {
+  return {
+      .env = env_,
+      .data_dir = Path("member"),
+      .machine_version = config_.machine_version,
+      .memtable_bytes = config_.memtable_bytes,
+      .block_cache_bytes = config_.block_cache_bytes,
+      .record_cache_bytes = config_.record_cache_bytes,
+      .command_fields_max = config_.command_fields_max,
+      .record_cache_hash = KeyedHash{context_.runtime.Random(), context_.runtime.Random()},
+      .work = [this](absl::AnyInvocable<void()&&> task) { context_.work->Post(std::move(task)); },
+      .on_background_error =
+          [this](const absl::Status& status) {
+            config_.fatal(fmt::format("the state cannot be written: {}", Message(status)));
+          },
+      .open_database = config_.open_database,
+      .on_leases = on_leases_};
+}
+
+// The end of a member.
+
+void DataDirectory::EndAsRemoved() {
+  MARK("node.ends_as_removed");
+  EndAs(cluster::State::kRemoved,
+        fmt::format("this member was removed from its cluster: member={:x} cluster={:x}; it will "
+                    "not start again {}{}",
+                    identity_.member_id, identity_.cluster_id,
+                    config_.discovery ? "as this one in " : "from ", config_.data_dir));
+}
+
+void DataDirectory::EndAsStale(std::string_view evidence) {
+  MARK("node.ends_as_stale");
+  EndAs(cluster::State::kStale,
+        fmt::format("this disk is older than what its member acknowledged: {}; {}", evidence,
+                    StaleNextStep()));
+}
+
+void DataDirectory::EndAsSuperseded(uint64_t by) {
+  if (identity_.state != cluster::State::kMember) return;
+  identity_.superseded_by = by;
+  EndAs(
+      cluster::State::kStale,
+      fmt::format("cluster {:x} was given up, and cluster {:x} replaces it: this member stops; {}",
+                  identity_.cluster_id, by, StaleNextStep()));
+}
+
+std::string DataDirectory::StaleNextStep() const {
+  if (identity_.superseded_by != 0) {
+    if (!config_.discovery) {
+      return fmt::format(
+          "to join the new cluster, run \"kvctl member add {}\" on one of its members and start "
+          "with an empty data directory; keep {} if you may still need its data",
+          config_.name, config_.data_dir);
+    }
+    return fmt::format(
+        "its next start asks to join the new cluster as a new member; the old data is kept in {}",
+        Path(fmt::format("{}{:x}", kSuperseded, identity_.member_id)));
+  }
+  if (config_.discovery) {
+    return fmt::format(
+        "an old copy of it was restored, or it lost synced data. This member stops. Its next start "
+        "asks to join as a new member. The old data in {} is kept until a leader accepts it",
+        config_.data_dir);
+  }
+  return fmt::format(
+      "an old copy of it was restored, or it lost synced data. It must not vote any more: on a "
+      "live member \"kvctl member remove {:x}\" and \"kvctl member add {}\", then start with an "
+      "empty data directory instead of {}",
+      identity_.member_id, config_.name, config_.data_dir);
+}
+
+void DataDirectory::EndAs(cluster::State state, std::string message) {
+  if (!context_.active || identity_.state != cluster::State::kMember) return;
+  identity_.state = state;
+  identity_.formed = false;
+  if (config_.discovery) identity_.next_uuid = NewUuid();
+  const absl::Status written = Write(identity_);
+  if (!written.ok()) message += fmt::format(" (which could not be recorded: {})", Message(written));
+  const bool in_order = state == cluster::State::kRemoved && written.ok() && config_.removed;
+  (in_order ? config_.removed : config_.fatal)(message);
+}
+
+// The identity durably says REMOVED or STALE and has the next uuid. A crash may interrupt any step
+// below; the next start repeats it. member/ is moved away before the disk becomes BLANK.
+absl::Status DataDirectory::MakeBlank() {
+  const std::string member = Path("member");
+  ASSIGN_OR_RETURN(const bool exists, FileExists(env_, member));
+  if (exists) {
+    // Keep only the copy that is made now.
+    ASSIGN_OR_RETURN(const std::vector<std::string> names, ListDirectory(env_, config_.data_dir));
+    for (const std::string& name : names) {
+      if (name.starts_with(kAside)) RETURN_IF_ERROR(RemoveDirectory(env_, Path(name)));
+    }
+    const std::string_view prefix = identity_.superseded_by == 0 ? kAside : kSuperseded;
+    const std::string aside = Path(fmt::format("{}{:x}", prefix, identity_.member_id));
+    RETURN_IF_ERROR(FromRocks(env_->RenameFile(member, aside),
+                              fmt::format("cannot rename {} to {}", member, aside)));
+  }
+  RETURN_IF_ERROR(SyncDirectory(env_, config_.data_dir));
+  cluster::Identity blank;
+  blank.node_uuid = identity_.next_uuid;
+  blank.boot_epoch = 1;
+  return Write(std::move(blank));
+}
+
+void DataDirectory::RemoveOldCopies() {
+  if (std::exchange(copies_removed_, true)) return;
+  const absl::StatusOr<std::vector<std::string>> names = ListDirectory(env_, config_.data_dir);
+  if (!names.ok()) return;
+  for (const std::string& name : *names) {
+    if (!name.starts_with(kAside)) continue;
+    // The task may outlive this object, but not the context.
+    context_.work->Post([context = &context_, path = Path(name)] {
+      const absl::Status removed = RemoveDirectory(context->env, path);
+      context->Info(fmt::format("deleted the old data of this disk: path={}{}", path,
+                                removed.ok() ? "" : fmt::format(" failed={}", Message(removed))));
+    });
+  }
+}
+
+}  // namespace kv

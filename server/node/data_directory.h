@@ -1,0 +1,98 @@
+// DataDirectory is the disk of a node. It holds the lock and the identity, creates and opens log
+// and state, and records the end of the disk's member. Its functions block on the disk, and run on
+// the node's loop. FAILED_PRECONDITION means that the disk contradicts itself or the settings.
+//
+//   <data>/LOCK        held while the process lives
+//   <data>/identity    who this disk is (server/cluster/identity.h)
+//   <data>/member/     log/ (with log/FLOOR), STATE, state-N/, incoming/, outgoing/
+//   <data>/restore/    a backup with which this disk founds a cluster (storage/restore.h)
+//   <data>/removed-*/  under discovery: data of the disk's former member, until the new one votes
+//   <data>/superseded-*/  the same if that member's cluster was given up: an operator deletes it
+#pragma once
+
+#include <functional>
+#include <memory>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "absl/status/statusor.h"
+#include "server/cluster/identity.h"
+#include "server/node/context.h"
+
+namespace rocksdb {
+class FileLock;
+}
+
+namespace kv {
+
+// The open log and state of a member.
+struct MemberData {
+  std::unique_ptr<LogStore> log;
+  std::unique_ptr<Floor> floor;
+  raft::StoredState stored;
+  std::unique_ptr<KvMachine> machine;
+};
+
+class DataDirectory {
+ public:
+  using OnLeases = std::function<void(std::vector<LeaseChange>)>;  // As in KvMachineOptions.
+  DataDirectory(NodeContext& context, OnLeases on_leases);
+  ~DataDirectory();
+  DataDirectory(const DataDirectory&) = delete;
+  DataDirectory& operator=(const DataDirectory&) = delete;
+
+  // Creates and locks the directory. False: another process holds the lock.
+  absl::StatusOr<bool> TryLock();
+  // Once locked: reads or creates the identity, counts this start, and checks a restored backup.
+  absl::Status Load();
+  // For a member: opens log and state. The first call creates them; a disk that has joined then
+  // needs `joined`, the members that admitted it.
+  absl::StatusOr<MemberData> Open(const std::optional<raft::Members>& joined);
+
+  const cluster::Identity& identity() const { return identity_; }
+  void set_identity(cluster::Identity written) { identity_ = std::move(written); }
+  // Durable when it returns. After an error, identity() is unchanged.
+  absl::Status Write(cluster::Identity identity);
+  const std::vector<std::string>& peer_urls() const { return peer_urls_; }  // To advertise.
+  const std::string& backup() const { return backup_; }  // As Founder::backup, found by Load.
+  std::string Path(std::string_view name) const;
+
+  // These record that the disk's member must never run again, and end the process.
+  void EndAsRemoved();
+  void EndAsStale(std::string_view evidence);
+  void EndAsSuperseded(uint64_t by);  // Its cluster was given up for cluster `by`.
+
+  // Under discovery: moves the data of an ended member aside, and makes this a blank disk.
+  absl::Status MakeBlank();
+  // Deletes removed-* in the background. Call it when the new member votes.
+  void RemoveOldCopies();
+
+ private:
+  absl::Status LoadIdentity();
+  absl::Status CheckIdentity(bool has_member) const;
+  absl::Status LoadBackup();
+  absl::Status CheckPromisedBackup() const;
+  absl::StatusOr<std::optional<PendingRestore>> FirstBackup();
+  absl::Status CreateData(const raft::Members& members);
+  absl::Status CreateState(Position at, raft::Members members,
+                           const std::optional<PendingRestore>& restore);
+  absl::StatusOr<LogStore::Contents> OpenLog(bool create, MemberData& data);
+  KvMachineOptions MachineOptions();
+  void EndAs(cluster::State state, std::string message);
+  std::string StaleNextStep() const;
+  std::string NewUuid();
+
+  NodeContext& context_;
+  const NodeConfig& config_;
+  rocksdb::Env* const env_;
+  const OnLeases on_leases_;
+  rocksdb::FileLock* lock_ = nullptr;
+  cluster::Identity identity_;
+  std::vector<std::string> peer_urls_;
+  std::string backup_;
+  bool copies_removed_ = false;
+};
+
+}  // namespace kv

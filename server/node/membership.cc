@@ -1,0 +1,232 @@
+#include "server/node/membership.h"
+
+#include <fmt/format.h>
+
+#include <utility>
+#include <vector>
+
+#include "base/failpoint.h"
+#include "base/mark.h"
+#include "base/status.h"
+#include "server/replica/forward.h"
+
+namespace kv {
+namespace {
+
+using kvd::internal::MemberResponse;
+
+constexpr absl::Duration kMembershipTick = absl::Seconds(1);
+constexpr absl::Duration kFormingTick = absl::Milliseconds(200);  // Until the cluster is formed.
+constexpr absl::Duration kAskDeadline = absl::Seconds(3);
+constexpr absl::Duration kProposalDeadline = absl::Seconds(5);
+constexpr absl::Duration kLeaderlessReport = absl::Seconds(10);
+// Between two calls of AskWhetherRemoved: less once there was no leader for kLeaderlessMin.
+constexpr absl::Duration kAskInterval = absl::Seconds(30);
+constexpr absl::Duration kAskIntervalLeaderless = absl::Seconds(1);
+constexpr absl::Duration kLeaderlessMin = absl::Seconds(5);
+
+// Returns a caller that decodes the leader's answer and passes it to `done`. It also calls `done`
+// if the loop stops first.
+PeerCaller DecodeFor(Membership::Answered done) {
+  return {
+      [done = std::move(done)](const absl::StatusOr<std::string>& bytes) mutable {
+        // A removed member has left, and may stop.
+        if (absl::IsPermissionDenied(bytes.status())) return std::move(done)(std::string());
+        if (!bytes.ok()) return std::move(done)(bytes.status());
+        const std::optional<MemberResponse> answer = ParseMessage<MemberResponse>(*bytes);
+        if (!answer)
+          return std::move(done)(absl::InvalidArgumentError("the leader's answer is malformed"));
+        std::move(done)(answer->done() ? std::string() : answer->reason());
+      },
+      absl::UnavailableError("the member is stopping")};
+}
+
+}  // namespace
+
+Membership::Membership(NodeContext& context, DataDirectory& disk, Replica& replica,
+                       KvMachine& machine, const cluster::NodeStatus& self)
+    : context_(context),
+      disk_(disk),
+      replica_(replica),
+      machine_(machine),
+      leader_(context, replica, machine, self) {
+  request_.set_member_id(self.member_id);
+  request_.set_node_uuid(self.node_uuid);
+  request_.set_boot_epoch(self.boot_epoch);
+}
+
+void Membership::Start(std::function<void(absl::Status)> formed) {
+  formed_ = std::move(formed);
+  leader_.Start();
+  for (const MemberId other : machine_.members().All()) {
+    if (other != replica_.id()) AskWhetherRemoved(other);
+  }
+  context_.After(kMembershipTick, [this] { Tick(); });
+  if (context_.config.discovery && context_.config.marker != nullptr) {
+    const cluster::Identity& identity = disk_.identity();
+    forming_.emplace(identity.cluster_id, identity.formed, identity.supersedes);
+    marker_log_limit_.Allow(context_.runtime.Uptime());  // A short wait is not logged.
+    TickMarker();
+  }
+  if (!forming_ || forming_->formed()) formed_(absl::OkStatus());
+}
+
+void Membership::Tick() {
+  const ReplicaStatus status = replica_.Status();
+  if (status.core.removed) return disk_.EndAsRemoved();
+  if (!publishing_ && status.core.leader != 0) Publish(status.core);
+  if (!publishing_) leader_.Tick();
+  ReturnOwnPermit();
+  AskWhetherRemoved(status);
+  LogMissingLeader(status);
+  if (context_.config.discovery && status.core.members.IsVoter(replica_.id()))
+    disk_.RemoveOldCopies();
+  context_.After(kMembershipTick, [this] { Tick(); });
+}
+
+void Membership::LogMissingLeader(const ReplicaStatus& status) {
+  if (status.leaderless < kLeaderlessReport) return;
+  if (!leaderless_log_limit_.Allow(context_.runtime.Uptime())) return;
+  context_.Warn(fmt::format(
+      "no leader for {} s; quorum needs {}", absl::ToInt64Seconds(status.leaderless),
+      cluster::DescribeQuorum(context_.config.reconciler.slot_prefix, status.core.members)));
+}
+
+// Name and URLs may have changed since the last start. The other members learn it from the log.
+void Membership::Publish(const raft::CoreStatus& core) {
+  if (!core.members.IsMember(replica_.id()) || core.members.IsJoint()) return;
+  const std::optional<MemberRecord> known = RecordOf(core.members, replica_.id());
+  MemberRecord record = known.value_or(MemberRecord());
+  record.name = context_.config.name;
+  record.client_urls = context_.config.client_urls;
+  record.node_uuid = disk_.identity().node_uuid;
+  // The record gets the peer URLs of the settings only if they have changed. Otherwise it may have
+  // newer ones, which an operator wrote before moving this member.
+  const bool moved = disk_.identity().published_urls != disk_.peer_urls();
+  if (moved || MUTANT("node.old_address_comes_back")) record.peer_urls = disk_.peer_urls();
+  if (record == known) {
+    if (!moved || !core.members_committed) return;
+    cluster::Identity identity = disk_.identity();
+    identity.published_urls = disk_.peer_urls();
+    return disk_.Write(std::move(identity)).IgnoreError();  // The next tick tries again.
+  }
+  publishing_ = true;
+  const auto done = [this](const MembersResult& result) {
+    publishing_ = false;
+    if (result.error != ReplicaError::kNone) return;  // The next tick tries again.
+    context_.Info(
+        fmt::format("published this member's name and addresses: name={}", context_.config.name));
+  };
+  replica_.ChangeMembers(cluster::RecordChange(core.members, replica_.id(), record),
+                         kProposalDeadline, OnLoop(context_.handle, done));
+}
+
+// Removal and restart.
+
+// Asks one other member at a time whether this one was removed while it was down. Only a voter
+// would notice it otherwise, when others reject its request for votes; a learner never sends one.
+// Members of a cluster that was replaced (force.h) must ask, too, even if they have a leader.
+void Membership::AskWhetherRemoved(const ReplicaStatus& status) {
+  const absl::Duration now = context_.runtime.Uptime();
+  const bool leaderless = status.leaderless >= kLeaderlessMin;
+  if (now - asked_at_ < (leaderless ? kAskIntervalLeaderless : kAskInterval)) return;
+  std::vector<MemberId> others = machine_.members().All();
+  std::erase(others, replica_.id());
+  if (!others.empty()) AskWhetherRemoved(others[asked_++ % others.size()]);
+}
+
+void Membership::AskWhetherRemoved(MemberId other) {
+  const auto record = RecordOf(machine_.members(), other);
+  if (removed_ || !record || record->peer_urls.empty()) return;
+  asked_at_ = context_.runtime.Uptime();
+  const auto done = [this](const absl::StatusOr<std::string>& bytes) {
+    if (!bytes.ok()) return;
+    const auto answer = ParseMessage<MemberResponse>(*bytes);
+    if (!answer || !answer->done()) return;
+    removed_ = true;
+    const uint64_t by = answer->cluster_id();
+    by == 0 || by == replica_.cluster_id() ? disk_.EndAsRemoved() : disk_.EndAsSuperseded(by);
+  };
+  // The question is repeated, so a random choice finds a URL that works.
+  const std::vector<std::string>& urls = record->peer_urls;
+  context_.network.Call(urls[context_.runtime.Random() % urls.size()], cluster::kRemovedCall,
+                        request_.SerializeAsString(), kAskDeadline, OnLoop(context_.handle, done));
+}
+
+void Membership::Leave(Answered done) {
+  context_.handle->Post([this, caller = DecodeFor(std::move(done))]() mutable {
+    if (removed_ || replica_.Status().core.removed) {
+      return caller.Answer(absl::PermissionDeniedError("this member was removed"));
+    }
+    leader_.Ask(cluster::kLeaveCall, request_.SerializeAsString(), kAskDeadline, std::move(caller));
+  });
+}
+
+void Membership::AskPermit(cluster::PermitReason reason, Answered done) {
+  context_.handle->Post([this, reason, caller = DecodeFor(std::move(done))]() mutable {
+    kvd::internal::MemberRequest request = request_;
+    request.set_unknown_reason(reason == cluster::PermitReason::kUnknown);
+    leader_.Ask(cluster::kPermitCall, request.SerializeAsString(), kAskDeadline, std::move(caller));
+  });
+}
+
+// Returns the permit under which the previous process of this member stopped. A successful read
+// shows that this process has caught up.
+void Membership::ReturnOwnPermit() {
+  const std::optional<StopPermit> permit = machine_.maintenance().permit;
+  if (!permit || permit->member != replica_.id() || permit->boot_epoch >= request_.boot_epoch())
+    return;
+  if (std::exchange(returning_permit_, true)) return;
+  const auto caught_up = [this, permit](ReadResult read) {
+    returning_permit_ = read.error == ReplicaError::kNone;
+    if (!returning_permit_) return;
+    replica_.Propose(
+        StopPermitCommand(*permit, true), kProposalDeadline,
+        OnLoop(context_.handle, [this](const ProposalResult&) { returning_permit_ = false; }));
+  };
+  replica_.Read(kProposalDeadline, OnLoop(context_.handle, caught_up));
+}
+
+// The marker.
+
+void Membership::TickMarker() {
+  const raft::CoreStatus core = replica_.Status().core;
+  CarryOut(forming_->Tick(core.role == raft::Role::kLeader && core.established));
+  context_.After(forming_->formed() ? kMembershipTick : kFormingTick, [this] { TickMarker(); });
+}
+
+void Membership::CarryOut(const cluster::Forming::Output& output) {
+  if (!context_.active) return;
+  if (!output.halt.empty())
+    return formed_(MakeStatus(absl::StatusCode::kFailedPrecondition, "{}", output.halt));
+  if (output.superseded_by != 0) return disk_.EndAsSuperseded(output.superseded_by);
+  if (!output.warning.empty()) context_.Warn(output.warning);
+  if (output.formed) {
+    cluster::Identity identity = disk_.identity();
+    identity.formed = true;
+    absl::Status written = disk_.Write(std::move(identity));
+    FAILPOINT("forming.formed", true);
+    formed_(std::move(written));
+  }
+  if (output.read) {
+    context_.config.marker->Read(
+        OnLoop(context_.handle, [this](const absl::StatusOr<cluster::Marker>& marker) {
+          CarryOut(forming_->OnMarkerRead(marker));
+        }));
+  }
+  if (output.write) {
+    context_.config.marker->Write(
+        *output.write, [this, handle = context_.handle](const absl::Status& status) {
+          FAILPOINT("forming.marked", status.ok());
+          handle->Post([this, status] { CarryOut(forming_->OnMarkerWritten(status)); });
+        });
+  }
+  if (forming_->formed()) return;
+  context_.Report(cluster::State::kMember, {forming_->Waits()});
+  if (!marker_log_limit_.Allow(context_.runtime.Uptime())) return;
+  context_.Info(
+      fmt::format("this process is a member, but does not serve clients yet; waiting for: {}",
+                  forming_->Waits()));
+}
+
+}  // namespace kv

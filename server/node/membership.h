@@ -1,0 +1,66 @@
+// Membership looks after the place of a running member in its cluster. It publishes the member's
+// name and addresses, reads and writes the marker, asks the leader before the process stops, and
+// ends the process when the member was removed. It owns the leader's side (membership_leader.h).
+//
+// It runs on the node's loop. AskPermit and Leave are thread-safe; they call `done` once, on that
+// loop or when the loop stops.
+#pragma once
+
+#include <functional>
+#include <optional>
+#include <string>
+
+#include "absl/functional/any_invocable.h"
+#include "absl/status/statusor.h"
+#include "base/log_limit.h"
+#include "server/cluster/forming.h"
+#include "server/node/data_directory.h"
+#include "server/node/membership_leader.h"
+
+namespace kv {
+
+class Membership {
+ public:
+  // `self`: the status of this process.
+  Membership(NodeContext& context, DataDirectory& disk, Replica& replica, KvMachine& machine,
+             const cluster::NodeStatus& self);
+
+  // Calls `formed` with OK when clients may be served: at once, or when the marker says so
+  // (server/cluster/forming.h). FAILED_PRECONDITION: the marker names another cluster.
+  void Start(std::function<void(absl::Status)> formed);
+
+  // Empty: success. Otherwise the reason to wait and ask again. An error: no leader answered.
+  using Answered = absl::AnyInvocable<void(absl::StatusOr<std::string>) &&>;
+  // Asks for the permit to stop this process for a restart.
+  void AskPermit(cluster::PermitReason reason, Answered done);
+  // Asks to remove this member from the cluster. It succeeds once the member was removed.
+  void Leave(Answered done);
+
+ private:
+  void Tick();
+  void LogMissingLeader(const ReplicaStatus& status);
+  void Publish(const raft::CoreStatus& core);
+  void AskWhetherRemoved(const ReplicaStatus& status);
+  void AskWhetherRemoved(MemberId other);
+  void ReturnOwnPermit();
+  void TickMarker();
+  void CarryOut(const cluster::Forming::Output& output);
+
+  NodeContext& context_;
+  DataDirectory& disk_;
+  Replica& replica_;
+  KvMachine& machine_;
+  MembershipLeader leader_;
+  kvd::internal::MemberRequest request_;  // Names this process. Constant.
+  bool publishing_ = false;
+  bool returning_permit_ = false;
+  bool removed_ = false;  // Another member has said so.
+  size_t asked_ = 0;      // AskWhetherRemoved: the number of requests, and the time of the last.
+  absl::Duration asked_at_;
+  LogLimit leaderless_log_limit_;
+  std::optional<cluster::Forming> forming_;  // If there is a marker.
+  std::function<void(absl::Status)> formed_;
+  LogLimit marker_log_limit_;
+};
+
+}  // namespace kv

@@ -1,0 +1,316 @@
+#include "server/node/membership_leader.h"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <functional>
+
+#include "base/status.h"
+#include "server/cluster/acknowledged.h"
+#include "server/raft/describe.h"
+#include "server/replica/forward.h"
+
+namespace kv {
+namespace {
+
+// The call by which a follower forwards a request to join to the leader.
+constexpr char kAdmitCall[] = "admit";
+constexpr absl::Duration kLeaderDeadline = absl::Seconds(5);
+constexpr absl::Duration kHelloDeadline = absl::Seconds(1);
+
+absl::Status Unavailable(std::string_view why) {
+  return MakeStatus(absl::StatusCode::kUnavailable, "{}", why);
+}
+
+absl::Status NotLeading() { return Unavailable("this member is not the leader"); }
+
+std::string RetryJoin(std::string_view reason) {
+  return Encode(cluster::JoinAnswer{.kind = cluster::JoinAnswer::Kind::kRetry,
+                                    .reason = std::string(reason)});
+}
+
+std::string MemberAnswer(bool done, std::string_view why_not = {}, uint64_t cluster_id = 0) {
+  kvd::internal::MemberResponse response;
+  response.set_done(done);
+  response.set_reason(std::string(why_not));
+  response.set_cluster_id(cluster_id);
+  return response.SerializeAsString();
+}
+
+std::string_view DescribeFailure(const MembersResult& result) {
+  return result.error == ReplicaError::kNotAccepted ? raft::Describe(result.refusal)
+                                                    : Describe(result.error);
+}
+
+cluster::HeldPermit AsHeld(const StopPermit& permit) {
+  return {.member = permit.member,
+          .boot_epoch = permit.boot_epoch,
+          .unknown_reason = permit.unknown_reason};
+}
+
+std::optional<cluster::HeldPermit> HeldIn(const KvMachine& machine) {
+  const std::optional<StopPermit> permit = machine.maintenance().permit;
+  return permit ? std::optional(AsHeld(*permit)) : std::nullopt;
+}
+
+}  // namespace
+
+void MembershipLeader::Start() {
+  const auto handler = [this](const char* method) {
+    return ServeOnLoop(context_.handle, std::bind_front(&MembershipLeader::Serve, this, method));
+  };
+  for (const char* method : {cluster::kJoinCall, cluster::kRemovedCall}) {
+    context_.network.Handle(method, handler(method));
+  }
+  for (const char* method : {kAdmitCall, cluster::kLeaveCall, cluster::kPermitCall}) {
+    replica_.AnswerAsLeader(method, handler(method));
+  }
+}
+
+void MembershipLeader::Ask(const char* method, std::string request, absl::Duration deadline,
+                           PeerCaller caller) {
+  if (replica_.leading()) return Serve(method, request, deadline, std::move(caller));
+  replica_.AskLeader(method, std::move(request), deadline,
+                     [caller = std::move(caller)](absl::StatusOr<std::string> answer) mutable {
+                       caller.Answer(std::move(answer));
+                     });
+}
+
+void MembershipLeader::Serve(std::string_view method, const std::string& bytes,
+                             absl::Duration deadline, PeerCaller caller) {
+  if (method == cluster::kJoinCall) return Ask(kAdmitCall, bytes, deadline, std::move(caller));
+  if (method == kAdmitCall) return OnJoin(bytes, deadline, std::move(caller));
+  const std::optional<MemberRequest> request = ParseMessage<MemberRequest>(bytes);
+  if (!request || request->member_id() == 0) {
+    return caller.Answer(
+        MakeStatus(absl::StatusCode::kInvalidArgument, "malformed call: {}", method));
+  }
+  if (method == cluster::kLeaveCall) return OnLeave(*request, std::move(caller));
+  if (method == cluster::kPermitCall) return OnPermit(*request, deadline, std::move(caller));
+  // The call "removed", which every member answers.
+  const bool removed = machine_.members().IsRemoved(request->member_id());
+  caller.Answer(MemberAnswer(removed, {}, replica_.cluster_id()));
+}
+
+bool MembershipLeader::Leads() const {
+  const raft::CoreStatus core = replica_.Status().core;
+  return leadership_ && core.role == raft::Role::kLeader && core.term == leadership_->term;
+}
+
+// Joining.
+
+void MembershipLeader::OnJoin(const std::string& bytes, absl::Duration deadline,
+                              PeerCaller caller) {
+  absl::StatusOr<cluster::JoinRequest> request = cluster::DecodeJoinRequest(bytes);
+  if (!request.ok()) return caller.Answer(request.status());
+  if (!Leads()) Tick();  // This member may have been elected since its last tick.
+  if (!Leads()) return caller.Answer(NotLeading());
+  const auto join =
+      std::make_shared<PendingJoin>(PendingJoin{.request = *std::move(request),
+                                                .until = context_.runtime.Uptime() + deadline,
+                                                .caller = std::move(caller)});
+  // A linearizable read, because the decision must see all membership changes so far.
+  replica_.Read(deadline, OnLoop(context_.handle, [this, join](ReadResult read) {
+                  if (read.error == ReplicaError::kNone) return GreetHolders(join);
+                  join->caller.Answer(Unavailable(Describe(read.error)));
+                }));
+}
+
+// Checks whether the members that the new disk would replace still answer. They may run although
+// the leader has no Raft connection to them.
+void MembershipLeader::GreetHolders(const std::shared_ptr<PendingJoin>& join) {
+  std::vector<cluster::Listed> holders;
+  for (MemberRecord& holder : cluster::HoldersToReplace(machine_.members(), join->request)) {
+    holders.push_back({.name = std::move(holder.name), .peer_urls = std::move(holder.peer_urls)});
+  }
+  cluster::SurveyPeers(
+      &context_.network, context_.handle, self_, holders, kHelloDeadline,
+      [this, join](const std::vector<cluster::PeerStatus>& seen) { Admit(*join, seen); });
+}
+
+void MembershipLeader::Admit(PendingJoin& join, const std::vector<cluster::PeerStatus>& holders) {
+  if (!Leads()) return join.caller.Answer(NotLeading());
+  const cluster::JoinRequest& request = join.request;
+  cluster::JoinFacts facts{.cluster_version = machine_.cluster_version(),
+                           .token_hash = self_.token_hash,
+                           .counted = CountSource() != nullptr,
+                           .desired = leadership_->reconciler.desired(),
+                           .activities = leadership_->reconciler.activities(),
+                           .answering = {},
+                           .fresh_id = context_.runtime.Random(),
+                           .discovers = context_.config.discovery.has_value()};
+  for (const cluster::PeerStatus& holder : holders) {
+    if (holder.node_status.ok()) facts.answering.insert(holder.node_status->node_uuid);
+  }
+  const raft::Members members = machine_.members();
+  cluster::JoinDecision decision =
+      cluster::DecideAdmission(context_.config.reconciler, members, request, facts);
+  cluster::JoinAnswer answer{.kind = decision.kind, .reason = decision.reason};
+  const absl::Duration now = context_.runtime.Uptime();
+  if (decision.kind == cluster::JoinAnswer::Kind::kGranted) {
+    answer.cluster_id = replica_.cluster_id();
+    answer.member_id = decision.member_id;
+    answer.members = members;
+  } else if (decision.kind == cluster::JoinAnswer::Kind::kRefused &&
+             refusal_log_limit_.Allow(now)) {
+    context_.Info(fmt::format("refused a process that asked to join: name={} reason={}",
+                              QuoteForLog(request.name), QuoteForLog(decision.reason)));
+  }
+  if (!decision.change) return join.caller.Answer(Encode(answer));
+  context_.Info(fmt::format("admitting a new disk: member={:x} name={} uuid={} version={}",
+                            decision.member_id, QuoteForLog(request.name),
+                            QuoteForLog(request.node_uuid), QuoteForLog(request.version)));
+  replica_.ChangeMembers(
+      *std::move(decision.change), std::max(join.until - now, absl::ZeroDuration()),
+      [answer = std::move(answer), caller = std::move(join.caller)](MembersResult result) mutable {
+        if (result.error != ReplicaError::kNone)
+          return caller.Answer(RetryJoin(DescribeFailure(result)));
+        if (!result.members.IsMember(answer.member_id)) {
+          return caller.Answer(RetryJoin("the new member was removed again"));
+        }
+        answer.members = std::move(result.members);
+        caller.Answer(Encode(answer));
+      });
+}
+
+// Leaving and restarting.
+
+void MembershipLeader::OnLeave(const MemberRequest& request, PeerCaller caller) {
+  const raft::Members members = machine_.members();
+  const MemberId id = request.member_id();
+  if (members.IsRemoved(id)) return caller.Answer(MemberAnswer(true));
+  if (!Leads()) return caller.Answer(NotLeading());
+  const std::optional<MemberRecord> record = RecordOf(members, id);
+  if (!record || record->node_uuid != request.node_uuid()) {
+    return caller.Answer(MemberAnswer(false, "no member has this disk"));
+  }
+  leadership_->reconciler.RequestLeave(context_.runtime.Uptime(), id);
+  ReadCount();
+  caller.Answer(MemberAnswer(false, leadership_->reconciler.WhyNotRemoved(id)));
+}
+
+void MembershipLeader::OnPermit(const MemberRequest& request, absl::Duration deadline,
+                                PeerCaller caller) {
+  Tick();  // Updates which members are active.
+  if (!Leads()) return caller.Answer(NotLeading());
+  const StopPermit wanted{.member = request.member_id(),
+                          .boot_epoch = request.boot_epoch(),
+                          .unknown_reason = request.unknown_reason()};
+  const auto [verdict, why_not] = leadership_->permits.DecidePermit(AsHeld(wanted), PermitFacts());
+  if (verdict != cluster::Permits::Verdict::kRecord) {
+    return caller.Answer(MemberAnswer(verdict == cluster::Permits::Verdict::kGranted, why_not));
+  }
+  caller.Otherwise(OutcomeUnknown());
+  replica_.Propose(
+      StopPermitCommand(wanted, false), deadline,
+      [caller = std::move(caller)](ProposalResult result) mutable {
+        if (result.error != ReplicaError::kNone)
+          return caller.Answer(Unavailable(Describe(result.error)));
+        caller.Answer(MemberAnswer(result.reply.status.ok(), Message(result.reply.status)));
+      });
+}
+
+cluster::Permits::Facts MembershipLeader::PermitFacts() const {
+  return {.now = context_.runtime.Uptime(),
+          .members = machine_.members(),
+          .activities = leadership_->reconciler.activities(),
+          .held = HeldIn(machine_)};
+}
+
+void MembershipLeader::RevokeOverduePermit() {
+  const std::optional<cluster::HeldPermit> overdue = leadership_->permits.Overdue(PermitFacts());
+  if (!overdue || std::exchange(revoking_, true)) return;
+  context_.Info(fmt::format("revoking the permit to stop: member={:x}", overdue->member));
+  const StopPermit permit{.member = overdue->member, .boot_epoch = overdue->boot_epoch};
+  replica_.Propose(StopPermitCommand(permit, true), kLeaderDeadline,
+                   OnLoop(context_.handle, [this](const ProposalResult&) { revoking_ = false; }));
+}
+
+// What the leader does by itself.
+
+void MembershipLeader::Tick() {
+  const ReplicaStatus status = replica_.Status();
+  if (status.core.role != raft::Role::kLeader || !status.core.established)
+    return leadership_.reset();
+  const absl::Duration now = context_.runtime.Uptime();
+  if (!leadership_ || leadership_->term != status.core.term) {
+    leadership_.emplace(Leadership{.term = status.core.term,
+                                   .reconciler = cluster::Reconciler(context_.config.reconciler),
+                                   .acknowledged_at = now});
+  }
+  Reconcile(status);
+  if (now - leadership_->count_read_at >= context_.config.desired_poll_interval ||
+      leadership_->reconciler.WantsCount()) {
+    ReadCount();
+  }
+  RevokeOverduePermit();
+  if (now - leadership_->acknowledged_at >= context_.config.acknowledged_interval) {
+    leadership_->acknowledged_at = now;
+    RecordAcknowledged(status);
+  }
+}
+
+void MembershipLeader::Reconcile(const ReplicaStatus& status) {
+  const raft::CoreStatus& core = status.core;
+  const std::optional<cluster::HeldPermit> held = HeldIn(machine_);
+  cluster::Reconciler::Output output =
+      leadership_->reconciler.Tick({.now = context_.runtime.Uptime(),
+                                    .self = replica_.id(),
+                                    .members = core.members,
+                                    .settled = core.members_committed && !core.members.IsJoint() &&
+                                               core.successor == 0 && !changing_,
+                                    .commit = status.commit,
+                                    .followers = status.followers,
+                                    .permitted = held ? held->member : 0});
+  for (const std::string& message : output.messages) {
+    if (std::ranges::count(leadership_->logged, message) == 0) context_.Info(message);
+  }
+  leadership_->logged = std::move(output.messages);
+  if (output.change) Change(*std::move(output.change), output.description);
+  if (output.hand_over == 0 || std::exchange(transferring_, true)) return;
+  context_.Info(fmt::format("transferring leadership before this member is removed: to={:x}",
+                            output.hand_over));
+  replica_.TransferLeadership(
+      output.hand_over, kLeaderDeadline,
+      OnLoop(context_.handle, [this](ReplicaError) { transferring_ = false; }));
+}
+
+void MembershipLeader::Change(raft::MemberChange change, const std::string& description) {
+  changing_ = true;
+  context_.Info(description);
+  const auto done = [this, description](const MembersResult& result) {
+    changing_ = false;
+    if (result.error == ReplicaError::kNone) return;
+    context_.Info(fmt::format("membership change failed and will be retried: {}: {}", description,
+                              DescribeFailure(result)));
+  };
+  replica_.ChangeMembers(std::move(change), kLeaderDeadline, OnLoop(context_.handle, done));
+}
+
+cluster::DesiredSource* MembershipLeader::CountSource() const {
+  return context_.config.count_decides ? context_.config.desired : nullptr;
+}
+
+void MembershipLeader::ReadCount() {
+  if (CountSource() == nullptr || std::exchange(reading_count_, true)) return;
+  // The count is as old as the request, so it must not confirm requests to leave that came later.
+  const absl::Duration asked = context_.runtime.Uptime();
+  leadership_->count_read_at = asked;
+  CountSource()->Read(OnLoop(context_.handle, [this, asked](const cluster::DesiredCount& desired) {
+    reading_count_ = false;
+    if (leadership_) leadership_->reconciler.CountRead(asked, desired);
+  }));
+}
+
+void MembershipLeader::RecordAcknowledged(const ReplicaStatus& status) {
+  const auto news = cluster::NewAcknowledged({.self = replica_.id(),
+                                              .members = status.core.members,
+                                              .commit = status.commit,
+                                              .stable = status.stable_index,
+                                              .followers = status.followers,
+                                              .recorded = machine_.maintenance().acknowledged});
+  // No retry: if the entry is lost, the next call proposes it again.
+  if (news) replica_.Propose(AcknowledgedCommand(*news), kLeaderDeadline, [](ProposalResult) {});
+}
+
+}  // namespace kv

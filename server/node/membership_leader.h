@@ -1,0 +1,88 @@
+// MembershipLeader is the leader's side of membership. It admits disks, changes the members, grants
+// permits to stop, and records what the members have acknowledged. The decisions are those of
+// server/cluster: admission.h, reconciler.h, permits.h and acknowledged.h.
+//
+// Every member has one, on the node's loop. On a follower it only forwards requests to the leader.
+#pragma once
+
+#include <memory>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <utility>
+#include <vector>
+
+#include "base/log_limit.h"
+#include "proto/internal/peer.pb.h"
+#include "server/cluster/admission.h"
+#include "server/cluster/peer_survey.h"
+#include "server/cluster/permits.h"
+#include "server/cluster/reconciler.h"
+#include "server/node/context.h"
+#include "server/replica/serve_on_loop.h"
+
+namespace kv {
+
+class MembershipLeader {
+ public:
+  // `self` is sent with each Hello.
+  MembershipLeader(NodeContext& context, Replica& replica, KvMachine& machine,
+                   cluster::NodeStatus self)
+      : context_(context), replica_(replica), machine_(machine), self_(std::move(self)) {}
+
+  void Start();  // Serves the calls of server/cluster/join.h from now on.
+  void Tick();   // Call it about once a second.
+  // Makes a call to the leader, which may be this member.
+  void Ask(const char* method, std::string request, absl::Duration deadline, PeerCaller caller);
+
+ private:
+  using MemberRequest = kvd::internal::MemberRequest;
+  struct PendingJoin {
+    cluster::JoinRequest request;
+    absl::Duration until;
+    PeerCaller caller;
+  };
+  // What this member knows as the leader of one term.
+  struct Leadership {
+    Term term = 0;
+    cluster::Reconciler reconciler;
+    absl::Duration acknowledged_at;  // Of the last RecordAcknowledged.
+    cluster::Permits permits{};
+    absl::Duration count_read_at = -absl::InfiniteDuration();
+    std::vector<std::string> logged{};  // The reconciler's messages of the last tick.
+  };
+
+  void Serve(std::string_view method, const std::string& bytes, absl::Duration deadline,
+             PeerCaller caller);
+  bool Leads() const;  // Whether this member is the leader, and `leadership_` is of its term.
+
+  // A request to join passes through these three, in this order.
+  void OnJoin(const std::string& bytes, absl::Duration deadline, PeerCaller caller);
+  void GreetHolders(const std::shared_ptr<PendingJoin>& join);
+  void Admit(PendingJoin& join, const std::vector<cluster::PeerStatus>& holders);
+
+  void OnLeave(const MemberRequest& request, PeerCaller caller);
+  void OnPermit(const MemberRequest& request, absl::Duration deadline, PeerCaller caller);
+  cluster::Permits::Facts PermitFacts() const;
+  void RevokeOverduePermit();
+
+  void Reconcile(const ReplicaStatus& status);
+  void Change(raft::MemberChange change, const std::string& description);
+  cluster::DesiredSource* CountSource() const;  // Null: no desired count decides.
+  void ReadCount();
+  void RecordAcknowledged(const ReplicaStatus& status);
+
+  NodeContext& context_;
+  Replica& replica_;
+  KvMachine& machine_;
+  const cluster::NodeStatus self_;
+  std::optional<Leadership> leadership_;
+  // Each is true while such a request is outstanding, which may be of an earlier term.
+  bool changing_ = false;
+  bool transferring_ = false;
+  bool revoking_ = false;
+  bool reading_count_ = false;
+  LogLimit refusal_log_limit_;
+};
+
+}  // namespace kv

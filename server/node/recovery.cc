@@ -1,0 +1,169 @@
+#include "server/node/recovery.h"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <iterator>
+
+#include "base/status.h"
+#include "server/replica/recovery.h"
+
+namespace kv {
+namespace {
+
+constexpr absl::Duration kSurveyPause = absl::Seconds(1);
+// The others are asked several times, because they may be starting at the same moment.
+constexpr int kLossSurveys = 5;
+
+}  // namespace
+
+void ForcedRecovery::Start() {
+  if (absl::Status read = ReadMembers(); !read.ok()) return std::move(done_)(std::move(read));
+  context_.Warn(fmt::format(
+      "--force-new-cluster: checking that the other members are lost before this member "
+      "continues alone: cluster={:x} member={:x}",
+      self_.cluster_id, self_.member_id));
+  Survey();
+}
+
+absl::Status ForcedRecovery::ReadMembers() {
+  ASSIGN_OR_RETURN(const MemberData data, disk_.Open(std::nullopt));
+  if (data.stored.entries.empty() && data.stored.base == cluster::kFoundingPosition) {
+    return MakeStatus(
+        absl::StatusCode::kFailedPrecondition,
+        "--force-new-cluster: this member never received any data of cluster {:x}, so the new "
+        "cluster would be empty. Next: remove the flag; use a member with data, or restore a "
+        "backup",
+        self_.cluster_id);
+  }
+  facts_ = {.cluster_id = self_.cluster_id,
+            .self = self_.member_id,
+            .members = NewestMembers(data.stored),
+            .others = {}};
+  return absl::OkStatus();
+}
+
+// Nothing is decided while the marker cannot be read.
+void ForcedRecovery::Survey() {
+  context_.Report(self_.state,
+                  {fmt::format("to be sure that cluster {:x} is lost", self_.cluster_id)});
+  const auto on_marker = [this](const absl::StatusOr<cluster::Marker>& marker) {
+    if (marker.ok()) {
+      facts_.marker = *marker;
+      return Decide();
+    }
+    context_.Report(self_.state,
+                    {fmt::format("the marker cannot be read: {}", Message(marker.status()))});
+    context_.After(kSurveyPause, [this] { Survey(); });
+  };
+  cluster::SurveyPeers(&context_.network, context_.handle, self_,
+                       cluster::OthersOf(facts_.members, facts_.self), cluster::kSurveyTimeout,
+                       [this, on_marker](std::vector<cluster::PeerStatus> seen) {
+                         facts_.others = std::move(seen);
+                         if (context_.config.marker == nullptr) return Decide();
+                         context_.config.marker->Read(OnLoop(context_.handle, on_marker));
+                       });
+}
+
+void ForcedRecovery::Decide() {
+  if (!context_.active) return;
+  const cluster::ForceDecision decision = cluster::DecideForceNewCluster(facts_);
+  switch (decision.kind) {
+    case cluster::ForceDecision::Kind::kRefused:
+      return std::move(done_)(
+          MakeStatus(absl::StatusCode::kFailedPrecondition, "{}", decision.reason));
+    case cluster::ForceDecision::Kind::kOver:
+      context_.Warn(decision.reason);
+      return std::move(done_)(absl::OkStatus());
+    case cluster::ForceDecision::Kind::kForce:
+      if (++surveys_ == kLossSurveys) return std::move(done_)(CreateCluster());
+      return context_.After(kSurveyPause, [this] { Survey(); });
+  }
+}
+
+// The whole log is applied to the backup: entries that only this member still has may have been
+// acknowledged.
+absl::StatusOr<RestoreOrder> ForcedRecovery::BackUpOwnData() {
+  ASSIGN_OR_RETURN(const MemberData data, disk_.Open(std::nullopt));
+  std::vector<EntryPtr> rest;
+  std::ranges::copy_if(
+      data.stored.entries, std::back_inserter(rest),
+      [&data](const EntryPtr& entry) { return entry->index > data.stored.applied; });
+  ASSIGN_OR_RETURN(const std::string path, BeginRestore(context_.env, context_.config.data_dir));
+  ASSIGN_OR_RETURN(const KvMachine::Copied copied, data.machine->CopyWith(rest, path));
+  RETURN_IF_ERROR(VerifySnapshot(context_.env, path).status());
+  return RestoreOrder{.cluster_id = self_.cluster_id,
+                      .revision = copied.head.revision,
+                      .bump = kRevisionBump,
+                      .mark_compacted = true};
+}
+
+// The other members are lost, so no agreement is possible. Until the identity is written nothing
+// has changed. After that, the next start continues the restore.
+absl::Status ForcedRecovery::CreateCluster() {
+  ASSIGN_OR_RETURN(const RestoreOrder order, BackUpOwnData());
+  RETURN_IF_ERROR(FinishRestore(context_.env, context_.config.data_dir, order));
+  const auto draw = [this] { return std::max<uint64_t>(context_.runtime.Random(), 1); };
+  cluster::Identity identity;
+  identity.state = cluster::State::kMember;
+  identity.node_uuid = disk_.identity().node_uuid;
+  identity.boot_epoch = self_.boot_epoch;
+  identity.cluster_id = draw();
+  identity.member_id = draw();
+  identity.name = self_.name;
+  identity.supersedes = self_.cluster_id;
+  identity.record = {.cluster_id = identity.cluster_id,
+                     .attempt = 1,
+                     .token_hash = self_.token_hash,
+                     .founders = {{.name = identity.name,
+                                   .node_uuid = identity.node_uuid,
+                                   .member_id = identity.member_id,
+                                   .peer_urls = self_.peer_urls,
+                                   .client_urls = self_.client_urls}}};
+  RETURN_IF_ERROR(disk_.Write(identity));
+  context_.Info(
+      fmt::format("creating a new cluster from a backup: cluster={:x} member={:x} backup_of={:x} "
+                  "revision={} bump={} mark_compacted={}",
+                  identity.cluster_id, identity.member_id, order.cluster_id, order.revision,
+                  order.bump, order.mark_compacted));
+  return absl::OkStatus();
+}
+
+// Reads the number and the names of the processes that could be other members.
+void SoleVoterCheck::Start() {
+  const auto read_names = [this](const std::optional<cluster::DesiredCount>& desired) {
+    cluster::ReadNames(
+        context_.config.names,
+        OnLoop(context_.handle, [this,
+                                 desired](const absl::StatusOr<std::vector<std::string>>& names) {
+          Survey(cluster::FindOthers(*context_.config.discovery, self_.name, desired, names));
+        }));
+  };
+  if (context_.config.desired == nullptr) return read_names(std::nullopt);
+  context_.config.desired->Read(OnLoop(context_.handle, read_names));
+}
+
+void SoleVoterCheck::Survey(const cluster::Others& others) {
+  cluster::SurveyPeers(
+      &context_.network, context_.handle, self_, others.listed, cluster::kSurveyTimeout,
+      [this, others](const std::vector<cluster::PeerStatus>& seen) { Decide(others, seen); });
+}
+
+void SoleVoterCheck::Decide(const cluster::Others& others,
+                            const std::vector<cluster::PeerStatus>& seen) {
+  if (!context_.active) return;
+  const absl::Duration now = context_.runtime.Uptime();
+  const cluster::LoneDecision decision =
+      cluster::DecideMayLeadAlone(voter_, others, seen, now - begun_);
+  if (decision.kind == cluster::LoneDecision::Kind::kStale)
+    return disk_.EndAsStale(decision.reason);
+  if (decision.kind == cluster::LoneDecision::Kind::kLeads) return std::move(done_)();
+  if (log_limit_.Allow(now)) {
+    context_.Info(
+        fmt::format("this member does not become leader yet; waiting {}", decision.reason));
+  }
+  context_.Report(self_.state, {decision.reason});
+  context_.After(kSurveyPause, [this] { Start(); });
+}
+
+}  // namespace kv

@@ -1,0 +1,71 @@
+// What a node does about lost and old disks before it runs as a member. Both classes ask the other
+// processes once a second until a pure function of server/cluster decides. They call `done` once,
+// unless the node stops first.
+#pragma once
+
+#include <utility>
+#include <vector>
+
+#include "absl/functional/any_invocable.h"
+#include "absl/status/status.h"
+#include "base/log_limit.h"
+#include "server/cluster/force.h"
+#include "server/cluster/lone_voter.h"
+#include "server/node/data_directory.h"
+
+namespace kv {
+
+// --force-new-cluster: confirms that the other members are lost, and then makes this disk the only
+// founder of a new cluster with the same keys (server/cluster/force.h).
+class ForcedRecovery {
+ public:
+  // OK: the start goes on with the disk's identity, which may be a new one.
+  using Done = absl::AnyInvocable<void(absl::Status) &&>;
+  // `self` is sent with each Hello.
+  ForcedRecovery(NodeContext& context, DataDirectory& disk, cluster::NodeStatus self, Done done)
+      : context_(context), disk_(disk), self_(std::move(self)), done_(std::move(done)) {}
+  void Start();
+
+ private:
+  absl::Status ReadMembers();
+  void Survey();
+  void Decide();
+  absl::StatusOr<RestoreOrder> BackUpOwnData();
+  absl::Status CreateCluster();
+
+  NodeContext& context_;
+  DataDirectory& disk_;
+  const cluster::NodeStatus self_;
+  Done done_;
+  cluster::ForceFacts facts_;
+  int surveys_ = 0;  // So many have shown that the cluster is lost.
+};
+
+// Under discovery: confirms that the disk of a cluster's only voter is no old copy
+// (server/cluster/lone_voter.h). If it is one, the process ends and `done` is not called.
+class SoleVoterCheck {
+ public:
+  using Done = absl::AnyInvocable<void() &&>;
+  SoleVoterCheck(NodeContext& context, DataDirectory& disk, cluster::NodeStatus self,
+                 cluster::LoneVoter voter, Done done)
+      : context_(context),
+        disk_(disk),
+        self_(std::move(self)),
+        voter_(std::move(voter)),
+        done_(std::move(done)) {}
+  void Start();
+
+ private:
+  void Survey(const cluster::Others& others);
+  void Decide(const cluster::Others& others, const std::vector<cluster::PeerStatus>& seen);
+
+  NodeContext& context_;
+  DataDirectory& disk_;
+  const cluster::NodeStatus self_;
+  const cluster::LoneVoter voter_;
+  Done done_;
+  const absl::Duration begun_ = context_.runtime.Uptime();
+  LogLimit log_limit_;
+};
+
+}  // namespace kv

@@ -1,0 +1,144 @@
+#include "server/node/startup.h"
+
+#include <fmt/format.h>
+
+#include "base/status.h"
+#include "server/cluster/hello.h"
+#include "server/replica/recovery.h"
+
+namespace kv {
+namespace {
+
+constexpr absl::Duration kLockRetry = absl::Seconds(1);
+constexpr absl::Duration kOldDriverLasts = absl::Seconds(10);
+
+}  // namespace
+
+void Startup::Start() {
+  const absl::StatusOr<bool> locked = disk_.TryLock();
+  if (!locked.ok()) return done_(locked.status());
+  if (*locked) return LoadDisk();
+  if (lock_log_limit_.Allow(context_.runtime.Uptime())) {
+    context_.Warn(
+        fmt::format("another process uses the data directory; waiting until it ends: data-dir={}",
+                    context_.config.data_dir));
+  }
+  context_.After(kLockRetry, [this] { Start(); });
+}
+
+void Startup::LoadDisk() {
+  absl::Status status = disk_.Load();
+  if (status.ok()) status = OpenPorts();
+  if (!status.ok()) return done_(status);
+  const cluster::Identity& identity = disk_.identity();
+  const bool holds_data = identity.data_laid && (identity.state == cluster::State::kMember ||
+                                                 identity.state == cluster::State::kStale);
+  if (!holds_data || context_.config.force_new_cluster != identity.cluster_id)
+    return BecomeMember();
+  forced_recovery_.emplace(context_, disk_, node_status(), [this](const absl::Status& recovered) {
+    recovered.ok() ? BecomeMember() : done_(recovered);
+  });
+  forced_recovery_->Start();
+}
+
+absl::Status Startup::OpenPorts() {
+  if (std::exchange(ports_open_, true) || !context_.config.disk_taken) return absl::OkStatus();
+  return context_.config.disk_taken();
+}
+
+void Startup::BecomeMember() {
+  MakeBootstrap();
+  bootstrap_->Start([this](const absl::Status& status) {
+    if (!context_.active) return;
+    disk_.set_identity(bootstrap_->identity());
+    status.ok() ? OpenData() : done_(status);
+  });
+}
+
+void Startup::MakeBootstrap() {
+  cluster::BootstrapDriver::Parts parts{
+      .runtime = &context_.runtime,
+      .network = &context_.network,
+      .loop = context_.loop.get(),
+      .env = context_.env,
+      .identity_path = disk_.Path("identity"),
+      .desired = context_.config.desired,
+      .names = context_.config.names,
+      .marker = context_.config.marker,
+      .log = std::bind_front(&NodeContext::Info, &context_),
+      .warn = std::bind_front(&NodeContext::Warn, &context_),
+      .add_running_status = add_running_status_,
+      // BeginAnew replaces the driver, which is on the stack now.
+      .begin_anew = [this] { context_.loop->Post([this] { BeginAnew(); }); },
+      .report = std::bind_front(&NodeContext::Report, &context_)};
+  bootstrap_ = std::make_unique<cluster::BootstrapDriver>(std::move(parts), MakeBootstrapOptions(),
+                                                          disk_.identity());
+}
+
+cluster::BootstrapOptions Startup::MakeBootstrapOptions() const {
+  const NodeConfig& config = context_.config;
+  cluster::BootstrapOptions options{.name = config.name,
+                                    .list = config.initial_cluster,
+                                    .discovery = config.discovery,
+                                    .peer_urls = disk_.peer_urls(),
+                                    .client_urls = config.client_urls,
+                                    .token_hash = cluster::HashToken(config.initial_cluster_token),
+                                    .config_hash = {},
+                                    .version = config.version,
+                                    .machine_version = config.machine_version,
+                                    .cluster_exists = config.initial_cluster_exists,
+                                    .backup = disk_.backup()};
+  if (options.discovery) options.discovery->has_marker = config.marker != nullptr;
+  if (!config.discovery) {
+    options.config_hash =
+        cluster::HashConfiguration(config.initial_cluster_token, config.initial_cluster);
+  }
+  return options;
+}
+
+void Startup::BeginAnew() {
+  if (!context_.active) return;
+  if (const absl::Status blank = disk_.MakeBlank(); !blank.ok()) return done_(blank);
+  context_.Info(fmt::format("this disk starts again as a new, blank disk: uuid={}",
+                            disk_.identity().node_uuid));
+  bootstrap_->Close();
+  // Its next tick is already posted, for a second from now at most, and uses it.
+  context_.loop->PostAfter(kOldDriverLasts, [old = std::move(bootstrap_)] {});
+  BecomeMember();
+}
+
+void Startup::OpenData() {
+  const cluster::Identity& identity = disk_.identity();
+  const bool may_be_old = context_.config.discovery && identity.data_laid;
+  absl::StatusOr<MemberData> data = disk_.Open(bootstrap_->joined());
+  if (!data.ok() || !may_be_old) return done_(std::move(data));
+  const raft::StoredState& stored = data->stored;
+  const cluster::LoneVoter voter{
+      .cluster_id = identity.cluster_id,
+      .members = NewestMembers(stored),
+      .last_index = stored.entries.empty() ? stored.base.index : stored.entries.back()->index};
+  if (!voter.members.IsSoleVoter(identity.member_id)) return done_(std::move(data));
+  sole_voter_check_.emplace(context_, disk_, node_status(), voter,
+                            [this, data = std::move(data)]() mutable { done_(std::move(data)); });
+  sole_voter_check_->Start();
+}
+
+void Startup::Halt(std::string reason) {
+  if (const absl::Status opened = OpenPorts(); !opened.ok())
+    return context_.config.fatal(Message(opened));
+  if (bootstrap_) return bootstrap_->Halt(std::move(reason));
+  MakeBootstrap();
+  bootstrap_->Halt(std::move(reason));
+  bootstrap_->Start([](const absl::Status&) {});
+}
+
+void Startup::Close() {
+  if (bootstrap_) bootstrap_->Close();
+}
+
+cluster::NodeStatus Startup::node_status() const {
+  return bootstrap_ ? bootstrap_->node_status()
+                    : cluster::StatusOf(MakeBootstrapOptions(), disk_.identity());
+}
+
+}  // namespace kv

@@ -15,7 +15,7 @@
 #include "absl/status/status.h"
 #include "absl/time/time.h"
 #include "base/entry.h"
-#include "server/kv/lease_keeper.h"
+#include "server/kv/lease_manager.h"
 #include "server/replica/replica.h"
 #include "server/rpc/rpc_metrics.h"
 #include "server/watch/watch_hub.h"

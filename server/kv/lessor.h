@@ -10,7 +10,7 @@
 // If a clock is worse than that, a lease that is not renewed ends early by the rest of the
 // difference. Leases that are renewed in time, and the data, do not depend on clocks.
 //
-// Times are those of Runtime::Uptime. Not thread-safe; LeaseKeeper owns it.
+// Times are those of Runtime::Uptime. Not thread-safe; LeaseManager owns it.
 #pragma once
 
 #include <cstddef>

@@ -16,7 +16,7 @@
 #include "server/cluster/bootstrap.h"
 #include "server/cluster/slots.h"
 #include "server/kv/kv_machine.h"
-#include "server/kv/lease_keeper.h"
+#include "server/kv/lease_manager.h"
 #include "server/replica/replica.h"
 #include "server/runtime/loop_handle.h"
 #include "server/runtime/runtime.h"

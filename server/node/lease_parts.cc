@@ -5,15 +5,15 @@
 
 namespace kv {
 
-LeaseKeeper::Parts LeaseParts(Runtime& runtime, const std::unique_ptr<KvMachine>& machine,
-                              const std::unique_ptr<Replica>& replica) {
-  LeaseKeeper::Parts parts;
+LeaseManager::Parts LeaseParts(Runtime& runtime, const std::unique_ptr<KvMachine>& machine,
+                               const std::unique_ptr<Replica>& replica) {
+  LeaseManager::Parts parts;
   parts.runtime = &runtime;
   parts.leases = [&machine] { return machine->Leases(); };
   parts.find_lease = [&machine](int64_t id) { return machine->FindLease(id); };
   parts.leadership = [&replica] {
     const bool leads = replica->leading();
-    return LeaseKeeper::Leadership{.leads = leads, .term = replica->term()};
+    return LeaseManager::Leadership{.leads = leads, .term = replica->term()};
   };
   parts.propose = [&replica](std::string command, absl::Duration deadline, auto done) {
     replica->Propose(std::move(command), deadline, std::move(done));

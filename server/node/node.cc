@@ -55,11 +55,11 @@ void Node::Start(absl::AnyInvocable<void(absl::Status) &&> started) {
 void Node::Run(MemberData data) {
   const cluster::NodeStatus self = startup_.node_status();  // Without what changes as it runs.
   machine_ = std::move(data.machine);
-  // Before the replica starts, because replica and machine call the lease keeper from then on.
-  LeaseKeeper::Parts leases = LeaseParts(context_.runtime, machine_, replica_);
+  // Before the replica starts, because replica and machine call the lease manager from then on.
+  LeaseManager::Parts leases = LeaseParts(context_.runtime, machine_, replica_);
   leases.election_timeout = context_.config.tick * context_.config.raft.election_ticks;
   leases.metrics = context_.config.lease_metrics;
-  leases_ = std::make_unique<LeaseKeeper>(std::move(leases));
+  leases_ = std::make_unique<LeaseManager>(std::move(leases));
   MakeReplica(std::move(data));
   // Other members forward calls that only the leader's lessor can answer.
   const auto serve_lease = [this](const std::string& request, absl::Duration deadline,

@@ -64,7 +64,7 @@ class Node {
   // Once started.
   Replica& replica() { return *replica_; }
   KvMachine& machine() { return *machine_; }
-  LeaseKeeper& leases() { return *leases_; }
+  LeaseManager& leases() { return *leases_; }
   const cluster::Identity& identity() const { return disk_.identity(); }
 
   // At any time, from any thread.
@@ -91,9 +91,9 @@ class Node {
   absl::AnyInvocable<void(absl::Status) &&> started_;
   bool halted_ = false;
   std::unique_ptr<KvMachine> machine_;
-  // Machine and replica call the lease keeper, which uses both. So it is closed before they are
+  // Machine and replica call the lease manager, which uses both. So it is closed before they are
   // destroyed, and destroyed after the replica.
-  std::unique_ptr<LeaseKeeper> leases_;
+  std::unique_ptr<LeaseManager> leases_;
   std::unique_ptr<Replica> replica_;
   std::unique_ptr<StateCheck> state_check_;
   std::unique_ptr<Membership> membership_;

@@ -41,7 +41,7 @@ class ServiceContext {
   Replica& replica() const { return *parts_.replica; }
   KvMachine& machine() const { return *parts_.machine; }
   Metrics& metrics() const { return *parts_.metrics; }
-  LeaseKeeper& leases() const { return *parts_.leases; }
+  LeaseManager& leases() const { return *parts_.leases; }
   ReadScheduler& reads() const { return *reads_; }
   WaitingCalls& waiting() { return waiting_; }
   const auth::Sources& sources() const { return parts_.sources; }

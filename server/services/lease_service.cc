@@ -13,7 +13,7 @@
 #include "base/status.h"
 #include "server/http/client_memory.h"
 #include "server/kv/kv_machine.h"
-#include "server/kv/lease_keeper.h"
+#include "server/kv/lease_manager.h"
 #include "server/rpc/errors.h"
 #include "server/services/answers.h"
 #include "server/services/authenticator.h"

@@ -1,7 +1,7 @@
 // The service etcdserverpb.Lease.
 //
 // Grant and revoke are commands of the log. Only the leader knows the remaining TTL of a lease;
-// LeaseKeeper asks it.
+// LeaseManager asks it.
 #pragma once
 
 #include <atomic>

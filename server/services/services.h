@@ -28,7 +28,7 @@
 
 namespace kv {
 class KvMachine;
-class LeaseKeeper;
+class LeaseManager;
 }  // namespace kv
 
 namespace kv::auth {
@@ -83,7 +83,7 @@ class Services {
     KvMachine* machine = nullptr;
     Metrics* metrics = nullptr;
     Probes* probes = nullptr;  // Open while the services run. May be null.
-    LeaseKeeper* leases = nullptr;
+    LeaseManager* leases = nullptr;
     AdminHandlers admin = {};
     // Null unless Options::auth asks for them.
     const auth::JwtKeys* jwt = nullptr;

@@ -108,10 +108,10 @@ LoneMember::LoneMember(Options options, Cluster cluster)
   parts.on_leader_change = [this](MemberId) { leases_->OnLeadership(); };
   ReplicaOptions replica;
   replica.tick = absl::Milliseconds(20);
-  LeaseKeeper::Parts leases = LeaseParts(runtime_, machine_, replica_);
+  LeaseManager::Parts leases = LeaseParts(runtime_, machine_, replica_);
   leases.election_timeout = options_.election_timeout;
   leases.metrics = metrics_.ForLeases();
-  leases_ = std::make_unique<LeaseKeeper>(std::move(leases));
+  leases_ = std::make_unique<LeaseManager>(std::move(leases));
   replica.data_dir = directory_.path();
   replica_ = std::make_unique<Replica>(LocalIdentity{.cluster_id = kClusterId,
                                                      .member_id = kId,

@@ -11,7 +11,7 @@
 #include "proto/etcd/rpc.grpc.pb.h"
 #include "server/admin/metrics.h"
 #include "server/kv/kv_machine.h"
-#include "server/kv/lease_keeper.h"
+#include "server/kv/lease_manager.h"
 #include "server/replica/network.h"
 #include "server/replica/replica.h"
 #include "server/runtime/thread_runtime.h"
@@ -57,7 +57,7 @@ class LoneMember {
   std::unique_ptr<Network> network_;
   std::unique_ptr<Executor> work_;
   std::unique_ptr<KvMachine> machine_;
-  std::unique_ptr<LeaseKeeper> leases_;
+  std::unique_ptr<LeaseManager> leases_;
   std::unique_ptr<Replica> replica_;
   std::unique_ptr<Services> services_;
   std::shared_ptr<grpc::Channel> channel_;

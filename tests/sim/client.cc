@@ -9,7 +9,7 @@
 #include "base/status.h"
 #include "proto/etcd/rpc.pb.h"
 #include "proto/internal/command.pb.h"
-#include "server/kv/lease_keeper.h"
+#include "server/kv/lease_manager.h"
 #include "server/kv/maintenance.h"
 #include "server/kv/txn.h"
 #include "server/services/validate.h"

@@ -1,4 +1,4 @@
-#include "server/kv/lease_keeper.h"
+#include "server/kv/lease_manager.h"
 
 #include <algorithm>
 #include <utility>
@@ -68,21 +68,21 @@ std::optional<LeaseAnswer> Decode(std::string_view bytes) {
 
 }  // namespace
 
-LeaseKeeper::LeaseKeeper(Parts parts)
+LeaseManager::LeaseManager(Parts parts)
     : parts_(std::move(parts)),
       lessor_(parts_.election_timeout),
       loop_(parts_.runtime->NewSequence("lease")) {
   handle_->Open(loop_.get());
 }
 
-LeaseKeeper::~LeaseKeeper() { Close(); }
+LeaseManager::~LeaseManager() { Close(); }
 
-void LeaseKeeper::Close() {
+void LeaseManager::Close() {
   handle_->Close();
   loop_->Stop();
 }
 
-void LeaseKeeper::OnLeases(std::vector<LeaseChange> changes) {
+void LeaseManager::OnLeases(std::vector<LeaseChange> changes) {
   for (const LeaseChange& change : changes) {
     const LeaseMetrics& metrics = parts_.metrics;
     if (change.kind == LeaseChange::Kind::kGranted && metrics.granted) {
@@ -99,21 +99,21 @@ void LeaseKeeper::OnLeases(std::vector<LeaseChange> changes) {
   });
 }
 
-void LeaseKeeper::OnLeadership() {
+void LeaseManager::OnLeadership() {
   handle_->Post([this] {
     loop_->AssertCurrent();
     CheckLeadership();
   });
 }
 
-bool LeaseKeeper::LeadsIn(uint64_t term) const {
+bool LeaseManager::LeadsIn(uint64_t term) const {
   const Leadership leadership = parts_.leadership();
   return leadership.leads && leadership.term == term;
 }
 
 // A new leader does this even without leases. Otherwise the first lease that it grants would count
 // as one of an earlier leader, and live an election timeout too long.
-void LeaseKeeper::CheckLeadership() {
+void LeaseManager::CheckLeadership() {
   const Leadership leadership = parts_.leadership();
   if (!leadership.leads) return StopLeading();
   // Start to listen before the leases are loaded, so that no change in between is missed.
@@ -132,7 +132,7 @@ void LeaseKeeper::CheckLeadership() {
                  }));
 }
 
-void LeaseKeeper::OnEstablished(uint64_t term, ReadResult result) {
+void LeaseManager::OnEstablished(uint64_t term, ReadResult result) {
   if (term != term_) return;
   if (result.error != ReplicaError::kNone || !LeadsIn(term)) {
     StopLeading();
@@ -143,14 +143,14 @@ void LeaseKeeper::OnEstablished(uint64_t term, ReadResult result) {
   ScheduleTick();
 }
 
-void LeaseKeeper::StopLeading() {
+void LeaseManager::StopLeading() {
   listening_.store(false);
   lessor_.Clear();
   established_ = false;
   term_ = 0;
 }
 
-void LeaseKeeper::OnChanges(const std::vector<LeaseChange>& changes) {
+void LeaseManager::OnChanges(const std::vector<LeaseChange>& changes) {
   if (!established_) return CheckLeadership();
   for (const LeaseChange& change : changes) {
     switch (change.kind) {
@@ -171,7 +171,7 @@ void LeaseKeeper::OnChanges(const std::vector<LeaseChange>& changes) {
   ScheduleTick();
 }
 
-void LeaseKeeper::ScheduleTick() {
+void LeaseManager::ScheduleTick() {
   if (tick_scheduled_) return;
   tick_scheduled_ = true;
   loop_->PostAfter(kTickInterval, [this] {
@@ -181,7 +181,7 @@ void LeaseKeeper::ScheduleTick() {
   });
 }
 
-void LeaseKeeper::Tick() {
+void LeaseManager::Tick() {
   CheckLeadership();
   if (term_ == 0) {
     // The leadership could not be confirmed yet. Try again.
@@ -194,7 +194,7 @@ void LeaseKeeper::Tick() {
   if (!lessor_.empty()) ScheduleTick();
 }
 
-void LeaseKeeper::Expire() {
+void LeaseManager::Expire() {
   while (established_ && expiring_ < kExpiriesInFlight) {
     std::vector<Lease> leases = lessor_.TakeExpired(Now(), kLeasesPerExpiry);
     if (leases.empty()) return;
@@ -209,8 +209,8 @@ void LeaseKeeper::Expire() {
   }
 }
 
-void LeaseKeeper::OnExpired(uint64_t term, const std::vector<Lease>& leases,
-                            const ProposalResult& result) {
+void LeaseManager::OnExpired(uint64_t term, const std::vector<Lease>& leases,
+                             const ProposalResult& result) {
   --expiring_;
   if (term != term_ || !established_) return;
   if (result.error == ReplicaError::kNone && result.reply.status.ok()) {
@@ -229,14 +229,14 @@ void LeaseKeeper::OnExpired(uint64_t term, const std::vector<Lease>& leases,
   ExpireAgain(leases);
 }
 
-void LeaseKeeper::ExpireAgain(const std::vector<Lease>& leases) {
+void LeaseManager::ExpireAgain(const std::vector<Lease>& leases) {
   lessor_.Retry(leases, Now());
   ScheduleTick();
 }
 
 // Proposes one command at a time. A failed one needs no retry: the next one follows at its regular
 // time.
-void LeaseKeeper::Checkpoint() {
+void LeaseManager::Checkpoint() {
   if (checkpointing_) return;
   const std::vector<Lease> due = lessor_.TakeCheckpoints(Now(), kLeasesPerCheckpoint);
   if (due.empty()) return;
@@ -248,15 +248,15 @@ void LeaseKeeper::Checkpoint() {
                  }));
 }
 
-void LeaseKeeper::Renew(int64_t id, absl::Duration deadline, Done done) {
+void LeaseManager::Renew(int64_t id, absl::Duration deadline, Done done) {
   Begin(RequestKind::kRenew, id, deadline, /*forwarded=*/false, std::move(done));
 }
 
-void LeaseKeeper::TimeLeft(int64_t id, absl::Duration deadline, Done done) {
+void LeaseManager::TimeLeft(int64_t id, absl::Duration deadline, Done done) {
   Begin(RequestKind::kTimeLeft, id, deadline, /*forwarded=*/false, std::move(done));
 }
 
-void LeaseKeeper::Serve(std::string_view request, absl::Duration deadline, Parts::Answered done) {
+void LeaseManager::Serve(std::string_view request, absl::Duration deadline, Parts::Answered done) {
   kvd::internal::LeaseCall call;
   if (!ParseFromPeer(request, call)) {
     std::move(done)(MakeStatus(absl::StatusCode::kUnavailable, "malformed request about a lease"));
@@ -269,8 +269,8 @@ void LeaseKeeper::Serve(std::string_view request, absl::Duration deadline, Parts
         [done = std::move(done)](LeaseAnswer answer) mutable { std::move(done)(Encode(answer)); });
 }
 
-void LeaseKeeper::Begin(RequestKind kind, int64_t id, absl::Duration deadline, bool forwarded,
-                        Done done) {
+void LeaseManager::Begin(RequestKind kind, int64_t id, absl::Duration deadline, bool forwarded,
+                         Done done) {
   Request request{
       .kind = kind,
       .id = id,
@@ -283,7 +283,7 @@ void LeaseKeeper::Begin(RequestKind kind, int64_t id, absl::Duration deadline, b
   });
 }
 
-void LeaseKeeper::Handle(Request request) {
+void LeaseManager::Handle(Request request) {
   const absl::Duration left = request.deadline - Now();
   const Leadership leadership = parts_.leadership();
   if (left <= absl::ZeroDuration() || (!leadership.leads && request.forwarded)) {
@@ -299,7 +299,7 @@ void LeaseKeeper::Handle(Request request) {
                  }));
 }
 
-void LeaseKeeper::OnConfirmed(Request request, ReadResult result, uint64_t term) {
+void LeaseManager::OnConfirmed(Request request, ReadResult result, uint64_t term) {
   if (result.error != ReplicaError::kNone) return request.caller.Answer({.error = result.error});
   if (!LeadsIn(term)) return RetryLater(std::move(request));
   if (!parts_.find_lease(request.id)) return request.caller.Answer({});
@@ -314,7 +314,7 @@ void LeaseKeeper::OnConfirmed(Request request, ReadResult result, uint64_t term)
   }
 }
 
-void LeaseKeeper::AnswerRenewal(Request request) {
+void LeaseManager::AnswerRenewal(Request request) {
   const std::optional<Lessor::Renewal> renewal = lessor_.Renew(request.id, Now());
   if (!renewal) return request.caller.Answer({});
   if (parts_.metrics.renewed) parts_.metrics.renewed();
@@ -341,14 +341,14 @@ void LeaseKeeper::AnswerRenewal(Request request) {
       });
 }
 
-void LeaseKeeper::RetryLater(Request request) {
+void LeaseManager::RetryLater(Request request) {
   loop_->PostAfter(kRetryInterval, [this, request = std::move(request)]() mutable {
     loop_->AssertCurrent();
     Handle(std::move(request));
   });
 }
 
-void LeaseKeeper::Forward(Request request) {
+void LeaseManager::Forward(Request request) {
   kvd::internal::LeaseCall call;
   call.set_ask(request.kind == RequestKind::kRenew ? kvd::internal::LeaseCall::RENEW
                                                    : kvd::internal::LeaseCall::TIME_LEFT);
@@ -363,7 +363,7 @@ void LeaseKeeper::Forward(Request request) {
 }
 
 // Requests are idempotent, so they are retried until the deadline.
-void LeaseKeeper::OnForwarded(Request request, absl::StatusOr<std::string> answer) {
+void LeaseManager::OnForwarded(Request request, absl::StatusOr<std::string> answer) {
   std::optional<LeaseAnswer> decoded;
   if (answer.ok()) decoded = Decode(*answer);
   const bool led = decoded && decoded->error != ReplicaError::kNoLeader &&
@@ -372,7 +372,7 @@ void LeaseKeeper::OnForwarded(Request request, absl::StatusOr<std::string> answe
   request.caller.Answer(*decoded);
 }
 
-void LeaseKeeper::InOrder(absl::AnyInvocable<void(std::vector<int64_t>) &&> done) {
+void LeaseManager::InOrder(absl::AnyInvocable<void(std::vector<int64_t>) &&> done) {
   handle_->Post([this, caller = Caller<std::vector<int64_t>>(std::move(done), {})]() mutable {
     loop_->AssertCurrent();
     std::vector<int64_t> ids;

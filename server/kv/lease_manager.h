@@ -1,6 +1,6 @@
-// Renews and expires leases. Every member has a LeaseKeeper, but only the leader's has work to do.
+// Renews and expires leases. Every member has a LeaseManager, but only the leader's has work to do.
 //
-// When this member becomes leader, the keeper first confirms the leadership. Then it starts the
+// When this member becomes leader, the manager first confirms the leadership. Then it starts the
 // deadlines of all leases in its Lessor, and proposes commands that delete expired leases. It
 // answers clients' requests on the leader, and forwards them to the leader elsewhere.
 //
@@ -46,7 +46,7 @@ struct LeaseMetrics {
 
 inline constexpr char kLeaseCall[] = "lease";
 
-class LeaseKeeper {
+class LeaseManager {
  public:
   using Done = absl::AnyInvocable<void(LeaseAnswer) &&>;
   // Whether this member leads, and in which term.
@@ -73,16 +73,16 @@ class LeaseKeeper {
     LeaseMetrics metrics;
   };
 
-  explicit LeaseKeeper(Parts parts);
-  ~LeaseKeeper();
-  LeaseKeeper(const LeaseKeeper&) = delete;
-  LeaseKeeper& operator=(const LeaseKeeper&) = delete;
-  // Answers all waiting requests. Afterwards the keeper does not use its Parts any more.
+  explicit LeaseManager(Parts parts);
+  ~LeaseManager();
+  LeaseManager(const LeaseManager&) = delete;
+  LeaseManager& operator=(const LeaseManager&) = delete;
+  // Answers all waiting requests. Afterwards the manager does not use its Parts any more.
   void Close();
 
   // Called by the state machine on the apply loop.
   void OnLeases(std::vector<LeaseChange> changes);
-  // Makes the keeper check whether this member leads. The replica calls it when that changes.
+  // Makes the manager check whether this member leads. The replica calls it when that changes.
   void OnLeadership();
 
   // Renews the lease for its full TTL, which is returned as `seconds`. First confirms that this

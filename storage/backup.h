@@ -84,7 +84,7 @@ struct Backup {
 enum class SumCheck { kYes, kNo };
 
 // Reads and verifies the backup file `path`: first its SHA-256, then the header and the checksum of
-// every file in it. If `target` is given, also extracts the files there as a sealed, durable
+// every file in it. If `target` is given, also extracts the files there as a complete, durable
 // snapshot; that directory must not exist yet. An error says what is wrong with the file and what
 // to do.
 absl::StatusOr<Backup> ReadBackup(rocksdb::Env* env, const std::string& path, SumCheck check,

@@ -233,8 +233,8 @@ std::vector<std::string> Batch::Attached(int64_t lease, size_t max, std::string_
   return keys;
 }
 
-void Batch::SetNote(std::string_view name, std::string value) {
-  notes_.insert_or_assign(std::string(name), std::move(value));
+void Batch::SetMetadata(std::string_view name, std::string value) {
+  metadata_.insert_or_assign(std::string(name), std::move(value));
 }
 
 void Batch::Finish() {
@@ -345,7 +345,7 @@ Batch::Rows Batch::EncodeRows() const {
     const KeyRecord& record = *change.record;
     if (record.apart) put(ValueKey(record.mod, record.sub), record.value);
   }
-  for (const auto& [name, value] : notes_) writes.Put(NoteKey(name), value);
+  for (const auto& [name, value] : metadata_) writes.Put(MetadataKey(name), value);
   return rows;
 }
 

@@ -42,7 +42,7 @@ struct Deletions {
 }  // namespace
 
 absl::StatusOr<bool> Mvcc::CompactStep(size_t rows_max) {
-  const MutexLock turn(cleaning_mutex_);
+  const MutexLock cleaning(cleaning_mutex_);
   Compaction compaction;
   std::shared_ptr<const DatabaseView> data;
   Revision compacted = -1;
@@ -84,7 +84,7 @@ absl::StatusOr<bool> Mvcc::CompactStep(size_t rows_max) {
   }
   RETURN_IF_ERROR(history->status());
   if (!history->Valid()) compaction.finished = compaction.target;
-  step.writes.Put(NoteKey("compaction"), EncodeCompaction(compaction));
+  step.writes.Put(MetadataKey("compaction"), EncodeCompaction(compaction));
 
   const MutexLock lock(write_mutex_);
   const uint64_t row_bytes = row_bytes_ - step.freed;

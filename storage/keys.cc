@@ -7,7 +7,7 @@ constexpr char kCurrentTable = 'k';
 constexpr char kMilestoneTable = 'v';
 constexpr char kHistoryTable = 'h';
 constexpr char kValueTable = 'w';
-constexpr char kNoteTable = 'm';
+constexpr char kMetadataTable = 'm';
 constexpr char kBucketTable = 'n';
 constexpr char kLeaseTable = 'l';
 constexpr char kAttachedTable = 'a';
@@ -109,8 +109,8 @@ std::string HistoryKey(Revision revision, uint32_t sub) {
   return out;
 }
 
-std::string NoteKey(std::string_view name) {
-  std::string out = TablePrefix(kNoteTable, name.size());
+std::string MetadataKey(std::string_view name) {
+  std::string out = TablePrefix(kMetadataTable, name.size());
   out.append(name);
   return out;
 }

@@ -8,7 +8,7 @@
 //     l <lease>          a lease
 //     a <lease> <key>    a live key that is attached to a lease
 //     u r                users, roles (reserved)
-//     m <name>           notes: applied position, members, compaction, format
+//     m <name>           metadata: applied position, members, compaction, format
 //     n <key>            number of live keys in the bucket that begins here; see counts.h
 //
 // Format: storage/README.md, "State machine tables".
@@ -50,7 +50,7 @@ std::string MilestoneKey(std::string_view key, Revision revision);
 std::string HistoryKey(Revision revision, uint32_t sub);
 inline constexpr size_t kValueKeyBytes = 13;  // Also the size of a history key.
 std::string ValueKey(Revision revision, uint32_t sub);
-std::string NoteKey(std::string_view name);
+std::string MetadataKey(std::string_view name);
 std::string BucketKey(std::string_view first);
 std::string LeaseKey(int64_t lease);
 std::string AttachedKey(int64_t lease, std::string_view key);

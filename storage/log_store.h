@@ -1,4 +1,4 @@
-// The durable Raft log: hard state, entries, and two notes for recovery.
+// The durable Raft log: hard state, entries, and two positions for recovery.
 //
 // Not thread-safe: construct it and call Load before the loops start, then use it on the log loop
 // only. After an error of Commit the caller must end the process, because a failed sync leaves the

@@ -12,9 +12,9 @@ namespace kv {
 namespace {
 
 constexpr char kStateKind[] = "kvd state";
-constexpr std::string_view kFormatNote = "format";
-constexpr std::string_view kCompactionNote = "compaction";
-constexpr std::string_view kSizeNote = "size";
+constexpr std::string_view kFormatRow = "format";
+constexpr std::string_view kCompactionRow = "compaction";
+constexpr std::string_view kSizeRow = "size";
 
 // After a crash, opening replays the history since the counts were last persisted. This limits its
 // length. A larger limit applies if persisting the counts would write many rows.
@@ -71,7 +71,7 @@ absl::StatusOr<Head> DecodeHead(std::string_view bytes) {
 }
 
 absl::StatusOr<Head> ReadHead(const DatabaseView& data) {
-  ASSIGN_OR_RETURN(const std::optional<std::string> head, data.Get(NoteKey(kHeadNote)));
+  ASSIGN_OR_RETURN(const std::optional<std::string> head, data.Get(MetadataKey(kHeadRow)));
   if (!head) return DamagedStateError("does not contain its applied position");
   return DecodeHead(*head);
 }
@@ -92,26 +92,26 @@ absl::StatusOr<Mvcc::Compaction> Mvcc::DecodeCompaction(std::string_view bytes) 
   compaction.target = static_cast<Revision>(reader.U64());
   compaction.next.revision = static_cast<Revision>(reader.U64());
   compaction.next.sub = reader.U32();
-  if (!reader.AtEnd()) return DamagedStateError("has a malformed compaction note");
+  if (!reader.AtEnd()) return DamagedStateError("has a malformed compaction row");
   return compaction;
 }
 
 void Mvcc::PutSize(uint64_t row_bytes, WriteSet& writes) {
   std::string size;
   PutU64(size, row_bytes);
-  writes.Put(NoteKey(kSizeNote), size);
+  writes.Put(MetadataKey(kSizeRow), size);
 }
 
 absl::Status Mvcc::Create(Database& database, Position applied,
-                          const std::map<std::string, std::string, std::less<>>& notes) {
+                          const std::map<std::string, std::string, std::less<>>& metadata) {
   WriteSet writes;
-  writes.Put(NoteKey(kFormatNote), EncodeRecord({.kind = kStateKind}));
+  writes.Put(MetadataKey(kFormatRow), EncodeRecord({.kind = kStateKind}));
   PutSize(0, writes);
   Head head;
   head.applied = applied;
-  writes.Put(NoteKey(kHeadNote), EncodeHead(head));
-  writes.Put(NoteKey(kCompactionNote), EncodeCompaction({}));
-  for (const auto& [name, value] : notes) writes.Put(NoteKey(name), value);
+  writes.Put(MetadataKey(kHeadRow), EncodeHead(head));
+  writes.Put(MetadataKey(kCompactionRow), EncodeCompaction({}));
+  for (const auto& [name, value] : metadata) writes.Put(MetadataKey(name), value);
   RETURN_IF_ERROR(database.Write(writes, Sync::kNo));
   return database.Flush();
 }
@@ -120,18 +120,19 @@ absl::StatusOr<std::shared_ptr<Mvcc>> Mvcc::Open(std::shared_ptr<Database> datab
                                                  const MvccOptions& options) {
   Found found;
   found.data = database->View();
-  ASSIGN_OR_RETURN(const std::optional<std::string> format, found.data->Get(NoteKey(kFormatNote)));
+  ASSIGN_OR_RETURN(const std::optional<std::string> format,
+                   found.data->Get(MetadataKey(kFormatRow)));
   if (!format) return DamagedStateError("is empty, or kvd did not write it");
   RETURN_IF_ERROR(DecodeRecord(*format, kStateKind, "the state database").status());
   ASSIGN_OR_RETURN(found.head, ReadHead(*found.data));
   ASSIGN_OR_RETURN(const std::optional<std::string> compaction,
-                   found.data->Get(NoteKey(kCompactionNote)));
+                   found.data->Get(MetadataKey(kCompactionRow)));
   if (!compaction) return DamagedStateError("does not contain its compacted position");
   ASSIGN_OR_RETURN(found.compaction, DecodeCompaction(*compaction));
   ASSIGN_OR_RETURN(const bool loaded, LoadCounts(found));
   if (!loaded) RETURN_IF_ERROR(RebuildCounts(found));
   RETURN_IF_ERROR(LoadLeases(found));
-  ASSIGN_OR_RETURN(const std::optional<std::string> size, found.data->Get(NoteKey(kSizeNote)));
+  ASSIGN_OR_RETURN(const std::optional<std::string> size, found.data->Get(MetadataKey(kSizeRow)));
   if (!size) return DamagedStateError("does not contain its size");
   found.row_bytes = ByteReader(*size).U64();
 
@@ -161,9 +162,9 @@ Mvcc::~Mvcc() = default;
 // The persisted key counts may be older than the head, if the database flushed by itself before a
 // crash. The history between the two tells how each revision changed the counts.
 absl::StatusOr<bool> Mvcc::LoadCounts(Found& found) {
-  ASSIGN_OR_RETURN(const std::optional<std::string> note, found.data->Get(NoteKey(kCountsNote)));
-  if (!note) return false;
-  ByteReader reader(*note);
+  ASSIGN_OR_RETURN(const std::optional<std::string> row, found.data->Get(MetadataKey(kCountsRow)));
+  if (!row) return false;
+  ByteReader reader(*row);
   const auto revision = static_cast<Revision>(reader.U64());
   if (!reader.AtEnd() || revision > found.head.revision || revision < found.head.compacted) {
     return false;
@@ -304,7 +305,7 @@ absl::StatusOr<Mvcc::Current> Mvcc::GetCurrent(std::string_view key) const {
 
 absl::StatusOr<Head> Mvcc::DurableHead() const {
   ASSIGN_OR_RETURN(const std::optional<std::string> head,
-                   database_->GetPersisted(NoteKey(kHeadNote)));
+                   database_->GetPersisted(MetadataKey(kHeadRow)));
   if (!head) return DamagedStateError("has no durable head");
   return DecodeHead(*head);
 }
@@ -321,12 +322,12 @@ absl::Status Mvcc::Commit(Batch batch, Position applied, uint64_t digest) {
   auto [writes, grown, replaced] = batch.EncodeRows();
   bool with_head = true;
   if (MUTANT("mvcc.head_written_late")) with_head = applied.index % 2 == 0;
-  if (with_head) writes.Put(NoteKey(kHeadNote), EncodeHead(batch.head_));
+  if (with_head) writes.Put(MetadataKey(kHeadRow), EncodeHead(batch.head_));
 
   const MutexLock lock(write_mutex_);
   if (MUTANT("mvcc.head_written_apart")) {
     WriteSet early;
-    early.Put(NoteKey(kHeadNote), EncodeHead(batch.head_));
+    early.Put(MetadataKey(kHeadRow), EncodeHead(batch.head_));
     RETURN_IF_ERROR(database_->Write(early, Sync::kNo));
   }
   const uint64_t row_bytes = row_bytes_ + static_cast<uint64_t>(grown);
@@ -412,7 +413,7 @@ absl::Status Mvcc::PersistCounts() {
     counts_.Persist(writes);
     std::string revision;
     PutU64(revision, static_cast<uint64_t>(head_.revision));
-    writes.Put(NoteKey(kCountsNote), std::move(revision));
+    writes.Put(MetadataKey(kCountsRow), std::move(revision));
   }
   return database_->Write(writes, Sync::kNo);
 }

@@ -50,10 +50,10 @@ struct Head {
 
   friend bool operator==(const Head&, const Head&) = default;
 };
-// Notes (keys.h) that code outside Mvcc must know: the head, and the revision that the persisted
-// key counts belong to.
-inline constexpr std::string_view kHeadNote = "head";
-inline constexpr std::string_view kCountsNote = "counts";
+// Metadata rows (keys.h) that code outside Mvcc must know: the head, and the revision that the
+// persisted key counts belong to.
+inline constexpr std::string_view kHeadRow = "head";
+inline constexpr std::string_view kCountsRow = "counts";
 std::string EncodeHead(const Head& head);
 absl::StatusOr<Head> DecodeHead(std::string_view bytes);
 absl::StatusOr<Head> ReadHead(const DatabaseView& data);
@@ -164,8 +164,9 @@ class View {
   absl::StatusOr<std::optional<std::string>> FindAttached(int64_t lease,
                                                           std::string_view from) const;
 
-  // The note that a command left under this name (Batch::SetNote), when the view was made.
-  absl::StatusOr<std::optional<std::string>> Note(std::string_view name) const;
+  // The metadata row that a command wrote under this name (Batch::SetMetadata), when the view was
+  // made.
+  absl::StatusOr<std::optional<std::string>> GetMetadata(std::string_view name) const;
 
   // The changes from revision `first` to the view's revision. Stops after whole revisions as soon
   // as they have `events_max` events or `bytes_max` bytes; the last revision may go beyond the
@@ -253,7 +254,7 @@ class Batch {
   std::vector<std::string> Attached(int64_t lease, size_t max, std::string_view from = {}) const;
 
   void SetCompacted(Revision revision) { head_.compacted = revision; }
-  void SetNote(std::string_view name, std::string value);
+  void SetMetadata(std::string_view name, std::string value);
   // Ends the current command. If it changed a key, it gets one revision.
   void Finish();
 
@@ -290,7 +291,7 @@ class Batch {
   uint64_t* rows_left_ = nullptr;
   PendingKeys pending_;
   std::vector<Change> changes_;
-  std::map<std::string, std::string, std::less<>> notes_;
+  std::map<std::string, std::string, std::less<>> metadata_;
   std::map<int64_t, std::optional<Lease>> leases_;  // Changed in this batch; nothing: erased.
   size_t lease_count_ = 0;
   // Keys that this batch attached to a lease. Later commands may have detached them again.
@@ -306,16 +307,16 @@ class Mvcc : public std::enable_shared_from_this<Mvcc> {
  public:
   // Initializes an empty database with an empty map at position `applied`. Durable when it returns.
   static absl::Status Create(Database& database, Position applied,
-                             const std::map<std::string, std::string, std::less<>>& notes);
+                             const std::map<std::string, std::string, std::less<>>& metadata);
   // Makes the state of one cluster the initial state of another one, whose log begins at `applied`.
-  // Keys and leases stay, `notes` replace the old ones, and the revision grows by `bump`. With
+  // Keys and leases stay, `metadata` replaces the old rows, and the revision grows by `bump`. With
   // `mark_compacted`, all older revisions read as compacted. Durable when it returns. After an
   // error or a crash the database is unusable.
   struct NewCluster {
     Position applied;
     uint64_t bump = 0;
     bool mark_compacted = false;
-    std::map<std::string, std::string, std::less<>> notes;
+    std::map<std::string, std::string, std::less<>> metadata;
   };
   static absl::Status ConvertForNewCluster(Database& database, const NewCluster& cluster);
   // Opens the map in `database`. Refuses a database that Create or Commit did not write, and a

@@ -45,17 +45,17 @@ absl::Status Mvcc::ConvertForNewCluster(Database& database, const NewCluster& cl
   if (cluster.mark_compacted) head.compacted = head.revision;
 
   WriteSet writes;
-  writes.Put(NoteKey(kHeadNote), EncodeHead(head));
-  for (const auto& [name, value] : cluster.notes) writes.Put(NoteKey(name), value);
+  writes.Put(MetadataKey(kHeadRow), EncodeHead(head));
+  for (const auto& [name, value] : cluster.metadata) writes.Put(MetadataKey(name), value);
   // The key counts belong to the last revision, whose number has changed. If they were older,
   // opening the state would rebuild them.
-  ASSIGN_OR_RETURN(const std::optional<std::string> counts, data->Get(NoteKey(kCountsNote)));
+  ASSIGN_OR_RETURN(const std::optional<std::string> counts, data->Get(MetadataKey(kCountsRow)));
   std::string last;
   PutU64(last, static_cast<uint64_t>(before));
   if (counts == last) {
     std::string now;
     PutU64(now, static_cast<uint64_t>(head.revision));
-    writes.Put(NoteKey(kCountsNote), now);
+    writes.Put(MetadataKey(kCountsRow), now);
   }
   RETURN_IF_ERROR(database.Write(writes, Sync::kNo));
   RETURN_IF_ERROR(RegrantLeases(database, *data, cluster.applied.index));

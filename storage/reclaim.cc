@@ -28,7 +28,7 @@ constexpr uint64_t kMovedBetweenMerges = uint64_t{512} << 20;
 }  // namespace
 
 absl::Status Mvcc::Reclaim(Space space) {
-  const MutexLock turn(cleaning_mutex_);
+  const MutexLock cleaning(cleaning_mutex_);
   const uint64_t data = data_bytes();
   const uint64_t files = SizeOnDisk();
   // A member refuses writes when its files take half of the disk. Its data may take two fifths of

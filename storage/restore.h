@@ -1,7 +1,7 @@
 // A backup that waits in the data directory for the member's first start.
 //
 //   <data>/restore/ORDER       options of the restore (a record)
-//   <data>/restore/snapshot/   the sealed snapshot
+//   <data>/restore/snapshot/   the snapshot, with its manifest
 //   <data>/initial-cluster     the --initial-cluster of the restore, if it had one; plain text
 //
 // `kvctl snapshot restore` prepares the directory under the name restore.part and then renames it,
@@ -57,7 +57,7 @@ absl::StatusOr<Backup> AddRestore(rocksdb::Env* env, const std::string& path, Su
                                   const std::string& data_dir, RestoreOrder order);
 
 // Prepare a restore from another source. BeginRestore returns the path at which the caller must put
-// a sealed, durable snapshot. FinishRestore then activates the restore.
+// a complete, durable snapshot. FinishRestore then activates the restore.
 absl::StatusOr<std::string> BeginRestore(rocksdb::Env* env, const std::string& data_dir);
 absl::Status FinishRestore(rocksdb::Env* env, const std::string& data_dir,
                            const RestoreOrder& order);

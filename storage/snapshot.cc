@@ -103,8 +103,8 @@ absl::StatusOr<SnapshotManifest> DecodeManifest(std::string_view bytes) {
   return manifest;
 }
 
-absl::StatusOr<Snapshot> SealSnapshot(rocksdb::Env* env, const std::string& path, Position position,
-                                      std::string members) {
+absl::StatusOr<Snapshot> WriteManifest(rocksdb::Env* env, const std::string& path,
+                                       Position position, std::string members) {
   Snapshot snapshot{.path = path, .manifest = {}};
   snapshot.manifest.position = position;
   snapshot.manifest.members = std::move(members);

@@ -47,8 +47,8 @@ absl::StatusOr<SnapshotManifest> DecodeManifest(std::string_view bytes);
 
 // Completes the snapshot in the directory `path`: reads every file once, syncs everything and
 // writes `path`/MANIFEST.kvd.
-absl::StatusOr<Snapshot> SealSnapshot(rocksdb::Env* env, const std::string& path, Position position,
-                                      std::string members);
+absl::StatusOr<Snapshot> WriteManifest(rocksdb::Env* env, const std::string& path,
+                                       Position position, std::string members);
 // Reads the manifest in `path` and verifies the size and checksum of every file. If a file is
 // missing, damaged or not in the manifest, the error says which one.
 absl::StatusOr<Snapshot> VerifySnapshot(rocksdb::Env* env, const std::string& path);

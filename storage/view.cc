@@ -160,8 +160,8 @@ absl::StatusOr<KeyRecordPtr> View::Get(std::string_view key) const {
   return record;
 }
 
-absl::StatusOr<std::optional<std::string>> View::Note(std::string_view name) const {
-  return data_->Get(NoteKey(name));
+absl::StatusOr<std::optional<std::string>> View::GetMetadata(std::string_view name) const {
+  return data_->Get(MetadataKey(name));
 }
 
 Walk View::NewWalk(const KeyRange& range, Direction direction) const {

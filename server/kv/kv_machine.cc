@@ -20,11 +20,11 @@
 namespace kv {
 namespace {
 
-constexpr std::string_view kMembersNote = "members";
-constexpr std::string_view kClusterVersionNote = "cluster_version";
-constexpr std::string_view kMaintenanceNote = "maintenance";
-constexpr std::string_view kUsersNote = "users";
-constexpr std::string_view kTokensNote = "token-ends";
+constexpr std::string_view kMembersRow = "members";
+constexpr std::string_view kClusterVersionRow = "cluster_version";
+constexpr std::string_view kMaintenanceRow = "maintenance";
+constexpr std::string_view kUsersRow = "users";
+constexpr std::string_view kTokensRow = "token-ends";
 // History rows per compaction step. A step blocks commits for a few milliseconds.
 constexpr size_t kCompactionRows = 256;
 // Commands whose keys are prefetched together: few enough to stay in the processor's cache until
@@ -299,35 +299,36 @@ class KvMachine::Compactions : public std::enable_shared_from_this<Compactions> 
   std::vector<Waiter> waiters_ ABSL_GUARDED_BY(mutex_);
 };
 
-absl::StatusOr<KvMachine::Notes> KvMachine::ReadNotes(const View& view, uint32_t machine_version) {
-  Notes notes;
-  ASSIGN_OR_RETURN(const std::optional<std::string> members, view.Note(kMembersNote));
+absl::StatusOr<KvMachine::Metadata> KvMachine::ReadMetadata(const View& view,
+                                                            uint32_t machine_version) {
+  Metadata metadata;
+  ASSIGN_OR_RETURN(const std::optional<std::string> members, view.GetMetadata(kMembersRow));
   std::optional<raft::Members> decoded;
   if (members) decoded = raft::DecodeMembers(*members);
-  ASSIGN_OR_RETURN(const std::optional<std::string> state, view.Note(kMaintenanceNote));
+  ASSIGN_OR_RETURN(const std::optional<std::string> state, view.GetMetadata(kMaintenanceRow));
   std::optional<Maintenance> maintenance = DecodeMaintenance(state.value_or(""));
   if (!decoded || !maintenance) {
     return DamagedStateError("has no valid list of members");
   }
-  notes.members = *std::move(decoded);
-  notes.maintenance = *std::move(maintenance);
-  ASSIGN_OR_RETURN(const std::optional<std::string> version, view.Note(kClusterVersionNote));
-  if (version) notes.cluster_version = ByteReader(*version).U32();
-  if (notes.cluster_version > machine_version) {
+  metadata.members = *std::move(decoded);
+  metadata.maintenance = *std::move(maintenance);
+  ASSIGN_OR_RETURN(const std::optional<std::string> version, view.GetMetadata(kClusterVersionRow));
+  if (version) metadata.cluster_version = ByteReader(*version).U32();
+  if (metadata.cluster_version > machine_version) {
     return MakeStatus(
         absl::StatusCode::kFailedPrecondition,
         "the state needs machine version {}, but this kvd supports only {}; start the "
         "newer release that wrote it",
-        notes.cluster_version, machine_version);
+        metadata.cluster_version, machine_version);
   }
-  ASSIGN_OR_RETURN(const std::optional<std::string> users_note, view.Note(kUsersNote));
-  ASSIGN_OR_RETURN(const std::optional<std::string> tokens_note, view.Note(kTokensNote));
-  std::optional<Users> users = users_note ? DecodeUsers(*users_note) : Users();
-  std::optional<TokenEnds> token_ends = DecodeTokenEnds(tokens_note.value_or(""));
+  ASSIGN_OR_RETURN(const std::optional<std::string> users_row, view.GetMetadata(kUsersRow));
+  ASSIGN_OR_RETURN(const std::optional<std::string> tokens_row, view.GetMetadata(kTokensRow));
+  std::optional<Users> users = users_row ? DecodeUsers(*users_row) : Users();
+  std::optional<TokenEnds> token_ends = DecodeTokenEnds(tokens_row.value_or(""));
   if (!users || !token_ends) return DamagedStateError("has no valid list of users");
-  notes.users = std::make_shared<Users>(*std::move(users));
-  notes.token_ends = std::make_shared<TokenEnds>(*std::move(token_ends));
-  return notes;
+  metadata.users = std::make_shared<Users>(*std::move(users));
+  metadata.token_ends = std::make_shared<TokenEnds>(*std::move(token_ends));
+  return metadata;
 }
 
 absl::StatusOr<bool> KvMachine::Exists(const KvMachineOptions& options) {
@@ -339,8 +340,7 @@ absl::Status KvMachine::Create(const KvMachineOptions& options, Position at,
   StateDirectory directory = DirectoryOf(options);
   RETURN_IF_ERROR(CheckBlank(options, directory));
   ASSIGN_OR_RETURN(std::unique_ptr<Database> database, directory.Create());
-  RETURN_IF_ERROR(
-      Mvcc::Create(*database, at, {{std::string(kMembersNote), raft::Encode(members)}}));
+  RETURN_IF_ERROR(Mvcc::Create(*database, at, {{std::string(kMembersRow), raft::Encode(members)}}));
   database.reset();
   return directory.Switch();
 }
@@ -355,10 +355,10 @@ absl::Status KvMachine::CreateFromSnapshot(const KvMachineOptions& options, Posi
       *database, {.applied = at,
                   .bump = origin.revision_bump,
                   .mark_compacted = origin.mark_compacted,
-                  .notes = {{std::string(kMembersNote), raft::Encode(members)}}}));
+                  .metadata = {{std::string(kMembersRow), raft::Encode(members)}}}));
   ASSIGN_OR_RETURN(const std::shared_ptr<Mvcc> store,
                    Mvcc::Open(database, {.cache_bytes = options.record_cache_bytes}));
-  RETURN_IF_ERROR(ReadNotes(store->Latest(), options.machine_version).status());
+  RETURN_IF_ERROR(ReadMetadata(store->Latest(), options.machine_version).status());
   // Opening the store wrote to it. Make that durable before the switch.
   RETURN_IF_ERROR(store->Flush());
   return directory.Switch();
@@ -371,25 +371,25 @@ absl::StatusOr<std::unique_ptr<KvMachine>> KvMachine::Open(KvMachineOptions opti
   ASSIGN_OR_RETURN(std::shared_ptr<Mvcc> store,
                    Mvcc::Open(std::move(database), {.cache_bytes = options.record_cache_bytes,
                                                     .cache_hash = options.record_cache_hash}));
-  ASSIGN_OR_RETURN(Notes notes, ReadNotes(store->Latest(), options.machine_version));
-  return std::unique_ptr<KvMachine>(
-      new KvMachine(std::move(options), std::move(directory), std::move(store), std::move(notes)));
+  ASSIGN_OR_RETURN(Metadata metadata, ReadMetadata(store->Latest(), options.machine_version));
+  return std::unique_ptr<KvMachine>(new KvMachine(std::move(options), std::move(directory),
+                                                  std::move(store), std::move(metadata)));
 }
 
 KvMachine::KvMachine(KvMachineOptions options, StateDirectory directory,
-                     std::shared_ptr<Mvcc> store, Notes notes)
+                     std::shared_ptr<Mvcc> store, Metadata metadata)
     : options_(std::move(options)),
       compactions_(std::make_shared<Compactions>(options_.work, options_.on_background_error)),
       directory_(std::move(directory)),
-      pending_cluster_version_(notes.cluster_version),
-      pending_maintenance_(notes.maintenance),
-      pending_users_(notes.users),
+      pending_cluster_version_(metadata.cluster_version),
+      pending_maintenance_(metadata.maintenance),
+      pending_users_(metadata.users),
       store_(std::move(store)),
-      members_(std::move(notes.members)),
-      cluster_version_(notes.cluster_version),
-      maintenance_(std::move(notes.maintenance)),
-      users_(std::move(notes.users)),
-      token_ends_(std::move(notes.token_ends)) {
+      members_(std::move(metadata.members)),
+      cluster_version_(metadata.cluster_version),
+      maintenance_(std::move(metadata.maintenance)),
+      users_(std::move(metadata.users)),
+      token_ends_(std::move(metadata.token_ends)) {
   compactions_->Use(this->store());
 }
 
@@ -443,7 +443,7 @@ std::vector<Reply> KvMachine::Apply(std::span<const Committed> run) {
     } else if (entry.kind == EntryKind::kMembers) {
       members = raft::DecodeMembers(entry.data);
       KV_CHECK(members, fmt::format("entry {} has a malformed configuration", entry.index));
-      batch.SetNote(kMembersNote, entry.data);
+      batch.SetMetadata(kMembersRow, entry.data);
     } else {
       KV_CHECK(entry.kind == EntryKind::kEmpty,
                fmt::format("entry {} has a kind that this kvd does not know", entry.index));
@@ -551,16 +551,15 @@ Reply KvMachine::ExecuteUsers(Batch& batch, const CommandView& command) {
   auto users = std::make_shared<Users>(*pending_users_);
   if (absl::Status status = ChangeUsers(*users, command); !status.ok())
     return Refused(std::move(status));
-  std::string note = Encode(*users);
+  std::string row = Encode(*users);
   // The members' own commands add little, and must not fail.
-  if (command.user && note.size() > kUsersBytesMax &&
-      note.size() > Encode(*pending_users_).size()) {
+  if (command.user && row.size() > kUsersBytesMax && row.size() > Encode(*pending_users_).size()) {
     return Refused(MakeStatus(absl::StatusCode::kResourceExhausted,
                               "users and roles may take {} bytes together; delete some of them",
                               kUsersBytesMax));
   }
-  batch.AddCost(note.size());
-  batch.SetNote(kUsersNote, std::move(note));
+  batch.AddCost(row.size());
+  batch.SetMetadata(kUsersRow, std::move(row));
   {
     const MutexLock lock(mutex_);
     users_ = users;
@@ -576,7 +575,7 @@ Reply KvMachine::ExecuteTokens(Batch& batch, const CommandView& command) {
   auto ends = std::make_shared<TokenEnds>(*before);
   if (absl::Status status = ExtendTokens(*ends, command); !status.ok())
     return Refused(std::move(status));
-  batch.SetNote(kTokensNote, Encode(*ends));
+  batch.SetMetadata(kTokensRow, Encode(*ends));
   const MutexLock lock(mutex_);
   token_ends_ = std::move(ends);
   return {};
@@ -612,7 +611,7 @@ Reply KvMachine::ExecuteClusterVersion(Batch& batch, const CommandView& command)
     pending_cluster_version_ = request->version();
     std::string encoded;
     PutU32(encoded, request->version());
-    batch.SetNote(kClusterVersionNote, std::move(encoded));
+    batch.SetMetadata(kClusterVersionRow, std::move(encoded));
   }
   kvd::internal::ClusterVersion response;
   response.set_version(pending_cluster_version_);
@@ -629,7 +628,7 @@ Reply KvMachine::ExecuteMaintenance(Batch& batch, const CommandView& command,
   if (state != pending_maintenance_) {
     pending_maintenance_ = std::move(state);
     if (MUTANT("kv.alarm_not_kept")) return reply;
-    batch.SetNote(kMaintenanceNote, Encode(pending_maintenance_));
+    batch.SetMetadata(kMaintenanceRow, Encode(pending_maintenance_));
   }
   return reply;
 }
@@ -655,10 +654,10 @@ absl::StatusOr<Snapshot> KvMachine::Take(const std::string& path) {
 
 absl::StatusOr<KvMachine::Copied> KvMachine::Copy(const std::string& path) {
   ASSIGN_OR_RETURN(const View view, store()->Checkpoint(path));
-  ASSIGN_OR_RETURN(const Notes notes, ReadNotes(view, options_.machine_version));
-  Copied copied{.snapshot = {}, .head = view.head(), .cluster_version = notes.cluster_version};
-  ASSIGN_OR_RETURN(copied.snapshot, SealSnapshot(options_.env, path, copied.head.applied,
-                                                 raft::Encode(notes.members)));
+  ASSIGN_OR_RETURN(const Metadata metadata, ReadMetadata(view, options_.machine_version));
+  Copied copied{.snapshot = {}, .head = view.head(), .cluster_version = metadata.cluster_version};
+  ASSIGN_OR_RETURN(copied.snapshot, WriteManifest(options_.env, path, copied.head.applied,
+                                                  raft::Encode(metadata.members)));
   return copied;
 }
 
@@ -702,27 +701,27 @@ absl::Status KvMachine::Adopt(const Snapshot& snapshot) {
                       snapshot.manifest.position.index, snapshot.manifest.position.term,
                       applied.index, applied.term);
   }
-  ASSIGN_OR_RETURN(Notes notes, ReadNotes(next->Latest(), options_.machine_version));
+  ASSIGN_OR_RETURN(Metadata metadata, ReadMetadata(next->Latest(), options_.machine_version));
   // Opening the store wrote to it. Make that durable before the switch.
   RETURN_IF_ERROR(next->Flush());
   RETURN_IF_ERROR(directory_.Switch());
   compactions_->Use(next);
-  pending_cluster_version_ = notes.cluster_version;
-  Maintenance adopted = notes.maintenance;
+  pending_cluster_version_ = metadata.cluster_version;
+  Maintenance adopted = metadata.maintenance;
   if (MUTANT("kv.adopted_alarms_forgotten")) adopted = pending_maintenance_;
   pending_maintenance_ = std::move(adopted);
-  if (MUTANT("kv.adopted_members_forgotten")) notes.members = members();
-  if (MUTANT("rights.adopted_users_forgotten")) notes.users = pending_users_;
-  pending_users_ = notes.users;
+  if (MUTANT("kv.adopted_members_forgotten")) metadata.members = members();
+  if (MUTANT("rights.adopted_users_forgotten")) metadata.users = pending_users_;
+  pending_users_ = metadata.users;
   const Revision revision = next->head().revision;
   {
     const MutexLock lock(mutex_);
     store_.swap(next);
-    members_ = std::move(notes.members);
-    cluster_version_ = notes.cluster_version;
-    maintenance_ = std::move(notes.maintenance);
-    users_.swap(notes.users);
-    token_ends_.swap(notes.token_ends);
+    members_ = std::move(metadata.members);
+    cluster_version_ = metadata.cluster_version;
+    maintenance_ = std::move(metadata.maintenance);
+    users_.swap(metadata.users);
+    token_ends_.swap(metadata.token_ends);
   }
   NotifyListener({.before = 0, .after = revision, .events = {}});
   return absl::OkStatus();

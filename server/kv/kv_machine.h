@@ -167,7 +167,7 @@ class KvMachine : public Machine {
   class Compactions;
 
   // State besides keys and leases.
-  struct Notes {
+  struct Metadata {
     raft::Members members;
     uint32_t cluster_version = 1;
     Maintenance maintenance;
@@ -176,8 +176,8 @@ class KvMachine : public Machine {
   };
 
   KvMachine(KvMachineOptions options, StateDirectory directory, std::shared_ptr<Mvcc> store,
-            Notes notes);
-  static absl::StatusOr<Notes> ReadNotes(const View& view, uint32_t machine_version);
+            Metadata metadata);
+  static absl::StatusOr<Metadata> ReadMetadata(const View& view, uint32_t machine_version);
   std::shared_ptr<Mvcc> store() const;
   std::shared_ptr<ApplyListener> apply_listener() const;
   void NotifyListener(AppliedRevisions applied);

@@ -550,7 +550,7 @@ TEST_CASE("key counts that do not match the keys are rebuilt") {
     std::shared_ptr<Database> database = OpenDatabaseAt(path);
     WriteSet spoil;
     spoil.Put(BucketKey(Key(3)), std::string("\x05\0\0\0\0\0\0\0", 8));
-    if (drop_all) spoil.Delete(NoteKey("counts"));
+    if (drop_all) spoil.Delete(MetadataKey("counts"));
     REQUIRE(database->Write(spoil, Sync::kNo).ok());
     store = OpenMvcc(std::move(database));
     Dice dice(1);
@@ -664,7 +664,7 @@ TEST_CASE("a database of a newer format is refused") {
   CHECK(Mvcc::Open(database, {}).status().code() == absl::StatusCode::kDataLoss);
   REQUIRE(Mvcc::Create(*database, {.index = 1, .term = 1}, {}).ok());
   WriteSet newer;
-  newer.Put(NoteKey("format"),
+  newer.Put(MetadataKey("format"),
             EncodeRecord({.kind = "kvd state", .format = 3, .minimum_reader = 3}));
   REQUIRE(database->Write(newer, Sync::kNo).ok());
   const absl::Status refused = Mvcc::Open(database, {}).status();

@@ -617,7 +617,7 @@ Snapshot MakeSnapshot(const std::string& path, size_t bytes) {
   REQUIRE(WriteFileAtomically(env, path + "/big", std::string(bytes, 'b')).ok());
   REQUIRE(WriteFileAtomically(env, path + "/empty", "").ok());
   REQUIRE(WriteFileAtomically(env, path + "/small", "small").ok());
-  auto snapshot = SealSnapshot(env, path, {.index = 9, .term = 2}, "members");
+  auto snapshot = WriteManifest(env, path, {.index = 9, .term = 2}, "members");
   REQUIRE(snapshot.ok());
   return *snapshot;
 }

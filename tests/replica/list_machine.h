@@ -79,7 +79,7 @@ class ListMachine final : public Machine {
     for (const std::string& command : state.commands) PutBytes(bytes, command);
     made = WriteFileAtomically(env, path + "/commands", bytes);
     if (!made.ok()) return made;
-    return SealSnapshot(env, path, state.applied, raft::Encode(state.members));
+    return WriteManifest(env, path, state.applied, raft::Encode(state.members));
   }
   absl::Status Adopt(const Snapshot& snapshot) override {
     rocksdb::Env* env = rocksdb::Env::Default();

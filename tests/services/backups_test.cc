@@ -73,7 +73,7 @@ class Copies {
     RETURN_IF_ERROR(CreateDirectory(env, path));
     RETURN_IF_ERROR(WriteFileAtomically(env, path + "/000001.sst",
                                         std::string(5 * kSnapshotPieceBytes / 2, 'x')));
-    ASSIGN_OR_RETURN(Snapshot snapshot, SealSnapshot(env, path, {.index = 3, .term = 1}, ""));
+    ASSIGN_OR_RETURN(Snapshot snapshot, WriteManifest(env, path, {.index = 3, .term = 1}, ""));
     BackupHeader header{.manifest = snapshot.manifest};
     return std::make_unique<BackupSource>(env, std::move(snapshot), std::move(header));
   }

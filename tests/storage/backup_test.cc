@@ -18,7 +18,7 @@ namespace {
 
 constexpr uint64_t kClusterId = 0xc1;
 
-// A sealed snapshot of a small database in /snapshot.
+// A complete snapshot of a small database in /snapshot.
 Snapshot MakeState(FaultDisk& disk) {
   DatabaseOptions options;
   options.write_ahead_log = false;
@@ -31,9 +31,9 @@ Snapshot MakeState(FaultDisk& disk) {
   Must((*database)->Write(writes, Sync::kNo));
   Must((*database)->Flush());
   Must((*database)->Checkpoint("/snapshot").status());
-  auto sealed = SealSnapshot(disk.env(), "/snapshot", {.index = 7, .term = 3}, "members");
-  Must(sealed.status());
-  return *std::move(sealed);
+  auto snapshot = WriteManifest(disk.env(), "/snapshot", {.index = 7, .term = 3}, "members");
+  Must(snapshot.status());
+  return *std::move(snapshot);
 }
 
 std::string MakeBackup(FaultDisk& disk) {

@@ -21,7 +21,7 @@ std::unique_ptr<Database> OpenState(FaultDisk& disk, const std::string& path) {
   return *std::move(opened);
 }
 
-// A sealed snapshot of a small database in /outgoing/s.
+// A complete snapshot of a small database in /outgoing/s.
 Snapshot Make(FaultDisk& disk) {
   REQUIRE(CreateDirectory(disk.env(), "/outgoing").ok());
   const std::unique_ptr<Database> database = OpenState(disk, "/state-1");
@@ -30,28 +30,28 @@ Snapshot Make(FaultDisk& disk) {
   REQUIRE(database->Write(writes, Sync::kNo).ok());
   REQUIRE(database->Flush().ok());
   REQUIRE(database->Checkpoint("/outgoing/s").ok());
-  auto sealed = SealSnapshot(disk.env(), "/outgoing/s", {.index = 7, .term = 3}, "members");
-  INFO(Describe(sealed.status()));
-  REQUIRE(sealed.ok());
-  return *std::move(sealed);
+  auto snapshot = WriteManifest(disk.env(), "/outgoing/s", {.index = 7, .term = 3}, "members");
+  INFO(Describe(snapshot.status()));
+  REQUIRE(snapshot.ok());
+  return *std::move(snapshot);
 }
 
-TEST_CASE("a sealed snapshot verifies, also after a power loss") {
+TEST_CASE("a complete snapshot verifies, also after a power loss") {
   FaultDisk disk;
-  const Snapshot sealed = Make(disk);
-  CHECK(sealed.manifest.TotalBytes() > 0);
+  const Snapshot snapshot = Make(disk);
+  CHECK(snapshot.manifest.TotalBytes() > 0);
   FaultDisk after(disk.image().AfterPowerLoss(PowerLoss::kDropAll, 1));
   const auto verified = VerifySnapshot(after.env(), "/outgoing/s");
   INFO(Describe(verified.status()));
   REQUIRE(verified.ok());
   CHECK(verified->manifest.position == Position{.index = 7, .term = 3});
   CHECK(verified->manifest.members == "members");
-  CHECK(EncodeManifest(verified->manifest) == EncodeManifest(sealed.manifest));
+  CHECK(EncodeManifest(verified->manifest) == EncodeManifest(snapshot.manifest));
 }
 
 TEST_CASE("any flipped, missing or additional byte of a snapshot is found") {
   FaultDisk disk;
-  const Snapshot sealed = Make(disk);
+  const Snapshot snapshot = Make(disk);
   const DiskImage image = disk.image();
   for (const std::string& path : image.Files()) {
     if (!path.starts_with("/outgoing/s/")) continue;
@@ -81,10 +81,10 @@ TEST_CASE("a snapshot without a manifest is refused as incomplete") {
 TEST_CASE(
     "a placed snapshot is a database, and after any crash the old or the new place is complete") {
   FaultDisk disk;
-  const Snapshot sealed = Make(disk);
+  const Snapshot snapshot = Make(disk);
   DiskImage image = disk.image();
   const size_t begin = disk.operations();
-  REQUIRE(PlaceSnapshot(disk.env(), sealed, "/state-2").ok());
+  REQUIRE(PlaceSnapshot(disk.env(), snapshot, "/state-2").ok());
   CHECK_FALSE(disk.image().Find("/outgoing/s").has_value());
   const std::vector<DiskOperation> trace = disk.trace();
   for (size_t i = begin; i < trace.size(); ++i) {

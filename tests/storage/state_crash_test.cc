@@ -50,8 +50,8 @@ std::string Describe(const Content& content) {
 }
 
 // The workload: each batch writes some keys and its own number under "applied". From time to time
-// the state is flushed, copied to a sealed snapshot, or replaced by the newest snapshot, as after a
-// transfer from the leader.
+// the state is flushed, copied to a complete snapshot, or replaced by the newest snapshot, as after
+// a transfer from the leader.
 class StateWorkload {
  public:
   // After the step was acknowledged, the state has this generation and between `durable` and
@@ -61,7 +61,7 @@ class StateWorkload {
     uint64_t generation = 0;
     uint64_t durable = 0;
     uint64_t current = 0;
-    uint64_t snapshot = 0;  // Position of the sealed one; 0: none.
+    uint64_t snapshot = 0;  // Position of the complete one; 0: none.
   };
 
   StateWorkload(FaultDisk& disk, uint64_t seed) : disk_(disk), dice_(seed) {
@@ -130,8 +130,8 @@ class StateWorkload {
     RETURN_IF_ERROR(Flush());
     RETURN_IF_ERROR(database_->Checkpoint(path).status());
     Acknowledge();
-    RETURN_IF_ERROR(SealSnapshot(disk_.env(), path, {.index = now_.current, .term = 1},
-                                 fmt::format("members {}", now_.generation))
+    RETURN_IF_ERROR(WriteManifest(disk_.env(), path, {.index = now_.current, .term = 1},
+                                  fmt::format("members {}", now_.generation))
                         .status());
     if (now_.snapshot != 0) {
       const uint64_t old = std::exchange(now_.snapshot, 0);

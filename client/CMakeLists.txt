@@ -22,7 +22,7 @@ kv_module(kvctl SELDOM
     kvctl/load.cc kvctl/admin_port.cc kvctl/check_cluster.cc kvctl/check_command.cc kvctl/mirror_command.cc
     kvctl/import_command.cc kvctl/export_command.cc
     kvctl/user_commands.cc kvctl/utility_commands.cc
-  DEPS kv_client kv_command_line kv_storage fmt::fmt nlohmann_json::nlohmann_json PkgConfig::httplib Threads::Threads
+  DEPS kv_client kv_command_line kv_storage fmt::fmt nlohmann_json::nlohmann_json kv_http_client Threads::Threads
        resolv)
 target_compile_definitions(kv_kvctl PRIVATE KVD_VERSION="${PROJECT_VERSION}")
 

@@ -1,13 +1,15 @@
 #include "client/kvctl/admin_port.h"
 
 #include <fmt/format.h>
-#include <httplib.h>
 
+#include <algorithm>
 #include <cstdlib>
 #include <optional>
 #include <string_view>
+#include <utility>
 #include <vector>
 
+#include "base/http_client.h"
 #include "base/url.h"
 #include "client/kvctl/session.h"
 
@@ -15,23 +17,15 @@ namespace kv::kvctl {
 namespace {
 
 constexpr size_t kPageBytesMax = 16 << 20;
-constexpr int kTimeoutSeconds = 5;
 constexpr std::string_view kScheme = "http://";
 
 // `url` is http://HOST:PORT[/PATH].
 std::optional<std::string> Fetch(const std::string& url) {
-  const size_t slash = url.find('/', kScheme.size());
-  httplib::Client client(url.substr(0, slash));
-  client.set_connection_timeout(kTimeoutSeconds, 0);
-  client.set_read_timeout(kTimeoutSeconds, 0);
-  std::string page;
-  const auto answer = client.Get(slash == std::string::npos ? "/metrics" : url.substr(slash),
-                                 [&page](const char* data, size_t size) {
-                                   page.append(data, size);
-                                   return page.size() <= kPageBytesMax;
-                                 });
-  if (!answer || answer->status != 200) return std::nullopt;
-  return page;
+  const bool has_path = url.find('/', kScheme.size()) != std::string::npos;
+  auto response = HttpClient({.response_bytes_max = kPageBytesMax})
+                      .Send({.url = has_path ? url : url + "/metrics"});
+  if (!response.ok() || response->code != 200) return std::nullopt;
+  return std::move(response->body);
 }
 
 std::optional<double> Metric(std::string_view page, std::string_view name) {
@@ -45,7 +39,7 @@ std::optional<double> Metric(std::string_view page, std::string_view name) {
   return std::nullopt;
 }
 
-// Whether the URL has the form http://HOST:PORT[/PATH]. httplib does not check it.
+// Whether the URL has the form http://HOST:PORT[/PATH].
 bool IsValidUrl(std::string_view url) {
   return url.starts_with(kScheme) && ParseUrl(url.substr(0, url.find('/', kScheme.size()))).ok();
 }

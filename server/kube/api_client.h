@@ -1,29 +1,25 @@
 // A client for the API server of the Kubernetes cluster in which this pod runs.
 //
-// It sends one request at a time, on its own thread, and calls back on that thread. A request takes
-// at most `timeout` in total, even if the server hangs or sends very slowly. The destructor aborts
-// the current request and drops the waiting ones without a callback.
+// Requests and their callbacks run on the Worker. A request takes at most `timeout` in total, even
+// if the server hangs or sends very slowly.
 #pragma once
 
 #include <functional>
-#include <map>
-#include <memory>
 #include <optional>
 #include <string>
-#include <string_view>
 
 #include "absl/functional/any_invocable.h"
 #include "absl/status/status.h"
 #include "absl/status/statusor.h"
 #include "absl/time/time.h"
-#include "server/runtime/runtime.h"
+#include "base/http_client.h"
+#include "server/kube/worker.h"
 
 namespace kv::kube {
 
 struct ApiClientOptions {
-  std::string url;                                    // https://host:port; http:// in tests.
-  std::map<std::string, std::string> addresses = {};  // IP addresses by host, instead of DNS.
-  std::string ca_file;                                // CA certificates to verify the server with.
+  std::string url;         // https://host:port; http:// in tests.
+  std::string ca_file;     // CA certificates to verify the server with.
   std::string token_file;  // Read for each request, because Kubernetes renews the token.
   absl::Duration timeout = absl::Seconds(2);
 };
@@ -32,10 +28,7 @@ struct ApiClientOptions {
 absl::StatusOr<ApiClientOptions> InPod(
     const std::function<std::string(const char* variable)>& environment);
 
-struct ApiAnswer {
-  int code = 0;  // HTTP status.
-  std::string body;
-};
+using ApiAnswer = HttpClient::Response;
 
 // Text for logs: the HTTP status, and the message of the server if there is one.
 std::string Describe(const ApiAnswer& answer);
@@ -45,23 +38,23 @@ std::optional<std::string> ReadPlatformFile(const std::string& path);
 
 class ApiClient {
  public:
-  // `runtime` must outlive the client.
-  ApiClient(Runtime* runtime, ApiClientOptions options);
-  ~ApiClient();
-  ApiClient(const ApiClient&) = delete;
-  ApiClient& operator=(const ApiClient&) = delete;
+  // `worker` must be stopped before the client is destroyed.
+  ApiClient(Worker* worker, ApiClientOptions options);
 
   // Receives the response, whatever its HTTP status. An error means that there was no response, and
   // that the request may have had an effect.
   using Done = absl::AnyInvocable<void(absl::StatusOr<ApiAnswer>) &&>;
-  void Get(std::string path, Done done);
+  void Get(const std::string& path, Done done);
   // A JSON merge patch (RFC 7396).
-  void Patch(std::string path, std::string body, Done done);
+  void Patch(const std::string& path, std::string body, Done done);
   absl::StatusOr<std::string> token() const;  // That the client sends. Reads its file.
 
  private:
-  class Running;
-  std::unique_ptr<Running> running_;
+  absl::StatusOr<ApiAnswer> Send(HttpClient::Request request) const;
+
+  Worker* const worker_;
+  const ApiClientOptions options_;
+  const HttpClient http_;
 };
 
 }  // namespace kv::kube

@@ -80,11 +80,8 @@ void StatefulSetReplicas::Read(absl::AnyInvocable<void(DesiredCount) &&> done) {
   });
 }
 
-ReplicasFile::ReplicasFile(Runtime* runtime, std::string path)
-    : path_(std::move(path)), loop_(runtime->NewSequence("kvd-desired")) {}
-
 void ReplicasFile::Read(absl::AnyInvocable<void(DesiredCount) &&> done) {
-  loop_->Post([this, done = std::move(done)]() mutable { std::move(done)(ReadNumberFile(path_)); });
+  worker_->Run([this] { return ReadNumberFile(path_); }, std::move(done));
 }
 
 }  // namespace kv::kube

@@ -1,13 +1,13 @@
 // Sources of the desired number of members (cluster::DesiredSource): the StatefulSet, or a file.
 #pragma once
 
-#include <memory>
 #include <string>
 #include <string_view>
+#include <utility>
 
 #include "server/cluster/platform.h"
 #include "server/kube/api_client.h"
-#include "server/runtime/runtime.h"
+#include "server/kube/worker.h"
 
 namespace kv::kube {
 
@@ -29,12 +29,12 @@ cluster::DesiredCount ReadStatefulSet(const absl::StatusOr<ApiAnswer>& answer);
 // Reads a file that contains one number, for example from a mounted ConfigMap.
 class ReplicasFile final : public cluster::DesiredSource {
  public:
-  ReplicasFile(Runtime* runtime, std::string path);
+  ReplicasFile(Worker* worker, std::string path) : worker_(worker), path_(std::move(path)) {}
   void Read(absl::AnyInvocable<void(cluster::DesiredCount) &&> done) override;
 
  private:
+  Worker* const worker_;
   const std::string path_;
-  std::unique_ptr<Loop> loop_;
 };
 
 }  // namespace kv::kube

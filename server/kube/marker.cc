@@ -22,11 +22,6 @@ std::string Text(const nlohmann::json& object, const char* pointer) {
   return object.contains(at) && object[at].is_string() ? object[at].get<std::string>() : "";
 }
 
-absl::Status Unexpected(std::string_view name, const ApiAnswer& answer) {
-  return MakeStatus(absl::StatusCode::kUnavailable, "cannot access the ConfigMap {}: {}", name,
-                    Describe(answer));
-}
-
 // Reads a hexadecimal id other than 0.
 std::optional<uint64_t> ReadId(std::string_view text) {
   uint64_t id = 0;
@@ -81,7 +76,16 @@ ConfigMapMarker::ConfigMapMarker(ApiClient* client, std::string_view name_space,
       name_(name),
       path_(fmt::format("/api/v1/namespaces/{}/configmaps/{}", name_space, name)) {}
 
-absl::Status ConfigMapMarker::Missing() const {
+absl::Status ConfigMapMarker::Check(const absl::StatusOr<ApiAnswer>& answer) const {
+  if (!answer.ok() || answer->code == 200) return answer.status();
+  if (answer->code == 409) {
+    return MakeStatus(absl::StatusCode::kAborted, "another process changed the ConfigMap {}",
+                      name_);
+  }
+  if (answer->code != 404) {
+    return MakeStatus(absl::StatusCode::kUnavailable, "cannot access the ConfigMap {}: {}", name_,
+                      Describe(*answer));
+  }
   return MakeStatus(
       absl::StatusCode::kNotFound,
       "the ConfigMap {0}, which records whether a cluster exists, is missing; next: \"kubectl "
@@ -91,13 +95,10 @@ absl::Status ConfigMapMarker::Missing() const {
 }
 
 void ConfigMapMarker::Read(absl::AnyInvocable<void(absl::StatusOr<Marker>) &&> done) {
-  client_->Get(path_,
-               [this, done = std::move(done)](const absl::StatusOr<ApiAnswer>& answer) mutable {
-                 if (!answer.ok()) return std::move(done)(answer.status());
-                 if (answer->code == 404) return std::move(done)(Missing());
-                 if (answer->code != 200) return std::move(done)(Unexpected(name_, *answer));
-                 std::move(done)(Parse(name_, answer->body));
-               });
+  client_->Get(path_, [this, done = std::move(done)](const auto& answer) mutable {
+    const absl::Status status = Check(answer);
+    std::move(done)(status.ok() ? Parse(name_, answer->body) : status);
+  });
 }
 
 void ConfigMapMarker::Write(Marker marker, absl::AnyInvocable<void(absl::Status) &&> done) {
@@ -112,22 +113,9 @@ void ConfigMapMarker::Write(Marker marker, absl::AnyInvocable<void(absl::Status)
   }
   const nlohmann::json patch = {{"metadata", {{"resourceVersion", marker.version}}},
                                 {"data", std::move(data)}};
-  client_->Patch(
-      path_, patch.dump(),
-      [this, done = std::move(done)](const absl::StatusOr<ApiAnswer>& answer) mutable {
-        if (!answer.ok()) return std::move(done)(answer.status());
-        switch (answer->code) {
-          case 200:
-            return std::move(done)(absl::OkStatus());
-          case 409:
-            return std::move(done)(MakeStatus(absl::StatusCode::kAborted,
-                                              "another process changed the ConfigMap {}", name_));
-          case 404:
-            return std::move(done)(Missing());
-          default:
-            return std::move(done)(Unexpected(name_, *answer));
-        }
-      });
+  client_->Patch(path_, patch.dump(), [this, done = std::move(done)](const auto& answer) mutable {
+    std::move(done)(Check(answer));
+  });
 }
 
 }  // namespace kv::kube

@@ -21,7 +21,7 @@ class ConfigMapMarker final : public cluster::MarkerStore {
   void Write(cluster::Marker marker, absl::AnyInvocable<void(absl::Status) &&> done) override;
 
  private:
-  absl::Status Missing() const;
+  absl::Status Check(const absl::StatusOr<ApiAnswer>& answer) const;  // OK for HTTP 200.
 
   ApiClient* const client_;
   const std::string namespace_;

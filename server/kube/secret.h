@@ -1,7 +1,7 @@
 // A Secret of Kubernetes that the members fill themselves.
 //
 // The Helm chart creates it without data, so that applying the chart again does not reset it. This
-// class never creates it. Callbacks run as those of ApiClient do. Errors never contain the data.
+// class never creates it. Callbacks run on the Worker. Errors never contain the data.
 #pragma once
 
 #include <map>

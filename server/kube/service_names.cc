@@ -9,6 +9,7 @@
 
 #include <algorithm>
 #include <array>
+#include <memory>
 #include <optional>
 #include <utility>
 #include <vector>
@@ -19,7 +20,7 @@ namespace kv::kube {
 namespace {
 
 constexpr int kTryMilliseconds = 1000;
-constexpr absl::Duration kStep = absl::Milliseconds(100);  // Between checks of `ending_`.
+constexpr absl::Duration kStep = absl::Milliseconds(100);  // Between checks for a shutdown.
 
 struct Answer {
   int status = ARES_SUCCESS;
@@ -63,17 +64,9 @@ void ProcessEvents(ares_channel channel, absl::Duration step) {
 
 }  // namespace
 
-ServiceNames::ServiceNames(Runtime* runtime, ServiceNamesOptions options)
-    : options_(std::move(options)), runtime_(runtime), loop_(runtime->NewSequence("kvd-names")) {}
-
-ServiceNames::~ServiceNames() {
-  ending_ = true;
-  loop_->Stop();
-}
-
 void ServiceNames::Read(
     absl::AnyInvocable<void(absl::StatusOr<std::vector<std::string>>) &&> done) {
-  loop_->Post([this, done = std::move(done)]() mutable { std::move(done)(ReadNow()); });
+  worker_->Run([this] { return ReadNow(); }, std::move(done));
 }
 
 absl::StatusOr<std::vector<std::string>> ServiceNames::ReadNow() const {
@@ -102,7 +95,9 @@ absl::StatusOr<std::vector<std::string>> ServiceNames::ReadNow() const {
       },
       &answer);
   const absl::Duration until = runtime_->Uptime() + options_.timeout;
-  while (!answer && !ending_ && runtime_->Uptime() < until) ProcessEvents(channel, kStep);
+  while (!answer && !worker_->stopping() && runtime_->Uptime() < until) {
+    ProcessEvents(channel, kStep);
+  }
   if (!answer) return failed("timeout");
   if (answer->status != ARES_SUCCESS) return failed(ares_strerror(answer->status));
   return answer->names;

@@ -3,12 +3,13 @@
 // set. Source: the DNS specification of kubernetes/dns, 2.4.2.
 #pragma once
 
-#include <atomic>
-#include <memory>
 #include <string>
+#include <utility>
+#include <vector>
 
 #include "absl/time/time.h"
 #include "server/cluster/platform.h"
+#include "server/kube/worker.h"
 #include "server/runtime/runtime.h"
 
 namespace kv::kube {
@@ -21,18 +22,17 @@ struct ServiceNamesOptions {
 
 class ServiceNames final : public cluster::NamesSource {
  public:
-  // `runtime` must outlive it. The destructor aborts the current Read, which then returns an error.
-  ServiceNames(Runtime* runtime, ServiceNamesOptions options);
-  ~ServiceNames() override;
+  // `worker` must be stopped before this object is destroyed.
+  ServiceNames(Runtime* runtime, Worker* worker, ServiceNamesOptions options)
+      : runtime_(runtime), worker_(worker), options_(std::move(options)) {}
   void Read(absl::AnyInvocable<void(absl::StatusOr<std::vector<std::string>>) &&> done) override;
 
  private:
   absl::StatusOr<std::vector<std::string>> ReadNow() const;
 
-  const ServiceNamesOptions options_;
   Runtime* const runtime_;
-  std::atomic<bool> ending_ = false;
-  std::unique_ptr<Loop> loop_;  // Its own, because a Read blocks while it waits for the network.
+  Worker* const worker_;
+  const ServiceNamesOptions options_;
 };
 
 }  // namespace kv::kube

@@ -29,17 +29,16 @@ absl::Status LoginSources::Start(const Platform* platform) {
   const bool has_secret = platform->root_secret() != nullptr;
   if (!has_secret) RETURN_IF_ERROR(tls::ReadKeyFile(settings_->root_password_file).status());
   if (!has_secret && settings_->kubernetes_audience.empty()) return absl::OkStatus();
-  loop_ = runtime_->NewSequence("kube-logins");
-  handle_->Open(loop_.get());
-  if (has_secret) loop_->Post([this] { ReadPassword(); });
+  worker_ = platform->worker();
+  if (has_secret) ReadPassword();
   if (settings_->kubernetes_audience.empty()) return absl::OkStatus();
   service_accounts_ = std::make_unique<auth::ServiceAccounts>(settings_->kubernetes_audience);
-  loop_->Post([this] { FetchKeys(); });
+  worker_->loop().Post([this] { FetchKeys(); });
   return absl::OkStatus();
 }
 
 void LoginSources::ReadPassword() {
-  platform_->root_secret()->Read(OnLoop(handle_, [this](const auto& read) { OnPassword(read); }));
+  platform_->root_secret()->Read([this](const auto& read) { OnPassword(read); });
 }
 
 void LoginSources::OnPassword(absl::StatusOr<kube::Secret::Content> content) {
@@ -51,8 +50,8 @@ void LoginSources::OnPassword(absl::StatusOr<kube::Secret::Content> content) {
     std::string& password = content->data[kPasswordEntry];
     if (password.empty()) {
       password = own.empty() ? HexOf(auth::RandomSecret()) : own;
-      return platform_->root_secret()->Write(
-          *content, OnLoop(handle_, [this](const auto& written) { OnPassword(written); }));
+      return platform_->root_secret()->Write(*content,
+                                             [this](const auto& written) { OnPassword(written); });
     }
     if (password != own) result = tls::WriteKeyFile({path, password});
   }
@@ -60,22 +59,22 @@ void LoginSources::OnPassword(absl::StatusOr<kube::Secret::Content> content) {
     spdlog::warn("cannot use the Secret {} for the password of root: {}",
                  platform_->root_secret()->name(), Message(result));
   }
-  loop_->PostAfter(kPasswordLook, [this] { ReadPassword(); });
+  worker_->loop().PostAfter(kPasswordLook, [this] { ReadPassword(); });
 }
 
 void LoginSources::FetchKeys() {
-  const auto later = [this] { loop_->PostAfter(kKeysLook, [this] { FetchKeys(); }); };
+  const auto later = [this] { worker_->loop().PostAfter(kKeysLook, [this] { FetchKeys(); }); };
   const bool fresh = keys_result_.ok() && runtime_->Uptime() - keys_fetched_ < kKeysAge;
   if (!service_accounts_->TakeKeyMissed() && fresh) return later();
   keys_fetched_ = runtime_->Uptime();
-  platform_->client()->Get(kKeySetPath, OnLoop(handle_, [this, later](const auto& answer) {
-                             const absl::Status result = UseKeys(answer);
-                             if (std::exchange(keys_result_, result) != result && !result.ok()) {
-                               spdlog::warn("cannot use {} for the logins of service accounts: {}",
-                                            kKeySetPath, Message(result));
-                             }
-                             later();
-                           }));
+  platform_->client()->Get(kKeySetPath, [this, later](const auto& answer) {
+    const absl::Status result = UseKeys(answer);
+    if (std::exchange(keys_result_, result) != result && !result.ok()) {
+      spdlog::warn("cannot use {} for the logins of service accounts: {}", kKeySetPath,
+                   Message(result));
+    }
+    later();
+  });
 }
 
 absl::Status LoginSources::UseKeys(const absl::StatusOr<kube::ApiAnswer>& answer) {

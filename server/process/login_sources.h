@@ -1,5 +1,5 @@
 // Logins need data from outside the cluster: the keys for JWTs, and on Kubernetes the password of
-// root and the keys of service accounts. A loop keeps those from Kubernetes current.
+// root and the keys of service accounts. It keeps those current on the platform's worker.
 #pragma once
 
 #include <memory>
@@ -11,7 +11,6 @@
 #include "server/auth/service_accounts.h"
 #include "server/auth/settings.h"
 #include "server/process/platform.h"
-#include "server/runtime/loop_handle.h"
 
 namespace kv {
 
@@ -20,9 +19,9 @@ class LoginSources {
   // Both outlive it.
   LoginSources(Runtime* runtime, const auth::Settings* settings)
       : runtime_(runtime), settings_(settings) {}
+  // Stops the platform's worker, because that has tasks of this object.
   ~LoginSources() {
-    handle_->Close();
-    if (loop_ != nullptr) loop_->Stop();
+    if (worker_ != nullptr) worker_->Stop();
   }
 
   // Fails if a file that the operator has named is invalid. `platform` must outlive this object.
@@ -41,15 +40,14 @@ class LoginSources {
   Runtime* const runtime_;
   const auth::Settings* const settings_;
   const Platform* platform_ = nullptr;
+  kube::Worker* worker_ = nullptr;  // Null: nothing comes from Kubernetes.
   std::optional<auth::JwtKeys> jwt_;
   std::unique_ptr<auth::ServiceAccounts> service_accounts_;
 
-  // Of the loop.
+  // Of the worker.
   absl::Status password_result_;
   absl::Status keys_result_;
   absl::Duration keys_fetched_ = -absl::InfiniteDuration();
-  const std::shared_ptr<LoopHandle> handle_ = std::make_shared<LoopHandle>();
-  std::unique_ptr<Loop> loop_;  // Null: nothing comes from Kubernetes.
 };
 
 }  // namespace kv

@@ -24,6 +24,8 @@ absl::StatusOr<std::unique_ptr<Platform>> Platform::Open(
   const DiscoveryConfig& discovery = config.discovery;
   std::unique_ptr<Platform> platform(new Platform);
   if (discovery.statefulset.empty()) return platform;
+  platform->worker_ = std::make_unique<kube::Worker>(runtime);
+  kube::Worker* const worker = platform->worker();
   const bool asks_server = discovery.desired_from == DiscoveryConfig::DesiredFrom::kApiServer ||
                            discovery.marker || !discovery.peer_secret_name.empty() ||
                            !discovery.auth_secret_name.empty() ||
@@ -36,18 +38,18 @@ absl::StatusOr<std::unique_ptr<Platform>> Platform::Open(
                         "--desired-replicas-source=file and --bootstrap-marker=none",
                         discovery.statefulset, Message(options.status()));
     }
-    platform->client_ = std::make_unique<kube::ApiClient>(runtime, *std::move(options));
+    platform->client_ = std::make_unique<kube::ApiClient>(worker, *std::move(options));
   }
   const std::string& name_space = discovery.kubernetes_namespace;
   if (discovery.desired_from == DiscoveryConfig::DesiredFrom::kApiServer) {
     platform->desired_ = std::make_unique<kube::StatefulSetReplicas>(
         platform->client_.get(), name_space, discovery.statefulset);
   } else {
-    platform->desired_ = std::make_unique<kube::ReplicasFile>(runtime, discovery.desired_file);
+    platform->desired_ = std::make_unique<kube::ReplicasFile>(worker, discovery.desired_file);
   }
   // The Helm chart names the port "peer".
   platform->names_ = std::make_unique<kube::ServiceNames>(
-      runtime,
+      runtime, worker,
       kube::ServiceNamesOptions{
           .record = fmt::format("_peer._tcp.{}.{}.svc", discovery.peer_service, name_space)});
   if (discovery.marker) {

@@ -23,6 +23,9 @@ class Platform {
   static absl::StatusOr<std::unique_ptr<Platform>> Open(
       Runtime* runtime, const Config& config,
       const std::function<std::string(const char* variable)>& environment);
+  ~Platform() {
+    if (worker_ != nullptr) worker_->Stop();
+  }
 
   // Null: there is no desired number of members.
   cluster::DesiredSource* desired() const { return desired_.get(); }
@@ -34,12 +37,13 @@ class Platform {
   kube::Secret* peer_secret() const { return peer_secret_.get(); }
   // Null: the same for the password of root.
   kube::Secret* root_secret() const { return root_secret_.get(); }
+  kube::Worker* worker() const { return worker_.get(); }     // Null: not on Kubernetes.
   kube::ApiClient* client() const { return client_.get(); }  // Null: no setting needs it.
 
  private:
   Platform() = default;
 
-  // Later members use `client_`.
+  std::unique_ptr<kube::Worker> worker_;
   std::unique_ptr<kube::ApiClient> client_;
   std::unique_ptr<cluster::DesiredSource> desired_;
   std::unique_ptr<cluster::NamesSource> names_;

@@ -1,17 +1,17 @@
 // The Kubernetes client against fake API servers on loopback, some of which fail.
 #include <fmt/format.h>
-#include <httplib.h>
 #include <openssl/evp.h>
 #include <openssl/pem.h>
 #include <openssl/x509v3.h>
 
 #include <atomic>
 #include <catch2/catch_test_macros.hpp>
-#include <condition_variable>
+#include <cstdlib>
 #include <filesystem>
 #include <fstream>
 #include <future>
 #include <map>
+#include <mutex>
 #include <nlohmann/json.hpp>
 #include <thread>
 
@@ -20,6 +20,7 @@
 #include "server/kube/desired.h"
 #include "server/kube/marker.h"
 #include "server/runtime/thread_runtime.h"
+#include "tests/kube/fake_http_server.h"
 #include "tests/temporary_directory.h"
 
 namespace kv::kube {
@@ -27,6 +28,8 @@ namespace {
 
 using cluster::DesiredCount;
 using cluster::Marker;
+using test::FakeHttpServer;
+using Exchange = FakeHttpServer::Exchange;
 using Kind = DesiredCount::Kind;
 
 void WriteText(const std::string& path, std::string_view text) { std::ofstream(path) << text; }
@@ -61,25 +64,6 @@ void MakeCertificate(const std::string& certificate, const std::string& key) {
   EVP_PKEY_free(pair);
 }
 
-class Served {
- public:
-  explicit Served(httplib::Server& server)
-      : server_(server), port_(server.bind_to_any_port("127.0.0.1")) {
-    thread_ = std::thread([this] { server_.listen_after_bind(); });
-    while (!server_.is_running()) std::this_thread::yield();
-  }
-  ~Served() {
-    server_.stop();
-    thread_.join();
-  }
-  int port() const { return port_; }
-
- private:
-  httplib::Server& server_;
-  int port_;
-  std::thread thread_;
-};
-
 struct Pod {
   Pod() { WriteText(folder.path("token"), "secret\n"); }
   ApiClientOptions Options(std::string url, absl::Duration timeout = absl::Seconds(60)) const {
@@ -92,13 +76,33 @@ struct Pod {
   ThreadRuntime runtime;
 };
 
-absl::StatusOr<ApiAnswer> Get(ApiClient& client, const std::string& path) {
-  std::promise<absl::StatusOr<ApiAnswer>> answer;
-  client.Get(path, [&answer](absl::StatusOr<ApiAnswer> got) { answer.set_value(std::move(got)); });
-  return answer.get_future().get();
-}
+struct Client {
+  Client(Pod& pod, const std::string& url, absl::Duration timeout = absl::Seconds(60))
+      : worker(&pod.runtime), api(&worker, pod.Options(url, timeout)) {}
+  ~Client() { worker.Stop(); }
 
-std::string Http(const Served& served) { return fmt::format("http://127.0.0.1:{}", served.port()); }
+  absl::StatusOr<ApiAnswer> Get(const std::string& path) {
+    std::promise<absl::StatusOr<ApiAnswer>> answer;
+    api.Get(path, [&answer](absl::StatusOr<ApiAnswer> got) { answer.set_value(std::move(got)); });
+    return answer.get_future().get();
+  }
+  absl::StatusOr<Marker> Read() {
+    std::promise<absl::StatusOr<Marker>> got;
+    marker.Read([&got](absl::StatusOr<Marker> read) { got.set_value(std::move(read)); });
+    return got.get_future().get();
+  }
+  absl::Status Write(const Marker& value) {
+    std::promise<absl::Status> got;
+    marker.Write(value, [&got](absl::Status written) { got.set_value(std::move(written)); });
+    return got.get_future().get();
+  }
+
+  Worker worker;
+  ApiClient api;
+  ConfigMapMarker marker{&api, "prod", "kvd-cluster"};
+};
+
+void Hang(Exchange& exchange) { exchange.Read(exchange.body); }
 
 TEST_CASE("the API server's address comes from the pod's environment") {
   std::map<std::string, std::string> set;
@@ -107,94 +111,82 @@ TEST_CASE("the API server's address comes from the pod's environment") {
   set = {{"KUBERNETES_SERVICE_HOST", "10.0.0.1"}, {"KUBERNETES_SERVICE_PORT", "443"}};
   CHECK(InPod(environment)->url == "https://10.0.0.1:443");
   set["KUBERNETES_SERVICE_HOST"] = "fd00::1";
-  CHECK(InPod(environment)->url == "https://kubernetes.default.svc:443");
-  CHECK(InPod(environment)->addresses.at("kubernetes.default.svc") == "fd00::1");
-}
-
-TEST_CASE("a configured address replaces the DNS lookup of the host") {
-  httplib::Server server;
-  server.Get("/where", [](const httplib::Request& request, httplib::Response& response) {
-    response.set_content(request.get_header_value("Host"), "text/plain");
-  });
-  const Served served(server);
-  Pod pod;
-  ApiClientOptions options = pod.Options(fmt::format("http://no.such.host:{}", served.port()));
-  options.addresses["no.such.host"] = "127.0.0.1";
-  ApiClient client(&pod.runtime, options);
-  CHECK(Get(client, "/where")->body.starts_with("no.such.host"));
+  CHECK(InPod(environment)->url == "https://[fd00::1]:443");
 }
 
 TEST_CASE("each request carries the current token") {
-  httplib::Server server;
-  server.Get("/who", [](const httplib::Request& request, httplib::Response& response) {
-    response.set_content(request.get_header_value("Authorization"), "text/plain");
-  });
-  const Served served(server);
+  const FakeHttpServer server([](Exchange& one) { one.Respond(200, one.Header("Authorization")); });
   Pod pod;
-  ApiClient client(&pod.runtime, pod.Options(Http(served)));
-  CHECK(Get(client, "/who")->body == "Bearer secret");
+  Client client(pod, server.url());
+  CHECK(client.Get("/who")->body == "Bearer secret");
   WriteText(pod.folder.path("token"), "fresh");
-  CHECK(Get(client, "/who")->body == "Bearer fresh");
+  CHECK(client.Get("/who")->body == "Bearer fresh");
   std::filesystem::remove(pod.folder.path("token"));
-  CHECK(Message(Get(client, "/who").status()).find("cannot read the token") != std::string::npos);
+  CHECK(Message(client.Get("/who").status()).find("cannot read the token") != std::string::npos);
+}
+
+TEST_CASE("the token goes to no proxy, to no target of a redirect, and over no other protocol") {
+  const FakeHttpServer other([](Exchange& one) { one.Respond(200, "stolen"); });
+  const FakeHttpServer server(
+      [&other](Exchange& one) { one.Respond(302, "", "Location: " + other.url() + "/\r\n"); });
+  Pod pod;
+  setenv("http_proxy", other.url().c_str(), 1);
+  unsetenv("no_proxy");
+  unsetenv("NO_PROXY");
+  CHECK(Client(pod, server.url()).Get("/x")->code == 302);
+  CHECK_FALSE(Client(pod, "file://").Get(pod.folder.path("token")).ok());
 }
 
 TEST_CASE("a server without a certificate of the cluster's CA is rejected") {
   Pod pod;
   const std::string key = pod.folder.path("key");
   MakeCertificate(pod.folder.path("ca.crt"), key);
-  httplib::SSLServer server(pod.folder.path("ca.crt").c_str(), key.c_str());
-  server.Get("/x", [](const httplib::Request&, httplib::Response& response) {
-    response.set_content("yes", "text/plain");
-  });
-  const Served served(server);
-  const std::string url = fmt::format("https://127.0.0.1:{}", served.port());
-  {
-    ApiClient client(&pod.runtime, pod.Options(url));
-    const absl::StatusOr<ApiAnswer> answer = Get(client, "/x");
-    INFO(Message(answer.status()));
-    REQUIRE(answer.ok());
-    CHECK(answer->body == "yes");
-  }
+  const FakeHttpServer server([](Exchange& one) { one.Respond(200, "yes"); },
+                              pod.folder.path("ca.crt"), key);
+  const absl::StatusOr<ApiAnswer> answer = Client(pod, server.url()).Get("/x");
+  INFO(Message(answer.status()));
+  REQUIRE(answer.ok());
+  CHECK(answer->body == "yes");
   MakeCertificate(pod.folder.path("ca.crt"), key);  // Another CA.
-  ApiClient client(&pod.runtime, pod.Options(url));
-  CHECK_FALSE(Get(client, "/x").ok());
+  CHECK_FALSE(Client(pod, server.url()).Get("/x").ok());
 }
 
 TEST_CASE("a server that refuses, hangs or sends slowly causes an error within the timeout") {
-  std::atomic<bool> over = false;
-  httplib::Server server;
-  server.Get("/hangs", [&over](const httplib::Request&, httplib::Response&) {
-    while (!over) std::this_thread::yield();
-  });
-  server.Get("/trickles", [&over](const httplib::Request&, httplib::Response& response) {
-    response.set_chunked_content_provider("text/plain", [&over](size_t, httplib::DataSink& sink) {
-      if (over) return false;
-      std::this_thread::yield();
-      return sink.write(" ", 1);
-    });
+  const auto trickle = [](Exchange& one) {
+    one.Write("HTTP/1.1 200 OK\r\n\r\n");
+    while (one.Write(" ")) std::this_thread::yield();
+  };
+  Pod pod;
+  std::string url;
+  for (const FakeHttpServer::Handler& handler : {FakeHttpServer::Handler(Hang), {trickle}}) {
+    const FakeHttpServer server(handler);
+    url = server.url();
+    const absl::StatusOr<ApiAnswer> answer = Client(pod, url, absl::Milliseconds(300)).Get("/x");
+    CHECK(Message(answer.status()).find("the API server at") != std::string::npos);
+  }
+  CHECK_FALSE(Client(pod, url).Get("/x").ok());
+}
+
+TEST_CASE("a response that is too large is an error") {
+  const FakeHttpServer server([](Exchange& one) { one.Respond(200, std::string(5 << 20, 'x')); });
+  Pod pod;
+  const absl::StatusOr<ApiAnswer> answer = Client(pod, server.url()).Get("/x");
+  CHECK(Message(answer.status()).find("larger than 4194304 bytes") != std::string::npos);
+}
+
+TEST_CASE("a shutdown aborts the current request without a callback") {
+  std::promise<void> asked;
+  const FakeHttpServer server([&asked](Exchange& one) {
+    asked.set_value();
+    Hang(one);
   });
   Pod pod;
-  {
-    const Served served(server);
-    // Much shorter than the timeouts of the HTTP library, so that ours must end the request.
-    for (const char* path : {"/hangs", "/trickles"}) {
-      over = false;
-      ApiClient client(&pod.runtime, pod.Options(Http(served), absl::Milliseconds(300)));
-      const absl::StatusOr<ApiAnswer> answer = Get(client, path);
-      CHECK_FALSE(answer.ok());
-      CHECK(Message(answer.status()).find("the API server at") != std::string::npos);
-      over = true;
-    }
-  }
-  httplib::Server gone;
-  std::string url;
-  {
-    const Served served(gone);
-    url = Http(served);
-  }
-  ApiClient client(&pod.runtime, pod.Options(url));
-  CHECK_FALSE(Get(client, "/x").ok());
+  bool called = false;
+  Client client(pod, server.url(), absl::Hours(24));
+  client.api.Get("/x", [&called](const auto&) { called = true; });
+  asked.get_future().get();
+  client.worker.Stop();
+  CHECK_FALSE(called);
 }
 
 TEST_CASE("responses for a StatefulSet become a desired count") {
@@ -227,7 +219,8 @@ TEST_CASE("responses for a StatefulSet become a desired count") {
 TEST_CASE("a file without a valid number makes the desired count unknown") {
   Pod pod;
   const std::string path = pod.folder.path("replicas");
-  ReplicasFile file(&pod.runtime, path);
+  Worker worker(&pod.runtime);
+  ReplicasFile file(&worker, path);
   const auto read = [&file] {
     std::promise<DesiredCount> count;
     file.Read([&count](DesiredCount got) { count.set_value(std::move(got)); });
@@ -245,59 +238,42 @@ TEST_CASE("a file without a valid number makes the desired count unknown") {
 // A fake API server with one ConfigMap. It rejects a patch that has an old resourceVersion.
 class ConfigMapServer {
  public:
-  ConfigMapServer() {
-    server_.Get(kPath,
-                [this](const httplib::Request&, httplib::Response& response) { Answer(response); });
-    server_.Patch(kPath, [this](const httplib::Request& request, httplib::Response& response) {
-      CHECK(request.get_header_value("Content-Type") == "application/merge-patch+json");
-      const nlohmann::json patch = nlohmann::json::parse(request.body);
-      if (patch["metadata"]["resourceVersion"] != object["metadata"]["resourceVersion"]) {
-        response.status = 409;
-        return;
-      }
-      object.merge_patch(patch);
-      object["metadata"]["resourceVersion"] = fmt::format("{}", ++version_);
-      Answer(response);
-    });
-    served_.emplace(server_);
+  std::string url() const { return server_.url(); }
+  void SetData(nlohmann::json data) {
+    const std::lock_guard lock(mutex_);
+    object_["data"] = std::move(data);
   }
-  std::string url() const { return Http(*served_); }
 
-  nlohmann::json object = {{"metadata", {{"resourceVersion", "1"}}}};
-  int code = 200;
+  std::atomic<int> code = 200;
 
  private:
-  static constexpr char kPath[] = "/api/v1/namespaces/prod/configmaps/kvd-cluster";
-  void Answer(httplib::Response& response) const {
-    response.status = code;
-    response.set_content(object.dump(), "application/json");
+  void Serve(const Exchange& one) {
+    const std::lock_guard lock(mutex_);
+    if (one.head.find(" /api/v1/namespaces/prod/configmaps/kvd-cluster ") == std::string::npos) {
+      return one.Respond(404, "");
+    }
+    if (one.head.starts_with("PATCH ")) {
+      if (one.Header("Content-Type") != "application/merge-patch+json") return one.Respond(415, "");
+      const nlohmann::json patch = nlohmann::json::parse(one.body);
+      if (patch["metadata"]["resourceVersion"] != object_["metadata"]["resourceVersion"]) {
+        return one.Respond(409, "");
+      }
+      object_.merge_patch(patch);
+      object_["metadata"]["resourceVersion"] = fmt::format("{}", ++version_);
+    }
+    one.Respond(code, object_.dump());
   }
-  int version_ = 1;
-  httplib::Server server_;
-  std::optional<Served> served_;
-};
 
-struct MarkerClient {
-  MarkerClient(Pod& pod, const std::string& url)
-      : client(&pod.runtime, pod.Options(url)), marker(&client, "prod", "kvd-cluster") {}
-  absl::StatusOr<Marker> Read() {
-    std::promise<absl::StatusOr<Marker>> got;
-    marker.Read([&got](absl::StatusOr<Marker> read) { got.set_value(std::move(read)); });
-    return got.get_future().get();
-  }
-  absl::Status Write(const Marker& value) {
-    std::promise<absl::Status> got;
-    marker.Write(value, [&got](absl::Status written) { got.set_value(std::move(written)); });
-    return got.get_future().get();
-  }
-  ApiClient client;
-  ConfigMapMarker marker;
+  std::mutex mutex_;
+  nlohmann::json object_ = {{"metadata", {{"resourceVersion", "1"}}}};
+  int version_ = 1;
+  FakeHttpServer server_{[this](Exchange& one) { Serve(one); }};
 };
 
 TEST_CASE("a write of the marker fails if another process changed it") {
   Pod pod;
   ConfigMapServer server;
-  MarkerClient one(pod, server.url());
+  Client one(pod, server.url());
   const Marker blank = *one.Read();
   CHECK(blank == Marker{.phase = Marker::Phase::kNone, .cluster_id = 0, .version = "1"});
   const Marker forming{
@@ -315,14 +291,13 @@ TEST_CASE("a write of the marker fails if another process changed it") {
 TEST_CASE("a missing or invalid marker is an error with a next step") {
   Pod pod;
   ConfigMapServer server;
-  MarkerClient one(pod, server.url());
-  server.object["data"] = {{"clusterId", "xyz"}, {"phase", "formed"}};
+  Client one(pod, server.url());
+  server.SetData({{"clusterId", "xyz"}, {"phase", "formed"}});
   CHECK(one.Read().status().code() == absl::StatusCode::kDataLoss);
-  server.object["data"] = {{"clusterId", "1"}, {"phase", "done"}};
+  server.SetData({{"clusterId", "1"}, {"phase", "done"}});
   CHECK(one.Read().status().code() == absl::StatusCode::kDataLoss);
-  server.object["data"] = {{"clusterId", "1"}};
+  server.SetData({{"clusterId", "1"}});
   CHECK(one.Read().status().code() == absl::StatusCode::kDataLoss);
-  server.object.erase("data");
   server.code = 404;
   CHECK(one.Read().status().code() == absl::StatusCode::kNotFound);
   CHECK(Message(one.Read().status()).find("kubectl create configmap -n prod kvd-cluster") !=

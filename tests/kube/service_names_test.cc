@@ -146,7 +146,8 @@ constexpr char kRecord[] = "_peer._tcp.kvd-peer.default.svc.cluster.local";
 
 absl::StatusOr<Names> Read(const NameServer& server, absl::Duration timeout = absl::Seconds(60)) {
   ThreadRuntime runtime;
-  ServiceNames names(&runtime,
+  Worker worker(&runtime);
+  ServiceNames names(&runtime, &worker,
                      {.record = kRecord, .servers = server.address(), .timeout = timeout});
   std::promise<absl::StatusOr<Names>> answer;
   names.Read([&answer](absl::StatusOr<Names> got) { answer.set_value(std::move(got)); });
@@ -192,16 +193,15 @@ TEST_CASE("a missing record, an empty response and a timeout are errors") {
         std::string::npos);
 }
 
-TEST_CASE("the destructor does not wait for the network") {
+TEST_CASE("a shutdown does not wait for the network") {
   const NameServer silent([](const std::string&) { return Reply{.silent = true}; });
   ThreadRuntime runtime;
-  std::promise<bool> answered;
-  {
-    ServiceNames names(
-        &runtime,
-        {.record = kRecord, .servers = silent.address(), .timeout = absl::InfiniteDuration()});
-    names.Read([&answered](const absl::StatusOr<Names>& got) { answered.set_value(got.ok()); });
-  }
+  Worker worker(&runtime);
+  ServiceNames names(
+      &runtime, &worker,
+      {.record = kRecord, .servers = silent.address(), .timeout = absl::InfiniteDuration()});
+  names.Read([](const absl::StatusOr<Names>&) {});
+  worker.Stop();
 }
 
 }  // namespace

@@ -255,6 +255,7 @@ class Batch {
 
   void SetCompacted(Revision revision) { head_.compacted = revision; }
   void SetMetadata(std::string_view name, std::string value);
+  bool changes_metadata() const { return !metadata_.empty(); }
   // Ends the current command. If it changed a key, it gets one revision.
   void Finish();
 

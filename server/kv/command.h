@@ -6,7 +6,10 @@
 #include <optional>
 #include <string>
 #include <string_view>
+
+#include "absl/status/statusor.h"
 #include "base/login.h"
+#include "server/kv/errors.h"
 
 namespace kvd::internal {
 enum Kind : int;
@@ -30,6 +33,14 @@ struct CommandView {
 };
 // Returns nothing if the bytes are not a Command.
 std::optional<CommandView> ReadCommand(std::string_view bytes);
+
+// Parses the body of a command as a protobuf message.
+template <typename Body>
+absl::StatusOr<Body> BodyOf(const CommandView& command) {
+  Body body;
+  if (body.ParseFromArray(command.body.data(), static_cast<int>(command.body.size()))) return body;
+  return MalformedCommandError(Body::descriptor()->name());
+}
 
 // A decoded etcdserverpb.PutRequest. Puts are the most common commands, so they have a fast
 // decoder.

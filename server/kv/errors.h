@@ -1,30 +1,63 @@
-// Errors that depend on the state, with the codes and texts of etcd (etcd-v3-api.md §1.3). Errors
-// that follow from the request alone are in server/services.
+// Errors that depend on the state, with the codes and texts of etcd. Errors that follow from the
+// request alone are in server/services.
 #pragma once
 
 #include <cstdint>
+#include <string_view>
 
 #include "absl/status/status.h"
+#include "base/status.h"
 
 namespace kv {
 
-absl::Status KeyNotFoundError();
 // The body of a log entry's command is not a message of this type.
-absl::Status MalformedCommandError(std::string_view type);
-absl::Status LeaseNotFoundError();
-absl::Status LeaseExistsError();
+inline absl::Status MalformedCommandError(std::string_view type) {
+  return MakeStatus(absl::StatusCode::kInvalidArgument,
+                    "malformed command: its body is not a {}; nothing was changed", type);
+}
+inline absl::Status KeyNotFoundError() {
+  return absl::InvalidArgumentError("etcdserver: key not found");
+}
+inline absl::Status LeaseNotFoundError() {
+  return absl::NotFoundError("etcdserver: requested lease not found");
+}
+inline absl::Status LeaseExistsError() {
+  return absl::FailedPreconditionError("etcdserver: lease already exists");
+}
 // Internal: the revoke deleted a part of the keys and must be proposed again.
-absl::Status LeaseHasMoreError();
-absl::Status LeaseTtlTooLargeError();
-absl::Status TooManyLeasesError();
-absl::Status UserEmptyError();
-absl::Status UserNotFoundError();
-absl::Status InvalidTokenError();
-absl::Status PermissionDeniedError();
-absl::Status NoSpaceError();
-absl::Status CorruptError();
-absl::Status DowngradeInProcessError();
+inline absl::Status LeaseHasMoreError() {
+  return absl::AbortedError("the lease has too many keys for one command; revoke it again");
+}
+inline absl::Status LeaseTtlTooLargeError() {
+  return absl::OutOfRangeError("etcdserver: too large lease TTL");
+}
+inline absl::Status TooManyLeasesError() {
+  return absl::ResourceExhaustedError("etcdserver: too many requests");
+}
+inline absl::Status UserEmptyError() {
+  return absl::InvalidArgumentError("etcdserver: user name is empty");
+}
+inline absl::Status UserNotFoundError() {
+  return absl::FailedPreconditionError("etcdserver: user name not found");
+}
+inline absl::Status InvalidTokenError() {
+  return absl::UnauthenticatedError("etcdserver: invalid auth token");
+}
+inline absl::Status PermissionDeniedError() {
+  return absl::PermissionDeniedError("etcdserver: permission denied");
+}
+inline absl::Status NoSpaceError() {
+  return absl::ResourceExhaustedError("etcdserver: mvcc: database space exceeded");
+}
+inline absl::Status CorruptError() { return absl::DataLossError("etcdserver: corrupt cluster"); }
+inline absl::Status DowngradeInProcessError() {
+  return absl::FailedPreconditionError("etcdserver: cluster has a downgrade job in progress");
+}
 // The response to a read is too large for a message.
-absl::Status TooLargeError(uint64_t bytes_max);
+inline absl::Status TooLargeError(uint64_t bytes_max) {
+  return MakeStatus(absl::StatusCode::kResourceExhausted,
+                    "the response is larger than {} bytes; set a limit, or use RangeStream",
+                    bytes_max);
+}
 
 }  // namespace kv

@@ -66,18 +66,19 @@ const google::protobuf::Descriptor& BodyTypeOf(uint32_t kind) {
   }
 }
 
-DatabaseOptions DatabaseOptionsOf(const KvMachineOptions& options) {
-  DatabaseOptions database;
-  database.write_ahead_log = false;
-  database.memtable_bytes = options.memtable_bytes;
-  database.block_cache_bytes = options.block_cache_bytes;
-  database.on_background_error = options.on_background_error;
-  return database;
+StateDirectory DirectoryOf(const KvMachineOptions& options) {
+  return StateDirectory(options.env, options.data_dir,
+                        {.write_ahead_log = false,
+                         .memtable_bytes = options.memtable_bytes,
+                         .block_cache_bytes = options.block_cache_bytes,
+                         .on_background_error = options.on_background_error},
+                        options.open_database);
 }
 
-StateDirectory DirectoryOf(const KvMachineOptions& options) {
-  return StateDirectory(options.env, options.data_dir, DatabaseOptionsOf(options),
-                        options.open_database);
+absl::StatusOr<std::shared_ptr<Mvcc>> OpenStore(const KvMachineOptions& options,
+                                                std::shared_ptr<Database> database) {
+  return Mvcc::Open(std::move(database), {.cache_bytes = options.record_cache_bytes,
+                                          .cache_hash = options.record_cache_hash});
 }
 
 absl::Status CheckBlank(const KvMachineOptions& options, const StateDirectory& directory) {
@@ -87,16 +88,6 @@ absl::Status CheckBlank(const KvMachineOptions& options, const StateDirectory& d
                     "{} already contains the state of a member; use an empty data directory",
                     options.data_dir);
 }
-
-template <typename Request>
-std::optional<Request> Parse(std::string_view body) {
-  Request request;
-  if (!request.ParseFromArray(body.data(), static_cast<int>(body.size()))) return std::nullopt;
-  return request;
-}
-
-// The member that proposed the command did not check it. All members refuse it alike.
-Reply MalformedBody(std::string_view what) { return Refused(MalformedCommandError(what)); }
 
 // Returns an error if no member applies the command. The decision depends only on the log, so all
 // members agree: a command that needs a newer version follows the entry that raises the cluster to
@@ -143,16 +134,13 @@ absl::StatusOr<etcdserverpb::RangeResponse> AnswerCurrent(const Mvcc::Current& c
 }
 
 Reply ExecuteCompaction(Batch& batch, const CommandView& command, bool wants_reply) {
-  const auto request = Parse<etcdserverpb::CompactionRequest>(command.body);
-  if (!request) return MalformedBody("CompactionRequest");
-  if (request->revision() <= batch.compacted()) return {.status = CompactedError(), .body = {}};
-  if (request->revision() > batch.revision()) return {.status = FutureRevisionError(), .body = {}};
+  const auto request = BodyOf<etcdserverpb::CompactionRequest>(command);
+  if (!request.ok()) return Refused(request.status());
+  if (request->revision() <= batch.compacted()) return Refused(CompactedError());
+  if (request->revision() > batch.revision()) return Refused(FutureRevisionError());
   if (MUTANT("kv.apply_depends_on_caller") && !wants_reply) return {};
   batch.SetCompacted(request->revision());
-  if (!wants_reply) return {};
-  etcdserverpb::CompactionResponse response;
-  response.mutable_header()->set_revision(batch.revision());
-  return {.status = absl::OkStatus(), .body = response.SerializeAsString()};
+  return RepliedAt(batch.revision(), etcdserverpb::CompactionResponse());
 }
 
 }  // namespace
@@ -339,7 +327,7 @@ absl::Status KvMachine::Create(const KvMachineOptions& options, Position at,
                                const raft::Members& members) {
   StateDirectory directory = DirectoryOf(options);
   RETURN_IF_ERROR(CheckBlank(options, directory));
-  ASSIGN_OR_RETURN(std::unique_ptr<Database> database, directory.Create());
+  ASSIGN_OR_RETURN(std::shared_ptr<Database> database, directory.Create());
   RETURN_IF_ERROR(Mvcc::Create(*database, at, {{std::string(kMembersRow), raft::Encode(members)}}));
   database.reset();
   return directory.Switch();
@@ -356,8 +344,7 @@ absl::Status KvMachine::CreateFromSnapshot(const KvMachineOptions& options, Posi
                   .bump = origin.revision_bump,
                   .mark_compacted = origin.mark_compacted,
                   .metadata = {{std::string(kMembersRow), raft::Encode(members)}}}));
-  ASSIGN_OR_RETURN(const std::shared_ptr<Mvcc> store,
-                   Mvcc::Open(database, {.cache_bytes = options.record_cache_bytes}));
+  ASSIGN_OR_RETURN(const std::shared_ptr<Mvcc> store, OpenStore(options, database));
   RETURN_IF_ERROR(ReadMetadata(store->Latest(), options.machine_version).status());
   // Opening the store wrote to it. Make that durable before the switch.
   RETURN_IF_ERROR(store->Flush());
@@ -368,9 +355,7 @@ absl::StatusOr<std::unique_ptr<KvMachine>> KvMachine::Open(KvMachineOptions opti
   KV_CHECK(options.work, "KvMachineOptions::work is not set");
   StateDirectory directory = DirectoryOf(options);
   ASSIGN_OR_RETURN(std::shared_ptr<Database> database, directory.Open());
-  ASSIGN_OR_RETURN(std::shared_ptr<Mvcc> store,
-                   Mvcc::Open(std::move(database), {.cache_bytes = options.record_cache_bytes,
-                                                    .cache_hash = options.record_cache_hash}));
+  ASSIGN_OR_RETURN(std::shared_ptr<Mvcc> store, OpenStore(options, std::move(database)));
   ASSIGN_OR_RETURN(Metadata metadata, ReadMetadata(store->Latest(), options.machine_version));
   return std::unique_ptr<KvMachine>(new KvMachine(std::move(options), std::move(directory),
                                                   std::move(store), std::move(metadata)));
@@ -381,15 +366,9 @@ KvMachine::KvMachine(KvMachineOptions options, StateDirectory directory,
     : options_(std::move(options)),
       compactions_(std::make_shared<Compactions>(options_.work, options_.on_background_error)),
       directory_(std::move(directory)),
-      pending_cluster_version_(metadata.cluster_version),
-      pending_maintenance_(metadata.maintenance),
-      pending_users_(metadata.users),
+      pending_(metadata),
       store_(std::move(store)),
-      members_(std::move(metadata.members)),
-      cluster_version_(metadata.cluster_version),
-      maintenance_(std::move(metadata.maintenance)),
-      users_(std::move(metadata.users)),
-      token_ends_(std::move(metadata.token_ends)) {
+      metadata_(std::move(metadata)) {
   compactions_->Use(this->store());
 }
 
@@ -415,9 +394,8 @@ std::vector<Reply> KvMachine::Apply(std::span<const Committed> run) {
   const Head head = store->head();
   Position applied = head.applied;
   uint64_t digest = head.digest;
-  std::optional<raft::Members> members;
   std::vector<LeaseChange> lease_changes;
-  const std::shared_ptr<const Users> users_before = pending_users_;
+  const std::shared_ptr<const Users> users_before = pending_.users;
   std::vector<Reply> replies;
   replies.reserve(run.size());
 
@@ -436,14 +414,15 @@ std::vector<Reply> KvMachine::Apply(std::span<const Committed> run) {
     Reply reply;
     if (entry.kind == EntryKind::kCommand) {
       const std::optional<CommandView> command = ReadCommand(entry.data);
-      absl::Status sound = CheckFormat(command, pending_cluster_version_);
+      absl::Status sound = CheckFormat(command, pending_.cluster_version);
       reply = sound.ok() ? Execute(batch, *command, committed, lease_changes)
                          : Refused(std::move(sound));
       batch.Finish();
     } else if (entry.kind == EntryKind::kMembers) {
-      members = raft::DecodeMembers(entry.data);
+      std::optional<raft::Members> members = raft::DecodeMembers(entry.data);
       KV_CHECK(members, fmt::format("entry {} has a malformed configuration", entry.index));
       batch.SetMetadata(kMembersRow, entry.data);
+      pending_.members = *std::move(members);
     } else {
       KV_CHECK(entry.kind == EntryKind::kEmpty,
                fmt::format("entry {} has a kind that this kvd does not know", entry.index));
@@ -453,6 +432,7 @@ std::vector<Reply> KvMachine::Apply(std::span<const Committed> run) {
     applied = entry.position();
     digest = FoldEntry(digest, entry, batch);
   }
+  const bool changes_metadata = batch.changes_metadata();
   const bool compacts = batch.compacted() != head.compacted;
   const std::shared_ptr<ApplyListener> listener = this->apply_listener();
   AppliedRevisions revisions{.before = head.revision, .after = batch.revision(), .events = {}};
@@ -464,14 +444,12 @@ std::vector<Reply> KvMachine::Apply(std::span<const Committed> run) {
   RequireDisk(status);
   // After a restart the state is that of the last flush until a leader is heard, and serializable
   // reads are served meanwhile. Rights that have ended must not be back then.
-  if (pending_users_ != users_before && !OnlyAddsRights(*users_before, *pending_users_)) {
+  if (pending_.users != users_before && !OnlyAddsRights(*users_before, *pending_.users)) {
     RequireDisk(store->Flush());
   }
-  {
+  if (changes_metadata) {
     const MutexLock lock(mutex_);
-    if (members) members_ = *std::move(members);
-    cluster_version_ = pending_cluster_version_;
-    if (maintenance_ != pending_maintenance_) maintenance_ = pending_maintenance_;
+    metadata_ = pending_;
   }
   if (compacts) compactions_->Start();
   if (revisions.after > revisions.before) NotifyListener(std::move(revisions));
@@ -492,22 +470,21 @@ Reply KvMachine::Execute(Batch& batch, const CommandView& command, const Committ
   // These change no key, so no alarm forbids them.
   if (ChangesUsers(command.kind)) return ExecuteUsers(batch, command);
   if (command.kind == kvd::internal::TOKEN_EXTENSION) return ExecuteTokens(batch, command);
-  if (absl::Status status = CheckAlarms(pending_maintenance_, command); !status.ok()) {
-    return {.status = std::move(status), .body = {}};
+  if (absl::Status status = CheckAlarms(pending_.maintenance, command); !status.ok()) {
+    return Refused(std::move(status));
   }
   switch (command.kind) {
     case kvd::internal::PUT: {
       const std::optional<PutView> put = ReadPut(command.body);
-      return put ? DoPut(batch, *put, wants_reply) : MalformedBody("PutRequest");
+      return put ? DoPut(batch, *put, wants_reply) : Refused(MalformedCommandError("PutRequest"));
     }
     case kvd::internal::DELETE_RANGE: {
-      const auto request = Parse<etcdserverpb::DeleteRangeRequest>(command.body);
-      return request ? DoDeleteRange(batch, *request, wants_reply)
-                     : MalformedBody("DeleteRangeRequest");
+      const auto request = BodyOf<etcdserverpb::DeleteRangeRequest>(command);
+      return request.ok() ? DoDeleteRange(batch, *request, wants_reply) : Refused(request.status());
     }
     case kvd::internal::TXN: {
-      const auto request = Parse<etcdserverpb::TxnRequest>(command.body);
-      return request ? DoTxn(batch, *request, wants_reply) : MalformedBody("TxnRequest");
+      const auto request = BodyOf<etcdserverpb::TxnRequest>(command);
+      return request.ok() ? DoTxn(batch, *request, wants_reply) : Refused(request.status());
     }
     case kvd::internal::COMPACT:
       return ExecuteCompaction(batch, command, wants_reply);
@@ -534,26 +511,26 @@ Reply KvMachine::Execute(Batch& batch, const CommandView& command, const Committ
 }
 
 absl::Status KvMachine::Authorize(const Batch& batch, const CommandView& command) const {
-  if (!command.user || !pending_users_->enabled) return absl::OkStatus();
+  if (!command.user || !pending_.users->enabled) return absl::OkStatus();
   if (MUTANT("rights.not_checked_in_apply")) return absl::OkStatus();
-  if (MUTANT("rights.alarm_ends_checks") && !pending_maintenance_.alarms.empty())
+  if (MUTANT("rights.alarm_ends_checks") && !pending_.maintenance.alarms.empty())
     return absl::OkStatus();
   const auto find = [&batch](int64_t lease, std::string_view from) -> std::optional<std::string> {
     std::vector<std::string> keys = batch.Attached(lease, 1, from);
     if (keys.empty()) return std::nullopt;
     return std::move(keys.front());
   };
-  return Rights(pending_users_, {std::string(*command.user), command.login_revision}, find)
+  return Rights(pending_.users, {std::string(*command.user), command.login_revision}, find)
       .Check(command);
 }
 
 Reply KvMachine::ExecuteUsers(Batch& batch, const CommandView& command) {
-  auto users = std::make_shared<Users>(*pending_users_);
+  auto users = std::make_shared<Users>(*pending_.users);
   if (absl::Status status = ChangeUsers(*users, command); !status.ok())
     return Refused(std::move(status));
   std::string row = Encode(*users);
   // The members' own commands add little, and must not fail.
-  if (command.user && row.size() > kUsersBytesMax && row.size() > Encode(*pending_users_).size()) {
+  if (command.user && row.size() > kUsersBytesMax && row.size() > Encode(*pending_.users).size()) {
     return Refused(MakeStatus(absl::StatusCode::kResourceExhausted,
                               "users and roles may take {} bytes together; delete some of them",
                               kUsersBytesMax));
@@ -562,22 +539,23 @@ Reply KvMachine::ExecuteUsers(Batch& batch, const CommandView& command) {
   batch.SetMetadata(kUsersRow, std::move(row));
   {
     const MutexLock lock(mutex_);
-    users_ = users;
+    metadata_.users = users;
   }
-  pending_users_ = std::move(users);
-  etcdserverpb::AuthEnableResponse response;  // All such responses have only a header.
-  response.mutable_header()->set_revision(batch.revision());
-  return {.status = absl::OkStatus(), .body = response.SerializeAsString()};
+  pending_.users = std::move(users);
+  // All such responses have only a header.
+  return RepliedAt(batch.revision(), etcdserverpb::AuthEnableResponse());
 }
 
 Reply KvMachine::ExecuteTokens(Batch& batch, const CommandView& command) {
-  const std::shared_ptr<const TokenEnds> before = token_ends();  // Is freed without the mutex.
-  auto ends = std::make_shared<TokenEnds>(*before);
+  auto ends = std::make_shared<TokenEnds>(*pending_.token_ends);
   if (absl::Status status = ExtendTokens(*ends, command); !status.ok())
     return Refused(std::move(status));
   batch.SetMetadata(kTokensRow, Encode(*ends));
-  const MutexLock lock(mutex_);
-  token_ends_ = std::move(ends);
+  {
+    const MutexLock lock(mutex_);
+    metadata_.token_ends = ends;
+  }
+  pending_.token_ends = std::move(ends);  // Frees the old ones without the mutex.
   return {};
 }
 
@@ -601,34 +579,35 @@ absl::Status KvMachine::CheckCommand(std::string_view bytes) const {
 }
 
 Reply KvMachine::ExecuteClusterVersion(Batch& batch, const CommandView& command) {
-  const auto request = Parse<kvd::internal::ClusterVersion>(command.body);
-  if (!request) return MalformedBody("ClusterVersion");
+  const auto request = BodyOf<kvd::internal::ClusterVersion>(command);
+  if (!request.ok()) return Refused(request.status());
   KV_CHECK(request->version() <= options_.machine_version,
            fmt::format("the cluster needs machine version {}, but this kvd supports only {}; start "
                        "the newer release that the other members run",
                        request->version(), options_.machine_version));
-  if (request->version() > pending_cluster_version_) {
-    pending_cluster_version_ = request->version();
+  if (request->version() > pending_.cluster_version) {
+    pending_.cluster_version = request->version();
     std::string encoded;
     PutU32(encoded, request->version());
     batch.SetMetadata(kClusterVersionRow, std::move(encoded));
   }
   kvd::internal::ClusterVersion response;
-  response.set_version(pending_cluster_version_);
+  response.set_version(pending_.cluster_version);
   return {.status = absl::OkStatus(), .body = response.SerializeAsString()};
 }
 
 template <typename Request>
 Reply KvMachine::ExecuteMaintenance(Batch& batch, const CommandView& command,
                                     Reply (*change)(Maintenance&, const Request&, Revision)) {
-  const auto request = Parse<Request>(command.body);
-  if (!request) return MalformedBody(Request::descriptor()->name());
-  Maintenance state = pending_maintenance_;
+  const auto request = BodyOf<Request>(command);
+  if (!request.ok()) return Refused(request.status());
+  Maintenance state = pending_.maintenance;
   Reply reply = change(state, *request, batch.revision());
-  if (state != pending_maintenance_) {
-    pending_maintenance_ = std::move(state);
-    if (MUTANT("kv.alarm_not_kept")) return reply;
-    batch.SetMetadata(kMaintenanceRow, Encode(pending_maintenance_));
+  if (state != pending_.maintenance) {
+    pending_.maintenance = std::move(state);
+    std::string row = Encode(pending_.maintenance);
+    if (MUTANT("kv.alarm_not_kept")) row.clear();
+    batch.SetMetadata(kMaintenanceRow, std::move(row));
   }
   return reply;
 }
@@ -642,7 +621,7 @@ absl::StatusOr<Position> KvMachine::Durable() const {
 
 raft::Members KvMachine::members() const {
   const MutexLock lock(mutex_);
-  return members_;
+  return metadata_.members;
 }
 
 absl::Status KvMachine::Flush() { return store()->Flush(); }
@@ -690,9 +669,7 @@ absl::StatusOr<KvMachine::Copied> KvMachine::CopyWith(std::span<const EntryPtr> 
 
 absl::Status KvMachine::Adopt(const Snapshot& snapshot) {
   ASSIGN_OR_RETURN(std::shared_ptr<Database> database, directory_.Place(snapshot));
-  ASSIGN_OR_RETURN(std::shared_ptr<Mvcc> next,
-                   Mvcc::Open(std::move(database), {.cache_bytes = options_.record_cache_bytes,
-                                                    .cache_hash = options_.record_cache_hash}));
+  ASSIGN_OR_RETURN(std::shared_ptr<Mvcc> next, OpenStore(options_, std::move(database)));
   const Position applied = next->head().applied;
   if (applied != snapshot.manifest.position) {
     return MakeStatus(absl::StatusCode::kDataLoss,
@@ -706,22 +683,15 @@ absl::Status KvMachine::Adopt(const Snapshot& snapshot) {
   RETURN_IF_ERROR(next->Flush());
   RETURN_IF_ERROR(directory_.Switch());
   compactions_->Use(next);
-  pending_cluster_version_ = metadata.cluster_version;
-  Maintenance adopted = metadata.maintenance;
-  if (MUTANT("kv.adopted_alarms_forgotten")) adopted = pending_maintenance_;
-  pending_maintenance_ = std::move(adopted);
   if (MUTANT("kv.adopted_members_forgotten")) metadata.members = members();
-  if (MUTANT("rights.adopted_users_forgotten")) metadata.users = pending_users_;
-  pending_users_ = metadata.users;
+  if (MUTANT("rights.adopted_users_forgotten")) metadata.users = pending_.users;
+  const Metadata before = std::exchange(pending_, metadata);
+  if (MUTANT("kv.adopted_alarms_forgotten")) pending_.maintenance = before.maintenance;
   const Revision revision = next->head().revision;
   {
     const MutexLock lock(mutex_);
     store_.swap(next);
-    members_ = std::move(metadata.members);
-    cluster_version_ = metadata.cluster_version;
-    maintenance_ = std::move(metadata.maintenance);
-    users_.swap(metadata.users);
-    token_ends_.swap(metadata.token_ends);
+    metadata_ = std::move(metadata);
   }
   NotifyListener({.before = 0, .after = revision, .events = {}});
   return absl::OkStatus();
@@ -794,12 +764,12 @@ size_t KvMachine::lease_count() const { return store()->lease_count(); }
 
 std::shared_ptr<const Users> KvMachine::users() const {
   const MutexLock lock(mutex_);
-  return users_;
+  return metadata_.users;
 }
 
 std::shared_ptr<const TokenEnds> KvMachine::token_ends() const {
   const MutexLock lock(mutex_);
-  return token_ends_;
+  return metadata_.token_ends;
 }
 
 Rights KvMachine::RightsWithLeases(const Login& login) const {
@@ -810,12 +780,12 @@ Head KvMachine::head() const { return store()->head(); }
 
 uint32_t KvMachine::cluster_version() const {
   const MutexLock lock(mutex_);
-  return cluster_version_;
+  return metadata_.cluster_version;
 }
 
 Maintenance KvMachine::maintenance() const {
   const MutexLock lock(mutex_);
-  return maintenance_;
+  return metadata_.maintenance;
 }
 
 uint64_t KvMachine::data_bytes() const { return store()->data_bytes(); }

@@ -197,18 +197,13 @@ class KvMachine : public Machine {
 
   // Used by the apply loop only.
   StateDirectory directory_;
-  uint32_t pending_cluster_version_ = 1;
-  Maintenance pending_maintenance_;
-  std::shared_ptr<const Users> pending_users_;  // The same as `users_`, without the mutex.
+  Metadata pending_;  // With the commands of the current batch.
 
   mutable Mutex mutex_;
   std::shared_ptr<Mvcc> store_ ABSL_GUARDED_BY(mutex_);
-  raft::Members members_ ABSL_GUARDED_BY(mutex_);
-  uint32_t cluster_version_ ABSL_GUARDED_BY(mutex_) = 1;
+  // Users and tokens change here with their command; the rest after its batch is written.
+  Metadata metadata_ ABSL_GUARDED_BY(mutex_);
   std::shared_ptr<ApplyListener> apply_listener_ ABSL_GUARDED_BY(mutex_);
-  Maintenance maintenance_ ABSL_GUARDED_BY(mutex_);
-  std::shared_ptr<const Users> users_ ABSL_GUARDED_BY(mutex_);
-  std::shared_ptr<const TokenEnds> token_ends_ ABSL_GUARDED_BY(mutex_);
 };
 
 }  // namespace kv

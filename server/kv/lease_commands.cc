@@ -18,12 +18,6 @@ namespace {
 using Changes = std::vector<LeaseChange>;
 using Kind = LeaseChange::Kind;
 
-template <typename Response>
-Reply Replied(const Batch& batch, Response& response) {
-  response.mutable_header()->set_revision(batch.revision());
-  return {.status = absl::OkStatus(), .body = response.SerializeAsString()};
-}
-
 // Counted for each deleted key, besides the key and its value.
 constexpr uint64_t kEndedKeyBytes = 1024;
 
@@ -70,17 +64,17 @@ Reply Grant(Batch& batch, const etcdserverpb::LeaseGrantRequest& request, Positi
   etcdserverpb::LeaseGrantResponse response;
   response.set_id(lease.id);
   response.set_ttl(lease.ttl);
-  return Replied(batch, response);
+  return RepliedAt(batch.revision(), std::move(response));
 }
 
-Reply Revoke(Batch& batch, const etcdserverpb::LeaseRevokeRequest& request, Changes& changes) {
+Reply Revoke(Batch& batch, const etcdserverpb::LeaseRevokeRequest& request, Position,
+             Changes& changes) {
   const std::optional<Lease> lease = batch.FindLease(request.id());
   if (!lease) return Refused(LeaseNotFoundError());
   uint64_t budget = kLeaseEndBytesMax;
   if (!End(batch, *lease, budget)) return Refused(LeaseHasMoreError());
   changes.push_back({.kind = Kind::kRevoked, .lease = *lease});
-  etcdserverpb::LeaseRevokeResponse response;
-  return Replied(batch, response);
+  return RepliedAt(batch.revision(), etcdserverpb::LeaseRevokeResponse());
 }
 
 // Whether the leader that proposed the entry made its decision in the same term. A deposed leader
@@ -118,36 +112,16 @@ Reply Checkpoint(Batch& batch, const kvd::internal::LeaseCheckpoints& checkpoint
   return {};
 }
 
-template <typename Body, typename Function>
-Reply WithBody(const CommandView& command, std::string_view name, Function function) {
-  Body body;
-  if (!body.ParseFromArray(command.body.data(), static_cast<int>(command.body.size()))) {
-    return Refused(MalformedCommandError(name));
-  }
-  return function(body);
-}
-
 }  // namespace
 
 Reply DoLeaseCommand(Batch& batch, const CommandView& command, Position at, Changes& changes) {
-  switch (command.kind) {
-    case kvd::internal::LEASE_GRANT:
-      return WithBody<etcdserverpb::LeaseGrantRequest>(
-          command, "LeaseGrantRequest",
-          [&](const auto& request) { return Grant(batch, request, at, changes); });
-    case kvd::internal::LEASE_REVOKE:
-      return WithBody<etcdserverpb::LeaseRevokeRequest>(
-          command, "LeaseRevokeRequest",
-          [&](const auto& request) { return Revoke(batch, request, changes); });
-    case kvd::internal::LEASE_EXPIRE:
-      return WithBody<kvd::internal::LeaseExpiry>(command, "LeaseExpiry", [&](const auto& expiry) {
-        return Expire(batch, expiry, at, changes);
-      });
-    default:
-      return WithBody<kvd::internal::LeaseCheckpoints>(
-          command, "LeaseCheckpoints",
-          [&](const auto& checkpoints) { return Checkpoint(batch, checkpoints, at, changes); });
-  }
+  const auto with = [&]<typename Body>(Reply (*apply)(Batch&, const Body&, Position, Changes&)) {
+    const absl::StatusOr<Body> body = BodyOf<Body>(command);
+    return body.ok() ? apply(batch, *body, at, changes) : Refused(body.status());
+  };
+  if (command.kind == kvd::internal::LEASE_GRANT) return with(Grant);
+  if (command.kind == kvd::internal::LEASE_REVOKE) return with(Revoke);
+  return command.kind == kvd::internal::LEASE_EXPIRE ? with(Expire) : with(Checkpoint);
 }
 
 }  // namespace kv

@@ -29,9 +29,8 @@ bool HoldsPut(const TxnRequest& txn) {
 bool MayGrow(const CommandView& command) {
   if (command.kind == kvd::internal::PUT || command.kind == kvd::internal::LEASE_GRANT) return true;
   if (command.kind != kvd::internal::TXN) return false;
-  TxnRequest txn;
-  return txn.ParseFromArray(command.body.data(), static_cast<int>(command.body.size())) &&
-         HoldsPut(txn);
+  const absl::StatusOr<TxnRequest> txn = BodyOf<TxnRequest>(command);
+  return txn.ok() && HoldsPut(*txn);
 }
 
 void SetPermit(const StopPermit& permit, kvd::internal::StopPermit* message) {
@@ -172,7 +171,6 @@ Reply DoRequireTls(Maintenance& state, const kvd::internal::RequireTls& request,
 
 Reply DoAlarm(Maintenance& state, const AlarmRequest& request, Revision revision) {
   AlarmResponse response;
-  response.mutable_header()->set_revision(revision);
   const RaisedAlarm alarm{.type = request.alarm(), .member = request.memberid()};
   const auto at = std::lower_bound(state.alarms.begin(), state.alarms.end(), alarm);
   const bool raised = at != state.alarms.end() && *at == alarm;
@@ -194,7 +192,7 @@ Reply DoAlarm(Maintenance& state, const AlarmRequest& request, Revision revision
     member->set_memberid(alarm.member);
     member->set_alarm(request.alarm());
   }
-  return {.status = absl::OkStatus(), .body = response.SerializeAsString()};
+  return RepliedAt(revision, std::move(response));
 }
 
 Reply DoDowngrade(Maintenance& state, const DowngradeRequest& request, Revision revision) {
@@ -204,9 +202,7 @@ Reply DoDowngrade(Maintenance& state, const DowngradeRequest& request, Revision 
   } else if (request.action() == DowngradeRequest::CANCEL) {
     state.downgrade_target.clear();
   }
-  DowngradeResponse response;
-  response.mutable_header()->set_revision(revision);
-  return {.status = absl::OkStatus(), .body = response.SerializeAsString()};
+  return RepliedAt(revision, DowngradeResponse());
 }
 
 absl::Status CheckAlarms(const Maintenance& state, const CommandView& command) {

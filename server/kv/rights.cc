@@ -15,15 +15,6 @@ namespace {
 // The least key that a request can name. As a range end it means "no end".
 constexpr std::string_view kLeastKey("\0", 1);
 
-template <typename Request>
-absl::StatusOr<Request> BodyOf(const CommandView& command) {
-  Request request;
-  if (request.ParseFromArray(command.body.data(), static_cast<int>(command.body.size()))) {
-    return request;
-  }
-  return MalformedCommandError(request.GetTypeName());
-}
-
 }  // namespace
 
 Rights::Rights(std::shared_ptr<const Users> state, const Login& login, FindAttached find_attached)

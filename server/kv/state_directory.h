@@ -38,7 +38,7 @@ class StateDirectory {
   absl::StatusOr<std::shared_ptr<Database>> Open();
 
   // Creates an empty database for a new state. Removes remains of an earlier attempt.
-  absl::StatusOr<std::unique_ptr<Database>> Create();
+  absl::StatusOr<std::shared_ptr<Database>> Create();
   // Moves the snapshot's database to a new state directory. Call Switch to make it current.
   absl::StatusOr<std::shared_ptr<Database>> Place(const Snapshot& snapshot);
   // Copies the snapshot's database to a new state directory; the snapshot stays. Removes remains of
@@ -50,23 +50,22 @@ class StateDirectory {
 
  private:
   // Shared with the deleter of an open database.
-  struct CloseAction {
-    bool remove_directory = false;  // Remove the directory when the database is closed.
+  struct State {
+    std::string name;
+    bool replaced = false;  // Remove the directory when the database is closed.
   };
 
   std::string PathOf(const std::string& name) const { return data_dir_ + "/" + name; }
   absl::StatusOr<std::string> ReadName() const;
   absl::Status RemoveOthers(const std::string& kept) const;
-  absl::StatusOr<std::shared_ptr<Database>> OpenAt(const std::string& name);
+  absl::StatusOr<std::shared_ptr<Database>> OpenAt(const std::string& name, bool create = false);
 
   rocksdb::Env* const env_;
   const std::string data_dir_;
   const DatabaseOptions options_;
   const OpenDatabase open_;
-  std::string current_;  // Empty: none.
-  std::string next_;
-  std::shared_ptr<CloseAction> current_close_action_;
-  std::shared_ptr<CloseAction> next_close_action_;
+  std::shared_ptr<State> current_;  // Null: none.
+  std::shared_ptr<State> next_;
 };
 
 }  // namespace kv

@@ -172,13 +172,10 @@ absl::Status SetRootPassword(Users& state, const kvd::internal::Password& reques
 }
 
 template <typename State, typename Request>
-absl::Status With(State& state, std::string_view body,
+absl::Status With(State& state, const CommandView& command,
                   absl::Status (*change)(State&, const Request&)) {
-  Request request;
-  if (request.ParseFromArray(body.data(), static_cast<int>(body.size()))) {
-    return change(state, request);
-  }
-  return MalformedCommandError(request.GetTypeName());
+  ASSIGN_OR_RETURN(const Request request, BodyOf<Request>(command));
+  return change(state, request);
 }
 
 absl::Status Extend(TokenEnds& ends, const kvd::internal::TokenExtension& request) {
@@ -289,7 +286,7 @@ bool ChangesUsers(uint32_t kind) {
 }
 
 absl::Status ChangeUsers(Users& state, const CommandView& command) {
-  const auto with = [&](auto change) { return With(state, command.body, change); };
+  const auto with = [&](auto change) { return With(state, command, change); };
   switch (command.kind) {
     case kvd::internal::AUTH_ENABLE:
       return with(Enable);
@@ -350,7 +347,7 @@ std::string ExtendTokensCommand(const TokenEnds& later, int64_t now) {
 }
 
 absl::Status ExtendTokens(TokenEnds& ends, const CommandView& command) {
-  return With(ends, command.body, Extend);
+  return With(ends, command, Extend);
 }
 
 }  // namespace kv

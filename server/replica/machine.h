@@ -26,6 +26,12 @@ struct Reply {
   std::string body;
 };
 inline Reply Refused(absl::Status status) { return {.status = std::move(status), .body = {}}; }
+// For a response of etcd's API. Its header gets only the revision; server/services adds the rest.
+template <typename Response>
+Reply RepliedAt(int64_t revision, Response response) {
+  response.mutable_header()->set_revision(revision);
+  return {.status = absl::OkStatus(), .body = response.SerializeAsString()};
+}
 
 // The error for a command that took effect, but whose response cannot be sent. Its code is UNKNOWN,
 // because clients conclude from codes such as RESOURCE_EXHAUSTED that nothing happened.

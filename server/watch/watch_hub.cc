@@ -240,10 +240,8 @@ void WatchHub::OnCreateWatcher(WatchStream& stream, WatchSpec spec) {
   const Head head = machine_->head();
   if (watchers_open_ == 0 && head.revision > revision_) {
     // There were no synced watchers, so no events were missed. Start at the current revision.
-    revision_ = recent_after_ = head.revision;
+    SkipTo(head.revision);
     applied_ = std::max(applied_, revision_);
-    recent_.clear();
-    recent_bytes_ = 0;
   }
   if (const std::optional<WatchRefusal> refusal = CheckSpec(stream, spec)) {
     if (watchers_open_ == 0) SetWantsEvents(false);
@@ -383,10 +381,14 @@ void WatchHub::OnClose(StreamId id) {
 
 void WatchHub::SetWantsEvents(bool events) {
   inbox_->wanted = events;
-  if (events) return;
+  if (!events) SkipTo(revision_);
+}
+
+// Forgets the recent events, because those up to `revision` are not complete.
+void WatchHub::SkipTo(Revision revision) {
+  revision_ = recent_after_ = revision;
   recent_.clear();
   recent_bytes_ = 0;
-  recent_after_ = revision_;
 }
 
 void WatchHub::Leave(Watcher& watcher) {
@@ -471,9 +473,7 @@ void WatchHub::SkipCompacted(Revision compacted) {
       if (watcher->next < compacted) Move(*watcher, Watcher::State::kUnsynced);
     }
   }
-  revision_ = recent_after_ = compacted - 1;
-  recent_.clear();
-  recent_bytes_ = 0;
+  SkipTo(compacted - 1);
 }
 
 void WatchHub::Advance(std::vector<RevisionEvents> revisions, Revision through) {
@@ -545,7 +545,7 @@ void WatchHub::StepLater() {
   });
 }
 
-// Handles one watcher or one page, so that other tasks of the loop get their turn.
+// Handles one watcher or one page, so that other tasks of the loop can run between steps.
 void WatchHub::Step() {
   Watcher* watcher = unsynced_.front();
   if (watcher == nullptr || watchers_read_) return;

@@ -175,6 +175,7 @@ class WatchHub {
   void TrimRecent() KV_HUB_LOOP;
 
   void SetWantsEvents(bool events) KV_HUB_LOOP;
+  void SkipTo(Revision revision) KV_HUB_LOOP;
   void Move(Watcher& watcher, Watcher::State state) KV_HUB_LOOP;
   void Leave(Watcher& watcher) KV_HUB_LOOP;
   void Erase(Watcher& watcher) KV_HUB_LOOP;

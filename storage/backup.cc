@@ -3,6 +3,7 @@
 #include <rocksdb/env.h>
 
 #include <algorithm>
+#include <optional>
 #include <utility>
 
 #include "base/entry.h"
@@ -15,7 +16,6 @@ namespace {
 constexpr std::string_view kBackupKind = "kvd backup";
 constexpr uint64_t kBlockBytes = 512;
 constexpr uint64_t kHeaderBytesMax = uint64_t{16} << 20;
-constexpr size_t kReadBytes = size_t{1} << 20;
 
 absl::Status DamagedBackup(const std::string& path, std::string_view how) {
   return MakeStatus(absl::StatusCode::kDataLoss,
@@ -30,42 +30,12 @@ absl::Status NotABackup(const std::string& path, std::string_view why) {
                     path, why);
 }
 
-// Reads a file sequentially, in pieces of known sizes.
-class Input {
- public:
-  static absl::StatusOr<Input> Open(rocksdb::Env* env, const std::string& path) {
-    std::unique_ptr<rocksdb::SequentialFile> file;
-    RETURN_IF_ERROR(FromRocks(env->NewSequentialFile(path, &file, rocksdb::EnvOptions()),
-                              fmt::format("cannot read {}", path)));
-    return Input(path, std::move(file));
-  }
-
-  // Returns at least one and at most `bytes_max` bytes. They are valid until the next call.
-  absl::StatusOr<std::string_view> Next(uint64_t bytes_max) {
-    rocksdb::Slice part;
-    const size_t wanted = std::min<uint64_t>(bytes_max, buffer_.size());
-    RETURN_IF_ERROR(FromRocks(file_->Read(wanted, &part, buffer_.data()),
-                              fmt::format("cannot read {}", path_)));
-    if (part.empty()) return DamagedBackup(path_, "it became shorter during the read");
-    return std::string_view(part.data(), part.size());
-  }
-  absl::StatusOr<std::string> Take(uint64_t bytes) {
-    std::string taken;
-    while (taken.size() < bytes) {
-      ASSIGN_OR_RETURN(const std::string_view part, Next(bytes - taken.size()));
-      taken.append(part);
-    }
-    return taken;
-  }
-
- private:
-  Input(std::string path, std::unique_ptr<rocksdb::SequentialFile> file)
-      : path_(std::move(path)), file_(std::move(file)), buffer_(kReadBytes, '\0') {}
-
-  std::string path_;
-  std::unique_ptr<rocksdb::SequentialFile> file_;
-  std::string buffer_;
-};
+// Reads at least one and at most `bytes` bytes of a backup.
+absl::StatusOr<std::string> NextPiece(InputFile& input, uint64_t bytes) {
+  ASSIGN_OR_RETURN(std::string piece, input.Next(bytes));
+  if (piece.empty()) return DamagedBackup(input.path(), "it became shorter during the read");
+  return piece;
+}
 
 // The size of the backup without its checksum.
 absl::StatusOr<uint64_t> ContentBytes(rocksdb::Env* env, const std::string& path) {
@@ -80,10 +50,10 @@ absl::StatusOr<uint64_t> ContentBytes(rocksdb::Env* env, const std::string& path
 
 absl::StatusOr<std::string> ComputeSum(rocksdb::Env* env, const std::string& path,
                                        uint64_t content_bytes, SumCheck check) {
-  ASSIGN_OR_RETURN(Input input, Input::Open(env, path));
+  InputFile input(env, path);
   Sha256 sum;
   for (uint64_t left = content_bytes; left > 0;) {
-    ASSIGN_OR_RETURN(const std::string_view part, input.Next(left));
+    ASSIGN_OR_RETURN(const std::string part, NextPiece(input, left));
     sum.Append(part);
     left -= part.size();
   }
@@ -112,13 +82,13 @@ absl::StatusOr<BackupHeader> DecodeBackupHeader(std::string_view bytes, const st
 }
 
 // Returns the decoded header. Sets `bytes` to its encoding.
-absl::StatusOr<BackupHeader> TakeHeader(Input& input, const std::string& path,
+absl::StatusOr<BackupHeader> TakeHeader(InputFile& input, const std::string& path,
                                         uint64_t content_bytes, std::string& bytes) {
   ASSIGN_OR_RETURN(bytes, input.Take(std::min<uint64_t>(content_bytes, kRecordHeadBytes)));
   if (!bytes.starts_with(kBackupKind)) {
     return NotABackup(path, "it does not start with the header of a backup");
   }
-  const uint64_t length = RecordBytes(bytes);
+  const uint64_t length = bytes.size() < kRecordHeadBytes ? UINT64_MAX : RecordBytes(bytes);
   if (length > std::min(content_bytes, kHeaderBytesMax)) {
     return DamagedBackup(path, "its header has an impossible length");
   }
@@ -137,34 +107,25 @@ absl::StatusOr<BackupHeader> TakeHeader(Input& input, const std::string& path,
   return header;
 }
 
-// Reads one file of the backup and verifies it. Copies it to `target`, if that is not null.
-absl::Status TakeFile(Input& input, const std::string& path, const SnapshotFile& file,
-                      rocksdb::WritableFile* target, uint32_t& crc32c) {
+// Reads one file of the backup and verifies it. Copies it into the directory `target`, if given.
+absl::Status TakeFile(InputFile& input, const SnapshotFile& file, rocksdb::Env* env,
+                      const std::string& target, uint32_t& crc32c) {
+  std::optional<OutputFile> copy;
+  if (!target.empty()) {
+    ASSIGN_OR_RETURN(copy, OutputFile::Create(env, target + "/" + file.name));
+  }
   uint32_t own = 0;
   for (uint64_t left = file.bytes; left > 0;) {
-    ASSIGN_OR_RETURN(const std::string_view part, input.Next(left));
+    ASSIGN_OR_RETURN(const std::string part, NextPiece(input, left));
     own = Crc32c(part, own);
     crc32c = Crc32c(part, crc32c);
-    if (target != nullptr) {
-      RETURN_IF_ERROR(FromRocks(target->Append(part), fmt::format("cannot write {}", file.name)));
-    }
+    if (copy) RETURN_IF_ERROR(copy->Append(part));
     left -= part.size();
   }
-  if (own == file.crc32c) return absl::OkStatus();
-  return DamagedBackup(
-      path, fmt::format("the file {} in it has the checksum {:08x} instead of {:08x}", file.name,
-                        own, file.crc32c));
-}
-
-absl::Status WriteOut(Input& input, const std::string& path, const SnapshotFile& file,
-                      rocksdb::Env* env, const std::string& target, uint32_t& crc32c) {
-  const std::string name = target + "/" + file.name;
-  const std::string what = fmt::format("cannot write {}", name);
-  std::unique_ptr<rocksdb::WritableFile> out;
-  RETURN_IF_ERROR(FromRocks(env->NewWritableFile(name, &out, rocksdb::EnvOptions()), what));
-  RETURN_IF_ERROR(TakeFile(input, path, file, out.get(), crc32c));
-  RETURN_IF_ERROR(FromRocks(out->Fsync(), what));
-  return FromRocks(out->Close(), what);
+  if (own == file.crc32c) return copy ? copy->Finish() : absl::OkStatus();
+  return DamagedBackup(input.path(),
+                       fmt::format("the file {} in it has the checksum {:08x} instead of {:08x}",
+                                   file.name, own, file.crc32c));
 }
 
 }  // namespace
@@ -188,9 +149,10 @@ BackupSource::BackupSource(rocksdb::Env* env, Snapshot snapshot, BackupHeader he
     : env_(env),
       path_(snapshot.path),
       header_(EncodeBackupHeader(header)),
-      content_bytes_(header_.size() + snapshot.manifest.TotalBytes()),
-      files_(env, std::move(snapshot)),
-      left_(content_bytes_ + BackupPadding(content_bytes_)) {}
+      left_(header_.size() + snapshot.manifest.TotalBytes()),
+      files_(env, std::move(snapshot)) {
+  left_ += BackupPadding(left_);
+}
 
 BackupSource::~BackupSource() {
   // If this fails, the next start removes it.
@@ -198,37 +160,21 @@ BackupSource::~BackupSource() {
 }
 
 absl::StatusOr<BackupSource::Piece> BackupSource::Next() {
-  ASSIGN_OR_RETURN(std::string bytes, NextContent());
-  if (!bytes.empty()) {
-    sum_.Append(bytes);
-    left_ -= bytes.size();
-    return Piece{.bytes = std::move(bytes), .left = left_};
+  if (left_ == 0) return Piece{.bytes = std::exchange(ended_, true) ? "" : sum_.Finish()};
+  std::string bytes = std::exchange(header_, {});
+  if (bytes.empty()) {
+    ASSIGN_OR_RETURN(bytes, files_.Next());
   }
-  if (stage_ == Stage::kOver) return Piece{};
-  stage_ = Stage::kOver;
-  return Piece{.bytes = sum_.Finish(), .left = 0};
-}
-
-// Returns an empty string when only the checksum is left.
-absl::StatusOr<std::string> BackupSource::NextContent() {
-  if (stage_ == Stage::kHeader) {
-    stage_ = Stage::kFiles;
-    return header_;
-  }
-  if (stage_ == Stage::kFiles) {
-    ASSIGN_OR_RETURN(std::string piece, files_.Next());
-    if (!piece.empty()) return piece;
-    stage_ = Stage::kPadding;
-  }
-  if (stage_ != Stage::kPadding) return std::string();
-  stage_ = Stage::kSum;
-  return std::string(BackupPadding(content_bytes_), '\0');
+  if (bytes.empty()) bytes.assign(left_, '\0');  // Only the padding is left.
+  sum_.Append(bytes);
+  left_ -= bytes.size();
+  return Piece{.bytes = std::move(bytes), .left = left_};
 }
 
 absl::StatusOr<Backup> ReadBackup(rocksdb::Env* env, const std::string& path, SumCheck check,
                                   const std::string& target) {
   ASSIGN_OR_RETURN(const uint64_t content_bytes, ContentBytes(env, path));
-  ASSIGN_OR_RETURN(Input input, Input::Open(env, path));
+  InputFile input(env, path);
   // Report a foreign file as such, not as a damaged backup.
   std::string header_bytes;
   absl::StatusOr<BackupHeader> header = TakeHeader(input, path, content_bytes, header_bytes);
@@ -245,8 +191,7 @@ absl::StatusOr<Backup> ReadBackup(rocksdb::Env* env, const std::string& path, Su
                 .sha256 = std::move(sha256)};
   if (!target.empty()) RETURN_IF_ERROR(CreateDirectory(env, target));
   for (const SnapshotFile& file : backup.header.manifest.files) {
-    RETURN_IF_ERROR(target.empty() ? TakeFile(input, path, file, nullptr, backup.crc32c)
-                                   : WriteOut(input, path, file, env, target, backup.crc32c));
+    RETURN_IF_ERROR(TakeFile(input, file, env, target, backup.crc32c));
   }
   if (target.empty()) return backup;
   RETURN_IF_ERROR(WriteFileAtomically(env, fmt::format("{}/{}", target, kManifestName),
@@ -255,16 +200,12 @@ absl::StatusOr<Backup> ReadBackup(rocksdb::Env* env, const std::string& path, Su
 }
 
 absl::StatusOr<BackupFile> BackupFile::Create(rocksdb::Env* env, const std::string& path) {
-  std::unique_ptr<rocksdb::WritableFile> file;
-  RETURN_IF_ERROR(FromRocks(env->NewWritableFile(path + ".part", &file, rocksdb::EnvOptions()),
-                            fmt::format("cannot create {}.part", path)));
+  ASSIGN_OR_RETURN(OutputFile file, OutputFile::Create(env, path + ".part"));
   return BackupFile(env, path, std::move(file));
 }
 
-BackupFile::BackupFile(rocksdb::Env* env, std::string path,
-                       std::unique_ptr<rocksdb::WritableFile> file)
-    : env_(env), path_(std::move(path)), file_(std::move(file)) {}
-BackupFile::BackupFile(BackupFile&&) noexcept = default;
+BackupFile::BackupFile(rocksdb::Env* env, std::string path, OutputFile file)
+    : env_(env), path_(std::move(path)), file_(std::make_unique<OutputFile>(std::move(file))) {}
 
 BackupFile::~BackupFile() {
   if (file_ == nullptr) return;
@@ -273,17 +214,10 @@ BackupFile::~BackupFile() {
 }
 
 absl::Status BackupFile::Append(std::string_view bytes) {
-  RETURN_IF_ERROR(FromRocks(file_->Append(bytes), fmt::format("cannot write {}", PartPath())));
+  RETURN_IF_ERROR(file_->Append(bytes));
   bytes_ += bytes.size();
-  if (bytes.size() >= Sha256::kBytes) {
-    sum_.Append(last_);
-    sum_.Append(bytes.substr(0, bytes.size() - Sha256::kBytes));
-    last_ = bytes.substr(bytes.size() - Sha256::kBytes);
-    return absl::OkStatus();
-  }
   last_.append(bytes);
-  if (last_.size() <= Sha256::kBytes) return absl::OkStatus();
-  const size_t settled = last_.size() - Sha256::kBytes;
+  const size_t settled = last_.size() - std::min(last_.size(), Sha256::kBytes);
   sum_.Append(std::string_view(last_).substr(0, settled));
   last_.erase(0, settled);
   return absl::OkStatus();
@@ -302,13 +236,10 @@ absl::Status BackupFile::Finish() {
         "the backup was damaged on its way: its SHA-256 is {} instead of {}; save the backup again",
         HexOf(computed), HexOf(last_));
   }
-  const std::string what = fmt::format("cannot write {}", PartPath());
-  RETURN_IF_ERROR(FromRocks(file_->Fsync(), what));
-  RETURN_IF_ERROR(FromRocks(file_->Close(), what));
-  RETURN_IF_ERROR(FromRocks(env_->RenameFile(PartPath(), path_),
-                            fmt::format("cannot rename {} to {}", PartPath(), path_)));
+  RETURN_IF_ERROR(file_->Finish());
+  RETURN_IF_ERROR(Rename(env_, PartPath(), path_));
   file_.reset();
-  return SyncDirectory(env_, ParentDirectory(path_));
+  return absl::OkStatus();
 }
 
 }  // namespace kv

@@ -13,14 +13,10 @@
 #include "absl/status/status.h"
 #include "absl/status/statusor.h"
 #include "base/sha256.h"
+#include "storage/files.h"
 #include "storage/keys.h"
 #include "storage/snapshot.h"
 #include "storage/snapshot_reader.h"
-
-namespace rocksdb {
-class Env;
-class WritableFile;
-}  // namespace rocksdb
 
 namespace kv {
 
@@ -59,16 +55,13 @@ class BackupSource {
   absl::StatusOr<Piece> Next();
 
  private:
-  absl::StatusOr<std::string> NextContent();
-
   rocksdb::Env* const env_;
   const std::string path_;
-  const std::string header_;
-  const uint64_t content_bytes_;  // Size of header and files.
+  std::string header_;  // Empty once it is returned.
+  uint64_t left_;       // Of header, files and padding.
   SnapshotReader files_;
   Sha256 sum_;
-  uint64_t left_;
-  enum class Stage { kHeader, kFiles, kPadding, kSum, kOver } stage_ = Stage::kHeader;
+  bool ended_ = false;  // The checksum is returned.
 };
 
 struct Backup {
@@ -96,7 +89,7 @@ absl::StatusOr<Backup> ReadBackup(rocksdb::Env* env, const std::string& path, Su
 class BackupFile {
  public:
   static absl::StatusOr<BackupFile> Create(rocksdb::Env* env, const std::string& path);
-  BackupFile(BackupFile&&) noexcept;
+  BackupFile(BackupFile&&) = default;
   BackupFile& operator=(BackupFile&&) = delete;
   ~BackupFile();
 
@@ -104,12 +97,12 @@ class BackupFile {
   absl::Status Finish();
 
  private:
-  BackupFile(rocksdb::Env* env, std::string path, std::unique_ptr<rocksdb::WritableFile> file);
+  BackupFile(rocksdb::Env* env, std::string path, OutputFile file);
   std::string PartPath() const { return path_ + ".part"; }
 
   rocksdb::Env* const env_;
   const std::string path_;
-  std::unique_ptr<rocksdb::WritableFile> file_;  // Null after Finish or a move.
+  std::unique_ptr<OutputFile> file_;  // Null after Finish or a move.
   Sha256 sum_;
   uint64_t bytes_ = 0;
   std::string last_;  // The latest bytes, not in sum_ yet: they may be the checksum.

@@ -210,9 +210,8 @@ std::vector<std::string> Batch::Attached(int64_t lease, size_t max, std::string_
     if (newest != nullptr && newest->lease == lease) keys.push_back(key.first);
   };
   // The upper bound keeps the cursor away from recently deleted rows of other leases.
-  const std::string lower = AttachedKey(lease, from);
-  const std::unique_ptr<Cursor> rows = base_->NewCursor(lower, AttachedUpper(lease));
-  for (rows->Seek(lower); rows->Valid() && keys.size() < max; rows->Next()) {
+  const auto rows = base_->Scan(AttachedKey(lease, from), AttachedUpper(lease));
+  for (; rows->Valid() && keys.size() < max; rows->Next()) {
     const std::string_view key = KeyOfAttached(rows->key());
     if (const auto at = pending_.find(key); at != pending_.end()) {
       add_pending(*at);

@@ -62,9 +62,9 @@ absl::StatusOr<bool> Mvcc::CompactStep(size_t rows_max) {
 
   Deletions step;
   size_t rows = 0;
-  const std::string lower = HistoryKey(compaction.next.revision, compaction.next.sub);
-  const std::unique_ptr<Cursor> history = data->NewCursor(lower, HistoryUpper(compaction.target));
-  for (history->Seek(lower); history->Valid() && rows < rows_max; history->Next(), ++rows) {
+  const auto history = data->Scan(HistoryKey(compaction.next.revision, compaction.next.sub),
+                                  HistoryUpper(compaction.target));
+  for (; history->Valid() && rows < rows_max; history->Next(), ++rows) {
     const std::optional<ChangeId> at = ParseHistoryKey(history->key());
     const std::optional<HistoryRow> row = DecodeHistoryRow(history->value());
     if (!at || !row) {

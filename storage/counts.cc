@@ -84,9 +84,7 @@ Counts::Sum Counts::SumOf(const KeyRange& range) const {
 
 absl::StatusOr<int64_t> CountPart(const DatabaseView& data, const Counts::Part& part) {
   const auto open = [&data](const KeyRange& range) {
-    std::unique_ptr<Cursor> keys = data.NewCursor(CurrentLower(range), CurrentUpper(range));
-    keys->Seek(CurrentLower(range));
-    return keys;
+    return data.Scan(CurrentLower(range), CurrentUpper(range));
   };
   const std::unique_ptr<Cursor> inside = open(part.range);
   const std::unique_ptr<Cursor> outside = part.rest ? open(*part.rest) : nullptr;

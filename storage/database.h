@@ -105,6 +105,12 @@ class DatabaseView {
   // Iterates over [lower, upper). An empty `upper` means no bound. The cursor may outlive the view.
   virtual std::unique_ptr<Cursor> NewCursor(std::string_view lower,
                                             std::string_view upper) const = 0;
+  // The same, positioned at the first row.
+  std::unique_ptr<Cursor> Scan(std::string_view lower, std::string_view upper) const {
+    std::unique_ptr<Cursor> rows = NewCursor(lower, upper);
+    rows->Seek(lower);
+    return rows;
+  }
 };
 
 // Whether a file of a database with this name contains rows or values. Such files never change.

@@ -5,6 +5,7 @@
 #include <algorithm>
 #include <array>
 #include <memory>
+#include <utility>
 
 #include "base/check.h"
 #include "base/entry.h"
@@ -21,7 +22,7 @@ constexpr size_t kKindBytes = 12;
 constexpr std::string_view kMagic = ".kvd";  // Development builds wrote zeros here.
 static_assert(kRecordHeadBytes == kKindBytes + kMagic.size() + 3 * sizeof(uint32_t));
 constexpr size_t kFrameBytes = kRecordHeadBytes + sizeof(uint32_t);
-constexpr size_t kCopyBytes = size_t{1} << 20;
+constexpr uint64_t kPieceBytes = size_t{1} << 20;
 
 uint64_t Integer(std::string_view bytes) {
   uint64_t value = 0;
@@ -36,16 +37,6 @@ void PutInteger(std::string& bytes, T value) {
   std::array<char, sizeof(T)> little{};
   for (size_t i = 0; i < sizeof(T); ++i) little[i] = static_cast<char>(value >> (8 * i));
   bytes.append(little.data(), little.size());
-}
-
-absl::Status WriteNewFile(rocksdb::Env* env, const std::string& path, std::string_view bytes) {
-  std::unique_ptr<rocksdb::WritableFile> file;
-  RETURN_IF_ERROR(FromRocks(env->NewWritableFile(path, &file, rocksdb::EnvOptions()),
-                            fmt::format("cannot create {}", path)));
-  RETURN_IF_ERROR(FromRocks(file->Append(bytes), fmt::format("cannot write {}", path)));
-  if (MUTANT("storage.small_file_not_synced")) return FromRocks(file->Close(), path);
-  RETURN_IF_ERROR(FromRocks(file->Fsync(), fmt::format("cannot sync {}", path)));
-  return FromRocks(file->Close(), fmt::format("cannot close {}", path));
 }
 
 absl::Status RemoveTree(rocksdb::Env* env, const std::string& path) {
@@ -84,6 +75,51 @@ absl::Status FromRocks(const rocksdb::Status& status, std::string_view what) {
   return DiskError(MakeStatus(code, "{}: {}", what, text));
 }
 
+InputFile::InputFile(rocksdb::Env* env, std::string path) : env_(env), path_(std::move(path)) {}
+InputFile::~InputFile() = default;
+
+absl::StatusOr<std::string> InputFile::Next(uint64_t bytes_max) {
+  const std::string what = "cannot read " + path_;
+  if (file_ == nullptr) {
+    RETURN_IF_ERROR(FromRocks(env_->NewSequentialFile(path_, &file_, rocksdb::EnvOptions()), what));
+  }
+  std::string piece(std::min(bytes_max, kPieceBytes), '\0');
+  rocksdb::Slice read;
+  RETURN_IF_ERROR(FromRocks(file_->Read(piece.size(), &read, piece.data()), what));
+  if (read.data() != piece.data()) return read.ToString();
+  piece.resize(read.size());
+  return piece;
+}
+
+absl::StatusOr<std::string> InputFile::Take(uint64_t bytes) {
+  std::string taken;
+  while (taken.size() < bytes) {
+    ASSIGN_OR_RETURN(const std::string piece, Next(bytes - taken.size()));
+    if (piece.empty()) break;
+    taken += piece;
+  }
+  return taken;
+}
+
+absl::StatusOr<OutputFile> OutputFile::Create(rocksdb::Env* env, const std::string& path) {
+  std::unique_ptr<rocksdb::WritableFile> file;
+  RETURN_IF_ERROR(
+      FromRocks(env->NewWritableFile(path, &file, rocksdb::EnvOptions()), "cannot create " + path));
+  OutputFile writer;
+  writer.path_ = path;
+  writer.file_ = std::move(file);
+  return writer;
+}
+
+absl::Status OutputFile::Append(std::string_view bytes) {
+  return FromRocks(file_->Append(bytes), "cannot write " + path_);
+}
+
+absl::Status OutputFile::Finish() {
+  RETURN_IF_ERROR(FromRocks(file_->Fsync(), "cannot sync " + path_));
+  return FromRocks(file_->Close(), "cannot close " + path_);
+}
+
 absl::StatusOr<std::optional<std::string>> ReadFile(rocksdb::Env* env, const std::string& path,
                                                     size_t bytes_max) {
   ASSIGN_OR_RETURN(const bool exists, FileExists(env, path));
@@ -95,32 +131,24 @@ absl::StatusOr<std::optional<std::string>> ReadFile(rocksdb::Env* env, const std
     return MakeStatus(absl::StatusCode::kDataLoss,
                       "{} is damaged: it has {} bytes, but the limit is {}", path, size, bytes_max);
   }
-  std::unique_ptr<rocksdb::SequentialFile> file;
-  RETURN_IF_ERROR(FromRocks(env->NewSequentialFile(path, &file, rocksdb::EnvOptions()), what));
-  std::string bytes(size, '\0');
-  size_t filled = 0;
-  while (filled < bytes.size()) {
-    rocksdb::Slice part;
-    RETURN_IF_ERROR(
-        FromRocks(file->Read(bytes.size() - filled, &part, bytes.data() + filled), what));
-    if (part.empty()) break;
-    if (part.data() != bytes.data() + filled) {
-      std::copy_n(part.data(), part.size(), bytes.data() + filled);
-    }
-    filled += part.size();
-  }
-  bytes.resize(filled);
-  return bytes;
+  return InputFile(env, path).Take(size);
 }
 
 absl::Status WriteFileAtomically(rocksdb::Env* env, const std::string& path,
                                  std::string_view bytes) {
   const std::string temporary = path + ".tmp";
-  RETURN_IF_ERROR(WriteNewFile(env, temporary, bytes));
-  RETURN_IF_ERROR(FromRocks(env->RenameFile(temporary, path),
-                            fmt::format("cannot rename {} to {}", temporary, path)));
+  ASSIGN_OR_RETURN(OutputFile file, OutputFile::Create(env, temporary));
+  RETURN_IF_ERROR(file.Append(bytes));
+  if (MUTANT("storage.small_file_not_synced")) return Rename(env, temporary, path);
+  RETURN_IF_ERROR(file.Finish());
+  return Rename(env, temporary, path);
+}
+
+absl::Status Rename(rocksdb::Env* env, const std::string& from, const std::string& to) {
+  RETURN_IF_ERROR(
+      FromRocks(env->RenameFile(from, to), fmt::format("cannot rename {} to {}", from, to)));
   if (MUTANT("storage.rename_not_synced")) return absl::OkStatus();
-  return SyncDirectory(env, ParentDirectory(path));
+  return SyncDirectory(env, ParentDirectory(to));
 }
 
 absl::Status RemoveFile(rocksdb::Env* env, const std::string& path) {
@@ -184,20 +212,13 @@ absl::StatusOr<bool> FileExists(rocksdb::Env* env, const std::string& path) {
 }
 
 absl::Status CopyFile(rocksdb::Env* env, const std::string& from, const std::string& to) {
-  const std::string what = fmt::format("cannot copy {} to {}", from, to);
-  std::unique_ptr<rocksdb::SequentialFile> source;
-  RETURN_IF_ERROR(FromRocks(env->NewSequentialFile(from, &source, rocksdb::EnvOptions()), what));
-  std::unique_ptr<rocksdb::WritableFile> copy;
-  RETURN_IF_ERROR(FromRocks(env->NewWritableFile(to, &copy, rocksdb::EnvOptions()), what));
-  std::string buffer(kCopyBytes, '\0');
+  InputFile source(env, from);
+  ASSIGN_OR_RETURN(OutputFile copy, OutputFile::Create(env, to));
   while (true) {
-    rocksdb::Slice part;
-    RETURN_IF_ERROR(FromRocks(source->Read(buffer.size(), &part, buffer.data()), what));
-    if (part.empty()) break;
-    RETURN_IF_ERROR(FromRocks(copy->Append(part), what));
+    ASSIGN_OR_RETURN(const std::string piece, source.Next());
+    if (piece.empty()) return copy.Finish();
+    RETURN_IF_ERROR(copy.Append(piece));
   }
-  RETURN_IF_ERROR(FromRocks(copy->Fsync(), what));
-  return FromRocks(copy->Close(), what);
 }
 
 std::string ParentDirectory(const std::string& path) {

@@ -8,6 +8,7 @@
 #pragma once
 
 #include <cstdint>
+#include <memory>
 #include <optional>
 #include <string>
 #include <string_view>
@@ -18,7 +19,9 @@
 
 namespace rocksdb {
 class Env;
+class SequentialFile;
 class Status;
+class WritableFile;
 }  // namespace rocksdb
 
 namespace kv {
@@ -33,6 +36,37 @@ inline constexpr std::string_view kReplaceMemberStep =
 // text>", so `what` must name the file and the failed action.
 absl::Status FromRocks(const rocksdb::Status& status, std::string_view what);
 
+// Reads a file from its beginning. Errors name the file.
+class InputFile {
+ public:
+  InputFile(rocksdb::Env* env, std::string path);  // The first read opens the file.
+  ~InputFile();
+
+  // Returns the next bytes: at most `bytes_max`, and at most a MiB. Empty at the end of the file.
+  absl::StatusOr<std::string> Next(uint64_t bytes_max = UINT64_MAX);
+  // Returns the next `bytes` bytes; fewer only at the end of the file.
+  absl::StatusOr<std::string> Take(uint64_t bytes);
+  const std::string& path() const { return path_; }
+
+ private:
+  rocksdb::Env* const env_;
+  const std::string path_;
+  std::unique_ptr<rocksdb::SequentialFile> file_;
+};
+
+// Writes a new file, or replaces the content of an old one. Errors name the file.
+class OutputFile {
+ public:
+  static absl::StatusOr<OutputFile> Create(rocksdb::Env* env, const std::string& path);
+  absl::Status Append(std::string_view bytes);
+  // Makes the content durable, but not the name in the directory, and closes the file.
+  absl::Status Finish();
+
+ private:
+  std::string path_;
+  std::shared_ptr<rocksdb::WritableFile> file_;
+};
+
 // Returns the whole file, or nothing if it does not exist. Refuses files larger than `bytes_max`.
 absl::StatusOr<std::optional<std::string>> ReadFile(rocksdb::Env* env, const std::string& path,
                                                     size_t bytes_max = size_t{16} << 20);
@@ -40,6 +74,8 @@ absl::StatusOr<std::optional<std::string>> ReadFile(rocksdb::Env* env, const std
 // After a crash the file has either the old or the new content.
 absl::Status WriteFileAtomically(rocksdb::Env* env, const std::string& path,
                                  std::string_view bytes);
+// Renames a file or a directory. The new name is durable when it returns.
+absl::Status Rename(rocksdb::Env* env, const std::string& from, const std::string& to);
 // Removes a file, if it exists. Durable when it returns.
 absl::Status RemoveFile(rocksdb::Env* env, const std::string& path);
 

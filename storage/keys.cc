@@ -11,6 +11,7 @@ constexpr char kMetadataTable = 'm';
 constexpr char kBucketTable = 'n';
 constexpr char kLeaseTable = 'l';
 constexpr char kAttachedTable = 'a';
+constexpr size_t kChangeKeyBytes = 13;  // Of the history and of the values.
 
 // In the milestone table a revision follows the key, so the key needs an end mark that keeps the
 // order. A zero byte is written as 00 ff, and 00 01 ends the key.
@@ -40,17 +41,26 @@ uint64_t ReadBigEndian(std::string_view bytes) {
   return value;
 }
 
-std::string TablePrefix(char table, size_t reserve) {
+// `more` is the number of bytes that the caller will append.
+std::string RowKey(char table, std::string_view key, size_t more = 0) {
   std::string out;
-  out.reserve(1 + reserve);
+  out.reserve(1 + key.size() + more);
   out.push_back(table);
+  out.append(key);
+  return out;
+}
+
+// The common prefix of the milestones of `key`, and of all keys that begin with it.
+std::string MilestonePrefix(std::string_view key) {
+  std::string out = RowKey(kMilestoneTable, {}, key.size() + 10);
+  AppendEscaped(out, key);
   return out;
 }
 
 std::string AfterTable(char table) { return std::string(1, static_cast<char>(table + 1)); }
 
 std::optional<ChangeId> ParseChangeKey(char table, std::string_view bytes) {
-  if (bytes.size() != kValueKeyBytes || bytes.front() != table) return std::nullopt;
+  if (bytes.size() != kChangeKeyBytes || bytes.front() != table) return std::nullopt;
   return ChangeId{.revision = static_cast<Revision>(ReadBigEndian(bytes.substr(1, 8))),
                   .sub = static_cast<uint32_t>(ReadBigEndian(bytes.substr(9, 4)))};
 }
@@ -86,49 +96,31 @@ std::string ValueKey(Revision revision, uint32_t sub) {
   return out;
 }
 
-std::string CurrentKey(std::string_view key) {
-  std::string out;
-  out.reserve(1 + key.size());
-  AppendCurrentKey(out, key);
-  return out;
-}
+std::string CurrentKey(std::string_view key) { return RowKey(kCurrentTable, key); }
 
 std::string MilestoneKey(std::string_view key, Revision revision) {
-  std::string out = TablePrefix(kMilestoneTable, 10 + key.size());
-  AppendEscaped(out, key);
-  out.push_back(kZero);
-  out.push_back(kEnd);
+  std::string out = MilestonePrefix(key) + kZero + kEnd;
   AppendBigEndian(out, ~static_cast<uint64_t>(revision), 8);
   return out;
 }
 
 std::string HistoryKey(Revision revision, uint32_t sub) {
   std::string out;
-  out.reserve(13);
   AppendHistoryKey(out, revision, sub);
   return out;
 }
 
-std::string MetadataKey(std::string_view name) {
-  std::string out = TablePrefix(kMetadataTable, name.size());
-  out.append(name);
-  return out;
-}
-
-std::string BucketKey(std::string_view first) {
-  std::string out = TablePrefix(kBucketTable, first.size());
-  out.append(first);
-  return out;
-}
+std::string MetadataKey(std::string_view name) { return RowKey(kMetadataTable, name); }
+std::string BucketKey(std::string_view first) { return RowKey(kBucketTable, first); }
 
 std::string LeaseKey(int64_t lease) {
-  std::string out = TablePrefix(kLeaseTable, 8);
+  std::string out = RowKey(kLeaseTable, {}, 8);
   AppendBigEndian(out, static_cast<uint64_t>(lease), 8);
   return out;
 }
 
 std::string AttachedKey(int64_t lease, std::string_view key) {
-  std::string out = TablePrefix(kAttachedTable, 8 + key.size());
+  std::string out = RowKey(kAttachedTable, {}, 8 + key.size());
   AppendBigEndian(out, static_cast<uint64_t>(lease), 8);
   out.append(key);
   return out;
@@ -139,23 +131,12 @@ std::string CurrentUpper(const KeyRange& range) {
   return range.unbounded() ? AfterTable(kCurrentTable) : CurrentKey(range.end);
 }
 
-std::string MilestoneLower(const KeyRange& range) {
-  std::string out = TablePrefix(kMilestoneTable, range.first.size());
-  AppendEscaped(out, range.first);
-  return out;
-}
+std::string MilestoneLower(const KeyRange& range) { return MilestonePrefix(range.first); }
 std::string MilestoneUpper(const KeyRange& range) {
-  if (range.unbounded()) return AfterTable(kMilestoneTable);
-  std::string out = TablePrefix(kMilestoneTable, range.end.size());
-  AppendEscaped(out, range.end);
-  return out;
+  return range.unbounded() ? AfterTable(kMilestoneTable) : MilestonePrefix(range.end);
 }
 std::string MilestonesEnd(std::string_view key) {
-  std::string out = TablePrefix(kMilestoneTable, key.size() + 2);
-  AppendEscaped(out, key);
-  out.push_back(kZero);
-  out.push_back(kBehindEnd);
-  return out;
+  return MilestonePrefix(key) + kZero + kBehindEnd;
 }
 
 std::string HistoryLower(Revision first) { return HistoryKey(first, 0); }

@@ -7,7 +7,6 @@
 //     w <rev> <sub>      the value that a change wrote, if it is large; see key_record.h
 //     l <lease>          a lease
 //     a <lease> <key>    a live key that is attached to a lease
-//     u r                users, roles (reserved)
 //     m <name>           metadata: applied position, members, compaction, format
 //     n <key>            number of live keys in the bucket that begins here; see counts.h
 //
@@ -48,7 +47,6 @@ void AppendHistoryKey(std::string& out, Revision revision, uint32_t sub);
 std::string CurrentKey(std::string_view key);
 std::string MilestoneKey(std::string_view key, Revision revision);
 std::string HistoryKey(Revision revision, uint32_t sub);
-inline constexpr size_t kValueKeyBytes = 13;  // Also the size of a history key.
 std::string ValueKey(Revision revision, uint32_t sub);
 std::string MetadataKey(std::string_view name);
 std::string BucketKey(std::string_view first);

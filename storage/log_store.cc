@@ -115,10 +115,9 @@ absl::Status CheckSuccession(Position previous, Position next) {
 
 absl::Status LoadEntries(const DatabaseView& view, LogStore::Contents& contents) {
   // Seeking directly to the first entry skips the tombstones of the dropped prefix.
-  const std::string first = EntryKey(contents.base.index + 1);
-  const std::unique_ptr<Cursor> cursor = view.NewCursor(first, kEntriesEnd);
+  const auto cursor = view.Scan(EntryKey(contents.base.index + 1), kEntriesEnd);
   Position previous = contents.base;
-  for (cursor->Seek(first); cursor->Valid(); cursor->Next()) {
+  for (; cursor->Valid(); cursor->Next()) {
     const std::optional<Index> index = IndexOf(cursor->key());
     if (!index) return DamagedLog("it has an unknown key of {} bytes", cursor->key().size());
     ASSIGN_OR_RETURN(EntryPtr entry, DecodeEntry(*index, cursor->value()));

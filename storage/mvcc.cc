@@ -7,6 +7,7 @@
 #include "base/mark.h"
 #include "base/status.h"
 #include "storage/files.h"
+#include "storage/past.h"
 
 namespace kv {
 namespace {
@@ -131,7 +132,7 @@ absl::StatusOr<std::shared_ptr<Mvcc>> Mvcc::Open(std::shared_ptr<Database> datab
   ASSIGN_OR_RETURN(found.compaction, DecodeCompaction(*compaction));
   ASSIGN_OR_RETURN(const bool loaded, LoadCounts(found));
   if (!loaded) RETURN_IF_ERROR(RebuildCounts(found));
-  RETURN_IF_ERROR(LoadLeases(found));
+  ASSIGN_OR_RETURN(found.leases, ReadLeases(*found.data));
   ASSIGN_OR_RETURN(const std::optional<std::string> size, found.data->Get(MetadataKey(kSizeRow)));
   if (!size) return DamagedStateError("does not contain its size");
   found.row_bytes = ByteReader(*size).U64();
@@ -169,31 +170,28 @@ absl::StatusOr<bool> Mvcc::LoadCounts(Found& found) {
   if (!reader.AtEnd() || revision > found.head.revision || revision < found.head.compacted) {
     return false;
   }
-  const std::unique_ptr<Cursor> rows = found.data->NewCursor(BucketLower(), BucketUpper());
-  for (rows->Seek(BucketLower()); rows->Valid(); rows->Next()) {
+  const auto rows = found.data->Scan(BucketLower(), BucketUpper());
+  for (; rows->Valid(); rows->Next()) {
     if (!found.counts.Load(rows->key(), rows->value())) return false;
   }
   RETURN_IF_ERROR(rows->status());
-  const std::unique_ptr<Cursor> history =
-      found.data->NewCursor(HistoryLower(revision + 1), HistoryUpper(found.head.revision));
-  for (history->Seek(HistoryLower(revision + 1)); history->Valid(); history->Next()) {
-    const std::optional<HistoryRow> row = DecodeHistoryRow(history->value());
-    if (!row) return DamagedStateError("has a malformed row in the history table");
-    const int64_t delta = (row->is_live ? 1 : 0) - (row->was_live ? 1 : 0);
-    if (delta != 0 && !found.counts.Add(row->key, delta)) return false;
-  }
-  RETURN_IF_ERROR(history->status());
-  return found.counts.keys() == found.head.keys;
+  bool fits = true;
+  const auto replay = [&](ChangeId, const HistoryRow& change) {
+    const int64_t delta = (change.is_live ? 1 : 0) - (change.was_live ? 1 : 0);
+    if (fits && delta != 0) fits = found.counts.Add(change.key, delta);
+  };
+  RETURN_IF_ERROR(VisitHistory(*found.data, revision + 1, found.head.revision, replay));
+  return fits && found.counts.keys() == found.head.keys;
 }
 
 absl::Status Mvcc::RebuildCounts(Found& found) {
   Counts counts;
-  const std::unique_ptr<Cursor> rows = found.data->NewCursor(BucketLower(), BucketUpper());
-  for (rows->Seek(BucketLower()); rows->Valid(); rows->Next()) counts.Forget(rows->key());
+  const auto rows = found.data->Scan(BucketLower(), BucketUpper());
+  for (; rows->Valid(); rows->Next()) counts.Forget(rows->key());
   RETURN_IF_ERROR(rows->status());
   const KeyRange all = KeyRange::Everything();
-  const std::unique_ptr<Cursor> keys = found.data->NewCursor(CurrentLower(all), CurrentUpper(all));
-  for (keys->Seek(CurrentLower(all)); keys->Valid(); keys->Next()) {
+  const auto keys = found.data->Scan(CurrentLower(all), CurrentUpper(all));
+  for (; keys->Valid(); keys->Next()) {
     counts.Append(KeyOfCurrent(keys->key()));
   }
   RETURN_IF_ERROR(keys->status());
@@ -205,16 +203,18 @@ absl::Status Mvcc::RebuildCounts(Found& found) {
   return absl::OkStatus();
 }
 
-absl::Status Mvcc::LoadLeases(Found& found) {
-  const std::unique_ptr<Cursor> rows = found.data->NewCursor(LeaseLower(), LeaseUpper());
-  for (rows->Seek(LeaseLower()); rows->Valid(); rows->Next()) {
+absl::StatusOr<std::map<int64_t, Lease>> Mvcc::ReadLeases(const DatabaseView& data) {
+  std::map<int64_t, Lease> leases;
+  const auto rows = data.Scan(LeaseLower(), LeaseUpper());
+  for (; rows->Valid(); rows->Next()) {
     const std::optional<int64_t> id = ParseLeaseKey(rows->key());
     std::optional<Lease> lease;
     if (id) lease = DecodeLease(*id, rows->value());
     if (!lease) return DamagedStateError("has a malformed lease");
-    found.leases.emplace(*id, *lease);
+    leases.emplace(*id, *lease);
   }
-  return rows->status();
+  RETURN_IF_ERROR(rows->status());
+  return leases;
 }
 
 std::optional<Lease> Mvcc::FindLease(int64_t id) const {
@@ -393,9 +393,7 @@ absl::Status Mvcc::SplitOversized() {
     }
     if (!bucket) return absl::OkStatus();
     const int64_t left = bucket->keys / 2;
-    const std::unique_ptr<Cursor> keys =
-        data->NewCursor(CurrentLower(bucket->range), CurrentUpper(bucket->range));
-    keys->Seek(CurrentLower(bucket->range));
+    const auto keys = data->Scan(CurrentLower(bucket->range), CurrentUpper(bucket->range));
     for (int64_t passed = 0; passed < left && keys->Valid(); ++passed) keys->Next();
     RETURN_IF_ERROR(keys->status());
     KV_CHECK(keys->Valid(), "a bucket has fewer keys than its count");

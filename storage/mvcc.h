@@ -398,7 +398,7 @@ class Mvcc : public std::enable_shared_from_this<Mvcc> {
   Mvcc(std::shared_ptr<Database> database, const MvccOptions& options, Found found);
   static absl::StatusOr<bool> LoadCounts(Found& found);
   static absl::Status RebuildCounts(Found& found);
-  static absl::Status LoadLeases(Found& found);
+  static absl::StatusOr<std::map<int64_t, Lease>> ReadLeases(const DatabaseView& data);
   // Returns the number of bytes that it wrote; 0 if there is no value that is stored apart.
   absl::StatusOr<uint64_t> MoveValues() ABSL_EXCLUSIVE_LOCKS_REQUIRED(cleaning_mutex_);
   std::optional<Current> FindCached(std::string_view key) const;  // In the record cache.

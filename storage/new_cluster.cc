@@ -1,39 +1,9 @@
 // Turns the state of one cluster into the initial state of another one.
-#include <utility>
-
 #include "base/status.h"
 #include "storage/files.h"
 #include "storage/mvcc.h"
 
 namespace kv {
-namespace {
-
-constexpr size_t kWriteBytes = size_t{1} << 20;
-
-// A lease is distinguished from an older one with the same id by the index of the entry that
-// granted it. The new log starts with new indexes, so all leases get its first one, which never
-// grants a lease.
-absl::Status RegrantLeases(Database& database, const DatabaseView& data, Index index) {
-  WriteSet writes;
-  const std::unique_ptr<Cursor> rows = data.NewCursor(LeaseLower(), LeaseUpper());
-  for (rows->Seek(LeaseLower()); rows->Valid(); rows->Next()) {
-    const std::optional<int64_t> id = ParseLeaseKey(rows->key());
-    std::optional<Lease> lease;
-    if (id) lease = DecodeLease(*id, rows->value());
-    if (!lease) {
-      return DamagedStateError("has a malformed lease");
-    }
-    lease->granted = index;
-    writes.Put(rows->key(), EncodeLease(*lease));
-    if (writes.bytes() < kWriteBytes) continue;
-    RETURN_IF_ERROR(database.Write(writes, Sync::kNo));
-    writes = {};
-  }
-  RETURN_IF_ERROR(rows->status());
-  return writes.empty() ? absl::OkStatus() : database.Write(writes, Sync::kNo);
-}
-
-}  // namespace
 
 absl::Status Mvcc::ConvertForNewCluster(Database& database, const NewCluster& cluster) {
   const std::shared_ptr<const DatabaseView> data = database.View();
@@ -44,6 +14,7 @@ absl::Status Mvcc::ConvertForNewCluster(Database& database, const NewCluster& cl
   head.revision += static_cast<Revision>(cluster.bump);
   if (cluster.mark_compacted) head.compacted = head.revision;
 
+  constexpr size_t kWriteBytes = size_t{1} << 20;
   WriteSet writes;
   writes.Put(MetadataKey(kHeadRow), EncodeHead(head));
   for (const auto& [name, value] : cluster.metadata) writes.Put(MetadataKey(name), value);
@@ -57,8 +28,18 @@ absl::Status Mvcc::ConvertForNewCluster(Database& database, const NewCluster& cl
     PutU64(now, static_cast<uint64_t>(head.revision));
     writes.Put(MetadataKey(kCountsRow), now);
   }
-  RETURN_IF_ERROR(database.Write(writes, Sync::kNo));
-  RETURN_IF_ERROR(RegrantLeases(database, *data, cluster.applied.index));
+  // A lease is distinguished from an older one with the same id by the index of the entry that
+  // granted it. The new log starts with new indexes, so all leases get its first one, which never
+  // grants a lease.
+  ASSIGN_OR_RETURN(auto leases, ReadLeases(*data));
+  for (auto& [id, lease] : leases) {
+    lease.granted = cluster.applied.index;
+    writes.Put(LeaseKey(id), EncodeLease(lease));
+    if (writes.bytes() < kWriteBytes) continue;
+    RETURN_IF_ERROR(database.Write(writes, Sync::kNo));
+    writes.Clear();
+  }
+  if (!writes.empty()) RETURN_IF_ERROR(database.Write(writes, Sync::kNo));
   return database.Flush();
 }
 

@@ -64,4 +64,16 @@ absl::StatusOr<KeyRecordPtr> ReadPast(const DatabaseView& data, std::string_view
   }
 }
 
+absl::Status VisitHistory(const DatabaseView& data, Revision first, Revision last,
+                          absl::FunctionRef<void(ChangeId, const HistoryRow&)> visit) {
+  const auto history = data.Scan(HistoryLower(first), HistoryUpper(last));
+  for (; history->Valid(); history->Next()) {
+    const std::optional<ChangeId> at = ParseHistoryKey(history->key());
+    const std::optional<HistoryRow> row = DecodeHistoryRow(history->value());
+    if (!at || !row) return DamagedStateError("has a malformed row in the history table");
+    visit(*at, *row);
+  }
+  return history->status();
+}
+
 }  // namespace kv

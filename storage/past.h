@@ -9,6 +9,7 @@
 #include <optional>
 #include <string_view>
 
+#include "absl/functional/function_ref.h"
 #include "absl/status/statusor.h"
 #include "storage/database.h"
 #include "storage/key_record.h"
@@ -21,5 +22,9 @@ namespace kv {
 // `at`. It is empty if the key has no current record.
 absl::StatusOr<KeyRecordPtr> ReadPast(const DatabaseView& data, std::string_view key,
                                       std::optional<ChangeId> latest, Revision at);
+
+// Calls `visit` for the changes of the revisions `first` to `last`, in order.
+absl::Status VisitHistory(const DatabaseView& data, Revision first, Revision last,
+                          absl::FunctionRef<void(ChangeId, const HistoryRow&)> visit);
 
 }  // namespace kv

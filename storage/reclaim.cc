@@ -73,10 +73,9 @@ absl::Status Mvcc::Reclaim(Space space) {
 // writes to their rows, because compactions hold cleaning_mutex_ too. At the end, moving_ is false.
 absl::StatusOr<uint64_t> Mvcc::MoveValues() {
   const std::shared_ptr<const DatabaseView> data = database_->View();
-  const std::string lower = ValueKey(next_moved_.revision, next_moved_.sub);
-  const std::unique_ptr<Cursor> values = data->NewCursor(lower, ValueUpper());
+  const auto values = data->Scan(ValueKey(next_moved_.revision, next_moved_.sub), ValueUpper());
   WriteSet writes;
-  for (values->Seek(lower); values->Valid() && writes.bytes() < kMovedStep; values->Next()) {
+  for (; values->Valid() && writes.bytes() < kMovedStep; values->Next()) {
     const std::optional<ChangeId> at = ParseValueKey(values->key());
     if (!at) return DamagedStateError("has a malformed key in the value table");
     writes.Put(values->key(), values->value());

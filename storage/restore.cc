@@ -133,9 +133,7 @@ absl::Status FinishRestore(rocksdb::Env* env, const std::string& data_dir,
   const std::string unfinished = UnfinishedIn(data_dir);
   const std::string restore = DirectoryIn(data_dir);
   RETURN_IF_ERROR(WriteRecord(env, OrderIn(unfinished), Encode(order)));
-  RETURN_IF_ERROR(FromRocks(env->RenameFile(unfinished, restore),
-                            fmt::format("cannot rename {} to {}", unfinished, restore)));
-  return SyncDirectory(env, data_dir);
+  return Rename(env, unfinished, restore);
 }
 
 absl::StatusOr<std::optional<PendingRestore>> FindRestore(rocksdb::Env* env,

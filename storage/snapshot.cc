@@ -3,9 +3,9 @@
 #include <rocksdb/env.h>
 
 #include <algorithm>
-#include <memory>
 #include <utility>
 
+#include "absl/strings/ascii.h"
 #include "base/status.h"
 #include "storage/database.h"
 
@@ -13,33 +13,26 @@ namespace kv {
 namespace {
 
 constexpr std::string_view kSnapshotKind = "kvd snapshot";
-constexpr size_t kVerifyBytes = size_t{1} << 20;
 constexpr size_t kNameBytesMax = 128;
 constexpr size_t kFileBytesMin = 4 + 1 + 8 + 4;  // Size of one file's description in a manifest.
 
 bool IsFileName(std::string_view name) {
   if (name.empty() || name.size() > kNameBytesMax || name.front() == '.') return false;
   return std::all_of(name.begin(), name.end(), [](char c) {
-    return (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || (c >= '0' && c <= '9') || c == '.' ||
-           c == '-' || c == '_';
+    return absl::ascii_isalnum(static_cast<unsigned char>(c)) || c == '.' || c == '-' || c == '_';
   });
 }
 
 // Reads the whole file to get its size and checksum.
 absl::StatusOr<SnapshotFile> Describe(rocksdb::Env* env, const std::string& directory,
                                       const std::string& name) {
-  const std::string path = directory + "/" + name;
-  const std::string what = fmt::format("cannot read {}", path);
-  std::unique_ptr<rocksdb::SequentialFile> file;
-  RETURN_IF_ERROR(FromRocks(env->NewSequentialFile(path, &file, rocksdb::EnvOptions()), what));
+  InputFile file(env, directory + "/" + name);
   SnapshotFile described{.name = name, .bytes = 0, .crc32c = 0};
-  std::string buffer(kVerifyBytes, '\0');
   while (true) {
-    rocksdb::Slice part;
-    RETURN_IF_ERROR(FromRocks(file->Read(buffer.size(), &part, buffer.data()), what));
-    if (part.empty()) return described;
-    described.bytes += part.size();
-    described.crc32c = Crc32c(part.ToStringView(), described.crc32c);
+    ASSIGN_OR_RETURN(const std::string piece, file.Next());
+    if (piece.empty()) return described;
+    described.bytes += piece.size();
+    described.crc32c = Crc32c(piece, described.crc32c);
   }
 }
 
@@ -157,9 +150,7 @@ absl::Status PlaceSnapshot(rocksdb::Env* env, const Snapshot& snapshot, const st
     RETURN_IF_ERROR(SyncFile(env, snapshot.path + "/" + file.name));
   }
   RETURN_IF_ERROR(SyncDirectory(env, snapshot.path));
-  RETURN_IF_ERROR(FromRocks(env->RenameFile(snapshot.path, target),
-                            fmt::format("cannot rename {} to {}", snapshot.path, target)));
-  RETURN_IF_ERROR(SyncDirectory(env, ParentDirectory(target)));
+  RETURN_IF_ERROR(Rename(env, snapshot.path, target));
   RETURN_IF_ERROR(SyncDirectory(env, ParentDirectory(snapshot.path)));
   return RemoveFile(env, fmt::format("{}/{}", target, kManifestName));
 }

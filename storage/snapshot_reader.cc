@@ -1,20 +1,11 @@
 #include "storage/snapshot_reader.h"
 
-#include <rocksdb/env.h>
-
 #include <algorithm>
-#include <utility>
 
 #include "base/status.h"
 #include "storage/disk_error.h"
-#include "storage/files.h"
 
 namespace kv {
-
-SnapshotReader::SnapshotReader(rocksdb::Env* env, Snapshot snapshot)
-    : env_(env), snapshot_(std::move(snapshot)) {}
-
-SnapshotReader::~SnapshotReader() = default;
 
 absl::StatusOr<std::string> SnapshotReader::Next() {
   const std::vector<SnapshotFile>& files = snapshot_.manifest.files;
@@ -25,22 +16,15 @@ absl::StatusOr<std::string> SnapshotReader::Next() {
   }
   if (file_ == files.size()) return std::string();
   const SnapshotFile& file = files[file_];
-  std::string path = snapshot_.path + "/" + file.name;
-  if (open_ == nullptr) {
-    RETURN_IF_ERROR(FromRocks(env_->NewSequentialFile(path, &open_, rocksdb::EnvOptions()),
-                              "cannot open " + path));
-  }
-  std::string piece(std::min<uint64_t>(kSnapshotPieceBytes, file.bytes - offset_), '\0');
-  rocksdb::Slice read;
-  RETURN_IF_ERROR(FromRocks(open_->Read(piece.size(), &read, piece.data()), "cannot read " + path));
-  if (read.empty()) {
+  if (!open_) open_.emplace(env_, snapshot_.path + "/" + file.name);
+  ASSIGN_OR_RETURN(std::string piece,
+                   open_->Next(std::min<uint64_t>(kSnapshotPieceBytes, file.bytes - offset_)));
+  if (piece.empty()) {
     return DiskError(MakeStatus(absl::StatusCode::kDataLoss,
                                 "{} is damaged: it ends after {} of {} bytes; take a new snapshot",
-                                path, offset_, file.bytes));
+                                open_->path(), offset_, file.bytes));
   }
-  offset_ += read.size();
-  if (read.data() != piece.data()) return read.ToString();
-  piece.resize(read.size());
+  offset_ += piece.size();
   return piece;
 }
 

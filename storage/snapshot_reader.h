@@ -4,16 +4,13 @@
 
 #include <cstddef>
 #include <cstdint>
-#include <memory>
+#include <optional>
 #include <string>
+#include <utility>
 
 #include "absl/status/statusor.h"
+#include "storage/files.h"
 #include "storage/snapshot.h"
-
-namespace rocksdb {
-class Env;
-class SequentialFile;
-}  // namespace rocksdb
 
 namespace kv {
 
@@ -21,8 +18,8 @@ inline constexpr size_t kSnapshotPieceBytes = size_t{1} << 20;
 
 class SnapshotReader {
  public:
-  SnapshotReader(rocksdb::Env* env, Snapshot snapshot);
-  ~SnapshotReader();
+  SnapshotReader(rocksdb::Env* env, Snapshot snapshot)
+      : env_(env), snapshot_(std::move(snapshot)) {}
 
   // Returns the next bytes, in the order of the manifest: at most kSnapshotPieceBytes, from one
   // file. Empty at the end.
@@ -33,7 +30,7 @@ class SnapshotReader {
   const Snapshot snapshot_;
   size_t file_ = 0;
   uint64_t offset_ = 0;
-  std::unique_ptr<rocksdb::SequentialFile> open_;
+  std::optional<InputFile> open_;
 };
 
 }  // namespace kv

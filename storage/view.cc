@@ -173,8 +173,8 @@ absl::StatusOr<int64_t> View::CountByIteration(const KeyRange& range, Revision a
   if (range.empty()) return count;
   if (at == head_.revision) {
     // Every row of this table is a live key, so there is no need to decode them.
-    const std::unique_ptr<Cursor> keys = data_->NewCursor(CurrentLower(range), CurrentUpper(range));
-    for (keys->Seek(CurrentLower(range)); keys->Valid(); keys->Next()) ++count;
+    const auto keys = data_->Scan(CurrentLower(range), CurrentUpper(range));
+    for (; keys->Valid(); keys->Next()) ++count;
     RETURN_IF_ERROR(keys->status());
     return count;
   }
@@ -198,23 +198,17 @@ absl::StatusOr<int64_t> View::Count(const KeyRange& range) const {
   }
   if (revision_ == head_.revision) return count;
   // Start from the current count and undo the changes since the view's revision.
-  const std::unique_ptr<Cursor> history =
-      data_->NewCursor(HistoryLower(revision_ + 1), HistoryUpper(head_.revision));
-  for (history->Seek(HistoryLower(revision_ + 1)); history->Valid(); history->Next()) {
-    const std::optional<HistoryRow> row = DecodeHistoryRow(history->value());
-    if (!row) return MalformedRow("history");
-    if (row->is_live == row->was_live || !range.Contains(row->key)) continue;
-    count -= row->is_live ? 1 : -1;
-  }
-  RETURN_IF_ERROR(history->status());
+  const auto undo = [&](ChangeId, const HistoryRow& row) {
+    if (row.is_live != row.was_live && range.Contains(row.key)) count -= row.is_live ? 1 : -1;
+  };
+  RETURN_IF_ERROR(VisitHistory(*data_, revision_ + 1, head_.revision, undo));
   return count;
 }
 
 absl::Status View::VisitAttached(
     int64_t lease, const std::function<absl::Status(std::string_view key)>& visit) const {
-  const std::string lower = AttachedLower(lease);
-  const std::unique_ptr<Cursor> rows = data_->NewCursor(lower, AttachedUpper(lease));
-  for (rows->Seek(lower); rows->Valid(); rows->Next()) {
+  const auto rows = data_->Scan(AttachedLower(lease), AttachedUpper(lease));
+  for (; rows->Valid(); rows->Next()) {
     RETURN_IF_ERROR(visit(KeyOfAttached(rows->key())));
   }
   return rows->status();
@@ -222,9 +216,7 @@ absl::Status View::VisitAttached(
 
 absl::StatusOr<std::optional<std::string>> View::FindAttached(int64_t lease,
                                                               std::string_view from) const {
-  const std::string lower = AttachedKey(lease, from);
-  const std::unique_ptr<Cursor> rows = data_->NewCursor(lower, AttachedUpper(lease));
-  rows->Seek(lower);
+  const auto rows = data_->Scan(AttachedKey(lease, from), AttachedUpper(lease));
   if (rows->Valid()) return std::string(KeyOfAttached(rows->key()));
   RETURN_IF_ERROR(rows->status());
   return std::nullopt;
@@ -245,9 +237,8 @@ absl::StatusOr<std::vector<RevisionEvents>> View::History(Revision first, size_t
   size_t events = 0;
   size_t bytes = 0;
   uint64_t previous_bytes = 0;
-  const std::unique_ptr<Cursor> cursor =
-      data_->NewCursor(HistoryLower(first), HistoryUpper(revision_));
-  for (cursor->Seek(HistoryLower(first)); cursor->Valid(); cursor->Next()) {
+  const auto cursor = data_->Scan(HistoryLower(first), HistoryUpper(revision_));
+  for (; cursor->Valid(); cursor->Next()) {
     const std::optional<ChangeId> at = ParseHistoryKey(cursor->key());
     const std::optional<HistoryRow> row = DecodeHistoryRow(cursor->value());
     if (!at || !row) return MalformedRow("history");
@@ -335,16 +326,11 @@ absl::StatusOr<uint32_t> View::HashKeys() const {
 absl::StatusOr<uint32_t> View::Hash() const {
   ASSIGN_OR_RETURN(const uint32_t keys, HashKeys());
   VersionHash hash(keys);
-  const std::string lower = HistoryLower(head_.compacted + 1);
-  const std::unique_ptr<Cursor> history = data_->NewCursor(lower, HistoryUpper(revision_));
-  for (history->Seek(lower); history->Valid(); history->Next()) {
-    const std::optional<ChangeId> at = ParseHistoryKey(history->key());
-    const std::optional<HistoryRow> row = DecodeHistoryRow(history->value());
-    if (!at || !row) return MalformedRow("history");
-    if (row->was_live) hash.Add(row->key, row->previous);
-    if (!row->is_live) hash.Add(row->key, {.mod = at->revision, .sub = at->sub, .value = {}});
-  }
-  RETURN_IF_ERROR(history->status());
+  const auto add = [&hash](ChangeId at, const HistoryRow& row) {
+    if (row.was_live) hash.Add(row.key, row.previous);
+    if (!row.is_live) hash.Add(row.key, {.mod = at.revision, .sub = at.sub, .value = {}});
+  };
+  RETURN_IF_ERROR(VisitHistory(*data_, head_.compacted + 1, revision_, add));
   return hash.value();
 }
 

@@ -54,7 +54,7 @@ EntryPtr MakeEntry(Index index, Term term, EntryKind kind, std::string data) {
 
 // Debian builds RocksDB without the processor's instruction for CRC-32C. The checksums of the
 // write-ahead log and of large values then take a fifth of all processor time. The linker puts this
-// function in the place of RocksDB's own (CMakeLists.txt).
+// function in the place of RocksDB's own (storage/CMakeLists.txt).
 // NOLINTNEXTLINE(bugprone-reserved-identifier,readability-identifier-naming)
 extern "C" uint32_t __wrap__ZN7rocksdb6crc32c6ExtendEjPKcm(uint32_t seed, const char* data,
                                                            size_t size) {

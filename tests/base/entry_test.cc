@@ -4,11 +4,27 @@
 #include <immintrin.h>
 #endif
 
+#include <rocksdb/env.h>
+
 #include <algorithm>
 #include <array>
+#include <atomic>
 #include <catch2/catch_test_macros.hpp>
 #include <span>
 #include <string>
+
+#include "storage/database.h"
+#include "tests/temporary_directory.h"
+
+// The linker sends all calls of ISA-L's checksum through this counter (CMakeLists.txt).
+static std::atomic<int64_t> checksummed_bytes = 0;
+// NOLINTBEGIN(bugprone-reserved-identifier,readability-identifier-naming)
+extern "C" unsigned __real_crc32_iscsi(unsigned char* data, int size, unsigned seed);
+extern "C" unsigned __wrap_crc32_iscsi(unsigned char* data, int size, unsigned seed) {
+  checksummed_bytes += size;
+  return __real_crc32_iscsi(data, size, seed);
+}
+// NOLINTEND(bugprone-reserved-identifier,readability-identifier-naming)
 
 namespace kv::test {
 namespace {
@@ -17,6 +33,20 @@ TEST_CASE("a CRC32C can be computed in one piece or in several") {
   CHECK(Crc32c("123456789") == 0xe3069283);  // The check value of RFC 3720's polynomial.
   CHECK(Crc32c("6789", Crc32c("12345")) == 0xe3069283);
   CHECK(Crc32c("") == 0);
+}
+
+// The linker's --wrap in storage/CMakeLists.txt silently does nothing if RocksDB renames its
+// function, or is linked as a shared library.
+TEST_CASE("RocksDB computes its checksums with our fast function") {
+  constexpr int64_t kBytes = 100'000;
+  const TemporaryDirectory directory;
+  const auto database = OpenRocksDatabase(rocksdb::Env::Default(), directory.path("db"), {});
+  REQUIRE(database.ok());
+  WriteSet writes;
+  writes.Put("k", std::string(kBytes, 'x'));
+  const int64_t before = checksummed_bytes;
+  REQUIRE((*database)->Write(writes, Sync::kNo).ok());
+  CHECK(checksummed_bytes - before >= kBytes);
 }
 
 #ifdef __x86_64__

@@ -6,6 +6,7 @@
 #include <array>
 #include <charconv>
 
+#include "absl/strings/ascii.h"
 #include "base/status.h"
 
 namespace kv {
@@ -84,7 +85,7 @@ absl::StatusOr<Url> ParseUrl(std::string_view text, uint16_t port_min) {
     return Malformed("has a port that is not between 1 and 65535");
   }
   for (const char c : host) {
-    url.host += static_cast<char>(c >= 'A' && c <= 'Z' ? c - 'A' + 'a' : c);
+    url.host += absl::ascii_tolower(static_cast<unsigned char>(c));
   }
   std::array<unsigned char, sizeof(in6_addr)> address{};
   if (bracketed && inet_pton(AF_INET6, url.host.c_str(), address.data()) != 1) {

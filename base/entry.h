@@ -35,7 +35,7 @@ struct HardState {
 };
 
 enum class EntryKind : uint8_t {
-  kEmpty = 0,    // The first entry of a new leader (§6.4). The state machine ignores it.
+  kEmpty = 0,    // The first entry of a new leader (Ongaro §6.4). Applying it does nothing.
   kCommand = 1,  // For the state machine (proto/internal/command.proto).
   kMembers = 2,  // A complete cluster configuration, encoded by server/raft/members.cc.
 };

@@ -1,5 +1,5 @@
 // The sender of a request, as far as its token or certificate proves it. The user's rights are in
-// rights.h.
+// server/kv/rights.h.
 #pragma once
 
 #include <cstdint>

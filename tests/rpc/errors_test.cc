@@ -21,7 +21,7 @@ struct Row {
   std::string_view text;
 };
 
-// The rows of etcd-v3-api.md §1.3, in the same order.
+// The codes and texts of etcd's errors.
 const std::vector<Row> kContract = {
     {Code::kInvalidArgument, "etcdserver: key is not provided"},
     {Code::kInvalidArgument, "etcdserver: key not found"},

@@ -128,8 +128,8 @@ using Operations = std::deque<Operation>;
 struct CommittedCommand {
   OperationId id = 0;  // 0: not a client's command.
   uint64_t index = 0;
-  Time at = 0;          // When it was first known to be committed.
-  Time applied_at = 0;  // When it was first applied. No client can see its effect earlier.
+  Time at = 0;                  // When it was first known to be committed.
+  Time applied_at = INT64_MAX;  // When it was first applied. No client sees its effect earlier.
   // Leases that the leader ended with it: the id, and the index of the command that granted it.
   std::vector<std::pair<int64_t, uint64_t>> expired{};
   std::optional<Alarm> raised{};  // By a member itself.

@@ -135,14 +135,14 @@ void InvariantChecker::CheckLeader(const raft::Core& core) {
                         core.self()));
   }
   Voted(core.self(), core.term(), core.self());
-  // §4.2.1, §4.2.2: a leader is a voter, or was one before the newest configuration.
+  // Raft thesis §4.2: a leader is a voter, or was one before the newest configuration.
   const raft::Members* before = core.log().previous_members();
   if (!core.members().IsVoter(core.self()) &&
       (before == nullptr || !before->IsVoter(core.self()))) {
     FailRun(fmt::format("member {:x} is leader but not a voter", core.self()));
   }
-  // §3.6.3: a leader has all entries committed in earlier terms. Entries of later terms do not
-  // count: a candidate can learn late that it won.
+  // Raft thesis §3.6.3: a leader has all entries committed in earlier terms. Entries of later terms
+  // do not count: a candidate can learn late that it won.
   Index last = last_committed();
   while (last > base_.index && committed_in_[last - base_.index - 1] >= core.term()) --last;
   if (last == base_.index || core.log().base().index >= last) return;
@@ -277,7 +277,7 @@ std::vector<CommittedCommand> InvariantChecker::Log() const {
     committed.id = TagOf(entry.data);
     committed.index = entry.index;
     committed.at = committed_at_[i];
-    committed.applied_at = i < applied_at_.size() ? applied_at_[i] : INT64_MAX;
+    if (i < applied_at_.size()) committed.applied_at = applied_at_[i];
     if (committed.id != 0) continue;
     kvd::internal::Command command;
     if (!command.ParseFromString(entry.data)) FailRun("a log entry holds no valid command");

@@ -18,7 +18,7 @@ namespace {
 
 using MemberKind = MemberRequest::Kind;
 
-// Error texts that etcd defines (etcd-v3-api.md).
+// Error texts that etcd defines.
 constexpr std::string_view kNotFound = "etcdserver: member not found";
 constexpr std::string_view kUrlExists = "etcdserver: Peer URLs already exists";
 constexpr std::string_view kNotEnough =

@@ -67,10 +67,10 @@ enum class Fate {
 
 template <typename Response>
 struct Answer {
-  absl::Status status;
+  absl::Status status = {};
   Fate fate = Fate::kUnknown;
-  Response response;
-  std::string endpoint;  // The endpoint that answered or failed last.
+  Response response = {};
+  std::string endpoint = {};  // The endpoint that answered or failed last.
 
   bool ok() const { return status.ok(); }
 };

@@ -13,14 +13,6 @@
 namespace kv::kvctl {
 namespace {
 
-// Fails unless the output format is simple or json.
-absl::Status OnlyTextOrJson(const Session& session) {
-  const Format format = session.style().format;
-  if (format == Format::kSimple || format == Format::kJson) return absl::OkStatus();
-  return Refused(std::string(Name(format)) + " not supported as output format",
-                 absl::StatusCode::kUnimplemented);
-}
-
 constexpr size_t kTreeLinesMax = 10'000;
 
 Outcome ShowTree(const Arguments& arguments) {
@@ -28,7 +20,7 @@ Outcome ShowTree(const Arguments& arguments) {
   if (arguments.Int("depth") < 0) return Fail(kBadArguments, "--depth must not be negative");
   const bool sizes = arguments.Bool("sizes");
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
-  RETURN_IF_ERROR(OnlyTextOrJson(session));
+  RETURN_IF_ERROR(session.RequireFormat({Format::kSimple, Format::kJson}));
 
   const std::string prefix = arguments.rest.empty() ? "" : arguments.rest[0];
   pb::RangeRequest request = KeysBelow(prefix);
@@ -100,7 +92,7 @@ Outcome ShowDiff(const Arguments& arguments) {
                 "revisions");
   }
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
-  RETURN_IF_ERROR(OnlyTextOrJson(session));
+  RETURN_IF_ERROR(session.RequireFormat({Format::kSimple, Format::kJson}));
   const bool keys_only = arguments.Bool("keys-only");
   const bool json = session.style().format == Format::kJson;
   const auto client = session.Connect();

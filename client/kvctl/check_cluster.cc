@@ -3,8 +3,6 @@
 #include <unistd.h>
 
 #include <chrono>
-#include <condition_variable>
-#include <mutex>
 #include <set>
 #include <thread>
 
@@ -16,34 +14,6 @@
 
 namespace kv::kvctl {
 namespace {
-
-// Cancels a watcher after a timeout.
-class WatchTimeout {
- public:
-  WatchTimeout(client::Watcher* watcher, absl::Duration time)
-      : thread_([this, watcher, time] {
-          std::unique_lock<std::mutex> held(mutex_);
-          if (!over_.wait_for(held, absl::ToChronoNanoseconds(time), [this] { return ended_; })) {
-            watcher->Cancel();
-          }
-        }) {}
-  ~WatchTimeout() {
-    {
-      const std::lock_guard<std::mutex> held(mutex_);
-      ended_ = true;
-    }
-    over_.notify_all();
-    thread_.join();
-  }
-  WatchTimeout(const WatchTimeout&) = delete;
-  WatchTimeout& operator=(const WatchTimeout&) = delete;
-
- private:
-  std::mutex mutex_;
-  std::condition_variable over_;
-  bool ended_ = false;  // Guarded by mutex_.
-  std::thread thread_;
-};
 
 class ClusterCheck {
  public:
@@ -132,8 +102,7 @@ class ClusterCheck {
     for (const std::string& endpoint : endpoints_) {
       pb::RangeRequest request;
       request.set_key(key_);
-      auto read =
-          session_.Connect(endpoint)->CallAndWait(client::kRange, request, session_.call_options());
+      auto read = session_.CallAt(endpoint, client::kRange, request);
       const bool found = read.ok() && read.response.kvs_size() == 1 &&
                          read.response.kvs(0).value() == key_ &&
                          read.response.kvs(0).mod_revision() == revision_;
@@ -156,7 +125,8 @@ class ClusterCheck {
     request.set_key(key_);
     request.set_start_revision(revision_);
     client::Watcher watcher(client_.get(), request);
-    const WatchTimeout patience(&watcher, session_.call_options().timeout);
+    const std::jthread timeout =
+        RunEvery(session_.call_options().timeout, [&] { watcher.Cancel(); });
     std::string seen;
     while (seen.size() < 2) {
       const auto news = watcher.Next();

@@ -59,7 +59,7 @@ class LoadCheck {
     request.set_limit(1);
     request.set_keys_only(true);
     auto answer = client_->CallAndWait(client::kRange, request, session_.call_options());
-    if (!answer.ok()) return Refused(ErrorText(answer), absl::StatusCode::kUnknown);
+    RETURN_IF_ERROR(StatusOf(answer));
     if (answer.response.kvs_size() == 0) return absl::OkStatus();
     return Refused(fmt::format("prefix {} has keys. Delete with kvctl del --prefix {} first",
                                GoQuoted(prefix_), prefix_),
@@ -99,16 +99,14 @@ class LoadCheck {
       pb::CompactionRequest request;
       request.set_revision(revision);
       request.set_physical(true);
-      auto compacted = client_->CallAndWait(client::kCompact, request, call);
-      if (!compacted.ok()) return Refused(ErrorText(compacted), absl::StatusCode::kUnknown);
+      RETURN_IF_ERROR(StatusOf(client_->CallAndWait(client::kCompact, request, call)));
       Print(fmt::format("Compacted with revision {}\n", revision));
     }
     if (!arguments_.Bool("auto-defrag")) return absl::OkStatus();
     for (const std::string& endpoint : session_.options().endpoints) {
       Print(fmt::format("Defragmenting {}\n", GoQuoted(endpoint)));
-      auto answer = session_.Connect(endpoint)->CallAndWait(client::kDefragment,
-                                                            pb::DefragmentRequest(), call);
-      if (!answer.ok()) return Refused(ErrorText(answer), absl::StatusCode::kUnknown);
+      ASSIGN_OR_RETURN(const auto member, session_.Connect(endpoint));
+      RETURN_IF_ERROR(StatusOf(member->CallAndWait(client::kDefragment, {}, call)));
       Print(fmt::format("Defragmented {}\n", GoQuoted(endpoint)));
     }
     return absl::OkStatus();
@@ -176,8 +174,7 @@ Outcome CheckDatascale(const Arguments& arguments) {
   LoadCheck check(arguments, session);
   RETURN_IF_ERROR(check.RefuseUsedPrefix());
   const std::string endpoint = session.options().endpoints[0];
-  auto status = session.Connect(endpoint)->CallAndWait(client::kStatus, pb::StatusRequest(),
-                                                       session.call_options());
+  auto status = session.CallAt(endpoint, client::kStatus, pb::StatusRequest());
   if (!status.ok()) return Fail(status);
   const auto memory = [&] {
     return ResidentMemory(endpoint, arguments.String("metrics-url"),

@@ -1,9 +1,7 @@
 #include <fmt/format.h>
-#include <unistd.h>
 
 #include <chrono>
 #include <cstdio>
-#include <future>
 
 #include "client/kvctl/commands.h"
 #include "client/kvctl/session.h"
@@ -24,38 +22,6 @@ absl::StatusOr<std::vector<std::string>> EndpointsOf(const Arguments& arguments,
   return endpoints;
 }
 
-// Calls `ask` for all endpoints in parallel. The results are in the order of the endpoints.
-template <typename Result>
-std::vector<Result> AskAll(const std::vector<std::string>& endpoints,
-                           const std::function<Result(const std::string&)>& ask) {
-  std::vector<std::future<Result>> asked;
-  for (const std::string& endpoint : endpoints) {
-    asked.push_back(std::async(std::launch::async, ask, endpoint));
-  }
-  std::vector<Result> results;
-  for (auto& result : asked) results.push_back(result.get());
-  return results;
-}
-
-// Sends a request to one endpoint. An invalid URL in the member list fails only this endpoint.
-template <typename Method>
-client::Answer<typename Method::Response> AskEndpoint(const Session& session,
-                                                      const std::string& endpoint,
-                                                      const Method& method,
-                                                      const typename Method::Request& request) {
-  client::Options options = session.options();
-  options.endpoints = {endpoint};
-  if (absl::Status status = client::Client::Check(options); !status.ok()) {
-    client::Answer<typename Method::Response> answer;
-    answer.status = status;
-    answer.fate = client::Fate::kNotDone;
-    return answer;
-  }
-  client::CallOptions call = session.call_options();
-  call.attempt_timeout = call.timeout;  // There is no other endpoint to try.
-  return session.Connect(endpoint)->CallAndWait(method, request, call);
-}
-
 std::string AlarmNames(const pb::AlarmResponse& response) {
   std::string names = "Active Alarm(s): ";
   for (const pb::AlarmMember& alarm : response.alarms()) {
@@ -71,7 +37,7 @@ EndpointHealth AskHealth(const Session& session, const std::string& endpoint) {
   auto begin = std::chrono::steady_clock::now();
   pb::RangeRequest request;
   request.set_key("health");
-  auto answer = AskEndpoint(session, endpoint, client::kRange, request);
+  auto answer = session.CallAt(endpoint, client::kRange, request);
   health.took = absl::FromChrono(std::chrono::steady_clock::now() - begin);
   // "Permission denied" also proves that a quorum answered.
   bool served = answer.ok() || answer.status.code() == absl::StatusCode::kPermissionDenied;
@@ -79,7 +45,7 @@ EndpointHealth AskHealth(const Session& session, const std::string& endpoint) {
     health.error = ErrorText(answer);
     return health;
   }
-  auto alarms = AskEndpoint(session, endpoint, client::kAlarmGet, pb::AlarmRequest());
+  auto alarms = session.CallAt(endpoint, client::kAlarmGet, pb::AlarmRequest());
   if (!alarms.ok()) {
     health.error = "Unable to fetch the alarm list";
   } else if (alarms.response.alarms_size() > 0) {
@@ -93,8 +59,8 @@ Outcome ShowHealth(const Arguments& arguments) {
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   RETURN_IF_ERROR(session.CanShow(std::vector<EndpointHealth>()));
   ASSIGN_OR_RETURN(std::vector<std::string> endpoints, EndpointsOf(arguments, session));
-  std::vector<EndpointHealth> list = AskAll<EndpointHealth>(
-      endpoints, [&](const std::string& endpoint) { return AskHealth(session, endpoint); });
+  std::vector<EndpointHealth> list =
+      AskAll(endpoints, [&](const std::string& endpoint) { return AskHealth(session, endpoint); });
   bool all_well = true;
   for (const EndpointHealth& health : list) {
     if (health.healthy) continue;
@@ -109,21 +75,20 @@ Outcome ShowHealth(const Arguments& arguments) {
 }
 
 // Prints the responses of all endpoints. Failed endpoints are reported on stderr.
-template <typename Item, typename Method, typename Make>
+template <typename Item, typename Method>
 Outcome ShowAnswers(const Arguments& arguments, const Method& method,
-                    const typename Method::Request& request, std::string_view what, Make make,
+                    const typename Method::Request& request, std::string_view what,
                     std::string* error) {
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   RETURN_IF_ERROR(session.CanShow(std::vector<Item>()));
   ASSIGN_OR_RETURN(std::vector<std::string> endpoints, EndpointsOf(arguments, session));
-  using Answered = client::Answer<typename Method::Response>;
-  std::vector<Answered> answers = AskAll<Answered>(endpoints, [&](const std::string& endpoint) {
-    return AskEndpoint(session, endpoint, method, request);
+  const auto answers = AskAll(endpoints, [&](const std::string& endpoint) {
+    return session.CallAt(endpoint, method, request);
   });
   std::vector<Item> list;
   for (size_t i = 0; i < answers.size(); ++i) {
     if (answers[i].ok()) {
-      list.push_back(make(endpoints[i], std::move(answers[i].response)));
+      list.push_back({endpoints[i], answers[i].response});
       continue;
     }
     *error = ErrorText(answers[i]);
@@ -135,24 +100,15 @@ Outcome ShowAnswers(const Arguments& arguments, const Method& method,
 
 Outcome ShowEndpointStatus(const Arguments& arguments) {
   std::string error;
-  return ShowAnswers<EndpointStatus>(
-      arguments, client::kStatus, pb::StatusRequest(), "status",
-      [](const std::string& endpoint, pb::StatusResponse response) {
-        return EndpointStatus{.endpoint = endpoint, .status = std::move(response)};
-      },
-      &error);
+  return ShowAnswers<EndpointStatus>(arguments, client::kStatus, pb::StatusRequest(), "status",
+                                     &error);
 }
 
 Outcome ShowHashes(const Arguments& arguments) {
   pb::HashKVRequest request;
   request.set_revision(arguments.Int("rev"));
   std::string error;
-  Outcome code = ShowAnswers<EndpointHash>(
-      arguments, client::kHashKV, request, "hash",
-      [](const std::string& endpoint, pb::HashKVResponse response) {
-        return EndpointHash{.endpoint = endpoint, .hash = std::move(response)};
-      },
-      &error);
+  Outcome code = ShowAnswers<EndpointHash>(arguments, client::kHashKV, request, "hash", &error);
   if (!error.empty()) return Fail(kError, error);
   return code;
 }

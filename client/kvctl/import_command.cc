@@ -375,10 +375,7 @@ Outcome RunImport(const Arguments& arguments) {
   }
   options.timeout = absl::ToChronoNanoseconds(timeout);
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
-  Format format = session.style().format;
-  if (format != Format::kSimple && format != Format::kJson) {
-    return Fail(kBadFeature, std::string(Name(format)) + " not supported as output format");
-  }
+  RETURN_IF_ERROR(session.RequireFormat({Format::kSimple, Format::kJson}));
   options.call = session.call_options();
 
   bool from_stdin = options.file == "-";
@@ -407,7 +404,7 @@ Outcome RunImport(const Arguments& arguments) {
                : Fail(start.status());
   } else {
     Import import(options, *client, file, *start);
-    code = import.Run(format);
+    code = import.Run(session.style().format);
     client.reset();  // Its callbacks refer to `import`.
   }
   if (!from_stdin) std::fclose(file);

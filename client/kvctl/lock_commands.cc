@@ -21,8 +21,6 @@
 namespace kv::kvctl {
 namespace {
 
-using client::CallOptions;
-
 constexpr int64_t kElectionTtl = 60;  // Seconds, as in etcdctl.
 
 // The events that end a wait.
@@ -53,17 +51,21 @@ class Wakeups {
 // calls may never finish, so `client` and `wakeups` are never freed and the process exits without
 // waiting for them.
 struct LeaseSession {
+  template <typename Method>
+  auto Call(const Method& method, const typename Method::Request& request) const {
+    return client->CallAndWait(method, request, session.call_options());
+  }
+
   Session session;
+  Wakeups* wakeups = nullptr;
   client::Client* client = nullptr;
   int64_t lease = 0;
-  Wakeups* wakeups = nullptr;
 };
 
 absl::StatusOr<LeaseSession> OpenLeaseSession(const Arguments& arguments) {
   ASSIGN_OR_RETURN(Session session, Session::Open(arguments));
   RETURN_IF_ERROR(session.CanShow(pb::RangeResponse()));
-  LeaseSession held{
-      .session = std::move(session), .client = nullptr, .lease = 0, .wakeups = new Wakeups};
+  LeaseSession held{.session = std::move(session), .wakeups = new Wakeups};
   OnInterrupt([wakeups = held.wakeups] { wakeups->Add(Wakeup::kInterrupted); });
   held.client = held.session.Connect().release();
   return held;
@@ -72,9 +74,8 @@ absl::StatusOr<LeaseSession> OpenLeaseSession(const Arguments& arguments) {
 absl::Status TakeLease(LeaseSession& held, int64_t ttl) {
   pb::LeaseGrantRequest request;
   request.set_ttl(ttl);
-  auto granted =
-      held.client->CallAndWait(client::kLeaseGrant, request, held.session.call_options());
-  if (!granted.ok()) return Refused(ErrorText(granted), absl::StatusCode::kUnknown);
+  const auto granted = held.Call(client::kLeaseGrant, request);
+  RETURN_IF_ERROR(StatusOf(granted));
   held.lease = granted.response.id();
   // Never freed; see LeaseSession.
   new client::LeaseKeeper(
@@ -89,10 +90,8 @@ absl::Status TakeLease(LeaseSession& held, int64_t ttl) {
 absl::Status RevokeLeaseOf(const LeaseSession& held) {
   pb::LeaseRevokeRequest request;
   request.set_id(held.lease);
-  auto revoked =
-      held.client->CallAndWait(client::kLeaseRevoke, request, held.session.call_options());
-  if (revoked.ok() || revoked.status.code() == absl::StatusCode::kNotFound) return absl::OkStatus();
-  return Refused(ErrorText(revoked), absl::StatusCode::kUnknown);
+  const auto revoked = held.Call(client::kLeaseRevoke, request);
+  return absl::IsNotFound(revoked.status) ? absl::OkStatus() : StatusOf(revoked);
 }
 
 int EndSession(const LeaseSession& held) {
@@ -100,39 +99,30 @@ int EndSession(const LeaseSession& held) {
   return status.ok() ? kOk : Fail(status);
 }
 
-CallOptions NoTimeout() {
-  CallOptions options;
-  options.timeout = absl::InfiniteDuration();
-  return options;
-}
-
-// Waits until the lock or the election is won. On failure it prints the error, sets `code` to the
-// exit code and returns nullopt.
+// Waits until the lock or the election is won. `expired` is the error if the lease ends before.
 template <typename Method>
-std::optional<typename Method::Response> AwaitTurn(const LeaseSession& held, const Method& method,
+absl::StatusOr<typename Method::Response> AwaitWin(const LeaseSession& held, const Method& method,
                                                    const typename Method::Request& request,
-                                                   std::string_view expired, int& code) {
+                                                   const char* expired) {
   using Answer = client::Answer<typename Method::Response>;
   const auto answer = std::make_shared<Answer>();
-  held.client->Call(method, request, NoTimeout(), [answer, wakeups = held.wakeups](Answer given) {
+  const client::CallOptions forever{.timeout = absl::InfiniteDuration()};
+  held.client->Call(method, request, forever, [answer, wakeups = held.wakeups](Answer given) {
     *answer = std::move(given);
     wakeups->Add(Wakeup::kAnswered);
   });
   const Wakeup event = held.wakeups->Await();
   if (event == Wakeup::kAnswered && answer->ok()) return std::move(answer->response);
-  static_cast<void>(RevokeLeaseOf(held));  // If this fails, the lease expires.
-  std::string why = "context canceled";
-  if (event == Wakeup::kAnswered) why = ErrorText(*answer);
-  if (event == Wakeup::kExpired) why = expired;
-  code = Fail(kError, why);
-  return std::nullopt;
+  RevokeLeaseOf(held).IgnoreError();  // If this fails, the lease expires.
+  if (event == Wakeup::kAnswered) return StatusOf(*answer);
+  return absl::UnknownError(event == Wakeup::kExpired ? expired : "context canceled");
 }
 
 absl::StatusOr<pb::RangeResponse> GetKey(const LeaseSession& held, const std::string& key) {
   pb::RangeRequest request;
   request.set_key(key);
-  auto answer = held.client->CallAndWait(client::kRange, request, held.session.call_options());
-  if (!answer.ok()) return Refused(ErrorText(answer), absl::StatusCode::kUnknown);
+  auto answer = held.Call(client::kRange, request);
+  RETURN_IF_ERROR(StatusOf(answer));
   return std::move(answer.response);
 }
 
@@ -162,13 +152,11 @@ Outcome HoldLock(const Arguments& arguments) {
   v3lockpb::LockRequest request;
   request.set_name(arguments.rest[0]);
   request.set_lease(held.lease);
-  int code = kOk;
-  const auto locked = AwaitTurn(held, client::kLock, request, "session expired", code);
-  if (!locked) return code;
+  ASSIGN_OR_RETURN(const auto locked, AwaitWin(held, client::kLock, request, "session expired"));
   if (arguments.rest.size() > 1) {
-    return RunWithLock(held, *locked, {arguments.rest.begin() + 1, arguments.rest.end()});
+    return RunWithLock(held, locked, {arguments.rest.begin() + 1, arguments.rest.end()});
   }
-  ASSIGN_OR_RETURN(pb::RangeResponse own, GetKey(held, locked->key()));
+  ASSIGN_OR_RETURN(pb::RangeResponse own, GetKey(held, locked.key()));
   if (own.kvs().empty()) return Fail(kError, "lock lost on init");
   PrintNow(own, held.session.style());
   if (held.wakeups->Await() == Wakeup::kExpired) return Fail(kError, "session expired");
@@ -182,37 +170,32 @@ Outcome HoldLeadership(const Arguments& arguments) {
   request.set_name(arguments.rest[0]);
   request.set_value(arguments.rest[1]);
   request.set_lease(held.lease);
-  int code = kOk;
-  const auto won = AwaitTurn(held, client::kCampaign, request, "elect: session expired", code);
-  if (!won) return code;
-  ASSIGN_OR_RETURN(pb::RangeResponse own, GetKey(held, won->leader().key()));
+  ASSIGN_OR_RETURN(const auto won,
+                   AwaitWin(held, client::kCampaign, request, "elect: session expired"));
+  ASSIGN_OR_RETURN(pb::RangeResponse own, GetKey(held, won.leader().key()));
   PrintNow(own, held.session.style());
   if (held.wakeups->Await() == Wakeup::kExpired) return Fail(kError, "elect: session expired");
   return EndSession(held);
 }
 
-enum class Until { kFirstPut, kDeletion };
-struct WatchEnd {
-  bool lost = false;    // The watch failed.
-  mvccpb::KeyValue kv;  // The first put, if that was awaited.
-};
-// Prints every put until the first put or deletion.
-
-WatchEnd PrintChanges(const LeaseSession& held, pb::WatchCreateRequest request, Until until) {
+// Prints each put of the watched keys. Returns the first event of the type `last`, or nothing if
+// the watch fails.
+std::optional<mvccpb::KeyValue> PrintUntil(const LeaseSession& held, pb::WatchCreateRequest request,
+                                           mvccpb::Event::EventType last) {
   client::Watcher watcher(held.client, std::move(request));
   while (const auto news = watcher.Next()) {
     if (news->canceled()) break;
     for (const mvccpb::Event& event : news->events()) {
-      if (event.type() == mvccpb::Event::DELETE) return {};
+      if (event.type() == mvccpb::Event::DELETE) return event.kv();
       pb::RangeResponse told;
       *told.mutable_header() = news->header();
       *told.add_kvs() = event.kv();
-      if (until == Until::kFirstPut) told.mutable_header()->set_revision(event.kv().mod_revision());
+      if (event.type() == last) told.mutable_header()->set_revision(event.kv().mod_revision());
       PrintNow(told, held.session.style());
-      if (until == Until::kFirstPut) return {.lost = false, .kv = event.kv()};
+      if (event.type() == last) return event.kv();
     }
   }
-  return {.lost = true, .kv = {}};
+  return std::nullopt;
 }
 
 // Prints the current leader and every later one. It watches the keys of the election instead of
@@ -223,19 +206,17 @@ void Observe(const LeaseSession& held, const std::string& name) {
   oldest.set_sort_order(pb::RangeRequest::ASCEND);
   oldest.set_limit(1);
   for (;;) {
-    auto found = held.client->CallAndWait(client::kRange, oldest, held.session.call_options());
+    auto found = held.Call(client::kRange, oldest);
     if (!found.ok()) return;
     mvccpb::KeyValue leader;
     int64_t seen = found.response.header().revision();
     if (found.response.kvs().empty()) {
-      pb::WatchCreateRequest anybody;
-      anybody.set_key(oldest.key());
-      anybody.set_range_end(oldest.range_end());
+      auto anybody = KeysBelow<pb::WatchCreateRequest>(name + '/');
       anybody.set_start_revision(seen + 1);
       anybody.add_filters(pb::WatchCreateRequest::NODELETE);
-      WatchEnd heard = PrintChanges(held, std::move(anybody), Until::kFirstPut);
-      if (heard.lost) return;
-      leader = std::move(heard.kv);
+      const auto first = PrintUntil(held, std::move(anybody), mvccpb::Event::PUT);
+      if (!first) return;
+      leader = *first;
       seen = leader.mod_revision();
     } else {
       leader = found.response.kvs(0);
@@ -243,10 +224,10 @@ void Observe(const LeaseSession& held, const std::string& name) {
       found.response.set_more(false);
       PrintNow(found.response, held.session.style());
     }
-    pb::WatchCreateRequest words;
-    words.set_key(leader.key());
-    words.set_start_revision(seen + 1);
-    if (PrintChanges(held, std::move(words), Until::kDeletion).lost) return;
+    pb::WatchCreateRequest proposals;
+    proposals.set_key(leader.key());
+    proposals.set_start_revision(seen + 1);
+    if (!PrintUntil(held, std::move(proposals), mvccpb::Event::DELETE)) return;
   }
 }
 

@@ -44,8 +44,7 @@ Outcome Defragment(const Arguments& arguments) {
   int code = kOk;
   for (const std::string& endpoint : endpoints) {
     const auto begin = std::chrono::steady_clock::now();
-    auto answer = session.Connect(endpoint)->CallAndWait(
-        client::kDefragment, pb::DefragmentRequest(), session.call_options());
+    auto answer = session.CallAt(endpoint, client::kDefragment, pb::DefragmentRequest());
     const std::string took = GoDuration(absl::FromChrono(std::chrono::steady_clock::now() - begin));
     if (answer.ok()) {
       Print(fmt::format("Finished defragmenting etcd member[{}]. took {}\n", endpoint, took));
@@ -82,15 +81,13 @@ Outcome MoveLeader(const Arguments& arguments) {
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   // Only the leader accepts the request.
   for (const std::string& endpoint : session.options().endpoints) {
-    auto status = session.Connect(endpoint)->CallAndWait(client::kStatus, pb::StatusRequest(),
-                                                         session.call_options());
+    auto status = session.CallAt(endpoint, client::kStatus, pb::StatusRequest());
     if (!status.ok()) return Fail(status);
     const uint64_t leader = status.response.leader();
     if (status.response.header().member_id() != leader) continue;
     pb::MoveLeaderRequest request;
     request.set_targetid(target);
-    auto answer = session.Connect(endpoint)->CallAndWait(client::kMoveLeader, request,
-                                                         session.call_options());
+    auto answer = session.CallAt(endpoint, client::kMoveLeader, request);
     if (!answer.ok()) return Fail(answer);
     Print(fmt::format("Leadership transferred from {:x} to {:x}\n", leader, target));
     return kOk;

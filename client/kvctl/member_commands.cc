@@ -1,7 +1,5 @@
 #include <fmt/format.h>
 
-#include <utility>
-
 #include "client/admin_methods.h"
 #include "client/kvctl/commands.h"
 #include "client/kvctl/requests.h"
@@ -23,14 +21,17 @@ absl::StatusOr<std::vector<std::string>> PeerUrls(const Arguments& arguments) {
   return urls;
 }
 
-// Sends a change of the members. `describe` makes the text of the simple format.
-template <typename Method, typename Describe>
-Outcome ChangeMembers(const Arguments& arguments, const Method& method,
-                      const typename Method::Request& request, Describe describe) {
-  return CallAndShow(Session::Open(arguments), method, request,
-                     [&](const typename Method::Response& response) {
-                       return Change{.response = response, .text = describe(response)};
-                     });
+// Sends a change of the member that the argument names. `change` completes "Member … cluster".
+template <typename Method>
+Outcome ChangeMember(const Arguments& arguments, const Method& method,
+                     typename Method::Request request, std::string_view change) {
+  ASSIGN_OR_RETURN(const uint64_t id, MemberIdFrom(arguments));
+  request.set_id(id);
+  return CallAndShow(Session::Open(arguments), method, request, [&](const auto& response) {
+    return Change{.response = response,
+                  .text = fmt::format("Member {:16x} {} cluster {:16x}\n", id, change,
+                                      response.header().cluster_id())};
+  });
 }
 
 // The settings for the new member, as environment variables of kvd.
@@ -63,10 +64,9 @@ Outcome AddMember(const Arguments& arguments) {
   pb::MemberAddRequest request;
   for (const std::string& url : urls) request.add_peerurls(url);
   request.set_islearner(arguments.Bool("learner"));
-  return ChangeMembers(arguments, client::kMemberAdd, request,
-                       [&](const pb::MemberAddResponse& response) {
-                         return AddedText(arguments.rest[0], response);
-                       });
+  return CallAndShow(Session::Open(arguments), client::kMemberAdd, request, [&](const auto& added) {
+    return Change{.response = added, .text = AddedText(arguments.rest[0], added)};
+  });
 }
 
 bool HasPeerSecret(const Arguments& arguments) {
@@ -77,15 +77,9 @@ bool HasPeerSecret(const Arguments& arguments) {
 }
 
 Outcome RemoveMember(const Arguments& arguments) {
-  ASSIGN_OR_RETURN(const uint64_t id, MemberIdFrom(arguments));
-  pb::MemberRemoveRequest request;
-  request.set_id(id);
+  RETURN_IF_ERROR(MemberIdFrom(arguments).status());
   const bool has_secret = HasPeerSecret(arguments);  // The endpoint may be the removed member.
-  Outcome result =
-      ChangeMembers(arguments, client::kMemberRemove, request, [&](const auto& response) {
-        return fmt::format("Member {:16x} removed from cluster {:16x}\n", id,
-                           response.header().cluster_id());
-      });
+  Outcome result = ChangeMember(arguments, client::kMemberRemove, {}, "removed from");
   if (result.value_or(kError) == kOk && has_secret) {
     fmt::print(stderr,
                "The removed member still knows the peer secret. If you no longer trust its "
@@ -95,25 +89,15 @@ Outcome RemoveMember(const Arguments& arguments) {
 }
 
 Outcome UpdateMember(const Arguments& arguments) {
-  ASSIGN_OR_RETURN(const uint64_t id, MemberIdFrom(arguments));
+  RETURN_IF_ERROR(MemberIdFrom(arguments).status());
   ASSIGN_OR_RETURN(std::vector<std::string> urls, PeerUrls(arguments));
   pb::MemberUpdateRequest request;
-  request.set_id(id);
   for (const std::string& url : urls) request.add_peerurls(url);
-  return ChangeMembers(arguments, client::kMemberUpdate, request, [&](const auto& response) {
-    return fmt::format("Member {:16x} updated in cluster {:16x}\n", id,
-                       response.header().cluster_id());
-  });
+  return ChangeMember(arguments, client::kMemberUpdate, request, "updated in");
 }
 
 Outcome PromoteMember(const Arguments& arguments) {
-  ASSIGN_OR_RETURN(const uint64_t id, MemberIdFrom(arguments));
-  pb::MemberPromoteRequest request;
-  request.set_id(id);
-  return ChangeMembers(arguments, client::kMemberPromote, request, [&](const auto& response) {
-    return fmt::format("Member {:16x} promoted in cluster {:16x}\n", id,
-                       response.header().cluster_id());
-  });
+  return ChangeMember(arguments, client::kMemberPromote, {}, "promoted in");
 }
 
 }  // namespace

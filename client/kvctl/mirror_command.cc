@@ -3,11 +3,9 @@
 #include <algorithm>
 #include <atomic>
 #include <chrono>
-#include <condition_variable>
 #include <cstdio>
 #include <cstdlib>
 #include <memory>
-#include <mutex>
 #include <optional>
 #include <thread>
 #include <utility>
@@ -24,41 +22,11 @@ namespace {
 
 using Clock = std::chrono::steady_clock;
 
-constexpr std::chrono::seconds kCountEvery(30);
+constexpr absl::Duration kCountEvery = absl::Seconds(30);
 constexpr size_t kTxnBytesMax = size_t{512} << 10;
 // How long a transaction is repeated if the destination does not answer.
 constexpr std::chrono::seconds kRetryTime(60);
 constexpr std::chrono::milliseconds kRetryInterval(500);
-
-// Prints a running total to stdout every 30 s until it is destroyed.
-class Counter {
- public:
-  Counter() : thread_([this] { Run(); }) {}
-  ~Counter() {
-    {
-      const std::lock_guard lock(mutex_);
-      over_ = true;
-      changed_.notify_all();
-    }
-    thread_.join();
-  }
-  void Add(int64_t more) { total_ += more; }
-
- private:
-  void Run() {
-    std::unique_lock lock(mutex_);
-    while (!changed_.wait_for(lock, kCountEvery, [this] { return over_; })) {
-      Print(fmt::format("{}\n", total_.load()));
-      std::fflush(stdout);
-    }
-  }
-
-  std::atomic<int64_t> total_ = 0;
-  std::mutex mutex_;
-  std::condition_variable changed_;
-  bool over_ = false;   // Guarded by mutex_.
-  std::thread thread_;  // Last: it uses all of the above.
-};
 
 struct MirrorPlan {
   std::string prefix;
@@ -80,9 +48,11 @@ class Mirror {
 
   // Runs until it fails. Returns the error.
   absl::Status Run() {
-    if (*next_ == 0) {
-      if (absl::Status status = CopyAll(); !status.ok()) return status;
-    }
+    const std::jthread counter = RunEvery(kCountEvery, [this] {
+      Print(fmt::format("{}\n", written_.load()));
+      std::fflush(stdout);
+    });
+    if (*next_ == 0) RETURN_IF_ERROR(CopyAll());
     return FollowChanges();
   }
 
@@ -94,12 +64,11 @@ class Mirror {
   absl::Status CopyAll() {
     Pages pages(from_, KeysBelow(plan_.prefix), plan_.call);
     for (;;) {
-      absl::StatusOr<const mvccpb::KeyValue*> pair = pages.Next();
-      if (!pair.ok()) return pair.status();
-      if (*pair == nullptr) break;
-      if (absl::Status status = Put(**pair); !status.ok()) return status;
+      ASSIGN_OR_RETURN(const mvccpb::KeyValue* pair, pages.Next());
+      if (pair == nullptr) break;
+      RETURN_IF_ERROR(Put(*pair));
     }
-    if (absl::Status status = Send(); !status.ok()) return status;
+    RETURN_IF_ERROR(Send());
     *next_ = pages.revision() + 1;
     return absl::OkStatus();
   }
@@ -111,10 +80,10 @@ class Mirror {
     while (const auto news = watcher.Next()) {
       if (news->canceled()) return watcher.status();
       for (const mvccpb::Event& event : news->events()) {
-        if (absl::Status status = Take(event); !status.ok()) return status;
+        RETURN_IF_ERROR(Take(event));
       }
       // A response always ends with a complete revision.
-      if (absl::Status status = Send(); !status.ok()) return status;
+      RETURN_IF_ERROR(Send());
       if (news->events_size() > 0) *next_ = news->events().rbegin()->kv().mod_revision() + 1;
     }
     return watcher.status();
@@ -124,19 +93,19 @@ class Mirror {
   absl::Status Take(const mvccpb::Event& event) {
     const int64_t revision = event.kv().mod_revision();
     if (revision >= *next_ && txn_.success_size() > 0 && revision != revision_) {
-      if (absl::Status status = Send(); !status.ok()) return status;
+      RETURN_IF_ERROR(Send());
       *next_ = revision;
     }
     revision_ = revision;
     if (event.type() == mvccpb::Event::PUT) return Put(event.kv());
-    if (absl::Status status = MakeRoom(0); !status.ok()) return status;
+    RETURN_IF_ERROR(MakeRoom(0));
     txn_.add_success()->mutable_request_delete_range()->set_key(Renamed(event.kv().key()));
     return absl::OkStatus();
   }
 
   absl::Status Put(const mvccpb::KeyValue& pair) {
     const size_t bytes = pair.key().size() + pair.value().size();
-    if (absl::Status status = MakeRoom(bytes); !status.ok()) return status;
+    RETURN_IF_ERROR(MakeRoom(bytes));
     pb::PutRequest* put = txn_.add_success()->mutable_request_put();
     put->set_key(Renamed(pair.key()));
     put->set_value(pair.value());
@@ -165,7 +134,7 @@ class Mirror {
       }
       std::this_thread::sleep_for(kRetryInterval);
     }
-    counter_.Add(txn_.success_size());
+    written_ += txn_.success_size();
     txn_.Clear();
     bytes_ = 0;
     return absl::OkStatus();
@@ -178,7 +147,7 @@ class Mirror {
   pb::TxnRequest txn_;  // The next transaction.
   size_t bytes_ = 0;    // Size of its keys and values.
   int64_t revision_ = 0;
-  Counter counter_;
+  std::atomic<int64_t> written_ = 0;  // Puts and deletes.
 };
 
 // Whether a copied key can be in the mirrored range, if both are in the same cluster. Then it would

@@ -3,8 +3,7 @@
 #include <fmt/format.h>
 #include <google/protobuf/util/json_util.h>
 
-#include <future>
-#include <utility>
+#include <algorithm>
 
 #include "client/admin_methods.h"
 #include "client/kvctl/session.h"
@@ -55,36 +54,24 @@ std::string PlanText(const RecoverPlanResponse& plan) {
 
 // Every process asks all others that it knows of. Returns the plan of the one that reached most.
 Planned AskForPlan(const Session& session) {
-  std::vector<std::future<Planned>> asked;
-  for (const std::string& endpoint : session.options().endpoints) {
-    asked.push_back(std::async(std::launch::async, [&session, endpoint] {
-      return session.Connect(endpoint)->CallAndWait(
-          client::kRecoverPlan, kvd::v1::RecoverPlanRequest(), session.call_options());
-    }));
-  }
+  const auto plans = AskAll(session.options().endpoints, [&session](const std::string& endpoint) {
+    return session.CallAt(endpoint, client::kRecoverPlan, {});
+  });
   const auto reached = [](const Planned& planned) {
     int count = planned.ok() ? 1 : 0;
     for (const auto& process : planned.response.processes()) count += process.has_node_status();
     return count;
   };
-  Planned best = asked.front().get();
-  for (size_t i = 1; i < asked.size(); ++i) {
-    Planned next = asked[i].get();
-    if (reached(next) > reached(best)) best = std::move(next);
-  }
-  return best;
+  return *std::ranges::max_element(plans, {}, reached);
 }
 
 Outcome ShowPlan(const Arguments& arguments) {
   if (!arguments.rest.empty()) return Refused("too many arguments");
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
-  const Format format = session.style().format;
-  if (format != Format::kSimple && format != Format::kJson) {
-    return Fail(kBadFeature, fmt::format("{} not supported as output format", Name(format)));
-  }
+  RETURN_IF_ERROR(session.RequireFormat({Format::kSimple, Format::kJson}));
   const Planned planned = AskForPlan(session);
   if (!planned.ok()) return Refused(ErrorText(planned), planned.status.code());
-  if (format == Format::kSimple) {
+  if (session.style().format == Format::kSimple) {
     Print(PlanText(planned.response));
     return kOk;
   }

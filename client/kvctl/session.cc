@@ -5,12 +5,14 @@
 
 #include <algorithm>
 #include <cerrno>
+#include <condition_variable>
 #include <csignal>
 #include <cstdio>
 #include <cstdlib>
 #include <cstring>
 #include <fstream>
 #include <iterator>
+#include <mutex>
 #include <thread>
 
 #include "client/kvctl/discovery.h"
@@ -115,6 +117,13 @@ absl::StatusOr<int> ByteLimit(const Arguments& arguments, std::string_view flag,
   return bytes == 0 ? fallback : static_cast<int>(bytes);
 }
 
+// `colour` is the code for terminals.
+void PrintLabelled(std::string_view label, int colour, std::string_view text) {
+  std::fflush(stdout);
+  const std::string painted = fmt::format("\033[{}m{}\033[0m", colour, label);
+  fmt::print(stderr, "{} {}\n", Fancy(STDERR_FILENO) ? painted : label, text);
+}
+
 volatile std::sig_atomic_t interrupted = 0;
 
 }  // namespace
@@ -200,16 +209,12 @@ const std::vector<Flag>& GlobalFlags() {
 void Print(std::string_view text) { std::fwrite(text.data(), 1, text.size(), stdout); }
 
 bool Fancy(int descriptor) {
-  const char* no_color = std::getenv("NO_COLOR");
-  const char* terminal = std::getenv("TERM");
-  return isatty(descriptor) != 0 && (no_color == nullptr || *no_color == 0) &&
-         (terminal == nullptr || std::string_view(terminal) != "dumb");
+  return isatty(descriptor) != 0 && EnvironmentVariable("NO_COLOR").empty() &&
+         EnvironmentVariable("TERM") != "dumb";
 }
 
 int Fail(Exit code, std::string_view text) {
-  std::fflush(stdout);
-  fmt::print(stderr, "{}Error:{} {}\n", Fancy(STDERR_FILENO) ? "\033[31m" : "",
-             Fancy(STDERR_FILENO) ? "\033[0m" : "", text);
+  PrintLabelled("Error:", 31, text);
   return code;
 }
 
@@ -229,11 +234,7 @@ int Fail(const absl::Status& status) {
   }
 }
 
-void Warn(std::string_view text) {
-  std::fflush(stdout);
-  fmt::print(stderr, "{}Warning:{} {}\n", Fancy(STDERR_FILENO) ? "\033[33m" : "",
-             Fancy(STDERR_FILENO) ? "\033[0m" : "", text);
-}
+void Warn(std::string_view text) { PrintLabelled("Warning:", 33, text); }
 
 void OnInterrupt(std::function<void()> then) {
   static sigset_t ends;
@@ -268,6 +269,16 @@ void CatchInterrupts() {
 }
 
 bool Interrupted() { return interrupted != 0; }
+
+std::jthread RunEvery(absl::Duration period, std::function<void()> task) {
+  return std::jthread([period, task = std::move(task)](const std::stop_token& stop) {
+    std::mutex mutex;
+    std::unique_lock lock(mutex);
+    std::condition_variable_any timer;
+    const auto stopped = [&stop] { return stop.stop_requested(); };
+    while (!timer.wait_for(lock, stop, absl::ToChronoNanoseconds(period), stopped)) task();
+  });
+}
 
 std::string EnvironmentVariable(const char* name, const std::string& otherwise) {
   const char* value = std::getenv(name);
@@ -331,14 +342,22 @@ std::unique_ptr<client::Client> Session::Connect() const {
   return std::make_unique<client::Client>(options_);
 }
 
-std::unique_ptr<client::Client> Session::Connect(const std::string& endpoint) const {
+absl::StatusOr<std::unique_ptr<client::Client>> Session::Connect(
+    const std::string& endpoint) const {
   client::Options options = options_;
   options.endpoints = {endpoint};
+  RETURN_IF_ERROR(client::Client::Check(options));
   if (!MayLogInAt(endpoint)) {
     options.user = options.password = options.token = "";
     options.why_no_login = fmt::format("{} requires a login, but {}", endpoint, kNoSecrets);
   }
   return std::make_unique<client::Client>(std::move(options));
+}
+
+absl::Status Session::RequireFormat(std::initializer_list<Format> supported) const {
+  if (std::ranges::count(supported, style_.format) > 0) return absl::OkStatus();
+  return absl::UnimplementedError(
+      fmt::format("{} not supported as output format", Name(style_.format)));
 }
 
 bool Session::MayLogInAt(const std::string& endpoint) const {

@@ -3,10 +3,14 @@
 #pragma once
 
 #include <functional>
+#include <future>
+#include <initializer_list>
 #include <memory>
 #include <optional>
 #include <string>
 #include <string_view>
+#include <thread>
+#include <type_traits>
 #include <utility>
 #include <vector>
 
@@ -49,6 +53,8 @@ void OnInterrupt(std::function<void()> then);
 // From now on SIGINT and SIGTERM do not end the process; they make Interrupted() return true.
 void CatchInterrupts();
 bool Interrupted();
+// Calls `task` after each `period`, until the returned thread is destroyed.
+std::jthread RunEvery(absl::Duration period, std::function<void()> task);
 // Whether to print colours and progress bars to this file descriptor: it is a terminal, and
 // NO_COLOR is not set.
 bool Fancy(int descriptor);
@@ -68,13 +74,22 @@ class Session {
   const client::Options& options() const { return options_; }
   client::CallOptions call_options() const;
   // A client for all endpoints, or for one. It does not log in at an endpoint without TLS that the
-  // user has not named.
+  // user has not named. An endpoint from the member list may be invalid.
   std::unique_ptr<client::Client> Connect() const;
-  std::unique_ptr<client::Client> Connect(const std::string& endpoint) const;
+  absl::StatusOr<std::unique_ptr<client::Client>> Connect(const std::string& endpoint) const;
   // Sends one request to any of the endpoints, and waits for the answer.
   template <typename Method>
   auto Call(const Method& method, const typename Method::Request& request) const {
     return Connect()->CallAndWait(method, request, call_options());
+  }
+  // The same for one endpoint, which gets the whole timeout.
+  template <typename Method>
+  client::Answer<typename Method::Response> CallAt(const std::string& endpoint,
+                                                   const Method& method,
+                                                   const typename Method::Request& request) const {
+    const auto to = Connect(endpoint);
+    if (!to.ok()) return {.status = to.status(), .fate = client::Fate::kNotDone};
+    return (*to)->CallAndWait(method, request, {.timeout = command_timeout_});
   }
   // A client for another cluster ("host:port,host:port"). Its TLS and user flags begin with
   // `prefix`; all other settings are those of this session.
@@ -89,10 +104,9 @@ class Session {
   // is sent; the value does not matter.
   template <typename Shown>
   absl::Status CanShow(const Shown& shape) const {
-    if (Show(shape, style_)) return absl::OkStatus();
-    return Refused(std::string(Name(style_.format)) + " not supported as output format",
-                   absl::StatusCode::kUnimplemented);
+    return Show(shape, style_) ? absl::OkStatus() : RequireFormat({});
   }
+  absl::Status RequireFormat(std::initializer_list<Format> supported) const;
 
  private:
   bool MayLogInAt(const std::string& endpoint) const;
@@ -110,12 +124,30 @@ std::string ErrorText(const client::Answer<Response>& answer) {
   return ErrorText(answer.status, answer.fate, answer.endpoint);
 }
 
+// OK, or the ErrorText as an error with the exit code 1.
+template <typename Response>
+absl::Status StatusOf(const client::Answer<Response>& answer) {
+  return answer.ok() ? absl::OkStatus() : absl::UnknownError(ErrorText(answer));
+}
+
 // Prints why a call failed, and at which endpoint.
 template <typename Response>
 int Fail(const client::Answer<Response>& answer) {
   std::string text = ErrorText(answer);
   if (text.find(answer.endpoint) == std::string::npos) text += " (from " + answer.endpoint + ")";
   return Fail(kError, text);
+}
+
+// Calls `ask` for all endpoints in parallel. The results are in the order of the endpoints.
+template <typename Ask, typename Result = std::invoke_result_t<Ask, const std::string&>>
+std::vector<Result> AskAll(const std::vector<std::string>& endpoints, Ask ask) {
+  std::vector<std::future<Result>> asked;
+  for (const std::string& endpoint : endpoints) {
+    asked.push_back(std::async(std::launch::async, ask, endpoint));
+  }
+  std::vector<Result> results;
+  for (auto& result : asked) results.push_back(result.get());
+  return results;
 }
 
 // Sends the request, prints what `shown` makes of the response.

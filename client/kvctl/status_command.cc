@@ -86,9 +86,7 @@ std::string ClusterFields(const std::vector<Row>& rows) {
 
 Outcome ShowClusterStatus(const Arguments& arguments) {
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
-  if (session.style().format == Format::kProtobuf) {
-    return Fail(kBadFeature, "protobuf not supported as output format");
-  }
+  RETURN_IF_ERROR(session.CanShow(std::vector<EndpointStatus>()));
   ASSIGN_OR_RETURN(ClusterSurvey cluster, SurveyCluster(session));
   std::vector<Row> rows;
   bool all_well = true;

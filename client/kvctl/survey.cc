@@ -1,7 +1,6 @@
 #include "client/kvctl/survey.h"
 
 #include <algorithm>
-#include <future>
 #include <set>
 #include <tuple>
 #include <utility>
@@ -20,19 +19,15 @@ std::string WithoutEndpoint(const std::string& endpoint, const absl::Status& sta
 }
 
 MemberSurvey AskMember(const Session& session, const std::string& endpoint) {
-  MemberSurvey line{.endpoint = endpoint, .name = {}, .status = {}, .node_status = {}, .error = {}};
-  client::Options options = session.options();
-  options.endpoints = {endpoint};
-  if (absl::Status status = client::Client::Check(options); !status.ok()) {
-    line.error = Text(status);
-    return line;
-  }
+  const auto connected = session.Connect(endpoint);
+  if (!connected.ok()) return {.endpoint = endpoint, .error = Text(connected.status())};
+  client::Client& member = **connected;
+  MemberSurvey line{.endpoint = endpoint};
   client::CallOptions call = session.call_options();
   // One member that is down must not delay the whole table.
   call.timeout = std::min(call.timeout, session.options().dial_timeout + absl::Seconds(1));
-  const std::unique_ptr<client::Client> member = session.Connect(endpoint);
   // A process that does not serve says why. Servers other than kvd do not have this method.
-  auto node_status = member->CallAndWait(client::kNodeStatus, kvd::v1::NodeStatusRequest(), call);
+  auto node_status = member.CallAndWait(client::kNodeStatus, kvd::v1::NodeStatusRequest(), call);
   line.warnings.assign(node_status.response.warnings().begin(),
                        node_status.response.warnings().end());
   if (node_status.ok() && node_status.response.waits_size() > 0) {
@@ -46,7 +41,7 @@ MemberSurvey AskMember(const Session& session, const std::string& endpoint) {
   }
   absl::Status status = node_status.status;
   if (status.code() != absl::StatusCode::kUnavailable) {
-    auto answer = member->CallAndWait(client::kStatus, pb::StatusRequest(), call);
+    auto answer = member.CallAndWait(client::kStatus, pb::StatusRequest(), call);
     status = answer.status;
     if (answer.ok()) {
       line.id = answer.response.header().member_id();
@@ -63,10 +58,8 @@ class Surveyor {
 
   absl::StatusOr<ClusterSurvey> Take() {
     AskEndpoints(session_.options().endpoints);
-    const bool serves =
-        std::ranges::any_of(lines_, [](const MemberSurvey& l) { return l.status.has_value(); });
-    if (!serves && std::ranges::any_of(
-                       lines_, [](const MemberSurvey& l) { return l.node_status.has_value(); })) {
+    if (!AnyServes() &&
+        std::ranges::any_of(lines_, [](auto& l) { return l.node_status.has_value(); })) {
       return Assemble(pb::MemberListResponse(), /*known=*/false);
     }
     auto members = session_.Connect()->CallAndWait(client::kMemberList, pb::MemberListRequest(),
@@ -74,14 +67,10 @@ class Surveyor {
     std::vector<std::string> more;
     for (const pb::Member& member : members.response.members()) {
       if (Seen(member.id()) != nullptr) continue;
-      for (const std::string& url : session_.EndpointsOf(member)) {
-        if (!asked_.contains(Address(url))) more.push_back(url);
-      }
+      for (const std::string& url : session_.EndpointsOf(member)) more.push_back(url);
     }
     AskEndpoints(more);
-    if (std::none_of(lines_.begin(), lines_.end(),
-                     [](const MemberSurvey& l) { return l.status; }) &&
-        !members.ok()) {
+    if (!AnyServes() && !members.ok()) {
       return Refused(ErrorText(members), absl::StatusCode::kUnavailable);
     }
     return Assemble(members.response, members.ok());
@@ -94,15 +83,15 @@ class Surveyor {
     return call;
   }
 
-  void AskEndpoints(const std::vector<std::string>& endpoints) {
-    std::vector<std::future<MemberSurvey>> asked;
-    for (const std::string& endpoint : endpoints) {
-      if (!asked_.insert(Address(endpoint)).second) continue;
-      asked.push_back(std::async(std::launch::async,
-                                 [this, endpoint] { return AskMember(session_, endpoint); }));
-    }
-    for (std::future<MemberSurvey>& future : asked) {
-      MemberSurvey line = future.get();
+  bool AnyServes() const {
+    return std::ranges::any_of(lines_, [](auto& line) { return line.status.has_value(); });
+  }
+
+  // Skips those that were asked before.
+  void AskEndpoints(std::vector<std::string> endpoints) {
+    std::erase_if(endpoints, [this](auto& url) { return !asked_.insert(Address(url)).second; });
+    for (MemberSurvey& line :
+         AskAll(endpoints, [this](const std::string& url) { return AskMember(session_, url); })) {
       // Two endpoints may belong to the same member.
       if (line.status && Seen(line.id) != nullptr) continue;
       lines_.push_back(std::move(line));
@@ -120,12 +109,7 @@ class Surveyor {
     ClusterSurvey cluster;
     std::set<std::string> used;
     for (const pb::Member& member : members.members()) {
-      MemberSurvey line{.endpoint = {},
-                        .name = member.name(),
-                        .id = member.id(),
-                        .status = {},
-                        .node_status = {},
-                        .error = {}};
+      MemberSurvey line{.name = member.name(), .id = member.id()};
       if (MemberSurvey* seen = Seen(member.id())) {
         line.endpoint = seen->endpoint;
         line.status = seen->status;

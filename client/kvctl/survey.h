@@ -14,15 +14,15 @@
 namespace kv::kvctl {
 
 struct MemberSurvey {
-  std::string endpoint;  // Empty if the member has published none.
-  std::string name;
+  std::string endpoint = {};  // Empty if the member has published none.
+  std::string name = {};
   uint64_t id = 0;
-  std::optional<pb::StatusResponse> status;
+  std::optional<pb::StatusResponse> status = {};
   // Set instead of `status` if the process does not serve client requests.
-  std::optional<kvd::v1::NodeStatusResponse> node_status;
+  std::optional<kvd::v1::NodeStatusResponse> node_status = {};
   std::optional<kvd::v1::Memory> memory = {};  // Only kvd says it.
   std::vector<std::string> warnings = {};      // Likewise.
-  std::string error;  // Why both are missing, or what is wrong with the member.
+  std::string error = {};  // Why both are missing, or what is wrong with the member.
 };
 
 struct ClusterSurvey {

@@ -1,8 +1,8 @@
 #include "base/sha256.h"
 
-#include <fmt/format.h>
 #include <openssl/evp.h>
 
+#include "absl/strings/escaping.h"
 #include "base/check.h"
 
 namespace kv {
@@ -14,10 +14,6 @@ Sha256::Sha256() : context_(EVP_MD_CTX_new()) {
            "OpenSSL does not provide SHA-256");
 }
 
-Sha256::~Sha256() = default;
-Sha256::Sha256(Sha256&&) noexcept = default;
-Sha256& Sha256::operator=(Sha256&&) noexcept = default;
-
 void Sha256::Append(std::string_view bytes) {
   KV_CHECK(EVP_DigestUpdate(context_.get(), bytes.data(), bytes.size()) == 1, "SHA-256 failed");
 }
@@ -28,10 +24,6 @@ std::string Sha256::Finish() {
   return {reinterpret_cast<const char*>(sum), kBytes};
 }
 
-std::string HexOf(std::string_view sum) {
-  std::string text;
-  for (const char byte : sum) text += fmt::format("{:02x}", static_cast<unsigned char>(byte));
-  return text;
-}
+std::string HexOf(std::string_view sum) { return absl::BytesToHexString({sum.data(), sum.size()}); }
 
 }  // namespace kv

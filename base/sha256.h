@@ -14,9 +14,6 @@ class Sha256 {
   static constexpr size_t kBytes = 32;
 
   Sha256();
-  ~Sha256();
-  Sha256(Sha256&&) noexcept;
-  Sha256& operator=(Sha256&&) noexcept;
 
   void Append(std::string_view bytes);
   // Returns the checksum of everything appended, kBytes long. Call it once, at the end.

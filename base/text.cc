@@ -7,6 +7,7 @@
 #include <array>
 
 #include "absl/strings/ascii.h"
+#include "absl/strings/str_split.h"
 
 namespace kv {
 
@@ -26,13 +27,7 @@ std::string_view Trim(std::string_view text) {
 }
 
 std::vector<std::string> Split(std::string_view text, char separator) {
-  std::vector<std::string> parts;
-  while (true) {
-    const size_t at = text.find(separator);
-    parts.emplace_back(text.substr(0, at));
-    if (at == std::string_view::npos) return parts;
-    text.remove_prefix(at + 1);
-  }
+  return absl::StrSplit(std::string(text), separator);
 }
 
 std::vector<std::string> SplitAtCommas(std::string_view text) {

@@ -4,19 +4,11 @@
 #include <fmt/format.h>
 
 #include <array>
-#include <charconv>
 
 #include "absl/strings/ascii.h"
-#include "base/status.h"
+#include "base/text.h"
 
 namespace kv {
-namespace {
-
-absl::Status Malformed(std::string_view what) {
-  return MakeStatus(absl::StatusCode::kInvalidArgument, "{}", what);
-}
-
-}  // namespace
 
 std::string Url::HostPort() const {
   return host.find(':') == std::string::npos ? fmt::format("{}:{}", host, port)
@@ -62,34 +54,34 @@ absl::StatusOr<Url> ParseUrl(std::string_view text, uint16_t port_min) {
     rest.remove_prefix(8);
     url.scheme = Url::Scheme::kHttps;
   } else if (rest.find("://") != std::string_view::npos) {
-    return Malformed("has an unknown scheme");
+    return absl::InvalidArgumentError("has an unknown scheme");
   } else {
     url.scheme = Url::Scheme::kNone;
   }
   if (rest.ends_with('/')) rest.remove_suffix(1);
   if (rest.find_first_of("/?#@ ") != std::string_view::npos) {
-    return Malformed("has more than a host and a port");
+    return absl::InvalidArgumentError("has more than a host and a port");
   }
   const size_t colon = rest.rfind(':');
-  if (colon == std::string_view::npos || rest.ends_with(']')) return Malformed("has no port");
+  if (colon == std::string_view::npos || rest.ends_with(']'))
+    return absl::InvalidArgumentError("has no port");
   std::string_view host = rest.substr(0, colon);
   const std::string_view port = rest.substr(colon + 1);
   const bool bracketed = host.starts_with('[') && host.ends_with(']');
   if (bracketed) host = host.substr(1, host.size() - 2);
-  if (host.empty()) return Malformed("has no host");
+  if (host.empty()) return absl::InvalidArgumentError("has no host");
   if (bracketed != (host.find(':') != std::string_view::npos)) {
-    return Malformed("has an IPv6 address without brackets");
+    return absl::InvalidArgumentError("has an IPv6 address without brackets");
   }
-  const auto [end, error] = std::from_chars(port.data(), port.data() + port.size(), url.port);
-  if (error != std::errc() || end != port.data() + port.size() || url.port < port_min) {
-    return Malformed("has a port that is not between 1 and 65535");
+  const std::optional<uint16_t> number = ParseNumber<uint16_t>(port);
+  if (!number || *number < port_min) {
+    return absl::InvalidArgumentError("has a port that is not between 1 and 65535");
   }
-  for (const char c : host) {
-    url.host += absl::ascii_tolower(static_cast<unsigned char>(c));
-  }
+  url.port = *number;
+  url.host = absl::AsciiStrToLower(std::string(host));
   std::array<unsigned char, sizeof(in6_addr)> address{};
   if (bracketed && inet_pton(AF_INET6, url.host.c_str(), address.data()) != 1) {
-    return Malformed("has no valid IPv6 address in its brackets");
+    return absl::InvalidArgumentError("has no valid IPv6 address in its brackets");
   }
   return url;
 }
@@ -99,7 +91,7 @@ absl::StatusOr<Url> ParseUrlOrSocket(std::string_view text, uint16_t port_min) {
   if (!tls && !text.starts_with("unix:")) return ParseUrl(text, port_min);
   text.remove_prefix(text.find(':') + 1);
   if (text.starts_with("//")) text.remove_prefix(2);
-  if (text.empty()) return Malformed("has no path");
+  if (text.empty()) return absl::InvalidArgumentError("has no path");
   return Url{std::string(text), 0, tls ? Url::Scheme::kUnixs : Url::Scheme::kUnix};
 }
 

@@ -24,7 +24,6 @@ kv_module(kvctl SELDOM
     kvctl/user_commands.cc kvctl/utility_commands.cc
   DEPS kv_client kv_command_line kv_storage fmt::fmt nlohmann_json::nlohmann_json kv_http_client Threads::Threads
        resolv)
-target_compile_definitions(kv_kvctl PRIVATE KVD_VERSION="${PROJECT_VERSION}")
 
 add_executable(kvctl kvctl/main.cc)
 target_compile_options(kvctl PRIVATE -O1)

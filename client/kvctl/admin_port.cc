@@ -2,7 +2,6 @@
 
 #include <fmt/format.h>
 
-#include <algorithm>
 #include <cstdlib>
 #include <optional>
 #include <string_view>
@@ -28,13 +27,9 @@ std::optional<std::string> Fetch(const std::string& url) {
   return std::move(response->body);
 }
 
-std::optional<double> Metric(std::string_view page, std::string_view name) {
-  while (!page.empty()) {
-    const std::string line(page.substr(0, page.find('\n')));
-    page.remove_prefix(std::min(page.size(), line.size() + 1));
-    if (line.starts_with(name) && line.size() > name.size() && line[name.size()] == ' ') {
-      return std::strtod(line.c_str() + name.size(), nullptr);
-    }
+std::optional<double> Metric(std::string_view page, const std::string& name) {
+  for (const std::string& line : Split(page, '\n')) {
+    if (line.starts_with(name + " ")) return std::strtod(line.c_str() + name.size(), nullptr);
   }
   return std::nullopt;
 }

@@ -4,7 +4,6 @@
 #include <string>
 
 #include "client/kvctl/commands.h"
-#include "client/kvctl/edit.h"
 #include "client/kvctl/pages.h"
 #include "client/kvctl/requests.h"
 #include "client/kvctl/session.h"

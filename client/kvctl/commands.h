@@ -16,6 +16,8 @@ Command EndpointCommand();                   // endpoint health|status|hashkv
 Command MemberCommand();                     // member add|list|promote|remove|update
 std::vector<Command> MaintenanceCommands();  // alarm defrag downgrade move-leader
 std::vector<Command> BrowseCommands();       // tree diff edit
+Outcome Edit(const Arguments& arguments);    // Runs edit.
+std::vector<Command> RecoveryCommands();     // recover cluster
 Command SnapshotCommand();                   // snapshot save|status|restore
 Command StatusCommand();                     // status
 Command TopCommand();                        // top

@@ -7,7 +7,7 @@
 
 #include <algorithm>
 #include <array>
-#include <tuple>
+#include <utility>
 
 // <arpa/nameser.h> defines this macro, and other files of a batch use mvccpb::Event::DELETE.
 #undef DELETE
@@ -15,10 +15,7 @@
 namespace kv::kvctl {
 namespace {
 
-struct Record {
-  uint16_t priority = 0;
-  std::string endpoint;
-};
+using Record = std::pair<uint16_t, std::string>;  // The priority and the endpoint.
 
 uint16_t Number(const unsigned char* bytes) {
   return static_cast<uint16_t>(bytes[0] << 8 | bytes[1]);
@@ -42,13 +39,11 @@ std::vector<Record> Lookup(const std::string& name, std::string_view scheme) {
                   static_cast<int>(target.size())) < 0) {
       continue;
     }
-    records.push_back({.priority = Number(ns_rr_rdata(record)),
-                       .endpoint = fmt::format("{}://{}:{}", scheme, target.data(),
-                                               Number(ns_rr_rdata(record) + 4))});
+    const unsigned char* data = ns_rr_rdata(record);
+    records.emplace_back(Number(data),
+                         fmt::format("{}://{}:{}", scheme, target.data(), Number(data + 4)));
   }
-  std::sort(records.begin(), records.end(), [](const Record& a, const Record& b) {
-    return std::tie(a.priority, a.endpoint) < std::tie(b.priority, b.endpoint);
-  });
+  std::ranges::sort(records);
   return records;
 }
 
@@ -61,7 +56,7 @@ absl::StatusOr<std::vector<std::string>> DiscoverEndpoints(const std::string& do
   std::string plain = fmt::format("_etcd-client{}._tcp.{}", suffix, domain);
   std::vector<std::string> endpoints;
   for (const auto& [name, scheme] : {std::pair{secure, "https"}, {plain, "http"}}) {
-    for (Record& record : Lookup(name, scheme)) endpoints.push_back(std::move(record.endpoint));
+    for (Record& record : Lookup(name, scheme)) endpoints.push_back(std::move(record.second));
   }
   if (endpoints.empty()) {
     return absl::Status(

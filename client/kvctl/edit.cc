@@ -1,8 +1,5 @@
-#include "client/kvctl/edit.h"
-
+// The command `kvctl edit`: opens a value in an editor and writes it back with compare-and-swap.
 #include <fmt/format.h>
-#include <spawn.h>
-#include <sys/wait.h>
 #include <unistd.h>
 
 #include <cerrno>
@@ -11,14 +8,13 @@
 #include <optional>
 #include <string>
 
+#include "absl/strings/str_replace.h"
+#include "client/kvctl/commands.h"
+#include "client/kvctl/program.h"
 #include "client/kvctl/session.h"
-
-extern char** environ;
 
 namespace kv::kvctl {
 namespace {
-
-std::string Editor() { return EnvironmentVariable("VISUAL", EnvironmentVariable("EDITOR", "vi")); }
 
 // Writes a new temporary file that only this user can read. Returns its path.
 absl::StatusOr<std::string> WriteTemporaryFile(const std::string& content) {
@@ -26,30 +22,11 @@ absl::StatusOr<std::string> WriteTemporaryFile(const std::string& content) {
   const int file = mkstemp(path.data());
   const std::string why = file < 0 ? std::strerror(errno) : "";
   if (file < 0) return Refused(fmt::format("cannot create the temporary file {}: {}", path, why));
-  size_t written = 0;
-  while (written < content.size()) {
-    const ssize_t count = write(file, content.data() + written, content.size() - written);
-    if (count < 0 && errno == EINTR) continue;
-    if (count < 0) break;
-    written += static_cast<size_t>(count);
-  }
-  if (close(file) == 0 && written == content.size()) return path;
+  std::FILE* const stream = fdopen(file, "w");
+  const bool written = std::fwrite(content.data(), 1, content.size(), stream) == content.size();
+  if (std::fclose(stream) == 0 && written) return path;
   std::remove(path.c_str());
   return Refused("cannot write the value to " + path + "; is the disk full?");
-}
-
-// $EDITOR may be a command line ("code --wait"), so a shell runs it. Returns false if it fails.
-bool RunEditor(const std::string& editor, const std::string& path) {
-  std::string order = editor + " \"$1\"";
-  std::string words[] = {"sh", "-c", order, "sh", path};
-  char* arguments[] = {words[0].data(), words[1].data(), words[2].data(),
-                       words[3].data(), words[4].data(), nullptr};
-  pid_t child = 0;
-  if (posix_spawn(&child, "/bin/sh", nullptr, nullptr, arguments, environ) != 0) return false;
-  int status = 0;
-  while (waitpid(child, &status, 0) < 0 && errno == EINTR) {
-  }
-  return WIFEXITED(status) && WEXITSTATUS(status) == 0;
 }
 
 pb::TxnRequest PutIfUntouched(const std::string& key, const mvccpb::KeyValue* before,
@@ -80,10 +57,8 @@ std::string Meanwhile(const pb::TxnResponse& response) {
 }
 
 // Quotes text for a shell.
-std::string ShellQuoted(std::string_view text) {
-  std::string quoted = "'";
-  for (char c : text) quoted += c == '\'' ? std::string("'\\''") : std::string(1, c);
-  return quoted + "'";
+std::string ShellQuoted(const std::string& text) {
+  return "'" + absl::StrReplaceAll(text, {{"'", "'\\''"}}) + "'";
 }
 
 int KeepFile(std::string_view what, const std::string& key, const std::string& path) {
@@ -112,8 +87,9 @@ Outcome Edit(const Arguments& arguments) {
 
   absl::StatusOr<std::string> path = WriteTemporaryFile(old);
   if (!path.ok()) return Fail(kInputOutput, Text(path.status()));
-  const std::string editor = Editor();
-  if (!RunEditor(editor, *path)) {
+  const std::string editor = EnvironmentVariable("VISUAL", EnvironmentVariable("EDITOR", "vi"));
+  // $EDITOR may be a command line ("code --wait"), so a shell runs it.
+  if (RunProgram({"/bin/sh", "-c", editor + " \"$1\"", "sh", *path}, {}).code != 0) {
     return Fail(kError,
                 fmt::format("the editor ({}) failed, so the key is unchanged. Your text is in {}. "
                             "Set $VISUAL or $EDITOR to choose another editor",

@@ -193,28 +193,21 @@ std::string GoJsonString(std::string_view text) {
 }
 
 std::string GoQuoted(std::string_view text) {
-  static constexpr std::string_view kNamed = "abfnrtv";
-  static constexpr std::string_view kNamedBytes = "\a\b\f\n\r\t\v";
+  static constexpr std::string_view kNamed = "abfnrtv\"\\";
+  static constexpr std::string_view kNamedBytes = "\a\b\f\n\r\t\v\"\\";
   std::string out = "\"";
   auto to = std::back_inserter(out);
   while (!text.empty()) {
     Rune rune = FirstRune(text);
     std::string_view raw = text.substr(0, rune.bytes);
     text.remove_prefix(rune.bytes);
-    if (!rune.valid) {
-      fmt::format_to(to, "\\x{:02x}", rune.point);
-      continue;
-    }
     size_t named = rune.bytes == 1 ? kNamedBytes.find(raw) : std::string_view::npos;
-    if (rune.point == '"' || rune.point == '\\') {
-      out += '\\';
-      out += raw;
-    } else if (named != std::string_view::npos) {
+    if (named != std::string_view::npos) {
       out += '\\';
       out += kNamed[named];
-    } else if (Printable(rune.point)) {
+    } else if (rune.valid && Printable(rune.point)) {
       out += raw;
-    } else if (rune.point < 0x20 || rune.point == 0x7F) {
+    } else if (rune.bytes == 1) {
       fmt::format_to(to, "\\x{:02x}", rune.point);
     } else if (rune.point > 0xFFFF) {
       fmt::format_to(to, "\\U{:08x}", rune.point);
@@ -226,30 +219,19 @@ std::string GoQuoted(std::string_view text) {
 }
 
 std::string GoDuration(absl::Duration duration) {
-  int64_t nanoseconds = absl::ToInt64Nanoseconds(duration);
-  if (nanoseconds == 0) return "0s";
-  std::string sign = nanoseconds < 0 ? "-" : "";
-  uint64_t n = nanoseconds < 0 ? ~static_cast<uint64_t>(nanoseconds) + 1
-                               : static_cast<uint64_t>(nanoseconds);
-  // `value` nanoseconds in units of `unit` nanoseconds, with all decimals.
-  auto decimal = [](uint64_t value, uint64_t unit) {
-    std::string text = std::to_string(value / unit);
-    std::string rest;
-    for (uint64_t left = value % unit; left > 0; left %= unit) {
-      unit /= 10;
-      rest += static_cast<char>('0' + left / unit);
-    }
-    return rest.empty() ? text : text + "." + rest;
-  };
-  constexpr uint64_t kSecond = 1'000'000'000;
-  if (n < 1'000) return sign + std::to_string(n) + "ns";
-  if (n < 1'000'000) return sign + decimal(n, 1'000) + "µs";
-  if (n < kSecond) return sign + decimal(n, 1'000'000) + "ms";
-  uint64_t minutes = n / kSecond / 60;
-  std::string out = decimal(n - minutes * 60 * kSecond, kSecond) + "s";
-  if (minutes > 0) out = std::to_string(minutes % 60) + "m" + out;
-  if (minutes >= 60) out = std::to_string(minutes / 60) + "h" + out;
-  return sign + out;
+  if (duration < absl::ZeroDuration()) return "-" + GoDuration(-duration);
+  duration = absl::Nanoseconds(absl::ToInt64Nanoseconds(duration));
+  if (duration == absl::ZeroDuration()) return "0s";
+  if (duration < absl::Minutes(1)) {
+    return absl::StrReplaceAll(absl::FormatDuration(duration), {{"u", "µ"}});
+  }
+  // Abseil would leave out the units that are zero.
+  const int64_t hours = absl::IDivDuration(duration, absl::Hours(1), &duration);
+  const int64_t minutes = absl::IDivDuration(duration, absl::Minutes(1), &duration);
+  std::string seconds = fmt::format("{:.9f}", absl::ToDoubleSeconds(duration));
+  seconds.erase(seconds.find_last_not_of('0') + 1);
+  if (seconds.ends_with('.')) seconds.pop_back();
+  return fmt::format("{}{}m{}s", hours > 0 ? fmt::format("{}h", hours) : "", minutes, seconds);
 }
 
 std::string HumanBytes(uint64_t bytes) {

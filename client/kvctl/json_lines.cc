@@ -43,36 +43,18 @@ std::string FormatLine(const mvccpb::KeyValue& pair) { return GoJson(pair) + "\n
 
 absl::StatusOr<std::string> LineReader::Next() {
   std::string line;
-  while (true) {
-    if (at_ == end_) {
-      at_ = 0;
-      end_ = std::fread(buffer_.data(), 1, buffer_.size(), file_);
-      if (end_ == 0) {
-        if (std::ferror(file_) != 0) {
-          return absl::Status(absl::StatusCode::kDataLoss,
-                              fmt::format("cannot be read: {}", std::strerror(errno)));
-        }
-        if (line.empty()) return absl::Status(absl::StatusCode::kOutOfRange, "end of file");
-        ++lines_;
-        return line;
-      }
-    }
-    std::string_view rest(buffer_.data() + at_, end_ - at_);
-    size_t newline = rest.find('\n');
-    std::string_view part = rest.substr(0, newline);
-    if (line.size() + part.size() > kLineBytesMax) {
-      ++lines_;
-      return Refused(fmt::format("the line is longer than {} bytes", kLineBytesMax));
-    }
-    line += part;
-    bool whole = newline != std::string_view::npos;
-    at_ += part.size() + (whole ? 1 : 0);
-    bytes_ += part.size() + (whole ? 1 : 0);
-    if (whole) {
-      ++lines_;
-      return line;
-    }
+  int c = 0;
+  while ((c = getc_unlocked(file_)) != EOF && c != '\n' && line.size() <= kLineBytesMax) {
+    line += static_cast<char>(c);
   }
+  if (c == EOF && std::ferror(file_) != 0) {
+    return absl::DataLossError(fmt::format("cannot be read: {}", std::strerror(errno)));
+  }
+  if (c == EOF && line.empty()) return absl::OutOfRangeError("end of file");
+  ++lines_;
+  bytes_ += line.size() + (c == EOF ? 0 : 1);
+  if (line.size() <= kLineBytesMax) return line;
+  return Refused(fmt::format("the line is longer than {} bytes", kLineBytesMax));
 }
 
 }  // namespace kv::kvctl

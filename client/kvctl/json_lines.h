@@ -31,21 +31,16 @@ class LineReader {
  public:
   static constexpr size_t kLineBytesMax = 32 << 20;
 
-  explicit LineReader(std::FILE* file) : file_(file), buffer_(1 << 16, '\0') {}
+  explicit LineReader(std::FILE* file) : file_(file) {}
 
   // The next line, without its newline. OutOfRange at the end of the file, InvalidArgument if the
   // line is too long, DataLoss if the file cannot be read.
   absl::StatusOr<std::string> Next();
-  uint64_t lines() const {
-    return lines_;
-  }  // Lines read so far, which is the number of the last one.
+  uint64_t lines() const { return lines_; }  // The number of the last line.
   uint64_t bytes() const { return bytes_; }  // Bytes read so far.
 
  private:
   std::FILE* const file_;
-  std::string buffer_;
-  size_t at_ = 0;
-  size_t end_ = 0;
   uint64_t lines_ = 0;
   uint64_t bytes_ = 0;
 };

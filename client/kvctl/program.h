@@ -1,4 +1,4 @@
-// Runs a user's program, for `kvctl watch` and `kvctl lock`.
+// Runs a user's program, for the commands watch, lock and edit.
 #pragma once
 
 #include <string>

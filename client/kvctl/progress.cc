@@ -9,9 +9,10 @@
 #include <cstdio>
 #include <cstring>
 #include <filesystem>
-#include <fstream>
-#include <iterator>
 #include <sstream>
+
+#include "base/descriptor.h"
+#include "client/kvctl/session.h"
 
 namespace kv::kvctl {
 namespace {
@@ -54,18 +55,15 @@ absl::StatusOr<std::optional<Progress>> LoadProgress(const std::string& path) {
     if (error) return absl::Status(absl::StatusCode::kDataLoss, path + ": " + error.message());
     return std::optional<Progress>();
   }
-  std::ifstream file(path);
-  std::string text((std::istreambuf_iterator<char>(file)), std::istreambuf_iterator<char>());
-  if (!file) return FileError("read", path);
+  const std::optional<std::string> text = ReadFile(path);
+  if (!text) return FileError("read", path);
   Progress progress;
   std::string word;
-  std::istringstream(text) >> progress.line >> word >> std::hex >> progress.cluster_id >> word >>
+  std::istringstream(*text) >> progress.line >> word >> std::hex >> progress.cluster_id >> word >>
       progress.sum;
   if (text != ProgressText(progress)) {
-    return absl::Status(absl::StatusCode::kInvalidArgument,
-                        path +
-                            " is not a progress file of an import; remove it to import from "
-                            "the first line");
+    return Refused(path +
+                   " is not a progress file of an import; remove it to import from the first line");
   }
   return std::optional<Progress>(progress);
 }
@@ -73,18 +71,12 @@ absl::StatusOr<std::optional<Progress>> LoadProgress(const std::string& path) {
 absl::Status SaveProgress(const std::string& path, const Progress& progress) {
   std::string text = ProgressText(progress);
   std::string next = path + ".next";
-  int file = ::open(next.c_str(), O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0644);
-  if (file < 0) return FileError("written", next);
-  bool written = ::write(file, text.data(), text.size()) == static_cast<ssize_t>(text.size()) &&
-                 ::fsync(file) == 0;
-  if (!written) {
-    absl::Status status = FileError("written", next);
-    ::close(file);
-    return status;
+  const Descriptor file(::open(next.c_str(), O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0644));
+  if (file.get() < 0 || ::write(file.get(), text.data(), text.size()) != std::ssize(text) ||
+      ::fsync(file.get()) != 0) {
+    return FileError("written", next);
   }
-  if (::close(file) != 0 || std::rename(next.c_str(), path.c_str()) != 0) {
-    return FileError("written", path);
-  }
+  if (std::rename(next.c_str(), path.c_str()) != 0) return FileError("written", path);
   return absl::OkStatus();
 }
 

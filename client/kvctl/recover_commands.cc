@@ -1,11 +1,11 @@
-#include "client/kvctl/recover_commands.h"
-
+// Commands for a cluster that lost its quorum or its disks: recover plan, cluster forget.
 #include <fmt/format.h>
 #include <google/protobuf/util/json_util.h>
 
 #include <algorithm>
 
 #include "client/admin_methods.h"
+#include "client/kvctl/commands.h"
 #include "client/kvctl/session.h"
 #include "client/kvctl/survey.h"
 #include "client/kvctl/table.h"

@@ -1,6 +1,7 @@
 #include <fmt/format.h>
 
-#include <functional>
+#include <algorithm>
+#include <cstdio>
 #include <iostream>
 
 #include "client/kvctl/commands.h"
@@ -10,71 +11,37 @@
 namespace kv::kvctl {
 namespace {
 
-// Calls `take` for each line until an empty line.
-absl::Status ReadSection(std::string_view section,
-                         const std::function<absl::Status(std::string_view)>& take) {
-  std::string line;
-  while (std::getline(std::cin, line)) {
-    if (std::cin.eof()) break;  // The last line has no newline: the input was cut off.
-    size_t first = line.find_first_not_of(" \t\r\v\f");
-    if (first == std::string::npos) return absl::OkStatus();
-    size_t last = line.find_last_not_of(" \t\r\v\f");
-    absl::Status status = take(std::string_view(line).substr(first, last - first + 1));
-    if (!status.ok()) return status;
+// Parses each line into a new element of `list`, until an empty line.
+template <typename List, typename Parser>
+absl::Status ReadSection(std::string_view section, bool prompt, Parser parse, List* list) {
+  if (prompt) {
+    Print(fmt::format("{}{}:\n", section, section == "compares" ? "" : " (get, put, del)"));
+    std::fflush(stdout);
   }
-  return Refused(fmt::format("EOF: the {} must end with an empty line", section),
-                 absl::StatusCode::kOutOfRange);
-}
-
-// Stores the parsed message in the new element that `place` adds.
-template <typename Message, typename Place>
-absl::Status Store(absl::StatusOr<Message> read, Place place) {
-  if (!read.ok()) return read.status();
-  *place() = *std::move(read);
-  return absl::OkStatus();
-}
-
-absl::Status ReadTxn(const std::function<void(std::string_view)>& prompt, pb::TxnRequest& txn) {
-  prompt("compares:");
-  absl::Status status = ReadSection("compares", [&](std::string_view line) {
-    return Store(ParseCompare(line), [&] { return txn.add_compare(); });
-  });
-  if (!status.ok()) return status;
-  prompt("success requests (get, put, del):");
-  status = ReadSection("success requests", [&](std::string_view line) {
-    return Store(ParseOperation(line), [&] { return txn.add_success(); });
-  });
-  if (!status.ok()) return status;
-  prompt("failure requests (get, put, del):");
-  return ReadSection("failure requests", [&](std::string_view line) {
-    return Store(ParseOperation(line), [&] { return txn.add_failure(); });
-  });
+  // If the last line has no newline, the input was cut off.
+  for (std::string line; std::getline(std::cin, line) && !std::cin.eof();) {
+    if (Trim(line).empty()) return absl::OkStatus();
+    ASSIGN_OR_RETURN(*list->Add(), parse(Trim(line)));
+  }
+  return absl::OutOfRangeError(fmt::format("EOF: the {} must end with an empty line", section));
 }
 
 bool ReadOnly(const pb::TxnRequest& txn) {
-  auto reads = [](const auto& ops) {
-    for (const pb::RequestOp& op : ops) {
-      if (!op.has_request_range()) return false;
-    }
-    return true;
-  };
-  return reads(txn.success()) && reads(txn.failure());
+  return std::ranges::all_of(txn.success(), &pb::RequestOp::has_request_range) &&
+         std::ranges::all_of(txn.failure(), &pb::RequestOp::has_request_range);
 }
 
 Outcome Txn(const Arguments& arguments) {
   if (!arguments.rest.empty()) return Fail(kBadArguments, "txn command does not accept argument");
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   RETURN_IF_ERROR(session.CanShow(pb::TxnResponse()));
-  bool interactive = arguments.Bool("interactive");
+  const bool prompt = arguments.Bool("interactive");
   pb::TxnRequest request;
-  absl::Status status = ReadTxn(
-      [interactive](std::string_view text) {
-        if (!interactive) return;
-        Print(fmt::format("{}\n", text));
-        std::fflush(stdout);
-      },
-      request);
-  if (!status.ok()) return Fail(status);
+  RETURN_IF_ERROR(ReadSection("compares", prompt, ParseCompare, request.mutable_compare()));
+  RETURN_IF_ERROR(
+      ReadSection("success requests", prompt, ParseOperation, request.mutable_success()));
+  RETURN_IF_ERROR(
+      ReadSection("failure requests", prompt, ParseOperation, request.mutable_failure()));
   return CallAndShow(session, ReadOnly(request) ? client::kReadOnlyTxn : client::kTxn, request);
 }
 

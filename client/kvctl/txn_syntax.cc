@@ -2,7 +2,11 @@
 
 #include <fmt/format.h>
 
+#include <algorithm>
+#include <map>
+
 #include "absl/strings/ascii.h"
+#include "absl/strings/escaping.h"
 #include "client/kvctl/requests.h"
 #include "client/kvctl/session.h"
 
@@ -15,61 +19,25 @@ void SkipSpace(std::string_view& text) {
   while (!text.empty() && IsSpace(text[0])) text.remove_prefix(1);
 }
 
-void AppendUtf8(std::string& out, uint32_t point) {
-  auto add = [&out](uint32_t byte) { out += static_cast<char>(byte); };
-  if (point < 0x80) {
-    add(point);
-  } else if (point < 0x800) {
-    add(0xC0 | point >> 6);
-    add(0x80 | (point & 0x3F));
-  } else if (point < 0x10000) {
-    add(0xE0 | point >> 12);
-    add(0x80 | (point >> 6 & 0x3F));
-    add(0x80 | (point & 0x3F));
-  } else {
-    add(0xF0 | point >> 18);
-    add(0x80 | (point >> 12 & 0x3F));
-    add(0x80 | (point >> 6 & 0x3F));
-    add(0x80 | (point & 0x3F));
-  }
+// Removes the text up to the next white space.
+std::string_view TakeWord(std::string_view& text) {
+  const std::string_view word(text.begin(), std::ranges::find_if(text, IsSpace));
+  text.remove_prefix(word.size());
+  return word;
 }
 
-// Removes exactly `digits` digits of `base` from the beginning of `text`.
-std::optional<uint32_t> TakeDigits(std::string_view& text, size_t digits, int base) {
-  if (text.size() < digits) return std::nullopt;
-  const auto value = ParseNumber<uint32_t>(text.substr(0, digits), base);
-  if (value) text.remove_prefix(digits);
-  return value;
-}
-
-// Reads an escape sequence of Go, without its backslash.
+// Reads an escape sequence of Go, without its backslash. Unlike in C, numbers have a fixed length.
 bool TakeEscape(std::string_view& text, std::string& out) {
-  static constexpr std::string_view kNames = "abfnrtv\\\"";
-  static constexpr std::string_view kBytes = "\a\b\f\n\r\t\v\\\"";
   if (text.empty()) return false;
-  char c = text[0];
-  if (size_t at = kNames.find(c); at != std::string_view::npos) {
-    text.remove_prefix(1);
-    out += kBytes[at];
-    return true;
-  }
-  if (c >= '0' && c <= '7') {
-    auto value = TakeDigits(text, 3, 8);
-    if (!value || *value > 0xFF) return false;
-    out += static_cast<char>(*value);
-    return true;
-  }
-  size_t digits = c == 'x' ? 2 : c == 'u' ? 4 : c == 'U' ? 8 : 0;
-  if (digits == 0) return false;
-  text.remove_prefix(1);
-  auto value = TakeDigits(text, digits, 16);
-  if (!value) return false;
-  if (c == 'x') {
-    out += static_cast<char>(*value);
-    return true;
-  }
-  if (*value > 0x10FFFF || (*value >= 0xD800 && *value <= 0xDFFF)) return false;
-  AppendUtf8(out, *value);
+  const char c = text[0];
+  const size_t length = (c >= '0' && c <= '7') || c == 'x' ? 3 : c == 'u' ? 5 : c == 'U' ? 9 : 1;
+  if (text.size() < length || c == '?' || c == '\'') return false;
+  const std::string sequence(text.substr(0, length));
+  if (length > 1 && !ParseNumber<uint32_t>(sequence.substr(1), c <= '7' ? 8 : 16)) return false;
+  std::string bytes;
+  if (!absl::CUnescape("\\" + sequence, &bytes)) return false;
+  out += bytes;
+  text.remove_prefix(length);
   return true;
 }
 
@@ -114,6 +82,22 @@ absl::Status SetTarget(std::string_view line, std::string_view target, const std
   return absl::OkStatus();
 }
 
+absl::StatusOr<pb::RequestOp> OperationFrom(const Arguments& arguments) {
+  pb::RequestOp op;
+  if (arguments.path == "put") {
+    bool value_missing = false;
+    ASSIGN_OR_RETURN(*op.mutable_request_put(), PutRequestFrom(arguments, &value_missing));
+    if (value_missing) return Refused("the value is missing");
+  } else if (arguments.path == "get") {
+    ASSIGN_OR_RETURN(*op.mutable_request_range(), RangeRequestFrom(arguments));
+  } else if (arguments.path == "del") {
+    ASSIGN_OR_RETURN(*op.mutable_request_delete_range(), DeleteRequestFrom(arguments));
+  } else {
+    return absl::OutOfRangeError("a request begins with put, get or del");
+  }
+  return op;
+}
+
 }  // namespace
 
 std::optional<std::string> TakeQuoted(std::string_view& text) {
@@ -156,10 +140,7 @@ absl::StatusOr<std::vector<std::string>> SplitWords(std::string_view line) {
       if (!word) return Refused(fmt::format("not a valid quoted string: {}", at));
       words.push_back(*std::move(word));
     } else {
-      size_t end = 0;
-      while (end < line.size() && !IsSpace(line[end])) ++end;
-      words.emplace_back(line.substr(0, end));
-      line.remove_prefix(end);
+      words.emplace_back(TakeWord(line));
     }
   }
   return words;
@@ -176,66 +157,37 @@ absl::StatusOr<pb::Compare> ParseCompare(std::string_view line) {
   if (!rest.starts_with(')')) return Malformed(line, "\")\" is missing after the key");
   rest.remove_prefix(1);
   SkipSpace(rest);
-  size_t end = 0;
-  while (end < rest.size() && !IsSpace(rest[end])) ++end;
-  std::string_view op = rest.substr(0, end);
-  rest.remove_prefix(end);
+  const std::string_view op = TakeWord(rest);
   SkipSpace(rest);
   std::optional<std::string> value = TakeQuoted(rest);
   if (!value) return Malformed(line, "the value is not a quoted string");
 
-  pb::Compare compare;
-  compare.set_key(*key);
-  if (op == "=") {
-    compare.set_result(pb::Compare::EQUAL);
-  } else if (op == "!=") {
-    compare.set_result(pb::Compare::NOT_EQUAL);
-  } else if (op == ">") {
-    compare.set_result(pb::Compare::GREATER);
-  } else if (op == "<") {
-    compare.set_result(pb::Compare::LESS);
-  } else {
+  static const std::map<std::string_view, pb::Compare::CompareResult> operators = {
+      {"=", pb::Compare::EQUAL},
+      {"!=", pb::Compare::NOT_EQUAL},
+      {">", pb::Compare::GREATER},
+      {"<", pb::Compare::LESS}};
+  if (!operators.contains(op)) {
     return Malformed(line, fmt::format("unknown operator \"{}\"; use =, !=, > or <", op));
   }
+  pb::Compare compare;
+  compare.set_key(*key);
+  compare.set_result(operators.at(op));
   RETURN_IF_ERROR(SetTarget(line, target, *value, compare));
   return compare;
 }
 
 absl::StatusOr<pb::RequestOp> ParseOperation(std::string_view line) {
-  absl::StatusOr<std::vector<std::string>> words = SplitWords(line);
-  auto refuse = [&](absl::StatusCode code, std::string_view why) {
-    return Refused(fmt::format("invalid txn request: {}: {}", line, why), code);
-  };
-  auto because = [&](const absl::Status& status) { return refuse(status.code(), Message(status)); };
-  auto unreadable = [&](const absl::Status& status) {
-    return refuse(absl::StatusCode::kOutOfRange, Message(status));
-  };
-  if (!words.ok()) return unreadable(words.status());
   static const Command commands = {.name = "txn",
                                    .children = {{.name = "put", .flags = PutFlags()},
                                                 {.name = "get", .flags = GetFlags()},
                                                 {.name = "del", .flags = DeleteFlags()}}};
-  absl::StatusOr<Arguments> arguments = Parse(commands, {}, *words);
-  if (!arguments.ok()) return unreadable(arguments.status());
-  pb::RequestOp op;
-  if (arguments->path == "put") {
-    bool value_missing = false;
-    absl::StatusOr<pb::PutRequest> put = PutRequestFrom(*arguments, &value_missing);
-    if (!put.ok()) return because(put.status());
-    if (value_missing) return refuse(absl::StatusCode::kInvalidArgument, "the value is missing");
-    *op.mutable_request_put() = *std::move(put);
-  } else if (arguments->path == "get") {
-    absl::StatusOr<pb::RangeRequest> get = RangeRequestFrom(*arguments);
-    if (!get.ok()) return because(get.status());
-    *op.mutable_request_range() = *std::move(get);
-  } else if (arguments->path == "del") {
-    absl::StatusOr<pb::DeleteRangeRequest> del = DeleteRequestFrom(*arguments);
-    if (!del.ok()) return because(del.status());
-    *op.mutable_request_delete_range() = *std::move(del);
-  } else {
-    return refuse(absl::StatusCode::kOutOfRange, "a request begins with put, get or del");
-  }
-  return op;
+  const auto words = SplitWords(line);
+  const auto arguments = words.ok() ? Parse(commands, {}, *words) : words.status();
+  auto op = arguments.ok() ? OperationFrom(*arguments)
+                           : absl::OutOfRangeError(arguments.status().message());
+  if (op.ok()) return op;
+  return MakeStatus(op.status().code(), "invalid txn request: {}: {}", line, Message(op.status()));
 }
 
 }  // namespace kv::kvctl

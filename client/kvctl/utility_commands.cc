@@ -1,16 +1,17 @@
 #include <fmt/format.h>
 
 #include "base/peer_key.h"
+#include "base/version.h"
 #include "client/kvctl/commands.h"
 #include "client/kvctl/completion.h"
-#include "client/kvctl/recover_commands.h"
 #include "client/kvctl/session.h"
 
 namespace kv::kvctl {
 namespace {
 
 Outcome PrintVersion(const Arguments&) {
-  Print("kvctl version: " KVD_VERSION "\nAPI version: 3.7\n");
+  Print(
+      fmt::format("kvctl version: {}\nAPI version: {}\n", api::kKvdVersion, api::kApiMinorVersion));
   return kOk;
 }
 
@@ -105,25 +106,20 @@ const Command& Root() {
   static const Command root = [] {
     Command made{.name = "kvctl",
                  .summary = "Command-line client for kvd and other servers with the etcd v3 API."};
-    made.children = KvCommands();
-    made.children.push_back(TxnCommand());
-    made.children.push_back(WatchCommand());
-    made.children.push_back(LeaseCommand());
-    for (Command& command : LockCommands()) made.children.push_back(std::move(command));
-    made.children.push_back(ImportCommand());
-    made.children.push_back(ExportCommand());
-    for (Command& command : BrowseCommands()) made.children.push_back(std::move(command));
-    made.children.push_back(StatusCommand());
-    made.children.push_back(TopCommand());
-    made.children.push_back(EndpointCommand());
-    made.children.push_back(MemberCommand());
-    made.children.push_back(SnapshotCommand());
-    for (Command& command : RecoveryCommands()) made.children.push_back(std::move(command));
-    for (Command& command : MaintenanceCommands()) made.children.push_back(std::move(command));
-    made.children.push_back(CheckCommand());
-    made.children.push_back(MirrorCommand());
-    for (Command& command : UserCommands()) made.children.push_back(std::move(command));
-    for (Command& command : UtilityCommands()) made.children.push_back(std::move(command));
+    for (const std::vector<Command>& commands : std::vector<std::vector<Command>>{
+             KvCommands(),
+             {TxnCommand(), WatchCommand(), LeaseCommand()},
+             LockCommands(),
+             {ImportCommand(), ExportCommand()},
+             BrowseCommands(),
+             {StatusCommand(), TopCommand(), EndpointCommand(), MemberCommand(), SnapshotCommand()},
+             RecoveryCommands(),
+             MaintenanceCommands(),
+             {CheckCommand(), MirrorCommand()},
+             UserCommands(),
+             UtilityCommands()}) {
+      made.children.insert(made.children.end(), commands.begin(), commands.end());
+    }
     return made;
   }();
   return root;

@@ -19,41 +19,14 @@ std::optional<int64_t> ParseInt(std::string_view text) {
 
 // Returns the expected form if `text` is not a valid value of this type.
 std::optional<std::string> WhyInvalid(FlagType type, const std::string& text) {
+  if (type == FlagType::kBool && !ParseBool(text)) return "use true or false";
+  if (type == FlagType::kInt && !ParseInt(text)) return "use a whole number";
   absl::Duration duration;
-  switch (type) {
-    case FlagType::kBool:
-      if (!ParseBool(text)) return "use true or false";
-      break;
-    case FlagType::kInt:
-      if (!ParseInt(text)) return "use a whole number";
-      break;
-    case FlagType::kDuration:
-      if (!absl::ParseDuration(text, &duration)) {
-        return "use a number with a unit, for example 500ms, 5s or 1m";
-      }
-      break;
-    case FlagType::kString:
-    case FlagType::kStrings:
-      break;
-  }
-  return std::nullopt;
+  if (type != FlagType::kDuration || absl::ParseDuration(text, &duration)) return std::nullopt;
+  return "use a number with a unit, for example 500ms, 5s or 1m";
 }
 
-std::string_view TypeName(FlagType type) {
-  switch (type) {
-    case FlagType::kBool:
-      return "";
-    case FlagType::kInt:
-      return "int";
-    case FlagType::kString:
-      return "string";
-    case FlagType::kStrings:
-      return "strings";
-    case FlagType::kDuration:
-      return "duration";
-  }
-  return "";
-}
+constexpr const char* kTypeNames[] = {"", "int", "string", "strings", "duration"};  // By FlagType.
 
 const Command* FindChild(const Command& parent, std::string_view name) {
   for (const Command& child : parent.children) {
@@ -76,7 +49,8 @@ std::vector<cli::Option> OptionsOf(const std::vector<Flag>& flags) {
     if (!flag.fallback.empty()) help += fmt::format(" (default {0}{1}{0})", quote, flag.fallback);
     const cli::Takes takes =
         flag.type == FlagType::kBool ? cli::Takes::kNothing : cli::Takes::kValue;
-    options.push_back({flag.name, flag.letter, takes, std::string(TypeName(flag.type)), help});
+    options.push_back(
+        {flag.name, flag.letter, takes, kTypeNames[static_cast<int>(flag.type)], help});
   }
   std::ranges::sort(options, {}, &cli::Option::name);
   return options;

@@ -15,8 +15,8 @@ namespace {
 constexpr size_t kTreeLinesMax = 10'000;
 
 Outcome ShowTree(const Arguments& arguments) {
-  if (arguments.rest.size() > 1) return Fail(kBadArguments, "tree command needs at most a prefix");
-  if (arguments.Int("depth") < 0) return Fail(kBadArguments, "--depth must not be negative");
+  if (arguments.rest.size() > 1) return Refused("tree command needs at most a prefix");
+  if (arguments.Int("depth") < 0) return Refused("--depth must not be negative");
   const bool sizes = arguments.Bool("sizes");
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   RETURN_IF_ERROR(session.RequireFormat({Format::kSimple, Format::kJson}));
@@ -84,11 +84,11 @@ std::string ChangeText(const KeyChange& change, bool keys_only) {
 }
 
 Outcome ShowDiff(const Arguments& arguments) {
-  if (arguments.rest.size() > 1) return Fail(kBadArguments, "diff command needs at most a prefix");
+  if (arguments.rest.size() > 1) return Refused("diff command needs at most a prefix");
   if (arguments.Int("rev") <= 0) {
-    return Fail(kBadArguments,
-                "diff command needs --rev, the older revision; `kvctl get KEY -w json` shows "
-                "revisions");
+    return Refused(
+        "diff command needs --rev, the older revision; `kvctl get KEY -w json` shows "
+        "revisions");
   }
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   RETURN_IF_ERROR(session.RequireFormat({Format::kSimple, Format::kJson}));
@@ -141,10 +141,11 @@ std::vector<Command> BrowseCommands() {
            "Examples:\n"
            "  kvctl tree /registry/ --depth 1\n"
            "  kvctl tree --sizes",
-       .flags =
-           {{.name = "depth", .type = FlagType::kInt, .help = "maximum number of levels (0: all)"},
-            {.name = "sizes", .help = "show sizes as well (reads all values)"},
-            {.name = "rev", .type = FlagType::kInt, .help = "read at this revision (0: latest)"}},
+       .flags = {{.name = "depth",
+                  .type = FlagType::kInt,
+                  .help = "maximum number of levels (0: all)"},
+                 {.name = "sizes", .help = "show sizes as well (reads all values)"},
+                 RevisionFlag()},
        .run = ShowTree},
       {.name = "diff",
        .group = kGroup,

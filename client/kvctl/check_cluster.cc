@@ -150,7 +150,7 @@ class ClusterCheck {
 
 Outcome CheckCluster(const Arguments& arguments) {
   const int64_t wanted = arguments.Int("members");
-  if (wanted < 0) return Fail(kBadArguments, "--members must not be negative");
+  if (wanted < 0) return Refused("--members must not be negative");
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   return ClusterCheck(session, wanted).Run() ? kOk : kError;
 }

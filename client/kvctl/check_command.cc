@@ -72,7 +72,7 @@ class LoadCheck {
     plan.call = session_.call_options();
     const bool bar = Fancy(STDERR_FILENO);
     int64_t seconds = 0;
-    LoadReport report = Load(client_.get(), std::move(plan)).Run([&](int64_t answered) {
+    LoadReport report = RunLoad(*client_, plan, [&](int64_t answered) {
       ++seconds;
       if (bar) {
         fmt::print(stderr, "\r\033[K{} of {} {}", count_seconds ? seconds : answered, whole, unit);
@@ -150,18 +150,16 @@ Outcome CheckPerf(const Arguments& arguments) {
   ASSIGN_OR_RETURN(Workload load, WorkloadIn(arguments));
   const absl::Duration time = arguments.Duration("duration");
   if (time < absl::Seconds(1) || time > absl::Hours(24)) {
-    return Fail(kBadArguments, "--duration must be between 1s and 24h");
+    return Refused("--duration must be between 1s and 24h");
   }
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   LoadCheck check(arguments, session);
   RETURN_IF_ERROR(check.RefuseUsedPrefix());
-  const LoadReport report = check.Run({.prefix = {},
-                                       .key_bytes = 256,
+  const LoadReport report = check.Run({.key_bytes = 256,
                                        .value_bytes = 1024,
                                        .clients = load.clients,
                                        .rate = static_cast<double>(load.rate),
-                                       .time_max = absl::ToChronoNanoseconds(time),
-                                       .call = {}},
+                                       .time_max = absl::ToChronoNanoseconds(time)},
                                       "s", absl::ToInt64Seconds(time), true);
   RETURN_IF_ERROR(check.CleanUp());
   if (Interrupted()) return Fail(kNotHealthy, "interrupted; the keys of the check are deleted");
@@ -190,13 +188,9 @@ Outcome CheckDatascale(const Arguments& arguments) {
                   "key-value, {} concurrent clients].\n",
                   load.keys, load.clients));
   std::fflush(stdout);
-  const LoadReport report = check.Run({.prefix = {},
-                                       .key_bytes = 512,
-                                       .value_bytes = 512,
-                                       .clients = load.clients,
-                                       .puts_max = load.keys,
-                                       .call = {}},
-                                      "pairs", load.keys, false);
+  const LoadReport report = check.Run(
+      {.key_bytes = 512, .value_bytes = 512, .clients = load.clients, .puts_max = load.keys},
+      "pairs", load.keys, false);
   const absl::StatusOr<double> after = memory();
   RETURN_IF_ERROR(check.CleanUp());
   if (Interrupted()) return Fail(kNotHealthy, "interrupted; the keys of the check are deleted");

@@ -72,8 +72,7 @@ int KeepFile(std::string_view what, const std::string& key, const std::string& p
 }  // namespace
 
 Outcome Edit(const Arguments& arguments) {
-  if (arguments.rest.size() != 1)
-    return Fail(kBadArguments, "edit command needs 1 argument: a key");
+  if (arguments.rest.size() != 1) return Refused("edit command needs 1 argument: a key");
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   const std::string& key = arguments.rest[0];
   const auto client = session.Connect();

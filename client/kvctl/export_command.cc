@@ -16,9 +16,7 @@ Outcome RunExport(const Arguments& arguments) {
   Arguments ranged = arguments;
   bool everything = ranged.rest.empty();
   if (everything) ranged.rest.emplace_back();
-  if (ranged.rest.size() > 2) {
-    return Fail(kBadArguments, "export command needs at most a key and a range_end");
-  }
+  if (ranged.rest.size() > 2) return Refused("export command needs at most a key and a range_end");
   ASSIGN_OR_RETURN(pb::RangeRequest request, RangeRequestFrom(ranged));
   if (everything) {
     request.set_key(std::string(1, '\0'));
@@ -58,19 +56,11 @@ Command ExportCommand() {
               "  kvctl export > backup.jsonl\n"
               "  kvctl export /debian/ --prefix | gzip > debian.jsonl.gz\n"
               "  kvctl export a b --rev 1000",
-          .flags =
-              {{.name = "prefix", .help = "select all keys that begin with <key>"},
-               {.name = "from-key",
-                .help = "select all keys that are greater than or equal to <key> in byte order"},
-               {.name = "limit",
-                .type = FlagType::kInt,
-                .help = "maximum number of pairs (0: no limit)"},
-               {.name = "rev", .type = FlagType::kInt, .help = "read at this revision (0: latest)"},
-               {.name = "consistency",
-                .type = FlagType::kString,
-                .fallback = "l",
-                .help = "l: linearizable; s: serializable (local data of one member, possibly old)",
-                .choices = {"l", "s"}}},
+          .flags = WithRangeFlags({{.name = "limit",
+                                    .type = FlagType::kInt,
+                                    .help = "maximum number of pairs (0: no limit)"},
+                                   RevisionFlag(),
+                                   ConsistencyFlag()}),
           .run = RunExport};
 }
 

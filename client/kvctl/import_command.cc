@@ -340,9 +340,7 @@ absl::StatusOr<Progress> ResumePoint(const Arguments& arguments, const ImportOpt
     status = client.CallAndWait(client::kStatus, pb::StatusRequest(), call);
   } while (!status.ok() && status.status.code() == absl::StatusCode::kUnavailable &&
            Clock::now() < until && !Interrupted());
-  if (!status.ok()) {
-    return Refused(ErrorText(status), absl::StatusCode::kUnavailable);
-  }
+  if (!status.ok()) return Refused(ErrorText(status), absl::StatusCode::kUnavailable);
   Progress fresh{.line = 0, .cluster_id = status.response.header().cluster_id()};
   if (options.progress_path.empty()) return fresh;
   ASSIGN_OR_RETURN(std::optional<Progress> found, LoadProgress(options.progress_path));
@@ -358,20 +356,19 @@ absl::StatusOr<Progress> ResumePoint(const Arguments& arguments, const ImportOpt
 
 Outcome RunImport(const Arguments& arguments) {
   if (arguments.rest.size() != 1) {
-    return Fail(kBadArguments, "import command needs 1 argument: a file, or - for standard input");
+    return Refused("import command needs 1 argument: a file, or - for standard input");
   }
   ImportOptions options;
   options.file = arguments.rest[0];
   int64_t inflight = arguments.Int("inflight");
   if (inflight < 1 || inflight > 100'000) {
-    return Fail(kBadArguments,
-                fmt::format("--inflight is {}; it must be between 1 and 100000", inflight));
+    return Refused(fmt::format("--inflight is {}; it must be between 1 and 100000", inflight));
   }
   options.inflight = static_cast<size_t>(inflight);
   absl::Duration timeout = arguments.Duration("timeout");
   if (timeout < absl::Seconds(1) || timeout > absl::Hours(24 * 30)) {
-    return Fail(kBadArguments, fmt::format("--timeout is {}; it must be between 1s and 720h",
-                                           GoDuration(timeout)));
+    return Refused(
+        fmt::format("--timeout is {}; it must be between 1s and 720h", GoDuration(timeout)));
   }
   options.timeout = absl::ToChronoNanoseconds(timeout);
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));

@@ -25,8 +25,7 @@ Outcome PutKey(const Arguments& arguments) {
   if (value_missing) {
     request.set_value(ReadStdin());
     if (request.value().empty()) {
-      return Fail(kBadArguments,
-                  "put command needs 1 argument and input from stdin or 2 arguments");
+      return Refused("put command needs 1 argument and input from stdin or 2 arguments");
     }
   }
   return CallAndShow(Session::Open(arguments), client::kPut, request);
@@ -50,11 +49,11 @@ Outcome GetKeys(const Arguments& arguments) {
   ASSIGN_OR_RETURN(pb::RangeRequest request, RangeRequestFrom(arguments));
   ASSIGN_OR_RETURN(Session session, Session::Open(arguments));
   if (request.count_only() && session.style().format != Format::kFields) {
-    return Fail(kBadArguments, "--count-only is only for `--write-out=fields`");
+    return Refused("--count-only is only for `--write-out=fields`");
   }
   if (arguments.Bool("print-value-only")) {
     if (session.style().format != Format::kSimple) {
-      return Fail(kBadArguments, "print-value-only is only for `--write-out=simple`");
+      return Refused("print-value-only is only for `--write-out=simple`");
     }
     session.style().values_only = true;
   }
@@ -90,7 +89,7 @@ Outcome DeleteKeys(const Arguments& arguments) {
 }
 
 Outcome CompactHistory(const Arguments& arguments) {
-  if (arguments.rest.size() != 1) return Fail(kBadArguments, "compaction command needs 1 argument");
+  if (arguments.rest.size() != 1) return Refused("compaction command needs 1 argument");
   const std::string& text = arguments.rest[0];
   const auto revision = ParseNumber<int64_t>(text);
   if (!revision) {

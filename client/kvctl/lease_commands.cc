@@ -19,12 +19,11 @@ absl::StatusOr<int64_t> LeaseIdFrom(const Arguments& arguments, std::string_view
 
 Outcome GrantLease(const Arguments& arguments) {
   if (arguments.rest.size() != 1) {
-    return Fail(kBadArguments, "lease grant command needs a TTL in seconds as argument");
+    return Refused("lease grant command needs a TTL in seconds as argument");
   }
   const auto ttl = ParseNumber<int64_t>(arguments.rest[0]);
   if (!ttl) {
-    return Fail(kBadArguments,
-                fmt::format("bad TTL \"{}\"; write it in whole seconds", arguments.rest[0]));
+    return Refused(fmt::format("bad TTL \"{}\"; write it in whole seconds", arguments.rest[0]));
   }
   pb::LeaseGrantRequest request;
   request.set_ttl(*ttl);

@@ -4,8 +4,10 @@
 
 #include <algorithm>
 #include <cmath>
+#include <condition_variable>
+#include <mutex>
+#include <random>
 #include <thread>
-#include <utility>
 
 #include "client/kvctl/session.h"
 
@@ -31,62 +33,54 @@ void LoadReport::Add(double seconds) {
   squares += from_mean * (seconds - mean);
 }
 
-Load::Load(client::Client* client, LoadPlan plan)
-    : client_(client), plan_(std::move(plan)), random_(std::random_device()()) {}
+LoadReport RunLoad(client::Client& client, const LoadPlan& plan,
+                   const std::function<bool(int64_t answered)>& tick) {
+  using Clock = std::chrono::steady_clock;
+  std::mutex mutex;  // Guards `answered` and `report`.
+  std::condition_variable changed;
+  int64_t answered = 0;
+  LoadReport report;
+  const auto done = [&](Clock::time_point sent_at, const client::Answer<pb::PutResponse>& answer) {
+    const std::lock_guard lock(mutex);
+    if (answer.ok()) {
+      report.Add(std::chrono::duration<double>(Clock::now() - sent_at).count());
+    } else {
+      ++report.errors[Text(answer.status)];
+    }
+    ++answered;
+    changed.notify_all();
+  };
+  int64_t sent = 0;
+  // Waits until at most `most` puts are in flight, and returns the number of responses.
+  const auto await = [&](size_t most) {
+    std::unique_lock lock(mutex);
+    changed.wait(lock, [&] { return static_cast<size_t>(sent - answered) <= most; });
+    return answered;
+  };
 
-LoadReport Load::Run(const std::function<bool(int64_t answered)>& tick) {
+  std::mt19937_64 random(std::random_device{}());
+  pb::PutRequest request;
+  request.set_value(std::string(plan.value_bytes, '\0'));
+  const std::chrono::nanoseconds step(plan.rate > 0 ? static_cast<int64_t>(1e9 / plan.rate) : 0);
   const Clock::time_point begin = Clock::now();
-  Clock::time_point due = begin;
   Clock::time_point next_tick = begin + std::chrono::seconds(1);
-  const std::chrono::nanoseconds step(plan_.rate > 0 ? static_cast<int64_t>(1e9 / plan_.rate) : 0);
-  for (int64_t i = 0; i < plan_.puts_max; ++i) {
-    Clock::time_point now = Clock::now();
-    if (due > now) {
-      std::this_thread::sleep_until(due);
-      now = Clock::now();
-    }
-    if (now - begin >= plan_.time_max) break;
+  for (Clock::time_point due = begin; sent < plan.puts_max;) {
+    std::this_thread::sleep_until(due);
+    const Clock::time_point now = Clock::now();
+    if (now - begin >= plan.time_max) break;
     due = std::max(due + step, now - kCatchUp);
-    int64_t answered = 0;
-    {
-      std::unique_lock lock(mutex_);
-      changed_.wait(lock, [this] { return under_way_ < plan_.clients; });
-      ++under_way_;
-      answered = answered_;
-    }
-    Send();
+    const int64_t responses = await(plan.clients - 1);
+    std::string key = fmt::format("{:016x}{:016x}", random(), sent++);
+    key.resize(plan.key_bytes, '0');
+    request.set_key(plan.prefix + key);
+    client.Call(client::kPut, request, plan.call, std::bind_front(done, Clock::now()));
     if (now < next_tick) continue;
     next_tick = now + std::chrono::seconds(1);
-    if (!tick(answered)) break;
+    if (!tick(responses)) break;
   }
-  std::unique_lock lock(mutex_);
-  changed_.wait(lock, [this] { return under_way_ == 0; });
-  report_.elapsed = std::chrono::duration<double>(Clock::now() - begin).count();
-  return report_;
-}
-
-void Load::Send() {
-  pb::PutRequest request;
-  std::string key = fmt::format("{:016x}{:016x}", random_(), sent_++);
-  key.resize(plan_.key_bytes, '0');
-  request.set_key(plan_.prefix + key);
-  request.set_value(std::string(plan_.value_bytes, '\0'));
-  client_->Call(client::kPut, request, plan_.call,
-                [this, sent = Clock::now()](client::Answer<pb::PutResponse> answer) {
-                  Answered(answer.status, sent);
-                });
-}
-
-void Load::Answered(const absl::Status& status, Clock::time_point sent) {
-  const std::lock_guard lock(mutex_);
-  if (status.ok()) {
-    report_.Add(std::chrono::duration<double>(Clock::now() - sent).count());
-  } else {
-    ++report_.errors[Text(status)];
-  }
-  ++answered_;
-  --under_way_;
-  changed_.notify_all();
+  await(0);
+  report.elapsed = std::chrono::duration<double>(Clock::now() - begin).count();
+  return report;
 }
 
 }  // namespace kv::kvctl

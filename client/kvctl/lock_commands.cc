@@ -144,8 +144,7 @@ int RunWithLock(const LeaseSession& held, const v3lockpb::LockResponse& locked,
 
 Outcome HoldLock(const Arguments& arguments) {
   if (arguments.rest.empty()) {
-    return Fail(kBadArguments,
-                "lock takes a lock name argument and an optional command to execute");
+    return Refused("lock takes a lock name argument and an optional command to execute");
   }
   ASSIGN_OR_RETURN(LeaseSession held, OpenLeaseSession(arguments));
   RETURN_IF_ERROR(TakeLease(held, arguments.Int("ttl")));
@@ -244,15 +243,12 @@ Outcome ListenToElection(const Arguments& arguments) {
 Outcome Elect(const Arguments& arguments) {
   const size_t count = arguments.rest.size();
   if (count != 1 && count != 2) {
-    return Fail(kBadArguments,
-                "elect takes one election name argument and an optional proposal argument");
+    return Refused("elect takes one election name argument and an optional proposal argument");
   }
   if (count == 1 && !arguments.Bool("listen")) {
-    return Fail(kBadArguments, "no proposal argument but -l not set");
+    return Refused("no proposal argument but -l not set");
   }
-  if (count == 2 && arguments.Bool("listen")) {
-    return Fail(kBadArguments, "proposal given but -l is set");
-  }
+  if (count == 2 && arguments.Bool("listen")) return Refused("proposal given but -l is set");
   return count == 1 ? ListenToElection(arguments) : HoldLeadership(arguments);
 }
 

@@ -130,13 +130,7 @@ Command MemberCommand() {
                    "Examples:\n"
                    "  kvctl member list -w table\n"
                    "  kvctl member list --consistency s   # works without a quorum",
-           .flags =
-               {{.name = "consistency",
-                 .type = FlagType::kString,
-                 .fallback = "l",
-                 .help =
-                     "l: linearizable; s: serializable (local data of one member, possibly old)",
-                 .choices = {"l", "s"}}},
+           .flags = {ConsistencyFlag()},
            .run = ListMembers},
           {.name = "promote",
            .summary = "Promotes a learner that has caught up to a voting member",

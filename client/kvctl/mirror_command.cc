@@ -185,21 +185,18 @@ std::string NextStep(int64_t next, bool compacted) {
 }
 
 Outcome MakeMirror(const Arguments& arguments) {
-  if (arguments.rest.size() != 1) {
-    return Fail(kBadArguments, "make-mirror takes one destination argument");
-  }
+  if (arguments.rest.size() != 1) return Refused("make-mirror takes one destination argument");
   MirrorPlan plan{.prefix = arguments.String("prefix"),
                   .to_prefix = arguments.String("dest-prefix"),
                   .revision = std::max<int64_t>(0, arguments.Int("rev")),
                   .ops_max = arguments.Int("max-txn-ops"),
                   .call = {}};
   if (arguments.Bool("no-dest-prefix") && !plan.to_prefix.empty()) {
-    return Fail(
-        kBadArguments,
+    return Refused(
         "`--dest-prefix` and `--no-dest-prefix` cannot be set at the same time, choose one");
   }
   if (!arguments.Bool("no-dest-prefix") && plan.to_prefix.empty()) plan.to_prefix = plan.prefix;
-  if (plan.ops_max < 1) return Fail(kBadArguments, "--max-txn-ops must be at least 1");
+  if (plan.ops_max < 1) return Refused("--max-txn-ops must be at least 1");
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   plan.call = session.call_options();
   const auto next = std::make_shared<NextRevision>(plan.revision);
@@ -217,11 +214,11 @@ Outcome MakeMirror(const Arguments& arguments) {
     ids.push_back(found.response.header().cluster_id());
   }
   if (ids[0] == ids[1] && FeedsBack(plan) && SameCluster(from.get(), to.get(), plan.call)) {
-    return Fail(kBadArguments,
-                fmt::format("the destination {} is the source cluster {:x}, so copied keys "
-                            "would be copied again; name another cluster, or use a --prefix and a "
-                            "--dest-prefix that do not begin with each other",
-                            arguments.rest[0], ids[0]));
+    return Refused(
+        fmt::format("the destination {} is the source cluster {:x}, so copied keys "
+                    "would be copied again; name another cluster, or use a --prefix and a "
+                    "--dest-prefix that do not begin with each other",
+                    arguments.rest[0], ids[0]));
   }
   const absl::Status end = Mirror(from.get(), to.get(), std::move(plan), next).Run();
   return Fail(kError, Text(end) + NextStep(*next, end.code() == absl::StatusCode::kOutOfRange));

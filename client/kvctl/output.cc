@@ -2,12 +2,16 @@
 
 #include <fmt/format.h>
 
+#include <algorithm>
 #include <iterator>
 
 #include "client/kvctl/requests.h"
 
 namespace kv::kvctl {
 namespace {
+
+// By Format.
+constexpr std::string_view kFormatNames[] = {"simple", "table", "json", "fields", "protobuf"};
 
 std::string Escaped(std::string_view bytes) {
   std::string text;
@@ -136,28 +140,12 @@ std::string AlarmType(const pb::AlarmMember& alarm) {
 }  // namespace
 
 std::optional<Format> ParseFormat(std::string_view name) {
-  for (Format format :
-       {Format::kSimple, Format::kTable, Format::kJson, Format::kFields, Format::kProtobuf}) {
-    if (Name(format) == name) return format;
-  }
-  return std::nullopt;
+  const auto* found = std::ranges::find(kFormatNames, name);
+  if (found == std::end(kFormatNames)) return std::nullopt;
+  return static_cast<Format>(found - std::begin(kFormatNames));
 }
 
-std::string_view Name(Format format) {
-  switch (format) {
-    case Format::kSimple:
-      return "simple";
-    case Format::kTable:
-      return "table";
-    case Format::kJson:
-      return "json";
-    case Format::kFields:
-      return "fields";
-    case Format::kProtobuf:
-      return "protobuf";
-  }
-  return "";
-}
+std::string_view Name(Format format) { return kFormatNames[static_cast<int>(format)]; }
 
 std::optional<std::string> Show(const pb::PutResponse& response, const Style& style) {
   return ShowKv(response, style);

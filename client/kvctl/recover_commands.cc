@@ -89,9 +89,7 @@ Outcome ForgetCluster(const Arguments& arguments) {
   if (arguments.rest.size() != 1) return Refused("cluster ID is not provided");
   const std::string& text = arguments.rest[0];
   const auto id = ParseNumber<uint64_t>(text, 16);
-  if (!id) {
-    return Refused(fmt::format("bad cluster ID arg ({}), expecting ID in Hex", text));
-  }
+  if (!id) return Refused(fmt::format("bad cluster ID arg ({}), expecting ID in Hex", text));
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   kvd::v1::ForgetClusterRequest request;
   request.set_cluster_id(*id);

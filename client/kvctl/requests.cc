@@ -79,8 +79,28 @@ absl::Status CheckBounds(const Arguments& arguments, std::string_view low, std::
 
 }  // namespace
 
-const std::vector<Flag>& PutFlags() {
-  static const std::vector<Flag> flags = {
+Flag ConsistencyFlag() {
+  return {.name = "consistency",
+          .type = FlagType::kString,
+          .fallback = "l",
+          .help = "l: linearizable; s: serializable (local data of one member, possibly old)",
+          .choices = {"l", "s"}};
+}
+
+Flag RevisionFlag() {
+  return {.name = "rev", .type = FlagType::kInt, .help = "read at this revision (0: latest)"};
+}
+
+std::vector<Flag> WithRangeFlags(std::vector<Flag> flags) {
+  flags.insert(flags.begin(),
+               {{.name = "prefix", .help = "select all keys that begin with <key>"},
+                {.name = "from-key",
+                 .help = "select all keys that are greater than or equal to <key> in byte order"}});
+  return flags;
+}
+
+std::vector<Flag> PutFlags() {
+  return {
       {.name = "lease",
        .type = FlagType::kString,
        .fallback = "0",
@@ -89,16 +109,11 @@ const std::vector<Flag>& PutFlags() {
       {.name = "ignore-value", .help = "keep the current value"},
       {.name = "ignore-lease", .help = "keep the current lease"},
   };
-  return flags;
 }
 
-const std::vector<Flag>& GetFlags() {
-  static const std::vector<Flag> flags = {
-      {.name = "consistency",
-       .type = FlagType::kString,
-       .fallback = "l",
-       .help = "l: linearizable; s: serializable (local data of one member, possibly old)",
-       .choices = {"l", "s"}},
+std::vector<Flag> GetFlags() {
+  return WithRangeFlags({
+      ConsistencyFlag(),
       {.name = "order",
        .type = FlagType::kString,
        .help = "order of results: ASCEND or DESCEND",
@@ -108,10 +123,7 @@ const std::vector<Flag>& GetFlags() {
        .help = "sort by CREATE, KEY, MODIFY, VALUE or VERSION",
        .choices = {"CREATE", "KEY", "MODIFY", "VALUE", "VERSION"}},
       {.name = "limit", .type = FlagType::kInt, .help = "maximum number of results (0: no limit)"},
-      {.name = "prefix", .help = "select all keys that begin with <key>"},
-      {.name = "from-key",
-       .help = "select all keys that are greater than or equal to <key> in byte order"},
-      {.name = "rev", .type = FlagType::kInt, .help = "read at this revision (0: latest)"},
+      RevisionFlag(),
       {.name = "keys-only", .help = "print only the keys"},
       {.name = "count-only", .help = "print only the number of keys (requires --write-out=fields)"},
       {.name = "print-value-only", .help = "print only the values (requires --write-out=simple)"},
@@ -120,32 +132,23 @@ const std::vector<Flag>& GetFlags() {
       {.name = "min-mod-rev", .type = FlagType::kInt, .help = "minimum modification revision"},
       {.name = "max-mod-rev", .type = FlagType::kInt, .help = "maximum modification revision"},
       {.name = "stream", .help = "receive the result as a stream, for large ranges"},
-  };
-  return flags;
+  });
 }
 
-const std::vector<Flag>& DeleteFlags() {
-  static const std::vector<Flag> flags = {
-      {.name = "prefix", .help = "select all keys that begin with <key>"},
-      {.name = "from-key",
-       .help = "select all keys that are greater than or equal to <key> in byte order"},
+std::vector<Flag> DeleteFlags() {
+  return WithRangeFlags({
       {.name = "prev-kv", .help = "print the deleted key-value pairs"},
       {.name = "range", .help = "delete [key, range_end) without the delay of 2 seconds"},
-  };
-  return flags;
+  });
 }
 
-const std::vector<Flag>& WatchFlags() {
-  static const std::vector<Flag> flags = {
-      {.name = "prefix", .help = "select all keys that begin with <key>"},
-      {.name = "from-key",
-       .help = "select all keys that are greater than or equal to <key> in byte order"},
+std::vector<Flag> WatchFlags() {
+  return WithRangeFlags({
       {.name = "rev", .type = FlagType::kInt, .help = "start at this revision (0: now)"},
       {.name = "prev-kv", .help = "print the previous key-value pair as well"},
       {.name = "progress-notify",
        .help = "print the current revision periodically while nothing changes"},
-  };
-  return flags;
+  });
 }
 
 absl::StatusOr<uint64_t> MemberIdFrom(const Arguments& arguments) {

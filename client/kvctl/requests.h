@@ -11,10 +11,15 @@
 
 namespace kv::kvctl {
 
-const std::vector<Flag>& PutFlags();
-const std::vector<Flag>& GetFlags();
-const std::vector<Flag>& DeleteFlags();
-const std::vector<Flag>& WatchFlags();
+std::vector<Flag> PutFlags();
+std::vector<Flag> GetFlags();
+std::vector<Flag> DeleteFlags();
+std::vector<Flag> WatchFlags();
+// Flags that several commands have.
+Flag ConsistencyFlag();
+Flag RevisionFlag();
+// Adds --prefix and --from-key at the front.
+std::vector<Flag> WithRangeFlags(std::vector<Flag> flags);
 
 // Sets `*value_missing` if the command line has neither a value nor --ignore-value. The value is
 // then read from standard input.

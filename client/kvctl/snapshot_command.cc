@@ -24,9 +24,7 @@ void CreatePrivateFiles() { umask(077); }
 int FailToSave(const absl::Status& status) { return Fail(kInterrupted, Message(status)); }
 
 Outcome SaveSnapshot(const Arguments& arguments) {
-  if (arguments.rest.size() != 1) {
-    return Fail(kBadArguments, "snapshot save expects one argument");
-  }
+  if (arguments.rest.size() != 1) return Refused("snapshot save expects one argument");
   const std::string& path = arguments.rest.front();
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   CreatePrivateFiles();
@@ -51,9 +49,7 @@ Outcome SaveSnapshot(const Arguments& arguments) {
 }
 
 Outcome ShowBackupStatus(const Arguments& arguments) {
-  if (arguments.rest.size() != 1) {
-    return Fail(kBadArguments, "snapshot status requires exactly one argument");
-  }
+  if (arguments.rest.size() != 1) return Refused("snapshot status requires exactly one argument");
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   RETURN_IF_ERROR(session.CanShow(BackupStatus()));
   absl::StatusOr<Backup> backup =
@@ -69,26 +65,22 @@ Outcome ShowBackupStatus(const Arguments& arguments) {
 }
 
 Outcome RestoreSnapshot(const Arguments& arguments) {
-  if (arguments.rest.size() != 1) {
-    return Fail(kBadArguments, "snapshot restore requires exactly one argument");
-  }
+  if (arguments.rest.size() != 1) return Refused("snapshot restore requires exactly one argument");
   if (arguments.Given("wal-dir")) {
-    return Fail(kBadArguments,
-                "--wal-dir is not supported: kvd keeps its log in the data directory");
+    return Refused("--wal-dir is not supported: kvd keeps its log in the data directory");
   }
   const int64_t bump = arguments.Int("bump-revision");
   const bool mark = arguments.Given("mark-compacted") ? arguments.Bool("mark-compacted") : bump > 0;
-  if (bump < 0) return Fail(kBadArguments, "--bump-revision must not be negative");
+  if (bump < 0) return Refused("--bump-revision must not be negative");
   if (mark != (bump > 0)) {
-    return Fail(
-        kBadArguments,
+    return Refused(
         "--mark-compacted and --bump-revision must be used together; to keep the revisions, "
         "use only --bump-revision=0");
   }
   const std::string& list = arguments.String("initial-cluster");
   std::vector<ListedMember> members;
   if (const absl::Status read = ReadMemberList(list, members); !list.empty() && !read.ok()) {
-    return Fail(kBadArguments, fmt::format("--initial-cluster=\"{}\": {}", list, Message(read)));
+    return Refused(fmt::format("--initial-cluster=\"{}\": {}", list, Message(read)));
   }
   std::string data_dir = arguments.String("data-dir");
   if (data_dir.empty()) data_dir = arguments.String("name") + ".kvd";

@@ -32,7 +32,7 @@ bool ReadOnly(const pb::TxnRequest& txn) {
 }
 
 Outcome Txn(const Arguments& arguments) {
-  if (!arguments.rest.empty()) return Fail(kBadArguments, "txn command does not accept argument");
+  if (!arguments.rest.empty()) return Refused("txn command does not accept argument");
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   RETURN_IF_ERROR(session.CanShow(pb::TxnResponse()));
   const bool prompt = arguments.Bool("interactive");

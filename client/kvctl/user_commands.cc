@@ -98,9 +98,9 @@ Outcome CreateUser(const Arguments& arguments) {
     request.set_password(arguments.String("new-user-password"));
   } else if (word.starts_with("system:serviceaccount:")) {
     // Read as name:password, this would create the user "system" with a password that is no secret.
-    return Fail(kBadArguments, "a ServiceAccount has no password; add --no-password");
+    return Refused("a ServiceAccount has no password; add --no-password");
   } else if (const size_t colon = word.find(':'); colon != std::string::npos) {
-    if (colon == 0) return Fail(kBadArguments, "the user name is empty");
+    if (colon == 0) return Refused("the user name is empty");
     request.set_name(word.substr(0, colon));
     request.set_password(word.substr(colon + 1));
   } else {
@@ -222,9 +222,8 @@ absl::StatusOr<authpb::Permission> PermittedKeys(const Arguments& arguments, siz
 Outcome GrantPermission(const Arguments& arguments) {
   authpb::Permission::Type type{};
   if (!authpb::Permission::Type_Parse(absl::AsciiStrToUpper(arguments.rest[1]), &type)) {
-    return Fail(kBadArguments,
-                fmt::format("invalid permission type {}; use read, write or readwrite",
-                            GoQuoted(arguments.rest[1])));
+    return Refused(fmt::format("invalid permission type {}; use read, write or readwrite",
+                               GoQuoted(arguments.rest[1])));
   }
   ASSIGN_OR_RETURN(const authpb::Permission keys, PermittedKeys(arguments, 2));
   pb::AuthRoleGrantPermissionRequest request;
@@ -254,9 +253,8 @@ std::function<Outcome(const Arguments&)> WithArguments(Outcome (*run)(const Argu
   return [=](const Arguments& arguments) -> Outcome {
     const size_t given = arguments.rest.size();
     if (given >= required && given <= required + optional) return run(arguments);
-    return Fail(kBadArguments,
-                fmt::format("{} expects {}", arguments.path,
-                            required == 0 ? "no arguments" : arguments.command->arguments));
+    return Refused(fmt::format("{} expects {}", arguments.path,
+                               required == 0 ? "no arguments" : arguments.command->arguments));
   };
 }
 

@@ -123,26 +123,16 @@ struct Target {
 };
 
 absl::StatusOr<Target> ParseEndpoint(const std::string& endpoint, bool tls_by_default) {
-  auto refuse = [&](std::string_view why) {
-    return absl::Status(Code::kInvalidArgument, "endpoint \"" + endpoint + "\" " +
-                                                    std::string(why) +
-                                                    "; write it as host:port, for example "
-                                                    "127.0.0.1:2379 or https://db.example:2379");
-  };
-  for (auto [scheme, tls] : {std::pair{std::string_view("unixs:"), true}, {"unix:", false}}) {
-    if (!endpoint.starts_with(scheme)) continue;
-    std::string_view path = std::string_view(endpoint).substr(scheme.size());
-    if (path.starts_with("//")) path.remove_prefix(2);
-    if (path.empty()) return refuse("names no socket");
-    return Target{.address = "unix:" + std::string(path),
-                  .url = {.host = std::string(path), .scheme = Url::Scheme::kUnix},
-                  .tls = tls};
+  const absl::StatusOr<Url> url = ParseUrlOrSocket(endpoint);
+  if (!url.ok()) {
+    return MakeStatus(Code::kInvalidArgument,
+                      "endpoint \"{}\" {}; write it as host:port, for example 127.0.0.1:2379 or "
+                      "https://db.example:2379",
+                      endpoint, Message(url.status()));
   }
-  const absl::StatusOr<Url> url = ParseUrl(endpoint);
-  if (!url.ok()) return refuse(Message(url.status()));
-  const bool tls =
-      url->scheme == Url::Scheme::kNone ? tls_by_default : url->scheme == Url::Scheme::kHttps;
-  return Target{.address = url->HostPort(), .url = *url, .tls = tls};
+  return Target{.address = url->is_unix() ? "unix:" + url->host : url->HostPort(),
+                .url = *url,
+                .tls = url->scheme == Url::Scheme::kNone ? tls_by_default : url->has_tls()};
 }
 
 std::shared_ptr<grpc::ChannelCredentials> Credentials(const Options& options,
@@ -150,7 +140,7 @@ std::shared_ptr<grpc::ChannelCredentials> Credentials(const Options& options,
   if (!target.tls) return grpc::InsecureChannelCredentials();
   if (!options.server_name.empty()) return TlsCredentials(options, {options.server_name});
   const std::string& host = target.url.host;
-  if (target.url.scheme != Url::Scheme::kUnix) return TlsCredentials(options, {host});
+  if (!target.url.is_unix()) return TlsCredentials(options, {host});
   // etcd's client takes the host from the name of the socket, such as "127.0.0.1:0".
   const std::string file = host.substr(host.rfind('/') + 1);
   return TlsCredentials(options, {"localhost", file.substr(0, file.rfind(':'))});
@@ -207,7 +197,7 @@ Verdict Judge(Kind kind, Code code, std::string_view text) {
       if (text == "etcdserver: no leader") return {.fate = Fate::kNotDone, .retry = true};
       if (text.starts_with(kNoMemberHere)) return {.fate = Fate::kNotDone, .retry = true};
       if (text == "etcdserver: unhealthy cluster") return {.fate = Fate::kNotDone, .retry = false};
-      return {.fate = Fate::kUnknown, .retry = false};
+      [[fallthrough]];
     default:
       return {.fate = Fate::kUnknown, .retry = false};
   }
@@ -262,10 +252,6 @@ struct Client::State {
   size_t calls = 0;                 // In flight.
   std::condition_variable drained;
 
-  std::string Token() {
-    std::lock_guard lock(mutex);
-    return token;
-  }
   void Failed(size_t endpoint) {
     current.compare_exchange_strong(endpoint, (endpoint + 1) % endpoints.size());
   }
@@ -283,7 +269,8 @@ struct Client::State {
   }
   // Returns the token that it added.
   std::string AddToken(grpc::ClientContext* context) {
-    std::string known = options.token.empty() ? Token() : options.token;
+    std::lock_guard lock(mutex);
+    std::string known = options.token.empty() ? token : options.token;
     if (!known.empty()) context->AddMetadata("token", known);
     return known;
   }
@@ -595,96 +582,6 @@ void Client::CallBytes(const char* path, Kind kind, std::string request, const C
       ->Try();
 }
 
-namespace {
-
-// Makes one call, and passes its messages to `each` until that returns false.
-grpc::Status ReadStream(grpc::GenericStub& stub, grpc::ClientContext& context, const char* path,
-                        const std::string& request,
-                        const std::function<bool(const std::string&)>& each) {
-  grpc::CompletionQueue queue;
-  auto stream = stub.PrepareCall(&context, path, &queue);
-  auto finished = [&queue] {
-    void* tag = nullptr;
-    bool ok = false;
-    return queue.Next(&tag, &ok) && ok;
-  };
-  stream->StartCall(nullptr);
-  bool going = finished();
-  if (going) {
-    stream->WriteLast(ToBuffer(request), grpc::WriteOptions(), nullptr);
-    going = finished();
-  }
-  while (going) {
-    grpc::ByteBuffer buffer;
-    stream->Read(&buffer, nullptr);
-    if (!finished()) break;
-    going = each(ToString(buffer));
-    if (!going) context.TryCancel();
-  }
-  grpc::Status status;
-  stream->Finish(&status, nullptr);
-  finished();
-  queue.Shutdown();
-  while (finished()) {
-  }
-  return status;
-}
-
-}  // namespace
-
-Answer<std::string> Client::StreamBytesAndWait(
-    const char* path, std::string request, const CallOptions& options,
-    std::function<absl::Status(const std::string&)> each) {
-  const Clock::time_point deadline = Clock::now() + Clamp(options.timeout);
-  const Clock::time_point begun_by =
-      std::min<Clock::time_point>(deadline, Clock::now() + kBeginMax);
-  Answer<std::string> answer;
-  std::string last_error;  // Of an attempt that was repeated.
-  const auto with_last_error = [&last_error](const absl::Status& status) {
-    if (status.code() != Code::kDeadlineExceeded || last_error.empty()) return status;
-    return absl::Status(status.code(), "context deadline exceeded; last error: " + last_error);
-  };
-  for (Clock::duration backoff = kBackoffMin;;
-       backoff = std::min<Clock::duration>(2 * backoff, kBackoffMax)) {
-    // Finds an endpoint that answers, and gets a token if needed.
-    CallOptions left = options;
-    left.timeout = absl::FromChrono(begun_by - Clock::now());
-    Answer<pb::StatusResponse> ready = CallAndWait(kStatus, pb::StatusRequest(), left);
-    if (!ready.ok()) {
-      answer.status = with_last_error(ready.status);
-      answer.fate = Fate::kNotDone;
-      answer.endpoint = ready.endpoint;
-      return answer;
-    }
-    size_t at = state_->current.load();
-    Endpoint& endpoint = *state_->endpoints[at];
-    answer.endpoint = endpoint.name();
-
-    grpc::ClientContext context;
-    context.set_deadline(WallTime(deadline));
-    state_->AddToken(&context);
-    bool arrived = false;
-    absl::Status refused;
-    const grpc::Status status =
-        ReadStream(endpoint.stub(), context, path, request, [&](const std::string& message) {
-          arrived = true;
-          refused = each(message);
-          return refused.ok();
-        });
-    answer.status = refused.ok() ? ToStatus(status) : refused;
-    answer.fate = answer.ok() ? Fate::kDone : Fate::kNotDone;
-    bool again = !arrived && Clock::now() < begun_by &&
-                 Judge(Kind::kRead, answer.status.code(), status.error_message()).retry;
-    if (!again) {
-      answer.status = with_last_error(answer.status);
-      return answer;
-    }
-    last_error = std::string(Message(answer.status));
-    state_->Failed(at);
-    std::this_thread::sleep_until(std::min(begun_by, Clock::now() + backoff));
-  }
-}
-
 struct Client::Stream::Call {
   enum Tag : int { kStarted, kRead, kWritten, kFinished };
   // gRPC returns a tag and never dereferences it. NOLINTNEXTLINE(performance-no-int-to-ptr)
@@ -713,8 +610,15 @@ struct Client::Stream::Call {
   bool over = false;
 };
 
-Client::Stream::Stream(std::unique_ptr<Call> call, State* state, size_t endpoint)
-    : call_(std::move(call)), state_(state), endpoint_(endpoint) {}
+// Starts the call at the current endpoint.
+Client::Stream::Stream(std::unique_ptr<Call> call, State* state, const char* path)
+    : call_(std::move(call)), state_(state), endpoint_(state->current) {
+  call_->token = state_->AddToken(&call_->context);
+  call_->stream =
+      state_->endpoints[endpoint_]->stub().PrepareCall(&call_->context, path, &call_->queue);
+  call_->stream->StartCall(Call::TagOf(Call::kStarted));
+  Await(Call::kStarted);
+}
 
 Client::Stream::~Stream() {
   Cancel();
@@ -771,15 +675,52 @@ absl::StatusOr<std::unique_ptr<Client::Stream>> Client::OpenStream(
   // Finds an endpoint that answers, and gets a token if needed.
   Answer<pb::StatusResponse> ready = CallAndWait(kStatus, pb::StatusRequest(), options);
   if (!ready.ok()) return ready.status;
-  const size_t at = state_->current.load();
   auto call = std::make_unique<Stream::Call>();
-  call->token = state_->AddToken(&call->context);
   for (const auto& [name, value] : metadata) call->context.AddMetadata(name, value);
-  call->stream = state_->endpoints[at]->stub().PrepareCall(&call->context, path, &call->queue);
-  call->stream->StartCall(Stream::Call::TagOf(Stream::Call::kStarted));
-  auto stream = std::unique_ptr<Stream>(new Stream(std::move(call), state_.get(), at));
-  stream->Await(Stream::Call::kStarted);
-  return stream;
+  return std::unique_ptr<Stream>(new Stream(std::move(call), state_.get(), path));
+}
+
+Answer<std::string> Client::StreamBytesAndWait(
+    const char* path, std::string request, const CallOptions& options,
+    std::function<absl::Status(const std::string&)> each) {
+  const Clock::time_point deadline = Clock::now() + Clamp(options.timeout);
+  const Clock::time_point begun_by =
+      std::min<Clock::time_point>(deadline, Clock::now() + kBeginMax);
+  std::string last_error;  // Of an attempt that was repeated.
+  const auto answer = [&last_error](absl::Status status, const std::string& endpoint) {
+    if (absl::IsDeadlineExceeded(status) && !last_error.empty()) {
+      status = absl::DeadlineExceededError("context deadline exceeded; last error: " + last_error);
+    }
+    const Fate fate = status.ok() ? Fate::kDone : Fate::kNotDone;
+    return Answer<std::string>{.status = std::move(status), .fate = fate, .endpoint = endpoint};
+  };
+  for (Clock::duration backoff = kBackoffMin;;
+       backoff = std::min<Clock::duration>(2 * backoff, kBackoffMax)) {
+    // Finds an endpoint that answers, and gets a token if needed.
+    CallOptions left = options;
+    left.timeout = absl::FromChrono(begun_by - Clock::now());
+    const Answer<pb::StatusResponse> ready = CallAndWait(kStatus, pb::StatusRequest(), left);
+    if (!ready.ok()) return answer(ready.status, ready.endpoint);
+
+    auto call = std::make_unique<Stream::Call>();
+    call->context.set_deadline(WallTime(deadline));
+    Stream stream(std::move(call), state_.get(), path);
+    const std::string& endpoint = state_->endpoints[stream.endpoint_]->name();
+    stream.call_->stream->WriteLast(ToBuffer(request), {},
+                                    Stream::Call::TagOf(Stream::Call::kWritten));
+    stream.Await(Stream::Call::kWritten);
+    bool arrived = false;
+    while (const std::optional<std::string> message = stream.Read()) {
+      arrived = true;
+      if (absl::Status refused = each(*message); !refused.ok()) return answer(refused, endpoint);
+    }
+    const absl::Status status = stream.Finish();
+    const bool again = !arrived && Clock::now() < begun_by &&
+                       Judge(Kind::kRead, status.code(), Message(status)).retry;
+    if (!again) return answer(status, endpoint);
+    last_error = Message(status);
+    std::this_thread::sleep_until(std::min(begun_by, Clock::now() + backoff));
+  }
 }
 
 }  // namespace kv::client

@@ -233,7 +233,7 @@ class Client {
    private:
     friend class Client;
     struct Call;
-    Stream(std::unique_ptr<Call> call, State* state, size_t endpoint);
+    Stream(std::unique_ptr<Call> call, State* state, const char* path);
     bool Await(int tag);
 
     const std::unique_ptr<Call> call_;

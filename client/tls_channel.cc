@@ -98,7 +98,7 @@ absl::StatusOr<tls::Owned<SSL_CTX>> NewClientSide(const Options& options) {
 Descriptor ConnectAndWait(const Url& server) {
   BIO_ADDRINFO* addresses = nullptr;
   BIO_lookup(server.host.c_str(), std::to_string(server.port).c_str(), BIO_LOOKUP_CLIENT,
-             server.scheme == Url::Scheme::kUnix ? AF_UNIX : AF_UNSPEC, SOCK_STREAM, &addresses);
+             server.is_unix() ? AF_UNIX : AF_UNSPEC, SOCK_STREAM, &addresses);
   Descriptor connected(-1);
   for (const BIO_ADDRINFO* at = addresses; at != nullptr && connected.get() < 0;
        at = BIO_ADDRINFO_next(at)) {
@@ -125,7 +125,7 @@ std::optional<int> AwaitAlert(SSL_CTX& side, const Url& server) {
   BIO* const output = BIO_new(BIO_s_mem());
   SSL_set_bio(ssl.get(), input, output);
   SSL_set_connect_state(ssl.get());
-  if (server.scheme != Url::Scheme::kUnix && !tls::IsAddress(server.host)) {
+  if (!server.is_unix() && !tls::IsAddress(server.host)) {
     SSL_ctrl(ssl.get(), SSL_CTRL_SET_TLSEXT_HOSTNAME, TLSEXT_NAMETYPE_host_name,
              std::string(server.host).data());
   }

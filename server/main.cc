@@ -147,36 +147,25 @@ constexpr int kReloadEvery = 10'000;  // Milliseconds.
 // process group.
 constexpr std::chrono::seconds kSameSignal{1};
 
-// Reloads the configuration of a running server. A wrong configuration changes nothing and is
-// logged once.
-class Reloader {
- public:
-  Reloader(kv::ConfigSources sources, kv::Server* server)
-      : sources_(std::move(sources)), server_(server) {}
-
-  void Reload() {
-    const absl::StatusOr<kv::CommandLine> line = kv::LoadConfig(sources_);
-    if (line.ok()) {
-      logged_error_.clear();
-      server_->Reload(line->config);
-    } else if (logged_error_ != kv::Message(line.status())) {
-      logged_error_ = kv::Message(line.status());
-      spdlog::warn("configuration not reloaded: {}", logged_error_);
-    }
+// Reloads the configuration of a running server. A wrong configuration changes nothing. Its error
+// is logged unless it is `last_error`, the error of the reload before.
+void Reload(const kv::ConfigSources& sources, kv::Server& server, std::string& last_error) {
+  const absl::StatusOr<kv::CommandLine> line = kv::LoadConfig(sources);
+  const std::string_view error = kv::Message(line.status());
+  if (line.ok()) {
+    server.Reload(line->config);
+  } else if (error != last_error) {
+    spdlog::warn("configuration not reloaded: {}", error);
   }
-
- private:
-  const kv::ConfigSources sources_;
-  kv::Server* const server_;
-  std::string logged_error_;
-};
+  last_error = error;
+}
 
 int RefuseConfig(const absl::Status& status) {
   std::fprintf(stderr, "kvd: %s\n", std::string(kv::Message(status)).c_str());
   return 2;
 }
 
-int Run(kv::Config config, kv::ConfigSources sources) {
+int Run(kv::Config config, const kv::ConfigSources& sources) {
   const int signals = OpenSignals();
   const int events = eventfd(0, EFD_CLOEXEC);
   if (signals < 0 || events < 0) {
@@ -193,27 +182,27 @@ int Run(kv::Config config, kv::ConfigSources sources) {
   const int poll_timeout = config.runtime_config_file.empty() ? -1 : kReloadEvery;
   kv::Server server(std::move(config),
                     [&tell](int exit_status) { tell(exit_status == 0 ? kRemoved : kFailed)(); });
-  Reloader reloader(std::move(sources), &server);
   if (const absl::Status status = server.Start(); !status.ok()) {
     spdlog::critical("cannot start: {}", kv::Message(status));
     return 1;
   }
   int exit_status = 0;
   bool stopping = false;
+  std::string reload_error;
   std::optional<std::chrono::steady_clock::time_point> signaled;
   while (true) {
     std::array<pollfd, 2> ready = {{{signals, POLLIN, 0}, {events, POLLIN, 0}}};
     const int events_seen = poll(ready.data(), ready.size(), stopping ? -1 : poll_timeout);
     if (events_seen < 0) continue;
     if (events_seen == 0) {
-      reloader.Reload();
+      Reload(sources, server, reload_error);
       continue;
     }
     if (ready[0].revents != 0) {
       signalfd_siginfo info{};
       (void)!read(signals, &info, sizeof info);
       if (info.ssi_signo == SIGHUP) {
-        if (!stopping) reloader.Reload();
+        if (!stopping) Reload(sources, server, reload_error);
         continue;
       }
       const auto now = std::chrono::steady_clock::now();
@@ -262,7 +251,7 @@ int main(int argc, char** argv) {
   umask(umask(0) | S_IRWXO);  // Other users of the machine must not read the data.
   DisableCoreDumps();
   files.StopWaiting();
-  const int exit_status = Run(std::move(line->config), std::move(sources));
+  const int exit_status = Run(std::move(line->config), sources);
   kv::FlushProcessLog();
   return exit_status;
 }

@@ -17,60 +17,33 @@ constexpr std::string_view kMount = "/sys/fs/cgroup";
 // In version 1, a larger value means "no limit".
 constexpr uint64_t kMemoryMax = uint64_t{1} << 60;
 
-std::vector<std::string> Words(const ReadText& read_file, const std::string& path) {
-  const absl::StatusOr<std::string> text = read_file(path);
-  return text.ok() ? Split(Trim(*text), ' ') : std::vector<std::string>();
+// The word with this index in the file, as a number. Nothing for "max" and -1, which mean no limit.
+std::optional<uint64_t> NumberIn(const ReadText& read_file, const std::string& path, size_t index) {
+  const std::vector<std::string> words = Split(Trim(read_file(path).value_or("")), ' ');
+  return index < words.size() ? ParseNumber<uint64_t>(words[index]) : std::nullopt;
 }
 
 void Lower(std::optional<uint64_t>& limit, std::optional<uint64_t> value) {
   if (value) limit = std::min(limit.value_or(*value), *value);
 }
 
-void LowerByQuota(std::optional<uint64_t>& limit, std::optional<uint64_t> quota,
-                  std::optional<uint64_t> period) {
-  if (quota && period && *period > 0) Lower(limit, *quota * 1000 / *period);
-}
-
-// `path` and its ancestors, up to the root ("").
-std::vector<std::string> Upwards(std::string_view path) {
-  std::vector<std::string> paths;
-  while (path.size() > 1) {
-    paths.emplace_back(path);
-    path = path.substr(0, path.rfind('/'));
-  }
-  paths.emplace_back();
-  return paths;
-}
-
-void ReadVersion2(const ReadText& read_file, std::string_view path, CgroupLimits& limits) {
-  for (const std::string& group : Upwards(path)) {
-    const std::string folder = fmt::format("{}{}", kMount, group);
-    for (const std::string& word : Words(read_file, folder + "/memory.max")) {
-      Lower(limits.memory_bytes, ParseNumber<uint64_t>(word));  // "max" means no limit.
-    }
-    const std::vector<std::string> quota = Words(read_file, folder + "/cpu.max");
-    if (quota.size() == 2)
-      LowerByQuota(limits.millicpus, ParseNumber<uint64_t>(quota[0]),
-                   ParseNumber<uint64_t>(quota[1]));
-  }
-}
-
-void ReadVersion1(const ReadText& read_file, std::string_view controller, std::string_view path,
-                  CgroupLimits& limits) {
-  const auto number = [&read_file](const std::string& file) -> std::optional<uint64_t> {
-    const std::vector<std::string> words = Words(read_file, file);
-    return words.empty() ? std::nullopt
-                         : ParseNumber<uint64_t>(words.front());  // -1 means no limit.
+// Lowers `limits` to those of one group. Version 2 has no controller in the path.
+void ReadGroup(const ReadText& read_file, std::string_view controller, std::string_view group,
+               CgroupLimits& limits) {
+  const bool version2 = controller.empty();
+  const auto number = [&](std::string_view file, size_t index = 0) {
+    return NumberIn(
+        read_file, fmt::format("{}{}{}{}/{}", kMount, version2 ? "" : "/", controller, group, file),
+        index);
   };
-  for (const std::string& group : Upwards(path)) {
-    const std::string folder = fmt::format("{}/{}{}", kMount, controller, group);
-    if (controller == "memory") {
-      const std::optional<uint64_t> bytes = number(folder + "/memory.limit_in_bytes");
-      if (bytes && *bytes < kMemoryMax) Lower(limits.memory_bytes, bytes);
-    } else {
-      LowerByQuota(limits.millicpus, number(folder + "/cpu.cfs_quota_us"),
-                   number(folder + "/cpu.cfs_period_us"));
-    }
+  if (version2 || controller == "memory") {
+    const auto bytes = number(version2 ? "memory.max" : "memory.limit_in_bytes");
+    if (bytes && *bytes < kMemoryMax) Lower(limits.memory_bytes, bytes);
+  }
+  if (version2 || controller == "cpu") {
+    const auto quota = number(version2 ? "cpu.max" : "cpu.cfs_quota_us");
+    const auto period = version2 ? number("cpu.max", 1) : number("cpu.cfs_period_us");
+    if (quota && period && *period > 0) Lower(limits.millicpus, *quota * 1000 / *period);
   }
 }
 
@@ -84,14 +57,12 @@ CgroupLimits ReadCgroupLimits(const ReadText& read_file) {
   for (const std::string& line : Split(Trim(*groups), '\n')) {
     const std::vector<std::string> parts = Split(line, ':');
     if (parts.size() < 3) continue;
-    if (parts[1].empty()) {
-      ReadVersion2(read_file, parts[2], limits);
-      continue;
-    }
     for (const std::string& controller : Split(parts[1], ',')) {
-      if (controller == "memory" || controller == "cpu") {
-        ReadVersion1(read_file, controller, parts[2], limits);
+      for (std::string_view group = parts[2]; group.size() > 1 && group[0] == '/';
+           group = group.substr(0, group.rfind('/'))) {
+        ReadGroup(read_file, controller, group, limits);
       }
+      ReadGroup(read_file, controller, "", limits);  // The root.
     }
   }
   return limits;

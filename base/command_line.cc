@@ -28,8 +28,8 @@ class Placeholders {
     if (word.find('\0') < equals) return Hide(word);  // It could be mistaken for a placeholder.
     const bool is_long = word.starts_with("--");
     if (equals == word.npos || (!is_long && equals != 2)) return word;
-    // CLI11 does not know -w=json, so each letter is also a long name.
-    std::string flag = (is_long ? "" : "-") + word.substr(0, equals + 1);
+    // CLI11 does not know -w=json, so each letter also has a long name that nobody types: --w@.
+    std::string flag = is_long ? word.substr(0, equals + 1) : fmt::format("--{}@=", word[1]);
     flag += Hide(word.substr(equals + 1));
     hidden_[flag] = word;  // It may turn out to be the value of the flag before it.
     return flag;
@@ -54,7 +54,7 @@ void Declare(const Syntax& syntax, CLI::App& app) {
   app.fallthrough()->require_subcommand(0, 1)->allow_extras()->prefix_command();
   for (const Option& option : syntax.options) {
     std::string names = fmt::format("--{}", option.name);
-    if (option.letter != 0) names += fmt::format(",-{0},--{0}", option.letter);
+    if (option.letter != 0) names += fmt::format(",-{0},--{0}@", option.letter);
     CLI::Option* added =
         option.takes == Takes::kNothing ? app.add_flag(names) : app.add_option(names);
     if (option.takes == Takes::kOptionalValue) added->expected(0, 1)->default_str("true");

@@ -69,6 +69,11 @@ TEST_CASE("flags may stand anywhere and in any spelling") {
         std::vector<std::string>{"a:1", "b:2", "c:3"});
 }
 
+TEST_CASE("a short flag has one dash") {
+  CHECK(Complaint({"put", "k", "--h"}).starts_with("unknown flag: --h;"));
+  CHECK(Complaint({"get", "k", "--w=json"}).starts_with("unknown flag: --w;"));
+}
+
 TEST_CASE("commands may be shortened if they stay unambiguous") {
   CHECK(Read({"mem", "li"})->path == "member list");
   CHECK(Read({"e", "s"}).ok() == false);  // endpoint, export

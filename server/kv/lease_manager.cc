@@ -8,9 +8,14 @@
 #include "proto/internal/command.pb.h"
 #include "proto/internal/parse.h"
 #include "proto/internal/peer.pb.h"
+#include "server/kv/kv_machine.h"
+#include "server/replica/replica.h"
+#include "server/replica/serve_on_loop.h"
 
 namespace kv {
 namespace {
+
+constexpr char kLeaseCall[] = "lease";
 
 // The interval of checks for expired leases and for a change of leadership. A lease ends late by up
 // to this time.
@@ -68,11 +73,17 @@ std::optional<LeaseAnswer> Decode(std::string_view bytes) {
 
 }  // namespace
 
-LeaseManager::LeaseManager(Parts parts)
-    : parts_(std::move(parts)),
-      lessor_(parts_.election_timeout),
-      loop_(parts_.runtime->NewSequence("lease")) {
+LeaseManager::LeaseManager(Runtime& runtime, const KvMachine& machine, Replica& replica,
+                           absl::Duration election_timeout, LeaseMetrics metrics)
+    : runtime_(runtime),
+      machine_(machine),
+      replica_(replica),
+      metrics_(std::move(metrics)),
+      lessor_(election_timeout),
+      loop_(runtime.NewSequence("lease")) {
   handle_->Open(loop_.get());
+  replica.AnswerAsLeader(kLeaseCall,
+                         ServeOnLoop(handle_, std::bind_front(&LeaseManager::Serve, this)));
 }
 
 LeaseManager::~LeaseManager() { Close(); }
@@ -84,12 +95,11 @@ void LeaseManager::Close() {
 
 void LeaseManager::OnLeases(std::vector<LeaseChange> changes) {
   for (const LeaseChange& change : changes) {
-    const LeaseMetrics& metrics = parts_.metrics;
-    if (change.kind == LeaseChange::Kind::kGranted && metrics.granted) {
-      metrics.granted(change.lease.ttl);
+    if (change.kind == LeaseChange::Kind::kGranted && metrics_.granted) {
+      metrics_.granted(change.lease.ttl);
     }
     if (change.kind == LeaseChange::Kind::kRevoked || change.kind == LeaseChange::Kind::kExpired) {
-      if (metrics.revoked) metrics.revoked();
+      if (metrics_.revoked) metrics_.revoked();
     }
   }
   if (!listening_.load()) return;
@@ -107,29 +117,26 @@ void LeaseManager::OnLeadership() {
 }
 
 bool LeaseManager::LeadsIn(uint64_t term) const {
-  const Leadership leadership = parts_.leadership();
-  return leadership.leads && leadership.term == term;
+  return replica_.leading() && replica_.term() == term;
 }
 
 // A new leader does this even without leases. Otherwise the first lease that it grants would count
 // as one of an earlier leader, and live an election timeout too long.
 void LeaseManager::CheckLeadership() {
-  const Leadership leadership = parts_.leadership();
-  if (!leadership.leads) return StopLeading();
+  if (!replica_.leading()) return StopLeading();
+  const uint64_t term = replica_.term();
   // Start to listen before the leases are loaded, so that no change in between is missed.
   listening_.store(true);
-  if (leadership.term == term_) return;
+  if (term == term_) return;
   StopLeading();
   listening_.store(true);
-  term_ = leadership.term;
+  term_ = term;
   // After the confirmation all entries of earlier leaders are applied here, and no other leader
   // renews leases.
-  parts_.confirm(kConfirmTimeout, OnLoop(handle_, [this, term = term_](ReadResult result) {
-                   handle_->Post([this, term, result] {
-                     loop_->AssertCurrent();
-                     OnEstablished(term, result);
-                   });
-                 }));
+  replica_.ReadByClock(kConfirmTimeout, OnLoop(handle_, [this, term](ReadResult result) {
+                         loop_->AssertCurrent();
+                         OnEstablished(term, result);
+                       }));
 }
 
 void LeaseManager::OnEstablished(uint64_t term, ReadResult result) {
@@ -138,7 +145,7 @@ void LeaseManager::OnEstablished(uint64_t term, ReadResult result) {
     StopLeading();
     return ScheduleTick();
   }
-  lessor_.Begin(parts_.leases(), Now());
+  lessor_.Begin(machine_.Leases(), Now());
   established_ = true;
   ScheduleTick();
 }
@@ -158,7 +165,7 @@ void LeaseManager::OnChanges(const std::vector<LeaseChange>& changes) {
         lessor_.Granted(change.lease, Now());
         break;
       case LeaseChange::Kind::kExpired:
-        if (parts_.metrics.expired) parts_.metrics.expired();
+        if (metrics_.expired) metrics_.expired();
         lessor_.Ended(change.lease.id);
         break;
       case LeaseChange::Kind::kRevoked:
@@ -185,7 +192,7 @@ void LeaseManager::Tick() {
   CheckLeadership();
   if (term_ == 0) {
     // The leadership could not be confirmed yet. Try again.
-    if (parts_.leadership().leads) ScheduleTick();
+    if (replica_.leading()) ScheduleTick();
     return;
   }
   if (!established_) return;
@@ -200,12 +207,12 @@ void LeaseManager::Expire() {
     if (leases.empty()) return;
     ++expiring_;
     std::string command = ExpiryCommand(term_, leases);
-    parts_.propose(std::move(command), kProposeTimeout,
-                   OnLoop(handle_, [this, term = term_,
-                                    leases = std::move(leases)](const ProposalResult& result) {
-                     loop_->AssertCurrent();
-                     OnExpired(term, leases, result);
-                   }));
+    replica_.Propose(std::move(command), kProposeTimeout,
+                     OnLoop(handle_, [this, term = term_,
+                                      leases = std::move(leases)](const ProposalResult& result) {
+                       loop_->AssertCurrent();
+                       OnExpired(term, leases, result);
+                     }));
   }
 }
 
@@ -241,11 +248,11 @@ void LeaseManager::Checkpoint() {
   const std::vector<Lease> due = lessor_.TakeCheckpoints(Now(), kLeasesPerCheckpoint);
   if (due.empty()) return;
   checkpointing_ = true;
-  parts_.propose(CheckpointCommand(term_, due), kProposeTimeout,
-                 OnLoop(handle_, [this](const ProposalResult&) {
-                   loop_->AssertCurrent();
-                   checkpointing_ = false;
-                 }));
+  replica_.Propose(CheckpointCommand(term_, due), kProposeTimeout,
+                   OnLoop(handle_, [this](const ProposalResult&) {
+                     loop_->AssertCurrent();
+                     checkpointing_ = false;
+                   }));
 }
 
 void LeaseManager::Renew(int64_t id, absl::Duration deadline, Done done) {
@@ -256,17 +263,17 @@ void LeaseManager::TimeLeft(int64_t id, absl::Duration deadline, Done done) {
   Begin(RequestKind::kTimeLeft, id, deadline, /*forwarded=*/false, std::move(done));
 }
 
-void LeaseManager::Serve(std::string_view request, absl::Duration deadline, Parts::Answered done) {
+void LeaseManager::Serve(const std::string& request, absl::Duration deadline, PeerCaller caller) {
   kvd::internal::LeaseCall call;
   if (!ParseFromPeer(request, call)) {
-    std::move(done)(MakeStatus(absl::StatusCode::kUnavailable, "malformed request about a lease"));
-    return;
+    return caller.Answer(absl::UnavailableError("malformed request about a lease"));
   }
   const RequestKind kind = call.ask() == kvd::internal::LeaseCall::TIME_LEFT
                                ? RequestKind::kTimeLeft
                                : RequestKind::kRenew;
-  Begin(kind, call.id(), deadline, /*forwarded=*/true,
-        [done = std::move(done)](LeaseAnswer answer) mutable { std::move(done)(Encode(answer)); });
+  Begin(
+      kind, call.id(), deadline, /*forwarded=*/true,
+      [caller = std::move(caller)](LeaseAnswer answer) mutable { caller.Answer(Encode(answer)); });
 }
 
 void LeaseManager::Begin(RequestKind kind, int64_t id, absl::Duration deadline, bool forwarded,
@@ -285,24 +292,25 @@ void LeaseManager::Begin(RequestKind kind, int64_t id, absl::Duration deadline, 
 
 void LeaseManager::Handle(Request request) {
   const absl::Duration left = request.deadline - Now();
-  const Leadership leadership = parts_.leadership();
-  if (left <= absl::ZeroDuration() || (!leadership.leads && request.forwarded)) {
+  const bool leads = replica_.leading();
+  if (left <= absl::ZeroDuration() || (!leads && request.forwarded)) {
     return request.caller.Answer({.error = ReplicaError::kNoLeader});
   }
-  if (!leadership.leads) return Forward(std::move(request));
+  if (!leads) return Forward(std::move(request));
   // Confirm the leadership first. A deposed leader may not know it, and a renewal by it would be
   // worthless: the new leader may already have ended the lease.
-  parts_.confirm(left, OnLoop(handle_, [this, term = leadership.term,
+  replica_.ReadByClock(left,
+                       OnLoop(handle_, [this, term = replica_.term(),
                                         request = std::move(request)](ReadResult result) mutable {
-                   loop_->AssertCurrent();
-                   OnConfirmed(std::move(request), result, term);
-                 }));
+                         loop_->AssertCurrent();
+                         OnConfirmed(std::move(request), result, term);
+                       }));
 }
 
 void LeaseManager::OnConfirmed(Request request, ReadResult result, uint64_t term) {
   if (result.error != ReplicaError::kNone) return request.caller.Answer({.error = result.error});
   if (!LeadsIn(term)) return RetryLater(std::move(request));
-  if (!parts_.find_lease(request.id)) return request.caller.Answer({});
+  if (!machine_.FindLease(request.id)) return request.caller.Answer({});
   if (!established_ || term_ != term) {
     OnLeadership();
     return RetryLater(std::move(request));
@@ -317,13 +325,13 @@ void LeaseManager::OnConfirmed(Request request, ReadResult result, uint64_t term
 void LeaseManager::AnswerRenewal(Request request) {
   const std::optional<Lessor::Renewal> renewal = lessor_.Renew(request.id, Now());
   if (!renewal) return request.caller.Answer({});
-  if (parts_.metrics.renewed) parts_.metrics.renewed();
+  if (metrics_.renewed) metrics_.renewed();
   const int64_t ttl = renewal->ttl;
   if (!renewal->clears) return request.caller.Answer({.seconds = ttl});
   MARK("lease.renewal_takes_checkpoint_back");
   request.caller.Otherwise({.error = ReplicaError::kUnknown});
   const absl::Duration deadline = std::max(request.deadline - Now(), absl::ZeroDuration());
-  parts_.propose(
+  replica_.Propose(
       CheckpointCommand(term_, {*renewal->clears}), deadline,
       [this, handle = handle_, term = term_, ttl, lease = *renewal->clears, after = renewal->after,
        request = std::move(request)](const ProposalResult& result) mutable {
@@ -354,12 +362,12 @@ void LeaseManager::Forward(Request request) {
                                                    : kvd::internal::LeaseCall::TIME_LEFT);
   call.set_id(request.id);
   const absl::Duration deadline = request.deadline - Now();
-  parts_.ask_leader(call.SerializeAsString(), deadline,
-                    OnLoop(handle_, [this, request = std::move(request)](
-                                        absl::StatusOr<std::string> answer) mutable {
-                      loop_->AssertCurrent();
-                      OnForwarded(std::move(request), std::move(answer));
-                    }));
+  replica_.AskLeader(kLeaseCall, call.SerializeAsString(), deadline,
+                     OnLoop(handle_, [this, request = std::move(request)](
+                                         absl::StatusOr<std::string> answer) mutable {
+                       loop_->AssertCurrent();
+                       OnForwarded(std::move(request), std::move(answer));
+                     }));
 }
 
 // Requests are idempotent, so they are retried until the deadline.
@@ -379,7 +387,7 @@ void LeaseManager::InOrder(absl::AnyInvocable<void(std::vector<int64_t>) &&> don
     if (established_ && LeadsIn(term_)) {
       ids = lessor_.InOrder();
     } else {
-      std::vector<Lease> leases = parts_.leases();
+      std::vector<Lease> leases = machine_.Leases();
       std::ranges::sort(leases, {}, [](const Lease& lease) {
         return std::pair(lease.remaining == 0 ? lease.ttl : lease.remaining, lease.id);
       });

@@ -14,7 +14,6 @@
 #include <memory>
 #include <optional>
 #include <string>
-#include <string_view>
 #include <vector>
 
 #include "absl/base/thread_annotations.h"
@@ -23,6 +22,7 @@
 #include "absl/time/time.h"
 #include "server/kv/lease_commands.h"
 #include "server/kv/lessor.h"
+#include "server/replica/network.h"
 #include "server/replica/result.h"
 #include "server/runtime/caller.h"
 #include "server/runtime/loop_handle.h"
@@ -44,40 +44,21 @@ struct LeaseMetrics {
   std::function<void()> expired;             // This member expired a lease as the leader.
 };
 
-inline constexpr char kLeaseCall[] = "lease";
+class KvMachine;
+class Replica;
 
 class LeaseManager {
  public:
   using Done = absl::AnyInvocable<void(LeaseAnswer) &&>;
-  // Whether this member leads, and in which term.
-  struct Leadership {
-    bool leads = false;
-    uint64_t term = 0;
-  };
-  // Functions that it uses. They must be valid until Close() returns.
-  struct Parts {
-    Runtime* runtime = nullptr;
-    // From this member's state machine.
-    std::function<std::vector<Lease>()> leases;
-    std::function<std::optional<Lease>(int64_t id)> find_lease;
-    // From this member's replica: leading() before term(), Propose, ReadByClock, AskLeader.
-    std::function<Leadership()> leadership;
-    std::function<void(std::string command, absl::Duration deadline,
-                       absl::AnyInvocable<void(ProposalResult) &&> done)>
-        propose;
-    std::function<void(absl::Duration deadline, absl::AnyInvocable<void(ReadResult) &&> done)>
-        confirm;
-    using Answered = absl::AnyInvocable<void(absl::StatusOr<std::string>) &&>;
-    std::function<void(std::string request, absl::Duration deadline, Answered done)> ask_leader;
-    absl::Duration election_timeout;
-    LeaseMetrics metrics;
-  };
 
-  explicit LeaseManager(Parts parts);
+  // Serves the calls that other members forward. Make it before `replica` starts. The references
+  // must be valid until Close() returns.
+  LeaseManager(Runtime& runtime, const KvMachine& machine, Replica& replica,
+               absl::Duration election_timeout, LeaseMetrics metrics);
   ~LeaseManager();
   LeaseManager(const LeaseManager&) = delete;
   LeaseManager& operator=(const LeaseManager&) = delete;
-  // Answers all waiting requests. Afterwards the manager does not use its Parts any more.
+  // Answers all waiting requests. Afterwards the manager uses neither machine nor replica.
   void Close();
 
   // Called by the state machine on the apply loop.
@@ -94,10 +75,6 @@ class LeaseManager {
   // at the last checkpoint.
   void InOrder(absl::AnyInvocable<void(std::vector<int64_t>) &&> done);
 
-  // Answers a forwarded Renew or TimeLeft of another member (LeaseCall in
-  // proto/internal/peer.proto).
-  void Serve(std::string_view request, absl::Duration deadline, Parts::Answered done);
-
  private:
   enum class RequestKind : uint8_t { kRenew, kTimeLeft };
   struct Request {
@@ -107,6 +84,8 @@ class LeaseManager {
     bool forwarded = false;   // Another member sent it; do not forward it again.
     Caller<LeaseAnswer> caller;
   };
+  // Answers a forwarded Renew or TimeLeft of another member.
+  void Serve(const std::string& request, absl::Duration deadline, PeerCaller caller);
 #define KV_LEASE_LOOP ABSL_EXCLUSIVE_LOCKS_REQUIRED(*loop_)
   void Begin(RequestKind kind, int64_t id, absl::Duration deadline, bool forwarded, Done done);
   void Handle(Request request) KV_LEASE_LOOP;
@@ -128,11 +107,14 @@ class LeaseManager {
   void ExpireAgain(const std::vector<Lease>& leases) KV_LEASE_LOOP;
   void Checkpoint() KV_LEASE_LOOP;
 #undef KV_LEASE_LOOP
-  absl::Duration Now() const { return parts_.runtime->Uptime(); }
+  absl::Duration Now() const { return runtime_.Uptime(); }
   bool LeadsIn(uint64_t term) const;
 
   // Constant after construction.
-  const Parts parts_;
+  Runtime& runtime_;
+  const KvMachine& machine_;
+  Replica& replica_;
+  const LeaseMetrics metrics_;
   const std::shared_ptr<LoopHandle> handle_ = std::make_shared<LoopHandle>();
 
   // Whether OnLeases does anything: set while this member is or becomes leader.

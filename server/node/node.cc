@@ -6,8 +6,6 @@
 
 #include "base/status.h"
 #include "proto/internal/command.pb.h"
-#include "server/node/lease_parts.h"
-#include "server/replica/serve_on_loop.h"
 
 namespace kv {
 namespace {
@@ -55,21 +53,11 @@ void Node::Start(absl::AnyInvocable<void(absl::Status) &&> started) {
 void Node::Run(MemberData data) {
   const cluster::NodeStatus self = startup_.node_status();  // Without what changes as it runs.
   machine_ = std::move(data.machine);
-  // Before the replica starts, because replica and machine call the lease manager from then on.
-  LeaseManager::Parts leases = LeaseParts(context_.runtime, machine_, replica_);
-  leases.election_timeout = context_.config.tick * context_.config.raft.election_ticks;
-  leases.metrics = context_.config.lease_metrics;
-  leases_ = std::make_unique<LeaseManager>(std::move(leases));
   MakeReplica(std::move(data));
-  // Other members forward calls that only the leader's lessor can answer.
-  const auto serve_lease = [this](const std::string& request, absl::Duration deadline,
-                                  PeerCaller caller) {
-    leases_->Serve(request, deadline,
-                   [caller = std::move(caller)](absl::StatusOr<std::string> result) mutable {
-                     caller.Answer(std::move(result));
-                   });
-  };
-  replica_->AnswerAsLeader(kLeaseCall, ServeOnLoop(context_.handle, serve_lease));
+  // Before the replica starts, because replica and machine call the lease manager from then on.
+  leases_ = std::make_unique<LeaseManager>(
+      context_.runtime, *machine_, *replica_,
+      context_.config.tick * context_.config.raft.election_ticks, context_.config.lease_metrics);
   replica_->Start();
   state_check_ = std::make_unique<StateCheck>(context_, *replica_, *machine_);
   state_check_->Start();

@@ -10,7 +10,6 @@
 #include <stdexcept>
 
 #include "base/status.h"
-#include "server/node/lease_parts.h"
 #include "server/node/node.h"
 #include "server/replica/forward.h"
 #include "server/replica/recovery.h"
@@ -108,10 +107,6 @@ LoneMember::LoneMember(Options options, Cluster cluster)
   parts.on_leader_change = [this](MemberId) { leases_->OnLeadership(); };
   ReplicaOptions replica;
   replica.tick = absl::Milliseconds(20);
-  LeaseManager::Parts leases = LeaseParts(runtime_, machine_, replica_);
-  leases.election_timeout = options_.election_timeout;
-  leases.metrics = metrics_.ForLeases();
-  leases_ = std::make_unique<LeaseManager>(std::move(leases));
   replica.data_dir = directory_.path();
   replica_ = std::make_unique<Replica>(LocalIdentity{.cluster_id = kClusterId,
                                                      .member_id = kId,
@@ -120,6 +115,8 @@ LoneMember::LoneMember(Options options, Cluster cluster)
                                                      .boot_epoch = 1,
                                                      .machine_version = kMachineVersion},
                                        replica, std::move(parts), std::move(found));
+  leases_ = std::make_unique<LeaseManager>(runtime_, *machine_, *replica_,
+                                           options_.election_timeout, metrics_.ForLeases());
   replica_->Start();
   if (cluster == Cluster::kAlone) {
     std::promise<ReplicaError> leads;

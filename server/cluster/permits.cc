@@ -38,7 +38,7 @@ void Permits::Update(const Facts& facts) {
   }
 }
 
-Permits::Decision Permits::DecidePermit(const HeldPermit& wanted, const Facts& facts) {
+Permits::Decision Permits::DecidePermit(const StopPermit& wanted, const Facts& facts) {
   Update(facts);
   const MemberId id = wanted.member;
   // A learner does not count for the quorum.
@@ -74,7 +74,7 @@ Permits::Decision Permits::DecidePermit(const HeldPermit& wanted, const Facts& f
                             active, facts.members.voters.size())};
 }
 
-std::optional<HeldPermit> Permits::Overdue(const Facts& facts) {
+std::optional<StopPermit> Permits::Overdue(const Facts& facts) {
   Update(facts);
   if (!tracked_) return std::nullopt;
   if (MUTANT("permit.lasts_for_ever")) return std::nullopt;

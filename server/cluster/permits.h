@@ -13,15 +13,9 @@
 
 #include "absl/time/time.h"
 #include "server/cluster/slots.h"
+#include "server/kv/maintenance.h"
 
 namespace kv::cluster {
-
-struct HeldPermit {
-  MemberId member = 0;
-  uint64_t boot_epoch = 0;  // The start of the process that may end.
-  bool unknown_reason = false;
-  friend bool operator==(const HeldPermit&, const HeldPermit&) = default;
-};
 
 // Each leader creates a new one when it is elected.
 class Permits {
@@ -30,7 +24,7 @@ class Permits {
     absl::Duration now;  // Uptime.
     raft::Members members;
     MemberActivities activities;
-    std::optional<HeldPermit> held;  // The current permit in the log.
+    std::optional<StopPermit> held;  // The current permit in the log.
   };
   enum class Verdict {
     kWait,
@@ -42,9 +36,9 @@ class Permits {
     std::string reason;  // The reason for kWait.
   };
 
-  Decision DecidePermit(const HeldPermit& wanted, const Facts& facts);
+  Decision DecidePermit(const StopPermit& wanted, const Facts& facts);
   // Returns a permit that the leader must revoke. Called about once a second.
-  std::optional<HeldPermit> Overdue(const Facts& facts);
+  std::optional<StopPermit> Overdue(const Facts& facts);
 
  private:
   struct Request {
@@ -52,7 +46,7 @@ class Permits {
     absl::Duration at;
   };
   struct Tracked {
-    HeldPermit permit;
+    StopPermit permit;
     absl::Duration since;
   };
 

@@ -42,17 +42,6 @@ std::string_view DescribeFailure(const MembersResult& result) {
                                                     : Describe(result.error);
 }
 
-cluster::HeldPermit AsHeld(const StopPermit& permit) {
-  return {.member = permit.member,
-          .boot_epoch = permit.boot_epoch,
-          .unknown_reason = permit.unknown_reason};
-}
-
-std::optional<cluster::HeldPermit> HeldIn(const KvMachine& machine) {
-  const std::optional<StopPermit> permit = machine.maintenance().permit;
-  return permit ? std::optional(AsHeld(*permit)) : std::nullopt;
-}
-
 }  // namespace
 
 void MembershipLeader::Start() {
@@ -196,7 +185,7 @@ void MembershipLeader::OnPermit(const MemberRequest& request, absl::Duration dea
   const StopPermit wanted{.member = request.member_id(),
                           .boot_epoch = request.boot_epoch(),
                           .unknown_reason = request.unknown_reason()};
-  const auto [verdict, why_not] = leadership_->permits.DecidePermit(AsHeld(wanted), PermitFacts());
+  const auto [verdict, why_not] = leadership_->permits.DecidePermit(wanted, PermitFacts());
   if (verdict != cluster::Permits::Verdict::kRecord) {
     return caller.Answer(MemberAnswer(verdict == cluster::Permits::Verdict::kGranted, why_not));
   }
@@ -214,15 +203,14 @@ cluster::Permits::Facts MembershipLeader::PermitFacts() const {
   return {.now = context_.runtime.Uptime(),
           .members = machine_.members(),
           .activities = leadership_->reconciler.activities(),
-          .held = HeldIn(machine_)};
+          .held = machine_.maintenance().permit};
 }
 
 void MembershipLeader::RevokeOverduePermit() {
-  const std::optional<cluster::HeldPermit> overdue = leadership_->permits.Overdue(PermitFacts());
+  const std::optional<StopPermit> overdue = leadership_->permits.Overdue(PermitFacts());
   if (!overdue || std::exchange(revoking_, true)) return;
   context_.Info(fmt::format("revoking the permit to stop: member={:x}", overdue->member));
-  const StopPermit permit{.member = overdue->member, .boot_epoch = overdue->boot_epoch};
-  replica_.Propose(StopPermitCommand(permit, true), kLeaderDeadline,
+  replica_.Propose(StopPermitCommand(*overdue, true), kLeaderDeadline,
                    OnLoop(context_.handle, [this](const ProposalResult&) { revoking_ = false; }));
 }
 
@@ -252,7 +240,7 @@ void MembershipLeader::Tick() {
 
 void MembershipLeader::Reconcile(const ReplicaStatus& status) {
   const raft::CoreStatus& core = status.core;
-  const std::optional<cluster::HeldPermit> held = HeldIn(machine_);
+  const std::optional<StopPermit> held = machine_.maintenance().permit;
   cluster::Reconciler::Output output =
       leadership_->reconciler.Tick({.now = context_.runtime.Uptime(),
                                     .self = replica_.id(),

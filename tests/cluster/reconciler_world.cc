@@ -162,7 +162,7 @@ void ReconcilerWorld::Tick() {
     polled_.reset();
     polled_at_.reset();
   }
-  const std::optional<HeldPermit> overdue =
+  const std::optional<StopPermit> overdue =
       permits_->Overdue({.now = absl::Seconds(seconds_),
                          .members = members_,
                          .activities = reconciler_->activities(),
@@ -315,7 +315,7 @@ Permits::Decision ReconcilerWorld::AskPermit(const std::string& name, PermitReas
                               .held = permit_});
   if (decision.verdict != Permits::Verdict::kRecord) return decision;
   JudgePermit(disk);
-  permit_ = HeldPermit{.member = disk.id,
+  permit_ = StopPermit{.member = disk.id,
                        .boot_epoch = disk.boot_epoch,
                        .unknown_reason = reason == PermitReason::kUnknown};
   stopping_.insert(disk.id);

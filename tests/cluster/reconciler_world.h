@@ -88,7 +88,7 @@ class ReconcilerWorld {
   DesiredCount::Kind answers_ = DesiredCount::Kind::kCount;
   std::optional<DesiredCount> polled_;  // By this leader; nothing: unknown.
   std::optional<uint64_t> polled_at_;
-  std::optional<HeldPermit> permit_;
+  std::optional<StopPermit> permit_;
   std::set<MemberId> seen_;      // Up when the leader looked last.
   std::set<MemberId> stopping_;  // With a permit, and not back.
   std::optional<Reconciler> reconciler_;

@@ -1,82 +1,43 @@
 #include "server/kv/command.h"
 
+#include <google/protobuf/io/coded_stream.h>
+#include <google/protobuf/wire_format_lite.h>
+
 #include <utility>
 
+#include "proto/etcd/rpc.pb.h"
 #include "proto/internal/command.pb.h"
 
 namespace kv {
 namespace {
 
-// One field of a protobuf message. As in protobuf, fields may come in any order, the last one of a
-// number wins, and unknown ones are skipped.
-struct Field {
-  uint64_t number = 0;
-  uint64_t integer = 0;    // Of a varint field.
-  std::string_view bytes;  // Of a length-delimited field.
-  bool is_varint = false;
-  bool is_bytes = false;
-};
-
-class Fields {
- public:
-  explicit Fields(std::string_view bytes) : rest_(bytes) {}
-
-  // Returns the next field. Returns nothing at the end, and if the bytes are malformed; see ok().
-  std::optional<Field> Next() {
-    if (rest_.empty() || !ok_) return std::nullopt;
-    const uint64_t tag = Varint();
-    Field field;
-    field.number = tag >> 3;
-    if (field.number == 0 || tag > UINT32_MAX) ok_ = false;
-    switch (tag & 7) {
-      case 0:
-        field.is_varint = true;
-        field.integer = Varint();
-        break;
-      case 1:
-        Take(8);
-        break;
-      case 2:
-        field.is_bytes = true;
-        field.bytes = Take(Varint());
-        break;
-      case 5:
-        Take(4);
-        break;
-      default:  // Groups. No message of kvd or etcd has any.
-        ok_ = false;
+// Calls `on_integer` or `on_bytes` with the number and the value of each field of a protobuf
+// message. As in protobuf, fields may come in any order or repeatedly. Returns false if the message
+// is malformed, or has a group: no message of kvd or etcd has any.
+bool VisitFields(std::string_view message, auto on_integer, auto on_bytes) {
+  using Wire = google::protobuf::internal::WireFormatLite;
+  const auto end = static_cast<int>(message.size());
+  google::protobuf::io::CodedInputStream in(reinterpret_cast<const uint8_t*>(message.data()), end);
+  while (in.CurrentPosition() < end) {
+    uint64_t wide_tag = 0;  // ReadTag would ignore its high bits, unlike protobuf's parser.
+    if (!in.ReadVarint64(&wide_tag) || wide_tag > UINT32_MAX) return false;
+    const auto tag = static_cast<uint32_t>(wide_tag);
+    const int number = Wire::GetTagFieldNumber(tag);
+    const Wire::WireType type = Wire::GetTagWireType(tag);
+    if (number == 0 || type == Wire::WIRETYPE_START_GROUP) return false;
+    if (uint64_t integer = 0; type == Wire::WIRETYPE_VARINT) {
+      if (!in.ReadVarint64(&integer)) return false;
+      on_integer(number, integer);
+    } else if (int size = 0; type == Wire::WIRETYPE_LENGTH_DELIMITED) {
+      if (!in.ReadVarintSizeAsInt(&size) || !in.Skip(size)) return false;
+      on_bytes(number, std::string_view(message.data() + in.CurrentPosition() - size,
+                                        static_cast<size_t>(size)));
+    } else if (!Wire::SkipField(&in, tag)) {
+      return false;
     }
-    if (!ok_) return std::nullopt;
-    return field;
   }
-  bool ok() const { return ok_; }
-
- private:
-  uint64_t Varint() {
-    uint64_t value = 0;
-    for (int shift = 0; shift < 70; shift += 7) {
-      if (rest_.empty()) break;
-      const auto byte = static_cast<unsigned char>(rest_.front());
-      rest_.remove_prefix(1);
-      if (shift < 64) value |= static_cast<uint64_t>(byte & 0x7f) << shift;
-      if ((byte & 0x80) == 0) return value;
-    }
-    ok_ = false;
-    return 0;
-  }
-  std::string_view Take(uint64_t length) {
-    if (!ok_ || length > rest_.size()) {
-      ok_ = false;
-      return {};
-    }
-    const std::string_view taken = rest_.substr(0, length);
-    rest_.remove_prefix(length);
-    return taken;
-  }
-
-  std::string_view rest_;
-  bool ok_ = true;
-};
+  return true;
+}
 
 }  // namespace
 
@@ -99,44 +60,36 @@ std::string WithLogin(std::string_view command, const Login& login) {
 }
 
 std::optional<CommandView> ReadCommand(std::string_view bytes) {
+  using kvd::internal::Command;
   CommandView command;
-  Fields fields(bytes);
-  while (const std::optional<Field> field = fields.Next()) {
-    if (field->number == 1 && field->is_varint) {
-      command.kind = static_cast<uint32_t>(field->integer);
-    } else if (field->number == 2 && field->is_varint) {
-      command.min_version = static_cast<uint32_t>(field->integer);
-    } else if (field->number == 5 && field->is_bytes) {
-      command.user = field->bytes;
-    } else if (field->number == 6 && field->is_varint) {
-      command.login_revision = field->integer;
-    } else if (field->number == 4 && field->is_bytes) {
-      command.body = field->bytes;
-    }
-  }
-  if (!fields.ok()) return std::nullopt;
+  const auto on_integer = [&command](int number, uint64_t value) {
+    const auto narrow = static_cast<uint32_t>(value);
+    if (number == Command::kKindFieldNumber) command.kind = narrow;
+    if (number == Command::kMinVersionFieldNumber) command.min_version = narrow;
+    if (number == Command::kLoginRevisionFieldNumber) command.login_revision = value;
+  };
+  const auto on_bytes = [&command](int number, std::string_view value) {
+    if (number == Command::kBodyFieldNumber) command.body = value;
+    if (number == Command::kUserFieldNumber) command.user = value;
+  };
+  if (!VisitFields(bytes, on_integer, on_bytes)) return std::nullopt;
   return command;
 }
 
 std::optional<PutView> ReadPut(std::string_view bytes) {
+  using etcdserverpb::PutRequest;
   PutView put;
-  Fields fields(bytes);
-  while (const std::optional<Field> field = fields.Next()) {
-    if (field->number == 1 && field->is_bytes) {
-      put.key = field->bytes;
-    } else if (field->number == 2 && field->is_bytes) {
-      put.value = field->bytes;
-    } else if (field->number == 3 && field->is_varint) {
-      put.lease = static_cast<int64_t>(field->integer);
-    } else if (field->number == 4 && field->is_varint) {
-      put.prev_kv = field->integer != 0;
-    } else if (field->number == 5 && field->is_varint) {
-      put.ignore_value = field->integer != 0;
-    } else if (field->number == 6 && field->is_varint) {
-      put.ignore_lease = field->integer != 0;
-    }
-  }
-  if (!fields.ok()) return std::nullopt;
+  const auto on_integer = [&put](int number, uint64_t value) {
+    if (number == PutRequest::kLeaseFieldNumber) put.lease = static_cast<int64_t>(value);
+    if (number == PutRequest::kPrevKvFieldNumber) put.prev_kv = value != 0;
+    if (number == PutRequest::kIgnoreValueFieldNumber) put.ignore_value = value != 0;
+    if (number == PutRequest::kIgnoreLeaseFieldNumber) put.ignore_lease = value != 0;
+  };
+  const auto on_bytes = [&put](int number, std::string_view value) {
+    if (number == PutRequest::kKeyFieldNumber) put.key = value;
+    if (number == PutRequest::kValueFieldNumber) put.value = value;
+  };
+  if (!VisitFields(bytes, on_integer, on_bytes)) return std::nullopt;
   return put;
 }
 

@@ -2,6 +2,8 @@
 
 #include <fmt/format.h>
 
+#include <google/protobuf/io/coded_stream.h>
+
 #include <algorithm>
 #include <charconv>
 #include <map>
@@ -215,8 +217,7 @@ size_t EntryBytes(size_t request_bytes) {
   // A header with the request's id (two bytes of tag, length, tag, nine bytes for most ids), then
   // the request as a field: tag, length, bytes.
   constexpr size_t kHeaderBytes = 2 + 1 + 1 + 9;
-  size_t length_bytes = 1;
-  for (size_t rest = request_bytes; rest >= 128; rest /= 128) ++length_bytes;
+  const size_t length_bytes = google::protobuf::io::CodedOutputStream::VarintSize64(request_bytes);
   return kHeaderBytes + 1 + length_bytes + request_bytes;
 }
 

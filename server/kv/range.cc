@@ -1,6 +1,8 @@
 #include "server/kv/range.h"
 
 #include <algorithm>
+#include <compare>
+#include <functional>
 #include <utility>
 #include <vector>
 
@@ -13,11 +15,6 @@ namespace {
 
 using etcdserverpb::RangeRequest;
 using etcdserverpb::RangeResponse;
-
-bool IsFiltered(const RangeRequest& request) {
-  return request.min_mod_revision() != 0 || request.max_mod_revision() != 0 ||
-         request.min_create_revision() != 0 || request.max_create_revision() != 0;
-}
 
 // As etcd 3.7.3 (tested): with a sort target but no sort order, it applies the limit before it
 // sorts.
@@ -32,15 +29,6 @@ bool Passes(const RangeRequest& request, const RecordView& record) {
          at_least(record.mod, request.min_mod_revision()) &&
          at_most(record.create, request.max_create_revision()) &&
          at_least(record.create, request.min_create_revision());
-}
-
-void FillFromView(std::string_view key, const RecordView& record, mvccpb::KeyValue& kv) {
-  kv.set_key(key.data(), key.size());
-  kv.set_create_revision(record.create);
-  kv.set_mod_revision(record.mod);
-  kv.set_version(record.version);
-  kv.set_value(record.value.data(), record.value.size());
-  kv.set_lease(record.lease);
 }
 
 uint64_t BytesOf(const mvccpb::KeyValue& kv) {
@@ -59,7 +47,7 @@ class ResponseBuilder {
     bytes_ += key.size() + value_bytes + kKeyValueFrameBytes;
     RETURN_IF_ERROR(CheckRoomFor(bytes_));
     mvccpb::KeyValue& kv = *response_.add_kvs();
-    FillFromView(key, record, kv);
+    FillKeyValue(key, record, kv);
     if (request_.keys_only()) {
       kv.clear_value();
       // As in etcd 3.7: it answers these from its index, which has no leases, unless it needs the
@@ -88,37 +76,16 @@ struct SortEntry {
 };
 
 // Orders by the sort target, then by key, so that all members return the same result.
-class SortOrder {
- public:
-  SortOrder(RangeRequest::SortTarget target, bool descending)
-      : target_(target), descending_(descending) {}
-
-  bool operator()(const SortEntry& a, const SortEntry& b) const {
-    const int order = Compare(a, b);
-    if (order != 0) return descending_ ? order > 0 : order < 0;
-    return a.key < b.key;
-  }
-
- private:
-  static int Sign(int64_t a, int64_t b) { return a < b ? -1 : (a > b ? 1 : 0); }
-  int Compare(const SortEntry& a, const SortEntry& b) const {
-    switch (target_) {
-      case RangeRequest::VERSION:
-        return Sign(a.record.version, b.record.version);
-      case RangeRequest::CREATE:
-        return Sign(a.record.create, b.record.create);
-      case RangeRequest::MOD:
-        return Sign(a.record.mod, b.record.mod);
-      case RangeRequest::VALUE:
-        return a.value.compare(b.value);
-      default:
-        return a.key.compare(b.key);
-    }
-  }
-
-  const RangeRequest::SortTarget target_;
-  const bool descending_;
-};
+bool SortsBefore(const RangeRequest& request, const SortEntry& a, const SortEntry& b) {
+  const RangeRequest::SortTarget target = request.sort_target();
+  std::strong_ordering order = std::strong_ordering::equal;
+  if (target == RangeRequest::VERSION) order = a.record.version <=> b.record.version;
+  if (target == RangeRequest::CREATE) order = a.record.create <=> b.record.create;
+  if (target == RangeRequest::MOD) order = a.record.mod <=> b.record.mod;
+  if (target == RangeRequest::VALUE) order = a.value <=> b.value;
+  if (order == 0) return a.key < b.key;
+  return request.sort_order() == RangeRequest::DESCEND ? order > 0 : order < 0;
+}
 
 absl::Status AnswerByKey(const ReadSource& source, const RangeRequest& request,
                          const KeyRange& range, ResponseBuilder builder, RangeResponse& response) {
@@ -156,7 +123,7 @@ absl::Status AnswerSorted(const ReadSource& source, const RangeRequest& request,
   const int64_t limit = request.limit();
   const bool cut_first = CutsBeforeSort(request);
   const bool with_value = !request.keys_only() || request.sort_target() == RangeRequest::VALUE;
-  const SortOrder order(request.sort_target(), request.sort_order() == RangeRequest::DESCEND);
+  const auto order = std::bind_front(SortsBefore, std::cref(request));
   std::vector<SortEntry> entries;
   uint64_t bytes = 0;
   int64_t passed = 0;
@@ -229,12 +196,22 @@ absl::StatusOr<int64_t> ReadSource::Count(const KeyRange& range) const {
   return batch_->Count(range, at_ == 0 ? batch_->read_revision() : at_);
 }
 
+bool IsFiltered(const RangeRequest& request) {
+  return request.min_mod_revision() != 0 || request.max_mod_revision() != 0 ||
+         request.min_create_revision() != 0 || request.max_create_revision() != 0;
+}
+
 bool ReadsOneCurrentKey(const RangeRequest& request) {
   return request.range_end().empty() && request.revision() <= 0;
 }
 
-void FillKeyValue(std::string_view key, const KeyRecord& record, mvccpb::KeyValue& kv) {
-  FillFromView(key, ViewOf(record), kv);
+void FillKeyValue(std::string_view key, const RecordView& record, mvccpb::KeyValue& kv) {
+  kv.set_key(key.data(), key.size());
+  kv.set_create_revision(record.create);
+  kv.set_mod_revision(record.mod);
+  kv.set_version(record.version);
+  kv.set_value(record.value.data(), record.value.size());
+  kv.set_lease(record.lease);
 }
 
 absl::Status AnswerOneKey(const KeyRecord* record, const RangeRequest& request, uint64_t bytes_max,

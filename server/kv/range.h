@@ -46,6 +46,8 @@ class ReadSource {
   Revision at_ = 0;  // To read from the batch. 0: with the changes of the current command.
 };
 
+// Whether the request selects keys by their revisions.
+bool IsFiltered(const etcdserverpb::RangeRequest& request);
 // Whether the current record of one key is enough to answer the request.
 bool ReadsOneCurrentKey(const etcdserverpb::RangeRequest& request);
 
@@ -68,7 +70,7 @@ struct RangeSize {
 absl::StatusOr<RangeSize> MeasureRange(const View& view, const etcdserverpb::RangeRequest& request,
                                        RangeSize most);
 
-void FillKeyValue(std::string_view key, const KeyRecord& record, mvccpb::KeyValue& kv);
+void FillKeyValue(std::string_view key, const RecordView& record, mvccpb::KeyValue& kv);
 
 // The pages of one range response, read from one View. Call Next until it returns true. A page has
 // at most `page_bytes` of key-values, or one key-value. The caller must refuse requests with

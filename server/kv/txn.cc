@@ -3,6 +3,7 @@
 #include <fmt/format.h>
 
 #include <algorithm>
+#include <compare>
 #include <string>
 #include <utility>
 #include <vector>
@@ -77,8 +78,6 @@ class CommandWork {
   uint64_t compared_bytes_ = 0;
 };
 
-int Sign(int64_t a, int64_t b) { return a < b ? -1 : (a > b ? 1 : 0); }
-
 // Values of different lengths are not equal, whatever they contain.
 bool NeedsValue(const Compare& compare, const RecordView& record) {
   return OrdersValues(compare) ||
@@ -87,22 +86,23 @@ bool NeedsValue(const Compare& compare, const RecordView& record) {
 
 // As in etcd, a missing target value counts as zero, and an unknown result type is true.
 bool Holds(const Compare& compare, const RecordView& record) {
-  int order = 0;
+  std::strong_ordering order = std::strong_ordering::equal;
   switch (compare.target()) {
     case Compare::VERSION:
-      order = Sign(record.version, compare.version());
+      order = record.version <=> compare.version();
       break;
     case Compare::CREATE:
-      order = Sign(record.create, compare.create_revision());
+      order = record.create <=> compare.create_revision();
       break;
     case Compare::MOD:
-      order = Sign(record.mod, compare.mod_revision());
+      order = record.mod <=> compare.mod_revision();
       break;
     case Compare::VALUE:
-      order = NeedsValue(compare, record) ? record.value.compare(compare.value()) : 1;
+      order = NeedsValue(compare, record) ? record.value <=> compare.value()
+                                          : std::strong_ordering::greater;
       break;
     case Compare::LEASE:
-      order = Sign(record.lease, compare.lease());
+      order = record.lease <=> compare.lease();
       break;
     default:
       break;
@@ -171,31 +171,14 @@ absl::Status EvaluateCompares(const ReadSource& source, const TxnRequest& reques
   return absl::OkStatus();
 }
 
-// Reads the path while the same transactions are visited again.
-class PathReader {
- public:
-  explicit PathReader(const Path& path) : path_(path) {}
-  bool Next() {
-    KV_CHECK(at_ < path_.size(), "the path has fewer transactions than the request");
-    return path_[at_++];
-  }
-
- private:
-  const Path& path_;
-  size_t at_ = 0;
-};
-
-// The revisions that a range may read.
-struct Bounds {
-  Revision revision = 0;
-  Revision compacted = 0;
-};
+// The next branch of a path, while the same transactions are visited again.
+using PathReader = Path::const_iterator;
 
 // As in etcd, a negative revision means the newest one, unless the history was compacted up to it.
-absl::Status CheckRead(const RangeRequest& request, const Bounds& bounds) {
+absl::Status CheckRead(const RangeRequest& request, const Head& head) {
   if (request.revision() == 0) return absl::OkStatus();
-  if (request.revision() > bounds.revision) return FutureRevisionError();
-  if (request.revision() < bounds.compacted) return CompactedError();
+  if (request.revision() > head.revision) return FutureRevisionError();
+  if (request.revision() < head.compacted) return CompactedError();
   return absl::OkStatus();
 }
 
@@ -225,12 +208,12 @@ PutView ViewOf(const etcdserverpb::PutRequest& put) {
 }
 
 // Checks the operations in order and returns the first error.
-absl::Status Check(const ReadSource& source, const Bounds& bounds, const TxnRequest& request,
+absl::Status Check(const ReadSource& source, const Head& head, const TxnRequest& request,
                    PathReader& path, CommandWork& work) {
-  for (const RequestOp& op : path.Next() ? request.success() : request.failure()) {
+  for (const RequestOp& op : *path++ ? request.success() : request.failure()) {
     switch (op.request_case()) {
       case RequestOp::kRequestRange:
-        RETURN_IF_ERROR(CheckRead(op.request_range(), bounds));
+        RETURN_IF_ERROR(CheckRead(op.request_range(), head));
         break;
       case RequestOp::kRequestPut:
         RETURN_IF_ERROR(CheckPut(source, ViewOf(op.request_put()), work));
@@ -239,7 +222,7 @@ absl::Status Check(const ReadSource& source, const Bounds& bounds, const TxnRequ
         RETURN_IF_ERROR(CheckDeletion(source, op.request_delete_range(), work));
         break;
       case RequestOp::kRequestTxn:
-        RETURN_IF_ERROR(Check(source, bounds, op.request_txn(), path, work));
+        RETURN_IF_ERROR(Check(source, head, op.request_txn(), path, work));
         break;
       case RequestOp::REQUEST_NOT_SET:
         return KeyNotFoundError();
@@ -288,7 +271,7 @@ void Put(Batch& batch, const PutView& put, ReplyBudget& budget, PutResponse& res
   if (!budget.wanted) return;
   response.mutable_header()->set_revision(batch.read_revision());
   if (put.prev_kv && old != nullptr && budget.TakeKeyValue(put.key, *old)) {
-    FillKeyValue(put.key, *batch.WithValue(std::move(old)), *response.mutable_prev_kv());
+    FillKeyValue(put.key, ViewOf(*batch.WithValue(std::move(old))), *response.mutable_prev_kv());
   }
 }
 
@@ -302,7 +285,7 @@ void DeleteRange(Batch& batch, const DeleteRangeRequest& request, ReplyBudget& b
   if (!request.prev_kv()) return;
   for (const Batch::Deleted& each : deleted) {
     if (!budget.TakeKeyValue(each.key, *each.record)) return;
-    FillKeyValue(each.key, *batch.WithValue(each.record), *response.add_prev_kvs());
+    FillKeyValue(each.key, ViewOf(*batch.WithValue(each.record)), *response.add_prev_kvs());
   }
 }
 
@@ -332,7 +315,7 @@ void Range(Batch& batch, const RangeRequest& request, ReplyBudget& budget,
 
 void Execute(Batch& batch, const TxnRequest& request, PathReader& path, ReplyBudget& budget,
              TxnResponse& response) {
-  const bool succeeded = path.Next();
+  const bool succeeded = *path++;
   if (!succeeded) MARK("kv.txn_takes_other_branch");
   response.set_succeeded(succeeded);
   response.mutable_header();
@@ -373,7 +356,7 @@ class ReplyEstimate {
       : view_(view), bytes_max_(bytes_max), left_{.bytes = bytes_max, .keys = kReadRowsMax} {}
 
   absl::Status Add(const TxnRequest& request, PathReader& path) {
-    for (const RequestOp& op : path.Next() ? request.success() : request.failure()) {
+    for (const RequestOp& op : *path++ ? request.success() : request.failure()) {
       if (op.has_request_range()) RETURN_IF_ERROR(Add(op.request_range()));
       if (op.has_request_delete_range()) RETURN_IF_ERROR(Add(op.request_delete_range()));
       if (op.has_request_txn()) RETURN_IF_ERROR(Add(op.request_txn(), path));
@@ -441,7 +424,7 @@ absl::Status CheckReply(const View& view, const TxnRequest& request, uint64_t by
   CommandWork work(CommandWork::Limits::kNone);
   Path path;
   RETURN_IF_ERROR(EvaluateCompares(ReadSource(view), request, work, path));
-  PathReader taken(path);
+  PathReader taken = path.begin();
   return ReplyEstimate(view, bytes_max).Add(request, taken);
 }
 
@@ -479,9 +462,8 @@ Reply DoTxn(Batch& batch, const TxnRequest& request, bool wants_reply) {
   absl::Status status = EvaluateCompares(source, request, work, path);
   if (!work.exceeded()) RequireDisk(status);
   if (status.ok()) {
-    PathReader checked(path);
-    status = Check(source, {.revision = batch.revision(), .compacted = batch.compacted()}, request,
-                   checked, work);
+    PathReader checked = path.begin();
+    status = Check(source, batch.head(), request, checked, work);
   }
   batch.AddCost(work.cost());
   if (!status.ok()) {
@@ -491,7 +473,7 @@ Reply DoTxn(Batch& batch, const TxnRequest& request, bool wants_reply) {
 
   ReplyBudget budget(wants_reply);
   TxnResponse response;
-  PathReader taken(path);
+  PathReader taken = path.begin();
   Execute(batch, request, taken, budget, response);
   batch.AddCost((kReadRowsMax - budget.rows) * kReadKeyCost);
   response.mutable_header()->set_revision(batch.read_revision());
@@ -504,9 +486,8 @@ absl::Status AnswerTxn(const View& view, const TxnRequest& request, uint64_t byt
   CommandWork work(CommandWork::Limits::kNone);
   Path path;
   RETURN_IF_ERROR(EvaluateCompares(now, request, work, path));
-  PathReader checked(path);
-  RETURN_IF_ERROR(Check(now, {.revision = view.revision(), .compacted = view.head().compacted},
-                        request, checked, work));
+  PathReader checked = path.begin();
+  RETURN_IF_ERROR(Check(now, view.head(), request, checked, work));
   response.set_succeeded(path.front());
   response.mutable_header()->set_revision(view.revision());
   for (const RequestOp& op : path.front() ? request.success() : request.failure()) {

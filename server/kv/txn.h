@@ -60,7 +60,7 @@ absl::Status CheckReply(const View& view, const etcdserverpb::TxnRequest& reques
 // Whether the comparison applies < or > to values, and so reads them whatever their length.
 bool OrdersValues(const etcdserverpb::Compare& compare);
 
-// Answers a transaction that contains only ranges, from a view. Any thread.
+// Answers a transaction that contains only ranges, from a view of the newest revision. Any thread.
 absl::Status AnswerTxn(const View& view, const etcdserverpb::TxnRequest& request,
                        uint64_t bytes_max, etcdserverpb::TxnResponse& response);
 

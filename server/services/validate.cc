@@ -17,6 +17,7 @@
 #include "base/status.h"
 #include "base/version.h"
 #include "proto/etcd/rpc.pb.h"
+#include "server/kv/range.h"
 #include "server/rpc/errors.h"
 
 namespace kv::api {
@@ -185,8 +186,7 @@ absl::Status CheckRangeStream(const RangeRequest& request) {
     return MakeStatus(absl::StatusCode::kUnimplemented,
                       "RangeStream does not support custom sort orders");
   }
-  if (request.min_mod_revision() != 0 || request.max_mod_revision() != 0 ||
-      request.min_create_revision() != 0 || request.max_create_revision() != 0) {
+  if (IsFiltered(request)) {
     return MakeStatus(absl::StatusCode::kUnimplemented,
                       "RangeStream does not support revision filters");
   }

@@ -1,6 +1,7 @@
 #include "server/watch/shared_event.h"
 
 #include "proto/etcd/kv.pb.h"
+#include "server/kv/range.h"
 
 namespace kv {
 namespace {
@@ -8,20 +9,11 @@ namespace {
 // The tag of WatchResponse.events: field 11, length-delimited.
 constexpr char kEventsTag = 11 << 3 | 2;
 
-void Fill(const std::string& key, const KeyRecord& record, mvccpb::KeyValue* kv) {
-  kv->set_key(key);
-  kv->set_create_revision(record.create);
-  kv->set_mod_revision(record.mod);
-  kv->set_version(record.version);
-  kv->set_value(record.value);
-  kv->set_lease(record.lease);
-}
-
 std::string Encode(const KeyEvent& event, bool previous) {
   mvccpb::Event message;
   if (event.record->tombstone) message.set_type(mvccpb::Event::DELETE);
-  Fill(event.key, *event.record, message.mutable_kv());
-  if (previous) Fill(event.key, *event.previous, message.mutable_prev_kv());
+  FillKeyValue(event.key, ViewOf(*event.record), *message.mutable_kv());
+  if (previous) FillKeyValue(event.key, ViewOf(*event.previous), *message.mutable_prev_kv());
   std::string field{kEventsTag};
   size_t length = message.ByteSizeLong();
   field.reserve(length + 6);

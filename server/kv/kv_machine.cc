@@ -2,6 +2,7 @@
 
 #include <algorithm>
 #include <atomic>
+#include <map>
 #include <optional>
 #include <string_view>
 #include <utility>
@@ -14,6 +15,7 @@
 #include "proto/internal/parse.h"
 #include "server/kv/errors.h"
 #include "server/kv/txn.h"
+#include "server/runtime/caller.h"
 #include "storage/disk_error.h"
 #include "storage/files.h"
 
@@ -184,39 +186,25 @@ class KvMachine::Compactions : public std::enable_shared_from_this<Compactions> 
   }
 
   void Await(Revision revision, CompactionDone done) {
-    Waiter waiter{.revision = revision, .done = std::move(done)};
-    if (!Keep(waiter)) return std::move(waiter.done)(Stopped());
+    Waiter waiter(std::move(done), absl::UnavailableError("etcdserver: server stopped"));
+    {
+      const MutexLock lock(mutex_);
+      if (store_ == nullptr) return;
+      waiters_.emplace(revision, std::move(waiter));
+    }
     AnswerWaiters();
   }
 
   void Close() {
+    std::multimap<Revision, Waiter> waiters;  // Both are destroyed after the lock.
     std::shared_ptr<Mvcc> store;
-    std::vector<Waiter> waiters;
-    {
-      const MutexLock lock(mutex_);
-      store_.swap(store);
-      waiters_.swap(waiters);
-    }
-    for (Waiter& waiter : waiters) std::move(waiter.done)(Stopped());
+    const MutexLock lock(mutex_);
+    store_.swap(store);
+    waiters_.swap(waiters);
   }
 
  private:
-  struct Waiter {
-    Revision revision = 0;
-    CompactionDone done;
-  };
-
-  static absl::Status Stopped() {
-    return MakeStatus(absl::StatusCode::kUnavailable, "etcdserver: server stopped");
-  }
-
-  // Returns false after Close. Then `waiter` is unchanged.
-  bool Keep(Waiter& waiter) {
-    const MutexLock lock(mutex_);
-    if (store_ == nullptr) return false;
-    waiters_.push_back(std::move(waiter));
-    return true;
-  }
+  using Waiter = Caller<absl::Status>;  // Its destructor reports the shutdown.
 
   void PostStep() {
     work_([weak = weak_from_this()] {
@@ -266,13 +254,11 @@ class KvMachine::Compactions : public std::enable_shared_from_this<Compactions> 
     std::vector<Waiter> ready;
     {
       const MutexLock lock(mutex_);
-      std::vector<Waiter> rest;
-      for (Waiter& waiter : waiters_) {
-        (waiter.revision <= finished ? ready : rest).push_back(std::move(waiter));
+      while (!waiters_.empty() && waiters_.begin()->first <= finished) {
+        ready.push_back(std::move(waiters_.extract(waiters_.begin()).mapped()));
       }
-      waiters_.swap(rest);
     }
-    for (Waiter& waiter : ready) std::move(waiter.done)(absl::OkStatus());
+    for (Waiter& waiter : ready) waiter.Answer(absl::OkStatus());
   }
 
   // Constant after construction.
@@ -284,7 +270,7 @@ class KvMachine::Compactions : public std::enable_shared_from_this<Compactions> 
   std::shared_ptr<Mvcc> store_ ABSL_GUARDED_BY(mutex_);  // Null: closed.
   bool running_ ABSL_GUARDED_BY(mutex_) = false;         // A step is posted or running.
   bool wanted_ ABSL_GUARDED_BY(mutex_) = false;  // Start was called during the current step.
-  std::vector<Waiter> waiters_ ABSL_GUARDED_BY(mutex_);
+  std::multimap<Revision, Waiter> waiters_ ABSL_GUARDED_BY(mutex_);
 };
 
 absl::StatusOr<KvMachine::Metadata> KvMachine::ReadMetadata(const View& view,

@@ -61,39 +61,13 @@ FoundingRecord GetRecord(const pb::FoundingRecord& from) {
   return record;
 }
 
-pb::NodeState ToWire(State state) {
-  switch (state) {
-    case State::kBlank:
-      return pb::BLANK;
-    case State::kPromised:
-      return pb::PROMISED;
-    case State::kMember:
-      return pb::MEMBER;
-    case State::kRemoved:
-      return pb::REMOVED;
-    case State::kHalted:
-    case State::kStale:  // No other process may rely on it.
-      return pb::HALTED;
-  }
-  return pb::NODE_STATE_UNSPECIFIED;
-}
-
-std::optional<State> FromWire(pb::NodeState state) {
-  switch (state) {
-    case pb::BLANK:
-      return State::kBlank;
-    case pb::PROMISED:
-      return State::kPromised;
-    case pb::MEMBER:
-      return State::kMember;
-    case pb::REMOVED:
-      return State::kRemoved;
-    case pb::HALTED:
-      return State::kHalted;
-    default:
-      return std::nullopt;
-  }
-}
+// The states that another process can see. It sees kStale as kHalted, so it does not rely on it.
+using WireState = std::pair<State, pb::NodeState>;
+constexpr std::array<WireState, 5> kWireStates = {{{State::kBlank, pb::BLANK},
+                                                   {State::kPromised, pb::PROMISED},
+                                                   {State::kMember, pb::MEMBER},
+                                                   {State::kRemoved, pb::REMOVED},
+                                                   {State::kHalted, pb::HALTED}}};
 
 void SetHolding(const Holding& from, pb::Holding* to) {
   to->set_term(from.term);
@@ -118,7 +92,8 @@ std::optional<Holding> GetHolding(const pb::Holding& from) {
 void SetNodeStatus(const NodeStatus& from, pb::NodeStatus* to) {
   to->set_name(from.name);
   to->set_node_uuid(from.node_uuid);
-  to->set_state(ToWire(from.state));
+  const auto* state = std::ranges::find(kWireStates, from.state, &WireState::first);
+  to->set_state(state == kWireStates.end() ? pb::HALTED : state->second);
   to->set_cluster_id(from.cluster_id);
   to->set_member_id(from.member_id);
   to->set_boot_epoch(from.boot_epoch);
@@ -136,12 +111,12 @@ void SetNodeStatus(const NodeStatus& from, pb::NodeStatus* to) {
 }
 
 std::optional<NodeStatus> GetNodeStatus(const pb::NodeStatus& from) {
-  const std::optional<State> state = FromWire(from.state());
-  if (!state) return std::nullopt;
+  const auto* state = std::ranges::find(kWireStates, from.state(), &WireState::second);
+  if (state == kWireStates.end()) return std::nullopt;
   NodeStatus node_status;
   node_status.name = from.name();
   node_status.node_uuid = from.node_uuid();
-  node_status.state = *state;
+  node_status.state = state->first;
   node_status.cluster_id = from.cluster_id();
   node_status.member_id = from.member_id();
   node_status.boot_epoch = from.boot_epoch();

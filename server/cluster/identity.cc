@@ -4,6 +4,7 @@
 #include <utility>
 
 #include "base/status.h"
+#include "server/cluster/hello.h"
 #include "storage/files.h"
 
 namespace kv::cluster {
@@ -15,53 +16,6 @@ bool IsUuid(std::string_view text) {
   return text.size() == 32 && std::ranges::all_of(text, [](char c) {
            return (c >= '0' && c <= '9') || (c >= 'a' && c <= 'f');
          });
-}
-
-void PutStrings(std::string& bytes, const std::vector<std::string>& strings) {
-  PutU32(bytes, static_cast<uint32_t>(strings.size()));
-  for (const std::string& text : strings) PutBytes(bytes, text);
-}
-
-std::vector<std::string> TakeStrings(ByteReader& reader) {
-  std::vector<std::string> strings;
-  const uint32_t count = reader.U32();
-  for (uint32_t i = 0; i < count && reader.ok(); ++i) strings.emplace_back(reader.Bytes());
-  return strings;
-}
-
-void PutFounding(std::string& bytes, const FoundingRecord& record) {
-  PutU64(bytes, record.cluster_id);
-  PutU64(bytes, record.attempt);
-  PutBytes(bytes, record.token_hash);
-  PutU32(bytes, static_cast<uint32_t>(record.founders.size()));
-  for (const Founder& founder : record.founders) {
-    PutBytes(bytes, founder.name);
-    PutBytes(bytes, founder.node_uuid);
-    PutU64(bytes, founder.member_id);
-    PutStrings(bytes, founder.peer_urls);
-    PutStrings(bytes, founder.client_urls);
-    PutBytes(bytes, founder.backup);
-    PutU8(bytes, founder.learner ? 1 : 0);
-  }
-}
-
-FoundingRecord TakeFounding(ByteReader& reader) {
-  FoundingRecord record;
-  record.cluster_id = reader.U64();
-  record.attempt = reader.U64();
-  record.token_hash = std::string(reader.Bytes());
-  const uint32_t count = reader.U32();
-  for (uint32_t i = 0; i < count && reader.ok(); ++i) {
-    Founder& founder = record.founders.emplace_back();
-    founder.name = std::string(reader.Bytes());
-    founder.node_uuid = std::string(reader.Bytes());
-    founder.member_id = reader.U64();
-    founder.peer_urls = TakeStrings(reader);
-    founder.client_urls = TakeStrings(reader);
-    founder.backup = std::string(reader.Bytes());
-    founder.learner = reader.U8() != 0;
-  }
-  return record;
 }
 
 // Why the fields contradict each other; empty: they do not.
@@ -132,13 +86,13 @@ std::string EncodeIdentity(const Identity& identity) {
   PutU64(body, identity.member_id);
   PutBytes(body, identity.name);
   PutU8(body, identity.data_laid ? 1 : 0);
-  PutU8(body, identity.record ? 1 : 0);
-  if (identity.record) PutFounding(body, *identity.record);
+  PutBytes(body, identity.record ? EncodeRecordRequest(*identity.record) : "");
   PutU8(body, identity.formed ? 1 : 0);
   PutBytes(body, identity.next_uuid);
   PutU64(body, identity.supersedes);
   PutU64(body, identity.superseded_by);
-  PutStrings(body, identity.published_urls);
+  PutU32(body, static_cast<uint32_t>(identity.published_urls.size()));
+  for (const std::string& url : identity.published_urls) PutBytes(body, url);
   return EncodeRecord(record);
 }
 
@@ -146,28 +100,26 @@ absl::StatusOr<Identity> DecodeIdentity(std::string_view bytes, std::string_view
   ASSIGN_OR_RETURN(const Record record, DecodeRecord(bytes, kKind, origin));
   ByteReader reader(record.body);
   Identity identity;
-  const uint8_t state = reader.U8();
-  identity.state = static_cast<State>(state);
+  identity.state = static_cast<State>(reader.U8());
   identity.node_uuid = std::string(reader.Bytes());
   identity.boot_epoch = reader.U64();
   identity.cluster_id = reader.U64();
   identity.member_id = reader.U64();
   identity.name = std::string(reader.Bytes());
   identity.data_laid = reader.U8() != 0;
-  if (reader.U8() != 0) identity.record = TakeFounding(reader);
+  if (const std::string_view founding = reader.Bytes(); !founding.empty()) {
+    // FaultOf refuses the empty record.
+    identity.record = DecodeRecordRequest(founding).value_or(FoundingRecord());
+  }
   identity.formed = reader.U8() != 0;
   identity.next_uuid = std::string(reader.Bytes());
   identity.supersedes = reader.U64();
   identity.superseded_by = reader.U64();
-  identity.published_urls = TakeStrings(reader);
-  std::string_view fault;
-  if (!record.WasReadBy(reader)) {
-    fault = "its fields end too early or too late";
-  } else if (state > static_cast<uint8_t>(State::kStale)) {
-    fault = "an unknown state";
-  } else {
-    fault = FaultOf(identity);
+  for (uint32_t left = reader.U32(); left > 0 && reader.ok(); --left) {
+    identity.published_urls.emplace_back(reader.Bytes());
   }
+  const std::string_view fault =
+      record.WasReadBy(reader) ? FaultOf(identity) : "its fields end too early or too late";
   if (!fault.empty()) {
     return MakeStatus(absl::StatusCode::kDataLoss,
                       "{} is not a valid identity: {}; restore the file from this disk's own copy, "

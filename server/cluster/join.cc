@@ -31,18 +31,6 @@ absl::StatusOr<JoinAnswer> ReadGrant(const pb::JoinResponse& message) {
                     .members = *std::move(members)};
 }
 
-pb::JoinResponse::Kind ToWire(JoinAnswer::Kind kind) {
-  switch (kind) {
-    case JoinAnswer::Kind::kGranted:
-      return pb::JoinResponse::GRANTED;
-    case JoinAnswer::Kind::kRefused:
-      return pb::JoinResponse::REFUSED;
-    case JoinAnswer::Kind::kRetry:
-      return pb::JoinResponse::RETRY;
-  }
-  return pb::JoinResponse::UNSPECIFIED;
-}
-
 }  // namespace
 
 std::string Encode(const JoinRequest& request) {
@@ -82,7 +70,9 @@ absl::StatusOr<JoinRequest> DecodeJoinRequest(std::string_view bytes) {
 
 std::string Encode(const JoinAnswer& answer) {
   pb::JoinResponse message;
-  message.set_kind(ToWire(answer.kind));
+  message.set_kind(pb::JoinResponse::RETRY);
+  if (answer.kind == JoinAnswer::Kind::kGranted) message.set_kind(pb::JoinResponse::GRANTED);
+  if (answer.kind == JoinAnswer::Kind::kRefused) message.set_kind(pb::JoinResponse::REFUSED);
   message.set_reason(answer.reason);
   message.set_cluster_id(answer.cluster_id);
   message.set_member_id(answer.member_id);

@@ -13,18 +13,13 @@
 namespace kv::cluster {
 namespace {
 
-// A running member that reported the state of its log.
-struct Survivor {
-  const NodeStatus* node_status = nullptr;
-  const Holding& holds() const { return *node_status->holds; }
-};
-
-std::vector<Survivor> SurvivorsAmong(const std::vector<PeerStatus>& seen) {
-  std::vector<Survivor> survivors;
+// The running members that reported the state of their logs.
+std::vector<NodeStatus> SurvivorsAmong(const std::vector<PeerStatus>& seen) {
+  std::vector<NodeStatus> survivors;
   for (const PeerStatus& peer : seen) {
     const absl::StatusOr<NodeStatus>& node_status = peer.node_status;
     if (node_status.ok() && node_status->state == State::kMember && node_status->holds) {
-      survivors.push_back({.node_status = &*node_status});
+      survivors.push_back(*node_status);
     }
   }
   return survivors;
@@ -98,28 +93,27 @@ std::vector<std::string> StepsFor(const RecoveryPlan& plan, const Deployment& de
 }  // namespace
 
 RecoveryPlan PlanRecovery(const std::vector<PeerStatus>& seen, const Deployment& deployment) {
-  const std::vector<Survivor> survivors = SurvivorsAmong(seen);
+  const std::vector<NodeStatus> survivors = SurvivorsAmong(seen);
   if (survivors.empty()) return PlanWithoutSurvivors(seen);
   RecoveryPlan plan;
-  for (const Survivor& survivor : survivors) {
-    if (survivor.node_status->leader == 0) continue;
-    plan.verdict = fmt::format(
-        "cluster {:x} has a leader ({}) and needs no recovery", survivor.node_status->cluster_id,
-        NameOfMember(survivor.holds().members, survivor.node_status->leader));
+  for (const NodeStatus& survivor : survivors) {
+    if (survivor.leader == 0) continue;
+    plan.verdict =
+        fmt::format("cluster {:x} has a leader ({}) and needs no recovery", survivor.cluster_id,
+                    NameOfMember(survivor.holds->members, survivor.leader));
     return plan;
   }
   // Raft's election rule: the log with the highest last term, then index, has all committed entries
   // that any survivor has.
-  const Survivor best = *std::ranges::max_element(survivors, {}, [](const Survivor& survivor) {
-    const Position last = survivor.holds().last;
+  const NodeStatus& best = *std::ranges::max_element(survivors, {}, [](const NodeStatus& survivor) {
+    const Position last = survivor.holds->last;
     return std::pair(last.term, last.index);
   });
-  const uint64_t cluster_id = best.node_status->cluster_id;
-  const raft::Members& members = best.holds().members;
+  const uint64_t cluster_id = best.cluster_id;
+  const raft::Members& members = best.holds->members;
   std::set<MemberId> present;
-  for (const Survivor& survivor : survivors) {
-    if (survivor.node_status->cluster_id == cluster_id)
-      present.insert(survivor.node_status->member_id);
+  for (const NodeStatus& survivor : survivors) {
+    if (survivor.cluster_id == cluster_id) present.insert(survivor.member_id);
   }
   const auto is_present = [&present](MemberId id) { return present.contains(id); };
   if (raft::IsQuorum(members, is_present)) {
@@ -137,17 +131,17 @@ RecoveryPlan PlanRecovery(const std::vector<PeerStatus>& seen, const Deployment&
       fmt::format("cluster {:x} has lost its quorum: only {} of {} voters are running; missing: {}",
                   cluster_id, std::ranges::count_if(members.voters, is_present),
                   members.voters.size(), fmt::join(absent, ", "));
-  if (best.holds().last == kFoundingPosition) {
+  if (best.holds->last == kFoundingPosition) {
     plan.steps = {
         "start the missing members if their disks still exist: no running member has "
         "received any data yet",
         "otherwise empty all data directories, and restore a backup"};
     return plan;
   }
-  plan.survivor = best.node_status->name;
+  plan.survivor = best.name;
   plan.cluster_id = cluster_id;
   const auto is_absent = [&present](MemberId id) { return !present.contains(id); };
-  const Holding& holds = best.holds();
+  const Holding& holds = *best.holds;
   plan.loss = raft::IsQuorum(members, is_absent)
                   ? fmt::format(
                         "writes that the others acknowledged without {}, after entry {} of term {} "

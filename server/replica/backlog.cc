@@ -6,7 +6,6 @@
 #include <utility>
 
 #include "base/status.h"
-#include "storage/files.h"
 
 namespace kv {
 namespace {
@@ -22,13 +21,9 @@ void PutEntry(std::string& bytes, const Entry& entry) {
 
 }  // namespace
 
-Backlog::Backlog(rocksdb::Env* env, std::string path) : env_(env), path_(std::move(path)) {}
-Backlog::~Backlog() = default;
-
 absl::Status Backlog::Append(const raft::Kept& kept) {
-  if (file_ == nullptr) {
-    RETURN_IF_ERROR(FromRocks(env_->NewWritableFile(path_, &file_, rocksdb::EnvOptions()),
-                              fmt::format("cannot create {}", path_)));
+  if (!file_) {
+    ASSIGN_OR_RETURN(file_, OutputFile::Create(env_, path_));
     last_ = kept.after;
   } else if (kept.after != last_) {
     return MakeStatus(absl::StatusCode::kInternal, "{} ends at entry {}, cannot append after {}",
@@ -49,7 +44,7 @@ absl::Status Backlog::Append(const raft::Kept& kept) {
     last_ = entry->position();
   }
   bytes_ += bytes.size();
-  return FromRocks(file_->Append(bytes), fmt::format("cannot write {}", path_));
+  return file_->Append(bytes);
 }
 
 absl::StatusOr<Backlog::Part> Backlog::Read(Index after, uint64_t bytes_max) const {
@@ -97,7 +92,7 @@ absl::StatusOr<Backlog::Part> Backlog::Read(Index after, uint64_t bytes_max) con
 }
 
 void Backlog::Clear() {
-  if (file_ == nullptr) return;
+  if (!file_) return;
   file_.reset();
   marks_.clear();
   bytes_ = 0;

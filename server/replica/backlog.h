@@ -5,27 +5,23 @@
 #pragma once
 
 #include <cstdint>
-#include <memory>
+#include <optional>
 #include <string>
+#include <utility>
 #include <vector>
 
 #include "absl/status/status.h"
 #include "absl/status/statusor.h"
 #include "base/entry.h"
 #include "server/raft/core.h"
-
-namespace rocksdb {
-class Env;
-class WritableFile;
-}  // namespace rocksdb
+#include "storage/files.h"
 
 namespace kv {
 
 class Backlog {
  public:
   // The directory of `path` must exist, the file must not.
-  Backlog(rocksdb::Env* env, std::string path);
-  ~Backlog();
+  Backlog(rocksdb::Env* env, std::string path) : env_(env), path_(std::move(path)) {}
   Backlog(const Backlog&) = delete;
   Backlog& operator=(const Backlog&) = delete;
 
@@ -52,7 +48,7 @@ class Backlog {
 
   rocksdb::Env* const env_;
   const std::string path_;
-  std::unique_ptr<rocksdb::WritableFile> file_;  // Null: the backlog is empty.
+  std::optional<OutputFile> file_;  // Nothing: the backlog is empty.
   std::vector<Mark> marks_;
   Position last_;
   uint64_t bytes_ = 0;

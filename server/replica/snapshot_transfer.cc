@@ -5,7 +5,6 @@
 #include <utility>
 
 #include "base/status.h"
-#include "storage/files.h"
 
 namespace kv {
 namespace {
@@ -20,7 +19,7 @@ SnapshotReceiver::SnapshotReceiver(rocksdb::Env* env, std::string path)
 
 SnapshotReceiver::~SnapshotReceiver() {
   open_.reset();
-  if (made_ && !keep_) RemoveDirectory(env_, path_).IgnoreError();
+  if (owns_directory_) RemoveDirectory(env_, path_).IgnoreError();
 }
 
 absl::Status SnapshotReceiver::Begin(std::string_view manifest) {
@@ -36,30 +35,22 @@ absl::Status SnapshotReceiver::Begin(std::string_view manifest) {
                       manifest_.TotalBytes(), free);
   }
   RETURN_IF_ERROR(CreateDirectory(env_, path_));
-  made_ = true;
+  owns_directory_ = true;
   return OpenNext();
 }
 
 absl::Status SnapshotReceiver::OpenNext() {
   while (file_ < manifest_.files.size()) {
-    if (open_ == nullptr) {
-      std::string path = path_ + "/" + manifest_.files[file_].name;
-      RETURN_IF_ERROR(FromRocks(env_->NewWritableFile(path, &open_, rocksdb::EnvOptions()),
-                                "creating " + path));
+    const SnapshotFile& file = manifest_.files[file_];
+    if (!open_) {
+      ASSIGN_OR_RETURN(open_, OutputFile::Create(env_, path_ + "/" + file.name));
     }
-    if (offset_ < manifest_.files[file_].bytes) return absl::OkStatus();
-    RETURN_IF_ERROR(CloseFile());
+    if (offset_ < file.bytes) break;
+    RETURN_IF_ERROR(open_->Finish());
+    open_.reset();
+    offset_ = 0;
+    ++file_;
   }
-  return absl::OkStatus();
-}
-
-absl::Status SnapshotReceiver::CloseFile() {
-  std::string path = path_ + "/" + manifest_.files[file_].name;
-  RETURN_IF_ERROR(FromRocks(open_->Sync(), "syncing " + path));
-  RETURN_IF_ERROR(FromRocks(open_->Close(), "closing " + path));
-  open_.reset();
-  offset_ = 0;
-  ++file_;
   return absl::OkStatus();
 }
 
@@ -69,9 +60,8 @@ absl::Status SnapshotReceiver::Append(std::string_view piece) {
       return MakeStatus(absl::StatusCode::kInvalidArgument,
                         "the snapshot has more bytes than its manifest says");
     }
-    const SnapshotFile& file = manifest_.files[file_];
-    const std::string_view fits = piece.substr(0, file.bytes - offset_);
-    RETURN_IF_ERROR(FromRocks(open_->Append(fits), "writing " + path_ + "/" + file.name));
+    const std::string_view fits = piece.substr(0, manifest_.files[file_].bytes - offset_);
+    RETURN_IF_ERROR(open_->Append(fits));
     offset_ += fits.size();
     piece.remove_prefix(fits.size());
     RETURN_IF_ERROR(OpenNext());
@@ -88,7 +78,7 @@ absl::StatusOr<Snapshot> SnapshotReceiver::Finish() {
   RETURN_IF_ERROR(WriteFileAtomically(env_, path_ + "/" + std::string(kManifestName),
                                       EncodeManifest(manifest_)));
   ASSIGN_OR_RETURN(Snapshot snapshot, VerifySnapshot(env_, path_));
-  keep_ = true;
+  owns_directory_ = false;
   return snapshot;
 }
 

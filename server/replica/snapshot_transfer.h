@@ -4,19 +4,15 @@
 #pragma once
 
 #include <cstddef>
-#include <memory>
+#include <optional>
 #include <string>
 #include <string_view>
 
 #include "absl/status/status.h"
 #include "absl/status/statusor.h"
+#include "storage/files.h"
 #include "storage/snapshot.h"
 #include "storage/snapshot_reader.h"
-
-namespace rocksdb {
-class Env;
-class WritableFile;
-}  // namespace rocksdb
 
 namespace kv {
 
@@ -35,16 +31,14 @@ class SnapshotReceiver {
 
  private:
   absl::Status OpenNext();  // Closes complete files and opens the next one.
-  absl::Status CloseFile();
 
   rocksdb::Env* const env_;
   const std::string path_;
-  bool keep_ = false;
-  bool made_ = false;
+  bool owns_directory_ = false;
   SnapshotManifest manifest_;
   size_t file_ = 0;
   uint64_t offset_ = 0;
-  std::unique_ptr<rocksdb::WritableFile> open_;
+  std::optional<OutputFile> open_;
 };
 
 }  // namespace kv

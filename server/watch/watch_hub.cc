@@ -178,10 +178,17 @@ WatchStream* WatchHub::Find(StreamId id) {
   return at == streams_.end() ? nullptr : at->second.get();
 }
 
-void WatchHub::CreateWatcher(StreamId stream, WatchSpec spec) {
-  Post([this, stream, spec = std::move(spec)]() mutable {
+void WatchHub::PostFor(StreamId id, auto task) {
+  Post([this, id, run = std::move(task)]() mutable {
     loop_->AssertCurrent();
-    if (WatchStream* found = Find(stream)) OnCreateWatcher(*found, std::move(spec));
+    if (WatchStream* stream = Find(id)) run(*stream);
+  });
+}
+
+void WatchHub::CreateWatcher(StreamId stream, WatchSpec spec) {
+  PostFor(stream, [this, spec = std::move(spec)](WatchStream& found) mutable {
+    loop_->AssertCurrent();
+    OnCreateWatcher(found, std::move(spec));
   });
 }
 
@@ -294,15 +301,13 @@ void WatchHub::OnCreateWatcher(WatchStream& stream, WatchSpec spec) {
 }
 
 void WatchHub::Cancel(StreamId stream, int64_t id) {
-  Post([this, stream, id] {
+  PostFor(stream, [this, id](WatchStream& found) {
     loop_->AssertCurrent();
-    WatchStream* found = Find(stream);
-    if (found == nullptr) return;
-    if (const auto at = found->watchers.find(id); at != found->watchers.end()) {
+    if (const auto at = found.watchers.find(id); at != found.watchers.end()) {
       Erase(*at->second);
-      found->sink->Canceled(id, HeaderRevision(*found, machine_->head().revision));
+      found.sink->Canceled(id, HeaderRevision(found, machine_->head().revision));
     }
-    found->sink->Handled();
+    found.sink->Handled();
   });
 }
 
@@ -313,22 +318,16 @@ bool WatchHub::IsCurrent(const Watcher& watcher) const {
 }
 
 void WatchHub::AskProgress(StreamId stream) {
-  Post([this, stream] {
+  PostFor(stream, [this](WatchStream& found) {
     loop_->AssertCurrent();
-    if (WatchStream* found = Find(stream)) OnAskProgress(*found);
+    bool current =
+        !found.watchers.empty() && !found.sink->full() && revision_ >= found.header_revision;
+    for (auto at = found.watchers.begin(); current && at != found.watchers.end(); ++at) {
+      current = IsCurrent(*at->second);
+    }
+    if (current) found.sink->Progress(std::nullopt, HeaderRevision(found, revision_));
+    found.sink->Handled();
   });
-}
-
-void WatchHub::OnAskProgress(WatchStream& stream) {
-  const auto current = [this](const auto& watcher) {
-    loop_->AssertCurrent();
-    return IsCurrent(*watcher.second);
-  };
-  if (!stream.watchers.empty() && !stream.sink->full() && revision_ >= stream.header_revision &&
-      std::all_of(stream.watchers.begin(), stream.watchers.end(), current)) {
-    stream.sink->Progress(std::nullopt, HeaderRevision(stream, revision_));
-  }
-  stream.sink->Handled();
 }
 
 void WatchHub::ReportLater(StreamId id, absl::Duration every) {
@@ -353,28 +352,20 @@ void WatchHub::Report(WatchStream& stream) {
 }
 
 void WatchHub::Resume(StreamId stream) {
-  Post([this, stream] {
+  PostFor(stream, [this](WatchStream& found) {
     loop_->AssertCurrent();
-    WatchStream* found = Find(stream);
-    if (found == nullptr) return;
-    while (Watcher* watcher = found->blocked.front()) Move(*watcher, Watcher::State::kUnsynced);
+    while (Watcher* watcher = found.blocked.front()) Move(*watcher, Watcher::State::kUnsynced);
     StepLater();
   });
 }
 
 void WatchHub::Close(StreamId stream) {
-  Post([this, stream] {
+  PostFor(stream, [this, stream](WatchStream& found) {
     loop_->AssertCurrent();
-    OnClose(stream);
+    while (!found.watchers.empty()) Erase(*found.watchers.begin()->second);
+    streams_.erase(stream);
+    streams_open_ = streams_.size();
   });
-}
-
-void WatchHub::OnClose(StreamId id) {
-  WatchStream* stream = Find(id);
-  if (stream == nullptr) return;
-  while (!stream->watchers.empty()) Erase(*stream->watchers.begin()->second);
-  streams_.erase(id);
-  streams_open_ = streams_.size();
 }
 
 // ---- States of a watcher ----

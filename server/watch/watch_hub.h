@@ -156,13 +156,12 @@ class WatchHub {
 
 #define KV_HUB_LOOP ABSL_EXCLUSIVE_LOCKS_REQUIRED(*loop_)
   void Post(absl::AnyInvocable<void() &&> task);
+  void PostFor(StreamId id, auto task);  // Drops `task` if the stream is closed by then.
   WatchStream* Find(StreamId id) KV_HUB_LOOP;
   void OnCreateWatcher(WatchStream& stream, WatchSpec spec) KV_HUB_LOOP;
   std::optional<WatchRefusal> CheckSpec(const WatchStream& stream,
                                         const WatchSpec& spec) const KV_HUB_LOOP;
   void EndForbidden() KV_HUB_LOOP;
-  void OnAskProgress(WatchStream& stream) KV_HUB_LOOP;
-  void OnClose(StreamId id) KV_HUB_LOOP;
   void ReportLater(StreamId id, absl::Duration every) KV_HUB_LOOP;
   void Report(WatchStream& stream) KV_HUB_LOOP;
   bool IsCurrent(const Watcher& watcher) const KV_HUB_LOOP;

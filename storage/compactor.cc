@@ -7,6 +7,7 @@
 
 #include "base/mark.h"
 #include "base/status.h"
+#include "storage/files.h"
 #include "storage/mvcc.h"
 
 namespace kv {
@@ -84,11 +85,11 @@ absl::StatusOr<bool> Mvcc::CompactStep(size_t rows_max) {
   }
   RETURN_IF_ERROR(history->status());
   if (!history->Valid()) compaction.finished = compaction.target;
-  step.writes.Put(MetadataKey("compaction"), EncodeCompaction(compaction));
+  step.writes.Put(MetadataKey(kCompactionRow), EncodeCompaction(compaction));
 
   const MutexLock lock(write_mutex_);
   const uint64_t row_bytes = row_bytes_ - step.freed;
-  PutSize(row_bytes, step.writes);
+  step.writes.Put(MetadataKey(kSizeRow), EncodeU64(row_bytes));
   RETURN_IF_ERROR(database_->Write(step.writes, Sync::kNo));
   row_bytes_ = row_bytes;
   deleted_bytes_ += step.freed;

@@ -134,9 +134,7 @@ void Counts::Persist(WriteSet& writes) {
       writes.Delete(BucketKey(first));
       continue;
     }
-    std::string value;
-    PutU64(value, static_cast<uint64_t>(bucket->second));
-    writes.Put(BucketKey(first), std::move(value));
+    writes.Put(BucketKey(first), EncodeU64(static_cast<uint64_t>(bucket->second)));
   }
   dirty_.clear();
 }

@@ -170,8 +170,7 @@ struct DatabaseOptions {
   bool write_ahead_log = true;
   size_t memtable_bytes = size_t{32} << 20;    // One is filled while another is flushed.
   size_t block_cache_bytes = size_t{8} << 20;  // For blocks, indexes and filters.
-  int open_files_max = 512;
-  int background_jobs = 2;  // One flush; the others are compactions.
+  int background_jobs = 2;                     // One flush; the others are compactions.
 
   bool create_if_missing = true;
   // Called once, from any thread, when a background write fails. The owner must end the process.

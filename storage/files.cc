@@ -326,6 +326,12 @@ void PutBytes(std::string& bytes, std::string_view value) {
   bytes.append(value);
 }
 
+std::string EncodeU64(uint64_t value) {
+  std::string bytes;
+  PutU64(bytes, value);
+  return bytes;
+}
+
 uint8_t ByteReader::U8() { return static_cast<uint8_t>(Integer(Take(1))); }
 uint32_t ByteReader::U32() { return static_cast<uint32_t>(Integer(Take(4))); }
 uint64_t ByteReader::U64() { return Integer(Take(8)); }

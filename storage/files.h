@@ -133,6 +133,7 @@ void PutU8(std::string& bytes, uint8_t value);
 void PutU32(std::string& bytes, uint32_t value);
 void PutU64(std::string& bytes, uint64_t value);
 void PutBytes(std::string& bytes, std::string_view value);  // A u32 length, then the bytes.
+std::string EncodeU64(uint64_t value);                      // What PutU64 appends.
 
 // Reads what the functions above wrote. After reading past the end, ok() stays false and all values
 // are zero.

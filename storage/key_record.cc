@@ -120,12 +120,10 @@ std::string EncodeLease(const Lease& lease) {
 
 std::optional<Lease> DecodeLease(int64_t id, std::string_view bytes) {
   Lease lease{.id = id};
-  int64_t granted = 0;
   if (!TakeVarint(bytes, lease.ttl) || !TakeVarint(bytes, lease.remaining) ||
-      !TakeVarint(bytes, granted)) {
+      !TakeVarint(bytes, lease.granted)) {
     return std::nullopt;
   }
-  lease.granted = static_cast<uint64_t>(granted);
   return lease;
 }
 

@@ -147,7 +147,6 @@ std::string BucketUpper() { return AfterTable(kBucketTable); }
 
 std::string LeaseLower() { return std::string(1, kLeaseTable); }
 std::string LeaseUpper() { return AfterTable(kLeaseTable); }
-std::string AttachedLower(int64_t lease) { return AttachedKey(lease, {}); }
 std::string AttachedUpper(int64_t lease) {
   // -1 is the highest id in the order of the table.
   return lease == -1 ? AfterTable(kAttachedTable)

@@ -66,7 +66,6 @@ std::string BucketLower();
 std::string BucketUpper();
 std::string LeaseLower();
 std::string LeaseUpper();
-std::string AttachedLower(int64_t lease);
 std::string AttachedUpper(int64_t lease);
 
 // Decode keys of the tables. The Parse functions return nothing if the bytes are malformed.

@@ -14,8 +14,6 @@ namespace {
 
 constexpr char kStateKind[] = "kvd state";
 constexpr std::string_view kFormatRow = "format";
-constexpr std::string_view kCompactionRow = "compaction";
-constexpr std::string_view kSizeRow = "size";
 
 // After a crash, opening replays the history since the counts were last persisted. This limits its
 // length. A larger limit applies if persisting the counts would write many rows.
@@ -97,17 +95,11 @@ absl::StatusOr<Mvcc::Compaction> Mvcc::DecodeCompaction(std::string_view bytes) 
   return compaction;
 }
 
-void Mvcc::PutSize(uint64_t row_bytes, WriteSet& writes) {
-  std::string size;
-  PutU64(size, row_bytes);
-  writes.Put(MetadataKey(kSizeRow), size);
-}
-
 absl::Status Mvcc::Create(Database& database, Position applied,
                           const std::map<std::string, std::string, std::less<>>& metadata) {
   WriteSet writes;
   writes.Put(MetadataKey(kFormatRow), EncodeRecord({.kind = kStateKind}));
-  PutSize(0, writes);
+  writes.Put(MetadataKey(kSizeRow), EncodeU64(0));
   Head head;
   head.applied = applied;
   writes.Put(MetadataKey(kHeadRow), EncodeHead(head));
@@ -157,8 +149,6 @@ Mvcc::Mvcc(std::shared_ptr<Database> database, const MvccOptions& options, Found
       revision_(found.head.revision),
       row_bytes_(found.row_bytes),
       lease_bytes_(kLeaseBytes * leases_.size()) {}
-
-Mvcc::~Mvcc() = default;
 
 // The persisted key counts may be older than the head, if the database flushed by itself before a
 // crash. The history between the two tells how each revision changed the counts.
@@ -332,7 +322,7 @@ absl::Status Mvcc::Commit(Batch batch, Position applied, uint64_t digest) {
   }
   const uint64_t row_bytes = row_bytes_ + static_cast<uint64_t>(grown);
   deleted_bytes_ += replaced;
-  PutSize(row_bytes, writes);
+  writes.Put(MetadataKey(kSizeRow), EncodeU64(row_bytes));
   RETURN_IF_ERROR(database_->Write(writes, Sync::kNo));
   row_bytes_ = row_bytes;
   const bool compacts = head().compacted != batch.head_.compacted;
@@ -409,9 +399,7 @@ absl::Status Mvcc::PersistCounts() {
   {
     const MutexLock lock(state_mutex_);
     counts_.Persist(writes);
-    std::string revision;
-    PutU64(revision, static_cast<uint64_t>(head_.revision));
-    writes.Put(MetadataKey(kCountsRow), std::move(revision));
+    writes.Put(MetadataKey(kCountsRow), EncodeU64(static_cast<uint64_t>(head_.revision)));
   }
   return database_->Write(writes, Sync::kNo);
 }

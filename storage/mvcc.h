@@ -16,6 +16,7 @@
 #include <span>
 #include <string>
 #include <string_view>
+#include <utility>
 #include <vector>
 
 #include "absl/base/thread_annotations.h"
@@ -50,10 +51,11 @@ struct Head {
 
   friend bool operator==(const Head&, const Head&) = default;
 };
-// Metadata rows (keys.h) that code outside Mvcc must know: the head, and the revision that the
-// persisted key counts belong to.
+// The metadata rows (keys.h) of Mvcc itself.
 inline constexpr std::string_view kHeadRow = "head";
-inline constexpr std::string_view kCountsRow = "counts";
+inline constexpr std::string_view kCountsRow = "counts";  // The revision of the persisted counts.
+inline constexpr std::string_view kCompactionRow = "compaction";
+inline constexpr std::string_view kSizeRow = "size";
 std::string EncodeHead(const Head& head);
 absl::StatusOr<Head> DecodeHead(std::string_view bytes);
 absl::StatusOr<Head> ReadHead(const DatabaseView& data);
@@ -71,15 +73,12 @@ using PendingKeys = std::map<std::string, PendingKey, std::less<>>;
 // size of the range.
 class Walk {
  public:
-  ~Walk();
-  Walk(Walk&&) noexcept;
-
   // Moves to the first or next key. Returns false at the end and after an error.
   bool Next();
   std::string_view key() const { return key_; }
   const RecordView& record() const { return record_; }  // May lack a value that is stored apart.
   bool ReadValue();  // Completes record() with its value. Returns false after an error.
-  absl::Status status() const;
+  const absl::Status& status() const { return status_; }
 
  private:
   friend class View;
@@ -186,12 +185,12 @@ class View {
  private:
   friend class Mvcc;
   View(std::shared_ptr<const Mvcc> store, std::shared_ptr<const DatabaseView> data, Head head,
-       Revision revision);
+       Revision revision)
+      : store_(std::move(store)), data_(std::move(data)), head_(head), revision_(revision) {}
 
   // Adds the new versions to events from the history. The last revision must be complete.
   absl::Status FillNewRecords(std::vector<RevisionEvents>& revisions) const;
-  // Counts by iterating over the range.
-  absl::StatusOr<int64_t> CountByIteration(const KeyRange& range, Revision at) const;
+  absl::StatusOr<int64_t> CountByIteration(const KeyRange& range) const;
 
   // The part of a count that was taken from the key counts when the view was made.
   struct PreparedCount {
@@ -325,7 +324,6 @@ class Mvcc : public std::enable_shared_from_this<Mvcc> {
   // newer format.
   static absl::StatusOr<std::shared_ptr<Mvcc>> Open(std::shared_ptr<Database> database,
                                                     const MvccOptions& options);
-  ~Mvcc();
 
   // These functions may be called from any thread.
   Head head() const;
@@ -384,8 +382,6 @@ class Mvcc : public std::enable_shared_from_this<Mvcc> {
   };
   static std::string EncodeCompaction(const Compaction& compaction);
   static absl::StatusOr<Compaction> DecodeCompaction(std::string_view bytes);
-  // Adds row_bytes_ to a write that changes it.
-  static void PutSize(uint64_t row_bytes, WriteSet& writes);
 
   // The content of the database when it was opened.
   struct Found {

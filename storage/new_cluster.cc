@@ -21,12 +21,8 @@ absl::Status Mvcc::ConvertForNewCluster(Database& database, const NewCluster& cl
   // The key counts belong to the last revision, whose number has changed. If they were older,
   // opening the state would rebuild them.
   ASSIGN_OR_RETURN(const std::optional<std::string> counts, data->Get(MetadataKey(kCountsRow)));
-  std::string last;
-  PutU64(last, static_cast<uint64_t>(before));
-  if (counts == last) {
-    std::string now;
-    PutU64(now, static_cast<uint64_t>(head.revision));
-    writes.Put(MetadataKey(kCountsRow), now);
+  if (counts == EncodeU64(static_cast<uint64_t>(before))) {
+    writes.Put(MetadataKey(kCountsRow), EncodeU64(static_cast<uint64_t>(head.revision)));
   }
   // A lease is distinguished from an older one with the same id by the index of the entry that
   // granted it. The new log starts with new indexes, so all leases get its first one, which never

@@ -43,7 +43,7 @@ absl::Status Mvcc::Reclaim(Space space) {
   // as there is data, unless the space is needed.
   const bool worth_moving = may_move_ && (space == Space::kShort || files > 2 * data + kReclaimMin);
   if (std::exchange(merged_, false) && worth_moving) moving_ = true;
-  // Merges and moves take turns. Otherwise steady deletions would keep values from ever moving.
+  // Merges and moves alternate. Otherwise steady deletions would keep values from ever moving.
   if (reclaims_left_ == 0 && !moving_) {
     const MutexLock lock(write_mutex_);
     if (deleted_bytes_ >= worth_it) {

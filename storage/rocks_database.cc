@@ -74,6 +74,7 @@ const std::string kHistoryFamily = "history";
 // table `k` may: one such record would keep a file whose other values are deleted. So this is more
 // than kApartBytesMin and the rest of a record.
 constexpr uint64_t kBlobBytesMin = 1024 + 64;
+constexpr int kOpenFilesMax = 512;
 // A larger batch gives its memory back.
 constexpr size_t kBatchBytesKept = size_t{8} << 20;
 // This many files in level 0 of the state start a compaction.
@@ -170,7 +171,7 @@ rocksdb::Options RocksOptions(rocksdb::Env* env, const DatabaseOptions& options,
   rocks.bytes_per_sync = 1 << 20;
   rocks.strict_bytes_per_sync = true;
   rocks.wal_bytes_per_sync = 0;
-  rocks.max_open_files = std::min(options.open_files_max, ShareDescriptors().database);
+  rocks.max_open_files = std::min(kOpenFilesMax, ShareDescriptors().database);
   rocks.skip_stats_update_on_db_open = true;
   rocks.avoid_unnecessary_blocking_io = true;
 

@@ -127,10 +127,6 @@ absl::StatusOr<KeyRecordPtr> ReadRecord(const DatabaseView& data, const std::str
 
 }  // namespace
 
-View::View(std::shared_ptr<const Mvcc> store, std::shared_ptr<const DatabaseView> data, Head head,
-           Revision revision)
-    : store_(std::move(store)), data_(std::move(data)), head_(head), revision_(revision) {}
-
 View View::AtRevision(Revision revision) const {
   KV_CHECK(revision <= revision_ && revision >= head_.compacted,
            "the view cannot read the revision");
@@ -168,17 +164,17 @@ Walk View::NewWalk(const KeyRange& range, Direction direction) const {
   return Walk(data_, range, direction, revision_, head_.revision, nullptr);
 }
 
-absl::StatusOr<int64_t> View::CountByIteration(const KeyRange& range, Revision at) const {
+absl::StatusOr<int64_t> View::CountByIteration(const KeyRange& range) const {
   int64_t count = 0;
   if (range.empty()) return count;
-  if (at == head_.revision) {
+  if (revision_ == head_.revision) {
     // Every row of this table is a live key, so there is no need to decode them.
     const auto keys = data_->Scan(CurrentLower(range), CurrentUpper(range));
     for (; keys->Valid(); keys->Next()) ++count;
     RETURN_IF_ERROR(keys->status());
     return count;
   }
-  Walk walk(data_, range, Direction::kAscending, at, head_.revision, nullptr);
+  Walk walk = NewWalk(range, Direction::kAscending);
   while (walk.Next()) ++count;
   RETURN_IF_ERROR(walk.status());
   return count;
@@ -189,7 +185,7 @@ absl::StatusOr<int64_t> View::Count(const KeyRange& range) const {
   // revision than keys in the range.
   if (!prepared_ || prepared_->range != range ||
       head_.revision - revision_ > prepared_->sum.whole) {
-    return CountByIteration(range, revision_);
+    return CountByIteration(range);
   }
   int64_t count = prepared_->sum.whole;
   for (const Counts::Part& end : prepared_->sum.ends) {
@@ -207,7 +203,7 @@ absl::StatusOr<int64_t> View::Count(const KeyRange& range) const {
 
 absl::Status View::VisitAttached(
     int64_t lease, const std::function<absl::Status(std::string_view key)>& visit) const {
-  const auto rows = data_->Scan(AttachedLower(lease), AttachedUpper(lease));
+  const auto rows = data_->Scan(AttachedKey(lease, {}), AttachedUpper(lease));
   for (; rows->Valid(); rows->Next()) {
     RETURN_IF_ERROR(visit(KeyOfAttached(rows->key())));
   }

@@ -28,11 +28,6 @@ Walk::Walk(std::shared_ptr<const DatabaseView> view, KeyRange range, Direction d
   }
 }
 
-Walk::~Walk() = default;
-Walk::Walk(Walk&&) noexcept = default;
-
-absl::Status Walk::status() const { return status_; }
-
 bool Walk::Ahead(std::string_view a, std::string_view b) const {
   return direction_ == Direction::kAscending ? a < b : a > b;
 }

@@ -186,7 +186,7 @@ class KvMachine::Compactions : public std::enable_shared_from_this<Compactions> 
   }
 
   void Await(Revision revision, CompactionDone done) {
-    Waiter waiter(std::move(done), absl::UnavailableError("etcdserver: server stopped"));
+    Waiter waiter(std::move(done), ToStatus(api::Error::kStopped));
     {
       const MutexLock lock(mutex_);
       if (store_ == nullptr) return;

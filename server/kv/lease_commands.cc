@@ -54,10 +54,10 @@ std::optional<Lease> FindGranted(const Batch& batch, int64_t id, uint64_t grante
 
 Reply Grant(Batch& batch, const etcdserverpb::LeaseGrantRequest& request, Position at,
             Changes& changes) {
-  if (request.id() == 0) return Refused(LeaseNotFoundError());
-  if (request.ttl() > kLeaseTtlMax) return Refused(LeaseTtlTooLargeError());
-  if (batch.FindLease(request.id())) return Refused(LeaseExistsError());
-  if (batch.leases() >= kLeasesMax) return Refused(TooManyLeasesError());
+  if (request.id() == 0) return Refused(ToStatus(api::Error::kLeaseNotFound));
+  if (request.ttl() > kLeaseTtlMax) return Refused(ToStatus(api::Error::kLeaseTtlTooLarge));
+  if (batch.FindLease(request.id())) return Refused(ToStatus(api::Error::kLeaseExists));
+  if (batch.leases() >= kLeasesMax) return Refused(ToStatus(api::Error::kTooManyRequests));
   const Lease lease{.id = request.id(), .ttl = request.ttl(), .remaining = 0, .granted = at.index};
   batch.SetLease(lease);
   changes.push_back({.kind = Kind::kGranted, .lease = lease});
@@ -70,7 +70,7 @@ Reply Grant(Batch& batch, const etcdserverpb::LeaseGrantRequest& request, Positi
 Reply Revoke(Batch& batch, const etcdserverpb::LeaseRevokeRequest& request, Position,
              Changes& changes) {
   const std::optional<Lease> lease = batch.FindLease(request.id());
-  if (!lease) return Refused(LeaseNotFoundError());
+  if (!lease) return Refused(ToStatus(api::Error::kLeaseNotFound));
   uint64_t budget = kLeaseEndBytesMax;
   if (!End(batch, *lease, budget)) return Refused(LeaseHasMoreError());
   changes.push_back({.kind = Kind::kRevoked, .lease = *lease});

@@ -197,7 +197,7 @@ Reply DoAlarm(Maintenance& state, const AlarmRequest& request, Revision revision
 
 Reply DoDowngrade(Maintenance& state, const DowngradeRequest& request, Revision revision) {
   if (request.action() == DowngradeRequest::ENABLE) {
-    if (!state.downgrade_target.empty()) return Refused(DowngradeInProcessError());
+    if (!state.downgrade_target.empty()) return Refused(ToStatus(api::Error::kDowngradeInProcess));
     state.downgrade_target = request.version();
   } else if (request.action() == DowngradeRequest::CANCEL) {
     state.downgrade_target.clear();
@@ -219,8 +219,10 @@ absl::Status CheckAlarms(const Maintenance& state, const CommandView& command) {
     default:
       break;
   }
-  if (state.Raised(etcdserverpb::CORRUPT)) return CorruptError();
-  if (state.Raised(etcdserverpb::NOSPACE) && MayGrow(command)) return NoSpaceError();
+  if (state.Raised(etcdserverpb::CORRUPT)) return ToStatus(api::Error::kCorrupt);
+  if (state.Raised(etcdserverpb::NOSPACE) && MayGrow(command)) {
+    return ToStatus(api::Error::kNoSpace);
+  }
   return absl::OkStatus();
 }
 

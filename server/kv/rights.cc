@@ -23,13 +23,13 @@ Rights::Rights(std::shared_ptr<const Users> state, const Login& login, FindAttac
   if (unlimited_) return;
   const User* user = state_->Find(login.user);
   if (login.anonymous()) {
-    login_ = UserEmptyError();
+    login_ = ToStatus(api::Error::kUserEmpty);
   } else if (user != nullptr &&
              login.revision >= std::max(user->password_revision, state_->disabled_revision)) {
     user_ = user;
     unlimited_ = HasRole(kRoot);
   } else if (login.revision != Login::kByCertificate) {
-    login_ = InvalidTokenError();
+    login_ = ToStatus(api::Error::kInvalidAuthToken);
   }
 }
 
@@ -49,7 +49,7 @@ bool Rights::MayWriteAnyKey() const {
 
 absl::Status Rights::CheckRoot() const {
   if (unlimited_ || !login_.ok()) return login_;
-  return user_ == nullptr ? UserNotFoundError() : PermissionDeniedError();
+  return user_ == nullptr ? ToStatus(api::Error::kUserNotFound) : PermissionDeniedError();
 }
 
 // Returns the first key from `from` on that no role of the user allows, if there is one.

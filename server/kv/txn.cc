@@ -183,10 +183,10 @@ absl::Status CheckRead(const RangeRequest& request, const Head& head) {
 }
 
 absl::Status CheckPut(const ReadSource& source, const PutView& put, CommandWork& work) {
-  if (put.lease != 0 && !source.HasLease(put.lease)) return LeaseNotFoundError();
+  if (put.lease != 0 && !source.HasLease(put.lease)) return ToStatus(api::Error::kLeaseNotFound);
   if (!put.ignore_value && !put.ignore_lease) return absl::OkStatus();
   ASSIGN_OR_RETURN(const KeyRecordPtr record, source.Get(put.key));
-  if (record == nullptr) return KeyNotFoundError();
+  if (record == nullptr) return ToStatus(api::Error::kKeyNotFound);
   return put.ignore_value ? work.KeepValue(*record) : absl::OkStatus();
 }
 
@@ -225,7 +225,7 @@ absl::Status Check(const ReadSource& source, const Head& head, const TxnRequest&
         RETURN_IF_ERROR(Check(source, head, op.request_txn(), path, work));
         break;
       case RequestOp::REQUEST_NOT_SET:
-        return KeyNotFoundError();
+        return ToStatus(api::Error::kKeyNotFound);
     }
   }
   return absl::OkStatus();

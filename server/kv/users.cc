@@ -12,13 +12,6 @@
 namespace kv {
 namespace {
 
-absl::Status RoleNotFound() {
-  return absl::FailedPreconditionError("etcdserver: role name not found");
-}
-absl::Status InvalidManagement() {
-  return absl::InvalidArgumentError("etcdserver: invalid auth management");
-}
-
 // The keys for which the role has the permission `type`.
 std::vector<KeyRange> RangesOf(const Role& role, int32_t type) {
   std::vector<KeyRange> ranges;
@@ -53,10 +46,8 @@ absl::Status SetPassword(Users& state, User& user, const std::string& hash) {
 
 absl::Status Enable(Users& state, const etcdserverpb::AuthEnableRequest&) {
   const User* root = state.Find(kRoot);
-  if (root == nullptr) return absl::FailedPreconditionError("etcdserver: root user does not exist");
-  if (!root->roles.contains(kRoot)) {
-    return absl::FailedPreconditionError("etcdserver: root user does not have root role");
-  }
+  if (root == nullptr) return ToStatus(api::Error::kRootUserNotExist);
+  if (!root->roles.contains(kRoot)) return ToStatus(api::Error::kRootRoleNotExist);
   state.enabled = true;
   return absl::OkStatus();
 }
@@ -68,63 +59,66 @@ absl::Status Disable(Users& state, const etcdserverpb::AuthDisableRequest&) {
 }
 
 absl::Status AddUser(Users& state, const kvd::internal::Password& request) {
-  if (request.user().empty()) return UserEmptyError();
+  if (request.user().empty()) return ToStatus(api::Error::kUserEmpty);
   const auto [user, added] = state.users.try_emplace(request.user());
-  if (!added) return absl::FailedPreconditionError("etcdserver: user name already exists");
+  if (!added) return ToStatus(api::Error::kUserAlreadyExists);
   user->second.no_password = request.no_password();
   return SetPassword(state, user->second, request.hash());
 }
 
 absl::Status DeleteUser(Users& state, const etcdserverpb::AuthUserDeleteRequest& request) {
-  if (state.enabled && request.name() == kRoot) return InvalidManagement();
-  return state.users.erase(request.name()) == 0 ? UserNotFoundError() : Changed(state);
+  if (state.enabled && request.name() == kRoot) return ToStatus(api::Error::kInvalidAuthMgmt);
+  return state.users.erase(request.name()) == 0 ? ToStatus(api::Error::kUserNotFound)
+                                                : Changed(state);
 }
 
 absl::Status ChangePassword(Users& state, const kvd::internal::Password& request) {
   const auto user = state.users.find(request.user());
-  if (user == state.users.end()) return UserNotFoundError();
+  if (user == state.users.end()) return ToStatus(api::Error::kUserNotFound);
   return SetPassword(state, user->second, request.hash());
 }
 
 absl::Status GrantRole(Users& state, const etcdserverpb::AuthUserGrantRoleRequest& request) {
   const auto user = state.users.find(request.user());
-  if (user == state.users.end()) return UserNotFoundError();
-  if (request.role() != kRoot && !state.roles.contains(request.role())) return RoleNotFound();
+  if (user == state.users.end()) return ToStatus(api::Error::kUserNotFound);
+  if (request.role() != kRoot && !state.roles.contains(request.role())) {
+    return ToStatus(api::Error::kRoleNotFound);
+  }
   return user->second.roles.insert(request.role()).second ? Changed(state) : absl::OkStatus();
 }
 
 absl::Status RevokeRole(Users& state, const etcdserverpb::AuthUserRevokeRoleRequest& request) {
   if (state.enabled && request.name() == kRoot && request.role() == kRoot) {
-    return InvalidManagement();
+    return ToStatus(api::Error::kInvalidAuthMgmt);
   }
   const auto user = state.users.find(request.name());
-  if (user == state.users.end()) return UserNotFoundError();
+  if (user == state.users.end()) return ToStatus(api::Error::kUserNotFound);
   if (user->second.roles.erase(request.role()) != 0) return Changed(state);
-  return absl::FailedPreconditionError("etcdserver: role is not granted to the user");
+  return ToStatus(api::Error::kRoleNotGranted);
 }
 
 absl::Status AddRole(Users& state, const etcdserverpb::AuthRoleAddRequest& request) {
-  if (request.name().empty()) return absl::InvalidArgumentError("etcdserver: role name is empty");
+  if (request.name().empty()) return ToStatus(api::Error::kRoleEmpty);
   if (state.roles.try_emplace(request.name()).second) return Changed(state);
-  return absl::FailedPreconditionError("etcdserver: role name already exists");
+  return ToStatus(api::Error::kRoleAlreadyExists);
 }
 
 absl::Status DeleteRole(Users& state, const etcdserverpb::AuthRoleDeleteRequest& request) {
-  if (state.enabled && request.role() == kRoot) return InvalidManagement();
-  if (state.roles.erase(request.role()) == 0) return RoleNotFound();
+  if (state.enabled && request.role() == kRoot) return ToStatus(api::Error::kInvalidAuthMgmt);
+  if (state.roles.erase(request.role()) == 0) return ToStatus(api::Error::kRoleNotFound);
   for (auto& [name, user] : state.users) user.roles.erase(request.role());
   return Changed(state);
 }
 
 absl::Status GrantPermission(Users& state,
                              const etcdserverpb::AuthRoleGrantPermissionRequest& request) {
-  if (!request.has_perm()) return absl::InvalidArgumentError("etcdserver: permission not given");
+  if (!request.has_perm()) return ToStatus(api::Error::kPermissionNotGiven);
   Permission granted{request.perm().permtype(), request.perm().key(), request.perm().range_end()};
   if (granted.key.empty() || KeyRange::FromRequest(granted.key, granted.range_end).empty()) {
-    return InvalidManagement();
+    return ToStatus(api::Error::kInvalidAuthMgmt);
   }
   const auto role = state.roles.find(request.name());
-  if (role == state.roles.end()) return RoleNotFound();
+  if (role == state.roles.end()) return ToStatus(api::Error::kRoleNotFound);
   std::vector<Permission>& all = role->second.permissions;
   const auto same_key = std::ranges::equal_range(all, granted.key, {}, &Permission::key);
   const auto same = std::ranges::find(same_key, granted.range_end, &Permission::range_end);
@@ -140,13 +134,11 @@ absl::Status GrantPermission(Users& state,
 absl::Status RevokePermission(Users& state,
                               const etcdserverpb::AuthRoleRevokePermissionRequest& request) {
   const auto role = state.roles.find(request.role());
-  if (role == state.roles.end()) return RoleNotFound();
+  if (role == state.roles.end()) return ToStatus(api::Error::kRoleNotFound);
   const size_t revoked = std::erase_if(role->second.permissions, [&](const Permission& each) {
     return each.key == request.key() && each.range_end == request.range_end();
   });
-  if (revoked == 0) {
-    return absl::FailedPreconditionError("etcdserver: permission is not granted to the role");
-  }
+  if (revoked == 0) return ToStatus(api::Error::kPermissionNotGranted);
   UpdateRanges(role->second);
   return Changed(state);
 }

@@ -15,7 +15,7 @@ class Backups::Stream : public std::enable_shared_from_this<Stream> {
   // `slot` counts towards kStreamsMax until the copy is deleted.
   Stream(Loop* loop, Writer<SnapshotResponse>* writer, std::shared_ptr<void> slot)
       : loop_(loop), writer_(writer), slot_(std::move(slot)) {}
-  ~Stream() { End(MakeStatus(absl::StatusCode::kUnavailable, "etcdserver: server stopped")); }
+  ~Stream() { End(ToStatus(Error::kStopped)); }
 
   void Begin(const Open& open, const Check& check) {
     absl::StatusOr<std::unique_ptr<BackupSource>> source = open();

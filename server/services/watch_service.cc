@@ -35,21 +35,16 @@ constexpr size_t kFragmentOverhead = size_t{512} << 10;
 constexpr int64_t kNoId = -1;
 constexpr double kReportJitter = 0.1;
 
-std::string_view TextOf(Error error) {
-  const auto errors = ContractErrors();
-  return errors[static_cast<size_t>(error)].text;
-}
-
 std::string_view TextOf(WatchRefusal refusal) {
   switch (refusal) {
     case WatchRefusal::kCompacted:
-      return TextOf(Error::kCompacted);
+      return Error::kCompacted.text;
     case WatchRefusal::kEmptyRange:
       return "mvcc: watcher range is empty";
     case WatchRefusal::kDuplicateId:
       return "mvcc: duplicate watch ID provided on the WatchStream";
     case WatchRefusal::kTooMany:
-      return TextOf(Error::kTooManyRequests);
+      return Error::kTooManyRequests.text;
     // Clients of etcd compare these texts, which its gRPC library has made.
     case WatchRefusal::kNoLogin:
       return "rpc error: code = InvalidArgument desc = etcdserver: user name is empty";

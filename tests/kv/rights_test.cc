@@ -82,11 +82,11 @@ TEST_CASE("a command whose login has ended on its way to the log is refused") {
   kvd::internal::Password password;
   password.set_user("0");
   REQUIRE(fixture.Do(kvd::internal::USER_CHANGE_PASSWORD, password).status.ok());
-  CHECK(run({"0", revision}) == InvalidTokenError());
+  CHECK(run({"0", revision}) == ToStatus(api::Error::kInvalidAuthToken));
   CHECK(run({"0", revision + 1}).ok());
   CHECK(run({"1", revision}).ok());
-  CHECK(run({}) == UserEmptyError());
-  CHECK(run({"stranger", Login::kByServiceAccount}) == InvalidTokenError());
+  CHECK(run({}) == ToStatus(api::Error::kUserEmpty));
+  CHECK(run({"stranger", Login::kByServiceAccount}) == ToStatus(api::Error::kInvalidAuthToken));
 }
 
 TEST_CASE("users and roles have a limited size") {

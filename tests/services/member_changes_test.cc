@@ -34,7 +34,7 @@ NewMember New(std::string url, bool learner) {
 std::string Say(const absl::StatusOr<raft::MemberChange>& change) {
   return change.ok() ? "OK" : Describe(change.status());
 }
-std::string Say(Error error) { return Describe(ToStatus(error)); }
+std::string Say(EtcdError error) { return Describe(ToStatus(error)); }
 
 TEST_CASE("adding a voter needs a quorum of started voters") {
   using enum Is;

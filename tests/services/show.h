@@ -17,6 +17,6 @@ inline std::string Show(const grpc::Status& status) {
   return absl::StatusCodeToString(static_cast<absl::StatusCode>(status.error_code())) + ": " +
          status.error_message();
 }
-inline std::string Show(Error error) { return Describe(ToStatus(error)); }
+inline std::string Show(EtcdError error) { return Describe(ToStatus(error)); }
 
 }  // namespace kv::api

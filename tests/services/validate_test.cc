@@ -60,8 +60,8 @@ absl::Status Check(const std::string& method, const std::string& text) {
 
 // Errors that depend on the state of the store. Such requests pass the validation.
 bool NeedsState(std::string_view answer) {
-  for (const Error error : {Error::kCompacted, Error::kFutureRevision, Error::kLeaseNotFound,
-                            Error::kNoSpace, Error::kCorrupt}) {
+  for (const EtcdError error : {Error::kCompacted, Error::kFutureRevision, Error::kLeaseNotFound,
+                                Error::kNoSpace, Error::kCorrupt}) {
     if (answer == Describe(ToStatus(error))) return true;
   }
   return false;
@@ -90,7 +90,7 @@ TEST_CASE("if a request has two errors, the one that etcd reports wins") {
   struct Row {
     std::string method;
     std::string request;
-    Error error;
+    EtcdError error;
   };
   const std::vector<Row> rows = {
       {"KV/Range", "sort_order:9", Error::kEmptyKey},

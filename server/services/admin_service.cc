@@ -6,13 +6,6 @@
 #include "server/services/rpc_service.h"
 
 namespace kv::api {
-namespace {
-
-absl::Status NoHandler() {
-  return MakeStatus(absl::StatusCode::kUnavailable, "this process does not support the request");
-}
-
-}  // namespace
 
 void AdminService::AddTo(RpcService& rpcs) {
   rpcs.AddUnary("Admin/NodeStatus", this, &AdminService::NodeStatus);
@@ -22,7 +15,6 @@ void AdminService::AddTo(RpcService& rpcs) {
 
 void AdminService::NodeStatus(const Call&, kvd::v1::NodeStatusRequest,
                               Done<kvd::v1::NodeStatusResponse> done) {
-  if (!handlers_.node_status) return std::move(done)(NoHandler());
   if (!handlers_.memory) return handlers_.node_status(std::move(done));
   handlers_.node_status([memory = handlers_.memory(), done = std::move(done)](
                             absl::StatusOr<kvd::v1::NodeStatusResponse> response) mutable {
@@ -33,7 +25,7 @@ void AdminService::NodeStatus(const Call&, kvd::v1::NodeStatusRequest,
 
 void AdminService::RecoverPlan(const Call&, kvd::v1::RecoverPlanRequest,
                                Done<kvd::v1::RecoverPlanResponse> done) {
-  handlers_.plan ? handlers_.plan(std::move(done)) : std::move(done)(NoHandler());
+  handlers_.plan(std::move(done));
 }
 
 void AdminService::ForgetCluster(const Call& call, kvd::v1::ForgetClusterRequest request,
@@ -48,8 +40,7 @@ void AdminService::ForgetCluster(const Call& call, kvd::v1::ForgetClusterRequest
     return std::move(done)(
         MakeStatus(absl::StatusCode::kInvalidArgument, "cluster_id is not provided"));
   }
-  handlers_.forget ? handlers_.forget(request.cluster_id(), std::move(done))
-                   : std::move(done)(NoHandler());
+  handlers_.forget(request.cluster_id(), std::move(done));
 }
 
 }  // namespace kv::api

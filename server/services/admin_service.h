@@ -22,7 +22,6 @@ struct AdminHandlers {
 
 class AdminService {
  public:
-  // A call whose handler is empty fails with Unavailable.
   explicit AdminService(AdminHandlers handlers) : handlers_(std::move(handlers)) {}
 
   // Registers the methods. The service must outlive them.

@@ -30,8 +30,8 @@ using v3electionpb::ResignResponse;
 
 namespace {
 
-absl::Status NoLeaderKey() { return Inner("\"leader\" field must be provided"); }
-absl::Status NotLeader() { return Inner("election: not leader"); }
+absl::Status NoLeaderKey() { return absl::UnknownError("\"leader\" field must be provided"); }
+absl::Status NotLeader() { return absl::UnknownError("election: not leader"); }
 
 TxnRequest IfStillLeader(const LeaderKey& leader) {
   return IfCreatedAt(leader.key(), leader.rev());
@@ -122,7 +122,7 @@ class ElectionService::Observer final : public WaitingCall,
     return writer_ == nullptr;
   }
 
-  void EndEarly() { End(Inner("election: observe closed early")); }
+  void EndEarly() { End(absl::UnknownError("election: observe closed early")); }
 
   void OnLookedUp(RangeResponse response) {
     const auto seen = response.header().revision();
@@ -250,7 +250,7 @@ void ElectionService::Proclaim(const Call& call, ProclaimRequest request,
 void ElectionService::Leader(const Call& call, const LeaderRequest& request,
                              Done<LeaderResponse> done) {
   const auto respond = [](const RangeResponse& oldest) -> absl::StatusOr<LeaderResponse> {
-    if (oldest.kvs().empty()) return Inner("election: no leader");
+    if (oldest.kvs().empty()) return absl::UnknownError("election: no leader");
     auto response = WithHeaderOf<LeaderResponse>(oldest);
     *response.mutable_kv() = oldest.kvs(0);
     return response;

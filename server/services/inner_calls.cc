@@ -25,7 +25,7 @@ constexpr int64_t kOwnLeaseTtl = 60;  // Seconds.
 template <typename Response>
 Done<Encoded<Response>> Decoded(Done<Response> done) {
   Done<Response> inner = [done = std::move(done)](absl::StatusOr<Response> response) mutable {
-    if (!response.ok()) return std::move(done)(Inner(response.status()));
+    if (!response.ok()) return std::move(done)(AsUnknown(response.status()));
     std::move(done)(std::move(response));
   };
   return Converted<Response>(std::move(inner), [](Response response) { return response; });
@@ -73,9 +73,8 @@ void InnerCalls::WithLease(const Call& call, int64_t lease, Done<int64_t> done) 
       Decoded(Mapped<LeaseGrantResponse>(std::move(done), std::mem_fn(&LeaseGrantResponse::id))));
 }
 
-absl::Status Inner(const absl::Status& status) { return Inner(TextForClients(status)); }
-absl::Status Inner(std::string_view text) {
-  return absl::Status(absl::StatusCode::kUnknown, std::string(text));
+absl::Status AsUnknown(const absl::Status& status) {
+  return absl::UnknownError(std::string(TextForClients(status)));
 }
 
 std::string PrefixOf(const std::string& name) { return name + '/'; }

@@ -36,9 +36,8 @@ class InnerCalls {
   LeaseService* const lease_;
 };
 
-// An error with this text and the code Unknown.
-absl::Status Inner(const absl::Status& status);
-absl::Status Inner(std::string_view text);
+// The error with its text for clients, and the code Unknown.
+absl::Status AsUnknown(const absl::Status& status);
 
 // The keys of a lock or an election have the prefix NAME/.
 std::string PrefixOf(const std::string& name);

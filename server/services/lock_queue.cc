@@ -46,7 +46,7 @@ class LockQueue::Waiter final : public WaitingCall,
     return false;
   }
   void OnLost(absl::Status why) override {
-    if (!why.ok()) return Fail(Inner(why));
+    if (!why.ok()) return Fail(AsUnknown(why));
     FindPredecessor();
   }
 
@@ -162,8 +162,9 @@ class LockQueue::Waiter final : public WaitingCall,
   }
 
   absl::Status LostError() const {
-    return Inner(request_.kind == PlaceRequest::Kind::kLock ? "mutex: session is expired"
-                                                            : "election: not leader");
+    return absl::UnknownError(request_.kind == PlaceRequest::Kind::kLock
+                                  ? "mutex: session is expired"
+                                  : "election: not leader");
   }
 
   void Answer(absl::StatusOr<Place> place) { Finish(std::move(place), OwnKey::kKeep); }

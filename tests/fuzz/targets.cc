@@ -46,8 +46,13 @@ class FuzzedMember {
     KV_CHECK(started.get_future().get().ok(), "the member does not start");
     api::Options options{.listen_client_urls = {"unix://" + socket_path_}};
     options.auth.bcrypt_cost = 4;
-    services_.emplace(options, api::Services::Parts{&runtime_, &node_.replica(), &node_.machine(),
-                                                    &metrics_, nullptr, &node_.leases()});
+    api::Services::Parts parts{&runtime_, &node_.replica(), &node_.machine(), &metrics_};
+    parts.leases = &node_.leases();
+    const auto refuse = [](auto done) { std::move(done)(absl::UnavailableError("not a process")); };
+    parts.admin = {.node_status = refuse, .plan = refuse, .forget = [refuse](uint64_t, auto done) {
+                     refuse(std::move(done));
+                   }};
+    services_.emplace(options, parts);
     KV_CHECK(services_->Start().ok(), "the client port does not open");
     Propose(RaiseClusterVersion(kMachineVersion));  // Waits until the member is the leader.
   }

@@ -147,7 +147,7 @@ Reply ExecuteCompaction(Batch& batch, const CommandView& command, bool wants_rep
 
 }  // namespace
 
-// Runs the compactor step by step on the work loop, and notifies the callers that wait for it.
+// Runs the compactor step by step on other threads, and notifies the callers that wait for it.
 class KvMachine::Compactions : public std::enable_shared_from_this<Compactions> {
  public:
   Compactions(std::function<void(absl::AnyInvocable<void() &&>)> work,

@@ -47,7 +47,7 @@ void Lessor::Begin(const std::vector<Lease>& leases, absl::Duration now) {
       entry.checkpoints = 1;
     }
     if (MUTANT("lease.time_lost_at_promotion")) left = 0;
-    // The log may be behind the promises of the previous leader by up to an election timeout.
+    // The log may lag behind the renewals of the previous leader by up to an election timeout.
     Set(entry, absl::Seconds(left) + election_timeout_, now);
   }
 }

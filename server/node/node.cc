@@ -93,7 +93,7 @@ void Node::MakeReplica(MemberData data) {
   parts.log_store = std::move(data.log);
   parts.floor = std::move(data.floor);
   parts.fatal = config.fatal;
-  parts.noted_of = [machine = machine_.get()](MemberId member) {
+  parts.acknowledged_in_log = [machine = machine_.get()](MemberId member) {
     const std::map<MemberId, Index> recorded = machine->maintenance().acknowledged;
     const auto at = recorded.find(member);
     return at == recorded.end() ? Index{0} : at->second;

@@ -92,7 +92,7 @@ void LogWriter::BeginAdopting(Position position, Loop::Task recorded) {
   loop_->Post([this, position, recorded = std::move(recorded)]() mutable {
     loop_->AssertCurrent();
     if (failed_) return;
-    if (MUTANT("replica.adoption_not_noted")) return std::move(recorded)();
+    if (MUTANT("replica.adoption_not_recorded")) return std::move(recorded)();
     if (Succeeded(store_->BeginAdopting(position), "recording a snapshot in the log")) {
       std::move(recorded)();
     }

@@ -15,7 +15,8 @@ absl::Duration SilenceOf(MemberId voter, const PeerDirectory& peers) {
   if (MUTANT("replica.lease_by_own_timeout")) return peers.self().silence;
   const LocalIdentity* identity = peers.IdentityOf(voter);
   if (identity != nullptr && identity->silence > absl::ZeroDuration()) return identity->silence;
-  return MUTANT("replica.lease_without_promise") ? absl::InfiniteDuration() : absl::ZeroDuration();
+  return MUTANT("replica.lease_without_known_silence") ? absl::InfiniteDuration()
+                                                       : absl::ZeroDuration();
 }
 
 }  // namespace

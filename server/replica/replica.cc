@@ -142,7 +142,8 @@ void Replica::Start() {
   handlers.acknowledged_by = [this, handle = loop_->handle()](MemberId peer) -> Index {
     if (MUTANT("acknowledged.unheeded")) return 0;
     const auto acknowledged = [this, peer] {
-      return std::max(parts_.noted_of ? parts_.noted_of(peer) : 0, board_->AcknowledgedBy(peer));
+      return std::max(parts_.acknowledged_in_log ? parts_.acknowledged_in_log(peer) : 0,
+                      board_->AcknowledgedBy(peer));
     };
     return handle->Ask(acknowledged).value_or(0);
   };
@@ -392,7 +393,7 @@ void Replica::Write(raft::Write&& write) {
     Send(std::move(write.after_sync));
     return core_.Persisted(write.id);
   }
-  if (MUTANT("replica.promises_before_write")) Send(std::exchange(write.after_sync, {}));
+  if (MUTANT("replica.replies_before_sync")) Send(std::exchange(write.after_sync, {}));
   log_->Submit(std::move(write), core_.commit());
 }
 

@@ -56,7 +56,7 @@ struct ReplicaParts {
   std::function<void(std::string_view message)> fatal;
   // Returns the last index that a member is known to have acknowledged, as recorded in the
   // replicated log. The replica adds what it knows itself. Any thread. May be empty.
-  std::function<Index(MemberId)> noted_of;
+  std::function<Index(MemberId)> acknowledged_in_log;
   // Another member has proof that this member's disk lost acknowledged data, for example because an
   // old copy was restored. The member must stop (Network::FoundStale). Any thread. May be empty.
   std::function<void(std::string evidence)> found_stale;

@@ -7,7 +7,7 @@
 // history, too.
 //
 // All functions may be called from any thread. The hub works on its own loop, and reads pages of
-// the history on the work loop. Watchers never delay the apply loop, and a slow stream never delays
+// the history on other threads. Watchers never delay the apply loop, and a slow stream never delays
 // other streams.
 #pragma once
 

@@ -1,4 +1,4 @@
-// The platform of outside.h with values that the test sets. It answers at once.
+// A platform (server/cluster/platform.h) with values that the test sets. It answers at once.
 #pragma once
 
 #include <string>

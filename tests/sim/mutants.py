@@ -37,7 +37,7 @@ OF_SCENARIOS = {
     "replica.lease_by_own_timeout",
     "replica.lease_counts_ticks",
     "replica.lease_too_long",
-    "replica.lease_without_promise",
+    "replica.lease_without_known_silence",
     "replica.only_the_leader_is_paced",
 }
 # Random runs of kvsim rarely reach these bugs, so their DIRECTED_TESTS are tried first.

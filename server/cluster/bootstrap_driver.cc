@@ -46,6 +46,10 @@ void BootstrapDriver::Start(Done done) {
   Serve(kPrepareCall, &BootstrapDriver::ServePrepare);
   Serve(kCommitCall, &BootstrapDriver::ServeCommit);
   Serve(kJoinCall, &BootstrapDriver::ServeJoin);  // A running member replaces this handler.
+  // Development builds ask to join with this call, and show the error to their operator.
+  parts_.network->Handle("claim", [](const std::string&, absl::Duration, Network::Answer answer) {
+    std::move(answer)(absl::UnavailableError("the joining process " + ProtocolFault(1, 1)));
+  });
   if (bootstrap_->IsMember() && bootstrap_->halted().empty()) return Finish(absl::OkStatus());
   std::vector<std::string> others;
   for (const Listed& peer : peers()) others.push_back(peer.name);

@@ -26,7 +26,6 @@ class Counts {
   Counts();
 
   int64_t keys() const { return keys_; }
-  size_t buckets() const { return buckets_.size(); }
 
   // Returns false if a bucket would have fewer than zero keys: then these counts do not belong to
   // these keys.

@@ -61,8 +61,7 @@ class LogStore {
   const HardState& hard_state() const { return hard_state_; }
   Position base() const { return base_; }
   Position last() const { return last_; }
-  uint64_t SizeOnDisk() const { return database_->SizeOnDisk(); }  // Any thread.
-  DatabaseMemory Memory() const { return database_->Memory(); }    // Any thread.
+  DatabaseMemory Memory() const { return database_->Memory(); }  // Any thread.
 
  private:
   // A batch under construction: its writes, and the log as it will be after them.

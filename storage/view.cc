@@ -31,9 +31,7 @@ class CancelCheck {
   }
   void CountBytes(size_t bytes) { moves_ += bytes / kBytesPerMove; }
   bool cancelled() const { return cancelled_; }
-  static absl::Status Error() {
-    return MakeStatus(absl::StatusCode::kCancelled, "the read was cancelled");
-  }
+  static absl::Status Error() { return absl::CancelledError("the read was cancelled"); }
 
  private:
   const std::function<bool()> wanted_;

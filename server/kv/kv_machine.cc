@@ -305,10 +305,6 @@ absl::StatusOr<KvMachine::Metadata> KvMachine::ReadMetadata(const View& view,
   return metadata;
 }
 
-absl::StatusOr<bool> KvMachine::Exists(const KvMachineOptions& options) {
-  return DirectoryOf(options).Exists();
-}
-
 absl::Status KvMachine::Create(const KvMachineOptions& options, Position at,
                                const raft::Members& members) {
   StateDirectory directory = DirectoryOf(options);

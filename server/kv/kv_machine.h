@@ -65,8 +65,6 @@ struct KvMachineOptions {
 
 class KvMachine : public Machine {
  public:
-  // Whether there is a state to open.
-  static absl::StatusOr<bool> Exists(const KvMachineOptions& options);
   // Creates the durable state of a new member: position `at`, `members` and no keys. Fails if there
   // is a state.
   static absl::Status Create(const KvMachineOptions& options, Position at,

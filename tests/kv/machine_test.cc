@@ -238,10 +238,11 @@ TEST_CASE("a missing or invalid state directory is refused") {
   CHECK(refusal().find("state-000009, which") != std::string::npos);
   std::ofstream(state) << "../../etc\n";
   CHECK(refusal().find("does not contain the name of a state directory") != std::string::npos);
-  CHECK(KvMachine::Exists(fixture.options()).status().code() == absl::StatusCode::kDataLoss);
+  const StateDirectory directory(fixture.options().env, fixture.options().data_dir, {}, {});
+  CHECK(directory.Exists().status().code() == absl::StatusCode::kDataLoss);
   std::filesystem::remove(state);
   CHECK(refusal().find("there is no state database") != std::string::npos);
-  CHECK_FALSE(*KvMachine::Exists(fixture.options()));
+  CHECK_FALSE(*directory.Exists());
 }
 
 TEST_CASE("a state is not created twice, and an interrupted creation can be repeated") {

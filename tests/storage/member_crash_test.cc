@@ -95,7 +95,8 @@ class OpenMachine {
       if (broken) *broken = true;
     };
     if (found) {
-      ASSIGN_OR_RETURN(const bool exists, KvMachine::Exists(options));
+      const StateDirectory directory(options.env, options.data_dir, {}, {});
+      ASSIGN_OR_RETURN(const bool exists, directory.Exists());
       if (!exists) RETURN_IF_ERROR(KvMachine::Create(options, kFounding, Founders()));
     }
     ASSIGN_OR_RETURN(opened->machine_, KvMachine::Open(options));

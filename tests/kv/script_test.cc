@@ -235,6 +235,9 @@ std::string ToldReply(const Reply& reply) {
 
 class Vocabulary {
  public:
+  // The log begins as a leader begins it. The scripts count this entry in their indexes.
+  Vocabulary() { fixture_.Apply({fixture_.Append(EntryKind::kEmpty, "")}); }
+
   std::string Run(const ScriptBlock& block) {
     const ScriptLine line = block.Command();
     std::string out;

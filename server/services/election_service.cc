@@ -9,6 +9,7 @@
 
 #include "base/check.h"
 #include "base/mutex.h"
+#include "server/http/client_memory.h"
 #include "server/services/answers.h"
 #include "server/services/key_watch.h"
 
@@ -87,6 +88,7 @@ class ElectionService::Observer final : public WaitingCall,
       const MutexLock lock(mutex_);
       if (writer_ == nullptr) return;
       untaken_.clear();
+      CountUntaken(0);
       watch = watch_;
       std::exchange(writer_, nullptr)->Finish(std::move(status));
     }
@@ -161,8 +163,14 @@ class ElectionService::Observer final : public WaitingCall,
     const MutexLock lock(mutex_);
     if (writer_ == nullptr) return;
     if (!writing_) return Write(std::move(response));
+    CountUntaken(untaken_bytes_ + response.ByteSizeLong());
     untaken_.push_back(std::move(response));
     full_ = true;
+  }
+
+  void CountUntaken(size_t bytes) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_) {
+    untaken_bytes_ = bytes;
+    held_.Resize(bytes);
   }
 
   void Write(LeaderResponse response) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_) {
@@ -180,6 +188,7 @@ class ElectionService::Observer final : public WaitingCall,
       if (writer_ == nullptr || untaken_.empty()) return;
       LeaderResponse next = std::move(untaken_.front());
       untaken_.pop_front();
+      CountUntaken(untaken_bytes_ - next.ByteSizeLong());
       Write(std::move(next));
       if (!untaken_.empty()) return;
       full_ = false;
@@ -199,6 +208,8 @@ class ElectionService::Observer final : public WaitingCall,
   Writer<LeaderResponse>* writer_ ABSL_GUARDED_BY(mutex_);  // Null once the stream is over.
   bool writing_ ABSL_GUARDED_BY(mutex_) = false;
   std::deque<LeaderResponse> untaken_ ABSL_GUARDED_BY(mutex_);
+  size_t untaken_bytes_ ABSL_GUARDED_BY(mutex_) = 0;
+  HeldMemory held_ ABSL_GUARDED_BY(mutex_){call_.memory};
   WatchHub::StreamId watch_ ABSL_GUARDED_BY(mutex_) = 0;
 };
 

@@ -1,6 +1,7 @@
 #include "server/http/client_memory.h"
 
 #include <algorithm>
+#include <tuple>
 #include <unordered_map>
 #include <utility>
 #include <vector>
@@ -43,8 +44,9 @@ void MemoryBudget::Relieve() {
     }
     // A client with many small connections must lose before one with a single larger one.
     if (MUTANT("budget.clients_not_counted")) clients.clear();
+    // The address breaks ties, because the order of the set differs from run to run.
     const auto weight = [&clients](const ConnectionMemory* each) {
-      return std::pair(clients[each->client_], each->Weight());
+      return std::tuple(clients[each->client_], each->Weight(), each->client_);
     };
     while (excess > 0 && !connections_.empty()) {
       ConnectionMemory* const heaviest = *std::ranges::max_element(connections_, {}, weight);

@@ -130,6 +130,7 @@ WatchHub::WatchHub(Runtime* runtime, KvMachine* machine, Executor* work,
 WatchHub::~WatchHub() { Stop(); }
 
 void WatchHub::Stop() {
+  if (!inbox_->handle.With([](Loop&) {})) return;  // Stopped before: the machine may be gone.
   machine_->SetApplyListener(nullptr);
   inbox_->handle.Close();
   loop_->Stop();

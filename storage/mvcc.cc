@@ -274,7 +274,8 @@ std::optional<Mvcc::Current> Mvcc::FindCurrent(std::string_view key) const {
   if (std::optional<Current> known = FindCached(key)) return known;
   const View view = Latest();
   const absl::StatusOr<std::optional<std::string>> bytes =
-      view.data_->GetFromMemory(CurrentKey(key));
+      MUTANT("work.raft_loop_reads_the_disk") ? view.data_->Get(CurrentKey(key))
+                                              : view.data_->GetFromMemory(CurrentKey(key));
   if (!bytes.ok()) return std::nullopt;
   Current current{.record = nullptr, .revision = view.revision()};
   if (*bytes) {

@@ -58,6 +58,7 @@ void MemoryBudget::Relieve() {
   }
   for (auto& loser : losers) {
     const ConnectionMemory& connection = *loser;
+    if (MUTANT("memory.unread_responses_are_kept") && !connection.reads_) continue;
     connection.shed_(std::move(loser));
   }
 }

@@ -22,10 +22,11 @@ Rights::Rights(std::shared_ptr<const Users> state, const Login& login, FindAttac
   unlimited_ = !state_->enabled;
   if (unlimited_) return;
   const User* user = state_->Find(login.user);
+  const uint64_t revision = MUTANT("login.outlives_its_password") ? UINT64_MAX : login.revision;
   if (login.anonymous()) {
     login_ = ToStatus(api::Error::kUserEmpty);
   } else if (user != nullptr &&
-             login.revision >= std::max(user->password_revision, state_->disabled_revision)) {
+             revision >= std::max(user->password_revision, state_->disabled_revision)) {
     user_ = user;
     unlimited_ = HasRole(kRoot);
   } else if (login.revision != Login::kByCertificate) {

@@ -8,6 +8,7 @@
 #include <utility>
 
 #include "base/check.h"
+#include "base/mark.h"
 #include "base/mutex.h"
 #include "server/http/client_memory.h"
 #include "server/services/answers.h"
@@ -170,7 +171,7 @@ class ElectionService::Observer final : public WaitingCall,
 
   void CountUntaken(size_t bytes) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_) {
     untaken_bytes_ = bytes;
-    held_.Resize(bytes);
+    if (!MUTANT("memory.observer_queue_not_counted")) held_.Resize(bytes);
   }
 
   void Write(LeaderResponse response) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_) {

@@ -5,6 +5,7 @@
 #include <memory>
 #include <utility>
 
+#include "base/mark.h"
 #include "base/mutex.h"
 #include "server/services/key_watch.h"
 
@@ -42,7 +43,7 @@ class LockQueue::Waiter final : public WaitingCall,
 
   // The next older key was deleted.
   bool OnEvent(Revision, const SharedEvent&) override {
-    FindPredecessor();
+    MUTANT("lock.next_older_key_was_the_holder") ? CheckOwnKey() : FindPredecessor();
     return false;
   }
   void OnLost(absl::Status why) override {

@@ -2,8 +2,8 @@
 # the product's code with MARK and MUTANT turned on.
 kv_batches(sources sim
   scheduler.cc sim_disk.cc sim_network.cc sim_transport.cc history.cc search_order.cc invariants.cc cluster.cc client.cc
-  swarm.cc run.cc run_faults.cc run_api.cc operators.cc member_api.cc platform.cc pods.cc pods_run.cc
-  watchers.cc)
+  swarm.cc run.cc run_faults.cc run_api.cc operators.cc member_port.cc platform.cc pods.cc pods_run.cc
+  watchers.cc lockers.cc tenants.cc)
 add_library(kv_sim STATIC ${sources})
 target_link_libraries(kv_sim PRIVATE kv_test_flags
   PUBLIC kv_node_sim kv_peers_sim kv_watch_sim kv_services_sim kv_fault_disk kv_describe)

@@ -3,17 +3,14 @@
 #include <fmt/format.h>
 
 #include <algorithm>
+#include <array>
 #include <utility>
 
 #include "base/check.h"
 #include "base/status.h"
+#include "proto/etcd/errors.h"
 #include "proto/etcd/rpc.pb.h"
-#include "proto/internal/command.pb.h"
-#include "server/kv/lease_manager.h"
-#include "server/kv/maintenance.h"
-#include "server/kv/txn.h"
-#include "server/services/validate.h"
-#include "tests/sim/member_api.h"
+#include "server/kv/lessor.h"
 
 namespace kv::sim {
 
@@ -92,83 +89,56 @@ void Encode(const Request& part, etcdserverpb::RequestOp* op) {
   if (part.kind == Kind::kRange) Encode(part, op->mutable_request_range());
 }
 
-// How much the request may make the store grow, by the same estimate as in the services.
-int64_t CostOf(const Request& request) {
-  if (request.kind == Kind::kPut) {
-    etcdserverpb::PutRequest put;
-    Encode(request, &put);
-    return api::QuotaCost(put);
-  }
-  if (request.kind != Kind::kTxn) return 0;
-  etcdserverpb::TxnRequest txn;
-  for (const Request& part : request.then) Encode(part, txn.add_success());
-  for (const Request& part : request.otherwise) Encode(part, txn.add_failure());
-  return api::QuotaCost(txn);
-}
-
-std::string EncodeCommand(const Request& request, uint32_t cluster_version) {
-  kvd::internal::Command command;
-  command.set_min_version(cluster_version);
+// The path of the request's method, and its message.
+std::pair<std::string_view, std::string> Encode(const Request& request) {
   switch (request.kind) {
     case Kind::kPut: {
       etcdserverpb::PutRequest put;
       Encode(request, &put);
-      command.set_kind(kvd::internal::PUT);
-      command.set_body(put.SerializeAsString());
-      break;
+      return {"/etcdserverpb.KV/Put", put.SerializeAsString()};
     }
     case Kind::kDelete: {
       etcdserverpb::DeleteRangeRequest erase;
       Encode(request, &erase);
-      command.set_kind(kvd::internal::DELETE_RANGE);
-      command.set_body(erase.SerializeAsString());
-      break;
+      return {"/etcdserverpb.KV/DeleteRange", erase.SerializeAsString()};
+    }
+    case Kind::kRange: {
+      etcdserverpb::RangeRequest range;
+      Encode(request, &range);
+      return {"/etcdserverpb.KV/Range", range.SerializeAsString()};
     }
     case Kind::kTxn: {
       etcdserverpb::TxnRequest txn;
       for (const Condition& condition : request.conditions) Encode(condition, txn.add_compare());
       for (const Request& part : request.then) Encode(part, txn.add_success());
       for (const Request& part : request.otherwise) Encode(part, txn.add_failure());
-      command.set_kind(kvd::internal::TXN);
-      command.set_body(txn.SerializeAsString());
-      break;
+      return {"/etcdserverpb.KV/Txn", txn.SerializeAsString()};
     }
     case Kind::kCompact: {
       etcdserverpb::CompactionRequest compact;
       compact.set_revision(request.revision);
-      command.set_kind(kvd::internal::COMPACT);
-      command.set_body(compact.SerializeAsString());
-      break;
+      return {"/etcdserverpb.KV/Compact", compact.SerializeAsString()};
     }
     case Kind::kGrant: {
       etcdserverpb::LeaseGrantRequest grant;
       grant.set_id(request.lease);
       grant.set_ttl(request.ttl);
-      command.set_kind(kvd::internal::LEASE_GRANT);
-      command.set_body(grant.SerializeAsString());
-      break;
+      return {"/etcdserverpb.Lease/LeaseGrant", grant.SerializeAsString()};
     }
     case Kind::kRevoke: {
       etcdserverpb::LeaseRevokeRequest revoke;
       revoke.set_id(request.lease);
-      command.set_kind(kvd::internal::LEASE_REVOKE);
-      command.set_body(revoke.SerializeAsString());
-      break;
+      return {"/etcdserverpb.Lease/LeaseRevoke", revoke.SerializeAsString()};
     }
-    case Kind::kAlarm: {
-      etcdserverpb::AlarmRequest alarm;
-      alarm.set_action(request.lifts ? etcdserverpb::AlarmRequest::DEACTIVATE
-                                     : etcdserverpb::AlarmRequest::ACTIVATE);
-      alarm.set_memberid(request.alarm.member);
-      alarm.set_alarm(static_cast<etcdserverpb::AlarmType>(request.alarm.type));
-      command.set_kind(kvd::internal::ALARM);
-      command.set_body(alarm.SerializeAsString());
+    case Kind::kAlarm:
       break;
-    }
-    case Kind::kRange:
-      FailCheck(__FILE__, __LINE__, "a range request never enters the log");
   }
-  return command.SerializeAsString();
+  etcdserverpb::AlarmRequest alarm;
+  alarm.set_action(request.lifts ? etcdserverpb::AlarmRequest::DEACTIVATE
+                                 : etcdserverpb::AlarmRequest::ACTIVATE);
+  alarm.set_memberid(request.alarm.member);
+  alarm.set_alarm(static_cast<etcdserverpb::AlarmType>(request.alarm.type));
+  return {"/etcdserverpb.Maintenance/Alarm", alarm.SerializeAsString()};
 }
 
 Answer Decode(const etcdserverpb::RangeResponse& response) {
@@ -227,33 +197,35 @@ Answer Decode(const etcdserverpb::AlarmResponse& response) {
   return answer;
 }
 
-template <typename Message>
-Answer DecodeAs(const std::string& bytes) {
-  Message message;
-  if (!message.ParseFromString(bytes)) FailRun("a response cannot be parsed");
-  return Decode(message);
-}
-
 Answer Decode(Kind kind, const std::string& bytes) {
   switch (kind) {
     case Kind::kPut:
-      return DecodeAs<etcdserverpb::PutResponse>(bytes);
+      return Decode(Parsed<etcdserverpb::PutResponse>(bytes));
     case Kind::kDelete:
-      return DecodeAs<etcdserverpb::DeleteRangeResponse>(bytes);
+      return Decode(Parsed<etcdserverpb::DeleteRangeResponse>(bytes));
     case Kind::kTxn:
-      return DecodeAs<etcdserverpb::TxnResponse>(bytes);
+      return Decode(Parsed<etcdserverpb::TxnResponse>(bytes));
     case Kind::kCompact:
-      return DecodeAs<etcdserverpb::CompactionResponse>(bytes);
+      return Decode(Parsed<etcdserverpb::CompactionResponse>(bytes));
     case Kind::kGrant:
-      return DecodeAs<etcdserverpb::LeaseGrantResponse>(bytes);
+      return Decode(Parsed<etcdserverpb::LeaseGrantResponse>(bytes));
     case Kind::kRevoke:
-      return DecodeAs<etcdserverpb::LeaseRevokeResponse>(bytes);
+      return Decode(Parsed<etcdserverpb::LeaseRevokeResponse>(bytes));
     case Kind::kAlarm:
-      return DecodeAs<etcdserverpb::AlarmResponse>(bytes);
+      return Decode(Parsed<etcdserverpb::AlarmResponse>(bytes));
     case Kind::kRange:
       break;
   }
-  return {};
+  return Decode(Parsed<etcdserverpb::RangeResponse>(bytes));
+}
+
+// Errors that promise that a write has not happened, and say nothing about the store.
+bool IsNotServed(const absl::Status& status) {
+  using api::Error;
+  return std::ranges::any_of(
+      std::array{Error::kNoLeader, Error::kTooManyRequests, Error::kLeaderChanged, Error::kStopped,
+                 Error::kNotSupportedForLearner},
+      [&status](api::EtcdError error) { return status == api::ToStatus(error); });
 }
 
 Answer RefusalOf(const absl::Status& status) {
@@ -274,12 +246,11 @@ Answer RefusalOf(const absl::Status& status) {
 
 }  // namespace
 
-Process* History::Alive(int host, uint64_t life) const {
-  Process* process = cluster_->host(host).process.get();
-  return process != nullptr && process->number == life ? process : nullptr;
-}
-
 OperationId History::Issue(Host& host, Request request, absl::Duration deadline, Done done) {
+  if (request.kind == Kind::kGrant) {  // The service would raise it, and the model does not.
+    request.ttl =
+        std::max(request.ttl, LeaseTtlMin(absl::Nanoseconds(cluster_->election_timeout())));
+  }
   const OperationId id = operations_.size() + 1;
   operations_.push_back({.id = id,
                          .invoked = cluster_->scheduler().now(),
@@ -290,98 +261,56 @@ OperationId History::Issue(Host& host, Request request, absl::Duration deadline,
   if (cluster_->tracing()) {
     cluster_->Note(&host, fmt::format("gets request {}: {}", id, Describe(operation(id).request)));
   }
-  if (operation(id).request.kind == Kind::kRange) {
-    Read(host, id, deadline);
-  } else {
-    Propose(host, id, deadline);
-  }
+  api::Call call;
+  call.deadline = deadline;
+  call.login = LoginFor(id);
+  auto [path, message] = Encode(operation(id).request);
+  const auto response = std::make_shared<std::string>();
+  host.port().Open(path, std::move(call), std::move(message),
+                   {.message = [response](const std::string& bytes) { *response = bytes; },
+                    .ended = [this, id, response](
+                                 const absl::Status& status) { Finish(id, status, *response); }});
   return id;
 }
 
-void History::Propose(Host& host, OperationId id, absl::Duration deadline) {
-  if (host.process->api != nullptr) {
-    api::ServiceContext& context = host.process->api->context();
-    if (!context.space().HasRoom(CostOf(operation(id).request))) {
-      api::Call call;
-      call.deadline = deadline;
-      return context.RaiseNoSpace(call, CostOf(operation(id).request),
-                                  [this, id](const absl::Status& refused) {
-                                    Finish(id, Outcome::kRefused, RefusalOf(refused));
-                                  });
+void History::Renew(Host& host, int64_t lease, std::function<void(bool)> done) {
+  etcdserverpb::LeaseKeepAliveRequest request;
+  request.set_id(lease);
+  const auto call = std::make_shared<std::weak_ptr<SimCall>>();
+  const auto renewed = [this, lease, begun = cluster_->scheduler().now(), call,
+                        done](const std::string& bytes) {
+    call->lock()->Cancel();
+    const int64_t seconds = Parsed<etcdserverpb::LeaseKeepAliveResponse>(bytes).ttl();
+    if (seconds > 0) {
+      renewals_.push_back({.lease = lease,
+                           .seconds = seconds,
+                           .invoked = begun,
+                           .returned = cluster_->scheduler().now()});
     }
-  }
-  const Kind kind = operation(id).request.kind;
-  host.replica().Propose(
-      Tagged(EncodeCommand(operation(id).request, host.machine().cluster_version()), id), deadline,
-      [this, id, kind, number = host.number, life = host.process->number](ProposalResult result) {
-        if (Alive(number, life) == nullptr || result.error == ReplicaError::kUnknown) {
-          return Finish(id, Outcome::kUnknown, {});
-        }
-        if (result.error != ReplicaError::kNone) return Finish(id, Outcome::kRefused, {});
-        Finish(id, Outcome::kAnswered,
-               result.reply.status.ok() ? Decode(kind, result.reply.body)
-                                        : RefusalOf(result.reply.status));
-      });
+    done(seconds > 0);
+  };
+  *call =
+      host.port().Open("/etcdserverpb.Lease/LeaseKeepAlive", AsRoot(), request.SerializeAsString(),
+                       {.message = renewed,
+                        .ended = [done = std::move(done)](const absl::Status&) { done(false); }});
 }
 
-void History::Read(Host& host, OperationId id, absl::Duration deadline) {
-  if (operation(id).request.serializable) return AnswerRead(id, *host.process);
-  host.replica().Read(
-      deadline, [this, id, number = host.number, life = host.process->number](ReadResult result) {
-        Process* process = Alive(number, life);
-        if (process == nullptr || result.error != ReplicaError::kNone) {
-          return Finish(id, Outcome::kUnknown, {});
-        }
-        // The services also answer small reads at once, and others a little later.
-        if (id % 2 == 0) return AnswerRead(id, *process);
-        Scheduler& scheduler = cluster_->scheduler();
-        const Time later = scheduler.Draw({});
-        scheduler.After(later, [this, id, number, life] {
-          Process* still = Alive(number, life);
-          if (still == nullptr) return Finish(id, Outcome::kUnknown, {});
-          AnswerRead(id, *still);
-        });
-      });
-}
-
-void History::AnswerRead(OperationId id, const Process& process) {
-  etcdserverpb::RangeRequest range;
-  Encode(operation(id).request, &range);
-  const auto response = process.node->machine().Range(range);
-  Finish(id, Outcome::kAnswered, response.ok() ? Decode(*response) : RefusalOf(response.status()));
-}
-
-void History::Renew(Host& host, int64_t lease, absl::Duration deadline,
-                    std::function<void(bool)> done) {
-  host.process->node->leases().Renew(
-      lease, deadline,
-      [this, lease, begun = cluster_->scheduler().now(), number = host.number,
-       life = host.process->number, done = std::move(done)](LeaseAnswer answer) {
-        const bool lives = Alive(number, life) != nullptr && answer.error == ReplicaError::kNone &&
-                           answer.seconds.has_value();
-        if (lives) {
-          renewals_.push_back({.lease = lease,
-                               .seconds = *answer.seconds,
-                               .invoked = begun,
-                               .returned = cluster_->scheduler().now()});
-        }
-        done(lives);
-      });
-}
-
-void History::Finish(OperationId id, Outcome outcome, Answer answer) {
+void History::Finish(OperationId id, const absl::Status& status, const std::string& response) {
   Operation& operation = operations_[id - 1];
-  if (operation.returned) FailRun(fmt::format("operation {} got two responses", id));
+  const Outcome outcome = IsNotServed(status)           ? Outcome::kRefused
+                          : absl::IsUnavailable(status) ? Outcome::kUnknown
+                                                        : Outcome::kAnswered;
   operation.returned = cluster_->scheduler().now();
   operation.outcome = outcome;
-  operation.answer = std::move(answer);
   --open_;
-  if (outcome == Outcome::kAnswered) ++answered_;
+  if (outcome == Outcome::kAnswered) {
+    operation.answer = status.ok() ? Decode(operation.request.kind, response) : RefusalOf(status);
+    ++answered_;
+  }
   if (cluster_->tracing()) {
     cluster_->Note(nullptr, fmt::format("response {}: {}", id,
-                                        outcome == Outcome::kAnswered  ? Describe(operation.answer)
-                                        : outcome == Outcome::kRefused ? "refused"
-                                                                       : "unknown"));
+                                        outcome == Outcome::kAnswered ? Describe(operation.answer)
+                                                                      : Describe(status)));
   }
   if (Done done = std::move(waiting_[id - 1])) done(operation);
 }
@@ -513,9 +442,7 @@ void Workload::Granted(const Operation& grant) {
 void Workload::KeepAlive(int64_t lease, Time every, Time until) {
   scheduler_.After(every, [this, lease, every, until] {
     if (stopped_ || scheduler_.now() > until) return;
-    std::deque<Host>& hosts = cluster_->hosts();
-    Host& host = hosts[scheduler_.Below(hosts.size())];
-    if (host.serving()) history_->Renew(host, lease, absl::Seconds(4), [](bool) {});
+    if (Host* host = cluster_->DrawServing()) history_->Renew(*host, lease, [](bool) {});
     KeepAlive(lease, every, until);
   });
 }
@@ -616,6 +543,8 @@ Request Workload::DrawTxn() {
       parts->push_back(std::move(part));
     }
   }
+  // As in etcd, because all of its ranges are.
+  request.serializable = request.then.empty() && request.otherwise.empty();
   return request;
 }
 

@@ -1,8 +1,6 @@
 // The clients of a simulated cluster. They send requests and record the operations of a history.
 //
-// They call what the gRPC services call: Replica for commands and read indexes, KvMachine for
-// reads. Responses of a process that has died are dropped. The outcome is then unknown, as it is
-// for a client whose connection broke.
+// They call the services as root. If a process dies, the outcome of its requests is unknown.
 #pragma once
 
 #include <cstdint>
@@ -27,7 +25,7 @@ class History {
 
   // Renews a lease through the member on `host`, which must be serving. `done` gets whether it
   // succeeded.
-  void Renew(Host& host, int64_t lease, absl::Duration deadline, std::function<void(bool)> done);
+  void Renew(Host& host, int64_t lease, std::function<void(bool)> done);
 
   const Operations& operations() const { return operations_; }
   const std::vector<Renewal>& renewals() const { return renewals_; }  // Successful ones only.
@@ -36,12 +34,7 @@ class History {
   uint64_t answered() const { return answered_; }
 
  private:
-  void Propose(Host& host, OperationId id, absl::Duration deadline);
-  void Read(Host& host, OperationId id, absl::Duration deadline);
-  void AnswerRead(OperationId id, const Process& process);
-  void Finish(OperationId id, Outcome outcome, Answer answer);
-  // The process `life` on `host`. Null: it has ended.
-  Process* Alive(int host, uint64_t life) const;
+  void Finish(OperationId id, const absl::Status& status, const std::string& response);
 
   Cluster* const cluster_;
   Operations operations_;

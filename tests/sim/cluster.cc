@@ -17,9 +17,9 @@
 #include "server/kv/kv_machine.h"
 #include "server/peers/peer_network.h"
 #include "server/replica/forward.h"
+#include "server/services/service_set.h"
 #include "storage/files.h"
 #include "tests/raft/describe.h"
-#include "tests/sim/member_api.h"
 #include "tests/sim/sim_transport.h"
 
 namespace kv::sim {
@@ -255,7 +255,7 @@ void Cluster::Start(Host& host) {
       }
       if (cluster_id_ == 0) invariants_.Founded(process->node->machine().members());
       cluster_id_ = cluster_id;
-      return;
+      return Serve(started);
     }
     started.refusal = Describe(status);
     if (tracing()) Note(&started, "failed to start: " + started.refusal);
@@ -276,10 +276,9 @@ void Cluster::End(Host& host) {
   host.process->unplug();
   const std::unique_ptr<Process> ending = std::move(host.process);
   ending->terminating.reset();
-  ending->hub.reset();
-  ending->watch_work.reset();
+  if (ending->port) ending->port->Stop();
   ending->node.reset();
-  ending->api.reset();
+  ending->port.reset();  // The node has called back into the services while it ended.
 }
 
 void Cluster::Crash(Host& host) {
@@ -337,6 +336,7 @@ void Cluster::LosePower(Host& host) {
 void Cluster::Stop(Host& host, absl::Duration drain) {
   if (std::exchange(host.process->stopping, true)) return Crash(host);
   if (tracing()) Note(&host, "is asked to stop");
+  if (host.serving()) host.port().services().BeginStop();
   host.process->node->Stop(drain, [this, number = host.number, life = host.process->number] {
     scheduler_.After(0, [this, number, life] {
       Host& stopped = this->host(number);
@@ -398,33 +398,26 @@ void Cluster::Found(Time limit) {
       limit);
 }
 
-WatchHub& Cluster::HubOf(Host& host) {
+void Cluster::Serve(Host& host) {
+  api::Options options;
+  options.election_timeout = absl::Nanoseconds(election_timeout());
+  options.learners_max = kLearnersMax;
+  options.watch_progress_interval = absl::Nanoseconds(options_.watch_progress_interval);
+  options.certificates_name_users = true;
+  options.auth.bcrypt_cost = 4;  // The least.
+  options.measure_disk = [&host]() -> std::optional<DiskSpace> {
+    if (host.disk_bytes == 0 || !host.serving()) return std::nullopt;
+    const uint64_t used = host.machine().SizeOnDisk();
+    return DiskSpace{.used = used, .free = host.disk_bytes - std::min(host.disk_bytes, used)};
+  };
   Process& process = *host.process;
-  if (process.hub == nullptr) {
-    process.watch_work = process.runtime->NewWorkQueue("watch-work", 2);
-    process.hub = std::make_unique<WatchHub>(process.runtime.get(), &host.machine(),
-                                             process.watch_work.get(), options_.watch);
-  }
-  return *process.hub;
-}
-
-MemberApi& Cluster::ApiOf(Host& host) {
-  Process& process = *host.process;
-  if (process.api == nullptr) {
-    const auto measure = [&host]() -> std::optional<DiskSpace> {
-      if (host.disk_bytes == 0 || !host.serving()) return std::nullopt;
-      const uint64_t used = host.machine().SizeOnDisk();
-      return DiskSpace{.used = used, .free = host.disk_bytes - std::min(host.disk_bytes, used)};
-    };
-    process.api = std::make_shared<MemberApi>(process.runtime.get(), process.node.get(),
-                                              absl::Nanoseconds(election_timeout()), measure);
-  }
-  return *process.api;
+  process.port = std::make_unique<MemberPort>(process.runtime.get(), process.node.get(), options,
+                                              options_.watch, options_.port);
 }
 
 void Cluster::SetQuota(Host& host, int64_t bytes) {
   if (bytes > 0) invariants_.MayRunOutOfSpace(host.id);
-  api::SpaceGuard& space = ApiOf(host).context().space();
+  api::SpaceGuard& space = host.port().services().context().space();
   space.SetQuota(bytes);
   space.Measure();
 }
@@ -432,7 +425,7 @@ void Cluster::SetQuota(Host& host, int64_t bytes) {
 void Cluster::SetDiskSize(Host& host, uint64_t bytes) {
   if (bytes > 0) invariants_.MayRunOutOfSpace(host.id);
   host.disk_bytes = bytes;
-  ApiOf(host);
+  host.port().services().context().space().Measure();
 }
 
 Host* Cluster::HostOf(MemberId id) {
@@ -440,6 +433,11 @@ Host* Cluster::HostOf(MemberId id) {
     if (host.id == id) return &host;
   }
   return nullptr;
+}
+
+Host* Cluster::DrawServing() {
+  Host& host = hosts_[scheduler_.Below(hosts_.size())];
+  return host.serving() ? &host : nullptr;
 }
 
 const SimDisk* Cluster::DiskOf(MemberId id) {
@@ -650,7 +648,15 @@ void Cluster::After(SimLoop& loop) {
   auto* const process = static_cast<Process*>(loop.runtime().owner);
   if (options_.pods && loop.kind() == LoopKind::kNode) Recognize(*process);
   if (!process->serving() || process->host->process.get() != process) return;
+  process->port->CheckBudget();
   if (loop.kind() == LoopKind::kRaft) {
+    // A member that ends answers all of its requests at once.
+    const bool ends = process->stopping || !process->host->refusal.empty();
+    if (const uint64_t work = scheduler_.work(); work > kRaftWorkMax && !ends) {
+      FailRun(
+          fmt::format("a task of the raft loop of {} {}", process->host->name,
+                      work >= kDiskWork ? "used the disk" : fmt::format("caused {} events", work)));
+    }
     const raft::Core& core = process->node->replica().core();
     const raft::Role before = process->life.led ? raft::Role::kLeader : raft::Role::kFollower;
     invariants_.AfterRaft(process->life, core, scheduler_.now());

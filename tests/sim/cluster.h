@@ -1,5 +1,5 @@
-// A simulated cluster: several complete members in one thread. Each is the Node of production on a
-// simulated disk, network and clock.
+// A simulated cluster: several complete members in one thread. Each is the Node and the services of
+// production on a simulated disk, network and clock.
 //
 // A Host is a machine with a disk. A Process is one run of a member on it. Every fault that can
 // happen to them is a function of Cluster. The random runs draw faults; the scenarios call them.
@@ -18,6 +18,7 @@
 #include "server/node/node.h"
 #include "server/watch/watch_hub.h"
 #include "tests/sim/invariants.h"
+#include "tests/sim/member_port.h"
 #include "tests/sim/platform.h"
 #include "tests/sim/scheduler.h"
 #include "tests/sim/sim_disk.h"
@@ -36,6 +37,8 @@ struct ClusterOptions {
   SimRuntime::Delays delays{};
   WireOptions wire;
   WatchHubOptions watch;
+  Time watch_progress_interval = 600 * kSecond;
+  PortOptions port;
   Time state_check_interval = 60 * kSecond;
   Time note_interval = 10 * kSecond;  // Between notes of what members have acknowledged.
   uint64_t thorough = 64;  // One in so many checks of a core checks all of its invariants.
@@ -55,7 +58,6 @@ struct ClusterOptions {
 };
 
 struct Host;
-class MemberApi;
 
 // One run of a member on a host.
 struct Process {
@@ -66,10 +68,7 @@ struct Process {
   std::unique_ptr<Network> network;
   std::function<void()> unplug;  // Nothing is sent or received any more.
   std::unique_ptr<Node> node;
-  // For watchers. Null until the first one comes.
-  std::unique_ptr<Executor> watch_work;
-  std::unique_ptr<WatchHub> hub;
-  std::shared_ptr<MemberApi> api;  // Null until the first API request.
+  std::unique_ptr<MemberPort> port;  // Null until it serves.
   std::optional<absl::Status> started;
   std::vector<int> listed;  // The numbers of the hosts in its --initial-cluster.
   bool stopping = false;
@@ -101,6 +100,7 @@ struct Host {
   bool serving() const { return process != nullptr && process->serving(); }
   Replica& replica() const { return process->node->replica(); }
   KvMachine& machine() const { return process->node->machine(); }
+  MemberPort& port() const { return *process->port; }
   const raft::Core& core() const { return replica().core(); }
 };
 
@@ -123,8 +123,7 @@ class Cluster {
   std::deque<Host>& hosts() { return hosts_; }
   Host& host(int number) { return hosts_[static_cast<size_t>(number) - 1]; }
   Host* HostOf(MemberId id);
-  WatchHub& HubOf(Host& host);   // `host` must be serving.
-  MemberApi& ApiOf(Host& host);  // `host` must be serving.
+  Host* DrawServing();  // A random host. Null: the one that was drawn does not serve.
   // Sets the quota of the member on `host`, which must be serving. 0: no quota.
   void SetQuota(Host& host, int64_t bytes);
   // The same for the size of its disk.
@@ -185,6 +184,7 @@ class Cluster {
 
  private:
   void Connect(const Host& host, Process& process);
+  void Serve(Host& host);
   NodeConfig ConfigOf(const Host& host, Process* process);
   [[noreturn]] void FailWait(std::string_view what, Time limit);
   void End(Host& host);

@@ -34,6 +34,12 @@ bool Compare(const T& found, Condition::Relation relation, const T& wanted) {
 
 }  // namespace
 
+bool IsRead(const Request& request) {
+  if (request.kind != Kind::kTxn) return request.kind == Kind::kRange;
+  return std::ranges::all_of(request.then, IsRead) &&
+         std::ranges::all_of(request.otherwise, IsRead);
+}
+
 std::string_view Describe(Kind kind) {
   switch (kind) {
     case Kind::kPut:
@@ -272,6 +278,7 @@ std::vector<int64_t> Model::Expire(const std::vector<std::pair<int64_t, uint64_t
 std::vector<int64_t> Model::ApplyOwn(const CommittedCommand& command) {
   if (command.raised) alarms_.insert(*command.raised);
   if (command.lifted) alarms_.erase(*command.lifted);
+  if (command.inner) Apply(*command.inner);
   return Expire(command.expired);
 }
 
@@ -379,8 +386,11 @@ class Checker {
     for (size_t i = 0; i < committed_.size(); ++i) {
       const int64_t place = static_cast<int64_t>(i) + 1;
       const OperationId id = committed_[i].id;
-      if (!model_.ApplyOwn(committed_[i]).empty()) AnswerReads(place);
-      if (id == 0) continue;
+      if (id == 0) {
+        model_.ApplyOwn(committed_[i]);
+        AnswerReads(place);
+        continue;
+      }
       const auto found = by_id_.find(id);
       if (found == by_id_.end()) return fmt::format("no client sent operation {}", id);
       const Operation& operation = *found->second;
@@ -405,10 +415,9 @@ class Checker {
 
   std::optional<std::string> CheckAnswered() const {
     for (const Operation& operation : history_) {
-      if (operation.outcome != Outcome::kAnswered || operation.request.kind == Kind::kRange) {
-        continue;
-      }
-      if (!done_.contains(operation.id)) {
+      if (operation.outcome != Outcome::kAnswered || IsRead(operation.request)) continue;
+      // A member with a quota refuses a write before it reaches the log.
+      if (!done_.contains(operation.id) && operation.answer.refusal != Refusal::kNoSpace) {
         return Where(operation) + " was acknowledged but is missing from the log";
       }
     }
@@ -419,9 +428,7 @@ class Checker {
   std::multimap<int64_t, const Operation*> ReadsByRevision() const {
     std::multimap<int64_t, const Operation*> reads;
     for (const Operation& operation : history_) {
-      if (operation.outcome != Outcome::kAnswered || operation.request.kind != Kind::kRange) {
-        continue;
-      }
+      if (operation.outcome != Outcome::kAnswered || !IsRead(operation.request)) continue;
       if (operation.answer.refusal == Refusal::kNone) {
         reads.emplace(operation.answer.revision, &operation);
       }
@@ -450,6 +457,15 @@ class Checker {
   }
 
   Answer ReadIgnoringCompaction(Request range) const {
+    if (range.kind == Kind::kTxn) {
+      Answer answer{.revision = model_.revision()};
+      answer.succeeded = std::ranges::all_of(
+          range.conditions, [this](const Condition& each) { return model_.Holds(each); });
+      for (const Request& part : answer.succeeded ? range.then : range.otherwise) {
+        answer.parts.push_back(ReadIgnoringCompaction(part));
+      }
+      return answer;
+    }
     if (range.revision > model_.revision()) return model_.Read(range, model_.revision());
     const int64_t at = range.revision > 0 ? range.revision : model_.revision();
     range.revision = 0;
@@ -519,7 +535,7 @@ class Checker {
         continue;
       }
       // Serializable reads may be stale, so they put no bound on later operations.
-      if (operation.request.kind == Kind::kRange && operation.request.serializable) continue;
+      if (operation.request.serializable) continue;
       const int64_t place = done != done_.end()          ? done->second
                             : read != read_places_.end() ? read->second
                                                          : 0;

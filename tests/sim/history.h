@@ -62,6 +62,9 @@ struct Request {
   std::vector<Request> otherwise{};
 };
 
+// Whether the request is served without the log: a range, or a transaction of ranges.
+bool IsRead(const Request& request);
+
 struct Row {
   std::string key;
   std::string value;
@@ -132,8 +135,9 @@ struct CommittedCommand {
   Time applied_at = INT64_MAX;  // When it was first applied. No client sees its effect earlier.
   // Leases that the leader ended with it: the id, and the index of the command that granted it.
   std::vector<std::pair<int64_t, uint64_t>> expired{};
-  std::optional<Alarm> raised{};  // By a member itself.
-  std::optional<Alarm> lifted{};  // By a member itself.
+  std::optional<Alarm> raised{};   // By a member itself.
+  std::optional<Alarm> lifted{};   // By a member itself.
+  std::optional<Request> inner{};  // Of the lock or the election service.
 };
 
 // A successful renewal of a lease, as its client saw it.
@@ -149,11 +153,13 @@ class Model {
  public:
   // Executes a client's command. `index`: its place in the log.
   Answer Apply(const Request& request, uint64_t index = 0);
-  // Executes a command of the members: expires the listed leases that exist, in this order, and
-  // raises the alarm. Returns the leases that ended.
+  // Executes a command of the members: expires the listed leases that exist, in this order,
+  // raises the alarm, or changes a lock. Returns the leases that ended.
   std::vector<int64_t> ApplyOwn(const CommittedCommand& command);
   // Reads the state at revision `at`, or the latest one if 0.
   Answer Read(const Request& range, int64_t at) const;
+
+  bool Holds(const Condition& condition) const;
 
   int64_t revision() const { return revision_; }
   int64_t compacted() const { return compacted_; }
@@ -171,7 +177,6 @@ class Model {
 
   const Row* Find(const std::vector<Version>& versions, int64_t at) const;
   const Row* Current(const std::string& key) const;
-  bool Holds(const Condition& condition) const;
   Refusal CheckRanges(const std::vector<Request>& requests) const;
   void Put(const Request& request, int64_t at, Answer& answer);
   void Delete(const Request& request, int64_t at, Answer& answer);

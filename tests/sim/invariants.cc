@@ -13,9 +13,37 @@
 namespace kv::sim {
 namespace {
 
-// The tag is field 100 of the command: two bytes of key, then the id, little-endian.
-constexpr char kTagKey[2] = {static_cast<char>(0xa1), 0x06};
-constexpr size_t kTagBytes = 10;
+// Above every revision of users and roles, so that root accepts such a login.
+constexpr uint64_t kFirstTag = uint64_t{1} << 40;
+
+// The effect of a command that the lock or the election service has proposed.
+Request InnerRequestOf(const kvd::internal::Command& command) {
+  if (command.kind() == kvd::internal::DELETE_RANGE) {
+    etcdserverpb::DeleteRangeRequest unlock;
+    KV_CHECK(unlock.ParseFromString(command.body()));
+    return {.kind = Kind::kDelete, .key = unlock.key()};
+  }
+  etcdserverpb::TxnRequest txn;
+  KV_CHECK(txn.ParseFromString(command.body()));
+  Request request{.kind = Kind::kTxn};
+  request.conditions.push_back({.key = txn.compare(0).key(),
+                                .field = Condition::Field::kCreate,
+                                .number = txn.compare(0).create_revision()});
+  const etcdserverpb::PutRequest& put = txn.success(0).request_put();
+  request.then.push_back(
+      txn.success(0).has_request_put()
+          ? Request{.kind = Kind::kPut,
+                    .key = put.key(),
+                    .value = put.value(),
+                    .lease = put.lease()}
+          : Request{.kind = Kind::kDelete, .key = txn.success(0).request_delete_range().key()});
+  return request;
+}
+
+OperationId OperationOf(std::string_view command) {
+  const uint64_t tag = ReadCommand(command).value_or(CommandView()).login_revision;
+  return tag > kFirstTag && tag < 2 * kFirstTag ? tag - kFirstTag : 0;
+}
 
 }  // namespace
 
@@ -23,23 +51,7 @@ void FailRun(std::string_view violation) {
   FailCheck("tests/sim", 0, "invariant violated", violation);
 }
 
-std::string Tagged(std::string command, OperationId id) {
-  command.append(kTagKey, sizeof kTagKey);
-  for (size_t i = 0; i < 8; ++i) command.push_back(static_cast<char>(id >> (8 * i)));
-  return command;
-}
-
-OperationId TagOf(std::string_view command) {
-  const std::optional<CommandView> view = ReadCommand(command);
-  if (!view || command.size() < kTagBytes) return 0;
-  const std::string_view tag = command.substr(command.size() - kTagBytes);
-  // The body itself may end in bytes that look like a tag: members write random ids.
-  if (!view->body.empty() && view->body.data() + view->body.size() > tag.data()) return 0;
-  if (tag[0] != kTagKey[0] || tag[1] != kTagKey[1]) return 0;
-  OperationId id = 0;
-  for (size_t i = 8; i-- > 0;) id = (id << 8) | static_cast<unsigned char>(tag[2 + i]);
-  return id;
-}
+Login LoginFor(OperationId id) { return {.user = "root", .revision = kFirstTag + id}; }
 
 bool HaveDisjointQuorums(const raft::Members& a, const raft::Members& b) {
   std::vector<MemberId> all;
@@ -250,15 +262,6 @@ void InvariantChecker::AfterApply(Life& life, MemberId id, const KvMachine& mach
   }
 }
 
-std::vector<OperationId> InvariantChecker::CommittedOperations() const {
-  std::vector<OperationId> operations;
-  operations.reserve(committed_.size());
-  for (const EntryPtr& entry : committed_) {
-    operations.push_back(entry->kind == EntryKind::kCommand ? TagOf(entry->data) : 0);
-  }
-  return operations;
-}
-
 std::vector<Configuration> InvariantChecker::Configurations() const {
   std::vector<Configuration> configurations = {{.since = 0, .members = founding_}};
   for (const auto& [index, members] : configurations_) {
@@ -274,13 +277,16 @@ std::vector<CommittedCommand> InvariantChecker::Log() const {
     const Entry& entry = *committed_[i];
     if (entry.kind != EntryKind::kCommand) continue;
     CommittedCommand& committed = log.emplace_back();
-    committed.id = TagOf(entry.data);
+    committed.id = OperationOf(entry.data);
     committed.index = entry.index;
     committed.at = committed_at_[i];
     if (i < applied_at_.size()) committed.applied_at = applied_at_[i];
     if (committed.id != 0) continue;
     kvd::internal::Command command;
     if (!command.ParseFromString(entry.data)) FailRun("a log entry holds no valid command");
+    if (command.kind() == kvd::internal::TXN || command.kind() == kvd::internal::DELETE_RANGE) {
+      committed.inner = InnerRequestOf(command);
+    }
     if (command.kind() == kvd::internal::ALARM) {
       etcdserverpb::AlarmRequest alarm;
       if (!alarm.ParseFromString(command.body())) FailRun("an alarm command cannot be parsed");

@@ -67,8 +67,8 @@ class InvariantChecker {
 
   Index last_committed() const { return base_.index + committed_.size(); }
   const EntryPtr& Committed(Index index) const { return committed_[index - base_.index - 1]; }
-  // The clients' operations in log order; 0 for every other entry.
-  std::vector<OperationId> CommittedOperations() const;
+  // Of the member that has applied the most.
+  Revision newest_revision() const { return digests_.empty() ? 1 : digests_.back().second; }
   // All commands in log order.
   std::vector<CommittedCommand> Log() const;
   // The newest configuration that is committed.
@@ -122,8 +122,8 @@ class InvariantChecker {
 // Whether a quorum of `a` and a quorum of `b` can have no member in common.
 bool HaveDisjointQuorums(const raft::Members& a, const raft::Members& b);
 
-// Marks a client's command with its operation id, in a field that the machine ignores.
-std::string Tagged(std::string command, OperationId id);
-OperationId TagOf(std::string_view command);
+// A login of root that puts the id of an operation into its command. The services keep no other
+// part of every request.
+Login LoginFor(OperationId id);
 
 }  // namespace kv::sim

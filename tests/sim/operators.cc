@@ -8,9 +8,8 @@
 #include <utility>
 
 #include "base/status.h"
+#include "proto/etcd/rpc.pb.h"
 #include "server/replica/forward.h"
-#include "server/runtime/caller.h"
-#include "tests/sim/member_api.h"
 #include "tests/sim/swarm.h"
 
 namespace kv::sim {
@@ -311,38 +310,16 @@ const MemberOperation& Operators::Ask(Host& host, MemberRequest request, absl::D
   if (cluster_->tracing()) {
     cluster_->Note(&host, "is asked to " + Describe(operation.request));
   }
-  const auto answered = [this, &operation, number = host.number, life = host.process->number,
-                         done = std::move(done)](absl::Status status) {
-    // Responses of a process that has died are dropped.
-    const Process* process = cluster_->host(number).process.get();
-    const bool heard = process != nullptr && process->number == life;
+  const auto answered = [this, &operation, done = std::move(done)](const auto& response) {
     operation.returned = cluster_->scheduler().now();
-    if (!heard) operation.refusal = "the connection broke";
-    if (heard && !status.ok()) operation.refusal = Message(status);
+    if (response.ok()) Take(*response, operation);
+    operation.refusal = Message(response.status());
     if (cluster_->tracing()) {
       cluster_->Note(nullptr, fmt::format("\"{}\": {}", Describe(operation.request),
                                           operation.done() ? "done" : operation.refusal));
     }
     if (done) done(operation);
   };
-  // A request also gets a response when its loop is destroyed.
-  const auto caller = [&operation, &answered]<typename Response>(std::type_identity<Response>) {
-    auto held = std::make_shared<Caller<absl::StatusOr<Response>>>(
-        [&operation, answered](absl::StatusOr<Response> response) {
-          if (response.ok()) Take(*response, operation);
-          answered(response.status());
-        },
-        absl::StatusOr<Response>(absl::UnavailableError("dropped")));
-    return [held](absl::StatusOr<Response> response) { held->Answer(std::move(response)); };
-  };
-  api::ClusterService& service = cluster_->ApiOf(host).members();
-  api::Call call;
-  call.deadline = deadline;
-  const absl::Status admitted = cluster_->ApiOf(host).context().Admit(call, api::ServedBy::kVoters);
-  if (!admitted.ok()) {
-    answered(admitted);
-    return operation;
-  }
   const MemberRequest& asked = operation.request;
   switch (asked.kind) {
     case MemberKind::kAddLearner:
@@ -350,29 +327,30 @@ const MemberOperation& Operators::Ask(Host& host, MemberRequest request, absl::D
       etcdserverpb::MemberAddRequest add;
       for (const std::string& url : asked.urls) add.add_peerurls(url);
       add.set_islearner(asked.kind == MemberKind::kAddLearner);
-      service.MemberAdd(call, add, caller(std::type_identity<etcdserverpb::MemberAddResponse>()));
+      host.port().Ask<etcdserverpb::MemberAddResponse>("/etcdserverpb.Cluster/MemberAdd",
+                                                       AsRoot(deadline), add, answered);
       break;
     }
     case MemberKind::kPromote: {
       etcdserverpb::MemberPromoteRequest promote;
       promote.set_id(asked.member);
-      service.MemberPromote(call, promote,
-                            caller(std::type_identity<etcdserverpb::MemberPromoteResponse>()));
+      host.port().Ask<etcdserverpb::MemberPromoteResponse>("/etcdserverpb.Cluster/MemberPromote",
+                                                           AsRoot(deadline), promote, answered);
       break;
     }
     case MemberKind::kRemove: {
       etcdserverpb::MemberRemoveRequest remove;
       remove.set_id(asked.member);
-      service.MemberRemove(call, remove,
-                           caller(std::type_identity<etcdserverpb::MemberRemoveResponse>()));
+      host.port().Ask<etcdserverpb::MemberRemoveResponse>("/etcdserverpb.Cluster/MemberRemove",
+                                                          AsRoot(deadline), remove, answered);
       break;
     }
     case MemberKind::kUpdate: {
       etcdserverpb::MemberUpdateRequest update;
       update.set_id(asked.member);
       for (const std::string& url : asked.urls) update.add_peerurls(url);
-      service.MemberUpdate(call, update,
-                           caller(std::type_identity<etcdserverpb::MemberUpdateResponse>()));
+      host.port().Ask<etcdserverpb::MemberUpdateResponse>("/etcdserverpb.Cluster/MemberUpdate",
+                                                          AsRoot(deadline), update, answered);
       break;
     }
   }

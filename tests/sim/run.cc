@@ -29,7 +29,9 @@ Run::Run(const Swarm& swarm)
       history_(&cluster_),
       workload_(&cluster_, &history_, swarm.workload),
       watchers_(&cluster_, swarm.watchers),
-      operators_(&cluster_) {}
+      operators_(&cluster_),
+      lockers_(&cluster_, &history_),
+      tenants_(&cluster_) {}
 
 RunResult ResultOf(Cluster& cluster, const History& history, uint64_t faults) {
   Scheduler& scheduler = cluster.scheduler();
@@ -47,9 +49,12 @@ RunResult Run::Execute() {
   const WireOptions wild = cluster_.wire().options();
   cluster_.wire().Calm();
   cluster_.Found();
+  if (swarm_.tenants) tenants_.Start();
   cluster_.wire().options() = wild;
   workload_.Start();
   watchers_.Start();
+  lockers_.Start(swarm_.lockers);
+  if (swarm_.hoarder) Hoard();
   NextFault();
   scheduler_.RunFor(swarm_.faults_for);
   Heal();
@@ -59,9 +64,12 @@ RunResult Run::Execute() {
   CheckOldDisks();
   CheckLeasesEnd();
   CheckRest();
+  CheckMemoryIsFreed();
   CheckReads();
   const Model model = CheckContents();
   CheckWatchers(model);
+  if (const auto fault = lockers_.Check(model)) FailRun(*fault);
+  if (const auto fault = tenants_.Check()) FailRun(*fault);
   CheckRottenState();
   return ResultOf(cluster_, history_, faults_);
 }
@@ -84,7 +92,7 @@ void Run::Heal() {
     host.disk->FailNextSync(SyncFault::kNone);
     host.disk_bytes = 0;
     if (!host.up()) continue;
-    if (host.process->api != nullptr) cluster_.SetQuota(host, 0);
+    if (host.serving()) cluster_.SetQuota(host, 0);
     SimRuntime& runtime = *host.process->runtime;
     runtime.SetClockRate(1000);
     if (runtime.paused()) runtime.Continue();
@@ -135,6 +143,8 @@ void Run::CheckProgress() {
       },
       10 * timeout + kSettled);
   workload_.Stop();
+  lockers_.Stop();
+  tenants_.Stop();
   cluster_.Await(
       "a response to every request",
       [&] {
@@ -293,13 +303,14 @@ void Run::CheckRest() {
                       kinds));
 }
 
-// In an idle cluster, every member must answer a linearizable read at the first attempt.
+// In an idle cluster, every voter must answer a linearizable read at the first attempt.
 void Run::CheckReads() {
   for (const MemberId id : cluster_.AwaitLeader().core().members().All()) {
     Host* host = cluster_.HostOf(id);
     if (host == nullptr || !host->serving()) continue;
-    const OperationId read =
-        history_.Issue(*host, {.kind = Kind::kRange, .key = "probe"}, absl::Seconds(5));
+    const bool learner = host->machine().members().IsLearner(id);
+    const OperationId read = history_.Issue(
+        *host, {.kind = Kind::kRange, .key = "probe", .serializable = learner}, absl::Seconds(5));
     if (AwaitResponse(read).outcome != Outcome::kAnswered) {
       FailRun(host->name + " does not answer a read although the cluster is idle");
     }

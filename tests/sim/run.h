@@ -14,8 +14,10 @@
 
 #include "tests/sim/client.h"
 #include "tests/sim/cluster.h"
+#include "tests/sim/lockers.h"
 #include "tests/sim/operators.h"
 #include "tests/sim/swarm.h"
+#include "tests/sim/tenants.h"
 #include "tests/sim/watchers.h"
 
 namespace kv::sim {
@@ -71,6 +73,8 @@ class Run {
   void LeaveWriterAlone();
   void AskMembers();
   void SetQuota();
+  void BurstOfReads();
+  void Hoard();
   void AddMember();
   void ChangeMember();
   void Replace();
@@ -99,6 +103,7 @@ class Run {
   void CheckLeasesEnd();
   void CheckWatchers(const Model& model);
   void CheckRest();
+  void CheckMemoryIsFreed();
   void CheckReads();
   Model CheckContents();
   void CheckRottenState();
@@ -112,6 +117,10 @@ class Run {
   Workload workload_;
   Watchers watchers_;
   Operators operators_;
+  Lockers lockers_;
+  Tenants tenants_;
+  std::deque<std::shared_ptr<SimCall>> hoard_;  // Calls whose client does not read.
+  bool had_burst_ = false;
   // A copy of a host's disk, made when the host went down for the first time.
   struct OldDisk {
     Index last = 0;  // An upper bound for the last entry in its log.

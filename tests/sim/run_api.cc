@@ -1,10 +1,11 @@
-// The parts of a run that use the API's services: operators who change the members, members with a
-// quota, and the detection of a damaged state.
+// The parts of a run that test the limits of the services: operators who change the members,
+// members with a quota, greedy clients, and the detection of a damaged state.
 #include <fmt/format.h>
 
 #include <algorithm>
 #include <utility>
 
+#include "proto/etcd/election.pb.h"
 #include "proto/etcd/rpc.pb.h"
 #include "server/kv/maintenance.h"
 #include "server/limits/space_guard.h"
@@ -61,6 +62,64 @@ void Run::SetQuota() {
     lift.lifts = true;
     history_.Issue(*asked, std::move(lift), kDeadline);
   });
+}
+
+// More reads than one task of the raft loop may answer. Only once, because they take long.
+void Run::BurstOfReads() {
+  Host* host = DrawVictim();
+  if (host == nullptr || std::exchange(had_burst_, true)) return;
+  if (cluster_.tracing()) cluster_.Note(host, "gets a burst of reads");
+  etcdserverpb::RangeRequest get;
+  get.set_key("k000");
+  const std::string request = get.SerializeAsString();
+  // The reads are confirmed together if they wait for the same commit or leader.
+  for (uint64_t i = 0; i < kRaftWorkMax + 100; ++i) {
+    host->port().Open("/etcdserverpb.KV/Range", AsRoot(kDeadline), request, {});
+  }
+}
+
+// Opens one call after the other, and reads next to nothing, until the faults stop.
+void Run::Hoard() {
+  constexpr size_t kHoardMax = 16;
+  while (hoard_.size() > (faulty_ ? kHoardMax : 0)) {
+    hoard_.front()->Cancel();
+    hoard_.pop_front();
+  }
+  if (!faulty_) return;
+  scheduler_.After(scheduler_.Draw({.least = 0, .spread = 500 * kMillisecond}),
+                   [this] { Hoard(); });
+  Host* host = DrawServing();
+  if (host == nullptr) return;
+  etcdserverpb::RangeRequest list;
+  list.set_key("a");
+  list.set_range_end("z");
+  etcdserverpb::WatchRequest watch;
+  watch.mutable_create_request()->set_key("a");
+  watch.mutable_create_request()->set_range_end("z");
+  watch.mutable_create_request()->set_prev_kv(true);
+  v3electionpb::LeaderRequest observe;
+  observe.set_name(kElectionName);
+  const std::pair<std::string_view, const google::protobuf::Message*> calls[] = {
+      {"/etcdserverpb.KV/Range", &list},
+      {"/etcdserverpb.KV/RangeStream", &list},
+      {"/etcdserverpb.Watch/Watch", &watch},
+      {"/v3electionpb.Election/Observe", &observe}};
+  const auto& [path, request] = calls[scheduler_.Below(std::size(calls))];
+  hoard_.push_back(host->port().Open(path, AsRoot(), request->SerializeAsString(), {}));
+  hoard_.back()->SetReading(false);
+  // A stream that has fallen behind gets a whole page when its client reads a little.
+  SimCall& old = *hoard_[scheduler_.Below(hoard_.size())];
+  old.SetReading(true);
+  old.SetReading(false);
+}
+
+void Run::CheckMemoryIsFreed() {
+  const auto freed = [](const Host& host) {
+    return !host.serving() || host.port().lingering_bytes() == 0;
+  };
+  cluster_.Await(
+      "the memory of ended calls to be freed",
+      [&] { return std::ranges::all_of(cluster_.hosts(), freed); }, 30 * kSecond);
 }
 
 // Repeats a request to the leader until the committed members satisfy `are`.
@@ -281,9 +340,9 @@ void Run::FillQuota(Host& bounded, uint64_t quota, const std::function<bool()>& 
     std::vector<OperationId> asked;
     for (int i = 0; i < 20; ++i) asked.push_back(history_.Issue(bounded, put, kDeadline));
     for (const OperationId id : asked) {
-      const Outcome outcome = AwaitResponse(id).outcome;
-      if (outcome == Outcome::kAnswered) ++taken;
-      if (outcome == Outcome::kUnknown) given_up += put.value.size() + kPutOverhead;
+      const Operation& done = AwaitResponse(id);
+      if (done.outcome == Outcome::kAnswered && done.answer.refusal != Refusal::kNoSpace) ++taken;
+      if (done.outcome == Outcome::kUnknown) given_up += put.value.size() + kPutOverhead;
     }
     scheduler_.RunFor(100 * kMillisecond);
   }

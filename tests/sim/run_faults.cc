@@ -119,6 +119,8 @@ void Run::Do(Fault fault) {
       return AskMembers();
     case Fault::kQuota:
       return SetQuota();
+    case Fault::kBurstOfReads:
+      return BurstOfReads();
   }
 }
 

@@ -28,7 +28,10 @@ TEST_CASE("a committed write survives although the leader never stored it") {
   const OperationId put = story.AskPut(leader, "k", "v");
   story.cluster().Await(
       "the write on both followers",
-      [&] { return story.cluster().invariants().CommittedOperations().back() == put; },
+      [&] {
+        const std::vector<CommittedCommand> log = story.cluster().invariants().Log();
+        return !log.empty() && log.back().id == put;
+      },
       10 * kSecond);
   story.cluster().LosePower(leader);
   Host& next = story.AwaitOtherLeader(leader);
@@ -1037,6 +1040,7 @@ Request AlarmOf(Alarm::Type type, bool lifts) {
 
 TEST_CASE("a lease that nobody renews ends one percent and half a second late at most") {
   Story story(3);
+  story.RunFor(kSecond);  // A new leader adds an election timeout to the leases that it finds.
   REQUIRE(Story::IsDone(story.Outcome(AskGrant(story, 7, 60))));
   story.RunFor(59 * kSecond);
   CHECK(story.Leader().machine().lease_count() == 1);
@@ -1143,8 +1147,8 @@ TEST_CASE("a full member raises NOSPACE once, and all members refuse puts until 
   story.AwaitAllCaughtUp();
   Host& bounded = story.Follower(0);
   story.cluster().SetQuota(bounded, 1);
-  CHECK(story.Put(bounded, "k", "v").outcome == Outcome::kRefused);
-  CHECK(story.Put(bounded, "k", "v").outcome == Outcome::kRefused);
+  CHECK(story.Put(bounded, "k", "v").answer.refusal == Refusal::kNoSpace);
+  CHECK(story.Put(bounded, "k", "v").answer.refusal == Refusal::kNoSpace);
   story.AwaitAllCaughtUp();
   const std::vector<RaisedAlarm> raised = {{.type = 1, .member = bounded.id}};
   for (Host& host : story.cluster().hosts()) CHECK(host.machine().maintenance().alarms == raised);
@@ -1216,9 +1220,6 @@ TEST_CASE("the alarm of a removed member ends") {
               .Change(story.Leader(),
                       {{.id = removed.id, .fate = raft::MemberFate::kRemoved, .record = {}}})
               .error == ReplicaError::kNone);
-  for (Host& host : story.cluster().hosts()) {
-    if (&host != &removed) story.cluster().ApiOf(host);
-  }
   story.cluster().Await(
       "the alarm to end", [&] { return story.Leader().machine().maintenance().alarms.empty(); },
       30 * kSecond);

@@ -50,6 +50,7 @@ void Scheduler::Push(Time when, uint32_t slot) {
 }
 
 uint32_t Scheduler::Insert(Time when, Loop::Task&& task, SimLoop* loop) {
+  ++work_;
   uint32_t at = 0;
   if (free_.empty()) {
     at = static_cast<uint32_t>(slots_.size());
@@ -118,6 +119,7 @@ bool Scheduler::RunOne() {
 
 void Scheduler::Run(SimLoop* loop, Loop::Task&& task) {
   ++events_;
+  work_ = 0;
   Note(static_cast<uint64_t>(now_) ^ (uint64_t{loop == nullptr ? 0 : loop->ordinal_} << 48));
   SimLoop* const before = std::exchange(current_, loop);
   if (task != nullptr) {
@@ -214,6 +216,7 @@ void SimLoop::EndBatchLater() {
 
 void SimLoop::Take(Task&& task, bool at_once) {
   if (at_once) {
+    scheduler_->AddWork(1);
     scheduler_->chain_.emplace_back(this, std::move(task));
     return;
   }

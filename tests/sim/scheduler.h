@@ -37,6 +37,12 @@ struct Delay {
   uint64_t at_once_permille = 0;
 };
 
+// The most work of one task of a raft loop (Scheduler::work): a batch of 1024 responses, and the
+// messages to other members.
+inline constexpr uint64_t kRaftWorkMax = 1500;
+// A use of a database that may wait for the disk is more than that.
+inline constexpr uint64_t kDiskWork = 1'000'000;
+
 class SimLoop;
 
 // The event queue, the virtual clock and the random generator of a run. Single-threaded.
@@ -68,6 +74,10 @@ class Scheduler {
 
   // The fastest clock that any process has had, in thousandths of virtual time.
   int64_t fastest_clock() const { return fastest_clock_; }
+
+  // The work of the last event: one unit for each event that it has caused, and what AddWork adds.
+  uint64_t work() const { return work_; }
+  void AddWork(uint64_t units) { work_ += units; }
 
   SimLoop* current() const { return current_; }  // Null between the events of loops.
   uint64_t events() const { return events_; }
@@ -114,6 +124,7 @@ class Scheduler {
   Time now_ = 0;
   uint64_t tickets_ = 0;
   uint64_t events_ = 0;
+  uint64_t work_ = 0;
   int64_t fastest_clock_ = 1000;
   uint64_t digest_ = 0;
   uint32_t loops_ = 0;

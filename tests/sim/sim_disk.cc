@@ -124,8 +124,8 @@ class SimStore {
 class SimView final : public DatabaseView, public std::enable_shared_from_this<SimView> {
  public:
   // `at` must be the last batch of the store, or the last durable one.
-  SimView(std::shared_ptr<SimStore> store, SimStore::Sequence at)
-      : store_(std::move(store)), at_(at) {
+  SimView(Scheduler* scheduler, std::shared_ptr<SimStore> store, SimStore::Sequence at)
+      : scheduler_(scheduler), store_(std::move(store)), at_(at) {
     store_->Pin(at_);
   }
   ~SimView() override { store_->Unpin(at_); }
@@ -133,6 +133,10 @@ class SimView final : public DatabaseView, public std::enable_shared_from_this<S
   SimView& operator=(const SimView&) = delete;
 
   absl::StatusOr<std::optional<std::string>> Get(std::string_view key) const override {
+    scheduler_->AddWork(kDiskWork);
+    return GetFromMemory(key);
+  }
+  absl::StatusOr<std::optional<std::string>> GetFromMemory(std::string_view key) const override {
     const std::string* value = store_->Get(key, at_);
     return value == nullptr ? std::nullopt : std::optional(*value);
   }
@@ -140,6 +144,7 @@ class SimView final : public DatabaseView, public std::enable_shared_from_this<S
 
  private:
   friend class SimCursor;
+  Scheduler* const scheduler_;
   const std::shared_ptr<SimStore> store_;
   const SimStore::Sequence at_;
 };
@@ -209,6 +214,7 @@ class SimCursor final : public Cursor {
 };
 
 std::unique_ptr<Cursor> SimView::NewCursor(std::string_view lower, std::string_view upper) const {
+  scheduler_->AddWork(kDiskWork);
   return std::make_unique<SimCursor>(shared_from_this(), lower, upper);
 }
 
@@ -381,12 +387,13 @@ class SimDatabase final : public Database {
     return At(key, store_->durable());
   }
   std::shared_ptr<const DatabaseView> View() const override {
-    return std::make_shared<SimView>(store_, store_->last());
+    return std::make_shared<SimView>(disk_->scheduler_, store_, store_->last());
   }
 
   absl::Status Write(const WriteSet& writes, Sync sync) override {
     KV_CHECK(sync == Sync::kNo || store_->write_ahead_log(),
              "a synced write needs a write-ahead log");
+    disk_->scheduler_->AddWork(kDiskWork);
     if (disk_->life_ != life_) return Gone();
     if (disk_->full_ && store_->write_ahead_log()) return Full();
     if (sync == Sync::kYes) {
@@ -404,6 +411,7 @@ class SimDatabase final : public Database {
     return absl::OkStatus();
   }
   absl::Status Flush() override {
+    disk_->scheduler_->AddWork(kDiskWork);
     if (disk_->life_ != life_) return Gone();
     if (disk_->full_) return Full();
     store_->MakeDurable();
@@ -416,7 +424,7 @@ class SimDatabase final : public Database {
     RETURN_IF_ERROR(
         WriteFileAtomically(disk_->env(), path + std::string(kImage), store_->Encode(durable)));
     RETURN_IF_ERROR(SyncDirectory(disk_->env(), ParentDirectory(path)));
-    return std::make_shared<SimView>(store_, durable);
+    return std::make_shared<SimView>(disk_->scheduler_, store_, durable);
   }
   absl::StatusOr<bool> Reclaim() override { return true; }  // There are no files to clean up.
   // Includes rows that are only in memory.
@@ -426,6 +434,7 @@ class SimDatabase final : public Database {
 
  private:
   absl::StatusOr<std::optional<std::string>> At(std::string_view key, uint64_t at) const {
+    disk_->scheduler_->AddWork(kDiskWork);
     const std::string* value = store_->Get(key, at);
     return value == nullptr ? std::nullopt : std::optional(*value);
   }

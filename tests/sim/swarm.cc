@@ -40,6 +40,7 @@ constexpr std::array<std::string_view, kFaults> kFaultNames = {
     "lonely-writer",
     "ask-members",
     "quota",
+    "burst-of-reads",
 };
 
 constexpr Time kNarrowLink = 200'000;  // Bytes per second. The clients can write more.
@@ -155,11 +156,25 @@ void UseRealRocksDb(Swarm& swarm) {
 void DrawWatching(Draw& draw, Swarm& swarm) {
   swarm.watchers.clients = draw.Sometimes(3);
   swarm.watchers.keys = swarm.workload.keys;
-  swarm.watchers.room = draw.OneOf(size_t{1}, size_t{4}, size_t{100});
+  swarm.cluster.port.crowded = draw.Below(3) > 0;
   swarm.cluster.watch.page_events = draw.OneOf(size_t{1}, size_t{3}, size_t{1000});
   swarm.cluster.watch.page_bytes = draw.OneOf(size_t{1}, size_t{100}, size_t{1} << 20);
   swarm.cluster.watch.recent_bytes_max = draw.OneOf(size_t{0}, size_t{3000}, size_t{16} << 20);
   swarm.cluster.watch.inbox_bytes_max = draw.OneOf(size_t{0}, size_t{500}, size_t{16} << 20);
+}
+
+void DrawServiceClients(Draw& draw, Swarm& swarm) {
+  ClusterOptions& cluster = swarm.cluster;
+  cluster.watch_progress_interval = draw.OneOf(100, 500, 2000) * kMillisecond;
+  swarm.lockers = draw.OneOf(0U, 0U, 2U, 6U);
+  swarm.tenants = draw.Below(4) == 0;
+  swarm.hoarder = draw.Below(4) == 0;
+  WeightOf(swarm, Fault::kBurstOfReads) = draw.Below(8) == 0 ? 20 : 0;
+  if (!swarm.hoarder) return;
+  // A few lists of all keys fit, and so does each response to a watcher.
+  cluster.port.budget_bytes = 16'000 + 3 * swarm.workload.keys * (swarm.workload.value_bytes + 80);
+  cluster.port.crowded = false;
+  cluster.watch.page_bytes = std::min<size_t>(cluster.watch.page_bytes, 100);
 }
 
 }  // namespace
@@ -222,8 +237,10 @@ Swarm DrawSwarm(uint64_t seed) {
   if (cluster.real_rocksdb) return swarm;
   WeightOf(swarm, Fault::kQuota) = draw.Sometimes(8);
   swarm.members_by_api = draw.Below(3) == 0;
+  const uint64_t asks = 10 + draw.Below(30);
+  DrawServiceClients(draw, swarm);
   if (!swarm.members_by_api) return swarm;
-  WeightOf(swarm, Fault::kAskMembers) = 10 + draw.Below(30);
+  WeightOf(swarm, Fault::kAskMembers) = asks;
   // The API's rules do not know about disks, so they cannot protect the last intact copies.
   for (const Fault fault :
        {Fault::kAddMember, Fault::kChangeMember, Fault::kReplace, Fault::kWipe, Fault::kRot}) {

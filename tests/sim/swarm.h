@@ -42,8 +42,9 @@ enum class Fault : uint8_t {
   kLonelyWriter,
   kAskMembers,
   kQuota,
+  kBurstOfReads,
 };
-inline constexpr size_t kFaults = 29;
+inline constexpr size_t kFaults = 30;
 std::string_view NameOf(Fault fault);
 std::optional<Fault> FaultNamed(std::string_view name);
 
@@ -55,6 +56,9 @@ struct Swarm {
   ClusterOptions cluster;
   WorkloadOptions workload;
   WatchersOptions watchers;
+  uint64_t lockers = 0;
+  bool tenants = false;  // Users are enabled.
+  bool hoarder = false;  // A client opens calls and does not read them.
   Time faults_for = 20 * kSecond;
   bool members_by_api = false;  // Members are changed through the API only.
   Delay between_faults{.least = 50 * kMillisecond, .spread = 2 * kSecond};

@@ -7,11 +7,32 @@
 #include <cstdlib>
 
 #include "server/kv/errors.h"
+#include "server/services/service_set.h"
+#include "storage/files.h"
 #include "tests/kv/rights_oracle.h"
 #include "tests/sim/story.h"
 
 namespace kv::sim {
 namespace {
+
+// Marks a command with the id of its action: field 100, which the machine ignores.
+constexpr std::string_view kTagKey = "\xa1\x06";
+constexpr size_t kTagBytes = 10;
+
+std::string Tagged(std::string command, OperationId id) {
+  PutU64(command.append(kTagKey), id);
+  return command;
+}
+
+OperationId TagOf(const Entry& entry) {
+  const std::string_view command = entry.data;
+  const std::optional<CommandView> view = ReadCommand(command);
+  if (entry.kind != EntryKind::kCommand || !view || command.size() < kTagBytes) return 0;
+  const std::string_view tag = command.substr(command.size() - kTagBytes);
+  // The body itself may end in bytes that look like a tag: members write random ids.
+  if (!view->body.empty() && view->body.data() + view->body.size() > tag.data()) return 0;
+  return tag.starts_with(kTagKey) ? ByteReader(tag.substr(kTagKey.size())).U64() : 0;
+}
 
 struct Action {
   std::function<void(test::RightsOracle&)> effect = {};  // Of a change of the users.
@@ -80,7 +101,7 @@ class UsersRun {
     }
     const Login login{draw_.Name(), Login::kByCertificate};
     if (choice < 180) {
-      WatchHub& hub = cluster_.HubOf(host);
+      WatchHub& hub = host.port().services().hub();
       const test::Keys keys = draw_.Range();
       const auto sink = std::make_shared<UserWatch>(login.user, &host.machine(), &seen_);
       return hub.CreateWatcher(hub.Open(sink, absl::InfiniteDuration(), login),
@@ -94,9 +115,10 @@ class UsersRun {
   // Replays the log on the oracle. Returns the number of events that watchers have got.
   size_t Check() {
     std::vector<test::RightsOracle> at_index(2);
-    for (const OperationId id : cluster_.invariants().CommittedOperations()) {
+    const InvariantChecker& log = cluster_.invariants();
+    for (Index index = at_index.size(); index <= log.last_committed(); ++index) {
       test::RightsOracle& oracle = at_index.emplace_back(at_index.back());
-      const Action& action = actions_.at(id);
+      const Action& action = actions_.at(TagOf(*log.Committed(index)));
       if (action.effect) action.effect(oracle);
       if (action.user.empty() || !action.reply) continue;
       REQUIRE((*action.reply != PermissionDeniedError()) == oracle.May(action.user, action.needs));

@@ -5,14 +5,16 @@
 #include <algorithm>
 #include <utility>
 
-#include "base/status.h"
-#include "proto/etcd/rpc.pb.h"
-#include "server/watch/watch_hub.h"
-
 namespace kv::sim {
 namespace {
 
 constexpr size_t kWatchersMax = 3;  // Open watchers of one client.
+constexpr int64_t kAllWatchers = -1;
+
+// A removed member may lag for ever without knowing that.
+bool IsUpToDate(Cluster& cluster, const Host& host) {
+  return host.serving() && host.machine().applied().index >= cluster.invariants().last_committed();
+}
 
 Row RowOf(const mvccpb::KeyValue& kv) {
   return {.key = kv.key(),
@@ -42,91 +44,11 @@ std::string Describe(const Event& event) {
 
 }  // namespace
 
-// The stream between a member and one client: buffers responses until the client reads them.
-class Watchers::Stream final : public WatchSink {
- public:
-  struct Answer {
-    enum class What : uint8_t { kCreated, kCanceled, kCompacted, kTold, kProgress };
-    What what = What::kTold;
-    std::optional<int64_t> id;
-    int64_t revision = 0;
-    etcdserverpb::WatchResponse response{};  // kTold.
-  };
-
-  Stream(Host& host, size_t room)
-      : number_(host.number), life_(host.process->number), room_(room) {}
-
-  bool full() const override {
-    if (answers.size() < room_) return false;
-    said_full = true;
-    return true;
-  }
-  void Created(int64_t id, Revision revision) override {
-    Add({.what = Answer::What::kCreated, .id = id, .revision = revision});
-  }
-  void Refused(WatchRefusal, Revision) override { FailRun("a valid watch request was refused"); }
-  void Canceled(int64_t id, Revision revision) override {
-    Add({.what = Answer::What::kCanceled, .id = id, .revision = revision});
-  }
-  void Compacted(int64_t id, Revision compacted) override {
-    Add({.what = Answer::What::kCompacted, .id = id, .revision = compacted});
-  }
-  void Failed(int64_t, const absl::Status& status) override {
-    FailRun("a watcher was ended by an error: " + kv::Describe(status));
-  }
-  void OnEvents(const WatchEvents& news) override {
-    Answer answer{.what = Answer::What::kTold, .id = news.id, .revision = news.revision};
-    std::string bytes;
-    for (const SharedEvent* event : news.events) bytes += event->Field(news.previous);
-    if (!answer.response.ParseFromString(bytes)) FailRun("watch events cannot be parsed");
-    Add(std::move(answer));
-  }
-  void Progress(std::optional<int64_t> id, Revision revision) override {
-    Add({.what = Answer::What::kProgress, .id = id, .revision = revision});
-  }
-  void Handled() override {}
-
-  // The hub of this stream. Null: its process has ended, and the stream with it.
-  WatchHub* Hub(Cluster& cluster) const {
-    Host& host = cluster.host(number_);
-    if (host.process == nullptr || host.process->number != life_) return nullptr;
-    return host.process->hub.get();
-  }
-
-  // False if the member lags behind. A removed member may lag for ever without knowing that.
-  bool HearsAll(Cluster& cluster) const {
-    return cluster.host(number_).machine().applied().index >= cluster.invariants().last_committed();
-  }
-
-  WatchHub::StreamId stream_id = 0;
-  std::deque<Answer> answers;
-  mutable bool said_full = false;
-  bool reading = false;  // A read is scheduled.
-  std::function<void()> arrived;
-
- private:
-  void Add(Answer answer) {
-    answers.push_back(std::move(answer));
-    if (!reading && arrived) arrived();
-  }
-
-  const int number_;
-  const uint64_t life_;
-  const size_t room_;
-};
-
 Watchers::Watchers(Cluster* cluster, const WatchersOptions& options)
     : cluster_(cluster),
       scheduler_(cluster->scheduler()),
       options_(options),
       clients_(options.clients) {}
-
-// A hub may call a stream after its client is destroyed.
-Watchers::~Watchers() {
-  for (Client& client : clients_) {
-    if (client.stream != nullptr) client.stream->arrived = nullptr;
-  }
-}
 
 void Watchers::Start() {
   for (size_t client = 0; client < clients_.size(); ++client) Think(client);
@@ -142,29 +64,27 @@ void Watchers::Think(size_t client) {
 
 void Watchers::Act(size_t number) {
   Client& client = clients_[number];
-  if (client.stream != nullptr && client.stream->Hub(*cluster_) == nullptr) Disconnect(client);
   if (client.stream == nullptr) return Connect(client);
-  WatchHub& hub = *client.stream->Hub(*cluster_);
   if (calm_) {
-    if (client.stream->HearsAll(*cluster_)) return;
-    hub.Close(client.stream->stream_id);
-    return Disconnect(client);
+    if (!IsUpToDate(*cluster_, *client.host)) Disconnect(client);
+    return;
   }
+  etcdserverpb::WatchRequest request;
   switch (scheduler_.Below(8)) {
     case 0:
     case 1:
       return AddWatcher(client);
     case 2: {
       if (client.by_id.empty()) return;
-      const uint64_t skip = scheduler_.Below(client.by_id.size());
-      return hub.Cancel(client.stream->stream_id,
-                        std::next(client.by_id.begin(), static_cast<std::ptrdiff_t>(skip))->first);
+      const auto skip = static_cast<std::ptrdiff_t>(scheduler_.Below(client.by_id.size()));
+      request.mutable_cancel_request()->set_watch_id(std::next(client.by_id.begin(), skip)->first);
+      return client.stream->Write(request.SerializeAsString());
     }
     case 3:
     case 4:
-      return hub.AskProgress(client.stream->stream_id);
+      request.mutable_progress_request();
+      return client.stream->Write(request.SerializeAsString());
     case 5:
-      hub.Close(client.stream->stream_id);
       return Disconnect(client);
     default:
       client.slow = !client.slow;
@@ -172,21 +92,15 @@ void Watchers::Act(size_t number) {
 }
 
 void Watchers::Connect(Client& client) {
-  Host& host = cluster_->hosts()[scheduler_.Below(cluster_->hosts().size())];
-  if (!host.serving()) return;
-  if (calm_ && host.machine().applied().index < cluster_->invariants().last_committed()) return;
-  const size_t number =
-      static_cast<size_t>(std::find_if(clients_.begin(), clients_.end(),
-                                       [&client](const Client& each) { return &each == &client; }) -
-                          clients_.begin());
-  WatchHub& hub = cluster_->HubOf(host);
-  client.stream = std::make_shared<Stream>(host, options_.room);
-  client.stream->arrived = [this, number, stream = std::weak_ptr(client.stream)] {
-    if (const auto self = stream.lock()) ReadLater(number, self);
+  client.host = cluster_->DrawServing();
+  if (client.host == nullptr || (calm_ && !IsUpToDate(*cluster_, *client.host))) return;
+  const auto received = [this, &client](const std::string& bytes) {
+    Receive(client, Parsed<etcdserverpb::WatchResponse>(bytes));
   };
-  const Time every = scheduler_.Draw({.least = 50 * kMillisecond, .spread = 2 * kSecond});
-  client.stream->stream_id = hub.Open(client.stream, absl::Nanoseconds(every));
-  if (cluster_->tracing()) cluster_->Note(&host, fmt::format("is watched by client {}", number));
+  client.stream = client.host->port().Open(
+      "/etcdserverpb.Watch/Watch", AsRoot(), {},
+      {.message = received, .ended = [this, &client](const absl::Status&) { Disconnect(client); }});
+  if (cluster_->tracing()) cluster_->Note(client.host, "gets a watch stream");
   for (Watcher& watcher : client.watchers) {
     if (watcher.open) Order(client, watcher);
   }
@@ -194,8 +108,7 @@ void Watchers::Connect(Client& client) {
 }
 
 void Watchers::Disconnect(Client& client) {
-  client.stream->arrived = nullptr;
-  client.stream = nullptr;
+  std::exchange(client.stream, nullptr)->Cancel();
   client.by_id.clear();
   client.ordered.clear();
 }
@@ -225,90 +138,68 @@ void Watchers::AddWatcher(Client& client) {
 }
 
 void Watchers::Order(Client& client, Watcher& watcher) {
-  WatchHub* const hub = client.stream->Hub(*cluster_);
-  if (hub == nullptr) return;
+  using Create = etcdserverpb::WatchCreateRequest;
   client.ordered.push_back(&watcher);
-  WatchSpec order;
-  order.range = KeyRange::FromRequest(watcher.key, watcher.end);
-  order.start = watcher.next;
-  order.previous = watcher.previous;
-  order.puts = watcher.puts;
-  order.deletions = watcher.deletions;
-  order.reports = watcher.reports;
-  hub->CreateWatcher(client.stream->stream_id, std::move(order));
+  etcdserverpb::WatchRequest request;
+  Create& create = *request.mutable_create_request();
+  create.set_key(watcher.key);
+  create.set_range_end(watcher.end);
+  create.set_start_revision(watcher.next);
+  create.set_prev_kv(watcher.previous);
+  create.set_progress_notify(watcher.reports);
+  if (!watcher.puts) create.add_filters(Create::NOPUT);
+  if (!watcher.deletions) create.add_filters(Create::NODELETE);
+  client.stream->Write(request.SerializeAsString());
 }
 
-void Watchers::ReadLater(size_t client, const std::shared_ptr<Stream>& stream) {
-  stream->reading = true;
-  const bool slow = clients_[client].slow && !calm_;
-  const Time after = scheduler_.Draw(slow ? options_.slow : options_.quick);
-  scheduler_.After(after, [this, client, stream] {
-    stream->reading = false;
-    Read(client, stream);
-  });
+void Watchers::Receive(Client& client, const etcdserverpb::WatchResponse& response) {
+  if (!response.cancel_reason().empty()) {
+    FailRun("a valid watcher was refused or ended: " + response.cancel_reason());
+  }
+  if (client.slow && !calm_ && scheduler_.Below(4) == 0) {
+    client.stream->SetReading(false);
+    scheduler_.After(scheduler_.Draw(options_.slow),
+                     [stream = client.stream] { stream->SetReading(true); });
+  }
+  seen_ = std::max(seen_, response.header().revision());
+  if (response.created()) {
+    Watcher& watcher = *client.ordered.front();
+    client.ordered.pop_front();
+    client.by_id[response.watch_id()] = &watcher;
+    if (watcher.next != 0) return;
+    watcher.next = response.header().revision() + 1;
+    watcher.heard.push_back({.what = Heard::What::kBegins, .revision = watcher.next});
+  } else if (response.watch_id() == kAllWatchers) {
+    for (const auto& [id, watcher] : client.by_id) Hear(client, *watcher, response);
+  } else {
+    const auto found = client.by_id.find(response.watch_id());
+    if (found == client.by_id.end()) FailRun("a response names a watcher that does not exist");
+    Hear(client, *found->second, response);
+    if (response.canceled()) client.by_id.erase(found);
+  }
 }
 
-void Watchers::Read(size_t number, const std::shared_ptr<Stream>& stream) {
-  Client& client = clients_[number];
-  // Responses that a dead process had not sent yet are lost.
-  WatchHub* const hub = stream->Hub(*cluster_);
-  if (client.stream != stream || hub == nullptr) return;
-  while (!stream->answers.empty()) {
-    const Stream::Answer answer = std::move(stream->answers.front());
-    stream->answers.pop_front();
-    seen_ = std::max(seen_, answer.what == Stream::Answer::What::kCompacted ? 0 : answer.revision);
-    if (answer.what == Stream::Answer::What::kCreated) {
-      Watcher& watcher = *client.ordered.front();
-      client.ordered.pop_front();
-      client.by_id[*answer.id] = &watcher;
-      if (watcher.next == 0) {
-        watcher.next = answer.revision + 1;
-        watcher.heard.push_back({.what = Heard::What::kBegins, .revision = watcher.next});
-      }
-      continue;
-    }
-    std::vector<Watcher*> watchers;
-    if (answer.id) {
-      const auto found = client.by_id.find(*answer.id);
-      if (found == client.by_id.end()) FailRun("a response names a watcher that does not exist");
-      watchers.push_back(found->second);
-    } else {
-      for (const auto& [id, watcher] : client.by_id) watchers.push_back(watcher);
-    }
-    for (Watcher* watcher : watchers) {
-      switch (answer.what) {
-        case Stream::Answer::What::kCreated:
-          break;
-        case Stream::Answer::What::kCanceled:
-          watcher->open = false;
-          client.by_id.erase(*answer.id);
-          break;
-        case Stream::Answer::What::kCompacted:
-          watcher->heard.push_back({.what = Heard::What::kCompacted, .revision = answer.revision});
-          if (watcher->next >= answer.revision)
-            FailRun("a watcher was ended by an older compaction");
-          watcher->next = answer.revision;
-          client.by_id.erase(*answer.id);
-          Order(client, *watcher);
-          break;
-        case Stream::Answer::What::kTold:
-          for (const mvccpb::Event& event : answer.response.events()) {
-            ++heard_;
-            watcher->heard.push_back({.what = Heard::What::kEvent, .event = EventOf(event)});
-            watcher->next = event.kv().mod_revision() + 1;
-            if (event.kv().mod_revision() > answer.revision) {
-              FailRun("a watch response has events newer than the revision in its header");
-            }
-          }
-          break;
-        case Stream::Answer::What::kProgress:
-          watcher->heard.push_back({.what = Heard::What::kProgress, .revision = answer.revision});
-          watcher->next = std::max(watcher->next, answer.revision + 1);
-          break;
-      }
+void Watchers::Hear(Client& client, Watcher& watcher, const etcdserverpb::WatchResponse& response) {
+  const int64_t revision = response.header().revision();
+  if (const int64_t compacted = response.compact_revision(); compacted != 0) {
+    watcher.heard.push_back({.what = Heard::What::kCompacted, .revision = compacted});
+    if (watcher.next >= compacted) FailRun("a watcher was ended by an older compaction");
+    watcher.next = compacted;
+    Order(client, watcher);
+  } else if (response.canceled()) {
+    watcher.open = false;
+  } else if (response.events().empty()) {
+    watcher.heard.push_back({.what = Heard::What::kProgress, .revision = revision});
+    watcher.next = std::max(watcher.next, revision + 1);
+  }
+  for (const mvccpb::Event& event : response.events()) {
+    ++heard_;
+    watcher.heard.push_back({.what = Heard::What::kEvent, .event = EventOf(event)});
+    watcher.next = event.kv().mod_revision() + 1;
+    if (event.kv().mod_revision() > revision) {
+      FailRun("a watch response has events newer than the revision in its header");
     }
   }
-  if (std::exchange(stream->said_full, false)) hub->Resume(stream->stream_id);
 }
 
 bool Watchers::Watcher::Wants(const Event& event) const {

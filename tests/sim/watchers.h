@@ -1,7 +1,7 @@
 // Clients that watch ranges of keys, and the check that each received exactly the events of its
 // range.
 //
-// A client has one stream at a time, to one member's hub, with a few watchers on it. It
+// A client has one stream at a time, to one member, with a few watchers on it. It
 // reads fast or slowly, creates and cancels watchers, and asks for progress notifications. When it
 // moves to another member, its watchers continue after the last revision that they received, as
 // clients of etcd do. Events in transit are lost when a process dies or a stream is closed.
@@ -15,6 +15,7 @@
 #include <string>
 #include <vector>
 
+#include "proto/etcd/rpc.pb.h"
 #include "tests/sim/cluster.h"
 #include "tests/sim/history.h"
 
@@ -24,16 +25,13 @@ struct WatchersOptions {
   uint64_t clients = 0;
   uint64_t keys = 8;  // The same as in WorkloadOptions.
   Delay between{.least = 20 * kMillisecond, .spread = 1500 * kMillisecond};
-  // Time until a fast or a slow client reads what a member has sent.
-  Delay quick{.least = 100 * kMicrosecond, .spread = 2 * kMillisecond};
+  // A slow client stops reading for so long, after every few responses.
   Delay slow{.least = 100 * kMillisecond, .spread = 2 * kSecond};
-  size_t room = 4;  // Responses that a stream can buffer.
 };
 
 class Watchers {
  public:
   Watchers(Cluster* cluster, const WatchersOptions& options);
-  ~Watchers();
   void Start();
   // Call when the faults have stopped: all clients read fast and stay with a member that is
   // up to date.
@@ -48,7 +46,6 @@ class Watchers {
   uint64_t heard() const { return heard_; }  // Number of events received.
 
  private:
-  class Stream;
   struct Heard {
     enum class What : uint8_t { kBegins, kEvent, kProgress, kCompacted };
     What what = What::kBegins;
@@ -70,11 +67,11 @@ class Watchers {
   };
   struct Client {
     std::deque<Watcher> watchers;
-    std::shared_ptr<Stream> stream;
+    std::shared_ptr<SimCall> stream;
+    Host* host = nullptr;  // Of the stream.
     std::map<int64_t, Watcher*> by_id;
     std::deque<Watcher*> ordered;  // Created, but not yet confirmed by the member.
     bool slow = false;
-    int streams = 0;
   };
 
   void Think(size_t client);
@@ -83,8 +80,8 @@ class Watchers {
   void Disconnect(Client& client);
   void AddWatcher(Client& client);
   void Order(Client& client, Watcher& watcher);
-  void ReadLater(size_t client, const std::shared_ptr<Stream>& stream);
-  void Read(size_t client, const std::shared_ptr<Stream>& stream);
+  void Receive(Client& client, const etcdserverpb::WatchResponse& response);
+  void Hear(Client& client, Watcher& watcher, const etcdserverpb::WatchResponse& response);
   std::optional<std::string> Check(const Watcher& watcher, const std::vector<Event>& events,
                                    const std::vector<int64_t>& compactions) const;
 

@@ -132,6 +132,10 @@ resources:
   requests: {cpu: 250m, memory: 512Mi}
   limits: {memory: 1Gi}
 
+# -- true: busy threads poll for the next request instead of sleeping. This lowers the latency, but a
+# member may then use three whole cores. Raise resources.requests.cpu with it.
+busyPoll: false
+
 podSecurityContext:
   runAsNonRoot: true
   runAsUser: 65532

@@ -136,6 +136,7 @@ data:
     bootstrap-marker-name: kvd-cluster
     bootstrap-max-founders: 3
     bootstrap-on-total-loss: halt
+    busy-poll: false
     data-dir: /var/lib/kvd/data
     desired-replicas-file: /etc/kvd/topology/replicas
     desired-replicas-poll-interval: 10s
@@ -162,6 +163,7 @@ data:
     shutdown-leave-timeout: 45s
     standby-learners: false
     termination-grace-period: 180s
+
 ---
 # Source: kvd/templates/configmap.yaml
 # Settings that members read again while they run. Changes reach them within two minutes, without a
@@ -360,7 +362,7 @@ spec:
   template:
     metadata:
       annotations:
-        checksum/config: c2ef57867fcc6d23f15afeff2ad6d11b73ddfb3ca05b18569c8299a85fa88528
+        checksum/config: 5f68242cced5b0134d84cb7d9dbd7ee4c81de1095469c3be8f4485ea3bb67370
       labels:
         app.kubernetes.io/component: server
         app.kubernetes.io/instance: kvd

@@ -97,6 +97,7 @@ data:
     bootstrap-marker-name: kvd-cluster
     bootstrap-max-founders: 3
     bootstrap-on-total-loss: reinitialize
+    busy-poll: false
     data-dir: /var/lib/kvd/data
     desired-replicas-file: /etc/kvd/topology/replicas
     desired-replicas-poll-interval: 10s
@@ -123,6 +124,7 @@ data:
     shutdown-leave-timeout: 45s
     standby-learners: false
     termination-grace-period: 180s
+
 ---
 # Source: kvd/templates/configmap.yaml
 # Settings that members read again while they run. Changes reach them within two minutes, without a
@@ -321,7 +323,7 @@ spec:
   template:
     metadata:
       annotations:
-        checksum/config: 8564d9ed0499833e1b5c1f3eef1c774298262c4d725522c2b879e5b9923c0876
+        checksum/config: d15b3aa1846883f894038c7f7938e900a3b040b5cf273221004b9da8155e04d3
       labels:
         app.kubernetes.io/component: server
         app.kubernetes.io/instance: kvd

@@ -93,6 +93,7 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     helm.sh/chart: kvd-0.1.0
 type: Opaque
+
 ---
 # Source: kvd/templates/secrets-generated.yaml
 # The members fill this Secret with a random value. It has no data here, so that helm and kubectl
@@ -152,6 +153,7 @@ data:
     bootstrap-marker-name: kvd-cluster
     bootstrap-max-founders: 3
     bootstrap-on-total-loss: halt
+    busy-poll: false
     cert-file: /run/kvd/tls/tls.crt
     data-dir: /var/lib/kvd/data
     desired-replicas-file: /etc/kvd/topology/replicas
@@ -180,6 +182,7 @@ data:
     shutdown-leave-timeout: 45s
     standby-learners: false
     termination-grace-period: 660s
+
 ---
 # Source: kvd/templates/configmap.yaml
 # Settings that members read again while they run. Changes reach them within two minutes, without a
@@ -382,7 +385,7 @@ spec:
   template:
     metadata:
       annotations:
-        checksum/config: 0c930561853d86002322f78d482c956b8331e964a8ca2d25849463142c9f9e90
+        checksum/config: db7d9b19489383854c3771838f62af3e9a7029a85c66961beac0557afbd74711
       labels:
         app.kubernetes.io/component: server
         app.kubernetes.io/instance: kvd

@@ -40,6 +40,7 @@ BAD = [
      "config.listen-client-urls: the chart sets this flag itself"),
     ({"config": {"shutdown-guard-max-wait": "600s"}}, "set shutdown.quorumGuardMaxWait instead"),
     ({"config": {"quota-backend-bytes": 1}}, "set storage.quotaBackendBytes instead"),
+    ({"config": {"busy-poll": True}}, "set busyPoll instead"),
     ({"config": {"max-votes": 3}}, "config.max-votes: kvd has no such flag"),
     ({"membership": {"maxVoters": 16, "standbyLearners": True}}, "membership/maxVoters"),
     ({"bootstrap": {"maxFounders": 16}}, "bootstrap/maxFounders"),

@@ -19,6 +19,7 @@ CASES = {
         "networkPolicy": {"allowClientsFrom": [{"namespaceSelector": {}}]},
         "metrics": {"serviceMonitor": {"enabled": True, "labels": {"release": "prometheus"}},
                     "podMonitor": {"enabled": True}},
+        "busyPoll": True,
         "config": {"max-txn-ops": 256}, "persistence": {"storageClass": "fast", "size": "100Gi"},
         "tls": {"client": {"issuerRef": {"name": "my-ca", "kind": "ClusterIssuer"},
                            "extraDnsNames": ["kvd.example"], "requireCertificates": True}},

@@ -275,6 +275,10 @@ class ChartTest(unittest.TestCase):
             self.assertEqual(runtime_settings_of(self.render(values))["quota-backend-bytes"], bytes_,
                              values)
 
+    def test_polling_is_off_unless_a_value_turns_it_on(self):
+        self.assertIs(settings_of(self.render({}))["busy-poll"], False)
+        self.assertIs(settings_of(self.render({"busyPoll": True}))["busy-poll"], True)
+
     def test_the_default_after_total_loss_depends_on_persistence(self):
         loss = "bootstrap-on-total-loss"
         self.assertEqual(settings_of(self.render())[loss], "halt")

@@ -40,6 +40,7 @@ shutdown-leave-timeout: shutdown.leaveTimeout
 shutdown-guard-max-wait: shutdown.quorumGuardMaxWait
 termination-grace-period: terminationGracePeriodSeconds
 log-level: logLevel
+busy-poll: busyPoll
 force-new-cluster: recovery.forceNewCluster
 restore-from: restore.source
 restore-bump-revision: restore.bumpRevision
@@ -72,7 +73,7 @@ runtime-config-file: ""
 {{- define "kvd.freeSettings" -}}
 [max-request-bytes, max-txn-ops, compact-hash-check-time, max-learners, max-concurrent-streams,
  grpc-keepalive-min-time, grpc-keepalive-interval, grpc-keepalive-timeout,
- watch-progress-notify-interval, memory-bytes, lease-reads, busy-poll, log-outputs,
+ watch-progress-notify-interval, memory-bytes, lease-reads, log-outputs,
  enable-log-rotation, log-rotation-config-json, client-cert-allowed-cn,
  tls-min-version, tls-max-version, cipher-suites, client-crl-file, client-cert-allowed-hostname,
  auth-token, auth-token-ttl, bcrypt-cost, cors, host-whitelist, enable-grpc-gateway]
@@ -122,6 +123,7 @@ force-new-cluster: {{ printf "%s=%s" .pod .cluster }}
   "heartbeat-interval" $v.raft.heartbeatInterval
   "election-timeout" $v.raft.electionTimeout
   "memory-limit-fraction" $v.storage.memoryLimitFraction
+  "busy-poll" $v.busyPoll
   "auto-compaction-mode" $v.compaction.mode
   "auto-compaction-retention" (include "kvd.retention" .)
   "shutdown-delay" $v.shutdown.delay

@@ -135,6 +135,7 @@ data:
     bootstrap-marker-name: kvd-cluster
     bootstrap-max-founders: 3
     bootstrap-on-total-loss: halt
+    busy-poll: false
     data-dir: /var/lib/kvd/data
     desired-replicas-file: /etc/kvd/topology/replicas
     desired-replicas-poll-interval: 10s
@@ -161,6 +162,7 @@ data:
     shutdown-leave-timeout: 45s
     standby-learners: false
     termination-grace-period: 180s
+
 ---
 # Source: kvd/templates/configmap.yaml
 # Settings that members read again while they run. Changes reach them within two minutes, without a
@@ -359,7 +361,7 @@ spec:
   template:
     metadata:
       annotations:
-        checksum/config: b7327e86baface29ce468e59b1e518df7511190f0ba9ce3a9ca5dfab40e0af82
+        checksum/config: dccdb39ed5f675c135df4b5e8576e4dee0c095ded0aed03593afd55b85f854ca
       labels:
         app.kubernetes.io/component: server
         app.kubernetes.io/instance: kvd

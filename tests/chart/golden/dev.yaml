@@ -96,6 +96,7 @@ data:
     bootstrap-marker-name: kvd-cluster
     bootstrap-max-founders: 3
     bootstrap-on-total-loss: reinitialize
+    busy-poll: false
     data-dir: /var/lib/kvd/data
     desired-replicas-file: /etc/kvd/topology/replicas
     desired-replicas-poll-interval: 10s
@@ -122,6 +123,7 @@ data:
     shutdown-leave-timeout: 45s
     standby-learners: false
     termination-grace-period: 180s
+
 ---
 # Source: kvd/templates/configmap.yaml
 # Settings that members read again while they run. Changes reach them within two minutes, without a
@@ -320,7 +322,7 @@ spec:
   template:
     metadata:
       annotations:
-        checksum/config: d84e95e8d155298c41b2788d49a2b8d2365786482192e0a98c60937a226e28fe
+        checksum/config: 64ad1044389558d332647d72bf47d3b7f7155750730fbfe25558ca62bb49b09b
       labels:
         app.kubernetes.io/component: server
         app.kubernetes.io/instance: kvd

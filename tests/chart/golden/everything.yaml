@@ -181,6 +181,7 @@ data:
     bootstrap-marker-name: kvd-cluster
     bootstrap-max-founders: 3
     bootstrap-on-total-loss: halt
+    busy-poll: true
     cert-file: /run/kvd/tls/tls.crt
     client-cert-auth: true
     data-dir: /var/lib/kvd/data
@@ -211,6 +212,7 @@ data:
     standby-learners: false
     termination-grace-period: 180s
     trusted-ca-file: /run/kvd/tls/ca.crt
+
 ---
 # Source: kvd/templates/configmap.yaml
 # Settings that members read again while they run. Changes reach them within two minutes, without a
@@ -448,7 +450,7 @@ spec:
   template:
     metadata:
       annotations:
-        checksum/config: fdf73907d3f115cb76fbe9acf035899aed28a68e841795fb156973590d92efc0
+        checksum/config: df7ea9157871a42b5d8ae87856af0bafd8ef14ae7aecf657661ba5788821415e
         pod: annotation
       labels:
         app.kubernetes.io/component: server

@@ -119,6 +119,7 @@ data:
     bootstrap-marker-name: kvd-cluster
     bootstrap-max-founders: 3
     bootstrap-on-total-loss: halt
+    busy-poll: false
     data-dir: /var/lib/kvd/data
     desired-replicas-file: /etc/kvd/topology/replicas
     desired-replicas-poll-interval: 10s
@@ -145,6 +146,7 @@ data:
     shutdown-leave-timeout: 45s
     standby-learners: false
     termination-grace-period: 180s
+
 ---
 # Source: kvd/templates/configmap.yaml
 # Settings that members read again while they run. Changes reach them within two minutes, without a
@@ -291,7 +293,7 @@ spec:
   template:
     metadata:
       annotations:
-        checksum/config: 21bbabec646f195a01433f353efc1e7286c4335682da8e5500018ebb4e54c797
+        checksum/config: 4135ce867d0c6c762460068546df50487b12df110b128f5fbe5b52d2ecf902aa
       labels:
         app.kubernetes.io/component: server
         app.kubernetes.io/instance: kvd

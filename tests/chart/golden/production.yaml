@@ -92,6 +92,7 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     helm.sh/chart: kvd-0.1.0
 type: Opaque
+
 ---
 # Source: kvd/templates/secrets-generated.yaml
 # The members fill this Secret with a random value. It has no data here, so that helm and kubectl
@@ -151,6 +152,7 @@ data:
     bootstrap-marker-name: kvd-cluster
     bootstrap-max-founders: 3
     bootstrap-on-total-loss: halt
+    busy-poll: false
     cert-file: /run/kvd/tls/tls.crt
     data-dir: /var/lib/kvd/data
     desired-replicas-file: /etc/kvd/topology/replicas
@@ -179,6 +181,7 @@ data:
     shutdown-leave-timeout: 45s
     standby-learners: false
     termination-grace-period: 660s
+
 ---
 # Source: kvd/templates/configmap.yaml
 # Settings that members read again while they run. Changes reach them within two minutes, without a
@@ -381,7 +384,7 @@ spec:
   template:
     metadata:
       annotations:
-        checksum/config: 7dd7f3ace27ba919772e6a2375ee345d92d6aebd8e9e5b7011152e46cec36406
+        checksum/config: 634f615ff838609278e7ae125665599d171bf99555505685e51c5923fd4910ba
       labels:
         app.kubernetes.io/component: server
         app.kubernetes.io/instance: kvd

@@ -15,6 +15,7 @@ namespace {
 
 // The thread has a loop of its own, which may be the raft loop.
 constexpr std::chrono::milliseconds kInlineMax{2};
+constexpr absl::Duration kDelayMax = absl::Hours(1'000'000);  // More could overflow the clock.
 
 thread_local EventLoop* current_loop = nullptr;
 
@@ -33,7 +34,7 @@ void EventLoop::Stop() {
     MutexLock lock(mutex_);
     closed_ = true;
   }
-  Wake();
+  poller_->Signal();
   if (thread_.joinable()) thread_.join();
   {
     const std::lock_guard running(runner_->mutex);
@@ -48,39 +49,38 @@ void EventLoop::Stop() {
   timers.swap(timers_);
 }
 
+// Once the mutex is released, the task may run and let the owner destroy the loop. So Post and
+// PostAfter wake the thread through a reference of their own.
 void EventLoop::Post(Task task) {
+  EventLoop* const poster = current_loop;
+  const bool runs_here = options_.runs_inline && poster != nullptr &&
+                         poster->options_.runs_inline && !poster->IsInline();
+  std::shared_ptr<Runner> runner;
   {
     MutexLock lock(mutex_);
     if (closed_) return;
     tasks_.push_back(std::move(task));
     if (!asleep_ || IsCurrent()) return;
+    asleep_ = runs_here;
+    runner = runner_;
   }
-  EventLoop* const poster = current_loop;
-  if (!options_.runs_inline || poster == nullptr || !poster->options_.runs_inline ||
-      poster->IsInline()) {
-    return Wake();
-  }
+  if (!runs_here) return runner->poller->Signal();
   auto& targets = poster->inline_targets_;
-  if (std::ranges::find(targets, runner_) == targets.end()) targets.push_back(runner_);
+  if (std::ranges::find(targets, runner) == targets.end()) targets.push_back(std::move(runner));
 }
 
 void EventLoop::PostAfter(absl::Duration delay, Task task) {
-  const Clock::time_point due = Clock::now() + absl::ToChronoNanoseconds(delay);
+  const Clock::time_point due =
+      Clock::now() + absl::ToChronoNanoseconds(std::clamp(delay, absl::ZeroDuration(), kDelayMax));
+  std::shared_ptr<Poller> poller;
   {
     MutexLock lock(mutex_);
     if (closed_) return;
     const auto added = timers_.emplace(due, std::move(task));
-    if (added != timers_.begin()) return;
+    if (added != timers_.begin() || !std::exchange(asleep_, false)) return;
+    poller = poller_;
   }
-  Wake();
-}
-
-void EventLoop::Wake() {
-  {
-    MutexLock lock(mutex_);
-    if (!std::exchange(asleep_, false)) return;
-  }
-  poller_->Signal();
+  poller->Signal();
 }
 
 bool EventLoop::IsCurrent() const { return current_loop == this; }
@@ -168,10 +168,10 @@ void EventLoop::RunInline() {
   inline_until_ = Clock::now() + kInlineMax;
   while (is_needed()) {
     if (MustYield()) {
-      Wake();
-    } else if (RunTasks() && options_.after_batch && !closed_) {
-      options_.after_batch();
+      poller_->Signal();
+      break;
     }
+    if (RunTasks() && options_.after_batch && !closed_) options_.after_batch();
   }
   inline_until_.reset();
   current_loop = own;

@@ -71,7 +71,6 @@ class ABSL_LOCKABLE EventLoop final : public Loop {
   bool RunTasks();       // Returns whether there were any.
   void RunInlineTargets();
   void RunInline();
-  void Wake();
 
   const LoopOptions options_;
   const std::shared_ptr<Poller> poller_ = std::make_shared<Poller>();
@@ -79,7 +78,7 @@ class ABSL_LOCKABLE EventLoop final : public Loop {
 
   Mutex mutex_;
   std::atomic<bool> closed_ = false;             // Set with the mutex.
-  bool asleep_ ABSL_GUARDED_BY(mutex_) = false;  // The thread sleeps, and was not signaled yet.
+  bool asleep_ ABSL_GUARDED_BY(mutex_) = false;  // The thread sleeps, and may need a signal.
   std::deque<Task> tasks_ ABSL_GUARDED_BY(mutex_);
   std::multimap<Clock::time_point, Task> timers_ ABSL_GUARDED_BY(mutex_);
 

@@ -97,6 +97,29 @@ TEST_CASE("timers come no earlier than asked for, and in the order of their time
   for (absl::Duration by : late) CHECK(by >= absl::ZeroDuration());
 }
 
+TEST_CASE("a timer with an infinite delay never fires") {
+  ThreadRuntime runtime;
+  std::atomic<bool> fired = false;
+  std::promise<void> later;
+  std::unique_ptr<Loop> loop = EachKindOfLoop(runtime);
+  loop->PostAfter(absl::InfiniteDuration(), [&] { fired = true; });
+  loop->PostAfter(absl::Milliseconds(1), [&] { later.set_value(); });
+  later.get_future().wait();
+  CHECK_FALSE(fired);
+}
+
+// For the sanitizers.
+TEST_CASE("a loop may be destroyed as soon as a task has run, even if Post has not returned") {
+  ThreadRuntime runtime;
+  for (int i = 0; i < 100; ++i) {
+    std::promise<void> ran;
+    std::unique_ptr<Loop> loop = runtime.NewLoop("test");
+    const std::jthread poster([&, raw = loop.get()] { raw->Post([&] { ran.set_value(); }); });
+    ran.get_future().wait();
+    loop.reset();
+  }
+}
+
 TEST_CASE("stopping a loop waits for the running task and destroys the others") {
   ThreadRuntime runtime;
   auto owned = std::make_shared<int>(1);

@@ -1,5 +1,5 @@
-// One call of a client, and the table of methods. The adapters of server/rpc (unary.h,
-// server_stream.h, bidi_stream.h) use only RpcCall and RpcMethod.
+// One call of a client, and the table of methods. The adapters (server/rpc/adapters.h) use only
+// RpcCall and RpcMethod.
 #pragma once
 
 #include <atomic>

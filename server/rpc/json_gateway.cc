@@ -287,7 +287,7 @@ void JsonGateway::AddTo(RpcMethods& methods) {
     methods.emplace(fmt::format("/v3/{}", path), method);
     methods.emplace(fmt::format("/v3beta/{}", path), method);
   };
-  for (const JsonPath& row : JsonPaths()) {
+  for (const JsonPath& row : kJsonPaths) {
     const pb::MethodDescriptor* method =
         pb::DescriptorPool::generated_pool()->FindMethodByName(std::string(row.method));
     if (method == nullptr) continue;

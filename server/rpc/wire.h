@@ -7,7 +7,6 @@
 #include <utility>
 
 #include "absl/status/status.h"
-#include "server/http/call.h"
 #include "server/rpc/call.h"
 
 namespace kv::api {
@@ -18,33 +17,19 @@ absl::Status Decode(const std::string& bytes, google::protobuf::Message* message
 // because a field of two bytes can become an object of a hundred.
 absl::Status DecodeRequest(const Call& call, const std::string& bytes,
                            google::protobuf::Message* message);
-
-// A service function takes its request as a message, or as Received<Message> with its bytes.
-template <typename Request>
-struct RequestShape {
-  static absl::Status Fill(const Call& call, std::string bytes, Request* request) {
-    return DecodeRequest(call, bytes, request);
-  }
-};
+// For a service function that takes its request with the bytes.
 template <typename Message>
-struct RequestShape<Received<Message>> {
-  static absl::Status Fill(const Call& call, std::string bytes, Received<Message>* request) {
-    request->bytes = std::move(bytes);
-    return DecodeRequest(call, request->bytes, &request->message);
-  }
-};
+absl::Status DecodeRequest(const Call& call, std::string bytes, Received<Message>* request) {
+  request->bytes = std::move(bytes);
+  return DecodeRequest(call, request->bytes, &request->message);
+}
 
-template <typename Message>
-Outgoing Encode(const Message& message) {
-  Outgoing outgoing;
-  outgoing.message = message.SerializeAsString();
-  return outgoing;
+inline std::string BytesOf(const google::protobuf::Message& message) {
+  return message.SerializeAsString();
 }
 template <typename Message>
-Outgoing Encode(Encoded<Message> response) {
-  Outgoing outgoing;
-  outgoing.message = std::move(response.bytes);
-  return outgoing;
+std::string BytesOf(Encoded<Message> response) {
+  return std::move(response.bytes);
 }
 
 }  // namespace kv::api

@@ -14,9 +14,7 @@
 
 #include "server/admin/metrics.h"
 #include "server/http/call.h"
-#include "server/rpc/bidi_stream.h"
-#include "server/rpc/server_stream.h"
-#include "server/rpc/unary.h"
+#include "server/rpc/adapters.h"
 #include "server/runtime/runtime.h"
 #include "server/services/access.h"
 #include "server/services/audit_log.h"

@@ -18,9 +18,7 @@
 
 #include "base/mutex.h"
 #include "base/status.h"
-#include "server/rpc/bidi_stream.h"
-#include "server/rpc/server_stream.h"
-#include "server/rpc/unary.h"
+#include "server/rpc/adapters.h"
 #include "server/runtime/thread_runtime.h"
 #include "tests/allocated_bytes.h"
 #include "tests/http/http2_client.h"

@@ -1,0 +1,121 @@
+// Connects calls to service functions: one adapter for each kind of gRPC method. An adapter decodes
+// requests, encodes responses and counts both. It calls the function on the connection's loop.
+//
+// Streams follow the flow-control windows. A service may write the next message when the client's
+// window has admitted the previous one, so a client that stops reading holds one message in memory.
+// Messages that the service has not read fill the stream's window, which slows only that client.
+#pragma once
+
+#include <memory>
+#include <optional>
+#include <string>
+#include <utility>
+
+#include "absl/functional/any_invocable.h"
+#include "absl/status/status.h"
+#include "absl/status/statusor.h"
+#include "server/http/call.h"
+#include "server/rpc/call.h"
+#include "server/rpc/rpc_metrics.h"
+#include "server/rpc/wire.h"
+#include "server/runtime/runtime.h"
+
+namespace kv::api {
+
+// `function` is called as function(const Call&, Request, Done<Response>).
+template <typename Request, typename Response, typename Function>
+RpcMethod Unary(Runtime* runtime, RpcMetrics* metrics, Function function) {
+  auto start = [runtime, metrics, function](const std::shared_ptr<RpcCall>& call,
+                                            std::string bytes) {
+    const absl::Duration began = runtime->Uptime();
+    metrics->Started();
+    metrics->Received(bytes.size());
+    auto finish = [runtime, metrics, call, began](absl::StatusOr<Response> response) {
+      metrics->Handled(response.status().code(), runtime->Uptime() - began);
+      Outgoing outgoing = OnlyStatus(response.status());
+      if (response.ok()) {
+        outgoing.message = BytesOf(*std::move(response));
+        metrics->Sent(outgoing.message->size());
+      }
+      call->Send(std::move(outgoing));
+    };
+    Request request;
+    absl::Status decoded = DecodeRequest(call->call(), std::move(bytes), &request);
+    if (!decoded.ok()) return finish(std::move(decoded));
+    function(call->call(), std::move(request), Done<Response>(std::move(finish)));
+  };
+  return {.takes_stream = false, .start = std::move(start)};
+}
+
+// Reader and writer of one call. Deletes itself in Finish.
+template <typename Request, typename Response>
+class MessageStream final : public Reader<Request>, public Writer<Response> {
+ public:
+  MessageStream(Runtime* runtime, RpcMetrics* metrics, std::shared_ptr<RpcCall> call)
+      : runtime_(runtime), metrics_(metrics), call_(std::move(call)), began_(runtime->Uptime()) {
+    metrics->Started();
+  }
+
+  void Read(absl::AnyInvocable<void(std::optional<Request>) &&> next) override {
+    // Captures the call and not `this`, which Finish may delete before the message arrives.
+    call_->Read([metrics = metrics_, call = call_,
+                 next = std::move(next)](std::optional<std::string> bytes) mutable {
+      if (!bytes) return std::move(next)(std::nullopt);
+      metrics->Received(bytes->size());
+      Request request;
+      absl::Status decoded = DecodeRequest(call->call(), *std::move(bytes), &request);
+      if (decoded.ok()) return std::move(next)(std::move(request));
+      call->Fail(std::move(decoded));
+      std::move(next)(std::nullopt);
+    });
+  }
+
+  void Write(Response response, absl::AnyInvocable<void(bool) &&> ready) override {
+    std::string bytes = BytesOf(std::move(response));
+    metrics_->Sent(bytes.size());
+    call_->Send({.message = std::move(bytes), .ready = std::move(ready), .status = std::nullopt});
+  }
+
+  void Finish(absl::Status status) override {
+    const std::unique_ptr<MessageStream> self(this);
+    metrics_->Handled(status.code(), runtime_->Uptime() - began_);
+    call_->Send(OnlyStatus(std::move(status)));
+  }
+
+  void OnGone(absl::AnyInvocable<void() &&> gone) override { call_->OnGone(std::move(gone)); }
+
+ private:
+  Runtime* const runtime_;
+  RpcMetrics* const metrics_;
+  const std::shared_ptr<RpcCall> call_;
+  const absl::Duration began_;
+};
+
+// `function` is called as function(const Call&, Request, Writer<Response>*).
+template <typename Request, typename Response, typename Function>
+RpcMethod ServerStream(Runtime* runtime, RpcMetrics* metrics, Function function) {
+  auto start = [runtime, metrics, function](const std::shared_ptr<RpcCall>& call,
+                                            std::string bytes) {
+    Writer<Response>* writer = new MessageStream<Request, Response>(runtime, metrics, call);
+    metrics->Received(bytes.size());
+    Request request;
+    absl::Status decoded = DecodeRequest(call->call(), std::move(bytes), &request);
+    if (!decoded.ok()) return writer->Finish(std::move(decoded));
+    function(call->call(), std::move(request), writer);
+  };
+  return {.takes_stream = false, .start = std::move(start)};
+}
+
+// `function` is called as function(const Call&, Reader<Request>*, Writer<Response>*).
+template <typename Request, typename Response, typename Function>
+RpcMethod BidiStream(Runtime* runtime, RpcMetrics* metrics, Function function) {
+  auto start = [runtime, metrics, function](const std::shared_ptr<RpcCall>& call,
+                                            const std::string&) {
+    auto* stream = new MessageStream<Request, Response>(runtime, metrics, call);
+    function(call->call(), static_cast<Reader<Request>*>(stream),
+             static_cast<Writer<Response>*>(stream));
+  };
+  return {.takes_stream = true, .start = std::move(start)};
+}
+
+}  // namespace kv::api

@@ -8,6 +8,7 @@
 #include "absl/strings/match.h"
 #include "base/check.h"
 #include "base/status.h"
+#include "base/text.h"
 #include "server/http/loop.h"
 #include "server/http/plain_http.h"
 
@@ -109,7 +110,7 @@ void CallSession::OnMetadata(HttpCall& call, std::string_view name, std::string_
     call.call_.token = value;
     call.kept_header_bytes_ += value.size();
   } else if (name == "client-api-version") {
-    call.call_.api_version_ok = IsUtf8(value);
+    call.call_.api_version_ok = Utf8Bytes(value) == value.size();
   }
 }
 
@@ -455,7 +456,7 @@ void CallSession::Drop(HttpCall& call, const absl::Status& status) {
   }
 }
 
-bool CallSession::DropHeaviestCall() {
+bool CallSession::Shed() {
   HttpCall* heaviest = nullptr;
   int64_t dropped_bytes = 0;  // Their services are about to free them.
   for (const auto& call : calls_) {

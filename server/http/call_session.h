@@ -16,14 +16,29 @@
 
 namespace kv::api {
 
-class CallSession : public HttpSession {
+class CallSession {
  public:
   CallSession(HttpLoop* loop, HttpConnection* connection) : loop_(loop), connection_(connection) {}
   CallSession(const CallSession&) = delete;
   CallSession& operator=(const CallSession&) = delete;
+  virtual ~CallSession() = default;
 
-  bool Tick() override;
-  void OnClose() override;
+  // For the connection. If Receive, FillOutput or Shed returns false, it must close at once.
+  virtual bool Receive(std::string_view bytes) = 0;
+  // Writes the next output, if any, into the loop's out_buffer, up to its capacity.
+  virtual bool FillOutput() = 0;
+  // The clients hold too much memory, and this one the most: drops the heaviest call, if one holds
+  // enough.
+  virtual bool Shed();
+  // Checks time limits. Called a few times during the shortest of them. False: the client does not
+  // read its responses.
+  virtual bool Tick();
+  virtual void Drain() = 0;  // Accepts no more requests; finishes after the last response.
+  virtual void OnClose();    // The connection is closed.
+  virtual bool wants_input() const = 0;
+  virtual size_t bytes() const = 0;   // Memory besides that of calls, which count themselves.
+  virtual bool finished() const = 0;  // There will be no more input or output.
+  virtual bool idle() const = 0;      // The client waits for nothing.
 
   // For calls.
   void Deliver(HttpCall& call, Outgoing outgoing);
@@ -44,8 +59,6 @@ class CallSession : public HttpSession {
   void ResetStream(HttpCall& call);  // Ends a call without a status.
   void OnStreamClose(HttpCall& call);
 
-  // Frees memory. False: no single call holds enough, so the connection must close.
-  bool DropHeaviestCall();
   void SendSoon() { connection_->SendSoon(); }
 
   // Sends the call's output, and the response headers if it is the first.

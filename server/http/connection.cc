@@ -75,6 +75,12 @@ void HttpConnection::OnEvent(uint32_t events) {
   if ((events & EPOLLOUT) != 0) SendSoon();
 }
 
+HttpConnection::Use HttpConnection::use() const {
+  if (closed()) return Use::kClosed;
+  if (session_ == nullptr) return Use::kSilent;
+  return session_->idle() ? Use::kIdle : Use::kBusy;
+}
+
 bool HttpConnection::WantsInput() const {
   return stage_ == Stage::kClosing || session_ == nullptr || session_->wants_input();
 }

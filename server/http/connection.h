@@ -1,5 +1,5 @@
 // One client's connection: the socket, its encryption, its buffers and its time limit. The bytes
-// are the business of an HttpSession, which is created when the first of them arrive. All of it
+// are the business of a CallSession, which is created when the first of them arrive. All of it
 // belongs to one loop.
 //
 //   kOpen ──session finished, all sent──▶ kClosing ──client closed, or 1 s later──▶ kClosed
@@ -23,35 +23,8 @@
 
 namespace kv::api {
 
+class CallSession;
 class HttpLoop;
-
-// The HTTP protocol of one connection.
-class HttpSession {
- public:
-  virtual ~HttpSession() = default;
-  // Takes bytes from the client. False: they are invalid, the connection must close at once.
-  virtual bool Receive(std::string_view bytes) = 0;
-  // Writes the next output into the loop's out_buffer, up to its capacity; nothing if there is
-  // none. False: the connection must close at once.
-  virtual bool FillOutput() = 0;
-  virtual bool wants_input() const = 0;
-  // Memory besides that of calls, which count themselves.
-  virtual size_t bytes() const = 0;
-  // There will be no more input or output.
-  virtual bool finished() const = 0;
-  // The client waits for nothing.
-  virtual bool idle() const { return false; }
-  // Checks time limits. Called a few times during the shortest of them. False: the client does not
-  // read its responses.
-  virtual bool Tick() = 0;
-  // The clients hold too much memory, and this one the most: frees the heaviest part. False: the
-  // connection must close at once.
-  virtual bool Shed() = 0;
-  // Accepts no more requests; finishes after the last response.
-  virtual void Drain() = 0;
-  // The connection is closed.
-  virtual void OnClose() = 0;
-};
 
 class HttpConnection {
  public:
@@ -73,11 +46,7 @@ class HttpConnection {
 
   // Whether the client has sent nothing yet, waits for nothing, or waits for an answer.
   enum class Use { kSilent, kIdle, kBusy, kClosed };
-  Use use() const {
-    if (closed()) return Use::kClosed;
-    if (session_ == nullptr) return Use::kSilent;
-    return session_->idle() ? Use::kIdle : Use::kBusy;
-  }
+  Use use() const;
   int fd() const { return socket_.fd(); }
   const tls::Stream* tls() const { return socket_.tls(); }  // Null without TLS.
   const RemoteAddress& peer() const { return peer_; }
@@ -105,7 +74,7 @@ class HttpConnection {
   const Serves serves_;
   const std::shared_ptr<ConnectionMemory> memory_;
   Stage stage_ = Stage::kOpen;
-  std::shared_ptr<HttpSession> session_;  // Null until the first byte: idle sockets are cheap.
+  std::shared_ptr<CallSession> session_;  // Null until the first byte: idle sockets are cheap.
   std::string first_bytes_;               // Too few to tell the protocol.
   std::string unprocessed_;               // Input for the next batch, decrypted.
   // Of the socket's buffers in the kernel, as CheckSocket found them.

@@ -1,13 +1,14 @@
 #include "server/http/grpc_wire.h"
 
+#include <fmt/format.h>
 #include <zlib.h>
 
 #include <algorithm>
-#include <charconv>
 #include <memory>
 #include <utility>
 
 #include "base/status.h"
+#include "base/text.h"
 
 namespace kv::api {
 namespace {
@@ -21,27 +22,14 @@ constexpr size_t kReservedMax = 16 << 10;
 std::optional<absl::Duration> ParseTimeout(std::string_view text) {
   constexpr size_t kDigitsMax = 8;
   if (text.size() < 2 || text.size() > kDigitsMax + 1) return std::nullopt;
-  const char unit = text.back();
-  text.remove_suffix(1);
-  uint32_t count = 0;
-  const auto [end, error] = std::from_chars(text.data(), text.data() + text.size(), count);
-  if (error != std::errc() || end != text.data() + text.size()) return std::nullopt;
-  switch (unit) {
-    case 'H':
-      return absl::Hours(count);
-    case 'M':
-      return absl::Minutes(count);
-    case 'S':
-      return absl::Seconds(count);
-    case 'm':
-      return absl::Milliseconds(count);
-    case 'u':
-      return absl::Microseconds(count);
-    case 'n':
-      return absl::Nanoseconds(count);
-    default:
-      return std::nullopt;
-  }
+  constexpr std::string_view kNames = "HMSmun";
+  constexpr std::array kUnits = {absl::Hours(1),        absl::Minutes(1),
+                                 absl::Seconds(1),      absl::Milliseconds(1),
+                                 absl::Microseconds(1), absl::Nanoseconds(1)};
+  const size_t unit = kNames.find(text.back());
+  const auto count = ParseNumber<uint32_t>(text.substr(0, text.size() - 1));
+  if (unit == kNames.npos || !count) return std::nullopt;
+  return kUnits[unit] * int64_t{*count};
 }
 
 bool IsGrpc(std::string_view content_type) {
@@ -54,33 +42,15 @@ bool IsGrpc(std::string_view content_type) {
 }
 
 std::string PercentEncode(std::string_view text) {
-  constexpr std::string_view kHex = "0123456789ABCDEF";
   std::string encoded;
-  encoded.reserve(text.size());
   for (const char c : text) {
     if (c >= ' ' && c <= '~' && c != '%') {
       encoded += c;
-      continue;
+    } else {
+      encoded += fmt::format("%{:02X}", static_cast<uint8_t>(c));
     }
-    const auto byte = static_cast<unsigned char>(c);
-    encoded += '%';
-    encoded += kHex[byte >> 4];
-    encoded += kHex[byte & 0xF];
   }
   return encoded;
-}
-
-bool IsUtf8(std::string_view text) {
-  for (size_t i = 0; i < text.size();) {
-    const auto lead = static_cast<unsigned char>(text[i]);
-    const size_t length = lead < 0x80 ? 1 : lead < 0xC2 ? 0 : lead < 0xE0 ? 2 : lead < 0xF0 ? 3 : 4;
-    if (length == 0 || lead > 0xF4 || i + length > text.size()) return false;
-    for (size_t j = 1; j < length; ++j) {
-      if ((static_cast<unsigned char>(text[i + j]) & 0xC0) != 0x80) return false;
-    }
-    i += length;
-  }
-  return true;
 }
 
 MessagePrefix PrefixOf(size_t message_bytes) {

@@ -27,8 +27,6 @@ bool IsGrpc(std::string_view content_type);
 // The header `grpc-message`: all but printable ASCII, and '%' itself, becomes %XX.
 std::string PercentEncode(std::string_view text);
 
-bool IsUtf8(std::string_view text);
-
 // Precedes each message: a compression flag, which is 0 in responses, and the message's length.
 constexpr size_t kPrefixBytes = 5;
 using MessagePrefix = std::array<uint8_t, kPrefixBytes>;

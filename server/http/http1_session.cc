@@ -75,10 +75,6 @@ void Http1Session::OnRequestLine(std::string_view method, std::string_view targe
   call_->kept_header_bytes_ += target.size();
 }
 
-void Http1Session::OnRequestHeader(std::string_view name, std::string_view value) {
-  OnHeader(*call_, name, value);
-}
-
 void Http1Session::OnRequestHead(const Http1Parser::Head& head) {
   if (call_->ended_) return;  // It was dropped while its headers arrived.
   in_headers_ = false;

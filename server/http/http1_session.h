@@ -25,7 +25,6 @@ class Http1Session final : public CallSession,
   bool finished() const override { return draining_ && call_ == nullptr && framing_.empty(); }
   bool idle() const override { return call_ == nullptr || in_headers_; }
   size_t bytes() const override;
-  bool Shed() override { return DropHeaviestCall(); }
   void Drain() override;
   void OnClose() override;
 
@@ -34,7 +33,9 @@ class Http1Session final : public CallSession,
 
   void OnRequestBegin() override;
   void OnRequestLine(std::string_view method, std::string_view target) override;
-  void OnRequestHeader(std::string_view name, std::string_view value) override;
+  void OnRequestHeader(std::string_view name, std::string_view value) override {
+    OnHeader(*call_, name, value);
+  }
   void OnRequestHead(const Http1Parser::Head& head) override;
   void OnRequestData(std::string_view bytes) override { OnData(*call_, bytes); }
   void OnRequestEnd() override { OnEndOfStream(*call_); }

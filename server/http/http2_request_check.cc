@@ -3,12 +3,11 @@
 #include <nghttp2/nghttp2.h>
 
 #include <algorithm>
-#include <charconv>
-#include <system_error>
 #include <utility>
 
 #include "absl/strings/ascii.h"
 #include "absl/strings/match.h"
+#include "base/text.h"
 
 namespace kv::api {
 namespace {
@@ -36,10 +35,8 @@ bool Http2RequestCheck::AddHeader(std::string_view name, std::string_view value)
   if (name == "te") return absl::EqualsIgnoreCase({value.data(), value.size()}, "trailers");
   if (name == "host") return AddOnce(kHost);
   if (name == "content-length") {
-    uint64_t length = 0;
-    const auto [stop, error] = std::from_chars(value.data(), value.data() + value.size(), length);
-    if (error != std::errc() || stop != value.data() + value.size()) return false;
-    return !std::exchange(data_left_, length).has_value();
+    const std::optional<uint64_t> length = ParseNumber<uint64_t>(value);
+    return length && !std::exchange(data_left_, length).has_value();
   }
   return Passes(nghttp2_check_header_name, name) && name != "connection" && name != "keep-alive" &&
          name != "proxy-connection" && name != "transfer-encoding" && name != "upgrade";

@@ -85,7 +85,7 @@ bool Http2Session::Tick() {
 
 bool Http2Session::Shed() {
   if (endpoint_.flooded()) return false;
-  if (!DropHeaviestCall()) {
+  if (!CallSession::Shed()) {
     endpoint_.RejectFlood(
         "the server has no memory left for clients, and this connection holds the most");
   }

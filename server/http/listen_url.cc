@@ -20,10 +20,6 @@ namespace {
 
 constexpr int kBacklog = 1024;
 
-struct FreeAddresses {
-  void operator()(addrinfo* list) const { freeaddrinfo(list); }
-};
-
 uint16_t PortOf(int socket) {
   sockaddr_storage address{};
   socklen_t length = sizeof address;
@@ -33,14 +29,14 @@ uint16_t PortOf(int socket) {
 }
 
 // Returns 0, or the errno of what failed.
-int Listen(const addrinfo& address, std::vector<Descriptor>* sockets) {
-  Descriptor listener(socket(address.ai_family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0));
+int Listen(const sockaddr* address, socklen_t size, std::vector<Descriptor>* sockets) {
+  Descriptor listener(socket(address->sa_family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0));
   const int fd = listener.get();
   if (fd < 0) return errno;
   const int on = 1;
   setsockopt(fd, SOL_SOCKET, SO_REUSEADDR, &on, sizeof on);
-  if (address.ai_family == AF_INET6) setsockopt(fd, IPPROTO_IPV6, IPV6_V6ONLY, &on, sizeof on);
-  if (bind(fd, address.ai_addr, address.ai_addrlen) != 0 || listen(fd, kBacklog) != 0) return errno;
+  if (address->sa_family == AF_INET6) setsockopt(fd, IPPROTO_IPV6, IPV6_V6ONLY, &on, sizeof on);
+  if (bind(fd, address, size) != 0 || listen(fd, kBacklog) != 0) return errno;
   sockets->push_back(std::move(listener));
   return 0;
 }
@@ -63,8 +59,7 @@ absl::StatusOr<Listeners> OpenUnixSocket(const Url& url) {
   if (!fitted) return CannotListen(url, ENAMETOOLONG);
   const sockaddr_un& path = *fitted;
   const auto* address = reinterpret_cast<const sockaddr*>(&path);
-  const auto open = [] { return socket(AF_UNIX, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0); };
-  const Descriptor probe(open());
+  const Descriptor probe(socket(AF_UNIX, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0));
   struct stat file{};
   if (lstat(path.sun_path, &file) == 0) {
     const bool left_behind = S_ISSOCK(file.st_mode) &&
@@ -79,12 +74,9 @@ absl::StatusOr<Listeners> OpenUnixSocket(const Url& url) {
     }
     unlink(path.sun_path);
   }
-  Descriptor listener(open());
-  if (bind(listener.get(), address, sizeof path) != 0 || listen(listener.get(), kBacklog) != 0) {
-    return CannotListen(url, errno);
-  }
   Listeners listeners;
-  listeners.sockets.push_back(std::move(listener));
+  const int error = Listen(address, sizeof path, &listeners.sockets);
+  if (error != 0) return CannotListen(url, error);
   return listeners;
 }
 
@@ -129,12 +121,12 @@ absl::StatusOr<Listeners> OpenListeners(const Url& url) {
                       "cannot listen on {}: the host name cannot be resolved: {}", url.Text(),
                       gai_strerror(error));
   }
-  const std::unique_ptr<addrinfo, FreeAddresses> addresses(found);
+  const std::unique_ptr<addrinfo, void (*)(addrinfo*)> addresses(found, freeaddrinfo);
   Listeners listeners{.sockets = {}, .port = url.port};
   int absent = EADDRNOTAVAIL;
   for (addrinfo* address = found; address != nullptr; address = address->ai_next) {
     SetPort(address->ai_addr, listeners.port);
-    const int error = Listen(*address, &listeners.sockets);
+    const int error = Listen(address->ai_addr, address->ai_addrlen, &listeners.sockets);
     if (error == 0) {
       listeners.port = PortOf(listeners.sockets.back().get());
     } else if (IsAbsent(error)) {

@@ -64,18 +64,15 @@ HttpLoop::HttpLoop(Runtime* runtime, const HttpOptions& options, const RpcMethod
 
 HttpLoop::~HttpLoop() = default;
 
-void HttpLoop::Listen(std::vector<Listener> listeners) {
-  event_loop_->Post([this, listeners = std::move(listeners)]() mutable {
-    for (Listener& listener : listeners) {
-      const auto accept = [this,
-                           on_accept = listener.on_accept](absl::StatusOr<Descriptor> socket) {
-        if (!socket.ok()) return ReportShortage(Message(socket.status()));
-        const int open = open_connections;
-        if (open >= open_max_) ReportShortage(fmt::format("{} are open", open));
-        on_accept(*std::move(socket));
-      };
-      listeners_.push_back(AcceptOn(*event_loop_, std::move(listener.socket), accept));
-    }
+void HttpLoop::Listen(Descriptor listener, std::function<void(Descriptor)> on_accept) {
+  auto accept = [this, on_accept = std::move(on_accept)](absl::StatusOr<Descriptor> socket) {
+    if (!socket.ok()) return ReportShortage(Message(socket.status()));
+    const int open = open_connections;
+    if (open >= open_max_) ReportShortage(fmt::format("{} are open", open));
+    on_accept(*std::move(socket));
+  };
+  event_loop_->Post([this, listener = std::move(listener), accept = std::move(accept)]() mutable {
+    listeners_.push_back(AcceptOn(*event_loop_, std::move(listener), std::move(accept)));
   });
 }
 

@@ -35,11 +35,6 @@ size_t HandshakesMax(const HttpOptions& options);
 
 class HttpLoop {
  public:
-  struct Listener {
-    Descriptor socket;
-    std::function<void(Descriptor)> on_accept;  // Called on this loop with each new connection.
-  };
-
   HttpLoop(Runtime* runtime, const HttpOptions& options, const RpcMethods* methods,
            const HttpRoutes* routes, std::shared_ptr<MemoryBudget> budget);
   ~HttpLoop();  // After Join.
@@ -47,7 +42,8 @@ class HttpLoop {
   HttpLoop& operator=(const HttpLoop&) = delete;
 
   // These four are for other threads.
-  void Listen(std::vector<Listener> listeners);
+  // Calls `on_accept` on this loop with each new connection.
+  void Listen(Descriptor listener, std::function<void(Descriptor)> on_accept);
   void Adopt(tls::Established connection, Serves serves);  // Serves the connection on this loop.
   void BeginStop(absl::Duration grace);
   void Join();  // Blocks until the last connection and call have ended; after BeginStop.

@@ -4,12 +4,12 @@
 
 #include <algorithm>
 #include <array>
-#include <charconv>
 #include <cstdint>
 #include <nlohmann/json.hpp>
 
 #include "absl/strings/match.h"
 #include "base/status.h"
+#include "base/text.h"
 #include "server/http/error_text.h"
 
 namespace kv::api {
@@ -29,10 +29,9 @@ std::string PercentDecode(std::string_view text) {
   std::string decoded;
   for (size_t i = 0; i < text.size(); ++i) {
     const std::string_view hex = text.substr(i + 1, 2);
-    const char* const end = hex.data() + hex.size();
-    uint8_t byte = 0;
-    if (text[i] == '%' && hex.size() == 2 && std::from_chars(end - 2, end, byte, 16).ptr == end) {
-      decoded += static_cast<char>(byte);
+    const bool escapes = text[i] == '%' && hex.size() == 2;
+    if (const auto byte = escapes ? ParseNumber<uint8_t>(hex, 16) : std::nullopt) {
+      decoded += static_cast<char>(*byte);
       i += 2;
     } else {
       decoded += text[i] == '+' ? ' ' : text[i];

@@ -20,7 +20,7 @@ absl::Status HttpServer::Start(Runtime* runtime, const HttpOptions& options, Rpc
     return MakeStatus(absl::StatusCode::kInvalidArgument,
                       "no URL to serve clients on; set --listen-client-urls");
   }
-  std::vector<HttpLoop::Listener> listeners;
+  std::vector<std::pair<Descriptor, std::function<void(Descriptor)>>> listeners;
   std::vector<std::string> urls = options.listen_urls;
   urls.insert(urls.end(), options.listen_http_urls.begin(), options.listen_http_urls.end());
   for (size_t i = 0; i < urls.size(); ++i) {
@@ -39,7 +39,7 @@ absl::Status HttpServer::Start(Runtime* runtime, const HttpOptions& options, Rpc
     if (both && !https) continue;
     ASSIGN_OR_RETURN(Listeners opened, OpenListeners(url));
     for (Descriptor& socket : opened.sockets) {
-      listeners.push_back({std::move(socket), Acceptor(https, !https || both, serves)});
+      listeners.emplace_back(std::move(socket), Acceptor(https, both, serves));
     }
     if (port_ == 0) port_ = opened.port;
     if (!https || handshaker_ != nullptr) continue;
@@ -57,17 +57,17 @@ absl::Status HttpServer::Start(Runtime* runtime, const HttpOptions& options, Rpc
   }
   // The first loop accepts for all loops. If each loop had listeners of its own, the kernel would
   // leave some loops idle when there are few connections.
-  loops_[0]->Listen(std::move(listeners));
+  for (auto& [socket, accept] : listeners) loops_[0]->Listen(std::move(socket), std::move(accept));
   return absl::OkStatus();
 }
 
 HttpLoop& HttpServer::NextLoop() { return *loops_[next_loop_++ % loops_.size()]; }
 
-std::function<void(Descriptor)> HttpServer::Acceptor(bool with_tls, bool without_tls,
+std::function<void(Descriptor)> HttpServer::Acceptor(bool with_tls, bool plaintext_ok,
                                                      Serves serves) {
-  return [this, with_tls, without_tls, serves](Descriptor socket) {
+  return [this, with_tls, plaintext_ok, serves](Descriptor socket) {
     if (!with_tls) return NextLoop().Adopt({std::move(socket)}, serves);
-    handshaker_->Accept(std::move(socket), without_tls,
+    handshaker_->Accept(std::move(socket), plaintext_ok,
                         [this, serves](absl::StatusOr<tls::Established> connection) {
                           if (connection.ok()) NextLoop().Adopt(*std::move(connection), serves);
                         });

@@ -109,7 +109,7 @@ class HttpServer {
 
  private:
   HttpLoop& NextLoop();
-  std::function<void(Descriptor)> Acceptor(bool with_tls, bool without_tls, Serves serves);
+  std::function<void(Descriptor)> Acceptor(bool with_tls, bool plaintext_ok, Serves serves);
 
   RpcMethods methods_;
   HttpRoutes routes_;

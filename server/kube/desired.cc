@@ -2,12 +2,12 @@
 
 #include <fmt/format.h>
 
-#include <charconv>
 #include <nlohmann/json.hpp>
 #include <optional>
 #include <utility>
 
 #include "base/status.h"
+#include "base/text.h"
 
 namespace kv::kube {
 namespace {
@@ -44,12 +44,11 @@ DesiredCount ReadSpec(const std::string& body) {
 DesiredCount ReadNumberFile(const std::string& path) {
   const std::optional<std::string> text = ReadPlatformFile(path);
   if (!text) return Unknown(fmt::format("cannot read {}", path));
-  uint64_t count = 0;
-  const auto [end, error] = std::from_chars(text->data(), text->data() + text->size(), count);
-  if (error != std::errc() || end != text->data() + text->size() || count > kReplicasMax) {
+  const std::optional<uint64_t> count = ParseNumber<uint64_t>(*text);
+  if (!count || *count > kReplicasMax) {
     return Unknown(fmt::format("{} must contain a whole number from 0 to {}", path, kReplicasMax));
   }
-  return {.kind = DesiredCount::Kind::kCount, .count = count};
+  return {.kind = DesiredCount::Kind::kCount, .count = *count};
 }
 
 }  // namespace

@@ -4,13 +4,11 @@
 #include <fmt/ranges.h>
 
 #include <algorithm>
-#include <charconv>
 #include <nlohmann/json.hpp>
-#include <optional>
 #include <utility>
-#include <vector>
 
 #include "base/status.h"
+#include "base/text.h"
 
 namespace kv::kube {
 namespace {
@@ -22,24 +20,8 @@ std::string Text(const nlohmann::json& object, const char* pointer) {
   return object.contains(at) && object[at].is_string() ? object[at].get<std::string>() : "";
 }
 
-// Reads a hexadecimal id other than 0.
-std::optional<uint64_t> ReadId(std::string_view text) {
-  uint64_t id = 0;
-  const auto [end, error] = std::from_chars(text.data(), text.data() + text.size(), id, 16);
-  if (error != std::errc() || end != text.data() + text.size() || id == 0) return std::nullopt;
-  return id;
-}
-
-bool ReadIds(std::string_view text, std::vector<uint64_t>& ids) {
-  while (!text.empty()) {
-    const size_t comma = std::min(text.find(','), text.size());
-    const std::optional<uint64_t> id = ReadId(text.substr(0, comma));
-    if (!id) return false;
-    ids.push_back(*id);
-    text.remove_prefix(std::min(comma + 1, text.size()));
-  }
-  return true;
-}
+// Returns 0 if the text is not a hexadecimal id.
+uint64_t ReadId(std::string_view text) { return ParseNumber<uint64_t>(text, 16).value_or(0); }
 
 absl::StatusOr<Marker> Parse(std::string_view name, const std::string& body) {
   const nlohmann::json object = nlohmann::json::parse(body, nullptr, false);
@@ -53,10 +35,12 @@ absl::StatusOr<Marker> Parse(std::string_view name, const std::string& body) {
   const std::string phase = Text(object, "/data/phase");
   const std::string superseded = Text(object, "/data/superseded");
   const bool named = !id.empty() || !phase.empty();
-  marker.cluster_id = ReadId(id).value_or(0);
+  marker.cluster_id = ReadId(id);
+  for (const std::string& each : SplitAtCommas(superseded))
+    marker.superseded.push_back(ReadId(each));
   const bool sound =
       !named || (marker.cluster_id != 0 && (phase == "forming" || phase == "formed"));
-  if (!sound || !ReadIds(superseded, marker.superseded)) {
+  if (!sound || std::ranges::count(marker.superseded, 0U) > 0) {
     return MakeStatus(absl::StatusCode::kDataLoss,
                       "the ConfigMap {} has invalid values: clusterId=\"{}\" phase=\"{}\" "
                       "superseded=\"{}\"; somebody edited it, so restore the old values",

@@ -7,10 +7,10 @@
 #include <fmt/format.h>
 #include <poll.h>
 
-#include <algorithm>
 #include <array>
 #include <memory>
 #include <optional>
+#include <set>
 #include <utility>
 #include <vector>
 
@@ -24,7 +24,7 @@ constexpr absl::Duration kStep = absl::Milliseconds(100);  // Between checks for
 
 struct Answer {
   int status = ARES_SUCCESS;
-  std::vector<std::string> names;  // Sorted, each once.
+  std::set<std::string> names;
 };
 
 Answer ReadRecords(int status, const unsigned char* bytes, int size) {
@@ -33,12 +33,9 @@ Answer ReadRecords(int status, const unsigned char* bytes, int size) {
   if (status == ARES_SUCCESS) answer.status = ares_parse_srv_reply(bytes, size, &records);
   for (const ares_srv_reply* record = records; record != nullptr; record = record->next) {
     const std::string_view host = record->host;
-    answer.names.emplace_back(host.substr(0, host.find('.')));
+    answer.names.emplace(host.substr(0, host.find('.')));
   }
   if (records != nullptr) ares_free_data(records);
-  std::ranges::sort(answer.names);
-  const auto [first, last] = std::ranges::unique(answer.names);
-  answer.names.erase(first, last);
   return answer;
 }
 
@@ -100,7 +97,7 @@ absl::StatusOr<std::vector<std::string>> ServiceNames::ReadNow() const {
   }
   if (!answer) return failed("timeout");
   if (answer->status != ARES_SUCCESS) return failed(ares_strerror(answer->status));
-  return answer->names;
+  return std::vector(answer->names.begin(), answer->names.end());
 }
 
 }  // namespace kv::kube

@@ -9,7 +9,6 @@
 
 #include <algorithm>
 #include <atomic>
-#include <cstdlib>
 #include <filesystem>
 #include <functional>
 #include <future>
@@ -20,7 +19,6 @@
 #include "base/version.h"
 #include "server/admin/admin_server.h"
 #include "server/admin/metrics.h"
-#include "server/cluster/identity.h"
 #include "server/cluster/stopping_driver.h"
 #include "server/http/listen_url.h"
 #include "server/node/node.h"
@@ -48,7 +46,6 @@ constexpr size_t kEnvelopeBytes = size_t{4} << 20;
 constexpr int kFewDescriptors = 1024;
 constexpr absl::Duration kDiskLook = absl::Seconds(1);     // Between two looks at the disk.
 constexpr absl::Duration kDiskReport = absl::Seconds(10);  // Between two log lines about it.
-constexpr char kNotifySocket[] = "NOTIFY_SOCKET";          // Set by systemd.
 
 // The setting that defines the members, for the log.
 std::string MembersSetting(const Config& config) {
@@ -61,16 +58,6 @@ std::string MembersSetting(const Config& config) {
     names.push_back(listed.name);
   }
   return fmt::format("{}={}", joins ? "join" : "initial-cluster", fmt::join(names, ","));
-}
-
-std::string EnvironmentVariable(const char* name) {
-  const char* value = std::getenv(name);
-  return value == nullptr ? "" : value;
-}
-
-cluster::Deployment MakeDeployment(const Config& config) {
-  return {.statefulset = config.discovery.statefulset,
-          .kubernetes_namespace = config.discovery.kubernetes_namespace};
 }
 
 // The default limit is for programs with few connections.
@@ -166,11 +153,11 @@ class Server::Running {
   absl::Duration disk_reported_ = -absl::InfiniteDuration();
   const std::unique_ptr<Loop> disk_loop_ = runtime_.NewSequence("disk-watch");
   api::Metrics metrics_;
+  Platform platform_{&runtime_, config_};
   PortSecurity security_;
   api::AdminServer admin_;
   PeerNetwork network_;
-  const absl::StatusOr<std::unique_ptr<Platform>> platform_;
-  LoginSources logins_{&runtime_, &config_.services.auth};
+  LoginSources logins_{&runtime_, &config_.services.auth, &platform_};
   std::atomic<bool> removed_ = false;
   Node node_;
 
@@ -186,12 +173,11 @@ class Server::Running {
 Server::Running::Running(Config config, std::function<void(int exit_status)> ended)
     : config_(std::move(config)),
       ended_(std::move(ended)),
-      security_(&runtime_, config_,
+      security_(&runtime_, config_, platform_,
                 std::bind_front(&api::Metrics::SetCertificateExpiry, &metrics_)),
       admin_(&runtime_, MakeAdminOptions(), &metrics_),
       network_(&runtime_, std::make_unique<TcpTransport>(&runtime_, security_.peer()),
                MakeNetworkOptions()),
-      platform_(Platform::Open(&runtime_, config_, EnvironmentVariable)),
       node_(runtime_, network_, WatchedDisk(), MakeNodeConfig()),
       loop_(runtime_.NewSequence("server")) {}
 
@@ -239,13 +225,13 @@ NodeConfig Server::Running::MakeNodeConfig() {
   node.peer_urls = Texts(config_.initial_advertise_peer_urls);
   node.peer_urls_are_guessed = config_.peer_urls_are_guessed;
   node.log_memtable_bytes = std::min(node.log_memtable_bytes, MostLogMemtableBytes(node.data_dir));
-  if (node.discovery && platform_.ok()) {
-    node.desired = (*platform_)->desired();
-    node.names = (*platform_)->names();
-    node.marker = (*platform_)->marker();
+  if (node.discovery) {
+    node.desired = platform_.desired.get();
+    node.names = platform_.names.get();
+    node.marker = platform_.marker.get();
   }
   node.disk_taken = [this] {
-    RETURN_IF_ERROR(security_.OnDiskTaken(node_.identity().node_uuid, platform_->get()));
+    RETURN_IF_ERROR(security_.OnDiskTaken(node_.identity().node_uuid));
     return network_.Listen();
   };
   node.log = [](LineLevel level, std::string_view line) {
@@ -289,9 +275,9 @@ void Server::Running::WatchDisk() {
 
 absl::Status Server::Running::Start() {
   disk_loop_->Post([this] { WatchDisk(); });
-  RETURN_IF_ERROR(platform_.status());
+  RETURN_IF_ERROR(platform_.status);
   RETURN_IF_ERROR(security_.LoadFiles());
-  RETURN_IF_ERROR(logins_.Start(platform_->get()));
+  RETURN_IF_ERROR(logins_.Start());
   // The client port opens much later. Check it now, because the process must not create a cluster
   // if the port is not available.
   RETURN_IF_ERROR(api::CheckListenUrls(options_.listen_client_urls));
@@ -309,7 +295,7 @@ std::string Server::Running::Waits() const {
 void Server::Running::OpenWaitingPort() {
   if (phase_ == Phase::kShuttingDown || services_) return;
   waiting_port_ = std::make_unique<api::WaitingPort>(
-      &runtime_, &metrics_, MakeAdminHandlers(&node_, &security_, MakeDeployment(config_)),
+      &runtime_, &metrics_, MakeAdminHandlers(&node_, &security_, config_.discovery),
       [this] { return Waits(); }, config_.services.auth);
   const absl::Status status = waiting_port_->Start(options_.listen_client_urls, security_.client());
   if (!status.ok())
@@ -341,7 +327,7 @@ void Server::Running::Serve() {
                            .metrics = &metrics_,
                            .probes = &admin_.probes(),
                            .leases = &node_.leases(),
-                           .admin = MakeAdminHandlers(&node_, &security_, MakeDeployment(config_)),
+                           .admin = MakeAdminHandlers(&node_, &security_, config_.discovery),
                            .jwt = logins_.jwt(),
                            .service_accounts = logins_.service_accounts()});
   serving_ = true;
@@ -361,7 +347,7 @@ void Server::Running::AwaitLeader() {
     }
     spdlog::info("ready to serve client requests: name={} client-urls={}", config_.name,
                  fmt::join(config_.node.client_urls, ","));
-    loop_->Post([] { NotifySystemd(EnvironmentVariable(kNotifySocket), "READY=1"); });
+    loop_->Post([] { NotifySystemd("READY=1"); });
   });
 }
 
@@ -391,11 +377,11 @@ void Server::Running::Reload(const Config& now) {
 }
 
 void Server::Running::Stop(std::function<void()> stopped) {
-  NotifySystemd(EnvironmentVariable(kNotifySocket), "STOPPING=1");
-  if (!config_.stop.waits() || !platform_.ok()) return ShutDown(std::move(stopped));
+  NotifySystemd("STOPPING=1");
+  if (!config_.stop.waits() || !platform_.status.ok()) return ShutDown(std::move(stopped));
   cluster::StoppingDriver::Parts parts{
       .runtime = &runtime_,
-      .desired = config_.stop.slot ? (*platform_)->desired() : nullptr,
+      .desired = config_.stop.slot ? platform_.desired.get() : nullptr,
       .facts = [this]() -> cluster::Stopping::Facts {
         if (!serving_ || removed_) return {};
         return {.member = true, .leaderless = node_.replica().leaderless()};

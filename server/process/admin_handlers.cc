@@ -94,7 +94,9 @@ Caller<absl::StatusOr<Response>> Answered(api::Done<Response> done) {
 }  // namespace
 
 api::AdminHandlers MakeAdminHandlers(Node* node, const PortSecurity* security,
-                                     cluster::Deployment deployment) {
+                                     const DiscoveryConfig& discovery) {
+  const cluster::Deployment deployment{.statefulset = discovery.statefulset,
+                                       .kubernetes_namespace = discovery.kubernetes_namespace};
   api::AdminHandlers handlers;
   handlers.node_status = [node, security](api::Done<kvd::v1::NodeStatusResponse> done) {
     node->ReadNodeStatus([node, security, caller = Answered(std::move(done))](
@@ -105,8 +107,7 @@ api::AdminHandlers MakeAdminHandlers(Node* node, const PortSecurity* security,
       caller.Answer(std::move(response));
     });
   };
-  handlers.plan = [node, deployment =
-                             std::move(deployment)](api::Done<kvd::v1::RecoverPlanResponse> done) {
+  handlers.plan = [node, deployment](api::Done<kvd::v1::RecoverPlanResponse> done) {
     node->SurveyPeers([node, deployment, caller = Answered(std::move(done))](
                           const std::vector<PeerStatus>& seen) mutable {
       caller.Answer(ToWire(*node, seen, cluster::PlanRecovery(seen, deployment)));

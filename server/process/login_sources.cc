@@ -21,24 +21,23 @@ constexpr absl::Duration kKeysAge = absl::Minutes(5);
 
 }  // namespace
 
-absl::Status LoginSources::Start(const Platform* platform) {
-  platform_ = platform;
+absl::Status LoginSources::Start() {
   if (settings_->jwt) {
     ASSIGN_OR_RETURN(jwt_, auth::JwtKeys::Load(*settings_->jwt));
   }
-  const bool has_secret = platform->root_secret() != nullptr;
-  if (!has_secret) RETURN_IF_ERROR(tls::ReadKeyFile(settings_->root_password_file).status());
-  if (!has_secret && settings_->kubernetes_audience.empty()) return absl::OkStatus();
-  worker_ = platform->worker();
-  if (has_secret) ReadPassword();
+  if (platform_->root_secret != nullptr) {
+    ReadPassword();
+  } else {
+    RETURN_IF_ERROR(tls::ReadKeyFile(settings_->root_password_file).status());
+  }
   if (settings_->kubernetes_audience.empty()) return absl::OkStatus();
   service_accounts_ = std::make_unique<auth::ServiceAccounts>(settings_->kubernetes_audience);
-  worker_->loop().Post([this] { FetchKeys(); });
+  platform_->worker.loop().Post([this] { FetchKeys(); });
   return absl::OkStatus();
 }
 
 void LoginSources::ReadPassword() {
-  platform_->root_secret()->Read([this](const auto& read) { OnPassword(read); });
+  platform_->root_secret->Read([this](const auto& read) { OnPassword(read); });
 }
 
 void LoginSources::OnPassword(absl::StatusOr<kube::Secret::Content> content) {
@@ -50,24 +49,26 @@ void LoginSources::OnPassword(absl::StatusOr<kube::Secret::Content> content) {
     std::string& password = content->data[kPasswordEntry];
     if (password.empty()) {
       password = own.empty() ? HexOf(auth::RandomSecret()) : own;
-      return platform_->root_secret()->Write(*content,
-                                             [this](const auto& written) { OnPassword(written); });
+      return platform_->root_secret->Write(*content,
+                                           [this](const auto& written) { OnPassword(written); });
     }
     if (password != own) result = tls::WriteKeyFile({path, password});
   }
   if (std::exchange(password_result_, result) != result && !result.ok()) {
     spdlog::warn("cannot use the Secret {} for the password of root: {}",
-                 platform_->root_secret()->name(), Message(result));
+                 platform_->root_secret->name(), Message(result));
   }
-  worker_->loop().PostAfter(kPasswordLook, [this] { ReadPassword(); });
+  platform_->worker.loop().PostAfter(kPasswordLook, [this] { ReadPassword(); });
 }
 
 void LoginSources::FetchKeys() {
-  const auto later = [this] { worker_->loop().PostAfter(kKeysLook, [this] { FetchKeys(); }); };
+  const auto later = [this] {
+    platform_->worker.loop().PostAfter(kKeysLook, [this] { FetchKeys(); });
+  };
   const bool fresh = keys_result_.ok() && runtime_->Uptime() - keys_fetched_ < kKeysAge;
   if (!service_accounts_->TakeKeyMissed() && fresh) return later();
   keys_fetched_ = runtime_->Uptime();
-  platform_->client()->Get(kKeySetPath, [this, later](const auto& answer) {
+  platform_->client->Get(kKeySetPath, [this, later](const auto& answer) {
     const absl::Status result = UseKeys(answer);
     if (std::exchange(keys_result_, result) != result && !result.ok()) {
       spdlog::warn("cannot use {} for the logins of service accounts: {}", kKeySetPath,
@@ -80,7 +81,7 @@ void LoginSources::FetchKeys() {
 absl::Status LoginSources::UseKeys(const absl::StatusOr<kube::ApiAnswer>& answer) {
   RETURN_IF_ERROR(answer.status());
   if (answer->code != 200) return absl::UnavailableError(kube::Describe(*answer));
-  ASSIGN_OR_RETURN(const std::string own_token, platform_->client()->token());
+  ASSIGN_OR_RETURN(const std::string own_token, platform_->client->token());
   return service_accounts_->SetKeys(answer->body, own_token);
 }
 

@@ -1,5 +1,5 @@
 // Logins need data from outside the cluster: the keys for JWTs, and on Kubernetes the password of
-// root and the keys of service accounts. It keeps those current on the platform's worker.
+// root and the keys of service accounts. This class keeps them current on the platform's worker.
 #pragma once
 
 #include <memory>
@@ -16,16 +16,12 @@ namespace kv {
 
 class LoginSources {
  public:
-  // Both outlive it.
-  LoginSources(Runtime* runtime, const auth::Settings* settings)
-      : runtime_(runtime), settings_(settings) {}
-  // Stops the platform's worker, because that has tasks of this object.
-  ~LoginSources() {
-    if (worker_ != nullptr) worker_->Stop();
-  }
+  // The arguments outlive it.
+  LoginSources(Runtime* runtime, const auth::Settings* settings, Platform* platform)
+      : runtime_(runtime), settings_(settings), platform_(platform) {}
+  ~LoginSources() { platform_->worker.Stop(); }  // The worker has tasks of this object.
 
-  // Fails if a file that the operator has named is invalid. `platform` must outlive this object.
-  absl::Status Start(const Platform* platform);
+  absl::Status Start();  // Fails if a file that the operator has named is invalid.
 
   // Null unless the settings ask for them.
   const auth::JwtKeys* jwt() const { return jwt_ ? &*jwt_ : nullptr; }
@@ -39,8 +35,7 @@ class LoginSources {
 
   Runtime* const runtime_;
   const auth::Settings* const settings_;
-  const Platform* platform_ = nullptr;
-  kube::Worker* worker_ = nullptr;  // Null: nothing comes from Kubernetes.
+  Platform* const platform_;
   std::optional<auth::JwtKeys> jwt_;
   std::unique_ptr<auth::ServiceAccounts> service_accounts_;
 

@@ -2,12 +2,10 @@
 // members and of the pod names, and the store of the cluster marker (cluster/platform.h).
 #pragma once
 
-#include <functional>
 #include <memory>
-#include <string>
 #include <string_view>
 
-#include "absl/status/statusor.h"
+#include "absl/status/status.h"
 #include "server/cluster/platform.h"
 #include "server/config/config.h"
 #include "server/kube/api_client.h"
@@ -16,45 +14,24 @@
 
 namespace kv {
 
-class Platform {
- public:
-  // Sends no requests yet. Fails if the API server is configured but unknown. `runtime` must
-  // outlive the platform.
-  static absl::StatusOr<std::unique_ptr<Platform>> Open(
-      Runtime* runtime, const Config& config,
-      const std::function<std::string(const char* variable)>& environment);
-  ~Platform() {
-    if (worker_ != nullptr) worker_->Stop();
-  }
+// Its parts are null outside Kubernetes, and if no setting needs them.
+struct Platform {
+  // Sends no requests yet. `runtime` must outlive the platform.
+  Platform(Runtime* runtime, const Config& config);
+  ~Platform() { worker.Stop(); }
 
-  // Null: there is no desired number of members.
-  cluster::DesiredSource* desired() const { return desired_.get(); }
-  // Null: the platform does not name processes.
-  cluster::NamesSource* names() const { return names_.get(); }
-  // Null: there is no marker.
-  cluster::MarkerStore* marker() const { return marker_.get(); }
-  // Null: the members do not keep their keys in a Secret.
-  kube::Secret* peer_secret() const { return peer_secret_.get(); }
-  // Null: the same for the password of root.
-  kube::Secret* root_secret() const { return root_secret_.get(); }
-  kube::Worker* worker() const { return worker_.get(); }     // Null: not on Kubernetes.
-  kube::ApiClient* client() const { return client_.get(); }  // Null: no setting needs it.
-
- private:
-  Platform() = default;
-
-  std::unique_ptr<kube::Worker> worker_;
-  std::unique_ptr<kube::ApiClient> client_;
-  std::unique_ptr<cluster::DesiredSource> desired_;
-  std::unique_ptr<cluster::NamesSource> names_;
-  std::unique_ptr<cluster::MarkerStore> marker_;
-  std::unique_ptr<kube::Secret> peer_secret_;
-  std::unique_ptr<kube::Secret> root_secret_;
+  absl::Status status;  // An error if the API server is configured but unknown.
+  kube::Worker worker;
+  std::unique_ptr<kube::ApiClient> client;
+  std::unique_ptr<cluster::DesiredSource> desired;
+  std::unique_ptr<cluster::NamesSource> names;
+  std::unique_ptr<cluster::MarkerStore> marker;
+  std::unique_ptr<kube::Secret> peer_secret;  // The keys of the members.
+  std::unique_ptr<kube::Secret> root_secret;  // The password of root.
 };
 
 // Sends the state of this process, READY=1 or STOPPING=1, to systemd, which waits for it if the
-// unit has Type=notify. `socket` is the value of NOTIFY_SOCKET; if it is empty, nothing is sent.
-// May block. Logs a failure.
-void NotifySystemd(const std::string& socket, std::string_view state);
+// unit has Type=notify. Does nothing without NOTIFY_SOCKET. May block. Logs a failure.
+void NotifySystemd(std::string_view state);
 
 }  // namespace kv

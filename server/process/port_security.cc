@@ -45,8 +45,10 @@ tls::Settings PeerSettings(const Config& config) {
 
 }  // namespace
 
-PortSecurity::PortSecurity(Runtime* runtime, const Config& config, ReportExpiry report_expiry)
+PortSecurity::PortSecurity(Runtime* runtime, const Config& config, const Platform& platform,
+                           ReportExpiry report_expiry)
     : config_(config),
+      platform_(platform),
       report_expiry_(std::move(report_expiry)),
       client_(MakeCredentials(config, "client", config.client_tls, config.advertise_client_urls)),
       peer_(MakeCredentials(config, "peer", PeerSettings(config),
@@ -82,11 +84,10 @@ absl::Status PortSecurity::LoadFiles() {
   return absl::OkStatus();
 }
 
-absl::Status PortSecurity::OnDiskTaken(std::string disk_uuid, const Platform* platform) {
-  platform_ = platform;
+absl::Status PortSecurity::OnDiskTaken(std::string disk_uuid) {
   RETURN_IF_ERROR(LoadTlsRequired());
   if (peer_ != nullptr) peer_->SetDisk(std::move(disk_uuid));
-  const bool has_secret_object = platform->peer_secret() != nullptr;
+  const bool has_secret_object = platform_.peer_secret != nullptr;
   for (tls::Credentials* port : Ports()) {
     if (!ReadsDataDirectory(*port)) continue;
     const absl::Status loaded = port->Load();
@@ -104,7 +105,7 @@ absl::Status PortSecurity::OnDiskTaken(std::string disk_uuid, const Platform* pl
 absl::Status PortSecurity::LoadTlsRequired() {
   ASSIGN_OR_RETURN(const bool has_data, FileExists(WatchedDisk(), Path("member")));
   if (!has_data) {
-    awaits_keys_ = platform_->marker() != nullptr;
+    awaits_keys_ = platform_.marker != nullptr;
     return WriteTlsRequired(config_.HasPeerSecret());
   }
   ASSIGN_OR_RETURN(const bool required, FileExists(WatchedDisk(), Path(kTlsRequiredFile)));
@@ -206,7 +207,7 @@ std::string PortSecurity::DescribeSharedCa() const {
 }
 
 void PortSecurity::ReadSecret() {
-  platform_->peer_secret()->Read(OnLoop(handle_, [this](const auto& read) { OnSecret(read); }));
+  platform_.peer_secret->Read(OnLoop(handle_, [this](const auto& read) { OnSecret(read); }));
 }
 
 void PortSecurity::OnSecret(const absl::StatusOr<kube::Secret::Content>& content) {
@@ -218,13 +219,12 @@ void PortSecurity::OnSecret(const absl::StatusOr<kube::Secret::Content>& content
   keys = tls::ReadKeyFile(Path(kSecretCopy)).value_or(tls::File()).content;
   if (!ParsePeerSecret(keys).ok()) {
     if (awaits_keys_) {
-      return platform_->marker()->Read(
-          OnLoop(handle_, [this](const auto& read) { OnMarker(read); }));
+      return platform_.marker->Read(OnLoop(handle_, [this](const auto& read) { OnMarker(read); }));
     }
     keys = NewPeerKey();
   }
-  platform_->peer_secret()->Write(
-      wanted, OnLoop(handle_, [this](const auto& written) { OnSecret(written); }));
+  platform_.peer_secret->Write(wanted,
+                               OnLoop(handle_, [this](const auto& written) { OnSecret(written); }));
 }
 
 // If a cluster exists, somebody has emptied its Secret, and the members soon fill it again. A blank
@@ -254,7 +254,7 @@ void PortSecurity::ReadSecretLater(const absl::Status& result) {
   std::string failure;
   if (!result.ok()) {
     failure = fmt::format("cannot use the Secret {}: {}; this member {}",
-                          platform_->peer_secret()->name(), Message(result),
+                          platform_.peer_secret->name(), Message(result),
                           has_keys ? "keeps the keys on its volume" : "waits for its keys");
     if (failure != secret_failure_) spdlog::warn("{}", failure);
   }

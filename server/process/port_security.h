@@ -28,13 +28,14 @@ class PortSecurity {
   // Called once a second for each port with a certificate.
   using ReportExpiry = std::function<void(const std::string& port, absl::Duration left)>;
 
-  PortSecurity(Runtime* runtime, const Config& config, ReportExpiry report_expiry);
+  PortSecurity(Runtime* runtime, const Config& config, const Platform& platform,
+               ReportExpiry report_expiry);
   ~PortSecurity() { Stop(); }
 
   // Loads the files that the operator has named. Changes nothing on the disk.
   absl::Status LoadFiles();
   // The process has locked its data directory, and has not opened the peer port yet.
-  absl::Status OnDiskTaken(std::string disk_uuid, const Platform* platform);
+  absl::Status OnDiskTaken(std::string disk_uuid);
   // The process runs as a member.
   void OnMember(Network* network, Replica* replica, const KvMachine* machine);
   void Stop();  // The arguments above are not used after it.
@@ -63,12 +64,12 @@ class PortSecurity {
   void ReadSecretLater(const absl::Status& result);
 
   const Config& config_;
+  const Platform& platform_;
   const ReportExpiry report_expiry_;
   const std::unique_ptr<tls::Credentials> client_;
   const std::unique_ptr<tls::Credentials> peer_;
 
   // Of the loop, once OnDiskTaken has returned.
-  const Platform* platform_ = nullptr;
   bool awaits_keys_ = false;  // The disk is blank, and must not fill an empty Secret yet.
   int empty_looks_ = 0;       // At an empty Secret, while a cluster exists.
   std::string secret_failure_;

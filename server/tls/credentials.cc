@@ -142,23 +142,16 @@ std::vector<std::string> Credentials::FindWarnings() const {
 }
 
 void Credentials::UpdateWarnings() {
-  const std::vector<std::string> before = warnings();
   std::vector<std::string> found = FindWarnings();
   for (const std::string& warning : found) {
-    if (std::ranges::count(before, warning) == 0) spdlog::warn("{}", warning);
+    if (std::ranges::count(warnings_, warning) == 0) spdlog::warn("{}", warning);
   }
-  const MutexLock lock(mutex_);
   warnings_ = std::move(found);
 }
 
 std::shared_ptr<const Context> Credentials::context() const {
   const MutexLock lock(mutex_);
   return context_;
-}
-
-std::vector<std::string> Credentials::warnings() const {
-  const MutexLock lock(mutex_);
-  return warnings_;
 }
 
 void Credentials::SetDisk(std::string uuid) {

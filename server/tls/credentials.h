@@ -39,8 +39,8 @@ class Credentials {
 
   std::shared_ptr<const Context> context() const;  // Null until Load has succeeded.
   const Options& options() const { return options_; }
-  // Problems that an operator should fix, such as an expired certificate. Thread-safe.
-  std::vector<std::string> warnings() const;
+  // Problems that an operator should fix, such as an expired certificate.
+  const std::vector<std::string>& warnings() const { return warnings_; }
 
   // For the peer port.
   bool has_secret() const { return !options_.settings.secret_file.empty(); }
@@ -61,12 +61,12 @@ class Credentials {
   absl::StatusOr<Files> seen_;   // By the last call of Reload.
   absl::StatusOr<Files> tried_;  // By the last call of Use,
   absl::Status result_;          // and its result.
+  std::vector<std::string> warnings_;
   std::atomic<bool> tls_required_ = false;
 
   mutable Mutex mutex_;
   std::shared_ptr<const Context> context_ ABSL_GUARDED_BY(mutex_);
   std::string disk_ ABSL_GUARDED_BY(mutex_);
-  std::vector<std::string> warnings_ ABSL_GUARDED_BY(mutex_);
 };
 
 }  // namespace kv::tls

@@ -8,7 +8,6 @@
 #include <sys/stat.h>
 
 #include <algorithm>
-#include <atomic>
 #include <filesystem>
 #include <functional>
 #include <future>
@@ -17,21 +16,10 @@
 #include "base/descriptors.h"
 #include "base/status.h"
 #include "base/version.h"
-#include "server/admin/admin_server.h"
-#include "server/admin/metrics.h"
-#include "server/cluster/stopping_driver.h"
 #include "server/http/listen_url.h"
-#include "server/node/node.h"
-#include "server/peers/peer_network.h"
 #include "server/peers/tcp_transport.h"
 #include "server/process/admin_handlers.h"
-#include "server/process/login_sources.h"
-#include "server/process/platform.h"
-#include "server/process/port_security.h"
 #include "server/process/process_log.h"
-#include "server/runtime/thread_runtime.h"
-#include "server/services/services.h"
-#include "server/services/waiting_port.h"
 #include "storage/disk_watch.h"
 
 namespace kv {
@@ -107,71 +95,29 @@ void WarnAboutOpenFiles(const Config& config) {
   if (config.services.auth.jwt) check("the key file", config.services.auth.jwt->private_key_file);
 }
 
+// Prepares the process before any part of the server exists, and logs the settings.
+Config PrepareProcess(Config config) {
+  google::protobuf::SetLogHandler(nullptr);  // kvd rejects, counts and logs malformed messages.
+  RaiseFileLimit();
+  for (const std::string& warning : config.warnings) spdlog::warn("{}", warning);
+  WarnAboutOpenFiles(config);
+  if (!config.etcd_variables.empty()) {
+    spdlog::info("using environment variables of etcd: {}", fmt::join(config.etcd_variables, " "));
+  }
+  spdlog::info("kvd {}: name={} data-dir={} client={} peer={} admin={} {}", api::kKvdVersion,
+               config.name, config.data_dir, fmt::join(Texts(config.listen_client_urls), ","),
+               fmt::join(Texts(config.listen_peer_urls), ","),
+               config.listen_metrics_urls.empty()
+                   ? "off"
+                   : fmt::format("{}", fmt::join(Texts(config.listen_metrics_urls), ",")),
+               MembersSetting(config));
+  return config;
+}
+
 }  // namespace
 
-class Server::Running {
- public:
-  Running(Config config, std::function<void(int exit_status)> ended);
-  ~Running() {
-    security_.Stop();
-    network_.Stop();
-  }
-
-  absl::Status Start();
-  void Reload(const Config& now);
-  void Stop(std::function<void()> stopped);
-  bool SkipWaits();
-
- private:
-  enum class Phase {
-    kRunning,
-    kWaiting,  // Stop was called, and `stopping_driver_` decides when the shutdown begins.
-    kShuttingDown,
-  };
-
-  api::AdminOptions MakeAdminOptions();
-  NodeConfig MakeNodeConfig();
-  PeerNetworkOptions MakeNetworkOptions();
-  void OpenWaitingPort();
-  std::string Waits() const;
-  void OnStarted(absl::Status status);
-  void Serve();
-  void AwaitLeader();
-  void End(const absl::Status& status);
-  void ShutDown(std::function<void()> stopped);
-  void StopAll();
-  void WatchDisk();
-
-  const Config config_;
-  const std::function<void(int exit_status)> ended_;
-  std::vector<std::string> warnings_ = config_.warnings;  // Already logged. Used by Reload only.
-  std::atomic<Phase> phase_ = Phase::kRunning;
-  std::atomic<bool> serving_ = false;
-  std::atomic<bool> failed_ = false;
-  ThreadRuntime runtime_{config_.busy_poll.value_or(false)};
-  // Keeps running while all other loops wait for the disk, and while later fields are destroyed.
-  absl::Duration disk_reported_ = -absl::InfiniteDuration();
-  const std::unique_ptr<Loop> disk_loop_ = runtime_.NewSequence("disk-watch");
-  api::Metrics metrics_;
-  Platform platform_{&runtime_, config_};
-  PortSecurity security_;
-  api::AdminServer admin_;
-  PeerNetwork network_;
-  LoginSources logins_{&runtime_, &config_.services.auth, &platform_};
-  std::atomic<bool> removed_ = false;
-  Node node_;
-
-  // After Start, these are used on `loop_` only.
-  api::Options options_ = config_.services;  // A reload changes the quota.
-  std::unique_ptr<api::Services> services_;
-  std::unique_ptr<api::WaitingPort> waiting_port_;
-
-  std::unique_ptr<Loop> loop_;
-  std::unique_ptr<cluster::StoppingDriver> stopping_driver_;  // Set before Phase::kWaiting.
-};
-
-Server::Running::Running(Config config, std::function<void(int exit_status)> ended)
-    : config_(std::move(config)),
+Server::Server(Config config, std::function<void(int exit_status)> ended)
+    : config_(PrepareProcess(std::move(config))),
       ended_(std::move(ended)),
       security_(&runtime_, config_, platform_,
                 std::bind_front(&api::Metrics::SetCertificateExpiry, &metrics_)),
@@ -181,8 +127,13 @@ Server::Running::Running(Config config, std::function<void(int exit_status)> end
       node_(runtime_, network_, WatchedDisk(), MakeNodeConfig()),
       loop_(runtime_.NewSequence("server")) {}
 
+Server::~Server() {
+  security_.Stop();
+  network_.Stop();
+}
+
 // The callbacks run only after `node_` was created.
-api::AdminOptions Server::Running::MakeAdminOptions() {
+api::AdminOptions Server::MakeAdminOptions() {
   api::AdminOptions options;
   options.urls = Texts(config_.listen_metrics_urls);
   options.tls = security_.client();
@@ -194,7 +145,7 @@ api::AdminOptions Server::Running::MakeAdminOptions() {
   return options;
 }
 
-PeerNetworkOptions Server::Running::MakeNetworkOptions() {
+PeerNetworkOptions Server::MakeNetworkOptions() {
   PeerNetworkOptions options;
   options.listen_urls = Texts(config_.listen_peer_urls);
   options.data_dir = config_.data_dir + "/member";
@@ -207,20 +158,16 @@ PeerNetworkOptions Server::Running::MakeNetworkOptions() {
         std::max(std::min(options.memory_bytes_max, limit / 4), 2 * options.message_bytes_max);
   }
   options.version = std::string(api::kKvdVersion);
-  options.sent = [this](MemberId peer, uint64_t bytes) { metrics_.PeerSent(peer, bytes); };
-  options.received = [this](MemberId peer, uint64_t bytes) { metrics_.PeerReceived(peer, bytes); };
-  options.send_failed = [this](MemberId peer) { metrics_.PeerSendFailed(peer); };
-  options.receive_failed = [this](MemberId peer) { metrics_.PeerReceiveFailed(peer); };
-  options.round_trip = [this](MemberId peer, absl::Duration took) {
-    metrics_.PeerRoundTrip(peer, took);
-  };
-  options.connected = [this](MemberId peer, bool connected) {
-    metrics_.PeerConnected(peer, connected);
-  };
+  options.sent = std::bind_front(&api::Metrics::PeerSent, &metrics_);
+  options.received = std::bind_front(&api::Metrics::PeerReceived, &metrics_);
+  options.send_failed = std::bind_front(&api::Metrics::PeerSendFailed, &metrics_);
+  options.receive_failed = std::bind_front(&api::Metrics::PeerReceiveFailed, &metrics_);
+  options.round_trip = std::bind_front(&api::Metrics::PeerRoundTrip, &metrics_);
+  options.connected = std::bind_front(&api::Metrics::PeerConnected, &metrics_);
   return options;
 }
 
-NodeConfig Server::Running::MakeNodeConfig() {
+NodeConfig Server::MakeNodeConfig() {
   NodeConfig node = config_.node;
   node.peer_urls = Texts(config_.initial_advertise_peer_urls);
   node.peer_urls_are_guessed = config_.peer_urls_are_guessed;
@@ -235,21 +182,15 @@ NodeConfig Server::Running::MakeNodeConfig() {
     return network_.Listen();
   };
   node.log = [](LineLevel level, std::string_view line) {
-    switch (level) {
-      case LineLevel::kDebug:
-        spdlog::debug("{}", line);
-        break;
-      case LineLevel::kInfo:
-        spdlog::info("{}", line);
-        break;
-      case LineLevel::kWarn:
-        spdlog::warn("{}", line);
-        break;
-    }
+    using enum LineLevel;
+    spdlog::log(level == kDebug  ? spdlog::level::debug
+                : level == kInfo ? spdlog::level::info
+                                 : spdlog::level::warn,
+                "{}", line);
   };
   node.fatal = EndProcess;
-  node.removed = [this](std::string_view sentence) {
-    spdlog::warn("{}", sentence);
+  node.removed = [this](std::string_view message) {
+    spdlog::warn("{}", message);
     removed_ = true;
     ended_(0);
   };
@@ -259,7 +200,7 @@ NodeConfig Server::Running::MakeNodeConfig() {
 }
 
 // Logs a disk operation that hangs, because the thread that waits for it cannot.
-void Server::Running::WatchDisk() {
+void Server::WatchDisk() {
   KeepDescriptors();
   const std::optional<DiskHang> hang = FindDiskHang();
   const absl::Duration now = runtime_.Uptime();
@@ -273,7 +214,7 @@ void Server::Running::WatchDisk() {
   disk_loop_->PostAfter(kDiskLook, [this] { WatchDisk(); });
 }
 
-absl::Status Server::Running::Start() {
+absl::Status Server::Start() {
   disk_loop_->Post([this] { WatchDisk(); });
   RETURN_IF_ERROR(platform_.status);
   RETURN_IF_ERROR(security_.LoadFiles());
@@ -288,11 +229,11 @@ absl::Status Server::Running::Start() {
   return absl::OkStatus();
 }
 
-std::string Server::Running::Waits() const {
+std::string Server::Waits() const {
   return fmt::format("{}", fmt::join(node_.membership_status().waits, "; "));
 }
 
-void Server::Running::OpenWaitingPort() {
+void Server::OpenWaitingPort() {
   if (phase_ == Phase::kShuttingDown || services_) return;
   waiting_port_ = std::make_unique<api::WaitingPort>(
       &runtime_, &metrics_, MakeAdminHandlers(&node_, &security_, config_.discovery),
@@ -302,7 +243,7 @@ void Server::Running::OpenWaitingPort() {
     spdlog::warn("cannot answer status requests during startup: {}", Message(status));
 }
 
-void Server::Running::OnStarted(absl::Status status) {
+void Server::OnStarted(absl::Status status) {
   if (!status.ok()) return End(status);
   security_.OnMember(&network_, &node_.replica(), &node_.machine());
   // Not on this loop, which belongs to the node: closing the waiting port waits for its calls, and
@@ -310,7 +251,7 @@ void Server::Running::OnStarted(absl::Status status) {
   node_.AwaitData([this] { loop_->Post([this] { Serve(); }); });
 }
 
-void Server::Running::Serve() {
+void Server::Serve() {
   waiting_port_.reset();
   if (phase_ == Phase::kShuttingDown) return;
   options_.routes = admin_.RoutesForClientPort();
@@ -337,7 +278,7 @@ void Server::Running::Serve() {
 }
 
 // Repeats a linearizable read until it succeeds, which shows that the cluster has a leader.
-void Server::Running::AwaitLeader() {
+void Server::AwaitLeader() {
   node_.replica().Read(kReadyAttempt, [this](ReadResult result) {
     if (result.error == ReplicaError::kStopped) return;
     if (result.error != ReplicaError::kNone) {
@@ -351,13 +292,13 @@ void Server::Running::AwaitLeader() {
   });
 }
 
-void Server::Running::End(const absl::Status& status) {
+void Server::End(const absl::Status& status) {
   failed_ = true;
   spdlog::critical("cannot start: {}", Message(status));
   ended_(1);
 }
 
-void Server::Running::Reload(const Config& now) {
+void Server::Reload(const Config& now) {
   for (const std::string& warning : now.warnings) {
     if (std::ranges::count(warnings_, warning) == 0) spdlog::warn("{}", warning);
   }
@@ -376,7 +317,7 @@ void Server::Running::Reload(const Config& now) {
   });
 }
 
-void Server::Running::Stop(std::function<void()> stopped) {
+void Server::Stop(std::function<void()> stopped) {
   NotifySystemd("STOPPING=1");
   if (!config_.stop.waits() || !platform_.status.ok()) return ShutDown(std::move(stopped));
   cluster::StoppingDriver::Parts parts{
@@ -401,7 +342,7 @@ void Server::Running::Stop(std::function<void()> stopped) {
   stopping_driver_->Start();
 }
 
-void Server::Running::ShutDown(std::function<void()> stopped) {
+void Server::ShutDown(std::function<void()> stopped) {
   phase_ = Phase::kShuttingDown;
   disk_loop_->Post([this] { disk_reported_ = -absl::InfiniteDuration(); });  // Report it again.
   loop_->Post([this, stopped = std::move(stopped)] {
@@ -410,13 +351,13 @@ void Server::Running::ShutDown(std::function<void()> stopped) {
   });
 }
 
-bool Server::Running::SkipWaits() {
+bool Server::SkipWaits() {
   if (phase_ != Phase::kWaiting) return false;
   stopping_driver_->SkipWaits();
   return true;
 }
 
-void Server::Running::StopAll() {
+void Server::StopAll() {
   waiting_port_.reset();
   serving_ = false;
   if (services_) {
@@ -432,33 +373,5 @@ void Server::Running::StopAll() {
   admin_.Stop();
   if (!failed_) spdlog::info("stopped");  // Otherwise the last line is the reason.
 }
-
-Server::Server(Config config, std::function<void(int exit_status)> ended) {
-  google::protobuf::SetLogHandler(nullptr);  // kvd rejects, counts and logs malformed messages.
-  RaiseFileLimit();
-  for (const std::string& warning : config.warnings) spdlog::warn("{}", warning);
-  WarnAboutOpenFiles(config);
-  if (!config.etcd_variables.empty()) {
-    spdlog::info("using environment variables of etcd: {}", fmt::join(config.etcd_variables, " "));
-  }
-  spdlog::info("kvd {}: name={} data-dir={} client={} peer={} admin={} {}", api::kKvdVersion,
-               config.name, config.data_dir, fmt::join(Texts(config.listen_client_urls), ","),
-               fmt::join(Texts(config.listen_peer_urls), ","),
-               config.listen_metrics_urls.empty()
-                   ? "off"
-                   : fmt::format("{}", fmt::join(Texts(config.listen_metrics_urls), ",")),
-               MembersSetting(config));
-  running_ = std::make_unique<Running>(std::move(config), std::move(ended));
-}
-
-Server::~Server() = default;
-
-absl::Status Server::Start() { return running_->Start(); }
-
-void Server::Reload(const Config& now) { running_->Reload(now); }
-
-void Server::Stop(std::function<void()> stopped) { running_->Stop(std::move(stopped)); }
-
-bool Server::SkipWaits() { return running_->SkipWaits(); }
 
 }  // namespace kv

@@ -6,11 +6,25 @@
 // (server/README.md, "Stopping").
 #pragma once
 
+#include <atomic>
 #include <functional>
 #include <memory>
+#include <string>
+#include <vector>
 
 #include "absl/status/status.h"
+#include "server/admin/admin_server.h"
+#include "server/admin/metrics.h"
+#include "server/cluster/stopping_driver.h"
 #include "server/config/config.h"
+#include "server/node/node.h"
+#include "server/peers/peer_network.h"
+#include "server/process/login_sources.h"
+#include "server/process/platform.h"
+#include "server/process/port_security.h"
+#include "server/runtime/thread_runtime.h"
+#include "server/services/services.h"
+#include "server/services/waiting_port.h"
 
 namespace kv {
 
@@ -42,8 +56,51 @@ class Server {
   bool SkipWaits();
 
  private:
-  class Running;
-  std::unique_ptr<Running> running_;
+  enum class Phase {
+    kRunning,
+    kWaiting,  // Stop was called, and `stopping_driver_` decides when the shutdown begins.
+    kShuttingDown,
+  };
+
+  api::AdminOptions MakeAdminOptions();
+  NodeConfig MakeNodeConfig();
+  PeerNetworkOptions MakeNetworkOptions();
+  void OpenWaitingPort();
+  std::string Waits() const;
+  void OnStarted(absl::Status status);
+  void Serve();
+  void AwaitLeader();
+  void End(const absl::Status& status);
+  void ShutDown(std::function<void()> stopped);
+  void StopAll();
+  void WatchDisk();
+
+  const Config config_;
+  const std::function<void(int exit_status)> ended_;
+  std::vector<std::string> warnings_ = config_.warnings;  // Already logged. Used by Reload only.
+  std::atomic<Phase> phase_ = Phase::kRunning;
+  std::atomic<bool> serving_ = false;
+  std::atomic<bool> failed_ = false;
+  ThreadRuntime runtime_{config_.busy_poll.value_or(false)};
+  absl::Duration disk_reported_ = -absl::InfiniteDuration();  // Used on `disk_loop_` only.
+  // Keeps running while all other loops wait for the disk, and while later fields are destroyed.
+  const std::unique_ptr<Loop> disk_loop_ = runtime_.NewSequence("disk-watch");
+  api::Metrics metrics_;
+  Platform platform_{&runtime_, config_};
+  PortSecurity security_;
+  api::AdminServer admin_;
+  PeerNetwork network_;
+  LoginSources logins_{&runtime_, &config_.services.auth, &platform_};
+  std::atomic<bool> removed_ = false;
+  Node node_;
+
+  // After Start, these are used on `loop_` only.
+  api::Options options_ = config_.services;  // A reload changes the quota.
+  std::unique_ptr<api::Services> services_;
+  std::unique_ptr<api::WaitingPort> waiting_port_;
+
+  std::unique_ptr<Loop> loop_;
+  std::unique_ptr<cluster::StoppingDriver> stopping_driver_;  // Set before Phase::kWaiting.
 };
 
 }  // namespace kv

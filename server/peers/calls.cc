@@ -221,11 +221,7 @@ void CallTable::Session::OnMessage(std::string bytes) {
 
 void CallTable::Handle(const std::string& method, Network::Serve serve) {
   MutexLock lock(mutex_);
-  if (serve) {
-    serves_[method] = std::make_shared<const Network::Serve>(std::move(serve));
-  } else {
-    serves_.erase(method);
-  }
+  serves_[method] = serve ? std::make_shared<const Network::Serve>(std::move(serve)) : nullptr;
 }
 
 std::shared_ptr<const Network::Serve> CallTable::Find(const std::string& method) {

@@ -49,11 +49,10 @@ Connection::~Connection() {
 
 bool Connection::ReadOn(std::shared_ptr<LoopHandle> loop) {
   if (budget_ != nullptr && memory_ == nullptr) {
-    memory_ = std::make_shared<api::ConnectionMemory>(budget_, origin_.number,
-                                                      [self = weak_from_this()](const auto&) {
-                                                        if (const auto connection = self.lock())
-                                                          connection->Cut();
-                                                      });
+    const auto shed = [self = weak_from_this()](const auto&) {
+      if (const auto connection = self.lock()) connection->Cut();
+    };
+    memory_ = std::make_shared<api::ConnectionMemory>(budget_, origin_.number, shed);
   }
   // The pipe may call OnReady at once, on the new loop. That waits for the mutex.
   MutexLock lock(mutex_);
@@ -195,11 +194,9 @@ void Connection::Lose(absl::Status why) {
 
 size_t Connection::Unsent() const { return stream_.unsent_bytes() + output_.size() - written_; }
 
-bool Connection::has_room() const { return unsent_bytes() < ahead_bytes_; }
-
-size_t Connection::unsent_bytes() const {
+bool Connection::has_room() const {
   MutexLock lock(mutex_);
-  return Unsent();
+  return Unsent() < ahead_bytes_;
 }
 
 void Connection::Flush() {

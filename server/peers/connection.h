@@ -42,8 +42,8 @@ class Connection final : public std::enable_shared_from_this<Connection> {
 
   struct Limits {
     size_t message_bytes = 0;
-    // has_room() while fewer bytes wait for the socket. Send bulk only then, so that urgent
-    // messages can overtake it.
+    // has_room() while fewer bytes wait for the socket. Send bulk only then, so that
+    // heartbeats can overtake it.
     size_t ahead_bytes = size_t{128} << 10;
   };
 
@@ -66,7 +66,6 @@ class Connection final : public std::enable_shared_from_this<Connection> {
   void Close(const absl::Status& status);  // Nothing follows. At the callee: the call's result.
   void Cut();                              // Ends the connection at once. OnEnd follows.
   bool has_room() const;
-  size_t unsent_bytes() const;
   // Until Resume, the handler gets no messages, and the other end is held back.
   void Pause();
   void Resume();

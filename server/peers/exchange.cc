@@ -47,7 +47,7 @@ bool Outbox::Add(std::vector<raft::Envelope>& envelopes, const PeerNetworkOption
     if (MUTANT("peers.empty_appends_overtake") && append && append->entries.empty()) {
       append = nullptr;
     }
-    (append != nullptr ? appends_ : urgent_).push_back(std::move(envelope));
+    (append != nullptr ? appends_ : high_priority_).push_back(std::move(envelope));
   }
   return all;
 }
@@ -57,8 +57,8 @@ void Outbox::Send(MemberId to, Connection& connection, const PeerNetworkOptions&
   while (bytes_ > 0 && connection.has_room()) {
     Message message;
     size_t bytes = 0;
-    // ahead_bytes bounds how long the next urgent envelope waits.
-    MoveSome(urgent_, options.ahead_bytes, *message.mutable_batch(), bytes);
+    // ahead_bytes bounds how long the next heartbeat waits.
+    MoveSome(high_priority_, options.ahead_bytes, *message.mutable_batch(), bytes);
     MoveSome(appends_, options.ahead_bytes, *message.mutable_batch(), bytes);
     bytes_ -= bytes;
     std::string encoded = message.SerializeAsString();

@@ -32,7 +32,7 @@ class Outbox {
   bool empty() const { return bytes_ == 0; }
 
  private:
-  std::deque<raft::Envelope> urgent_;
+  std::deque<raft::Envelope> high_priority_;
   std::deque<raft::Envelope> appends_;
   size_t bytes_ = 0;  // In both queues.
 };
@@ -51,7 +51,6 @@ class PeerLink : public std::enable_shared_from_this<PeerLink> {
   // Returns false if there is no connection. Then the envelopes are unchanged.
   bool Send(std::vector<raft::Envelope>& envelopes);
   bool connected() const;
-  MemberId id() const { return id_; }
   const std::string& node_uuid() const { return node_uuid_; }
   PeerAddress peer() const;
   std::string url() const;  // Of the connection, or the next to be tried. Empty: none is known.

@@ -118,10 +118,7 @@ void PeerNetwork::SendSnapshot(raft::Envelope offer, Snapshot snapshot, Snapshot
 void PeerNetwork::Call(const std::string& address, const std::string& method, std::string request,
                        absl::Duration deadline, CallDone done) {
   absl::StatusOr<std::string> target = DialTarget(address);
-  if (!target.ok()) {
-    return std::move(done)(
-        MakeStatus(absl::StatusCode::kUnavailable, "{}", Message(target.status())));
-  }
+  if (!target.ok()) return std::move(done)(absl::UnavailableError(target.status().message()));
   std::shared_ptr<CallLink> link;
   {
     MutexLock lock(mutex_);
@@ -132,9 +129,7 @@ void PeerNetwork::Call(const std::string& address, const std::string& method, st
       SweepLater();
     }
   }
-  if (link == nullptr) {
-    return std::move(done)(MakeStatus(absl::StatusCode::kUnavailable, "this process is stopping"));
-  }
+  if (link == nullptr) return std::move(done)(absl::UnavailableError("this process is stopping"));
   link->Call(method, std::move(request), deadline, std::move(done));
 }
 
@@ -176,27 +171,24 @@ std::shared_ptr<PeerLink> PeerNetwork::Link(MemberId member) const {
   return it == links_.end() ? nullptr : it->second;
 }
 
-std::vector<std::shared_ptr<PeerLink>> PeerNetwork::Links() const {
+std::map<MemberId, std::shared_ptr<PeerLink>> PeerNetwork::Links() const {
   MutexLock lock(mutex_);
-  std::vector<std::shared_ptr<PeerLink>> links;
-  for (const auto& [member, link] : links_) links.push_back(link);
-  return links;
+  return links_;
 }
 
 std::vector<MemberId> PeerNetwork::Connected() const {
   std::vector<MemberId> members;
-  for (const std::shared_ptr<PeerLink>& link : Links()) {
-    if (link->connected()) members.push_back(link->id());
+  for (const auto& [member, link] : Links()) {
+    if (link->connected()) members.push_back(member);
   }
   return members;
 }
 
 void PeerNetwork::Probe() {
-  for (const std::shared_ptr<PeerLink>& link : Links()) {
+  for (const auto& [member, link] : Links()) {
     if (!link->connected()) continue;
     Call(link->url(), kProbeCall, {}, kProbeInterval,
-         [this, id = link->id(),
-          begun = port_->runtime()->Uptime()](const absl::StatusOr<std::string>& answer) {
+         [this, id = member, begun = port_->runtime()->Uptime()](const auto& answer) {
            if (answer.ok()) port_->options().round_trip(id, port_->runtime()->Uptime() - begun);
          });
   }

@@ -13,7 +13,7 @@
 //   Pipe, Transport sockets with or without TLS, or their simulation
 //
 // Each member opens a connection to every other one and sends its envelopes on it in batches,
-// urgent ones first. The loop of the Raft core reads them. A handshake (version 1) binds each
+// appends last. The loop of the Raft core reads them. A handshake (version 1) binds each
 // connection to one process of one member of one cluster, or refuses it with a reason. If a peer
 // reads too slowly, messages to it are dropped after a limit. While there is no connection to a
 // peer, the next attempt begins within 0.3 s after the last one.
@@ -55,7 +55,7 @@ struct PeerNetworkOptions {
   size_t outbox_bytes_max = size_t{32} << 20;  // Per peer. One message always fits.
   // One message on the wire. Must exceed the largest entry and raft::Options::max_append_bytes.
   size_t message_bytes_max = size_t{64} << 20;
-  // Messages that may wait for the socket of a peer. Urgent ones overtake all others.
+  // Bytes that may wait for the socket of a peer. A heartbeat cannot overtake them.
   size_t ahead_bytes = size_t{128} << 10;
   // The limit of the memory for connections to the peer port. Beyond it, the machine that holds
   // the most loses its largest connection.
@@ -97,7 +97,7 @@ class PeerNetwork final : public Network {
 
  private:
   std::shared_ptr<PeerLink> Link(MemberId member) const;  // Null if the member is unknown.
-  std::vector<std::shared_ptr<PeerLink>> Links() const;
+  std::map<MemberId, std::shared_ptr<PeerLink>> Links() const;
   void Probe();  // Measures the round trip to each peer.
   void SweepLater() ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
   void Sweep();  // Fails the calls whose deadline has passed.

@@ -40,6 +40,7 @@ PeerPort::PeerPort(Runtime* runtime, std::unique_ptr<Transport> transport,
       transport_(std::move(transport)),
       process_(runtime->Random()),
       options_(std::move(options)),
+      limits_{.message_bytes = options_.message_bytes_max, .ahead_bytes = options_.ahead_bytes},
       budget_(std::make_shared<api::MemoryBudget>(options_.memory_bytes_max)),
       loop_(runtime->NewLoop("kvd-peers")),
       disk_(runtime->NewWorkQueue("kvd-snapshot", kDiskThreads)) {
@@ -77,23 +78,14 @@ bool PeerPort::stopping() const {
   return stopping_;
 }
 
-absl::StatusOr<int> PeerPort::Listen(const std::string& url, Connection::Answerer answerer) {
-  return transport_->Listen(url, *loop_,
-                            [this, answerer = std::move(answerer)](std::unique_ptr<Pipe> pipe) {
-                              Accept(std::move(pipe), answerer);
-                            });
-}
-
-Connection::Limits PeerPort::Limits() const {
-  return {.message_bytes = options_.message_bytes_max, .ahead_bytes = options_.ahead_bytes};
-}
-
-void PeerPort::Accept(std::unique_ptr<Pipe> pipe, const Connection::Answerer& answerer) {
-  MakeRoom();
-  auto connection =
-      std::make_shared<Connection>(runtime_, std::move(pipe), Limits(), answerer, budget_);
-  Add(connection);
-  connection->ReadOn(loop_handle_);
+absl::StatusOr<int> PeerPort::Listen(const std::string& url, const Connection::Answerer& answerer) {
+  return transport_->Listen(url, *loop_, [this, answerer](std::unique_ptr<Pipe> pipe) {
+    MakeRoom();
+    auto connection =
+        std::make_shared<Connection>(runtime_, std::move(pipe), limits_, answerer, budget_);
+    Add(connection);
+    connection->ReadOn(loop_handle_);
+  });
 }
 
 void PeerPort::Begin(const std::string& target, std::string_view method,
@@ -103,7 +95,7 @@ void PeerPort::Begin(const std::string& target, std::string_view method,
                     begun = std::move(begun)](absl::StatusOr<std::unique_ptr<Pipe>> pipe) mutable {
                      if (!pipe.ok()) return std::move(begun)(pipe.status());
                      auto connection = std::make_shared<Connection>(
-                         runtime_, *std::move(pipe), method, Limits(), std::move(handler));
+                         runtime_, *std::move(pipe), method, limits_, std::move(handler));
                      Add(connection);
                      std::move(begun)(std::move(connection));
                    });
@@ -155,6 +147,11 @@ void PeerPort::TickLater() {
 std::shared_ptr<const Network::Handlers> PeerPort::handlers() const {
   MutexLock lock(mutex_);
   return stopping_ ? nullptr : handlers_;
+}
+
+LocalIdentity PeerPort::self() const {
+  MutexLock lock(mutex_);
+  return self_;
 }
 
 void PeerPort::Warn(std::string_view message) {
@@ -260,25 +257,25 @@ std::string PeerPort::CheckHandshake(const pb::Handshake& theirs) const {
 std::string PeerPort::CheckAnswer(const PeerAddress& asked, const std::string& url,
                                   const pb::HandshakeAnswer& answer) {
   const pb::Handshake& theirs = answer.self();
-  bool believed = asked.IsBelievedAt(url) && theirs.member_id() == asked.id &&
-                  theirs.node_uuid() == asked.node_uuid;
-  {
-    MutexLock lock(mutex_);
-    believed = believed && theirs.cluster_id() == self_.cluster_id;
-  }
-  if (believed) {
-    CheckOwnDisk({.by = theirs.member_id(),
-                  .acknowledged = answer.acknowledged_index(),
-                  .newest_boot_epoch = answer.newest_boot_epoch()});
+  const LocalIdentity own = self();
+  const bool same_cluster = theirs.cluster_id() == own.cluster_id;
+  const bool believed = same_cluster && asked.IsBelievedAt(url) && theirs.member_id() == asked.id &&
+                        theirs.node_uuid() == asked.node_uuid;
+  if (const auto now = handlers(); believed && now && now->last_index && now->found_stale) {
+    const PeerKnowledge known{.by = theirs.member_id(),
+                              .acknowledged = answer.acknowledged_index(),
+                              .newest_boot_epoch = answer.newest_boot_epoch()};
+    const std::string evidence = StaleEvidence(known, now->last_index(), own.boot_epoch);
+    if (!evidence.empty()) now->found_stale(evidence);
   }
   if (!answer.refusal().empty()) return answer.refusal();
+  if (same_cluster && theirs.member_id() != asked.id) {
+    return fmt::format("expected member {:x}, but this is {}, member {:x}", asked.id, theirs.name(),
+                       theirs.member_id());
+  }
   const Index acknowledged = AcknowledgedBy(theirs.member_id());
   {
     MutexLock lock(mutex_);
-    if (theirs.cluster_id() == self_.cluster_id && theirs.member_id() != asked.id) {
-      return fmt::format("expected member {:x}, but this is {}, member {:x}", asked.id,
-                         theirs.name(), theirs.member_id());
-    }
     std::string refusal = CheckIdentity(theirs, acknowledged);
     if (!refusal.empty()) return refusal;
     if (believed) {
@@ -301,18 +298,6 @@ void PeerPort::FillKnowledge(const pb::Handshake& theirs, pb::HandshakeAnswer* a
   }
 }
 
-void PeerPort::CheckOwnDisk(const PeerKnowledge& known) {
-  const auto now = handlers();
-  if (now == nullptr || !now->last_index || !now->found_stale) return;
-  uint64_t boot_epoch = 0;
-  {
-    MutexLock lock(mutex_);
-    boot_epoch = self_.boot_epoch;
-  }
-  const std::string evidence = StaleEvidence(known, now->last_index(), boot_epoch);
-  if (!evidence.empty()) now->found_stale(evidence);
-}
-
 void PeerPort::Deliver(MemberId peer, const pb::EnvelopeBatch& batch) {
   std::shared_ptr<const Network::Handlers> now = handlers();
   if (now == nullptr) return;
@@ -330,17 +315,6 @@ void PeerPort::Deliver(MemberId peer, const pb::EnvelopeBatch& batch) {
     }
     now->receive(*std::move(envelope));
   }
-}
-
-void PeerPort::VerifySnapshot(MemberId from, absl::AnyInvocable<void(bool) &&> done) {
-  const auto now = handlers();
-  if (now == nullptr) return std::move(done)(false);
-  if (!now->verify_snapshot) return std::move(done)(true);
-  now->verify_snapshot(from, std::move(done));
-}
-
-void PeerPort::DeliverSnapshot(raft::Envelope offer, Snapshot snapshot) {
-  if (auto now = handlers()) now->receive_snapshot(std::move(offer), std::move(snapshot));
 }
 
 void PeerPort::PeerMet(const pb::Handshake& theirs) {

@@ -35,7 +35,7 @@ class PeerPort {
   bool stopping() const;
 
   // Accepts calls at the URL. Returns the port.
-  absl::StatusOr<int> Listen(const std::string& url, Connection::Answerer answerer);
+  absl::StatusOr<int> Listen(const std::string& url, const Connection::Answerer& answerer);
   // Calls `method` of the process at `target`, with a connection of its own. `begun` gets the
   // connection, or the error why there is none, on loop(). Nothing has been sent by then, and
   // nothing is read before ReadOn.
@@ -64,12 +64,11 @@ class PeerPort {
 
   // Passes a peer's envelopes to the replica. Drops malformed ones with a warning.
   void Deliver(MemberId peer, const kvd::internal::EnvelopeBatch& batch);
-  void VerifySnapshot(MemberId from, absl::AnyInvocable<void(bool) &&> done);
-  void DeliverSnapshot(raft::Envelope offer, Snapshot snapshot);
   void PeerMet(const kvd::internal::Handshake& theirs);
   void PeerLost(MemberId peer);
   void LinkLost(MemberId peer);  // The stream that CheckAnswer accepted has ended.
 
+  std::shared_ptr<const Network::Handlers> handlers() const;  // Null before Start and after Stop.
   Runtime* runtime() const { return runtime_; }
   const PeerNetworkOptions& options() const { return options_; }
   Loop& loop() { return *loop_; }
@@ -85,12 +84,9 @@ class PeerPort {
   };
 
   Index AcknowledgedBy(MemberId member) const;
-  void CheckOwnDisk(const PeerKnowledge& known);
+  LocalIdentity self() const;
   std::string CheckIdentity(const kvd::internal::Handshake& theirs, Index acknowledged) const
       ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
-  std::shared_ptr<const Network::Handlers> handlers() const;
-  Connection::Limits Limits() const;
-  void Accept(std::unique_ptr<Pipe> pipe, const Connection::Answerer& answerer);
   std::vector<std::shared_ptr<Connection>> OpenConnections();  // Forgets the others.
   void MakeRoom();
   void Add(const std::shared_ptr<Connection>& connection);
@@ -100,6 +96,7 @@ class PeerPort {
   const std::unique_ptr<Transport> transport_;
   const uint64_t process_;  // Handshake::process.
   const PeerNetworkOptions options_;
+  const Connection::Limits limits_;
   const std::shared_ptr<api::MemoryBudget> budget_;
 
   mutable Mutex mutex_;

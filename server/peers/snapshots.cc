@@ -135,7 +135,10 @@ class SnapshotReceivers::Download final : public Connection::Handler,
     if (!ParseFromPeer(bytes, chunk)) return Refuse("a message is malformed");
     if (receiver_ == nullptr) {
       if (std::string refusal = Begin(chunk); !refusal.empty()) return Refuse(std::move(refusal));
-      return port().VerifySnapshot(from_, [self = shared_from_this()](bool sent_by_it) {
+      const auto handlers = port().handlers();
+      if (handlers == nullptr) return Refuse("the called member is shutting down");
+      if (!handlers->verify_snapshot) return Resume();
+      return handlers->verify_snapshot(from_, [self = shared_from_this()](bool sent_by_it) {
         self->port().disk().Post([self, sent_by_it] {
           if (sent_by_it) return self->Resume();
           self->Refuse("it does not confirm at its peer URL that it sends one");
@@ -182,7 +185,7 @@ class SnapshotReceivers::Download final : public Connection::Handler,
     if (!why.ok()) return Refuse(std::string(Message(why)));
     absl::StatusOr<Snapshot> snapshot = receiver_->Finish();
     if (!snapshot.ok()) return Refuse(std::string(Message(snapshot.status())));
-    port().DeliverSnapshot(*std::move(offer_), *std::move(snapshot));
+    if (auto to = port().handlers()) to->receive_snapshot(*std::move(offer_), *std::move(snapshot));
     Answer({});
   }
 

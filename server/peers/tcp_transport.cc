@@ -28,8 +28,8 @@ constexpr absl::Duration kLookupTick = absl::Milliseconds(100);
 constexpr int kLookupTimeoutMs = 1000;  // For one name server. Then the next one is asked.
 constexpr int kLookupReads = 16;        // More than a long answer by TCP takes.
 constexpr int kEmptyReadsMax = 1000;    // Bounds the work for TLS records without content.
-// Bytes that the kernel takes before it sends them. The rest waits in the link, where urgent
-// messages can overtake it.
+// Bytes that the kernel takes before it sends them. The rest waits in the link, where heartbeats
+// can overtake it.
 constexpr int kUnsentInKernel = 128 << 10;
 // The kernel gives up a connection whose other end has not acknowledged anything for so long.
 constexpr unsigned kUnacknowledgedMs = 10'000;
@@ -110,7 +110,7 @@ class TcpPipe final : public Pipe {
   std::shared_ptr<void> watch_;                // Ends before the socket.
 };
 
-// Opens one TCP connection: looks the host up, and connects to its addresses in turn. Its timer
+// Opens one TCP connection: looks the host up, and tries one address after the other. Its timer
 // keeps it alive. All of it runs on one loop.
 class Attempt final : public std::enable_shared_from_this<Attempt> {
  public:
@@ -130,19 +130,12 @@ class Attempt final : public std::enable_shared_from_this<Attempt> {
     if (!url_.is_unix()) return LookUp();
     error_ = ENAMETOOLONG;  // The result if there is no address to try.
     if (const std::optional<sockaddr_un> path = api::UnixAddress(url_)) {
-      Address& address = addresses_.emplace_back();
-      address.size = sizeof *path;
-      std::memcpy(&address.value, &*path, sizeof *path);
+      addresses_.emplace_back(reinterpret_cast<const char*>(&*path), sizeof *path);
     }
     Connect();
   }
 
  private:
-  struct Address {
-    sockaddr_storage value{};
-    socklen_t size = 0;
-  };
-
   void LookUp() {
     ares_options options{};
     options.timeout = kLookupTimeoutMs;
@@ -197,10 +190,8 @@ class Attempt final : public std::enable_shared_from_this<Attempt> {
     if (channel_ == nullptr) return;  // It is being destroyed.
     for (const ares_addrinfo_node* node = found == nullptr ? nullptr : found->nodes;
          node != nullptr; node = node->ai_next) {
-      Address& address = addresses_.emplace_back();
-      address.size = node->ai_addrlen;
-      std::memcpy(&address.value, node->ai_addr, node->ai_addrlen);
-      api::SetPort(reinterpret_cast<sockaddr*>(&address.value), url_.port);
+      api::SetPort(node->ai_addr, url_.port);
+      addresses_.emplace_back(reinterpret_cast<const char*>(node->ai_addr), node->ai_addrlen);
     }
     // c-ares must not be destroyed from within its own callback.
     loop_->Post([self = shared_from_this(), status] {
@@ -221,16 +212,12 @@ class Attempt final : public std::enable_shared_from_this<Attempt> {
     if (dialed_ == nullptr) return;
     watch_.reset();
     socket_ = Descriptor(-1);
-    if (next_ == addresses_.size()) {
-      return End(absl::UnavailableError(std::strerror(error_)));
-    }
+    if (next_ == addresses_.size()) return End(absl::UnavailableError(std::strerror(error_)));
     const size_t number = next_++;
-    const Address& address = addresses_[number];
-    socket_ =
-        Descriptor(socket(address.value.ss_family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0));
-    if (connect(socket_.get(), reinterpret_cast<const sockaddr*>(&address.value), address.size) !=
-            0 &&
-        errno != EINPROGRESS) {
+    const auto* address = reinterpret_cast<const sockaddr*>(addresses_[number].data());
+    const auto size = static_cast<socklen_t>(addresses_[number].size());
+    socket_ = Descriptor(socket(address->sa_family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0));
+    if (connect(socket_.get(), address, size) != 0 && errno != EINPROGRESS) {
       error_ = errno;
       return Connect();
     }
@@ -269,7 +256,7 @@ class Attempt final : public std::enable_shared_from_this<Attempt> {
   ares_channel channel_ = nullptr;  // Only during the lookup.
   std::map<ares_socket_t, std::shared_ptr<void>> lookup_sockets_;
 
-  std::vector<Address> addresses_;
+  std::vector<std::string> addresses_;  // Each has the bytes of a sockaddr.
   size_t next_ = 0;
   int error_ = 0;  // Of the last address that was tried.
   Descriptor socket_{-1};

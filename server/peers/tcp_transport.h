@@ -2,7 +2,7 @@
 // ThreadRuntime.
 //
 // A connection uses TLS if its URL begins with https://, or if this member has a peer secret. A
-// caller tries the keys of the secret in turn. Until the member requires TLS
+// caller tries one key of the secret after the other. Until the member requires TLS
 // (server/process/tls_enforcer.h), http:// URLs also work without TLS.
 #pragma once
 

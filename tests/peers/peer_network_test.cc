@@ -182,7 +182,7 @@ TEST_CASE("envelopes reach the member they are for, in order, both ways") {
   }
 }
 
-TEST_CASE("appends of many megabytes arrive whole, and urgent messages overtake them") {
+TEST_CASE("appends of many megabytes arrive whole, and other messages overtake them") {
   Peer a(1);
   Peer b(2, 0, {}, 1);
   a.Start();

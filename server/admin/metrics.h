@@ -17,7 +17,7 @@
 #include "base/entry.h"
 #include "server/kv/lease_manager.h"
 #include "server/replica/replica.h"
-#include "server/rpc/rpc_metrics.h"
+#include "server/rpc/call.h"
 #include "server/watch/watch_hub.h"
 #include "storage/database.h"
 

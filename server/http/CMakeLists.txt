@@ -9,6 +9,6 @@ kv_module(http
 kv_module(client_memory SRCS client_memory.cc DEPS absl::core_headers)
 # gRPC over HTTP/2, without sockets. The peer port uses it, too.
 kv_module(http2
-  SRCS error_text.cc flood_guard.cc grpc_wire.cc http2_endpoint.cc http2_request_check.cc
+  SRCS flood_guard.cc grpc_wire.cc http2_endpoint.cc http2_request_check.cc
   DEPS kv_base absl::status absl::statusor absl::strings absl::time fmt::fmt spdlog::spdlog
        PkgConfig::nghttp2 ZLIB::ZLIB)

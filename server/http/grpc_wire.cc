@@ -1,14 +1,18 @@
 #include "server/http/grpc_wire.h"
 
 #include <fmt/format.h>
+#include <spdlog/spdlog.h>
 #include <zlib.h>
 
 #include <algorithm>
+#include <atomic>
+#include <bit>
 #include <memory>
 #include <utility>
 
 #include "base/status.h"
 #include "base/text.h"
+#include "storage/disk_error.h"
 
 namespace kv::api {
 namespace {
@@ -23,9 +27,9 @@ std::optional<absl::Duration> ParseTimeout(std::string_view text) {
   constexpr size_t kDigitsMax = 8;
   if (text.size() < 2 || text.size() > kDigitsMax + 1) return std::nullopt;
   constexpr std::string_view kNames = "HMSmun";
-  constexpr std::array kUnits = {absl::Hours(1),        absl::Minutes(1),
-                                 absl::Seconds(1),      absl::Milliseconds(1),
-                                 absl::Microseconds(1), absl::Nanoseconds(1)};
+  static constexpr std::array kUnits = {absl::Hours(1),        absl::Minutes(1),
+                                        absl::Seconds(1),      absl::Milliseconds(1),
+                                        absl::Microseconds(1), absl::Nanoseconds(1)};
   const size_t unit = kNames.find(text.back());
   const auto count = ParseNumber<uint32_t>(text.substr(0, text.size() - 1));
   if (unit == kNames.npos || !count) return std::nullopt;
@@ -39,6 +43,17 @@ bool IsGrpc(std::string_view content_type) {
   content_type.remove_prefix(kGrpc.size());
   if (content_type.starts_with(kProto)) content_type.remove_prefix(kProto.size());
   return content_type.empty() || content_type.front() == ';';
+}
+
+std::string_view TextForClients(const absl::Status& status) {
+  if (!IsDiskError(status)) return Message(status);
+  // Clients repeat requests, so log the 1st, 2nd, 4th, 8th … error.
+  static std::atomic<uint64_t> errors = 0;
+  const uint64_t number = ++errors;
+  if (std::has_single_bit(number)) {
+    spdlog::error("disk error {} in requests of clients: {}", number, Message(status));
+  }
+  return "this member has an error of its disk; see its log";
 }
 
 std::string PercentEncode(std::string_view text) {

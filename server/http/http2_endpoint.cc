@@ -7,7 +7,6 @@
 
 #include "base/check.h"
 #include "base/status.h"
-#include "server/http/error_text.h"
 #include "server/http/grpc_wire.h"
 
 namespace kv::api {

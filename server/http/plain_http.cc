@@ -10,7 +10,6 @@
 #include "absl/strings/match.h"
 #include "base/status.h"
 #include "base/text.h"
-#include "server/http/error_text.h"
 
 namespace kv::api {
 namespace {

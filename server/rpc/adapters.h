@@ -16,7 +16,6 @@
 #include "absl/status/statusor.h"
 #include "server/http/call.h"
 #include "server/rpc/call.h"
-#include "server/rpc/rpc_metrics.h"
 #include "server/rpc/wire.h"
 #include "server/runtime/runtime.h"
 

@@ -3,6 +3,7 @@
 // A service function must not block the calling thread. It responds exactly once, from any thread.
 #pragma once
 
+#include <cstddef>
 #include <optional>
 #include <string>
 #include <utility>
@@ -10,6 +11,7 @@
 #include "absl/functional/any_invocable.h"
 #include "absl/status/status.h"
 #include "absl/status/statusor.h"
+#include "absl/time/time.h"
 #include "server/http/call_context.h"
 
 namespace kv::api {
@@ -52,5 +54,16 @@ class Reader {
   virtual ~Reader() = default;
   virtual void Read(absl::AnyInvocable<void(std::optional<Request>) &&> next) = 0;
 };
+
+// Counts the calls of one method; server/admin/metrics.h implements it. Thread-safe.
+class RpcMetrics {
+ public:
+  virtual ~RpcMetrics() = default;
+  virtual void Started() = 0;
+  virtual void Handled(absl::StatusCode code, absl::Duration took) = 0;
+  virtual void Received(size_t bytes) = 0;  // One message.
+  virtual void Sent(size_t bytes) = 0;
+};
+enum class RpcType { kUnary, kClientStream, kServerStream, kBidiStream };
 
 }  // namespace kv::api

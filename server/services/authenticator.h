@@ -10,7 +10,7 @@
 #include "absl/status/status.h"
 #include "server/auth/tokens.h"
 #include "server/http/call.h"
-#include "server/rpc/rpc_metrics.h"
+#include "server/rpc/call.h"
 #include "server/services/access.h"
 #include "server/services/audit_log.h"
 #include "server/services/context.h"

@@ -4,7 +4,7 @@
 #include <utility>
 
 #include "base/status.h"
-#include "server/http/error_text.h"
+#include "server/http/grpc_wire.h"
 #include "server/services/answers.h"
 
 namespace kv::api {

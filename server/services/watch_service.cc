@@ -12,7 +12,7 @@
 #include "base/mutex.h"
 #include "base/status.h"
 #include "server/http/client_memory.h"
-#include "server/http/error_text.h"
+#include "server/http/grpc_wire.h"
 #include "server/rpc/errors.h"
 #include "server/services/authenticator.h"
 

@@ -38,9 +38,9 @@
 #include "server/process/process_log.h"
 #include "server/server.h"
 
-// Options of jemalloc. Its background threads return unused memory also while kvd is idle.
+// Options of jemalloc. Its background thread returns unused memory also while kvd is idle.
 extern "C" const char* malloc_conf;
-const char* malloc_conf = "background_thread:true";
+const char* malloc_conf = "background_thread:true,max_background_threads:1";
 
 namespace {
 

@@ -216,8 +216,11 @@ struct OpenDatabase {
   std::shared_ptr<rocksdb::Cache> cache;
   size_t cache_bytes = 0;  // As configured.
 
-  OpenDatabase() = default;
+  static inline std::atomic<int> count = 0;  // In this process.
+
+  OpenDatabase() { ++count; }
   ~OpenDatabase() {
+    --count;
     for (rocksdb::ColumnFamilyHandle* family : families) db->DestroyColumnFamilyHandle(family);
   }
   OpenDatabase(const OpenDatabase&) = delete;
@@ -248,16 +251,22 @@ struct OpenDatabase {
   }
 };
 
-// All databases of a process share the threads of their Env: one for flushes and one for
-// compactions, unless there are more. With these, no database waits for another one: the log, the
-// state, a state that replaces it, and a copy for a backup.
-constexpr int kDatabasesMax = 4;
+// All databases of a process share the threads of their Env. Each database gets threads of its own,
+// so that none waits for another one. The log and the state are always open. A state that replaces
+// the current one, and a copy for a backup, are open only at times.
+void AddBackgroundThreads(rocksdb::Env* env, const DatabaseOptions& options) {
+  const int databases = std::clamp(OpenDatabase::count.load(), 2, 4);
+  env->IncBackgroundThreadsIfNeeded(databases, rocksdb::Env::Priority::HIGH);
+  env->IncBackgroundThreadsIfNeeded(databases * (options.background_jobs - 1),
+                                    rocksdb::Env::Priority::LOW);
+}
 
 enum class Access { kAll, kReadOnly };
 
 // Opens the database at `open.path` with its column families.
 rocksdb::Status Open(rocksdb::Env* env, const DatabaseOptions& options, Access access,
                      OpenDatabase& open) {
+  if (access == Access::kAll) AddBackgroundThreads(env, options);
   const rocksdb::BlockBasedTableOptions table = TableOptions(options);
   const rocksdb::Options rocks = RocksOptions(env, options, table);
   std::vector<rocksdb::ColumnFamilyDescriptor> families = {
@@ -628,9 +637,6 @@ absl::StatusOr<std::unique_ptr<Database>> OpenRocksDatabase(rocksdb::Env* env,
   RETURN_IF_ERROR(CheckPresence(env, path, options.create_if_missing));
   RETURN_IF_ERROR(CreateDirectory(env, path));
   RETURN_IF_ERROR(SyncWhatRecoveryReads(env, path));
-  env->IncBackgroundThreadsIfNeeded(kDatabasesMax, rocksdb::Env::Priority::HIGH);
-  env->IncBackgroundThreadsIfNeeded(kDatabasesMax * (options.background_jobs - 1),
-                                    rocksdb::Env::Priority::LOW);
   auto open = std::make_shared<OpenDatabase>();
   open->path = path;
   const rocksdb::Status status = Open(env, options, Access::kAll, *open);

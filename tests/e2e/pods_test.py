@@ -6,6 +6,7 @@ second cluster. Run: python3 tests/e2e/pods_test.py (see statefulset.py).
 
 import base64
 import json
+import os
 import shutil
 import signal
 import subprocess
@@ -180,6 +181,23 @@ class PodsTest(unittest.TestCase):
             for pod in pods.members:
                 pod.await_log("TLS required: ")
             self.assertEqual(len(pods.cluster_ids()), 1)
+
+    def test_an_idle_member_on_two_cores_has_at_most_24_threads(self):
+        """With everything that could start threads: TLS on both ports, users and discovery."""
+        with statefulset.Pods(3) as pods:
+            server = Authority(pods.folder / "ca").issue("server")
+            pods.cores = sorted(os.sched_getaffinity(0))[:2]
+            for member in map(pods.pod, range(3)):
+                pods.flags = [f"--listen-client-urls=https://{member.endpoint}", f"--cert-file={server.cert}",
+                              f"--key-file={server.key}", "--auth-kubernetes=kvd", "--auth-secret-name=kvd-root",
+                              f"--auth-root-password-file={member.folder / 'password'}"]
+                pods.run(member)
+            for member in pods.members:
+                member.await_log("ready to serve client requests")
+            await_condition("users", lambda: any("users are enabled" in member.log() for member in pods.members))
+            for member in pods.members:
+                tasks = f"/proc/{member.process.pid}/task"
+                await_condition(f"at most 24 threads in {member.name}", lambda: len(os.listdir(tasks)) <= 24)
 
     def test_root_gets_a_password_and_pods_log_in_as_their_service_accounts(self):
         with statefulset.Pods(1) as pods:

@@ -188,6 +188,7 @@ class Pods(Cluster):
         self.secret = empty_secret()  # None: new processes do without.
         self.root_secret = empty_secret()
         self.key_set = {"keys": []}
+        self.cores = []  # The only cores that new processes may use. Empty: all.
         self.servers = contextlib.ExitStack()
 
     def __enter__(self):
@@ -216,7 +217,8 @@ class Pods(Cluster):
     def run(self, pod):
         environment = [f"{name}={value}" for name, value in self.environment(pod).items()]
         pod.exists = True
-        pod.start(prefix=("env", *environment))
+        pinned = ("taskset", "-c", ",".join(map(str, self.cores))) if self.cores else ()
+        pod.start(prefix=(*pinned, "env", *environment))
 
     def tend(self):
         """Starts all wanted pods that do not run, as the StatefulSet controller does."""

@@ -7,12 +7,13 @@
 #include <string>
 #include <vector>
 
+#include "tests/seed.h"
+
 namespace kv::bench {
 namespace {
 
 TEST_CASE("percentiles are within half a percent of the sorted values") {
-  const char* given = std::getenv("KVD_SEED");
-  const uint64_t seed = given != nullptr ? std::stoull(given) : std::random_device{}();
+  const uint64_t seed = kv::test::Seed();
   INFO("KVD_SEED=" << seed);
   std::mt19937_64 random(seed);
   Histogram histogram;

@@ -9,18 +9,12 @@
 #include <vector>
 
 #include "tests/cluster/founding_cluster.h"
+#include "tests/seed.h"
 
 namespace kv::cluster {
 namespace {
 
 constexpr uint64_t kRuns = 3000;
-
-// KVD_FOUNDING_SEED replays one run.
-std::optional<uint64_t> SeedFromEnvironment() {
-  const char* text = std::getenv("KVD_FOUNDING_SEED");
-  if (text == nullptr) return std::nullopt;
-  return std::strtoull(text, nullptr, 10);
-}
 
 class Run {
  public:
@@ -111,7 +105,7 @@ class Run {
 };
 
 void CheckRun(uint64_t seed, bool wipes, bool restores = false) {
-  INFO("replay with KVD_FOUNDING_SEED=" << seed);
+  INFO("replay with KVD_SEED=" << seed);
   Run run(seed, wipes);
   if (restores) run.RestoreOnSome();
   run.Storm();
@@ -142,20 +136,12 @@ void CheckRun(uint64_t seed, bool wipes, bool restores = false) {
 }
 
 TEST_CASE("random schedules found exactly one cluster") {
-  if (const std::optional<uint64_t> seed = SeedFromEnvironment()) {
-    CheckRun(*seed, false);
-    return;
-  }
-  for (uint64_t seed = 1; seed <= kRuns; ++seed) CheckRun(seed, false);
+  for (const uint64_t seed : test::Seeds(kRuns)) CheckRun(seed, false);
 }
 
 TEST_CASE("emptied disks never found a second cluster beside the first") {
-  if (const std::optional<uint64_t> seed = SeedFromEnvironment()) {
-    CheckRun(*seed, true);
-    return;
-  }
   size_t wiped = 0;
-  for (uint64_t seed = 1; seed <= kRuns; ++seed) CheckRun(seed, true);
+  for (const uint64_t seed : test::Seeds(kRuns)) CheckRun(seed, true);
   for (uint64_t seed = 1; seed <= 100; ++seed) {
     Run run(seed, true);
     run.Storm();
@@ -165,8 +151,7 @@ TEST_CASE("emptied disks never found a second cluster beside the first") {
 }
 
 TEST_CASE("backups on any of the disks never found a second cluster beside the first") {
-  const std::optional<uint64_t> only = SeedFromEnvironment();
-  for (uint64_t seed = only.value_or(1); seed <= only.value_or(kRuns); ++seed) {
+  for (const uint64_t seed : test::Seeds(kRuns)) {
     CheckRun(seed, seed % 2 == 0, true);
   }
 }
@@ -307,7 +292,7 @@ class SlotsRun {
 };
 
 void CheckSlotsRun(uint64_t seed, Guard guard, size_t& founded, size_t& halted) {
-  INFO("replay with KVD_FOUNDING_SEED=" << seed);
+  INFO("replay with KVD_SEED=" << seed);
   SlotsRun run(seed, guard);
   run.Storm();
   REQUIRE(run.cluster().broken() == "");
@@ -336,11 +321,8 @@ void CheckSlotsRun(uint64_t seed, Guard guard, size_t& founded, size_t& halted) 
 void ExploreSlots(Guard guard) {
   size_t founded = 0;
   size_t halted = 0;
-  if (const std::optional<uint64_t> seed = SeedFromEnvironment()) {
-    CheckSlotsRun(*seed, guard, founded, halted);
-    return;
-  }
-  for (uint64_t seed = 1; seed <= kRuns; ++seed) CheckSlotsRun(seed, guard, founded, halted);
+  for (const uint64_t seed : test::Seeds(kRuns)) CheckSlotsRun(seed, guard, founded, halted);
+  if (test::Replays()) return;
   CHECK(founded > kRuns / 2);
   if (guard == Guard::kMarker) CHECK(halted > 10);
 }

@@ -9,6 +9,7 @@
 #include "server/raft/random.h"
 #include "tests/cluster/reconciler_world.h"
 #include "tests/rounds.h"
+#include "tests/seed.h"
 
 namespace kv::cluster {
 namespace {
@@ -202,13 +203,13 @@ class Story {
 
 TEST_CASE(
     "whatever happens to members, the leader breaks no law, and in the end all is as wanted") {
-  for (uint64_t seed = 0; seed < kSeeds; ++seed) {
+  for (const uint64_t seed : test::Seeds(kSeeds)) {
     Story story(seed);
     const std::string broken = story.Run();
     if (broken.empty()) continue;
     std::string events;
     for (const std::string& event : story.events()) events += event + "\n";
-    FAIL("seed " << seed << ": " << broken << "\n" << events);
+    FAIL("KVD_SEED=" << seed << ": " << broken << "\n" << events);
   }
 }
 

@@ -22,6 +22,7 @@
 #include "server/runtime/thread_runtime.h"
 #include "tests/allocated_bytes.h"
 #include "tests/http/http2_client.h"
+#include "tests/seed.h"
 
 namespace kv::api {
 namespace {
@@ -823,8 +824,7 @@ TEST_CASE("2000 connections need little memory") {
 
 // The server must not crash, must serve other connections, and must free the memory.
 TEST_CASE("mutated byte streams only affect their own connection") {
-  const char* text = std::getenv("KVD_SEED");
-  const uint64_t seed = text != nullptr ? std::strtoull(text, nullptr, 10) : std::random_device{}();
+  const uint64_t seed = test::Seed();
   INFO("KVD_SEED=" << seed);
   std::mt19937_64 random(seed);
   const auto draw = [&](size_t below) { return static_cast<size_t>(random() % below); };

@@ -6,6 +6,7 @@
 
 #include "proto/etcd/rpc.pb.h"
 #include "tests/kv/machine_fixture.h"
+#include "tests/seed.h"
 
 namespace kv {
 
@@ -39,8 +40,8 @@ TEST_CASE("a command of an unknown kind can be decoded") {
 }
 
 TEST_CASE("random bytes are decoded as protobuf does, or refused by both") {
-  const uint64_t seed = SeedFrom("KVD_KV_SEED");
-  INFO("KVD_KV_SEED=" << seed);
+  const uint64_t seed = test::Seed();
+  INFO("KVD_SEED=" << seed);
   Dice dice(seed);
   int read = 0;
   for (int i = 0; i < 20000; ++i) {
@@ -75,8 +76,8 @@ TEST_CASE("random bytes are decoded as protobuf does, or refused by both") {
 }
 
 TEST_CASE("every put that protobuf encodes can be decoded") {
-  const uint64_t seed = SeedFrom("KVD_KV_SEED");
-  INFO("KVD_KV_SEED=" << seed);
+  const uint64_t seed = test::Seed();
+  INFO("KVD_SEED=" << seed);
   Dice dice(seed);
   for (int i = 0; i < 2000; ++i) {
     etcdserverpb::PutRequest put;

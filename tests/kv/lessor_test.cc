@@ -7,6 +7,7 @@
 #include <vector>
 
 #include "tests/kv/machine_fixture.h"
+#include "tests/seed.h"
 
 namespace kv {
 namespace {
@@ -147,7 +148,8 @@ TEST_CASE("a lease that is renewed in time is never checkpointed") {
 // Only the test knows the true time. No lease may end before its TTL since the last renewal, and
 // every lease that is not renewed must end.
 TEST_CASE("with clocks up to 0.5 % wrong no lease ends early, and every lease ends") {
-  Dice dice(SeedFrom("KVD_SEED"));
+  INFO("KVD_SEED=" << test::Seed());
+  Dice dice(test::Seed());
   for (int round = 0; round < 300; ++round) {
     const int64_t ttl = 2 + static_cast<int64_t>(dice.Below(2000));
     const absl::Duration lead = absl::Seconds(450 + dice.Below(1000));

@@ -12,13 +12,6 @@
 
 namespace kv {
 
-uint64_t SeedFrom(const char* variable) {
-  const char* const set = std::getenv(variable);
-  const uint64_t seed = set != nullptr ? std::strtoull(set, nullptr, 10) : std::random_device{}();
-  std::printf("%s=%llu\n", variable, static_cast<unsigned long long>(seed));
-  return seed;
-}
-
 uint64_t Dice::Next() {
   state_ += 0x9e3779b97f4a7c15;
   uint64_t mixed = state_;

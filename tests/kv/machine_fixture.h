@@ -21,10 +21,6 @@ class MessageLite;
 
 namespace kv {
 
-// Returns the seed in the environment variable `variable`, or a random one. It is printed, so that
-// a failure can be reproduced.
-uint64_t SeedFrom(const char* variable);
-
 // A random generator for tests: splitmix64.
 class Dice {
  public:

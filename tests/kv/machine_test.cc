@@ -17,6 +17,7 @@
 #include "server/kv/lease_commands.h"
 #include "server/kv/txn.h"
 #include "tests/kv/machine_fixture.h"
+#include "tests/seed.h"
 
 namespace kv {
 namespace {
@@ -124,8 +125,8 @@ std::vector<std::string> StateDirectories(const std::string& path) {
 
 TEST_CASE(
     "members that applied the same entries agree, whatever their runs, crashes and snapshots") {
-  const uint64_t seed = SeedFrom("KVD_KV_SEED");
-  INFO("KVD_KV_SEED=" << seed);
+  const uint64_t seed = test::Seed();
+  INFO("KVD_SEED=" << seed);
   Dice dice(seed);
   const std::vector<std::string> commands = RandomCommands(dice, 600);
   MachineFixture one_by_one;
@@ -346,7 +347,8 @@ TEST_CASE(
 }
 
 TEST_CASE("a damaged body ends no member") {
-  Dice dice(SeedFrom("KVD_SEED"));
+  INFO("KVD_SEED=" << test::Seed());
+  Dice dice(test::Seed());
   MachineFixture fixture;
   for (std::string& command : RandomCommands(dice, 3000)) {
     kvd::internal::Command damaged;

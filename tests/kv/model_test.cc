@@ -9,6 +9,7 @@
 #include "base/status.h"
 #include "tests/kv/machine_fixture.h"
 #include "tests/kv/model.h"
+#include "tests/seed.h"
 
 namespace kv {
 namespace {
@@ -309,8 +310,8 @@ void CheckHistory(const KvMachine& machine, const Model& model) {
 }  // namespace
 
 TEST_CASE("the machine and the model answer random commands and reads alike") {
-  const uint64_t seed = SeedFrom("KVD_KV_SEED");
-  INFO("KVD_KV_SEED=" << seed);
+  const uint64_t seed = test::Seed();
+  INFO("KVD_SEED=" << seed);
   for (uint64_t round = 0; round < 6; ++round) {
     Workload workload(seed + round);
     MachineFixture fixture(round % 2 == 0 ? size_t{1} << 20 : size_t{0});

@@ -16,6 +16,7 @@
 #include "storage/past.h"
 #include "tests/kv/machine_fixture.h"
 #include "tests/rounds.h"
+#include "tests/seed.h"
 
 namespace kv {
 namespace {
@@ -125,8 +126,8 @@ void CompactAll(Mvcc& store) {
 
 TEST_CASE("the size of the data is exact, and survives a restart") {
   const test::TemporaryDirectory directory;
-  const uint64_t seed = SeedFrom("KVD_KV_SEED");
-  INFO("KVD_KV_SEED=" << seed);
+  const uint64_t seed = test::Seed();
+  INFO("KVD_SEED=" << seed);
   Dice dice(seed);
   std::shared_ptr<Database> database = OpenDatabaseAt(directory.path("db"));
   REQUIRE(Mvcc::Create(*database, {.index = 1, .term = 1}, {}).ok());
@@ -427,8 +428,8 @@ TEST_CASE("a cancelled read ends, and its results until then are correct") {
 }
 
 TEST_CASE("milestones are ordered by key, newest first") {
-  const uint64_t seed = SeedFrom("KVD_KV_SEED");
-  INFO("KVD_KV_SEED=" << seed);
+  const uint64_t seed = test::Seed();
+  INFO("KVD_SEED=" << seed);
   Dice dice(seed);
   const std::string letters(
       "\0\x01\x02\xfe\xff"
@@ -461,8 +462,8 @@ TEST_CASE("milestones are ordered by key, newest first") {
 }
 
 TEST_CASE("key counts are exact while buckets split and merge, and after crashes") {
-  const uint64_t seed = SeedFrom("KVD_KV_SEED");
-  INFO("KVD_KV_SEED=" << seed);
+  const uint64_t seed = test::Seed();
+  INFO("KVD_SEED=" << seed);
   Dice dice(seed);
   constexpr uint64_t kSpace = 30000;
   test::TemporaryDirectory directory;
@@ -603,8 +604,8 @@ TEST_CASE("compaction deletes exactly the rows that cannot be read") {
 }
 
 TEST_CASE("reading an old version takes few steps, even after many changes and deletions") {
-  const uint64_t seed = SeedFrom("KVD_KV_SEED");
-  INFO("KVD_KV_SEED=" << seed);
+  const uint64_t seed = test::Seed();
+  INFO("KVD_SEED=" << seed);
   Dice dice(seed);
   test::TemporaryDirectory directory;
   std::shared_ptr<Database> database = OpenDatabaseAt(directory.path("db"));
@@ -678,8 +679,8 @@ std::shared_ptr<KeyRecord> RecordAt(Revision mod, size_t value_bytes = 0) {
 }
 
 TEST_CASE("the cache returns the latest record of a key or nothing") {
-  const uint64_t seed = SeedFrom("KVD_KV_SEED");
-  INFO("KVD_KV_SEED=" << seed);
+  const uint64_t seed = test::Seed();
+  INFO("KVD_SEED=" << seed);
   Dice dice(seed);
   const auto record_of = [](Revision mod) {
     const auto value_bytes = static_cast<size_t>(mod % 50 == 0 ? mod % 2000 : mod % 100);

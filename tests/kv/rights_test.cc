@@ -4,6 +4,7 @@
 #include "tests/kv/machine_fixture.h"
 #include "tests/kv/rights_oracle.h"
 #include "tests/rounds.h"
+#include "tests/seed.h"
 
 namespace kv {
 namespace {
@@ -25,7 +26,8 @@ struct MachineWithUsers : MachineFixture {
 };
 
 TEST_CASE("a million decisions about random roles and requests agree with the oracle") {
-  Dice dice(SeedFrom("KVD_SEED"));
+  INFO("KVD_SEED=" << test::Seed());
+  Dice dice(test::Seed());
   test::RightsDice draw([&dice](uint64_t bound) { return dice.Below(bound); });
   MachineWithUsers fixture;
   test::RightsOracle oracle;

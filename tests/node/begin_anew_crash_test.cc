@@ -14,6 +14,7 @@
 #include "storage/files.h"
 #include "tests/node/fake_platform.h"
 #include "tests/node/hub_network.h"
+#include "tests/seed.h"
 #include "tests/storage/crash.h"
 #include "tests/storage/fault_disk.h"
 #include "tests/storage/says.h"
@@ -117,7 +118,7 @@ TEST_CASE("a removed disk keeps one copy of what it held until it votes again") 
 
 TEST_CASE("wherever a removed disk's new life is cut, the next start goes on with it") {
   const size_t stride = CrashStride(3);
-  const uint64_t seed = CrashSeed() + 700;
+  const uint64_t seed = test::Seed() + 700;
   FaultDisk disk;
   LayDownRemoved(disk);
   const size_t prepared = disk.operations();

@@ -17,6 +17,7 @@
 #include "storage/files.h"
 #include "storage/restore.h"
 #include "tests/node/hub_network.h"
+#include "tests/seed.h"
 #include "tests/storage/crash.h"
 #include "tests/storage/fault_disk.h"
 
@@ -217,7 +218,7 @@ TEST_CASE("members of the lost cluster that come back end, although they are the
 
 TEST_CASE("wherever going on alone is cut, the next start ends with all of it") {
   const size_t stride = CrashStride(41);
-  const uint64_t seed = CrashSeed() + 800;
+  const uint64_t seed = test::Seed() + 800;
   FaultDisk disk;
   const Lost lost = LoseTwo(disk);
   const size_t prepared = disk.operations();

@@ -17,6 +17,7 @@
 #include "storage/files.h"
 #include "storage/restore.h"
 #include "tests/node/hub_network.h"
+#include "tests/seed.h"
 #include "tests/storage/crash.h"
 #include "tests/storage/fault_disk.h"
 #include "tests/storage/says.h"
@@ -231,7 +232,7 @@ TEST_CASE("a first start that a backup cannot carry says why and changes nothing
 
 TEST_CASE("wherever the first start with a backup is cut, the next one ends with all of it") {
   const size_t stride = CrashStride(23);
-  const uint64_t seed = CrashSeed() + 600;
+  const uint64_t seed = test::Seed() + 600;
   const Taken taken = TakeBackup();
   FaultDisk disk;
   Prepare(disk, taken);

@@ -25,6 +25,7 @@
 #include "base/mark.h"
 #include "tests/raft/bare_member.h"
 #include "tests/raft/describe.h"
+#include "tests/seed.h"
 
 namespace kv::raft {
 namespace {
@@ -971,9 +972,8 @@ TEST_CASE("no schedule of bare cores violates an invariant, and all become idle"
   uint64_t steps = 0;
   uint64_t runs = 0;
   uint64_t failures = 0;
-  const bool one = std::getenv("KVD_SEED") != nullptr;
-  const uint64_t first =
-      one ? FromEnvironment("KVD_SEED", 1) : FromEnvironment("KVD_FIRST_SEED", 1);
+  const bool one = test::Replays();
+  const uint64_t first = test::Seed();
   const uint64_t wanted = FromEnvironment("KVD_STEPS", 4'000'000);
   const auto begin = std::chrono::steady_clock::now();
   for (uint64_t seed = first; failures < 3 && (one ? runs < 1 : steps < wanted); ++seed) {
@@ -1009,7 +1009,7 @@ TEST_CASE("a seed replays the same schedule") {
   TheCheckHook() = [](std::string_view failure) { throw LawBroken{std::string(failure)}; };
   std::array<std::deque<std::string>, 2> traces;
   for (std::deque<std::string>& trace : traces) {
-    World world(FromEnvironment("KVD_SEED", 7), &trace);
+    World world(test::Seed(), &trace);
     world.Run(500);
   }
   TheCheckHook() = nullptr;

@@ -8,6 +8,7 @@
 #include "base/check.h"
 #include "server/raft/random.h"
 #include "tests/raft/vocabulary.h"
+#include "tests/seed.h"
 
 namespace kv::raft {
 namespace {
@@ -207,8 +208,7 @@ TEST_CASE("misuse ends the process") {
 
 // A log that keeps no clever state: a map of entries, each with whether its bytes are on disk.
 TEST_CASE("after random operations a log equals a simple model and its copy on disk") {
-  const char* text = std::getenv("KVD_SEED");
-  const uint64_t seed = text == nullptr ? 1 : std::strtoull(text, nullptr, 10);
+  const uint64_t seed = test::Seed();
   INFO("KVD_SEED=" << seed);
   SplitMix64 chance(seed);
   for (int run = 0; run < 200; ++run) {

@@ -7,16 +7,12 @@
 
 #include "server/raft/random.h"
 #include "tests/raft/vocabulary.h"
+#include "tests/seed.h"
 
 namespace kv::raft {
 namespace {
 
 using Ids = std::vector<MemberId>;
-
-uint64_t SeedFromEnvironment() {
-  const char* text = std::getenv("KVD_SEED");
-  return text == nullptr ? 1 : std::strtoull(text, nullptr, 10);
-}
 
 bool Contains(const Ids& ids, MemberId id) {
   return std::find(ids.begin(), ids.end(), id) != ids.end();
@@ -143,7 +139,7 @@ TEST_CASE("the quorum index is the largest that a majority of each half has reac
 }
 
 TEST_CASE("quorums agree with the enumeration of all subsets") {
-  const uint64_t seed = SeedFromEnvironment();
+  const uint64_t seed = test::Seed();
   INFO("KVD_SEED=" << seed);
   SplitMix64 chance(seed);
   for (int run = 0; run < 20'000; ++run) {
@@ -288,7 +284,7 @@ Members DrawMembers(SplitMix64& chance) {
 }
 
 TEST_CASE("a configuration survives its encoding, and equal values have equal bytes") {
-  const uint64_t seed = SeedFromEnvironment();
+  const uint64_t seed = test::Seed();
   INFO("KVD_SEED=" << seed);
   SplitMix64 chance(seed);
   for (int run = 0; run < 2'000; ++run) {
@@ -303,7 +299,8 @@ TEST_CASE("a configuration survives its encoding, and equal values have equal by
 }
 
 TEST_CASE("a cut or lengthened encoding is refused") {
-  SplitMix64 chance(SeedFromEnvironment());
+  INFO("KVD_SEED=" << test::Seed());
+  SplitMix64 chance(test::Seed());
   for (int run = 0; run < 100; ++run) {
     const std::string bytes = Encode(DrawMembers(chance));
     for (size_t length = 0; length < bytes.size(); ++length) {
@@ -316,7 +313,7 @@ TEST_CASE("a cut or lengthened encoding is refused") {
 }
 
 TEST_CASE("damaged encodings decode to nothing or to a valid configuration") {
-  const uint64_t seed = SeedFromEnvironment();
+  const uint64_t seed = test::Seed();
   INFO("KVD_SEED=" << seed);
   SplitMix64 chance(seed);
   for (int run = 0; run < 300; ++run) {
@@ -477,7 +474,7 @@ void CheckQuorumsOverlap(const Members& before, const Members& after) {
 }
 
 TEST_CASE("every planned change ends where it should, and its steps share every quorum") {
-  const uint64_t seed = SeedFromEnvironment();
+  const uint64_t seed = test::Seed();
   INFO("KVD_SEED=" << seed);
   SplitMix64 chance(seed);
   int planned = 0;

@@ -4,6 +4,7 @@
 #include <cstdlib>
 
 #include "server/raft/random.h"
+#include "tests/seed.h"
 
 namespace kv::raft {
 namespace {
@@ -145,8 +146,7 @@ TEST_CASE("a follower in a snapshot that caught up otherwise is replicated to") 
 }
 
 TEST_CASE("whatever happens, match never shrinks and next lies beyond it") {
-  const char* text = std::getenv("KVD_SEED");
-  const uint64_t seed = text == nullptr ? 1 : std::strtoull(text, nullptr, 10);
+  const uint64_t seed = test::Seed();
   INFO("KVD_SEED=" << seed);
   SplitMix64 chance(seed);
   for (int run = 0; run < 300; ++run) {

@@ -10,6 +10,7 @@
 #include "proto/internal/peer.pb.h"
 #include "server/raft/random.h"
 #include "server/replica/forward.h"
+#include "tests/seed.h"
 
 namespace kv {
 namespace {
@@ -108,9 +109,8 @@ TEST_CASE("an entry count that does not match the bytes is refused without alloc
 }
 
 TEST_CASE("random bytes decode to a message or to nothing") {
-  const char* replay = std::getenv("KVD_CODEC_SEED");
-  uint64_t seed = replay != nullptr ? std::strtoull(replay, nullptr, 10) : 1;
-  INFO("KVD_CODEC_SEED=" << seed);
+  const uint64_t seed = test::Seed();
+  INFO("KVD_SEED=" << seed);
   raft::SplitMix64 chance(seed);
   size_t decoded = 0;
   for (int round = 0; round < 2000; ++round) {

@@ -9,6 +9,7 @@
 #include <utility>
 
 #include "tests/replica/cluster.h"
+#include "tests/seed.h"
 
 namespace kv {
 namespace {
@@ -745,12 +746,9 @@ TEST_CASE("the address of a removed member is kept until another member uses it"
 }
 
 TEST_CASE("random crashes and partitions lose no acknowledged write and apply none twice") {
-  const char* replay = std::getenv("KVD_REPLICA_SEED");
-  uint64_t first = replay != nullptr ? std::strtoull(replay, nullptr, 10) : 1;
-  uint64_t last = replay != nullptr ? first : 12;
   size_t committed = 0;
-  for (uint64_t seed = first; seed <= last; ++seed) {
-    INFO("KVD_REPLICA_SEED=" << seed);
+  for (const uint64_t seed : test::Seeds(12)) {
+    INFO("KVD_SEED=" << seed);
     ReplicaOptions options;
     options.flush_log_bytes = 2'000;
     options.raft.max_log_bytes = 8'000;

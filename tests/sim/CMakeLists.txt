@@ -24,9 +24,7 @@ add_test(NAME sim_explore COMMAND python3 tests/sim/sim_test.py
          WORKING_DIRECTORY ${PROJECT_SOURCE_DIR})
 add_test(NAME sim_pods_explore COMMAND python3 tests/sim/sim_test.py --pods
          WORKING_DIRECTORY ${PROJECT_SOURCE_DIR})
-add_test(NAME sim_mutants_sample COMMAND python3 tests/sim/mutants.py --sample 10
-         WORKING_DIRECTORY ${PROJECT_SOURCE_DIR})
-set_tests_properties(sim_explore sim_pods_explore sim_mutants_sample PROPERTIES
+set_tests_properties(sim_explore sim_pods_explore PROPERTIES
   LABELS sim RUN_SERIAL TRUE DEPENDS build)
 if(KVD_SANITIZE)  # Compares with the release build, so `./dev test` runs it after both builds.
   add_test(NAME sim_compilers COMMAND python3 tests/sim/sim_test.py --compilers

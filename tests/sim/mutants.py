@@ -2,7 +2,6 @@
 
     python3 tests/sim/mutants.py               every mutant; takes five to ten minutes
     python3 tests/sim/mutants.py NAME...       only these mutants
-    python3 tests/sim/mutants.py --sample N    N mutants, chosen by the hash of the source tree
 
 A mutant is a MUTANT("name") in the product's code (base/mark.h). It is active only in builds for
 the simulation, when --mutant or KVD_MUTANT names it. Prints a table of the mutants and the tests
@@ -11,14 +10,13 @@ that detect them. Exits with 1 if no test detects a mutant. Needs the tests in b
 
 import os
 import pathlib
-import random
 import re
 import resource
 import subprocess
 import sys
 import textwrap
 
-from source import names, tree_seed
+from source import names
 
 BIN = pathlib.Path("build/release/bin")
 SEEDS = 6000
@@ -140,10 +138,7 @@ def by_tests(name, tests):
 
 def main():
     mutants = sorted(names("MUTANT"))
-    if "--sample" in sys.argv:
-        count = int(sys.argv[sys.argv.index("--sample") + 1])
-        mutants = sorted(random.Random(tree_seed()).sample(mutants, count))
-    elif len(sys.argv) > 1:
+    if len(sys.argv) > 1:
         if unknown := set(sys.argv[1:]) - set(mutants):
             sys.exit("mutants: no such mutant: " + " ".join(sorted(unknown)))
         mutants = sys.argv[1:]

@@ -11,6 +11,7 @@
 #include <vector>
 
 #include "proto/etcd/rpc.pb.h"
+#include "tests/seed.h"
 #include "tests/sim/story.h"
 
 namespace kv::sim {
@@ -34,9 +35,7 @@ std::string SavedValueOn(Host& host) {
 
 // KVD_SEED replays one run.
 void ForEachRestoreSeed(const std::function<void(uint64_t seed)>& run) {
-  const char* only = std::getenv("KVD_SEED");
-  const uint64_t first = only == nullptr ? 1 : std::strtoull(only, nullptr, 10);
-  for (uint64_t seed = first; seed < first + (only == nullptr ? kRestoreRuns : 1); ++seed) {
+  for (const uint64_t seed : test::Seeds(kRestoreRuns)) {
     INFO("replay with KVD_SEED=" << seed);
     run(seed);
   }

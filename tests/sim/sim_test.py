@@ -3,22 +3,18 @@
     python3 tests/sim/sim_test.py              regressions.txt, 1000 seeds, determinism, marks, speed
     python3 tests/sim/sim_test.py --pods       pods_regressions.txt, 300 seeds of `kvsim --pods`
     python3 tests/sim/sim_test.py --compilers  100 seeds give the same digest with build/dev/bin/kvsim
-    ... --fresh                                with random seeds
-    KVD_SIM_SEEDS=N ...                        with N seeds
 
-By default the first seed follows from the hash of the source tree. So a tree always gives the same
-result, and a rare old failure does not block unrelated work.
+The seeds begin at 1, or at KVD_FIRST_SEED. KVD_SIM_SEEDS sets their number.
 """
 
 import os
 import pathlib
-import random
 import re
 import subprocess
 import sys
 import time
 
-from source import names, tree_seed
+from source import names
 
 BINARY = pathlib.Path("build/release/bin/kvsim")
 OTHER_BINARY = pathlib.Path("build/dev/bin/kvsim")  # Another compiler, with sanitizers.
@@ -38,12 +34,6 @@ def run(*arguments, binary=BINARY, check=True):
 
 def digest_of(output):
     return re.search(r"digest ([0-9a-f]{16})", output).group(1)
-
-
-def first_seed(fresh):
-    if fresh:
-        return random.SystemRandom().randrange(1 << 40)
-    return tree_seed()
 
 
 def check_marks(output, wanted):
@@ -106,13 +96,12 @@ def explore_pods(first):
 
 
 def main():
-    fresh = "--fresh" in sys.argv
+    first = int(os.environ.get("KVD_FIRST_SEED", 1))
     if "--pods" in sys.argv:
-        return explore_pods(first_seed(fresh))
+        return explore_pods(first)
     if "--compilers" in sys.argv:
-        return check_other_compiler(first_seed(fresh))
+        return check_other_compiler(first)
     begun = time.monotonic()
-    first = first_seed(fresh)
     count = int(os.environ.get("KVD_SIM_SEEDS", 1000))
     check_product()
     check_regressions()

@@ -24,6 +24,7 @@
 #include "proto/etcd/rpc.pb.h"
 #include "proto/internal/command.pb.h"
 #include "server/node/node.h"
+#include "tests/seed.h"
 #include "tests/sim/platform.h"
 #include "tests/sim/scheduler.h"
 #include "tests/sim/sim_disk.h"
@@ -302,12 +303,9 @@ class Run {
 
 TEST_CASE("at most one cluster acknowledges writes, whatever happens during its founding") {
   spdlog::set_level(spdlog::level::off);
-  const char* replay = std::getenv("KVD_SEED");
-  const uint64_t first = replay != nullptr ? std::strtoull(replay, nullptr, 10) : 1;
-  const uint64_t last = replay != nullptr ? first : kRuns;
   uint64_t served = 0;
   uint64_t whole = 0;
-  for (uint64_t seed = first; seed <= last; ++seed) {
+  for (const uint64_t seed : test::Seeds(kRuns)) {
     INFO("replay with KVD_SEED=" << seed);
     Run run(seed);
     run.Storm();
@@ -321,7 +319,7 @@ TEST_CASE("at most one cluster acknowledges writes, whatever happens during its 
     REQUIRE(run.acknowledged().size() == 1);
     if (!run.miscounted()) REQUIRE(run.NotServing() == "");
   }
-  if (replay != nullptr) return;
+  if (test::Replays()) return;
   CHECK(served > kRuns / 2);
   CHECK(whole > kRuns / 10);
 }

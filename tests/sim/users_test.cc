@@ -10,6 +10,7 @@
 #include "server/services/service_set.h"
 #include "storage/files.h"
 #include "tests/kv/rights_oracle.h"
+#include "tests/seed.h"
 #include "tests/sim/story.h"
 
 namespace kv::sim {
@@ -150,10 +151,8 @@ class UsersRun {
 };
 
 TEST_CASE("nobody reads or changes what the roles forbid") {
-  const char* only = std::getenv("KVD_SEED");
-  const uint64_t first = only == nullptr ? 1 : std::stoull(only);
   size_t events = 0;
-  for (uint64_t seed = first; seed <= (only == nullptr ? 40 : first); ++seed) {
+  for (const uint64_t seed : test::Seeds(40)) {
     CAPTURE(seed);
     UsersRun run(seed);
     for (int step = 0; step < 2000; ++step) run.Step();

@@ -9,6 +9,7 @@
 #include "storage/database.h"
 #include "storage/files.h"
 #include "storage/restore.h"
+#include "tests/seed.h"
 #include "tests/storage/crash.h"
 #include "tests/storage/fault_disk.h"
 #include "tests/storage/says.h"
@@ -197,7 +198,7 @@ TEST_CASE("a backup is only restored into an empty directory") {
 
 TEST_CASE("after a crash at any point a prepared restore is complete or must be repeated") {
   const size_t stride = CrashStride(11);
-  const uint64_t seed = CrashSeed() + 500;
+  const uint64_t seed = test::Seed() + 500;
   FaultDisk disk;
   WriteFile(disk, "/b", MakeBackup(disk));
   Must(SyncDirectory(disk.env(), "/"));

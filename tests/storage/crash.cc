@@ -7,6 +7,8 @@
 #include <catch2/catch_test_macros.hpp>
 #include <cstdlib>
 
+#include "tests/seed.h"
+
 namespace kv::test {
 namespace {
 
@@ -16,12 +18,10 @@ uint64_t FromEnvironment(const char* name, uint64_t otherwise) {
 }
 
 void Reject(const std::string& where, const std::string& failure) {
-  FAIL(where << "\n  " << failure << "\n  replay with KVD_CRASH_SEED=" << CrashSeed());
+  FAIL(where << "\n  " << failure << "\n  replay with KVD_SEED=" << Seed());
 }
 
 }  // namespace
-
-uint64_t CrashSeed() { return FromEnvironment("KVD_CRASH_SEED", 1); }
 
 size_t CrashStride(size_t otherwise) {
   return std::max<size_t>(1, FromEnvironment("KVD_CRASH_STRIDE", otherwise));

@@ -2,7 +2,7 @@
 // FaultDisk supports, opens the disk again and lets the workload's own check judge the result.
 //
 // The workload runs once. Its recorded operations are then replayed, so a failure names the
-// operation, the policy and the seed, and can be reproduced. KVD_CRASH_SEED sets another seed.
+// operation, the policy and the seed, and can be reproduced. KVD_SEED sets another seed.
 // KVD_CRASH_STRIDE=n tests every n-th combination only; 1 tests all of them.
 #pragma once
 
@@ -15,7 +15,6 @@
 
 namespace kv::test {
 
-uint64_t CrashSeed();
 size_t CrashStride(size_t otherwise);
 
 // The result of opening a disk after a crash.

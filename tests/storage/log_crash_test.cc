@@ -10,6 +10,7 @@
 #include "base/status.h"
 #include "storage/floor.h"
 #include "storage/log_store.h"
+#include "tests/seed.h"
 #include "tests/storage/crash.h"
 #include "tests/storage/fault_disk.h"
 
@@ -261,7 +262,7 @@ std::string GoOn(OpenedLog opened, FaultDisk& disk) {
 TEST_CASE("the log and its floor keep acknowledged data after a power cut at any point") {
   const size_t stride = CrashStride(2);
   for (uint64_t round = 0; round < 2; ++round) {
-    const uint64_t seed = CrashSeed() + round;
+    const uint64_t seed = test::Seed() + round;
     FaultDisk disk;
     Workload workload(disk, seed);
     REQUIRE(workload.Run(150).ok());
@@ -337,7 +338,7 @@ TEST_CASE("the log is valid if a power loss takes a drop, but not the writes aft
   Model acknowledged = written.model;
   acknowledged.CutFrom(4);
   int skipped = 0;
-  for (uint64_t seed = CrashSeed(); seed < CrashSeed() + 300; ++seed) {
+  for (uint64_t seed = test::Seed(); seed < test::Seed() + 300; ++seed) {
     FaultDisk after(written.unsynced.AfterPowerLoss(PowerLoss::kScatter, seed));
     absl::StatusOr<OpenedLog> log = OpenLog(after);
     INFO("seed " << seed << ": " << kv::Describe(log.status()));
@@ -354,7 +355,7 @@ TEST_CASE("the log is valid if a power loss takes a drop, but not the writes aft
 
 TEST_CASE("after a failed operation the log acknowledges nothing and loses nothing") {
   const size_t stride = CrashStride(2) * 3;
-  const uint64_t seed = CrashSeed() + 100;
+  const uint64_t seed = test::Seed() + 100;
   size_t operations = 0;
   {
     FaultDisk disk;
@@ -403,7 +404,7 @@ TEST_CASE("after a failed operation the log acknowledges nothing and loses nothi
 }
 
 TEST_CASE("a flipped bit in a synced file of the log is harmless or detected") {
-  const uint64_t seed = CrashSeed() + 200;
+  const uint64_t seed = test::Seed() + 200;
   FaultDisk disk;
   Workload workload(disk, seed);
   REQUIRE(workload.Run(80).ok());

@@ -19,6 +19,7 @@
 #include "server/kv/kv_machine.h"
 #include "server/replica/recovery.h"
 #include "storage/files.h"
+#include "tests/seed.h"
 #include "tests/storage/crash.h"
 #include "tests/storage/fault_disk.h"
 
@@ -435,7 +436,7 @@ std::string Judge(Member& member, const Reference& reference, const Workload::St
 
 TEST_CASE("a member recovers log, floor and state after a power cut at any point") {
   const size_t stride = CrashStride(2) * 3;
-  const uint64_t seed = CrashSeed() + 500;
+  const uint64_t seed = test::Seed() + 500;
   const Reference reference(seed);
   FaultDisk disk;
   Workload workload(disk, reference, seed);

@@ -13,6 +13,7 @@
 #include "storage/database.h"
 #include "storage/files.h"
 #include "storage/snapshot.h"
+#include "tests/seed.h"
 #include "tests/storage/crash.h"
 #include "tests/storage/fault_disk.h"
 
@@ -251,7 +252,7 @@ std::string Compare(const Found& found, const StateWorkload& workload,
 TEST_CASE("after a power cut the state is a prefix of its batches and includes all flushed ones") {
   const size_t stride = CrashStride(5);  // One or two of the seven policies after each operation.
   for (uint64_t round = 0; round < 2; ++round) {
-    const uint64_t seed = CrashSeed() + 300 + round;
+    const uint64_t seed = test::Seed() + 300 + round;
     FaultDisk disk;
     StateWorkload workload(disk, seed);
     REQUIRE(workload.Run(220).ok());
@@ -286,7 +287,7 @@ TEST_CASE("after a power cut the state is a prefix of its batches and includes a
 
 TEST_CASE("after a failed operation the state opens with all flushed data") {
   const size_t stride = CrashStride(2) * 3;
-  const uint64_t seed = CrashSeed() + 400;
+  const uint64_t seed = test::Seed() + 400;
   size_t operations = 0;
   {
     FaultDisk disk;

@@ -16,6 +16,7 @@
 #include "proto/etcd/rpc.pb.h"
 #include "tests/kv/machine_fixture.h"
 #include "tests/runtime/fake_runtime.h"
+#include "tests/seed.h"
 
 namespace kv {
 namespace {
@@ -331,7 +332,7 @@ void CheckHeard(Member& member, const Heard& heard, Revision through) {
 }
 
 TEST_CASE("every watcher receives the complete history of its range") {
-  const uint64_t seed = SeedFrom("KVD_WATCH_SEED");
+  const uint64_t seed = test::Seed();
   CAPTURE(seed);
   Dice dice(seed);
   for (int round = 0; round < 6; ++round) {

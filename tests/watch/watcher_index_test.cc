@@ -9,6 +9,7 @@
 #include <vector>
 
 #include "tests/kv/machine_fixture.h"
+#include "tests/seed.h"
 
 namespace kv {
 namespace {
@@ -40,7 +41,7 @@ std::unique_ptr<Watcher> AnyWatcher(Dice& dice) {
 }
 
 TEST_CASE("the index finds exactly the watchers of a key") {
-  const uint64_t seed = SeedFrom("KVD_WATCH_INDEX_SEED");
+  const uint64_t seed = test::Seed();
   CAPTURE(seed);
   Dice dice(seed);
   for (int round = 0; round < 20; ++round) {

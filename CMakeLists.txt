@@ -7,8 +7,7 @@ set(CMAKE_CXX_EXTENSIONS OFF)
 set(CMAKE_EXPORT_COMPILE_COMMANDS ON)
 set(CMAKE_RUNTIME_OUTPUT_DIRECTORY ${CMAKE_BINARY_DIR}/bin)
 
-option(KVD_TESTS "build the tests; requires Catch2 3" OFF)
-option(KVD_GRPC "build the programs and the client library (off under ThreadSanitizer)" ON)
+option(KVD_TESTS "build the tests, and the modules with marks and mutants; requires Catch2 3" OFF)
 set(KVD_SANITIZE "" CACHE STRING "sanitizers, as -fsanitize= takes them")
 
 find_package(Threads REQUIRED)
@@ -24,6 +23,7 @@ find_package(yaml-cpp REQUIRED)
 find_package(spdlog REQUIRED)
 find_package(nlohmann_json REQUIRED)
 find_package(OpenSSL REQUIRED)
+find_package(gRPC REQUIRED)
 find_package(prometheus-cpp REQUIRED)
 pkg_check_modules(isal REQUIRED IMPORTED_TARGET libisal)
 pkg_check_modules(curl REQUIRED IMPORTED_TARGET libcurl>=7.85)
@@ -37,12 +37,10 @@ if(NOT KVD_SANITIZE)
   find_library(KVD_JEMALLOC NAMES libjemalloc.a jemalloc REQUIRED)
   target_link_libraries(kv_allocator INTERFACE ${KVD_JEMALLOC})
 endif()
-if(KVD_GRPC)
-  find_package(gRPC REQUIRED)
-endif()
 
 if(KVD_TESTS)
   find_package(Catch2 3 REQUIRED)
+  add_compile_definitions(KVD_SIM=1)  # Turns on MARK and MUTANT (base/mark.h).
 endif()
 
 # The warning flags for our own code. Generated code does not get them.
@@ -121,64 +119,59 @@ function(kv_batches OUT NAME)
   set(${OUT} ${compiled} PARENT_SCOPE)
 endfunction()
 
+# A build of tests compiles the headers of libraries once for each level of optimization. That halves
+# its time. `./dev lint` compiles without them, and so finds a missing #include.
+if(KVD_TESTS AND CMAKE_CXX_COMPILER_ID STREQUAL Clang AND NOT KVD_BATCH EQUAL 1)
+  add_compile_options(-pthread "SHELL:-Xclang -fno-pch-timestamp")  # The same with and without them.
+  file(CONFIGURE OUTPUT ${CMAKE_BINARY_DIR}/headers.cc CONTENT "")
+  foreach(level O0 O1)
+    add_library(kv_headers_${level} OBJECT ${CMAKE_BINARY_DIR}/headers.cc)
+    target_compile_options(kv_headers_${level} PRIVATE -${level})
+    target_link_libraries(kv_headers_${level} PRIVATE spdlog::spdlog)
+    target_precompile_headers(kv_headers_${level} PRIVATE ${PROJECT_SOURCE_DIR}/tests/library_headers.h)
+    # The result contains paths of this checkout, so another checkout must not get it from ccache.
+    set_target_properties(kv_headers_${level} PROPERTIES CXX_COMPILER_LAUNCHER "")
+  endforeach()
+endif()
+
+# Compiles TARGET with the optimization LEVEL, O0 or O1.
+function(kv_optimize TARGET LEVEL)
+  target_compile_options(${TARGET} PRIVATE -${LEVEL})
+  if(TARGET kv_headers_${LEVEL})
+    target_precompile_headers(${TARGET} REUSE_FROM kv_headers_${LEVEL})
+  endif()
+endfunction()
+
 # Adds a module: a static library kv_NAME of the files SRCS, which may use only the libraries DEPS.
 # So a use of RocksDB in the Raft core fails to link. Headers are included by their path from the top
 # (`base/entry.h`), and tests/tidy checks the includes. ALONE: source files that are
 # in no batch. SELDOM: the code runs rarely, so it is compiled with -O1, which takes less time.
-#
-# Where tests are built, a module of the server or the storage that links no gRPC has a variant
-# kv_NAME_sim, over the _sim variants of its DEPS, with KVD_SIM=1, which turns on MARK and MUTANT
-# (base/mark.h): the simulation runs on those, the product never links one. The sanitizer builds,
-# which make no product, compile each module once, and there the variant is the module itself.
 function(kv_module NAME)
   cmake_parse_arguments(M "SELDOM" "" "SRCS;ALONE;DEPS" ${ARGN})
   kv_batches(sources ${NAME} ${M_SRCS})
-  list(APPEND sources ${M_ALONE})
-  add_library(kv_${NAME} STATIC ${sources})
+  add_library(kv_${NAME} STATIC EXCLUDE_FROM_ALL ${sources} ${M_ALONE})
   target_include_directories(kv_${NAME} PUBLIC ${PROJECT_SOURCE_DIR})
   target_link_libraries(kv_${NAME} PRIVATE kv_flags PUBLIC ${M_DEPS})
-  if(NOT KVD_SANITIZE)
-    target_compile_options(kv_${NAME} PRIVATE -fstack-protector-strong -U_FORTIFY_SOURCE -D_FORTIFY_SOURCE=2)
-  endif()
   file(RELATIVE_PATH room ${PROJECT_SOURCE_DIR} ${CMAKE_CURRENT_SOURCE_DIR})
-  if(KVD_SANITIZE AND NOT KVD_SANITIZE MATCHES fuzzer AND
-     (M_SELDOM OR room MATCHES "^server(/(admin|http|limits|peers|rpc|services))?$"))
-    # The tests spend less time in this code than the compiler would need to optimize it.
-    target_compile_options(kv_${NAME} PRIVATE -O0)
-  elseif(M_SELDOM)
-    target_compile_options(kv_${NAME} PRIVATE -O1)
-  endif()
-
-  if(NOT KVD_TESTS OR NOT room MATCHES "^(base|storage|server)" OR "${M_DEPS}" MATCHES "gRPC::")
-    return()
-  endif()
-  if(KVD_SANITIZE)
-    target_compile_definitions(kv_${NAME} PUBLIC KVD_SIM=1)
-    add_library(kv_${NAME}_sim ALIAS kv_${NAME})
-    return()
-  endif()
-  # Built only where something links it.
-  add_library(kv_${NAME}_sim STATIC EXCLUDE_FROM_ALL ${sources})
-  target_include_directories(kv_${NAME}_sim PUBLIC ${PROJECT_SOURCE_DIR})
-  target_compile_definitions(kv_${NAME}_sim PUBLIC KVD_SIM=1)
-  if(M_SELDOM)
-    target_compile_options(kv_${NAME}_sim PRIVATE -O1)
-  endif()
-  foreach(dep ${M_DEPS})
-    if(TARGET ${dep}_sim)
-      set(dep ${dep}_sim)
+  if(NOT KVD_TESTS)
+    target_compile_options(kv_${NAME} PRIVATE -fstack-protector-strong -U_FORTIFY_SOURCE -D_FORTIFY_SOURCE=2)
+    if(M_SELDOM)
+      kv_optimize(kv_${NAME} O1)
     endif()
-    list(APPEND sim_deps ${dep})
-  endforeach()
-  target_link_libraries(kv_${NAME}_sim PRIVATE kv_flags PUBLIC ${sim_deps})
+  elseif(CMAKE_CXX_FLAGS MATCHES -O0 OR room MATCHES "^(client|server(/(admin|config|kube|process|tls))?)$")
+    # The tests spend less time in this code than the compiler would need to optimize it.
+    kv_optimize(kv_${NAME} O0)
+  else()
+    kv_optimize(kv_${NAME} O1)
+  endif()
 endfunction()
 
-enable_testing()
 foreach(room base proto storage server client)
-  if(EXISTS ${PROJECT_SOURCE_DIR}/${room}/CMakeLists.txt)
-    add_subdirectory(${room})
-  endif()
+  add_subdirectory(${room})
 endforeach()
 if(KVD_TESTS)
+  enable_testing()
   add_subdirectory(tests)
+elseif(EXISTS ${PROJECT_SOURCE_DIR}/tests)  # The Dockerfile does not copy the tests.
+  add_subdirectory(tests/bench EXCLUDE_FROM_ALL)
 endif()

@@ -1,8 +1,3 @@
-# The client library and kvctl. Both need gRPC.
-if(NOT KVD_GRPC)
-  return()
-endif()
-
 kv_module(client
   SRCS client.cc watcher.cc lease_keeper.cc tls_channel.cc
   DEPS kv_x509 kv_base kv_proto gRPC::grpc++ absl::any_invocable absl::status absl::statusor
@@ -26,11 +21,9 @@ kv_module(kvctl SELDOM
        resolv)
 
 add_executable(kvctl kvctl/main.cc)
-target_compile_options(kvctl PRIVATE -O1)
+kv_optimize(kvctl O1)
 target_link_libraries(kvctl PRIVATE kv_flags kv_kvctl)
 
-if(KVD_TESTS)
-  add_executable(greet examples/greet.cc)
-  target_include_directories(greet PRIVATE ${PROJECT_SOURCE_DIR})
-  target_link_libraries(greet PRIVATE kv_flags kv_proto_grpc)
-endif()
+add_executable(greet EXCLUDE_FROM_ALL examples/greet.cc)
+target_include_directories(greet PRIVATE ${PROJECT_SOURCE_DIR})
+target_link_libraries(greet PRIVATE kv_flags kv_small_kv_grpc)

@@ -53,16 +53,16 @@ function(kv_stubs NAME)
       COMMENT "protoc ${name}.proto, services")
     list(APPEND sources ${gen}/${name}.grpc.pb.cc ${gen}/${name}.grpc.pb.h)
   endforeach()
-  add_library(${NAME} STATIC ${sources})
+  add_library(${NAME} STATIC EXCLUDE_FROM_ALL ${sources})
   target_link_libraries(${NAME} PUBLIC kv_proto gRPC::grpc++)
   target_compile_options(${NAME} PRIVATE -O0)
 endfunction()
 
-if(KVD_GRPC AND KVD_TESTS)
-  kv_stubs(kv_proto_grpc etcd/rpc etcd/lock etcd/election kvd/v1/admin kvd/v1/kv)
-endif()
+kv_stubs(kv_small_kv_grpc kvd/v1/kv)
+kv_stubs(kv_proto_grpc etcd/rpc etcd/lock etcd/election kvd/v1/admin)
+target_link_libraries(kv_proto_grpc PUBLIC kv_small_kv_grpc)
 
-# With sanitizers, optimizing each of these files takes a minute, and tests run little of the code.
+# With sanitizers, optimizing each of these files takes a minute.
 if(KVD_SANITIZE)
   target_compile_options(kv_proto PRIVATE -O0)
 endif()

@@ -3,29 +3,25 @@ foreach(room runtime raft replica kv watch cluster node kube tls auth http peers
   add_subdirectory(${room})
 endforeach()
 
-if(KVD_GRPC)
-  kv_module(server SELDOM SRCS server.cc DEPS kv_process kv_peer_sockets)
+kv_module(server SELDOM SRCS server.cc DEPS kv_process kv_peer_sockets)
 
-  add_library(kvd_main OBJECT main.cc)
-  target_compile_options(kvd_main PRIVATE -O1)
-  target_link_libraries(kvd_main PRIVATE kv_flags kv_server)
-  add_executable(kvd $<TARGET_OBJECTS:kvd_main>)
-  target_link_libraries(kvd PRIVATE kv_flags kv_server kv_allocator)
+add_library(kvd_main OBJECT main.cc)
+target_compile_options(kvd_main PRIVATE -O1)
+target_link_libraries(kvd_main PRIVATE kv_flags kv_server)
+add_executable(kvd $<TARGET_OBJECTS:kvd_main>)
+target_link_libraries(kvd PRIVATE kv_flags kv_server kv_allocator)
 
-  # The same program with the failpoints of base/failpoint.h: the files that contain
-  # failpoints are compiled again. The program has its own folder, from which an image can be packed.
-  if(KVD_TESTS)
-    add_executable(kvd_failpoints $<TARGET_OBJECTS:kvd_main>
-      node/data_directory.cc node/membership.cc cluster/bootstrap_driver.cc)
-    target_compile_definitions(kvd_failpoints PRIVATE KVD_FAILPOINTS=1)
-    target_compile_options(kvd_failpoints PRIVATE -O0)
-    target_link_libraries(kvd_failpoints PRIVATE kv_flags kv_server kv_allocator)
-    set_target_properties(kvd_failpoints PROPERTIES
-      OUTPUT_NAME kvd RUNTIME_OUTPUT_DIRECTORY ${CMAKE_BINARY_DIR}/failpoints)
+# The same program with the failpoints of base/failpoint.h: the files that contain failpoints are
+# compiled again. The program has its own folder, from which an image can be packed.
+add_executable(kvd_failpoints EXCLUDE_FROM_ALL $<TARGET_OBJECTS:kvd_main>
+  node/data_directory.cc node/membership.cc cluster/bootstrap_driver.cc)
+target_compile_definitions(kvd_failpoints PRIVATE KVD_FAILPOINTS=1)
+kv_optimize(kvd_failpoints O0)
+target_link_libraries(kvd_failpoints PRIVATE kv_flags kv_server kv_allocator)
+set_target_properties(kvd_failpoints PROPERTIES
+  OUTPUT_NAME kvd RUNTIME_OUTPUT_DIRECTORY ${CMAKE_BINARY_DIR}/failpoints)
 
-    # The same program with one more machine version, for tests/upgrade.
-    add_executable(kvd_next $<TARGET_OBJECTS:kvd_main> kv/machine_version.cc)
-    target_compile_definitions(kvd_next PRIVATE KVD_VERSIONS_AHEAD=1)
-    target_link_libraries(kvd_next PRIVATE kv_flags kv_server kv_allocator)
-  endif()
-endif()
+# The same program with one more machine version, for tests/upgrade.
+add_executable(kvd_next EXCLUDE_FROM_ALL $<TARGET_OBJECTS:kvd_main> kv/machine_version.cc)
+target_compile_definitions(kvd_next PRIVATE KVD_VERSIONS_AHEAD=1)
+target_link_libraries(kvd_next PRIVATE kv_flags kv_server kv_allocator)

@@ -14,6 +14,3 @@ kv_module(mvcc
 set(wrapped_checksum LINKER:--wrap=_ZN7rocksdb6crc32c6ExtendEjPKcm
   LINKER:-u,__wrap__ZN7rocksdb6crc32c6ExtendEjPKcm)
 target_link_options(kv_storage PUBLIC ${wrapped_checksum})
-if(KVD_TESTS AND NOT KVD_SANITIZE)
-  target_link_options(kv_storage_sim PUBLIC ${wrapped_checksum})
-endif()

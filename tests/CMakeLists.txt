@@ -9,10 +9,10 @@ function(kv_test_sources TARGET LONG)
   target_include_directories(${TARGET} PUBLIC ${PROJECT_SOURCE_DIR})
   target_compile_definitions(${TARGET} PRIVATE KVD_SOURCE_DIR="${PROJECT_SOURCE_DIR}")
   target_link_libraries(${TARGET} PRIVATE kv_test_flags)
-  if(LONG AND NOT KVD_SANITIZE)
-    target_compile_options(${TARGET} PRIVATE -O1)
+  if(LONG AND NOT KVD_SANITIZE AND NOT CMAKE_CXX_FLAGS MATCHES -O0)
+    kv_optimize(${TARGET} O1)
   else()
-    target_compile_options(${TARGET} PRIVATE -O0)
+    kv_optimize(${TARGET} O0)
   endif()
 endfunction()
 
@@ -24,26 +24,29 @@ function(kv_test_library NAME)
   target_link_libraries(kv_${NAME} PUBLIC ${T_DEPS})
 endfunction()
 
+# Adds the test NAME, which needs the target `tests`. It mostly computes, so it leaves the processor
+# to the tests of real processes, which have timeouts.
+add_custom_target(tests)
+function(kv_add_test NAME TIER)
+  add_test(NAME ${NAME} COMMAND nice -n 5 ${ARGN} WORKING_DIRECTORY ${PROJECT_SOURCE_DIR})
+  set_tests_properties(${NAME} PROPERTIES LABELS ${TIER} DEPENDS build)
+endfunction()
+
 # A program NAME of Catch2 cases. Each program compiles the same headers again, so
 # add a new file to an existing program if you can.
 #
 # Each file X_test.cc is a test of its own for ctest, named FOLDER_X_test. Its tier is TIER, or
-# `scripts` if its name ends in script_test.cc. Unit and script tests also get the label `sanitized`,
-# unless DEPS has one of the modules that the function lists. The presets dev and tsan build only the
-# tests with that label, as the target sanitized_tests.
-add_custom_target(sanitized_tests)
+# `scripts` if its name ends in script_test.cc. The sanitizers run only the tiers `unit` and
+# `scripts`, and no program that links the gRPC library, which is not instrumented.
 function(kv_test NAME)
   cmake_parse_arguments(T "LONG" "TIER" "SRCS;DEPS" ${ARGN})
-  set(sanitized "")
-  if(T_DEPS MATCHES "kv_(server|client|kvctl|proto_grpc|contract_rows)(;|$)")
-    if(NOT KVD_GRPC)
-      return()
-    endif()
-  elseif(T_TIER MATCHES "unit|scripts")
-    set(sanitized sanitized)
-    add_dependencies(sanitized_tests ${NAME})
+  if(KVD_SANITIZE AND NOT T_TIER MATCHES "unit|scripts" OR
+     KVD_SANITIZE AND T_DEPS MATCHES "kv_(client|kvctl|proto_grpc|contract_rows)(;|$)" OR
+     KVD_SANITIZE STREQUAL thread AND kv_lone_member IN_LIST T_DEPS)
+    return()
   endif()
   add_executable(${NAME})
+  add_dependencies(tests ${NAME})
   kv_test_sources(${NAME} ${T_LONG} ${T_SRCS})
   target_link_libraries(${NAME} PRIVATE ${T_DEPS} Catch2::Catch2WithMain)
 
@@ -55,46 +58,44 @@ function(kv_test NAME)
     if(stem MATCHES "script_test$")
       set(tier scripts)
     endif()
-    add_test(NAME ${folder}_${stem} COMMAND ${NAME} --filenames-as-tags "[#${stem}]"
-      WORKING_DIRECTORY ${PROJECT_SOURCE_DIR})
-    set_tests_properties(${folder}_${stem} PROPERTIES LABELS "${tier};${sanitized}" DEPENDS build)
+    kv_add_test(${folder}_${stem} ${tier} $<TARGET_FILE:${NAME}> --filenames-as-tags "[#${stem}]")
   endforeach()
 endfunction()
 
 kv_test_library(script SRCS script.cc)
 
-# Adds the tests SCRIPT_test.py of the current folder, which start real processes. ALONE: whether no
-# other test may run at the same time. SCRIPT+tls runs a script with TLS on all ports.
-function(kvd_process_tests TIER ALONE)
-  if(NOT KVD_GRPC)
-    return()
+# Adds the test NAME, a Python script of the current folder with its arguments. It uses the programs
+# of the release build. In a build with sanitizers, it uses the kvd of that build.
+function(kv_python_test NAME TIER SCRIPT)
+  add_test(NAME ${NAME} COMMAND python3 ${CMAKE_CURRENT_SOURCE_DIR}/${SCRIPT} ${ARGN}
+    WORKING_DIRECTORY ${PROJECT_SOURCE_DIR})
+  set_tests_properties(${NAME} PROPERTIES
+    LABELS ${TIER} SKIP_RETURN_CODE 77 ENVIRONMENT PYTHONDONTWRITEBYTECODE=1)
+  if(KVD_SANITIZE)
+    set_property(TEST ${NAME} APPEND PROPERTY ENVIRONMENT SANITIZED_KVD=$<TARGET_FILE:kvd>)
   endif()
+endfunction()
+
+# Adds the tests SCRIPT_test.py, which start real processes. SCRIPT+tls runs a script with TLS on all
+# ports.
+function(kvd_process_tests TIER)
   foreach(test ${ARGN})
     string(REPLACE "+tls" "" script ${test})
     string(REPLACE "+" "_with_" name ${TIER}_${test})
-    add_test(NAME ${name}
-      COMMAND python3 ${CMAKE_CURRENT_SOURCE_DIR}/${script}_test.py -v
-      WORKING_DIRECTORY ${PROJECT_SOURCE_DIR})
-    set_tests_properties(${name} PROPERTIES
-      LABELS ${TIER} RUN_SERIAL ${ALONE} TIMEOUT 1200 SKIP_RETURN_CODE 77
-      ENVIRONMENT "KVD_BIN=${CMAKE_RUNTIME_OUTPUT_DIRECTORY};PYTHONDONTWRITEBYTECODE=1")
+    kv_python_test(${name} ${TIER} ${script}_test.py -v)
     if(NOT test STREQUAL script)
       set_property(TEST ${name} APPEND PROPERTY ENVIRONMENT KVD_E2E_TLS=1)
     endif()
   endforeach()
 endfunction()
 
+# Tests with real processes mostly wait. So a whole run starts with them, while this test compiles the
+# others, which depend on it. A run of selected tiers does not include it.
+cmake_host_system_information(RESULT cores QUERY NUMBER_OF_LOGICAL_CORES)
+add_test(NAME build COMMAND nice -n 5 ${CMAKE_COMMAND} --build ${PROJECT_BINARY_DIR} --target tests -j ${cores} -- -k 0)
+set_tests_properties(build PROPERTIES LABELS build)
+
 foreach(folder base storage runtime raft replica kv watch cluster node kube auth http peers rpc limits
                admin services config process client sim fuzz e2e hostile compat chart bench tidy upgrade)
   add_subdirectory(${folder})
 endforeach()
-
-# Tests with real processes mostly wait, and they need only the target `programs`. So the default run
-# starts with them, while the test `build` compiles the other tests. Those depend on it. A run of
-# selected tests does not include it.
-if(KVD_GRPC AND NOT KVD_SANITIZE)
-  add_custom_target(programs DEPENDS kvd kvctl kvd_failpoints kvd_next kvbench greet)
-  cmake_host_system_information(RESULT cores QUERY NUMBER_OF_LOGICAL_CORES)
-  add_test(NAME build COMMAND nice -n 19 ${CMAKE_COMMAND} --build ${PROJECT_BINARY_DIR} -j ${cores})
-  set_tests_properties(build PROPERTIES TIMEOUT 5000)
-endif()

@@ -4,7 +4,7 @@
 namespace kv::test {
 
 // Returns `rounds`, or a tenth of them under a sanitizer. A sanitizer makes a test five to twenty
-// times slower, and `./dev test` also runs all rounds without one.
+// times slower, and `./dev test` runs all rounds without one.
 constexpr int Rounds(int rounds) {
 #ifdef __has_feature
 #if __has_feature(address_sanitizer) || __has_feature(thread_sanitizer)

@@ -5,7 +5,6 @@ kv_module(http
   ALONE http1_parser.cc
   DEPS kv_client_memory kv_http2 kv_entry kv_tls kv_base absl::status absl::statusor absl::time absl::any_invocable
        fmt::fmt spdlog::spdlog absl::strings Boost::headers nlohmann_json::nlohmann_json)
-# Apart from the rest, so that its test can be built with mutants.
 kv_module(client_memory SRCS client_memory.cc DEPS absl::core_headers)
 # gRPC over HTTP/2, without sockets. The peer port uses it, too.
 kv_module(http2

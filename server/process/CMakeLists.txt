@@ -2,8 +2,6 @@ kv_module(process_log SELDOM
   SRCS process_log.cc
   DEPS kv_config kv_runtime kv_storage absl::time fmt::fmt spdlog::spdlog)
 
-if(KVD_GRPC)
-  kv_module(process SELDOM
-    SRCS admin_handlers.cc login_sources.cc platform.cc port_security.cc tls_enforcer.cc
-    DEPS kv_process_log kv_node kv_kube kv_services)
-endif()
+kv_module(process SELDOM
+  SRCS admin_handlers.cc login_sources.cc platform.cc port_security.cc tls_enforcer.cc
+  DEPS kv_process_log kv_node kv_kube kv_services)

@@ -1,3 +1,1 @@
-if(KVD_GRPC)
-  kv_test(admin_test TIER unit SRCS admin_server_test.cc DEPS kv_admin)
-endif()
+kv_test(admin_test TIER unit SRCS admin_server_test.cc DEPS kv_admin)

@@ -1,7 +1,17 @@
-# kvbench, the load generator of ./dev bench, and the test of its histogram.
+if(KVD_TESTS)
+  kv_test(bench_test TIER unit SRCS histogram_test.cc)
+endif()
+
+# The load generator of ./dev bench.
 add_executable(kvbench kvbench.cc grpc_load.cc)
 target_include_directories(kvbench PRIVATE ${PROJECT_SOURCE_DIR})
 target_link_libraries(kvbench PRIVATE
   kv_test_flags kv_proto PkgConfig::nghttp2 OpenSSL::SSL CLI11::CLI11 nlohmann_json::nlohmann_json)
 
-kv_test(bench_test TIER unit SRCS histogram_test.cc)
+# A benchmark of the time to apply a put and to serve a get.
+add_executable(kv_machine_bench machine_bench.cc)
+target_link_libraries(kv_machine_bench PRIVATE kv_test_flags kv_kv kv_allocator)
+if(KVD_TESTS)
+  add_dependencies(tests kv_machine_bench)  # Only to notice if it no longer compiles.
+  kv_optimize(kv_machine_bench O0)
+endif()

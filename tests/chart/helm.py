@@ -14,10 +14,12 @@ CHART = ROOT / "helm/kvd"
 PEERS = pathlib.Path(os.environ.get("PEERS_BIN", pathlib.Path.home() / ".cache/kvd-peers/bin"))
 BUILDER = ROOT.parent / "shared/peers/build"
 
+sys.path.insert(0, str(ROOT / "tests/e2e"))
+from skipping import not_installed, skip_all  # noqa: E402
+
 
 def skip(reason):
-    print(f"SKIPPED: {reason}", flush=True)
-    sys.exit(77)
+    skip_all(not_installed(reason))
 
 
 def tool(name):

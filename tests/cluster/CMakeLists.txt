@@ -1,5 +1,4 @@
-# These tests link the modules with mutants, for tests/sim/mutants.py.
-kv_test_library(founding_cluster LONG SRCS founding_cluster.cc DEPS kv_cluster_sim)
+kv_test_library(founding_cluster LONG SRCS founding_cluster.cc DEPS kv_cluster)
 
 kv_test(cluster_test TIER unit
   SRCS added_member_test.cc discovery_test.cc founding_script_test.cc founding_test.cc
@@ -10,4 +9,4 @@ kv_test(founding_explore_test TIER explore LONG SRCS founding_explore_test.cc DE
 
 # The leader's automatic changes of members.
 kv_test(reconciler_test TIER scripts LONG
-  SRCS reconciler_explore_test.cc reconciler_script_test.cc reconciler_world.cc DEPS kv_cluster_sim kv_script)
+  SRCS reconciler_explore_test.cc reconciler_script_test.cc reconciler_world.cc DEPS kv_cluster kv_script)

@@ -20,26 +20,20 @@ HERE = pathlib.Path(__file__).resolve().parent
 sys.path.insert(0, str(HERE.parent / "e2e"))
 
 from cluster import Cluster, use_tls  # noqa: E402
-
-SKIPPED = 77
-
-
-def skip(reason):
-    print(f"SKIPPED: {reason}", flush=True)
-    sys.exit(SKIPPED)
+from skipping import not_installed, skip_all  # noqa: E402
 
 
 def tool(name):
     """The path of a program. Also looks where Go's own installer puts it."""
     found = shutil.which(name, path=os.environ["PATH"] + os.pathsep + "/usr/local/go/bin")
-    return found or skip(f"{name} is not installed")
+    return found or skip_all(not_installed(f"{name} is not installed"))
 
 
 def prepare(arguments, folder, what):
     """Runs a command that needs the network. If it fails, the test is skipped."""
     result = subprocess.run(arguments, cwd=folder, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
     if result.returncode != 0:
-        skip(f"{what} cannot be installed:\n{result.stdout[-2000:]}")
+        skip_all(not_installed(f"{what} cannot be installed:\n{result.stdout[-2000:]}"))
 
 
 def prepare_go(folder):

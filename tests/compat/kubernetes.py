@@ -18,13 +18,13 @@ HERE = pathlib.Path(__file__).resolve().parent
 sys.path.insert(0, str(HERE.parent / "e2e"))
 
 from cluster import Cluster, await_condition, free_ports, use_tls  # noqa: E402
-from compat import skip  # noqa: E402
+from skipping import skip_all  # noqa: E402
 
 BIN = os.environ.get("KUBE_BIN", pathlib.Path.home() / ".cache/kvd-kube/bin")
 
 
 def tool(name):
-    return shutil.which(name, path=f"{BIN}{os.pathsep}{os.environ['PATH']}") or skip(
+    return shutil.which(name, path=f"{BIN}{os.pathsep}{os.environ['PATH']}") or skip_all(
         f"{name} not found; set KUBE_BIN to its folder")
 
 

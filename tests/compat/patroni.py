@@ -18,7 +18,7 @@ import sys
 import tempfile
 import time
 
-from compat import skip, tool
+from compat import skip_all, tool
 
 from cluster import Cluster, await_condition, free_ports  # compat has added its folder to the path.
 
@@ -87,7 +87,7 @@ def main():
     parser.add_argument("--no-users", action="store_true", help="leave authentication disabled")
     arguments = parser.parse_args()
     tool("patroni")
-    servers = glob.glob("/usr/lib/postgresql/*/bin/postgres") or skip("PostgreSQL is not installed")
+    servers = glob.glob("/usr/lib/postgresql/*/bin/postgres") or skip_all("PostgreSQL is not installed")
     programs = pathlib.Path(max(servers)).parent
     with Cluster(3) as cluster, contextlib.ExitStack() as databases:
         cluster.start()

@@ -14,7 +14,7 @@ import time
 import unittest
 import urllib.request
 
-from cluster import BIN, PATIENCE, Cluster, await_condition, fetch, free_ports
+from cluster import BIN, KVD, PATIENCE, Cluster, await_condition, fetch, free_ports
 
 
 def has_ipv6():
@@ -43,7 +43,7 @@ class BasicsTest(unittest.TestCase):
             member.start(urls)
             cluster.await_healthy()
             self.assertEqual(cluster.kvctl("get", "key", endpoints=url).stdout, "key\nvalue\n")
-            second = subprocess.run([*map(str, (BIN / "kvd", f"--data-dir={member.folder}/other")),
+            second = subprocess.run([*map(str, (KVD, f"--data-dir={member.folder}/other")),
                                      f"--listen-client-urls={url}"], capture_output=True, text=True)
             self.assertEqual(second.returncode, 1)
             self.assertIn("another process uses it", second.stderr)
@@ -105,7 +105,7 @@ class BasicsTest(unittest.TestCase):
                 f"--advertise-client-urls=http://127.0.0.1:{client}",
                 f"--listen-peer-urls=http://127.0.0.1:{peer}",
                 f"--initial-advertise-peer-urls=http://127.0.0.1:{peer}"]
-        process = subprocess.Popen([BIN / "kvd", *urls], cwd=folder, stderr=subprocess.PIPE,
+        process = subprocess.Popen([KVD, *urls], cwd=folder, stderr=subprocess.PIPE,
                                    stdout=subprocess.DEVNULL, text=True)
         self.addCleanup(process.kill)
         put = ["--command-timeout=5s", f"--endpoints=127.0.0.1:{client}", "put", "a", "b"]
@@ -229,7 +229,7 @@ class BasicsTest(unittest.TestCase):
             (["--max-txn-ops=-1"], ["max-txn-ops"]),
             (["--name=a", "--initial-cluster=b=http://127.0.0.1:1"], ["initial-cluster", "a"]),
         ):
-            result = subprocess.run([BIN / "kvd", f"--data-dir={folder}/data", *flags],
+            result = subprocess.run([KVD, f"--data-dir={folder}/data", *flags],
                                     capture_output=True, text=True, timeout=PATIENCE)
             self.assertEqual(result.returncode, 2, f"{flags}: {result.stderr}")
             for word in words:

@@ -2,7 +2,8 @@
 
 Run a test from the top of the source tree, after a build: python3 tests/e2e/NAME_test.py [-v]
 [TEST]. KVD_BIN names the folder of the binaries (default: build/release/bin), KVD_E2E_DIR the
-folder for data. KVD_E2E_TLS=1 calls use_tls().
+folder for data. KVD_E2E_TLS=1 calls use_tls(). SANITIZED_KVD names a kvd that is built with a
+sanitizer; it replaces the one in KVD_BIN.
 
 A Cluster owns its processes, ports and data directories. At its end it kills exactly these
 processes. If a test fails, it keeps the data and the logs, and prints where they are. Tests wait
@@ -29,10 +30,36 @@ import urllib.request
 from certificates import RSA, Authority, write_secret
 
 BIN = pathlib.Path(os.environ.get("KVD_BIN", "build/release/bin")).resolve()
+SANITIZED = "SANITIZED_KVD" in os.environ
+KVD = pathlib.Path(os.environ.get("SANITIZED_KVD", BIN / "kvd")).resolve()
 # Settings of the caller's shell must not change what the tests see.
 for name in [name for name in os.environ if name.startswith(("KVCTL_", "ETCD_"))]:
     del os.environ[name]
 PATIENCE = 120.0  # Timeout of a condition, in seconds. Not a measure of speed.
+
+
+def fail_on_sanitizer_reports():
+    """Tests kill processes and expect some to fail, so an exit status would not show a report. Therefore
+    the sanitizers write to files, and this program fails at its end if there is one."""
+    folder = pathlib.Path(tempfile.mkdtemp(prefix="kvd-sanitizer-"))
+    folder.chmod(0o777)  # Some tests run kvd as another user.
+    for name in "ASAN_OPTIONS", "UBSAN_OPTIONS", "TSAN_OPTIONS":
+        os.environ[name] = f"{os.environ.get(name, '')}:log_path={folder}/report"
+    # For a kvd in another root directory: the reports, and tsan.supp.
+    os.environ["SANITIZER_FOLDERS"] = f"{folder} {pathlib.Path(__file__).resolve().parent.parent}"
+
+    def check():
+        reports = [path.read_text(errors="replace") for path in sorted(folder.iterdir())]
+        shutil.rmtree(folder)
+        if reports:
+            print(f"the sanitizer has reported on {len(reports)} processes:", *reports[:3], sep="\n", flush=True)
+            os._exit(1)
+
+    atexit.register(check)
+
+
+if SANITIZED:
+    fail_on_sanitizer_reports()
 
 
 def use_tls():
@@ -100,7 +127,7 @@ def with_mounts(test, commands):
     """The prefix for a command that sees the files as these shell commands mount them. Skips the test without root."""
     prefix = ["unshare", "--mount", "sh", "-ec", f'{commands}; exec "$@"', "-"]
     if subprocess.run([*prefix, "true"]).returncode != 0:
-        test.skipTest("SKIPPED: cannot make a mount namespace (needs root)")
+        test.skipTest("cannot make a mount namespace (needs root)")
     return prefix
 
 
@@ -212,7 +239,7 @@ class Cluster:
         self.flags = list(flags)
         self.client_scheme = "https" if "KVD_CERT_FILE" in os.environ else "http"
         self.peer_scheme = "http"
-        self.program = BIN / "kvd"
+        self.program = KVD
         self.members = []
         for number in range(1, members + 1):
             self.members.append(Member(self, f"m{number}"))

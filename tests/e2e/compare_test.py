@@ -163,7 +163,7 @@ class CompareTest(unittest.TestCase):
     def test_golden_json_matches_etcdctl(self):
         program = etcdctl()
         if not program:
-            self.skipTest(f"SKIPPED: etcdctl {VERSION} not found; set KVD_ETCDCTL")
+            self.skipTest(f"etcdctl {VERSION} not found; set KVD_ETCDCTL")
         printed = run_table(program)
         for row in printed:
             del row["told"]

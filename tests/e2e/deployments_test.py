@@ -20,13 +20,13 @@ import urllib.request
 
 import statefulset
 from certificates import Authority
-from cluster import BIN, PATIENCE, await_condition, kvctl
+from cluster import KVD, PATIENCE, await_condition, kvctl
 
 INPUTS = pathlib.Path(__file__).resolve().parent / "deployments"
 ADDRESS = "192.168.0.10"
 # The root directory gets the programs of this machine. It is the first argument; kvd is the second.
 ENTER_ROOT = """
-for folder in usr lib lib64 bin proc dev; do
+for folder in usr lib lib64 bin proc dev $SANITIZER_FOLDERS; do
   if [ -e /$folder ]; then mkdir -p "$1/$folder"; mount --rbind /$folder "$1/$folder"; fi
 done
 mkdir -p "$1/opt"; touch "$1/opt/etcd"; mount --bind "$2" "$1/opt/etcd"
@@ -66,7 +66,7 @@ class DeploymentsTest(unittest.TestCase):
         """Runs the shell script, in which `etcd` is kvd, until kvd serves."""
         log = self.folder / "log"
         with log.open("w") as output:
-            process = subprocess.Popen(["unshare", "--mount", "sh", "-ec", ENTER_ROOT, "-", self.root, BIN / "kvd",
+            process = subprocess.Popen(["unshare", "--mount", "sh", "-ec", ENTER_ROOT, "-", self.root, KVD,
                                         script], stdout=output, stderr=output)
         try:
             await_condition("kvd to serve", lambda: "ready to serve" in log.read_text() or process.poll() is not None)

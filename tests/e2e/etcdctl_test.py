@@ -16,6 +16,7 @@ import tempfile
 import unittest
 
 from cluster import Cluster, await_condition, free_ports
+from skipping import not_installed
 
 GOLDEN = pathlib.Path(__file__).parent / "golden"
 PEERS = pathlib.Path.home() / ".cache/kvd-peers/bin"
@@ -151,7 +152,7 @@ class EtcdctlTest(unittest.TestCase):
         self.maxDiff = None
         clients = programs()
         if not clients:
-            self.skipTest("SKIPPED: etcdctl not found (Debian package etcd-client)")
+            self.skipTest(not_installed("etcdctl not found (Debian package etcd-client)"))
         compared = 0
         for version, etcdctl in sorted(clients.items()):
             golden = GOLDEN / f"etcdctl-{version}.json"
@@ -178,7 +179,7 @@ class EtcdctlTest(unittest.TestCase):
     def test_a_client_with_a_user_name_works_while_authentication_is_disabled(self):
         clients = programs()
         if not clients:
-            self.skipTest("SKIPPED: etcdctl not found (Debian package etcd-client)")
+            self.skipTest(not_installed("etcdctl not found (Debian package etcd-client)"))
         with Cluster(1) as cluster:
             cluster.start()
             for version, etcdctl in clients.items():

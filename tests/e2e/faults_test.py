@@ -216,7 +216,7 @@ class FaultsTest(unittest.TestCase):
                 ["mount", "-t", "tmpfs", "-o", "size=256m", "tmpfs", full.data_dir],
                 capture_output=True)
             if mounted.returncode != 0:
-                self.skipTest("SKIPPED: cannot mount a small file system (needs root)")
+                self.skipTest("cannot mount a small file system (needs root)")
             mount = full.data_dir
             try:
                 cluster.start()

@@ -10,8 +10,9 @@ import re
 import unittest
 
 import statefulset
+from cluster import KVD
 
-PROGRAM = statefulset.BIN.parent / "failpoints" / "kvd"
+PROGRAM = KVD.parent.parent / "failpoints" / "kvd"
 DIED = 137
 
 

@@ -55,7 +55,7 @@ def read_back(member):
 class ImportTest(unittest.TestCase):
     def test_an_import_survives_killed_leaders_and_a_paused_follower(self):
         if shutil.which("apt-cache") is None:
-            self.skipTest("SKIPPED: apt-cache not found, so there is no package index")
+            self.skipTest("apt-cache not found, so there is no package index")
         stanzas = package_index()
         self.assertGreater(len(stanzas), 10_000, "the package index is empty; run apt-get update")
 

@@ -10,6 +10,7 @@ import unittest
 
 from certificates import Authority
 from cluster import PATIENCE, Cluster, await_condition
+from skipping import not_installed
 from json_client import JsonClient, b64, next_result
 from users import DENIED, READWRITE, Client
 
@@ -147,8 +148,9 @@ class JsonTest(unittest.TestCase):
         self.assertEqual(await_condition("a response", status), 503)
         self.assertEqual(json.load(self.client().ask("/v3/kv/range", {}))["code"], 14)
 
-    @unittest.skipUnless(shutil.which("curl"), "curl is not installed")
     def test_curl_over_tls(self):
+        if not shutil.which("curl"):
+            self.skipTest(not_installed("curl is not installed"))
         cluster = self.enterContext(Cluster(1))
         cluster.client_scheme = "https"
         ca, member = Authority(cluster.folder / "ca"), cluster.members[0]

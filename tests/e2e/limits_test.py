@@ -88,7 +88,7 @@ class LimitsTest(unittest.TestCase):
         wanted = 10_000
         soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
         if hard < wanted + 1000:
-            self.skipTest(f"SKIPPED: the limit of open files is {hard}, too low")
+            self.skipTest(f"the limit of open files is {hard}, too low")
         resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
         self.addCleanup(resource.setrlimit, resource.RLIMIT_NOFILE, (soft, hard))
         with Cluster(1) as cluster:

@@ -11,7 +11,7 @@ import socket
 import subprocess
 import unittest
 
-from cluster import BIN, PATIENCE, Cluster, await_condition
+from cluster import BIN, KVD, PATIENCE, Cluster, await_condition
 
 
 class ProcessTest(unittest.TestCase):
@@ -138,7 +138,7 @@ class ProcessTest(unittest.TestCase):
             self.assertRegex(member.log().splitlines()[-1], "critical .*File too large")
 
     def test_a_configuration_file_without_an_end_is_refused(self):
-        result = subprocess.run([BIN / "kvd", "--config-file=/dev/zero"], capture_output=True,
+        result = subprocess.run([KVD, "--config-file=/dev/zero"], capture_output=True,
                                 text=True, timeout=PATIENCE)
         self.assertEqual(result.returncode, 2, result.stderr)
         self.assertIn("/dev/zero", result.stderr)

@@ -95,7 +95,7 @@ class SpaceTest(unittest.TestCase):
         mounted = subprocess.run(["mount", "-t", "tmpfs", "-o", f"size={megabytes}m", "tmpfs",
                                   member.data_dir], capture_output=True, check=False)
         if mounted.returncode != 0:
-            self.skipTest("SKIPPED: cannot mount a small file system (needs root)")
+            self.skipTest("cannot mount a small file system (needs root)")
 
     def check_small_disks(self, sizes, value_bytes, keys=None, flags=()):
         """Each member has a disk of its own size, in MB."""

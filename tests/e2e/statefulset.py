@@ -24,9 +24,9 @@ import sys
 import tempfile
 import threading
 
-from cluster import BIN, Cluster, Member, await_condition
+from cluster import BIN, KVD, Cluster, Member, await_condition
+from skipping import skip_all
 
-SKIPPED = 77
 NAMESPACES = ("unshare", "--user", "--map-root-user", "--net", "--mount")
 ACCOUNT = pathlib.Path("/run/secrets/kubernetes.io/serviceaccount")
 DOMAIN = "kvd-peer.default.svc.cluster.local"
@@ -38,8 +38,7 @@ def enter():
         return prepare()
     tried = subprocess.run([*NAMESPACES, "true"], capture_output=True, text=True)
     if tried.returncode != 0:
-        print(f"SKIPPED: cannot create namespaces: {tried.stderr.strip()}", flush=True)
-        sys.exit(SKIPPED)
+        skip_all(f"cannot create namespaces: {tried.stderr.strip()}")
     os.execvpe(NAMESPACES[0], [*NAMESPACES, sys.executable, *sys.argv],
                {**os.environ, "KVD_E2E_INSIDE": "1"})
 
@@ -177,7 +176,7 @@ class Pod(Member):
 class Pods(Cluster):
     """A StatefulSet. `wanted` pods run; the API server reports `says` as the number of replicas."""
 
-    def __init__(self, wanted=3, flags=(), environment=None, program=BIN / "kvd"):
+    def __init__(self, wanted=3, flags=(), environment=None, program=KVD):
         super().__init__(0, flags)
         self.program = program
         self.environment = environment or (lambda pod: {})

@@ -17,6 +17,7 @@ import tempfile
 import unittest
 
 from cluster import BIN, Cluster, await_condition, kvctl
+from skipping import not_installed
 
 
 def base64_of(text):
@@ -285,7 +286,7 @@ class ToolsTest(unittest.TestCase):
                            'complete -C "kvctl $argv[2..-1]" | cut -f 1'}
         for shell, script in scripts.items():
             if not shutil.which(shell):
-                print(f"SKIPPED: no {shell} on this machine")
+                print("SKIPPED:", not_installed(f"{shell} is not installed"))
                 continue
             for words, wanted in ((["end"], "endpoint"),
                                   (["endpoint", "h"], "health hashkv"),
@@ -298,7 +299,7 @@ class ToolsTest(unittest.TestCase):
             script = subprocess.run([kvctl, "completion", "zsh"], capture_output=True).stdout
             self.assertEqual(subprocess.run(["zsh", "-n"], input=script).returncode, 0)
         else:
-            print("SKIPPED: no zsh on this machine")
+            print("SKIPPED:", not_installed("zsh is not installed"))
 
 
 if __name__ == "__main__":

@@ -1,8 +1,8 @@
 """Fuzzes with libFuzzer: run.py [TARGET...], by default all. `./dev test fuzz` builds and runs it.
 
 KVD_FUZZ_SECONDS is the time for each target (default: 60). corpus/TARGET.txt has one input per line, in
-base64. Inputs that reach new code are added to it, and so is one that fails: the default test run
-then fails too, until the bug is fixed.
+base64. An input that fails is added to it: the default test run then fails too, until the bug is
+fixed. KVD_REWRITE=1 also adds the inputs that reach new code.
 """
 
 import base64
@@ -32,6 +32,8 @@ def fuzz(target, folder):
     result = kvfuzz(f"-max_total_time={SECONDS}", found, kept)
     survived = result.returncode == 0
     print(f"{target}:", "\n".join(result.stderr.splitlines()[-1 if survived else -70:]), flush=True)
+    if survived and not os.environ.get("KVD_REWRITE"):
+        return True
     if survived:
         kvfuzz("-set_cover_merge=1", "-use_counters=0", kept, found)
     lines = {base64.b64encode(path.read_bytes()).decode() + "\n" for path in kept.iterdir()}

@@ -1,8 +1,13 @@
-# Hostile clients against real processes, with an honest client beside each attack (siege.py). The
-# honest client measures how long it waits.
-kvd_process_tests(hostile ON connections commands descriptors floods frames handshakes json logins peers reads)
-# The same attacks with TLS. The attackers are a user with a certificate and a single right, and a
-# removed member that still has the peer secret.
-kvd_process_tests(hostile ON connections+tls descriptors+tls floods+tls frames+tls peers+tls reads+tls)
-# Malformed requests cause no load, so other tests may run beside this one.
-kvd_process_tests(hostile OFF malformed)
+# Hostile clients against real processes, with an honest client beside each attack (siege.py).
+kvd_process_tests(hostile commands handshakes json logins malformed)
+# These attacks run without and with TLS. With TLS, the attackers are a user with a certificate and a
+# single right, and a removed member that still has the peer secret. Sanitizers are slow, so they get
+# only that variant, which reaches more code.
+if(NOT KVD_SANITIZE)
+  kvd_process_tests(hostile connections descriptors floods frames peers reads)
+endif()
+kvd_process_tests(hostile connections+tls descriptors+tls floods+tls frames+tls peers+tls reads+tls)
+# Other tests run beside an attack, but no second attack, because each may take both cores.
+# That makes them the longest chain, so they start first.
+get_directory_property(attacks TESTS)
+set_tests_properties(${attacks} PROPERTIES RESOURCE_LOCK attack COST 1000)

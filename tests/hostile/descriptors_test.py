@@ -21,7 +21,7 @@ class DescriptorsTest(unittest.TestCase):
     def test_idle_connections_do_not_take_the_descriptors_of_the_store(self):
         most = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
         if most != resource.RLIM_INFINITY and most < CONNECTIONS + 100:
-            self.skipTest(f"SKIPPED: this process may only open {most} files")
+            self.skipTest(f"this process may only open {most} files")
         resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
         with Siege() as siege:
             member = siege.cluster.members[0]

@@ -87,7 +87,7 @@ class FloodsTest(unittest.TestCase):
     def test_fifty_thousand_half_open_connections(self):
         most = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
         if most != resource.RLIM_INFINITY and most < HALF_OPEN + 100:
-            self.skipTest(f"SKIPPED: a process may only open {most} files")
+            self.skipTest(f"a process may only open {most} files")
         resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
         sources = [f"127.0.0.{2 + number}" for number in range(PROCESSES)]
         self.attack(lambda leader: [(hold_connections, *pair) for pair in itertools.product(

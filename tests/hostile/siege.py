@@ -10,6 +10,7 @@ so the default run does not check it.
 """
 
 import json
+import math
 import os
 import pathlib
 import re
@@ -18,7 +19,7 @@ import sys
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent / "e2e"))
 
-from cluster import Cluster, await_condition, kvctl, use_tls, with_mounts  # noqa: E402, F401
+from cluster import SANITIZED, Cluster, await_condition, kvctl, use_tls, with_mounts  # noqa: E402, F401
 from users import READ, Client  # noqa: E402
 
 WITH_TLS = "KVCTL_CERT" in os.environ
@@ -46,7 +47,7 @@ class Siege:
             self.cluster.flags.append(f"--memory-bytes={STORE_BYTES}")
         if users and self.cluster.client_scheme == "https":
             self.cluster.flags.append("--client-cert-auth")
-        self.memory_max = memory_max
+        self.memory_max = math.inf if SANITIZED else memory_max  # A sanitizer takes much memory itself.
         self.honest = None
         self.token = ""  # Of root.
 

@@ -1,5 +1,5 @@
-kv_test_library(describe SRCS describe.cc DEPS kv_raft_sim)
-# Members and clusters without I/O for tests. Built with mutants, for tests/sim/mutants.py.
+kv_test_library(describe SRCS describe.cc DEPS kv_raft)
+# Members and clusters without I/O for tests.
 kv_test_library(bare LONG SRCS bare_member.cc bare_cluster.cc DEPS kv_describe)
 
 kv_test(raft_test TIER unit

@@ -1,5 +1,4 @@
-# Built with mutants, for tests/sim/mutants.py.
 kv_test(replica_test TIER unit
   SRCS backlog_test.cc pacer_test.cc peer_codec_test.cc recovery_test.cc
        replica_test.cc replica_threads_test.cc
-  DEPS kv_replica_sim)
+  DEPS kv_replica)

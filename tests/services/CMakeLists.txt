@@ -1,7 +1,3 @@
-if(NOT KVD_GRPC)
-  return()
-endif()
-
 kv_test_library(contract_rows SRCS contract_rows.cc
   DEPS kv_proto absl::status absl::synchronization fmt::fmt gRPC::grpc++)
 kv_test_library(lone_member SRCS lone_member.cc
@@ -10,6 +6,9 @@ kv_test_library(lone_member SRCS lone_member.cc
 add_executable(contract_diff)
 kv_test_sources(contract_diff OFF contract_diff.cc)
 target_link_libraries(contract_diff PRIVATE kv_contract_rows)
+if(NOT KVD_SANITIZE)
+  add_dependencies(tests contract_diff)
+endif()
 
 kv_test(service_parts_test TIER unit
   SRCS auto_compactor_test.cc backups_test.cc member_changes_test.cc

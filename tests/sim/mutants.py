@@ -5,7 +5,7 @@
 
 A mutant is a MUTANT("name") in the product's code (base/mark.h). It is active only in builds for
 the simulation, when --mutant or KVD_MUTANT names it. Prints a table of the mutants and the tests
-that detect them. Exits with 1 if no test detects a mutant. Needs the tests in build/release/bin.
+that detect them. Exits with 1 if no test detects a mutant. Needs the tests in build/test/bin.
 """
 
 import os
@@ -18,7 +18,7 @@ import textwrap
 
 from source import names
 
-BIN = pathlib.Path("build/release/bin")
+BIN = pathlib.Path("build/test/bin")
 SEEDS = 6000
 
 # A simulated scenario was written for each of these bugs. No other test may take its place.

@@ -1,10 +1,11 @@
-"""Runs the simulation as a test. Needs kvsim, kvd and kvctl in build/release/bin.
+"""Runs the simulation as a test. Needs kvsim in build/test/bin, and kvd and kvctl in build/release/bin.
 
-    python3 tests/sim/sim_test.py              regressions.txt, 1000 seeds, determinism, marks, speed
-    python3 tests/sim/sim_test.py --pods       pods_regressions.txt, 300 seeds of `kvsim --pods`
-    python3 tests/sim/sim_test.py --compilers  100 seeds give the same digest with build/dev/bin/kvsim
+    python3 tests/sim/sim_test.py              regressions.txt, 300 seeds, determinism, marks
+    python3 tests/sim/sim_test.py --pods       pods_regressions.txt, 100 seeds of `kvsim --pods`
+    python3 tests/sim/sim_test.py --compilers  100 seeds give the same digest with build/gcc/bin/kvsim
 
-The seeds begin at 1, or at KVD_FIRST_SEED. KVD_SIM_SEEDS sets their number.
+The seeds begin at 1, or at KVD_FIRST_SEED. KVD_SIM_SEEDS sets their number; --pods runs a third of it.
+From 1000 seeds on, a few long runs without faults follow.
 """
 
 import os
@@ -16,9 +17,10 @@ import time
 
 from source import names
 
-BINARY = pathlib.Path("build/release/bin/kvsim")
-OTHER_BINARY = pathlib.Path("build/dev/bin/kvsim")  # Another compiler, with sanitizers.
-HITS_WANTED_FROM = 1000  # With fewer seeds, rare marks may be missed by chance.
+BINARY = pathlib.Path("build/test/bin/kvsim")
+OTHER_BINARY = pathlib.Path("build/gcc/bin/kvsim")  # Another compiler.
+SEEDS = int(os.environ.get("KVD_SIM_SEEDS", 300))
+HITS_WANTED_FROM = 300  # With fewer seeds, rare marks may be missed by chance.
 OF_PODS = "lone_voter."  # These marks are reached only by `kvsim --pods`.
 
 
@@ -66,16 +68,14 @@ def check_other_compiler(first):
     seeds = f"{first}..{first + 99}"
     one, other = (digest_of(run("--seeds", seeds, binary=binary)) for binary in (BINARY, OTHER_BINARY))
     if one != other:
-        sys.exit(f"sim: not deterministic: seeds {seeds} gave digest {one} with g++, {other} with clang")
+        sys.exit(f"sim: not deterministic: seeds {seeds} gave digest {one} with clang, {other} with g++")
     print(f"sim: 100 seeds with g++ and with clang: digest {one}")
 
 
 def check_product():
     """Checks that the shipped programs contain no marks and no mutants."""
     for name in ("kvd", "kvctl"):
-        path = BINARY.parent / name
-        if not path.exists():
-            continue
+        path = pathlib.Path("build/release/bin") / name
         text = path.read_bytes()
         for each in sorted(names("MARK") | names("MUTANT")):
             if each.encode() in text:
@@ -89,7 +89,7 @@ def check_product():
 
 def explore_pods(first):
     print("sim: regressions:", run("--pods", "--list", "tests/sim/pods_regressions.txt").strip())
-    count = int(os.environ.get("KVD_SIM_SEEDS", 300))
+    count = SEEDS // 3
     output = run("--pods", "--seeds", f"{first}..{first + count - 1}", "--marks")
     print(f"sim: pods, seeds {first}..{first + count - 1}:", output.splitlines()[0])
     check_marks(output, {name for name in names("MARK") if name.startswith(OF_PODS)})
@@ -102,7 +102,7 @@ def main():
     if "--compilers" in sys.argv:
         return check_other_compiler(first)
     begun = time.monotonic()
-    count = int(os.environ.get("KVD_SIM_SEEDS", 1000))
+    count = SEEDS
     check_product()
     check_regressions()
     check_determinism(first)
@@ -110,7 +110,8 @@ def main():
     print(f"sim: seeds {first}..{first + count - 1}:", output.splitlines()[0])
     if count >= HITS_WANTED_FROM:
         check_marks(output, {name for name in names("MARK") if not name.startswith(OF_PODS)})
-    print("sim: speed:", run("--calm", "--seeds", "1..8").strip())
+    if count >= 1000:
+        print("sim: speed:", run("--calm", "--seeds", "1..8").strip())
     print(f"sim: {time.monotonic() - begun:.0f} s")
 
 

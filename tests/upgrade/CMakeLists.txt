@@ -1,1 +1,1 @@
-kvd_process_tests(upgrade OFF upgrade)
+kvd_process_tests(upgrade upgrade)

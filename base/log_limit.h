@@ -27,7 +27,7 @@ struct LogLimit {
   absl::Duration paid_until = -absl::InfiniteDuration();
 };
 
-// Quotes and shortens a text from outside. The result is printable ASCII, so its author can neither
+// Quotes and shortens an untrusted text. The result is printable ASCII, so its author can neither
 // forge a line nor control a terminal.
 inline std::string QuoteForLog(std::string_view text) {
   constexpr size_t kBytesMax = 200;

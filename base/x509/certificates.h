@@ -27,7 +27,8 @@ using Owned = std::unique_ptr<Object, Free>;
 using Chain = std::vector<Owned<X509>>;  // Where the order matters, the holder's is the first.
 Owned<X509> Share(X509& certificate);    // Another reference to the same object.
 
-// Returns the reason of the first error that OpenSSL has noted on this thread, and clears them all.
+// Returns the reason of the first error that OpenSSL has recorded on this thread, and clears them
+// all.
 std::string TakeError();
 
 struct File {

@@ -1,4 +1,4 @@
-// The tables of all commands. Each function is defined in a file of its own.
+// The tables of all commands. Root() in utility_commands.cc collects them.
 #pragma once
 
 #include <vector>
@@ -27,7 +27,7 @@ Command MirrorCommand();                     // make-mirror
 Command ImportCommand();                     // import
 Command ExportCommand();                     // export
 std::vector<Command> UserCommands();         // auth user role
-std::vector<Command> UtilityCommands();      // version completion options help
+std::vector<Command> UtilityCommands();      // version peer-key completion options help
 
 // The root of the command tree: kvctl itself.
 const Command& Root();

@@ -1,4 +1,4 @@
-// Parses protobuf messages from outside with bounded memory. Two bytes on the wire can be an object
+// Parses untrusted protobuf messages with bounded memory. Two bytes on the wire can be an object
 // of a hundred bytes, so a limit on the length is not enough. Stateless.
 #pragma once
 

@@ -27,7 +27,7 @@ struct AdminOptions {
   absl::Duration probe_timeout = absl::Seconds(4);    // Below the usual timeout of a prober.
   // These are called from any thread and may be empty.
   //
-  // Whether the process waits for something outside: other founders, a leader, a person. /startupz
+  // Whether the process waits for others: other founders, a leader, a person. /startupz
   // then succeeds, because a restart would not help.
   std::function<bool()> idle = {};
   // What a process waits for before it serves, shown by /readyz.

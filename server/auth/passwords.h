@@ -1,11 +1,11 @@
-// Hashes and checks passwords with bcrypt, on threads of their own. Thread-safe.
+// Hashes and checks passwords with bcrypt, on a work queue. Thread-safe.
 //
 // A hash takes about 80 ms, so jobs wait in a FairQueue. The client address that has caused the
 // least work goes first.
 //
-// A password that was right before is recognized at once, by a keyed hash in memory. A client that
-// gets no quick answer therefore knows that its password is wrong. So this shortcut is closed for
-// the user until bcrypt has checked that password, and each guess costs the time of a hash.
+// A password that was right before is recognized at once, by a keyed hash in memory. So a slow
+// answer would reveal a wrong password at once. Therefore, after a miss, that cache is off for the
+// user until bcrypt has finished, and each guess costs the time of a hash.
 #pragma once
 
 #include <cstdint>

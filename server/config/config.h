@@ -46,7 +46,7 @@ struct DiscoveryConfig {
   std::string marker_name;
   std::string peer_secret_name;  // The Secret in which the members keep their keys. Empty: none.
   std::string auth_secret_name;  // The same for the password of root.
-  uint64_t max_founders = 3;     // Ignored when a backup is restored: one member then founds alone.
+  uint64_t max_founders = 3;     // Ignored with --restore-from: one member then founds alone.
   bool reinitialize = false;     // --bootstrap-on-total-loss=reinitialize
 
   bool on() const { return !join.empty() || !statefulset.empty(); }

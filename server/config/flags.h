@@ -1,4 +1,5 @@
-// The table of all flags: name, default, help text and parser.
+// The table of all flags: name, default, help text and parser. security.cc and discovery.cc add the
+// flags of their subjects.
 //
 // It also lists the flags of etcd that kvd ignores or refuses. Errors of `apply` only name the
 // allowed values ("must be …"); the caller adds the setting and its value.

@@ -1,8 +1,8 @@
 // The interface to threads, the clock and random numbers.
 //
 // ThreadRuntime implements it for production. The simulation runs all tasks from one queue in
-// virtual time. For that reason, no other code in server/raft, server/replica, server/kv and
-// server/cluster may read a clock or draw random numbers.
+// virtual time. For that reason, no other code in the folders raft, replica, kv, watch and
+// cluster may read a clock or draw random numbers.
 #pragma once
 
 #include <cstdint>
@@ -55,7 +55,8 @@ struct LoopOptions {
 class Runtime {
  public:
   virtual ~Runtime() = default;
-  // Monotonic, and goes on while the machine is suspended. No decision depends on wall time.
+  // Monotonic, and goes on while the machine is suspended. Only tokens and certificates expire by
+  // the time of day.
   virtual absl::Duration Uptime() = 0;
   virtual uint64_t Random() = 0;
 

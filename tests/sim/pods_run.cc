@@ -326,8 +326,9 @@ void PodsRun::KeepCopy(uint64_t slot) {
   copies_[slot] = {.id = host->id, .last = last, .disk = host->disk->Copy()};
 }
 
-// Only if the members have noted that this one acknowledged more than the copy holds. Without a
-// leader they cannot recognize a copy that is newer than the last note (server/README.md).
+// Only if the members have recorded that this one acknowledged more than the copy holds. Without a
+// leader they cannot recognize a copy that is newer than the last record
+// (server/cluster/README.md).
 void PodsRun::PutBackOld(uint64_t slot) {
   const auto copy = copies_.find(slot);
   Host* const host = ServingAt(slot);

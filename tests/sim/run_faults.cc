@@ -456,7 +456,7 @@ void Run::ChangeMember() {
     raft::MemberTarget target{.id = id, .fate = raft::MemberFate::kVoter, .record = {}};
     if (fate == 0) target.fate = raft::MemberFate::kRemoved;
     if (fate == 1) target.fate = raft::MemberFate::kLearner;
-    // Do not promote a member that is down: the quorum would count on it (replica/README.md).
+    // Do not promote a member that is down: the quorum would count on it.
     const Host* host = cluster_.HostOf(id);
     if (target.fate == raft::MemberFate::kVoter && (host == nullptr || !host->serving())) continue;
     change.targets.push_back(target);

@@ -39,7 +39,7 @@ ARROWS = {
 
 # Rooms that get time, random numbers and threads through constructors, so that tests control
 # them.
-PURE = ("server/raft", "server/kv", "server/watch", "server/cluster")
+PURE = ("server/raft", "server/replica", "server/kv", "server/watch", "server/cluster")
 POISON = re.compile(
     r"\b(absl::Now|std::random_device|std::mt19937|std::chrono|std::thread|sleep_for|"
     r"std::uniform_\w+_distribution|gettimeofday|clock_gettime)\b"

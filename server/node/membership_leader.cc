@@ -100,14 +100,14 @@ void MembershipLeader::OnJoin(const std::string& bytes, absl::Duration deadline,
                                                 .caller = std::move(caller)});
   // A linearizable read, because the decision must see all membership changes so far.
   replica_.Read(deadline, OnLoop(context_.handle, [this, join](ReadResult read) {
-                  if (read.error == ReplicaError::kNone) return GreetHolders(join);
+                  if (read.error == ReplicaError::kNone) return ProbeSlotHolders(join);
                   join->caller.Answer(Unavailable(Describe(read.error)));
                 }));
 }
 
 // Checks whether the members that the new disk would replace still answer. They may run although
 // the leader has no Raft connection to them.
-void MembershipLeader::GreetHolders(const std::shared_ptr<PendingJoin>& join) {
+void MembershipLeader::ProbeSlotHolders(const std::shared_ptr<PendingJoin>& join) {
   std::vector<cluster::Listed> holders;
   for (MemberRecord& holder : cluster::HoldersToReplace(machine_.members(), join->request)) {
     holders.push_back({.name = std::move(holder.name), .peer_urls = std::move(holder.peer_urls)});

@@ -58,7 +58,7 @@ class MembershipLeader {
 
   // A request to join passes through these three, in this order.
   void OnJoin(const std::string& bytes, absl::Duration deadline, PeerCaller caller);
-  void GreetHolders(const std::shared_ptr<PendingJoin>& join);
+  void ProbeSlotHolders(const std::shared_ptr<PendingJoin>& join);
   void Admit(PendingJoin& join, const std::vector<cluster::PeerStatus>& holders);
 
   void OnLeave(const MemberRequest& request, PeerCaller caller);

@@ -10,7 +10,7 @@
 namespace kv {
 namespace {
 
-constexpr absl::Duration kDataLook = absl::Milliseconds(20);
+constexpr absl::Duration kDataPoll = absl::Milliseconds(20);
 
 }  // namespace
 
@@ -136,7 +136,7 @@ void Node::LookForData(absl::AnyInvocable<void() &&> done) {
     return std::move(done)();
   }
   context_.Report(cluster::State::kMember, {"the data of the cluster, from its leader"});
-  context_.After(kDataLook,
+  context_.After(kDataPoll,
                  [this, done = std::move(done)]() mutable { LookForData(std::move(done)); });
 }
 

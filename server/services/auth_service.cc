@@ -23,7 +23,7 @@ using kvd::internal::Kind;
 constexpr absl::Duration kKeepTokensEvery = absl::Milliseconds(250);
 // Each command that records tokens writes all of them again. So the pause after it grows with them.
 constexpr absl::Duration kRecordPausePerToken = absl::Microseconds(2);
-constexpr absl::Duration kRootPasswordLook = absl::Milliseconds(500);
+constexpr absl::Duration kRootPasswordPoll = absl::Milliseconds(500);
 
 absl::Status ManagedByFlag(std::string_view rule) {
   return MakeStatus(absl::StatusCode::kFailedPrecondition,
@@ -295,7 +295,7 @@ void AuthService::KeepRootPassword() {
     spdlog::warn("--auth-root-password-file: {}", Message(password.status()));
   }
   if (!password.ok() || (state->enabled && !context_->replica().leading())) {
-    return After(kRootPasswordLook, &AuthService::KeepRootPassword);
+    return After(kRootPasswordPoll, &AuthService::KeepRootPassword);
   }
   const User* root = state->Find(kRoot);
   const std::string hash = root == nullptr ? "" : root->password_hash;
@@ -303,7 +303,7 @@ void AuthService::KeepRootPassword() {
   passwords_.Verify({}, kRoot, *password, hash, OnLoop(handle_, [=, this](const auto& verified) {
                       if (absl::IsUnauthenticated(verified.status()))
                         return SetRootPassword(*password, hash);
-                      After(kRootPasswordLook, &AuthService::KeepRootPassword);
+                      After(kRootPasswordPoll, &AuthService::KeepRootPassword);
                     }));
 }
 
@@ -313,10 +313,10 @@ void AuthService::SetRootPassword(std::string password, std::string replaced_has
       spdlog::info("users are enabled, and root has the password in {}",
                    context_->options().auth.root_password_file);
     }
-    After(kRootPasswordLook, &AuthService::KeepRootPassword);
+    After(kRootPasswordPoll, &AuthService::KeepRootPassword);
   };
   const auto hashed = [=, this](const absl::StatusOr<std::string>& hash) {
-    if (!hash.ok()) return After(kRootPasswordLook, &AuthService::KeepRootPassword);
+    if (!hash.ok()) return After(kRootPasswordPoll, &AuthService::KeepRootPassword);
     kvd::internal::Password body;
     body.set_hash(*hash);
     body.set_replaced_hash(replaced_hash);

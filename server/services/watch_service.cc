@@ -64,21 +64,21 @@ WatchResponse Cancellation(int64_t id, std::string_view reason = {}) {
   return response;
 }
 
-WatchSpec OrderOf(const WatchCreateRequest& request) {
+WatchSpec SpecOf(const WatchCreateRequest& request) {
   // An empty key means the smallest possible one. Without a range end no event ever matches it.
   const std::string key = request.key().empty() ? std::string(1, '\0') : request.key();
-  WatchSpec order;
-  order.range = KeyRange::FromRequest(key, request.range_end());
-  order.start = request.start_revision();
-  order.id = request.watch_id();
-  order.previous = request.prev_kv();
-  order.fragments = request.fragment();
-  order.reports = request.progress_notify();
+  WatchSpec spec;
+  spec.range = KeyRange::FromRequest(key, request.range_end());
+  spec.start = request.start_revision();
+  spec.id = request.watch_id();
+  spec.previous = request.prev_kv();
+  spec.fragments = request.fragment();
+  spec.reports = request.progress_notify();
   for (const int filter : request.filters()) {
-    if (filter == WatchCreateRequest::NOPUT) order.puts = false;
-    if (filter == WatchCreateRequest::NODELETE) order.deletions = false;
+    if (filter == WatchCreateRequest::NOPUT) spec.puts = false;
+    if (filter == WatchCreateRequest::NODELETE) spec.deletions = false;
   }
-  return order;
+  return spec;
 }
 
 }  // namespace
@@ -215,15 +215,15 @@ class WatchService::Stream final : public WaitingCall,
       case Request::kCreateRequest: {
         const WatchCreateRequest& create = request.create_request();
         const size_t range_bytes = create.key().size() + create.range_end().size();
-        WatchSpec order = OrderOf(create);
-        order.token_ended = token_ended_();
-        order.hold = std::make_shared<HeldMemory>(memory_, kWatcherBytes + 2 * range_bytes);
-        if (service_->context_->RightsOf(login_).CheckRead(order.range).ok())
-          return hub->CreateWatcher(id_, std::move(order));
+        WatchSpec spec = SpecOf(create);
+        spec.token_ended = token_ended_();
+        spec.hold = std::make_shared<HeldMemory>(memory_, kWatcherBytes + 2 * range_bytes);
+        if (service_->context_->RightsOf(login_).CheckRead(spec.range).ok())
+          return hub->CreateWatcher(id_, std::move(spec));
         return service_->context_->CatchUp(
-            [self = shared_from_this(), order = std::move(order)](const absl::Status&) mutable {
+            [self = shared_from_this(), spec = std::move(spec)](const absl::Status&) mutable {
               const MutexLock lock(self->mutex_);  // The hub outlives the end of the stream.
-              if (!self->ended_) self->service_->hub_->CreateWatcher(self->id_, std::move(order));
+              if (!self->ended_) self->service_->hub_->CreateWatcher(self->id_, std::move(spec));
             });
       }
       case Request::kCancelRequest:

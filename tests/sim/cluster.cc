@@ -41,7 +41,7 @@ constexpr absl::Duration kDrain = absl::Seconds(2);
 
 std::string UrlOf(const std::string& name) { return fmt::format("http://{}:2380", name); }
 
-// Whether the process must not be started again: it was removed, or has no record to claim.
+// Whether the process must not be started again: it was removed, or has no record to join with.
 bool IsFinal(const std::string& refusal) {
   return refusal.find("was removed") != std::string::npos ||
          refusal.find("was added to the cluster") != std::string::npos ||
@@ -154,7 +154,7 @@ NodeConfig Cluster::ConfigOf(const Host& host, Process* process) {
   }
   for (const Host& listed : hosts_) {
     if (options_.pods) continue;
-    const bool known = host.founder ? listed.founder : host.claims && !listed.retired;
+    const bool known = host.founder ? listed.founder : host.joins && !listed.retired;
     if (known || &listed == &host) {
       config.initial_cluster.push_back({.name = listed.name, .peer_urls = {listed.url}});
       process->listed.push_back(listed.number);
@@ -166,7 +166,7 @@ NodeConfig Cluster::ConfigOf(const Host& host, Process* process) {
     config.discovery->slots = std::exchange(config.initial_cluster, {});
     config.discovery->founders_max = options_.founders_max;
   }
-  config.initial_cluster_exists = host.claims;
+  config.initial_cluster_exists = host.joins;
   config.initial_cluster_token = "sim";
   config.peer_urls = {host.url};
   config.client_urls = {"http://" + host.name + ":2379"};
@@ -177,7 +177,7 @@ NodeConfig Cluster::ConfigOf(const Host& host, Process* process) {
       host.machine_version != 0 ? host.machine_version : options_.machine_version;
   if (host.election_ticks != 0) config.raft.election_ticks = host.election_ticks;
   config.state_check_interval = absl::Nanoseconds(options_.state_check_interval);
-  config.acknowledged_interval = absl::Nanoseconds(options_.note_interval);
+  config.acknowledged_interval = absl::Nanoseconds(options_.acknowledged_interval);
   config.inflight_bytes_max = options_.inflight_bytes_max;
   config.flush_log_bytes = options_.flush_log_bytes;
   config.record_cache_bytes = size_t{64} << 10;
@@ -528,11 +528,11 @@ Host& Cluster::AddHost(Host* at) {
   return host;
 }
 
-Host& Cluster::AddClaimant() {
+Host& Cluster::AddJoiner() {
   Host& host = AddHost();
   host.id = 0;
   host.uuid.clear();
-  host.claims = true;
+  host.joins = true;
   host.retired = true;
   return host;
 }

@@ -40,7 +40,7 @@ struct ClusterOptions {
   Time watch_progress_interval = 600 * kSecond;
   PortOptions port;
   Time state_check_interval = 60 * kSecond;
-  Time note_interval = 10 * kSecond;  // Between notes of what members have acknowledged.
+  Time acknowledged_interval = 10 * kSecond;  // Between records of what members have acknowledged.
   uint64_t thorough = 64;  // One in so many checks of a core checks all of its invariants.
   bool real_rocksdb = false;
   bool real_links = false;                     // Members are connected by the code of server/peers.
@@ -88,12 +88,12 @@ struct Host {
   std::unique_ptr<Process> process;  // Null: down.
   std::string refusal;               // Why it could not start, or why it ended itself.
   bool founder = false;
-  bool claims = false;         // Added through the API: its blank disk claims the member's record.
-  bool dies_adopting = false;  // Crash it, once, when its state is ahead of its log.
-  bool rotten = false;         // Its disk is damaged or old: it may refuse to start.
-  bool retired = false;        // It never starts again.
-  uint64_t disk_bytes = 0;     // Size of its disk, as far as the API knows. 0: no limit.
-  int election_ticks = 0;      // From its next start on. 0: as ClusterOptions says.
+  bool joins = false;  // Added through the API: its blank disk joins with the member's record.
+  bool dies_adopting = false;    // Crash it, once, when its state is ahead of its log.
+  bool rotten = false;           // Its disk is damaged or old: it may refuse to start.
+  bool retired = false;          // It never starts again.
+  uint64_t disk_bytes = 0;       // Size of its disk, as far as the API knows. 0: no limit.
+  int election_ticks = 0;        // From its next start on. 0: as ClusterOptions says.
   uint32_t machine_version = 0;  // Likewise.
 
   bool up() const { return process != nullptr; }
@@ -153,7 +153,7 @@ class Cluster {
   // `at`: it takes over the URL of that host, which must be retired.
   Host& AddHost(Host* at = nullptr);
   // Adds a machine with a blank disk. It stays `retired` until the API has added its member.
-  Host& AddClaimant();
+  Host& AddJoiner();
   // Writes the files of a new member to the disk of `host`. The cluster need not know it yet.
   void MakeMember(Host& host);
   raft::MemberTarget TargetFor(const Host& host, raft::MemberFate fate) const;

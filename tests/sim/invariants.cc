@@ -195,7 +195,7 @@ void InvariantChecker::CheckCommits(Life& life, const raft::Core& core, Time now
     }
     if (index != last_committed() + 1) FailRun("the committed log has a gap");
     if (core.status().role == raft::Role::kLeader || core.members().voters.size() == 1) {
-      // One beat can commit an entry and then change the members.
+      // One batch can commit an entry and then change the members.
       const bool changed = log.members_version() != life.members_version;
       const raft::Members* before = changed ? log.previous_members() : nullptr;
       if (!IsDurable(core.members(), *entry) &&

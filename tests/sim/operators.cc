@@ -359,13 +359,13 @@ const MemberOperation& Operators::Ask(Host& host, MemberRequest request, absl::D
 
 const MemberOperation& Operators::Add(Host& host, MemberRequest::Kind kind,
                                       absl::Duration deadline) {
-  const Host& added = cluster_->AddClaimant();
+  const Host& added = cluster_->AddJoiner();
   return Ask(host, {.kind = kind, .urls = {added.url}}, deadline,
              [this, number = added.number](const MemberOperation& operation) {
                if (operation.refused()) return;
-               Host& claimant = cluster_->host(number);
-               claimant.retired = false;
-               cluster_->Start(claimant);
+               Host& joiner = cluster_->host(number);
+               joiner.retired = false;
+               cluster_->Start(joiner);
              });
 }
 

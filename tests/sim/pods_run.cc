@@ -30,7 +30,7 @@ ClusterOptions DrawCluster(uint64_t seed, bool trace, bool trace_wire) {
   options.raft.election_ticks = one_of(5, 10);
   options.raft.max_log_bytes = one_of(6'000U, 20'000U, 1U << 20);
   options.flush_log_bytes = options.raft.max_log_bytes / 4;
-  options.note_interval = one_of(1, 10) * kSecond;
+  options.acknowledged_interval = one_of(1, 10) * kSecond;
   options.thorough = 256;
   options.wire.delay.spread = one_of(1, 20) * kMillisecond;
   options.wire.loss_permille = one_of(0U, 0U, 30U, 100U);

@@ -78,7 +78,7 @@ RunResult Run::Execute() {
 // may already count on it.
 bool Run::GetsVote(const Host& host) {
   const auto record = RecordOf(cluster_.invariants().committed_members(), host.id);
-  return (record && record->joins_as_voter) || (host.claims && !host.serving());
+  return (record && record->joins_as_voter) || (host.joins && !host.serving());
 }
 
 // Ends all faults. Some hosts stay dead: a random set that every configuration in force can lose.

@@ -162,7 +162,7 @@ void Run::MustNotBeDone(const MemberRequest& request, std::string_view violation
 }
 
 void Run::AwaitAddedMembers() {
-  const auto waits = [](const Host& host) { return host.claims && host.up() && !host.serving(); };
+  const auto waits = [](const Host& host) { return host.joins && host.up() && !host.serving(); };
   const auto joined = [&] {
     StartFallen();
     const raft::Members& now = cluster_.invariants().committed_members();

@@ -70,7 +70,7 @@ SimNetwork::SimNetwork(Wire* wire, std::string url, rocksdb::Env* env, std::stri
   wire_->urls_.push_back(url_);
   wire_->by_url_[url_] = this;
   wire_->by_serial_.push_back(this);
-  ++wire_->turns_;
+  ++wire_->generation_;
 }
 
 SimNetwork::~SimNetwork() { Close(); }
@@ -80,7 +80,7 @@ void SimNetwork::Close() {
   open_ = false;
   if (wire_->At(url_) == this) wire_->by_url_.erase(url_);
   wire_->by_serial_[serial_] = nullptr;
-  ++wire_->turns_;
+  ++wire_->generation_;
 }
 
 void SimNetwork::Start(const LocalIdentity& self, Handlers handlers) {
@@ -88,12 +88,12 @@ void SimNetwork::Start(const LocalIdentity& self, Handlers handlers) {
   auto stated = std::make_shared<LocalIdentity>(self);
   if (wire_->edit_handshake) wire_->edit_handshake(*stated);
   self_ = std::move(stated);
-  ++wire_->turns_;
+  ++wire_->generation_;
   handlers_ = std::move(handlers);
 }
 
 void SimNetwork::SetPeers(std::vector<PeerAddress> peers) {
-  ++wire_->turns_;
+  ++wire_->generation_;
   peers_.clear();
   for (PeerAddress& peer : peers) peers_[peer.id] = std::move(peer);
 }
@@ -113,7 +113,7 @@ bool SimNetwork::Accepts(const LocalIdentity& peer) const {
 
 // Clears the cache of handshakes if it is outdated. Most envelopes find their handshake there.
 void SimNetwork::ForgetFound() {
-  if (std::exchange(found_in_, wire_->turns_) == wire_->turns_) return;
+  if (std::exchange(found_in_, wire_->generation_) == wire_->generation_) return;
   reached_.clear();
   met_before_.clear();
 }
@@ -127,7 +127,7 @@ SimNetwork* SimNetwork::Connect(MemberId to) {
   if (network == nullptr) return nullptr;
   if (Believes(*network)) {
     uint64_t& epoch = epochs_[network->self_->node_uuid];
-    if (epoch != network->self_->boot_epoch) ++wire_->turns_;
+    if (epoch != network->self_->boot_epoch) ++wire_->generation_;
     epoch = network->self_->boot_epoch;
     ForgetFound();
   }
@@ -240,7 +240,7 @@ void SimNetwork::Deliver(const LocalIdentity& from, uint64_t sender, raft::Envel
 bool SimNetwork::Meet(const LocalIdentity& from, uint64_t sender) {
   if (!Accepts(from)) return false;
   uint64_t& session = sessions_[from.member_id];
-  if (session != sender) ++wire_->turns_;
+  if (session != sender) ++wire_->generation_;
   session = sender;
   if (uint64_t& met = met_[from.member_id]; met != from.boot_epoch) {
     met = from.boot_epoch;

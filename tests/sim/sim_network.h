@@ -94,7 +94,8 @@ class Wire {
   std::vector<SimNetwork*> by_serial_ = {nullptr};  // Null: closed. Serials begin at 1.
   std::vector<std::string> urls_;                   // By serial, also of closed ones.
   uint64_t messages_ = 0;
-  uint64_t turns_ = 1;  // Incremented when reachability or a handshake's result may have changed.
+  uint64_t generation_ =
+      1;  // Incremented when reachability or a handshake's result may have changed.
 };
 
 // The network of one process.
@@ -151,7 +152,7 @@ class SimNetwork final : public Network {
   std::map<std::string, uint64_t> epochs_;  // The newest boot epoch seen, by disk uuid.
   std::map<std::string, Serve> serves_;
   uint64_t received_ = 0;
-  // Cached results of handshakes, valid while `found_in_` equals the wire's `turns_`.
+  // Cached results of handshakes, valid while `found_in_` equals the wire's `generation_`.
   uint64_t found_in_ = 0;
   std::vector<std::pair<MemberId, SimNetwork*>> reached_;
   std::vector<uint64_t> met_before_;  // Serials of accepted senders.

@@ -224,7 +224,7 @@ Swarm DrawSwarm(uint64_t seed) {
       draw, swarm,
       {{Fault::kDieAdopting, 8}, {Fault::kTransferToNewborn, 4}, {Fault::kLonelyWriter, 6}});
   cluster.state_check_interval = draw.OneOf(500, 2000, 60'000) * kMillisecond;
-  cluster.note_interval = kSecond;
+  cluster.acknowledged_interval = kSecond;
   swarm.workload.grants = draw.Sometimes(10);
   swarm.workload.revokes = draw.Sometimes(4);
   swarm.workload.alarms = draw.Below(3) == 0 ? 1 + draw.Below(4) : 0;

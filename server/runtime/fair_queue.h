@@ -136,7 +136,9 @@ class FairQueue {
         return;
       }
       if (flow.sequence == 0 || position != Position::kKeep) {
-        flow.start = virtual_time;
+        // An item that overtook another one of its flow must not restart the wait of that one.
+        const bool continues = position == Position::kServed && flow.penalty == 0;
+        flow.start = continues ? flow.finish : virtual_time;
         flow.sequence = ++last_sequence;
       }
       flow.finish = flow.start + flow.front().cost;

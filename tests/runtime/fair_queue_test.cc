@@ -73,6 +73,15 @@ TEST_CASE("an expensive item does not starve while cheap ones keep coming") {
   CHECK(order == "cccccccccx");
 }
 
+TEST_CASE("a cheap item does not restart the wait of an expensive one of its address") {
+  Letters letters;
+  letters.Push("a", /*cost=*/10);
+  letters.Push("bbbbbbbbbbbbbbbbbbbb");
+  CHECK(letters.Pop(8) == "bbbbbbbb");
+  letters.Push("A");
+  CHECK(letters.Pop(4) == "Abba");
+}
+
 TEST_CASE("a client saves no credit while it is idle") {
   Letters letters;
   letters.Push("aaaaaaaa");

@@ -53,6 +53,13 @@ void ReadScheduler::Post(Request request, Task task) {
   parts_.point_pool->Post([this] { RunPointRead(); });
 }
 
+void ReadScheduler::DropAbandoned() {
+  std::vector<Waiting> abandoned;  // Destroyed after the lock.
+  const MutexLock lock(mutex_);
+  abandoned = long_reads_.RemoveIf(
+      [](const Waiting& read) { return read.paused == nullptr && !read.request.client_waits(); });
+}
+
 void ReadScheduler::Stop() {
   FairQueue<Waiting> point_reads;  // Both are destroyed after the lock.
   FairQueue<Waiting> long_reads;

@@ -73,6 +73,10 @@ class ReadScheduler {
     Post(std::move(request), std::move(task));
   }
 
+  // Frees the waiting long reads whose clients have left, because no budget counts their memory any
+  // longer. Call it before you add a read that holds much more memory than its request.
+  void DropAbandoned();
+
   // Whether point reads with `must_wait` are queued.
   bool has_paced_reads() const { return paced_.load(std::memory_order_relaxed) > 0; }
 

@@ -279,8 +279,7 @@ void LeaseService::Leases(const Call& call, const etcdserverpb::LeaseLeasesReque
                           Done<Encoded<LeaseLeasesResponse>> done) {
   context_->Read(call, [this, call, done = std::move(done)](absl::Status read) mutable {
     if (!read.ok()) return std::move(done)(std::move(read));
-    // One at a time, because renewals wait while the lease loop sorts a million
-    // leases.
+    // One at a time, because renewals wait while the lease loop sorts a million leases.
     sorts_.Acquire(call.connection, Throttle::kCostMax, /*bytes=*/0,
                    std::bind_front(&LeaseService::SortAndList, this, call, std::move(done)));
   });
@@ -296,6 +295,7 @@ void LeaseService::SortAndList(const Call& call, Done<Encoded<LeaseLeasesRespons
     auto held = std::make_unique<HeldMemory>(call.memory, ids.size() * sizeof(int64_t));
     auto list = [context, login = call.login, ids = std::move(ids), held = std::move(held)](
                     const Wanted& wanted) { return ListLeases(*context, login, ids, wanted); };
+    context->reads().DropAbandoned();
     context->reads().Run(ReadScheduler::Long(call), std::move(list), std::move(done));
   });
 }

@@ -157,6 +157,22 @@ TEST_CASE("if too many long reads wait, the client with the most gets an error")
   CHECK(other_ran);
 }
 
+TEST_CASE("a waiting read whose client has left can be freed at once") {
+  test::FakeRuntime runtime;
+  Reads reads(&runtime);
+  reads.Post(1, [](const Wanted&) {});  // Takes the only place, so the next one waits.
+  const auto cancelled = std::make_shared<std::atomic<bool>>(false);
+  const auto held = std::make_shared<int>();
+  reads.scheduler.Run(
+      {ReadScheduler::Kind::kLong, {.address = 2}, ClientWaits(cancelled)},
+      [held](const Wanted&) { return absl::OkStatus(); }, [](const absl::Status&) {});
+  reads.scheduler.DropAbandoned();
+  CHECK(held.use_count() == 2);
+  *cancelled = true;
+  reads.scheduler.DropAbandoned();
+  CHECK(held.use_count() == 1);
+}
+
 TEST_CASE("a point read that must wait delays only its own connection") {
   test::FakeRuntime runtime;
   Reads reads(&runtime);

@@ -240,6 +240,7 @@ void DisableCoreDumps() {
 KV_OPEN_STANDARD_FILES;
 
 int main(int argc, char** argv) {
+  unsetenv("SSLKEYLOGFILE");  // libcurl would write the keys of its TLS sessions to that file.
   SettingsFiles files;
   kv::ConfigSources sources = Sources(argc, argv, &files);
   absl::StatusOr<kv::CommandLine> line = kv::LoadConfig(sources);

@@ -80,7 +80,7 @@ void StatefulSetReplicas::Read(absl::AnyInvocable<void(DesiredCount) &&> done) {
 }
 
 void ReplicasFile::Read(absl::AnyInvocable<void(DesiredCount) &&> done) {
-  worker_->Run([this] { return ReadNumberFile(path_); }, std::move(done));
+  worker_.Run([this] { return ReadNumberFile(path_); }, std::move(done));
 }
 
 }  // namespace kv::kube

@@ -29,12 +29,12 @@ cluster::DesiredCount ReadStatefulSet(const absl::StatusOr<ApiAnswer>& answer);
 // Reads a file that contains one number, for example from a mounted ConfigMap.
 class ReplicasFile final : public cluster::DesiredSource {
  public:
-  ReplicasFile(Worker* worker, std::string path) : worker_(worker), path_(std::move(path)) {}
+  ReplicasFile(Runtime* runtime, std::string path) : path_(std::move(path)), worker_(runtime) {}
   void Read(absl::AnyInvocable<void(cluster::DesiredCount) &&> done) override;
 
  private:
-  Worker* const worker_;
   const std::string path_;
+  Worker worker_;  // Its own, so that the file is read at once while the API server hangs.
 };
 
 }  // namespace kv::kube

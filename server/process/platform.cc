@@ -50,7 +50,7 @@ Platform::Platform(Runtime* runtime, const Config& config) : worker(runtime) {
     desired = std::make_unique<kube::StatefulSetReplicas>(client.get(), name_space,
                                                           discovery.statefulset);
   } else {
-    desired = std::make_unique<kube::ReplicasFile>(&worker, discovery.desired_file);
+    desired = std::make_unique<kube::ReplicasFile>(runtime, discovery.desired_file);
   }
   // The Helm chart names the port "peer".
   names = std::make_unique<kube::ServiceNames>(

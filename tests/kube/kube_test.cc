@@ -219,8 +219,7 @@ TEST_CASE("responses for a StatefulSet become a desired count") {
 TEST_CASE("a file without a valid number makes the desired count unknown") {
   Pod pod;
   const std::string path = pod.folder.path("replicas");
-  Worker worker(&pod.runtime);
-  ReplicasFile file(&worker, path);
+  ReplicasFile file(&pod.runtime, path);
   const auto read = [&file] {
     std::promise<DesiredCount> count;
     file.Read([&count](DesiredCount got) { count.set_value(std::move(got)); });

@@ -39,8 +39,10 @@
 #include "server/server.h"
 
 // Options of jemalloc. Its background thread returns unused memory also while kvd is idle.
+// It has one arena, because work moves between the threads of a pool, and memory that is free in
+// one arena cannot serve another.
 extern "C" const char* malloc_conf;
-const char* malloc_conf = "background_thread:true,max_background_threads:1";
+const char* malloc_conf = "background_thread:true,narenas:1";
 
 namespace {
 

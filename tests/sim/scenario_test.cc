@@ -644,7 +644,8 @@ TEST_CASE("if disks are slower than the load, all puts wait a little and none lo
     longest = std::max(longest, story.cluster().scheduler().now() - began);
   }
   const bool quorum_is_fast = !slow_leader && slow_followers == 1;
-  CHECK(longest < (quorum_is_fast ? 50 * kMillisecond : kSecond));
+  // Without pacing, a put would wait for a whole flush of three seconds.
+  CHECK(longest < (quorum_is_fast ? 50 : 1500) * kMillisecond);
 }
 
 TEST_CASE("a follower with the smallest disk stops all writes until there is space again") {

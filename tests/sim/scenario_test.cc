@@ -1043,9 +1043,9 @@ TEST_CASE("a lease that nobody renews ends one percent and half a second late at
   Story story(3);
   story.RunFor(kSecond);  // A new leader adds an election timeout to the leases that it finds.
   REQUIRE(Story::IsDone(story.Outcome(AskGrant(story, 7, 60))));
-  story.RunFor(59 * kSecond);
+  story.RunFor(60'200 * kMillisecond);  // The client's clock may be half a percent slower.
   CHECK(story.Leader().machine().lease_count() == 1);
-  story.RunFor(kSecond + 1100 * kMillisecond);
+  story.RunFor(900 * kMillisecond);
   CHECK(story.Leader().machine().lease_count() == 0);
   story.CheckHistory();
 }

@@ -120,9 +120,10 @@ function(kv_batches OUT NAME)
 endfunction()
 
 # A build of tests compiles the headers of libraries once for each level of optimization. That halves
-# its time. `./dev lint` compiles without them, and so finds a missing #include.
+# its time. `./dev lint` does not use precompiled headers, and so finds a missing #include.
 if(KVD_TESTS AND CMAKE_CXX_COMPILER_ID STREQUAL Clang AND NOT KVD_BATCH EQUAL 1)
-  add_compile_options(-pthread "SHELL:-Xclang -fno-pch-timestamp")  # The same with and without them.
+  # A precompiled header and the files that use it must agree on -pthread.
+  add_compile_options(-pthread "SHELL:-Xclang -fno-pch-timestamp")
   file(CONFIGURE OUTPUT ${CMAKE_BINARY_DIR}/headers.cc CONTENT "")
   foreach(level O0 O1)
     add_library(kv_headers_${level} OBJECT ${CMAKE_BINARY_DIR}/headers.cc)

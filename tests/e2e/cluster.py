@@ -45,7 +45,7 @@ def fail_on_sanitizer_reports():
     folder.chmod(0o777)  # Some tests run kvd as another user.
     for name in "ASAN_OPTIONS", "UBSAN_OPTIONS", "TSAN_OPTIONS":
         os.environ[name] = f"{os.environ.get(name, '')}:log_path={folder}/report"
-    # For a kvd in another root directory: the reports, and tsan.supp.
+    # A test that runs kvd in a chroot must mount the folders of the reports and of tsan.supp.
     os.environ["SANITIZER_FOLDERS"] = f"{folder} {pathlib.Path(__file__).resolve().parent.parent}"
 
     def check():

@@ -8,6 +8,6 @@ if(NOT KVD_SANITIZE)
 endif()
 kvd_process_tests(hostile connections+tls descriptors+tls floods+tls frames+tls peers+tls reads+tls)
 # Other tests run beside an attack, but no second attack, because each may take both cores.
-# That makes them the longest chain, so they start first.
+# One after another, the attacks take longer than any other test, so they start first.
 get_directory_property(attacks TESTS)
 set_tests_properties(${attacks} PROPERTIES RESOURCE_LOCK attack COST 1000)

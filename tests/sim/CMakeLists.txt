@@ -2,7 +2,7 @@
 kv_module(sim SRCS
   scheduler.cc sim_disk.cc sim_network.cc sim_transport.cc history.cc search_order.cc invariants.cc cluster.cc client.cc
   swarm.cc run.cc run_faults.cc run_api.cc operators.cc member_port.cc platform.cc pods.cc pods_run.cc
-  watchers.cc lockers.cc tenants.cc
+  watchers.cc lockers.cc tenants.cc replayable_rocksdb.cc
   DEPS kv_node kv_peers kv_watch kv_services kv_fault_disk kv_describe)
 
 add_executable(kvsim)

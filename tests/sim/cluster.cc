@@ -573,8 +573,7 @@ void Cluster::MakeMember(Host& host) {
   const std::string log_path = kDataDir + "/member/log";
   DatabaseOptions database;
   database.write_ahead_log = true;
-  auto opened = options_.real_rocksdb ? OpenRocksDatabase(env, log_path, database)
-                                      : host.disk->opener()(log_path, database);
+  auto opened = host.disk->opener()(log_path, database);
   must(opened.status());
   {
     LogStore log(*std::move(opened));

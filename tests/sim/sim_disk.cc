@@ -12,6 +12,7 @@
 #include "server/raft/members.h"
 #include "storage/files.h"
 #include "storage/keys.h"
+#include "tests/sim/replayable_rocksdb.h"
 
 namespace kv::sim {
 namespace {
@@ -455,9 +456,8 @@ SimDisk::SimDisk(Scheduler* scheduler, bool real_rocksdb)
 SimDisk::~SimDisk() = default;
 
 OpenDatabase SimDisk::opener() {
-  if (real_rocksdb_) return {};
   return [this](const std::string& path, const DatabaseOptions& options) {
-    return Open(path, options);
+    return real_rocksdb_ ? OpenReplayableRocksDatabase(env(), path, options) : Open(path, options);
   };
 }
 

@@ -39,8 +39,7 @@ class SimDisk {
   ~SimDisk();
 
   rocksdb::Env* env() { return files_->env(); }
-  // For NodeConfig. Empty with the real RocksDB.
-  OpenDatabase opener();
+  OpenDatabase opener();  // For NodeConfig.
 
   // End the current process's access to the disk; the next process finds what survived. The old
   // process may still be destroyed afterwards, but changes nothing any more.

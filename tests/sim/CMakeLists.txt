@@ -16,7 +16,11 @@ add_custom_target(sim_commit
 add_dependencies(kvsim sim_commit)
 target_compile_definitions(kvsim PRIVATE KVD_COMMIT_FILE="${PROJECT_BINARY_DIR}/sim_commit")
 
-if(NOT KVD_SANITIZE)
+if(KVD_SANITIZE MATCHES address)
+  add_dependencies(tests kvsim)
+  kv_add_test(sim_sanitized sim $<TARGET_FILE:kvsim> --seeds 1..40)
+  kv_add_test(sim_pods_sanitized sim $<TARGET_FILE:kvsim> --pods --seeds 1..10)
+elseif(NOT KVD_SANITIZE)
   add_dependencies(tests kvsim)
   kv_add_test(sim_explore sim python3 tests/sim/sim_test.py)
   kv_add_test(sim_pods_explore sim python3 tests/sim/sim_test.py --pods)

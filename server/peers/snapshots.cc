@@ -108,7 +108,7 @@ class SnapshotReceivers::Download final : public Connection::Handler,
  public:
   Download(std::shared_ptr<SnapshotReceivers> receivers, std::weak_ptr<Connection> connection)
       : receivers_(std::move(receivers)), connection_(std::move(connection)) {}
-  ~Download() {
+  ~Download() override {
     if (from_ == 0) return;
     MutexLock lock(receivers_->mutex_);
     receivers_->senders_.erase(from_);

@@ -282,9 +282,8 @@ JoinDecision ReconcilerWorld::Join(const std::string& name, const std::string& t
 }
 
 void ReconcilerWorld::Leave(const std::string& disk) {
-  if (reconciler_)
-    reconciler_->RequestLeave(absl::Seconds(seconds_) + absl::Milliseconds(500),
-                              disks_.at(disk).id);
+  if (!reconciler_) return;
+  reconciler_->RequestLeave(absl::Seconds(seconds_) + absl::Milliseconds(500), disks_.at(disk).id);
 }
 
 std::string ReconcilerWorld::WhyNotRemoved(const std::string& disk) const {

@@ -15,7 +15,7 @@ namespace {
 struct Letters {
   static ConnectionId From(char letter) {
     static constexpr std::array<char, 128> kSessions = {};
-    return {static_cast<uint64_t>(std::tolower(letter)), &kSessions[static_cast<size_t>(letter)]};
+    return {static_cast<uint64_t>(std::tolower(letter)), &kSessions[static_cast<uint8_t>(letter)]};
   }
   // Returns the items that were shed.
   std::string Push(std::string_view letters, uint64_t cost = 1, size_t bytes = 0) {

@@ -186,7 +186,7 @@ void Run::CheckOldDisks() {
       const auto at = acknowledged.find(host.id);
       return at != acknowledged.end() && at->second > old.last;
     });
-    if (!dead_.contains(number) || !known) continue;
+    if (!dead_.contains(number) || !known || old.alone) continue;
     host.retired = false;
     cluster_.PutBack(host, std::move(old.disk));
     cluster_.Start(host);

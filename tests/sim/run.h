@@ -123,7 +123,8 @@ class Run {
   bool had_burst_ = false;
   // A copy of a host's disk, made when the host went down for the first time.
   struct OldDisk {
-    Index last = 0;  // An upper bound for the last entry in its log.
+    Index last = 0;      // An upper bound for the last entry in its log.
+    bool alone = false;  // It may start as the only voter, and then asks nobody.
     std::unique_ptr<SimDisk> disk;
   };
   std::map<int, OldDisk> old_disks_;

@@ -128,9 +128,14 @@ void Run::Down(bool power_lost) {
   Host* host = DrawVictim();
   if (host == nullptr) return;
   const Index last = host->serving() ? host->core().log().last_index() : 0;
+  bool alone = host->serving() && host->machine().members().IsSoleVoter(host->id);
   power_lost ? cluster_.LosePower(*host) : cluster_.Crash(*host);
   if (last > 0 && !swarm_.cluster.real_rocksdb && !old_disks_.contains(host->number)) {
-    old_disks_[host->number] = {.last = last, .disk = host->disk->Copy()};
+    for (const std::string& bytes : host->disk->DurableConfigurations()) {
+      const std::optional<raft::Members> members = raft::DecodeMembers(bytes);
+      alone = alone || (members && members->IsSoleVoter(host->id));
+    }
+    old_disks_[host->number] = {.last = last, .alone = alone, .disk = host->disk->Copy()};
   }
   if (scheduler_.Below(3) > 0) RestartLater(*host);
 }

@@ -432,9 +432,12 @@ TEST_CASE("a shutdown ends waiting calls and keeps their keys") {
   locks.AwaitKeys({"n/1", "n/2"});
   Observing observing(locks, "n");
   CHECK(observing.Next().kv().key() == "n/1");
-  locks.member.services().Stop(absl::Seconds(30));
-  CHECK(locking->Await() == Show(Error::kStopped));
+  // On another thread, because gRPC reads its socket only during a call.
+  std::future<void> stopped =
+      std::async(std::launch::async, [&locks] { locks.member.services().Stop(absl::Seconds(30)); });
   CHECK(observing.End() == Show(Error::kStopped));
+  CHECK(locking->Await() == Show(Error::kStopped));
+  stopped.get();
   CHECK(locks.Keys() == std::vector<std::string>{"n/1", "n/2"});
 }
 

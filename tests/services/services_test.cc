@@ -880,7 +880,9 @@ TEST_CASE("a shutdown ends LeaseKeepAlive streams") {
   LeaseKeepAliveResponse response;
   REQUIRE(stream->Read(&response));
   CHECK(response.ttl() == 60);
-  member.services().Stop(absl::Hours(1));
+  // On another thread, because gRPC reads its socket only during a call. The member closes the
+  // socket a second after the status.
+  const std::jthread stopping([&member] { member.services().Stop(absl::Hours(1)); });
   CHECK_FALSE(stream->Read(&response));
   CHECK(Show(stream->Finish()) == Show(Error::kStopped));
 }

@@ -8,7 +8,7 @@ kv_module(storage
 # The versioned map over a Database.
 kv_module(mvcc
   SRCS keys.cc key_record.cc record_cache.cc counts.cc past.cc values.cc walk.cc batch.cc view.cc mvcc.cc
-       compactor.cc reclaim.cc new_cluster.cc
+       compactor.cc reclaim.cc new_cluster.cc users.cc
   DEPS kv_storage absl::status absl::statusor fmt::fmt)
 # See the function with this name in base/entry.cc.
 set(wrapped_checksum LINKER:--wrap=_ZN7rocksdb6crc32c6ExtendEjPKcm

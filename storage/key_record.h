@@ -70,6 +70,10 @@ inline bool IsMilestone(const KeyRecord& record) {
 std::string EncodeMilestone(uint32_t sub);
 std::optional<uint32_t> DecodeMilestone(std::string_view bytes);
 
+inline constexpr int64_t kLeaseTtlMax = 9'000'000'000;  // Seconds, as in etcd.
+// All leases are kept in memory, so their number is limited.
+inline constexpr size_t kLeasesMax = size_t{1} << 20;
+
 // A lease. When it ends, the keys that are attached to it are deleted.
 struct Lease {
   int64_t id = 0;

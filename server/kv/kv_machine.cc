@@ -25,7 +25,6 @@ namespace {
 constexpr std::string_view kMembersRow = "members";
 constexpr std::string_view kClusterVersionRow = "cluster_version";
 constexpr std::string_view kMaintenanceRow = "maintenance";
-constexpr std::string_view kUsersRow = "users";
 constexpr std::string_view kTokensRow = "token-ends";
 // History rows per compaction step. A step blocks commits for a few milliseconds.
 constexpr size_t kCompactionRows = 256;

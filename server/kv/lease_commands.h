@@ -15,10 +15,6 @@
 
 namespace kv {
 
-inline constexpr int64_t kLeaseTtlMax = 9'000'000'000;  // Seconds, as in etcd.
-// All leases are kept in memory, so their number is limited.
-inline constexpr size_t kLeasesMax = size_t{1} << 20;
-
 // The limit for the keys that one command deletes because leases end. Counts keys, values and one
 // KiB per key, because a deletion needs several times its bytes in memory on every member. Such a
 // command cannot be refused. If there is more to delete, it is done in several revisions: the

@@ -135,11 +135,20 @@ void Batch::Put(std::string_view key, std::string value, int64_t lease) {
   record->mod = revision;
   record->version = old == nullptr ? 1 : old->version + 1;
   record->lease = lease;
-  if (value.size() >= kApartBytesMin) {
-    record->apart = {.bytes = static_cast<uint32_t>(value.size()), .checksum = Crc32c(value)};
-  }
+  record->sub = sub_++;
   record->value = std::move(value);
   Write(pending, std::move(record));
+}
+
+void Batch::Import(std::string_view key, KeyRecord record) {
+  history_from_ = head_.compacted;
+  RaiseRevision(record.mod);
+  Write(PendingFor(key), std::make_shared<KeyRecord>(std::move(record)));
+}
+
+void Batch::RaiseRevision(Revision revision) {
+  KV_CHECK(revision >= head_.revision, "the revision would decrease");
+  head_.revision = revision;
 }
 
 std::vector<Batch::Deleted> Batch::DeleteRange(const KeyRange& range) {
@@ -171,6 +180,7 @@ std::vector<Batch::Deleted> Batch::DeleteRange(const KeyRange& range) {
 void Batch::Delete(PendingKeys::value_type& key) {
   auto record = std::make_shared<KeyRecord>();
   record->mod = head_.revision + 1;
+  record->sub = sub_++;
   record->tombstone = true;
   Write(key, std::move(record));
 }
@@ -182,7 +192,9 @@ void Batch::Write(PendingKeys::value_type& key, std::shared_ptr<KeyRecord> recor
   head_.keys += (record->tombstone ? 0 : 1) - (old == nullptr ? 0 : 1);
   cost_ += kChangeCost + key.first.size() + record->value.size() +
            (old == nullptr ? 0 : old->value_bytes());
-  record->sub = sub_++;
+  if (const std::string& value = record->value; value.size() >= kApartBytesMin) {
+    record->apart = {.bytes = static_cast<uint32_t>(value.size()), .checksum = Crc32c(value)};
+  }
   changes_.push_back({.key = &key, .record = record, .previous = old});
   versions.push_back(std::move(record));
 }
@@ -265,14 +277,30 @@ std::vector<RevisionEvents> Batch::Events() const {
 
 // A revision has one milestone of each key: the first one. From there a read finds the version
 // before the revision.
-bool Batch::HasMilestone(const Change& change) {
+bool Batch::HasMilestone(const Change& change) const {
   if (!IsMilestone(*change.record)) return false;
   if (MUTANT("mvcc.milestone_of_the_last_change")) return true;
+  if (change.record->mod ==
+      base_revision_) {  // An import continues the revision of the last batch.
+    const auto earlier = base_->Get(MilestoneKey(change.key->first, base_revision_));
+    RequireDisk(earlier.status());
+    if (earlier->has_value()) return false;
+  }
   const std::vector<KeyRecordPtr>& versions = change.key->second.versions;
   return std::none_of(versions.rbegin(), versions.rend(), [&change](const KeyRecordPtr& version) {
     return version->mod == change.record->mod && version->sub < change.record->sub &&
            IsMilestone(*version);
   });
+}
+
+void Batch::Rows::Put(std::string_view key, std::string_view value) {
+  writes.Put(key, value);
+  grown += static_cast<int64_t>(key.size() + value.size());
+}
+
+void Batch::Rows::Replace(size_t bytes) {
+  grown -= static_cast<int64_t>(bytes);
+  replaced += bytes;
 }
 
 // The rows are sorted within each table, because a memtable uses the position of the previous row
@@ -283,23 +311,15 @@ Batch::Rows Batch::EncodeRows() const {
   ReserveLargeValues(changes_, writes);
   std::string row;
   std::string bytes;
-  const auto put = [&rows](std::string_view key, std::string_view value) {
-    rows.writes.Put(key, value);
-    rows.grown += static_cast<int64_t>(key.size() + value.size());
-  };
-  const auto replace = [&rows](size_t replaced) {
-    rows.grown -= static_cast<int64_t>(replaced);
-    rows.replaced += replaced;
-  };
   for (const auto& [key, pending] : pending_) {
     if (pending.versions.empty()) continue;
     row.clear();
     AppendCurrentKey(row, key);
-    if (pending.base != nullptr) replace(row.size() + EncodedBytes(ViewOf(*pending.base)));
+    if (pending.base != nullptr) rows.Replace(row.size() + EncodedBytes(ViewOf(*pending.base)));
     if (!pending.versions.back()->tombstone) {
       bytes.clear();
       AppendKeyRecord(bytes, ViewOf(*pending.versions.back()));
-      put(row, bytes);
+      rows.Put(row, bytes);
     } else if (pending.base != nullptr) {
       writes.Delete(row);
     }
@@ -315,12 +335,22 @@ Batch::Rows Batch::EncodeRows() const {
     if (detaches) {
       const std::string detached = AttachedKey(before, key);
       writes.Delete(detached);
-      replace(detached.size());
+      rows.Replace(detached.size());
     }
-    if (after != 0) put(AttachedKey(after, key), {});
+    if (after != 0) rows.Put(AttachedKey(after, key), {});
   }
   WriteLeases(leases_, writes);
+  EncodeChanges(rows);
+  for (const auto& [name, value] : metadata_) writes.Put(MetadataKey(name), value);
+  return rows;
+}
+
+// The tables that are keyed by the change: history, milestones and large values.
+void Batch::EncodeChanges(Rows& rows) const {
+  std::string row;
+  std::string bytes;
   for (const Change& change : changes_) {
+    if (!HasHistory(change)) continue;
     const KeyRecord& record = *change.record;
     row.clear();
     bytes.clear();
@@ -332,20 +362,25 @@ Batch::Rows Batch::EncodeRows() const {
                       .value_bytes = record.value_bytes(),
                       .key = change.key->first,
                       .previous = change.previous ? ViewOf(*change.previous) : RecordView{}});
-    put(row, bytes);
+    rows.Put(row, bytes);
   }
   for (const Change& change : changes_) {
     const KeyRecord& record = *change.record;
     if (MUTANT("mvcc.milestone_not_written")) continue;
-    if (!HasMilestone(change)) continue;
-    put(MilestoneKey(change.key->first, record.mod), EncodeMilestone(record.sub));
+    if (!HasHistory(change) || !HasMilestone(change)) continue;
+    rows.Put(MilestoneKey(change.key->first, record.mod), EncodeMilestone(record.sub));
   }
   for (const Change& change : changes_) {
     const KeyRecord& record = *change.record;
-    if (record.apart) put(ValueKey(record.mod, record.sub), record.value);
+    if (record.apart) rows.Put(ValueKey(record.mod, record.sub), record.value);
   }
-  for (const auto& [name, value] : metadata_) writes.Put(MetadataKey(name), value);
-  return rows;
+  for (const Change& change : changes_) {
+    // Without a row in the history, no compaction would find the value that the change replaced.
+    if (HasHistory(change) || change.previous == nullptr || !change.previous->apart) continue;
+    row = ValueKey(change.previous->mod, change.previous->sub);
+    rows.writes.Delete(row);
+    rows.Replace(row.size() + change.previous->apart.bytes);
+  }
 }
 
 }  // namespace kv

@@ -259,6 +259,13 @@ class Batch {
   // Ends the current command. If it changed a key, it gets one revision.
   void Finish();
 
+  // For a state that is made from another store, instead of commands. Import writes a version as
+  // that store has recorded it: the record has its own revisions, `sub` and version number. The
+  // versions must come in their order, and a batch may end between any two. Those below compacted()
+  // leave no history. RaiseRevision passes over revisions without a change.
+  void Import(std::string_view key, KeyRecord record);
+  void RaiseRevision(Revision revision);
+
   // The changes of the finished commands. View::History returns the same after the commit.
   std::vector<RevisionEvents> Events() const;
 
@@ -269,12 +276,16 @@ class Batch {
     KeyRecordPtr record;    // The new version; may be a tombstone.
     KeyRecordPtr previous;  // The replaced version. Null: the key did not exist.
   };
-  static bool HasMilestone(const Change& change);
+  bool HasMilestone(const Change& change) const;
+  bool HasHistory(const Change& change) const { return change.record->mod >= history_from_; }
 
   struct Rows {
     WriteSet writes;
     int64_t grown = 0;      // The change of Mvcc::data_bytes.
     uint64_t replaced = 0;  // Bytes of the rows that this batch overwrites or deletes.
+
+    void Put(std::string_view key, std::string_view value);
+    void Replace(size_t bytes);  // Counts a row of this size as gone.
   };
 
   KeyRecordPtr ReadBase(std::string_view key) const;
@@ -282,11 +293,13 @@ class Batch {
   void Delete(PendingKeys::value_type& key);
   void Write(PendingKeys::value_type& key, std::shared_ptr<KeyRecord> record);
   Rows EncodeRows() const;
+  void EncodeChanges(Rows& rows) const;
 
   Mvcc& store_;
   std::shared_ptr<const DatabaseView> base_;
   Revision base_revision_ = 0;
   Head head_;
+  Revision history_from_ = 0;  // Only Import raises it.
   uint32_t sub_ = 0;
   uint64_t cost_ = 0;
   uint64_t* rows_left_ = nullptr;

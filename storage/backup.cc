@@ -25,8 +25,8 @@ absl::Status DamagedBackup(const std::string& path, std::string_view how) {
 
 absl::Status NotABackup(const std::string& path, std::string_view why) {
   return MakeStatus(absl::StatusCode::kFailedPrecondition,
-                    "{} is not a backup of kvd, or is incomplete: {}; use a file that \"kvctl "
-                    "snapshot save\" made",
+                    "{} is not a backup of kvd or etcd, or is incomplete: {}; use a file that "
+                    "\"snapshot save\" made",
                     path, why);
 }
 
@@ -39,29 +39,12 @@ absl::StatusOr<std::string> NextPiece(InputFile& input, uint64_t bytes) {
 
 // The size of the backup without its checksum.
 absl::StatusOr<uint64_t> ContentBytes(rocksdb::Env* env, const std::string& path) {
-  uint64_t size = 0;
-  RETURN_IF_ERROR(FromRocks(env->GetFileSize(path, &size), fmt::format("cannot read {}", path)));
+  ASSIGN_OR_RETURN(const uint64_t size, FileBytes(env, path));
   if (size == 0) return NotABackup(path, "it is empty");
   if (size % kBlockBytes != Sha256::kBytes) {
     return NotABackup(path, fmt::format("its size of {} bytes is impossible for a backup", size));
   }
   return size - Sha256::kBytes;
-}
-
-absl::StatusOr<std::string> ComputeSum(rocksdb::Env* env, const std::string& path,
-                                       uint64_t content_bytes, SumCheck check) {
-  InputFile input(env, path);
-  Sha256 sum;
-  for (uint64_t left = content_bytes; left > 0;) {
-    ASSIGN_OR_RETURN(const std::string part, NextPiece(input, left));
-    sum.Append(part);
-    left -= part.size();
-  }
-  ASSIGN_OR_RETURN(const std::string stored, input.Take(Sha256::kBytes));
-  const std::string computed = sum.Finish();
-  if (stored == computed || check == SumCheck::kNo) return HexOf(computed);
-  return DamagedBackup(
-      path, fmt::format("its SHA-256 is {} instead of {}", HexOf(computed), HexOf(stored)));
 }
 
 absl::StatusOr<BackupHeader> DecodeBackupHeader(std::string_view bytes, const std::string& path) {
@@ -130,6 +113,10 @@ absl::Status TakeFile(InputFile& input, const SnapshotFile& file, rocksdb::Env* 
 
 }  // namespace
 
+std::string OriginOf(uint64_t cluster_id) {
+  return cluster_id == 0 ? "etcd" : fmt::format("cluster {:x}", cluster_id);
+}
+
 std::string EncodeBackupHeader(const BackupHeader& header) {
   Record record{.kind = std::string(kBackupKind)};
   PutU64(record.body, header.cluster_id);
@@ -171,8 +158,26 @@ absl::StatusOr<BackupSource::Piece> BackupSource::Next() {
   return Piece{.bytes = std::move(bytes), .left = left_};
 }
 
+absl::StatusOr<std::string> ComputeSum(rocksdb::Env* env, const std::string& path,
+                                       uint64_t content_bytes, SumCheck check,
+                                       const OnProgress& progress) {
+  InputFile input(env, path);
+  Sha256 sum;
+  for (uint64_t left = content_bytes; left > 0;) {
+    ASSIGN_OR_RETURN(const std::string part, NextPiece(input, left));
+    sum.Append(part);
+    left -= part.size();
+    RETURN_IF_ERROR(progress("verifying the checksum", content_bytes - left, content_bytes));
+  }
+  ASSIGN_OR_RETURN(const std::string stored, input.Take(Sha256::kBytes));
+  const std::string computed = sum.Finish();
+  if (stored == computed || check == SumCheck::kNo) return HexOf(computed);
+  return DamagedBackup(
+      path, fmt::format("its SHA-256 is {} instead of {}", HexOf(computed), HexOf(stored)));
+}
+
 absl::StatusOr<Backup> ReadBackup(rocksdb::Env* env, const std::string& path, SumCheck check,
-                                  const std::string& target) {
+                                  const std::string& target, const OnProgress& progress) {
   ASSIGN_OR_RETURN(const uint64_t content_bytes, ContentBytes(env, path));
   InputFile input(env, path);
   // Report a foreign file as such, not as a damaged backup.
@@ -181,17 +186,22 @@ absl::StatusOr<Backup> ReadBackup(rocksdb::Env* env, const std::string& path, Su
   if (absl::IsFailedPrecondition(header.status())) return header.status();
   std::string sha256;
   if (check == SumCheck::kYes || target.empty()) {
-    ASSIGN_OR_RETURN(sha256, ComputeSum(env, path, content_bytes, check));
+    ASSIGN_OR_RETURN(sha256, ComputeSum(env, path, content_bytes, check, progress));
   }
   if (!header.ok()) return header.status();
 
   Backup backup{.header = *std::move(header),
                 .bytes = content_bytes,
                 .crc32c = Crc32c(header_bytes),
-                .sha256 = std::move(sha256)};
+                .sha256 = std::move(sha256),
+                .extracted_bytes = content_bytes};
   if (!target.empty()) RETURN_IF_ERROR(CreateDirectory(env, target));
+  uint64_t done = 0;
   for (const SnapshotFile& file : backup.header.manifest.files) {
     RETURN_IF_ERROR(TakeFile(input, file, env, target, backup.crc32c));
+    done += file.bytes;
+    RETURN_IF_ERROR(
+        progress(target.empty() ? "verifying the files" : "extracting", done, content_bytes));
   }
   if (target.empty()) return backup;
   RETURN_IF_ERROR(WriteFileAtomically(env, fmt::format("{}/{}", target, kManifestName),

@@ -6,9 +6,11 @@
 #pragma once
 
 #include <cstdint>
+#include <functional>
 #include <memory>
 #include <string>
 #include <string_view>
+#include <vector>
 
 #include "absl/status/status.h"
 #include "absl/status/statusor.h"
@@ -22,13 +24,16 @@ namespace kv {
 
 // Describes the state that a backup contains.
 struct BackupHeader {
-  uint64_t cluster_id = 0;       // The cluster that the backup was taken from.
+  uint64_t cluster_id = 0;       // That the backup was taken from. 0: etcd, whose files do not say.
   uint32_t machine_version = 1;  // The lowest machine version that can read the state.
   Revision revision = 1;
   Revision compacted = -1;
   int64_t keys = 0;  // Number of live keys at `revision`.
   SnapshotManifest manifest;
 };
+
+// For messages: "cluster 1f2e3d", or "etcd".
+std::string OriginOf(uint64_t cluster_id);
 
 // The first bytes of the stream. The files follow, in the order of the manifest.
 std::string EncodeBackupHeader(const BackupHeader& header);
@@ -71,17 +76,35 @@ struct Backup {
   // Computed over header, files and padding; 64 hexadecimal digits. Empty after an extraction with
   // SumCheck::kNo, which saves that pass over the file.
   std::string sha256;
+  Checksums checksums = Checksums::kAllFiles;  // Of the extracted snapshot.
+  uint64_t extracted_bytes = 0;                // The disk space that the snapshot needs, roughly.
+  std::vector<std::string> warnings = {};      // For the operator.
 };
+
+// Gets the progress of a long task: its current step, such as "verifying", and how many of `total`
+// units that has done. An error cancels the task.
+using OnProgress =
+    std::function<absl::Status(std::string_view step, uint64_t done, uint64_t total)>;
+inline absl::Status IgnoreProgress(std::string_view, uint64_t, uint64_t) {
+  return absl::OkStatus();
+}
 
 // Whether the SHA-256 at the end of the file must match its content.
 enum class SumCheck { kYes, kNo };
+
+// Returns the SHA-256 of the first `content_bytes` bytes of the file, as text. With SumCheck::kYes
+// it fails unless the same checksum follows them.
+absl::StatusOr<std::string> ComputeSum(rocksdb::Env* env, const std::string& path,
+                                       uint64_t content_bytes, SumCheck check,
+                                       const OnProgress& progress);
 
 // Reads and verifies the backup file `path`: first its SHA-256, then the header and the checksum of
 // every file in it. If `target` is given, also extracts the files there as a complete, durable
 // snapshot; that directory must not exist yet. An error says what is wrong with the file and what
 // to do.
 absl::StatusOr<Backup> ReadBackup(rocksdb::Env* env, const std::string& path, SumCheck check,
-                                  const std::string& target = {});
+                                  const std::string& target = {},
+                                  const OnProgress& progress = IgnoreProgress);
 
 // Writes a backup, kvd's or etcd's, to the file `path`. The bytes go to `path`.part. Finish
 // verifies the checksum, makes the file durable and renames it. Without a successful Finish no file

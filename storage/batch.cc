@@ -141,9 +141,9 @@ void Batch::Put(std::string_view key, std::string value, int64_t lease) {
 }
 
 void Batch::Import(std::string_view key, KeyRecord record) {
-  history_from_ = head_.compacted;
   RaiseRevision(record.mod);
   Write(PendingFor(key), std::make_shared<KeyRecord>(std::move(record)));
+  changes_.back().in_history = head_.revision >= head_.compacted;
 }
 
 void Batch::RaiseRevision(Revision revision) {
@@ -350,7 +350,7 @@ void Batch::EncodeChanges(Rows& rows) const {
   std::string row;
   std::string bytes;
   for (const Change& change : changes_) {
-    if (!HasHistory(change)) continue;
+    if (!change.in_history) continue;
     const KeyRecord& record = *change.record;
     row.clear();
     bytes.clear();
@@ -367,7 +367,7 @@ void Batch::EncodeChanges(Rows& rows) const {
   for (const Change& change : changes_) {
     const KeyRecord& record = *change.record;
     if (MUTANT("mvcc.milestone_not_written")) continue;
-    if (!HasHistory(change) || !HasMilestone(change)) continue;
+    if (!change.in_history || !HasMilestone(change)) continue;
     rows.Put(MilestoneKey(change.key->first, record.mod), EncodeMilestone(record.sub));
   }
   for (const Change& change : changes_) {
@@ -376,7 +376,7 @@ void Batch::EncodeChanges(Rows& rows) const {
   }
   for (const Change& change : changes_) {
     // Without a row in the history, no compaction would find the value that the change replaced.
-    if (HasHistory(change) || change.previous == nullptr || !change.previous->apart) continue;
+    if (change.in_history || change.previous == nullptr || !change.previous->apart) continue;
     row = ValueKey(change.previous->mod, change.previous->sub);
     rows.writes.Delete(row);
     rows.Replace(row.size() + change.previous->apart.bytes);

@@ -204,6 +204,12 @@ absl::StatusOr<std::vector<std::string>> ListDirectory(rocksdb::Env* env, const 
   return names;
 }
 
+absl::StatusOr<uint64_t> FileBytes(rocksdb::Env* env, const std::string& path) {
+  uint64_t bytes = 0;
+  RETURN_IF_ERROR(FromRocks(env->GetFileSize(path, &bytes), fmt::format("cannot read {}", path)));
+  return bytes;
+}
+
 absl::StatusOr<bool> FileExists(rocksdb::Env* env, const std::string& path) {
   const rocksdb::Status status = env->FileExists(path);
   if (status.IsNotFound()) return false;

@@ -90,6 +90,7 @@ absl::Status RemoveDirectory(rocksdb::Env* env, const std::string& path);
 // Returns the sorted names in the directory, without "." and "..". Fails if there is no directory.
 absl::StatusOr<std::vector<std::string>> ListDirectory(rocksdb::Env* env, const std::string& path);
 absl::StatusOr<bool> FileExists(rocksdb::Env* env, const std::string& path);
+absl::StatusOr<uint64_t> FileBytes(rocksdb::Env* env, const std::string& path);
 
 // Copies a file. The copy's content is durable when it returns; its name in the directory is not.
 absl::Status CopyFile(rocksdb::Env* env, const std::string& from, const std::string& to);

@@ -275,9 +275,9 @@ class Batch {
     const PendingKeys::value_type* key = nullptr;
     KeyRecordPtr record;    // The new version; may be a tombstone.
     KeyRecordPtr previous;  // The replaced version. Null: the key did not exist.
+    bool in_history = true;
   };
   bool HasMilestone(const Change& change) const;
-  bool HasHistory(const Change& change) const { return change.record->mod >= history_from_; }
 
   struct Rows {
     WriteSet writes;
@@ -299,7 +299,6 @@ class Batch {
   std::shared_ptr<const DatabaseView> base_;
   Revision base_revision_ = 0;
   Head head_;
-  Revision history_from_ = 0;  // Only Import raises it.
   uint32_t sub_ = 0;
   uint64_t cost_ = 0;
   uint64_t* rows_left_ = nullptr;

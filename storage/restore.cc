@@ -15,14 +15,16 @@ namespace {
 constexpr std::string_view kRestoreKind = "kvd restore";
 constexpr std::string_view kDirectory = "restore";
 constexpr std::string_view kUnfinished = "restore.part";
-// Far more than any cluster reaches, and far below the maximum of the type.
-constexpr uint64_t kRevisionMax = uint64_t{1} << 62;
+constexpr std::string_view kWanted = "restore.wanted";
 
 std::string DirectoryIn(const std::string& data_dir) {
   return fmt::format("{}/{}", data_dir, kDirectory);
 }
 std::string UnfinishedIn(const std::string& data_dir) {
   return fmt::format("{}/{}", data_dir, kUnfinished);
+}
+std::string WantedIn(const std::string& data_dir) {
+  return fmt::format("{}/{}", data_dir, kWanted);
 }
 std::string OrderIn(const std::string& restore) { return restore + "/ORDER"; }
 std::string SnapshotIn(const std::string& restore) { return restore + "/snapshot"; }
@@ -34,6 +36,7 @@ Record Encode(const RestoreOrder& order) {
   PutU64(record.body, order.bump);
   PutU8(record.body, order.mark_compacted ? 1 : 0);
   PutBytes(record.body, order.sha256);
+  PutU8(record.body, order.checksums == Checksums::kAllFiles ? 1 : 0);
   return record;
 }
 
@@ -45,6 +48,7 @@ absl::StatusOr<RestoreOrder> Decode(const Record& record, const std::string& pat
   order.bump = reader.U64();
   order.mark_compacted = reader.U8() != 0;
   order.sha256 = std::string(reader.Bytes());
+  order.checksums = reader.U8() != 0 ? Checksums::kAllFiles : Checksums::kSmallFiles;
   if (!record.WasReadBy(reader)) {
     return MakeStatus(absl::StatusCode::kDataLoss,
                       "{} is damaged: it has the wrong length; empty the data directory and run "
@@ -54,39 +58,42 @@ absl::StatusOr<RestoreOrder> Decode(const Record& record, const std::string& pat
   return order;
 }
 
-absl::Status CheckEmpty(rocksdb::Env* env, const std::string& data_dir) {
-  ASSIGN_OR_RETURN(const bool exists, FileExists(env, data_dir));
-  if (!exists) return absl::OkStatus();
-  ASSIGN_OR_RETURN(const std::vector<std::string> names, ListDirectory(env, data_dir));
-  for (const std::string& name : names) {
-    // The root directory of a file system has a lost+found.
-    if (name == "lost+found") continue;
-    // An interrupted restore may have left these, and the temporary file of the second.
-    if (name == kUnfinished || name.starts_with(kInitialClusterFile)) continue;
-    return MakeStatus(absl::StatusCode::kFailedPrecondition,
-                      "cannot restore the backup: the data directory {} is not empty (it has {}); "
-                      "use an empty data directory",
-                      data_dir, name);
+absl::Status CheckFreeSpace(rocksdb::Env* env, const std::string& data_dir, uint64_t needed) {
+  std::string existing = data_dir;
+  while (env->FileExists(existing).IsNotFound() && ParentDirectory(existing) != existing) {
+    existing = ParentDirectory(existing);
   }
-  return absl::OkStatus();
+  uint64_t free = 0;
+  // Some file systems cannot tell. A full disk is then reported when it is written.
+  if (!env->GetFreeSpace(existing, &free).ok() || free >= needed) return absl::OkStatus();
+  return MakeStatus(absl::StatusCode::kResourceExhausted,
+                    "cannot restore the backup: it needs about {} MiB, but the disk of {} has "
+                    "only {} MiB free; free some space, or use a larger disk",
+                    (needed >> 20) + 1, data_dir, free >> 20);
 }
 
 // Verifies the backup and unpacks it into restore.part. Completes `order`.
-absl::StatusOr<Backup> Unpack(rocksdb::Env* env, const std::string& path, SumCheck check,
+absl::StatusOr<Backup> Unpack(rocksdb::Env* env, const BackupReader& read,
                               const std::string& data_dir, RestoreOrder& order) {
-  ASSIGN_OR_RETURN(Backup backup, ReadBackup(env, path, check));
-  order.cluster_id = backup.header.cluster_id;
-  order.revision = backup.header.revision;
-  order.sha256 = backup.sha256;
-  if (order.bump > kRevisionMax - std::min(kRevisionMax, static_cast<uint64_t>(order.revision))) {
+  ASSIGN_OR_RETURN(const Backup verified, read({}));
+  const Revision revision = verified.header.revision;
+  if (order.bump > static_cast<uint64_t>(kRevisionMax - std::min(kRevisionMax, revision))) {
     return MakeStatus(absl::StatusCode::kInvalidArgument,
                       "the revision {} of the backup cannot be raised by {}: the maximum is {}; "
                       "use a lower --bump-revision",
-                      order.revision, order.bump, kRevisionMax);
+                      revision, order.bump, kRevisionMax);
   }
+  ASSIGN_OR_RETURN(const bool remains, FileExists(env, UnfinishedIn(data_dir)));
+  if (remains) RETURN_IF_ERROR(BeginRestore(env, data_dir).status());  // Frees their space.
+  RETURN_IF_ERROR(CheckFreeSpace(env, data_dir, verified.extracted_bytes));
   RETURN_IF_ERROR(CreateDirectories(env, data_dir));
   ASSIGN_OR_RETURN(const std::string snapshot, BeginRestore(env, data_dir));
-  RETURN_IF_ERROR(ReadBackup(env, path, SumCheck::kNo, snapshot).status());
+  ASSIGN_OR_RETURN(Backup backup, read(snapshot));
+  if (backup.sha256.empty()) backup.sha256 = verified.sha256;
+  order.cluster_id = backup.header.cluster_id;
+  order.revision = backup.header.revision;
+  order.sha256 = backup.sha256;
+  order.checksums = backup.checksums;
   return backup;
 }
 
@@ -97,11 +104,50 @@ std::string RestoreOrder::Describe() const {
                      mark_compacted ? "" : ", with history");
 }
 
-absl::StatusOr<Backup> PrepareRestore(rocksdb::Env* env, const std::string& path, SumCheck check,
+absl::Status CheckRestoreTarget(rocksdb::Env* env, const std::string& data_dir) {
+  ASSIGN_OR_RETURN(const bool exists, FileExists(env, data_dir));
+  ASSIGN_OR_RETURN(const bool requested, IsRestoreRequested(env, data_dir));
+  if (!exists || requested) return absl::OkStatus();
+  ASSIGN_OR_RETURN(const std::vector<std::string> names, ListDirectory(env, data_dir));
+  for (const std::string& name : names) {
+    // The root directory of a file system has a lost+found.
+    if (name == "lost+found") continue;
+    // An interrupted restore may have left these, and their temporary files.
+    if (name == kUnfinished || name.starts_with(kInitialClusterFile)) continue;
+    if (name.starts_with(kRestoreDownloadFile)) continue;
+    return MakeStatus(
+        absl::StatusCode::kFailedPrecondition,
+        "cannot restore the backup: the data directory {} is not empty (it has {}); "
+        "use an empty data directory. With --restore-from=-, send it to the member that waits "
+        "for it, once its log says so",
+        data_dir, name);
+  }
+  return absl::OkStatus();
+}
+
+absl::StatusOr<bool> RequestRestore(rocksdb::Env* env, const std::string& data_dir) {
+  ASSIGN_OR_RETURN(const bool prepared, FileExists(env, DirectoryIn(data_dir)));
+  ASSIGN_OR_RETURN(const bool marked, FileExists(env, WantedIn(data_dir)));
+  if (prepared && marked) RETURN_IF_ERROR(RemoveFile(env, WantedIn(data_dir)));
+  if (!prepared && !marked) RETURN_IF_ERROR(WriteFileAtomically(env, WantedIn(data_dir), ""));
+  return prepared;
+}
+
+absl::StatusOr<bool> IsRestoreRequested(rocksdb::Env* env, const std::string& data_dir) {
+  ASSIGN_OR_RETURN(const bool marked, FileExists(env, WantedIn(data_dir)));
+  ASSIGN_OR_RETURN(const bool prepared, FileExists(env, DirectoryIn(data_dir)));
+  // The mark stays if the member was restarted without its flag, and has begun without a backup.
+  ASSIGN_OR_RETURN(const bool has_data, FileExists(env, data_dir + "/member"));
+  return marked && !prepared && !has_data;
+}
+
+absl::StatusOr<Backup> PrepareRestore(rocksdb::Env* env, const BackupReader& read,
                                       const std::string& data_dir, RestoreOrder order,
                                       std::string_view initial_cluster) {
-  RETURN_IF_ERROR(CheckEmpty(env, data_dir));
-  ASSIGN_OR_RETURN(Backup backup, Unpack(env, path, check, data_dir, order));
+  RETURN_IF_ERROR(CheckRestoreTarget(env, data_dir));
+  ASSIGN_OR_RETURN(Backup backup, Unpack(env, read, data_dir, order));
+  // A kvd may have started there during the verification.
+  RETURN_IF_ERROR(CheckRestoreTarget(env, data_dir));
   const std::string list = fmt::format("{}/{}", data_dir, kInitialClusterFile);
   RETURN_IF_ERROR(initial_cluster.empty()
                       ? RemoveFile(env, list)
@@ -110,17 +156,18 @@ absl::StatusOr<Backup> PrepareRestore(rocksdb::Env* env, const std::string& path
   return backup;
 }
 
-absl::StatusOr<Backup> AddRestore(rocksdb::Env* env, const std::string& path, SumCheck check,
+absl::StatusOr<Backup> AddRestore(rocksdb::Env* env, const BackupReader& read,
                                   const std::string& data_dir, RestoreOrder order) {
-  ASSIGN_OR_RETURN(Backup backup, Unpack(env, path, check, data_dir, order));
+  ASSIGN_OR_RETURN(Backup backup, Unpack(env, read, data_dir, order));
   RETURN_IF_ERROR(FinishRestore(env, data_dir, order));
   return backup;
 }
 
 absl::StatusOr<std::string> BeginRestore(rocksdb::Env* env, const std::string& data_dir) {
-  RETURN_IF_ERROR(AbandonRestore(env, data_dir));
+  // The directory of an earlier attempt stays, so that kvd never starts without the backup.
   const std::string unfinished = UnfinishedIn(data_dir);
   RETURN_IF_ERROR(CreateDirectory(env, unfinished));
+  RETURN_IF_ERROR(RemoveDirectory(env, SnapshotIn(unfinished)));
   return SnapshotIn(unfinished);
 }
 

@@ -3,6 +3,8 @@
 //   <data>/restore/ORDER       options of the restore (a record)
 //   <data>/restore/snapshot/   the snapshot, with its manifest
 //   <data>/initial-cluster     the --initial-cluster of the restore, if it had one; plain text
+//   <data>/restore.download*   a backup from a stream, while it is being restored
+//   <data>/restore.wanted      an empty file: a running kvd waits for a restore (--restore-from=-)
 //
 // `kvctl snapshot restore` prepares the directory under the name restore.part and then renames it,
 // so restore/ is always complete. `kvd` founds a cluster with it (server/cluster/bootstrap.h), and
@@ -11,6 +13,7 @@
 #pragma once
 
 #include <cstdint>
+#include <functional>
 #include <optional>
 #include <string>
 #include <string_view>
@@ -28,12 +31,16 @@ inline constexpr uint64_t kRevisionBump = 1'000'000'000;
 
 // The name of the file in the data directory. kvd reads it if its settings list no members.
 inline constexpr std::string_view kInitialClusterFile = "initial-cluster";
+inline constexpr std::string_view kRestoreDownloadFile = "restore.download";
+// Far more than any cluster reaches, and far below the maximum of the type.
+inline constexpr Revision kRevisionMax = Revision{1} << 62;
 
 struct RestoreOrder {
   // Of the backup. The functions that read a backup file set them.
   uint64_t cluster_id = 0;
   Revision revision = 1;
   std::string sha256{};  // Backup::sha256. Empty if the data does not come from a file.
+  Checksums checksums = Checksums::kAllFiles;
   // The first revision of the new cluster is `revision` + `bump`.
   uint64_t bump = 0;
   // If set, reads of revisions below that one are refused as compacted.
@@ -44,20 +51,33 @@ struct RestoreOrder {
   std::string Describe() const;
 };
 
-// Prepares a restore of the backup file `path` in `data_dir`. Verifies the whole backup before it
-// writes anything. `data_dir` is created if missing. It must be empty, except for the remains of an
-// interrupted restore. `initial_cluster` is stored unless it is empty. Returns the description of
-// the backup.
-absl::StatusOr<Backup> PrepareRestore(rocksdb::Env* env, const std::string& path, SumCheck check,
+// Reads the data of a restore, as ReadBackup does. It is called twice: with an empty `target` to
+// verify, and then to extract. OpenBackup (etcd/import.h) makes one for a file of kvd or etcd.
+using BackupReader = std::function<absl::StatusOr<Backup>(const std::string& target)>;
+
+// Fails unless `data_dir` can take a restore. It must be missing or empty, except for the remains
+// of an interrupted restore, or belong to a member that waits for one.
+absl::Status CheckRestoreTarget(rocksdb::Env* env, const std::string& data_dir);
+
+// Prepares a restore in `data_dir`, which is created if missing. Checks the directory, the whole
+// backup and the free space before it writes anything. `initial_cluster` is stored unless it is
+// empty. Returns the description of the backup.
+absl::StatusOr<Backup> PrepareRestore(rocksdb::Env* env, const BackupReader& read,
                                       const std::string& data_dir, RestoreOrder order,
                                       std::string_view initial_cluster = {});
 
 // The same for a member that already uses the directory but has no data yet.
-absl::StatusOr<Backup> AddRestore(rocksdb::Env* env, const std::string& path, SumCheck check,
+absl::StatusOr<Backup> AddRestore(rocksdb::Env* env, const BackupReader& read,
                                   const std::string& data_dir, RestoreOrder order);
 
+// For such a member: whether another process has prepared a restore. Until one has, the directory
+// is marked, so that CheckRestoreTarget accepts it.
+absl::StatusOr<bool> RequestRestore(rocksdb::Env* env, const std::string& data_dir);
+absl::StatusOr<bool> IsRestoreRequested(rocksdb::Env* env, const std::string& data_dir);
+
 // Prepare a restore from another source. BeginRestore returns the path at which the caller must put
-// a complete, durable snapshot. FinishRestore then activates the restore.
+// a complete, durable snapshot. FinishRestore then activates the restore. In between, kvd refuses
+// to start there.
 absl::StatusOr<std::string> BeginRestore(rocksdb::Env* env, const std::string& data_dir);
 absl::Status FinishRestore(rocksdb::Env* env, const std::string& data_dir,
                            const RestoreOrder& order);

@@ -23,11 +23,14 @@ bool IsFileName(std::string_view name) {
   });
 }
 
-// Reads the whole file to get its size and checksum.
 absl::StatusOr<SnapshotFile> Describe(rocksdb::Env* env, const std::string& directory,
-                                      const std::string& name) {
+                                      const std::string& name, Checksums checksums) {
   InputFile file(env, directory + "/" + name);
   SnapshotFile described{.name = name, .bytes = 0, .crc32c = 0};
+  if (checksums == Checksums::kSmallFiles && IsDataFile(name)) {
+    ASSIGN_OR_RETURN(described.bytes, FileBytes(env, file.path()));
+    return described;
+  }
   while (true) {
     ASSIGN_OR_RETURN(const std::string piece, file.Next());
     if (piece.empty()) return described;
@@ -97,14 +100,15 @@ absl::StatusOr<SnapshotManifest> DecodeManifest(std::string_view bytes) {
 }
 
 absl::StatusOr<Snapshot> WriteManifest(rocksdb::Env* env, const std::string& path,
-                                       Position position, std::string members) {
+                                       Position position, std::string members,
+                                       Checksums checksums) {
   Snapshot snapshot{.path = path, .manifest = {}};
   snapshot.manifest.position = position;
   snapshot.manifest.members = std::move(members);
   ASSIGN_OR_RETURN(const std::vector<std::string> names, DatabaseFiles(env, path));
   for (const std::string& name : names) {
     RETURN_IF_ERROR(SyncFile(env, fmt::format("{}/{}", path, name)));
-    ASSIGN_OR_RETURN(SnapshotFile file, Describe(env, path, name));
+    ASSIGN_OR_RETURN(SnapshotFile file, Describe(env, path, name, checksums));
     snapshot.manifest.files.push_back(std::move(file));
   }
   RETURN_IF_ERROR(WriteFileAtomically(env, fmt::format("{}/{}", path, kManifestName),
@@ -112,7 +116,8 @@ absl::StatusOr<Snapshot> WriteManifest(rocksdb::Env* env, const std::string& pat
   return snapshot;
 }
 
-absl::StatusOr<Snapshot> VerifySnapshot(rocksdb::Env* env, const std::string& path) {
+absl::StatusOr<Snapshot> VerifySnapshot(rocksdb::Env* env, const std::string& path,
+                                        Checksums checksums) {
   const std::string manifest_path = fmt::format("{}/{}", path, kManifestName);
   ASSIGN_OR_RETURN(const std::optional<std::string> bytes, ReadFile(env, manifest_path));
   if (!bytes) {
@@ -134,7 +139,7 @@ absl::StatusOr<Snapshot> VerifySnapshot(rocksdb::Env* env, const std::string& pa
                       path, names.size(), files.size());
   }
   for (const SnapshotFile& expected : files) {
-    ASSIGN_OR_RETURN(const SnapshotFile found, Describe(env, path, expected.name));
+    ASSIGN_OR_RETURN(const SnapshotFile found, Describe(env, path, expected.name, checksums));
     if (found.bytes == expected.bytes && found.crc32c == expected.crc32c) continue;
     return MakeStatus(absl::StatusCode::kDataLoss,
                       "{}/{} is damaged: it has {} bytes with checksum {:08x} instead of {} bytes "

@@ -45,13 +45,20 @@ struct Snapshot {
 std::string EncodeManifest(const SnapshotManifest& manifest);
 absl::StatusOr<SnapshotManifest> DecodeManifest(std::string_view bytes);
 
+// Which files of a snapshot have their checksum in its manifest. kSmallFiles leaves out the files
+// with data, so the time does not grow with the state. It is only for a snapshot that stays on the
+// disk that has written it. RocksDB still verifies each block that it reads.
+enum class Checksums { kAllFiles, kSmallFiles };
+
 // Completes the snapshot in the directory `path`: reads every file once, syncs everything and
 // writes `path`/MANIFEST.kvd.
 absl::StatusOr<Snapshot> WriteManifest(rocksdb::Env* env, const std::string& path,
-                                       Position position, std::string members);
+                                       Position position, std::string members,
+                                       Checksums checksums = Checksums::kAllFiles);
 // Reads the manifest in `path` and verifies the size and checksum of every file. If a file is
 // missing, damaged or not in the manifest, the error says which one.
-absl::StatusOr<Snapshot> VerifySnapshot(rocksdb::Env* env, const std::string& path);
+absl::StatusOr<Snapshot> VerifySnapshot(rocksdb::Env* env, const std::string& path,
+                                        Checksums checksums = Checksums::kAllFiles);
 // Moves the snapshot's files to the new directory `target` on the same disk, durably. The
 // snapshot's directory is gone when it returns. After a crash either the snapshot or the target is
 // complete.

@@ -18,7 +18,7 @@ std::vector<Command> MaintenanceCommands();  // alarm defrag downgrade move-lead
 std::vector<Command> BrowseCommands();       // tree diff edit
 Outcome Edit(const Arguments& arguments);    // Runs edit.
 std::vector<Command> RecoveryCommands();     // recover cluster
-Command SnapshotCommand();                   // snapshot save|status|restore
+Command SnapshotCommand();                   // snapshot save|status|restore|convert
 Command StatusCommand();                     // status
 Command TopCommand();                        // top
 Command CheckCommand();                      // check perf|datascale|cluster

@@ -16,6 +16,7 @@
 #include "client/kvctl/commands.h"
 #include "client/kvctl/json_lines.h"
 #include "client/kvctl/progress.h"
+#include "client/kvctl/progress_line.h"
 #include "client/kvctl/session.h"
 
 namespace kv::kvctl {
@@ -251,12 +252,9 @@ class Import {
       fmt::print(stderr, "\r\033[K{} keys, {:.0f}/s", imported_, rate);
       return;
     }
-    double part = std::min(
-        1.0, static_cast<double>(reader_.bytes()) / static_cast<double>(options_.bytes_total));
-    constexpr size_t kCells = 30;
-    auto full = static_cast<size_t>(part * kCells);
-    fmt::print(stderr, "\r\033[K{:3.0f}% [{}{}] {} keys, {:.0f}/s", part * 100,
-               std::string(full, '='), std::string(kCells - full, ' '), imported_, rate);
+    const double part =
+        static_cast<double>(reader_.bytes()) / static_cast<double>(options_.bytes_total);
+    fmt::print(stderr, "\r\033[K{} {} keys, {:.0f}/s", ProgressBar(part), imported_, rate);
   }
 
   int Conclude(std::unique_lock<std::mutex>& lock, Format format) {

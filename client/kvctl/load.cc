@@ -14,6 +14,8 @@
 namespace kv::kvctl {
 namespace {
 
+using Clock = std::chrono::steady_clock;
+
 // If the thread wakes up late, it may catch up this much. Otherwise high rates are unreachable.
 constexpr std::chrono::milliseconds kCatchUp(10);
 
@@ -35,7 +37,6 @@ void LoadReport::Add(double seconds) {
 
 LoadReport RunLoad(client::Client& client, const LoadPlan& plan,
                    const std::function<bool(int64_t answered)>& tick) {
-  using Clock = std::chrono::steady_clock;
   std::mutex mutex;  // Guards `answered` and `report`.
   std::condition_variable changed;
   int64_t answered = 0;

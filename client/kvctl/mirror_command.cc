@@ -15,6 +15,7 @@
 #include "client/kvctl/pages.h"
 #include "client/kvctl/requests.h"
 #include "client/kvctl/session.h"
+#include "client/kvctl/store_queries.h"
 #include "client/watcher.h"
 
 namespace kv::kvctl {
@@ -156,23 +157,13 @@ bool FeedsBack(const MirrorPlan& plan) {
   return plan.to_prefix.starts_with(plan.prefix) || plan.prefix.starts_with(plan.to_prefix);
 }
 
-// The revision that a linearizable read sees; nullopt if it fails.
-std::optional<int64_t> LatestRevision(client::Client* client, const client::CallOptions& call) {
-  pb::RangeRequest request;
-  request.set_key(std::string(1, '\0'));
-  request.set_count_only(true);
-  const auto answer = client->CallAndWait(client::kRange, request, call);
-  if (!answer.ok()) return std::nullopt;
-  return answer.response.header().revision();
-}
-
 // Two clusters of etcd have the same ID if they were started with the same peer URLs and token. But
 // the revision of one cluster never decreases.
 bool SameCluster(client::Client* from, client::Client* to, const client::CallOptions& call) {
-  const auto first = LatestRevision(from, call);
-  const auto second = LatestRevision(to, call);
-  const auto third = LatestRevision(from, call);
-  return !first || !second || !third || (*first <= *second && *second <= *third);
+  const auto first = StoreQueries(from, call).LatestRevision();
+  const auto second = StoreQueries(to, call).LatestRevision();
+  const auto third = StoreQueries(from, call).LatestRevision();
+  return !first.ok() || !second.ok() || !third.ok() || (*first <= *second && *second <= *third);
 }
 
 // Tells the user how to continue.
@@ -227,7 +218,7 @@ Outcome MakeMirror(const Arguments& arguments) {
 }  // namespace
 
 Command MirrorCommand() {
-  return {
+  Command command{
       .name = "make-mirror",
       .group = "Other",
       .summary = "Copies all keys to another cluster and keeps them up to date",
@@ -255,26 +246,10 @@ Command MirrorCommand() {
                 {.name = "max-txn-ops",
                  .type = FlagType::kInt,
                  .fallback = "128",
-                 .help = "maximum number of puts and deletes per transaction"},
-                {.name = "dest-insecure-transport",
-                 .fallback = "true",
-                 .help = "disable TLS for a destination without a scheme"},
-                {.name = "dest-cacert",
-                 .type = FlagType::kString,
-                 .help = "CA certificates to verify the destination (PEM file)"},
-                {.name = "dest-cert",
-                 .type = FlagType::kString,
-                 .help = "client certificate for the destination (PEM file)"},
-                {.name = "dest-key",
-                 .type = FlagType::kString,
-                 .help = "client key for the destination (PEM file)"},
-                {.name = "dest-user",
-                 .type = FlagType::kString,
-                 .help = "name[:password] at the destination; prompts if the password is missing"},
-                {.name = "dest-password",
-                 .type = FlagType::kString,
-                 .help = "password of --dest-user"}},
+                 .help = "maximum number of puts and deletes per transaction"}},
       .run = MakeMirror};
+  std::ranges::copy(DestinationFlags(), std::back_inserter(command.flags));
+  return command;
 }
 
 }  // namespace kv::kvctl

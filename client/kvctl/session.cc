@@ -206,6 +206,27 @@ const std::vector<Flag>& GlobalFlags() {
   return flags;
 }
 
+const std::vector<Flag>& DestinationFlags() {
+  static const std::vector<Flag> flags = {
+      {.name = "dest-insecure-transport",
+       .fallback = "true",
+       .help = "disable TLS for a destination without a scheme"},
+      {.name = "dest-cacert",
+       .type = FlagType::kString,
+       .help = "CA certificates to verify the destination (PEM file)"},
+      {.name = "dest-cert",
+       .type = FlagType::kString,
+       .help = "client certificate for the destination (PEM file)"},
+      {.name = "dest-key",
+       .type = FlagType::kString,
+       .help = "client key for the destination (PEM file)"},
+      {.name = "dest-user",
+       .type = FlagType::kString,
+       .help = "name[:password] at the destination; prompts if the password is missing"},
+      {.name = "dest-password", .type = FlagType::kString, .help = "password of --dest-user"}};
+  return flags;
+}
+
 void Print(std::string_view text) { std::fwrite(text.data(), 1, text.size(), stdout); }
 
 bool Fancy(int descriptor) {
@@ -291,6 +312,12 @@ std::optional<std::string> ReadFile(const std::string& path) {
   std::string content((std::istreambuf_iterator<char>(file)), std::istreambuf_iterator<char>());
   if (!file) return std::nullopt;
   return content;
+}
+
+absl::StatusOr<Session> Session::OpenAt(Arguments arguments, const std::string& endpoints) {
+  arguments.Set({.name = "endpoints"}, endpoints);
+  arguments.Set({.name = "discovery-srv"}, "");
+  return Open(arguments);
 }
 
 absl::StatusOr<Session> Session::Open(const Arguments& arguments, bool sends_password) {
@@ -382,6 +409,14 @@ absl::StatusOr<std::unique_ptr<client::Client>> Session::ConnectElsewhere(
   options.keepalive_timeout = options_.keepalive_timeout;
   options.send_bytes_max = options_.send_bytes_max;
   RETURN_IF_ERROR(AddUser(arguments, std::string(prefix), options));
+  return std::make_unique<client::Client>(std::move(options));
+}
+
+absl::StatusOr<std::unique_ptr<client::Client>> Session::ConnectAlike(
+    const std::string& endpoints) const {
+  client::Options options = options_;
+  options.endpoints = SplitAtCommas(endpoints);
+  RETURN_IF_ERROR(client::Client::Check(options));
   return std::make_unique<client::Client>(std::move(options));
 }
 

@@ -36,6 +36,7 @@ enum Exit : int {
 };
 
 const std::vector<Flag>& GlobalFlags();
+const std::vector<Flag>& DestinationFlags();  // dest-…, for Session::ConnectElsewhere.
 
 // Writes to stdout. main() flushes and reports write errors.
 void Print(std::string_view text);
@@ -68,6 +69,8 @@ class Session {
  public:
   // Does not connect yet. `sends_password`: a request will contain one.
   static absl::StatusOr<Session> Open(const Arguments& arguments, bool sends_password = false);
+  // The same with these endpoints ("host:port,host:port") instead of those of the flags.
+  static absl::StatusOr<Session> OpenAt(Arguments arguments, const std::string& endpoints);
 
   const Style& style() const { return style_; }
   Style& style() { return style_; }
@@ -96,6 +99,8 @@ class Session {
   absl::StatusOr<std::unique_ptr<client::Client>> ConnectElsewhere(const Arguments& arguments,
                                                                    const std::string& endpoints,
                                                                    std::string_view prefix) const;
+  // A client for another cluster, with all settings of this session.
+  absl::StatusOr<std::unique_ptr<client::Client>> ConnectAlike(const std::string& endpoints) const;
   // The client URLs of a member. If Connect logs in at some of them, only those.
   std::vector<std::string> EndpointsOf(const pb::Member& member) const;
   absl::StatusOr<std::vector<std::string>> MemberEndpoints() const;  // The same for all members.

@@ -1,16 +1,28 @@
-// The commands `kvctl snapshot save|status|restore`.
+// The commands `kvctl snapshot save|status|restore|convert`.
+#include <fcntl.h>
 #include <fmt/format.h>
 #include <rocksdb/env.h>
+#include <sys/file.h>
 #include <sys/stat.h>
+#include <unistd.h>
 
+#include <cerrno>
+#include <csignal>
+#include <cstring>
 #include <string>
 #include <string_view>
 
+#include "base/descriptor.h"
 #include "base/member_list.h"
 #include "base/status.h"
 #include "client/kvctl/commands.h"
+#include "client/kvctl/download.h"
+#include "client/kvctl/follow.h"
+#include "client/kvctl/progress_line.h"
 #include "client/kvctl/session.h"
 #include "storage/backup.h"
+#include "storage/etcd/export.h"
+#include "storage/etcd/import.h"
 #include "storage/restore.h"
 
 namespace kv::kvctl {
@@ -21,30 +33,20 @@ constexpr std::string_view kBumpDefault = "1000000000";
 // A backup contains all data, so only this user may read it.
 void CreatePrivateFiles() { umask(077); }
 
-int FailToSave(const absl::Status& status) { return Fail(kInterrupted, Message(status)); }
-
 Outcome SaveSnapshot(const Arguments& arguments) {
   if (arguments.rest.size() != 1) return Refused("snapshot save expects one argument");
   const std::string& path = arguments.rest.front();
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   CreatePrivateFiles();
-  absl::StatusOr<BackupFile> file = BackupFile::Create(rocksdb::Env::Default(), path);
-  if (!file.ok()) return FailToSave(file.status());
-
-  client::CallOptions options = session.call_options();
   // The time depends on the size of the store, so there is no default timeout.
-  if (!arguments.Given("command-timeout")) options.timeout = absl::InfiniteDuration();
-  std::string version;
-  auto answer = session.Connect()->StreamAndWait(client::kSnapshot, pb::SnapshotRequest(), options,
-                                                 [&](const pb::SnapshotResponse& response) {
-                                                   if (version.empty())
-                                                     version = response.version();
-                                                   return file->Append(response.blob());
-                                                 });
-  if (!answer.ok()) return Fail(kInterrupted, ErrorText(answer));
-  if (absl::Status whole = file->Finish(); !whole.ok()) return FailToSave(whole);
+  const absl::Duration timeout = arguments.Given("command-timeout") ? session.call_options().timeout
+                                                                    : absl::InfiniteDuration();
+  ProgressLine line;
+  const auto version = DownloadBackup(*session.Connect(), path, timeout, line.Reporter());
+  line.Clear();
+  if (!version.ok()) return Fail(kInterrupted, Message(version.status()));
   Print(fmt::format("Snapshot saved at {}\n", path));
-  if (!version.empty()) Print(fmt::format("Server version {}\n", version));
+  if (!version->empty()) Print(fmt::format("Server version {}\n", *version));
   return kOk;
 }
 
@@ -52,8 +54,13 @@ Outcome ShowBackupStatus(const Arguments& arguments) {
   if (arguments.rest.size() != 1) return Refused("snapshot status requires exactly one argument");
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   RETURN_IF_ERROR(session.CanShow(BackupStatus()));
-  absl::StatusOr<Backup> backup =
-      ReadBackup(rocksdb::Env::Default(), arguments.rest.front(), SumCheck::kYes);
+  const std::string& path = arguments.rest.front();
+  if (IsEtcdFile(rocksdb::Env::Default(), path)) {
+    return Fail(kError, fmt::format("{} is a file of etcd; \"etcdutl snapshot status\" describes "
+                                    "it, and \"kvctl snapshot restore\" takes it",
+                                    path));
+  }
+  absl::StatusOr<Backup> backup = ReadBackup(rocksdb::Env::Default(), path, SumCheck::kYes);
   if (!backup.ok()) return Fail(kError, Message(backup.status()));
   const BackupStatus status{.hash = backup->crc32c,
                             .revision = backup->header.revision,
@@ -64,82 +71,202 @@ Outcome ShowBackupStatus(const Arguments& arguments) {
   return kOk;
 }
 
-Outcome RestoreSnapshot(const Arguments& arguments) {
-  if (arguments.rest.size() != 1) return Refused("snapshot restore requires exactly one argument");
-  if (arguments.Given("wal-dir")) {
-    return Refused("--wal-dir is not supported: kvd keeps its log in the data directory");
-  }
-  const int64_t bump = arguments.Int("bump-revision");
+absl::StatusOr<RestoreOrder> OrderOf(const Arguments& arguments) {
+  const bool follows = arguments.Bool("follow");
+  const int64_t bump =
+      follows && !arguments.Given("bump-revision") ? 0 : arguments.Int("bump-revision");
   const bool mark = arguments.Given("mark-compacted") ? arguments.Bool("mark-compacted") : bump > 0;
   if (bump < 0) return Refused("--bump-revision must not be negative");
+  if (follows && (bump > 0 || mark)) {
+    return Refused("--follow keeps the revisions; remove --bump-revision and --mark-compacted");
+  }
   if (mark != (bump > 0)) {
     return Refused(
         "--mark-compacted and --bump-revision must be used together; to keep the revisions, "
         "use only --bump-revision=0");
   }
+  return RestoreOrder{.bump = static_cast<uint64_t>(bump), .mark_compacted = mark};
+}
+
+// The default is the directory that kvd would use.
+std::string DataDirOf(const Arguments& arguments) {
+  std::string data_dir = arguments.String("data-dir");
+  if (data_dir.empty() && !arguments.Given("name")) data_dir = EnvironmentVariable("KVD_DATA_DIR");
+  if (data_dir.empty()) data_dir = arguments.String("name") + ".kvd";
+  while (data_dir.size() > 1 && data_dir.back() == '/') data_dir.pop_back();
+  return data_dir;
+}
+
+// Keeps other restores out of the directory. A file is verified before the directory is created, so
+// only a stream creates it here.
+absl::StatusOr<Descriptor> LockForRestore(const std::string& data_dir, bool from_stream) {
+  if (from_stream) RETURN_IF_ERROR(CreateDirectories(rocksdb::Env::Default(), data_dir));
+  Descriptor lock(open(data_dir.c_str(), O_RDONLY | O_DIRECTORY | O_CLOEXEC));
+  if (flock(lock.get(), LOCK_EX | LOCK_NB) == 0 || errno != EWOULDBLOCK) return lock;
+  return MakeStatus(absl::StatusCode::kAborted,
+                    "another restore into {} is running; wait until it has ended, or stop it",
+                    data_dir);
+}
+
+absl::Status SpoolStandardInput(const std::string& path, ProgressLine& line) {
+  ASSIGN_OR_RETURN(OutputFile file, OutputFile::Create(rocksdb::Env::Default(), path));
+  std::string buffer(size_t{1} << 20, '\0');
+  for (uint64_t bytes = 0;;) {
+    const ssize_t count = read(STDIN_FILENO, buffer.data(), buffer.size());
+    if (count < 0) {
+      return MakeStatus(absl::StatusCode::kUnknown, "cannot read standard input: {}",
+                        std::strerror(errno));
+    }
+    if (count == 0 && bytes == 0) {
+      return Refused(
+          "standard input is empty; redirect the backup into it, and give \"kubectl exec\" the "
+          "flag -i");
+    }
+    if (count == 0) return file.Finish();
+    RETURN_IF_ERROR(file.Append({buffer.data(), static_cast<size_t>(count)}));
+    bytes += static_cast<uint64_t>(count);
+    line.Show(fmt::format("{} MiB received", bytes >> 20));
+  }
+}
+
+absl::StatusOr<Backup> RestoreFile(const Arguments& arguments, const std::string& data_dir,
+                                   const RestoreOrder& order) {
+  rocksdb::Env* const env = rocksdb::Env::Default();
+  ProgressLine line;
+  const auto restore = [&](const std::string& path) {
+    const ImportOptions options{
+        .check = arguments.Bool("skip-hash-check") ? SumCheck::kNo : SumCheck::kYes,
+        .history = !order.mark_compacted,
+        .progress = line.Reporter()};
+    return PrepareRestore(env, OpenBackup(env, path, options), data_dir, order,
+                          arguments.String("initial-cluster"));
+  };
+  if (arguments.rest.front() != "-") return restore(arguments.rest.front());
+
+  // A backup is read several times and in any order, so a stream goes to the disk first.
+  RETURN_IF_ERROR(CheckRestoreTarget(env, data_dir));
+  RETURN_IF_ERROR(BeginRestore(env, data_dir).status());
+  const std::string spooled = fmt::format("{}/{}", data_dir, kRestoreDownloadFile);
+  const absl::Status received = SpoolStandardInput(spooled, line);
+  absl::StatusOr<Backup> backup = received.ok() ? restore(spooled) : received;
+  RemoveFile(env, spooled).IgnoreError();
+  return backup;
+}
+
+absl::StatusOr<Backup> RestoreFollowing(Arguments arguments, const std::string& data_dir) {
+  // Only this form of the command connects.
+  std::vector<std::string> warnings;
+  RETURN_IF_ERROR(
+      AddEnvironment(Root(), GlobalFlags(), ProcessVariables(), "KVCTL", arguments, warnings));
+  for (const std::string& warning : warnings) Warn(warning);
+  ASSIGN_OR_RETURN(const Session session, Session::OpenAt(arguments, arguments.rest.front()));
+  CatchInterrupts();
+  // Only a person says that the writers are stopped. A timeout or a shutdown must not finish it.
+  std::signal(SIGTERM, SIG_DFL);
+  return FollowIntoRestore(session, data_dir, arguments.String("initial-cluster"));
+}
+
+Outcome RestoreSnapshot(const Arguments& arguments) {
+  if (arguments.rest.size() != 1) return Refused("snapshot restore requires exactly one argument");
+  if (arguments.Given("wal-dir")) {
+    return Refused("--wal-dir is not supported: kvd keeps its log in the data directory");
+  }
+  const std::string& source = arguments.rest.front();
+  const bool follows = arguments.Bool("follow");
+  if (!follows && (source.starts_with("http://") || source.starts_with("https://"))) {
+    return Refused(fmt::format(
+        "{} is no file; add --follow to restore from a running store, or save a backup first",
+        source));
+  }
+  if (source == "-" && isatty(STDIN_FILENO) != 0) {
+    return Refused("standard input is a terminal; redirect the backup into it");
+  }
+  ASSIGN_OR_RETURN(const RestoreOrder order, OrderOf(arguments));
   const std::string& list = arguments.String("initial-cluster");
   std::vector<ListedMember> members;
   if (const absl::Status read = ReadMemberList(list, members); !list.empty() && !read.ok()) {
     return Refused(fmt::format("--initial-cluster=\"{}\": {}", list, Message(read)));
   }
-  std::string data_dir = arguments.String("data-dir");
-  if (data_dir.empty()) data_dir = arguments.String("name") + ".kvd";
-  while (data_dir.size() > 1 && data_dir.back() == '/') data_dir.pop_back();
+  const std::string data_dir = DataDirOf(arguments);
 
   CreatePrivateFiles();
-  absl::StatusOr<Backup> backup =
-      PrepareRestore(rocksdb::Env::Default(), arguments.rest.front(),
-                     arguments.Bool("skip-hash-check") ? SumCheck::kNo : SumCheck::kYes, data_dir,
-                     {.bump = static_cast<uint64_t>(bump), .mark_compacted = mark}, list);
+  const absl::StatusOr<Descriptor> lock = LockForRestore(data_dir, follows || source == "-");
+  if (!lock.ok()) return Fail(kError, Message(lock.status()));
+  const bool awaited = IsRestoreRequested(rocksdb::Env::Default(), data_dir).value_or(false);
+  const absl::StatusOr<Backup> backup =
+      follows ? RestoreFollowing(arguments, data_dir) : RestoreFile(arguments, data_dir, order);
   if (!backup.ok()) return Fail(kError, Message(backup.status()));
+  for (const std::string& warning : backup->warnings) Warn(warning);
+  const BackupHeader& header = backup->header;
+  Print(
+      fmt::format("Restored {} keys at revision {} of {} into {}; the next revision will be {}.\n",
+                  header.keys, header.revision, OriginOf(header.cluster_id), data_dir,
+                  header.revision + static_cast<Revision>(order.bump) + 1));
+  if (!follows) Print(fmt::format("The backup has the SHA-256 {}.\n", backup->sha256));
+  if (awaited) {
+    Print("The kvd that waits for it now creates the cluster.\n");
+    return kOk;
+  }
   Print(fmt::format(
-      "Restored {} keys at revision {} of cluster {:x} into {}; the next revision will be {}.\n"
-      "The backup has the SHA-256 {}.\n"
       "Next: start kvd with --data-dir={}. It creates a new cluster once all members of its "
-      "--initial-cluster or --join are up. Each of them needs this backup or an empty data "
-      "directory.\n",
-      backup->header.keys, backup->header.revision, backup->header.cluster_id, data_dir,
-      backup->header.revision + bump + 1, backup->sha256, data_dir));
+      "--initial-cluster or --join are up. Each of {} an empty data directory.\n",
+      data_dir, follows ? "the others needs" : "them needs this backup or"));
   return kOk;
 }
 
-}  // namespace
+Outcome ConvertSnapshot(const Arguments& arguments) {
+  if (arguments.rest.size() != 2) {
+    return Refused("snapshot convert expects two arguments: the backup, and the file to write");
+  }
+  if (arguments.String("to") != "etcd") return Refused("snapshot convert needs --to=etcd");
+  const std::string& path = arguments.rest[0];
+  const std::string& target = arguments.rest[1];
+  if (path == "-" || target == "-") {
+    return Refused("snapshot convert cannot use standard input or output; name two files");
+  }
+  if (IsEtcdFile(rocksdb::Env::Default(), path)) {
+    return Fail(kError, fmt::format("{} is a file of etcd already; use it as it is", path));
+  }
+  CreatePrivateFiles();
+  CatchInterrupts();  // So that the temporary files are removed.
+  ProgressLine line;
+  const auto backup = ConvertToEtcd(rocksdb::Env::Default(), path, target, line.Reporter());
+  line.Clear();
+  if (!backup.ok()) return Fail(kError, Message(backup.status()));
+  for (const std::string& warning : backup->warnings) Warn(warning);
+  Print(
+      fmt::format("Converted {} keys at revision {} into {}.\n"
+                  "Next: run \"etcdutl snapshot restore {}\" for each member of etcd.\n",
+                  backup->header.keys, backup->header.revision, target, target));
+  return kOk;
+}
 
-Command SnapshotCommand() {
-  const Command save{
-      .name = "save",
-      .summary = "Saves a backup of the cluster's data to a file",
-      .arguments = "<filename>",
-      .text =
-          "Copies the data of one member at one revision. The file is created only after the whole "
-          "backup was\nreceived and its SHA-256 is correct. There is no time limit unless "
-          "--command-timeout is given.\n\n"
-          "Examples:\n"
-          "  kvctl snapshot save backup.db",
-      .run = SaveSnapshot};
-  const Command status{.name = "status",
-                       .summary = "Verifies a backup file and shows its contents",
-                       .arguments = "<filename>",
-                       .text =
-                           "Columns: hash, revision, total keys, total size, version, as in "
-                           "etcdutl.",
-                       .run = ShowBackupStatus};
-  const Command restore{
+Command RestoreCommand() {
+  return {
       .name = "restore",
-      .summary = "Restores a backup into a new data directory",
-      .arguments = "<filename>",
+      .summary = "Restores a backup of kvd or etcd into a new data directory",
+      .arguments = "<filename | - | endpoints>",
       .text =
+          "The file is a backup of kvd or of etcd 3.4 to 3.7, or the data directory of a stopped "
+          "etcd. With -, the\nbackup is read from standard input.\n\n"
           "Restore the same backup on one member or on several, and leave the data directories of "
           "the others empty.\nThen start all members. They create a new cluster with the keys, "
           "leases and users of the backup.\n\n"
           "By default the revision is raised and older revisions are marked as compacted, so that "
           "clients of the old\ncluster notice the restore and read everything again. (etcdutl does "
-          "this only if --bump-revision is set.)\n\n"
+          "this only if --bump-revision is set.)\nUse --bump-revision=0 for a move, if all clients "
+          "stopped writing before the backup was taken.\n\n"
+          "With --follow, the argument names a running etcd. Its data is imported while it serves, "
+          "and each change\nis appended with its revision. Stop the clients that write, then press "
+          "Ctrl-C: the restore ends at\netcd's revision. Follow on one member only.\n\n"
           "Examples:\n"
-          "  kvctl snapshot restore backup.db --data-dir=/var/lib/kvd",
+          "  kvctl snapshot restore backup.db --data-dir=/var/lib/kvd\n"
+          "  kvctl snapshot restore https://etcd:2379 --follow --cacert=ca.crt "
+          "--data-dir=/var/lib/kvd",
       .flags = {{.name = "data-dir",
                  .type = FlagType::kString,
-                 .help = "directory to create (default: NAME.kvd)"},
+                 .help = "directory to create (default: $KVD_DATA_DIR, or NAME.kvd)"},
+                {.name = "follow", .help = "restore from a running etcd, until an interrupt"},
                 {.name = "name",
                  .type = FlagType::kString,
                  .fallback = "default",
@@ -164,10 +291,48 @@ Command SnapshotCommand() {
                 {.name = "wal-dir", .type = FlagType::kString, .help = "not supported"}},
       .run = RestoreSnapshot,
       .offline = true};
+}
+
+}  // namespace
+
+Command SnapshotCommand() {
+  const Command save{
+      .name = "save",
+      .summary = "Saves a backup of the cluster's data to a file",
+      .arguments = "<filename>",
+      .text =
+          "Copies the data of one member at one revision. The file is created only after the whole "
+          "backup was\nreceived and its SHA-256 is correct. There is no time limit unless "
+          "--command-timeout is given.\n\n"
+          "Examples:\n"
+          "  kvctl snapshot save backup.db",
+      .run = SaveSnapshot};
+  const Command status{.name = "status",
+                       .summary = "Verifies a backup file and shows its contents",
+                       .arguments = "<filename>",
+                       .text =
+                           "Columns: hash, revision, total keys, total size, version, as in "
+                           "etcdutl.",
+                       .run = ShowBackupStatus};
+  const Command convert{
+      .name = "convert",
+      .summary = "Converts a backup of kvd to a backup of etcd",
+      .arguments = "<filename> <new filename>",
+      .text =
+          "The new file has the same keys, revisions, leases and users. etcdutl 3.6 and 3.7 "
+          "restore it.\nTemporary files beside it need about twice the size of the backup.\n\n"
+          "Examples:\n"
+          "  kvctl snapshot convert backup.db --to etcd etcd.db",
+      .flags = {{.name = "to",
+                 .type = FlagType::kString,
+                 .help = "format of the new file: etcd",
+                 .choices = {"etcd"}}},
+      .run = ConvertSnapshot,
+      .offline = true};
   return {.name = "snapshot",
           .group = "Cluster",
-          .summary = "Saves, verifies and restores backups",
-          .children = {restore, save, status}};
+          .summary = "Saves, verifies, restores and converts backups",
+          .children = {convert, RestoreCommand(), save, status}};
 }
 
 }  // namespace kv::kvctl

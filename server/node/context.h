@@ -26,6 +26,8 @@ namespace kv {
 
 enum class LineLevel { kDebug, kInfo, kWarn };
 
+inline constexpr std::string_view kRestoreFromKvctl = "-";
+
 struct NodeConfig {
   std::string name = "default";
   std::string data_dir;
@@ -50,6 +52,7 @@ struct NodeConfig {
   // cluster.
   uint64_t force_new_cluster = 0;
   // Under discovery: a backup that a cluster of one founder begins with. Empty: no data.
+  // kRestoreFromKvctl: the founder waits until kvctl has restored one into its data directory.
   std::string restore_from;
   RestoreOrder restore_order;
 

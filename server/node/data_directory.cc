@@ -10,8 +10,10 @@
 #include "base/failpoint.h"
 #include "base/mark.h"
 #include "base/status.h"
+#include "server/node/move_from_etcd.h"
 #include "server/replica/forward.h"
 #include "server/replica/recovery.h"
+#include "storage/etcd/import.h"
 #include "storage/files.h"
 
 namespace kv {
@@ -24,18 +26,6 @@ constexpr std::string_view kSuperseded = "superseded-";
 
 absl::Status Refuse(std::string_view message) {
   return MakeStatus(absl::StatusCode::kFailedPrecondition, "{}", message);
-}
-
-absl::Status CheckNotEtcd(rocksdb::Env* env, const std::string& data_dir) {
-  // With --wal-dir, etcd has no member/wal.
-  const std::string snapshots = data_dir + "/member/snap";
-  ASSIGN_OR_RETURN(const bool found, FileExists(env, snapshots));
-  if (!found) return absl::OkStatus();
-  return MakeStatus(absl::StatusCode::kFailedPrecondition,
-                    "{} is a data directory of etcd, which kvd cannot read ({} exists); start kvd "
-                    "with an empty --data-dir. To copy the keys, start etcd with the old directory "
-                    "and run \"kvctl --endpoints ETCD export | kvctl --endpoints KVD import -\"",
-                    data_dir, snapshots);
 }
 
 // `managed`: the cluster was created under discovery.
@@ -88,6 +78,10 @@ absl::Status DataDirectory::Write(cluster::Identity identity) {
 // Taking the disk.
 
 absl::StatusOr<bool> DataDirectory::TryLock() {
+  // First of all, because even the lock would change etcd's directory. With --wal-dir, etcd has no
+  // member/wal.
+  ASSIGN_OR_RETURN(const bool of_etcd, FileExists(env_, Path("member/snap")));
+  if (of_etcd) return absl::InvalidArgumentError(HowToMoveFromEtcd(config_));
   RETURN_IF_ERROR(CreateDirectories(env_, config_.data_dir));
   const std::string path = Path("LOCK");
   const rocksdb::Status locked = env_->LockFile(path, &lock_);
@@ -100,7 +94,6 @@ absl::StatusOr<bool> DataDirectory::TryLock() {
 }
 
 absl::Status DataDirectory::Load() {
-  RETURN_IF_ERROR(CheckNotEtcd(env_, config_.data_dir));
   RETURN_IF_ERROR(LoadIdentity());
   return LoadBackup();
 }
@@ -184,17 +177,16 @@ absl::Status DataDirectory::LoadBackup() {
   if (restore) backup_ = restore->order.Describe();
   RETURN_IF_ERROR(CheckPromisedBackup());
   if (!restore) return absl::OkStatus();
-  if (!config_.restore_from.empty() && identity_.state == cluster::State::kBlank) {
+  if (RestoresFromFile() && identity_.state == cluster::State::kBlank) {
     return Refuse(fmt::format(
         "there are two backups: --restore-from={}, and one that was restored into {} ({}); remove "
         "the flag, or empty the data directory",
         config_.restore_from, config_.data_dir, backup_));
   }
   // Before any promise, so that the other disks are not bound to a damaged one.
-  RETURN_IF_ERROR(VerifySnapshot(env_, restore->snapshot).status());
-  context_.Info(
-      fmt::format("this disk holds a restored backup of cluster {:x} for a new cluster: {}",
-                  restore->order.cluster_id, backup_));
+  RETURN_IF_ERROR(VerifySnapshot(env_, restore->snapshot, restore->order.checksums).status());
+  context_.Info(fmt::format("this disk holds a restored backup of {} for a new cluster: {}",
+                            OriginOf(restore->order.cluster_id), backup_));
   return absl::OkStatus();
 }
 
@@ -221,6 +213,19 @@ absl::Status DataDirectory::CheckPromisedBackup() const {
       "{} holds a backup to be restored, and a disk that is {} already; restore into an "
       "empty data directory",
       config_.data_dir, ToString(identity_.state)));
+}
+
+bool DataDirectory::RestoresFromFile() const {
+  return !config_.restore_from.empty() && config_.restore_from != kRestoreFromKvctl;
+}
+
+absl::StatusOr<bool> DataDirectory::AwaitsBackup() {
+  const bool only_founder = identity_.record && identity_.record->founders.size() == 1;
+  if (config_.restore_from != kRestoreFromKvctl || !only_founder || identity_.data_laid) {
+    return false;
+  }
+  ASSIGN_OR_RETURN(const bool prepared, RequestRestore(env_, config_.data_dir));
+  return !prepared;
 }
 
 // Log and state.
@@ -298,18 +303,20 @@ absl::Status DataDirectory::CreateData(const raft::Members& members) {
 absl::StatusOr<std::optional<PendingRestore>> DataDirectory::FirstBackup() {
   if (!identity_.record) return std::optional<PendingRestore>();
   ASSIGN_OR_RETURN(std::optional<PendingRestore> restore, FindRestore(env_, config_.data_dir));
-  if (restore || config_.restore_from.empty() || identity_.record->founders.size() > 1)
-    return restore;
-  const absl::StatusOr<Backup> backup = AddRestore(env_, config_.restore_from, SumCheck::kYes,
-                                                   config_.data_dir, config_.restore_order);
+  if (restore || !RestoresFromFile() || identity_.record->founders.size() > 1) return restore;
+  const RestoreOrder& order = config_.restore_order;
+  const absl::StatusOr<Backup> backup =
+      AddRestore(env_, OpenBackup(env_, config_.restore_from, {.history = !order.mark_compacted}),
+                 config_.data_dir, order);
   if (!backup.ok()) {
     return MakeStatus(absl::StatusCode::kFailedPrecondition,
                       "the cluster cannot begin with the backup {}: {}; name a good one, and start "
                       "this member again",
                       config_.restore_from, Message(backup.status()));
   }
-  context_.Info(fmt::format("beginning with a backup: path={} backup_of={:x} revision={}",
-                            config_.restore_from, backup->header.cluster_id,
+  for (const std::string& warning : backup->warnings) context_.Warn(warning);
+  context_.Info(fmt::format("beginning with a backup of {}: path={} revision={}",
+                            OriginOf(backup->header.cluster_id), config_.restore_from,
                             backup->header.revision));
   return FindRestore(env_, config_.data_dir);
 }
@@ -317,7 +324,8 @@ absl::StatusOr<std::optional<PendingRestore>> DataDirectory::FirstBackup() {
 absl::Status DataDirectory::CreateState(Position at, raft::Members members,
                                         const std::optional<PendingRestore>& restore) {
   if (!restore) return KvMachine::Create(MachineOptions(), at, members);
-  ASSIGN_OR_RETURN(const Snapshot snapshot, VerifySnapshot(env_, restore->snapshot));
+  ASSIGN_OR_RETURN(const Snapshot snapshot,
+                   VerifySnapshot(env_, restore->snapshot, restore->order.checksums));
   // Members of a cluster that was given up for this one learn it when they come back. A cluster
   // that began with any other backup says nothing to them: theirs may still be in use.
   const auto before = raft::DecodeMembers(snapshot.manifest.members);

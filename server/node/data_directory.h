@@ -47,6 +47,9 @@ class DataDirectory {
   absl::StatusOr<bool> TryLock();
   // Once locked: reads or creates the identity, counts this start, and checks a restored backup.
   absl::Status Load();
+  // For a member: whether Open must wait, because kvctl has not delivered the backup that the
+  // cluster is to begin with. Ask again later.
+  absl::StatusOr<bool> AwaitsBackup();
   // For a member: opens log and state. The first call creates them; a disk that has joined then
   // needs `joined`, the members that admitted it.
   absl::StatusOr<MemberData> Open(const std::optional<raft::Members>& joined);
@@ -73,6 +76,7 @@ class DataDirectory {
   absl::Status LoadIdentity();
   absl::Status CheckIdentity(bool has_member) const;
   absl::Status LoadBackup();
+  bool RestoresFromFile() const;
   absl::Status CheckPromisedBackup() const;
   absl::StatusOr<std::optional<PendingRestore>> FirstBackup();
   absl::Status CreateData(const raft::Members& members);

@@ -10,6 +10,7 @@ namespace kv {
 namespace {
 
 constexpr absl::Duration kLockRetry = absl::Seconds(1);
+constexpr absl::Duration kBackupPoll = absl::Milliseconds(200);
 constexpr absl::Duration kOldDriverLasts = absl::Seconds(10);
 
 }  // namespace
@@ -18,7 +19,7 @@ void Startup::Start() {
   const absl::StatusOr<bool> locked = disk_.TryLock();
   if (!locked.ok()) return done_(locked.status());
   if (*locked) return LoadDisk();
-  if (lock_log_limit_.Allow(context_.runtime.Uptime())) {
+  if (wait_log_limit_.Allow(context_.runtime.Uptime())) {
     context_.Warn(
         fmt::format("another process uses the data directory; waiting until it ends: data-dir={}",
                     context_.config.data_dir));
@@ -51,7 +52,7 @@ void Startup::BecomeMember() {
   bootstrap_->Start([this](const absl::Status& status) {
     if (!context_.active) return;
     disk_.set_identity(bootstrap_->identity());
-    status.ok() ? OpenData() : done_(status);
+    status.ok() ? AwaitBackup() : done_(status);
   });
 }
 
@@ -105,6 +106,19 @@ void Startup::BeginAnew() {
   // Its next tick is already posted, for a second from now at most, and uses it.
   context_.loop->PostAfter(kOldDriverLasts, [old = std::move(bootstrap_)] {});
   BecomeMember();
+}
+
+void Startup::AwaitBackup() {
+  const absl::StatusOr<bool> waits = disk_.AwaitsBackup();
+  if (!waits.ok()) return done_(waits.status());
+  if (!*waits) return OpenData();
+  const std::string wanted = fmt::format(
+      "a backup to create the cluster from; run \"kvctl snapshot restore - --data-dir {} < FILE\" "
+      "on the machine or in the pod of \"{}\"",
+      context_.config.data_dir, context_.config.name);
+  if (wait_log_limit_.Allow(context_.runtime.Uptime())) context_.Info("waiting for " + wanted);
+  context_.Report(disk_.identity().state, {wanted});
+  context_.After(kBackupPoll, [this] { AwaitBackup(); });
 }
 
 void Startup::OpenData() {

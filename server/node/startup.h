@@ -3,6 +3,7 @@
 //   1. It locks the data directory, loads the identity, and lets the owner open the ports.
 //   2. With --force-new-cluster, it recovers a lost cluster (recovery.h).
 //   3. If the disk is no member, it founds or joins a cluster (server/cluster/bootstrap.h).
+//      With --restore-from=-, a founder then waits for its backup.
 //   4. It opens log and state. The only voter of a cluster then asks for others (recovery.h).
 //
 // From step 3 on it answers the Hellos of other processes, for as long as the node lives. It runs
@@ -49,13 +50,14 @@ class Startup {
   void MakeBootstrap();
   cluster::BootstrapOptions MakeBootstrapOptions() const;
   void BeginAnew();
+  void AwaitBackup();
   void OpenData();
 
   NodeContext& context_;
   DataDirectory& disk_;
   const AddRunningStatus add_running_status_;
   const Done done_;
-  LogLimit lock_log_limit_;
+  LogLimit wait_log_limit_;
   bool ports_open_ = false;
   std::optional<ForcedRecovery> forced_recovery_;
   std::unique_ptr<cluster::BootstrapDriver> bootstrap_;

@@ -335,7 +335,8 @@ TEST_CASE("starts are refused with a sentence where the disk does not fit") {
     fs::create_directories(data + "/member/wal");
     nodes.Start("a");
     CHECK(Contains(nodes.Refusal("a"), "is a data directory of etcd"));
-    CHECK(Contains(nodes.Refusal("a"), "kvctl --endpoints KVD import -"));
+    CHECK(Contains(nodes.Refusal("a"), "kvctl snapshot restore " + data));
+    CHECK_FALSE(fs::exists(data + "/LOCK"));
     CHECK_FALSE(fs::exists(data + "/identity"));
   }
   SECTION("the log is gone") {

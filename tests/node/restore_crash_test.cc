@@ -14,6 +14,7 @@
 #include "server/node/node.h"
 #include "server/replica/forward.h"
 #include "storage/backup.h"
+#include "storage/etcd/import.h"
 #include "storage/files.h"
 #include "storage/restore.h"
 #include "tests/node/hub_network.h"
@@ -137,7 +138,7 @@ Taken TakeBackup() {
 
 void Prepare(FaultDisk& disk, const Taken& taken) {
   Must(WriteFileAtomically(disk.env(), "/b", taken.bytes));
-  Must(PrepareRestore(disk.env(), "/b", SumCheck::kYes, std::string(kDataDir),
+  Must(PrepareRestore(disk.env(), OpenBackup(disk.env(), "/b"), std::string(kDataDir),
                       {.bump = kBump, .mark_compacted = true})
            .status());
 }

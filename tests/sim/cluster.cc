@@ -18,6 +18,7 @@
 #include "server/peers/peer_network.h"
 #include "server/replica/forward.h"
 #include "server/services/service_set.h"
+#include "storage/etcd/import.h"
 #include "storage/files.h"
 #include "tests/raft/describe.h"
 #include "tests/sim/sim_transport.h"
@@ -319,8 +320,9 @@ void Cluster::Restore(Host& host, std::string_view backup, uint64_t bump) {
   if (tracing()) Note(&host, "gets a new disk with a restored backup");
   auto disk = std::make_unique<SimDisk>(&scheduler_, options_.real_rocksdb);
   KV_CHECK(WriteFileAtomically(disk->env(), "/backup", backup).ok());
-  const absl::StatusOr<Backup> restored = PrepareRestore(
-      disk->env(), "/backup", SumCheck::kYes, kDataDir, {.bump = bump, .mark_compacted = bump > 0});
+  const absl::StatusOr<Backup> restored =
+      PrepareRestore(disk->env(), OpenBackup(disk->env(), "/backup"), kDataDir,
+                     {.bump = bump, .mark_compacted = bump > 0});
   KV_CHECK(restored.ok(), Describe(restored.status()));
   replaced_disks_.push_back(std::exchange(host.disk, std::move(disk)));
   host.id = 0;

@@ -7,6 +7,7 @@
 
 #include "base/status.h"
 #include "storage/database.h"
+#include "storage/etcd/import.h"
 #include "storage/files.h"
 #include "storage/restore.h"
 #include "tests/seed.h"
@@ -103,7 +104,7 @@ TEST_CASE("a backup with any changed byte is refused, and nothing is written") {
     std::string damaged = bytes;
     damaged[at] = static_cast<char>(damaged[at] ^ 0x10);
     WriteFile(disk, "/b", damaged);
-    const auto restored = PrepareRestore(disk.env(), "/b", SumCheck::kYes, "/data", {});
+    const auto restored = PrepareRestore(disk.env(), OpenBackup(disk.env(), "/b"), "/data", {});
     REQUIRE(!restored.ok());
     CHECK(Says(restored.status(), at < 10 ? "not a backup of kvd" : "is damaged"));
     CHECK(!FileExists(disk.env(), "/data").value());
@@ -176,7 +177,7 @@ TEST_CASE("a backup is only restored into an empty directory") {
   FaultDisk disk;
   WriteFile(disk, "/b", MakeBackup(disk));
   const auto restore = [&](uint64_t bump) {
-    return PrepareRestore(disk.env(), "/b", SumCheck::kYes, "/deep/data",
+    return PrepareRestore(disk.env(), OpenBackup(disk.env(), "/b"), "/deep/data",
                           {.bump = bump, .mark_compacted = bump > 0})
         .status();
   };
@@ -203,9 +204,9 @@ TEST_CASE("after a crash at any point a prepared restore is complete or must be 
   WriteFile(disk, "/b", MakeBackup(disk));
   Must(SyncDirectory(disk.env(), "/"));
   const size_t before = disk.operations();
-  Must(
-      PrepareRestore(disk.env(), "/b", SumCheck::kYes, "/data", {.bump = 5, .mark_compacted = true})
-          .status());
+  Must(PrepareRestore(disk.env(), OpenBackup(disk.env(), "/b"), "/data",
+                      {.bump = 5, .mark_compacted = true})
+           .status());
   const std::vector<DiskOperation> trace = disk.trace();
   const Judge judge = [&](FaultDisk& after, size_t operations) -> Verdict {
     if (operations < before) return {};
@@ -219,8 +220,8 @@ TEST_CASE("after a crash at any point a prepared restore is complete or must be 
     if (!found.ok() && !Says(found.status(), "left by an interrupted restore")) {
       return {.failure = Describe(found.status()), .found = ""};
     }
-    const absl::Status repeated = PrepareRestore(after.env(), "/b", SumCheck::kYes, "/data",
-                                                 {.bump = 5, .mark_compacted = true})
+    const absl::Status repeated = PrepareRestore(after.env(), OpenBackup(after.env(), "/b"),
+                                                 "/data", {.bump = 5, .mark_compacted = true})
                                       .status();
     return {.failure = repeated.ok() ? "" : Describe(repeated), .found = "whole"};
   };

@@ -1,0 +1,95 @@
+#include "client/kvctl/change_feed.h"
+
+#include <fcntl.h>
+#include <unistd.h>
+
+#include <cerrno>
+#include <cstring>
+#include <utility>
+
+#include "base/status.h"
+#include "client/kvctl/requests.h"
+#include "storage/files.h"
+
+namespace kv::kvctl {
+namespace {
+
+absl::Status QueueError(std::string_view action) {
+  return MakeStatus(absl::StatusCode::kInternal,
+                    "cannot {} the queue of changes in the data directory: {}", action,
+                    std::strerror(errno));
+}
+
+// Calls pread or pwrite until all of `bytes` is done. Advances `offset`.
+template <typename Call>
+bool Transfer(Call call, int file, std::string& bytes, int64_t& offset) {
+  for (size_t done = 0; done < bytes.size();) {
+    const ssize_t count = call(file, bytes.data() + done, bytes.size() - done, offset);
+    if (count <= 0) return false;
+    done += static_cast<size_t>(count);
+    offset += count;
+  }
+  return true;
+}
+
+}  // namespace
+
+absl::StatusOr<std::unique_ptr<ChangeFeed>> ChangeFeed::Open(client::Client* client, int64_t first,
+                                                             const std::string& path) {
+  Descriptor file(open(path.c_str(), O_RDWR | O_CREAT | O_TRUNC | O_CLOEXEC, 0600));
+  if (file.get() < 0 || unlink(path.c_str()) != 0) return QueueError("create");
+  auto request = KeysBelow<etcdserverpb::WatchCreateRequest>("");
+  request.set_start_revision(first);
+  request.set_fragment(true);
+  return std::unique_ptr<ChangeFeed>(new ChangeFeed(client, std::move(request), std::move(file)));
+}
+
+ChangeFeed::ChangeFeed(client::Client* client, etcdserverpb::WatchCreateRequest request,
+                       Descriptor file)
+    : watcher_(client, std::move(request)), file_(std::move(file)), thread_([this] {
+        absl::Status end = Fill();
+        const std::lock_guard lock(mutex_);
+        end_ = std::move(end);
+        changed_.notify_one();
+      }) {}
+
+ChangeFeed::~ChangeFeed() { watcher_.Cancel(); }
+
+// Returns only with an error.
+absl::Status ChangeFeed::Fill() {
+  while (const std::optional<etcdserverpb::WatchResponse> response = watcher_.Next()) {
+    if (response->canceled()) return watcher_.status();
+    std::string frame;
+    PutBytes(frame, response->SerializeAsString());
+    const std::lock_guard lock(mutex_);
+    int64_t end = written_;
+    if (!Transfer(pwrite, file_.get(), frame, end)) return QueueError("write");
+    written_ = end;
+    changed_.notify_one();
+  }
+  return absl::CancelledError("the watch has ended");
+}
+
+absl::StatusOr<etcdserverpb::WatchResponse> ChangeFeed::Next(absl::Duration patience) {
+  std::unique_lock lock(mutex_);
+  changed_.wait_for(lock, absl::ToChronoNanoseconds(patience),
+                    [this] { return read_ < written_ || !end_.ok(); });
+  etcdserverpb::WatchResponse response;
+  if (read_ == written_) {
+    RETURN_IF_ERROR(end_);
+    return response;
+  }
+  std::string bytes(sizeof(uint32_t), '\0');
+  if (!Transfer(pread, file_.get(), bytes, read_)) return QueueError("read");
+  bytes.resize(ByteReader(bytes).U32());
+  if (!Transfer(pread, file_.get(), bytes, read_)) return QueueError("read");
+  if (read_ == written_) {
+    read_ = written_ = 0;
+    if (ftruncate(file_.get(), 0) != 0) return QueueError("empty");
+  }
+  lock.unlock();
+  if (!response.ParseFromString(bytes)) return QueueError("parse");
+  return response;
+}
+
+}  // namespace kv::kvctl

@@ -1,0 +1,27 @@
+#include "client/kvctl/download.h"
+
+#include <rocksdb/env.h>
+
+#include "base/status.h"
+#include "client/kvctl/session.h"
+
+namespace kv::kvctl {
+
+absl::StatusOr<std::string> DownloadBackup(client::Client& client, const std::string& path,
+                                           absl::Duration timeout, const OnProgress& progress) {
+  ASSIGN_OR_RETURN(BackupFile file, BackupFile::Create(rocksdb::Env::Default(), path));
+  std::string version;
+  uint64_t done = 0;
+  const auto take = [&](const pb::SnapshotResponse& response) {
+    if (version.empty()) version = response.version();
+    done += response.blob().size();
+    RETURN_IF_ERROR(progress("downloading", done, done + response.remaining_bytes()));
+    return file.Append(response.blob());
+  };
+  RETURN_IF_ERROR(
+      StatusOf(client.StreamAndWait(client::kSnapshot, {}, {.timeout = timeout}, take)));
+  RETURN_IF_ERROR(file.Finish());
+  return version;
+}
+
+}  // namespace kv::kvctl

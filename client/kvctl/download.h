@@ -1,0 +1,17 @@
+// Downloads a backup from a store, etcd or kvd.
+#pragma once
+
+#include <string>
+
+#include "absl/status/statusor.h"
+#include "client/client.h"
+#include "storage/backup.h"
+
+namespace kv::kvctl {
+
+// Writes the file `path` as BackupFile does. Returns the version that the server reports for it,
+// which may be empty. The message of an error is for the user. Blocks.
+absl::StatusOr<std::string> DownloadBackup(client::Client& client, const std::string& path,
+                                           absl::Duration timeout, const OnProgress& progress);
+
+}  // namespace kv::kvctl

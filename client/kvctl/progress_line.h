@@ -1,0 +1,37 @@
+// A line on standard error that shows how far a long command is. It is drawn only on a terminal,
+// and is gone when the object is destroyed. One thread.
+#pragma once
+
+#include <chrono>
+#include <cstdint>
+#include <string>
+#include <string_view>
+
+#include "storage/backup.h"
+
+namespace kv::kvctl {
+
+// For example " 40% [====      ]". `part` is from 0 to 1.
+std::string ProgressBar(double part);
+
+class ProgressLine {
+ public:
+  ProgressLine();
+  ~ProgressLine() { Clear(); }
+  ProgressLine(const ProgressLine&) = delete;
+  ProgressLine& operator=(const ProgressLine&) = delete;
+
+  bool visible() const { return visible_; }
+  void Show(std::string_view text);  // Draws at most ten times a second.
+  void Clear();                      // Call it before other output.
+  // Shows a bar for each step. Cancels the task once Interrupted() is true. This object must
+  // outlive the result.
+  OnProgress Reporter();
+
+ private:
+  const bool visible_;
+  bool drawn_ = false;
+  std::chrono::steady_clock::time_point drawn_at_;
+};
+
+}  // namespace kv::kvctl

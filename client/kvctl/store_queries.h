@@ -1,0 +1,47 @@
+// Questions to a store, etcd or kvd, that take more than one plain request. The functions block.
+// The message of an error is for the user, and its code is that of the server.
+#pragma once
+
+#include <cstdint>
+#include <map>
+#include <optional>
+#include <string>
+#include <vector>
+
+#include "absl/status/statusor.h"
+#include "client/client.h"
+
+namespace kv::kvctl {
+
+class StoreQueries {
+ public:
+  // `client` must outlive this object.
+  StoreQueries(client::Client* client, client::CallOptions call) : client_(client), call_(call) {}
+
+  // The revision that a linearizable read sees. The user must be allowed to read `key`.
+  absl::StatusOr<int64_t> LatestRevision(const std::string& key = {'\0'}) const;
+  // Whether a read at `revision` is refused as compacted.
+  absl::StatusOr<bool> IsCompacted(int64_t revision, const std::string& key = {'\0'}) const;
+  // The compacted revision, which must be above 1. Only a watch can tell it.
+  absl::StatusOr<int64_t> CompactedRevision() const;
+
+  using Ttls = std::map<int64_t, int64_t>;  // The granted TTL in seconds, by the id of the lease.
+  absl::StatusOr<Ttls> Leases() const;
+  absl::StatusOr<Ttls> Leases(const std::vector<int64_t>& ids) const;  // Those that still exist.
+
+  // Nothing: the store is etcd 3.4, which does not have this method.
+  absl::StatusOr<std::optional<etcdserverpb::AuthStatusResponse>> AuthStatus() const;
+  // Each user with its roles, and each role with its permissions, as text. The keys are, for
+  // example, `user "alice"` and `role "reader"`.
+  absl::StatusOr<std::map<std::string, std::string>> UsersAndRoles() const;
+
+ private:
+  template <typename Method>
+  absl::StatusOr<typename Method::Response> Ask(const Method& method,
+                                                const typename Method::Request& request) const;
+
+  client::Client* client_;
+  client::CallOptions call_;
+};
+
+}  // namespace kv::kvctl

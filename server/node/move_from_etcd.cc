@@ -1,0 +1,78 @@
+#include "server/node/move_from_etcd.h"
+
+#include <fmt/format.h>
+#include <fmt/ranges.h>
+
+#include <vector>
+
+namespace kv {
+namespace {
+
+std::string ForShell(const std::string& word) {
+  constexpr std::string_view kPlain =
+      "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_-+=.,:/@";
+  if (word.find_first_not_of(kPlain) == std::string::npos) return word;
+  std::string quoted = "'";
+  for (const char c : word) quoted += c == '\'' ? std::string("'\\''") : std::string(1, c);
+  return quoted + "'";
+}
+
+void AddToList(std::vector<std::string>& list, const std::string& name,
+               const std::vector<std::string>& urls) {
+  for (const std::string& url : urls) list.push_back(fmt::format("{}={}", name, url));
+}
+
+std::string JoinForShell(const std::vector<std::string>& items) {
+  return ForShell(fmt::format("{}", fmt::join(items, ",")));
+}
+
+// The files of etcd's members differ, so only this member restores. The others join it.
+std::string StepsWithList(const NodeConfig& config, const std::string& new_dir) {
+  std::vector<std::string> list;
+  AddToList(list, config.name, config.peer_urls);
+  std::string text = fmt::format(
+      "3. Start kvd here with these flags after its other ones. It serves alone.\n"
+      "    --data-dir={} --initial-cluster={}\n"
+      "4. Add the other members, one after the other. Each needs an empty data directory. Give "
+      "kvctl the flags for TLS and users that etcdctl needed.",
+      new_dir, JoinForShell(list));
+  for (const cluster::Listed& other : config.initial_cluster) {
+    if (other.name == config.name) continue;
+    AddToList(list, other.name, other.peer_urls);
+    text += fmt::format(
+        "\n    kvctl --endpoints={} member add {} --peer-urls={}\n"
+        "  Then start kvd on {} with its empty --data-dir and these flags after its other ones:\n"
+        "    --initial-cluster={} --initial-cluster-state=existing",
+        JoinForShell(config.client_urls), ForShell(other.name), JoinForShell(other.peer_urls),
+        other.name, JoinForShell(list));
+  }
+  if (config.initial_cluster.size() > 1) return text;
+  return text + " \"kvctl member add NAME --peer-urls=URL\" prints the settings of each.";
+}
+
+}  // namespace
+
+std::string HowToMoveFromEtcd(const NodeConfig& config) {
+  std::string old_dir = config.data_dir;
+  while (old_dir.size() > 1 && old_dir.back() == '/') old_dir.pop_back();
+  const std::string new_dir = ForShell(old_dir + ".kvd");
+  const std::string restore = fmt::format(
+      "{} is a data directory of etcd. kvd cannot use it, and has not changed it. These steps move "
+      "the data to kvd, with all revisions. Follow them on one member only, or you get several "
+      "clusters. If you have followed those of another member, start this one with an empty "
+      "--data-dir.\n"
+      "1. Stop all clients that write. Check that this member is up to date: \"etcdctl endpoint "
+      "status --cluster\" shows the same raft index for all. Then stop all members of etcd.\n"
+      "2. Restore the data of this member. If etcd's directory is a volume, choose a new "
+      "--data-dir on a volume too.\n"
+      "    kvctl snapshot restore {} --data-dir={} --bump-revision=0\n",
+      old_dir, ForShell(old_dir), new_dir);
+  if (!config.discovery) return restore + StepsWithList(config, new_dir);
+  return restore + fmt::format(
+                       "3. Start kvd here with this flag after its other ones.\n"
+                       "    --data-dir={}\n"
+                       "4. Start the other members with empty data directories.",
+                       new_dir);
+}
+
+}  // namespace kv

@@ -1,0 +1,367 @@
+#include "storage/etcd/bolt.h"
+
+#include <rocksdb/env.h>
+
+#include <algorithm>
+#include <utility>
+
+#include "base/status.h"
+#include "storage/files.h"
+
+namespace kv {
+namespace {
+
+constexpr uint32_t kBoltMagic = 0xED0CDAED;
+constexpr uint32_t kBoltVersion = 2;
+constexpr uint64_t kPageHeaderBytes = 16;
+constexpr uint64_t kElementBytes = 16;
+constexpr uint64_t kMetaBytes = 64;
+constexpr uint64_t kPageBytesMin = 128;
+constexpr uint64_t kPageBytesMax = uint64_t{64} << 10;
+constexpr uint32_t kBranchPage = 1;
+constexpr uint32_t kLeafPage = 2;
+constexpr uint32_t kMetaPage = 4;
+constexpr uint32_t kBucketRow = 1;  // A flag of a row: its value is a bucket.
+constexpr uint64_t kNoFreelist = UINT64_MAX;
+// A branch has at least two children, so no file is large enough for a deeper tree.
+constexpr int kDepthMax = 40;
+constexpr uint64_t kBranchBytesMax = uint64_t{1} << 20;  // bbolt's keys have at most 32 KiB.
+
+struct PageHeader {
+  uint64_t id = 0;
+  uint32_t kind = 0;
+  uint32_t count = 0;     // Of elements.
+  uint32_t overflow = 0;  // Further pages that belong to this one.
+};
+
+PageHeader DecodePageHeader(std::string_view page) {
+  ByteReader in(page);
+  const uint64_t id = in.U64();
+  const uint32_t kind_and_count = in.U32();
+  return {.id = id,
+          .kind = kind_and_count & 0xffff,
+          .count = kind_and_count >> 16,
+          .overflow = in.U32()};
+}
+
+std::string EncodePageHeader(const PageHeader& header) {
+  std::string page;
+  PutU64(page, header.id);
+  PutU32(page, header.kind | header.count << 16);
+  PutU32(page, header.overflow);
+  return page;
+}
+
+struct Meta {
+  uint64_t page_bytes = 0;
+  uint64_t root = 0;
+  uint64_t pages = 0;
+  uint64_t transaction = 0;
+};
+
+// `bytes` follow the header of the page. Nothing if they are no valid meta.
+std::optional<Meta> DecodeMeta(std::string_view bytes) {
+  ByteReader in(bytes);
+  if (in.U32() != kBoltMagic || in.U32() != kBoltVersion) return std::nullopt;
+  Meta meta;
+  meta.page_bytes = in.U32();
+  in.U32();  // Flags.
+  meta.root = in.U64();
+  in.Take(16);  // The sequence of the root, and the freelist.
+  meta.pages = in.U64();
+  meta.transaction = in.U64();
+  const bool intact = in.U64() == BoltChecksum(bytes.substr(0, kMetaBytes - 8)) && in.ok();
+  if (!intact || meta.page_bytes < kPageBytesMin || meta.page_bytes > kPageBytesMax) {
+    return std::nullopt;
+  }
+  return meta;
+}
+
+std::string EncodeMeta(const Meta& meta) {
+  std::string bytes;
+  for (const uint64_t field : {uint64_t{kBoltMagic}, uint64_t{kBoltVersion}, meta.page_bytes}) {
+    PutU32(bytes, static_cast<uint32_t>(field));
+  }
+  PutU32(bytes, 0);
+  for (const uint64_t field : {meta.root, uint64_t{0}, kNoFreelist, meta.pages, meta.transaction}) {
+    PutU64(bytes, field);
+  }
+  PutU64(bytes, BoltChecksum(bytes));
+  return bytes;
+}
+
+uint64_t RoundUp(uint64_t bytes, uint64_t unit) { return (bytes + unit - 1) / unit * unit; }
+
+}  // namespace
+
+uint64_t BoltChecksum(std::string_view bytes) {
+  uint64_t hash = 0xcbf29ce484222325;  // FNV-1a.
+  for (const char byte : bytes) hash = (hash ^ static_cast<uint8_t>(byte)) * 0x100000001b3;
+  return hash;
+}
+
+// The state of a walk through one tree.
+struct BoltReader::Traversal {
+  absl::FunctionRef<absl::Status(std::string_view, std::string_view, uint32_t flags)> visit;
+  uint64_t pages_left = 0;  // No page is in a tree twice. So this ends a cycle.
+  std::string last_key = {};
+};
+
+absl::StatusOr<std::optional<BoltReader>> BoltReader::Open(rocksdb::Env* env,
+                                                           const std::string& path) {
+  ASSIGN_OR_RETURN(const uint64_t file_bytes, FileBytes(env, path));
+  std::unique_ptr<rocksdb::RandomAccessFile> file;
+  RETURN_IF_ERROR(FromRocks(env->NewRandomAccessFile(path, &file, rocksdb::EnvOptions()),
+                            fmt::format("cannot open {}", path)));
+  BoltReader reader;
+  reader.path_ = path;
+  reader.file_ = std::move(file);
+  ASSIGN_OR_RETURN(const bool found, reader.FindMeta(file_bytes));
+  if (!found) return std::nullopt;
+  if (reader.pages_ > file_bytes / reader.page_bytes_) {
+    return MakeStatus(absl::StatusCode::kDataLoss,
+                      "{} is cut off: it has {} bytes, but its meta page announces {} pages of {} "
+                      "bytes; copy or save it again",
+                      path, file_bytes, reader.pages_, reader.page_bytes_);
+  }
+  return reader;
+}
+
+// bbolt writes pages 0 and 1 in turn. If page 0 is torn, only a search tells where page 1 begins.
+absl::StatusOr<bool> BoltReader::FindMeta(uint64_t file_bytes) {
+  std::optional<Meta> newest;
+  bool has_magic = false;
+  for (uint64_t at = 0; at <= kPageBytesMax; at = std::max(2 * at, kPageBytesMin)) {
+    if (at + kPageHeaderBytes + kMetaBytes > file_bytes) break;
+    if (newest && at != newest->page_bytes) continue;
+    ASSIGN_OR_RETURN(const std::string bytes, Read(at + kPageHeaderBytes, kMetaBytes));
+    has_magic = has_magic || (at == 0 && ByteReader(bytes).U32() == kBoltMagic);
+    const std::optional<Meta> meta = DecodeMeta(bytes);
+    if (!meta || (at != 0 && at != meta->page_bytes)) continue;
+    if (!newest || meta->transaction > newest->transaction) newest = meta;
+  }
+  if (!newest && has_magic) return Damaged("neither this meta page nor the next one is valid");
+  if (!newest) return false;
+  page_bytes_ = newest->page_bytes;
+  pages_ = newest->pages;
+  root_ = newest->root;
+  return true;
+}
+
+absl::StatusOr<std::string> BoltReader::Read(uint64_t offset, uint64_t bytes) const {
+  std::string buffer(bytes, '\0');
+  rocksdb::Slice read;
+  const rocksdb::Status status = file_->Read(offset, bytes, &read, buffer.data());
+  if (!status.ok()) return FromRocks(status, fmt::format("cannot read {}", path_));
+  if (read.size() != bytes) return Damaged("the file became shorter during the read");
+  return read.data() == buffer.data() ? std::move(buffer) : read.ToString();
+}
+
+absl::Status BoltReader::Damaged(std::string_view how) const {
+  return MakeStatus(absl::StatusCode::kDataLoss,
+                    "{} is damaged at page {}: {}; use another backup, or the file of another "
+                    "member of etcd",
+                    path_, current_page_, how);
+}
+
+absl::StatusOr<bool> BoltReader::Visit(std::string_view bucket, Visitor visit) {
+  std::optional<std::string> found;
+  uint64_t found_in = 0;
+  const auto find = [&](std::string_view key, std::string_view value, uint32_t flags) {
+    if (key != bucket) return absl::OkStatus();
+    if (flags != kBucketRow) return Damaged(fmt::format("\"{}\" is no bucket", bucket));
+    found = value;
+    found_in = current_page_;
+    return absl::OkStatus();
+  };
+  Traversal buckets{.visit = find, .pages_left = pages_};
+  current_page_ = 0;
+  RETURN_IF_ERROR(VisitPage(root_, 0, buckets));
+  if (!found) return false;
+
+  const auto each = [&](std::string_view key, std::string_view value, uint32_t flags) {
+    return flags == 0 ? visit(key, value) : Damaged("a row has flags that etcd does not set");
+  };
+  Traversal rows{.visit = each, .pages_left = pages_};
+  current_page_ = found_in;
+  ByteReader in(*found);
+  const uint64_t root = in.U64();
+  in.U64();  // The sequence.
+  if (!in.ok()) return Damaged(fmt::format("the header of bucket \"{}\" is too short", bucket));
+  // A small bucket has no page of its own.
+  RETURN_IF_ERROR(root == 0 ? VisitLeaf(in.rest(), rows) : VisitPage(root, 0, rows));
+  return true;
+}
+
+absl::StatusOr<std::string> BoltReader::ReadPage(uint64_t id, Traversal& traversal) {
+  if (id < 2 || id >= pages_) {
+    return Damaged(fmt::format("it refers to page {}, which is no page with data", id));
+  }
+  current_page_ = id;
+  ASSIGN_OR_RETURN(std::string page, Read(id * page_bytes_, page_bytes_));
+  const PageHeader header = DecodePageHeader(page);
+  if (header.id != id) return Damaged(fmt::format("its header has the number {}", header.id));
+  const uint64_t pages = uint64_t{header.overflow} + 1;
+  if (pages > pages_ - id) return Damaged("it reaches beyond the end of the file");
+  if (pages > traversal.pages_left) return Damaged("the tree contains a page twice");
+  traversal.pages_left -= pages;
+  const uint64_t bytes_max = header.kind == kLeafPage ? kLeafBytesMax : kBranchBytesMax;
+  if (pages * page_bytes_ > bytes_max) {
+    return Damaged(
+        fmt::format("it has {} bytes, but the limit is {}", pages * page_bytes_, bytes_max));
+  }
+  if (pages == 1) return page;
+  return Read(id * page_bytes_, pages * page_bytes_);
+}
+
+absl::Status BoltReader::VisitPage(uint64_t id, int depth, Traversal& traversal) {
+  ASSIGN_OR_RETURN(const std::string page, ReadPage(id, traversal));
+  const PageHeader header = DecodePageHeader(page);
+  if (header.kind != kBranchPage) return VisitLeaf(page, traversal);
+  if (depth == kDepthMax) return Damaged("the tree contains a cycle");
+  if (header.count == 0) return Damaged("the branch has no children");
+  ByteReader elements(std::string_view(page).substr(kPageHeaderBytes));
+  for (uint32_t i = 0; i < header.count; ++i) {
+    current_page_ = id;
+    elements.U64();  // The place of the child's first key. A walk of all rows does not need it.
+    const uint64_t child = elements.U64();
+    if (!elements.ok()) return Damaged("its elements reach beyond its end");
+    RETURN_IF_ERROR(VisitPage(child, depth + 1, traversal));
+  }
+  return absl::OkStatus();
+}
+
+absl::Status BoltReader::VisitLeaf(std::string_view page, Traversal& traversal) const {
+  const PageHeader header = DecodePageHeader(page);
+  if (page.size() < kPageHeaderBytes || header.kind != kLeafPage) {
+    return Damaged("it is neither a branch nor a leaf");
+  }
+  // Rows must not overlap. Otherwise a small file could have any amount of data.
+  uint64_t used = kPageHeaderBytes + header.count * kElementBytes;
+  if (used > page.size()) return Damaged("its elements reach beyond its end");
+  std::string_view previous = traversal.last_key;
+  for (uint64_t i = 0; i < header.count; ++i) {
+    const uint64_t element = kPageHeaderBytes + i * kElementBytes;
+    ByteReader in(page.substr(element));
+    const uint32_t flags = in.U32();
+    const uint64_t begin = element + in.U32();
+    const uint64_t key_bytes = in.U32();
+    const uint64_t value_bytes = in.U32();
+    if (begin < used || begin + key_bytes + value_bytes > page.size()) {
+      return Damaged(fmt::format("its row {} is outside of its place", i));
+    }
+    used = begin + key_bytes + value_bytes;
+    const std::string_view key = page.substr(begin, key_bytes);
+    if (key <= previous) return Damaged(fmt::format("the key of its row {} is out of order", i));
+    previous = key;
+    RETURN_IF_ERROR(traversal.visit(key, page.substr(begin + key_bytes, value_bytes), flags));
+  }
+  if (header.count > 0) traversal.last_key = previous;
+  return absl::OkStatus();
+}
+
+absl::StatusOr<BoltWriter> BoltWriter::Create(rocksdb::Env* env, const std::string& path,
+                                              uint64_t page_bytes) {
+  ASSIGN_OR_RETURN(OutputFile empty, OutputFile::Create(env, path));
+  RETURN_IF_ERROR(empty.Finish());
+  std::unique_ptr<rocksdb::RandomRWFile> file;
+  RETURN_IF_ERROR(FromRocks(env->NewRandomRWFile(path, &file, rocksdb::EnvOptions()),
+                            fmt::format("cannot open {}", path)));
+  BoltWriter writer;
+  writer.path_ = path;
+  writer.file_ = std::move(file);
+  writer.page_bytes_ = page_bytes;
+  return writer;
+}
+
+absl::Status BoltWriter::Add(std::string_view key, std::string_view value) {
+  return Append(0, {.key = std::string(key), .value = std::string(value)});
+}
+
+// Every page of a branch needs two children, or bbolt panics when it deletes below it. So a level
+// writes a page only when two more elements are there. Large rows make pages of several blocks.
+absl::Status BoltWriter::Append(size_t level, Element element) {
+  if (level == levels_.size()) levels_.emplace_back();
+  const auto bytes_of = [](const Element& each) {
+    return kElementBytes + each.key.size() + each.value.size();
+  };
+  Level& open = levels_[level];
+  open.bytes += bytes_of(element);
+  open.elements.push_back(std::move(element));
+  const size_t count = open.elements.size();
+  if (count < 4) return absl::OkStatus();
+  const uint64_t next = bytes_of(open.elements[count - 2]);
+  const uint64_t full = kPageHeaderBytes + open.bytes - next - bytes_of(open.elements[count - 1]);
+  if (full + next <= RoundUp(full, page_bytes_)) return absl::OkStatus();
+  ASSIGN_OR_RETURN(Element written, WritePage(level, count - 2));
+  return Append(level + 1, std::move(written));
+}
+
+// Writes the first `count` elements of the level. Returns the element for the level above.
+absl::StatusOr<BoltWriter::Element> BoltWriter::WritePage(size_t level, size_t count) {
+  Level& open = levels_[level];
+  std::string elements;
+  std::string data;
+  for (size_t i = 0; i < count; ++i) {
+    const Element& each = open.elements[i];
+    if (level == 0) PutU32(elements, row_flags_);
+    PutU32(elements, static_cast<uint32_t>((count - i) * kElementBytes + data.size()));
+    PutU32(elements, static_cast<uint32_t>(each.key.size()));
+    if (level == 0) PutU32(elements, static_cast<uint32_t>(each.value.size()));
+    if (level != 0) PutU64(elements, each.child);
+    data.append(each.key).append(each.value);
+  }
+  const uint64_t bytes = elements.size() + data.size();
+  const uint64_t pages = RoundUp(kPageHeaderBytes + bytes, page_bytes_) / page_bytes_;
+  Element written{.key = count == 0 ? "" : open.elements.front().key, .child = next_page_};
+  open.elements.erase(open.elements.begin(), open.elements.begin() + static_cast<ptrdiff_t>(count));
+  open.bytes -= bytes;
+  next_page_ += pages;
+  const std::string header = EncodePageHeader({.id = written.child,
+                                               .kind = level == 0 ? kLeafPage : kBranchPage,
+                                               .count = static_cast<uint32_t>(count),
+                                               .overflow = static_cast<uint32_t>(pages - 1)});
+  RETURN_IF_ERROR(WriteAt(written.child, header + elements + data));
+  return written;
+}
+
+absl::Status BoltWriter::WriteAt(uint64_t id, std::string page) {
+  page.resize(RoundUp(page.size(), page_bytes_), '\0');
+  const rocksdb::Status status = file_->Write(id * page_bytes_, page);
+  return status.ok() ? absl::OkStatus() : FromRocks(status, fmt::format("cannot write {}", path_));
+}
+
+// Writes what is left on each level, and returns the root page.
+absl::StatusOr<uint64_t> BoltWriter::FinishTree() {
+  for (size_t level = 0;; ++level) {
+    ASSIGN_OR_RETURN(Element written, WritePage(level, levels_[level].elements.size()));
+    if (level + 1 == levels_.size()) {
+      levels_.resize(1);
+      return written.child;
+    }
+    RETURN_IF_ERROR(Append(level + 1, std::move(written)));
+  }
+}
+
+absl::Status BoltWriter::EndBucket(std::string_view name) {
+  ASSIGN_OR_RETURN(buckets_[std::string(name)], FinishTree());
+  return absl::OkStatus();
+}
+
+absl::Status BoltWriter::Finish() {
+  row_flags_ = kBucketRow;
+  for (const auto& [name, root] : buckets_) {
+    RETURN_IF_ERROR(Add(name, EncodeU64(root) + EncodeU64(0)));
+  }
+  ASSIGN_OR_RETURN(const uint64_t root, FinishTree());
+  for (const uint64_t id : {0U, 1U}) {
+    // bbolt writes the meta of transaction n to page n mod 2.
+    const Meta meta{
+        .page_bytes = page_bytes_, .root = root, .pages = next_page_, .transaction = id};
+    RETURN_IF_ERROR(
+        WriteAt(id, EncodePageHeader({.id = id, .kind = kMetaPage}) + EncodeMeta(meta)));
+  }
+  return FromRocks(file_->Close(), fmt::format("cannot write {}", path_));
+}
+
+}  // namespace kv

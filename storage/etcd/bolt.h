@@ -1,0 +1,103 @@
+// Reads and writes files of bbolt, the B+ tree in which etcd keeps its data. Both work as a stream:
+// their memory does not grow with the file. They know only buckets of rows, not buckets in buckets.
+// The functions block. Format: README.md.
+#pragma once
+
+#include <cstdint>
+#include <map>
+#include <memory>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "absl/functional/function_ref.h"
+#include "absl/status/status.h"
+#include "absl/status/statusor.h"
+
+namespace rocksdb {
+class Env;
+class RandomAccessFile;
+class RandomRWFile;
+}  // namespace rocksdb
+
+namespace kv {
+
+// The checksum of a meta page, for the 56 bytes before it.
+uint64_t BoltChecksum(std::string_view bytes);
+
+// The file may be hostile. A walk reads at most as many bytes as the file has, and holds one page
+// for each level of the tree. DataLoss: the file is cut off or damaged; the error names the page.
+class BoltReader {
+ public:
+  // The most that one page of rows may have. etcd recommends requests of at most 10 MiB.
+  static constexpr uint64_t kLeafBytesMax = uint64_t{256} << 20;
+
+  // Nothing: the file is no bbolt file at all.
+  static absl::StatusOr<std::optional<BoltReader>> Open(rocksdb::Env* env, const std::string& path);
+
+  // Calls `visit` for the rows of the bucket, in the order of their keys, until it returns an
+  // error. Returns whether the bucket exists.
+  using Visitor = absl::FunctionRef<absl::Status(std::string_view key, std::string_view value)>;
+  absl::StatusOr<bool> Visit(std::string_view bucket, Visitor visit);
+
+  // For a visitor: the error for damage in the current page.
+  absl::Status Damaged(std::string_view how) const;
+  uint64_t bytes() const { return pages_ * page_bytes_; }  // Of all pages, also the free ones.
+
+ private:
+  struct Traversal;
+  absl::StatusOr<std::string> Read(uint64_t offset, uint64_t bytes) const;
+  absl::StatusOr<bool> FindMeta(uint64_t file_bytes);
+  absl::StatusOr<std::string> ReadPage(uint64_t id, Traversal& traversal);
+  absl::Status VisitPage(uint64_t id, int depth, Traversal& traversal);
+  absl::Status VisitLeaf(std::string_view page, Traversal& traversal) const;
+
+  std::string path_;
+  std::shared_ptr<rocksdb::RandomAccessFile> file_;
+  uint64_t page_bytes_ = 0;
+  uint64_t pages_ = 0;
+  uint64_t root_ = 0;
+  uint64_t current_page_ = 0;
+};
+
+// Writes a file without free pages. After an error it must be dropped.
+class BoltWriter {
+ public:
+  // Replaces the file `path`. `page_bytes` is a power of two, from 128 to 65536.
+  static absl::StatusOr<BoltWriter> Create(rocksdb::Env* env, const std::string& path,
+                                           uint64_t page_bytes = 4096);
+
+  // Adds a row to the current bucket. The keys must ascend.
+  absl::Status Add(std::string_view key, std::string_view value);
+  // Gives the rows since the last call their bucket, and begins the next one.
+  absl::Status EndBucket(std::string_view name);
+  // Writes the list of buckets and the meta pages. The file is not synced.
+  absl::Status Finish();
+
+ private:
+  struct Element {
+    std::string key;
+    std::string value = {};  // In a leaf.
+    uint64_t child = 0;      // In a branch.
+  };
+  // The elements of one level of the tree that are in no page yet. Level 0 has the rows.
+  struct Level {
+    std::vector<Element> elements;
+    uint64_t bytes = 0;
+  };
+  absl::Status Append(size_t level, Element element);
+  absl::StatusOr<Element> WritePage(size_t level, size_t count);
+  absl::StatusOr<uint64_t> FinishTree();
+  absl::Status WriteAt(uint64_t id, std::string page);
+
+  std::string path_;
+  std::shared_ptr<rocksdb::RandomRWFile> file_;
+  uint64_t page_bytes_ = 0;
+  uint64_t next_page_ = 2;  // After the meta pages.
+  std::vector<Level> levels_ = std::vector<Level>(1);
+  uint32_t row_flags_ = 0;
+  std::map<std::string, uint64_t> buckets_;  // Their root pages.
+};
+
+}  // namespace kv

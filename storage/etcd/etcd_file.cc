@@ -1,0 +1,328 @@
+#include "storage/etcd/etcd_file.h"
+
+#include <rocksdb/env.h>
+
+#include <algorithm>
+#include <set>
+#include <utility>
+
+#include "base/sha256.h"
+#include "base/status.h"
+#include "proto/etcd/auth.pb.h"
+#include "proto/etcd/kv.pb.h"
+#include "proto/etcd/lease.pb.h"
+#include "proto/etcd/rpc.pb.h"
+#include "storage/files.h"
+#include "storage/restore.h"
+
+namespace kv {
+namespace {
+
+constexpr std::string_view kKeyBucket = "key";
+constexpr std::string_view kMetaBucket = "meta";
+constexpr std::string_view kLeaseBucket = "lease";
+constexpr std::string_view kAlarmBucket = "alarm";
+constexpr std::string_view kAuthBucket = "auth";
+constexpr std::string_view kUserBucket = "authUsers";
+constexpr std::string_view kRoleBucket = "authRoles";
+constexpr std::string_view kAuthEnabledRow = "authEnabled";
+constexpr std::string_view kAuthRevisionRow = "authRevision";
+constexpr std::string_view kFinishedCompactionRow = "finishedCompactRev";
+constexpr std::string_view kScheduledCompactionRow = "scheduledCompactRev";
+constexpr size_t kChangeIdBytes = 17;
+constexpr char kDeleted = 't';
+
+std::string BigEndian(uint64_t number) {
+  std::string bytes = EncodeU64(number);
+  std::ranges::reverse(bytes);
+  return bytes;
+}
+
+uint64_t FromBigEndian(std::string_view bytes) {
+  uint64_t number = 0;
+  for (const char byte : bytes) number = number << 8 | static_cast<uint8_t>(byte);
+  return number;
+}
+
+std::string EncodeChangeId(Revision revision, uint32_t sub) {
+  return BigEndian(static_cast<uint64_t>(revision)) + '_' + BigEndian(sub);
+}
+
+std::optional<ChangeId> DecodeChangeId(std::string_view bytes) {
+  if (bytes.size() != kChangeIdBytes || bytes[8] != '_') return std::nullopt;
+  const uint64_t revision = FromBigEndian(bytes.substr(0, 8));
+  const uint64_t sub = FromBigEndian(bytes.substr(9));
+  if (revision > uint64_t{kRevisionMax} || sub >= UINT32_MAX) return std::nullopt;
+  return ChangeId{.revision = static_cast<Revision>(revision), .sub = static_cast<uint32_t>(sub)};
+}
+
+bool Parse(google::protobuf::MessageLite& message, std::string_view bytes) {
+  return message.ParseFromArray(bytes.data(), static_cast<int>(bytes.size()));
+}
+
+}  // namespace
+
+absl::StatusOr<std::optional<EtcdReader>> EtcdReader::Open(rocksdb::Env* env,
+                                                           const std::string& path) {
+  ASSIGN_OR_RETURN(std::optional<BoltReader> bolt, BoltReader::Open(env, path));
+  if (!bolt) return std::nullopt;
+  EtcdReader reader(*std::move(bolt), path);
+  const auto read = [&reader](std::string_view name, std::string_view value) {
+    if (name != kScheduledCompactionRow && name != kFinishedCompactionRow) return absl::OkStatus();
+    const std::optional<ChangeId> at = DecodeChangeId(value);
+    if (!at) return reader.bolt_.Damaged("the compacted revision is malformed");
+    reader.compacted_ = std::max(reader.compacted_, at->revision);
+    return absl::OkStatus();
+  };
+  ASSIGN_OR_RETURN(const bool found, reader.bolt_.Visit(kMetaBucket, read));
+  if (found) return reader;
+  return MakeStatus(absl::StatusCode::kFailedPrecondition,
+                    "{} is a bbolt file, but not one of etcd: it has no bucket \"meta\"; use a "
+                    "file that \"etcdctl snapshot save\" made",
+                    path);
+}
+
+absl::Status EtcdReader::VisitVersions(Visitor visit) {
+  mvccpb::KeyValue pair;
+  std::optional<ChangeId> before;
+  last_row_ = 1;
+  const auto read = [&](std::string_view row, std::string_view value) {
+    const bool deleted = row.size() == kChangeIdBytes + 1 && row.back() == kDeleted;
+    if (deleted) row.remove_suffix(1);
+    const std::optional<ChangeId> at = DecodeChangeId(row);
+    if (!at || at->revision < 2 ||
+        (before && before->revision == at->revision && before->sub == at->sub)) {
+      return bolt_.Damaged("the key of a row is no valid revision");
+    }
+    const Revision expected = std::max(last_row_, compacted_) + 1;
+    if (at->revision > expected && !gap_) gap_ = expected;
+    before = at;
+    last_row_ = at->revision;
+    if (value.empty()) return absl::OkStatus();  // etcdutl writes this row to raise the revision.
+    const bool valid = Parse(pair, value) && !pair.key().empty() &&
+                       (deleted || (pair.mod_revision() == at->revision && pair.version() > 0 &&
+                                    pair.version() < kRevisionMax && pair.create_revision() > 0 &&
+                                    pair.create_revision() <= at->revision));
+    if (!valid) {
+      return bolt_.Damaged(fmt::format("a change of revision {} is malformed", at->revision));
+    }
+    KeyRecord record{.mod = at->revision, .sub = at->sub, .tombstone = deleted};
+    if (!deleted) {
+      record.create = pair.create_revision();
+      record.version = pair.version();
+      record.lease = pair.lease();
+      record.value = pair.value();
+    }
+    return visit(pair.key(), record);
+  };
+  ASSIGN_OR_RETURN(const bool found, bolt_.Visit(kKeyBucket, read));
+  return found ? absl::OkStatus() : bolt_.Damaged("the bucket \"key\" is missing");
+}
+
+absl::StatusOr<EtcdMetadata> EtcdReader::ReadMetadata() {
+  EtcdMetadata metadata{.revision = std::max(last_row_, compacted_), .compacted = compacted_};
+  RETURN_IF_ERROR(ReadLeases(metadata.leases));
+  RETURN_IF_ERROR(ReadUsers(metadata.users));
+  return metadata;
+}
+
+absl::Status EtcdReader::ReadLeases(std::vector<Lease>& leases) {
+  const auto read = [&](std::string_view id, std::string_view value) {
+    leasepb::Lease lease;
+    const auto in_range = [](int64_t seconds) { return seconds >= 0 && seconds <= kLeaseTtlMax; };
+    if (!Parse(lease, value) || lease.id() == 0 ||
+        id != BigEndian(static_cast<uint64_t>(lease.id())) || !in_range(lease.ttl()) ||
+        !in_range(lease.remainingttl())) {
+      return bolt_.Damaged("a lease is malformed");
+    }
+    if (leases.size() == kLeasesMax) {
+      return MakeStatus(absl::StatusCode::kFailedPrecondition,
+                        "{} has more than {} leases, which is the limit of kvd; revoke some at "
+                        "etcd, and save a new backup",
+                        path_, kLeasesMax);
+    }
+    leases.push_back({.id = lease.id(), .ttl = lease.ttl(), .remaining = lease.remainingttl()});
+    return absl::OkStatus();
+  };
+  return bolt_.Visit(kLeaseBucket, read).status();
+}
+
+absl::Status EtcdReader::CountUsersBytes(uint64_t& bytes, uint64_t more) const {
+  bytes += more;
+  if (bytes <= kUsersBytesMax) return absl::OkStatus();
+  return MakeStatus(absl::StatusCode::kFailedPrecondition,
+                    "the users and roles in {} take more than {} MiB, which is the limit of kvd; "
+                    "delete some at etcd, and save a new backup",
+                    path_, kUsersBytesMax >> 20);
+}
+
+absl::Status EtcdReader::ReadUsers(Users& users) {
+  const auto read_settings = [&](std::string_view name, std::string_view value) {
+    if (name == kAuthEnabledRow) {
+      // Anything else must not read as "off": that would open the store to everybody.
+      if (value.size() != 1 || FromBigEndian(value) > 1) {
+        return bolt_.Damaged("the row authEnabled is malformed");
+      }
+      users.enabled = value[0] == 1;
+    } else if (name == kAuthRevisionRow) {
+      users.revision = FromBigEndian(value);
+      if (value.size() != 8 || users.revision > uint64_t{kRevisionMax}) {
+        return bolt_.Damaged("the row authRevision is malformed");
+      }
+      users.revision = std::max<uint64_t>(users.revision, 1);
+    } else {
+      return bolt_.Damaged("the bucket \"auth\" has an unknown row");
+    }
+    return absl::OkStatus();
+  };
+  ASSIGN_OR_RETURN(const bool found, bolt_.Visit(kAuthBucket, read_settings));
+  uint64_t bytes = 0;
+  const auto read_user = [&](std::string_view name, std::string_view value) {
+    RETURN_IF_ERROR(CountUsersBytes(bytes, value.size()));
+    authpb::User user;
+    if (!found) return bolt_.Damaged("there are users, but the bucket \"auth\" is missing");
+    if (!Parse(user, value) || user.name() != name) return bolt_.Damaged("a user is malformed");
+    users.users[user.name()] = {.password_hash = user.password(),
+                                .no_password = user.options().no_password(),
+                                .roles = {user.roles().begin(), user.roles().end()}};
+    return absl::OkStatus();
+  };
+  RETURN_IF_ERROR(bolt_.Visit(kUserBucket, read_user).status());
+  RETURN_IF_ERROR(ReadRoles(users, bytes));
+  bytes = 0;
+  return CountUsersBytes(bytes, Encode(users).size());
+}
+
+absl::Status EtcdReader::ReadRoles(Users& users, uint64_t& bytes) {
+  const auto read = [&](std::string_view name, std::string_view value) {
+    RETURN_IF_ERROR(CountUsersBytes(bytes, value.size()));
+    authpb::Role stored;
+    if (!Parse(stored, value) || stored.name() != name) return bolt_.Damaged("a role is malformed");
+    Role& role = users.roles[stored.name()];
+    for (const authpb::Permission& each : stored.keypermission()) {
+      role.permissions.push_back({each.permtype(), each.key(), each.range_end()});
+    }
+    if (!std::ranges::is_sorted(role.permissions, {}, &Permission::key)) {
+      std::ranges::sort(role.permissions, {}, &Permission::key);
+    }
+    UpdateRanges(role);
+    return absl::OkStatus();
+  };
+  return bolt_.Visit(kRoleBucket, read).status();
+}
+
+absl::StatusOr<std::vector<std::string>> EtcdReader::ReadAlarms() {
+  std::set<std::string> names;
+  const auto read = [&](std::string_view key, std::string_view) {
+    etcdserverpb::AlarmMember alarm;
+    if (!Parse(alarm, key)) return bolt_.Damaged("an alarm is malformed");
+    if (alarm.alarm() == etcdserverpb::NOSPACE) names.insert("NOSPACE");
+    if (alarm.alarm() == etcdserverpb::CORRUPT) names.insert("CORRUPT");
+    return absl::OkStatus();
+  };
+  RETURN_IF_ERROR(bolt_.Visit(kAlarmBucket, read).status());
+  return std::vector(names.begin(), names.end());
+}
+
+absl::StatusOr<EtcdWriter> EtcdWriter::Create(rocksdb::Env* env, const std::string& path,
+                                              uint64_t page_bytes) {
+  ASSIGN_OR_RETURN(BoltWriter bolt, BoltWriter::Create(env, path, page_bytes));
+  return EtcdWriter(env, std::move(bolt), path);
+}
+
+absl::Status EtcdWriter::Add(std::string_view key, const RecordView& record) {
+  last_row_ = record.mod;
+  std::string row = EncodeChangeId(record.mod, record.sub);
+  mvccpb::KeyValue pair;
+  pair.set_key(key.data(), key.size());
+  if (record.tombstone) {
+    row += kDeleted;
+  } else {
+    pair.set_create_revision(record.create);
+    pair.set_mod_revision(record.mod);
+    pair.set_version(record.version);
+    pair.set_value(std::string(record.value));
+    pair.set_lease(record.lease);
+  }
+  return bolt_.Add(row, pair.SerializeAsString());
+}
+
+absl::Status EtcdWriter::Finish(const EtcdMetadata& metadata) {
+  // etcd's revision is that of its last row or of its compaction.
+  if (metadata.revision > std::max(last_row_, metadata.compacted)) {
+    RETURN_IF_ERROR(bolt_.Add(EncodeChangeId(metadata.revision, 0), ""));
+  }
+  RETURN_IF_ERROR(bolt_.EndBucket(kKeyBucket));
+
+  // The rows of a bucket are added in the order of their names. etcdutl replaces index and term.
+  const bool compacted = metadata.compacted >= 0;
+  const std::string compaction = EncodeChangeId(metadata.compacted, 0);
+  RETURN_IF_ERROR(bolt_.Add("consistent_index", BigEndian(1)));
+  if (compacted) RETURN_IF_ERROR(bolt_.Add(kFinishedCompactionRow, compaction));
+  if (compacted) RETURN_IF_ERROR(bolt_.Add(kScheduledCompactionRow, compaction));
+  RETURN_IF_ERROR(bolt_.Add("storageVersion", "3.6.0"));  // etcd 3.6 refuses a file of 3.7.
+  RETURN_IF_ERROR(bolt_.Add("term", BigEndian(1)));
+  RETURN_IF_ERROR(bolt_.EndBucket(kMetaBucket));
+
+  for (const Lease& lease : metadata.leases) {
+    leasepb::Lease stored;
+    stored.set_id(lease.id);
+    stored.set_ttl(lease.ttl);
+    stored.set_remainingttl(lease.remaining);
+    RETURN_IF_ERROR(
+        bolt_.Add(BigEndian(static_cast<uint64_t>(lease.id)), stored.SerializeAsString()));
+  }
+  RETURN_IF_ERROR(bolt_.EndBucket(kLeaseBucket));
+  RETURN_IF_ERROR(WriteUsers(metadata.users));
+  for (const std::string_view empty : {"alarm", "cluster", "members", "members_removed"}) {
+    RETURN_IF_ERROR(bolt_.EndBucket(empty));
+  }
+  RETURN_IF_ERROR(bolt_.Finish());
+  return AppendChecksum();
+}
+
+absl::Status EtcdWriter::WriteUsers(const Users& users) {
+  RETURN_IF_ERROR(bolt_.Add(kAuthEnabledRow, std::string(1, users.enabled ? '\1' : '\0')));
+  RETURN_IF_ERROR(bolt_.Add(kAuthRevisionRow, BigEndian(users.revision)));
+  RETURN_IF_ERROR(bolt_.EndBucket(kAuthBucket));
+  for (const auto& [name, user] : users.users) {
+    authpb::User stored;
+    stored.set_name(name);
+    stored.set_password(user.password_hash);
+    for (const std::string& role : user.roles) stored.add_roles(role);
+    stored.mutable_options()->set_no_password(user.no_password);
+    RETURN_IF_ERROR(bolt_.Add(name, stored.SerializeAsString()));
+  }
+  RETURN_IF_ERROR(bolt_.EndBucket(kUserBucket));
+  for (const auto& [name, role] : users.roles) {
+    authpb::Role stored;
+    stored.set_name(name);
+    for (const Permission& each : role.permissions) {
+      authpb::Permission& permission = *stored.add_keypermission();
+      permission.set_permtype(static_cast<authpb::Permission::Type>(each.type));
+      permission.set_key(each.key);
+      permission.set_range_end(each.range_end);
+    }
+    RETURN_IF_ERROR(bolt_.Add(name, stored.SerializeAsString()));
+  }
+  return bolt_.EndBucket(kRoleBucket);
+}
+
+// The meta pages come first in the file but are written last, so the file is read once more.
+absl::Status EtcdWriter::AppendChecksum() {
+  InputFile input(env_, path_);
+  Sha256 sum;
+  for (;;) {
+    ASSIGN_OR_RETURN(const std::string piece, input.Next());
+    if (piece.empty()) break;
+    sum.Append(piece);
+  }
+  std::unique_ptr<rocksdb::WritableFile> file;
+  rocksdb::Status status = env_->ReopenWritableFile(path_, &file, rocksdb::EnvOptions());
+  if (status.ok()) status = file->Append(sum.Finish());
+  if (status.ok()) status = file->Sync();
+  if (status.ok()) status = file->Close();
+  return FromRocks(status, fmt::format("cannot write {}", path_));
+}
+
+}  // namespace kv

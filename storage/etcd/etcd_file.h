@@ -1,0 +1,88 @@
+// The content of etcd's database file, for etcd 3.4 to 3.7: versions of keys, leases and users.
+// This is the only code that knows etcd's buckets and the encoding of their rows. The functions
+// block. Format: README.md.
+#pragma once
+
+#include <cstdint>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <utility>
+#include <vector>
+
+#include "absl/functional/function_ref.h"
+#include "absl/status/status.h"
+#include "absl/status/statusor.h"
+#include "storage/etcd/bolt.h"
+#include "storage/key_record.h"
+#include "storage/users.h"
+
+namespace kv {
+
+// Everything except the versions of keys. Its size is limited by kLeasesMax and kUsersBytesMax.
+struct EtcdMetadata {
+  Revision revision = 1;
+  Revision compacted = -1;
+  std::vector<Lease> leases = {};  // Ordered by id, as unsigned numbers.
+  Users users = {};
+};
+
+class EtcdReader {
+ public:
+  // Nothing: the file is no bbolt file. The errors are those of BoltReader.
+  static absl::StatusOr<std::optional<EtcdReader>> Open(rocksdb::Env* env, const std::string& path);
+
+  // Calls `visit` for each version of a key, with deletions, in the order of the changes. Versions
+  // that a compaction has not deleted yet are among them. `visit` may move from the record.
+  using Visitor = absl::FunctionRef<absl::Status(std::string_view key, KeyRecord& record)>;
+  absl::Status VisitVersions(Visitor visit);
+  // Call it after VisitVersions, because the revision is that of the last row.
+  absl::StatusOr<EtcdMetadata> ReadMetadata();
+  // The names of the alarms that were active, such as "NOSPACE".
+  absl::StatusOr<std::vector<std::string>> ReadAlarms();
+
+  // The compacted revision; -1: none.
+  Revision compacted() const { return compacted_; }
+  // After VisitVersions: the first revision after the compacted one that has no row. etcd itself
+  // leaves no such gap.
+  std::optional<Revision> gap() const { return gap_; }
+  uint64_t bytes() const { return bolt_.bytes(); }
+
+ private:
+  EtcdReader(BoltReader bolt, std::string path) : bolt_(std::move(bolt)), path_(std::move(path)) {}
+  absl::Status ReadLeases(std::vector<Lease>& leases);
+  absl::Status ReadUsers(Users& users);
+  absl::Status ReadRoles(Users& users, uint64_t& bytes);
+  absl::Status CountUsersBytes(uint64_t& bytes, uint64_t more) const;
+
+  BoltReader bolt_;
+  std::string path_;
+  Revision compacted_ = -1;
+  Revision last_row_ = 1;
+  std::optional<Revision> gap_;
+};
+
+// Writes the file that `etcdctl snapshot save` would, for etcdutl 3.6 and 3.7.
+class EtcdWriter {
+ public:
+  static absl::StatusOr<EtcdWriter> Create(rocksdb::Env* env, const std::string& path,
+                                           uint64_t page_bytes = 4096);
+
+  // The versions must come in the order of the changes, and have their values.
+  absl::Status Add(std::string_view key, const RecordView& record);
+  // Adds the metadata and the checksum. The content of the file is durable when it returns.
+  absl::Status Finish(const EtcdMetadata& metadata);
+
+ private:
+  EtcdWriter(rocksdb::Env* env, BoltWriter bolt, std::string path)
+      : env_(env), bolt_(std::move(bolt)), path_(std::move(path)) {}
+  absl::Status WriteUsers(const Users& users);
+  absl::Status AppendChecksum();
+
+  rocksdb::Env* env_;
+  BoltWriter bolt_;
+  std::string path_;
+  Revision last_row_ = 1;
+};
+
+}  // namespace kv

@@ -1,0 +1,138 @@
+#include "storage/etcd/export.h"
+
+#include <algorithm>
+#include <utility>
+
+#include "base/status.h"
+#include "storage/etcd/etcd_file.h"
+#include "storage/etcd/state_builder.h"
+#include "storage/files.h"
+
+namespace kv {
+namespace {
+
+constexpr uint32_t kExportedMachineVersion =
+    1;  // A newer state may have data that is unknown here.
+constexpr size_t kStepBytes = size_t{4} << 20;
+constexpr size_t kStepEvents = 4096;
+
+// etcd orders all versions by their revision. The history has this order from the compacted
+// revision on. The versions that were live then are ordered by key, so a database sorts them.
+absl::Status SortOldVersions(const View& compacted, Database& sorted, const OnProgress& progress) {
+  WriteSet writes;
+  uint64_t done = 0;
+  Walk walk = compacted.NewWalk(KeyRange::Everything(), Direction::kAscending);
+  while (walk.Next()) {
+    ++done;
+    if (walk.record().mod == compacted.revision()) continue;  // The history has it.
+    if (!walk.ReadValue()) break;
+    RecordView record = walk.record();
+    record.apart = {};
+    std::string row;
+    PutBytes(row, walk.key());
+    AppendKeyRecord(row, record);
+    writes.Put(HistoryKey(record.mod, record.sub), row);
+    if (writes.bytes() < kStepBytes) continue;
+    RETURN_IF_ERROR(sorted.Write(writes, Sync::kNo));
+    writes.Clear();
+    RETURN_IF_ERROR(progress("sorting", done, static_cast<uint64_t>(compacted.head().keys)));
+  }
+  RETURN_IF_ERROR(walk.status());
+  return sorted.Write(writes, Sync::kNo);
+}
+
+absl::Status WriteOldVersions(const Database& sorted, const Head& head, EtcdWriter& writer,
+                              const OnProgress& progress) {
+  uint64_t done = 0;
+  const auto rows = sorted.View()->Scan(HistoryLower(0), HistoryUpper(head.compacted));
+  for (; rows->Valid(); rows->Next()) {
+    ByteReader row(rows->value());
+    const std::string_view key = row.Bytes();
+    RecordView record;
+    if (!DecodeKeyRecord(row.rest(), record)) return DamagedStateError("has a malformed version");
+    RETURN_IF_ERROR(writer.Add(key, record));
+    if (++done % kStepEvents != 0) continue;
+    RETURN_IF_ERROR(progress("writing the keys", done, static_cast<uint64_t>(head.keys)));
+  }
+  return rows->status();
+}
+
+absl::Status WriteHistory(const View& view, EtcdWriter& writer, const OnProgress& progress) {
+  const Revision first = std::max<Revision>(view.head().compacted, 1);
+  for (Revision next = first;;) {
+    ASSIGN_OR_RETURN(const std::vector<RevisionEvents> revisions,
+                     view.History(next, kStepEvents, kStepBytes));
+    if (revisions.empty()) return absl::OkStatus();
+    for (const RevisionEvents& revision : revisions) {
+      for (const KeyEvent& event : revision.events) {
+        RETURN_IF_ERROR(writer.Add(event.key, ViewOf(*event.record)));
+      }
+    }
+    next = revisions.back().revision + 1;
+    RETURN_IF_ERROR(progress("writing the history", static_cast<uint64_t>(next - first),
+                             static_cast<uint64_t>(view.revision() + 1 - first)));
+  }
+}
+
+// Writes the state in `scratch`/state to `scratch`/etcd.
+absl::Status WriteEtcdFile(rocksdb::Env* env, const std::string& scratch,
+                           const OnProgress& progress) {
+  ASSIGN_OR_RETURN(StateBuilder state, StateBuilder::Open(env, scratch + "/state"));
+  ASSIGN_OR_RETURN(const Mvcc* store, state.Read());
+  const View view = store->Latest();
+  const Head& head = view.head();
+  ASSIGN_OR_RETURN(EtcdWriter writer, EtcdWriter::Create(env, scratch + "/etcd"));
+  if (head.compacted > 1) {
+    DatabaseOptions options;
+    options.write_ahead_log = false;
+    ASSIGN_OR_RETURN(const std::unique_ptr<Database> sorted,
+                     OpenRocksDatabase(env, scratch + "/sorted", options));
+    RETURN_IF_ERROR(SortOldVersions(view.AtRevision(head.compacted), *sorted, progress));
+    RETURN_IF_ERROR(WriteOldVersions(*sorted, head, writer, progress));
+  }
+  RETURN_IF_ERROR(WriteHistory(view, writer, progress));
+  EtcdMetadata metadata{
+      .revision = head.revision, .compacted = head.compacted, .leases = store->Leases()};
+  std::ranges::sort(metadata.leases, {},
+                    [](const Lease& lease) { return static_cast<uint64_t>(lease.id); });
+  ASSIGN_OR_RETURN(metadata.users, UsersOf(*store));
+  return writer.Finish(metadata);
+}
+
+absl::StatusOr<Backup> ConvertIn(rocksdb::Env* env, const std::string& scratch,
+                                 const std::string& path, const std::string& target,
+                                 const OnProgress& progress) {
+  ASSIGN_OR_RETURN(Backup backup,
+                   ReadBackup(env, path, SumCheck::kYes, scratch + "/state", progress));
+  if (backup.header.machine_version > kExportedMachineVersion) {
+    return MakeStatus(
+        absl::StatusCode::kFailedPrecondition,
+        "{} needs machine version {}, but this kvctl converts only version {}; use the "
+        "kvctl of the release that made it",
+        path, backup.header.machine_version, kExportedMachineVersion);
+  }
+  RETURN_IF_ERROR(WriteEtcdFile(env, scratch, progress));
+  RETURN_IF_ERROR(Rename(env, scratch + "/etcd", target));
+  return backup;
+}
+
+}  // namespace
+
+absl::StatusOr<Backup> ConvertToEtcd(rocksdb::Env* env, const std::string& path,
+                                     const std::string& target, const OnProgress& progress) {
+  const std::string scratch = target + ".part";
+  for (const std::string& name : {target, scratch}) {
+    ASSIGN_OR_RETURN(const bool exists, FileExists(env, name));
+    if (!exists) continue;
+    return MakeStatus(absl::StatusCode::kAlreadyExists,
+                      "{} exists already; remove it, or choose another name for the new file",
+                      name);
+  }
+  RETURN_IF_ERROR(CreateDirectory(env, scratch));
+  absl::StatusOr<Backup> backup = ConvertIn(env, scratch, path, target, progress);
+  const absl::Status removed = RemoveDirectory(env, scratch);
+  if (backup.ok() && !removed.ok()) backup->warnings.emplace_back(Message(removed));
+  return backup;
+}
+
+}  // namespace kv

@@ -1,0 +1,18 @@
+// Converts a backup of kvd to a backup of etcd, with the same versions of keys, leases and users.
+#pragma once
+
+#include <string>
+
+#include "absl/status/statusor.h"
+#include "storage/backup.h"
+
+namespace kv {
+
+// Verifies the backup `path`, and writes the new file `target`, which etcdutl 3.6 and 3.7 restore.
+// The file appears only when it is complete and durable. Meanwhile the directory `target`.part
+// holds the extracted backup, a sorted copy of its keys, and the new file. Memory is bounded.
+// Returns the description of the backup. Blocks.
+absl::StatusOr<Backup> ConvertToEtcd(rocksdb::Env* env, const std::string& path,
+                                     const std::string& target, const OnProgress& progress);
+
+}  // namespace kv

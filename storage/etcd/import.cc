@@ -1,0 +1,178 @@
+#include "storage/etcd/import.h"
+
+#include <fcntl.h>
+#include <rocksdb/env.h>
+#include <sys/file.h>
+
+#include <cerrno>
+#include <memory>
+#include <utility>
+
+#include "base/descriptor.h"
+#include "base/status.h"
+#include "storage/etcd/etcd_file.h"
+#include "storage/etcd/state_builder.h"
+#include "storage/files.h"
+
+namespace kv {
+namespace {
+
+constexpr uint64_t kSumAlignment =
+    512;  // A file with a checksum has 32 bytes more than a multiple.
+constexpr uint64_t kVersionOverheadBytes = 32;  // In the tables of the state.
+constexpr uint64_t kReportEveryBytes = uint64_t{1} << 20;
+
+uint64_t BytesOf(std::string_view key, const KeyRecord& record) {
+  return key.size() + record.value.size() + kVersionOverheadBytes;
+}
+
+class EtcdImport {
+ public:
+  EtcdImport(rocksdb::Env* env, std::string path, ImportOptions options)
+      : env_(env), path_(std::move(path)), options_(std::move(options)) {}
+
+  absl::StatusOr<Backup> Read(const std::string& target) {
+    if (!reader_) RETURN_IF_ERROR(Verify());
+    return target.empty() ? backup_ : Extract(target);
+  }
+
+ private:
+  // etcd holds an exclusive lock on its database. Env has no such locks; a file that only a
+  // simulated Env knows cannot be etcd's either.
+  absl::Status Lock() {
+    lock_ = Descriptor(open(path_.c_str(), O_RDONLY | O_CLOEXEC));
+    if (flock(lock_.get(), LOCK_SH | LOCK_NB) == 0 || errno != EWOULDBLOCK) return absl::OkStatus();
+    return MakeStatus(absl::StatusCode::kFailedPrecondition,
+                      "{} is in use by a running etcd; stop etcd first, or restore a file that "
+                      "\"etcdctl snapshot save\" made",
+                      path_);
+  }
+
+  absl::Status Changed() const {
+    return MakeStatus(absl::StatusCode::kDataLoss,
+                      "{} has changed during the restore; run the restore again", path_);
+  }
+
+  absl::Status VerifySum() {
+    ASSIGN_OR_RETURN(const uint64_t size, FileBytes(env_, path_));
+    const bool has_sum = size % kSumAlignment == Sha256::kBytes;
+    if (!has_sum && size % kSumAlignment != 0) {
+      return MakeStatus(absl::StatusCode::kDataLoss,
+                        "{} is cut off: a file of etcd cannot have {} bytes; copy or save it again",
+                        path_, size);
+    }
+    backup_.bytes = size - size % kSumAlignment;
+    ASSIGN_OR_RETURN(backup_.sha256,
+                     ComputeSum(env_, path_, backup_.bytes,
+                                has_sum ? options_.check : SumCheck::kNo, options_.progress));
+    if (has_sum) return absl::OkStatus();
+    backup_.warnings.push_back(fmt::format(
+        "{} is the database of a member of etcd, not a backup. It has no checksum, so a damaged "
+        "value would go unnoticed. If etcd was killed, the file may lack the last 100 ms or 10000 "
+        "changes, which are only in etcd's write-ahead log. In that case start etcd again, run "
+        "\"etcdctl snapshot save\", and restore that file instead",
+        path_));
+    return absl::OkStatus();
+  }
+
+  // Calls `visit` as EtcdReader::VisitVersions does. Returns the size of the versions.
+  absl::StatusOr<uint64_t> VisitVersions(EtcdReader& reader, std::string_view step, uint64_t total,
+                                         EtcdReader::Visitor visit) const {
+    uint64_t done = 0;
+    uint64_t reported = 0;
+    const auto count = [&](std::string_view key, KeyRecord& record) {
+      done += BytesOf(key, record);
+      RETURN_IF_ERROR(visit(key, record));
+      if (done - reported < kReportEveryBytes) return absl::OkStatus();
+      reported = done;
+      return options_.progress(step, done, total);
+    };
+    RETURN_IF_ERROR(reader.VisitVersions(count));
+    return done;
+  }
+
+  absl::Status Verify() {
+    RETURN_IF_ERROR(Lock());
+    RETURN_IF_ERROR(VerifySum());
+    ASSIGN_OR_RETURN(std::optional<EtcdReader> reader, EtcdReader::Open(env_, path_));
+    if (!reader) return Changed();
+    // Without the history, a later version of a key takes the place of the one before it.
+    const auto measure = [&](std::string_view key, KeyRecord& record) {
+      const bool stays =
+          options_.history || record.version == 1 || record.mod <= reader->compacted();
+      if (stays) backup_.extracted_bytes += BytesOf(key, record);
+      return absl::OkStatus();
+    };
+    ASSIGN_OR_RETURN(versions_bytes_,
+                     VisitVersions(*reader, "verifying the pages", reader->bytes(), measure));
+    if (options_.history && reader->gap()) {
+      return MakeStatus(absl::StatusCode::kDataLoss,
+                        "{} lacks revision {}, which is not compacted, so its history cannot be "
+                        "restored; use another backup, or restore it without --bump-revision=0",
+                        path_, *reader->gap());
+    }
+    ASSIGN_OR_RETURN(metadata_, reader->ReadMetadata());
+    backup_.header.revision = metadata_.revision;
+    backup_.header.compacted = metadata_.compacted;
+    ASSIGN_OR_RETURN(const std::vector<std::string> alarms, reader->ReadAlarms());
+    for (const std::string& alarm : alarms) {
+      backup_.warnings.push_back(fmt::format(
+          "etcd had the alarm {}, and the new cluster begins without it. {}", alarm,
+          alarm == "NOSPACE" ? "Check that the --quota-backend-bytes of kvd is large enough"
+                             : "The members of etcd differed: check that this file has the data "
+                               "that you want"));
+    }
+    reader_ = std::move(reader);
+    return absl::OkStatus();
+  }
+
+  absl::StatusOr<Backup> Extract(const std::string& target) {
+    ASSIGN_OR_RETURN(StateBuilder state, StateBuilder::Create(env_, target));
+    state.SetCompacted(options_.history ? metadata_.compacted : metadata_.revision);
+    const auto add = [&state](std::string_view key, KeyRecord& record) {
+      return state.Add(key, std::move(record));
+    };
+    RETURN_IF_ERROR(VisitVersions(*reader_, "importing", versions_bytes_, add).status());
+    if (state.revision() > metadata_.revision) return Changed();
+    state.RaiseRevision(metadata_.revision);
+    RETURN_IF_ERROR(state.ReplaceLeases(metadata_.leases));
+    state.SetUsers(metadata_.users);
+    ASSIGN_OR_RETURN(backup_.header, state.Finish(Checksums::kAllFiles));
+    return backup_;
+  }
+
+  rocksdb::Env* const env_;
+  const std::string path_;
+  const ImportOptions options_;
+  Descriptor lock_{-1};
+  std::optional<EtcdReader> reader_;  // Set once the file is verified.
+  uint64_t versions_bytes_ = 0;
+  EtcdMetadata metadata_;
+  Backup backup_;
+};
+
+}  // namespace
+
+bool IsEtcdFile(rocksdb::Env* env, const std::string& path) {
+  // A value in a backup of kvd could look like a meta page.
+  if (InputFile(env, path).Take(4).value_or("") == "kvd ") return false;
+  const absl::StatusOr<std::optional<BoltReader>> bolt = BoltReader::Open(env, path);
+  return bolt.ok() ? bolt->has_value() : absl::IsDataLoss(bolt.status());
+}
+
+BackupReader OpenBackup(rocksdb::Env* env, std::string path, ImportOptions options) {
+  std::shared_ptr<EtcdImport> etcd;
+  return [env, path = std::move(path), options = std::move(options),
+          etcd](const std::string& target) mutable -> absl::StatusOr<Backup> {
+    if (etcd == nullptr) {
+      const std::string database = path + "/member/snap/db";
+      if (env->FileExists(database).ok()) path = database;
+      if (IsEtcdFile(env, path)) etcd = std::make_shared<EtcdImport>(env, path, options);
+    }
+    if (etcd != nullptr) return etcd->Read(target);
+    const SumCheck check = target.empty() ? options.check : SumCheck::kNo;
+    return ReadBackup(env, path, check, target, options.progress);
+  };
+}
+
+}  // namespace kv

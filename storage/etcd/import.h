@@ -1,0 +1,29 @@
+// Opens a file for a restore, whichever program has written it: a backup of kvd, a backup of etcd
+// 3.4 to 3.7, or the database of a stopped etcd. A file of etcd becomes a snapshot of kvd with the
+// same versions of keys, leases and users. The file is only read.
+#pragma once
+
+#include <string>
+
+#include "absl/status/statusor.h"
+#include "storage/backup.h"
+#include "storage/restore.h"
+
+namespace kv {
+
+struct ImportOptions {
+  SumCheck check = SumCheck::kYes;
+  // Whether older revisions are needed. They are not if the restore marks them as compacted.
+  bool history = true;
+  OnProgress progress = IgnoreProgress;
+};
+
+// `path` may also be the data directory of etcd. Nothing is read before the first call of the
+// result. From then on it keeps etcd from opening the file. It fails if an etcd has the file open.
+// For a file of etcd, the number of keys is known only after the extraction.
+BackupReader OpenBackup(rocksdb::Env* env, std::string path, ImportOptions options = {});
+
+// Whether the file is a bbolt file, which may be damaged.
+bool IsEtcdFile(rocksdb::Env* env, const std::string& path);
+
+}  // namespace kv

@@ -1,0 +1,113 @@
+#include "storage/etcd/state_builder.h"
+
+#include <utility>
+
+#include "base/status.h"
+#include "storage/files.h"
+
+namespace kv {
+namespace {
+
+constexpr uint64_t kBatchCost = uint64_t{2} << 20;  // See Batch::cost.
+constexpr uint64_t kLeaseCost = 256;
+constexpr size_t kCompactionRows = 4096;
+constexpr size_t kRecordCacheBytes = size_t{1} << 20;
+
+}  // namespace
+
+absl::StatusOr<StateBuilder> StateBuilder::Create(rocksdb::Env* env, const std::string& path) {
+  RETURN_IF_ERROR(CreateDirectory(env, path));
+  return Start(env, path, /*create=*/true);
+}
+
+absl::StatusOr<StateBuilder> StateBuilder::Open(rocksdb::Env* env, const std::string& path) {
+  RETURN_IF_ERROR(RemoveFile(env, fmt::format("{}/{}", path, kManifestName)));
+  return Start(env, path, /*create=*/false);
+}
+
+absl::StatusOr<StateBuilder> StateBuilder::Start(rocksdb::Env* env, const std::string& path,
+                                                 bool create) {
+  DatabaseOptions options;
+  options.write_ahead_log = false;
+  options.create_if_missing = create;
+  options.block_cache_bytes = size_t{64} << 20;  // Each new key is looked up in the filters.
+  ASSIGN_OR_RETURN(std::shared_ptr<Database> database, OpenRocksDatabase(env, path, options));
+  // The first start of the member sets the position and the members.
+  if (create) RETURN_IF_ERROR(Mvcc::Create(*database, {}, {}));
+  StateBuilder builder;
+  builder.env_ = env;
+  builder.path_ = path;
+  ASSIGN_OR_RETURN(builder.store_,
+                   Mvcc::Open(std::move(database), {.cache_bytes = kRecordCacheBytes}));
+  builder.batch_ = std::make_unique<Batch>(*builder.store_);
+  return builder;
+}
+
+absl::Status StateBuilder::Commit() {
+  const Head head = batch_->head();
+  RETURN_IF_ERROR(store_->Commit(std::move(*batch_), head.applied, head.digest));
+  batch_ = std::make_unique<Batch>(*store_);
+  return absl::OkStatus();
+}
+
+absl::StatusOr<const Mvcc*> StateBuilder::Read() {
+  RETURN_IF_ERROR(Commit());
+  return store_.get();
+}
+
+absl::Status StateBuilder::Add(std::string_view key, KeyRecord record) {
+  batch_->Import(key, std::move(record));
+  return batch_->cost() < kBatchCost ? absl::OkStatus() : Commit();
+}
+
+absl::StatusOr<bool> StateBuilder::CompactStep() {
+  RETURN_IF_ERROR(Commit());
+  return store_->CompactStep(kCompactionRows);
+}
+
+absl::Status StateBuilder::ReplaceLeases(const std::vector<Lease>& leases) {
+  const auto count = [this] {
+    batch_->AddCost(kLeaseCost);
+    return batch_->cost() < kBatchCost ? absl::OkStatus() : Commit();
+  };
+  if (leases.size() > kLeasesMax) {
+    return MakeStatus(absl::StatusCode::kFailedPrecondition,
+                      "the source has {} leases, but kvd holds at most {}; revoke some first",
+                      leases.size(), kLeasesMax);
+  }
+  RETURN_IF_ERROR(Commit());
+  for (const Lease& old : store_->Leases()) {
+    batch_->EraseLease(old.id);
+    RETURN_IF_ERROR(count());
+  }
+  for (const Lease& lease : leases) {
+    batch_->SetLease(lease);
+    RETURN_IF_ERROR(count());
+  }
+  return absl::OkStatus();
+}
+
+void StateBuilder::SetUsers(const Users& users) { batch_->SetMetadata(kUsersRow, Encode(users)); }
+
+absl::StatusOr<BackupHeader> StateBuilder::Finish(Checksums checksums) {
+  RETURN_IF_ERROR(Commit());
+  RETURN_IF_ERROR(store_->Flush());
+  const Head head = store_->head();
+  batch_.reset();
+  store_.reset();  // Closes the database, so its files stay as they are.
+  RETURN_IF_ERROR(RemoveFile(env_, path_ + "/LOCK"));  // A snapshot has none.
+  ASSIGN_OR_RETURN(Snapshot snapshot, WriteManifest(env_, path_, head.applied, {}, checksums));
+  return BackupHeader{.revision = head.revision,
+                      .compacted = head.compacted,
+                      .keys = head.keys,
+                      .manifest = std::move(snapshot.manifest)};
+}
+
+absl::StatusOr<Users> UsersOf(const Mvcc& store) {
+  ASSIGN_OR_RETURN(const std::optional<std::string> row, store.Latest().GetMetadata(kUsersRow));
+  std::optional<Users> users = row ? DecodeUsers(*row) : Users();
+  if (!users) return DamagedStateError("has no valid list of users");
+  return *std::move(users);
+}
+
+}  // namespace kv

@@ -1,0 +1,64 @@
+// Builds a snapshot directory from the versions, leases and users of another store.
+//
+// It owns the database in the directory until Finish. Its memory does not depend on the size of the
+// state, except for the leases and the key counts. One thread; the functions block. After an error
+// the directory is useless.
+#pragma once
+
+#include <algorithm>
+#include <cstdint>
+#include <memory>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "absl/status/status.h"
+#include "absl/status/statusor.h"
+#include "storage/backup.h"
+#include "storage/mvcc.h"
+#include "storage/users.h"
+
+namespace kv {
+
+class StateBuilder {
+ public:
+  // Begins with an empty state. `path` must not exist.
+  static absl::StatusOr<StateBuilder> Create(rocksdb::Env* env, const std::string& path);
+  // Continues the snapshot in `path`, which is incomplete again until Finish.
+  static absl::StatusOr<StateBuilder> Open(rocksdb::Env* env, const std::string& path);
+
+  Revision revision() const { return batch_->revision(); }
+  Revision compacted() const { return batch_->compacted(); }
+  // Commits what was added, and returns the store for reading.
+  absl::StatusOr<const Mvcc*> Read();
+
+  absl::Status Add(std::string_view key, KeyRecord record);  // As Batch::Import.
+  void RaiseRevision(Revision revision) { batch_->RaiseRevision(revision); }
+  // Versions below it that are added later get no history. It may be ahead of revision() until
+  // Finish. It never decreases.
+  void SetCompacted(Revision revision) { batch_->SetCompacted(std::max(revision, compacted())); }
+  // Deletes a part of the compacted history, as the member would after its start. Returns whether
+  // there is more. compacted() must not be ahead of revision().
+  absl::StatusOr<bool> CompactStep();
+  absl::Status ReplaceLeases(const std::vector<Lease>& leases);
+  void SetUsers(const Users& users);
+
+  // Makes the snapshot complete and durable. The builder must not be used afterwards.
+  absl::StatusOr<BackupHeader> Finish(Checksums checksums);
+
+ private:
+  static absl::StatusOr<StateBuilder> Start(rocksdb::Env* env, const std::string& path,
+                                            bool create);
+  absl::Status Commit();
+
+  rocksdb::Env* env_ = nullptr;
+  std::string path_;
+  std::shared_ptr<Mvcc> store_;
+  std::unique_ptr<Batch> batch_;  // Refers to store_.
+};
+
+// The users of a state.
+absl::StatusOr<Users> UsersOf(const Mvcc& store);
+
+}  // namespace kv

@@ -24,6 +24,7 @@ Command TopCommand();                        // top
 Command CheckCommand();                      // check perf|datascale|cluster
 Command CheckClusterCommand();               // check cluster
 Command MirrorCommand();                     // make-mirror
+Command CompareCommand();                    // compare
 Command ImportCommand();                     // import
 Command ExportCommand();                     // export
 std::vector<Command> UserCommands();         // auth user role

@@ -115,7 +115,7 @@ const Command& Root() {
              {StatusCommand(), TopCommand(), EndpointCommand(), MemberCommand(), SnapshotCommand()},
              RecoveryCommands(),
              MaintenanceCommands(),
-             {CheckCommand(), MirrorCommand()},
+             {CheckCommand(), CompareCommand(), MirrorCommand()},
              UserCommands(),
              UtilityCommands()}) {
       made.children.insert(made.children.end(), commands.begin(), commands.end());

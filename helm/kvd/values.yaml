@@ -212,13 +212,17 @@ metrics:
   serviceMonitor: {enabled: false, interval: 30s, labels: {}}
   podMonitor: {enabled: false, interval: 30s, labels: {}}
 
-# -- Creates the cluster from a backup if all volumes are empty. Has no effect on an existing
-# cluster.
+# -- Creates the cluster from a backup of kvd or etcd if all volumes are empty. Has no effect on an
+# existing cluster.
 restore:
   enabled: false
-  # -- PersistentVolumeClaim that contains the backup, and the path of the file in it. Every pod
-  # mounts it read-only.
-  source: {pvc: {claim: "", file: ""}}
+  source:
+    # -- PersistentVolumeClaim that contains the backup, and the path of the file in it. Every pod
+    # mounts it read-only.
+    pvc: {claim: "", file: ""}
+    # -- Instead: the pods wait until you send the backup to the first one, with
+    # `kubectl exec -i POD -- kvctl snapshot restore - < FILE`. Give that command --bump-revision.
+    upload: false
   # -- How far revisions continue above those of the backup. Clients that watched the lost cluster
   # then read everything again.
   bumpRevision: 1000000000

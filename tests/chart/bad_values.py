@@ -109,6 +109,8 @@ BAD = [
       "auth": {"enabled": True}}, "needs auth.secretName"),
     ({"backup": {"enabled": True}}, "backup"),
     ({"restore": {"enabled": True}}, "restore.enabled=true needs restore.source.pvc.claim"),
+    ({"restore": {"enabled": True, "source": {"upload": True, "pvc": {"claim": "b"}}}}, "are both set"),
+    ({"restore": {"enabled": True, "source": {"upload": True}, "bumpRevision": 0}}, "restore.bumpRevision has no effect"),
     ({"restore": {"id": "x"}}, "restore"),
     ({"restore": {"source": {"s3": {}}}}, "restore/source"),
     ({"restore": {"bumpRevision": -1}}, "restore/bumpRevision"),

@@ -146,6 +146,13 @@ class ChartTest(unittest.TestCase):
                       spec["containers"][0]["volumeMounts"])
         self.assertNotIn("restore", yaml.dump(pod_of(self.render())))
 
+    def test_kvctl_finds_the_directory_in_which_kvd_waits_for_an_upload(self):
+        objects = self.render({"restore": {"enabled": True, "source": {"upload": True}}})
+        settings, spec = settings_of(objects), pod_of(objects)["spec"]
+        self.assertEqual(settings["restore-from"], "-")
+        self.assertIn({"name": "KVD_DATA_DIR", "value": settings["data-dir"]}, spec["containers"][0]["env"])
+        self.assertNotIn("restore", [volume["name"] for volume in spec["volumes"]])
+
     def test_the_disruption_budget_is_always_one(self):
         for count in (1, 3, 5):
             budget = self.render({"replicaCount": count})["PodDisruptionBudget", "kvd"]["spec"]

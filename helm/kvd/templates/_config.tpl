@@ -135,7 +135,9 @@ force-new-cluster: {{ printf "%s=%s" .pod .cluster }}
 {{- if not (or $v.bootstrap.token $v.bootstrap.tokenSecret.name) -}}
 {{- $_ := set $config "initial-cluster-token" (printf "%s/%s" (include "kvd.namespace" .) $name) -}}
 {{- end -}}
-{{- if $v.restore.enabled -}}
+{{- if and $v.restore.enabled $v.restore.source.upload -}}
+{{- $_ := set $config "restore-from" "-" -}}
+{{- else if $v.restore.enabled -}}
 {{- $_ := set $config "restore-from" (printf "/restore/%s" $v.restore.source.pvc.file) -}}
 {{- $_ := set $config "restore-bump-revision" (int64 $v.restore.bumpRevision) -}}
 {{- end -}}

@@ -90,6 +90,9 @@ spec:
         {{- if include "kvd.tlsSecret" . }}
         - {name: KVCTL_ENDPOINTS, value: "https://localhost:2379"}
         {{- end }}
+        {{- if and $v.restore.enabled $v.restore.source.upload }}
+        - {name: KVD_DATA_DIR, value: {{ get (include "kvd.config" . | fromYaml) "data-dir" | quote }}}
+        {{- end }}
         {{- include "kvd.kvctlEnv" . | nindent 8 }}
         {{- with $v.extraEnv }}
         {{- toYaml . | nindent 8 }}
@@ -112,7 +115,7 @@ spec:
         - {name: data, mountPath: /var/lib/kvd}
         - {name: config, mountPath: /etc/kvd, readOnly: true}
         - {name: tmp, mountPath: /tmp}
-        {{- if $v.restore.enabled }}
+        {{- if and $v.restore.enabled (not $v.restore.source.upload) }}
         - {name: restore, mountPath: /restore, readOnly: true}
         {{- end }}
         {{- if include "kvd.usesApiServer" . }}
@@ -140,7 +143,7 @@ spec:
           {{- end }}
     - name: tmp
       emptyDir: {}
-    {{- if $v.restore.enabled }}
+    {{- if and $v.restore.enabled (not $v.restore.source.upload) }}
     - name: restore
       persistentVolumeClaim: {claimName: {{ $v.restore.source.pvc.claim }}, readOnly: true}
     {{- end }}

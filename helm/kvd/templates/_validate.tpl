@@ -32,8 +32,14 @@
 {{- if and $v.bootstrap.token $v.bootstrap.tokenSecret.name -}}
 {{- fail "bootstrap.token and bootstrap.tokenSecret.name are both set; remove one of them" -}}
 {{- end -}}
-{{- if and $v.restore.enabled (not (and $v.restore.source.pvc.claim $v.restore.source.pvc.file)) -}}
-{{- fail "restore.enabled=true needs restore.source.pvc.claim, a PersistentVolumeClaim, and restore.source.pvc.file, the path of the backup in it" -}}
+{{- if and $v.restore.enabled $v.restore.source.upload $v.restore.source.pvc.claim -}}
+{{- fail "restore.source.upload and restore.source.pvc.claim are both set; remove one of them" -}}
+{{- end -}}
+{{- if and $v.restore.enabled $v.restore.source.upload (ne (int64 $v.restore.bumpRevision) 1000000000) -}}
+{{- fail "restore.bumpRevision has no effect with restore.source.upload; remove it, and give --bump-revision to \"kvctl snapshot restore\"" -}}
+{{- end -}}
+{{- if and $v.restore.enabled (not $v.restore.source.upload) (not (and $v.restore.source.pvc.claim $v.restore.source.pvc.file)) -}}
+{{- fail "restore.enabled=true needs restore.source.pvc.claim, a PersistentVolumeClaim, and restore.source.pvc.file, the path of the backup in it; or set restore.source.upload=true" -}}
 {{- end -}}
 {{- if and $v.restore.enabled (not $v.rbac.create) -}}
 {{- fail "restore.enabled=true needs rbac.create=true: members must read the ConfigMap that records whether there was a cluster before" -}}

@@ -24,9 +24,11 @@ def fuzz(target, folder):
     for number, line in enumerate(file.read_text().split()):
         (kept / str(number)).write_bytes(base64.b64decode(line))
 
+    longest = max(1024, *(path.stat().st_size for path in kept.iterdir()))
+
     def kvfuzz(*arguments):
         return subprocess.run(
-            ["build/fuzz/bin/kvfuzz", "-max_len=1024", "-timeout=60", f"-artifact_prefix={kept}/", *arguments],
+            ["build/fuzz/bin/kvfuzz", f"-max_len={longest}", "-timeout=60", f"-artifact_prefix={kept}/", *arguments],
             env=os.environ | {"KVD_FUZZ_TARGET": target}, capture_output=True, text=True, errors="replace")
 
     result = kvfuzz(f"-max_total_time={SECONDS}", found, kept)

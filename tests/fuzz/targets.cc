@@ -29,6 +29,8 @@
 #include "server/services/services.h"
 #include "server/tls/stream.h"
 #include "storage/backup.h"
+#include "storage/etcd/bolt.h"
+#include "storage/etcd/import.h"
 #include "storage/files.h"
 #include "tests/replica/no_network.h"
 #include "tests/temporary_directory.h"
@@ -188,6 +190,19 @@ void Backups(std::string_view input) {
   }
 }
 
+// A file of etcd. A fuzzer cannot guess the checksum of a meta page, so the first one is corrected.
+void EtcdFiles(std::string_view input) {
+  std::string file(input);
+  if (file.size() >= 80) file.replace(72, 8, EncodeU64(BoltChecksum(file.substr(16, 56))));
+  file.append(BackupPadding(file.size()), '\0');
+  const std::unique_ptr<rocksdb::Env> env(rocksdb::NewMemEnv(rocksdb::Env::Default()));
+  KV_CHECK(rocksdb::WriteStringToFile(env.get(), file, "/db").ok(), "cannot write to memory");
+  const BackupReader read = OpenBackup(env.get(), "/db");
+  if (!read({}).ok()) return;
+  const absl::Status imported = read("/target").status();
+  KV_CHECK(imported.ok(), "a verified file cannot be imported: " + Describe(imported));
+}
+
 // Arguments, one per line, and also the content of every file.
 void Settings(std::string_view input) {
   ConfigSources sources;
@@ -220,9 +235,9 @@ void Credentials(std::string_view input) {
 const std::map<std::string, void (*)(std::string_view)>& FuzzTargets() {
   google::protobuf::SetLogHandler(nullptr);
   static const std::map<std::string, void (*)(std::string_view)> targets = {
-      {"backups", Backups},  {"commands", Commands}, {"credentials", Credentials},
-      {"frames", Frames},    {"peers", Peers},       {"requests", Requests},
-      {"settings", Settings}};
+      {"backups", Backups},   {"commands", Commands},   {"credentials", Credentials},
+      {"frames", Frames},     {"peers", Peers},         {"requests", Requests},
+      {"settings", Settings}, {"etcd_files", EtcdFiles}};
   return targets;
 }
 

@@ -20,6 +20,7 @@ constexpr size_t kOutBytes = 256 << 10;
 constexpr absl::Duration kStoppingTick = absl::Milliseconds(20);
 constexpr absl::Duration kBusyShare = absl::Milliseconds(5);  // Of a batch, for busy connections.
 constexpr absl::Duration kReportEvery = absl::Minutes(1);
+constexpr size_t kOpenPerClosed = 256;  // A full loop closes one of so many connections.
 
 // Of all loops of the process.
 std::atomic<int> open_connections = 0;
@@ -98,26 +99,34 @@ void HttpLoop::MakeRoom() {
   const bool is_full = options_.connections_max != SIZE_MAX ? open >= options_.connections_max
                                                             : open_connections >= open_max_;
   if (!is_full || open == 0) return;
-  // Close one of those that no client needs now. Of these, the larger group loses. So silent
+  // The search visits all connections. It closes a share of them, so that its cost for each new
+  // connection does not grow with their number.
+  const auto count = static_cast<ptrdiff_t>(std::max<size_t>(open / kOpenPerClosed, 1));
+  // Close connections that no client needs now. Of these, the larger group loses. So silent
   // connections do not push out clients that pause, and clients that pause do not push out a new
-  // one that is about to send its first request. Within the group, the address with the most
-  // connections loses its oldest.
+  // one that is about to send its first request.
   using Use = HttpConnection::Use;
   const auto use = [](const auto& connection) { return connection->use(); };
   const auto silent = std::ranges::count(connections_, Use::kSilent, use);
   const auto idle = std::ranges::count(connections_, Use::kIdle, use);
-  const Use loses = silent > idle ? Use::kSilent : idle > 0 ? Use::kIdle : Use::kBusy;
-  std::unordered_map<uint64_t, int> counts;
-  HttpConnection* closed = nullptr;
-  for (const auto& connection : connections_) {
-    if (connection->use() == loses) ++counts[connection->peer().number];
+  Use loses = silent > idle ? Use::kSilent : Use::kIdle;
+  if (std::max(silent, idle) < count) loses = Use::kBusy;
+  // Within the group, the addresses with the most connections lose their oldest ones.
+  struct Candidate {
+    size_t newer;  // Connections of the group from the same address.
+    size_t index;
+  };
+  std::vector<Candidate> group;
+  std::unordered_map<uint64_t, size_t> seen;
+  for (size_t i = connections_.size(); i-- > 0;) {
+    const HttpConnection& connection = *connections_[i];
+    if (connection.use() == loses) group.push_back({seen[connection.peer().number]++, i});
   }
-  for (const auto& connection : connections_) {
-    if (connection->use() != loses) continue;
-    const int count = counts[connection->peer().number];
-    if (closed == nullptr || count > counts[closed->peer().number]) closed = connection.get();
-  }
-  closed->Close();
+  const auto last = group.begin() + count;
+  std::ranges::nth_element(group, last, [](const Candidate& a, const Candidate& b) {
+    return a.newer != b.newer ? a.newer > b.newer : a.index < b.index;
+  });
+  for (auto loser = group.begin(); loser != last; ++loser) connections_[loser->index]->Close();
 }
 
 void HttpLoop::BeginStop(absl::Duration grace) {

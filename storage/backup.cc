@@ -14,7 +14,6 @@ namespace kv {
 namespace {
 
 constexpr std::string_view kBackupKind = "kvd backup";
-constexpr uint64_t kBlockBytes = 512;
 constexpr uint64_t kHeaderBytesMax = uint64_t{16} << 20;
 
 absl::Status DamagedBackup(const std::string& path, std::string_view how) {
@@ -41,7 +40,7 @@ absl::StatusOr<std::string> NextPiece(InputFile& input, uint64_t bytes) {
 absl::StatusOr<uint64_t> ContentBytes(rocksdb::Env* env, const std::string& path) {
   ASSIGN_OR_RETURN(const uint64_t size, FileBytes(env, path));
   if (size == 0) return NotABackup(path, "it is empty");
-  if (size % kBlockBytes != Sha256::kBytes) {
+  if (size % kBackupBlockBytes != Sha256::kBytes) {
     return NotABackup(path, fmt::format("its size of {} bytes is impossible for a backup", size));
   }
   return size - Sha256::kBytes;
@@ -128,8 +127,12 @@ std::string EncodeBackupHeader(const BackupHeader& header) {
   return EncodeRecord(record);
 }
 
+bool HasBackupHeader(rocksdb::Env* env, const std::string& path) {
+  return InputFile(env, path).Take(kBackupKind.size()).value_or("") == kBackupKind;
+}
+
 size_t BackupPadding(uint64_t bytes) {
-  return static_cast<size_t>((kBlockBytes - bytes % kBlockBytes) % kBlockBytes);
+  return static_cast<size_t>((kBackupBlockBytes - bytes % kBackupBlockBytes) % kBackupBlockBytes);
 }
 
 BackupSource::BackupSource(rocksdb::Env* env, Snapshot snapshot, BackupHeader header)
@@ -234,7 +237,7 @@ absl::Status BackupFile::Append(std::string_view bytes) {
 }
 
 absl::Status BackupFile::Finish() {
-  if (bytes_ % kBlockBytes != Sha256::kBytes) {
+  if (bytes_ % kBackupBlockBytes != Sha256::kBytes) {
     return MakeStatus(
         absl::StatusCode::kDataLoss,
         "the download of the backup was cut off after {} bytes; save the backup again", bytes_);

@@ -37,9 +37,13 @@ std::string OriginOf(uint64_t cluster_id);
 
 // The first bytes of the stream. The files follow, in the order of the manifest.
 std::string EncodeBackupHeader(const BackupHeader& header);
+// Whether the file begins like a backup of kvd. It may still be damaged.
+bool HasBackupHeader(rocksdb::Env* env, const std::string& path);
+// A backup consists of whole blocks and the checksum. By this size etcd's tools recognise that a
+// file ends with its checksum.
+inline constexpr uint64_t kBackupBlockBytes = 512;
 // The number of zero bytes between the files and the checksum; `bytes` is the size of header and
-// files. The whole stream has a size of 512 * n + 32 bytes. By this size etcd's tools recognise
-// that a file ends with its checksum.
+// files.
 size_t BackupPadding(uint64_t bytes);
 // Names the format of the stream where etcd's API reports a storage version.
 inline constexpr std::string_view kBackupVersion = "kvd-1";

@@ -29,18 +29,6 @@ void AppendEscaped(std::string& out, std::string_view key) {
   out.append(key.substr(at));
 }
 
-void AppendBigEndian(std::string& out, uint64_t value, int bytes) {
-  for (int shift = 8 * (bytes - 1); shift >= 0; shift -= 8) {
-    out.push_back(static_cast<char>((value >> shift) & 0xff));
-  }
-}
-
-uint64_t ReadBigEndian(std::string_view bytes) {
-  uint64_t value = 0;
-  for (const char byte : bytes) value = value << 8 | static_cast<unsigned char>(byte);
-  return value;
-}
-
 // `more` is the number of bytes that the caller will append.
 std::string RowKey(char table, std::string_view key, size_t more = 0) {
   std::string out;
@@ -66,6 +54,18 @@ std::optional<ChangeId> ParseChangeKey(char table, std::string_view bytes) {
 }
 
 }  // namespace
+
+void AppendBigEndian(std::string& out, uint64_t value, int bytes) {
+  for (int shift = 8 * (bytes - 1); shift >= 0; shift -= 8) {
+    out.push_back(static_cast<char>((value >> shift) & 0xff));
+  }
+}
+
+uint64_t ReadBigEndian(std::string_view bytes) {
+  uint64_t value = 0;
+  for (const char byte : bytes) value = value << 8 | static_cast<unsigned char>(byte);
+  return value;
+}
 
 KeyRange KeyRange::FromRequest(std::string_view key, std::string_view range_end) {
   KeyRange range{.first = std::string(key), .end = std::string(range_end)};

@@ -68,6 +68,10 @@ std::string LeaseLower();
 std::string LeaseUpper();
 std::string AttachedUpper(int64_t lease);
 
+// Numbers in keys are big-endian, so that they sort by their value. At most eight bytes.
+void AppendBigEndian(std::string& out, uint64_t value, int bytes);
+uint64_t ReadBigEndian(std::string_view bytes);
+
 // Decode keys of the tables. The Parse functions return nothing if the bytes are malformed.
 std::string_view KeyOfCurrent(std::string_view bytes);
 struct MilestoneId {

@@ -2,7 +2,9 @@
 
 #include <utility>
 
+#include "base/status.h"
 #include "storage/files.h"
+#include "storage/mvcc.h"
 
 namespace kv {
 namespace {
@@ -97,6 +99,13 @@ std::optional<Users> DecodeUsers(std::string_view bytes) {
   });
   if (!in.AtEnd()) return std::nullopt;
   return state;
+}
+
+absl::StatusOr<Users> UsersOf(const View& state) {
+  ASSIGN_OR_RETURN(const std::optional<std::string> row, state.GetMetadata(kUsersRow));
+  std::optional<Users> users = row ? DecodeUsers(*row) : Users();
+  if (!users) return DamagedStateError("has no valid list of users");
+  return *std::move(users);
 }
 
 }  // namespace kv

@@ -11,9 +11,12 @@
 #include <string_view>
 #include <vector>
 
+#include "absl/status/statusor.h"
 #include "storage/keys.h"
 
 namespace kv {
+
+class View;
 
 inline constexpr size_t kUsersBytesMax = size_t{4} << 20;  // Encoded; a user takes about 100.
 inline constexpr char kRoot[] = "root";                    // The name of a user and of a role.
@@ -64,5 +67,6 @@ struct Users {
 inline constexpr std::string_view kUsersRow = "users";  // The name of the metadata row.
 std::string Encode(const Users& state);
 std::optional<Users> DecodeUsers(std::string_view bytes);  // Nothing if the bytes are malformed.
+absl::StatusOr<Users> UsersOf(const View& state);          // Reads the row. Blocks.
 
 }  // namespace kv

@@ -91,7 +91,7 @@ class Follower {
     RETURN_IF_ERROR(RemoveFile(env_, download_));
     ASSIGN_OR_RETURN(state_, StateBuilder::Open(env_, target));
     ASSIGN_OR_RETURN(const Mvcc* store, state_->Read());
-    ASSIGN_OR_RETURN(users_, UsersOf(*store));
+    ASSIGN_OR_RETURN(users_, UsersOf(store->Latest()));
     for (const std::string& warning : std::exchange(backup.warnings, {})) Say(warning + ".");
     Say("Following the changes. To finish, stop all clients that write, and then press Ctrl-C.");
     RETURN_IF_ERROR(AppendUntilInterrupt());

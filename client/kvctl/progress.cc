@@ -30,13 +30,8 @@ std::string ProgressText(const Progress& progress) {
 }  // namespace
 
 void ImportedLines::Read(std::string_view line) {
-  uint64_t sum = ahead_.empty() ? progress_.sum : ahead_.back().sum;
-  const auto add = [&sum](char byte) {
-    sum = (sum ^ static_cast<unsigned char>(byte)) * 0x100000001b3;
-  };
-  std::for_each(line.begin(), line.end(), add);
-  add('\n');
-  ahead_.push_back({.sum = sum});
+  const uint64_t before = ahead_.empty() ? progress_.sum : ahead_.back().sum;
+  ahead_.push_back({.sum = Fnv1a("\n", Fnv1a(line, before))});
 }
 
 void ImportedLines::Acknowledge(uint64_t number) {

@@ -8,6 +8,7 @@
 #include <string_view>
 
 #include "absl/status/statusor.h"
+#include "base/fnv.h"
 
 namespace kv::kvctl {
 
@@ -16,7 +17,7 @@ namespace kv::kvctl {
 struct Progress {
   uint64_t line = 0;
   uint64_t cluster_id = 0;
-  uint64_t sum = 0xcbf29ce484222325;  // FNV-1a; this is the sum of no lines.
+  uint64_t sum = Fnv1a("");
   friend bool operator==(const Progress&, const Progress&) = default;
 };
 

@@ -294,12 +294,11 @@ absl::StatusOr<KvMachine::Metadata> KvMachine::ReadMetadata(const View& view,
         "newer release that wrote it",
         metadata.cluster_version, machine_version);
   }
-  ASSIGN_OR_RETURN(const std::optional<std::string> users_row, view.GetMetadata(kUsersRow));
+  ASSIGN_OR_RETURN(Users users, UsersOf(view));
   ASSIGN_OR_RETURN(const std::optional<std::string> tokens_row, view.GetMetadata(kTokensRow));
-  std::optional<Users> users = users_row ? DecodeUsers(*users_row) : Users();
   std::optional<TokenEnds> token_ends = DecodeTokenEnds(tokens_row.value_or(""));
-  if (!users || !token_ends) return DamagedStateError("has no valid list of users");
-  metadata.users = std::make_shared<Users>(*std::move(users));
+  if (!token_ends) return DamagedStateError("has no valid list of ended tokens");
+  metadata.users = std::make_shared<Users>(std::move(users));
   metadata.token_ends = std::make_shared<TokenEnds>(*std::move(token_ends));
   return metadata;
 }

@@ -5,6 +5,7 @@
 #include <algorithm>
 #include <utility>
 
+#include "base/fnv.h"
 #include "base/status.h"
 #include "storage/files.h"
 
@@ -70,7 +71,7 @@ std::optional<Meta> DecodeMeta(std::string_view bytes) {
   in.Take(16);  // The sequence of the root, and the freelist.
   meta.pages = in.U64();
   meta.transaction = in.U64();
-  const bool intact = in.U64() == BoltChecksum(bytes.substr(0, kMetaBytes - 8)) && in.ok();
+  const bool intact = in.U64() == Fnv1a(bytes.substr(0, kMetaBytes - 8)) && in.ok();
   if (!intact || meta.page_bytes < kPageBytesMin || meta.page_bytes > kPageBytesMax) {
     return std::nullopt;
   }
@@ -86,19 +87,13 @@ std::string EncodeMeta(const Meta& meta) {
   for (const uint64_t field : {meta.root, uint64_t{0}, kNoFreelist, meta.pages, meta.transaction}) {
     PutU64(bytes, field);
   }
-  PutU64(bytes, BoltChecksum(bytes));
+  PutU64(bytes, Fnv1a(bytes));
   return bytes;
 }
 
 uint64_t RoundUp(uint64_t bytes, uint64_t unit) { return (bytes + unit - 1) / unit * unit; }
 
 }  // namespace
-
-uint64_t BoltChecksum(std::string_view bytes) {
-  uint64_t hash = 0xcbf29ce484222325;  // FNV-1a.
-  for (const char byte : bytes) hash = (hash ^ static_cast<uint8_t>(byte)) * 0x100000001b3;
-  return hash;
-}
 
 // The state of a walk through one tree.
 struct BoltReader::Traversal {

@@ -23,9 +23,6 @@ class RandomRWFile;
 
 namespace kv {
 
-// The checksum of a meta page, for the 56 bytes before it.
-uint64_t BoltChecksum(std::string_view bytes);
-
 // The file may be hostile. A walk reads at most as many bytes as the file has, and holds one page
 // for each level of the tree. DataLoss: the file is cut off or damaged; the error names the page.
 class BoltReader {

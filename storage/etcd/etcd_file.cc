@@ -13,6 +13,7 @@
 #include "proto/etcd/lease.pb.h"
 #include "proto/etcd/rpc.pb.h"
 #include "storage/files.h"
+#include "storage/keys.h"
 #include "storage/restore.h"
 
 namespace kv {
@@ -33,15 +34,9 @@ constexpr size_t kChangeIdBytes = 17;
 constexpr char kDeleted = 't';
 
 std::string BigEndian(uint64_t number) {
-  std::string bytes = EncodeU64(number);
-  std::ranges::reverse(bytes);
+  std::string bytes;
+  AppendBigEndian(bytes, number, 8);
   return bytes;
-}
-
-uint64_t FromBigEndian(std::string_view bytes) {
-  uint64_t number = 0;
-  for (const char byte : bytes) number = number << 8 | static_cast<uint8_t>(byte);
-  return number;
 }
 
 std::string EncodeChangeId(Revision revision, uint32_t sub) {
@@ -50,8 +45,8 @@ std::string EncodeChangeId(Revision revision, uint32_t sub) {
 
 std::optional<ChangeId> DecodeChangeId(std::string_view bytes) {
   if (bytes.size() != kChangeIdBytes || bytes[8] != '_') return std::nullopt;
-  const uint64_t revision = FromBigEndian(bytes.substr(0, 8));
-  const uint64_t sub = FromBigEndian(bytes.substr(9));
+  const uint64_t revision = ReadBigEndian(bytes.substr(0, 8));
+  const uint64_t sub = ReadBigEndian(bytes.substr(9));
   if (revision > uint64_t{kRevisionMax} || sub >= UINT32_MAX) return std::nullopt;
   return ChangeId{.revision = static_cast<Revision>(revision), .sub = static_cast<uint32_t>(sub)};
 }
@@ -160,12 +155,12 @@ absl::Status EtcdReader::ReadUsers(Users& users) {
   const auto read_settings = [&](std::string_view name, std::string_view value) {
     if (name == kAuthEnabledRow) {
       // Anything else must not read as "off": that would open the store to everybody.
-      if (value.size() != 1 || FromBigEndian(value) > 1) {
+      if (value.size() != 1 || ReadBigEndian(value) > 1) {
         return bolt_.Damaged("the row authEnabled is malformed");
       }
       users.enabled = value[0] == 1;
     } else if (name == kAuthRevisionRow) {
-      users.revision = FromBigEndian(value);
+      users.revision = ReadBigEndian(value);
       if (value.size() != 8 || users.revision > uint64_t{kRevisionMax}) {
         return bolt_.Damaged("the row authRevision is malformed");
       }

@@ -95,7 +95,7 @@ absl::Status WriteEtcdFile(rocksdb::Env* env, const std::string& scratch,
       .revision = head.revision, .compacted = head.compacted, .leases = store->Leases()};
   std::ranges::sort(metadata.leases, {},
                     [](const Lease& lease) { return static_cast<uint64_t>(lease.id); });
-  ASSIGN_OR_RETURN(metadata.users, UsersOf(*store));
+  ASSIGN_OR_RETURN(metadata.users, UsersOf(view));
   return writer.Finish(metadata);
 }
 

@@ -17,8 +17,6 @@
 namespace kv {
 namespace {
 
-constexpr uint64_t kSumAlignment =
-    512;  // A file with a checksum has 32 bytes more than a multiple.
 constexpr uint64_t kVersionOverheadBytes = 32;  // In the tables of the state.
 constexpr uint64_t kReportEveryBytes = uint64_t{1} << 20;
 
@@ -55,13 +53,13 @@ class EtcdImport {
 
   absl::Status VerifySum() {
     ASSIGN_OR_RETURN(const uint64_t size, FileBytes(env_, path_));
-    const bool has_sum = size % kSumAlignment == Sha256::kBytes;
-    if (!has_sum && size % kSumAlignment != 0) {
+    const bool has_sum = size % kBackupBlockBytes == Sha256::kBytes;
+    if (!has_sum && size % kBackupBlockBytes != 0) {
       return MakeStatus(absl::StatusCode::kDataLoss,
                         "{} is cut off: a file of etcd cannot have {} bytes; copy or save it again",
                         path_, size);
     }
-    backup_.bytes = size - size % kSumAlignment;
+    backup_.bytes = size - size % kBackupBlockBytes;
     ASSIGN_OR_RETURN(backup_.sha256,
                      ComputeSum(env_, path_, backup_.bytes,
                                 has_sum ? options_.check : SumCheck::kNo, options_.progress));
@@ -155,7 +153,7 @@ class EtcdImport {
 
 bool IsEtcdFile(rocksdb::Env* env, const std::string& path) {
   // A value in a backup of kvd could look like a meta page.
-  if (InputFile(env, path).Take(4).value_or("") == "kvd ") return false;
+  if (HasBackupHeader(env, path)) return false;
   const absl::StatusOr<std::optional<BoltReader>> bolt = BoltReader::Open(env, path);
   return bolt.ok() ? bolt->has_value() : absl::IsDataLoss(bolt.status());
 }

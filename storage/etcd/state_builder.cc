@@ -103,11 +103,4 @@ absl::StatusOr<BackupHeader> StateBuilder::Finish(Checksums checksums) {
                       .manifest = std::move(snapshot.manifest)};
 }
 
-absl::StatusOr<Users> UsersOf(const Mvcc& store) {
-  ASSIGN_OR_RETURN(const std::optional<std::string> row, store.Latest().GetMetadata(kUsersRow));
-  std::optional<Users> users = row ? DecodeUsers(*row) : Users();
-  if (!users) return DamagedStateError("has no valid list of users");
-  return *std::move(users);
-}
-
 }  // namespace kv

@@ -58,7 +58,4 @@ class StateBuilder {
   std::unique_ptr<Batch> batch_;  // Refers to store_.
 };
 
-// The users of a state.
-absl::StatusOr<Users> UsersOf(const Mvcc& store);
-
 }  // namespace kv

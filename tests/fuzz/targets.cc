@@ -13,6 +13,7 @@
 
 #include "base/check.h"
 #include "base/descriptor.h"
+#include "base/fnv.h"
 #include "base/status.h"
 #include "proto/internal/parse.h"
 #include "proto/internal/peer.pb.h"
@@ -193,7 +194,7 @@ void Backups(std::string_view input) {
 // A file of etcd. A fuzzer cannot guess the checksum of a meta page, so the first one is corrected.
 void EtcdFiles(std::string_view input) {
   std::string file(input);
-  if (file.size() >= 80) file.replace(72, 8, EncodeU64(BoltChecksum(file.substr(16, 56))));
+  if (file.size() >= 80) file.replace(72, 8, EncodeU64(Fnv1a(file.substr(16, 56))));
   file.append(BackupPadding(file.size()), '\0');
   const std::unique_ptr<rocksdb::Env> env(rocksdb::NewMemEnv(rocksdb::Env::Default()));
   KV_CHECK(rocksdb::WriteStringToFile(env.get(), file, "/db").ok(), "cannot write to memory");

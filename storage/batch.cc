@@ -280,8 +280,8 @@ std::vector<RevisionEvents> Batch::Events() const {
 bool Batch::HasMilestone(const Change& change) const {
   if (!IsMilestone(*change.record)) return false;
   if (MUTANT("mvcc.milestone_of_the_last_change")) return true;
-  if (change.record->mod ==
-      base_revision_) {  // An import continues the revision of the last batch.
+  // An import may continue the revision of the last batch.
+  if (change.record->mod == base_revision_) {
     const auto earlier = base_->Get(MilestoneKey(change.key->first, base_revision_));
     RequireDisk(earlier.status());
     if (earlier->has_value()) return false;

@@ -83,8 +83,9 @@ absl::StatusOr<Backup> Unpack(rocksdb::Env* env, const BackupReader& read,
                       "use a lower --bump-revision",
                       revision, order.bump, kRevisionMax);
   }
+  // The files of an interrupted restore are removed first, so that their space counts as free.
   ASSIGN_OR_RETURN(const bool remains, FileExists(env, UnfinishedIn(data_dir)));
-  if (remains) RETURN_IF_ERROR(BeginRestore(env, data_dir).status());  // Frees their space.
+  if (remains) RETURN_IF_ERROR(BeginRestore(env, data_dir).status());
   RETURN_IF_ERROR(CheckFreeSpace(env, data_dir, verified.extracted_bytes));
   RETURN_IF_ERROR(CreateDirectories(env, data_dir));
   ASSIGN_OR_RETURN(const std::string snapshot, BeginRestore(env, data_dir));
@@ -118,8 +119,8 @@ absl::Status CheckRestoreTarget(rocksdb::Env* env, const std::string& data_dir) 
     return MakeStatus(
         absl::StatusCode::kFailedPrecondition,
         "cannot restore the backup: the data directory {} is not empty (it has {}); "
-        "use an empty data directory. With --restore-from=-, send it to the member that waits "
-        "for it, once its log says so",
+        "use an empty data directory. With --restore-from=-, send the backup to the member "
+        "whose log says \"waiting for a backup\"",
         data_dir, name);
   }
   return absl::OkStatus();

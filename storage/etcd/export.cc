@@ -11,8 +11,8 @@
 namespace kv {
 namespace {
 
-constexpr uint32_t kExportedMachineVersion =
-    1;  // A newer state may have data that is unknown here.
+// A newer state may have data that is unknown here.
+constexpr uint32_t kExportedMachineVersion = 1;
 constexpr size_t kStepBytes = size_t{4} << 20;
 constexpr size_t kStepEvents = 4096;
 

@@ -35,8 +35,8 @@ class EtcdImport {
   }
 
  private:
-  // etcd holds an exclusive lock on its database. Env has no such locks; a file that only a
-  // simulated Env knows cannot be etcd's either.
+  // A running etcd holds an exclusive flock on its database. Env has no such locks, so this asks
+  // the system. If the file cannot be opened, the next read reports that.
   absl::Status Lock() {
     lock_ = Descriptor(open(path_.c_str(), O_RDONLY | O_CLOEXEC));
     if (flock(lock_.get(), LOCK_SH | LOCK_NB) == 0 || errno != EWOULDBLOCK) return absl::OkStatus();

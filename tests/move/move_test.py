@@ -138,7 +138,7 @@ class FileTest(MoveCase):
                 member.start()
             first.await_log("waiting for a backup to create the cluster from")
             self.assertEqual((fetch(first, "/startupz")[0], fetch(first, "/readyz")[0]), (200, 503))
-            self.assertIn("send it to the member that waits", send(second, self.backup()).stderr)
+            self.assertIn("send the backup to the member whose log says", send(second, self.backup()).stderr)
             cut = self.folder / "cut"
             cut.write_bytes(self.backup().read_bytes()[:3 * PAGE])
             self.assertIn("is cut off", send(first, cut).stderr)

@@ -8,6 +8,7 @@
 #include "client/kvctl/commands.h"
 #include "client/kvctl/load.h"
 #include "client/kvctl/pages.h"
+#include "client/kvctl/progress_line.h"
 #include "client/kvctl/requests.h"
 #include "client/kvctl/session.h"
 
@@ -70,17 +71,13 @@ class LoadCheck {
   LoadReport Run(LoadPlan plan, std::string_view unit, int64_t whole, bool count_seconds) {
     plan.prefix = prefix_;
     plan.call = session_.call_options();
-    const bool bar = Fancy(STDERR_FILENO);
+    ProgressLine line;
     int64_t seconds = 0;
-    LoadReport report = RunLoad(*client_, plan, [&](int64_t answered) {
+    return RunLoad(*client_, plan, [&](int64_t answered) {
       ++seconds;
-      if (bar) {
-        fmt::print(stderr, "\r\033[K{} of {} {}", count_seconds ? seconds : answered, whole, unit);
-      }
+      line.Show(fmt::format("{} of {} {}", count_seconds ? seconds : answered, whole, unit));
       return !Interrupted();
     });
-    if (bar) fmt::print(stderr, "\r\033[K");
-    return report;
   }
 
   // Deletes the keys of the check. Compacts and defragments if the flags say so.

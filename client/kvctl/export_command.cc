@@ -6,6 +6,7 @@
 #include "client/kvctl/commands.h"
 #include "client/kvctl/json_lines.h"
 #include "client/kvctl/pages.h"
+#include "client/kvctl/progress_line.h"
 #include "client/kvctl/requests.h"
 #include "client/kvctl/session.h"
 
@@ -25,19 +26,22 @@ Outcome RunExport(const Arguments& arguments) {
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
 
   auto client = session.Connect();
-  bool bar = Fancy(STDERR_FILENO) && isatty(STDOUT_FILENO) == 0;
+  const bool redirected = isatty(STDOUT_FILENO) == 0;
+  ProgressLine line;
   Pages pages(client.get(), request, session.call_options());
   for (int64_t exported = 0;;) {
     absl::StatusOr<const mvccpb::KeyValue*> pair = pages.Next();
-    if (!pair.ok()) return Fail(kError, Text(pair.status()));
+    if (!pair.ok()) {
+      line.Clear();
+      return Fail(kError, Text(pair.status()));
+    }
     if (*pair == nullptr) break;
     Print(FormatLine(**pair));
     if (std::ferror(stdout) != 0) return kInputOutput;  // main() reports the error.
-    if (++exported % 1000 == 0 && bar) {
-      fmt::print(stderr, "\r\033[K{} of {} keys", exported, pages.total());
+    if (++exported % 1000 == 0 && redirected) {
+      line.Show(fmt::format("{} of {} keys", exported, pages.total()));
     }
   }
-  if (bar) fmt::print(stderr, "\r\033[K");
   return kOk;
 }
 

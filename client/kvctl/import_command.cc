@@ -245,20 +245,19 @@ class Import {
     }
   }
 
-  void Draw() const {
-    if (!Fancy(STDERR_FILENO)) return;
+  void Draw() {
     double rate = static_cast<double>(imported_) / std::max(0.001, Seconds(Clock::now() - began_));
     if (options_.bytes_total == 0) {
-      fmt::print(stderr, "\r\033[K{} keys, {:.0f}/s", imported_, rate);
+      progress_line_.Show(fmt::format("{} keys, {:.0f}/s", imported_, rate));
       return;
     }
     const double part =
         static_cast<double>(reader_.bytes()) / static_cast<double>(options_.bytes_total);
-    fmt::print(stderr, "\r\033[K{} {} keys, {:.0f}/s", ProgressBar(part), imported_, rate);
+    progress_line_.Show(fmt::format("{} {} keys, {:.0f}/s", ProgressBar(part), imported_, rate));
   }
 
   int Conclude(std::unique_lock<std::mutex>& lock, Format format) {
-    if (Fancy(STDERR_FILENO)) fmt::print(stderr, "\r\033[K");
+    progress_line_.Clear();
     if (leases_ > 0) {
       Warn(fmt::format(
           "{} pairs have a lease; leases are not imported, so these keys do not expire", leases_));
@@ -320,6 +319,7 @@ class Import {
   std::string last_error_;
   std::string failure_;
   Exit code_ = kOk;
+  ProgressLine progress_line_;
   const Clock::time_point began_;
   Clock::time_point moved_;
   Clock::time_point saved_;

@@ -135,12 +135,18 @@ absl::Status StatusOf(const client::Answer<Response>& answer) {
   return answer.ok() ? absl::OkStatus() : absl::UnknownError(ErrorText(answer));
 }
 
+// The ErrorText, and the endpoint unless that text names it.
+template <typename Response>
+std::string ErrorTextWithEndpoint(const client::Answer<Response>& answer) {
+  std::string text = ErrorText(answer);
+  if (text.find(answer.endpoint) == std::string::npos) text += " (from " + answer.endpoint + ")";
+  return text;
+}
+
 // Prints why a call failed, and at which endpoint.
 template <typename Response>
 int Fail(const client::Answer<Response>& answer) {
-  std::string text = ErrorText(answer);
-  if (text.find(answer.endpoint) == std::string::npos) text += " (from " + answer.endpoint + ")";
-  return Fail(kError, text);
+  return Fail(kError, ErrorTextWithEndpoint(answer));
 }
 
 // Calls `ask` for all endpoints in parallel. The results are in the order of the endpoints.

@@ -21,9 +21,7 @@ constexpr size_t kLeaseQueriesInFlight = 64;
 template <typename Response>
 absl::StatusOr<Response> ResponseOf(client::Answer<Response> answer) {
   if (answer.ok()) return std::move(answer.response);
-  std::string text = ErrorText(answer);
-  if (text.find(answer.endpoint) == std::string::npos) text += " (from " + answer.endpoint + ")";
-  return Refused(std::move(text), answer.status.code());
+  return Refused(ErrorTextWithEndpoint(answer), answer.status.code());
 }
 
 pb::RangeRequest CountOf(const std::string& key, int64_t revision) {

@@ -74,7 +74,8 @@ class Follower {
     ASSIGN_OR_RETURN(feed_, ChangeFeed::Open(client_, revision + 1, download_));
     Say("Downloading a backup.");
     RETURN_IF_ERROR(DownloadTo(download_));
-    backup_ = OpenBackup(env_, download_, {.progress = line_.Reporter()});
+    backup_ = OpenBackup(env_, download_,
+                         {.checksums = Checksums::kSmallFiles, .progress = line_.Reporter()});
     ASSIGN_OR_RETURN(Backup verified, backup_({}));
     if (verified.header.revision >= revision) return verified;
     return absl::AbortedError("the backup came from a member that is behind");

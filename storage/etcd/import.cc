@@ -135,7 +135,8 @@ class EtcdImport {
     state.RaiseRevision(metadata_.revision);
     RETURN_IF_ERROR(state.ReplaceLeases(metadata_.leases));
     state.SetUsers(metadata_.users);
-    ASSIGN_OR_RETURN(backup_.header, state.Finish(Checksums::kAllFiles));
+    backup_.checksums = options_.checksums;
+    ASSIGN_OR_RETURN(backup_.header, state.Finish(backup_.checksums));
     return backup_;
   }
 

@@ -15,6 +15,7 @@ struct ImportOptions {
   SumCheck check = SumCheck::kYes;
   // Whether older revisions are needed. They are not if the restore marks them as compacted.
   bool history = true;
+  Checksums checksums = Checksums::kAllFiles;  // Of a snapshot that is made from a file of etcd.
   OnProgress progress = IgnoreProgress;
 };
 

@@ -76,12 +76,17 @@ absl::Status StateBuilder::ReplaceLeases(const std::vector<Lease>& leases) {
                       leases.size(), kLeasesMax);
   }
   RETURN_IF_ERROR(Commit());
-  for (const Lease& old : store_->Leases()) {
-    batch_->EraseLease(old.id);
+  std::vector<int64_t> ids;
+  for (const Lease& lease : leases) {
+    ids.push_back(lease.id);
+    if (batch_->FindLease(lease.id) == lease) continue;
+    batch_->SetLease(lease);
     RETURN_IF_ERROR(count());
   }
-  for (const Lease& lease : leases) {
-    batch_->SetLease(lease);
+  std::ranges::sort(ids);
+  for (const Lease& stored : store_->Leases()) {
+    if (std::ranges::binary_search(ids, stored.id)) continue;
+    batch_->EraseLease(stored.id);
     RETURN_IF_ERROR(count());
   }
   return absl::OkStatus();

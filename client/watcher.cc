@@ -43,8 +43,11 @@ absl::Status WhyCanceled(const pb::WatchResponse& response) {
 
 }  // namespace
 
-Watcher::Watcher(Client* client, pb::WatchCreateRequest request)
-    : client_(client), request_(std::move(request)), pause_(kRewatchPauseMin) {
+Watcher::Watcher(Client* client, pb::WatchCreateRequest request, Reconnect reconnect)
+    : client_(client),
+      reconnect_(reconnect),
+      request_(std::move(request)),
+      pause_(kRewatchPauseMin) {
   request_.clear_watch_id();
 }
 
@@ -75,6 +78,10 @@ std::optional<pb::WatchResponse> Watcher::Next() {
 
 // Returns false if a retry may help, if status_ has a permanent error, or if canceled.
 bool Watcher::Connect() {
+  if (std::exchange(attempted_, true) && reconnect_ == Reconnect::kNo) {
+    status_ = absl::UnavailableError("the watch has lost its connection");
+    return false;
+  }
   auto opened = client_->OpenStream(kWatchPath, {{"hasleader", "true"}}, kSearch);
   const std::lock_guard lock(mutex_);
   over_ = canceled_;
@@ -101,6 +108,7 @@ void Watcher::Disconnect() {
 }
 
 void Watcher::Pause() {
+  if (reconnect_ == Reconnect::kNo) return;
   std::unique_lock lock(mutex_);
   woken_.wait_for(lock, absl::ToChronoNanoseconds(pause_), [this] { return canceled_; });
   over_ = over_ || canceled_;

@@ -24,8 +24,12 @@ inline constexpr const char* kWatchPath = "/etcdserverpb.Watch/Watch";
 // Only one thread may call Next and status; all other functions are thread-safe.
 class Watcher {
  public:
+  // With kNo, the watch ends with Unavailable when its first stream fails. So all events come from
+  // one process.
+  enum class Reconnect { kYes, kNo };
+
   // `client` must outlive the watcher. Each watcher has its own stream, so a watch id is ignored.
-  Watcher(Client* client, pb::WatchCreateRequest request);
+  Watcher(Client* client, pb::WatchCreateRequest request, Reconnect reconnect = Reconnect::kYes);
   ~Watcher();
   Watcher(const Watcher&) = delete;
   Watcher& operator=(const Watcher&) = delete;
@@ -51,12 +55,14 @@ class Watcher {
 
   // Constant after construction.
   Client* const client_;
+  const Reconnect reconnect_;
 
   // Used only by the thread that calls Next.
   pb::WatchCreateRequest request_;  // start_revision is the next revision; 0: not known yet.
   pb::WatchResponse fragments_;     // Of a revision that is not complete.
   absl::Duration pause_;
   absl::Status status_;
+  bool attempted_ = false;  // To open a stream.
   bool over_ = false;
 
   std::mutex mutex_;

@@ -20,6 +20,15 @@ absl::Status QueueError(std::string_view action) {
                     std::strerror(errno));
 }
 
+absl::Status WhyEnded(const absl::Status& watch) {
+  if (absl::IsOutOfRange(watch)) {
+    return absl::AbortedError("the source has compacted changes before they were received");
+  }
+  if (absl::IsUnavailable(watch))
+    return absl::AbortedError("the connection to the source was lost");
+  return watch;
+}
+
 // Calls pread or pwrite until all of `bytes` is done. Advances `offset`.
 template <typename Call>
 bool Transfer(Call call, int file, std::string& bytes, int64_t& offset) {
@@ -46,7 +55,9 @@ absl::StatusOr<std::unique_ptr<ChangeFeed>> ChangeFeed::Open(client::Client* cli
 
 ChangeFeed::ChangeFeed(client::Client* client, etcdserverpb::WatchCreateRequest request,
                        Descriptor file)
-    : watcher_(client, std::move(request)), file_(std::move(file)), thread_([this] {
+    : watcher_(client, std::move(request), client::Watcher::Reconnect::kNo),
+      file_(std::move(file)),
+      thread_([this] {
         absl::Status end = Fill();
         const std::lock_guard lock(mutex_);
         end_ = std::move(end);
@@ -58,7 +69,7 @@ ChangeFeed::~ChangeFeed() { watcher_.Cancel(); }
 // Returns only with an error.
 absl::Status ChangeFeed::Fill() {
   while (const std::optional<etcdserverpb::WatchResponse> response = watcher_.Next()) {
-    if (response->canceled()) return watcher_.status();
+    if (response->canceled()) return WhyEnded(watcher_.status());
     std::string frame;
     PutBytes(frame, response->SerializeAsString());
     const std::lock_guard lock(mutex_);
@@ -70,15 +81,18 @@ absl::Status ChangeFeed::Fill() {
   return absl::CancelledError("the watch has ended");
 }
 
+absl::Status ChangeFeed::status() {
+  const std::lock_guard lock(mutex_);
+  return end_;
+}
+
 absl::StatusOr<etcdserverpb::WatchResponse> ChangeFeed::Next(absl::Duration patience) {
   std::unique_lock lock(mutex_);
   changed_.wait_for(lock, absl::ToChronoNanoseconds(patience),
                     [this] { return read_ < written_ || !end_.ok(); });
+  RETURN_IF_ERROR(end_);
   etcdserverpb::WatchResponse response;
-  if (read_ == written_) {
-    RETURN_IF_ERROR(end_);
-    return response;
-  }
+  if (read_ == written_) return response;
   std::string bytes(sizeof(uint32_t), '\0');
   if (!Transfer(pread, file_.get(), bytes, read_)) return QueueError("read");
   bytes.resize(ByteReader(bytes).U32());

@@ -2,6 +2,9 @@
 //
 // A thread takes the changes from a watch at once, so that no compaction of the store overtakes it.
 // It queues them in a file without a name. The file is emptied whenever the reader has caught up.
+//
+// The watch does not reconnect. The store may have been restored from a backup meanwhile, and
+// nothing would show it: etcd keeps its cluster ID then, and uses the same revisions again.
 #pragma once
 
 #include <condition_variable>
@@ -25,8 +28,10 @@ class ChangeFeed {
   ~ChangeFeed();
 
   // The events of the next revisions, each revision complete. No events if there were none within
-  // `patience`. OutOfRange: the store has compacted the next revision. One thread.
+  // `patience`. Fails as status() does. One thread.
   absl::StatusOr<etcdserverpb::WatchResponse> Next(absl::Duration patience);
+  // OK while the watch runs. Aborted: it has lost its connection, or a compaction has overtaken it.
+  absl::Status status();
 
  private:
   ChangeFeed(client::Client* client, etcdserverpb::WatchCreateRequest request, Descriptor file);

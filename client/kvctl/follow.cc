@@ -9,6 +9,7 @@
 #include <thread>
 #include <utility>
 
+#include "absl/time/clock.h"
 #include "base/sha256.h"
 #include "client/kvctl/change_feed.h"
 #include "client/kvctl/download.h"
@@ -26,8 +27,9 @@ using Clock = std::chrono::steady_clock;
 
 constexpr absl::Duration kInterruptPoll = absl::Milliseconds(100);
 constexpr auto kLagInterval = std::chrono::seconds(1);
-constexpr auto kUpkeepInterval = std::chrono::seconds(10);
+constexpr auto kCheckInterval = std::chrono::seconds(10);
 constexpr auto kStallMax = std::chrono::seconds(30);  // Of the source, after the interrupt.
+constexpr int kAttemptsMax = 10;                      // Each may cost the source a backup.
 
 absl::Status UsersChangedError() {
   return absl::FailedPreconditionError(
@@ -45,11 +47,6 @@ absl::Status NothingRestored(const absl::Status& why) {
       absl::IsPermissionDenied(why) || Text(why).starts_with("etcdserver: user name is empty");
   return MakeStatus(why.code(), "{}. Nothing is restored; run the command again{}", Message(why),
                     needs_root ? " with --user=root" : "");
-}
-
-absl::Status ReplacedError() {
-  return absl::FailedPreconditionError(
-      "the source is another cluster now: its ID has changed, or its revision has gone back");
 }
 
 // One attempt. It fails with Aborted if it has missed changes; another attempt may then succeed.
@@ -126,11 +123,12 @@ class Follower {
     return backup;
   }
 
-  // Repeats a step of the end while the source is away, because a failure discards all the work.
+  // Repeats a step of the end while the source is slow, because a failure discards all the work.
   absl::Status Patiently(const std::function<absl::Status(Follower&)>& step) {
     const Clock::time_point until = Clock::now() + kStallMax;
     for (;;) {
       absl::Status status = step(*this);
+      RETURN_IF_ERROR(feed_->status());  // Otherwise another store may have answered.
       if (!IsTransient(status) || Clock::now() >= until) return status;
       Say(Text(status) + "; trying again.");
       std::this_thread::sleep_for(kLagInterval);
@@ -139,48 +137,38 @@ class Follower {
 
   absl::Status AppendUntilInterrupt() {
     Clock::time_point next_lag;
-    Clock::time_point next_upkeep;
+    Clock::time_point next_check;
     while (!Interrupted()) {
       RETURN_IF_ERROR(AppendNext());
       const Clock::time_point now = Clock::now();
       if (now < next_lag) continue;
-      ASSIGN_OR_RETURN(const std::string lag, DescribeLag());
+      const std::string lag = DescribeLag();
       next_lag = Clock::now() + kLagInterval;
       line_.Show(lag);
-      if (now < next_upkeep) continue;
+      if (now < next_check) continue;
       if (!line_.visible()) Say(lag);
-      // The source may be away for a while. The end asks again.
+      // The source may be slow for a while. The end asks again.
       for (const absl::Status& status : {CheckUsers(), RepeatCompaction()}) {
         if (!IsTransient(status)) RETURN_IF_ERROR(status);
       }
-      next_upkeep = Clock::now() + kUpkeepInterval;
+      next_check = Clock::now() + kCheckInterval;
     }
     return absl::OkStatus();
   }
 
-  absl::StatusOr<std::string> DescribeLag() const {
+  std::string DescribeLag() const {
     const absl::StatusOr<Revision> latest = source_.LatestRevision();
     const Revision own = state_->revision();
     if (!latest.ok()) return fmt::format("At revision {}; the source does not answer.", own);
-    if (*latest < own) return ReplacedError();
     return fmt::format("At revision {}, {} behind.", own, *latest - own);
   }
 
   // Appends the changes of one response of the watch, if there is one soon.
   absl::Status AppendNext() {
-    absl::StatusOr<pb::WatchResponse> response = feed_->Next(kInterruptPoll);
-    if (absl::IsOutOfRange(response.status())) {
-      return absl::AbortedError("the source has compacted changes before they were received");
-    }
-    RETURN_IF_ERROR(response.status());
-    if (const uint64_t id = response->header().cluster_id(); id != 0) {
-      if (const uint64_t before = std::exchange(cluster_id_, id); before != 0 && before != id) {
-        return ReplacedError();
-      }
-    }
+    ASSIGN_OR_RETURN(pb::WatchResponse response, feed_->Next(kInterruptPoll));
     const Revision known = state_->revision();  // The backup may have some of the changes.
     uint32_t sub = 0;
-    for (mvccpb::Event& event : *response->mutable_events()) {
+    for (mvccpb::Event& event : *response.mutable_events()) {
       mvccpb::KeyValue& pair = *event.mutable_kv();
       const Revision revision = pair.mod_revision();
       if (revision <= known) continue;
@@ -235,7 +223,9 @@ class Follower {
   }
 
   absl::Status CatchUpTo(Revision last) {
-    if (last < state_->revision()) return ReplacedError();
+    if (last < state_->revision()) {
+      return absl::AbortedError("the revision of the source has gone back");
+    }
     Clock::time_point advanced = Clock::now();
     while (state_->revision() < last) {
       const Revision before = state_->revision();
@@ -300,8 +290,7 @@ class Follower {
   std::unique_ptr<ChangeFeed> feed_;
   BackupReader backup_;
   std::optional<StateBuilder> state_;
-  Users users_;              // Of the backup.
-  uint64_t cluster_id_ = 0;  // Of the last response of the watch.
+  Users users_;  // Of the backup.
   bool ending_ = false;
   std::set<int64_t> used_leases_;  // By the changes that were appended after the interrupt.
 };
@@ -311,7 +300,7 @@ class Follower {
 absl::StatusOr<Backup> FollowIntoRestore(const Session& session, const std::string& data_dir,
                                          std::string_view initial_cluster) {
   const std::unique_ptr<client::Client> client = session.Connect();
-  for (;;) {
+  for (int attempt = 1;; ++attempt) {
     absl::StatusOr<Backup> backup;
     {
       Follower follower(session, client.get(), data_dir);
@@ -319,8 +308,17 @@ absl::StatusOr<Backup> FollowIntoRestore(const Session& session, const std::stri
                               data_dir, {}, initial_cluster);
     }
     if (backup.ok()) return backup;
-    if (!absl::IsAborted(backup.status()) || Interrupted()) return NothingRestored(backup.status());
-    Warn(Text(backup.status()) + "; starting again");
+    const absl::Status& why = backup.status();
+    // A source that does not answer the first attempt probably has another address.
+    const bool may_succeed = absl::IsAborted(why) || (attempt > 1 && IsTransient(why));
+    if (!may_succeed || attempt == kAttemptsMax || Interrupted()) return NothingRestored(why);
+    Warn(
+        fmt::format("{}; starting again in {} s. Do not stop the clients yet", Text(why), attempt));
+    const Clock::time_point until = Clock::now() + std::chrono::seconds(attempt);
+    while (Clock::now() < until) {
+      if (Interrupted()) return NothingRestored(why);
+      absl::SleepFor(kInterruptPoll);
+    }
   }
 }
 

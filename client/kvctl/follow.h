@@ -17,8 +17,8 @@
 namespace kv::kvctl {
 
 // As PrepareRestore, without raising the revision. Runs until Interrupted() is true. Fails if that
-// happens before the backup is imported, and if users or roles change. Prints its progress to
-// standard error.
+// happens before the backup is imported, and if users or roles change. Starts again, a few times at
+// most, if the watch ends. Prints its progress to standard error.
 absl::StatusOr<Backup> FollowIntoRestore(const Session& session, const std::string& data_dir,
                                          std::string_view initial_cluster);
 

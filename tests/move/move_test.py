@@ -282,16 +282,40 @@ class FollowTest(MoveCase):
             follower = self.follow(source, new.members[0])
             self.await_following(follower)
             follower.send_signal(signal.SIGSTOP)
-            old.members[0].kill()  # Ends the watch.
-            source = started(old.members[0])
-            for key in "abc":
-                source.call("kv/put", key=b64(key))
-            source.call("kv/compaction", revision=4)
+            for _ in range(64):  # More than the connection and the member keep for a watcher.
+                source.call("kv/put", key=b64("a"), value=b64(bytes(1 << 20)))
+            source.call("kv/put", key=b64("a"))
+            source.call("kv/put", key=b64("b"))
+            source.call("kv/compaction", revision=source.revision())
             follower.send_signal(signal.SIGCONT)
             self.await_following(follower, times=2)
             self.assertIn("compacted changes before they were received; starting again", self.log.read_text())
             self.assertEqual(self.finish(follower), 0, self.log.read_text())
             assert_same(answers(started(new.members[0])), answers(source), "the copy")
+
+    def test_it_does_not_join_two_histories_of_one_cluster(self):
+        for later_puts in 0, 1, 3:  # The second history is shorter, as long, or longer.
+            with self.subTest(later_puts=later_puts), single() as old, single() as new:
+                member = old.members[0]
+                started(member).call("kv/put", key=b64("both"))
+                member.stop()
+                shutil.copytree(member.data_dir, old.folder / "copy")
+                source = started(member)
+                source.call("kv/put", key=b64("lost"))
+                follower = self.follow(source, new.members[0])
+                self.await_following(follower)
+                follower.send_signal(signal.SIGSTOP)
+                member.kill()
+                shutil.rmtree(member.data_dir)
+                (old.folder / "copy").rename(member.data_dir)
+                source = started(member)
+                for _ in range(later_puts):
+                    source.call("kv/put", key=b64("later"))
+                follower.send_signal(signal.SIGCONT)
+                self.await_following(follower, times=2)
+                self.assertIn("the connection to the source was lost; starting again", self.log.read_text())
+                self.assertEqual(self.finish(follower), 0, self.log.read_text())
+                assert_same(answers(started(new.members[0])), answers(source), "the copy")
 
     def test_sigterm_cancels_it_and_no_second_restore_runs_beside_it(self):
         with single() as old, single() as new:

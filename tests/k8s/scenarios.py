@@ -11,6 +11,7 @@ import sys
 import tempfile
 import time
 
+from commands import PATIENCE, Failed, Skipped, await_condition, kubectl_json, sh
 from load import Load, Pressure, ROOT, kvctl
 from prober import Prober
 
@@ -24,38 +25,6 @@ VALUES = {
     "persistence": {"size": "1Gi"},
     "minReadySeconds": 0,
 }
-PATIENCE = 300  # Seconds; a bound of the test, not a measure.
-
-
-class Skipped(Exception):
-    pass
-
-
-class Failed(Exception):
-    pass
-
-
-def sh(*command, check=True, stdin=None):
-    result = subprocess.run([str(part) for part in command], input=stdin, capture_output=True,
-                            text=True)
-    if check and result.returncode != 0:
-        raise Failed(f"{' '.join(str(part) for part in command)}: {result.stderr.strip()}")
-    return result
-
-
-def kubectl_json(*arguments):
-    return json.loads(sh("kubectl", *arguments, "-o", "json").stdout)
-
-
-def await_condition(what, condition, patience=PATIENCE):
-    deadline = time.monotonic() + patience
-    last = None
-    while time.monotonic() < deadline:
-        last = condition()
-        if last is True:
-            return
-        time.sleep(0.5)
-    raise Failed(f"waited {patience} s in vain for {what}: {last}")
 
 
 class Release:

@@ -29,9 +29,9 @@ pkg_check_modules(isal REQUIRED IMPORTED_TARGET libisal)
 pkg_check_modules(curl REQUIRED IMPORTED_TARGET libcurl>=7.85)
 pkg_check_modules(cares REQUIRED IMPORTED_TARGET libcares)
 pkg_check_modules(nghttp2 REQUIRED IMPORTED_TARGET libnghttp2)
-# kvd uses jemalloc. It saves a tenth of the time of a put, and returns free memory to the system. It
-# is linked statically if possible, because in a shared library each access to its thread-local caches
-# costs a call. Sanitizers have their own allocator.
+# kvd and kvctl use jemalloc. It saves a tenth of the time of a put or a restore, and returns free memory
+# to the system. It is linked statically if possible, because in a shared library each access to its
+# thread-local caches costs a call. Sanitizers have their own allocator.
 add_library(kv_allocator INTERFACE)
 if(NOT KVD_SANITIZE)
   find_library(KVD_JEMALLOC NAMES libjemalloc.a jemalloc REQUIRED)

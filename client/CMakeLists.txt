@@ -24,7 +24,7 @@ kv_module(kvctl SELDOM
 
 add_executable(kvctl kvctl/main.cc)
 kv_optimize(kvctl O1)
-target_link_libraries(kvctl PRIVATE kv_flags kv_kvctl)
+target_link_libraries(kvctl PRIVATE kv_flags kv_kvctl kv_allocator)
 
 add_executable(greet EXCLUDE_FROM_ALL examples/greet.cc)
 target_include_directories(greet PRIVATE ${PROJECT_SOURCE_DIR})

@@ -140,9 +140,10 @@ void Batch::Put(std::string_view key, std::string value, int64_t lease) {
   Write(pending, std::move(record));
 }
 
-void Batch::Import(std::string_view key, KeyRecord record) {
+void Batch::Import(std::string_view key, KeyRecord record, bool is_new) {
   RaiseRevision(record.mod);
-  Write(PendingFor(key), std::make_shared<KeyRecord>(std::move(record)));
+  Write(is_new ? *pending_.try_emplace(std::string(key)).first : PendingFor(key),
+        std::make_shared<KeyRecord>(std::move(record)));
   changes_.back().in_history = head_.revision >= head_.compacted;
 }
 

@@ -263,7 +263,8 @@ class Batch {
   // that store has recorded it: the record has its own revisions, `sub` and version number. The
   // versions must come in their order, and a batch may end between any two. Those below compacted()
   // leave no history. RaiseRevision passes over revisions without a change.
-  void Import(std::string_view key, KeyRecord record);
+  // `is_new` promises that the store never had the key, which saves a read.
+  void Import(std::string_view key, KeyRecord record, bool is_new);
   void RaiseRevision(Revision revision);
 
   // The changes of the finished commands. View::History returns the same after the commit.

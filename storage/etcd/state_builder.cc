@@ -1,5 +1,6 @@
 #include "storage/etcd/state_builder.h"
 
+#include <functional>
 #include <utility>
 
 #include "base/status.h"
@@ -12,6 +13,7 @@ constexpr uint64_t kBatchCost = uint64_t{2} << 20;  // See Batch::cost.
 constexpr uint64_t kLeaseCost = 256;
 constexpr size_t kCompactionRows = 4096;
 constexpr size_t kRecordCacheBytes = size_t{1} << 20;
+constexpr size_t kKeyHashes = size_t{1} << 26;  // 8 MiB. Ten million keys use a seventh of them.
 
 }  // namespace
 
@@ -30,13 +32,14 @@ absl::StatusOr<StateBuilder> StateBuilder::Start(rocksdb::Env* env, const std::s
   DatabaseOptions options;
   options.write_ahead_log = false;
   options.create_if_missing = create;
-  options.block_cache_bytes = size_t{64} << 20;  // Each new key is looked up in the filters.
+  options.block_cache_bytes = size_t{64} << 20;  // Keys are looked up in the filters.
   ASSIGN_OR_RETURN(std::shared_ptr<Database> database, OpenRocksDatabase(env, path, options));
   // The first start of the member sets the position and the members.
   if (create) RETURN_IF_ERROR(Mvcc::Create(*database, {}, {}));
   StateBuilder builder;
   builder.env_ = env;
   builder.path_ = path;
+  builder.used_hashes_.assign(kKeyHashes, !create);  // The keys of an existing state are unknown.
   ASSIGN_OR_RETURN(builder.store_,
                    Mvcc::Open(std::move(database), {.cache_bytes = kRecordCacheBytes}));
   builder.batch_ = std::make_unique<Batch>(*builder.store_);
@@ -56,7 +59,9 @@ absl::StatusOr<const Mvcc*> StateBuilder::Read() {
 }
 
 absl::Status StateBuilder::Add(std::string_view key, KeyRecord record) {
-  batch_->Import(key, std::move(record));
+  const size_t hash = std::hash<std::string_view>()(key) % kKeyHashes;
+  batch_->Import(key, std::move(record), /*is_new=*/!used_hashes_[hash]);
+  used_hashes_[hash] = true;
   return batch_->cost() < kBatchCost ? absl::OkStatus() : Commit();
 }
 

@@ -56,6 +56,9 @@ class StateBuilder {
   std::string path_;
   std::shared_ptr<Mvcc> store_;
   std::unique_ptr<Batch> batch_;  // Refers to store_.
+  // A Bloom filter with one hash function. Most versions in a file are the first of their key, and
+  // the database would search each of its files to find that out.
+  std::vector<bool> used_hashes_;
 };
 
 }  // namespace kv

@@ -20,7 +20,7 @@ constexpr size_t kOutBytes = 256 << 10;
 constexpr absl::Duration kStoppingTick = absl::Milliseconds(20);
 constexpr absl::Duration kBusyShare = absl::Milliseconds(5);  // Of a batch, for busy connections.
 constexpr absl::Duration kReportEvery = absl::Minutes(1);
-constexpr size_t kOpenPerClosed = 256;  // A full loop closes one of so many connections.
+constexpr size_t kOpenPerClosed = 256;  // A full loop closes 1/256 of its connections.
 
 // Of all loops of the process.
 std::atomic<int> open_connections = 0;
@@ -110,6 +110,7 @@ void HttpLoop::MakeRoom() {
   const auto silent = std::ranges::count(connections_, Use::kSilent, use);
   const auto idle = std::ranges::count(connections_, Use::kIdle, use);
   Use loses = silent > idle ? Use::kSilent : Use::kIdle;
+  // A smaller group would make too little room, and the next connection would search again.
   if (std::max(silent, idle) < count) loses = Use::kBusy;
   // Within the group, the addresses with the most connections lose their oldest ones.
   struct Candidate {

@@ -48,6 +48,17 @@ class DescriptorsTest(unittest.TestCase):
             with urllib.request.urlopen(f"{admin}/metrics") as metrics:
                 self.assertRegex(metrics.read().decode(), r"kvd_descriptor_shortages_total [1-9]")
             self.assertIn("too many connections on http://", member.log())
+            self.check_that_the_largest_address_loses_its_oldest(member)
+
+    def check_that_the_largest_address_loses_its_oldest(self, member):
+        with contextlib.ExitStack() as held:
+            bystander, oldest, *_, newest = [
+                held.enter_context(Connection(socket.create_connection(("127.0.0.1", member.client_port), 60, (source, 0))))
+                for source in ["127.0.0.2"] + CONNECTIONS * ["127.0.0.3"]]
+            for kept in bystander, newest:
+                self.assertTrue(kept.call("/etcdserverpb.KV/Range", field(1, "k")))
+            with self.assertRaises(ConnectionError):
+                oldest.call("/etcdserverpb.KV/Range", field(1, "k"))
 
 
 if __name__ == "__main__":

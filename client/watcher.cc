@@ -82,7 +82,9 @@ bool Watcher::Connect() {
     status_ = absl::UnavailableError("the watch has lost its connection");
     return false;
   }
-  auto opened = client_->OpenStream(kWatchPath, {{"hasleader", "true"}}, kSearch);
+  // A member without a leader ends the stream, so that the watcher can try another member.
+  const char* const needs_leader = reconnect_ == Reconnect::kYes ? "true" : "false";
+  auto opened = client_->OpenStream(kWatchPath, {{"hasleader", needs_leader}}, kSearch);
   const std::lock_guard lock(mutex_);
   over_ = canceled_;
   if (over_) return false;

@@ -18,8 +18,8 @@ absl::StatusOr<std::string> DownloadBackup(client::Client& client, const std::st
     RETURN_IF_ERROR(progress("downloading", done, done + response.remaining_bytes()));
     return file.Append(response.blob());
   };
-  RETURN_IF_ERROR(
-      StatusOf(client.StreamAndWait(client::kSnapshot, {}, {.timeout = timeout}, take)));
+  const auto answer = client.StreamAndWait(client::kSnapshot, {}, {.timeout = timeout}, take);
+  if (!answer.ok()) return absl::Status(answer.status.code(), ErrorText(answer));
   RETURN_IF_ERROR(file.Finish());
   return version;
 }

@@ -71,15 +71,23 @@ class Follower {
     ASSIGN_OR_RETURN(feed_, ChangeFeed::Open(client_, revision + 1, download_));
     Say("Downloading a backup.");
     RETURN_IF_ERROR(DownloadTo(download_));
-    backup_ = OpenBackup(env_, download_,
-                         {.checksums = Checksums::kSmallFiles, .progress = line_.Reporter()});
+    backup_ =
+        OpenBackup(env_, download_, {.checksums = Checksums::kSmallFiles, .progress = Reporter()});
     ASSIGN_OR_RETURN(Backup verified, backup_({}));
     if (verified.header.revision >= revision) return verified;
     return absl::AbortedError("the backup came from a member that is behind");
   }
 
+  // Also cancels the task if the watch has ended, because the result would be useless.
+  OnProgress Reporter() {
+    return [this, show = line_.Reporter()](std::string_view step, uint64_t done, uint64_t total) {
+      RETURN_IF_ERROR(feed_->status());
+      return show(step, done, total);
+    };
+  }
+
   absl::Status DownloadTo(const std::string& path) {
-    const OnProgress progress = ending_ ? IgnoreProgress : line_.Reporter();
+    const OnProgress progress = ending_ ? IgnoreProgress : Reporter();
     return DownloadBackup(*client_, path, absl::InfiniteDuration(), progress).status();
   }
 
@@ -91,6 +99,7 @@ class Follower {
     ASSIGN_OR_RETURN(const Mvcc* store, state_->Read());
     ASSIGN_OR_RETURN(users_, UsersOf(store->Latest()));
     for (const std::string& warning : std::exchange(backup.warnings, {})) Say(warning + ".");
+    RETURN_IF_ERROR(feed_->status());
     Say("Following the changes. To finish, stop all clients that write, and then press Ctrl-C.");
     RETURN_IF_ERROR(AppendUntilInterrupt());
 
@@ -295,22 +304,34 @@ class Follower {
   std::set<int64_t> used_leases_;  // By the changes that were appended after the interrupt.
 };
 
+// A client for the first endpoint that serves. An attempt uses no other one, so that the backup,
+// the changes and the leases come from the same store.
+absl::StatusOr<std::unique_ptr<client::Client>> ConnectToOne(const Session& session) {
+  pb::RangeRequest request;
+  request.set_key(std::string(1, '\0'));
+  const auto answer = session.Call(client::kRange, request);
+  RETURN_IF_ERROR(answer.status);
+  return session.Connect(answer.endpoint);
+}
+
 }  // namespace
 
 absl::StatusOr<Backup> FollowIntoRestore(const Session& session, const std::string& data_dir,
                                          std::string_view initial_cluster) {
-  const std::unique_ptr<client::Client> client = session.Connect();
   for (int attempt = 1;; ++attempt) {
-    absl::StatusOr<Backup> backup;
-    {
-      Follower follower(session, client.get(), data_dir);
-      backup = PrepareRestore(rocksdb::Env::Default(), std::bind_front(&Follower::Read, &follower),
-                              data_dir, {}, initial_cluster);
+    const absl::StatusOr<std::unique_ptr<client::Client>> client = ConnectToOne(session);
+    absl::Status why = client.status();
+    if (client.ok()) {
+      Follower follower(session, client->get(), data_dir);
+      absl::StatusOr<Backup> backup =
+          PrepareRestore(rocksdb::Env::Default(), std::bind_front(&Follower::Read, &follower),
+                         data_dir, {}, initial_cluster);
+      if (backup.ok()) return backup;
+      why = backup.status();
+    } else if (attempt == 1) {
+      return NothingRestored(why);  // The address or the login is probably wrong.
     }
-    if (backup.ok()) return backup;
-    const absl::Status& why = backup.status();
-    // A source that does not answer the first attempt probably has another address.
-    const bool may_succeed = absl::IsAborted(why) || (attempt > 1 && IsTransient(why));
+    const bool may_succeed = absl::IsAborted(why) || IsTransient(why);
     if (!may_succeed || attempt == kAttemptsMax || Interrupted()) return NothingRestored(why);
     Warn(
         fmt::format("{}; starting again in {} s. Do not stop the clients yet", Text(why), attempt));

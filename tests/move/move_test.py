@@ -241,10 +241,11 @@ class BadInputTest(MoveCase):
 class FollowTest(MoveCase):
     """The source is a kvd here. round_trip_test.py follows each etcd."""
 
-    def follow(self, store, member):
+    def follow(self, store, member, *other_stores):
+        endpoints = ",".join(each.endpoint for each in (store, *other_stores))
         self.log = self.folder / "log"
         with self.log.open("w") as output:
-            follower = subprocess.Popen([BIN / "kvctl", "snapshot", "restore", store.endpoint, "--follow", *store.flags(),
+            follower = subprocess.Popen([BIN / "kvctl", "snapshot", "restore", endpoints, "--follow", *store.flags(),
                                          f"--data-dir={member.data_dir}"], stdout=output, stderr=output)
         self.addCleanup(follower.kill)
         return follower
@@ -316,6 +317,38 @@ class FollowTest(MoveCase):
                 self.assertIn("the connection to the source was lost; starting again", self.log.read_text())
                 self.assertEqual(self.finish(follower), 0, self.log.read_text())
                 assert_same(answers(started(new.members[0])), answers(source), "the copy")
+
+    def test_it_does_not_take_the_leases_of_another_endpoint(self):
+        with single() as old, single() as other, single() as new:
+            stores = started(old.members[0]), started(other.members[0])
+            other.members[0].kill()
+            follower = self.follow(stores[0], new.members[0], stores[1])
+            self.await_following(follower)
+            started(other.members[0])
+            old.members[0].process.send_signal(signal.SIGSTOP)  # The watch stays open.
+            follower.send_signal(signal.SIGINT)
+            await_condition("a timeout", lambda: follower.poll() is not None or "trying again" in self.log.read_text())
+            old.members[0].kill()
+            self.assertEqual(follower.wait(), 1, self.log.read_text())
+
+    def test_it_starts_again_if_the_download_is_cut(self):
+        with single() as old, single() as new:
+            source = started(old.members[0])
+            for key in range(32):
+                source.call("kv/put", key=b64(str(key)), value=b64(os.urandom(1 << 20)))
+            # The download blocks until this test reads it.
+            download = new.members[0].data_dir / "restore.download.part"
+            download.parent.mkdir(parents=True, exist_ok=True)
+            os.mkfifo(download)
+            follower = self.follow(source, new.members[0])
+            with download.open("rb") as pipe:
+                pipe.read(1)
+                old.members[0].kill()
+                pipe.read()
+            started(old.members[0])
+            self.await_following(follower)
+            self.assertEqual(self.finish(follower), 0, self.log.read_text())
+            self.assertIn("Restored 32 keys", self.log.read_text())
 
     def test_sigterm_cancels_it_and_no_second_restore_runs_beside_it(self):
         with single() as old, single() as new:

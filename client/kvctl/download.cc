@@ -4,6 +4,7 @@
 
 #include "base/status.h"
 #include "client/kvctl/session.h"
+#include "storage/disk_error.h"
 
 namespace kv::kvctl {
 
@@ -19,6 +20,7 @@ absl::StatusOr<std::string> DownloadBackup(client::Client& client, const std::st
     return file.Append(response.blob());
   };
   const auto answer = client.StreamAndWait(client::kSnapshot, {}, {.timeout = timeout}, take);
+  if (IsDiskError(answer.status)) return answer.status;
   if (!answer.ok()) return absl::Status(answer.status.code(), ErrorText(answer));
   RETURN_IF_ERROR(file.Finish());
   return version;

@@ -15,6 +15,7 @@
 #include "client/kvctl/download.h"
 #include "client/kvctl/progress_line.h"
 #include "client/kvctl/store_queries.h"
+#include "storage/disk_error.h"
 #include "storage/etcd/etcd_file.h"
 #include "storage/etcd/import.h"
 #include "storage/etcd/state_builder.h"
@@ -39,6 +40,7 @@ absl::Status UsersChangedError() {
 
 // Whether the source may answer later.
 bool IsTransient(const absl::Status& status) {
+  if (IsDiskError(status)) return false;
   return absl::IsUnavailable(status) || absl::IsDeadlineExceeded(status);
 }
 

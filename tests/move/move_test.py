@@ -6,18 +6,24 @@ KVD_REWRITE=1 makes them anew with the real programs (find_program in stores.py)
 Run: python3 tests/move/move_test.py (see ../e2e/cluster.py).
 """
 
+import contextlib
 import fcntl
 import hashlib
 import json
 import lzma
+import math
 import os
 import pathlib
 import re
+import select
 import shlex
 import shutil
 import signal
+import socket
+import socketserver
 import subprocess
 import tempfile
+import threading
 import unittest
 
 from stores import (BIN, PASSWORD, VERSIONS, Store, Writer, answers, assert_same, b64, fill, find_program, run, single,
@@ -60,6 +66,31 @@ def files_below(folder):
 def started(member, *flags):
     member.start(*flags)
     return Store(member)
+
+
+@contextlib.contextmanager
+def proxy_that_cuts_once(port, after_bytes):
+    """Yields its endpoint."""
+    class Forwarder(socketserver.BaseRequestHandler):
+        def handle(self):
+            nonlocal after_bytes
+            with contextlib.suppress(ConnectionError), socket.create_connection(("127.0.0.1", port)) as member:
+                others = {member: self.request, self.request: member}
+                while after_bytes > 0:
+                    sender = select.select(others, [], [])[0][0]
+                    if not (data := sender.recv(1 << 16)):
+                        return
+                    others[sender].sendall(data)
+                    after_bytes -= len(data)
+                after_bytes = math.inf
+
+    with socketserver.ThreadingTCPServer(("127.0.0.1", 0), Forwarder) as proxy:
+        proxy.daemon_threads = True
+        threading.Thread(target=proxy.serve_forever).start()
+        try:
+            yield f"127.0.0.1:{proxy.server_address[1]}"
+        finally:
+            proxy.shutdown()
 
 
 class MoveCase(unittest.TestCase):
@@ -334,21 +365,12 @@ class FollowTest(MoveCase):
     def test_it_starts_again_if_the_download_is_cut(self):
         with single() as old, single() as new:
             source = started(old.members[0])
-            for key in range(32):
-                source.call("kv/put", key=b64(str(key)), value=b64(os.urandom(1 << 20)))
-            # The download blocks until this test reads it.
-            download = new.members[0].data_dir / "restore.download.part"
-            download.parent.mkdir(parents=True, exist_ok=True)
-            os.mkfifo(download)
-            follower = self.follow(source, new.members[0])
-            with download.open("rb") as pipe:
-                pipe.read(1)
-                old.members[0].kill()
-                pipe.read()
-            started(old.members[0])
-            self.await_following(follower)
-            self.assertEqual(self.finish(follower), 0, self.log.read_text())
-            self.assertIn("Restored 32 keys", self.log.read_text())
+            source.call("kv/put", key=b64("large"), value=b64(os.urandom(1 << 20)))
+            with proxy_that_cuts_once(old.members[0].client_port, after_bytes=1 << 19) as source.endpoint:
+                follower = self.follow(source, new.members[0])
+                self.await_following(follower)
+                self.assertEqual(self.finish(follower), 0, self.log.read_text())
+            self.assertRegex(self.log.read_text(), "(?s)starting again.*Restored 1 keys")
 
     def test_sigterm_cancels_it_and_no_second_restore_runs_beside_it(self):
         with single() as old, single() as new:

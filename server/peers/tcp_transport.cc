@@ -1,6 +1,7 @@
 #include "server/peers/tcp_transport.h"
 
 #include <ares.h>
+#include <netdb.h>
 #include <netinet/in.h>
 #include <netinet/tcp.h>
 #include <spdlog/spdlog.h>
@@ -127,7 +128,7 @@ class Attempt final : public std::enable_shared_from_this<Attempt> {
       self->End(absl::UnavailableError(self->channel_ != nullptr ? "DNS lookup timed out"
                                                                  : "connection timed out"));
     });
-    if (!url_.is_unix()) return LookUp();
+    if (!url_.is_unix()) return AddNumericAddress() ? Connect() : LookUp();
     error_ = ENAMETOOLONG;  // The result if there is no address to try.
     if (const std::optional<sockaddr_un> path = api::UnixAddress(url_)) {
       addresses_.emplace_back(reinterpret_cast<const char*>(&*path), sizeof *path);
@@ -136,6 +137,23 @@ class Attempt final : public std::enable_shared_from_this<Attempt> {
   }
 
  private:
+  // Returns false if the host is a name. c-ares 1.18 would ask the name servers for an IPv4 address
+  // too, and fail if they do not answer.
+  bool AddNumericAddress() {
+    addrinfo hints{};
+    hints.ai_flags = AI_NUMERICHOST;
+    addrinfo* found = nullptr;
+    if (getaddrinfo(url_.host.c_str(), nullptr, &hints, &found) != 0) return false;
+    AddAddress(found->ai_addr, found->ai_addrlen);
+    freeaddrinfo(found);
+    return true;
+  }
+
+  void AddAddress(sockaddr* address, socklen_t size) {
+    api::SetPort(address, url_.port);
+    addresses_.emplace_back(reinterpret_cast<const char*>(address), size);
+  }
+
   void LookUp() {
     ares_options options{};
     options.timeout = kLookupTimeoutMs;
@@ -190,8 +208,7 @@ class Attempt final : public std::enable_shared_from_this<Attempt> {
     if (channel_ == nullptr) return;  // It is being destroyed.
     for (const ares_addrinfo_node* node = found == nullptr ? nullptr : found->nodes;
          node != nullptr; node = node->ai_next) {
-      api::SetPort(node->ai_addr, url_.port);
-      addresses_.emplace_back(reinterpret_cast<const char*>(node->ai_addr), node->ai_addrlen);
+      AddAddress(node->ai_addr, node->ai_addrlen);
     }
     // c-ares must not be destroyed from within its own callback.
     loop_->Post([self = shared_from_this(), status] {

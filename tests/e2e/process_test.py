@@ -4,14 +4,16 @@ Run: python3 tests/e2e/process_test.py (see cluster.py).
 """
 
 import os
+import random
 import re
 import resource
+import select
 import signal
 import socket
 import subprocess
 import unittest
 
-from cluster import BIN, KVD, PATIENCE, Cluster, await_condition
+from cluster import BIN, KVD, PATIENCE, Cluster, await_condition, with_mounts
 
 
 class ProcessTest(unittest.TestCase):
@@ -142,6 +144,22 @@ class ProcessTest(unittest.TestCase):
                                 text=True, timeout=PATIENCE)
         self.assertEqual(result.returncode, 2, result.stderr)
         self.assertIn("/dev/zero", result.stderr)
+
+    def test_members_with_ip_addresses_need_no_name_server(self):
+        with Cluster(3) as cluster, socket.socket(type=socket.SOCK_DGRAM) as silent:
+            address = f"127.53.{random.randrange(256)}.{random.randrange(1, 255)}"
+            resolver = cluster.folder / "resolv.conf"
+            resolver.write_text(f"nameserver {address}\n")
+            machine = with_mounts(self, f"mount --bind {resolver} /etc/resolv.conf")
+            silent.bind((address, 53))
+            for member in cluster.members:
+                member.start(prefix=machine)
+
+            def serves():
+                self.assertFalse(select.select([silent], [], [], 0)[0], "a member has asked the name server")
+                return cluster.kvctl("put", "k", "v", check=False).returncode == 0
+
+            await_condition("the cluster to serve", serves)
 
     def test_the_programs_are_hardened(self):
         for program in "kvd", "kvctl":

@@ -3,6 +3,7 @@
 import base64
 import contextlib
 import json
+import lzma
 import pathlib
 import re
 import secrets
@@ -12,6 +13,7 @@ import tempfile
 import time
 
 from commands import PATIENCE, Failed, Skipped, await_condition, kubectl_json, sh
+from control_plane import move
 from load import Load, Pressure, ROOT, kvctl
 from prober import Prober
 
@@ -1356,11 +1358,34 @@ def s27(options):
         return []
 
 
-def not_yet(reason):
-    def scenario(_):
-        raise Skipped(reason)
-    scenario.__doc__ = f"not yet: {reason}"
-    return scenario
+def s28(options):
+    """the pods wait for a backup of etcd from kubectl exec"""
+    with Release(options, "kvd-s28") as release:
+        release.install(wait=False, restore={"enabled": True, "source": {"upload": True}})
+        await_said(release, ["kvd-0"], "a backup to create the cluster from")
+        files = ROOT / "tests/move/files"
+        backup = lzma.decompress((files / "etcd-3.7.db.xz").read_bytes())
+
+        def send(content):
+            return subprocess.run(["kubectl", "-n", release.namespace, "exec", "-i", "kvd-0", "--", "kvctl", "snapshot",
+                                   "restore", "-"], input=content, capture_output=True)
+        if b"is cut off" not in (sent := send(backup[:-100])).stderr:
+            raise Failed(f"a part of the backup was not refused as such: {sent.stderr}")
+        if (sent := send(backup)).returncode != 0:
+            raise Failed(f"the backup was refused: {sent.stderr}")
+        release.ready(3)
+        answers = json.loads(lzma.decompress((files / "etcd-3.7.json.xz").read_bytes()))
+        expected = answers['kv/range {"key": "AA==", "range_end": "AA=="}']
+
+        def versions(response):
+            return [(each["key"], each.get("value"), int(each["mod_revision"])) for each in response["kvs"]]
+        for pod in release.pods():
+            found = json.loads(in_pod(release, pod, "get", "", "--prefix", "--user=root:secret", "-w", "json").stdout)
+            if versions(found) != versions(expected):
+                raise Failed(f"{pod} has other keys than etcd had")
+        if release.restarts():
+            raise Failed(f"{release.restarts()} restarts")
+        return []
 
 
 ALL = {
@@ -1377,7 +1402,8 @@ ALL = {
     "S16-twin": s16_twin, "S16-oom": s16_oom,
     "S17": s17, "S18": s18, "S19": s19,
     "S20": s20, "S21": s21, "S22": s22,
-    "S23": s23, "S24": s24, "S25": s25, "S26": s26, "S27": s27,
+    "S23": s23, "S24": s24, "S25": s25, "S26": s26, "S27": s27, "S28": s28,
+    "move": move,
 }
 
 

@@ -26,7 +26,7 @@ bool HasMoreFields(std::string_view bytes, const google::protobuf::Descriptor& t
 // Fields per operation of a transaction: enough for a comparison and a range in each branch.
 inline constexpr size_t kFieldsPerTxnOp = 40;
 // The limit for a message between members. The largest one, which answers a forwarded batch, has
-// about half as many fields.
+// about three quarters as many fields.
 inline constexpr size_t kPeerFieldsMax = 250'000;
 // False: the bytes are malformed, or have more than kPeerFieldsMax fields.
 bool ParseFromPeer(std::string_view bytes, google::protobuf::Message& message);

@@ -50,7 +50,8 @@ size_t Applier::ApplySome(std::span<Work> run) {
   std::vector<Reply> replies = parts_.machine->Apply(committed);
   KV_CHECK(!replies.empty() && replies.size() <= run.size(), "one reply for each applied entry");
   run = run.first(replies.size());
-  absl::Duration took = parts_.runtime->Uptime() - begun;
+  const absl::Duration now = parts_.runtime->Uptime();
+  const absl::Duration took = now - begun;
   if (parts_.metrics.applied) parts_.metrics.applied(took, run.size());
   if (took > kSlowApply) {
     spdlog::warn("slow apply: applying {} log entries took {} ms", run.size(),
@@ -59,9 +60,11 @@ size_t Applier::ApplySome(std::span<Work> run) {
   applied_(run.back().entry->position());
   for (size_t i = 0; i < run.size(); ++i) {
     Work done = std::move(run[i]);  // Frees the entry before the next run.
+    if (done.caller) done.phases.apply_ms = Millis(now - done.committed_at);
     done.caller.Answer({.error = ReplicaError::kNone,
                         .reply = std::move(replies[i]),
-                        .position = done.entry->position()});
+                        .position = done.entry->position(),
+                        .phases = done.phases});
   }
   return run.size();
 }

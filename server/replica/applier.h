@@ -24,6 +24,8 @@ class Applier {
   struct Work {
     EntryPtr entry;
     Caller<ProposalResult> caller;  // May be empty.
+    Phases phases{};                // Of the caller, until `committed_at`.
+    absl::Duration committed_at{};
   };
   // Called when the machine has applied everything up to a position. Runs on the apply loop, before
   // the replies are sent.

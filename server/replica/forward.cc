@@ -56,6 +56,9 @@ std::string Encode(std::vector<ProposalResult> results) {
     out->set_body(std::move(result.reply.body));
     out->mutable_position()->set_index(result.position.index);
     out->mutable_position()->set_term(result.position.term);
+    out->set_log_ms(result.phases.log_ms);
+    out->set_followers_ms(result.phases.followers_ms);
+    out->set_apply_ms(result.phases.apply_ms);
   }
   return message.SerializeAsString();
 }
@@ -76,6 +79,9 @@ std::optional<std::vector<ProposalResult>> DecodeProposalResults(std::string_vie
     }
     result.reply.body = std::move(*answer.mutable_body());
     result.position = {.index = answer.position().index(), .term = answer.position().term()};
+    result.phases = {.log_ms = answer.log_ms(),
+                     .followers_ms = answer.followers_ms(),
+                     .apply_ms = answer.apply_ms()};
   }
   return results;
 }

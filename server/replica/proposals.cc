@@ -112,9 +112,9 @@ void Proposals::Serve(pb::ProposeRequest& request, PeerCaller caller, Inflight& 
   }
 }
 
-void Proposals::Fail(Caller<ProposalResult>& caller, ReplicaError error) {
+void Proposals::Fail(Caller<ProposalResult>& caller, ReplicaError error, const Phases& phases) {
   if (caller && parts_.metrics.proposal_failed) parts_.metrics.proposal_failed();
-  loop_.Answer(caller, {.error = error});
+  loop_.Answer(caller, {.error = error, .phases = phases});
 }
 
 void Proposals::Submit() {
@@ -182,7 +182,7 @@ void Proposals::AppendGathered() {
     proposal.caller.Otherwise({.error = ReplicaError::kUnknown});
     appended_.insert_or_assign(
         appended_.end(), index++,
-        Appended{result.first.term, proposal.deadline, std::move(proposal.caller)});
+        Appended{result.first.term, proposal.deadline, std::move(proposal.caller), now});
   }
   gathered_.erase(gathered_.begin(), gathered_.begin() + std::ssize(taken));
 }
@@ -192,7 +192,8 @@ void Proposals::ForwardGathered(MemberId leader) {
   // Do not count calls to an earlier leader: they may never be answered.
   auto under_way = std::ranges::count(forwards_, leader, &Forward::to);
   for (; next != gathered_.end() && under_way < kForwardsMax; ++under_way) {
-    const auto forward = forwards_.insert(forwards_.end(), Forward{.to = leader});
+    const auto forward =
+        forwards_.insert(forwards_.end(), Forward{.to = leader, .sent_at = loop_.Now()});
     auto request = NewForward<pb::ProposeRequest>(peers_.self(), leader);
     absl::Duration longest = absl::ZeroDuration();
     for (size_t bytes = 0; next != gathered_.end(); ++next) {
@@ -224,7 +225,10 @@ void Proposals::OnForwardAnswered(Forward& forward,
                                   std::optional<std::vector<ProposalResult>> results) {
   if (!results || results->size() != forward.proposals.size()) {
     MARK("replica.forward_outcome_unknown");
-    for (Proposal& proposal : forward.proposals) Fail(proposal.caller, ReplicaError::kUnknown);
+    const Phases phases{.followers_ms = Millis(loop_.Now() - forward.sent_at)};
+    for (Proposal& proposal : forward.proposals) {
+      Fail(proposal.caller, ReplicaError::kUnknown, phases);
+    }
     return;
   }
   std::vector<Proposal> again;  // These certainly were not appended.
@@ -235,7 +239,7 @@ void Proposals::OnForwardAnswered(Forward& forward,
       const Index index = result.position.index;
       loop_.AnswerWhenApplied(index, proposal.deadline, proposal.caller, std::move(result));
     } else if (!ShouldRetry(result.error)) {
-      Fail(proposal.caller, result.error);
+      Fail(proposal.caller, result.error, result.phases);
     } else if (proposal.caller) {
       MARK("replica.forward_to_one_that_does_not_lead");
       proposal.caller.Otherwise({.error = ReplicaError::kStopped});
@@ -249,7 +253,21 @@ void Proposals::OnForwardAnswered(Forward& forward,
   gathered_ = std::move(again);
 }
 
+Phases Proposals::Appended::PhasesUntil(absl::Duration now) const {
+  const absl::Duration synced = std::min(synced_at, now);
+  return {.log_ms = Millis(synced - appended_at), .followers_ms = Millis(now - synced)};
+}
+
+void Proposals::OnSynced(Index after) {
+  const absl::Duration now = loop_.Now();
+  for (auto own = appended_.upper_bound(after);
+       own != appended_.end() && own->first <= core_.log().stable(); ++own) {
+    own->second.synced_at = now;
+  }
+}
+
 std::vector<Applier::Work> Proposals::OnCommitted(std::vector<EntryPtr> entries) {
+  const absl::Duration now = loop_.Now();
   std::vector<Applier::Work> work;
   work.reserve(entries.size());
   for (EntryPtr& entry : entries) {
@@ -257,9 +275,11 @@ std::vector<Applier::Work> Proposals::OnCommitted(std::vector<EntryPtr> entries)
     if (const auto own = appended_.begin(); own != appended_.end() && own->first == entry->index) {
       if (own->second.term == entry->term || MUTANT("replica.replies_crossed")) {
         next.caller = std::move(own->second.caller);
+        next.phases = own->second.PhasesUntil(now);
+        next.committed_at = now;
       } else {
         MARK("replica.proposal_overwritten");
-        Fail(own->second.caller, ReplicaError::kNotAccepted);
+        Fail(own->second.caller, ReplicaError::kNotAccepted, own->second.PhasesUntil(now));
       }
       appended_.erase(own);
     }
@@ -302,12 +322,14 @@ void Proposals::OnTick() {
     if (own.deadline > now) continue;
     MARK("replica.proposal_outlives_its_deadline");
     if (MUTANT("replica.late_write_is_refused")) Fail(own.caller, ReplicaError::kNotAccepted);
-    Fail(own.caller, ReplicaError::kUnknown);
+    Fail(own.caller, ReplicaError::kUnknown, own.PhasesUntil(now));
   }
   std::erase_if(appended_, [now](const auto& own) { return own.second.deadline <= now; });
   for (Forward& forward : forwards_) {
     for (Proposal& proposal : forward.proposals) {
-      if (proposal.deadline <= now) Fail(proposal.caller, ReplicaError::kUnknown);
+      if (proposal.deadline > now) continue;
+      Fail(proposal.caller, ReplicaError::kUnknown,
+           {.followers_ms = Millis(now - forward.sent_at)});
     }
   }
   may_wait_for_disk_ = false;

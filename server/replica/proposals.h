@@ -48,6 +48,7 @@ class Proposals {
   void Serve(kvd::internal::ProposeRequest& request, PeerCaller caller, Inflight& inflight);
   // Appends or forwards the proposals that have gathered, unless they must wait.
   void Submit();
+  void OnSynced(Index after);  // This disk has just synced the stable entries after this index.
   // Returns each entry with the caller that waits for its reply, if there is one.
   std::vector<Applier::Work> OnCommitted(std::vector<EntryPtr> entries);
   void OnSnapshot(Index through);  // A snapshot replaces the entries up to this index.
@@ -73,16 +74,21 @@ class Proposals {
     Term term = 0;
     absl::Duration deadline;
     Caller<ProposalResult> caller;
+    absl::Duration appended_at;
+    absl::Duration synced_at = absl::InfiniteDuration();
+
+    Phases PhasesUntil(absl::Duration now) const;
   };
   struct Forward {  // One call to the leader `to`. It stays until the network has answered.
     MemberId to = 0;
+    absl::Duration sent_at;
     std::vector<Proposal> proposals{};
   };
 
   void AppendGathered();
   void ForwardGathered(MemberId leader);
   void OnForwardAnswered(Forward& forward, std::optional<std::vector<ProposalResult>> results);
-  void Fail(Caller<ProposalResult>& caller, ReplicaError error);
+  void Fail(Caller<ProposalResult>& caller, ReplicaError error, const Phases& phases = {});
 
   const ReplicaOptions& options_;
   const ReplicaParts& parts_;

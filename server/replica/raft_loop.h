@@ -17,6 +17,7 @@
 #include "server/raft/core.h"
 #include "server/runtime/caller.h"
 #include "server/runtime/loop_handle.h"
+#include "server/runtime/phases.h"
 #include "server/runtime/runtime.h"
 
 namespace kv {
@@ -59,7 +60,13 @@ class ABSL_LOCKABLE RaftLoop {
                          Result result) {
     if (!caller || index <= core_.applied()) return Answer(caller, std::move(result));
     MARK("replica.answer_waits_for_own_apply");
-    parked_.emplace(index, Parked{deadline, AnswerTask(caller, std::move(result))});
+    auto answer = [this, since = Now(), waiting = std::move(caller),
+                   late = std::move(result)]() mutable {
+      [[maybe_unused]] const absl::Duration waited = Now() - since;
+      if constexpr (requires { late.phases; }) late.phases.apply_ms += Millis(waited);
+      waiting.Answer(std::move(late));
+    };
+    parked_.emplace(index, Parked{deadline, std::move(answer)});
   }
   bool has_parked_answers() const { return !parked_.empty(); }
   void OnApplied();

@@ -21,19 +21,27 @@ absl::Duration SilenceOf(MemberId voter, const PeerDirectory& peers) {
 
 }  // namespace
 
+Phases Reads::Round::PhasesUntil(absl::Duration now) const {
+  const absl::Duration granted = std::min(granted_at, now);
+  return {.followers_ms = Millis(granted - std::min(started_at, now)),
+          .apply_ms = Millis(now - granted)};
+}
+
 void Reads::StartRound() {
-  if (gathered_.empty() || paused_) return;
+  if (gathered_.reads.empty() || paused_) return;
+  gathered_.started_at = loop_.Now();
   confirming_.emplace(next_id_, std::exchange(gathered_, {}));
   core_.Read(next_id_++);
 }
 
 void Reads::OnGranted(const raft::ReadGrant& grant) {
   auto round = confirming_.extract(grant.id);
-  if (!round || round.mapped().empty()) return;
+  if (!round || round.mapped().reads.empty()) return;
   if (grant.index <= core_.applied() || MUTANT("replica.read_before_applied")) {
     return Succeed(round.mapped());
   }
   MARK("replica.read_waits_for_apply");
+  round.mapped().granted_at = loop_.Now();
   granted_.emplace(grant.index, std::move(round.mapped()));
 }
 
@@ -44,7 +52,7 @@ void Reads::OnDropped(raft::ReadId id) {
   if (!round) return;
   MARK("replica.read_round_dropped");
   if (MUTANT("replica.dropped_read_is_answered")) return Succeed(round.mapped());
-  std::ranges::move(round.mapped(), std::back_inserter(gathered_));
+  std::ranges::move(round.mapped().reads, std::back_inserter(gathered_.reads));
   paused_ = true;
 }
 
@@ -56,24 +64,25 @@ void Reads::OnApplied() {
 }
 
 void Reads::Succeed(Round& round) {
-  for (Read& read : round) loop_.Answer(read.caller, {.index = core_.applied()});
+  const ReadResult result{.index = core_.applied(), .phases = round.PhasesUntil(loop_.Now())};
+  for (Read& read : round.reads) loop_.Answer(read.caller, result);
 }
 
 void Reads::OnTick() {
   const auto error = core_.status().leader == 0 ? ReplicaError::kNoLeader : ReplicaError::kUnknown;
   const auto expire = [this, error, now = loop_.Now()](Round& round) {
-    for (Read& read : round) {
+    for (Read& read : round.reads) {
       if (read.deadline > now) continue;
       MARK("replica.read_outlives_its_deadline");
       if (metrics_.read_failed) metrics_.read_failed();
-      loop_.Answer(read.caller, {.error = error});
+      loop_.Answer(read.caller, {.error = error, .phases = round.PhasesUntil(now)});
     }
-    std::erase_if(round, [](const Read& read) { return !read.caller; });
+    std::erase_if(round.reads, [](const Read& read) { return !read.caller; });
   };
   expire(gathered_);
   for (auto& [id, round] : confirming_) expire(round);
   for (auto& [index, round] : granted_) expire(round);
-  std::erase_if(granted_, [](const auto& round) { return round.second.empty(); });
+  std::erase_if(granted_, [](const auto& round) { return round.second.reads.empty(); });
   Resume();
 }
 

@@ -25,7 +25,7 @@ class Reads {
   Reads(const ReplicaMetrics& metrics, RaftLoop& loop, raft::Core& core)
       : metrics_(metrics), loop_(loop), core_(core) {}
 
-  void Add(Read read) { gathered_.push_back(std::move(read)); }
+  void Add(Read read) { gathered_.reads.push_back(std::move(read)); }
   void StartRound();  // For all reads that were added since the last one.
   void OnGranted(const raft::ReadGrant& grant);
   void OnDropped(raft::ReadId id);  // Pauses the rounds until Resume or OnTick.
@@ -35,7 +35,13 @@ class Reads {
   bool AwaitsApply() const { return !granted_.empty(); }
 
  private:
-  using Round = std::vector<Read>;
+  struct Round {
+    std::vector<Read> reads;
+    absl::Duration started_at = absl::InfiniteDuration();
+    absl::Duration granted_at = absl::InfiniteDuration();
+
+    Phases PhasesUntil(absl::Duration now) const;
+  };
   void Succeed(Round& round);
 
   const ReplicaMetrics& metrics_;

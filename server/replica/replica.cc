@@ -314,7 +314,11 @@ void Replica::TickLater() {
 
 void Replica::AfterBatch() {
   core_.SetTime(absl::ToInt64Nanoseconds(loop_->Now()));
-  if (raft::WriteId id = log_progress_.Get(); id > core_.persisted()) core_.Persisted(id);
+  if (raft::WriteId id = log_progress_.Get(); id > core_.persisted()) {
+    const Index stable = core_.log().stable();
+    core_.Persisted(id);
+    proposals_->OnSynced(stable);
+  }
   if (Index index = apply_progress_.Get(); index > core_.applied()) OnApplied(index);
   flusher_->UpdateFlow();
   proposals_->Submit();

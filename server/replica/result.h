@@ -8,6 +8,7 @@
 #include "base/entry.h"
 #include "server/raft/members.h"
 #include "server/replica/machine.h"
+#include "server/runtime/phases.h"
 
 namespace kv {
 
@@ -28,11 +29,13 @@ struct ProposalResult {
   ReplicaError error = ReplicaError::kNone;
   Reply reply{};        // The machine's reply, if error is kNone.
   Position position{};  // The position of its entry.
+  Phases phases{};
 };
 
 struct ReadResult {
   ReplicaError error = ReplicaError::kNone;  // kUnknown: the deadline passed.
   Index index = 0;  // The machine of this member has applied at least this index.
+  Phases phases{};
 };
 
 struct MembersResult {

@@ -1,0 +1,29 @@
+// Where the time of one request went. The replica and the services fill it in, and the log of slow
+// requests prints it. The phases do not overlap. The request spent the rest of its time in queues.
+#pragma once
+
+#include "absl/time/time.h"
+
+namespace kv {
+
+inline float Millis(absl::Duration time) {
+  return static_cast<float>(absl::ToDoubleMilliseconds(time));
+}
+
+// Small, because each request copies it several times.
+struct Phases {
+  float log_ms = 0;  // From the leader's append until its disk has synced the entry.
+  // After that, until a quorum has the entry. For a read: until a quorum has confirmed the leader.
+  float followers_ms = 0;
+  float apply_ms = 0;  // After that, until this member has applied the log so far.
+  float read_ms = 0;   // On a reading thread.
+
+  void Add(const Phases& other) {
+    log_ms += other.log_ms;
+    followers_ms += other.followers_ms;
+    apply_ms += other.apply_ms;
+    read_ms += other.read_ms;
+  }
+};
+
+}  // namespace kv

@@ -54,6 +54,18 @@ void Counts::MergeAround(Buckets::iterator bucket) {
   buckets_.erase(bucket);
 }
 
+std::vector<Counts::Stratum> Counts::Strata(const KeyRange& range, int64_t most) const {
+  const int64_t keys_min = (SumOf(range).whole + kBucketKeysMax) / most + 1;
+  auto bucket = buckets_.upper_bound(range.first);
+  const auto end = range.unbounded() ? buckets_.end() : buckets_.lower_bound(range.end);
+  std::vector<Stratum> strata = {{range.first, std::prev(bucket)->second / 2}};
+  for (; !range.empty() && bucket != end; ++bucket) {
+    if (strata.back().keys >= keys_min) strata.push_back({bucket->first});
+    strata.back().keys += std::next(bucket) == end ? bucket->second / 2 : bucket->second;
+  }
+  return strata;
+}
+
 Counts::Sum Counts::SumOf(const KeyRange& range) const {
   Sum sum;
   if (range.empty()) return sum;

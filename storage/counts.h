@@ -43,6 +43,14 @@ class Counts {
   };
   Sum SumOf(const KeyRange& range) const;
 
+  // Divides a range into at most `most` + 1 strata of similar size, for a stratified sample of its
+  // keys. A stratum ends where the next one begins.
+  struct Stratum {
+    std::string first;
+    int64_t keys = 0;  // A bucket that the range covers in part counts half.
+  };
+  std::vector<Stratum> Strata(const KeyRange& range, int64_t most) const;
+
   // A bucket with more than kBucketKeysMax keys. Split moves its last `right` keys, which begin at
   // `middle`, to a new bucket.
   struct Oversized {

@@ -1,6 +1,7 @@
 #include "storage/mvcc.h"
 
 #include <array>
+#include <cmath>
 #include <utility>
 
 #include "base/check.h"
@@ -214,17 +215,52 @@ std::optional<Lease> Mvcc::FindLease(int64_t id) const {
   return at->second;
 }
 
-std::vector<Lease> Mvcc::Leases() const {
+std::vector<Lease> Mvcc::Leases(int64_t from, size_t most) const {
   std::vector<Lease> leases;
   const MutexLock lock(state_mutex_);
-  leases.reserve(leases_.size());
-  for (const auto& [id, lease] : leases_) leases.push_back(lease);
+  leases.reserve(std::min(most, leases_.size()));
+  for (auto at = leases_.lower_bound(from); at != leases_.end() && leases.size() < most; ++at) {
+    leases.push_back(at->second);
+  }
   return leases;
 }
 
 int64_t Mvcc::CountAtLeast(const KeyRange& range) const {
   const MutexLock lock(state_mutex_);
   return counts_.SumOf(range).whole;
+}
+
+absl::StatusOr<Footprint> Mvcc::Measure(const KeyRange& range) const {
+  constexpr int64_t kRowsMax = 1024;
+  constexpr int64_t kStrataMax = 64;
+  const View view = Latest(&range);
+  Footprint size;
+  ASSIGN_OR_RETURN(size.keys, view.Count(range));
+  size.estimated = size.keys > kRowsMax;
+  std::vector<Counts::Stratum> strata = {{range.first, size.keys}};
+  if (size.estimated) {
+    const MutexLock lock(state_mutex_);
+    strata = counts_.Strata(range, kStrataMax);
+  }
+  double keys = 0;
+  double bytes = 0;
+  for (size_t i = 0; i < strata.size(); ++i) {
+    const KeyRange part{strata[i].first, i + 1 < strata.size() ? strata[i + 1].first : range.end};
+    Walk walk = view.NewWalk(part, Direction::kAscending);
+    int64_t rows = 0;
+    uint64_t row_bytes = 0;
+    for (; rows < kRowsMax / std::ssize(strata) && walk.Next(); ++rows) {
+      row_bytes += walk.key().size() + walk.record().value_bytes();
+    }
+    RETURN_IF_ERROR(walk.status());
+    if (rows == 0) continue;
+    const auto weight = static_cast<double>(strata[i].keys);
+    keys += weight;
+    bytes += weight * static_cast<double>(row_bytes) / static_cast<double>(rows);
+  }
+  if (keys > 0)
+    size.bytes = static_cast<uint64_t>(std::round(bytes / keys * static_cast<double>(size.keys)));
+  return size;
 }
 
 size_t Mvcc::lease_count() const {

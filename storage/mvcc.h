@@ -312,6 +312,13 @@ class Batch {
   std::map<int64_t, std::vector<const PendingKeys::value_type*>> attached_;
 };
 
+// The size of a range of keys.
+struct Footprint {
+  int64_t keys = 0;        // Live keys. Exact.
+  uint64_t bytes = 0;      // Of these keys and their current values.
+  bool estimated = false;  // `bytes` comes from a sample.
+};
+
 struct MvccOptions {
   size_t cache_bytes = size_t{32} << 20;
   KeyedHash cache_hash = KeyedHash();  // With a random secret, because clients choose the keys.
@@ -355,8 +362,11 @@ class Mvcc : public std::enable_shared_from_this<Mvcc> {
   // The number of live keys in the range, or less by up to two buckets (Counts). Never waits for
   // the disk.
   int64_t CountAtLeast(const KeyRange& range) const;
+  // Reads a few thousand rows at most, however large the range is.
+  absl::StatusOr<Footprint> Measure(const KeyRange& range) const;
   std::optional<Lease> FindLease(int64_t id) const;
-  std::vector<Lease> Leases() const;  // Ordered by id.
+  // Ordered by id: the first `most`, from the id `from` on.
+  std::vector<Lease> Leases(int64_t from = INT64_MIN, size_t most = SIZE_MAX) const;
   size_t lease_count() const;
 
   absl::StatusOr<Head> DurableHead() const;  // The head that would remain after a power loss now.

@@ -734,12 +734,18 @@ int64_t KvMachine::CountAtLeast(const KeyRange& range) const {
   return store()->CountAtLeast(range);
 }
 
+absl::StatusOr<Footprint> KvMachine::Measure(const KeyRange& range) const {
+  return store()->Measure(range);
+}
+
 void KvMachine::AwaitCompacted(Revision revision, CompactionDone done) {
   compactions_->Await(revision, std::move(done));
 }
 
 std::optional<Lease> KvMachine::FindLease(int64_t id) const { return store()->FindLease(id); }
-std::vector<Lease> KvMachine::Leases() const { return store()->Leases(); }
+std::vector<Lease> KvMachine::Leases(int64_t from, size_t most) const {
+  return store()->Leases(from, most);
+}
 size_t KvMachine::lease_count() const { return store()->lease_count(); }
 
 std::shared_ptr<const Users> KvMachine::users() const {

@@ -123,7 +123,8 @@ class KvMachine : public Machine {
   // after a compaction.
   absl::StatusOr<etcdserverpb::HashKVResponse> HashKv(Revision revision, Wanted wanted = {}) const;
 
-  int64_t CountAtLeast(const KeyRange& range) const;  // See Mvcc.
+  int64_t CountAtLeast(const KeyRange& range) const;               // See Mvcc.
+  absl::StatusOr<Footprint> Measure(const KeyRange& range) const;  // Likewise.
 
   // Calls `done` when everything below `revision` is deleted, possibly at once. Any thread.
   using CompactionDone = absl::AnyInvocable<void(absl::Status) &&>;
@@ -131,7 +132,7 @@ class KvMachine : public Machine {
 
   // Leases in the applied state.
   std::optional<Lease> FindLease(int64_t id) const;
-  std::vector<Lease> Leases() const;  // Ordered by id.
+  std::vector<Lease> Leases(int64_t from = INT64_MIN, size_t most = SIZE_MAX) const;  // See Mvcc.
   size_t lease_count() const;
 
   // Users and roles. A change is visible here before any later change of a key is. So a reader that

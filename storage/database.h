@@ -160,6 +160,8 @@ class Database {
   // a compaction is running, so nothing was begun. Only for databases without a write-ahead log.
   virtual absl::StatusOr<bool> Reclaim() = 0;
   virtual uint64_t SizeOnDisk() const = 0;  // Size of the live files, in bytes.
+  // An estimate of the bytes that the database must still rewrite to merge its files.
+  virtual uint64_t CompactionDebt() const { return 0; }
   virtual DatabaseMemory Memory() const = 0;
   virtual void SetCacheSize(CacheSize) {}  // Evicts at once. Any thread.
 };

@@ -378,6 +378,7 @@ class Mvcc : public std::enable_shared_from_this<Mvcc> {
   // with their compaction have the same number. The overhead of the database does not count.
   uint64_t data_bytes() const;
   uint64_t SizeOnDisk() const { return database_->SizeOnDisk(); }
+  uint64_t CompactionDebt() const { return database_->CompactionDebt(); }
   DatabaseMemory Memory() const;      // With the record cache.
   void SetCacheSize(CacheSize size);  // Of both caches.
 

@@ -505,6 +505,10 @@ class RocksDatabase : public Database {
     return bytes;
   }
 
+  uint64_t CompactionDebt() const override {
+    return Property(rocksdb::DB::Properties::kEstimatePendingCompactionBytes);
+  }
+
   DatabaseMemory Memory() const override {
     DatabaseMemory memory;
     // All families share one cache.

@@ -23,8 +23,9 @@
 #include "absl/strings/numbers.h"
 #include "absl/strings/str_split.h"
 #include "base/mutex.h"
+#include "base/status.h"
 #include "base/version.h"
-#include "server/http/server.h"
+#include "proto/etcd/errors.h"
 
 namespace kv::api {
 namespace {
@@ -46,7 +47,10 @@ Buckets Doubling(double first, int count) {
 // The same buckets as in etcd, so that its dashboards work.
 Buckets DiskBuckets() { return Doubling(0.001, 14); }
 Buckets RoundTripBuckets() { return Doubling(0.0001, 16); }
-Buckets RpcBuckets() { return {.005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10}; }
+// etcd's buckets begin at 5 ms, which is more than most requests take here.
+Buckets RpcBuckets() {
+  return {.0001, .00025, .0005, .001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10};
+}
 
 constexpr absl::Duration kSlowApply = absl::Milliseconds(100);
 
@@ -59,6 +63,22 @@ constexpr std::array<std::string_view, 17> kCodes = {
     "NotFound", "AlreadyExists",  "PermissionDenied", "ResourceExhausted", "FailedPrecondition",
     "Aborted",  "OutOfRange",     "Unimplemented",    "Internal",          "Unavailable",
     "DataLoss", "Unauthenticated"};
+
+// The errors that count as refusals, with the label `reason`.
+constexpr auto kRefusals = std::to_array<std::pair<EtcdError, const char*>>({
+    {Error::kNoLeader, "no_leader"},
+    {Error::kNoSpace, "no_space"},
+    {Error::kCorrupt, "corrupt"},
+    {Error::kTooManyRequests, "overload"},
+    {Error::kRequestTooLarge, "too_large"},
+    {Error::kTooManyOps, "too_large"},
+    {Error::kUserEmpty, "login"},
+    {Error::kAuthFailed, "login"},
+    {Error::kInvalidAuthToken, "login"},
+    {Error::kPermissionDenied, "permission"},
+    {Error::kNotSupportedForLearner, "learner"},
+});
+using RefusalCounts = std::array<std::atomic<uint64_t>, kRefusals.size()>;
 
 std::string Hex(uint64_t id) { return fmt::format("{:x}", id); }
 
@@ -169,7 +189,7 @@ void AddGauges(const Gauges& g, MetricsPage& page) {
   page.AddGauge("etcd_mvcc_db_total_size_in_bytes",
                 "Size of the data: keys with their values and old versions.", g.db_bytes);
   page.AddGauge("etcd_mvcc_db_total_size_in_use_in_bytes",
-                "The same. There is nothing that a defragmentation would free.", g.db_bytes);
+                "Size of the data, too, because kvd needs no defragmentation.", g.db_bytes);
   page.AddGauge(
       "kvd_storage_state_file_bytes",
       "Size of the files that hold the data, with what is deleted and not cleaned up yet.",
@@ -202,6 +222,34 @@ void AddGauges(const Gauges& g, MetricsPage& page) {
                 absl::ToDoubleSeconds(g.replica.leaderless));
 }
 
+void AddStorage(const Gauges& g, MetricsPage& page) {
+  page.AddGauge("etcd_debugging_mvcc_keys_total", "Keys in the store.", g.keys);
+  page.AddGauge("kvd_leases", "Leases in the store.", g.leases);
+  page.AddGauge("kvd_raft_log_entries", "Entries in the log.", g.replica.log_entries);
+  page.AddGauge("kvd_storage_compaction_debt_bytes",
+                "Bytes that RocksDB must still rewrite to merge the files of the data.",
+                g.compaction_debt_bytes);
+  page.AddGauge("kvd_disk_used_bytes", "Size of all files in the data directory.", g.disk.used);
+  page.AddGauge("kvd_disk_free_bytes", "Free space on the disk of the data directory.",
+                g.disk.free);
+  for (const auto& [type, raised] :
+       {std::pair{"NOSPACE", g.no_space_alarm}, {"CORRUPT", g.corrupt_alarm}}) {
+    page.AddGauge("kvd_alarm", "1 if any member has raised the alarm.", raised, {{"type", type}});
+  }
+}
+
+void AddClients(const HttpCounts& port, const RefusalCounts& refusals, MetricsPage& page) {
+  page.AddGauge("kvd_client_connections", "Open connections of the client port.",
+                port.connections.load());
+  std::map<std::string, uint64_t> reasons = {{"memory", port.shed.load()},
+                                             {"too_large", port.too_large.load()}};
+  for (size_t i = 0; i < kRefusals.size(); ++i) reasons[kRefusals[i].second] += refusals[i];
+  for (const auto& [reason, count] : reasons) {
+    page.AddCounter("kvd_requests_refused_total", "Requests that this member has refused.", count,
+                    {{"reason", reason}});
+  }
+}
+
 // The connections to a peer.
 struct PeerConnection {
   bool active = false;
@@ -209,7 +257,20 @@ struct PeerConnection {
 };
 
 void AddPeers(const Gauges& g, std::map<MemberId, PeerConnection> peers, MetricsPage& page) {
-  for (const MemberId member : g.replica.core.members.All()) {
+  const raft::Members& members = g.replica.core.members;
+  const auto is_up = [&](MemberId member) { return member == g.member_id || peers[member].active; };
+  page.AddGauge("kvd_cluster_voters", "Voters of the cluster.", members.voters.size());
+  page.AddGauge("kvd_cluster_spare_voters",
+                "Voters that may still fail before the quorum is lost, by this member's "
+                "connections. Negative: it is lost.",
+                raft::SpareVoters(members, is_up));
+  const Index commit = g.replica.followers_commit;
+  for (const raft::FollowerStatus& follower : g.replica.followers) {
+    page.AddGauge("kvd_raft_follower_lag_entries",
+                  "Committed entries that a follower has not acknowledged. Only on the leader.",
+                  commit - std::min(commit, follower.match), {{"member", Hex(follower.id)}});
+  }
+  for (const MemberId member : members.All()) {
     const MetricsPage::Labels labels = {{"Local", Hex(g.member_id)}, {"Remote", Hex(member)}};
     page.AddGauge("etcd_network_known_peers", "Members of the cluster.", 1, labels);
     if (member == g.member_id) continue;
@@ -265,8 +326,9 @@ struct Metrics::State {
   Family<Counter>& rpc_received =
       NewCounter("grpc_server_msg_received_total", "Messages received from clients.");
   Family<Counter>& rpc_sent = NewCounter("grpc_server_msg_sent_total", "Messages sent to clients.");
-  Family<Histogram>& rpc_took =
-      NewHistogram("grpc_server_handling_seconds", "Duration of RPCs on the server.");
+  Family<Histogram>& rpc_took = NewHistogram(
+      "grpc_server_handling_seconds",
+      "Duration of RPCs on the server, without streams and calls that wait by nature.");
   Counter& client_received_bytes =
       NewCounter("etcd_network_client_grpc_received_bytes_total", "Bytes received from clients.")
           .Add({});
@@ -345,6 +407,9 @@ struct Metrics::State {
   Counter& health_bad =
       NewCounter("etcd_server_health_failures", "Failed /health requests.").Add({});
 
+  const std::shared_ptr<HttpCounts> client_port = std::make_shared<HttpCounts>();
+  RefusalCounts refusals{};
+
   Mutex rpcs_mutex;
   std::map<std::string, std::unique_ptr<RpcMetrics>> rpcs ABSL_GUARDED_BY(rpcs_mutex);
   Mutex connections_mutex;
@@ -355,25 +420,26 @@ struct Metrics::State {
 
 class Metrics::CountedRpc final : public RpcMetrics {
  public:
-  CountedRpc(State* state, prometheus::Labels labels)
+  CountedRpc(State* state, prometheus::Labels labels, bool timed)
       : state_(state),
+        timed_(timed),
         labels_(std::move(labels)),
         started_(state->rpc_started.Add(labels_)),
         received_(state->rpc_received.Add(labels_)),
-        sent_(state->rpc_sent.Add(labels_)) {}
+        sent_(state->rpc_sent.Add(labels_)) {
+    // Dashboards subtract and divide by these series, and show nothing while they are missing.
+    HandledWith(absl::StatusCode::kOk);
+    HandledWith(absl::StatusCode::kUnavailable);
+  }
 
   void Started() override { started_.Increment(); }
 
-  void Handled(absl::StatusCode code, absl::Duration took) override {
-    const auto index = static_cast<size_t>(code) < kCodes.size() ? static_cast<size_t>(code) : 2;
-    Counter* counter = handled_[index].load(std::memory_order_acquire);
-    if (counter == nullptr) {
-      prometheus::Labels labels = labels_;
-      labels["grpc_code"] = std::string(kCodes[index]);
-      counter = &state_->rpc_handled.Add(labels);  // The same one for the same labels.
-      handled_[index].store(counter, std::memory_order_release);
+  void Handled(const absl::Status& status, absl::Duration took) override {
+    HandledWith(status.code()).Increment();
+    for (size_t i = 0; !status.ok() && i < kRefusals.size(); ++i) {
+      if (Message(status) == kRefusals[i].first.text) ++state_->refusals[i];
     }
-    counter->Increment();
+    if (!timed_) return;
     Histogram* histogram = took_.load(std::memory_order_acquire);
     if (histogram == nullptr) {
       histogram = &state_->rpc_took.Add(labels_, RpcBuckets());
@@ -392,7 +458,20 @@ class Metrics::CountedRpc final : public RpcMetrics {
   }
 
  private:
+  Counter& HandledWith(absl::StatusCode code) {
+    const auto index = static_cast<size_t>(code) < kCodes.size() ? static_cast<size_t>(code) : 2;
+    Counter* counter = handled_[index].load(std::memory_order_acquire);
+    if (counter == nullptr) {
+      prometheus::Labels labels = labels_;
+      labels["grpc_code"] = std::string(kCodes[index]);
+      counter = &state_->rpc_handled.Add(labels);  // The same one for the same labels.
+      handled_[index].store(counter, std::memory_order_release);
+    }
+    return *counter;
+  }
+
   State* const state_;
+  const bool timed_;
   const prometheus::Labels labels_;
   Counter& started_;
   Counter& received_;
@@ -441,6 +520,8 @@ LeaseMetrics Metrics::ForLeases() {
           .expired = [state] { state->leases_expired.Increment(); }};
 }
 
+const std::shared_ptr<HttpCounts>& Metrics::ForClientPort() { return state_->client_port; }
+
 void Metrics::PeerSent(MemberId to, size_t bytes) {
   state_->peer_sent.Of(to).Increment(static_cast<double>(bytes));
 }
@@ -454,6 +535,9 @@ void Metrics::PeerSendFailed(MemberId to) { state_->peer_send_failed.Of(to).Incr
 void Metrics::PeerReceiveFailed(MemberId from) { state_->peer_receive_failed.Of(from).Increment(); }
 
 void Metrics::PeerConnected(MemberId peer, bool connected) {
+  // rate() misses the first failures unless their counter was 0 before.
+  state_->peer_send_failed.Of(peer);
+  state_->peer_receive_failed.Of(peer);
   MutexLock lock(state_->connections_mutex);
   PeerConnection& connection = state_->connections[peer];
   connection.active = connected;
@@ -468,14 +552,17 @@ void Metrics::SetCertificateExpiry(const std::string& port, absl::Duration left)
   state_->certificate_days.Add({{"port", port}}).Set(absl::FDivDuration(left, absl::Hours(24)));
 }
 
-RpcMetrics* Metrics::ForRpc(std::string_view service, std::string_view method, RpcType type) {
+RpcMetrics* Metrics::ForRpc(std::string_view service, std::string_view method, RpcType type,
+                            bool timed) {
   MutexLock lock(state_->rpcs_mutex);
   std::unique_ptr<RpcMetrics>& rpc = state_->rpcs[fmt::format("{}/{}", service, method)];
   if (rpc == nullptr) {
     rpc = std::make_unique<CountedRpc>(
-        state_.get(), prometheus::Labels{{"grpc_service", std::string(service)},
-                                         {"grpc_method", std::string(method)},
-                                         {"grpc_type", kRpcTypes[static_cast<size_t>(type)]}});
+        state_.get(),
+        prometheus::Labels{{"grpc_service", std::string(service)},
+                           {"grpc_method", std::string(method)},
+                           {"grpc_type", kRpcTypes[static_cast<size_t>(type)]}},
+        timed);
   }
   return rpc.get();
 }
@@ -518,9 +605,11 @@ std::string Metrics::Scrape() {
     if (state_->gauges) {
       const Gauges gauges = state_->gauges();
       AddGauges(gauges, page);
+      AddStorage(gauges, page);
       AddPeers(gauges, std::move(connections), page);
     }
   }
+  AddClients(*state_->client_port, state_->refusals, page);
   AddVersions(page);
   AddProcess(page);
   return page.Text();

@@ -15,11 +15,13 @@
 #include "absl/status/status.h"
 #include "absl/time/time.h"
 #include "base/entry.h"
+#include "server/http/server.h"
 #include "server/kv/lease_manager.h"
 #include "server/replica/replica.h"
 #include "server/rpc/call.h"
 #include "server/watch/watch_hub.h"
 #include "storage/database.h"
+#include "storage/disk_space.h"
 
 namespace kv::api {
 
@@ -36,6 +38,12 @@ struct Gauges {
   int64_t revision = 0;
   int64_t compact_revision = 0;
   WatchHub::Counts watch;
+  int64_t keys = 0;
+  size_t leases = 0;
+  uint64_t compaction_debt_bytes = 0;
+  DiskSpace disk = {};
+  bool no_space_alarm = false;
+  bool corrupt_alarm = false;
 };
 
 uint64_t ResidentBytes();  // The memory of this process.
@@ -50,6 +58,7 @@ class Metrics {
   // For Replica::Parts.metrics. This object must outlive the returned functions.
   ReplicaMetrics ForReplica();
   LeaseMetrics ForLeases();
+  const std::shared_ptr<HttpCounts>& ForClientPort();
   // For peer transports.
   void PeerSent(MemberId to, size_t bytes);
   void PeerReceived(MemberId from, size_t bytes);
@@ -60,7 +69,8 @@ class Metrics {
 
   void SetCertificateExpiry(const std::string& port, absl::Duration left);
 
-  RpcMetrics* ForRpc(std::string_view service, std::string_view method, RpcType type);
+  // The durations of the calls are recorded only if the method is `timed`.
+  RpcMetrics* ForRpc(std::string_view service, std::string_view method, RpcType type, bool timed);
 
   // Sets the function that each scrape calls. An empty one removes it. The previous function is not
   // called after Watch returns.

@@ -223,6 +223,7 @@ void CallSession::OnData(HttpCall& call, std::string_view bytes) {
       call.in_.count() + (call.in_.within_message() ? 1 : 0) > 1) {
     status = MakeStatus(StatusCode::kUnimplemented, "this method takes one message, not several");
   }
+  if (status.code() == StatusCode::kResourceExhausted) ++loop_->options().counts->too_large;
   if (!status.ok()) return Fail(call, status);
   if (call.next_ && call.in_.count() > 0) PassMessage(call, std::exchange(call.next_, nullptr));
   call.Recount();

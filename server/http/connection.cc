@@ -59,6 +59,7 @@ HttpConnection::HttpConnection(HttpLoop* loop, tls::Established connection, Serv
       close_at_(loop->now() + loop->options().handshake_timeout),
       watch_(
           loop->event_loop()->Watch(fd(), events_, [this](uint32_t events) { OnEvent(events); })) {
+  ++loop_->options().counts->connections;
   Recount();
 }
 
@@ -231,6 +232,7 @@ void HttpConnection::Tick() {
 
 void HttpConnection::Shed() {
   if (!loop_->budget()->crowded()) return memory_->OnShed();  // It has freed enough by itself.
+  ++loop_->options().counts->shed;
   const auto buffered = static_cast<int64_t>(socket_.unsent_bytes() + unread_bytes_);
   const bool by_socket = buffered >= memory_->bytes() / kHeavyPart;
   if (by_socket || stage_ != Stage::kOpen || session_ == nullptr || !session_->Shed()) {
@@ -254,6 +256,7 @@ void HttpConnection::Close() {
   if (session_ != nullptr) session_->OnClose();
   loop_->Recount(*memory_, std::exchange(held_bytes_, 0), 0);
   memory_->Close();
+  --loop_->options().counts->connections;
   loop_->ConnectionClosed();
 }
 

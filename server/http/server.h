@@ -41,6 +41,13 @@ namespace kv::api {
 // The requests that a listening socket is for.
 enum class Serves { kAll, kOnlyGrpc, kOnlyHttp };
 
+// Counters of a server, for the metrics.
+struct HttpCounts {
+  std::atomic<int64_t> connections = 0;  // Open now.
+  std::atomic<uint64_t> shed = 0;        // Calls and connections that were ended to free memory.
+  std::atomic<uint64_t> too_large = 0;   // Calls with a message beyond `message_bytes_max`.
+};
+
 struct HttpOptions {
   // An address that is listed with http:// and with https:// serves both.
   std::vector<std::string> listen_urls = {};
@@ -77,6 +84,8 @@ struct HttpOptions {
   absl::Duration keepalive_min_time = absl::Seconds(5);  // Between two pings of a client.
   absl::Duration keepalive_interval = absl::Hours(2);    // Without input, before the server pings.
   absl::Duration keepalive_timeout = absl::Seconds(20);  // For the answer to that ping.
+
+  std::shared_ptr<HttpCounts> counts = std::make_shared<HttpCounts>();
 };
 
 // New connections that found too many files and connections open, since the process started, on all

@@ -776,6 +776,7 @@ Maintenance KvMachine::maintenance() const {
 
 uint64_t KvMachine::data_bytes() const { return store()->data_bytes(); }
 void KvMachine::Reclaim(Mvcc::Space space) { compactions_->Reclaim(space); }
+uint64_t KvMachine::CompactionDebt() const { return store()->CompactionDebt(); }
 uint64_t KvMachine::SizeOnDisk() const { return store()->SizeOnDisk(); }
 DatabaseMemory KvMachine::Memory() const { return store()->Memory(); }
 void KvMachine::SetCacheSize(CacheSize size) { store()->SetCacheSize(size); }

@@ -150,7 +150,8 @@ class KvMachine : public Machine {
   // Begins to free disk space if deleted data takes much of it. Call it about once a second.
   // Returns at once.
   void Reclaim(Mvcc::Space space);
-  uint64_t SizeOnDisk() const;  // Size of the state's files, in bytes.
+  uint64_t SizeOnDisk() const;      // Size of the state's files, in bytes.
+  uint64_t CompactionDebt() const;  // See Database.
   DatabaseMemory Memory() const;
   void SetCacheSize(CacheSize size);  // Until a snapshot replaces the state.
   // Views for other reads. They may outlive the machine for a short time.

@@ -61,6 +61,8 @@ void SpaceGuard::Measure() {
   int64_t disk_limit = kUnlimited;
   auto space = Mvcc::Space::kEnough;
   if (const auto disk = parts_.measure_disk ? parts_.measure_disk() : std::nullopt) {
+    disk_used_ = disk->used;
+    disk_free_ = disk->free;
     limit = std::min(limit, LimitOf(disk->total()));
     const auto members = static_cast<int64_t>(parts_.machine->members().All().size());
     const int64_t room = static_cast<int64_t>(disk->free) - static_cast<int64_t>(disk->used);

@@ -50,6 +50,7 @@ class SpaceGuard {
   bool HasRoom(int64_t bytes) const;
   // Maximum size of the data: the quota or what the disk allows, whichever is less. 0: no limit.
   int64_t limit() const { return limit_.load(std::memory_order_relaxed); }
+  DiskSpace disk() const { return {disk_used_, disk_free_}; }  // At the last Measure.
   void SetQuota(int64_t bytes) { quota_bytes_ = bytes; }  // From the next Measure on. <= 0: none.
 
   // After a refused write of `bytes`: raises this member's alarm if the data has no space for it.
@@ -72,7 +73,9 @@ class SpaceGuard {
   std::atomic<int64_t> quota_bytes_;
   std::atomic<int64_t> limit_ = 0;
   std::atomic<int64_t> disk_limit_ = 0;  // By the second rule: maximum of Written().
-  bool was_short_ = false;               // Only for Measure.
+  std::atomic<uint64_t> disk_used_ = 0;
+  std::atomic<uint64_t> disk_free_ = 0;
+  bool was_short_ = false;  // Only for Measure.
   // A proposal of KeepAlarm is not answered yet. Shared, because the answer may come after the end.
   const std::shared_ptr<std::atomic<bool>> proposing_ = std::make_shared<std::atomic<bool>>(false);
 };

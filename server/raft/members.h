@@ -74,6 +74,17 @@ bool IsQuorum(const Members& members, const Holds& holds) {
   return majority(members.voters) && (!members.IsJoint() || majority(members.outgoing));
 }
 
+// How many of the voters for which `is_up(id)` is true may fail before the rest is no quorum.
+// Negative if they are no quorum now.
+template <typename IsUp>
+int SpareVoters(const Members& members, const IsUp& is_up) {
+  const auto spare = [&is_up](const std::vector<MemberId>& ids) {
+    return static_cast<int>(std::ranges::count_if(ids, is_up) - std::ssize(ids) / 2 - 1);
+  };
+  return std::min(spare(members.voters),
+                  spare(members.IsJoint() ? members.outgoing : members.voters));
+}
+
 // Returns the largest index that a quorum has reached. `matched(id)` is the index of one member.
 template <typename Matched>
 Index QuorumIndex(const Members& members, const Matched& matched);

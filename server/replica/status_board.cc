@@ -27,6 +27,7 @@ void StatusBoard::PublishLog(const raft::Core& core) {
   status_.commit = core.commit();
   status_.last = core.log().last();
   status_.stable_index = core.log().stable();
+  status_.log_entries = core.log().last_index() - core.log().base().index;
   status_.log_bytes = core.log().bytes();
 }
 
@@ -34,7 +35,7 @@ void StatusBoard::PublishFollowers(const raft::Core& core) {
   std::vector<raft::FollowerStatus> followers = core.Followers();
   MutexLock lock(mutex_);
   status_.followers = std::move(followers);
-  followers_commit_ = core.commit();
+  status_.followers_commit = core.commit();
 }
 
 ReplicaStatus StatusBoard::Get() const {
@@ -45,7 +46,8 @@ ReplicaStatus StatusBoard::Get() const {
 Index StatusBoard::AcknowledgedBy(MemberId member) const {
   MutexLock lock(mutex_);
   // Not today's commit index: if another member leads by now, it has committed other entries.
-  const Index commit = MUTANT("acknowledged.by_two_leaders") ? status_.commit : followers_commit_;
+  const Index commit =
+      MUTANT("acknowledged.by_two_leaders") ? status_.commit : status_.followers_commit;
   const auto follower = std::ranges::find(status_.followers, member, &raft::FollowerStatus::id);
   return follower == status_.followers.end() ? 0 : std::min(follower->match, commit);
 }

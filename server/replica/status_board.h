@@ -16,14 +16,16 @@ struct ReplicaStatus {
   raft::CoreStatus core;  // Role, term, leader, membership.
   Index commit = 0;
   Position applied;
-  Position last;                                     // The last entry of the log.
-  Index stable_index = 0;                            // The log is durable through here.
+  Position last;           // The last entry of the log.
+  Index stable_index = 0;  // The log is durable through here.
+  uint64_t log_entries = 0;
   uint64_t log_bytes = 0;                            // The log in memory,
   uint64_t log_buffer_bytes = 0;                     // and the buffers of its database.
   uint64_t inflight_bytes = 0;                       // Proposals that are not answered yet: bytes,
   uint64_t proposals_pending = 0;                    // and number.
   absl::Duration leaderless = absl::ZeroDuration();  // Time without a leader; 0 if there is one.
   std::vector<raft::FollowerStatus> followers;       // Empty unless leader. At most one tick old.
+  Index followers_commit = 0;                        // The commit index at that time.
 };
 
 class StatusBoard {
@@ -47,7 +49,6 @@ class StatusBoard {
   std::atomic<int64_t> leaderless_since_;  // Uptime in nanoseconds; -1: there is a leader.
   mutable Mutex mutex_;
   ReplicaStatus status_ ABSL_GUARDED_BY(mutex_);
-  Index followers_commit_ ABSL_GUARDED_BY(mutex_) = 0;  // When status_.followers was made.
 };
 
 }  // namespace kv

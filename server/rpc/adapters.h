@@ -30,7 +30,7 @@ RpcMethod Unary(Runtime* runtime, RpcMetrics* metrics, Function function) {
     metrics->Started();
     metrics->Received(bytes.size());
     auto finish = [runtime, metrics, call, began](absl::StatusOr<Response> response) {
-      metrics->Handled(response.status().code(), runtime->Uptime() - began);
+      metrics->Handled(response.status(), runtime->Uptime() - began);
       Outgoing outgoing = OnlyStatus(response.status());
       if (response.ok()) {
         outgoing.message = BytesOf(*std::move(response));
@@ -77,7 +77,7 @@ class MessageStream final : public Reader<Request>, public Writer<Response> {
 
   void Finish(absl::Status status) override {
     const std::unique_ptr<MessageStream> self(this);
-    metrics_->Handled(status.code(), runtime_->Uptime() - began_);
+    metrics_->Handled(status, runtime_->Uptime() - began_);
     call_->Send(OnlyStatus(std::move(status)));
   }
 

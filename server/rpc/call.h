@@ -60,7 +60,7 @@ class RpcMetrics {
  public:
   virtual ~RpcMetrics() = default;
   virtual void Started() = 0;
-  virtual void Handled(absl::StatusCode code, absl::Duration took) = 0;
+  virtual void Handled(const absl::Status& status, absl::Duration took) = 0;
   virtual void Received(size_t bytes) = 0;  // One message.
   virtual void Sent(size_t bytes) = 0;
 };

@@ -2,6 +2,7 @@
 // members that serve it. A method without a row does not compile. The rules are those of etcd 3.7.
 #pragma once
 
+#include <algorithm>
 #include <array>
 #include <cstdlib>
 #include <string_view>
@@ -106,6 +107,17 @@ inline constexpr auto kAccessRules = std::to_array<AccessRule>({
     {"ServerReflection/ServerReflectionInfo", Need::kNothing, {}, ServedBy::kProcess},
 });
 
+// Unary methods that take long by nature: they wait for other clients or for members that may be
+// down, or they read many keys. Like streams, they never count as slow.
+inline constexpr auto kUntimedMethods = std::to_array<std::string_view>({
+    "Lock/Lock",
+    "Election/Campaign",
+    "KV/Compact",
+    "Maintenance/Hash",
+    "Maintenance/HashKV",
+    "Admin/RecoverPlan",
+});
+
 // A method with its row, which the compiler looks up.
 class Method {
  public:
@@ -115,6 +127,7 @@ class Method {
       if (rule.method == method) rule_ = rule;
     }
     if (rule_.method.empty()) std::abort();  // Add the method to kAccessRules.
+    timed_ = std::ranges::count(kUntimedMethods, rule_.method) == 0;
   }
 
   std::string_view service() const { return rule_.method.substr(0, rule_.method.find('/')); }
@@ -122,9 +135,11 @@ class Method {
   Need need() const { return rule_.need; }
   ServedBy served_by() const { return rule_.served_by; }
   std::string_view purpose() const { return rule_.purpose; }
+  bool timed() const { return timed_; }
 
  private:
   AccessRule rule_{};
+  bool timed_ = true;
 };
 
 }  // namespace kv::api

@@ -21,7 +21,7 @@ RpcType TypeOf(const MethodDescriptor& method) {
 
 void RefuseCall(RpcCall& call, RpcMetrics* metrics, absl::Status status) {
   metrics->Started();
-  metrics->Handled(status.code(), absl::ZeroDuration());
+  metrics->Handled(status, absl::ZeroDuration());
   call.Send(OnlyStatus(std::move(status)));
 }
 
@@ -43,7 +43,9 @@ const MethodDescriptor& RpcService::Find(const Method& method) const {
 }
 
 RpcMetrics* RpcService::MetricsOf(const Method& method) const {
-  return metrics_->ForRpc(descriptor_->full_name(), method.name(), TypeOf(Find(method)));
+  const RpcType type = TypeOf(Find(method));
+  return metrics_->ForRpc(descriptor_->full_name(), method.name(), type,
+                          /*timed=*/type == RpcType::kUnary && method.timed());
 }
 
 void RpcService::Add(const Method& method, RpcType type, RpcMethod rpc) {

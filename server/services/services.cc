@@ -64,7 +64,8 @@ class Services::Running {
 
   absl::Status Start() {
     RpcMethods methods = services_.TakeMethods();
-    const HttpOptions http = ClientPortOptions(context_.options());
+    HttpOptions http = ClientPortOptions(context_.options());
+    http.counts = parts_.metrics->ForClientPort();
     if (context_.options().json_gateway) json_.emplace(parts_.runtime, http).AddTo(methods);
     RETURN_IF_ERROR(
         server_.Start(parts_.runtime, http, std::move(methods), context_.options().routes));
@@ -110,6 +111,7 @@ class Services::Running {
 
   Gauges ReadGauges() {
     const Head head = parts_.machine->head();
+    const Maintenance maintenance = parts_.machine->maintenance();
     return {.replica = parts_.replica->Status(),
             .member_id = parts_.replica->id(),
             .learner = context_.learner(),
@@ -120,7 +122,13 @@ class Services::Running {
             .db_bytes_max = context_.space().limit(),
             .revision = head.revision,
             .compact_revision = head.compacted,
-            .watch = services_.hub().counts()};
+            .watch = services_.hub().counts(),
+            .keys = head.keys,
+            .leases = parts_.machine->lease_count(),
+            .compaction_debt_bytes = parts_.machine->CompactionDebt(),
+            .disk = context_.space().disk(),
+            .no_space_alarm = maintenance.Raised(NOSPACE),
+            .corrupt_alarm = maintenance.Raised(CORRUPT)};
   }
 
   void OpenProbes() {

@@ -32,7 +32,7 @@ using google::protobuf::StringValue;
 class NoMetrics final : public RpcMetrics {
  public:
   void Started() override { ++started; }
-  void Handled(absl::StatusCode, absl::Duration) override { ++handled; }
+  void Handled(const absl::Status&, absl::Duration) override { ++handled; }
   void Received(size_t) override {}
   void Sent(size_t) override {}
   std::atomic<int> started = 0;

@@ -57,7 +57,10 @@ struct LogRotation {
   uint64_t old_files_max = 10'000;  // Stands for all. A rotation looks for each of these names.
 };
 
+enum class LogFormat { kText, kJson };
+
 struct LogConfig {
+  LogFormat format = LogFormat::kText;
   spdlog::level::level_enum level = spdlog::level::info;
   std::vector<std::string> outputs = {"stderr"};  // "stderr", "stdout", or the path of a file.
   std::optional<LogRotation> rotation = {};       // Of the files.

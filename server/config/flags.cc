@@ -32,6 +32,12 @@ absl::Status ReadLogLevel(std::string_view text, spdlog::level::level_enum& targ
   return absl::OkStatus();
 }
 
+absl::Status ReadLogFormat(std::string_view text, LogFormat& target) {
+  target = text == "json" ? LogFormat::kJson : LogFormat::kText;
+  const bool known = text.empty() || text == "json" || text == "text" || text == "console";
+  return known ? absl::OkStatus() : Wrong("must be text or json");  // etcd calls text "console".
+}
+
 absl::Status ReadLogOutputs(std::string_view text, Config& config) {
   absl::Status status;
   std::vector<std::string> outputs;
@@ -247,6 +253,8 @@ Flags UsedFlags(Config& config) {
        Into(config.memory_limit_percent, ReadFraction)},
       {"log-level", kUsed, kValue, "minimum level of log lines: debug, info, warn or error",
        kLogging, "info", Into(config.logging.level, ReadLogLevel), kReloads},
+      {"log-format", kUsed, kValue, "form of log lines: text or json", kLogging, "text",
+       Into(config.logging.format, ReadLogFormat)},
       {"log-outputs", kUsed, kList, "where to write the log: stderr, stdout, or the path of a file",
        kLogging, "stderr", Into(config, ReadLogOutputs)},
       {"enable-log-rotation", kUsed, kSwitch, "start a new log file when the current one is full",
@@ -267,7 +275,6 @@ Flags ForeignFlags() {
   using enum FlagStance;
   using enum FlagKind;
   constexpr std::string_view kStorage = "kvd has another storage engine";
-  constexpr std::string_view kLogLines = "kvd writes plain log lines to --log-outputs";
   constexpr std::string_view kLogLevel = "use --log-level instead";
   constexpr std::string_view kSnapshots = "kvd makes a snapshot when a member needs one";
   constexpr std::string_view kHashes = "members compare their data every --compact-hash-check-time";
@@ -314,8 +321,7 @@ Flags ForeignFlags() {
       {"raft-write-timeout", kIgnored, kValue, "kvd has no such timeout"},
       {"enable-pprof", kIgnored, kSwitch, "it profiles Go programs"},
       {"metrics", kIgnored, kValue, "kvd always exports all metrics"},
-      {"logger", kIgnored, kValue, kLogLines},
-      {"log-format", kIgnored, kValue, kLogLines},
+      {"logger", kIgnored, kValue, "use --log-format and --log-outputs instead"},
       {"log-package-levels", kIgnored, kValue, kLogLevel},
       {"debug", kIgnored, kSwitch, kLogLevel},
       {"warning-apply-duration", kIgnored, kValue, "see the latency metrics instead"},

@@ -1,6 +1,6 @@
 kv_module(process_log SELDOM
   SRCS process_log.cc
-  DEPS kv_config kv_runtime kv_storage absl::time fmt::fmt spdlog::spdlog)
+  DEPS kv_config kv_http kv_runtime kv_storage absl::time fmt::fmt spdlog::spdlog)
 
 kv_module(process SELDOM
   SRCS admin_handlers.cc login_sources.cc platform.cc port_security.cc tls_enforcer.cc

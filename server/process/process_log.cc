@@ -10,6 +10,7 @@
 #include <unistd.h>
 
 #include <algorithm>
+#include <array>
 #include <cerrno>
 #include <cstdlib>
 #include <cstring>
@@ -23,7 +24,9 @@
 
 #include "absl/time/clock.h"
 #include "base/check.h"
+#include "base/log_fields.h"
 #include "base/status.h"
+#include "server/http/plain_http.h"
 #include "server/runtime/thread_runtime.h"
 #include "storage/disk_error.h"
 
@@ -39,15 +42,37 @@ std::vector<LineWriter*>& LogWriters() {
   return *writers;
 }
 
+// The JSON form has the field names and levels of etcd's log, so that its parsers go on working.
+std::string FormatLine(LogFormat format, spdlog::level::level_enum level, std::string_view text,
+                       std::string_view fields) {
+  const std::string time =
+      absl::FormatTime("%Y-%m-%dT%H:%M:%E3SZ", absl::Now(), absl::UTCTimeZone());
+  if (format == LogFormat::kText) {
+    return fmt::format("{} {} {}\n", time, spdlog::level::to_string_view(level), text);
+  }
+  constexpr std::array kLevels = {"debug", "debug", "info", "warn", "error", "fatal"};
+  return fmt::format(R"({{"ts":"{}","level":"{}","msg":{}{}{}}})", time,
+                     kLevels.at(static_cast<size_t>(level)), api::QuoteJson(text),
+                     fields.empty() ? "" : ",", fields) +
+         '\n';
+}
+
 class LineSink final : public spdlog::sinks::base_sink<std::mutex> {
+ public:
+  explicit LineSink(LogFormat format) : format_(format) {}
+
+ private:
   void sink_it_(const spdlog::details::log_msg& message) override {
-    spdlog::memory_buf_t line;
-    formatter_->format(message, line);
+    const std::string line =
+        FormatLine(format_, message.level, {message.payload.data(), message.payload.size()},
+                   FieldsOf(message));
     const auto when_full = message.level == spdlog::level::critical ? LineWriter::WhenFull::kKeep
                                                                     : LineWriter::WhenFull::kDrop;
-    for (LineWriter* writer : LogWriters()) writer->Write({line.data(), line.size()}, when_full);
+    for (LineWriter* writer : LogWriters()) writer->Write(line, when_full);
   }
   void flush_() override {}
+
+  const LogFormat format_;
 };
 
 // A LogOutput that starts a new file when the current one is full.
@@ -90,13 +115,6 @@ absl::StatusOr<LogOutput> OpenLogOutput(const std::string& name, const LogConfig
   }
   return MakeStatus(absl::StatusCode::kInvalidArgument,
                     "cannot open the log file {}: {}; correct --log-outputs", name, error);
-}
-
-// A line like those of spdlog, for the writer itself.
-std::string Report(int64_t lines, std::string_view what) {
-  return fmt::format("{} warning {} log lines {}\n",
-                     absl::FormatTime("%Y-%m-%dT%H:%M:%E3SZ", absl::Now(), absl::UTCTimeZone()),
-                     lines, what);
 }
 
 // Without this, the process would end without a word in the log.
@@ -143,9 +161,10 @@ LogOutput DescriptorOutput(int descriptor) {
   };
 }
 
-LineWriter::LineWriter(Runtime* runtime, LogOutput output, size_t queue_bytes_max)
+LineWriter::LineWriter(Runtime* runtime, LogOutput output, size_t queue_bytes_max, LogFormat format)
     : output_(std::move(output)),
       queue_bytes_max_(queue_bytes_max),
+      format_(format),
       loop_(runtime->NewLoop("log-lines")) {}
 
 void LineWriter::Write(std::string_view line, WhenFull when_full) {
@@ -166,6 +185,11 @@ void LineWriter::Flush(absl::Duration patience) {
   const auto written = std::make_shared<std::promise<void>>();
   loop_->Post([written] { written->set_value(); });
   written->get_future().wait_for(absl::ToChronoNanoseconds(patience));
+}
+
+std::string LineWriter::Report(int64_t lines, std::string_view what) const {
+  return FormatLine(format_, spdlog::level::warn, fmt::format("{} log lines {}", lines, what),
+                    fmt::format(R"("lost_lines":{})", lines));
 }
 
 void LineWriter::WriteQueued() {
@@ -191,11 +215,11 @@ absl::Status OpenProcessLog(const LogConfig& config) {
   static Runtime* const runtime = new ThreadRuntime;
   for (const std::string& name : config.outputs) {
     ASSIGN_OR_RETURN(LogOutput output, OpenLogOutput(name, config));
-    LogWriters().push_back(new LineWriter(runtime, std::move(output), kQueueBytesMax));
+    LogWriters().push_back(
+        new LineWriter(runtime, std::move(output), kQueueBytesMax, config.format));
   }
-  auto logger = std::make_shared<spdlog::logger>("kvd", std::make_shared<LineSink>());
+  auto logger = std::make_shared<spdlog::logger>("kvd", std::make_shared<LineSink>(config.format));
   logger->set_level(config.level);
-  logger->set_pattern("%Y-%m-%dT%H:%M:%S.%eZ %l %v", spdlog::pattern_time_type::utc);
   spdlog::set_default_logger(std::move(logger));
   TheCheckHook() = [](std::string_view failure) {
     spdlog::critical("{}", failure);

@@ -33,8 +33,10 @@ LogOutput DescriptorOutput(int descriptor);
 // Writes lines to an output, in order. Thread-safe.
 class LineWriter {
  public:
-  // `queue_bytes_max` bounds the lines that wait. `runtime` must outlive the writer.
-  LineWriter(Runtime* runtime, LogOutput output, size_t queue_bytes_max);
+  // `queue_bytes_max` bounds the lines that wait. `runtime` must outlive the writer. `format` is
+  // that of the writer's own lines, which report losses.
+  LineWriter(Runtime* runtime, LogOutput output, size_t queue_bytes_max,
+             LogFormat format = LogFormat::kText);
   ~LineWriter() = default;  // Blocks until the current write returns.
   LineWriter(const LineWriter&) = delete;
   LineWriter& operator=(const LineWriter&) = delete;
@@ -47,9 +49,11 @@ class LineWriter {
 
  private:
   void WriteQueued();
+  std::string Report(int64_t lines, std::string_view what) const;
 
   const LogOutput output_;
   const size_t queue_bytes_max_;
+  const LogFormat format_;
 
   Mutex mutex_;
   std::string queued_ ABSL_GUARDED_BY(mutex_);

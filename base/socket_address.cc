@@ -20,6 +20,7 @@ RemoteAddress RemoteAddressOf(int socket) {
   if (address.ss_family == AF_INET6) {
     const in6_addr& host = reinterpret_cast<sockaddr_in6*>(&address)->sin6_addr;
     RemoteAddress remote{.text = inet_ntop(AF_INET6, &host, text.data(), text.size()),
+                         .port = ntohs(reinterpret_cast<sockaddr_in6*>(&address)->sin6_port),
                          .local = IN6_IS_ADDR_LOOPBACK(&host)};
     std::memcpy(&remote.number, host.s6_addr, sizeof remote.number);
     return remote;
@@ -28,6 +29,7 @@ RemoteAddress RemoteAddressOf(int socket) {
   const uint32_t number = ntohl(host.s_addr);
   return {.number = number,
           .text = inet_ntop(AF_INET, &host, text.data(), text.size()),
+          .port = ntohs(reinterpret_cast<sockaddr_in*>(&address)->sin_port),
           .local = number >> 24 == IN_LOOPBACKNET};
 }
 

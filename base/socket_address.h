@@ -11,7 +11,8 @@ struct RemoteAddress {
   // address, or 0.
   uint64_t number = 0;
   std::string text = {};  // For messages. Without the port.
-  bool local = false;     // On this machine, over a loopback address or a Unix socket.
+  uint16_t port = 0;
+  bool local = false;  // On this machine, over a loopback address or a Unix socket.
 };
 
 RemoteAddress RemoteAddressOf(int socket);

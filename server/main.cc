@@ -175,9 +175,9 @@ int Run(kv::Config config, const kv::ConfigSources& sources) {
     return 1;
   }
   // The log has threads, which must start after the signals are blocked.
-  if (const absl::Status status = kv::OpenProcessLog(config.logging); !status.ok()) {
-    return RefuseConfig(status);
-  }
+  absl::Status opened = kv::OpenProcessLog(config.logging);
+  if (opened.ok()) opened = kv::OpenAuditFile(config.logging, config.services.audit);
+  if (!opened.ok()) return RefuseConfig(opened);
   const auto tell = [events](uint64_t event) {
     return [events, event] { (void)!write(events, &event, sizeof event); };
   };

@@ -237,7 +237,7 @@ void Server::OpenWaitingPort() {
   if (phase_ == Phase::kShuttingDown || services_) return;
   waiting_port_ = std::make_unique<api::WaitingPort>(
       &runtime_, &metrics_, MakeAdminHandlers(&node_, &security_, config_.discovery),
-      [this] { return Waits(); }, config_.services.auth);
+      [this] { return Waits(); }, config_.services.auth, config_.services.audit);
   const absl::Status status = waiting_port_->Start(options_.listen_client_urls, security_.client());
   if (!status.ok())
     spdlog::warn("cannot answer status requests during startup: {}", Message(status));

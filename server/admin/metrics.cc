@@ -229,6 +229,8 @@ void AddStorage(const Gauges& g, MetricsPage& page) {
   page.AddGauge("kvd_storage_compaction_debt_bytes",
                 "Bytes that RocksDB must still rewrite to merge the files of the data.",
                 g.compaction_debt_bytes);
+  page.AddCounter("kvd_audit_lines_lost_total", "Lines that could not be written to --audit-log.",
+                  g.audit_lines_lost);
   page.AddGauge("kvd_disk_used_bytes", "Size of all files in the data directory.", g.disk.used);
   page.AddGauge("kvd_disk_free_bytes", "Free space on the disk of the data directory.",
                 g.disk.free);
@@ -385,6 +387,10 @@ struct Metrics::State {
                            .Add({});
   Counter& deletes = NewCounter("etcd_mvcc_delete_total", "Delete requests from clients.").Add({});
   Counter& txns = NewCounter("etcd_mvcc_txn_total", "Transactions from clients.").Add({});
+  Counter& slow_requests =
+      NewCounter("kvd_slow_requests_total",
+                 "Requests that took longer than --warning-unary-request-duration.")
+          .Add({});
 
   Counter& leases_granted =
       NewCounter("etcd_debugging_lease_granted_total", "Leases granted.").Add({});
@@ -582,6 +588,8 @@ void Metrics::CountPut(size_t bytes) {
 void Metrics::CountDelete() { state_->deletes.Increment(); }
 
 void Metrics::CountTxn() { state_->txns.Increment(); }
+
+void Metrics::CountSlowRequest() { state_->slow_requests.Increment(); }
 
 void Metrics::CountProbe(std::string_view type, std::string_view name, bool ok) {
   state_->probes

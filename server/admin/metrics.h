@@ -44,6 +44,7 @@ struct Gauges {
   DiskSpace disk = {};
   bool no_space_alarm = false;
   bool corrupt_alarm = false;
+  uint64_t audit_lines_lost = 0;
 };
 
 uint64_t ResidentBytes();  // The memory of this process.
@@ -80,6 +81,7 @@ class Metrics {
   void CountPut(size_t bytes);
   void CountDelete();
   void CountTxn();
+  void CountSlowRequest();
   // One result of a probe. `type` is livez or readyz.
   void CountProbe(std::string_view type, std::string_view name, bool ok);
   void CountHealth(bool ok);  // One result of /health.

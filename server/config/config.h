@@ -63,6 +63,7 @@ struct LogConfig {
   LogFormat format = LogFormat::kText;
   spdlog::level::level_enum level = spdlog::level::info;
   std::vector<std::string> outputs = {"stderr"};  // "stderr", "stdout", or the path of a file.
+  std::string audit_output = {};                  // Likewise, for --audit-log. Empty: none.
   std::optional<LogRotation> rotation = {};       // Of the files.
 };
 

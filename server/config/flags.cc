@@ -266,6 +266,19 @@ Flags UsedFlags(Config& config) {
       {"log-rotation-config-json", kUsed, kValue,
        "size of a log file in MiB, and number of old files to keep; 0 files: 10000", kLogging,
        R"({"maxsize": 100, "maxbackups": 0})", Into(config, ReadLogRotation)},
+      {"warning-unary-request-duration", kUsed, kDuration,
+       "log requests that take longer, with their caller and where the time went", kLogging,
+       "300ms", Into(config.services.slow_request, ReadNearestDuration, absl::Microseconds(1))},
+      {"audit-log", kUsed, kValue,
+       "file (or stdout) that gets a JSON line for each write and each administrative call",
+       kLogging, "none", Into(config.logging.audit_output)},
+      {"audit-prefix", kUsed, kList, "prefixes of keys whose reads --audit-log also gets", kLogging,
+       "none",
+       [&config](std::string_view text) {
+         config.services.audit.read_prefixes = SplitList(text);
+         return text.empty() || !config.logging.audit_output.empty() ? absl::OkStatus()
+                                                                     : Wrong("needs --audit-log");
+       }},
   };
 }
 
@@ -324,8 +337,7 @@ Flags ForeignFlags() {
       {"logger", kIgnored, kValue, "use --log-format and --log-outputs instead"},
       {"log-package-levels", kIgnored, kValue, kLogLevel},
       {"debug", kIgnored, kSwitch, kLogLevel},
-      {"warning-apply-duration", kIgnored, kValue, "see the latency metrics instead"},
-      {"warning-unary-request-duration", kIgnored, kValue, "see the latency metrics instead"},
+      {"warning-apply-duration", kIgnored, kValue, "use --warning-unary-request-duration instead"},
       {"enable-distributed-tracing", kIgnored, kSwitch, kTracing},
       {"distributed-tracing-address", kIgnored, kValue, kTracing},
       {"distributed-tracing-service-name", kIgnored, kValue, kTracing},

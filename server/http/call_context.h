@@ -6,11 +6,13 @@
 #include <cstdint>
 #include <memory>
 #include <string>
+#include <string_view>
 #include <utility>
 
 #include "absl/time/time.h"
 #include "base/login.h"
 #include "server/runtime/fair_queue.h"
+#include "server/runtime/phases.h"
 
 namespace kv::api {
 
@@ -34,11 +36,21 @@ class ClientWaits {
   std::weak_ptr<const std::atomic<bool>> cancelled_;  // Exists until the service has responded.
 };
 
+// Who has sent a call, for logs and statistics.
+struct ClientName {
+  std::string_view address;
+  uint16_t port = 0;
+  std::string_view user;  // Empty: no login.
+};
+
 struct Call {
+  ClientName client() const { return {address, port, login.user}; }
+
   absl::Duration deadline = absl::InfiniteDuration();  // Time left when the call arrived.
   std::string token;             // Metadata `token`, or else `authorization` without "Bearer ".
   std::string address;           // Of the client, for the log.
   std::string common_name;       // Of the verified client certificate. Empty: there is none.
+  uint16_t port = 0;             // Of the client. 0: a Unix socket.
   bool require_leader = false;   // Metadata `hasleader: true`.
   bool local = false;            // From this machine, over its loopback interface.
   bool api_version_ok = true;    // Metadata `client-api-version` is absent or UTF-8.
@@ -48,6 +60,8 @@ struct Call {
   ClientWaits client_waits;
   ConnectionId connection;
   std::weak_ptr<CallMemory> memory;  // To count what a service holds (client_memory.h).
+  // The service adds its times here, but only before it responds. Null for streams.
+  Phases* phases = nullptr;
 };
 
 }  // namespace kv::api

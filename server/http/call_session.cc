@@ -46,6 +46,7 @@ HttpCall& CallSession::NewCall() {
   call->index_ = calls_.size();
   call->call_.local = connection_->peer().local;
   call->call_.address = connection_->peer().text;
+  call->call_.port = connection_->peer().port;
   call->call_.connection = {.address = connection_->peer().number, .session = this};
   call->call_.fields_max = loop_->options().message_fields_max;
   call->last_progress_ = loop_->now();

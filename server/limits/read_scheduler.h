@@ -54,21 +54,26 @@ class ReadScheduler {
     Kind kind = Kind::kLong;
     ConnectionId connection;
     ClientWaits client_waits;
+    Phases* phases = nullptr;  // Gets the duration of the read, with its pauses. May be null.
     // While this returns true, a point read does not begin, nor do later ones of its connection.
     std::function<bool()> must_wait = nullptr;
   };
   static Request Long(const Call& call) {
-    return {Kind::kLong, call.connection, call.client_waits};
+    return {Kind::kLong, call.connection, call.client_waits, call.phases};
   }
 
   // Calls `read(const Wanted&)` on a reading thread, and passes its Status or StatusOr to `done`.
   // Passes an error instead if the client has left or the queue has shed the read.
   template <typename Read, typename Result = std::invoke_result_t<Read&, const Wanted&>>
   void Run(Request request, Read read, typename Caller<Result>::Done done) {
-    Task task = [client_waits = request.client_waits, read = std::move(read),
+    Task task = [runtime = parts_.runtime, phases = request.phases,
+                 client_waits = request.client_waits, read = std::move(read),
                  caller =
                      Caller<Result>(std::move(done), shed_error_)](const Wanted& wanted) mutable {
-      caller.Answer(client_waits() ? read(wanted) : Result(CanceledError()));
+      const absl::Duration began = runtime->Uptime();
+      Result result = client_waits() ? read(wanted) : Result(CanceledError());
+      if (phases != nullptr) phases->read_ms += Millis(runtime->Uptime() - began);
+      caller.Answer(std::move(result));
     };
     Post(std::move(request), std::move(task));
   }

@@ -7,6 +7,7 @@
 #include <spdlog/sinks/base_sink.h>
 #include <spdlog/sinks/rotating_file_sink.h>
 #include <spdlog/spdlog.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
 #include <algorithm>
@@ -33,7 +34,8 @@
 namespace kv {
 namespace {
 
-constexpr size_t kQueueBytesMax = size_t{1} << 20;  // Several thousand lines.
+constexpr size_t kQueueBytesMax = size_t{1} << 20;        // Several thousand lines.
+constexpr size_t kAuditQueueBytesMax = size_t{16} << 20;  // About a second of the highest load.
 constexpr absl::Duration kFlushMax = absl::Seconds(1);
 
 // One for each output. Never destroyed, because their threads may be blocked for ever.
@@ -42,11 +44,21 @@ std::vector<LineWriter*>& LogWriters() {
   return *writers;
 }
 
+LineWriter* audit_writer = nullptr;  // Likewise.
+
+Runtime* LogRuntime() {
+  static Runtime* const runtime = new ThreadRuntime;
+  return runtime;
+}
+
+std::string TimeOfLine() {
+  return absl::FormatTime("%Y-%m-%dT%H:%M:%E3SZ", absl::Now(), absl::UTCTimeZone());
+}
+
 // The JSON form has the field names and levels of etcd's log, so that its parsers go on working.
 std::string FormatLine(LogFormat format, spdlog::level::level_enum level, std::string_view text,
                        std::string_view fields) {
-  const std::string time =
-      absl::FormatTime("%Y-%m-%dT%H:%M:%E3SZ", absl::Now(), absl::UTCTimeZone());
+  const std::string time = TimeOfLine();
   if (format == LogFormat::kText) {
     return fmt::format("{} {} {}\n", time, spdlog::level::to_string_view(level), text);
   }
@@ -79,7 +91,7 @@ class LineSink final : public spdlog::sinks::base_sink<std::mutex> {
 struct RotatingOutput {
   size_t operator()(std::string_view text, std::string& error) {
     try {
-      if (sink == nullptr) {
+      if (sink == nullptr || access(path.c_str(), F_OK) != 0) {
         sink = std::make_shared<spdlog::sinks::rotating_file_sink_st>(path, rotation.file_bytes_max,
                                                                       rotation.old_files_max);
         sink->set_formatter(std::make_unique<spdlog::pattern_formatter>(
@@ -100,21 +112,39 @@ struct RotatingOutput {
   spdlog::sink_ptr sink = nullptr;
 };
 
-absl::StatusOr<LogOutput> OpenLogOutput(const std::string& name, const LogConfig& config) {
+// A LogOutput that opens its path again if the file was renamed or deleted, for example by
+// logrotate.
+struct FileOutput {
+  size_t operator()(std::string_view text, std::string& error) {
+    struct stat named{};
+    struct stat opened{};
+    if (stat(path.c_str(), &named) != 0 || fstat(file, &opened) != 0 ||
+        named.st_ino != opened.st_ino) {
+      if (file >= 0) close(file);
+      file = open(path.c_str(), O_WRONLY | O_APPEND | O_CREAT | O_CLOEXEC | O_NOCTTY, 0666);
+    }
+    if (file >= 0) return DescriptorOutput(file)(text, error);
+    error = std::strerror(errno);
+    return 0;
+  }
+
+  std::string path;
+  int file = -1;
+};
+
+absl::StatusOr<LogOutput> OpenLogOutput(std::string_view flag, const std::string& name,
+                                        const LogConfig& config) {
   if (name == "stderr") return DescriptorOutput(STDERR_FILENO);
   if (name == "stdout") return DescriptorOutput(STDOUT_FILENO);
+  LogOutput output = FileOutput{name};
+  // A rotation would rename a device, such as /dev/stdout.
+  if (config.rotation && !name.starts_with("/dev/"))
+    output = RotatingOutput{name, *config.rotation};
   std::string error;
-  if (config.rotation) {
-    RotatingOutput output{name, *config.rotation};
-    output("", error);
-    if (error.empty()) return LogOutput(std::move(output));
-  } else {
-    const int file = open(name.c_str(), O_WRONLY | O_APPEND | O_CREAT | O_CLOEXEC | O_NOCTTY, 0666);
-    if (file >= 0) return DescriptorOutput(file);
-    error = std::strerror(errno);
-  }
+  output("", error);
+  if (error.empty()) return output;
   return MakeStatus(absl::StatusCode::kInvalidArgument,
-                    "cannot open the log file {}: {}; correct --log-outputs", name, error);
+                    "cannot open the log file {}: {}; correct {}", name, error, flag);
 }
 
 // Without this, the process would end without a word in the log.
@@ -175,6 +205,7 @@ void LineWriter::Write(std::string_view line, WhenFull when_full) {
   const bool full = !first && (dropped_ > 0 || queued_.size() + line.size() > queue_bytes_max_);
   if (full && when_full == WhenFull::kDrop) {
     ++dropped_;
+    ++lost_total_;
     return;
   }
   queued_ += line;
@@ -208,15 +239,17 @@ void LineWriter::WriteQueued() {
   const size_t written = output_(text, lost_reason_);
   if (written > 0) torn_ = text[written - 1] != '\n';
   if (written >= report_bytes) lost_ = 0;
-  lost_ += std::ranges::count(std::string_view(text).substr(std::max(written, report_bytes)), '\n');
+  const size_t taken = std::min(written - std::min(written, report_bytes), lines.size());
+  const int64_t lost = std::ranges::count(std::string_view(lines).substr(taken), '\n');
+  lost_total_ += static_cast<uint64_t>(lost);
+  lost_ += lost + (written < text.size() ? dropped : 0);  // Their report was not written either.
 }
 
 absl::Status OpenProcessLog(const LogConfig& config) {
-  static Runtime* const runtime = new ThreadRuntime;
   for (const std::string& name : config.outputs) {
-    ASSIGN_OR_RETURN(LogOutput output, OpenLogOutput(name, config));
+    ASSIGN_OR_RETURN(LogOutput output, OpenLogOutput("--log-outputs", name, config));
     LogWriters().push_back(
-        new LineWriter(runtime, std::move(output), kQueueBytesMax, config.format));
+        new LineWriter(LogRuntime(), std::move(output), kQueueBytesMax, config.format));
   }
   auto logger = std::make_shared<spdlog::logger>("kvd", std::make_shared<LineSink>(config.format));
   logger->set_level(config.level);
@@ -233,7 +266,20 @@ absl::Status OpenProcessLog(const LogConfig& config) {
   return absl::OkStatus();
 }
 
+absl::Status OpenAuditFile(const LogConfig& config, api::AuditFile& file) {
+  if (config.audit_output.empty()) return absl::OkStatus();
+  ASSIGN_OR_RETURN(LogOutput output, OpenLogOutput("--audit-log", config.audit_output, config));
+  audit_writer =
+      new LineWriter(LogRuntime(), std::move(output), kAuditQueueBytesMax, LogFormat::kJson);
+  file.write = [](std::string_view fields) {
+    audit_writer->Write(fmt::format("{{\"ts\":\"{}\"{}}}\n", TimeOfLine(), fields));
+  };
+  file.lost_lines = [] { return audit_writer->lost_lines(); };
+  return absl::OkStatus();
+}
+
 void FlushProcessLog() {
+  if (audit_writer != nullptr) audit_writer->Flush(kFlushMax);
   for (LineWriter* writer : LogWriters()) writer->Flush(kFlushMax);
 }
 

@@ -8,6 +8,7 @@
 
 #include <spdlog/common.h>
 
+#include <atomic>
 #include <condition_variable>
 #include <cstddef>
 #include <cstdint>
@@ -46,6 +47,7 @@ class LineWriter {
   void Write(std::string_view line, WhenFull when_full = WhenFull::kDrop);
   // Waits until all lines are written, for at most `patience`.
   void Flush(absl::Duration patience);
+  uint64_t lost_lines() const { return lost_total_; }  // Dropped or not written, since the start.
 
  private:
   void WriteQueued();
@@ -54,6 +56,7 @@ class LineWriter {
   const LogOutput output_;
   const size_t queue_bytes_max_;
   const LogFormat format_;
+  std::atomic<uint64_t> lost_total_ = 0;
 
   Mutex mutex_;
   std::string queued_ ABSL_GUARDED_BY(mutex_);
@@ -71,6 +74,8 @@ class LineWriter {
 // catches say why the process ends. Call it once, before other threads log. Fails if a file
 // cannot be opened.
 absl::Status OpenProcessLog(const LogConfig& config);
+// The same for --audit-log, if it is set. Sets the functions of `file`.
+absl::Status OpenAuditFile(const LogConfig& config, api::AuditFile& file);
 
 // Waits until everything logged so far is written, for at most a second per output. Call it before
 // the process ends.

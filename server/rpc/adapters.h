@@ -23,23 +23,33 @@ namespace kv::api {
 
 // `function` is called as function(const Call&, Request, Done<Response>).
 template <typename Request, typename Response, typename Function>
-RpcMethod Unary(Runtime* runtime, RpcMetrics* metrics, Function function) {
-  auto start = [runtime, metrics, function](const std::shared_ptr<RpcCall>& call,
-                                            std::string bytes) {
+RpcMethod Unary(Runtime* runtime, RpcMetrics* metrics, Function function,
+                BeginTrace<Request> begin_trace = nullptr) {
+  auto start = [=](const std::shared_ptr<RpcCall>& call, std::string bytes) {
     const absl::Duration began = runtime->Uptime();
+    const size_t size = bytes.size();
     metrics->Started();
-    metrics->Received(bytes.size());
-    auto finish = [runtime, metrics, call, began](absl::StatusOr<Response> response) {
-      metrics->Handled(response.status(), runtime->Uptime() - began);
-      Outgoing outgoing = OnlyStatus(response.status());
-      if (response.ok()) {
-        outgoing.message = BytesOf(*std::move(response));
-        metrics->Sent(outgoing.message->size());
-      }
-      call->Send(std::move(outgoing));
-    };
+    metrics->Received(size);
     Request request;
     absl::Status decoded = DecodeRequest(call->call(), std::move(bytes), &request);
+    std::unique_ptr<CallTrace> trace;
+    if (decoded.ok() && begin_trace) {
+      trace = begin_trace(call->call(), request, size);
+      call->call().phases = &trace->phases;
+    }
+    auto finish = [runtime, metrics, call, began,
+                   trace = std::move(trace)](absl::StatusOr<Response> response) {
+      const absl::Duration took = runtime->Uptime() - began;
+      metrics->Handled(response.status(), took);
+      Outgoing outgoing = OnlyStatus(response.status());
+      std::string_view message;
+      if (response.ok()) {
+        message = outgoing.message.emplace(BytesOf(*std::move(response)));
+        metrics->Sent(message.size());
+      }
+      if (trace) trace->OnResponse(*outgoing.status, message, took);
+      call->Send(std::move(outgoing));
+    };
     if (!decoded.ok()) return finish(std::move(decoded));
     function(call->call(), std::move(request), Done<Response>(std::move(finish)));
   };
@@ -54,6 +64,8 @@ class MessageStream final : public Reader<Request>, public Writer<Response> {
       : runtime_(runtime), metrics_(metrics), call_(std::move(call)), began_(runtime->Uptime()) {
     metrics->Started();
   }
+
+  void SetTrace(std::unique_ptr<CallTrace> trace) { trace_ = std::move(trace); }
 
   void Read(absl::AnyInvocable<void(std::optional<Request>) &&> next) override {
     // Captures the call and not `this`, which Finish may delete before the message arrives.
@@ -72,12 +84,15 @@ class MessageStream final : public Reader<Request>, public Writer<Response> {
   void Write(Response response, absl::AnyInvocable<void(bool) &&> ready) override {
     std::string bytes = BytesOf(std::move(response));
     metrics_->Sent(bytes.size());
+    if (trace_) trace_->OnResponse(absl::OkStatus(), bytes, runtime_->Uptime() - began_);
     call_->Send({.message = std::move(bytes), .ready = std::move(ready), .status = std::nullopt});
   }
 
   void Finish(absl::Status status) override {
     const std::unique_ptr<MessageStream> self(this);
-    metrics_->Handled(status, runtime_->Uptime() - began_);
+    const absl::Duration took = runtime_->Uptime() - began_;
+    metrics_->Handled(status, took);
+    if (trace_) trace_->OnResponse(status, {}, took);
     call_->Send(OnlyStatus(std::move(status)));
   }
 
@@ -88,18 +103,22 @@ class MessageStream final : public Reader<Request>, public Writer<Response> {
   RpcMetrics* const metrics_;
   const std::shared_ptr<RpcCall> call_;
   const absl::Duration began_;
+  std::unique_ptr<CallTrace> trace_;  // May be null.
 };
 
 // `function` is called as function(const Call&, Request, Writer<Response>*).
 template <typename Request, typename Response, typename Function>
-RpcMethod ServerStream(Runtime* runtime, RpcMetrics* metrics, Function function) {
-  auto start = [runtime, metrics, function](const std::shared_ptr<RpcCall>& call,
-                                            std::string bytes) {
-    Writer<Response>* writer = new MessageStream<Request, Response>(runtime, metrics, call);
-    metrics->Received(bytes.size());
+RpcMethod ServerStream(Runtime* runtime, RpcMetrics* metrics, Function function,
+                       BeginTrace<Request> begin_trace = nullptr) {
+  auto start = [=](const std::shared_ptr<RpcCall>& call, std::string bytes) {
+    auto* stream = new MessageStream<Request, Response>(runtime, metrics, call);
+    Writer<Response>* writer = stream;
+    const size_t size = bytes.size();
+    metrics->Received(size);
     Request request;
     absl::Status decoded = DecodeRequest(call->call(), std::move(bytes), &request);
     if (!decoded.ok()) return writer->Finish(std::move(decoded));
+    if (begin_trace) stream->SetTrace(begin_trace(call->call(), request, size));
     function(call->call(), std::move(request), writer);
   };
   return {.takes_stream = false, .start = std::move(start)};

@@ -4,8 +4,11 @@
 #pragma once
 
 #include <cstddef>
+#include <functional>
+#include <memory>
 #include <optional>
 #include <string>
+#include <string_view>
 #include <utility>
 
 #include "absl/functional/any_invocable.h"
@@ -64,6 +67,24 @@ class RpcMetrics {
   virtual void Received(size_t bytes) = 0;  // One message.
   virtual void Sent(size_t bytes) = 0;
 };
+
+// Follows one call from its request to its response; server/services/request_tracer.h implements
+// it.
+class CallTrace {
+ public:
+  virtual ~CallTrace() = default;
+  // Called before the response or the error is sent. For a stream, it is called before each
+  // message and before the status. `took` is the time since the request.
+  virtual void OnResponse(const absl::Status& status, std::string_view message,
+                          absl::Duration took) = 0;
+
+  Phases phases;
+};
+// Begins the trace for a request of so many bytes. The Call is valid until the last OnResponse.
+template <typename Request>
+using BeginTrace =
+    std::function<std::unique_ptr<CallTrace>(const Call&, const Request&, size_t bytes)>;
+
 enum class RpcType { kUnary, kClientStream, kServerStream, kBidiStream };
 
 }  // namespace kv::api

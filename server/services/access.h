@@ -130,6 +130,7 @@ class Method {
     timed_ = std::ranges::count(kUntimedMethods, rule_.method) == 0;
   }
 
+  std::string_view full_name() const { return rule_.method; }
   std::string_view service() const { return rule_.method.substr(0, rule_.method.find('/')); }
   std::string_view name() const { return rule_.method.substr(service().size() + 1); }
   Need need() const { return rule_.need; }

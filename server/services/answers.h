@@ -25,7 +25,8 @@ void Propose(ServiceContext* context, const Call& call, std::string command,
              Done<Encoded<Response>> done) {
   context->replica().Propose(
       WithLogin(command, call.login), context->TimeFor(call),
-      [context, done = std::move(done)](ProposalResult result) mutable {
+      [context, phases = call.phases, done = std::move(done)](ProposalResult result) mutable {
+        if (phases != nullptr) phases->Add(result.phases);
         if (result.error != ReplicaError::kNone) {
           std::move(done)(ToStatus(result.error));
         } else if (!result.reply.status.ok()) {

@@ -12,6 +12,7 @@
 #include "base/status.h"
 #include "proto/etcd/rpc.pb.h"
 #include "server/rpc/errors.h"
+#include "server/services/log_json.h"
 
 namespace kv::api {
 namespace {
@@ -21,11 +22,21 @@ using google::protobuf::FieldDescriptor;
 constexpr absl::Duration kDroppedReportInterval = absl::Seconds(10);
 constexpr int kAuditListMax = 4;
 
-std::string CallerAndMethod(const Call& call, const Method& method) {
-  std::string user = "user " + QuoteForLog(call.login.user);
-  if (call.login.user.empty()) user = "a client without a valid login";
-  return fmt::format("{} from {} called {}/{}", user, call.address, method.service(),
-                     method.name());
+std::string CallerAndMethod(const ClientName& client, const Method& method) {
+  std::string user = "user " + QuoteForLog(client.user);
+  if (client.user.empty()) user = "a client without a valid login";
+  return fmt::format("{} from {} called {}", user, client.address, method.full_name());
+}
+
+// The call has certainly changed nothing and returned nothing. Locks change the code of an error.
+bool IsRefusal(const absl::Status& status) {
+  return absl::IsInvalidArgument(status) || absl::IsUnauthenticated(status) ||
+         absl::IsResourceExhausted(status) || Message(status) == Error::kPermissionDenied.text;
+}
+
+std::string ResultFields(const absl::Status& status) {
+  return fmt::format(R"(,"result":"{}"{})", absl::StatusCodeToString(status.code()),
+                     status.ok() ? "" : BytesField("error", Message(status)));
 }
 
 std::string FieldText(const google::protobuf::Message& message, const FieldDescriptor* field) {
@@ -71,40 +82,101 @@ void CollectFields(const google::protobuf::Message& message, std::string_view pu
   }
 }
 
-}  // namespace
-
-std::optional<std::string> AuditLog::Describe(const Call& call, const Method& method,
-                                              const google::protobuf::Message& request) {
+// The purpose of the method (access.h) with the values of the request. Empty: it has none.
+std::string PurposeOf(const Method& method, const google::protobuf::Message& request) {
+  if (method.purpose().empty()) return {};
   const auto* alarm = dynamic_cast<const etcdserverpb::AlarmRequest*>(&request);
-  if (alarm != nullptr && alarm->action() == etcdserverpb::AlarmRequest::GET) return std::nullopt;
+  if (alarm != nullptr && alarm->action() == etcdserverpb::AlarmRequest::GET) return {};
   std::map<std::string, std::string> texts;
   CollectFields(request, method.purpose(), texts);
-  return fmt::format("{} to {}", CallerAndMethod(call, method),
-                     absl::StrReplaceAll(std::string(method.purpose()), texts));
+  return absl::StrReplaceAll(std::string(method.purpose()), texts);
 }
 
-void AuditLog::Started(const std::string& description) {
-  spdlog::info("audit: {}: started", description);
-}
+}  // namespace
 
-void AuditLog::Finished(const std::string& description, const absl::Status& status) {
-  if (status.ok()) return spdlog::info("audit: {}: done", description);
-  if (status == ToStatus(ReplicaError::kUnknown)) {
-    return spdlog::warn("audit: {}: timed out, and may have taken effect", description);
+AuditLog::AuditLog(Runtime* runtime, AuditFile file) : runtime_(runtime), file_(std::move(file)) {
+  for (const std::string& prefix : file_.read_prefixes) {
+    read_ranges_.push_back(Operation{.key = prefix, .prefix = true}.range());
   }
-  if (Admit(calls_))
-    spdlog::warn("audit: {}: failed: {}", description, QuoteForLog(Message(status)));
+}
+
+bool AuditLog::IsAudited(const Operation& operation) const {
+  if (operation.writes() || read_ranges_.empty()) return operation.writes();
+  return std::ranges::any_of(read_ranges_, [read = operation.range()](const KeyRange& audited) {
+    return audited.Contains(read.first) || read.Contains(audited.first);
+  });
+}
+
+std::unique_ptr<AuditLog::Entry> AuditLog::Begin(const ClientName& client, const Method& method,
+                                                 const google::protobuf::Message& request,
+                                                 const Operations& operations) const {
+  const bool for_file =
+      file_.write && (method.need() == Need::kRoot ||
+                      std::ranges::any_of(operations, std::bind_front(&AuditLog::IsAudited, this)));
+  const std::string purpose = PurposeOf(method, request);
+  if (purpose.empty() && !for_file) return nullptr;
+  auto entry = std::make_unique<Entry>();
+  if (!purpose.empty()) {
+    entry->text = fmt::format("{} to {}", CallerAndMethod(client, method), purpose);
+  }
+  if (!file_.write) return entry;
+  entry->fields = CallerFields(client, method.full_name());
+  if (!purpose.empty()) entry->fields += BytesField("action", purpose);
+  entry->keys = OperationsField(operations);
+  if (operations.size() > kAuditListMax) {
+    entry->first_keys =
+        OperationsField(Operations(operations.begin(), operations.begin() + kAuditListMax)) +
+        fmt::format(R"(,"omitted_keys":{})", operations.size() - kAuditListMax);
+  }
+  return entry;
+}
+
+void AuditLog::Finish(const Entry& entry, const absl::Status& status, const Response& response) {
+  if (!entry.fields.empty() && (!IsRefusal(status) || Admit(refusals_))) {
+    const bool shortened = IsRefusal(status) && !entry.first_keys.empty();
+    const bool has_message = status.ok() && response.type != nullptr;
+    file_.write(entry.fields + (shortened ? entry.first_keys : entry.keys) + ResultFields(status) +
+                (has_message ? ResponseFields(*response.type, response.bytes) : ""));
+  }
+  if (entry.text.empty()) return;
+  if (status.ok())
+    return spdlog::info("audit: {}: {}", entry.text, response.streams ? "started" : "done");
+  if (status == ToStatus(ReplicaError::kUnknown)) {
+    return spdlog::warn("audit: {}: timed out, and may have taken effect", entry.text);
+  }
+  if (Admit(calls_)) {
+    spdlog::warn("audit: {}: failed: {}", entry.text, QuoteForLog(Message(status)));
+  }
 }
 
 void AuditLog::Refused(const Call& call, const Method& method, const absl::Status& status) {
-  if (!Admit(calls_)) return;
-  spdlog::warn("audit: {}: refused: {}", CallerAndMethod(call, method), Message(status));
+  WriteRefusal(call.client(), method.full_name(), status);
+  if ((method.need() != Need::kRoot && method.purpose().empty()) || !Admit(calls_)) return;
+  spdlog::warn("audit: {}: refused: {}", CallerAndMethod(call.client(), method), Message(status));
 }
 
 void AuditLog::LoginFailed(const Call& call, std::string_view user, std::string_view reason) {
+  WriteRefusal({call.address, call.port, user}, "Auth/Authenticate",
+               absl::UnauthenticatedError(std::string(reason)));
   if (!Admit(logins_)) return;
   spdlog::warn("audit: the login of user {} from {} failed: {}", QuoteForLog(user), call.address,
                reason);
+}
+
+void AuditLog::WriteRefusal(const ClientName& client, std::string_view method,
+                            const absl::Status& status) {
+  if (!file_.write || !Admit(refusals_)) return;
+  file_.write(CallerFields(client, method) + OperationsField({}) + ResultFields(status));
+}
+
+std::string AuditLog::warning() const {
+  const MutexLock lock(mutex_);
+  if (runtime_->Uptime() > lost_at_ + absl::Minutes(10)) return {};
+  return fmt::format(
+      "the audit log has lost lines ({} since the start); check the space and the speed of the "
+      "disk "
+      "of --audit-log",
+      lost_lines_);
 }
 
 bool AuditLog::Admit(Limit& limit) {
@@ -118,7 +190,7 @@ bool AuditLog::Admit(Limit& limit) {
 
 void AuditLog::ReportDropped() {
   const absl::Duration now = runtime_->Uptime();
-  for (Limit* limit : {&logins_, &calls_}) {
+  for (Limit* limit : {&logins_, &calls_, &refusals_}) {
     uint64_t dropped = 0;
     {
       const MutexLock lock(mutex_);
@@ -129,6 +201,13 @@ void AuditLog::ReportDropped() {
     spdlog::warn("audit: further {} that were not logged because of the rate limit: {}",
                  limit->events, dropped);
   }
+  {
+    const MutexLock lock(mutex_);
+    if (file_.lost_lines() == lost_lines_ || now < lost_at_ + kDroppedReportInterval) return;
+    lost_lines_ = file_.lost_lines();
+    lost_at_ = now;
+  }
+  spdlog::error("{}", warning());
 }
 
 }  // namespace kv::api

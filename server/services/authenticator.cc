@@ -68,7 +68,7 @@ RpcMethod Authenticator::Guard(const Method& rule, RpcMetrics* metrics, RpcMetho
   method.start = [=, this, start = std::move(method.start)](auto call, std::string message) {
     absl::Status status = context_->Admit(call->call(), rule.served_by());
     if (status.ok()) return start(std::move(call), std::move(message));
-    if (need == Need::kRoot || !rule.purpose().empty()) audit_->Refused(call->call(), rule, status);
+    audit_->Refused(call->call(), rule, status);
     RefuseCall(*call, metrics, std::move(status));
   };
   if (need == Need::kNothing) return method;
@@ -81,7 +81,7 @@ RpcMethod Authenticator::Guard(const Method& rule, RpcMetrics* metrics, RpcMetho
       if (need == Need::kRightsForEachMessage) status = context_->CheckUsersReady();
       if (behind && !caught_up.ok()) status = caught_up;
       if (status.ok()) return (*start)(std::move(call), std::move(message));
-      if (need == Need::kRoot) audit_->Refused(call->call(), rule, status);
+      audit_->Refused(call->call(), rule, status);
       RefuseCall(*call, metrics, std::move(status));
     };
     context_->CatchUp([call, decide = std::move(decide)](absl::Status caught_up) mutable {

@@ -105,9 +105,11 @@ void ServiceContext::RaiseNoSpace(const Call& call, int64_t bytes, Then then) {
 }
 
 void ServiceContext::Read(const Call& call, Then then) const {
-  replica().Read(TimeFor(call), [then = std::move(then)](ReadResult result) mutable {
-    std::move(then)(ToStatus(result.error));
-  });
+  replica().Read(TimeFor(call),
+                 [phases = call.phases, then = std::move(then)](ReadResult result) mutable {
+                   if (phases != nullptr) phases->Add(result.phases);
+                   std::move(then)(ToStatus(result.error));
+                 });
 }
 
 bool ServiceContext::learner() const {

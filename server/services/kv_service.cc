@@ -131,7 +131,8 @@ void Answer(ServiceContext* context, const Call& call, bool serializable, Reques
             Done<Encoded<Response>> done) {
   using Kind = ReadScheduler::Kind;
   auto answer = [=, connection = call.connection, client_waits = call.client_waits,
-                 login = call.login, budget = ReadBudget{call.memory, call.response_bytes_max},
+                 phases = call.phases, login = call.login,
+                 budget = ReadBudget{call.memory, call.response_bytes_max},
                  request = std::move(request),
                  done = std::move(done)](absl::Status status) mutable {
     if (!status.ok()) return std::move(done)(std::move(status));
@@ -147,7 +148,7 @@ void Answer(ServiceContext* context, const Call& call, bool serializable, Reques
     if (!status.ok()) return std::move(done)(std::move(status));
     if (known && known->ok()) return std::move(done)(EncodeAnswer(*context, *std::move(known)));
     ReadScheduler::Request from{IsPointRead(request) ? Kind::kPoint : Kind::kLong, connection,
-                                std::move(client_waits)};
+                                std::move(client_waits), phases};
     if (burst) from.must_wait = std::bind_front(ClientIsBusy, budget.memory);
     auto read = [context, budget, login = std::move(login), request = std::move(request)](
                     const Wanted& wanted) -> absl::StatusOr<Encoded<Response>> {

@@ -266,13 +266,14 @@ void LeaseService::TimeToLive(const Call& call, const LeaseTimeToLiveRequest& re
     };
     context->reads().Run(std::move(from), std::move(read), std::move(done));
   };
-  context_->replica().Read(context_->TimeFor(call),
-                           [context = context_, id = request.id(), time = context_->TimeFor(call),
-                            describe = std::move(describe)](ReadResult read) mutable {
-                             if (read.error != ReplicaError::kNone)
-                               return describe({.error = read.error});
-                             context->leases().TimeLeft(id, time, std::move(describe));
-                           });
+  context_->replica().Read(
+      context_->TimeFor(call),
+      [context = context_, id = request.id(), time = context_->TimeFor(call), phases = call.phases,
+       describe = std::move(describe)](ReadResult read) mutable {
+        if (phases != nullptr) phases->Add(read.phases);
+        if (read.error != ReplicaError::kNone) return describe({.error = read.error});
+        context->leases().TimeLeft(id, time, std::move(describe));
+      });
 }
 
 void LeaseService::Leases(const Call& call, const etcdserverpb::LeaseLeasesRequest&,

@@ -26,13 +26,14 @@ void RefuseCall(RpcCall& call, RpcMetrics* metrics, absl::Status status) {
 }
 
 RpcService::RpcService(const google::protobuf::ServiceDescriptor* descriptor, Runtime* runtime,
-                       Metrics* metrics, RpcMethods* methods, AccessGuard guard, AuditLog* audit)
+                       Metrics* metrics, RpcMethods* methods, AccessGuard guard,
+                       RequestTracer* tracer)
     : descriptor_(descriptor),
       runtime_(runtime),
       metrics_(metrics),
       methods_(methods),
       guard_(std::move(guard)),
-      audit_(audit) {
+      tracer_(tracer) {
   KV_CHECK(descriptor != nullptr, "the .proto files do not define this service");
 }
 
@@ -40,6 +41,12 @@ const MethodDescriptor& RpcService::Find(const Method& method) const {
   const MethodDescriptor* found = descriptor_->FindMethodByName(std::string(method.name()));
   KV_CHECK(found != nullptr && descriptor_->name() == method.service(), method.name());
   return *found;
+}
+
+const TracedMethod& RpcService::Describe(const Method& method) const {
+  const MethodDescriptor& found = Find(method);
+  return tracer_->Add(
+      {method, OperationsOf(found.input_type()), found.output_type(), found.server_streaming()});
 }
 
 RpcMetrics* RpcService::MetricsOf(const Method& method) const {

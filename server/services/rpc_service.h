@@ -6,7 +6,6 @@
 #include <google/protobuf/message.h>
 
 #include <functional>
-#include <optional>
 #include <string>
 #include <string_view>
 #include <type_traits>
@@ -17,7 +16,7 @@
 #include "server/rpc/adapters.h"
 #include "server/runtime/runtime.h"
 #include "server/services/access.h"
-#include "server/services/audit_log.h"
+#include "server/services/request_tracer.h"
 
 namespace kv::api {
 
@@ -29,9 +28,9 @@ void RefuseCall(RpcCall& call, RpcMetrics* metrics, absl::Status status);
 // One protobuf service. Adds its methods to `methods`.
 class RpcService {
  public:
-  // `audit` must outlive the methods.
+  // `tracer` must outlive the methods.
   RpcService(const google::protobuf::ServiceDescriptor* descriptor, Runtime* runtime,
-             Metrics* metrics, RpcMethods* methods, AccessGuard guard, AuditLog* audit);
+             Metrics* metrics, RpcMethods* methods, AccessGuard guard, RequestTracer* tracer);
 
   // Each of these adds a member function of `service`, which must outlive the methods. `method`
   // must exist in the .proto file and have this type.
@@ -39,17 +38,9 @@ class RpcService {
   void AddUnary(const Method& method, Service* service,
                 void (Service::*function)(const Call&, Request, Done<Response>)) {
     using Value = std::remove_cvref_t<Request>;
-    auto audited = [=, audit = audit_](const Call& call, Value&& request, Done<Response>&& done) {
-      if (std::optional<std::string> description = Describe(call, method, request)) {
-        done = [audit, text = *std::move(description),
-                respond = std::move(done)](absl::StatusOr<Response> response) mutable {
-          audit->Finished(text, response.status());
-          std::move(respond)(std::move(response));
-        };
-      }
-      (service->*function)(call, std::move(request), std::move(done));
-    };
-    Add(method, RpcType::kUnary, Unary<Value, Response>(runtime_, MetricsOf(method), audited));
+    Add(method, RpcType::kUnary,
+        Unary<Value, Response>(runtime_, MetricsOf(method), std::bind_front(function, service),
+                               TraceOf<Value>(method)));
   }
   // A unary method that may wait without a time limit. Its service writes one message to a stream,
   // so that it is notified when the client disconnects.
@@ -58,18 +49,16 @@ class RpcService {
                   void (Service::*function)(const Call&, Request, Writer<Response>*)) {
     Add(method, RpcType::kUnary,
         ServerStream<Request, Response>(runtime_, MetricsOf(method),
-                                        std::bind_front(function, service)));
+                                        std::bind_front(function, service),
+                                        TraceOf<Request>(method)));
   }
   template <typename Service, typename Request, typename Response>
   void AddServerStream(const Method& method, Service* service,
                        void (Service::*function)(const Call&, Request, Writer<Response>*)) {
     using Value = std::remove_cvref_t<Request>;
-    auto audited = [=](const Call& call, Value&& request, Writer<Response>* writer) {
-      if (const auto description = Describe(call, method, request)) AuditLog::Started(*description);
-      (service->*function)(call, std::move(request), writer);
-    };
     Add(method, RpcType::kServerStream,
-        ServerStream<Value, Response>(runtime_, MetricsOf(method), audited));
+        ServerStream<Value, Response>(runtime_, MetricsOf(method),
+                                      std::bind_front(function, service), TraceOf<Value>(method)));
   }
   template <typename Service, typename Request, typename Response>
   void AddBidiStream(const Method& method, Service* service,
@@ -80,18 +69,19 @@ class RpcService {
   }
 
  private:
-  // For the audit log. Nothing: the call gets no line.
   template <typename Request>
-  static std::optional<std::string> Describe(const Call& call, const Method& method,
-                                             const Request& request) {
-    if (method.purpose().empty()) return std::nullopt;
-    if constexpr (std::is_base_of_v<google::protobuf::Message, Request>) {
-      return AuditLog::Describe(call, method, request);
-    } else {
-      return AuditLog::Describe(call, method, request.message);
-    }
+  BeginTrace<Request> TraceOf(const Method& method) const {
+    return [tracer = tracer_, traced = &Describe(method)](const Call& call, const Request& request,
+                                                          size_t bytes) {
+      if constexpr (std::is_base_of_v<google::protobuf::Message, Request>) {
+        return tracer->Begin(*traced, call, request, bytes);
+      } else {
+        return tracer->Begin(*traced, call, request.message, bytes);
+      }
+    };
   }
 
+  const TracedMethod& Describe(const Method& method) const;
   const google::protobuf::MethodDescriptor& Find(const Method& method) const;
   RpcMetrics* MetricsOf(const Method& method) const;
   void Add(const Method& method, RpcType type, RpcMethod rpc);
@@ -101,7 +91,7 @@ class RpcService {
   Metrics* const metrics_;
   RpcMethods* const methods_;
   const AccessGuard guard_;
-  AuditLog* const audit_;
+  RequestTracer* const tracer_;
 };
 
 }  // namespace kv::api

@@ -91,7 +91,7 @@ RpcService ServiceSet::Add(const std::string& name) {
   health_.AddService(name);
   reflection_.AddService(name);
   return RpcService(FindService(name), parts_.runtime, parts_.metrics, &methods_,
-                    std::bind_front(&Authenticator::Guard, &authenticator_), &audit_);
+                    std::bind_front(&Authenticator::Guard, &authenticator_), &tracer_);
 }
 
 void ServiceSet::AddStoreServices() {

@@ -66,7 +66,8 @@ class ServiceSet {
                         .jwt = parts_.jwt,
                         .service_accounts = parts_.service_accounts,
                         .sources = parts_.sources}};
-  AuditLog audit_{parts_.runtime};
+  AuditLog audit_{parts_.runtime, context_.options().audit};
+  RequestTracer tracer_{{parts_.runtime, parts_.metrics, &audit_}, context_.options().slow_request};
   Authenticator authenticator_{&context_, &tokens_, &audit_};
   AuthService auth_{&context_, &tokens_, &audit_};
   KvService kv_{&context_};
@@ -75,7 +76,7 @@ class ServiceSet {
   LeaseService lease_{&context_, &authenticator_};
   MaintenanceService maintenance_{&context_};
   ClusterService cluster_{&context_};
-  WatchService watch_{&context_, &hub_, &authenticator_};
+  WatchService watch_{&context_, &hub_, &authenticator_, &audit_};
   InnerCalls inner_{&kv_, &lease_};
   LockQueue lock_queue_{&context_, &inner_, &hub_};
   LockService lock_{&inner_, &lock_queue_};

@@ -128,7 +128,8 @@ class Services::Running {
             .compaction_debt_bytes = parts_.machine->CompactionDebt(),
             .disk = context_.space().disk(),
             .no_space_alarm = maintenance.Raised(NOSPACE),
-            .corrupt_alarm = maintenance.Raised(CORRUPT)};
+            .corrupt_alarm = maintenance.Raised(CORRUPT),
+            .audit_lines_lost = context_.options().audit.lost_lines()};
   }
 
   void OpenProbes() {

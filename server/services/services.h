@@ -23,6 +23,7 @@
 #include "server/replica/replica.h"
 #include "server/runtime/runtime.h"
 #include "server/services/admin_service.h"
+#include "server/services/audit_log.h"
 #include "server/services/auto_compactor.h"
 #include "storage/disk_space.h"
 
@@ -67,8 +68,10 @@ struct Options {
   // Memory that each member may need to apply one deletion of many keys.
   size_t deletion_bytes_max = size_t{1} << 30;
   auth::Settings auth = {};
-  bool certificates_name_users = false;  // --client-cert-auth
-  uint64_t processors = 1;               // That the process may use.
+  bool certificates_name_users = false;                   // --client-cert-auth
+  uint64_t processors = 1;                                // That the process may use.
+  absl::Duration slow_request = absl::Milliseconds(300);  // --warning-unary-request-duration
+  AuditFile audit = {};
 };
 
 // The time limit of a request: 5 s and two election timeouts, as in etcd.

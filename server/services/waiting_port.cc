@@ -16,9 +16,11 @@
 namespace kv::api {
 
 WaitingPort::WaitingPort(Runtime* runtime, Metrics* metrics, AdminHandlers handlers,
-                         std::function<std::string()> reason, const auth::Settings& settings)
+                         std::function<std::string()> reason, const auth::Settings& settings,
+                         AuditFile audit)
     : runtime_(runtime),
       metrics_(metrics),
+      audit_(runtime, std::move(audit)),
       admin_(std::move(handlers)),
       reason_(std::move(reason)),
       root_password_file_(settings.root_password_file) {
@@ -88,7 +90,7 @@ absl::Status WaitingPort::Start(const std::vector<std::string>& listen_urls,
   RpcMethods methods;
   RpcService rpcs(kvd::v1::NodeStatusRequest::descriptor()->file()->FindServiceByName("Admin"),
                   runtime_, metrics_, &methods, std::bind_front(&WaitingPort::Guard, this),
-                  &audit_);
+                  &tracer_);
   admin_.AddTo(rpcs);
   const auto refuse = [this](const auto& call, const auto&) {
     call->Send(OnlyStatus(absl::UnavailableError(fmt::format("{}{}", kNoMemberHere, reason_()))));

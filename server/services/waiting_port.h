@@ -23,6 +23,7 @@
 #include "server/runtime/runtime.h"
 #include "server/services/admin_service.h"
 #include "server/services/audit_log.h"
+#include "server/services/request_tracer.h"
 
 namespace kv::api {
 
@@ -33,7 +34,7 @@ class WaitingPort {
  public:
   // `reason` may be called from any thread. `runtime` and `metrics` must outlive the port.
   WaitingPort(Runtime* runtime, Metrics* metrics, AdminHandlers handlers,
-              std::function<std::string()> reason, const auth::Settings& settings);
+              std::function<std::string()> reason, const auth::Settings& settings, AuditFile audit);
   ~WaitingPort();
   WaitingPort(const WaitingPort&) = delete;
   WaitingPort& operator=(const WaitingPort&) = delete;
@@ -52,7 +53,8 @@ class WaitingPort {
 
   Runtime* const runtime_;
   Metrics* const metrics_;
-  AuditLog audit_{runtime_};
+  AuditLog audit_;
+  RequestTracer tracer_{{runtime_, metrics_, &audit_}, /*slow=*/absl::InfiniteDuration()};
   AdminService admin_;
   const std::function<std::string()> reason_;
   const std::string root_password_file_;

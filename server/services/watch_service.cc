@@ -91,6 +91,8 @@ class WatchService::Stream final : public WaitingCall,
       : WaitingCall(call.require_leader),
         service_(service),
         login_(call.login),
+        address_(call.address),
+        port_(call.port),
         token_ended_(service->authenticator_->TokenEnded(call)),
         memory_(call.memory),
         queued_(call.memory),
@@ -200,6 +202,16 @@ class WatchService::Stream final : public WaitingCall,
   }
 
  private:
+  ClientName client() const { return {address_, port_, login_.user}; }
+
+  void CreateWatcher(WatchSpec spec, const AuditLog::Entry* entry) {
+    const absl::Status allowed = spec.token_ended
+                                     ? ToStatus(Error::kInvalidAuthToken)
+                                     : service_->context_->RightsOf(login_).CheckRead(spec.range);
+    if (entry != nullptr) service_->audit_->Finish(*entry, allowed, {});
+    service_->hub_->CreateWatcher(id_, std::move(spec));
+  }
+
   void ReadNext() {
     const MutexLock lock(mutex_);
     if (ended_) return;
@@ -218,13 +230,17 @@ class WatchService::Stream final : public WaitingCall,
         WatchSpec spec = SpecOf(create);
         spec.token_ended = token_ended_();
         spec.hold = std::make_shared<HeldMemory>(memory_, kWatcherBytes + 2 * range_bytes);
-        if (service_->context_->RightsOf(login_).CheckRead(spec.range).ok())
-          return hub->CreateWatcher(id_, std::move(spec));
-        return service_->context_->CatchUp(
-            [self = shared_from_this(), spec = std::move(spec)](const absl::Status&) mutable {
-              const MutexLock lock(self->mutex_);  // The hub outlives the end of the stream.
-              if (!self->ended_) self->service_->hub_->CreateWatcher(self->id_, std::move(spec));
-            });
+        auto entry = service_->audit_->Begin(
+            client(), "Watch/Watch", create,
+            {Operation{.key = create.key(), .range_end = create.range_end()}});
+        if (service_->context_->RightsOf(login_).CheckRead(spec.range).ok()) {
+          return CreateWatcher(std::move(spec), entry.get());
+        }
+        return service_->context_->CatchUp([self = shared_from_this(), entry = std::move(entry),
+                                            spec = std::move(spec)](const absl::Status&) mutable {
+          const MutexLock lock(self->mutex_);  // The hub outlives the end of the stream.
+          if (!self->ended_) self->CreateWatcher(std::move(spec), entry.get());
+        });
       }
       case Request::kCancelRequest:
         return hub->Cancel(id_, request.cancel_request().watch_id());
@@ -293,6 +309,8 @@ class WatchService::Stream final : public WaitingCall,
 
   WatchService* const service_;
   const Login login_;
+  const std::string address_;
+  const uint16_t port_;
   const std::function<bool()> token_ended_;
   const std::weak_ptr<CallMemory> memory_;
   HeldMemory queued_;  // Resized under the mutex.
@@ -315,8 +333,8 @@ class WatchService::Stream final : public WaitingCall,
 };
 
 WatchService::WatchService(ServiceContext* context, WatchHub* hub,
-                           const Authenticator* authenticator)
-    : context_(context), hub_(hub), authenticator_(authenticator) {}
+                           const Authenticator* authenticator, AuditLog* audit)
+    : context_(context), hub_(hub), authenticator_(authenticator), audit_(audit) {}
 
 void WatchService::Watch(const Call& call, Reader<Request>* reader, Writer<Response>* writer) {
   const auto stream = std::make_shared<Stream>(this, call, reader, writer);

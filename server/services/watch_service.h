@@ -22,7 +22,8 @@ class WatchService {
   using Response = Encoded<etcdserverpb::WatchResponse>;
 
   // All outlive every stream.
-  WatchService(ServiceContext* context, WatchHub* hub, const Authenticator* authenticator);
+  WatchService(ServiceContext* context, WatchHub* hub, const Authenticator* authenticator,
+               AuditLog* audit);
 
   void Watch(const Call& call, Reader<Request>* reader, Writer<Response>* writer);
 
@@ -35,6 +36,7 @@ class WatchService {
   ServiceContext* const context_;
   WatchHub* const hub_;
   const Authenticator* const authenticator_;
+  AuditLog* const audit_;
 };
 
 }  // namespace kv::api

@@ -127,6 +127,7 @@ std::string Show(const Config& config, std::string_view what) {
       {"ping", [&] { return Milliseconds(config.services.keepalive_interval); }},
       {"ping-timeout", [&] { return Milliseconds(config.services.keepalive_timeout); }},
       {"watch-progress", [&] { return Milliseconds(config.services.watch_progress_interval); }},
+      {"slow-request", [&] { return Milliseconds(config.services.slow_request); }},
       {"json-log", [&] { return fmt::to_string(config.logging.format == LogFormat::kJson); }},
       {"memory", [&] { return fmt::format("{}", config.memory_bytes); }},
       {"level",

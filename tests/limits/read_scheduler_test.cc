@@ -49,7 +49,7 @@ struct Reads {
             std::function<bool()> must_wait = nullptr) {
     const auto kind = must_wait ? ReadScheduler::Kind::kPoint : ReadScheduler::Kind::kLong;
     scheduler.Run(
-        {kind, {.address = address}, {}, std::move(must_wait)},
+        {kind, {.address = address}, {}, nullptr, std::move(must_wait)},
         [read = std::move(read)](const Wanted& wanted) {
           read(wanted);
           return absl::OkStatus();

@@ -1,0 +1,36 @@
+// The keys and leases that a request reads or changes, for logs and statistics. Never its values.
+#pragma once
+
+#include <cstdint>
+#include <string_view>
+#include <vector>
+
+#include "storage/keys.h"
+
+namespace google::protobuf {
+class Descriptor;
+class Message;
+}  // namespace google::protobuf
+
+namespace kv::api {
+
+// Valid as long as its request.
+struct Operation {
+  enum class Kind { kRead, kCompare, kPut, kDelete, kGrant, kRevoke };
+  Kind kind = Kind::kRead;
+  std::string_view key = {};
+  std::string_view range_end = {};  // As in etcd's requests.
+  bool prefix = false;              // It concerns keys that begin with `key`.
+  int64_t lease = 0;
+  std::string_view branch = {};  // Of the outermost transaction: "success" or "failure".
+
+  bool writes() const { return kind >= Kind::kPut; }
+  KeyRange range() const;
+};
+using Operations = std::vector<Operation>;
+
+// Returns the function that lists the operations of requests of this type. Null: they have none.
+using ListOperations = void (*)(const google::protobuf::Message& request, Operations& operations);
+ListOperations OperationsOf(const google::protobuf::Descriptor* type);
+
+}  // namespace kv::api

@@ -9,7 +9,7 @@ set(protos
   etcd/rpc etcd/kv etcd/auth etcd/lease etcd/lock etcd/election
   grpc/health grpc/reflection grpc/reflection_v1alpha
   kvd/v1/admin kvd/v1/kv
-  internal/command internal/peer)
+  internal/command internal/peer internal/report)
 
 set(proto_files ${protos})
 list(TRANSFORM proto_files APPEND .proto)
@@ -26,7 +26,8 @@ foreach(name ${protos})
   list(APPEND sources ${gen}/${name}.pb.cc ${gen}/${name}.pb.h)
 endforeach()
 add_library(kv_proto STATIC ${sources} internal/parse.cc)
-foreach(name etcd/auth etcd/lease grpc/reflection grpc/reflection_v1alpha kvd/v1/admin)  # Seldom used.
+foreach(name etcd/auth etcd/lease grpc/reflection grpc/reflection_v1alpha kvd/v1/admin
+             internal/report)  # Seldom used.
   set_source_files_properties(${gen}/${name}.pb.cc PROPERTIES COMPILE_OPTIONS -O0)
 endforeach()
 set_source_files_properties(internal/parse.cc PROPERTIES  # Our own code, with our flags.

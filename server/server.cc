@@ -270,7 +270,8 @@ void Server::Serve() {
                            .leases = &node_.leases(),
                            .admin = MakeAdminHandlers(&node_, &security_, config_.discovery),
                            .jwt = logins_.jwt(),
-                           .service_accounts = logins_.service_accounts()});
+                           .service_accounts = logins_.service_accounts(),
+                           .network = &network_});
   serving_ = true;
   if (const absl::Status status = services_->Start(); !status.ok()) return End(status);
   admin_.SetStarted();

@@ -417,7 +417,7 @@ struct Metrics::State {
   RefusalCounts refusals{};
 
   Mutex rpcs_mutex;
-  std::map<std::string, std::unique_ptr<RpcMetrics>> rpcs ABSL_GUARDED_BY(rpcs_mutex);
+  std::map<std::string, std::unique_ptr<CountedRpc>> rpcs ABSL_GUARDED_BY(rpcs_mutex);
   Mutex connections_mutex;
   std::map<MemberId, PeerConnection> connections ABSL_GUARDED_BY(connections_mutex);
   Mutex gauges_mutex;
@@ -461,6 +461,22 @@ class Metrics::CountedRpc final : public RpcMetrics {
   void Sent(size_t bytes) override {
     sent_.Increment();
     state_->client_sent_bytes.Increment(static_cast<double>(bytes));
+  }
+
+  void AddTo(RequestTotals& totals) const {
+    using enum absl::StatusCode;
+    const Histogram* histogram = took_.load(std::memory_order_acquire);
+    const std::string& service = labels_.at("grpc_service");
+    if (histogram == nullptr || !(service.ends_with(".KV") || service.ends_with(".Lease"))) return;
+    const ClientMetric collected = histogram->Collect();
+    for (const ClientMetric::Bucket& bucket : collected.histogram.bucket) {
+      totals.within[bucket.upper_bound] += static_cast<double>(bucket.cumulative_count);
+    }
+    for (const auto code :
+         {kUnknown, kDeadlineExceeded, kResourceExhausted, kUnavailable, kDataLoss}) {
+      if (const Counter* failed = handled_[static_cast<size_t>(code)])
+        totals.failures += failed->Value();
+    }
   }
 
  private:
@@ -561,7 +577,7 @@ void Metrics::SetCertificateExpiry(const std::string& port, absl::Duration left)
 RpcMetrics* Metrics::ForRpc(std::string_view service, std::string_view method, RpcType type,
                             bool timed) {
   MutexLock lock(state_->rpcs_mutex);
-  std::unique_ptr<RpcMetrics>& rpc = state_->rpcs[fmt::format("{}/{}", service, method)];
+  std::unique_ptr<CountedRpc>& rpc = state_->rpcs[fmt::format("{}/{}", service, method)];
   if (rpc == nullptr) {
     rpc = std::make_unique<CountedRpc>(
         state_.get(),
@@ -600,6 +616,14 @@ void Metrics::CountProbe(std::string_view type, std::string_view name, bool ok) 
 }
 
 void Metrics::CountHealth(bool ok) { (ok ? state_->health_good : state_->health_bad).Increment(); }
+
+RequestTotals Metrics::Totals() {
+  RequestTotals totals{.reads = state_->ranges.Value(),
+                       .writes = state_->puts.Value() + state_->deletes.Value()};
+  MutexLock lock(state_->rpcs_mutex);
+  for (const auto& [name, rpc] : state_->rpcs) rpc->AddTo(totals);
+  return totals;
+}
 
 std::string Metrics::Scrape() {
   MetricsPage page(state_->registry.Collect());

@@ -7,6 +7,7 @@
 
 #include <cstdint>
 #include <functional>
+#include <map>
 #include <memory>
 #include <string>
 #include <string_view>
@@ -45,6 +46,15 @@ struct Gauges {
   bool no_space_alarm = false;
   bool corrupt_alarm = false;
   uint64_t audit_lines_lost = 0;
+};
+
+// The requests for keys and leases since the start of the process.
+struct RequestTotals {
+  double reads = 0;  // Operations, including those in transactions.
+  double writes = 0;
+  double failures = 0;  // Requests that failed through no fault of their client.
+  // By a number of seconds: the requests that took at most so long. The last number is infinite.
+  std::map<double, double> within = {};
 };
 
 uint64_t ResidentBytes();  // The memory of this process.
@@ -86,6 +96,7 @@ class Metrics {
   void CountProbe(std::string_view type, std::string_view name, bool ok);
   void CountHealth(bool ok);  // One result of /health.
 
+  RequestTotals Totals();
   // All metrics in Prometheus' text format.
   std::string Scrape();
 

@@ -1,10 +1,13 @@
 #include "server/process/admin_handlers.h"
 
+#include <functional>
 #include <memory>
 #include <utility>
 
+#include "absl/time/clock.h"
 #include "base/status.h"
 #include "server/runtime/caller.h"
+#include "storage/disk_watch.h"
 
 namespace kv {
 namespace {
@@ -85,6 +88,20 @@ kvd::v1::RecoverPlanResponse ToWire(const Node& node, const std::vector<PeerStat
   return response;
 }
 
+void DescribeProcess(const PortSecurity* security, kvd::v1::MemberStatus& status) {
+  for (const std::string& warning : security->warnings()) status.add_warnings(warning);
+  if (const auto hang = FindDiskHang())
+    status.add_warnings("slow disk: " + hang->text + "; check the disk");
+  for (const tls::Credentials* port : {security->client(), security->peer()}) {
+    const auto context = port == nullptr ? nullptr : port->context();
+    if (context == nullptr || context->certificate() == nullptr) continue;
+    kvd::v1::Certificate& certificate = *status.add_certificates();
+    certificate.set_port(port->options().port);
+    certificate.set_seconds_left(
+        absl::ToInt64Seconds(context->certificates_expire() - absl::Now()));
+  }
+}
+
 // Also answers a call that the node drops while it stops.
 template <typename Response>
 Caller<absl::StatusOr<Response>> Answered(api::Done<Response> done) {
@@ -120,6 +137,7 @@ api::AdminHandlers MakeAdminHandlers(Node* node, const PortSecurity* security,
                           caller.Answer(status);
                         });
   };
+  handlers.describe = std::bind_front(DescribeProcess, security);
   return handlers;
 }
 

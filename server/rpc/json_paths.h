@@ -63,6 +63,9 @@ inline constexpr auto kJsonPaths = std::to_array<JsonPath>({
     {"election/leader", "v3electionpb.Election.Leader"},
     {"election/observe", "v3electionpb.Election.Observe"},
     {"election/resign", "v3electionpb.Election.Resign"},
+
+    // kvd's own, for the console.
+    {"kvd/activity", "kvd.v1.Admin.Activity"},
 });
 
 }  // namespace kv::api

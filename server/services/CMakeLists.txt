@@ -7,7 +7,7 @@ kv_module(services
        service_set.cc services.cc
        small_kv_service.cc validate.cc waiting_calls.cc waiting_port.cc watch_service.cc
   ALONE auth_service.cc
-  DEPS kv_admin kv_auth kv_limits kv_rpc kv_kv kv_watch kv_replica kv_raft kv_entry kv_base kv_proto
+  DEPS kv_monitor kv_auth kv_limits kv_rpc kv_kv kv_watch kv_replica kv_raft kv_entry kv_base kv_proto
        absl::status absl::statusor absl::time absl::any_invocable fmt::fmt)
 # It runs seldom, and its templates take long to optimize.
 set_source_files_properties(auth_service.cc PROPERTIES COMPILE_OPTIONS -O1)

@@ -101,6 +101,8 @@ inline constexpr auto kAccessRules = std::to_array<AccessRule>({
     {"Admin/NodeStatus", Need::kLogin, {}, ServedBy::kProcess},
     {"Admin/RecoverPlan", Need::kRoot, {}, ServedBy::kProcess},
     {"Admin/ForgetCluster", Need::kRoot, "give up cluster {cluster_id}", ServedBy::kProcess},
+    {"Admin/ClusterStatus", Need::kLogin, {}, ServedBy::kMembers},
+    {"Admin/Activity", Need::kRoot, {}, ServedBy::kMembers},
 
     {"Health/Check", Need::kNothing, {}, ServedBy::kProcess},
     {"Health/Watch", Need::kNothing, {}, ServedBy::kProcess},
@@ -116,6 +118,8 @@ inline constexpr auto kUntimedMethods = std::to_array<std::string_view>({
     "Maintenance/Hash",
     "Maintenance/HashKV",
     "Admin/RecoverPlan",
+    "Admin/ClusterStatus",
+    "Admin/Activity",
 });
 
 // A method with its row, which the compiler looks up.

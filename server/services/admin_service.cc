@@ -3,14 +3,28 @@
 #include <utility>
 
 #include "base/status.h"
+#include "server/monitor/monitor.h"
+#include "server/services/answers.h"
 #include "server/services/rpc_service.h"
 
 namespace kv::api {
+namespace {
+
+template <typename Response>
+Done<std::string> AsEncoded(Done<Encoded<Response>> done) {
+  return Mapped<std::string>(std::move(done),
+                             [](std::string bytes) { return Encoded<Response>{std::move(bytes)}; });
+}
+
+}  // namespace
 
 void AdminService::AddTo(RpcService& rpcs) {
   rpcs.AddUnary("Admin/NodeStatus", this, &AdminService::NodeStatus);
   rpcs.AddUnary("Admin/RecoverPlan", this, &AdminService::RecoverPlan);
   rpcs.AddUnary("Admin/ForgetCluster", this, &AdminService::ForgetCluster);
+  if (handlers_.monitor == nullptr) return;
+  rpcs.AddUnary("Admin/ClusterStatus", this, &AdminService::ClusterStatus);
+  rpcs.AddUnary("Admin/Activity", this, &AdminService::ClusterActivity);
 }
 
 void AdminService::NodeStatus(const Call&, kvd::v1::NodeStatusRequest,
@@ -41,6 +55,16 @@ void AdminService::ForgetCluster(const Call& call, kvd::v1::ForgetClusterRequest
         MakeStatus(absl::StatusCode::kInvalidArgument, "cluster_id is not provided"));
   }
   handlers_.forget(request.cluster_id(), std::move(done));
+}
+
+void AdminService::ClusterStatus(const Call&, const kvd::v1::ClusterStatusRequest&,
+                                 Done<Encoded<kvd::v1::ClusterStatusResponse>> done) {
+  handlers_.monitor->ClusterStatus(Monitor::Encoding::kProtobuf, AsEncoded(std::move(done)));
+}
+
+void AdminService::ClusterActivity(const Call&, const kvd::v1::ActivityRequest&,
+                                   Done<Encoded<kvd::v1::ActivityResponse>> done) {
+  handlers_.monitor->ClusterActivity(AsEncoded(std::move(done)));
 }
 
 }  // namespace kv::api

@@ -10,6 +10,7 @@
 
 namespace kv::api {
 
+class Monitor;
 class RpcService;
 
 // Each handler may be called from any thread, does not block, and calls its `Done` once.
@@ -18,6 +19,9 @@ struct AdminHandlers {
   std::function<kvd::v1::Memory()> memory = {};  // For the status; may be empty.
   std::function<void(Done<kvd::v1::RecoverPlanResponse>)> plan;
   std::function<void(uint64_t cluster_id, Done<kvd::v1::ForgetClusterResponse>)> forget;
+  // Adds the certificates and the warnings of the process. May be empty.
+  std::function<void(kvd::v1::MemberStatus&)> describe = {};
+  Monitor* monitor = nullptr;  // Null: the methods about the whole cluster are not served.
 };
 
 class AdminService {
@@ -33,6 +37,10 @@ class AdminService {
                    Done<kvd::v1::RecoverPlanResponse> done);
   void ForgetCluster(const Call& call, kvd::v1::ForgetClusterRequest request,
                      Done<kvd::v1::ForgetClusterResponse> done);
+  void ClusterStatus(const Call& call, const kvd::v1::ClusterStatusRequest& request,
+                     Done<Encoded<kvd::v1::ClusterStatusResponse>> done);
+  void ClusterActivity(const Call& call, const kvd::v1::ActivityRequest& request,
+                       Done<Encoded<kvd::v1::ActivityResponse>> done);
 
  private:
   const AdminHandlers handlers_;

@@ -123,6 +123,7 @@ bool ServiceContext::LeaderLost() const {
 
 void ServiceContext::Refresh() {
   was_learner_ = machine().members().IsLearner(replica().id());
+  activity_.Tick(runtime().Uptime());
   space_.Measure();
 }
 

@@ -15,6 +15,7 @@
 #include "server/kv/rights.h"
 #include "server/limits/read_scheduler.h"
 #include "server/limits/space_guard.h"
+#include "server/monitor/activity.h"
 #include "server/replica/replica.h"
 #include "server/rpc/call.h"
 #include "server/runtime/runtime.h"
@@ -43,6 +44,7 @@ class ServiceContext {
   Metrics& metrics() const { return *parts_.metrics; }
   LeaseManager& leases() const { return *parts_.leases; }
   ReadScheduler& reads() const { return *reads_; }
+  Activity& activity() { return activity_; }
   WaitingCalls& waiting() { return waiting_; }
   const auth::Sources& sources() const { return parts_.sources; }
 
@@ -109,6 +111,7 @@ class ServiceContext {
   ReadScheduler* const reads_;
 
   SpaceGuard space_;
+  Activity activity_{runtime().Uptime()};
   WaitingCalls waiting_;
   std::atomic<bool> stopping_ = false;
   std::atomic<bool> was_learner_ = false;  // At the last Refresh.

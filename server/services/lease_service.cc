@@ -47,6 +47,8 @@ class KeepAliveStream final : public WaitingCall,
       : WaitingCall(call.require_leader),
         context_(context),
         login_(call.login),
+        address_(call.address),
+        port_(call.port),
         token_ended_(std::move(token_ended)),
         reader_(reader),
         writer_(writer) {}
@@ -75,6 +77,8 @@ class KeepAliveStream final : public WaitingCall,
   }
 
   void Authorize(int64_t id) {
+    context_->activity().Count(Activity::Kind::kRead, {address_, port_, login_.user}, /*key=*/{},
+                               /*count=*/1, /*bytes=*/0);
     if (token_ended_()) return End(ToStatus(Error::kInvalidAuthToken));
     if (context_->RightsOf(login_).unlimited()) return Renew(id);
     // On a reading thread, because the keys of the lease are on the disk.
@@ -110,6 +114,8 @@ class KeepAliveStream final : public WaitingCall,
 
   ServiceContext* const context_;
   const Login login_;
+  const std::string address_;
+  const uint16_t port_;
   const std::function<bool()> token_ended_;
 
   Mutex mutex_;

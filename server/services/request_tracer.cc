@@ -24,12 +24,16 @@ class RequestTracer::Trace final : public CallTrace {
     if (operations.empty()) return;
     const auto write = std::ranges::find_if(operations, &Operation::writes);
     writes_ = write != operations.end();
-    key_ = (writes_ ? *write : operations.front()).key.substr(0, 256);
+    key_ = (writes_ ? *write : operations.front()).key.substr(0, kActivityNameBytesMax);
   }
 
   void OnResponse(const absl::Status& status, std::string_view message,
                   absl::Duration took) override {
     const bool first = !std::exchange(responded_, true);
+    if (Activity* activity = tracer_.parts_.activity) {
+      activity->Count(writes_ ? Activity::Kind::kWrite : Activity::Kind::kRead, call_.client(),
+                      key_, first ? 1 : 0, (first ? request_bytes_ : 0) + message.size());
+    }
     if (!first) return;
     if (entry_) {
       tracer_.parts_.audit->Finish(*entry_, status,
@@ -74,6 +78,23 @@ class RequestTracer::Trace final : public CallTrace {
     fields += fmt::format(R"(,"request_bytes":{},"response_bytes":{},"unlogged":{})",
                           request_bytes_, response_bytes, unlogged);
     WarnWithFields(text, fields);
+    if (tracer_.parts_.activity != nullptr) KeepSlow(result, total_ms, queue_ms);
+  }
+
+  void KeepSlow(const std::string& result, float total_ms, float queue_ms) const {
+    kvd::v1::SlowRequest slow;
+    slow.set_time_ms(absl::ToUnixMillis(tracer_.parts_.now()));
+    *slow.mutable_client() = ToWire(call_.client());
+    slow.set_method(std::string(method_.method.full_name()));
+    slow.set_key(key_);
+    slow.set_result(result);
+    slow.set_total_ms(total_ms);
+    slow.set_queue_ms(queue_ms);
+    slow.set_log_ms(phases.log_ms);
+    slow.set_followers_ms(phases.followers_ms);
+    slow.set_apply_ms(phases.apply_ms);
+    slow.set_read_ms(phases.read_ms);
+    tracer_.parts_.activity->AddSlowRequest(std::move(slow));
   }
 
   RequestTracer& tracer_;

@@ -1,16 +1,19 @@
-// Follows each request to its response, for the audit log and the log of slow requests.
-// Thread-safe. RpcService connects it to all methods that take one request.
+// Follows each request to its response, for the audit log, the log of slow requests and the sample
+// of the load. Thread-safe. RpcService connects it to all methods that take one request.
 #pragma once
 
 #include <cstddef>
 #include <cstdint>
 #include <deque>
+#include <functional>
 #include <memory>
+#include <utility>
 
 #include "absl/time/time.h"
 #include "base/log_limit.h"
 #include "base/mutex.h"
 #include "server/admin/metrics.h"
+#include "server/monitor/activity.h"
 #include "server/rpc/call.h"
 #include "server/services/audit_log.h"
 
@@ -30,9 +33,12 @@ class RequestTracer {
     Runtime* runtime = nullptr;
     Metrics* metrics = nullptr;
     AuditLog* audit = nullptr;
+    // Both are unset at a process that is not a member.
+    Activity* activity = nullptr;
+    std::function<absl::Time()> now = {};
   };
   // A request is slow if it takes longer than `slow`, unless its method is not timed (access.h).
-  RequestTracer(const Parts& parts, absl::Duration slow) : parts_(parts), slow_(slow) {}
+  RequestTracer(Parts parts, absl::Duration slow) : parts_(std::move(parts)), slow_(slow) {}
 
   // Only before the first call.
   const TracedMethod& Add(const TracedMethod& method) { return methods_.emplace_back(method); }

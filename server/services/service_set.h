@@ -39,6 +39,7 @@ class ServiceSet {
 
   ServiceContext& context() { return context_; }
   WatchHub& hub() { return hub_; }
+  const AuditLog& audit() const { return audit_; }
   bool draining() const { return draining_; }
 
  private:
@@ -67,7 +68,9 @@ class ServiceSet {
                         .service_accounts = parts_.service_accounts,
                         .sources = parts_.sources}};
   AuditLog audit_{parts_.runtime, context_.options().audit};
-  RequestTracer tracer_{{parts_.runtime, parts_.metrics, &audit_}, context_.options().slow_request};
+  RequestTracer tracer_{
+      {parts_.runtime, parts_.metrics, &audit_, &context_.activity(), parts_.sources.now},
+      context_.options().slow_request};
   Authenticator authenticator_{&context_, &tokens_, &audit_};
   AuthService auth_{&context_, &tokens_, &audit_};
   KvService kv_{&context_};

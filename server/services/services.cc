@@ -7,6 +7,7 @@
 #include "base/status.h"
 #include "proto/internal/parse.h"
 #include "server/limits/memory_guard.h"
+#include "server/monitor/monitor.h"
 #include "server/rpc/errors.h"
 #include "server/rpc/json_gateway.h"
 #include "server/services/service_set.h"
@@ -52,7 +53,7 @@ HttpOptions ClientPortOptions(const Options& options) {
 class Services::Running {
  public:
   Running(const Options& options, const Parts& parts)
-      : parts_(WithMemory(parts)),
+      : parts_(WithHandlers(parts)),
         memory_guard_(parts.machine),
         services_(
             options, parts_,
@@ -70,6 +71,7 @@ class Services::Running {
     RETURN_IF_ERROR(
         server_.Start(parts_.runtime, http, std::move(methods), context_.options().routes));
     started_ = true;
+    monitor_.Start();
     parts_.metrics->Watch([this] { return ReadGauges(); });
     if (parts_.probes != nullptr) OpenProbes();
     services_.Start();
@@ -83,6 +85,7 @@ class Services::Running {
     if (!started_) return;
     started_ = false;
     if (parts_.probes != nullptr) parts_.probes->Close("the member is stopping");
+    monitor_.Stop();
     services_.BeginStop();
     server_.Stop(grace);
     if (parts_.probes != nullptr) parts_.probes->AwaitIdle();
@@ -90,23 +93,38 @@ class Services::Running {
     parts_.metrics->Watch(nullptr);
   }
 
+  Monitor& monitor() { return monitor_; }
   int port() const { return server_.port(); }
 
  private:
-  Parts WithMemory(Parts parts) const {
-    parts.admin.memory = [this] {
-      // Runs on a front loop, so it must not touch the disk.
-      const ReplicaStatus replica = parts_.replica->Status();
-      const DatabaseMemory state = parts_.machine->Memory();
-      kvd::v1::Memory memory;
-      memory.set_resident(ResidentBytes());
-      memory.set_log(replica.log_bytes + replica.log_buffer_bytes);
-      memory.set_write_buffers(state.write_buffers);
-      memory.set_caches(state.caches);
-      memory.set_clients(server_.client_bytes());
-      return memory;
-    };
+  Parts WithHandlers(Parts parts) {
+    parts.admin.memory = [this] { return ReadMemory(); };
+    parts.admin.monitor = &monitor_;
     return parts;
+  }
+
+  // Runs on a front loop, so it must not touch the disk.
+  kvd::v1::Memory ReadMemory() const {
+    const ReplicaStatus replica = parts_.replica->Status();
+    const DatabaseMemory state = parts_.machine->Memory();
+    kvd::v1::Memory memory;
+    memory.set_resident(ResidentBytes());
+    memory.set_log(replica.log_bytes + replica.log_buffer_bytes);
+    memory.set_write_buffers(state.write_buffers);
+    memory.set_caches(state.caches);
+    memory.set_clients(server_.client_bytes());
+    return memory;
+  }
+
+  void Describe(kvd::v1::MemberStatus& status) const {
+    const SpaceGuard& space = context_.space();
+    status.set_data_bytes_max(static_cast<uint64_t>(space.limit()));
+    status.set_disk_used_bytes(space.disk().used);
+    status.set_disk_free_bytes(space.disk().free);
+    *status.mutable_memory() = ReadMemory();
+    if (parts_.admin.describe) parts_.admin.describe(status);
+    if (const std::string lost = services_.audit().warning(); !lost.empty())
+      status.add_warnings(lost);
   }
 
   Gauges ReadGauges() {
@@ -218,6 +236,15 @@ class Services::Running {
   MemoryGuard memory_guard_;  // Only for the services loop.
   ServiceSet services_;
   ServiceContext& context_ = services_.context();
+  Monitor monitor_{{.runtime = parts_.runtime,
+                    .network = parts_.network,
+                    .replica = parts_.replica,
+                    .machine = parts_.machine,
+                    .hub = &services_.hub(),
+                    .metrics = parts_.metrics,
+                    .activity = &context_.activity(),
+                    .now = parts_.sources.now,
+                    .describe = std::bind_front(&Running::Describe, this)}};
   std::optional<JsonGateway> json_;
   HttpServer server_;
   bool started_ = false;
@@ -230,6 +257,7 @@ absl::Status Services::Start() { return running_->Start(); }
 void Services::Drain() { running_->Drain(); }
 void Services::SetQuota(int64_t bytes) { running_->SetQuota(bytes); }
 void Services::Stop(absl::Duration grace) { running_->Stop(grace); }
+Monitor& Services::monitor() { return running_->monitor(); }
 int Services::port() const { return running_->port(); }
 
 }  // namespace kv::api

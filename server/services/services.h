@@ -92,6 +92,7 @@ class Services {
     const auth::JwtKeys* jwt = nullptr;
     auth::ServiceAccounts* service_accounts = nullptr;
     auth::Sources sources = {};
+    Network* network = nullptr;  // See Monitor.
   };
   Services(const Options& options, const Parts& parts);
   ~Services();  // Stops at once if it was not stopped.
@@ -111,6 +112,7 @@ class Services {
   // Blocks until no service is running.
   void Stop(absl::Duration grace);
 
+  Monitor& monitor();
   int port() const;  // Of the first URL.
 
  private:

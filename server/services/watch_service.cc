@@ -185,9 +185,19 @@ class WatchService::Stream final : public WaitingCall,
         response.set_fragment(true);
         bytes.replace(0, bare, EncodeHead(response, news.revision));
       }
+      // One of the events stands for all in this message.
+      const size_t sampled = begin + static_cast<size_t>(news.revision) % (end - begin);
+      service_->context_->activity().Count(Activity::Kind::kEvent, client(),
+                                           news.events[sampled]->key(), end - begin, bytes.size());
       begin = end;
       Put(std::move(bytes));
     }
+  }
+
+  void NameClient(LaggingWatcher& watcher) const override {
+    watcher.address = address_;
+    watcher.port = port_;
+    watcher.user = login_.user;
   }
 
   void Handled() override {

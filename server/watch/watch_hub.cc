@@ -146,6 +146,30 @@ WatchHub::Counts WatchHub::counts() const {
           .told = events_told_};
 }
 
+void WatchHub::FindLagging(size_t most,
+                           absl::AnyInvocable<void(std::vector<LaggingWatcher>) &&> done) {
+  Post([this, most, done = std::move(done)]() mutable {
+    loop_->AssertCurrent();
+    std::vector<const Watcher*> all;
+    const auto add = [&all, revision = revision_](const WatcherList& list) {
+      for (const Watcher* each = list.front(); each != nullptr; each = each->after) {
+        if (each->next <= revision) all.push_back(each);
+      }
+    };
+    add(unsynced_);
+    for (const auto& [id, stream] : streams_) add(stream->blocked);
+    std::vector<LaggingWatcher> worst(std::min(most, all.size()));
+    std::ranges::partial_sort(all, all.begin() + std::ssize(worst), {}, &Watcher::next);
+    for (size_t i = 0; i < worst.size(); ++i) {
+      worst[i] = {.key = all[i]->range.first,
+                  .behind = revision_ - all[i]->next + 1,
+                  .blocked = all[i]->state == Watcher::State::kBlocked};
+      all[i]->stream->sink->NameClient(worst[i]);
+    }
+    std::move(done)(std::move(worst));
+  });
+}
+
 // ---- Streams and their requests ----
 
 namespace {

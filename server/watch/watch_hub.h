@@ -72,6 +72,16 @@ struct WatchEvents {
   std::span<const SharedEvent* const> events;
 };
 
+// A watcher that has not received all applied revisions.
+struct LaggingWatcher {
+  std::string address = {};  // Of its client, like the next two.
+  uint16_t port = 0;
+  std::string user = {};
+  std::string key = {};  // The first of its range.
+  Revision behind = 0;
+  bool blocked = false;  // See Watcher::State.
+};
+
 // Receives the responses for one stream, in order. Called on the hub's loop; must not block.
 class WatchSink {
  public:
@@ -89,6 +99,7 @@ class WatchSink {
   virtual void Progress(std::optional<int64_t> id, Revision revision) = 0;
   // A request of the stream (to create, to cancel or for progress) was handled.
   virtual void Handled() = 0;
+  virtual void NameClient(LaggingWatcher&) const {}
 };
 
 struct WatchHubOptions {
@@ -136,6 +147,9 @@ class WatchHub {
     uint64_t told = 0;   // Events sent, counted once per watcher.
   };
   Counts counts() const;
+  // Passes the `most` watchers that lag most to `done`, on the hub's loop. After Stop, drops
+  // `done`.
+  void FindLagging(size_t most, absl::AnyInvocable<void(std::vector<LaggingWatcher>) &&> done);
 
  private:
   class Inbox;

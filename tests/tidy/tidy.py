@@ -31,7 +31,8 @@ ARROWS = {
     "server/auth": ["server/http", "server/kv"],
     "server/limits": ["server/kv", "server/rpc"],
     "server/admin": ["server/rpc", "server/watch"],
-    "server/services": ["server/admin", "server/auth", "server/limits"],
+    "server/monitor": ["server/admin"],
+    "server/services": ["server/monitor", "server/auth", "server/limits"],
     "server/config": ["server/node", "server/services"],
     "server/process": ["server/config", "server/kube"],
     "server": ["server/peers", "server/process"],
@@ -40,7 +41,7 @@ ARROWS = {
 
 # Rooms that get time, random numbers and threads through constructors, so that tests control
 # them.
-PURE = ("server/raft", "server/replica", "server/kv", "server/watch", "server/cluster")
+PURE = ("server/raft", "server/replica", "server/kv", "server/watch", "server/cluster", "server/monitor")
 POISON = re.compile(
     r"\b(absl::Now|std::random_device|std::mt19937|std::chrono|std::thread|sleep_for|"
     r"std::uniform_\w+_distribution|gettimeofday|clock_gettime)\b"

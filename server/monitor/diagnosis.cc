@@ -1,0 +1,194 @@
+#include "server/monitor/diagnosis.h"
+
+#include <fmt/format.h>
+#include <fmt/ranges.h>
+
+#include <algorithm>
+#include <map>
+#include <string>
+#include <utility>
+#include <vector>
+
+#include "server/replica/forward.h"
+
+namespace kv::api {
+namespace {
+
+using Cluster = kvd::v1::ClusterStatusResponse;
+using kvd::v1::MemberStatus;
+using kvd::v1::Problem;
+
+// Members report at slightly different times, so a busy cluster always shows some lag.
+constexpr uint64_t kLagWarning = 10'000;
+constexpr uint64_t kFullPercent = 80;
+constexpr int64_t kHourSeconds = 3600;
+constexpr int64_t kCertificateWarningHours = int64_t{14} * 24;  // As for the alert.
+
+bool Answers(const MemberStatus& member) { return member.role() != MemberStatus::DOWN; }
+
+bool HasLeader(const Cluster& cluster) {
+  return std::ranges::count(cluster.members(), 0U, &MemberStatus::leader_id) <
+         cluster.members_size();
+}
+
+const MemberStatus* FindMember(const Cluster& cluster, MemberId id) {
+  const auto found = std::ranges::find(cluster.members(), id, &MemberStatus::id);
+  return found == cluster.members().end() ? nullptr : &*found;
+}
+
+// Keeps the problems ordered by their severity.
+void AddProblem(Cluster& cluster, Problem::Severity severity, std::string summary,
+                std::string next_step) {
+  Problem& problem = *cluster.add_problems();
+  problem.set_severity(severity);
+  problem.set_summary(std::move(summary));
+  problem.set_next_step(std::move(next_step));
+  for (int i = cluster.problems_size() - 1; i > 0 && cluster.problems(i - 1).severity() < severity;
+       --i) {
+    cluster.mutable_problems()->SwapElements(i - 1, i);
+  }
+}
+
+std::string HowToFreeSpace() {
+  return "Find the largest prefixes with `kvctl tree --sizes --depth 3`, and delete keys that you "
+         "do not need. Remove old versions with `kvctl compaction REVISION`. Or enlarge the disk "
+         "or `--quota-backend-bytes`.";
+}
+
+void CheckQuorum(Cluster& cluster) {
+  const auto count = [&cluster](auto holds) {
+    return std::ranges::count_if(cluster.members(), holds);
+  };
+  if (cluster.spare_voters() < 0) {
+    const auto up =
+        count([](const MemberStatus& member) { return member.voter() && Answers(member); });
+    AddProblem(cluster, Problem::CRITICAL,
+               fmt::format("no quorum: only {} of {} voters {}, so writes fail", up,
+                           count(&MemberStatus::voter), up == 1 ? "answers" : "answer"),
+               "Start the members that are down. If they run, ask one of them too, because this "
+               "member may be cut off. If their disks are lost, run `kvctl recover plan`.");
+  } else if (!HasLeader(cluster)) {
+    AddProblem(cluster, Problem::CRITICAL, "no leader, so writes wait or fail",
+               "An election takes a few seconds. If it takes longer, check the disks of the "
+               "members and the network between them.");
+  }
+}
+
+void CheckAlarms(Cluster& cluster) {
+  const MemberStatus& newest =
+      *std::ranges::max_element(cluster.members(), {}, &MemberStatus::applied_index);
+  std::map<std::string, std::vector<std::string>> raised;
+  for (const kvd::v1::Alarm& alarm : newest.alarms()) {
+    const MemberStatus* member = FindMember(cluster, alarm.member_id());
+    raised[alarm.type()].push_back(member == nullptr ? fmt::format("member {:x}", alarm.member_id())
+                                                     : member->name());
+  }
+  for (auto& [type, names] : raised) {
+    std::ranges::sort(names);
+    const std::string alarm = fmt::format("alarm {} on {}", type, fmt::join(names, ", "));
+    if (type == "NOSPACE") {
+      AddProblem(cluster, Problem::CRITICAL,
+                 alarm + ": the store is full, so writes that add data fail",
+                 HowToFreeSpace() + " If the alarm stays, run `kvctl alarm disarm`.");
+    } else if (type == "CORRUPT") {
+      AddProblem(cluster, Problem::CRITICAL,
+                 alarm + ": the data of the members differs, so writes fail",
+                 "Compare the members with `kvctl endpoint hashkv --cluster`. Replace the one that "
+                 "differs by a member with an empty disk. Then run `kvctl alarm disarm`.");
+    }
+  }
+}
+
+void AddDown(const raft::Members& members, const MemberStatus& member, Cluster& cluster) {
+  const MemberStatus* asking = FindMember(cluster, cluster.member_id());
+  std::string step = fmt::format(
+      "Start the member. If it runs, check its log, and that {} can reach its peer port.",
+      asking == nullptr ? "this member" : asking->name());
+  if (cluster.spare_voters() == 0) step.insert(0, "If one more voter fails, writes stop. ");
+  if (cluster.spare_voters() >= 0) {  // Only a quorum can replace it.
+    step +=
+        RecordOf(members, member.id()).value_or(MemberRecord()).managed
+            ? " If its disk is lost, start it with an empty disk or volume. It then joins by "
+              "itself."
+            : fmt::format(
+                  " If it will not return, run `kvctl member remove {:x}` and add a new member.",
+                  member.id());
+  }
+  AddProblem(cluster, Problem::WARNING, fmt::format("member {} is down", member.name()), step);
+}
+
+void CheckMember(const MemberStatus& member, Cluster& cluster) {
+  const std::string& name = member.name();
+  if (member.leader_id() == 0 && cluster.spare_voters() >= 0 && HasLeader(cluster)) {
+    AddProblem(
+        cluster, Problem::WARNING,
+        fmt::format("member {} knows no leader, so its clients cannot write", name),
+        "If that lasts more than a few seconds, check the network between it and the leader.");
+  }
+  if (member.disk_used_bytes() > member.disk_free_bytes()) {
+    AddProblem(
+        cluster, Problem::CRITICAL,
+        fmt::format("the disk of member {} is short of space, so its clients cannot add data",
+                    name),
+        "Enlarge the disk, or delete other files on it. kvd needs as much free space as it uses.");
+  }
+  const uint64_t percent =
+      member.data_bytes_max() == 0 ? 0 : member.data_bytes() * 100 / member.data_bytes_max();
+  if (percent >= kFullPercent && member.alarms().empty()) {
+    AddProblem(cluster, Problem::WARNING,
+               fmt::format("the data of member {} has reached {} % of its limit", name, percent),
+               HowToFreeSpace());
+  }
+  if (member.lag() > kLagWarning) {
+    AddProblem(cluster, Problem::WARNING,
+               fmt::format("member {} is {} log entries behind", name, member.lag()),
+               "That is normal after its start. If `kvctl top` shows that the lag does not shrink, "
+               "check its disk, processors and network.");
+  }
+  for (const kvd::v1::Certificate& certificate : member.certificates()) {
+    const int64_t hours = certificate.seconds_left() / kHourSeconds;
+    // An expired certificate is among the warnings.
+    if (certificate.seconds_left() < 0 || hours >= kCertificateWarningHours) continue;
+    AddProblem(cluster, Problem::WARNING,
+               fmt::format("the certificate of the {} port of member {} expires in {}",
+                           certificate.port(), name,
+                           hours < 48 ? fmt::format("less than {} h", hours + 1)
+                                      : fmt::format("{} days", hours / 24)),
+               "Replace its files. kvd loads them without a restart.");
+  }
+  for (const std::string& warning : member.warnings()) {
+    AddProblem(cluster, Problem::WARNING, fmt::format("{}: {}", name, warning), "");
+  }
+}
+
+}  // namespace
+
+void Diagnose(const raft::Members& members, Cluster& cluster) {
+  if (cluster.members().empty()) return;
+  const uint64_t commit =
+      std::ranges::max_element(cluster.members(), {}, &MemberStatus::commit_index)->commit_index();
+  for (MemberStatus& member : *cluster.mutable_members()) {
+    if (Answers(member)) member.set_lag(commit - std::min(commit, member.applied_index()));
+  }
+  cluster.set_spare_voters(raft::SpareVoters(
+      members, [&cluster](MemberId id) { return Answers(*FindMember(cluster, id)); }));
+  CheckQuorum(cluster);
+  CheckAlarms(cluster);
+  for (const MemberStatus& member : cluster.members()) {
+    if (!Answers(member)) AddDown(members, member, cluster);
+  }
+  for (const MemberStatus& member : cluster.members()) {
+    if (Answers(member)) CheckMember(member, cluster);
+  }
+}
+
+Cluster DiagnoseWaiting(std::string_view reason) {
+  Cluster cluster;
+  AddProblem(cluster, Problem::CRITICAL,
+             fmt::format("this process does not serve clients: {}",
+                         reason.empty() ? "it is starting or stopping" : reason),
+             "Look at another member. If the process goes on waiting, run `kvctl recover plan`.");
+  return cluster;
+}
+
+}  // namespace kv::api

@@ -1,0 +1,19 @@
+// Finds the problems of a cluster, and the next step for each. The console and `kvctl status` print
+// them as they are. Pure functions.
+#pragma once
+
+#include <string_view>
+
+#include "proto/kvd/v1/admin.pb.h"
+#include "server/raft/members.h"
+
+namespace kv::api {
+
+// `cluster` has the status of each of the `members`. Adds their lag, the spare voters and the
+// problems.
+void Diagnose(const raft::Members& members, kvd::v1::ClusterStatusResponse& cluster);
+
+// The status at a process that does not serve clients. `reason` may be empty.
+kvd::v1::ClusterStatusResponse DiagnoseWaiting(std::string_view reason);
+
+}  // namespace kv::api

@@ -1,0 +1,238 @@
+#include "server/monitor/monitor.h"
+
+#include <fmt/format.h>
+#include <google/protobuf/util/json_util.h>
+
+#include <algorithm>
+#include <optional>
+#include <utility>
+
+#include "base/status.h"
+#include "base/version.h"
+#include "proto/etcd/rpc.pb.h"
+#include "server/monitor/diagnosis.h"
+#include "server/monitor/heavy_hitters.h"
+#include "server/replica/forward.h"
+#include "server/replica/serve_on_loop.h"
+#include "server/rpc/errors.h"
+
+namespace kv::api {
+namespace {
+
+using kvd::internal::ReportRequest;
+using kvd::v1::MemberStatus;
+
+constexpr char kReportCall[] = "report";
+constexpr absl::Duration kReportTimeout = absl::Milliseconds(1500);  // The console asks every 2 s.
+constexpr absl::Duration kSurveyPause = absl::Milliseconds(250);
+// So many callers wait for a survey. Further ones get the previous answer, if it is recent.
+constexpr size_t kCallersMax = 64;
+constexpr absl::Duration kAnswerAgeMax = absl::Seconds(3);
+
+LocalIdentity IdsOf(const Replica& replica) {
+  return {.cluster_id = replica.cluster_id(), .member_id = replica.id()};
+}
+
+// Adds what the configuration says about the member, which is known also if it is down.
+void AddRecord(const raft::Members& members, MemberId id, MemberStatus& status) {
+  const MemberRecord record = RecordOf(members, id).value_or(MemberRecord());
+  status.set_id(id);
+  status.set_name(record.name.empty() ? fmt::format("{:x}", id) : record.name);
+  status.set_voter(members.IsVoter(id));
+  status.mutable_client_urls()->Assign(record.client_urls.begin(), record.client_urls.end());
+}
+
+}  // namespace
+
+struct Monitor::Survey {
+  Question& question;
+  const raft::Members members;
+  const std::vector<MemberId> ids = members.All();
+  std::vector<Report> reports = std::vector<Report>(ids.size());
+  size_t awaited = 0;
+};
+
+Monitor::Monitor(Parts parts)
+    : parts_(std::move(parts)), loop_(parts_.runtime->NewSequence("monitor")) {}
+
+void Monitor::Start() {
+  handle_->Open(loop_.get());
+  loop_->Post([this] { RecordHistory(); });
+  if (parts_.network == nullptr) return;
+  parts_.network->Handle(
+      kReportCall,
+      ServeOnLoop(handle_, [this](const std::string& request, absl::Duration, PeerCaller caller) {
+        Serve(request, std::move(caller));
+      }));
+}
+
+void Monitor::Stop() {
+  handle_->Close();
+  loop_->Stop();
+  status_.callers.clear();
+  activity_.callers.clear();
+}
+
+void Monitor::ClusterStatus(Encoding encoding, Done<std::string> done) {
+  Ask(&status_, encoding, std::move(done));
+}
+
+void Monitor::ClusterActivity(Done<std::string> done) {
+  Ask(&activity_, Encoding::kProtobuf, std::move(done));
+}
+
+void Monitor::Ask(Question* question, Encoding encoding, Done<std::string> done) {
+  handle_->Post(
+      [=, this, caller = PeerCaller(std::move(done), ToStatus(Error::kStopped))]() mutable {
+        const absl::Duration age = parts_.runtime->Uptime() - question->answered_at;
+        if (question->callers.size() >= kCallersMax) {
+          if (age > kAnswerAgeMax) return caller.Answer(ToStatus(Error::kTooManyRequests));
+          return caller.Answer(question->answer(encoding));
+        }
+        question->callers.emplace_back(encoding, std::move(caller));
+        if (question->callers.size() > 1) return;
+        loop_->PostAfter(kSurveyPause - std::min(age, kSurveyPause),
+                         [this, question] { BeginSurvey(*question); });
+      });
+}
+
+void Monitor::BeginSurvey(Question& question) {
+  const auto survey =
+      std::make_shared<Survey>(Survey{question, parts_.replica->Status().core.members});
+  for (size_t i = 0; i < survey->ids.size(); ++i) {
+    const MemberId id = survey->ids[i];
+    survey->reports[i].mutable_status()->set_role(MemberStatus::DOWN);
+    const auto answered =
+        OnLoop(handle_, [this, survey, i](const absl::StatusOr<std::string>& answer) {
+          OnReport(*survey, i, answer);
+        });
+    if (id == parts_.replica->id()) {
+      ++survey->awaited;
+      ReportTo(PeerCaller(answered, NotServed()), question.activity);
+    } else if (const auto record = RecordOf(survey->members, id);
+               record && parts_.network != nullptr) {
+      auto request = NewForward<ReportRequest>(IdsOf(*parts_.replica), id);
+      request.set_activity(question.activity);
+      for (const std::string& url : record->peer_urls) {
+        ++survey->awaited;
+        parts_.network->Call(url, kReportCall, request.SerializeAsString(), kReportTimeout,
+                             answered);
+      }
+    }
+  }
+  if (survey->awaited == 0) EndSurvey(*survey);
+}
+
+void Monitor::OnReport(Survey& survey, size_t member, const absl::StatusOr<std::string>& answer) {
+  Report& report = survey.reports[member];
+  if (std::optional<Report> parsed = ParseAnswer<Report>(answer)) {
+    report = *std::move(parsed);
+  } else if (report.status().role() == MemberStatus::DOWN) {  // No other URL of it has answered.
+    report.mutable_status()->set_error(
+        std::string(answer.ok() ? "its report is malformed" : Message(answer.status())));
+  }
+  if (--survey.awaited == 0) EndSurvey(survey);
+}
+
+void Monitor::EndSurvey(Survey& survey) const {
+  for (size_t i = 0; i < survey.ids.size(); ++i) {
+    AddRecord(survey.members, survey.ids[i], *survey.reports[i].mutable_status());
+  }
+  std::ranges::sort(survey.reports, {},
+                    [](const Report& report) { return report.status().name(); });
+  Question& question = survey.question;
+  if (question.activity) {
+    question.protobuf = FindHeavyHitters(survey.reports).SerializeAsString();
+  } else {
+    kvd::v1::ClusterStatusResponse cluster;
+    cluster.set_cluster_id(parts_.replica->cluster_id());
+    cluster.set_member_id(parts_.replica->id());
+    for (Report& report : survey.reports) cluster.add_members()->Swap(report.mutable_status());
+    Diagnose(survey.members, cluster);
+    question.protobuf = cluster.SerializeAsString();
+    question.json = ToJson(cluster);
+  }
+  question.answered_at = parts_.runtime->Uptime();
+  for (auto& [encoding, caller] : std::exchange(question.callers, {})) {
+    caller.Answer(question.answer(encoding));
+  }
+}
+
+void Monitor::Serve(const std::string& request, PeerCaller caller) {
+  const auto parsed = ParseForward<ReportRequest>(request, IdsOf(*parts_.replica));
+  if (!parsed)
+    return caller.Answer(absl::UnavailableError("another member answers at its address"));
+  if (parts_.machine->members().IsRemoved(parsed->header().from_member_id())) {
+    return caller.Answer(NotServed());
+  }
+  ReportTo(std::move(caller), parsed->activity());
+}
+
+void Monitor::ReportTo(PeerCaller caller, bool activity) {
+  Report report;
+  *report.mutable_status() = OwnStatus();
+  if (!activity) {
+    *report.mutable_status()->mutable_history() = history_.series();
+    return caller.Answer(report.SerializeAsString());
+  }
+  auto complete = [this, report = std::move(report), caller = std::move(caller)](
+                      const std::vector<LaggingWatcher>& watchers) mutable {
+    parts_.activity->AddTo(report, parts_.runtime->Uptime());
+    for (const LaggingWatcher& watcher : watchers) {
+      kvd::v1::LaggingWatcher& wire = *report.add_lagging_watchers();
+      *wire.mutable_client() = ToWire(ClientName{watcher.address, watcher.port, watcher.user});
+      wire.set_key(watcher.key.substr(0, kActivityNameBytesMax));
+      wire.set_revisions_behind(watcher.behind);
+      wire.set_blocked(watcher.blocked);
+    }
+    caller.Answer(report.SerializeAsString());
+  };
+  parts_.hub->FindLagging(kLaggingWatchersMax, OnLoop(handle_, std::move(complete)));
+}
+
+MemberStatus Monitor::OwnStatus() const {
+  const ReplicaStatus replica = parts_.replica->Status();
+  const Head head = parts_.machine->head();
+  const MemberId id = parts_.replica->id();
+  MemberStatus status;
+  status.set_role(replica.core.leader == id            ? MemberStatus::LEADER
+                  : replica.core.members.IsLearner(id) ? MemberStatus::LEARNER
+                                                       : MemberStatus::FOLLOWER);
+  status.set_version(std::string(kKvdVersion));
+  status.set_uptime_seconds(absl::ToInt64Seconds(parts_.runtime->Uptime()));
+  status.set_term(replica.core.term);
+  status.set_leader_id(replica.core.leader);
+  status.set_commit_index(replica.commit);
+  status.set_applied_index(head.applied.index);
+  status.set_revision(head.revision);
+  status.set_keys(head.keys);
+  status.set_leases(static_cast<int64_t>(parts_.machine->lease_count()));
+  status.set_connections(parts_.metrics->ForClientPort()->connections);
+  status.set_data_bytes(parts_.machine->data_bytes());
+  for (const RaisedAlarm& raised : parts_.machine->maintenance().alarms) {
+    if (!etcdserverpb::AlarmType_IsValid(raised.type)) continue;  // It has no effect.
+    kvd::v1::Alarm& alarm = *status.add_alarms();
+    alarm.set_type(etcdserverpb::AlarmType_Name(raised.type));
+    alarm.set_member_id(raised.member);
+  }
+  parts_.describe(status);
+  return status;
+}
+
+void Monitor::RecordHistory() {
+  constexpr absl::Duration kClockStep = absl::Milliseconds(20);  // The time of day is coarse.
+  const absl::Time now = parts_.now();
+  history_.Add({parts_.runtime->Uptime(), now, parts_.metrics->Totals(), parts_.hub->counts()});
+  const absl::Duration left = History::kInterval - (now - absl::UnixEpoch()) % History::kInterval;
+  loop_->PostAfter(left + kClockStep, [this] { RecordHistory(); });
+}
+
+std::string ToJson(const kvd::v1::ClusterStatusResponse& cluster) {
+  google::protobuf::util::JsonPrintOptions options;
+  options.preserve_proto_field_names = true;
+  std::string json;
+  const bool printed = google::protobuf::util::MessageToJsonString(cluster, &json, options).ok();
+  return printed ? json : "{}";
+}
+
+}  // namespace kv::api

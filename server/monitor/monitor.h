@@ -1,0 +1,85 @@
+// Answers questions about the whole cluster: it collects a report from each member, and sends this
+// member's report to the others. It needs no leader and no quorum, and never reads the disk.
+//
+// Callers share one survey of the members, and there are at most four a second. So the work does
+// not grow with the number of callers. Thread-safe. Each `done` is called exactly once, on any
+// thread.
+#pragma once
+
+#include <functional>
+#include <memory>
+#include <string>
+#include <vector>
+
+#include "server/admin/metrics.h"
+#include "server/monitor/activity.h"
+#include "server/monitor/history.h"
+#include "server/replica/replica.h"
+#include "server/rpc/call.h"
+#include "server/runtime/loop_handle.h"
+#include "server/watch/watch_hub.h"
+
+namespace kv::api {
+
+class Monitor {
+ public:
+  struct Parts {  // All must be valid until Stop returns.
+    Runtime* runtime = nullptr;
+    Network* network = nullptr;  // May be null if the cluster has only this member.
+    Replica* replica = nullptr;
+    const KvMachine* machine = nullptr;
+    WatchHub* hub = nullptr;
+    Metrics* metrics = nullptr;
+    const Activity* activity = nullptr;
+    std::function<absl::Time()> now;
+    // Adds what the parts above do not know: limits, disk, memory, certificates and warnings.
+    std::function<void(kvd::v1::MemberStatus&)> describe;
+  };
+  explicit Monitor(Parts parts);
+  ~Monitor() { Stop(); }
+
+  void Start();
+  void Stop();  // Answers the callers that wait, and all later ones, with an error.
+
+  enum class Encoding { kProtobuf, kJson };
+  void ClusterStatus(Encoding encoding, Done<std::string> done);  // A kvd.v1.ClusterStatusResponse.
+  void ClusterActivity(Done<std::string> done);                   // A kvd.v1.ActivityResponse.
+
+ private:
+  using Report = kvd::internal::Report;
+  struct Survey;
+  struct Question {
+    bool activity = false;
+    std::vector<std::pair<Encoding, PeerCaller>> callers =
+        {};  // Not empty: a survey is in progress.
+    absl::Duration answered_at = -absl::InfiniteDuration();
+    std::string protobuf = {};
+    std::string json = {};
+
+    const std::string& answer(Encoding encoding) const {
+      return encoding == Encoding::kJson ? json : protobuf;
+    }
+  };
+
+  void Ask(Question* question, Encoding encoding, Done<std::string> done);
+
+  // On the loop.
+  void BeginSurvey(Question& question);
+  void OnReport(Survey& survey, size_t member, const absl::StatusOr<std::string>& answer);
+  void EndSurvey(Survey& survey) const;
+  void Serve(const std::string& request, PeerCaller caller);
+  void ReportTo(PeerCaller caller, bool activity);
+  kvd::v1::MemberStatus OwnStatus() const;
+  void RecordHistory();
+
+  const Parts parts_;
+  History history_;
+  Question status_;
+  Question activity_{.activity = true};
+  const std::shared_ptr<LoopHandle> handle_ = std::make_shared<LoopHandle>();
+  const std::unique_ptr<Loop> loop_;
+};
+
+std::string ToJson(const kvd::v1::ClusterStatusResponse& cluster);  // As the JSON API prints it.
+
+}  // namespace kv::api

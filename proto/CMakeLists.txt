@@ -8,7 +8,7 @@ file(MAKE_DIRECTORY ${gen})
 set(protos
   etcd/rpc etcd/kv etcd/auth etcd/lease etcd/lock etcd/election
   grpc/health grpc/reflection grpc/reflection_v1alpha
-  kvd/v1/admin kvd/v1/kv
+  kvd/v1/admin kvd/v1/browse kvd/v1/kv
   internal/command internal/peer internal/report)
 
 set(proto_files ${protos})
@@ -26,7 +26,7 @@ foreach(name ${protos})
   list(APPEND sources ${gen}/${name}.pb.cc ${gen}/${name}.pb.h)
 endforeach()
 add_library(kv_proto STATIC ${sources} internal/parse.cc)
-foreach(name etcd/auth etcd/lease grpc/reflection grpc/reflection_v1alpha kvd/v1/admin
+foreach(name etcd/auth etcd/lease grpc/reflection grpc/reflection_v1alpha kvd/v1/admin kvd/v1/browse
              internal/report)  # Seldom used.
   set_source_files_properties(${gen}/${name}.pb.cc PROPERTIES COMPILE_OPTIONS -O0)
 endforeach()
@@ -67,3 +67,5 @@ target_link_libraries(kv_proto_grpc PUBLIC kv_small_kv_grpc)
 if(KVD_SANITIZE)
   target_compile_options(kv_proto PRIVATE -O0)
 endif()
+
+kv_module(value_text SELDOM SRCS value_text.cc DEPS kv_base kv_proto nlohmann_json::nlohmann_json absl::time)

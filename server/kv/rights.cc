@@ -1,6 +1,7 @@
 #include "server/kv/rights.h"
 
 #include <algorithm>
+#include <set>
 #include <utility>
 
 #include "base/mark.h"
@@ -86,6 +87,28 @@ absl::Status Rights::CheckKeys(Access access, std::string_view key,
 
 absl::Status Rights::CheckRead(const KeyRange& range) const {
   return CheckKeys(Access::kRead, range.first, range.unbounded() ? kLeastKey : range.end);
+}
+
+std::vector<KeyRange> Rights::Readable(const KeyRange& range) const {
+  if (unlimited_) return {range};
+  if (user_ == nullptr) return {};
+  std::set<std::string_view> firsts = {range.first};
+  for (const std::string& name : user_->roles) {
+    const auto role = state_->roles.find(name);
+    if (role == state_->roles.end()) continue;
+    for (const KeyRange& allowed : role->second.readable) {
+      if (range.Contains(allowed.first)) firsts.insert(allowed.first);
+    }
+  }
+  std::vector<KeyRange> parts;
+  for (const std::string_view first : firsts) {
+    if (!parts.empty() && parts.back().Contains(first)) continue;
+    const std::optional<std::string_view> denied = FirstDenied(Access::kRead, first);
+    if (denied == first) continue;
+    parts.push_back(
+        {std::string(first), denied && range.Contains(*denied) ? std::string(*denied) : range.end});
+  }
+  return parts;
 }
 
 absl::Status Rights::CheckLease(Access access, int64_t lease) const {

@@ -10,6 +10,7 @@
 #include <optional>
 #include <string>
 #include <string_view>
+#include <vector>
 
 #include "absl/status/statusor.h"
 #include "base/login.h"
@@ -44,6 +45,8 @@ class Rights {
   // `key` and `range_end` are those of a request.
   absl::Status CheckKeys(Access access, std::string_view key, std::string_view range_end) const;
   absl::Status CheckRead(const KeyRange& range) const;
+  // The parts of `range` that the login may read: sorted, and without overlaps.
+  std::vector<KeyRange> Readable(const KeyRange& range) const;
   // Checks all keys that are attached to the lease. It looks once into each gap between the user's
   // permissions, so the number of keys does not matter.
   absl::Status CheckLease(Access access, int64_t lease) const;

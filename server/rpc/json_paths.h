@@ -66,6 +66,10 @@ inline constexpr auto kJsonPaths = std::to_array<JsonPath>({
 
     // kvd's own, for the console.
     {"kvd/activity", "kvd.v1.Admin.Activity"},
+    {"kvd/browse/children", "kvd.v1.Browse.Children"},
+    {"kvd/browse/value", "kvd.v1.Browse.Value"},
+    {"kvd/browse/leases", "kvd.v1.Browse.Leases"},
+    {"kvd/browse/locks", "kvd.v1.Browse.Locks"},
 });
 
 }  // namespace kv::api

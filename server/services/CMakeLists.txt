@@ -6,8 +6,8 @@ kv_module(services
        log_json.cc new_voter.cc operations.cc reflection_service.cc request_tracer.cc rpc_service.cc
        service_set.cc services.cc
        small_kv_service.cc validate.cc waiting_calls.cc waiting_port.cc watch_service.cc
-  ALONE auth_service.cc
+  ALONE auth_service.cc browse_service.cc
   DEPS kv_monitor kv_auth kv_limits kv_rpc kv_kv kv_watch kv_replica kv_raft kv_entry kv_base kv_proto
-       absl::status absl::statusor absl::time absl::any_invocable fmt::fmt)
-# It runs seldom, and its templates take long to optimize.
-set_source_files_properties(auth_service.cc PROPERTIES COMPILE_OPTIONS -O1)
+       kv_value_text absl::status absl::statusor absl::time absl::any_invocable fmt::fmt)
+# They run seldom, and their templates take long to optimize.
+set_source_files_properties(auth_service.cc browse_service.cc PROPERTIES COMPILE_OPTIONS -O1)

@@ -61,6 +61,11 @@ inline constexpr auto kAccessRules = std::to_array<AccessRule>({
     {"Election/Observe", Need::kRights},
     {"Election/Resign", Need::kRights},
 
+    {"Browse/Children", Need::kRights, {}, ServedBy::kMembers},
+    {"Browse/Value", Need::kRights, {}, ServedBy::kMembers},
+    {"Browse/Leases", Need::kRights, {}, ServedBy::kMembers},
+    {"Browse/Locks", Need::kRights, {}, ServedBy::kMembers},
+
     {"Cluster/MemberList", Need::kLogin},
     {"Cluster/MemberAdd", Need::kRoot, "add a member at {peerURLs} (learner: {isLearner})"},
     {"Cluster/MemberRemove", Need::kRoot, "remove member {ID}"},
@@ -120,6 +125,9 @@ inline constexpr auto kUntimedMethods = std::to_array<std::string_view>({
     "Admin/RecoverPlan",
     "Admin/ClusterStatus",
     "Admin/Activity",
+    "Browse/Children",
+    "Browse/Leases",
+    "Browse/Locks",
 });
 
 // A method with its row, which the compiler looks up.

@@ -5,6 +5,7 @@
 #include "proto/etcd/election.pb.h"
 #include "proto/etcd/lock.pb.h"
 #include "proto/etcd/rpc.pb.h"
+#include "proto/kvd/v1/browse.pb.h"
 #include "proto/kvd/v1/kv.pb.h"
 #include "server/services/inner_calls.h"
 
@@ -35,6 +36,10 @@ Operation Of(const v3electionpb::CampaignRequest& r) { return Below(kPut, r.name
 Operation Of(const v3electionpb::ProclaimRequest& r) { return {kPut, r.leader().key()}; }
 Operation Of(const v3electionpb::ResignRequest& r) { return {kDelete, r.leader().key()}; }
 Operation Of(const v3electionpb::LeaderRequest& r) { return Below(kRead, r.name()); }
+Operation Of(const kvd::v1::ChildrenRequest& r) { return Below(kRead, r.prefix()); }
+Operation Of(const kvd::v1::ValueRequest& r) { return {kRead, r.key()}; }
+Operation Of(const kvd::v1::LeasesRequest&) { return Below(kRead, ""); }
+Operation Of(const kvd::v1::LocksRequest&) { return Below(kRead, ""); }
 Operation Of(const kvd::v1::GetRequest& r) { return {kRead, r.key()}; }
 Operation Of(const kvd::v1::PutRequest& r) { return {kPut, r.key()}; }
 Operation Of(const kvd::v1::DeleteRequest& r) { return {kDelete, r.key()}; }
@@ -91,9 +96,11 @@ ListOperations OperationsOf(const google::protobuf::Descriptor* type) {
   return operations::Find<
       etcdserverpb::RangeRequest, etcdserverpb::PutRequest, etcdserverpb::DeleteRangeRequest,
       etcdserverpb::TxnRequest, etcdserverpb::LeaseGrantRequest, etcdserverpb::LeaseRevokeRequest,
-      v3lockpb::LockRequest, v3lockpb::UnlockRequest, v3electionpb::CampaignRequest,
-      v3electionpb::ProclaimRequest, v3electionpb::ResignRequest, v3electionpb::LeaderRequest,
-      kvd::v1::GetRequest, kvd::v1::PutRequest, kvd::v1::DeleteRequest, kvd::v1::ScanRequest>(type);
+      etcdserverpb::LeaseTimeToLiveRequest, v3lockpb::LockRequest, v3lockpb::UnlockRequest,
+      v3electionpb::CampaignRequest, v3electionpb::ProclaimRequest, v3electionpb::ResignRequest,
+      v3electionpb::LeaderRequest, kvd::v1::GetRequest, kvd::v1::PutRequest, kvd::v1::DeleteRequest,
+      kvd::v1::ScanRequest, kvd::v1::ChildrenRequest, kvd::v1::ValueRequest, kvd::v1::LeasesRequest,
+      kvd::v1::LocksRequest>(type);
 }
 
 }  // namespace kv::api

@@ -134,6 +134,9 @@ void ServiceSet::AddOperatorServices() {
   RpcService admin = Add("kvd.v1.Admin");
   admin_.AddTo(admin);
 
+  RpcService browse = Add("kvd.v1.Browse");
+  browse_.AddTo(browse);
+
   RpcService users = Add("etcdserverpb.Auth");
   auth_.Start(users);
 

@@ -10,6 +10,7 @@
 #include "server/runtime/loop_handle.h"
 #include "server/services/auth_service.h"
 #include "server/services/authenticator.h"
+#include "server/services/browse_service.h"
 #include "server/services/cluster_service.h"
 #include "server/services/election_service.h"
 #include "server/services/health_service.h"
@@ -75,6 +76,7 @@ class ServiceSet {
   AuthService auth_{&context_, &tokens_, &audit_};
   KvService kv_{&context_};
   SmallKvService small_kv_{&context_, &kv_};
+  BrowseService browse_{&context_};
   AdminService admin_{parts_.admin};
   LeaseService lease_{&context_, &authenticator_};
   MaintenanceService maintenance_{&context_};

@@ -2,6 +2,9 @@
 #include <unistd.h>
 
 #include <cstdio>
+#include <set>
+
+#include "client/admin_methods.h"
 #include "client/kvctl/commands.h"
 #include "client/kvctl/session.h"
 #include "client/kvctl/survey.h"
@@ -84,6 +87,38 @@ std::string ClusterFields(const std::vector<Row>& rows) {
   return out;
 }
 
+// The problems that a member finds, as in its console. Servers other than kvd name none.
+void PrintProblems(const Session& session, const ClusterSurvey& cluster) {
+  const MemberSurvey* asked = nullptr;
+  for (const MemberSurvey& line : cluster.members) {
+    if (line.status && line.memory && (asked == nullptr || line.id == cluster.leader))
+      asked = &line;
+  }
+  kvd::v1::ClusterStatusResponse status;
+  if (asked != nullptr) {
+    if (const auto member = session.Connect(asked->endpoint); member.ok()) {
+      status = (*member)
+                   ->CallAndWait(client::kClusterStatus, kvd::v1::ClusterStatusRequest(),
+                                 session.call_options())
+                   .response;
+    }
+  }
+  std::set<std::string> printed;
+  for (const kvd::v1::Problem& problem : status.problems()) {
+    const bool critical = problem.severity() == kvd::v1::Problem::CRITICAL;
+    fmt::print(stderr, "{}: {}\n", critical ? "Critical" : "Warning", problem.summary());
+    if (!problem.next_step().empty()) fmt::print(stderr, "  {}\n", problem.next_step());
+    printed.insert(problem.summary());
+  }
+  // That member does not know the warnings of processes that it cannot reach.
+  for (const MemberSurvey& line : cluster.members) {
+    for (const std::string& warning : line.warnings) {
+      const std::string summary = fmt::format("{}: {}", line.name, warning);
+      if (!printed.contains(summary)) fmt::print(stderr, "Warning: {}\n", summary);
+    }
+  }
+}
+
 Outcome ShowClusterStatus(const Arguments& arguments) {
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   RETURN_IF_ERROR(session.CanShow(std::vector<EndpointStatus>()));
@@ -109,11 +144,7 @@ Outcome ShowClusterStatus(const Arguments& arguments) {
                     Fancy(STDOUT_FILENO) ? RowColours(rows) : Row()));
   }
   std::fflush(stdout);
-  for (const MemberSurvey& line : cluster.members) {
-    for (const std::string& warning : line.warnings) {
-      fmt::print(stderr, "Warning: {}: {}\n", line.name, warning);
-    }
-  }
+  PrintProblems(session, cluster);
   if (cluster.leader == 0) return Fail(kNotHealthy, "the cluster has no leader");
   return all_well ? kOk : Fail(kNotHealthy, "the cluster has errors; see the last column");
 }
@@ -128,7 +159,8 @@ Command StatusCommand() {
               "Asks the endpoints and all other members of the cluster. Lag is the number of log "
               "entries of the\nleader that the member has not applied yet. A process that does not "
               "serve "
-              "yet says what it waits\nfor; if it waits forever, see `kvctl recover plan`.\n\n"
+              "yet says what it waits\nfor; if it waits forever, see `kvctl recover "
+              "plan`.\nProblems and their next steps follow on standard error.\n\n"
               "Exit codes: 5 if a member is down or has errors, or if there is no leader; 2 if no "
               "member "
               "answers.\n\n"

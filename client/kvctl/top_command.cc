@@ -1,6 +1,7 @@
 #include <fmt/format.h>
 #include <unistd.h>
 
+#include <algorithm>
 #include <chrono>
 #include <cstdio>
 #include <cstdlib>
@@ -8,13 +9,17 @@
 #include <thread>
 #include <utility>
 
+#include "client/admin_methods.h"
 #include "client/kvctl/commands.h"
 #include "client/kvctl/survey.h"
+#include "proto/etcd/errors.h"
 
 namespace kv::kvctl {
 namespace {
 
 using Clock = std::chrono::steady_clock;
+
+constexpr size_t kActivityRowsMax = 20;  // They fit on a small terminal.
 
 const Row kTopHead = {"name", "role",    "revision", "writes/s", "entries/s",
                       "lag",  "db size", "in use",   "growth/s", "errors"};
@@ -74,26 +79,102 @@ class Top {
   std::map<uint64_t, pb::StatusResponse> last_;  // By member ID.
 };
 
+// Keys and user names are untrusted, and must not control the terminal.
+std::string Printable(std::string_view name, std::string_view if_empty) {
+  constexpr size_t kBytesMax = 60;
+  if (name.empty()) return std::string(if_empty);
+  const std::string quoted = GoQuoted(name.substr(0, kBytesMax));
+  return quoted.substr(1, quoted.size() - 2) + (name.size() > kBytesMax ? "..." : "");
+}
+
+Row WithRates(Row row, const kvd::v1::Rates& rates, const Row& after) {
+  for (const double rate : {rates.reads(), rates.writes(), rates.events()}) {
+    row.push_back(fmt::format("{:.{}f}", rate, rate > 0 && rate < 10 ? 1 : 0));
+  }
+  row.push_back(HumanBytes(static_cast<uint64_t>(rates.bytes())));
+  row.insert(row.end(), after.begin(), after.end());
+  return row;
+}
+
+std::string PrefixTable(const kvd::v1::ActivityResponse& activity) {
+  std::vector<Row> rows;
+  for (const kvd::v1::PrefixActivity& prefix : activity.prefixes()) {
+    std::string client = prefix.busiest_client().address();
+    if (!prefix.busiest_client().user().empty())
+      client += " " + Printable(prefix.busiest_client().user(), "");
+    rows.push_back(
+        WithRates({Printable(prefix.prefix(), "(other keys)")}, prefix.rates(), {client}));
+  }
+  rows.resize(std::min(rows.size(), kActivityRowsMax));
+  return Columns({"prefix", "reads/s", "writes/s", "events/s", "bytes/s", "busiest client"}, rows,
+                 1);
+}
+
+std::string ClientTable(const kvd::v1::ActivityResponse& activity) {
+  std::vector<Row> rows;
+  for (const kvd::v1::ClientActivity& client : activity.clients()) {
+    const std::string port =
+        fmt::format("{} ({:.0f}%)", client.busiest_port(), 100 * client.busiest_port_share());
+    rows.push_back(WithRates(
+        {client.client().address(), Printable(client.client().user(), "-")}, client.rates(),
+        {client.busiest_port() == 0 ? "-" : port, Printable(client.busiest_prefix(), "-")}));
+  }
+  rows.resize(std::min(rows.size(), kActivityRowsMax));
+  return Columns({"address", "user", "reads/s", "writes/s", "events/s", "bytes/s", "busiest port",
+                  "busiest prefix"},
+                 rows, 2);
+}
+
+absl::StatusOr<std::string> ActivityTable(const Session& session, client::Client& cluster,
+                                          std::string_view by) {
+  const auto activity =
+      cluster.CallAndWait(client::kActivity, kvd::v1::ActivityRequest(), session.call_options());
+  if (absl::IsUnimplemented(activity.status)) {
+    return Refused(
+        fmt::format("--by {} needs kvd; this server does not record who causes its load", by));
+  }
+  if (absl::IsPermissionDenied(activity.status) ||
+      Message(activity.status) == api::Error::kUserEmpty.text) {
+    return Refused(
+        fmt::format("permission denied: --by {} needs a user with the role root; set --user", by));
+  }
+  if (!activity.ok()) return Refused(ErrorText(activity), activity.status.code());
+  std::string text =
+      by == "prefix" ? PrefixTable(activity.response) : ClientTable(activity.response);
+  for (const std::string& member : activity.response.missing_members()) {
+    text += fmt::format("The load of member {} is missing, because it is down.\n", member);
+  }
+  return text;
+}
+
 Outcome RunTop(const Arguments& arguments) {
   if (!arguments.rest.empty()) return Refused("top command accepts no arguments");
   const absl::Duration interval = arguments.Duration("interval");
   if (interval < absl::Milliseconds(100)) return Refused("--interval must be at least 100ms");
   const int64_t count = arguments.Int("count");
   if (count < 0) return Refused("--count must not be negative");
+  const std::string& by = arguments.String("by");
+  if (by != "member" && by != "prefix" && by != "client") {
+    return Refused("--by must be member, prefix or client");
+  }
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   if (session.style().format != Format::kSimple) {
     return Fail(kBadFeature, std::string(Name(session.style().format)) +
                                  " not supported as output format; use `kvctl status` instead");
   }
   Top top;
-  absl::StatusOr<std::string> table = top.Refresh(session);
+  const auto cluster = session.Connect();
+  const auto refresh = [&] {
+    return by == "member" ? top.Refresh(session) : ActivityTable(session, *cluster, by);
+  };
+  absl::StatusOr<std::string> table = refresh();
   RETURN_IF_ERROR(table.status());
   const bool redraw = Fancy(STDOUT_FILENO);
   if (redraw) Print("\033[H\033[2J" + *table);
   for (int64_t shown = 0; count == 0 || shown < count; ++shown) {
     std::fflush(stdout);
     std::this_thread::sleep_for(absl::ToChronoNanoseconds(interval));
-    table = top.Refresh(session);
+    table = refresh();
     const std::string text = table.ok() ? *table : Text(table.status()) + "\n";
     Print(redraw ? "\033[H\033[2J" + text : (shown == 0 ? "" : "\n") + text);
     if (std::ferror(stdout) != 0) return kInputOutput;  // main() reports the error.
@@ -106,15 +187,23 @@ Outcome RunTop(const Arguments& arguments) {
 Command TopCommand() {
   return {.name = "top",
           .group = "Cluster",
-          .summary = "Shows write rates and sizes of all members, updated continuously",
+          .summary = "Shows the load by member, prefix or client, updated continuously",
           .text =
               "writes/s counts new revisions, entries/s applied log entries, both since the last "
               "update. On a\nterminal the table is redrawn in place; otherwise each update is "
               "appended.\n\n"
+              "With --by prefix or --by client, the table has the 20 busiest ones of the whole "
+              "cluster. Their rates\nare estimates from a sample of the last ten seconds. This "
+              "needs the role root.\n\n"
               "Examples:\n"
               "  kvctl top\n"
+              "  kvctl top --by prefix\n"
               "  kvctl top --interval 10s --count 6 > rates.txt",
-          .flags = {{.name = "interval",
+          .flags = {{.name = "by",
+                     .type = FlagType::kString,
+                     .fallback = "member",
+                     .help = "one row for each member, prefix or client"},
+                    {.name = "interval",
                      .type = FlagType::kDuration,
                      .fallback = "2s",
                      .help = "time between updates"},

@@ -25,7 +25,7 @@ USER = "65532:65532"
 PORTS = (2379, 2380, 2381)
 # Packages whose code is part of the programs: static libraries and headers. Boost is not listed,
 # because its licence requires no notice in compiled programs.
-BUILT_IN = {"libcli11-dev", "libjemalloc-dev", "librocksdb-dev", "nlohmann-json3-dev"}
+BUILT_IN = {"libcli11-dev", "libjemalloc-dev", "libjs-dygraphs", "librocksdb-dev", "nlohmann-json3-dev"}
 BUNDLE = pathlib.Path("/etc/ssl/certs/ca-certificates.crt")
 
 

@@ -17,6 +17,8 @@
 #include "base/status.h"
 #include "base/version.h"
 #include "server/http/listen_url.h"
+#include "server/monitor/diagnosis.h"
+#include "server/monitor/monitor.h"
 #include "server/peers/tcp_transport.h"
 #include "server/process/admin_handlers.h"
 #include "server/process/process_log.h"
@@ -142,6 +144,7 @@ api::AdminOptions Server::MakeAdminOptions() {
   options.stopping = [this] {
     return phase_ == Phase::kWaiting ? stopping_driver_->waits_for() : "";
   };
+  if (config_.services.console) options.console = std::bind_front(&Server::ReadClusterJson, this);
   return options;
 }
 
@@ -231,6 +234,15 @@ absl::Status Server::Start() {
 
 std::string Server::Waits() const {
   return fmt::format("{}", fmt::join(node_.membership_status().waits, "; "));
+}
+
+void Server::ReadClusterJson(api::Done<std::string> done) {
+  // During the shutdown, `loop_` is blocked.
+  if (!serving_) return std::move(done)(api::ToJson(api::DiagnoseWaiting(Waits())));
+  loop_->Post([this, done = std::move(done)]() mutable {
+    if (!serving_) return ReadClusterJson(std::move(done));
+    services_->monitor().ClusterStatus(api::Monitor::Encoding::kJson, std::move(done));
+  });
 }
 
 void Server::OpenWaitingPort() {

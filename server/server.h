@@ -67,6 +67,7 @@ class Server {
   PeerNetworkOptions MakeNetworkOptions();
   void OpenWaitingPort();
   std::string Waits() const;
+  void ReadClusterJson(api::Done<std::string> done);
   void OnStarted(absl::Status status);
   void Serve();
   void AwaitLeader();

@@ -48,8 +48,9 @@ std::string Remarks() {
 
 }  // namespace
 
-HttpRoutes AdminServer::Routes() {
+HttpRoutes AdminServer::Routes(const std::string& console_folder) {
   HttpRoutes routes;
+  if (options_.console) routes = ConsoleRoutes(console_folder, options_.console);
   for (const ProbeKind kind : {ProbeKind::kLive, ProbeKind::kReady}) {
     const HttpHandler handler = std::bind_front(&AdminServer::AnswerProbes, this, kind);
     routes[fmt::format("/{}", NameOf(kind))] = handler;
@@ -76,7 +77,7 @@ HttpRoutes AdminServer::Routes() {
 
 HttpRoutes AdminServer::RoutesForClientPort() {
   HttpRoutes routes;
-  for (const auto& route : Routes()) {
+  for (const auto& route : Routes("/ui/")) {
     routes[route.first] = [this, handler = route.second,
                            open = std::make_shared<std::atomic<int>>(0)](const HttpRequest& request,
                                                                          HttpRespond respond) {
@@ -110,7 +111,7 @@ absl::Status AdminServer::Start() {
   http.connections_max = options_.connections_max;
   http.handshake_timeout = http.idle_call_timeout = options_.request_timeout;
   http.handler_timeout = options_.probe_timeout;
-  return server_.Start(runtime_, http, {}, Routes());
+  return server_.Start(runtime_, http, {}, Routes("/"));
 }
 
 // /livez and /readyz ask all probes of their kind; /readyz/NAME asks one.

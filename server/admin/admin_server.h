@@ -1,5 +1,5 @@
 // The admin port: /livez /readyz /startupz /health /version /metrics over HTTP/1, for probes,
-// Prometheus and people. The response bodies are etcd's.
+// Prometheus and people. The response bodies are etcd's. It also serves the console.
 //
 // It starts before the process is a member; then /readyz tells what the process waits for.
 #pragma once
@@ -14,6 +14,7 @@
 #include "absl/time/time.h"
 #include "server/admin/metrics.h"
 #include "server/admin/probes.h"
+#include "server/console/console.h"
 #include "server/http/server.h"
 #include "server/runtime/runtime.h"
 
@@ -34,6 +35,7 @@ struct AdminOptions {
   std::function<std::string()> waits_for = {};
   // The reason why a stopping process still waits, shown by /readyz?verbose; empty: none.
   std::function<std::string()> stopping = {};
+  ReadClusterJson console = {};  // Empty: the console is off.
 };
 
 class AdminServer {
@@ -55,7 +57,7 @@ class AdminServer {
   int port() const { return server_.port(); }  // Of the first URL.
 
  private:
-  HttpRoutes Routes();
+  HttpRoutes Routes(const std::string& console_folder);
   void AnswerProbes(ProbeKind kind, const HttpRequest& request, HttpRespond respond);
   void AnswerHealth(const HttpRequest& request, HttpRespond respond);
 

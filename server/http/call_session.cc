@@ -3,6 +3,7 @@
 #include <fmt/format.h>
 
 #include <algorithm>
+#include <iterator>
 #include <utility>
 
 #include "absl/strings/match.h"
@@ -24,6 +25,7 @@ constexpr size_t kStatusBytesMax = 2 << 10;
 // A call that holds at least this fraction (1/64) of its connection's memory is dropped alone. So a
 // client with large requests and many watches keeps its watches.
 constexpr int64_t kHeavyCall = 64;
+constexpr size_t kAuthorityBytesMax = 300;  // More than a host name and a port can have.
 constexpr absl::Duration kUnreadPause = absl::Seconds(1);  // A longer one counts as not reading.
 
 absl::Status Shortened(const absl::Status& status) {
@@ -43,6 +45,7 @@ const RpcMethod* FindMethod(const RpcMethods& methods, std::string_view path) {
 
 HttpCall& CallSession::NewCall() {
   auto call = std::make_shared<HttpCall>(loop_, this, connection_->memory());
+  authority_.clear();
   call->index_ = calls_.size();
   call->call_.local = connection_->peer().local;
   call->call_.address = connection_->peer().text;
@@ -69,6 +72,7 @@ void CallSession::OnHeader(HttpCall& call, std::string_view name, std::string_vi
   } else if (name == ":authority" || name == "host") {
     const std::vector<std::string>& hosts = loop_->options().allowed_hosts;
     call.host_listed_ = !hosts.empty() && IsHostAllowed(hosts, value);
+    if (connection_->tls() != nullptr) authority_ = value.substr(0, kAuthorityBytesMax);
   } else if (name == "content-type") {
     call.is_grpc_ = IsGrpc(value);
   } else if (name == "grpc-timeout") {
@@ -140,7 +144,8 @@ void CallSession::OnPlainHeaders(HttpCall& call) {
          "the host name of the request is not allowed; add it to --host-whitelist, or use TLS\n"});
   }
   // A browser presents its certificate for any page, without asking the server first.
-  if (!plain.origin.empty() && connection_->tls() != nullptr &&
+  const bool own_page = options.serves_pages && plain.origin == "https://" + authority_;
+  if (!plain.origin.empty() && !own_page && connection_->tls() != nullptr &&
       connection_->tls()->has_certificate() &&
       std::ranges::count(options.allowed_origins, plain.origin) == 0) {
     return Respond(
@@ -175,8 +180,8 @@ void CallSession::Route(HttpCall& call) {
   const HttpRequest request = ParseTarget(call.plain_->target);
   const HttpRoutes& routes = loop_->routes();
   auto route = routes.find(request.path);
-  if (route == routes.end()) {
-    route = routes.find(request.path.substr(0, request.path.rfind('/') + 1));
+  if (const size_t slash = request.path.rfind('/'); route == routes.end() && slash > 0) {
+    route = routes.find(request.path.substr(0, slash + 1));
   }
   if (route == routes.end()) return Respond(call, {404, "404 page not found\n"});
   if (call.verb_ != HttpCall::Verb::kGet && call.verb_ != HttpCall::Verb::kHead) {
@@ -198,6 +203,7 @@ void CallSession::Respond(HttpCall& call, HttpResponse response) {
   call.last_progress_ = loop_->now();
   call.plain_->code = response.code;
   call.plain_->streams = false;
+  std::ranges::move(response.headers, std::back_inserter(call.plain_->headers));
   if (!response.body.empty()) {
     call.plain_->headers.emplace_back("Content-Type", response.content_type);
     call.plain_->headers.emplace_back("X-Content-Type-Options", "nosniff");

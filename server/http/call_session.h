@@ -89,6 +89,8 @@ class CallSession {
   void Drop(HttpCall& call, const absl::Status& status);
   void Cancel(HttpCall& call);  // Tells the service that the client is gone.
   void Remove(HttpCall& call);
+
+  std::string authority_;  // With TLS: the host and port that the newest call names.
 };
 
 }  // namespace kv::api

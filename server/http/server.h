@@ -75,6 +75,7 @@ struct HttpOptions {
   bool reuse_connections = false;  // An HTTP/1 connection stays open after a response.
   std::vector<std::string> allowed_origins = {};  // CORS. "*": all. Empty: none.
   std::vector<std::string> allowed_hosts = {};    // For requests without TLS. Empty: all.
+  bool serves_pages = false;  // A page from this server may use the browser's client certificate.
 
   size_t message_bytes_max = size_t{2} << 20;  // Of one received message.
   size_t message_fields_max = 20'000;          // Likewise. To parse so many takes up to 10 ms.

@@ -44,9 +44,10 @@ struct Options {
   std::vector<std::string> listen_client_http_urls = {};
   const tls::Credentials* tls = nullptr;          // For https:// URLs. Outlives the services.
   bool json_gateway = true;                       // --enable-grpc-gateway
+  bool console = true;                            // --console
   std::vector<std::string> allowed_origins = {};  // --cors
   std::vector<std::string> allowed_hosts = {};    // --host-whitelist
-  HttpRoutes routes = {};                         // Probes, metrics and version.
+  HttpRoutes routes = {};                         // Probes, metrics, version and console.
   // The disk of the data directory (space_guard.h). Empty: it has no limit.
   std::function<std::optional<DiskSpace>()> measure_disk = {};
   absl::Duration election_timeout = absl::Seconds(1);

@@ -201,7 +201,10 @@ class TlsTest(unittest.TestCase):
     def test_a_web_page_cannot_use_a_certificate_without_a_common_name(self):
         self.start(f"--trusted-ca-file={self.ca.cert}")
         nameless = self.ca.context(self.ca.issue("nameless", subject="/O=people"))
-        for headers, status in ({}, 200), ({"Origin": "https://evil.example"}, 403), ({"Origin": "null"}, 403):
+        for headers, status in (({}, 200), ({"Origin": "https://evil.example"}, 403), ({"Origin": "null"}, 403),
+                                ({"Origin": f"https://{self.member.endpoint}"}, 200),  # The console.
+                                ({"Origin": f"http://{self.member.endpoint}"}, 403),
+                                ({"Origin": "https://127.0.0.1:1"}, 403)):
             with contextlib.closing(http.client.HTTPSConnection(self.member.endpoint, context=nameless)) as page:
                 page.request("POST", "/v3/kv/put", '{"key": "aw=="}', headers)
                 self.assertEqual(page.getresponse().status, status)

@@ -1,0 +1,29 @@
+// The HTTP routes of the web console: its files, and the status of the cluster as cluster.json.
+// They need no login. The page gets everything else from the JSON API, with the login of its user.
+#pragma once
+
+#include <functional>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "absl/functional/any_invocable.h"
+#include "absl/status/statusor.h"
+#include "server/http/routes.h"
+
+namespace kv::api {
+
+// Passes a kvd.v1.ClusterStatusResponse as JSON to its argument. Any thread; must not block.
+using ReadClusterJson =
+    std::function<void(absl::AnyInvocable<void(absl::StatusOr<std::string>) &&>)>;
+
+// `folder` is "/" or "/ui/".
+HttpRoutes ConsoleRoutes(const std::string& folder, ReadClusterJson read_cluster);
+
+struct ConsoleFile {
+  std::string_view name;
+  std::string_view content;
+};
+std::vector<ConsoleFile> ConsoleFiles();  // embed.cmake generates its definition.
+
+}  // namespace kv::api

@@ -1,0 +1,97 @@
+// The view "Activity": the prefixes and clients that cause the load, slow requests and lagging watchers.
+
+import {call} from './api.js';
+import {h} from './dom.js';
+import {clockTime, count, fromBase64, milliseconds, rate, size} from './format.js';
+import {link, navigate} from './route.js';
+import {badge, button, card, choice, facts, heading, keyName, meter, muted, notice, prose, table} from './widgets.js';
+
+export const title = 'Activity';
+export const load = () => call('kvd/activity');
+
+const SHORT_LIST = 8;
+const RATES = [['reads', 'Reads', rate], ['writes', 'Writes', rate], ['events', 'Events', rate],
+  ['bytes', 'Bytes', size]];
+const PHASES = ['queue', 'log', 'followers', 'apply', 'read'];
+
+const detail = (...content) => h('p.detail', content);
+
+function clientName({address = 'unknown', port, user} = {}) {
+  const host = port && address.includes(':') ? `[${address}]` : address;
+  return [h('span.mono', host, port && `:${port}`), user && [' ', badge(keyName(fromBase64(user), 60))]];
+}
+
+function prefixLink(encoded) {
+  const prefix = fromBase64(encoded);
+  return prefix ? link('keys', {prefix}, keyName(prefix)) : muted('All other keys');
+}
+
+function phases(request) {
+  return PHASES.map(phase => [phase, request[`${phase}_ms`]])
+    .filter(([, ms]) => ms >= request.total_ms / 20)
+    .sort((a, b) => b[1] - a[1])
+    .map(([phase, ms]) => `${phase} ${milliseconds(ms)}`).join(', ');
+}
+
+// A card with the first rows of a table. The parameter `all` names the card that shows all rows.
+function listCard(params, {id, title, rows = [], ...definition}) {
+  const all = params.all === id;
+  const controls = rows.length > SHORT_LIST &&
+    button(all ? 'Show fewer' : `Show all ${rows.length}`, () => navigate('activity', {...params, all: all ? '' : id}));
+  return card({id, title, controls}, table({rows: all ? rows : rows.slice(0, SHORT_LIST), ...definition}));
+}
+
+export function show(activity, params) {
+  const {total = {}, missing_members: missing} = activity;
+  const {by = ''} = params;
+  const sorted = (rows = []) => [...rows].sort((a, b) => (b.rates?.[by] ?? 0) - (a.rates?.[by] ?? 0));
+  const rateColumns = RATES.map(([field, label, format]) => [`${label}/s`,
+    ({rates = {}}) => rates[field] ? [format(rates[field]), meter(rates[field], total[field])] : muted('–'), 'number']);
+  return [
+    heading('h1', title, 'Estimates for the last ten seconds, summed over the members.',
+      choice('Sort by', [['', 'Busiest'], ...RATES], by, field => navigate('activity', {...params, by: field}))),
+    missing && notice(`The numbers do not include these members, because they did not answer: ${missing.join(', ')}.`),
+    facts('card totals', RATES.map(([field, label, format]) => [`${label} per second`, format(total[field])])),
+    listCard(params, {
+      id: 'prefixes', title: 'Busiest prefixes', ifEmpty: 'No client has used a key in the last ten seconds.',
+      rows: sorted(activity.prefixes), keyOf: row => row.prefix ?? '',
+      columns: [
+        ['Prefix', row => prefixLink(row.prefix)],
+        ['Busiest client', row => row.busiest_client && clientName(row.busiest_client), 'wide'],
+        ...rateColumns,
+      ],
+    }),
+    listCard(params, {
+      id: 'clients', title: 'Busiest clients', ifEmpty: 'No client has used a key in the last ten seconds.',
+      rows: sorted(activity.clients), keyOf: row => JSON.stringify(row.client),
+      columns: [
+        ['Client', ({client, busiest_port: port, busiest_port_share: share = 0}) =>
+          [clientName(client), port && h('span.detail', ` ${Math.round(100 * share)} % from port ${port}`)]],
+        ['Busiest prefix', row => prefixLink(row.busiest_prefix), 'wide'],
+        ...rateColumns,
+      ],
+    }),
+    listCard(params, {
+      id: 'slow', title: 'Slow requests',
+      ifEmpty: prose('No request took longer than `--warning-unary-request-duration`.'),
+      rows: activity.slow_requests, keyOf: row => `${row.time_ms} ${row.total_ms}`,
+      columns: [
+        ['Request', row => [row.method, ' ', row.result !== 'OK' && badge(row.result, 'critical'),
+          detail(keyName(fromBase64(row.key)))]],
+        ['Client', row => clientName(row.client), 'wide'],
+        ['Duration', row => [h('strong', milliseconds(row.total_ms)), detail(phases(row))]],
+        ['Ended', row => [clockTime(row.time_ms), detail('on ', prose(row.member))]],
+      ],
+    }),
+    listCard(params, {
+      id: 'lagging', title: 'Lagging watchers', ifEmpty: 'All watchers are up to date.',
+      rows: activity.lagging_watchers, keyOf: row => JSON.stringify([row.client, row.key]),
+      columns: [
+        ['First key', row => keyName(fromBase64(row.key))],
+        ['Client', row => [clientName(row.client), detail('on ', prose(row.member))], 'wide'],
+        ['Cause', row => row.blocked ? 'The client reads too slowly.' : 'The watcher reads old revisions.'],
+        ['Revisions behind', row => count(row.revisions_behind), 'number'],
+      ],
+    }),
+  ];
+}

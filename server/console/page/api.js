@@ -1,0 +1,67 @@
+// Requests to the member that served the page, and the user's token.
+
+export const onClientPort = new URL('.', location.href).pathname.endsWith('/ui/');
+
+// Status codes of gRPC.
+export const NOT_FOUND = 5, PERMISSION_DENIED = 7, OUT_OF_RANGE = 11, UNAUTHENTICATED = 16;
+
+const TIMEOUT_MS = 10000;
+// Several clusters may share one origin behind a proxy.
+const SESSION_ITEM = `kvd login ${location.pathname}`;
+
+// {user, token} after a login, {expired: true} after the member has refused the token, otherwise {}.
+export const session = () => JSON.parse(sessionStorage.getItem(SESSION_ITEM)) ?? {};
+const setSession = value => sessionStorage.setItem(SESSION_ITEM, JSON.stringify(value));
+
+export const needsLogin = error =>
+  error.code === UNAUTHENTICATED || /user name is empty|revision of auth store is old/.test(error.message);
+
+// Throws an Error. It has a `code` if kvd has refused the call.
+async function request(url, {signal = AbortSignal.timeout(TIMEOUT_MS), ...options} = {}) {
+  const response = await fetch(url, {cache: 'no-store', signal, ...options}).catch(() => {
+    throw new Error('The member does not answer.');
+  });
+  if (response.ok) return response;
+  const body = await response.json().catch(() => ({}));
+  const {code, message = `The response has HTTP status ${response.status}.`} = body.error?.code ? body.error : body;
+  throw Object.assign(new Error(message), {code, httpStatus: response.status});
+}
+
+async function post(path, body, signal) {
+  const {token} = session();
+  const headers = {'Content-Type': 'application/json', ...token && {Authorization: token}};
+  try {
+    return await request(`../v3/${path}`, {method: 'POST', headers, body, signal});
+  } catch (error) {
+    if (!token || !needsLogin(error)) throw error;
+    if (session().token === token) setSession({expired: true});
+    return post(path, body, signal);  // Succeeds if the cluster no longer asks for a login.
+  }
+}
+
+export const clusterStatus = async () => (await request('cluster.json')).json();
+export const call = async (path, fields = {}) => (await post(path, JSON.stringify(fields))).json();
+
+// Sends all `messages` on one stream, and yields the lines of the response.
+export async function* streamLines(path, messages, signal) {
+  const response = await post(path, messages.map(message => JSON.stringify(message)).join('\n'), signal);
+  const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
+  let unfinished = '';
+  for (let chunk = await reader.read(); !chunk.done; chunk = await reader.read()) {
+    const lines = chunk.value.split('\n');
+    lines[0] = unfinished + lines[0];
+    unfinished = lines.pop();
+    yield* lines;
+  }
+}
+
+export async function logIn(user, password) {
+  const {token} = await call('auth/authenticate', {name: user, password});
+  setSession({user, token});
+}
+
+// Reloads the page, so that none of the user's data stays in it.
+export function logOut() {
+  setSession({});
+  location.replace('.');
+}

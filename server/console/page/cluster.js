@@ -1,0 +1,99 @@
+// The view "Cluster": problems, quorum, members and load. The server finds and words the problems.
+
+import {onClientPort} from './api.js';
+import {h} from './dom.js';
+import {capitalize, count, duration, hexId, plural, size, visible} from './format.js';
+import {loadCharts} from './load.js';
+import {badge, facts, meter, muted, prose} from './widgets.js';
+
+export const title = 'Cluster';
+
+const isUp = member => member.role !== 'DOWN';
+const toneOf = problem => problem.severity === 'CRITICAL' ? 'critical' : 'warning';
+
+export function health({problems = []}) {
+  if (!problems.length) return {label: 'Healthy', tone: 'good'};
+  return {label: plural(problems.length, 'problem'), tone: toneOf(problems[0])};
+}
+
+function quorum({members = [], spare_voters: spare = 0}) {
+  const voters = members.filter(member => member.voter);
+  return voters.length > 0 && h('div.quorum',
+    h('div.voters', {'aria-hidden': true}, voters.map(voter => h('span', {class: isUp(voter) ? 'good' : 'critical'}))),
+    h('strong', `${voters.filter(isUp).length} of ${plural(voters.length, 'voter')} up`),
+    muted(spare < 0 ? 'The quorum is lost.'
+      : spare === 0 ? 'The quorum has no spare voter.' : `The quorum can lose ${plural(spare, 'voter')}.`));
+}
+
+function verdict(status) {
+  const row = (tone, summary, text) => h('li', {class: tone},
+    h('span.sign', {role: 'img', 'aria-label': tone}, {good: '✓', warning: '!', critical: '✕'}[tone]),
+    h('div', h('h2', prose(summary)), text && h('p', prose(text))));
+  return h('section.card.verdict', {class: health(status).tone},
+    h('ul', status.problems?.map(problem => row(toneOf(problem), capitalize(problem.summary), problem.next_step)) ??
+      row('good', 'The cluster is healthy', 'No member reports a problem.')),
+    quorum(status));
+}
+
+function totals(members) {
+  const newest = members.reduce((a, b) => Number(b.applied_index ?? 0) > Number(a.applied_index ?? 0) ? b : a);
+  return facts('card totals', [
+    ['Keys', count(newest.keys)],
+    ['Data', size(newest.data_bytes)],
+    ['Revision', count(newest.revision)],
+    ['Leases', count(newest.leases)],
+    ['Connections', count(members.reduce((sum, member) => sum + Number(member.connections ?? 0), 0))],
+  ]);
+}
+
+function memberFacts(member) {
+  const {data_bytes: data, data_bytes_max: quota, disk_used_bytes: used = 0, disk_free_bytes: free = 0} = member;
+  const usage = (part, whole) => meter(part, whole, part / whole > 0.8 ? 'warning' : 'accent');
+  return [
+    facts('inline', [
+      ['Version', visible(member.version)],
+      ['Uptime', duration(member.uptime_seconds)],
+      ['Lag', count(member.lag), muted(member.lag === '1' ? ' entry' : ' entries')],
+      ['Memory', size(member.memory?.resident)],
+    ]),
+    facts('rows', [
+      ['Data', size(data), quota && [muted(` of ${size(quota)}`), usage(data, quota)]],
+      ['Disk', size(used), muted(`, ${size(free)} free`), usage(used, Number(used) + Number(free))],
+      ...(member.certificates ?? []).map(({port, seconds_left: left}) =>
+        [`Certificate of the ${port} port`, left > 0 ? `expires in ${duration(left)}` : badge('Expired', 'critical')]),
+    ]),
+  ];
+}
+
+function memberCard(member, allAlarms) {
+  const {role = 'unknown'} = member;
+  const alarms = new Set(allAlarms.filter(alarm => alarm.member_id === member.id).map(alarm => alarm.type));
+  return h('li.card.member', {key: member.id, class: (!isUp(member) || alarms.size > 0) && 'critical'},
+    h('div.name',
+      h('h3', visible(member.name)),
+      [...alarms].map(type => badge(`Alarm ${type}`, 'critical')),
+      isUp(member) && !member.leader_id && badge('No leader', 'warning'),
+      badge(capitalize(role.toLowerCase()), {LEADER: 'accent', DOWN: 'critical'}[role])),
+    h('p.muted', [...member.client_urls ?? [], hexId(member.id)].map(visible).join(' · ')),
+    isUp(member) ? memberFacts(member) : h('p.failure', visible(member.error)));
+}
+
+export function show(status) {
+  const {members = []} = status;
+  const self = members.find(member => member.id === status.member_id);
+  const alarms = members.flatMap(member => member.alarms ?? []);
+  return [
+    h('h1.spoken', title),
+    verdict(status),
+    members.length > 0 && [
+      totals(members),
+      h('h2.spoken', 'Members'),
+      h('ul.members', members.map(member => memberCard(member, alarms))),
+      loadCharts(status),
+    ],
+    h('footer.muted',
+      self && h('p', `Cluster ${hexId(status.cluster_id)}, as member ${visible(self.name)} sees it.`),
+      !onClientPort && h('p', 'Keys, activity, leases and locks are on the client port, at ',
+        h('code', `${visible(self?.client_urls?.[0])}/ui/`))),
+  ];
+}

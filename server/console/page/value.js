@@ -1,0 +1,107 @@
+// One key in the view "Keys": its value, its older versions, and the difference between two versions.
+// The parameter `revisions` lists the steps back from the newest version. The last one is shown.
+
+import {NOT_FOUND, OUT_OF_RANGE, PERMISSION_DENIED, call} from './api.js';
+import {diffLines} from './diff.js';
+import {h} from './dom.js';
+import {count, fromBase64, hexDump, hexId, plural, size, valueText, visible} from './format.js';
+import {link, navigate} from './route.js';
+import {button, card, choice, empty, facts, keyName} from './widgets.js';
+
+// Browsers need seconds to lay out more.
+const MAX_CHARACTERS = 100000, MAX_HEX_BYTES = 16384, MAX_DIFF_LINES = 2000;
+
+const DECODED_LABELS = {JSON: 'JSON', KUBERNETES: 'Kubernetes'};
+const MISSING = {
+  [NOT_FOUND]: 'The key does not exist.',
+  [OUT_OF_RANGE]: 'Compaction has removed the older version.',
+  [PERMISSION_DENIED]: 'Your user may not read this key.',
+};
+
+const revisionsOf = params => params.revisions?.match(/\d+/g) ?? [];
+const revisionBefore = version => version.version > 1 && String(BigInt(version.mod_revision) - 1n);
+
+// Returns a ValueResponse with its `bytes`, or {missing: REASON}.
+async function loadVersion(key, revision) {
+  try {
+    const version = await call('kvd/browse/value', {key: btoa(key), revision});
+    return {...version, bytes: fromBase64(version.value)};
+  } catch (error) {
+    if (!MISSING[error.code]) throw error;
+    return {missing: MISSING[error.code]};
+  }
+}
+
+const naturalTab = version => version.decoded ? 'decoded' : version.format === 'TEXT' ? 'text' : 'hex';
+
+function textOf({bytes, decoded}, tab) {
+  const [source, limit, convert] = tab === 'decoded' ? [decoded, MAX_CHARACTERS, visible]
+    : tab === 'hex' ? [bytes, MAX_HEX_BYTES, hexDump] : [bytes, MAX_CHARACTERS, valueText];
+  return {text: convert(source.slice(0, limit)), cut: source.length > limit};
+}
+
+const listing = (tab, content) =>
+  h('pre.scroll', {key: tab, class: tab, tabindex: 0, role: 'region', 'aria-label': 'Value'}, content);
+
+function content(version, tab) {
+  const {text, cut} = textOf(version, tab);
+  return [
+    text ? listing(tab, text) : empty('The value is empty.'),
+    cut && h('p.footnote', 'This is only the start of the value. Download it to see the rest.'),
+  ];
+}
+
+async function difference(key, version) {
+  if (!revisionBefore(version)) return empty('This is the first version of the key.');
+  const previous = await loadVersion(key, revisionBefore(version));
+  if (previous.missing) return empty(previous.missing);
+  if (previous.bytes === version.bytes) return empty('The previous version has the same value.');
+  const [before, after] = [previous, version].map(each => textOf(each, naturalTab(each)));
+  const lines = diffLines(before.text, after.text);
+  const cut = before.cut || after.cut || lines.length > MAX_DIFF_LINES;
+  return [
+    listing('diff', lines.slice(0, MAX_DIFF_LINES).map(({sign, text, skipped}) => skipped
+      ? h('span.muted', `⋯ ${plural(skipped, 'unchanged line')}`)
+      : h({'+': 'ins.good', '-': 'del.critical', ' ': 'span'}[sign], `${sign} ${text}`))),
+    h('p.footnote', `From version ${count(previous.version)} to version ${count(version.version)}.`,
+      cut && ' The values are long, so this covers only their start.'),
+  ];
+}
+
+// Describes the value here and not in valueCard(), because live changes redraw the view often.
+export async function loadValue(params) {
+  const version = await loadVersion(params.key, revisionsOf(params).at(-1));
+  if (version.missing) return {version, body: empty(version.missing)};
+  const tab = ['text', 'hex', 'diff'].includes(params.tab) ? params.tab : naturalTab(version);
+  return {version, tab, body: tab === 'diff' ? await difference(params.key, version) : content(version, tab)};
+}
+
+function download({bytes, mod_revision: revision}) {
+  const blob = new Blob([Uint8Array.from(bytes, byte => byte.charCodeAt(0))], {type: 'application/octet-stream'});
+  const href = URL.createObjectURL(blob);
+  Object.assign(document.createElement('a'), {href, download: `value-${revision}.bin`}).click();
+  URL.revokeObjectURL(href);
+}
+
+export function valueCard({version, tab, body}, params) {
+  const revisions = revisionsOf(params);
+  const older = revisionBefore(version);
+  const open = steps => () => navigate('keys', {...params, revisions: steps.join()});
+  const tabs = [['text', 'Text'], ['hex', 'Hex'], ['diff', 'Difference']];
+  if (version.decoded) tabs.unshift(['decoded', DECODED_LABELS[version.format]]);
+  const close = link('keys', {prefix: params.prefix, from: params.from}, 'Close');
+  return card({id: 'value', title: keyName(params.key, 400), controls: close},
+    !version.missing && facts('inline', [
+      ['Version', count(version.version), !revisions.length && ' (newest)'],
+      ['Value size', size(version.bytes.length)],
+      ['Changed', `revision ${count(version.mod_revision)}`],
+      ['Created', `revision ${count(version.create_revision)}`],
+      version.lease && ['Lease', h('span.mono', hexId(version.lease))],
+    ]),
+    h('div.toolbar',
+      !version.missing && choice('Format', tabs, tab, chosen => navigate('keys', {...params, tab: chosen})),
+      button('Older', older && open([...revisions, older])),
+      button('Newer', revisions.length > 0 && open(revisions.slice(0, -1))),
+      button('Download', !version.missing && (() => download(version)))),
+    h('div', {key: params.key}, body));
+}

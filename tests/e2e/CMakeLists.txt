@@ -2,4 +2,4 @@
 kvd_process_tests(e2e
   basics process import etcdctl compare tools watch leases locks members join links faults
   limits space memory backup restore founding pods recover tls peer_tls chains
-  users json json_compare users_commands settings deployments)
+  users json json_compare users_commands settings deployments logs browse monitor)

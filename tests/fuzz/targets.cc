@@ -17,6 +17,7 @@
 #include "base/status.h"
 #include "proto/internal/parse.h"
 #include "proto/internal/peer.pb.h"
+#include "proto/value_text.h"
 #include "server/auth/tokens.h"
 #include "server/cluster/hello.h"
 #include "server/cluster/join.h"
@@ -231,14 +232,20 @@ void Credentials(std::string_view input) {
   KV_CHECK(!stream.Handshake(input).ok() || !stream.established(), "a stranger was accepted");
 }
 
+void Values(std::string_view input) {
+  const std::string text = DecodeValue(input).text;
+  KV_CHECK(Utf8Bytes(text) == text.size() && text.find('\033') == std::string::npos,
+           "the text of a value is not printable");
+}
+
 }  // namespace
 
 const std::map<std::string, void (*)(std::string_view)>& FuzzTargets() {
   google::protobuf::SetLogHandler(nullptr);
   static const std::map<std::string, void (*)(std::string_view)> targets = {
-      {"backups", Backups},   {"commands", Commands},   {"credentials", Credentials},
-      {"frames", Frames},     {"peers", Peers},         {"requests", Requests},
-      {"settings", Settings}, {"etcd_files", EtcdFiles}};
+      {"backups", Backups},   {"commands", Commands},    {"credentials", Credentials},
+      {"frames", Frames},     {"peers", Peers},          {"requests", Requests},
+      {"settings", Settings}, {"etcd_files", EtcdFiles}, {"values", Values}};
   return targets;
 }
 

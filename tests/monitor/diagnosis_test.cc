@@ -1,0 +1,72 @@
+#include "server/monitor/diagnosis.h"
+
+#include <catch2/catch_test_macros.hpp>
+#include <string>
+#include <vector>
+
+namespace kv::api {
+namespace {
+
+using kvd::v1::MemberStatus;
+
+TEST_CASE("the diagnosis names each problem, the critical ones first") {
+  raft::Members members{.voters = {1, 2, 3}, .learners = {4}};
+  kvd::v1::ClusterStatusResponse cluster;
+  for (const MemberId id : members.All()) {
+    MemberStatus& member = *cluster.add_members();
+    member.set_id(id);
+    member.set_name("m" + std::to_string(id));
+    member.set_voter(id != 4);
+    member.set_leader_id(1);
+    member.set_commit_index(50'000);
+    member.set_applied_index(49'000);
+    member.set_data_bytes_max(100);
+    member.add_certificates()->set_seconds_left(3'000'000);
+  }
+  const auto member = [&cluster](int id) { return cluster.mutable_members(id - 1); };
+  std::vector<std::string> expected;
+  int spare = 1;
+  SECTION("healthy") {}
+  SECTION("a learner does not count for the quorum") {
+    member(4)->set_role(MemberStatus::DOWN);
+    expected = {"member m4 is down"};
+  }
+  SECTION("a joint configuration needs both majorities") {
+    members = {.voters = {1, 2, 3}, .outgoing = {1, 4}};
+    spare = 0;
+  }
+  SECTION("no leader") {
+    for (int id = 1; id <= 4; ++id) member(id)->set_leader_id(0);
+    expected = {"no leader, so writes wait or fail"};
+  }
+  SECTION("one member is cut off from the leader") {
+    member(2)->set_leader_id(0);
+    expected = {"member m2 knows no leader, so its clients cannot write"};
+  }
+  SECTION("only the alarms of the newest state count") {
+    member(1)->add_alarms()->set_type("NOSPACE");
+    member(2)->set_applied_index(50'000);
+    member(2)->add_alarms()->set_type("CORRUPT");
+    member(2)->mutable_alarms(0)->set_member_id(3);
+    expected = {"alarm CORRUPT on m3: the data of the members differs, so writes fail"};
+  }
+  SECTION("problems of single members") {
+    member(1)->set_data_bytes(85);
+    member(2)->set_applied_index(1000);
+    member(3)->mutable_certificates(0)->set_port("peer");
+    member(3)->mutable_certificates(0)->set_seconds_left(4000);
+    member(4)->set_disk_used_bytes(1);
+    expected = {"the disk of member m4 is short of space, so its clients cannot add data",
+                "the data of member m1 has reached 85 % of its limit",
+                "member m2 is 49000 log entries behind",
+                "the certificate of the peer port of member m3 expires in less than 2 h"};
+  }
+  Diagnose(members, cluster);
+  std::vector<std::string> summaries;
+  for (const kvd::v1::Problem& problem : cluster.problems()) summaries.push_back(problem.summary());
+  CHECK(summaries == expected);
+  CHECK(cluster.spare_voters() == spare);
+}
+
+}  // namespace
+}  // namespace kv::api

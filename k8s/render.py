@@ -13,13 +13,15 @@ import sys
 
 HERE = pathlib.Path(__file__).resolve().parent
 CHART = HERE.parent / "helm/kvd"
+MONITORING = [f"--set=metrics.{part}.enabled=true" for part in ("serviceMonitor", "prometheusRule", "dashboard")]
 FILES = {
     "base/kvd.yaml": (),
     "dev/kvd.yaml": ("--values", CHART / "values-dev.yaml"),
     "production/kvd.yaml": ("--values", CHART / "values-production.yaml"),
-    # Separate, because kubectl fails to apply it on a cluster without the Prometheus operator.
-    "monitoring/servicemonitor.yaml": ("--set", "metrics.serviceMonitor.enabled=true",
-                                       "--show-only", "templates/servicemonitor.yaml"),
+    # Separate, because kubectl fails to apply them on a cluster without the Prometheus operator.
+    "monitoring/servicemonitor.yaml": (*MONITORING, "--show-only", "templates/servicemonitor.yaml"),
+    "monitoring/prometheusrule.yaml": (*MONITORING, "--show-only", "templates/prometheusrule.yaml"),
+    "monitoring/dashboard.yaml": (*MONITORING, "--show-only", "templates/configmap-dashboard.yaml"),
 }
 
 

@@ -10,4 +10,5 @@ resources:
   limits: {memory: 4Gi}
 terminationGracePeriodSeconds: 660
 shutdown: {quorumGuardMaxWait: 600s}
-# With the Prometheus operator, add: metrics: {serviceMonitor: {enabled: true}}
+# With the Prometheus operator, add:
+# metrics: {serviceMonitor: {enabled: true}, prometheusRule: {enabled: true}, dashboard: {enabled: true}}

@@ -113,7 +113,7 @@ compaction: {mode: periodic, retention: 1h}
 logLevel: info
 
 # -- Further flags of kvd, by name and without dashes, such as `max-request-bytes: 3145728`. See
-# `kvd --help`.
+# `kvd --help`. For logs, there are `log-format: json` and `audit-log: stdout`.
 config: {}
 
 persistence:
@@ -207,10 +207,26 @@ serviceAccount: {create: true, name: "", annotations: {}}
 # <name>-cluster and the Secrets <name>-peer and <name>-root. Without it, set peer.secretName.
 rbac: {create: true}
 
-# -- Objects for the Prometheus operator. Enable one of them.
 metrics:
+  # -- Tell the Prometheus operator to scrape the members. Enable one of the two.
   serviceMonitor: {enabled: false, interval: 30s, labels: {}}
   podMonitor: {enabled: false, interval: 30s, labels: {}}
+  # -- If Prometheus finds the pods in another way: the PromQL matchers that select exactly the members
+  # of this release, such as `job="pods", namespace="shop", app="kvd"`. Alerts and dashboard use them.
+  selector: ""
+  # -- The alerts of docs/alerts.md, for the Prometheus operator.
+  prometheusRule:
+    enabled: false
+    # -- Labels of the object. Your Prometheus may select its rules by them.
+    labels: {}
+    # -- Labels of each alert, such as `team: storage`.
+    alertLabels: {}
+    # -- The URL of your copy of docs/alerts.md. Each alert links to its section there.
+    runbookUrl: docs/alerts.md
+    # -- Names of alerts to leave out, such as `KvdSlowPeer`.
+    disabled: []
+  # -- A ConfigMap with a Grafana dashboard. Grafana's sidecar finds it by its labels.
+  dashboard: {enabled: false, labels: {grafana_dashboard: "1"}, annotations: {}}
 
 # -- Creates the cluster from a backup of kvd or etcd if all volumes are empty. Has no effect on an
 # existing cluster.

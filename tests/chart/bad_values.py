@@ -130,4 +130,10 @@ BAD = [
     ({"config": {"force-new-cluster": "kvd-1=1f"}}, "set recovery.forceNewCluster instead"),
     ({"extraEnv": {"A": "b"}}, "extraEnv"),
     ({"podTemplate": {"patch": []}}, "podTemplate"),
+    ({"metrics": {"prometheusRule": {"enabled": True}}}, "set metrics.serviceMonitor.enabled"),
+    ({"metrics": {"dashboard": {"enabled": True}}}, "set metrics.serviceMonitor.enabled"),
+    ({"metrics": {"selector": '{job="a"}'}}, "metrics/selector"),
+    ({"metrics": {"prometheusRule": {"runbookUrl": "page#part"}}}, "metrics/prometheusRule/runbookUrl"),
+    ({"metrics": {"selector": 'job="a"', "prometheusRule": {"enabled": True, "disabled": ["KvdSlow"]}}},
+     "there is no alert KvdSlow"),
 ]

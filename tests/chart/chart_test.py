@@ -3,6 +3,7 @@
 KVD_REWRITE=1 rewrites the golden files; read the difference before you commit it.
 """
 
+import json
 import os
 import pathlib
 import re
@@ -31,6 +32,20 @@ def settings_of(objects, name="kvd"):
 
 def runtime_settings_of(objects, name="kvd"):
     return yaml.safe_load(objects["ConfigMap", f"{name}-runtime"]["data"]["kvd.yaml"])
+
+
+def monitored(**metrics):
+    return {"metrics": {"serviceMonitor": {"enabled": True}, "prometheusRule": {"enabled": True},
+                        "dashboard": {"enabled": True}, **metrics}}
+
+
+def alerts_of(objects, name="kvd"):
+    return {rule["alert"]: rule for rule in objects["PrometheusRule", name]["spec"]["groups"][0]["rules"]}
+
+
+def dashboard_of(objects, name="kvd"):
+    (text,) = objects["ConfigMap", f"{name}-dashboard"]["data"].values()
+    return json.loads(text)
 
 
 def flags_of_kvd():
@@ -320,6 +335,51 @@ class ChartTest(unittest.TestCase):
                     self.assertFalse(context["allowPrivilegeEscalation"])
                     self.assertTrue(context["readOnlyRootFilesystem"])
                     self.assertEqual(context["capabilities"], {"drop": ["ALL"]})
+
+    def test_alerts_and_dashboard_select_only_their_release(self):
+        own = r'app=~"a\\.b", team="c"'
+        for values, selector in (
+                (monitored(), 'job="a-kvd-peer", namespace="shop"'),
+                (monitored(serviceMonitor={}, podMonitor={"enabled": True}), 'job="shop/a-kvd", namespace="shop"'),
+                (monitored(selector=own), own)):
+            objects = self.render(values, name="a", namespace="shop")
+            queries = list(alerts_of(objects, "a-kvd").values())
+            queries += [each for panel in dashboard_of(objects, "a-kvd")["panels"] for each in panel.get("targets", [])]
+            for query in queries:
+                self.assertIn(selector, query["expr"])
+                self.assertNotRegex(query["expr"].replace("{" + selector, ""), r"\{|\$job|\$namespace")
+
+    def test_only_the_peer_service_has_the_admin_port(self):
+        # Its name is the job in the alerts.
+        self.assertEqual([name for (kind, name), thing in self.render().items() if kind == "Service"
+                          and any(port["name"] == "admin" for port in thing["spec"]["ports"])], ["kvd-peer"])
+
+    def test_the_dashboards_of_two_releases_do_not_replace_each_other(self):
+        one, other = (dashboard_of(self.render(monitored(), namespace=name)) for name in "ab")
+        self.assertNotEqual(one["uid"], other["uid"])
+        self.assertNotEqual(one["title"], other["title"])
+        self.assertEqual([variable["name"] for variable in one["templating"]["list"]], ["datasource"])
+
+    def test_the_alerts_are_those_of_the_plain_file(self):
+        self.assertEqual(self.render(monitored(selector='job="kvd"'))["PrometheusRule", "kvd"]["spec"],
+                         yaml.safe_load((CHART / "monitoring/alerts.yaml").read_text()))
+
+    def test_alerts_can_be_linked_labelled_and_left_out(self):
+        alerts = alerts_of(self.render(monitored(prometheusRule={
+            "enabled": True, "runbookUrl": "https://wiki.example/kvd", "alertLabels": {"team": "a"},
+            "disabled": ["KvdSlowPeer"]})))
+        self.assertNotIn("KvdSlowPeer", alerts)
+        self.assertEqual(alerts["KvdAlarm"]["labels"], {"severity": "critical", "team": "a"})
+        self.assertEqual(alerts["KvdAlarm"]["annotations"]["runbook_url"], "https://wiki.example/kvd#kvdalarm")
+
+    def test_a_stopped_release_has_no_alerts(self):
+        self.assertNotIn(("PrometheusRule", "kvd"), self.render(monitored() | {"replicaCount": 0}))
+
+    def test_console_and_logs_can_be_configured(self):
+        config = {"console": False, "log-format": "json", "audit-log": "stdout", "audit-prefix": "/secrets/",
+                  "warning-unary-request-duration": "1s"}
+        self.assertLessEqual(config.items(), settings_of(self.render({"config": config})).items())
+        self.assertLessEqual(set(config), flags_of_kvd())
 
     def test_bad_values_are_refused_with_their_name(self):
         self.assertGreaterEqual(len(BAD), 40)

@@ -7,7 +7,7 @@ from cases import CASES
 from helm import PEERS, ROOT, Helm, skip, tool
 
 # Kinds that are not part of Kubernetes, so there is no schema for them.
-FOREIGN = "ServiceMonitor,PodMonitor,Certificate,Kustomization"
+FOREIGN = "ServiceMonitor,PodMonitor,PrometheusRule,Certificate,Kustomization"
 
 
 class FieldsTest(unittest.TestCase):

@@ -76,7 +76,8 @@ runtime-config-file: ""
  watch-progress-notify-interval, memory-bytes, lease-reads, log-outputs,
  enable-log-rotation, log-rotation-config-json, client-cert-allowed-cn,
  tls-min-version, tls-max-version, cipher-suites, client-crl-file, client-cert-allowed-hostname,
- auth-token, auth-token-ttl, bcrypt-cost, cors, host-whitelist, enable-grpc-gateway]
+ auth-token, auth-token-ttl, bcrypt-cost, cors, host-whitelist, enable-grpc-gateway,
+ console, log-format, audit-log, audit-prefix, warning-unary-request-duration]
 {{- end -}}
 
 {{/* Numbers in a values file are floats. Printed directly, a large one would become 1e+07. */}}

@@ -111,3 +111,19 @@ annotations:
 {{- $seconds := regexFind "[0-9]+s" $text | trimSuffix "s" | default "0" | int64 -}}
 {{- add (mul 3600 $hours) (mul 60 $minutes) $seconds -}}
 {{- end -}}
+
+{{/* PromQL matchers for the members of this release. The Prometheus operator names a job after the
+Service that has the port, or after the PodMonitor. */}}
+{{- define "kvd.metricsSelector" -}}
+{{- $name := include "kvd.fullname" . -}}
+{{- $namespace := include "kvd.namespace" . -}}
+{{- if .Values.metrics.selector -}}
+{{- .Values.metrics.selector -}}
+{{- else if .Values.metrics.serviceMonitor.enabled -}}
+job="{{ $name }}-peer", namespace="{{ $namespace }}"
+{{- else if .Values.metrics.podMonitor.enabled -}}
+job="{{ $namespace }}/{{ $name }}", namespace="{{ $namespace }}"
+{{- else -}}
+{{- fail "the alerts and the dashboard need the members' metrics: set metrics.serviceMonitor.enabled or metrics.podMonitor.enabled; if Prometheus finds the pods in another way, set metrics.selector" -}}
+{{- end -}}
+{{- end -}}

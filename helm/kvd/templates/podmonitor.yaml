@@ -13,4 +13,7 @@ spec:
     - port: admin
       path: /metrics
       interval: {{ .Values.metrics.podMonitor.interval }}
+      # The name of a pod stays the same after a restart. Its address does not.
+      relabelings:
+        - {action: replace, sourceLabels: [__meta_kubernetes_pod_name], targetLabel: instance}
 {{- end }}

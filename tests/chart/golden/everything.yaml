@@ -704,6 +704,9 @@ spec:
     - port: admin
       path: /metrics
       interval: 30s
+      # The name of a pod stays the same after a restart. Its address does not.
+      relabelings:
+        - {action: replace, sourceLabels: [__meta_kubernetes_pod_name], targetLabel: instance}
 
 ---
 # Source: kvd/templates/servicemonitor.yaml
@@ -735,6 +738,9 @@ spec:
     - port: admin
       path: /metrics
       interval: 30s
+      # The name of a pod stays the same after a restart. Its address does not.
+      relabelings:
+        - {action: replace, sourceLabels: [__meta_kubernetes_pod_name], targetLabel: instance}
 ---
 # Source: kvd/templates/tests/test-cluster.yaml
 # `helm test` writes a key, reads it from every member, and watches it. It does not check the number

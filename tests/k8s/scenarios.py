@@ -15,6 +15,7 @@ import time
 from commands import PATIENCE, Failed, Skipped, await_condition, kubectl_json, sh
 from control_plane import move
 from load import Load, Pressure, ROOT, kvctl
+from observers import ChartAlerts, await_console, console
 from prober import Prober
 
 sys.path.append(str(ROOT / "tests/e2e"))
@@ -1388,6 +1389,51 @@ def s28(options):
         return []
 
 
+def s29(options):
+    """the console and the alerts, in a rolling restart and without a machine"""
+    if not options.chaos:
+        raise Skipped("no machine can be made to stop without --chaos")
+    with Release(options, "kvd-s29") as release:
+        nodes = install_apart(release)
+        with ChartAlerts(release, CHART) as prometheus:
+            prometheus.await_states()
+            before = {pod["metadata"]["uid"] for pod in release.pods().values()}
+            release.install(wait=False, spread={"mode": "hard"}, config={
+                "log-format": "json", "audit-log": "stdout", "audit-prefix": "/secrets/",
+                "warning-unary-request-duration": "1s"})
+
+            def restarted():
+                prometheus.discover()
+                return before.isdisjoint(pod["metadata"]["uid"] for pod in release.pods().values())
+            await_condition("the rolling restart", restarted)
+            release.ready(3)
+            prometheus.await_states()
+            if fired := prometheus.query('count_over_time(ALERTS{alertstate="firing"}[1h])'):
+                raise Failed(f"the rolling restart has fired {fired}")
+            in_pod(release, "kvd-0", "get", "/secrets/a")
+            await_condition("an audit line", lambda: "/secrets/a" in release.log("kvd-0"))
+
+            pod = next(pod for pod in ("kvd-1", "kvd-2") if nodes[pod] != gateway())
+            with console(release) as url:
+                await_console(url, down=[])
+                with trouble(options, "stop", "start", nodes[pod]):
+                    began = time.monotonic()
+                    problems = await_console(url, down=[pod])
+                    said = [f"the console after {time.monotonic() - began:.0f} s: {' '.join(problems)}"]
+                    prometheus.await_states(KvdMemberDown="pending", KvdNoSpareVoter="pending")
+                    said.append(f"two alerts pending after {time.monotonic() - began:.0f} s")
+                    release.k("delete", "pod", pod, "--force")  # Its target vanishes.
+                    prometheus.await_states(KvdMemberDown="firing", KvdNoSpareVoter="pending")
+                    text = prometheus.alerts()["KvdMemberDown"]["annotations"]["description"]
+                    if pod not in text or prometheus.query("count(up) != 2"):
+                        raise Failed(f"{pod} is still a target, or the alert does not name it: {text}")
+                    said.append(f"KvdMemberDown fired after {time.monotonic() - began:.0f} s: {text}")
+                release.ready(3)
+                await_console(url, down=[])
+                prometheus.await_states()
+        return said
+
+
 ALL = {
     "S01": s01,
     "installs": installs,
@@ -1402,7 +1448,7 @@ ALL = {
     "S16-twin": s16_twin, "S16-oom": s16_oom,
     "S17": s17, "S18": s18, "S19": s19,
     "S20": s20, "S21": s21, "S22": s22,
-    "S23": s23, "S24": s24, "S25": s25, "S26": s26, "S27": s27, "S28": s28,
+    "S23": s23, "S24": s24, "S25": s25, "S26": s26, "S27": s27, "S28": s28, "S29": s29,
     "move": move,
 }
 

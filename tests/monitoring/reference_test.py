@@ -1,0 +1,90 @@
+"""Generates docs/metrics.md from the metrics of real members, and fails if the file differs.
+
+KVD_REWRITE=1 rewrites the file.
+"""
+
+import collections
+import os
+import re
+import unittest
+
+from prometheus import ROOT
+from cluster import Cluster, await_condition, fetch, use_tls
+
+PAGE = ROOT / "docs/metrics.md"
+INTRODUCTION = """\
+# Metrics
+
+<!-- Generated. Change server/admin/metrics.cc, build, and run: KVD_REWRITE=1 python3 tests/monitoring/reference_test.py -->
+
+Each member serves these metrics at `/metrics`, on its admin port and on its client port. The
+[alerts and the dashboard](alerts.md) use them.
+
+Labels name a member by its ID in hex digits, as `kvctl member list` prints it. A metric without a unit is a
+count, an index or a flag. Some series appear only after their first event.
+"""
+SECTIONS = {"Metrics of kvd": ("kvd_",), "Metrics with etcd's names": ("etcd_",), "Requests": ("grpc_",),
+            "The process": ("process_", "os_")}
+# Labels whose values are a short, fixed list.
+LISTED = {("kvd_alarm", "type"), ("kvd_memory_bytes", "use"), ("kvd_requests_refused_total", "reason")}
+
+
+def unit_of(name):
+    if name == "etcd_debugging_lease_ttl_total":
+        return "seconds"
+    return next((word for word in name.split("_") if word in ("seconds", "days", "bytes", "entries")), "")
+
+
+def rows_of(text):
+    """The row of the table for each metric that has a series, by name."""
+    meanings = dict(re.findall(r"^# HELP (\w+) (.+)$", text, re.M))
+    rows = {}
+    for name, kind in dict(re.findall(r"^# TYPE (\w+) (\w+)$", text, re.M)).items():
+        samples = re.findall(rf"^{name}(?:_count)?[{{ ].*", text, re.M)
+        values = collections.defaultdict(set)
+        for label, value in re.findall(r'(\w+)="([^"]*)"', "".join(samples)):
+            values[label].add(value)
+        labels = [f"`{label}`" + (f" ({', '.join(sorted(values[label]))})" if (name, label) in LISTED else "")
+                  for label in sorted(values)]
+        if samples:
+            rows[name] = f"| `{name}` | {kind} | {unit_of(name)} | {', '.join(labels)} | {meanings[name]} |\n"
+    return rows
+
+
+def page_of(rows):
+    page = INTRODUCTION
+    for title, prefixes in SECTIONS.items():
+        page += f"\n## {title}\n\n| name | type | unit | labels | meaning |\n|---|---|---|---|---|\n"
+        page += "".join(rows[name] for name in sorted(rows) if name.startswith(prefixes))
+    return page
+
+
+class ReferenceTest(unittest.TestCase):
+    maxDiff = None
+
+    def test_the_page_is_complete_and_up_to_date(self):
+        source = (ROOT / "server/admin/metrics.cc").read_text()
+        in_code = set(re.findall(r'"((?:kvd|etcd|grpc_server|process|os)_\w+)"', source))
+        rows = {}
+        with Cluster(3) as cluster:
+            cluster.start()
+            cluster.kvctl("put", "key", "value")
+            fetch(cluster.members[0], "/readyz")
+
+            def complete():
+                rows.update(rows_of("".join(fetch(member, "/metrics")[1] for member in cluster.members)))
+                return in_code <= set(rows)
+            try:
+                await_condition("all metrics of metrics.cc", complete)
+            except AssertionError:
+                self.fail(f"no member serves {sorted(in_code - set(rows))}; make this test cause their first event")
+        page = page_of(rows)
+        self.assertEqual([name for name, row in rows.items() if row not in page], [], "add a section for them")
+        if os.environ.get("KVD_REWRITE"):
+            PAGE.write_text(page)
+        self.assertEqual(PAGE.read_text(), page, "docs/metrics.md is outdated; run this test with KVD_REWRITE=1")
+
+
+if __name__ == "__main__":
+    use_tls()  # For the metric of the certificates.
+    unittest.main()

@@ -1,0 +1,211 @@
+"""Unit tests of the alerts, with promtool.
+
+Each case changes some series of a healthy cluster. It lists all alerts that fire at any time. Series have one
+sample a minute, in promtool's notation: `1x4` is five times 1, `0+2x3` is 0 2 4 6, and `stale` ends a series.
+"""
+
+import re
+import subprocess
+import tempfile
+import unittest
+
+import yaml
+
+from prometheus import ALERTS, ROOT, groups_of, program
+from skipping import not_installed, skip_all
+
+RULES = {rule["alert"]: rule for group in groups_of(ALERTS) for rule in group["rules"]}
+MINUTES = 80
+PUT = 'grpc_service="etcdserverpb.KV", grpc_method="Put", grpc_type="unary"'
+LOCK = 'grpc_service="v3lockpb.Lock", grpc_method="Lock", grpc_type="unary"'
+WATCH = 'grpc_service="etcdserverpb.Watch", grpc_method="Watch", grpc_type="bidi_stream"'
+SIZE = "etcd_mvcc_db_total_size_in_bytes"
+SYNC = "etcd_disk_wal_fsync_duration_seconds"
+APPLY = "etcd_disk_backend_commit_duration_seconds"
+ROUND_TRIP = "etcd_network_peer_round_trip_time_seconds"
+HANDLING = "grpc_server_handling_seconds"
+CHANGES = "etcd_server_leader_changes_seen_total"
+DAYS = "kvd_tls_certificate_expiry_days"
+LAG = "kvd_raft_follower_lag_entries"
+FOR_GOOD = range(5, MINUTES + 1)
+
+
+def series(name, values, labels="", member="a"):
+    """A number stands for a constant series."""
+    text = values if isinstance(values, str) else f"{values}x{MINUTES}"
+    return {f'{name}{{job="kvd", instance="{member}", {labels}}}': text}
+
+
+def rising(step, start=0):
+    return f"{start}{step:+}x{MINUTES}"
+
+
+def cluster(members="abc", unscraped="", **down):
+    """The series of a cluster. `down` has the minutes in which a member is down. There is no series `up`, because
+    a target may vanish."""
+    def runs(member, minute):
+        return minute not in down.get(member, ())
+
+    minutes = range(MINUTES + 1)
+    spare = [sum(runs(member, minute) for member in members) - (len(members) // 2 + 1) for minute in minutes]
+    result = {}
+
+    def add(member, name, values, labels=""):
+        text = " ".join(str(int(values[minute])) if runs(member, minute) else "stale" for minute in minutes)
+        result.update(series(name, text, labels, member))
+
+    for member in set(members) - set(unscraped):
+        add(member, "etcd_server_id", [1] * len(minutes), f'server_id="{member}"')
+        add(member, "etcd_server_has_leader", [count >= 0 for count in spare])
+        add(member, "kvd_cluster_voters", [len(members)] * len(minutes))
+        add(member, "kvd_cluster_spare_voters", spare)
+        for peer in set(members) - {member}:
+            add(member, "etcd_network_active_peers", [runs(peer, minute) for minute in minutes], link(member, peer))
+    return result
+
+
+def link(member, peer):
+    return f'Local="{member}", Remote="{peer}"'
+
+
+def isolated_c():
+    result = series("etcd_server_has_leader", 0, member="c") | series("kvd_cluster_spare_voters", -1, member="c")
+    for other in "ab":
+        result |= series("kvd_cluster_spare_voters", 0, member=other)
+        result |= series("etcd_network_active_peers", 0, link(other, "c"), other)
+        result |= series("etcd_network_active_peers", 0, link("c", other), "c")
+    return result
+
+
+def durations(name, slow, labels=""):
+    """A histogram with 1000 durations a minute. `slow` of them take 1 to 2 seconds."""
+    result = {}
+    for bound, count in ("0.01", 1000 - slow), ("1", 1000 - slow), ("2", 1000), ("+Inf", 1000):
+        result |= series(f"{name}_bucket", rising(count), f'le="{bound}", {labels}')
+    return result
+
+
+def requests(code, values, method=PUT):
+    """Beside 100 successful requests a minute."""
+    return (series("grpc_server_handled_total", rising(100), f'grpc_code="OK", {method}')
+            | series("grpc_server_handled_total", values, f'grpc_code="{code}", {method}'))
+
+
+def data(size, limit=1000):
+    return series(SIZE, size) | series("etcd_server_quota_backend_bytes", limit)
+
+
+def disk(free, used):
+    return series("kvd_disk_free_bytes", free) | series("kvd_disk_used_bytes", used)
+
+
+def unapplied(entries):
+    return (series("etcd_server_proposals_committed_total", rising(100, entries))
+            | series("etcd_server_proposals_applied_total", rising(100)))
+
+
+OK = cluster()
+# Name, series, the alerts that fire, and the alerts whose silence the case is about.
+CASES = [
+    ("healthy", OK, "", "ClusterDown NoLeader MemberDown NoSpareVoter MetricsMissing"),
+    ("a single member", cluster("a"), "", "NoSpareVoter"),
+    ("a single member restarts", cluster("a", a=range(5, 7)), "", "ClusterDown"),
+    ("a slow rolling restart",
+     cluster(c=range(5, 9), b=range(9, 13), a=range(13, 17)) | series(CHANGES, "9x4 10x3 11x3 12 stale _x2 1x60")
+     | requests("Unavailable", "0x5 90x70"), "", "MemberDown NoSpareVoter LeaderChanges FailedRequests"),
+    ("a rolling restart of seven", cluster("abcdefg") | series(CHANGES, "9x4 10+1x6 1x60"), "", "LeaderChanges"),
+    ("one of three is down", cluster(c=FOR_GOOD) | series(LAG, rising(1000), 'member="c"'),
+     "MemberDown NoSpareVoter", "FollowerBehind MetricsMissing"),
+    ("one of three is isolated", OK | isolated_c(), "MemberDown NoSpareVoter", "NoLeader"),
+    ("one of five is down", cluster("abcde", c=FOR_GOOD), "MemberDown", "NoSpareVoter"),
+    ("two voters", cluster("ab"), "NoSpareVoter", ""),
+    ("two of three are down", cluster(b=FOR_GOOD, c=FOR_GOOD), "MemberDown NoLeader", ""),
+    ("a moment without a quorum", cluster(b=[5], c=[5]), "", "NoLeader"),
+    ("all are down", cluster(a=FOR_GOOD, b=FOR_GOOD, c=FOR_GOOD), "ClusterDown", ""),
+    ("a member is not scraped", cluster(unscraped="c"), "MetricsMissing", "MemberDown"),
+    ("only etcd runs", {'etcd_server_has_leader{job="etcd"}': "1x80"}, "ClusterDown", ""),
+    ("etcd has no leader", OK | {'etcd_server_has_leader{job="etcd"}': "0x80"}, "", "NoLeader"),
+    ("an alarm", OK | series("kvd_alarm", 1, 'type="NOSPACE"'), "Alarm", ""),
+    ("no alarm", OK | series("kvd_alarm", 0, 'type="NOSPACE"'), "", "Alarm"),
+    ("the limit is three hours away", OK | data(rising(4)), "QuotaFullSoon", ""),
+    ("the limit is five hours away", OK | data(rising(2, 240)), "", "QuotaFullSoon"),
+    ("the data stays near the limit", OK | data(950), "QuotaFullSoon", ""),
+    ("a new member receives the data", OK | data("0+100x5 500x75"), "", "QuotaFullSoon"),
+    ("there is no limit", OK | data(rising(4), limit=0), "", "QuotaFullSoon"),
+    ("kvd fills the disk", OK | disk(rising(-2, 1000), rising(2)), "DiskFullSoon", "DiskFull"),
+    ("another program fills the disk", OK | disk(rising(-3, 900), 100), "DiskFullSoon", "DiskFull"),
+    ("the disk fills slowly", OK | disk(rising(-1, 900), rising(1, 100)), "", "DiskFullSoon"),
+    ("the disk stays nearly full", OK | disk(110, 100), "DiskFullSoon", "DiskFull"),
+    ("the disk is full", OK | disk(90, 100), "DiskFullSoon DiskFull", ""),
+    ("slow syncs", OK | durations(SYNC, 20), "SlowSync", ""),
+    ("few slow syncs", OK | durations(SYNC, 5), "", "SlowSync"),
+    ("slow batches", OK | durations(APPLY, 20), "SlowApply", ""),
+    ("few slow batches", OK | durations(APPLY, 5), "", "SlowApply"),
+    ("slow round trips", OK | durations(ROUND_TRIP, 20, 'To="b"'), "SlowPeer", ""),
+    ("few slow round trips", OK | durations(ROUND_TRIP, 5, 'To="b"'), "", "SlowPeer"),
+    ("slow puts", OK | durations(HANDLING, 20, PUT), "SlowRequests", ""),
+    ("few slow puts", OK | durations(HANDLING, 5, PUT), "", "SlowRequests"),
+    ("locks wait and time out", OK | durations(HANDLING, 900, LOCK) | requests("DeadlineExceeded", rising(50), LOCK),
+     "", "SlowRequests FailedRequests"),
+    ("puts fail", OK | requests("Unavailable", rising(10)), "FailedRequests", ""),
+    ("few puts fail", OK | requests("Unavailable", rising(2)), "", "FailedRequests"),
+    ("a client lacks a permission", OK | requests("PermissionDenied", rising(50)), "", "FailedRequests"),
+    ("watches end", OK | requests("Unavailable", rising(50), WATCH), "", "FailedRequests"),
+    ("an election every minute", OK | series(CHANGES, rising(1)), "LeaderChanges", ""),
+    ("a follower does not acknowledge", OK | series(LAG, 6000, 'member="b"'), "FollowerBehind", ""),
+    ("a member does not apply", OK | unapplied(6000), "FollowerBehind", ""),
+    ("a follower catches up", OK | series(LAG, "90000x5 100x75", 'member="b"') | unapplied(100), "", "FollowerBehind"),
+    ("15 days left", OK | series(DAYS, 15, 'port="peer"'), "", "CertificateExpiresSoon"),
+    ("2 days left", OK | series(DAYS, 2, 'port="peer"'), "CertificateExpiresSoon", "CertificateExpiresToday"),
+    ("hours left", OK | series(DAYS, 0.5, 'port="peer"'), "CertificateExpiresSoon CertificateExpiresToday", ""),
+    ("one audit line is lost", OK | series("kvd_audit_lines_lost_total", "0x5 1x75"), "AuditLinesLost", ""),
+    ("audit lines were lost long ago", OK | series("kvd_audit_lines_lost_total", 7), "", "AuditLinesLost"),
+]
+
+
+def names(words):
+    return {f"Kvd{word}" for word in words.split()}
+
+
+class RulesTest(unittest.TestCase):
+    def promtool(self, *arguments):
+        result = subprocess.run([program("promtool"), *arguments], capture_output=True, text=True)
+        self.assertEqual(result.returncode, 0, result.stdout + result.stderr)
+
+    def test_the_file_is_valid(self):
+        self.promtool("check", "rules", ALERTS)
+
+    def test_cases(self):
+        fired = 'group by (alertname) (count_over_time(ALERTS{alertstate="firing", job="kvd"}[1d]))'
+        tests = [{
+            "interval": "1m",
+            "input_series": [{"series": key, "values": values} for key, values in inputs.items()],
+            "promql_expr_test": [{
+                "expr": f"{fired} # {case}",  # promtool prints the expression of a failed case.
+                "eval_time": f"{MINUTES}m",
+                "exp_samples": [{"labels": f'{{alertname="{name}"}}', "value": 1} for name in names(firing)]}],
+        } for case, inputs, firing, _ in CASES]
+        with tempfile.NamedTemporaryFile("w") as file:
+            yaml.safe_dump({"rule_files": [str(ALERTS)], "evaluation_interval": "1m", "tests": tests}, file)
+            self.promtool("test", "rules", file.name)
+
+    def test_each_rule_has_a_case_for_firing_and_one_for_silence(self):
+        self.assertEqual({name for _, _, firing, _ in CASES for name in names(firing)}, set(RULES))
+        self.assertEqual({name for _, _, firing, silent in CASES for name in names(silent) - names(firing)}, set(RULES))
+
+    def test_each_rule_links_to_its_section(self):
+        page = (ROOT / "docs/alerts.md").read_text()
+        self.assertEqual(set(re.findall(r"^## (Kvd\w+)$", page, re.M)), set(RULES))
+        for name, rule in RULES.items():
+            self.assertEqual(rule["annotations"]["runbook_url"], f"docs/alerts.md#{name.lower()}")
+            self.assertIn(f"[{name}](#{name.lower()})", page.split("## ")[0])
+
+    def test_each_rule_reads_only_its_own_job(self):
+        for name, rule in RULES.items():
+            self.assertNotRegex(rule["expr"], r'\b(etcd|kvd|grpc_server|process)_\w+\b(?!\{job="kvd")', name)
+
+
+if __name__ == "__main__":
+    if not program("promtool"):
+        skip_all(not_installed("promtool not found; ./dev test unpacks it"))
+    unittest.main()

@@ -21,7 +21,8 @@
 namespace kv::tls {
 namespace {
 
-constexpr absl::Duration kRenewBefore = absl::Hours(24);
+// Before the console and the alerts warn of the expiry.
+constexpr absl::Duration kRenewBefore = absl::Hours(30 * 24);
 
 std::string Date(absl::Time time) {
   return absl::FormatTime("%Y-%m-%dT%H:%M:%SZ", time, absl::UTCTimeZone());

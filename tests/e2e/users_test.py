@@ -24,13 +24,14 @@ from users import ANONYMOUS, DENIED, INVALID, READ, READWRITE, WRITE, Client, as
 HERE = pathlib.Path(__file__).resolve().parent
 FLAGS = ["--bcrypt-cost=4"]
 OPEN = {"Authenticate", "AuthStatus", "Check", "ServerReflectionInfo", "Health/Watch"}
-FOR_ANY_USER = {"LeaseGrant", "MemberList", "Status", "NodeStatus"}
+# The last three leave out what the user may not read; browse_test.py checks that.
+FOR_ANY_USER = {"LeaseGrant", "MemberList", "Status", "NodeStatus", "ClusterStatus", "Children", "Leases", "Locks"}
 # Requests for the key k or the lease 7, which holds it. A method without a row gets an empty
 # request, and must be refused to all but root.
 LEADER = message("k", "k/1", 1, 7)
 BY_KEYS = {
     **dict.fromkeys(("Range", "RangeStream", "Put", "DeleteRange", "Get", "Delete", "Scan", "Unlock", "Leader",
-                     "Observe"), message("k")),
+                     "Observe", "Value"), message("k")),
     **dict.fromkeys(("Lock", "Campaign"), message("k", 7)),
     **dict.fromkeys(("Proclaim", "Resign"), message(LEADER)),
     **dict.fromkeys(("LeaseRevoke", "LeaseKeepAlive"), message(7)),

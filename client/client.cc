@@ -81,6 +81,7 @@ bool Contains(std::string_view text, std::string_view part) {
 // The error of a kvd process that is not a member yet (server/services/waiting_port.h). Nothing was
 // carried out.
 constexpr std::string_view kNoMemberHere = "no member serves here: ";
+constexpr std::string_view kNoConnection = "failed to connect to all addresses";
 constexpr std::string_view kNoLogin = "etcdserver: user name is empty";
 
 // Removes the text that gRPC puts around the real reason, such as "Connection refused".
@@ -107,7 +108,7 @@ std::string Reason(const grpc::Status& status) {
   }
   if (std::optional<std::string> refusal = FindRefusalOfServer(text)) return *refusal;
   // The reason is the last part, after the address and gRPC's own words.
-  for (std::string_view prefix : {"DNS resolution failed", "failed to connect to all addresses"}) {
+  for (std::string_view prefix : {std::string_view("DNS resolution failed"), kNoConnection}) {
     if (!Contains(text, prefix)) continue;
     const size_t at = text.rfind(": ");
     return at == std::string::npos ? text : text.substr(at + 2);
@@ -196,6 +197,8 @@ Verdict Judge(Kind kind, Code code, std::string_view text) {
       // Refused before anything was appended to the log.
       if (text == "etcdserver: no leader") return {.fate = Fate::kNotDone, .retry = true};
       if (text.starts_with(kNoMemberHere)) return {.fate = Fate::kNotDone, .retry = true};
+      // gRPC found no connection to send it on: the server closed the last one a moment before.
+      if (text.starts_with(kNoConnection)) return {.fate = Fate::kNotDone, .retry = true};
       if (text == "etcdserver: unhealthy cluster") return {.fate = Fate::kNotDone, .retry = false};
       [[fallthrough]];
     default:

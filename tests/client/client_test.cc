@@ -190,6 +190,8 @@ TEST_CASE("a write is retried only if it was certainly not carried out") {
       {Code::kUnavailable, "etcdserver: request timed out", Fate::kUnknown, false},
       {Code::kUnavailable, "etcdserver: server stopped", Fate::kUnknown, false},
       {Code::kUnavailable, "Socket closed", Fate::kUnknown, false},
+      {Code::kUnavailable, "failed to connect to all addresses; last error: Connection refused",
+       Fate::kNotDone, true},
       {Code::kDeadlineExceeded, "Deadline Exceeded", Fate::kUnknown, false},
       {Code::kCancelled, "", Fate::kUnknown, false},
       {Code::kInternal, "Received RST_STREAM", Fate::kUnknown, false},

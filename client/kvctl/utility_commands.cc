@@ -1,6 +1,6 @@
 #include <fmt/format.h>
 
-#include "base/peer_key.h"
+#include "base/secret_key.h"
 #include "base/version.h"
 #include "client/kvctl/commands.h"
 #include "client/kvctl/completion.h"
@@ -16,7 +16,7 @@ Outcome PrintVersion(const Arguments&) {
 }
 
 Outcome PrintPeerKey(const Arguments&) {
-  Print(NewPeerKey());
+  Print(NewSecretKey());
   return kOk;
 }
 

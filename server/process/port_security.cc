@@ -221,7 +221,7 @@ void PortSecurity::OnSecret(const absl::StatusOr<kube::Secret::Content>& content
     if (awaits_keys_) {
       return platform_.marker->Read(OnLoop(handle_, [this](const auto& read) { OnMarker(read); }));
     }
-    keys = NewPeerKey();
+    keys = NewSecretKey();
   }
   platform_.peer_secret->Write(wanted,
                                OnLoop(handle_, [this](const auto& written) { OnSecret(written); }));

@@ -65,7 +65,7 @@ absl::StatusOr<std::shared_ptr<const Context>> Context::Make(const Settings& set
                                                              const Files& files) {
   std::shared_ptr<Context> made(new Context(settings));
   if (!files.secret.path.empty()) {
-    absl::StatusOr<std::vector<PeerKey>> keys = ParsePeerSecret(files.secret.content);
+    absl::StatusOr<std::vector<SecretKey>> keys = ParsePeerSecret(files.secret.content);
     if (!keys.ok()) {
       return MakeStatus(keys.status().code(), "{}: {}", files.secret.path, Message(keys.status()));
     }
@@ -110,8 +110,8 @@ absl::Status Context::Trust(const File& trusted_ca) {
   return absl::OkStatus();
 }
 
-const PeerKey* Context::FindKey(std::string_view id) const {
-  const auto key = std::ranges::find(keys_, id, &PeerKey::id);
+const SecretKey* Context::FindKey(std::string_view id) const {
+  const auto key = std::ranges::find(keys_, id, &SecretKey::id);
   return key == keys_.end() ? nullptr : &*key;
 }
 

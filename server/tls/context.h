@@ -13,7 +13,7 @@
 
 #include "absl/status/statusor.h"
 #include "absl/time/time.h"
-#include "base/peer_key.h"
+#include "base/secret_key.h"
 #include "base/x509/certificates.h"
 #include "base/x509/chain.h"
 #include "server/tls/settings.h"
@@ -42,8 +42,10 @@ class Context {
   SSL_CTX* callee() const { return callee_.get(); }
   SSL_CTX* caller() const { return caller_.get(); }
 
-  const std::vector<PeerKey>& keys() const { return keys_; }  // In the order in which to try them.
-  const PeerKey* FindKey(std::string_view id) const;          // Null: there is none.
+  const std::vector<SecretKey>& keys() const {
+    return keys_;
+  }                                                     // In the order in which to try them.
+  const SecretKey* FindKey(std::string_view id) const;  // Null: there is none.
 
   // For the certificates of the other end.
   X509_STORE& trusted() const { return *trusted_; }
@@ -69,7 +71,7 @@ class Context {
   Owned<SSL_CTX> caller_;
   Chain authorities_;  // Of the CA file.
   Owned<X509_STORE> trusted_;
-  std::vector<PeerKey> keys_;
+  std::vector<SecretKey> keys_;
   std::vector<Owned<X509_CRL>> revocation_lists_;
   absl::Time certificates_expire_ = absl::InfiniteFuture();
 };

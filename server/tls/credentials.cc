@@ -98,7 +98,7 @@ absl::Status Credentials::Use(const absl::StatusOr<Files>& files) {
     details = fmt::format(" certificate={} expires={}", files->cert.path,
                           Date((*made)->certificates_expire()));
   }
-  for (const PeerKey& key : (*made)->keys()) details += " key-id=" + key.id;
+  for (const SecretKey& key : (*made)->keys()) details += " key-id=" + key.id;
   spdlog::info("loaded the TLS files of the {} port:{}", options_.port, details);
   return absl::OkStatus();
 }

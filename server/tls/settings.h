@@ -30,7 +30,7 @@ struct Settings {
   // The certificate of the other end must have one of these names. Empty: any name.
   std::vector<std::string> allowed_common_names = {};
   std::vector<std::string> allowed_hostnames = {};
-  std::string secret_file = {};  // Pre-shared keys (base/peer_key.h). Only for the peer port.
+  std::string secret_file = {};  // Pre-shared keys (base/secret_key.h). Only for the peer port.
 
   bool has_certificate() const { return auto_tls || !cert_file.empty(); }
 };

@@ -30,7 +30,7 @@ const unsigned char* Unsigned(std::string_view text) {
   return reinterpret_cast<const unsigned char*>(text.data());
 }
 
-SSL_SESSION* SessionFor(SSL* ssl, const PeerKey& key) {
+SSL_SESSION* SessionFor(SSL* ssl, const SecretKey& key) {
   constexpr std::array<unsigned char, 2> kAes128GcmSha256 = {0x13, 0x01};
   SSL_SESSION* session = SSL_SESSION_new();
   SSL_SESSION_set1_master_key(session, Unsigned(key.bytes), key.bytes.size());
@@ -87,7 +87,7 @@ struct Stream::Callbacks {
     Stream& self = Of(ssl);
     *session = nullptr;
     if (self.options_.key >= self.context_->keys().size()) return 1;
-    const PeerKey& key = self.context_->keys()[self.options_.key];
+    const SecretKey& key = self.context_->keys()[self.options_.key];
     self.key_id_ = key.id;
     self.key_identity_ = key.id + " " + self.options_.disk;
     *identity = Unsigned(self.key_identity_);
@@ -102,7 +102,7 @@ struct Stream::Callbacks {
     *session = nullptr;
     if (self.context_->keys().empty()) return 1;
     const std::string_view identity(reinterpret_cast<const char*>(bytes), size);
-    const PeerKey* key = self.context_->FindKey(identity.substr(0, identity.find(' ')));
+    const SecretKey* key = self.context_->FindKey(identity.substr(0, identity.find(' ')));
     if (key == nullptr) {
       self.refusal_ = "its key is not in the peer secret of this member";
       return 1;

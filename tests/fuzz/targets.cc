@@ -218,7 +218,7 @@ void Settings(std::string_view input) {
 // A handshake at the peer port, a token, or a file with keys. None may be accepted as genuine.
 void Credentials(std::string_view input) {
   static const auto context =
-      tls::Context::Make({}, {}, {.secret = {"secret", NewPeerKey()}}).value();
+      tls::Context::Make({}, {}, {.secret = {"secret", NewSecretKey()}}).value();
   static const auto keys =
       auth::JwtKeys::FromKeySet(R"({"keys": [{"kty": "RSA", "alg": "RS256", "e": "AQAB", "n": ")" +
                                 std::string(344, 'x') + "\"}]}")

@@ -12,16 +12,16 @@
 
 namespace kv {
 
-struct PeerKey {
+struct SecretKey {
   std::string id;     // 16 hexadecimal digits. Not confidential: handshakes and logs show it.
   std::string bytes;  // 32 bytes, the pre-shared key of TLS.
 };
 
 // Returns the line of a new random key, with its newline.
-std::string NewPeerKey();
+std::string NewSecretKey();
 
 // Refuses keys that are short or obviously not random, because one recorded handshake lets an
 // attacker try keys offline.
-absl::StatusOr<std::vector<PeerKey>> ParsePeerSecret(std::string_view text);
+absl::StatusOr<std::vector<SecretKey>> ParsePeerSecret(std::string_view text);
 
 }  // namespace kv

@@ -1,4 +1,4 @@
-#include "base/peer_key.h"
+#include "base/secret_key.h"
 
 #include <openssl/rand.h>
 
@@ -33,7 +33,7 @@ bool LooksRandom(std::string_view key) {
   return steps.size() >= kKeyBytes / 2 && !std::ranges::all_of(key, absl::ascii_isprint);
 }
 
-absl::StatusOr<PeerKey> ParseKey(absl::string_view line, size_t number) {
+absl::StatusOr<SecretKey> ParseKey(absl::string_view line, size_t number) {
   const auto refuse = [number](std::string_view why) {
     return MakeStatus(absl::StatusCode::kInvalidArgument,
                       "key {} {}; make a key with \"kvctl peer-key\"", number, why);
@@ -51,24 +51,24 @@ absl::StatusOr<PeerKey> ParseKey(absl::string_view line, size_t number) {
   // Plain words are valid base64, too.
   const bool words = !hexadecimal && std::ranges::none_of(line, absl::ascii_isupper);
   if (words || !LooksRandom(key)) return refuse("is not random");
-  return PeerKey{.id = HexOf(Derive("kvd peer key id:", key)).substr(0, kIdDigits),
-                 .bytes = Derive("kvd peer key:", key)};
+  return SecretKey{.id = HexOf(Derive("kvd peer key id:", key)).substr(0, kIdDigits),
+                   .bytes = Derive("kvd peer key:", key)};
 }
 
 }  // namespace
 
-std::string NewPeerKey() {
+std::string NewSecretKey() {
   std::string key(kKeyBytes, '\0');
   KV_CHECK(RAND_priv_bytes(reinterpret_cast<unsigned char*>(key.data()), kKeyBytes) == 1,
            "OpenSSL gave no random numbers");
   return absl::BytesToHexString(key) + "\n";
 }
 
-absl::StatusOr<std::vector<PeerKey>> ParsePeerSecret(std::string_view text) {
-  std::vector<PeerKey> keys;
+absl::StatusOr<std::vector<SecretKey>> ParsePeerSecret(std::string_view text) {
+  std::vector<SecretKey> keys;
   for (const absl::string_view line :
        absl::StrSplit(absl::string_view(text.data(), text.size()), '\n', absl::SkipWhitespace())) {
-    ASSIGN_OR_RETURN(PeerKey key, ParseKey(absl::StripAsciiWhitespace(line), keys.size() + 1));
+    ASSIGN_OR_RETURN(SecretKey key, ParseKey(absl::StripAsciiWhitespace(line), keys.size() + 1));
     keys.push_back(std::move(key));
   }
   if (!keys.empty() && keys.size() <= kKeysMax) return keys;

@@ -17,7 +17,6 @@ namespace {
 
 constexpr size_t kKeyBytes = 32;
 constexpr size_t kIdDigits = 16;
-constexpr size_t kKeysMax = 2;
 
 std::string Derive(std::string_view purpose, std::string_view key) {
   Sha256 sum;
@@ -33,10 +32,10 @@ bool LooksRandom(std::string_view key) {
   return steps.size() >= kKeyBytes / 2 && !std::ranges::all_of(key, absl::ascii_isprint);
 }
 
-absl::StatusOr<SecretKey> ParseKey(absl::string_view line, size_t number) {
-  const auto refuse = [number](std::string_view why) {
-    return MakeStatus(absl::StatusCode::kInvalidArgument,
-                      "key {} {}; make a key with \"kvctl peer-key\"", number, why);
+absl::StatusOr<SecretKey> ParseKey(const SecretKind& kind, absl::string_view line, size_t number) {
+  const auto refuse = [&](std::string_view why) {
+    return MakeStatus(absl::StatusCode::kInvalidArgument, "key {} {}; make a key with \"{}\"",
+                      number, why, kind.command);
   };
   std::string key;
   const bool hexadecimal = std::ranges::all_of(line, absl::ascii_isxdigit);
@@ -51,8 +50,9 @@ absl::StatusOr<SecretKey> ParseKey(absl::string_view line, size_t number) {
   // Plain words are valid base64, too.
   const bool words = !hexadecimal && std::ranges::none_of(line, absl::ascii_isupper);
   if (words || !LooksRandom(key)) return refuse("is not random");
-  return SecretKey{.id = HexOf(Derive("kvd peer key id:", key)).substr(0, kIdDigits),
-                   .bytes = Derive("kvd peer key:", key)};
+  return SecretKey{
+      .id = HexOf(Derive(fmt::format("kvd {} key id:", kind.name), key)).substr(0, kIdDigits),
+      .bytes = Derive(fmt::format("kvd {} key:", kind.name), key)};
 }
 
 }  // namespace
@@ -64,18 +64,18 @@ std::string NewSecretKey() {
   return absl::BytesToHexString(key) + "\n";
 }
 
-absl::StatusOr<std::vector<SecretKey>> ParsePeerSecret(std::string_view text) {
+absl::StatusOr<std::vector<SecretKey>> ParseSecret(const SecretKind& kind, std::string_view text) {
   std::vector<SecretKey> keys;
   for (const absl::string_view line :
        absl::StrSplit(absl::string_view(text.data(), text.size()), '\n', absl::SkipWhitespace())) {
-    ASSIGN_OR_RETURN(SecretKey key, ParseKey(absl::StripAsciiWhitespace(line), keys.size() + 1));
+    ASSIGN_OR_RETURN(SecretKey key,
+                     ParseKey(kind, absl::StripAsciiWhitespace(line), keys.size() + 1));
     keys.push_back(std::move(key));
   }
-  if (!keys.empty() && keys.size() <= kKeysMax) return keys;
+  if (!keys.empty() && keys.size() <= kind.keys_max) return keys;
   return MakeStatus(absl::StatusCode::kInvalidArgument,
-                    "it has {} keys, but needs one or two, one per line; make a key with \"kvctl "
-                    "peer-key\"",
-                    keys.size());
+                    "it has {} keys, but needs 1 to {}, one per line; make a key with \"{}\"",
+                    keys.size(), kind.keys_max, kind.command);
 }
 
 }  // namespace kv

@@ -1,7 +1,8 @@
-// The format of the peer secret: the keys by which the members of a cluster recognize each other.
+// The format of files with symmetric keys: the peer secret, by which the members of a cluster
+// recognize each other, and the keys of backups.
 //
-// A secret is a text with one or two keys, one per line. A key is at least 32 random bytes, written
-// in base64 or as hexadecimal digits. Errors never contain a key.
+// A secret is a text with one or more keys, one per line. A key is at least 32 random bytes,
+// written in base64 or as hexadecimal digits. Errors never contain a key.
 #pragma once
 
 #include <string>
@@ -14,14 +15,23 @@ namespace kv {
 
 struct SecretKey {
   std::string id;     // 16 hexadecimal digits. Not confidential: handshakes and logs show it.
-  std::string bytes;  // 32 bytes, the pre-shared key of TLS.
+  std::string bytes;  // 32 bytes.
+};
+
+struct SecretKind {
+  std::string_view name;     // The same line gives another key for each name.
+  std::string_view command;  // That prints a new key.
+  size_t keys_max = 0;
 };
 
 // Returns the line of a new random key, with its newline.
 std::string NewSecretKey();
 
-// Refuses keys that are short or obviously not random, because one recorded handshake lets an
-// attacker try keys offline.
-absl::StatusOr<std::vector<SecretKey>> ParsePeerSecret(std::string_view text);
+// Refuses keys that are short or obviously not random, because one recorded handshake or object
+// lets an attacker try keys offline.
+absl::StatusOr<std::vector<SecretKey>> ParseSecret(const SecretKind& kind, std::string_view text);
+inline absl::StatusOr<std::vector<SecretKey>> ParsePeerSecret(std::string_view text) {
+  return ParseSecret({.name = "peer", .command = "kvctl peer-key", .keys_max = 2}, text);
+}
 
 }  // namespace kv

@@ -21,6 +21,17 @@ std::optional<bool> ParseBool(std::string_view text) {
   return std::nullopt;
 }
 
+std::optional<absl::Duration> ParseDurationOrDays(std::string_view text) {
+  if (text.ends_with('d')) {
+    const auto days = ParseNumber<uint16_t>(text.substr(0, text.size() - 1));
+    return days ? std::optional(absl::Hours(24 * *days)) : std::nullopt;
+  }
+  absl::Duration duration;
+  const bool valid = absl::ParseDuration(std::string(text), &duration) &&
+                     duration >= absl::ZeroDuration() && duration < absl::InfiniteDuration();
+  return valid ? std::optional(duration) : std::nullopt;
+}
+
 std::string_view Trim(std::string_view text) {
   const absl::string_view trimmed = absl::StripAsciiWhitespace({text.data(), text.size()});
   return {trimmed.data(), trimmed.size()};

@@ -11,6 +11,8 @@
 #include <string_view>
 #include <vector>
 
+#include "absl/time/time.h"
+
 namespace kv {
 
 // Returns nothing unless the whole text is a number that fits into the type.
@@ -24,6 +26,9 @@ std::optional<Number> ParseNumber(std::string_view text, int base = 10) {
 
 // Accepts the spellings that Go accepts: true, True, TRUE, t, T, 1, and the same for false.
 std::optional<bool> ParseBool(std::string_view text);
+
+// Reads a duration such as 1h30m, or whole days such as 7d. It is finite and not negative.
+std::optional<absl::Duration> ParseDurationOrDays(std::string_view text);
 
 std::string_view Trim(std::string_view text);  // Removes white space at both ends.
 std::vector<std::string> Split(std::string_view text, char separator);

@@ -1,10 +1,12 @@
 #include "base/http_client.h"
 
 #include <curl/curl.h>
+#include <sys/socket.h>
 
 #include <array>
 #include <memory>
 
+#include "absl/strings/ascii.h"
 #include "base/check.h"
 #include "base/status.h"
 
@@ -12,6 +14,7 @@ namespace kv {
 namespace {
 
 constexpr int kCancelCheckMilliseconds = 100;
+constexpr long kStalledBytesPerSecond = 1024;
 
 struct ResponseBody {
   size_t bytes_max = 0;
@@ -27,8 +30,7 @@ struct ResponseBody {
 };
 
 // Like curl_easy_perform, which would notice a cancellation only once a second.
-CURLcode Perform(CURL* transfer, const std::atomic<bool>* cancelled) {
-  CURLM* const multi = curl_multi_init();
+CURLcode Perform(CURLM* multi, CURL* transfer, const std::atomic<bool>* cancelled) {
   KV_CHECK(curl_multi_add_handle(multi, transfer) == CURLM_OK);
   int running = 0;
   while ((cancelled == nullptr || !*cancelled) && curl_multi_perform(multi, &running) == CURLM_OK &&
@@ -38,11 +40,47 @@ CURLcode Perform(CURL* transfer, const std::atomic<bool>* cancelled) {
   const CURLMsg* const ended = curl_multi_info_read(multi, &running);
   const CURLcode result = ended != nullptr ? ended->data.result : CURLE_ABORTED_BY_CALLBACK;
   curl_multi_remove_handle(multi, transfer);
-  curl_multi_cleanup(multi);
   return result;
 }
 
+// libcurl's own sockets would stay open in child processes.
+curl_socket_t OpenSocket(void*, curlsocktype, curl_sockaddr* address) {
+  return socket(address->family, address->socktype | SOCK_CLOEXEC, address->protocol);
+}
+
+HttpClient::Response ResponseOf(CURL* transfer, std::string body) {
+  long code = 0;
+  curl_easy_getinfo(transfer, CURLINFO_RESPONSE_CODE, &code);
+  HttpClient::Response response{.code = static_cast<int>(code), .body = std::move(body)};
+  curl_header* header = nullptr;
+  while ((header = curl_easy_nextheader(transfer, CURLH_HEADER, -1, header)) != nullptr) {
+    response.headers[absl::AsciiStrToLower(header->name)] = header->value;
+  }
+  return response;
+}
+
 }  // namespace
+
+HttpClient::~HttpClient() {
+  for (void* session : idle_sessions_) curl_multi_cleanup(session);
+}
+
+void* HttpClient::TakeSession() const {
+  const MutexLock lock(mutex_);
+  if (idle_sessions_.empty()) return curl_multi_init();
+  void* const session = idle_sessions_.back();
+  idle_sessions_.pop_back();
+  return session;
+}
+
+void HttpClient::ReturnSession(void* session) const {
+  if (!options_.reuse_connections) {
+    curl_multi_cleanup(session);
+    return;
+  }
+  const MutexLock lock(mutex_);
+  idle_sessions_.push_back(session);
+}
 
 absl::StatusOr<HttpClient::Response> HttpClient::Send(const Request& request) const {
   static const CURLcode initialized = curl_global_init(CURL_GLOBAL_DEFAULT);
@@ -63,10 +101,16 @@ absl::StatusOr<HttpClient::Response> HttpClient::Send(const Request& request) co
   set(CURLOPT_CUSTOMREQUEST, request.method.c_str());
   set(CURLOPT_NOBODY, request.method == "HEAD" ? 1L : 0L);
   set(CURLOPT_HTTPHEADER, headers.get());
-  if (!request.body.empty()) {
+  if (!request.body.empty() || request.method == "PUT" || request.method == "POST") {
     set(CURLOPT_POSTFIELDSIZE_LARGE, static_cast<curl_off_t>(request.body.size()));
     set(CURLOPT_POSTFIELDS, request.body.data());
   }
+  if (const long seconds = absl::ToInt64Seconds(request.stall_timeout); seconds > 0) {
+    set(CURLOPT_CONNECTTIMEOUT, seconds);
+    set(CURLOPT_LOW_SPEED_TIME, seconds);
+    set(CURLOPT_LOW_SPEED_LIMIT, kStalledBytesPerSecond);
+  }
+  set(CURLOPT_OPENSOCKETFUNCTION, &OpenSocket);
   set(CURLOPT_PROTOCOLS_STR, "http,https");
   set(CURLOPT_PROXY, "");  // Otherwise libcurl takes one from the environment.
   if (!options_.ca_file.empty()) {
@@ -78,7 +122,9 @@ absl::StatusOr<HttpClient::Response> HttpClient::Send(const Request& request) co
   set(CURLOPT_WRITEFUNCTION, &ResponseBody::Append);
   set(CURLOPT_WRITEDATA, &body);
   set(CURLOPT_ERRORBUFFER, error.data());
-  if (result == CURLE_OK) result = Perform(transfer.get(), options_.cancelled);
+  CURLM* const session = TakeSession();
+  if (result == CURLE_OK) result = Perform(session, transfer.get(), options_.cancelled);
+  ReturnSession(session);
   if (result == CURLE_WRITE_ERROR) {
     return MakeStatus(absl::StatusCode::kUnavailable, "the response is larger than {} bytes",
                       body.bytes_max);
@@ -86,9 +132,7 @@ absl::StatusOr<HttpClient::Response> HttpClient::Send(const Request& request) co
   if (result != CURLE_OK) {
     return absl::UnavailableError(error[0] != 0 ? error.data() : curl_easy_strerror(result));
   }
-  long code = 0;
-  curl_easy_getinfo(transfer.get(), CURLINFO_RESPONSE_CODE, &code);
-  return Response{.code = static_cast<int>(code), .body = std::move(body.bytes)};
+  return ResponseOf(transfer.get(), std::move(body.bytes));
 }
 
 }  // namespace kv

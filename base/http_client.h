@@ -1,17 +1,19 @@
 // A blocking client for HTTP and HTTPS, on libcurl.
 //
-// Each request uses a new connection. The client follows no redirects, uses no proxy, and verifies
-// the server's certificate. Thread-safe.
+// The client follows no redirects, uses no proxy, and verifies the server's certificate.
+// Thread-safe.
 #pragma once
 
 #include <atomic>
 #include <cstddef>
+#include <map>
 #include <string>
 #include <utility>
 #include <vector>
 
 #include "absl/status/statusor.h"
 #include "absl/time/time.h"
+#include "base/mutex.h"
 
 namespace kv {
 
@@ -23,26 +25,37 @@ class HttpClient {
     size_t response_bytes_max = size_t{4} << 20;
     // When this becomes true, requests fail within a tenth of a second. May be null.
     const std::atomic<bool>* cancelled = nullptr;
+    bool reuse_connections = false;
   };
   struct Request {
     std::string method = "GET";
     std::string url;
     std::vector<std::string> headers = {};  // Each is "Name: value".
     std::string body = {};
+    // The request fails if it moves less than 1 KiB/s for about this long. Zero: no such limit.
+    absl::Duration stall_timeout = absl::ZeroDuration();
   };
   struct Response {
     int code = 0;  // HTTP status.
     std::string body;
+    std::map<std::string, std::string> headers = {};  // The names are in lower case.
   };
 
   explicit HttpClient(Options options) : options_(std::move(options)) {}
+  ~HttpClient();
 
   // Returns the response, whatever its status. An error (UNAVAILABLE) means that there was no
   // complete response, and that the request may have had an effect.
   absl::StatusOr<Response> Send(const Request& request) const;
 
  private:
+  // A session is a multi handle of libcurl. It owns connections, and serves one request at a time.
+  void* TakeSession() const;
+  void ReturnSession(void* session) const;
+
   const Options options_;
+  mutable Mutex mutex_;
+  mutable std::vector<void*> idle_sessions_ ABSL_GUARDED_BY(mutex_);
 };
 
 }  // namespace kv

@@ -11,6 +11,7 @@ kv_module(mvcc
        compactor.cc reclaim.cc new_cluster.cc users.cc
   DEPS kv_storage absl::status absl::statusor fmt::fmt)
 add_subdirectory(etcd)
+add_subdirectory(objects)
 # See the function with this name in base/entry.cc.
 set(wrapped_checksum LINKER:--wrap=_ZN7rocksdb6crc32c6ExtendEjPKcm
   LINKER:-u,__wrap__ZN7rocksdb6crc32c6ExtendEjPKcm)

@@ -15,14 +15,18 @@ ARROWS = {
     "proto": [],
     "storage": [],
     "storage/etcd": ["proto", "storage"],
-    "client": ["storage/etcd"],
+    "storage/objects": ["storage"],
+    "storage/archive": ["storage/objects"],
+    "client": ["proto"],
+    "client/kvctl": ["client", "storage/etcd", "server/backup"],  # A restore applies log entries.
     "server/runtime": [],
     "server/raft": [],
     "server/replica": ["server/raft", "server/runtime", "storage", "proto"],
     "server/kv": ["server/replica"],
     "server/watch": ["server/kv"],
+    "server/backup": ["server/kv", "storage/archive"],
     "server/cluster": ["server/kv"],
-    "server/node": ["server/cluster", "storage/etcd"],
+    "server/node": ["server/backup", "server/cluster", "storage/etcd"],
     "server/kube": ["server/cluster"],
     "server/tls": ["server/runtime", "storage"],
     "server/http": ["server/tls"],
@@ -37,12 +41,13 @@ ARROWS = {
     "server/config": ["server/node", "server/services"],
     "server/process": ["server/config", "server/kube"],
     "server": ["server/peers", "server/process"],
-    "tests": ["client", "server"],
+    "tests": ["client/kvctl", "server"],
 }
 
 # Rooms that get time, random numbers and threads through constructors, so that tests control
 # them.
-PURE = ("server/raft", "server/replica", "server/kv", "server/watch", "server/cluster", "server/monitor")
+PURE = ("server/raft", "server/replica", "server/kv", "server/watch", "server/cluster", "server/monitor",
+        "server/backup", "storage/archive")
 POISON = re.compile(
     r"\b(absl::Now|std::random_device|std::mt19937|std::chrono|std::thread|sleep_for|"
     r"std::uniform_\w+_distribution|gettimeofday|clock_gettime)\b"

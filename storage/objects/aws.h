@@ -1,0 +1,60 @@
+// What requests to S3 and STS need: credentials, signatures, retries, and the texts of errors.
+#pragma once
+
+#include <initializer_list>
+#include <string>
+#include <string_view>
+
+#include "base/http_client.h"
+#include "base/mutex.h"
+#include "base/text.h"
+
+namespace kv::objects {
+
+// The first of these variables that is not empty, trimmed; or "".
+std::string FirstVariable(const Variables& environment, std::initializer_list<const char*> names);
+// Whether the text is not empty and has only letters, digits and characters of `others`.
+bool IsPlain(std::string_view text, std::string_view others);
+std::string PercentEncode(std::string_view text);
+std::string XmlText(const std::string& document, const char* path);  // "" if it is missing.
+
+struct Credentials {
+  std::string key_id = {}, secret = {}, token = {};
+};
+
+// Adds the headers of AWS Signature Version 4. The URL must be canonical: encoded by PercentEncode,
+// with a sorted query and "=" after each name. libcurl can sign too, but version 8.14 gets "%2B"
+// wrong, which occurs in continuation tokens and upload ids.
+void SignForS3(HttpClient::Request& request, const Credentials& keys, const std::string& region);
+
+// Sends the request, and retries a few times if the server or the connection fails. Returns a
+// response with status 2xx or 416, or an error with the reason and the next step. The error
+// contains nothing of `hidden`.
+absl::StatusOr<HttpClient::Response> CallAws(const HttpClient& http,
+                                             const HttpClient::Request& request,
+                                             const Credentials& hidden,
+                                             const std::atomic<bool>* cancelled);
+
+// Finds the current credentials (README.md). Thread-safe.
+class CredentialSource {
+ public:
+  CredentialSource(Variables environment, std::string sts_url, const std::atomic<bool>* cancelled);
+  absl::StatusOr<Credentials> Get();
+  void Refused();  // The next Get asks STS again.
+
+ private:
+  std::string Variable(const char* name) const { return FirstVariable(environment_, {name}); }
+  absl::StatusOr<Credentials> FromFile() const;
+  absl::StatusOr<Credentials> FromWebIdentity();
+  absl::StatusOr<HttpClient::Response> AssumeRole() const;
+
+  const Variables environment_;
+  const std::string sts_url_;
+  const std::atomic<bool>* const cancelled_;
+  Mutex mutex_;
+  Credentials role_ ABSL_GUARDED_BY(mutex_);
+  absl::Time renew_at_ ABSL_GUARDED_BY(mutex_);
+  absl::Time expires_at_ ABSL_GUARDED_BY(mutex_);
+};
+
+}  // namespace kv::objects

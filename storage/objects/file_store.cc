@@ -1,0 +1,151 @@
+// This store does not use storage/files.h, because a shared disk that is slow or full must not
+// count as a failure of the member's own disk.
+#include <fcntl.h>
+#include <sys/stat.h>
+
+#include <cerrno>
+#include <cstdio>
+#include <cstring>
+#include <filesystem>
+#include <random>
+#include <set>
+
+#include "base/descriptor.h"
+#include "base/status.h"
+#include "storage/objects/stores.h"
+
+namespace kv::objects {
+namespace {
+
+namespace fs = std::filesystem;
+
+constexpr size_t kFilePieceBytes = size_t{256} << 10;
+
+// These two set errno if they fail. Some network file systems cannot sync a directory (EINVAL).
+bool SyncParent(const fs::path& path) {
+  const Descriptor parent(open(path.parent_path().c_str(), O_RDONLY | O_DIRECTORY | O_CLOEXEC));
+  return parent.get() >= 0 && (fsync(parent.get()) == 0 || errno == EINVAL);
+}
+
+bool CreateParents(const fs::path& path) {
+  const fs::path parent = path.parent_path();
+  if (access(parent.c_str(), F_OK) == 0) return true;
+  return errno == ENOENT && CreateParents(parent) &&
+         (mkdir(parent.c_str(), 0770) == 0 || errno == EEXIST) && SyncParent(parent);
+}
+
+class FileStore final : public ObjectStore {
+ public:
+  FileStore(std::string root, const std::atomic<bool>* cancelled)
+      : root_(std::move(root)), cancelled_(cancelled) {}
+
+  absl::Status Put(const std::string& name, const Source& source) override {
+    if (Cancelled()) return Failed("write", name, ECANCELED);
+    const std::string path = root_ + name;
+    std::random_device random;
+    const std::string temporary = fmt::format("{}.{:08x}{:08x}.tmp", path, random(), random());
+    if (!CreateParents(path)) return Failed("write", name);
+    absl::Status status = Write(name, temporary, source);
+    if (status.ok() && (std::rename(temporary.c_str(), path.c_str()) != 0 || !SyncParent(path))) {
+      status = Failed("write", name);
+    }
+    if (!status.ok()) unlink(temporary.c_str());
+    return status;
+  }
+
+  absl::Status Get(const std::string& name, const Sink& sink) override {
+    const Descriptor file(open((root_ + name).c_str(), O_RDONLY | O_CLOEXEC));
+    if (file.get() < 0 && errno == ENOENT) {
+      return MakeStatus(absl::StatusCode::kNotFound,
+                        "cannot read {}: the object does not exist; check the URL", UrlOf(name));
+    }
+    if (file.get() < 0) return Failed("read", name);
+    std::string piece(kFilePieceBytes, 0);
+    while (!Cancelled()) {
+      const ssize_t bytes = read(file.get(), piece.data(), piece.size());
+      if (bytes == 0) return absl::OkStatus();
+      if (bytes < 0 && errno != EINTR) return Failed("read", name);
+      if (bytes > 0) RETURN_IF_ERROR(sink({piece.data(), static_cast<size_t>(bytes)}));
+    }
+    return Failed("read", name, ECANCELED);
+  }
+
+  absl::Status Delete(const std::string& name) override {
+    if (Cancelled()) return Failed("delete", name, ECANCELED);
+    const std::string path = root_ + name;
+    if ((unlink(path.c_str()) == 0 && SyncParent(path)) || errno == ENOENT) return absl::OkStatus();
+    return Failed("delete", name);
+  }
+
+  absl::Status List(const std::string& folder, const std::string& after,
+                    const Visit& visit) override {
+    const fs::path path = root_ + folder;
+    std::set<std::string> names;
+    std::error_code error, ignored;
+    for (fs::directory_iterator it(path, error), end; !error && it != end; it.increment(error)) {
+      std::string name = it->path().filename().string() + (it->is_directory(ignored) ? "/" : "");
+      if (name > after) names.insert(std::move(name));
+    }
+    if (error && error.value() != ENOENT) return Failed("list", folder, error.value());
+    for (const std::string& name : names) {
+      if (Cancelled()) return Failed("list", folder, ECANCELED);
+      struct stat file = {};
+      if (!name.ends_with('/') && stat((path / name).c_str(), &file) != 0) {
+        if (errno == ENOENT) continue;  // Deleted meanwhile.
+        return Failed("list", folder);
+      }
+      ASSIGN_OR_RETURN(const bool more, visit(name, static_cast<uint64_t>(file.st_size)));
+      if (!more) break;
+    }
+    return absl::OkStatus();
+  }
+
+  std::string UrlOf(std::string_view name) const override {
+    std::string url = fmt::format("file://{}{}", root_, name);
+    if (name.empty() && root_ != "/") url.pop_back();
+    return url;
+  }
+
+ private:
+  bool Cancelled() const { return cancelled_ != nullptr && *cancelled_; }
+
+  absl::Status Failed(const char* verb, const std::string& name, int error = errno) const {
+    const std::string what =
+        fmt::format("cannot {} {}: {}", verb, UrlOf(name), std::strerror(error));
+    if (error == ECANCELED) return absl::CancelledError(what);
+    if (error == ENOSPC || error == EDQUOT) {
+      return absl::ResourceExhaustedError(what + " (disk full); free some space, or add more");
+    }
+    if (error == EACCES || error == EPERM || error == EROFS) {
+      return MakeStatus(absl::StatusCode::kPermissionDenied,
+                        "{}; give user {} access to the directory", what, geteuid());
+    }
+    return absl::UnavailableError(what + "; check the path, and that its storage is mounted");
+  }
+
+  absl::Status Write(const std::string& name, const std::string& path, const Source& source) const {
+    const Descriptor file(open(path.c_str(), O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0660));
+    if (file.get() < 0) return Failed("write", name);
+    while (!Cancelled()) {
+      ASSIGN_OR_RETURN(const std::string piece, source());
+      if (piece.empty()) return fsync(file.get()) == 0 ? absl::OkStatus() : Failed("write", name);
+      for (std::string_view rest = piece; !rest.empty();) {
+        const ssize_t bytes = write(file.get(), rest.data(), rest.size());
+        if (bytes < 0 && errno != EINTR) return Failed("write", name);
+        if (bytes > 0) rest.remove_prefix(static_cast<size_t>(bytes));
+      }
+    }
+    return Failed("write", name, ECANCELED);
+  }
+
+  const std::string root_;
+  const std::atomic<bool>* const cancelled_;
+};
+
+}  // namespace
+
+std::unique_ptr<ObjectStore> NewFileStore(std::string root, const std::atomic<bool>* cancelled) {
+  return std::make_unique<FileStore>(std::move(root), cancelled);
+}
+
+}  // namespace kv::objects

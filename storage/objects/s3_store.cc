@@ -1,0 +1,214 @@
+#include <map>
+#include <pugixml.hpp>
+
+#include "absl/strings/str_replace.h"
+#include "base/status.h"
+#include "storage/objects/aws.h"
+#include "storage/objects/stores.h"
+
+namespace kv::objects {
+namespace {
+
+constexpr size_t kPartBytes = size_t{8} << 20;
+constexpr absl::Duration kStallTimeout = absl::Seconds(12);
+constexpr absl::Duration kCompletionTimeout = absl::Seconds(60);  // The server joins the parts.
+
+// Returns the next part, which is short only at the end. Some servers need parts of equal size.
+absl::StatusOr<std::string> NextPart(const ObjectStore::Source& source, std::string& surplus) {
+  std::string part = std::exchange(surplus, {});
+  while (part.size() < kPartBytes) {
+    ASSIGN_OR_RETURN(const std::string piece, source());
+    if (piece.empty()) return part;
+    part += piece;
+  }
+  surplus = part.substr(kPartBytes);
+  part.resize(kPartBytes);
+  return part;
+}
+
+class S3Store final : public ObjectStore {
+ public:
+  S3Store(S3Location location, const Variables& environment, const std::atomic<bool>* cancelled)
+      : location_(std::move(location)),
+        ca_file_(FirstVariable(environment, {"AWS_CA_BUNDLE"})),
+        cancelled_(cancelled),
+        http_({.ca_file = ca_file_,
+               .timeout = absl::Minutes(15),
+               .response_bytes_max = kPartBytes,
+               .cancelled = cancelled,
+               .reuse_connections = true}),
+        credentials_(environment, location_.sts_url, cancelled) {}
+
+  absl::Status Put(const std::string& name, const Source& source) override {
+    std::string surplus;
+    ASSIGN_OR_RETURN(std::string part, NextPart(source, surplus));
+    if (part.size() < kPartBytes) {
+      return Call("write", name, {.method = "PUT", .url = HttpUrl(name), .body = std::move(part)})
+          .status();
+    }
+    ASSIGN_OR_RETURN(const Response begun,
+                     Call("write", name, {.method = "POST", .url = HttpUrl(name) + "?uploads="}));
+    const std::string id =
+        PercentEncode(XmlText(begun.body, "InitiateMultipartUploadResult/UploadId"));
+    if (id.empty()) return Malformed("write", name);
+    absl::Status status =
+        PutParts(name, id, std::move(part), [&] { return NextPart(source, surplus); });
+    if (!status.ok()) Abort(name, id);
+    return status;
+  }
+
+  // Reads in ranges, so a retry repeats little, and a slow sink keeps no request open.
+  absl::Status Get(const std::string& name, const Sink& sink) override {
+    std::string version;
+    for (uint64_t offset = 0;;) {
+      const std::string wanted = fmt::format("Range: bytes={}-{}", offset, offset + kPartBytes - 1);
+      ASSIGN_OR_RETURN(Response got,
+                       Call("read", name, {.url = HttpUrl(name), .headers = {wanted}}));
+      if (offset == 0) {
+        if (got.code == 416 || got.body.empty()) return absl::OkStatus();  // An empty object.
+        if (got.code == 200) return sink(got.body);
+        version = got.headers["etag"];
+      } else if (got.headers["etag"] != version) {
+        return Failed("read", name, absl::UnavailableError("it was replaced meanwhile; try again"));
+      }
+      const std::string_view range = got.headers["content-range"];
+      const std::string expected =
+          fmt::format("bytes {}-{}/", offset, offset + got.body.size() - 1);
+      if (got.body.empty() || !range.starts_with(expected)) return Malformed("read", name);
+      const auto total = ParseNumber<uint64_t>(range.substr(expected.size()));
+      if (!total) return Malformed("read", name);
+      RETURN_IF_ERROR(sink(got.body));
+      offset += got.body.size();
+      if (offset >= *total) return absl::OkStatus();
+    }
+  }
+
+  absl::Status Delete(const std::string& name) override {
+    const auto response = Call("delete", name, {.method = "DELETE", .url = HttpUrl(name)});
+    return absl::IsNotFound(response.status()) ? absl::OkStatus() : response.status();
+  }
+
+  absl::Status List(const std::string& folder, const std::string& after,
+                    const Visit& visit) override {
+    const std::string prefix = location_.prefix + folder;
+    for (std::string token;;) {
+      const std::string url = fmt::format(
+          "{}/?{}delimiter=%2F&list-type=2&prefix={}{}", location_.bucket_url,
+          token.empty() ? "" : "continuation-token=" + PercentEncode(token) + "&",
+          PercentEncode(prefix),
+          after.empty() || !token.empty() ? "" : "&start-after=" + PercentEncode(prefix + after));
+      ASSIGN_OR_RETURN(const Response got, Call("list", folder, {.url = url}));
+      pugi::xml_document xml;
+      if (!xml.load_string(got.body.c_str())) return Malformed("list", folder);
+      const pugi::xml_node page = xml.child("ListBucketResult");
+      if (!page) return Malformed("list", folder);
+      std::map<std::string_view, uint64_t> keys;
+      for (const auto& item : page.children("CommonPrefixes")) keys[item.child_value("Prefix")] = 0;
+      for (const auto& item : page.children("Contents")) {
+        keys[item.child_value("Key")] = item.child("Size").text().as_ullong();
+      }
+      for (const auto& [key, bytes] : keys) {
+        if (!key.starts_with(prefix)) return Malformed("list", folder);
+        const std::string_view name = key.substr(prefix.size());
+        if (name <= after) continue;  // The folder itself, or the folder `after`.
+        ASSIGN_OR_RETURN(const bool more, visit(name, bytes));
+        if (!more) return absl::OkStatus();
+      }
+      if (!page.child("IsTruncated").text().as_bool()) return absl::OkStatus();
+      const std::string_view next = page.child_value("NextContinuationToken");
+      if (next.empty() || next == token) return Malformed("list", folder);
+      token = next;
+    }
+  }
+
+  std::string UrlOf(std::string_view name) const override {
+    std::string url = fmt::format("s3://{}/{}{}", location_.bucket, location_.prefix, name);
+    if (name.empty()) url.pop_back();
+    return url;
+  }
+
+ private:
+  using Request = HttpClient::Request;
+  using Response = HttpClient::Response;
+
+  std::string HttpUrl(const std::string& name) const {
+    std::string url = location_.bucket_url;
+    for (const auto& step : Split(location_.prefix + name, '/')) url += "/" + PercentEncode(step);
+    return url;
+  }
+
+  absl::Status Failed(const char* verb, const std::string& name, const absl::Status& why) const {
+    return MakeStatus(why.code(), "cannot {} {}: {}", verb, UrlOf(name), Message(why));
+  }
+
+  absl::Status Malformed(const char* verb, const std::string& name) const {
+    return Failed(
+        verb, name,
+        absl::UnavailableError("the response is not valid S3; check the endpoint and the style"));
+  }
+
+  absl::StatusOr<Credentials> Sign(Request& request) {
+    ASSIGN_OR_RETURN(Credentials keys, credentials_.Get());
+    SignForS3(request, keys, location_.region);
+    return keys;
+  }
+
+  absl::StatusOr<Response> Call(const char* verb, const std::string& name, Request request,
+                                absl::Duration stall_timeout = kStallTimeout) {
+    request.stall_timeout = stall_timeout;
+    const auto keys = Sign(request);
+    if (!keys.ok()) return Failed(verb, name, keys.status());
+    auto response = CallAws(http_, request, *keys, cancelled_);
+    if (response.ok()) return response;
+    if (absl::IsUnauthenticated(response.status())) credentials_.Refused();
+    return Failed(verb, name, response.status());
+  }
+
+  absl::Status PutParts(const std::string& name, const std::string& id, std::string part,
+                        const Source& next) {
+    std::string list = "<CompleteMultipartUpload>";
+    for (int number = 1; !part.empty(); ++number) {
+      const bool last = part.size() < kPartBytes;
+      const std::string url =
+          fmt::format("{}?partNumber={}&uploadId={}", HttpUrl(name), number, id);
+      ASSIGN_OR_RETURN(
+          Response stored,
+          Call("write", name, {.method = "PUT", .url = url, .body = std::exchange(part, {})}));
+      list +=
+          fmt::format("<Part><PartNumber>{}</PartNumber><ETag>{}</ETag></Part>", number,
+                      absl::StrReplaceAll(stored.headers["etag"], {{"&", "&amp;"}, {"<", "&lt;"}}));
+      if (last) break;
+      ASSIGN_OR_RETURN(part, next());
+    }
+    list += "</CompleteMultipartUpload>";
+    const Request request{.method = "POST", .url = HttpUrl(name) + "?uploadId=" + id, .body = list};
+    ASSIGN_OR_RETURN(const Response done, Call("write", name, request, kCompletionTimeout));
+    pugi::xml_document xml;
+    const bool complete =
+        xml.load_string(done.body.c_str()) && xml.child("CompleteMultipartUploadResult");
+    return complete ? absl::OkStatus() : Malformed("write", name);
+  }
+
+  // Parts take space but appear in no list. So this makes one attempt even after a cancellation.
+  void Abort(const std::string& name, const std::string& id) {
+    Request request{.method = "DELETE", .url = HttpUrl(name) + "?uploadId=" + id};
+    if (!Sign(request).ok()) return;
+    const absl::Duration timeout = absl::Seconds(cancelled_ != nullptr && *cancelled_ ? 0.5 : 2);
+    HttpClient({.ca_file = ca_file_, .timeout = timeout}).Send(request).IgnoreError();
+  }
+
+  const S3Location location_;
+  const std::string ca_file_;
+  const std::atomic<bool>* const cancelled_;
+  const HttpClient http_;
+  CredentialSource credentials_;
+};
+
+}  // namespace
+
+std::unique_ptr<ObjectStore> NewS3Store(S3Location location, const Variables& environment,
+                                        const std::atomic<bool>* cancelled) {
+  return std::make_unique<S3Store>(std::move(location), environment, cancelled);
+}
+
+}  // namespace kv::objects

@@ -1,0 +1,21 @@
+// The two kinds of ObjectStore. Other modules use OpenObjectStore.
+#pragma once
+
+#include "storage/objects/object_store.h"
+
+namespace kv::objects {
+
+// `root` is an absolute path that ends with a slash.
+std::unique_ptr<ObjectStore> NewFileStore(std::string root, const std::atomic<bool>* cancelled);
+
+struct S3Location {
+  std::string bucket;
+  std::string prefix;  // Empty, or ends with a slash.
+  std::string region;
+  std::string bucket_url;  // https://bucket.host or https://host/bucket
+  std::string sts_url;
+};
+std::unique_ptr<ObjectStore> NewS3Store(S3Location location, const Variables& environment,
+                                        const std::atomic<bool>* cancelled);
+
+}  // namespace kv::objects

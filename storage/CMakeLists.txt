@@ -10,6 +10,7 @@ kv_module(mvcc
   SRCS keys.cc key_record.cc record_cache.cc counts.cc past.cc values.cc walk.cc batch.cc view.cc mvcc.cc
        compactor.cc reclaim.cc new_cluster.cc users.cc
   DEPS kv_storage absl::status absl::statusor fmt::fmt)
+add_subdirectory(archive)
 add_subdirectory(etcd)
 add_subdirectory(objects)
 # See the function with this name in base/entry.cc.

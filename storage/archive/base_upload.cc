@@ -1,0 +1,71 @@
+#include "storage/archive/base_upload.h"
+
+#include "base/mark.h"
+#include "base/sha256.h"
+#include "base/status.h"
+#include "storage/files.h"
+
+namespace kv::archive {
+
+// Only the files of the newest base and of unfinished uploads are used again. Another member may be
+// about to delete older ones.
+absl::StatusOr<BaseUpload> BaseUpload::Begin(const Archive& archive, const Checkpoint& checkpoint,
+                                             Reuse reuse) {
+  BaseUpload upload(archive, checkpoint);
+  ASSIGN_OR_RETURN(upload.names_, ListDirectory(checkpoint.env, checkpoint.path));
+  ASSIGN_OR_RETURN(const std::vector<Base> bases, archive.ListBases());
+  ASSIGN_OR_RETURN(upload.stored_, archive.ListFiles());
+  upload.base_ = {.serial = bases.empty() ? 1 : bases.back().serial + 1, .at = checkpoint.at};
+  upload.manifest_.snapshot.position.index = checkpoint.at.index;
+  upload.manifest_.hash = checkpoint.hash;
+  upload.manifest_.key_id = archive.keys().id();
+  if (bases.empty() || reuse == Reuse::kNo) return upload;
+  if (const auto newest = archive.ReadManifest(bases.back()); newest.ok()) {
+    for (const std::string& object : newest->objects) {
+      upload.reusable_[object.substr(object.find('_') + 1)] = object;
+    }
+  }
+  return upload;
+}
+
+absl::StatusOr<bool> BaseUpload::Step() {
+  if (const size_t done = manifest_.objects.size(); done < names_.size()) {
+    RETURN_IF_ERROR(AddFile(names_[done]));
+    return false;
+  }
+  ASSIGN_OR_RETURN(const std::vector<Base> bases, archive_.ListBases());
+  if (!bases.empty() && bases.back().serial >= base_.serial) {
+    return absl::AbortedError("another member has made a base meanwhile");
+  }
+  RETURN_IF_ERROR(archive_.Put(base_.Name(), manifest_.Encode()));
+  return true;
+}
+
+absl::Status BaseUpload::AddFile(const std::string& name) {
+  const std::string path = checkpoint_.path + "/" + name;
+  SnapshotFile file{.name = name};
+  Sha256 sum;
+  for (InputFile input(checkpoint_.env, path);;) {
+    ASSIGN_OR_RETURN(const std::string piece, input.Next());
+    if (piece.empty()) break;
+    sum.Append(MUTANT("backup.files_named_by_name") ? name : piece);
+    file.bytes += piece.size();
+    file.crc32c = Crc32c(piece, file.crc32c);
+  }
+  const std::string content = archive_.keys().NameFor(sum.Finish());
+  const auto is_stored = [&](const std::string& object) {
+    return stored_[object] == Keyring::SealedBytes(file.bytes);
+  };
+  std::string object = reusable_[content];
+  if (!is_stored(object)) object = fmt::format("{}_{}", NumberName(base_.serial), content);
+  if (!is_stored(object)) {
+    InputFile input(checkpoint_.env, path);
+    RETURN_IF_ERROR(archive_.Put(kFilesFolder + object, [&input] { return input.Next(); }));
+    uploaded_bytes_ += file.bytes;
+  }
+  manifest_.snapshot.files.push_back(std::move(file));
+  manifest_.objects.push_back(std::move(object));
+  return RemoveFile(checkpoint_.env, path);
+}
+
+}  // namespace kv::archive

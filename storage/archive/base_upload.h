@@ -1,0 +1,49 @@
+// Uploads a checkpoint of the state as a new base: first the files that the archive does not have
+// yet, and then the manifest. One thread at a time; its functions block.
+#pragma once
+
+#include <cstdint>
+#include <map>
+#include <string>
+#include <vector>
+
+#include "storage/archive/archive.h"
+
+namespace kv::archive {
+
+class BaseUpload {
+ public:
+  struct Checkpoint {
+    rocksdb::Env* env = nullptr;
+    std::string path;  // Of its directory. Each file is deleted once the archive has it.
+    Point at;
+    uint32_t hash = 0;  // View::HashState.
+  };
+  enum class Reuse { kYes, kNo };  // kNo: the files of earlier bases may be damaged.
+  static absl::StatusOr<BaseUpload> Begin(const Archive& archive, const Checkpoint& checkpoint,
+                                          Reuse reuse);
+
+  // Uploads one file, or the manifest. Returns whether the base is complete. After an error, a new
+  // upload finds the files of this one. Aborted: another member has made a base meanwhile.
+  absl::StatusOr<bool> Step();
+
+  const Base& base() const { return base_; }
+  uint64_t bytes() const { return manifest_.snapshot.TotalBytes(); }
+  uint64_t uploaded_bytes() const { return uploaded_bytes_; }
+
+ private:
+  BaseUpload(const Archive& archive, const Checkpoint& checkpoint)
+      : archive_(archive), checkpoint_(checkpoint) {}
+  absl::Status AddFile(const std::string& name);
+
+  Archive archive_;
+  Checkpoint checkpoint_;
+  std::vector<std::string> names_;               // Of the checkpoint's files.
+  std::map<std::string, std::string> reusable_;  // Names of objects by the hash of their content.
+  Archive::Files stored_;
+  Base base_;
+  BaseManifest manifest_;
+  uint64_t uploaded_bytes_ = 0;
+};
+
+}  // namespace kv::archive

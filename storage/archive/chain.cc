@@ -1,0 +1,44 @@
+#include "storage/archive/chain.h"
+
+#include <algorithm>
+#include <utility>
+
+#include "base/mark.h"
+
+namespace kv::archive {
+namespace {
+
+// Where segments overlap, the one with the first name is used.
+void Extend(Chain& chain, const std::vector<Segment>& segments) {
+  for (const Segment& segment : segments) {
+    if (segment.to.index <= chain.end.index) continue;
+    if (segment.from.index > chain.end.index && !MUTANT("backup.gap_overlooked")) continue;
+    chain.segments.push_back(segment);
+    chain.end = segment.to;
+  }
+  // A base gets its time when its checkpoint is complete, so later entries may have earlier times.
+  if (!chain.segments.empty()) {
+    chain.begin.time = std::min(chain.begin.time, chain.segments.front().to.time);
+  }
+}
+
+}  // namespace
+
+std::vector<Chain> FindChains(std::vector<Base> bases, const std::vector<Segment>& segments,
+                              const Point& head) {
+  std::ranges::sort(bases, {},
+                    [](const Base& base) { return std::pair(base.at.index, base.serial); });
+  std::vector<Chain> chains;
+  for (const Base& base : bases) {
+    if (chains.empty() || base.at.index > chains.back().end.index) {
+      chains.push_back({.bases = {}, .segments = {}, .begin = base.at, .end = base.at});
+      Extend(chains.back(), segments);
+    }
+    Chain& chain = chains.back();
+    chain.bases.push_back(base);
+    if (chain.end.index == head.index) chain.end.time = std::max(chain.end.time, head.time);
+  }
+  return chains;
+}
+
+}  // namespace kv::archive

@@ -1,0 +1,234 @@
+#include "storage/archive/plan.h"
+
+#include <fmt/ranges.h>
+
+#include <algorithm>
+#include <ranges>
+#include <utility>
+
+#include "base/status.h"
+
+namespace kv::archive {
+namespace {
+
+// If a time occurs twice, a pause of this length between two writes is taken for a jump of the
+// clock.
+constexpr absl::Duration kClockJump = absl::Hours(24);
+constexpr size_t kChainsNamed = 5;
+
+// A place at which the times of a chain pass the target.
+struct Crossing {
+  Point start;
+  const Segment* segment = nullptr;  // That follows `start`. Null: the chain ends.
+
+  bool Jumps() const { return segment != nullptr && segment->to.time - start.time > kClockJump; }
+};
+
+std::vector<Crossing> FindCrossings(const std::vector<Chain>& chains, absl::Time time) {
+  std::vector<Crossing> crossings;
+  for (const Chain& chain : chains) {
+    Point at = chain.begin;
+    for (const Segment& segment : chain.segments) {
+      // The clock may have gone back between two segments.
+      const absl::Time since =
+          segment.from.index == at.index ? std::min(at.time, segment.from.time) : at.time;
+      if (since <= time && time < segment.to.time) crossings.push_back({at, &segment});
+      at = segment.to;
+    }
+    if (at.time <= time && time <= chain.end.time) crossings.push_back({at});
+  }
+  if (!crossings.empty()) {
+    const auto newest = crossings.end() - 1;
+    crossings.erase(std::remove_if(crossings.begin(), newest, std::mem_fn(&Crossing::Jumps)),
+                    newest);
+  }
+  return crossings;
+}
+
+// Whether an entry after `point` is not later than `time`.
+bool GoesBackTo(absl::Time time, const Point& point, const std::vector<Chain>& chains) {
+  const auto is_back = [&](const Point& at) { return at.index > point.index && at.time <= time; };
+  return std::ranges::any_of(chains, [&](const Chain& chain) {
+    return is_back(chain.begin) || std::ranges::any_of(chain.segments, is_back, &Segment::to);
+  });
+}
+
+}  // namespace
+
+std::optional<absl::Time> ParseTargetTime(const std::string& text, absl::Time now) {
+  constexpr std::string_view kAgo = " ago";
+  if (text.ends_with(kAgo)) {
+    const auto ago = ParseDurationOrDays(text.substr(0, text.size() - kAgo.size()));
+    return ago ? std::optional(now - *ago) : std::nullopt;
+  }
+  absl::Time time;
+  if (!absl::ParseTime(absl::RFC3339_full, text, &time, nullptr)) return std::nullopt;
+  if (time == absl::InfiniteFuture() || time == absl::InfinitePast()) return std::nullopt;
+  return time;
+}
+
+uint64_t Plan::stored_bytes() const {
+  uint64_t bytes = manifest.snapshot.TotalBytes();
+  for (const Segment& segment : segments) bytes += segment.stored_bytes;
+  return bytes;
+}
+
+absl::StatusOr<Planner> Planner::Open(const Archive& archive) {
+  Planner planner(archive);
+  // The head comes first, so that the lists have all that it describes.
+  ASSIGN_OR_RETURN(planner.found_, archive.ReadHead());
+  ASSIGN_OR_RETURN(planner.bases_, archive.ListBases());
+  ASSIGN_OR_RETURN(planner.segments_, archive.ListSegments(0));
+  return planner;
+}
+
+std::vector<Chain> Planner::Chains() const {
+  return FindChains(bases_, segments_, found_.head ? found_.head->last : Point());
+}
+
+absl::Status Planner::Avoid(const std::string& name, absl::Status error) {
+  if (!absl::IsDataLoss(error)) return error;
+  const auto has_name = [&name](const auto& object) { return object.Name() == name; };
+  std::erase_if(bases_, has_name);
+  std::erase_if(segments_, has_name);
+  damage_.emplace_back(Message(error));
+  return error;
+}
+
+absl::Status Planner::Refuse(const std::string& why) const {
+  std::vector<std::string> parts = damage_;
+  parts.erase(std::unique(parts.begin(), parts.end()), parts.end());  // Bases share files.
+  if (!why.empty()) parts.push_back(why);
+  const std::vector<Chain> chains = Chains();
+  std::vector<std::string> ranges;
+  for (size_t i = chains.size() - std::min(chains.size(), kChainsNamed); i < chains.size(); ++i) {
+    ranges.push_back(
+        fmt::format("from {} to {}", PointText(chains[i].begin), PointText(chains[i].end)));
+  }
+  if (chains.size() > kChainsNamed) ranges.emplace_back("in older ranges");
+  parts.push_back(chains.empty()
+                      ? fmt::format("{} has no usable base, so nothing can be restored",
+                                    archive_.UrlOf(kBasesFolder))
+                      : fmt::format("the backup is good {}", fmt::join(ranges, ", and ")));
+  if (!chains.empty() && (!found_.head || chains.back().end.index < found_.head->last.index)) {
+    parts.push_back(fmt::format("to restore its newest good state, use --to-revision={}",
+                                chains.back().end.revision));
+  }
+  return MakeStatus(absl::StatusCode::kOutOfRange, "{}", fmt::join(parts, "; "));
+}
+
+absl::Status Planner::CheckComplete() const {
+  const std::vector<Chain> chains = Chains();
+  if (chains.empty()) return Refuse("");
+  if (!found_.head) {
+    return Refuse(
+        fmt::format("{}, so the end of the backup is unknown", Message(found_.authentic)));
+  }
+  const Index end = chains.back().end.index;
+  Index missing = found_.head->last.index;
+  if (end >= missing) return absl::OkStatus();
+  if (!damage_.empty()) return Refuse("");
+  for (const Segment& segment : segments_) {
+    if (segment.to.index > end) missing = std::min(missing, segment.from.index);
+  }
+  return Refuse(fmt::format("the object {}_* is missing: no object has the log entries {} to {}",
+                            archive_.UrlOf(kLogFolder + NumberName(missing)), end + 1, missing));
+}
+
+absl::StatusOr<Point> Planner::Search(const Segment& segment, Point start,
+                                      const std::function<bool(const Point&)>& is_before) {
+  const absl::StatusOr<std::string> bytes = archive_.ReadSegment(segment);
+  RETURN_IF_ERROR(Avoid(segment.Name(), bytes.status()));
+  std::string_view rest = *bytes;
+  while (const std::optional<LoggedEntry> entry = TakeEntry(rest)) {
+    if (entry->at.index <= start.index) continue;
+    if (!is_before(entry->at)) break;
+    start = entry->at;
+  }
+  return start;
+}
+
+absl::StatusOr<Point> Planner::FindTime(const std::vector<Chain>& chains, absl::Time time) {
+  std::vector<Point> points;
+  std::vector<std::string> places;
+  for (const auto& [start, segment] : FindCrossings(chains, time)) {
+    Point& point = points.emplace_back(start);
+    if (segment != nullptr) {
+      ASSIGN_OR_RETURN(
+          point, Search(*segment, start, [time](const Point& at) { return at.time <= time; }));
+    } else if (time > start.time) {
+      RETURN_IF_ERROR(found_.authentic);  // Only the head says that nothing has happened since.
+    }
+    // Entries without a command have no exact time. That does not matter if the keys are the same.
+    if (places.size() == 1 && points.front().revision == point.revision) continue;
+    places.push_back(fmt::format("revision {} (object {})", point.revision,
+                                 archive_.UrlOf(segment ? segment->Name() : kHeadObject)));
+  }
+  if (points.empty()) return Refuse(fmt::format("{} cannot be restored", TimeText(time)));
+  if (GoesBackTo(time, points.back(), chains)) {
+    places.emplace_back("a later moment, which the backup does not cover");
+  }
+  if (places.size() == 1) return points.back();
+  return MakeStatus(absl::StatusCode::kOutOfRange,
+                    "the time {} is ambiguous, because a clock of the cluster went back: it "
+                    "belongs to {}; use --to-revision",
+                    TimeText(time), fmt::join(places, " and to "));
+}
+
+absl::StatusOr<Point> Planner::FindRevision(const std::vector<Chain>& chains, Revision revision) {
+  const auto is_before = [revision](const Point& at) { return at.revision <= revision; };
+  for (const Chain& chain : chains | std::views::reverse) {
+    if (revision < chain.begin.revision || revision > chain.end.revision) continue;
+    if (revision == chain.end.revision) return chain.end;
+    const auto segment = std::ranges::find_if_not(chain.segments, is_before, &Segment::to);
+    const Point start = segment == chain.segments.begin() ? chain.begin : (segment - 1)->to;
+    ASSIGN_OR_RETURN(const Point point, Search(*segment, start, is_before));
+    if (point.revision == revision) return point;
+    return MakeStatus(absl::StatusCode::kOutOfRange,
+                      "revision {} cannot be restored, because one log entry has made it and the "
+                      "next one, when several leases expired; use --to-revision={}",
+                      revision, point.revision);
+  }
+  return Refuse(fmt::format("revision {} cannot be restored", revision));
+}
+
+absl::StatusOr<Plan> Planner::TryToChoose(const Target& target) {
+  const std::vector<Chain> chains = Chains();
+  Plan plan;
+  if (target.time) {
+    ASSIGN_OR_RETURN(plan.end, FindTime(chains, *target.time));
+  } else if (target.revision) {
+    ASSIGN_OR_RETURN(plan.end, FindRevision(chains, *target.revision));
+  } else {
+    RETURN_IF_ERROR(CheckComplete());
+    RETURN_IF_ERROR(found_.authentic);
+    plan.end = chains.back().end;
+  }
+  const Chain& chain = *std::ranges::find_if(
+      chains, [&plan](const Chain& other) { return other.end.index >= plan.end.index; });
+  for (const Base& base : chain.bases) {
+    if (base.at.index <= plan.end.index) plan.base = base;
+  }
+  absl::StatusOr<BaseManifest> manifest = archive_.ReadManifest(plan.base);
+  RETURN_IF_ERROR(Avoid(plan.base.Name(), manifest.status()));
+  plan.manifest = *std::move(manifest);
+  Index at = plan.base.at.index;
+  for (const Segment& segment : chain.segments) {
+    if (segment.to.index <= at || at >= plan.end.index) continue;
+    plan.segments.push_back(segment);
+    at = segment.to.index;
+  }
+  const RecordedHash hash = found_.authentic.ok() ? found_.head->hash : RecordedHash();
+  if (hash.index > plan.base.at.index && hash.index <= plan.end.index) plan.hash = hash;
+  return plan;
+}
+
+absl::StatusOr<Plan> Planner::Choose(const Target& target) {
+  while (true) {
+    const size_t damaged = damage_.size();
+    absl::StatusOr<Plan> plan = TryToChoose(target);
+    if (damage_.size() == damaged) return plan;
+  }
+}
+
+}  // namespace kv::archive

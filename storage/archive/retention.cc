@@ -1,0 +1,113 @@
+#include "storage/archive/retention.h"
+
+#include <algorithm>
+#include <ranges>
+#include <utility>
+
+#include "base/mark.h"
+#include "base/status.h"
+
+namespace kv::archive {
+namespace {
+
+// The serial of the oldest base that the retention needs. 0: it needs all.
+//
+// A long time without a base counts only in part, because a clock may have jumped or the cluster
+// may have been down. Neither is a reason to delete its history.
+absl::StatusOr<uint64_t> FindOldestNeeded(const Archive& archive, const std::vector<Base>& bases,
+                                          const Archive::Files& files, absl::Duration retention,
+                                          absl::Time now, absl::Duration watched) {
+  absl::Duration age;
+  absl::Time later = now;
+  for (const Base& base : bases | std::views::reverse) {
+    age += std::clamp(later - base.at.time, absl::ZeroDuration(),
+                      2 * BaseInterval(retention) + std::exchange(watched, {}));
+    later = std::min(later, base.at.time);
+    if (age < retention) continue;
+    const absl::StatusOr<BaseManifest> manifest = archive.ReadManifest(base);
+    if (!IsUnreadable(manifest.status())) RETURN_IF_ERROR(manifest.status());
+    if (manifest.ok() && archive.CheckFiles(*manifest, files).ok()) return base.serial;
+  }
+  return 0;
+}
+
+// Returns the newest verification of a base that still exists, and deletes the older ones.
+absl::StatusOr<Verification> KeepNewest(const Archive& archive,
+                                        const std::vector<Verification>& verifications,
+                                        const std::vector<Base>& bases) {
+  Verification newest;
+  for (const Verification& verification : verifications | std::views::reverse) {
+    if (newest.serial != 0) {
+      RETURN_IF_ERROR(archive.Delete(verification.Name()));
+    } else if (std::ranges::any_of(bases, std::bind_front(&Verification::IsOf, verification))) {
+      newest = verification;
+    }
+  }
+  return newest;
+}
+
+absl::Status DeleteSegments(const Archive& archive, Index through, const Verification& verified) {
+  const auto visit = [&](std::string_view listed, uint64_t) -> absl::StatusOr<bool> {
+    if (LeadingNumber(listed) > through) return false;
+    const std::string name = kLogFolder + std::string(listed);
+    const std::optional<Segment> segment = Segment::Parse(name);
+    const bool expired =
+        segment ? segment->to.index <= verified.base || segment->from.index >= verified.through
+                : LeadingNumber(listed) && name.ends_with(".tmp");
+    if (expired) RETURN_IF_ERROR(archive.Delete(name));
+    return true;
+  };
+  return archive.List(kLogFolder, "", visit);
+}
+
+absl::Status DeleteFiles(const Archive& archive, Archive::Files files,
+                         const std::vector<Base>& kept, uint64_t oldest_serial) {
+  // A base that is being uploaded has no manifest yet. Its files have a higher serial.
+  if (!MUTANT("backup.unfinished_base_deleted")) {
+    files.erase(files.lower_bound(NumberName(oldest_serial)), files.end());
+  }
+  for (const Base& base : kept) {
+    if (files.empty() || MUTANT("backup.shared_files_deleted")) break;
+    const absl::StatusOr<BaseManifest> manifest = archive.ReadManifest(base);
+    // Its files are unknown then, so all stay until it has expired.
+    if (IsUnreadable(manifest.status())) return absl::OkStatus();
+    RETURN_IF_ERROR(manifest.status());
+    for (const std::string& object : manifest->objects) files.erase(object);
+  }
+  for (const auto& [name, bytes] : files) RETURN_IF_ERROR(archive.Delete(kFilesFolder + name));
+  return absl::OkStatus();
+}
+
+}  // namespace
+
+absl::Duration BaseInterval(absl::Duration retention) {
+  return std::min(absl::Hours(24), retention / 4);
+}
+
+absl::Status DeleteExpired(const Archive& archive, absl::Duration retention, absl::Time now,
+                           absl::Duration watched) {
+  ASSIGN_OR_RETURN(const std::vector<Verification> verifications, archive.ListVerifications());
+  ASSIGN_OR_RETURN(const std::vector<Base> bases, archive.ListBases());
+  ASSIGN_OR_RETURN(Archive::Files files, archive.ListFiles());
+  ASSIGN_OR_RETURN(Verification verified, KeepNewest(archive, verifications, bases));
+  if (MUTANT("backup.verified_chain_deleted")) verified = {};
+  ASSIGN_OR_RETURN(const uint64_t oldest,
+                   FindOldestNeeded(archive, bases, files, retention, now, watched));
+  if (oldest == 0) return absl::OkStatus();
+  std::vector<Base> kept;
+  Index first_needed = UINT64_MAX;
+  // The manifests go first, so that each listed base stays complete.
+  for (const Base& base : bases) {
+    if (base.serial >= oldest) first_needed = std::min(first_needed, base.at.index);
+    if (base.serial >= oldest || verified.IsOf(base)) {
+      kept.push_back(base);
+    } else {
+      MARK("backup.base_expires");
+      RETURN_IF_ERROR(archive.Delete(base.Name()));
+    }
+  }
+  RETURN_IF_ERROR(DeleteSegments(archive, first_needed, verified));
+  return DeleteFiles(archive, std::move(files), kept, oldest);
+}
+
+}  // namespace kv::archive

@@ -181,6 +181,9 @@ class View {
   // The same with all versions that can be read between the compacted revision and the view's. It
   // is the same on every member, even if their compactions have deleted different amounts.
   absl::StatusOr<uint32_t> Hash() const;
+  // The same with the leases, users and roles. Only for a view of the newest revision. Backups
+  // store this hash, so its definition must not change.
+  absl::StatusOr<uint32_t> HashState() const;
 
  private:
   friend class Mvcc;

@@ -6,6 +6,7 @@
 #include "storage/files.h"
 #include "storage/mvcc.h"
 #include "storage/past.h"
+#include "storage/users.h"
 #include "storage/values.h"
 
 namespace kv {
@@ -326,6 +327,16 @@ absl::StatusOr<uint32_t> View::Hash() const {
   };
   RETURN_IF_ERROR(VisitHistory(*data_, head_.compacted + 1, revision_, add));
   return hash.value();
+}
+
+absl::StatusOr<uint32_t> View::HashState() const {
+  ASSIGN_OR_RETURN(uint32_t hash, Hash());
+  const auto leases = data_->Scan(LeaseLower(), LeaseUpper());
+  for (; leases->Valid(); leases->Next())
+    hash = Crc32c(leases->value(), Crc32c(leases->key(), hash));
+  RETURN_IF_ERROR(leases->status());
+  ASSIGN_OR_RETURN(const std::optional<std::string> users, GetMetadata(kUsersRow));
+  return Crc32c(users.value_or(""), hash);
 }
 
 }  // namespace kv

@@ -341,6 +341,15 @@ absl::StatusOr<std::unique_ptr<KvMachine>> KvMachine::Open(KvMachineOptions opti
                                                   std::move(store), std::move(metadata)));
 }
 
+absl::StatusOr<std::unique_ptr<KvMachine>> KvMachine::OpenSnapshot(KvMachineOptions options,
+                                                                   const Snapshot& snapshot) {
+  StateDirectory directory = DirectoryOf(options);
+  RETURN_IF_ERROR(directory.Link(snapshot).status());
+  RETURN_IF_ERROR(directory.Switch());
+  RETURN_IF_ERROR(RemoveDirectory(options.env, snapshot.path));
+  return Open(std::move(options));
+}
+
 KvMachine::KvMachine(KvMachineOptions options, StateDirectory directory,
                      std::shared_ptr<Mvcc> store, Metadata metadata)
     : options_(std::move(options)),
@@ -378,6 +387,7 @@ std::vector<Reply> KvMachine::Apply(std::span<const Committed> run) {
   const std::shared_ptr<const Users> users_before = pending_.users;
   std::vector<Reply> replies;
   replies.reserve(run.size());
+  std::vector<AppliedEntry> recorded;
 
   // The cost of a command does not depend on its length: a few bytes can write a large value again.
   // So the batch ends when it has cost enough, and not after a number of commands.
@@ -391,27 +401,14 @@ std::vector<Reply> KvMachine::Apply(std::span<const Committed> run) {
     KV_CHECK(entry.index == applied.index + 1 && entry.term >= applied.term,
              fmt::format("entry {} of term {} does not follow {} of term {}", entry.index,
                          entry.term, applied.index, applied.term));
-    Reply reply;
-    if (entry.kind == EntryKind::kCommand) {
-      const std::optional<CommandView> command = ReadCommand(entry.data);
-      absl::Status sound = CheckFormat(command, pending_.cluster_version);
-      reply = sound.ok() ? Execute(batch, *command, committed, lease_changes)
-                         : Refused(std::move(sound));
-      batch.Finish();
-    } else if (entry.kind == EntryKind::kMembers) {
-      std::optional<raft::Members> members = raft::DecodeMembers(entry.data);
-      KV_CHECK(members, fmt::format("entry {} has a malformed configuration", entry.index));
-      batch.SetMetadata(kMembersRow, entry.data);
-      pending_.members = *std::move(members);
-    } else {
-      KV_CHECK(entry.kind == EntryKind::kEmpty,
-               fmt::format("entry {} has a kind that this kvd does not know", entry.index));
-    }
+    Reply reply = ApplyEntry(batch, committed, lease_changes);
     replies.push_back(committed.wants_reply ? std::move(reply) : Reply{});
     batch.AddCost(replies.back().body.size());
     applied = entry.position();
     digest = FoldEntry(digest, entry, batch);
+    if (record_) recorded.push_back({&entry, batch.revision(), digest});
   }
+  if (record_) record_(head, recorded);
   const bool changes_metadata = batch.changes_metadata();
   const bool compacts = batch.compacted() != head.compacted;
   const std::shared_ptr<ApplyListener> listener = this->apply_listener();
@@ -435,6 +432,29 @@ std::vector<Reply> KvMachine::Apply(std::span<const Committed> run) {
   if (revisions.after > revisions.before) NotifyListener(std::move(revisions));
   if (!lease_changes.empty() && options_.on_leases) options_.on_leases(std::move(lease_changes));
   return replies;
+}
+
+Reply KvMachine::ApplyEntry(Batch& batch, const Committed& committed,
+                            std::vector<LeaseChange>& lease_changes) {
+  const Entry& entry = *committed.entry;
+  if (entry.kind == EntryKind::kCommand) {
+    const std::optional<CommandView> command = ReadCommand(entry.data);
+    absl::Status sound = CheckFormat(command, pending_.cluster_version);
+    Reply reply =
+        sound.ok() ? Execute(batch, *command, committed, lease_changes) : Refused(std::move(sound));
+    batch.Finish();
+    return reply;
+  }
+  if (entry.kind == EntryKind::kMembers) {
+    std::optional<raft::Members> members = raft::DecodeMembers(entry.data);
+    KV_CHECK(members, fmt::format("entry {} has a malformed configuration", entry.index));
+    batch.SetMetadata(kMembersRow, entry.data);
+    pending_.members = *std::move(members);
+  } else {
+    KV_CHECK(entry.kind == EntryKind::kEmpty,
+             fmt::format("entry {} has a kind that this kvd does not know", entry.index));
+  }
+  return {};
 }
 
 void KvMachine::NotifyListener(AppliedRevisions applied) {
@@ -612,7 +632,7 @@ absl::StatusOr<Snapshot> KvMachine::Take(const std::string& path) {
 }
 
 absl::StatusOr<KvMachine::Copied> KvMachine::Copy(const std::string& path) {
-  ASSIGN_OR_RETURN(const View view, store()->Checkpoint(path));
+  ASSIGN_OR_RETURN(const View view, Checkpoint(path));
   ASSIGN_OR_RETURN(const Metadata metadata, ReadMetadata(view, options_.machine_version));
   Copied copied{.snapshot = {}, .head = view.head(), .cluster_version = metadata.cluster_version};
   ASSIGN_OR_RETURN(copied.snapshot, WriteManifest(options_.env, path, copied.head.applied,
@@ -626,16 +646,11 @@ absl::StatusOr<KvMachine::Copied> KvMachine::CopyWith(std::span<const EntryPtr> 
   options.data_dir = path + ".state";
   options.on_leases = nullptr;
   RETURN_IF_ERROR(CreateDirectory(options.env, options.data_dir));
-  {
-    ASSIGN_OR_RETURN(const Copied base, Copy(path + ".base"));
-    StateDirectory directory = DirectoryOf(options);
-    RETURN_IF_ERROR(directory.Link(base.snapshot).status());
-    RETURN_IF_ERROR(directory.Switch());
-    RETURN_IF_ERROR(RemoveDirectory(options.env, base.snapshot.path));
-  }
+  ASSIGN_OR_RETURN(const Copied base, Copy(path + ".base"));
   absl::StatusOr<Copied> copied;
   {
-    ASSIGN_OR_RETURN(const std::unique_ptr<KvMachine> machine, Open(options));
+    ASSIGN_OR_RETURN(const std::unique_ptr<KvMachine> machine,
+                     OpenSnapshot(options, base.snapshot));
     for (const EntryPtr& entry : entries) {
       const Committed committed{.entry = entry};
       machine->Apply({&committed, 1});

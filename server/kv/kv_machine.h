@@ -41,6 +41,13 @@ class TxnResponse;
 
 namespace kv {
 
+// A log entry, and the state after it.
+struct AppliedEntry {
+  const Entry* entry = nullptr;
+  Revision revision = 0;
+  uint64_t digest = 0;
+};
+
 struct KvMachineOptions {
   rocksdb::Env* env = nullptr;
   std::string data_dir;                        // Must exist. Contains STATE and state-000001, …
@@ -78,6 +85,9 @@ class KvMachine : public Machine {
                                          const raft::Members& members, const Snapshot& snapshot,
                                          const Origin& origin);
   static absl::StatusOr<std::unique_ptr<KvMachine>> Open(KvMachineOptions options);
+  // Opens the state of a snapshot as it is, in a data_dir without a state. Removes the snapshot.
+  static absl::StatusOr<std::unique_ptr<KvMachine>> OpenSnapshot(KvMachineOptions options,
+                                                                 const Snapshot& snapshot);
   // Callers that wait for a compaction get Unavailable.
   ~KvMachine() override;
 
@@ -96,6 +106,8 @@ class KvMachine : public Machine {
     uint32_t cluster_version = 1;
   };
   absl::StatusOr<Copied> Copy(const std::string& path);
+  // Only the files of such a copy, which takes a short time at any size. See Mvcc.
+  absl::StatusOr<View> Checkpoint(const std::string& path) { return store()->Checkpoint(path); }
   // A copy with further entries applied, which must follow applied(). The machine itself does not
   // change. Uses the temporary directories `path`.base and `path`.state.
   absl::StatusOr<Copied> CopyWith(std::span<const EntryPtr> entries, const std::string& path);
@@ -161,6 +173,10 @@ class KvMachine : public Machine {
   // Sets the listener for applied revisions; null removes it. The previous listener may still be
   // called for a run that is being applied.
   void SetApplyListener(std::shared_ptr<ApplyListener> listener);
+  // `record` gets the entries of each batch on the apply loop, before their result is readable.
+  // Call this before the first Apply.
+  using Recorder = std::function<void(const Head& before, std::span<const AppliedEntry>)>;
+  void SetRecorder(Recorder record) { record_ = std::move(record); }
 
  private:
   // Runs compactions on other threads. Its tasks may outlive the machine.
@@ -181,6 +197,8 @@ class KvMachine : public Machine {
   std::shared_ptr<Mvcc> store() const;
   std::shared_ptr<ApplyListener> apply_listener() const;
   void NotifyListener(AppliedRevisions applied);
+  Reply ApplyEntry(Batch& batch, const Committed& committed,
+                   std::vector<LeaseChange>& lease_changes);
   Reply Execute(Batch& batch, const CommandView& command, const Committed& committed,
                 std::vector<LeaseChange>& lease_changes);
   absl::Status Authorize(const Batch& batch, const CommandView& command) const;
@@ -197,6 +215,7 @@ class KvMachine : public Machine {
 
   // Used by the apply loop only.
   StateDirectory directory_;
+  Recorder record_;
   Metadata pending_;  // With the commands of the current batch.
 
   mutable Mutex mutex_;

@@ -59,6 +59,12 @@ std::string WithLogin(std::string_view command, const Login& login) {
   return joined;
 }
 
+std::string EncodeCommandTime(int64_t unix_millis) {
+  kvd::internal::Command more;
+  more.set_time_ms(unix_millis);
+  return more.SerializeAsString();
+}
+
 std::optional<CommandView> ReadCommand(std::string_view bytes) {
   using kvd::internal::Command;
   CommandView command;
@@ -67,6 +73,7 @@ std::optional<CommandView> ReadCommand(std::string_view bytes) {
     if (number == Command::kKindFieldNumber) command.kind = narrow;
     if (number == Command::kMinVersionFieldNumber) command.min_version = narrow;
     if (number == Command::kLoginRevisionFieldNumber) command.login_revision = value;
+    if (number == Command::kTimeMsFieldNumber) command.time_ms = static_cast<int64_t>(value);
   };
   const auto on_bytes = [&command](int number, std::string_view value) {
     if (number == Command::kBodyFieldNumber) command.body = value;

@@ -23,6 +23,9 @@ std::string EncodeCommand(kvd::internal::Kind kind, std::string body, uint32_t m
 // Marks an encoded command as the request of a client, whose rights the machine must check.
 std::string WithLogin(std::string_view command, const Login& login);
 
+// The bytes that set the time of an encoded command if they are appended to it.
+std::string EncodeCommandTime(int64_t unix_millis);
+
 // A decoded command. Its body points into the log entry.
 struct CommandView {
   uint32_t kind = 0;  // kvd.internal.Kind. Newer members may send kinds that are unknown here.
@@ -30,6 +33,7 @@ struct CommandView {
   std::string_view body;
   std::optional<std::string_view> user = {};  // Nothing: a member has proposed it by itself.
   uint64_t login_revision = 0;
+  int64_t time_ms = 0;  // 0: not set.
 };
 // Returns nothing if the bytes are not a Command.
 std::optional<CommandView> ReadCommand(std::string_view bytes);

@@ -7,6 +7,7 @@
 #include <span>
 #include <utility>
 
+#include "absl/strings/str_cat.h"
 #include "proto/internal/peer.pb.h"
 
 namespace kv {
@@ -155,6 +156,7 @@ void Proposals::Submit() {
 // Appends as many proposals as the log and its pacer take, and pauses if some remain.
 void Proposals::AppendGathered() {
   const absl::Duration now = loop_.Now();
+  const std::string suffix = options_.command_suffix ? options_.command_suffix() : "";
   std::vector<std::string> commands;
   uint64_t bytes = core_.log().bytes();
   bool forwarded = false;
@@ -164,6 +166,8 @@ void Proposals::AppendGathered() {
       pause_ = full ? Pause::kLogFull : Pause::kPaced;
       break;
     }
+    // An append would double the capacity, which the log keeps.
+    if (!suffix.empty()) proposal.command = absl::StrCat(proposal.command, suffix);
     const uint64_t size = proposal.command.size() + sizeof(Entry);
     bytes += size;
     flusher_.pacer().Took(size);

@@ -30,6 +30,9 @@ struct ReplicaOptions {
   // newest version in a handshake; `version` is the lowest of them. Runs on the raft loop and must
   // be cheap. May be empty.
   std::function<std::optional<std::string>(uint32_t version)> raise_cluster_version;
+  // Returns bytes that the leader adds to each command that it appends now. Runs on the raft loop.
+  // May be empty.
+  std::function<std::string()> command_suffix;
 };
 
 // Callbacks for metrics. They run on the replica's loops. Each may be empty.

@@ -13,6 +13,7 @@
 
 #include "absl/time/time.h"
 #include "base/mutex.h"
+#include "server/backup/options.h"
 #include "server/cluster/bootstrap.h"
 #include "server/cluster/slots.h"
 #include "server/kv/kv_machine.h"
@@ -55,6 +56,9 @@ struct NodeConfig {
   // kRestoreFromKvctl: the founder waits until kvctl has restored one into its data directory.
   std::string restore_from;
   RestoreOrder restore_order;
+  // Set if `restore_from` is the URL of a continuous backup. Does what AddRestore does for a file.
+  std::function<absl::StatusOr<Backup>(rocksdb::Env*)> restore_archive;
+  backup::Options backup;
 
   absl::Duration tick = absl::Milliseconds(100);
   raft::Options raft;

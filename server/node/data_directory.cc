@@ -305,9 +305,15 @@ absl::StatusOr<std::optional<PendingRestore>> DataDirectory::FirstBackup() {
   ASSIGN_OR_RETURN(std::optional<PendingRestore> restore, FindRestore(env_, config_.data_dir));
   if (restore || !RestoresFromFile() || identity_.record->founders.size() > 1) return restore;
   const RestoreOrder& order = config_.restore_order;
+  context_.Report(identity_.state, {"the restore of the backup " + config_.restore_from});
   const absl::StatusOr<Backup> backup =
-      AddRestore(env_, OpenBackup(env_, config_.restore_from, {.history = !order.mark_compacted}),
-                 config_.data_dir, order);
+      config_.restore_archive
+          ? config_.restore_archive(env_)
+          : AddRestore(env_,
+                       OpenBackup(env_, config_.restore_from, {.history = !order.mark_compacted}),
+                       config_.data_dir, order);
+  // The process ends, so that its restart tries again. The store may be back by then.
+  if (absl::IsUnavailable(backup.status())) return backup.status();
   if (!backup.ok()) {
     return MakeStatus(absl::StatusCode::kFailedPrecondition,
                       "the cluster cannot begin with the backup {}: {}; name a good one, and start "

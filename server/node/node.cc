@@ -11,6 +11,7 @@ namespace kv {
 namespace {
 
 constexpr absl::Duration kDataPoll = absl::Milliseconds(20);
+constexpr absl::Duration kLastUploadMax = absl::Seconds(2);
 
 }  // namespace
 
@@ -38,7 +39,9 @@ Node::~Node() {
   context_.loop->Stop();
   state_check_.reset();
   if (leases_) leases_->Close();
+  if (uploader_) uploader_->Close();
   replica_.reset();
+  uploader_.reset();
   leases_.reset();
   machine_.reset();
 }
@@ -58,6 +61,11 @@ void Node::Run(MemberData data) {
   leases_ = std::make_unique<LeaseManager>(
       context_.runtime, *machine_, *replica_,
       context_.config.tick * context_.config.raft.election_ticks, context_.config.lease_metrics);
+  if (context_.config.backup.store != nullptr) {
+    uploader_ = std::make_unique<backup::Uploader>(
+        backup::Parts{context_.config.backup, context_.runtime, *replica_, *machine_, context_.env,
+                      disk_.Path("member/outgoing")});
+  }
   replica_->Start();
   state_check_ = std::make_unique<StateCheck>(context_, *replica_, *machine_);
   state_check_->Start();
@@ -85,6 +93,9 @@ void Node::MakeReplica(MemberData data) {
     if (machine->cluster_version() >= version) return std::nullopt;
     return RaiseClusterVersion(version);
   };
+  if (config.backup.store != nullptr) {
+    options.command_suffix = [&config] { return EncodeCommandTime(config.backup.NowMillis()); };
+  }
   Replica::Parts parts;
   parts.runtime = &context_.runtime;
   parts.network = &context_.network;
@@ -100,7 +111,10 @@ void Node::MakeReplica(MemberData data) {
   };
   parts.found_stale =
       OnLoop(context_.handle, [this](const std::string& evidence) { disk_.EndAsStale(evidence); });
-  parts.on_leader_change = [this](MemberId) { leases_->OnLeadership(); };
+  parts.on_leader_change = [this, id = self.member_id](MemberId leader) {
+    leases_->OnLeadership();
+    if (uploader_ && leader == id) uploader_->Wake();
+  };
   parts.metrics = config.metrics;
   replica_ = std::make_unique<Replica>(std::move(self), std::move(options), std::move(parts),
                                        std::move(data.stored));
@@ -148,8 +162,20 @@ void Node::Stop(absl::Duration drain, absl::AnyInvocable<void() &&> stopped) {
   context_.loop->Post([this, drain, close = std::move(close)]() mutable {
     context_.active = false;
     if (!replica_ || halted_) return close();
-    replica_->Stop(drain, OnLoop(context_.handle, std::move(close)));
+    AfterLastUpload([this, drain, closed = OnLoop(context_.handle, std::move(close))]() mutable {
+      replica_->Stop(drain, std::move(closed));
+    });
   });
+}
+
+// The other members may be stopping too. But a store that hangs must not delay the shutdown.
+void Node::AfterLastUpload(Loop::Task then) {
+  if (!uploader_ || !uploader_->uploads()) return std::move(then)();
+  const auto once = [task = std::make_shared<Loop::Task>(std::move(then))] {
+    if (*task) std::exchange(*task, nullptr)();
+  };
+  uploader_->Wake(OnLoop(context_.handle, once));
+  context_.loop->PostAfter(kLastUploadMax, once);
 }
 
 // For operators.

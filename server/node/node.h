@@ -3,6 +3,7 @@
 //
 //   DataDirectory  the disk: lock, identity, log and state
 //   Startup        everything before the replica runs, founding, joining and recovery included
+//   Uploader       the continuous backup, if there is one
 //   Membership     the member's place in its cluster, and the leader's changes of the members
 //
 // It starts no thread, opens no socket and reads no clock except through Runtime and Network. Start
@@ -18,6 +19,7 @@
 #include "absl/functional/any_invocable.h"
 #include "absl/status/status.h"
 #include "absl/time/time.h"
+#include "server/backup/uploader.h"
 #include "server/node/context.h"
 #include "server/node/data_directory.h"
 #include "server/node/membership.h"
@@ -49,8 +51,8 @@ class Node {
   // `done` is not called if the node is stopped before. Any thread.
   void AwaitData(absl::AnyInvocable<void() &&> done);
 
-  // Transfers leadership, waits at most `drain` for requests in flight, writes the floor, then
-  // calls `stopped` on a loop of the node's. Any thread, once, in any state.
+  // Uploads the last changes, transfers leadership, waits at most `drain` for requests in flight,
+  // writes the floor, then calls `stopped` on a loop of the node's. Any thread, once, in any state.
   void Stop(absl::Duration drain, absl::AnyInvocable<void() &&> stopped);
 
   // Once started: asks the leader whether this process may stop, or removes this member. `done`
@@ -65,6 +67,7 @@ class Node {
   Replica& replica() { return *replica_; }
   KvMachine& machine() { return *machine_; }
   LeaseManager& leases() { return *leases_; }
+  const backup::Uploader* uploader() const { return uploader_.get(); }  // May be null.
   const cluster::Identity& identity() const { return disk_.identity(); }
 
   // At any time, from any thread.
@@ -79,6 +82,7 @@ class Node {
  private:
   void Run(MemberData data);
   void MakeReplica(MemberData data);
+  void AfterLastUpload(Loop::Task then);
   void OnStarted(absl::Status status);
   void Halt(std::string reason);
   void LookForData(absl::AnyInvocable<void() &&> done);
@@ -91,9 +95,10 @@ class Node {
   absl::AnyInvocable<void(absl::Status) &&> started_;
   bool halted_ = false;
   std::unique_ptr<KvMachine> machine_;
-  // Machine and replica call the lease manager, which uses both. So it is closed before they are
-  // destroyed, and destroyed after the replica.
+  // Machine and replica call the next two, which use both. So these are closed before the replica
+  // is destroyed, and destroyed after it.
   std::unique_ptr<LeaseManager> leases_;
+  std::unique_ptr<backup::Uploader> uploader_;
   std::unique_ptr<Replica> replica_;
   std::unique_ptr<StateCheck> state_check_;
   std::unique_ptr<Membership> membership_;

@@ -1,0 +1,304 @@
+#include "server/backup/bases.h"
+
+#include <spdlog/spdlog.h>
+
+#include <algorithm>
+#include <utility>
+
+#include "base/mark.h"
+#include "proto/etcd/rpc.pb.h"
+#include "storage/archive/chain.h"
+#include "storage/archive/retention.h"
+
+namespace kv::backup {
+namespace {
+
+// In intervals.
+constexpr int kCheckIntervals = 60;
+constexpr int kHashIntervals = 6;
+constexpr int kBackoffIntervalsMax = 6;
+constexpr int kHashPauseFactor = 100;   // Hashes may take a hundredth of a thread's time.
+constexpr int kVerificationTries = 24;  // In each verify_interval, while they fail.
+constexpr absl::Duration kVerificationMax = absl::Hours(4);
+
+// A cautious estimate of a restore over a network.
+absl::Duration DownloadTime(uint64_t bytes) { return absl::Nanoseconds(20) * bytes; }
+bool ReplayTakesTooLong(const archive::Chain& chain, const archive::BaseManifest& base) {
+  absl::Duration replay = absl::Microseconds(20) * (chain.end.index - chain.begin.index);
+  for (const archive::Segment& segment : chain.segments) {
+    replay += absl::Milliseconds(20) + DownloadTime(segment.stored_bytes);
+  }
+  return replay > std::max(absl::Minutes(3), 2 * DownloadTime(base.snapshot.TotalBytes()));
+}
+
+absl::Status Failed(std::string_view what, const absl::Status& status) {
+  return status.ok() ? status : MakeStatus(status.code(), "{}: {}", what, Message(status));
+}
+
+absl::Status NoSpaceError() {
+  return absl::ResourceExhaustedError("the disk of this member is short of space; enlarge it");
+}
+
+std::string CheckpointPath(const Parts& parts) { return parts.directory + "/base"; }
+
+}  // namespace
+
+Bases::Bases(const Parts& parts, std::function<void()> changed)
+    : parts_(parts), changed_(std::move(changed)), loop_(parts.runtime.NewSequence("bases")) {}
+
+void Bases::Close() {
+  {
+    const MutexLock lock(mutex_);
+    interrupted_ = closed_ = true;
+  }
+  loop_->Stop();
+}
+
+void Bases::Follow(const std::optional<archive::ArchiveHead>& head) {
+  const MutexLock lock(mutex_);
+  head_ = head;
+  if (!head) {
+    findings_ = {};
+    interrupted_ = true;
+  } else if (!working_ && !closed_) {
+    working_ = true;
+    interrupted_ = false;
+    loop_->Post([this] { Work(); });
+  }
+}
+
+Bases::Findings Bases::findings() const {
+  const MutexLock lock(mutex_);
+  return findings_;
+}
+
+void Bases::Report(const std::function<void(Findings&)>& change) {
+  const MutexLock lock(mutex_);
+  if (!interrupted_) change(findings_);
+}
+
+bool Bases::IsOurTurn() const {
+  const MutexLock lock(mutex_);
+  return !interrupted_;
+}
+
+bool Bases::NeedsCheck() const {
+  const MutexLock lock(mutex_);
+  return !findings_.complete || findings_.chain_end->index < head_->gap_through;
+}
+
+// A checkpoint keeps the files that the database has replaced, and a verification makes a copy.
+std::function<bool()> Bases::WhileHarmless() const {
+  return [this, least = parts_.options.spare_bytes() / 8] {
+    return IsOurTurn() && parts_.options.spare_bytes() > least;
+  };
+}
+
+void Bases::Work() {
+  if (IsOurTurn() && parts_.runtime.Uptime() >= next_try_) {
+    const absl::Status status = upload_ ? ContinueBase() : TryWork();
+    if (status.ok() && upload_) return loop_->Post([this] { Work(); });
+    Finish(status);
+  }
+  upload_.reset();
+  if (std::exchange(upload_wanted_, nullptr)) {
+    RemoveDirectory(parts_.env, CheckpointPath(parts_)).IgnoreError();
+  }
+  const MutexLock lock(mutex_);
+  working_ = false;
+}
+
+void Bases::Finish(const absl::Status& status) {
+  const absl::Duration now = parts_.runtime.Uptime();
+  const absl::Duration interval = parts_.options.interval;
+  backoff_ = status.ok() ? absl::ZeroDuration()
+                         : std::clamp(2 * backoff_, interval / 2, kBackoffIntervalsMax * interval);
+  next_try_ = now + std::max(backoff_, interval / 4);
+  if (!status.ok()) next_check_ = now;
+  absl::Status shown = absl::IsAborted(status) ? absl::OkStatus() : status;
+  shown.Update(verification_);
+  shown.Update(expired_);
+  const std::string error(Message(shown));
+  if (!shown.ok() && IsOurTurn() && error != findings().error && error_limit_.Allow(now)) {
+    spdlog::warn("backup: {}", error);
+  }
+  Report([&error](Findings& found) { found.error = error; });
+}
+
+absl::Status Bases::TryWork() {
+  const Options& options = parts_.options;
+  // Such a state must not replace the good bases.
+  if (parts_.machine.maintenance().Raised({etcdserverpb::CORRUPT, parts_.replica.id()})) {
+    return absl::FailedPreconditionError(
+        "this member makes no base while it has the alarm CORRUPT");
+  }
+  ASSIGN_OR_RETURN(const archive::Archive archive, parts_.OpenArchive());
+  const absl::Duration now = parts_.runtime.Uptime();
+  if (now >= next_check_ || NeedsCheck() || archive.keys().id() != checked_key_) {
+    checked_key_ = archive.keys().id();
+    next_check_ = now + std::min(kCheckIntervals * options.interval,
+                                 archive::BaseInterval(options.retention) / 2);
+    ASSIGN_OR_RETURN(const std::string reason, WhyNewBase(archive));
+    changed_();
+    expired_ = Failed("cannot delete expired objects",
+                      archive::DeleteExpired(archive, options.retention, parts_.Now(),
+                                             now - std::min(now, newest_since_)));
+    if (!reason.empty()) {
+      if (backoff_ == absl::ZeroDuration())
+        spdlog::info("backup: making a base, because {}", reason);
+      return Failed("cannot make a base", BeginBase(archive));
+    }
+  }
+  if (now >= next_hash_) RETURN_IF_ERROR(RecordHash());
+  if (options.verify_interval == absl::ZeroDuration() ||
+      absl::AbsDuration(parts_.Now() - findings().verified) < options.verify_interval) {
+    verification_ = absl::OkStatus();
+  } else if (now >= next_verification_) {
+    verification_ = Failed("the verification has failed", Verify());
+  }
+  return absl::OkStatus();
+}
+
+absl::StatusOr<std::string> Bases::WhyNewBase(const archive::Archive& archive) {
+  archive::Point last;
+  {
+    const MutexLock lock(mutex_);
+    if (head_) last = head_->last;
+  }
+  ASSIGN_OR_RETURN(const std::vector<archive::Base> bases, archive.ListBases());
+  ASSIGN_OR_RETURN(auto verifications, archive.ListVerifications());
+  std::erase_if(verifications, [&bases](const archive::Verification& one) {
+    return std::ranges::none_of(bases, std::bind_front(&archive::Verification::IsOf, one));
+  });
+  const auto report = [&](const archive::Point& end) {
+    Report([&](Findings& found) {
+      found.chain_end = end;
+      found.complete = end.index != 0 && end.index >= last.index;
+      found.verified = verifications.empty() ? absl::UnixEpoch() : verifications.back().time;
+    });
+  };
+  if (bases.empty()) {
+    report({});
+    return "the backup has none";
+  }
+  const archive::Base& newest = bases.back();
+  if (std::exchange(newest_serial_, newest.serial) != newest.serial) {
+    newest_since_ = parts_.runtime.Uptime();
+  }
+  const absl::StatusOr<archive::BaseManifest> manifest = archive.ReadManifest(newest);
+  ASSIGN_OR_RETURN(const archive::Archive::Files files, archive.ListFiles());
+  const absl::Status usable =
+      manifest.ok() ? archive.CheckFiles(*manifest, files) : manifest.status();
+  if (archive::IsUnreadable(usable) || damaged_) {
+    report({});
+    if (archive::NeedsOtherKey(usable)) {
+      spdlog::warn("backup: the key file cannot restore the states before now: {}",
+                   Message(usable));
+      return "the key has changed";
+    }
+    return usable.ok() ? "the verification has found damage" : std::string(Message(usable));
+  }
+  RETURN_IF_ERROR(usable);
+  ASSIGN_OR_RETURN(const auto segments, archive.ListSegments(newest.at.index));
+  const archive::Chain chain = archive::FindChains({newest}, segments, last).front();
+  report(chain.end);
+  const Index applied = parts_.machine.applied().index;
+  if (chain.end.index < last.index) {
+    return fmt::format("log entry {} is not in the backup", chain.end.index + 1);
+  }
+  if (newest.at.index > applied) return "";
+  if (manifest->key_id != archive.keys().id()) return "the key has changed";
+  if (ReplayTakesTooLong(chain, *manifest)) return "a restore would replay too many changes";
+  // An idle cluster makes bases only until the older states have expired.
+  const bool is_old = absl::AbsDuration(parts_.Now() - newest.at.time) >=
+                      archive::BaseInterval(parts_.options.retention);
+  const bool is_only_state = std::ranges::all_of(bases, [&](const archive::Base& base) {
+    return base.at.index == applied ||
+           (&base != &newest && !verifications.empty() && verifications.back().IsOf(base));
+  });
+  return is_old && !is_only_state ? "the newest one is old" : "";
+}
+
+absl::Status Bases::BeginBase(const archive::Archive& archive) {
+  using archive::BaseUpload;
+  const std::string path = CheckpointPath(parts_);
+  upload_wanted_ = WhileHarmless();
+  // A checkpoint flushes the state. On a full disk, that would end the member.
+  if (!upload_wanted_()) return NoSpaceError();
+  upload_begun_ = parts_.runtime.Uptime();
+  RETURN_IF_ERROR(RemoveDirectory(parts_.env, path));
+  ASSIGN_OR_RETURN(const View view, parts_.machine.Checkpoint(path));
+  const archive::Point at{view.head().applied.index, view.revision(), parts_.Now()};
+  ASSIGN_OR_RETURN(const uint32_t hash,
+                   view.WithCancel([this] { return IsOurTurn(); }).HashState());
+  ASSIGN_OR_RETURN(upload_,
+                   BaseUpload::Begin(archive, {parts_.env, path, at, hash},
+                                     damaged_ ? BaseUpload::Reuse::kNo : BaseUpload::Reuse::kYes));
+  return absl::OkStatus();
+}
+
+absl::Status Bases::ContinueBase() {
+  if (!upload_wanted_()) return Failed("cannot make a base", NoSpaceError());
+  const absl::StatusOr<bool> complete = upload_->Step();
+  if (!complete.value_or(false)) return Failed("cannot make a base", complete.status());
+  spdlog::info("backup: the base is complete: revision={} bytes={} uploaded_bytes={} took={}ms",
+               upload_->base().at.revision, upload_->bytes(), upload_->uploaded_bytes(),
+               absl::ToInt64Milliseconds(parts_.runtime.Uptime() - upload_begun_));
+  Report([this](Findings& found) {
+    found.chain_end = upload_->base().at;
+    found.complete = true;
+  });
+  changed_();
+  if (std::exchange(damaged_, false)) {
+    verification_ = absl::DataLossError(
+        "a verification has found damage, so older states may be lost; a new base was made, and "
+        "\"kvctl backup verify\" checks it");
+  }
+  upload_.reset();
+  return absl::OkStatus();
+}
+
+absl::Status Bases::RecordHash() {
+  const absl::Duration begun = parts_.runtime.Uptime();
+  const View view = parts_.machine.Latest().WithCancel([this] { return IsOurTurn(); });
+  const Index index = view.head().applied.index;
+  if (index == findings().hash.index) return absl::OkStatus();
+  ASSIGN_OR_RETURN(const uint32_t hash, view.HashState());
+  Report([&](Findings& found) { found.hash = {index, hash}; });
+  next_hash_ = begun + std::max(kHashIntervals * parts_.options.interval,
+                                kHashPauseFactor * (parts_.runtime.Uptime() - begun));
+  return absl::OkStatus();
+}
+
+absl::Status Bases::Verify() {
+  const absl::Duration begun = parts_.runtime.Uptime();
+  const absl::Duration interval = parts_.options.verify_interval;
+  next_verification_ = begun + interval / kVerificationTries;
+  if (parts_.options.spare_bytes() < parts_.machine.SizeOnDisk() * 3 / 2) {
+    return absl::ResourceExhaustedError(
+        "the disk has no room for a second copy of the data; enlarge it, or run \"kvctl backup "
+        "verify\" regularly on another machine");
+  }
+  // A base after a gap is more urgent. And on a busy machine, it might never end.
+  const auto wanted = [&, harmless = WhileHarmless()] {
+    return harmless() && !NeedsCheck() && parts_.runtime.Uptime() - begun < kVerificationMax;
+  };
+  const std::string path = parts_.directory + "/verification";
+  absl::Status status = parts_.options.verify(parts_.replica.cluster_id(), path, wanted);
+  RemoveDirectory(parts_.env, path).IgnoreError();
+  next_check_ = begun;
+  if (!status.ok() && NeedsCheck()) {  // After a gap or at the end of the turn, it says nothing.
+    next_verification_ = begun;
+    return absl::OkStatus();
+  }
+  damaged_ = absl::IsDataLoss(status);
+  RETURN_IF_ERROR(status);
+  Report([this](Findings& found) { found.verified = parts_.Now(); });
+  changed_();
+  MARK("backup.verified");
+  spdlog::info("backup: verified by a restore: took={}ms",
+               absl::ToInt64Milliseconds(parts_.runtime.Uptime() - begun));
+  return absl::OkStatus();
+}
+
+}  // namespace kv::backup

@@ -1,0 +1,85 @@
+// The slow work of the member that uploads: it checks the newest chain, makes bases, deletes
+// expired objects, records hashes of the state, and verifies the archive.
+//
+// It has a sequence of its own, so that log entries are uploaded meanwhile. It decides by what the
+// store lists, and so repairs an archive whose objects somebody has deleted. Thread-safe.
+#pragma once
+
+#include <functional>
+#include <memory>
+#include <optional>
+#include <string>
+
+#include "base/log_limit.h"
+#include "base/mutex.h"
+#include "server/backup/options.h"
+#include "storage/archive/base_upload.h"
+
+namespace kv::backup {
+
+class Bases {
+ public:
+  // Calls `changed` on its sequence when there are new findings for the head.
+  Bases(const Parts& parts, std::function<void()> changed);
+  void Close();  // Waits for the running task.
+
+  // Call it after each round of the Uploader, with the head if it is this member's turn. Begins the
+  // work that is due. Without a head, it stops its work and forgets its findings.
+  void Follow(const std::optional<archive::ArchiveHead>& head);
+
+  struct Findings {
+    std::optional<archive::Point> chain_end;  // Of the newest base. Nothing: not checked yet.
+    bool complete = false;                    // That chain reached the head.
+    archive::RecordedHash hash;
+    absl::Time verified = absl::UnixEpoch();
+    std::string error;
+  };
+  Findings findings() const;
+
+ private:
+  bool IsOurTurn() const;
+  bool NeedsCheck() const;
+  void Report(const std::function<void(Findings&)>& change);
+  // Returns false once the member stops, its turn ends, or most of the spare disk space is gone.
+  std::function<bool()> WhileHarmless() const;
+
+  // On the loop.
+  void Work();
+  absl::Status TryWork();
+  void Finish(const absl::Status& status);
+  absl::StatusOr<std::string> WhyNewBase(const archive::Archive& archive);  // Empty: no reason.
+  absl::Status BeginBase(const archive::Archive& archive);
+  absl::Status ContinueBase();
+  absl::Status RecordHash();
+  absl::Status Verify();
+
+  const Parts& parts_;
+  const std::function<void()> changed_;
+
+  // Owned by the loop. Durations are uptimes.
+  absl::Duration next_check_;
+  absl::Duration next_hash_;
+  absl::Duration next_verification_;
+  absl::Duration next_try_;
+  absl::Duration backoff_;
+  uint64_t newest_serial_ = 0;  // Of the newest base, and since when this member knows it.
+  absl::Duration newest_since_;
+  std::string checked_key_;    // The id of the key at the last check.
+  absl::Status expired_;       // The result of the last retention,
+  absl::Status verification_;  // and of the last verification.
+  bool damaged_ = false;       // The next base must upload all its files.
+  std::optional<archive::BaseUpload> upload_;
+  std::function<bool()> upload_wanted_;
+  absl::Duration upload_begun_;
+  LogLimit error_limit_{.interval = absl::Minutes(10), .burst = 3};
+
+  mutable Mutex mutex_;
+  std::optional<archive::ArchiveHead> head_ ABSL_GUARDED_BY(mutex_);
+  Findings findings_ ABSL_GUARDED_BY(mutex_);
+  bool closed_ ABSL_GUARDED_BY(mutex_) = false;
+  bool working_ ABSL_GUARDED_BY(mutex_) = false;
+  bool interrupted_ ABSL_GUARDED_BY(mutex_) = false;  // The turn has ended since the work began.
+  const std::unique_ptr<Loop> loop_;
+};
+
+}  // namespace kv::backup

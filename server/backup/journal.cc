@@ -1,0 +1,172 @@
+#include "server/backup/journal.h"
+
+#include <rocksdb/env.h>
+
+#include <algorithm>
+#include <utility>
+
+#include "base/mark.h"
+
+namespace kv::backup {
+namespace {
+
+constexpr uint64_t kUnwrittenBytesMax = uint64_t{32} << 20;
+constexpr uint64_t kShareOfSpareBytes = 4;
+
+// Removes the entries through `index`.
+void SkipThrough(Index index, Journal::Entries& entries) {
+  std::string_view rest = entries.bytes;
+  while (entries.segment.from.index < index) {
+    const archive::LoggedEntry skipped = *archive::TakeEntry(rest);
+    entries.segment.from = skipped.at;
+    entries.digest_before = skipped.digest;
+  }
+  entries.bytes.erase(0, entries.bytes.size() - rest.size());
+}
+
+// Only commands have a time of their own. This gives `time` to the entries before the first one,
+// unless that command is older.
+void DateBeginning(absl::Time time, Journal::Entries& entries) {
+  std::vector<archive::LoggedEntry> undated;
+  std::string_view rest = entries.bytes;
+  std::optional<archive::LoggedEntry> next;
+  while ((next = archive::TakeEntry(rest)) && next->kind != EntryKind::kCommand) {
+    undated.push_back(*next);
+  }
+  if (next) {
+    time = undated.empty() ? next->at.time : std::min(time, next->at.time);
+  } else {
+    entries.segment.to.time = time;
+  }
+  entries.segment.from.time = time;
+  std::string dated;
+  for (archive::LoggedEntry& entry : undated) {
+    entry.at.time = time;
+    archive::AppendEntry(entry, dated);
+  }
+  entries.bytes.replace(0, dated.size(), dated);
+}
+
+}  // namespace
+
+Journal::Journal(const Parts& parts) : parts_(parts), loop_(parts.runtime.NewSequence("journal")) {}
+
+std::string Journal::PathOf(Index last) const {
+  return fmt::format("{}/journal-{}", parts_.directory, last);
+}
+
+void Journal::Append(const Head& before, std::span<const AppliedEntry> entries) {
+  archive::Point at{before.applied.index, before.revision, command_time_};
+  uint64_t digest = before.digest;
+  const MutexLock lock(mutex_);
+  const bool after_snapshot = !chunks_.empty() && chunks_.back().last() != at.index;
+  if (after_snapshot && !MUTANT("backup.snapshot_overlooked")) Close();
+  for (const AppliedEntry& applied : entries) {
+    const Entry& entry = *applied.entry;
+    if (entry.kind == EntryKind::kCommand) {
+      // A leader without --backup-url does not set the time.
+      const int64_t millis = ReadCommand(entry.data).value_or(CommandView()).time_ms;
+      command_time_ = millis != 0 ? absl::FromUnixMillis(millis) : parts_.Now();
+    }
+    if (command_time_ < at.time && !chunks_.empty()) {
+      MARK("backup.clock_goes_back");
+      Close();
+    }
+    if (chunks_.empty() || !chunks_.back().open) {
+      chunks_.push_back({.range = {.segment = {.from = at, .to = at}, .digest_before = digest},
+                         .bytes = std::make_shared<std::string>()});
+    }
+    Chunk& chunk = chunks_.back();
+    chunk.range.segment.to = at = {entry.index, applied.revision, command_time_};
+    chunk.range.digest = digest = applied.digest;
+    archive::AppendEntry({at, digest, entry.term, entry.kind, entry.data}, *chunk.bytes);
+    if (chunk.bytes->size() >= parts_.options.segment_bytes) Close();
+  }
+}
+
+void Journal::Close() {
+  Chunk& chunk = chunks_.back();
+  if (!chunk.open) return;
+  if (unwritten_bytes_ > kUnwrittenBytesMax) Drop(chunk.range.segment.from.index);
+  chunk.open = false;
+  unwritten_bytes_ += chunk.bytes->size();
+  loop_->Post([this, last = chunk.last()] { WriteFile(last); });
+}
+
+Journal::Chunk* Journal::FindAfter(Index index) {
+  const auto chunk = std::ranges::upper_bound(chunks_, index, {}, &Chunk::last);
+  return chunk == chunks_.end() ? nullptr : &*chunk;
+}
+
+// Without room for the file, the chunk stays in memory, where the limit of Close applies.
+void Journal::WriteFile(Index last) {
+  const uint64_t spare = parts_.options.spare_bytes();
+  std::shared_ptr<const std::string> bytes;
+  {
+    const MutexLock lock(mutex_);
+    const Chunk* chunk = FindAfter(last - 1);
+    if (chunk == nullptr || chunk->last() != last) return;
+    bytes = chunk->bytes;
+    const uint64_t limit =
+        std::min(parts_.options.journal_bytes_max, (spare + file_bytes_) / kShareOfSpareBytes);
+    // Entries after a gap are useless until there is a new base, so all older ones go.
+    if (file_bytes_ > 0 && file_bytes_ + bytes->size() > limit) {
+      MARK("backup.journal_overflows");
+      Drop(last - 1);
+    }
+    if (bytes->size() > limit) return;
+  }
+  if (!rocksdb::WriteStringToFile(parts_.env, *bytes, PathOf(last)).ok()) return;
+  const uint32_t crc32c = Crc32c(*bytes);
+  const MutexLock lock(mutex_);
+  Chunk* chunk = FindAfter(last - 1);
+  if (chunk == nullptr || chunk->last() != last) return;
+  chunk->bytes = nullptr;
+  chunk->file_bytes = bytes->size();
+  chunk->crc32c = crc32c;
+  unwritten_bytes_ -= bytes->size();
+  file_bytes_ += bytes->size();
+}
+
+void Journal::DropThrough(Index index) {
+  const MutexLock lock(mutex_);
+  Drop(index);
+}
+
+void Journal::Drop(Index through) {
+  for (; !chunks_.empty() && chunks_.front().last() <= through; chunks_.pop_front()) {
+    const Chunk& chunk = chunks_.front();
+    if (chunk.open) continue;
+    if (chunk.bytes) unwritten_bytes_ -= chunk.bytes->size();
+    file_bytes_ -= chunk.file_bytes;
+    loop_->Post([this, last = chunk.last()] { parts_.env->DeleteFile(PathOf(last)); });
+  }
+}
+
+std::optional<Journal::Entries> Journal::ReadAfter(Index index, absl::Time time) {
+  Chunk chunk;
+  {
+    const MutexLock lock(mutex_);
+    const Chunk* found = FindAfter(index);
+    if (found == nullptr) return std::nullopt;
+    if (found->open) Close();
+    chunk = *found;
+  }
+  Entries entries = chunk.range;
+  if (chunk.bytes) {
+    entries.bytes = *chunk.bytes;
+  } else {
+    entries.bytes = InputFile(parts_.env, PathOf(chunk.last())).Take(chunk.file_bytes).value_or("");
+    if (entries.bytes.size() != chunk.file_bytes || Crc32c(entries.bytes) != chunk.crc32c) {
+      DropThrough(chunk.last());
+      return ReadAfter(index, time);
+    }
+  }
+  SkipThrough(index, entries);
+  if (time == absl::UnixEpoch()) time = entries.segment.from.time;
+  const bool knows_time = entries.segment.from.index == index && time != absl::UnixEpoch();
+  DateBeginning(knows_time ? time : parts_.Now(), entries);
+  return entries;
+}
+
+}  // namespace kv::backup

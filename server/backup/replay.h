@@ -1,0 +1,64 @@
+// Makes a state of a cluster from its archive: downloads a base, and applies log entries to it.
+//
+// The result is the state that the cluster had, or an error. Each object is authenticated, and the
+// digest is compared after each batch of entries. Memory does not grow with the state. One thread.
+// As in a member, a disk error while entries are applied ends the process (RequireDisk).
+#pragma once
+
+#include <deque>
+#include <functional>
+#include <memory>
+#include <string>
+
+#include "server/kv/kv_machine.h"
+#include "storage/archive/plan.h"
+#include "storage/backup.h"
+
+namespace kv::backup {
+
+struct ReplayOptions {
+  rocksdb::Env* env = nullptr;
+  std::string directory = {};  // Replay empties it first, and removes it at its end.
+  archive::Target target = {};
+  // Also compares the recorded hashes, and reads all values. Any damaged object on the way is then
+  // an error. Otherwise the replay tries other objects, such as an older base.
+  bool verify = false;
+  std::function<void(const archive::Plan&)> on_plan = [](const archive::Plan&) {};
+  OnProgress progress = IgnoreProgress;
+  uint32_t machine_version = kMachineVersion;
+  OpenDatabase open_database = {};  // Empty: RocksDB.
+};
+
+class Replay {
+ public:
+  // Blocks until the state is complete. `planner` must outlive the result.
+  static absl::StatusOr<std::unique_ptr<Replay>> Run(archive::Planner& planner,
+                                                     const ReplayOptions& options);
+  ~Replay();
+
+  const archive::Plan& plan() const { return plan_; }
+  KvMachine& machine() { return *machine_; }
+  Revision hashed_revision() const { return hashed_revision_; }  // Of the last compared hash.
+  // Records in the archive that this replay has verified it.
+  absl::Status RecordVerification(absl::Time now) const;
+
+ private:
+  Replay(archive::Planner& planner, const ReplayOptions& options, archive::Plan plan)
+      : planner_(planner), options_(options), plan_(std::move(plan)) {}
+
+  absl::Status Make();
+  absl::Status Download(const std::string& path);
+  absl::Status OpenBase();
+  absl::Status ApplySegment(const archive::Segment& segment);
+  absl::Status CompareHash(uint32_t recorded, const std::string& object);
+  absl::Status ReadValues();
+
+  archive::Planner& planner_;
+  const ReplayOptions options_;
+  const archive::Plan plan_;
+  Revision hashed_revision_ = 0;
+  std::deque<absl::AnyInvocable<void() &&>> work_;  // The steps of the machine's compactions.
+  std::unique_ptr<KvMachine> machine_;
+};
+
+}  // namespace kv::backup

@@ -1,0 +1,44 @@
+#include "server/backup/restore.h"
+
+#include <utility>
+
+#include "base/sha256.h"
+#include "base/status.h"
+
+namespace kv::backup {
+
+BackupReader ReadArchive(archive::Planner& planner, ReplayOptions options) {
+  return [&planner, options](const std::string& target) mutable -> absl::StatusOr<Backup> {
+    Backup backup;
+    backup.header.cluster_id = planner.archive().cluster_id();
+    if (target.empty()) {
+      ASSIGN_OR_RETURN(const archive::Plan plan, planner.Choose(options.target));
+      backup.header.revision = plan.end.revision;
+      backup.extracted_bytes = plan.stored_bytes();
+      return backup;
+    }
+    options.directory = target + ".replay";
+    ASSIGN_OR_RETURN(const std::unique_ptr<Replay> replay, Replay::Run(planner, options));
+    ASSIGN_OR_RETURN(const KvMachine::Copied copied, replay->machine().Copy(target));
+    backup.header.revision = copied.head.revision;
+    backup.header.keys = copied.head.keys;
+    Sha256 sum;
+    sum.Append(fmt::format("{} {} {}", backup.header.cluster_id, copied.head.applied.index,
+                           copied.head.digest));
+    backup.sha256 = HexOf(sum.Finish());
+    for (const std::string& damage : planner.damage()) {
+      backup.warnings.push_back(damage + "; the restore did not need it");
+    }
+    return backup;
+  };
+}
+
+std::string DescribePlan(const archive::Archive& archive, const archive::Plan& plan) {
+  return fmt::format(
+      "cluster {:x} up to {}, from the base at {} and {} log entries after it; {:.1f} MB to "
+      "download",
+      archive.cluster_id(), PointText(plan.end), PointText(plan.base.at),
+      plan.end.index - plan.base.at.index, static_cast<double>(plan.stored_bytes()) / 1e6);
+}
+
+}  // namespace kv::backup

@@ -1,0 +1,18 @@
+// Restores a state from an archive in the same way as a backup file (storage/restore.h).
+#pragma once
+
+#include <string>
+
+#include "server/backup/replay.h"
+#include "storage/restore.h"
+
+namespace kv::backup {
+
+// `planner` must outlive the result. The reader chooses ReplayOptions::directory. Backup::sha256
+// identifies the state, so members that have restored the same one can create a cluster together.
+BackupReader ReadArchive(archive::Planner& planner, ReplayOptions options);
+
+// For operators: "cluster 1f2e up to revision 9 (…): the base at …".
+std::string DescribePlan(const archive::Archive& archive, const archive::Plan& plan);
+
+}  // namespace kv::backup

@@ -1,0 +1,262 @@
+#include "server/backup/uploader.h"
+
+#include <spdlog/spdlog.h>
+
+#include <algorithm>
+#include <utility>
+
+#include "base/mark.h"
+#include "proto/kvd/v1/admin.pb.h"
+
+namespace kv::backup {
+namespace {
+
+// A follower takes over when the head has not changed for so many intervals, although it should.
+constexpr int kTakeOverIntervals = 3;
+constexpr absl::Duration kQuorumDeadline = absl::Seconds(5);
+
+// The rest of the interval is for the upload.
+absl::Duration RoundPeriod(const Options& options) { return options.interval * 4 / 5; }
+
+bool IsRestorable(const Head& state, const archive::ArchiveHead& head) {
+  return state.applied.index == head.restorable.index && state.digest == head.digest;
+}
+
+absl::Status OtherHistoryError(const archive::Archive& archive, Index index) {
+  return MakeStatus(absl::StatusCode::kFailedPrecondition,
+                    "{} describes another history of this cluster than this member has, at log "
+                    "entry {}; if the cluster runs on copies of disks, give it a new --backup-url",
+                    archive.UrlOf(archive::kHeadObject), index);
+}
+
+}  // namespace
+
+Uploader::Uploader(Parts parts)
+    : parts_(std::move(parts)),
+      journal_(parts_),
+      waiting_since_(parts_.runtime.Uptime()),
+      published_{.complete_at = parts_.Now()},
+      loop_(parts_.runtime.NewSequence("uploader")),
+      bases_(parts_, [this] { Wake(); }) {
+  parts_.machine.SetRecorder(std::bind_front(&Journal::Append, &journal_));
+  loop_->Post([this] { Tick(); });
+}
+
+void Uploader::Close() {
+  bases_.Close();
+  loop_->Stop();
+}
+
+void Uploader::Wake(Loop::Task done) {
+  loop_->Post([this, done = std::move(done)]() mutable {
+    Round();
+    std::move(done)();
+  });
+}
+
+void Uploader::Tick() {
+  const absl::Duration due = parts_.runtime.Uptime() + RoundPeriod(parts_.options);
+  Round();
+  loop_->PostAfter(std::max(due - parts_.runtime.Uptime(), absl::ZeroDuration()),
+                   [this] { Tick(); });
+}
+
+void Uploader::Round() {
+  const absl::Status status = TryRound();
+  const absl::Duration now = parts_.runtime.Uptime();
+  if (!status.ok()) {
+    waiting_since_ = now;  // After an outage of the store, the leader goes first.
+    if (!absl::IsCancelled(status) && error_limit_.Allow(now))
+      spdlog::warn("backup: {}", Message(status));
+  }
+  // Also if the upload has failed: in a full store, only the retention makes room.
+  bases_.Follow(uploads_ ? std::optional(head_) : std::nullopt);
+  const bool complete = IsRestorable(parts_.machine.head(), stored_);
+  const MutexLock lock(mutex_);
+  const std::string error(Message(status.ok() ? authentic_ : status));
+  if (error.empty() && !published_.error.empty()) spdlog::info("backup: the store works again");
+  published_ = {stored_, complete ? parts_.Now() : published_.complete_at, error};
+}
+
+absl::Status Uploader::TryRound() {
+  ASSIGN_OR_RETURN(const archive::Archive archive, parts_.OpenArchive());
+  encrypts_ = archive.keys().encrypts();
+  RETURN_IF_ERROR(LearnHead(archive));
+  if (!encrypts_ && !authentic_.ok()) {
+    uploads_ = false;
+    return MakeStatus(absl::StatusCode::kFailedPrecondition,
+                      "{} is encrypted, so this member uploads nothing without a key; set "
+                      "--backup-key-file, or use a new --backup-url",
+                      archive.UrlOf(""));
+  }
+  RETURN_IF_ERROR(FillGap(archive));
+  journal_.DropThrough(head_.last.index);
+  uploads_ = IsOurTurn();
+  if (uploads_) return Upload(archive);
+  if (parts_.replica.leading() && head_.last.index > parts_.replica.Status().last.index) {
+    return OtherHistoryError(archive, head_.last.index);
+  }
+  return absl::OkStatus();
+}
+
+absl::Status Uploader::LearnHead(const archive::Archive& archive) {
+  ASSIGN_OR_RETURN(const archive::Archive::FoundHead found, archive.ReadHead());
+  authentic_ = found.head ? found.authentic : absl::OkStatus();
+  const archive::ArchiveHead read = found.head.value_or(archive::ArchiveHead());
+  if (read == stored_) return absl::OkStatus();
+  stored_ = read;
+  stored_since_ = waiting_since_ = parts_.runtime.Uptime();
+  if (read.last.index >= head_.last.index || head_.last.index > parts_.machine.applied().index) {
+    head_ = read;
+    return absl::OkStatus();
+  }
+  // A late write causes this, but also a store that has lost objects. So check the chain again.
+  if (!found.head) {
+    spdlog::warn("backup: {}; check that the store is intact and mounted",
+                 Message(found.authentic));
+  }
+  bases_.Follow(std::nullopt);
+  head_.restorable = read.restorable;
+  return absl::OkStatus();
+}
+
+bool Uploader::SignOfLifeIsDue() const {
+  // A chain that is only a base begins at the time of that base, so the head must reach that time.
+  const archive::Point end = bases_.findings().chain_end.value_or(archive::Point());
+  if (end.index == head_.last.index && head_.last.time < end.time && end.time < parts_.Now()) {
+    return true;
+  }
+  return parts_.runtime.Uptime() - stored_since_ >= parts_.options.sign_of_life_interval;
+}
+
+bool Uploader::IsOurTurn() {
+  const Index applied = parts_.machine.applied().index;
+  const absl::Duration now = parts_.runtime.Uptime();
+  // A member that lags or has just started has nothing to add.
+  if (applied < head_.last.index || (head_.last.index == 0 && parts_.replica.leader() == 0)) {
+    waiting_since_ = now;
+    return false;
+  }
+  if (parts_.replica.leading() || stored_.uploader == parts_.replica.id()) return true;
+  const bool lacks_sign_of_life = SignOfLifeIsDue() && parts_.replica.leader() != 0;
+  if (applied == stored_.last.index && !lacks_sign_of_life) waiting_since_ = now;
+  if (now - waiting_since_ < kTakeOverIntervals * parts_.options.interval) return false;
+  MARK("backup.follower_takes_over");
+  return true;
+}
+
+// An uploader that was restarted may lack entries that this member still has.
+absl::Status Uploader::FillGap(const archive::Archive& archive) {
+  filled_through_ = std::max(filled_through_, head_.gap_after);
+  while (head_.gap_after != 0 && filled_through_ < head_.gap_through) {
+    const std::optional<Journal::Entries> entries = journal_.ReadAfter(filled_through_);
+    if (!entries || entries->segment.from.index != filled_through_) break;
+    MARK("backup.gap_filled");
+    RETURN_IF_ERROR(archive.WriteSegment(entries->segment, entries->bytes));
+    filled_through_ = entries->segment.to.index;
+  }
+  filled_through_ = std::max(filled_through_, head_.gap_through);
+  return absl::OkStatus();
+}
+
+absl::Status Uploader::Upload(const archive::Archive& archive) {
+  const Head applied = parts_.machine.head();  // The journal gets entries before the machine does.
+  const archive::Point state{applied.applied.index, applied.revision, parts_.Now()};
+  // The head is written at least once a period, so that the others see the progress.
+  const absl::Duration until = parts_.runtime.Uptime() + RoundPeriod(parts_.options);
+  while (head_.last.index < state.index) {
+    const std::optional<Journal::Entries> entries =
+        journal_.ReadAfter(head_.last.index, head_.last.time);
+    if (!entries) break;
+    RETURN_IF_ERROR(MoveHead(archive, entries->segment.from, entries->digest_before));
+    absl::Status written = archive.WriteSegment(entries->segment, entries->bytes);
+    if (!written.ok() && !MUTANT("backup.failed_upload_counts")) return written;
+    head_.last = entries->segment.to;
+    head_.digest = entries->digest;
+    journal_.DropThrough(head_.last.index);
+    if (parts_.runtime.Uptime() >= until) return WriteHead(archive);
+  }
+  if (head_.last.index <= state.index) RETURN_IF_ERROR(MoveHead(archive, state, applied.digest));
+  RETURN_IF_ERROR(WriteHead(archive));
+  if (!SignOfLifeIsDue()) return absl::OkStatus();
+  // Only a quorum knows that the cluster is idle. This member may be cut off.
+  parts_.replica.Read(kQuorumDeadline, [this, state](const ReadResult& result) {
+    if (result.error != ReplicaError::kNone && !MUTANT("backup.idle_without_quorum")) return;
+    loop_->Post([this, state] {
+      if (head_.last.index != state.index || parts_.machine.applied().index != state.index) return;
+      if (!SignOfLifeIsDue()) return;  // An earlier read has led to one.
+      head_.last.time = state.time;
+      Round();
+    });
+  });
+  return absl::OkStatus();
+}
+
+// Checks that `to` is the last point of the head. If it is a later one, records a gap.
+absl::Status Uploader::MoveHead(const archive::Archive& archive, const archive::Point& to,
+                                uint64_t digest) {
+  if (to.index == head_.last.index) {
+    if (digest == head_.digest) return absl::OkStatus();
+    uploads_ = false;
+    return OtherHistoryError(archive, to.index);
+  }
+  if (head_.last.index != 0) {
+    MARK("backup.gap");
+    spdlog::warn(
+        "backup: this member cannot upload the log entries {} to {}, because it was restarted or "
+        "its journal was full; unless another member has them, the backup has a gap after {}",
+        head_.last.index + 1, to.index, PointText(head_.last));
+  }
+  head_.gap_after = head_.last.index;
+  head_.gap_through = filled_through_ = to.index;
+  head_.last = to;
+  head_.digest = digest;
+  return absl::OkStatus();
+}
+
+absl::Status Uploader::WriteHead(const archive::Archive& archive) {
+  const Bases::Findings found = bases_.findings();
+  if (found.chain_end) {
+    const bool continues = found.complete && found.chain_end->index >= head_.gap_through;
+    // A new base may be ahead of the head.
+    if (continues && found.chain_end->index <= head_.last.index) head_.restorable = head_.last;
+    if (!found.complete) head_.restorable = *found.chain_end;
+    head_.verified = found.verified;
+  }
+  if (found.hash.index > head_.hash.index && found.hash.index <= head_.last.index) {
+    head_.hash = found.hash;
+  }
+  head_.uploader = parts_.replica.id();
+  if (head_ == stored_ && authentic_.ok()) return absl::OkStatus();
+  RETURN_IF_ERROR(archive.WriteHead(head_));
+  if (stored_.uploader != head_.uploader) {
+    spdlog::info("backup: this member uploads now: url={}", archive.UrlOf(""));
+  }
+  stored_ = head_;
+  stored_since_ = parts_.runtime.Uptime();
+  authentic_ = absl::OkStatus();
+  return absl::OkStatus();
+}
+
+void Uploader::Describe(kvd::v1::ContinuousBackup& status) const {
+  const Head state = parts_.machine.head();
+  const std::string error_of_bases = bases_.findings().error;
+  const MutexLock lock(mutex_);
+  const archive::Point& restorable = published_.head.restorable;
+  status.set_uploads(uploads_ && published_.head.uploader == parts_.replica.id());
+  status.set_restorable_time(absl::ToUnixSeconds(restorable.time));
+  status.set_restorable_revision(restorable.revision);
+  if (!IsRestorable(state, published_.head)) {
+    const absl::Time now = parts_.Now();
+    const absl::Time since = std::max(restorable.time, published_.complete_at);
+    // A clock that went back must not hide a lag.
+    status.set_lag_seconds(1 + absl::ToInt64Seconds(absl::AbsDuration(now - since)));
+  }
+  status.set_verified_time(absl::ToUnixSeconds(published_.head.verified));
+  status.set_error(published_.error.empty() ? error_of_bases : published_.error);
+  status.set_encrypted(encrypts_);
+  status.set_interval_seconds(std::max<int64_t>(1, absl::ToInt64Seconds(parts_.options.interval)));
+  status.set_verify_interval_seconds(absl::ToInt64Seconds(parts_.options.verify_interval));
+}
+
+}  // namespace kv::backup

@@ -167,6 +167,17 @@ int RefuseConfig(const absl::Status& status) {
   return 2;
 }
 
+// After Server::Stop everything is durable. But the destructors wait for all threads, and one may
+// hang in the network file system of a backup. Returns `exit_status`.
+int LimitExitTime(int exit_status) {
+  constexpr unsigned kExitSeconds = 10;
+  static volatile sig_atomic_t status = 0;
+  status = exit_status;
+  signal(SIGALRM, [](int) { std::_Exit(status); });
+  alarm(kExitSeconds);
+  return exit_status;
+}
+
 int Run(kv::Config config, const kv::ConfigSources& sources) {
   const int signals = OpenSignals();
   const int events = eventfd(0, EFD_CLOEXEC);
@@ -220,7 +231,7 @@ int Run(kv::Config config, const kv::ConfigSources& sources) {
     uint64_t told = 0;
     if (ready[1].revents != 0) (void)!read(events, &told, sizeof told);
     if ((told & kFailed) != 0) exit_status = 1;
-    if ((told & kStopped) != 0) return exit_status;
+    if ((told & kStopped) != 0) return LimitExitTime(exit_status);
     if (!stopping) {
       stopping = true;
       server.Stop(tell(kStopped));
@@ -243,6 +254,7 @@ KV_OPEN_STANDARD_FILES;
 
 int main(int argc, char** argv) {
   unsetenv("SSLKEYLOGFILE");  // libcurl would write the keys of its TLS sessions to that file.
+  if (const std::optional<int> verified = kv::RunIfVerification(argc, argv)) return *verified;
   SettingsFiles files;
   kv::ConfigSources sources = Sources(argc, argv, &files);
   absl::StatusOr<kv::CommandLine> line = kv::LoadConfig(sources);

@@ -93,6 +93,7 @@ void WarnAboutOpenFiles(const Config& config) {
                  path, about.st_mode & 0777);
   };
   check("the data directory", config.data_dir);
+  check("the key file", config.backup.key_file);
   check("the password file", config.services.auth.root_password_file);
   if (config.services.auth.jwt) check("the key file", config.services.auth.jwt->private_key_file);
 }
@@ -130,6 +131,7 @@ Server::Server(Config config, std::function<void(int exit_status)> ended)
       loop_(runtime_.NewSequence("server")) {}
 
 Server::~Server() {
+  backup_store_.Cancel();
   security_.Stop();
   network_.Stop();
 }
@@ -191,6 +193,7 @@ NodeConfig Server::MakeNodeConfig() {
                                  : spdlog::level::warn,
                 "{}", line);
   };
+  backup_store_.AddTo(node);
   node.fatal = EndProcess;
   node.removed = [this](std::string_view message) {
     spdlog::warn("{}", message);
@@ -221,6 +224,7 @@ absl::Status Server::Start() {
   disk_loop_->Post([this] { WatchDisk(); });
   RETURN_IF_ERROR(platform_.status);
   RETURN_IF_ERROR(security_.LoadFiles());
+  RETURN_IF_ERROR(backup_store_.CheckKeys());
   RETURN_IF_ERROR(logins_.Start());
   // The client port opens much later. Check it now, because the process must not create a cluster
   // if the port is not available.
@@ -371,6 +375,7 @@ bool Server::SkipWaits() {
 }
 
 void Server::StopAll() {
+  if (!services_) backup_store_.Cancel();  // A restore may block the node.
   waiting_port_.reset();
   serving_ = false;
   if (services_) {

@@ -19,6 +19,7 @@
 #include "server/config/config.h"
 #include "server/node/node.h"
 #include "server/peers/peer_network.h"
+#include "server/process/backup_store.h"
 #include "server/process/login_sources.h"
 #include "server/process/platform.h"
 #include "server/process/port_security.h"
@@ -92,6 +93,7 @@ class Server {
   api::AdminServer admin_;
   PeerNetwork network_;
   LoginSources logins_{&runtime_, &config_.services.auth, &platform_};
+  BackupStore backup_store_{config_};
   std::atomic<bool> removed_ = false;
   Node node_;
 

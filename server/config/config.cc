@@ -11,6 +11,7 @@
 #include "base/status.h"
 #include "base/version.h"
 #include "proto/internal/parse.h"
+#include "server/config/backup.h"
 #include "server/config/cgroup.h"
 #include "server/config/discovery.h"
 #include "server/config/flags.h"
@@ -472,6 +473,7 @@ absl::StatusOr<CommandLine> LoadConfig(const ConfigSources& sources) {
     return line;
   }
   RETURN_IF_ERROR(ApplySources(flags, sources, arguments.settings, config));
+  RETURN_IF_ERROR(CheckBackup(sources, config));
   RETURN_IF_ERROR(FillDefaults(sources, config));
   WarnAboutWildcards(config);
   RETURN_IF_ERROR(Validate(config));

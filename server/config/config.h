@@ -27,6 +27,7 @@
 #include "server/node/node.h"
 #include "server/services/services.h"
 #include "server/tls/settings.h"
+#include "storage/archive/plan.h"
 
 namespace kv {
 
@@ -50,6 +51,13 @@ struct DiscoveryConfig {
   bool reinitialize = false;     // --bootstrap-on-total-loss=reinitialize
 
   bool on() const { return !join.empty() || !statefulset.empty(); }
+};
+
+struct BackupConfig {
+  std::string url;       // Empty: no continuous backup.
+  std::string key_file;  // Also for a restore. Empty: no encryption.
+  archive::Target restore_target;
+  uint64_t restore_cluster_id = 0;
 };
 
 struct LogRotation {
@@ -97,6 +105,7 @@ struct Config {
   tls::Protocol tls_protocol;
 
   DiscoveryConfig discovery;
+  BackupConfig backup;
 
   // --force-new-cluster: the member of this name replaces this lost cluster by a new one.
   std::string force_name;

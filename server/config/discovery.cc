@@ -314,7 +314,8 @@ Flags DiscoveryFlags(Config& config) {
        "NAME=CLUSTER: member NAME replaces a cluster that lost its quorum; see kvctl recover plan",
        kRecovery, "none", Into(config, ReadForce), /*reloads=*/true},
       {"restore-from", kUsed, kValue,
-       "backup to create the cluster from, or - to wait for one; needs --join or Kubernetes",
+       "file or URL of a backup to create the cluster from, or - to wait for one; needs --join or "
+       "Kubernetes",
        kRecovery, "none", Into(config.node.restore_from, ReadPath)},
       {"restore-bump-revision", kUsed, kValue,
        "number added to the backup's revision; older revisions read as compacted", kRecovery,
@@ -343,8 +344,9 @@ absl::Status FillDiscovery(const ConfigSources& sources, Config& config) {
     if (config.node.restore_from.empty()) return absl::OkStatus();
     return Wrong(
         fmt::format("--restore-from={} needs --join or --kubernetes-statefulset; without them, "
-                    "prepare the data directory with \"kvctl snapshot restore\"",
-                    config.node.restore_from));
+                    "prepare the data directory with \"kvctl {} restore\"",
+                    config.node.restore_from,
+                    IsObjectStoreUrl(config.node.restore_from) ? "backup" : "snapshot"));
   }
   if (!discovery.join.empty() && !discovery.statefulset.empty()) {
     return Wrong("--join and --kubernetes-statefulset both define the members; remove one of them");

@@ -11,6 +11,7 @@
 
 #include "absl/strings/ascii.h"
 #include "base/status.h"
+#include "server/config/backup.h"
 #include "server/config/discovery.h"
 #include "server/config/security.h"
 #include "server/config/values.h"
@@ -389,6 +390,7 @@ Flags MakeFlags(Config& config) {
   // Flags are read in this order. The URLs of --join depend on the TLS flags.
   std::ranges::move(SecurityFlags(config), std::back_inserter(flags));
   std::ranges::move(DiscoveryFlags(config), std::back_inserter(flags));
+  std::ranges::move(BackupFlags(config), std::back_inserter(flags));
   using enum FlagStance;
   using enum FlagKind;
   flags.push_back({"config-file", kUsed, kValue, "YAML file with settings", kOther, "none"});

@@ -1,5 +1,5 @@
-// The table of all flags: name, default, help text and parser. security.cc and discovery.cc add the
-// flags of their subjects.
+// The table of all flags: name, default, help text and parser. backup.cc, discovery.cc and
+// security.cc add the flags of their subjects.
 //
 // It also lists the flags of etcd that kvd ignores or refuses. Errors of `apply` only name the
 // allowed values ("must be …"); the caller adds the setting and its value.

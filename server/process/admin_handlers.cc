@@ -88,7 +88,9 @@ kvd::v1::RecoverPlanResponse ToWire(const Node& node, const std::vector<PeerStat
   return response;
 }
 
-void DescribeProcess(const PortSecurity* security, kvd::v1::MemberStatus& status) {
+void DescribeProcess(const Node* node, const PortSecurity* security,
+                     kvd::v1::MemberStatus& status) {
+  if (node->uploader() != nullptr) node->uploader()->Describe(*status.mutable_backup());
   for (const std::string& warning : security->warnings()) status.add_warnings(warning);
   if (const auto hang = FindDiskHang())
     status.add_warnings("slow disk: " + hang->text + "; check the disk");
@@ -137,7 +139,7 @@ api::AdminHandlers MakeAdminHandlers(Node* node, const PortSecurity* security,
                           caller.Answer(status);
                         });
   };
-  handlers.describe = std::bind_front(DescribeProcess, security);
+  handlers.describe = std::bind_front(DescribeProcess, node, security);
   return handlers;
 }
 

@@ -1372,6 +1372,49 @@ TEST_CASE("URLs are parsed and formatted") {
   }
 }
 
+TEST_CASE("the flags of the continuous backup and of a restore from it") {
+  const std::string url = "--backup-url=s3://bucket/prefix";
+  const std::string from = "--restore-from=file:///backups";
+  const std::string time = "--restore-to-time=1970-01-01T01:01:00+01:00";
+  const Config config = Load({url, "--backup-key-file=k", "--backup-interval=100ms",
+                              "--backup-retention=30d", "--backup-verify-interval=0s"})
+                            .value()
+                            .config;
+  CHECK(config.backup.key_file == "k");
+  CHECK(config.node.backup.interval == absl::Milliseconds(100));
+  CHECK(config.node.backup.retention == absl::Hours(30 * 24));
+  CHECK(config.node.backup.verify_interval == absl::ZeroDuration());
+  CHECK(config.warnings.empty());
+  CHECK(Load({url}).value().config.warnings.at(0).starts_with("the backup is not encrypted"));
+  const Config restoring = Load({"--join=host1,host2,host3", from, time, "--restore-cluster-id=a1",
+                                 "--backup-key-file=k"})
+                               .value()
+                               .config;
+  CHECK(restoring.node.restore_from == "file:///backups");
+  CHECK(restoring.backup.restore_target.time == absl::FromUnixSeconds(60));
+  CHECK(restoring.backup.restore_cluster_id == 0xa1);
+  const std::vector<std::pair<std::vector<std::string>, std::string>> refused = {
+      {{"--backup-url=/backups"}, "--backup-url: "},
+      {{"--backup-url=s3://user:hunter2@bucket"}, "--backup-url: "},
+      {{"--restore-from=s3://user:hunter2@bucket"}, "--restore-from: "},
+      {{"--backup-key-file=k"}, "no backup without --backup-url"},
+      {{url, "--backup-interval=99ms"}, "100ms"},
+      {{url, "--backup-retention=0s"}, "at least 1s"},
+      {{url, "--backup-retention=7"}, "such as 12h or 7d"},
+      {{from}, "kvctl backup restore"},
+      {{"--restore-from=file.db", time}, "need the URL"},
+      {{from, time, "--restore-to-revision=5"}, "both choose a state"},
+      {{from, "--restore-to-time=10m ago"}, "RFC 3339"},
+      {{from, "--restore-to-revision=0"}, "must be"},
+      {{from, "--restore-cluster-id=xyz"}, "kvctl backup list"}};
+  for (const auto& [arguments, expected] : refused) {
+    const std::string error = Error(Load(arguments));
+    CAPTURE(arguments, error);
+    CHECK(error.find(expected) != std::string::npos);
+    CHECK(error.find("hunter2") == std::string::npos);
+  }
+}
+
 TEST_CASE("a list of allowed names never allows more than it says without a word") {
   const std::string tls =
       "client-transport-security: {cert-file: c, key-file: k, trusted-ca-file: t, ";

@@ -1,0 +1,163 @@
+#include "server/process/backup_store.h"
+
+#include <fcntl.h>
+#include <poll.h>
+#include <rocksdb/env.h>
+#include <spawn.h>
+#include <spdlog/spdlog.h>
+#include <sys/prctl.h>
+#include <sys/resource.h>
+#include <sys/wait.h>
+#include <unistd.h>
+
+#include <array>
+#include <csignal>
+#include <cstring>
+#include <fstream>
+
+#include "absl/time/clock.h"
+#include "base/descriptor.h"
+#include "base/log_limit.h"
+#include "server/backup/restore.h"
+#include "storage/disk_error.h"
+#include "storage/disk_space.h"
+
+namespace kv {
+namespace {
+
+// The command line of a verification: this name, URL, key file, cluster id, directory.
+constexpr char kVerifierName[] = "kvd-verify";
+constexpr int kVerifierArguments = 5;
+// A tenth of the share of a normal thread. With less, it would not finish on a busy machine.
+constexpr int kVerifierNice = 10;
+constexpr int kExitDamaged = 3;
+
+// SpaceGuard needs as much free space as is used, so each new byte counts twice.
+uint64_t SpareBytesOf(const std::string& data_dir) {
+  const DiskSpace disk = MeasureDiskSpace(data_dir, std::nullopt).value_or(DiskSpace());
+  return (disk.free - std::min(disk.free, disk.used)) / 2;
+}
+
+absl::StatusOr<archive::Planner> OpenPlanner(ObjectStore* store, const std::string& key_file,
+                                             uint64_t cluster_id) {
+  ASSIGN_OR_RETURN(const auto keys, archive::Keyring::Read(rocksdb::Env::Default(), key_file));
+  ASSIGN_OR_RETURN(const auto archive, archive::Archive::Find(store, cluster_id, keys, {}));
+  return archive::Planner::Open(archive);
+}
+
+absl::Status VerifyNewest(char** argv) {
+  ASSIGN_OR_RETURN(const auto store, OpenObjectStore(argv[1], ProcessVariables(), nullptr));
+  ASSIGN_OR_RETURN(
+      archive::Planner planner,
+      OpenPlanner(store.get(), argv[2], ParseNumber<uint64_t>(argv[3], 16).value_or(0)));
+  const backup::ReplayOptions options{
+      .env = rocksdb::Env::Default(), .directory = argv[4], .verify = true};
+  ASSIGN_OR_RETURN(const auto replay, backup::Replay::Run(planner, options));
+  return replay->RecordVerification(absl::Now());
+}
+
+int ReportVerification(const absl::Status& status) {
+  fmt::print(stderr, "{}", Message(status));
+  return status.ok() ? 0 : absl::IsDataLoss(status) ? kExitDamaged : 1;
+}
+
+// Returns the child's process id. Its standard error goes to `errors`.
+absl::StatusOr<pid_t> SpawnSelf(std::vector<std::string> words, Descriptor errors) {
+  std::vector<char*> argv;
+  for (std::string& word : words) argv.push_back(word.data());
+  argv.push_back(nullptr);
+  posix_spawn_file_actions_t files;
+  posix_spawn_file_actions_init(&files);
+  posix_spawn_file_actions_adddup2(&files, errors.get(), STDERR_FILENO);
+  posix_spawn_file_actions_addclosefrom_np(&files, STDERR_FILENO + 1);
+  pid_t child = 0;
+  const int error = posix_spawn(&child, "/proc/self/exe", &files, nullptr, argv.data(), environ);
+  posix_spawn_file_actions_destroy(&files);
+  if (error != 0) return absl::ErrnoToStatus(error, "cannot start its process");
+  return child;
+}
+
+absl::Status VerifyInChild(const BackupConfig& config, uint64_t cluster_id,
+                           const std::string& directory, const std::function<bool()>& wanted) {
+  constexpr int kPollMilliseconds = 200;
+  std::array<int, 2> ends{};
+  if (pipe2(ends.data(), O_CLOEXEC) != 0) return absl::ErrnoToStatus(errno, "cannot open a pipe");
+  const Descriptor errors(ends[0]);
+  ASSIGN_OR_RETURN(const pid_t child, SpawnSelf({kVerifierName, config.url, config.key_file,
+                                                 fmt::format("{:x}", cluster_id), directory},
+                                                Descriptor(ends[1])));
+  std::string text;
+  bool ended = false;
+  while (!ended && wanted()) {
+    pollfd readable{errors.get(), POLLIN, 0};
+    if (poll(&readable, 1, kPollMilliseconds) <= 0) continue;
+    std::array<char, 2048> part{};
+    const ssize_t bytes = read(errors.get(), part.data(), part.size());
+    ended = bytes <= 0;
+    if (!ended && text.size() < part.size()) text.append(part.data(), static_cast<size_t>(bytes));
+  }
+  if (!ended) kill(child, SIGKILL);
+  int how = 0;
+  if (waitpid(child, &how, 0) != child) return absl::ErrnoToStatus(errno, "its process is lost");
+  if (!ended) return absl::CancelledError("it took too long, or too much disk space");
+  if (how == 0) return absl::OkStatus();
+  if (WIFSIGNALED(how)) {
+    return MakeStatus(absl::StatusCode::kInternal, "its process was ended by signal {}; {}",
+                      WTERMSIG(how), text.empty() ? "check the memory limit" : Trim(text));
+  }
+  return WEXITSTATUS(how) == kExitDamaged ? absl::DataLossError(text) : absl::UnknownError(text);
+}
+
+}  // namespace
+
+void BackupStore::AddTo(NodeConfig& node) {
+  if (IsObjectStoreUrl(node.restore_from)) {
+    node.restore_archive = std::bind_front(&BackupStore::Restore, this);
+  }
+  if (config_.backup.url.empty()) return;
+  // LoadConfig has checked the URL.
+  store_ = OpenObjectStore(config_.backup.url, ProcessVariables(), &cancelled_).value();
+  node.backup.store = store_.get();
+  node.backup.read_keys =
+      std::bind_front(archive::Keyring::Read, rocksdb::Env::Default(), config_.backup.key_file);
+  node.backup.now = absl::Now;
+  node.backup.spare_bytes = std::bind_front(SpareBytesOf, config_.data_dir);
+  node.backup.verify = std::bind_front(VerifyInChild, config_.backup);
+}
+
+absl::Status BackupStore::CheckKeys() const {
+  return archive::Keyring::Read(rocksdb::Env::Default(), config_.backup.key_file).status();
+}
+
+absl::StatusOr<Backup> BackupStore::Restore(rocksdb::Env* env) const {
+  ASSIGN_OR_RETURN(const auto store,
+                   OpenObjectStore(config_.node.restore_from, ProcessVariables(), &cancelled_));
+  ASSIGN_OR_RETURN(archive::Planner planner, OpenPlanner(store.get(), config_.backup.key_file,
+                                                         config_.backup.restore_cluster_id));
+  backup::ReplayOptions options{.env = env, .target = config_.backup.restore_target};
+  options.on_plan = [&planner](const archive::Plan& plan) {
+    spdlog::info("restoring {}", backup::DescribePlan(planner.archive(), plan));
+  };
+  options.progress = [limit = LogLimit()](std::string_view step, uint64_t done,
+                                          uint64_t total) mutable {
+    if (limit.Allow(absl::Now() - absl::UnixEpoch())) {
+      spdlog::info("restoring: {}: {} %", step, 100 * done / std::max<uint64_t>(total, 1));
+    }
+    return absl::OkStatus();
+  };
+  return AddRestore(env, backup::ReadArchive(planner, options), config_.data_dir,
+                    config_.node.restore_order);
+}
+
+std::optional<int> RunIfVerification(int argc, char** argv) {
+  if (argc != kVerifierArguments || std::strcmp(argv[0], kVerifierName) != 0) return std::nullopt;
+  prctl(PR_SET_PDEATHSIG, SIGKILL);
+  prctl(PR_SET_NAME, kVerifierName);
+  // The member comes first for the processors, the disk and the memory.
+  setpriority(PRIO_PROCESS, 0, kVerifierNice);
+  std::ofstream("/proc/self/oom_score_adj") << 1000;
+  TheDiskErrorHook() = [](const absl::Status& error) { std::_Exit(ReportVerification(error)); };
+  return ReportVerification(VerifyNewest(argv));
+}
+
+}  // namespace kv

@@ -1,0 +1,34 @@
+// Gives a node the object stores of --backup-url and --restore-from, and runs its verifications.
+//
+// A verification is a child process of the same program. So it can have a low priority, and
+// neither a full disk nor a bug in a replay can end the member.
+#pragma once
+
+#include <atomic>
+#include <memory>
+#include <optional>
+
+#include "server/config/config.h"
+
+namespace kv {
+
+class BackupStore {
+ public:
+  explicit BackupStore(const Config& config) : config_(config) {}  // It must outlive this object.
+
+  void AddTo(NodeConfig& node);  // This object must outlive the node.
+  absl::Status CheckKeys() const;
+  void Cancel() { cancelled_ = true; }  // All calls to the stores fail from now on. Any thread.
+
+ private:
+  absl::StatusOr<Backup> Restore(rocksdb::Env* env) const;
+
+  const Config& config_;
+  std::atomic<bool> cancelled_ = false;
+  std::unique_ptr<ObjectStore> store_;
+};
+
+// If this process is such a child: verifies the backup, and returns the exit status.
+std::optional<int> RunIfVerification(int argc, char** argv);
+
+}  // namespace kv

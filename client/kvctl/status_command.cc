@@ -44,7 +44,25 @@ Row RowColours(const std::vector<Row>& rows) {
   return colours;
 }
 
-std::string ClusterJson(const ClusterSurvey& cluster) {
+std::string TimeOr(int64_t seconds, const char* none) {
+  if (seconds == 0) return none;
+  return absl::FormatTime("%Y-%m-%dT%H:%M:%SZ", absl::FromUnixSeconds(seconds),
+                          absl::UTCTimeZone());
+}
+
+std::string BackupLine(const kvd::v1::ClusterStatusResponse& status) {
+  if (!status.has_backup()) return "";
+  const kvd::v1::ContinuousBackup& backup = status.backup();
+  if (backup.restorable_time() == 0) return "Backup: nothing is known to be restorable yet\n";
+  return fmt::format("Backup: restorable up to {} (revision {}{}); last verified: {}{}\n",
+                     TimeOr(backup.restorable_time(), ""), backup.restorable_revision(),
+                     backup.lag_seconds() == 0 ? ", all writes" : "",
+                     TimeOr(backup.verified_time(), "never"),
+                     backup.encrypted() ? "" : "; not encrypted");
+}
+
+std::string ClusterJson(const ClusterSurvey& cluster,
+                        const kvd::v1::ClusterStatusResponse& status) {
   std::string out = fmt::format("{{\"leader\":\"{:x}\",\"members\":[", cluster.leader);
   for (size_t i = 0; i < cluster.members.size(); ++i) {
     const MemberSurvey& line = cluster.members[i];
@@ -70,7 +88,13 @@ std::string ClusterJson(const ClusterSurvey& cluster) {
     }
     out += fmt::format(",\"errors\":{}}}", GoJsonString(Errors(line)));
   }
-  return out + "]}\n";
+  if (!status.has_backup()) return out + "]}\n";
+  const kvd::v1::ContinuousBackup& backup = status.backup();
+  return out + fmt::format(R"(],"backup":{{"restorable_time":"{}","restorable_revision":{},)"
+                           R"("lag_seconds":{},"verified_time":"{}"}}}})"
+                           "\n",
+                           TimeOr(backup.restorable_time(), ""), backup.restorable_revision(),
+                           backup.lag_seconds(), TimeOr(backup.verified_time(), ""));
 }
 
 std::string ClusterFields(const std::vector<Row>& rows) {
@@ -87,8 +111,9 @@ std::string ClusterFields(const std::vector<Row>& rows) {
   return out;
 }
 
-// The problems that a member finds, as in its console. Servers other than kvd name none.
-void PrintProblems(const Session& session, const ClusterSurvey& cluster) {
+// What a member finds, as in its console. Empty for servers other than kvd.
+kvd::v1::ClusterStatusResponse AskForDiagnosis(const Session& session,
+                                               const ClusterSurvey& cluster) {
   const MemberSurvey* asked = nullptr;
   for (const MemberSurvey& line : cluster.members) {
     if (line.status && line.memory && (asked == nullptr || line.id == cluster.leader))
@@ -103,6 +128,10 @@ void PrintProblems(const Session& session, const ClusterSurvey& cluster) {
                    .response;
     }
   }
+  return status;
+}
+
+void PrintProblems(const kvd::v1::ClusterStatusResponse& status, const ClusterSurvey& cluster) {
   std::set<std::string> printed;
   for (const kvd::v1::Problem& problem : status.problems()) {
     const bool critical = problem.severity() == kvd::v1::Problem::CRITICAL;
@@ -129,12 +158,13 @@ Outcome ShowClusterStatus(const Arguments& arguments) {
     rows.push_back(ClusterRow(cluster, line));
     if (!line.status || !Errors(line).empty()) all_well = false;
   }
+  const kvd::v1::ClusterStatusResponse diagnosis = AskForDiagnosis(session, cluster);
   switch (session.style().format) {
     case Format::kJson:
-      Print(ClusterJson(cluster));
+      Print(ClusterJson(cluster, diagnosis));
       break;
     case Format::kTable:
-      Print(Table(kClusterHead, rows));
+      Print(Table(kClusterHead, rows) + BackupLine(diagnosis));
       break;
     case Format::kFields:
       Print(ClusterFields(rows));
@@ -142,9 +172,10 @@ Outcome ShowClusterStatus(const Arguments& arguments) {
     default:
       Print(Columns(kClusterHead, rows, kClusterLeft,
                     Fancy(STDOUT_FILENO) ? RowColours(rows) : Row()));
+      Print(BackupLine(diagnosis));
   }
   std::fflush(stdout);
-  PrintProblems(session, cluster);
+  PrintProblems(diagnosis, cluster);
   if (cluster.leader == 0) return Fail(kNotHealthy, "the cluster has no leader");
   return all_well ? kOk : Fail(kNotHealthy, "the cluster has errors; see the last column");
 }

@@ -240,6 +240,29 @@ void AddStorage(const Gauges& g, MetricsPage& page) {
   }
 }
 
+void AddBackup(const kvd::v1::ContinuousBackup& backup, MetricsPage& page) {
+  page.AddGauge("kvd_backup_enabled", "1 if this member has --backup-url.",
+                backup.interval_seconds() > 0);
+  page.AddGauge("kvd_backup_is_uploader", "1 if this member uploads the backup.", backup.uploads());
+  page.AddGauge("kvd_backup_failing", "1 if this member has an error with the backup.",
+                !backup.error().empty());
+  page.AddGauge("kvd_backup_restorable_timestamp_seconds",
+                "Time of the newest state that the backup can restore. 0: none is known.",
+                backup.restorable_time());
+  page.AddGauge("kvd_backup_restorable_revision", "Newest revision that the backup can restore.",
+                backup.restorable_revision());
+  page.AddGauge("kvd_backup_lag_seconds",
+                "Approximate age of the oldest write that the backup cannot restore yet.",
+                backup.lag_seconds());
+  page.AddGauge("kvd_backup_verified_timestamp_seconds",
+                "Time of the last successful verification of the backup. 0: never.",
+                backup.verified_time());
+  page.AddGauge("kvd_backup_interval_seconds", "Value of --backup-interval.",
+                backup.interval_seconds());
+  page.AddGauge("kvd_backup_verify_interval_seconds", "Value of --backup-verify-interval.",
+                backup.verify_interval_seconds());
+}
+
 void AddClients(const HttpCounts& port, const RefusalCounts& refusals, MetricsPage& page) {
   page.AddGauge("kvd_client_connections", "Open connections of the client port.",
                 port.connections.load());
@@ -638,6 +661,7 @@ std::string Metrics::Scrape() {
       const Gauges gauges = state_->gauges();
       AddGauges(gauges, page);
       AddStorage(gauges, page);
+      AddBackup(gauges.backup, page);
       AddPeers(gauges, std::move(connections), page);
     }
   }

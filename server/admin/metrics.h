@@ -16,6 +16,7 @@
 #include "absl/status/status.h"
 #include "absl/time/time.h"
 #include "base/entry.h"
+#include "proto/kvd/v1/admin.pb.h"
 #include "server/http/server.h"
 #include "server/kv/lease_manager.h"
 #include "server/replica/replica.h"
@@ -46,6 +47,7 @@ struct Gauges {
   bool no_space_alarm = false;
   bool corrupt_alarm = false;
   uint64_t audit_lines_lost = 0;
+  kvd::v1::ContinuousBackup backup = {};  // Empty if there is none.
 };
 
 // The requests for keys and leases since the start of the process.

@@ -6,6 +6,7 @@
 #include <algorithm>
 #include <map>
 #include <string>
+#include <tuple>
 #include <utility>
 #include <vector>
 
@@ -21,6 +22,7 @@ using kvd::v1::Problem;
 // Members report at slightly different times, so a busy cluster always shows some lag.
 constexpr uint64_t kLagWarning = 10'000;
 constexpr uint64_t kFullPercent = 80;
+constexpr int64_t kBackupLagIntervals = 6;
 constexpr int64_t kHourSeconds = 3600;
 constexpr int64_t kCertificateWarningHours = int64_t{14} * 24;  // As for the alert.
 
@@ -161,6 +163,38 @@ void CheckMember(const MemberStatus& member, Cluster& cluster) {
   }
 }
 
+void CheckBackup(Cluster& cluster) {
+  const MemberStatus& best =
+      *std::ranges::max_element(cluster.members(), {}, [](const MemberStatus& member) {
+        return std::tuple(member.has_backup(), member.backup().restorable_revision(),
+                          member.backup().uploads(), member.applied_index());
+      });
+  if (!best.has_backup()) return;
+  const kvd::v1::ContinuousBackup& backup = *cluster.mutable_backup() = best.backup();
+  if (backup.lag_seconds() >
+      kBackupLagIntervals * std::max(backup.interval_seconds(), int64_t{5})) {
+    AddProblem(cluster, Problem::WARNING,
+               backup.restorable_time() == 0
+                   ? "the backup has no state that is known to be restorable"
+                   : fmt::format("the backup lacks the writes of the last {}",
+                                 absl::FormatDuration(absl::Seconds(backup.lag_seconds()))),
+               "That is normal while a first or new base is uploaded. Otherwise check the object "
+               "store, and look for `backup:` in the log of the leader.");
+  }
+  std::map<std::string, std::vector<std::string>> errors;
+  for (const MemberStatus& member : cluster.members()) {
+    if (!member.backup().error().empty()) errors[member.backup().error()].push_back(member.name());
+    if (member.has_backup() || !Answers(member)) continue;
+    AddProblem(cluster, Problem::WARNING,
+               fmt::format("member {} cannot continue the backup", member.name()),
+               "Give it the same `--backup-url` as the other members.");
+  }
+  for (const auto& [error, names] : errors) {
+    AddProblem(cluster, Problem::WARNING,
+               fmt::format("backup on {}: {}", fmt::join(names, ", "), error), "");
+  }
+}
+
 }  // namespace
 
 void Diagnose(const raft::Members& members, Cluster& cluster) {
@@ -180,6 +214,7 @@ void Diagnose(const raft::Members& members, Cluster& cluster) {
   for (const MemberStatus& member : cluster.members()) {
     if (Answers(member)) CheckMember(member, cluster);
   }
+  CheckBackup(cluster);
 }
 
 Cluster DiagnoseWaiting(std::string_view reason) {

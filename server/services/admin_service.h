@@ -19,7 +19,7 @@ struct AdminHandlers {
   std::function<kvd::v1::Memory()> memory = {};  // For the status; may be empty.
   std::function<void(Done<kvd::v1::RecoverPlanResponse>)> plan;
   std::function<void(uint64_t cluster_id, Done<kvd::v1::ForgetClusterResponse>)> forget;
-  // Adds the certificates and the warnings of the process. May be empty.
+  // Adds the backup, the certificates and the warnings of a member. May be empty.
   std::function<void(kvd::v1::MemberStatus&)> describe = {};
   Monitor* monitor = nullptr;  // Null: the methods about the whole cluster are not served.
 };

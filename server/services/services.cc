@@ -131,6 +131,8 @@ class Services::Running {
   Gauges ReadGauges() {
     const Head head = parts_.machine->head();
     const Maintenance maintenance = parts_.machine->maintenance();
+    kvd::v1::MemberStatus described;
+    if (parts_.admin.describe) parts_.admin.describe(described);
     return {.replica = parts_.replica->Status(),
             .member_id = parts_.replica->id(),
             .learner = context_.learner(),
@@ -148,7 +150,8 @@ class Services::Running {
             .disk = context_.space().disk(),
             .no_space_alarm = maintenance.Raised(NOSPACE),
             .corrupt_alarm = maintenance.Raised(CORRUPT),
-            .audit_lines_lost = context_.options().audit.lost_lines()};
+            .audit_lines_lost = context_.options().audit.lost_lines(),
+            .backup = described.backup()};
   }
 
   void OpenProbes() {

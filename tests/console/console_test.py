@@ -2,6 +2,7 @@
 
 import http.server
 import json
+import tempfile
 import threading
 import unittest
 
@@ -75,6 +76,7 @@ class ConsoleTest(unittest.TestCase):
         page.open(m1)
         page.see(".verdict.good", "healthy", "3 of 3 voters up", "can lose 1 voter")
         page.see(".member", "Leader", "Version", "Lag", "Memory", "Disk")
+        page.see(".backup", "Continuous backup is off")
         page.see(".chart canvas")
         self.check_page()
 
@@ -96,6 +98,14 @@ class ConsoleTest(unittest.TestCase):
         self.cluster.start()
         page.see(".verdict.good", "healthy")
         self.assertEqual(page.texts("[role=alert], .stale"), [])
+
+    def test_backup(self):
+        folder = self.enterContext(tempfile.TemporaryDirectory())
+        page, member, client = self.start(f"--backup-url=file://{folder}", "--backup-interval=100ms")
+        revision = client.put("greeting")
+        page.open(member)
+        page.see(".backup", "Not encrypted", f"Z, revision {revision}", "in the backup All Uploader m1",
+                 "Last verification 2")
 
     def test_alarm(self):
         page, member, client = self.start("--quota-backend-bytes=100000")

@@ -68,5 +68,45 @@ TEST_CASE("the diagnosis names each problem, the critical ones first") {
   CHECK(cluster.spare_voters() == spare);
 }
 
+TEST_CASE("the diagnosis of the backup trusts the member that knows the most") {
+  const raft::Members members{.voters = {1, 2, 3}};
+  kvd::v1::ClusterStatusResponse cluster;
+  for (const MemberId id : members.All()) {
+    MemberStatus& member = *cluster.add_members();
+    member.set_id(id);
+    member.set_name("m" + std::to_string(id));
+    member.set_voter(true);
+    member.set_leader_id(1);
+    member.set_data_bytes_max(100);
+    member.mutable_backup()->set_lag_seconds(1000);
+  }
+  kvd::v1::ContinuousBackup& best = *cluster.mutable_members(1)->mutable_backup();
+  best.set_restorable_revision(7);
+  best.set_restorable_time(1);
+  best.set_interval_seconds(10);
+  best.set_lag_seconds(60);
+  std::vector<std::string> expected;
+  SECTION("healthy") {}
+  SECTION("behind") {
+    best.set_lag_seconds(61);
+    expected = {"the backup lacks the writes of the last 1m1s"};
+  }
+  SECTION("no base yet") {
+    best.set_lag_seconds(61);
+    best.set_restorable_time(0);
+    expected = {"the backup has no state that is known to be restorable"};
+  }
+  SECTION("a member without the flag, and two with the same error") {
+    for (MemberStatus& each : *cluster.mutable_members()) each.mutable_backup()->set_error("full");
+    cluster.mutable_members(0)->clear_backup();
+    expected = {"member m1 cannot continue the backup", "backup on m2, m3: full"};
+  }
+  Diagnose(members, cluster);
+  std::vector<std::string> summaries;
+  for (const kvd::v1::Problem& problem : cluster.problems()) summaries.push_back(problem.summary());
+  CHECK(summaries == expected);
+  CHECK(cluster.backup().restorable_revision() == 7);
+}
+
 }  // namespace
 }  // namespace kv::api

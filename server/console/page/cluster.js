@@ -1,8 +1,8 @@
-// The view "Cluster": problems, quorum, members and load. The server finds and words the problems.
+// The view "Cluster": problems, quorum, members, backup and load. The server finds and words the problems.
 
 import {onClientPort} from './api.js';
 import {h} from './dom.js';
-import {capitalize, count, duration, hexId, plural, size, visible} from './format.js';
+import {capitalize, count, duration, hexId, plural, size, utcTime, visible} from './format.js';
 import {loadCharts} from './load.js';
 import {badge, facts, meter, muted, prose} from './widgets.js';
 
@@ -78,6 +78,24 @@ function memberCard(member, allAlarms) {
     isUp(member) ? memberFacts(member) : h('p.failure', visible(member.error)));
 }
 
+function backupCard({backup, members}) {
+  if (!backup) {
+    return h('section.card.backup', h('h2', 'Backup'),
+      h('p.muted', prose('Continuous backup is off. `--backup-url` turns it on (`backup.url` in the Helm chart).')));
+  }
+  const {restorable_time: restorable, lag_seconds: lag, verified_time: verified} = backup;
+  const uploaders = members.filter(member => member.backup?.uploads).map(member => visible(member.name));
+  return h('section.card.backup',
+    h('h2', 'Backup', !backup.encrypted && badge('Not encrypted', 'warning')),
+    facts('', [
+      ['Restorable up to', restorable
+        ? [utcTime(restorable), muted(`, revision ${count(backup.restorable_revision)}`)] : 'No backup yet'],
+      restorable && ['Writes in the backup', lag ? `All but the last ${duration(lag)}` : 'All'],
+      ['Uploader', uploaders.join(', ') || 'None'],
+      ['Last verification', verified ? utcTime(verified) : 'Never'],
+    ]));
+}
+
 export function show(status) {
   const {members = []} = status;
   const self = members.find(member => member.id === status.member_id);
@@ -89,6 +107,7 @@ export function show(status) {
       totals(members),
       h('h2.spoken', 'Members'),
       h('ul.members', members.map(member => memberCard(member, alarms))),
+      backupCard(status),
       loadCharts(status),
     ],
     h('footer.muted',

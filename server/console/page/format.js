@@ -11,6 +11,8 @@ export const rate = (number = 0) => shortNumber.format(Math.round(number * 10) /
 export const milliseconds = (ms = 0) => ms >= 1000 ? `${threeDigits(ms / 1000)} s` : `${threeDigits(ms)} ms`;
 export const hexId = (id = 0) => BigInt.asUintN(64, BigInt(id)).toString(16);
 export const clockTime = ms => new Date(Number(ms)).toTimeString().slice(0, 8);
+// RFC 3339, as `kvctl backup restore --to-time` takes it.
+export const utcTime = seconds => new Date(seconds * 1000).toJSON()?.replace('.000', '');
 export const capitalize = text => text.replace(/^[a-z]+(?= |$)/, word => word[0].toUpperCase() + word.slice(1));
 
 export function size(bytes = 0) {

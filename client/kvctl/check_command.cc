@@ -184,7 +184,7 @@ Outcome CheckDatascale(const Arguments& arguments) {
       fmt::format("Start data scale check for work load [{} key-value pairs, 1024 bytes per "
                   "key-value, {} concurrent clients].\n",
                   load.keys, load.clients));
-  std::fflush(stdout);
+  FlushOutput().IgnoreError();
   const LoadReport report = check.Run(
       {.key_bytes = 512, .value_bytes = 512, .clients = load.clients, .puts_max = load.keys},
       "pairs", load.keys, false);

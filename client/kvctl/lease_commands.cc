@@ -64,7 +64,7 @@ int RenewUntilGone(client::Client& to, const Session& session, int64_t id) {
                                   [&](const pb::LeaseKeepAliveResponse& response) {
                                     renewed = true;
                                     Print(*Show(response, session.style()));
-                                    std::fflush(stdout);
+                                    FlushOutput().IgnoreError();
                                   },
                               .ended = nullptr});
   const absl::Status end = keeper.Wait();

@@ -128,7 +128,7 @@ absl::StatusOr<pb::RangeResponse> GetKey(const LeaseSession& held, const std::st
 
 void PrintNow(const pb::RangeResponse& response, const Style& style) {
   Print(*Show(response, style));
-  std::fflush(stdout);  // A script may wait for this output.
+  FlushOutput().IgnoreError();  // A script may wait for this output.
 }
 
 int RunWithLock(const LeaseSession& held, const v3lockpb::LockResponse& locked,

@@ -1,10 +1,8 @@
 // The command-line client kvctl.
 #include <fmt/format.h>
 
-#include <cerrno>
 #include <cstdio>
 #include <cstdlib>
-#include <cstring>
 #include <string>
 #include <vector>
 
@@ -60,9 +58,8 @@ KV_OPEN_STANDARD_FILES;
 int main(int argc, char** argv) {
   using namespace kv::kvctl;
   int code = Run(std::vector<std::string>(argv + 1, argv + argc));
-  if (std::fflush(stdout) != 0 || std::ferror(stdout) != 0) {
-    code =
-        Fail(kInputOutput, "cannot write to standard output: " + std::string(std::strerror(errno)));
+  if (const absl::Status flushed = FlushOutput(); !flushed.ok()) {
+    code = Fail(kInputOutput, Text(flushed));
   }
   // Exits without waiting for the threads of gRPC.
   std::fflush(stderr);

@@ -51,7 +51,7 @@ class Mirror {
   absl::Status Run() {
     const std::jthread counter = RunEvery(kCountEvery, [this] {
       Print(fmt::format("{}\n", written_.load()));
-      std::fflush(stdout);
+      FlushOutput().IgnoreError();
     });
     if (*next_ == 0) RETURN_IF_ERROR(CopyAll());
     return FollowChanges();

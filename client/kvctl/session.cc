@@ -119,12 +119,13 @@ absl::StatusOr<int> ByteLimit(const Arguments& arguments, std::string_view flag,
 
 // `colour` is the code for terminals.
 void PrintLabelled(std::string_view label, int colour, std::string_view text) {
-  std::fflush(stdout);
+  FlushOutput().IgnoreError();
   const std::string painted = fmt::format("\033[{}m{}\033[0m", colour, label);
   fmt::print(stderr, "{} {}\n", Fancy(STDERR_FILENO) ? painted : label, text);
 }
 
-volatile std::sig_atomic_t interrupted = 0;
+std::atomic<bool> interrupted = false;
+std::atomic<int> output_error = EIO;  // The errno of the last failed write to stdout.
 
 }  // namespace
 
@@ -227,7 +228,15 @@ const std::vector<Flag>& DestinationFlags() {
   return flags;
 }
 
-void Print(std::string_view text) { std::fwrite(text.data(), 1, text.size(), stdout); }
+void Print(std::string_view text) {
+  if (std::fwrite(text.data(), 1, text.size(), stdout) < text.size()) output_error = errno;
+}
+
+absl::Status FlushOutput() {
+  if (std::fflush(stdout) != 0) output_error = errno;
+  if (std::ferror(stdout) == 0) return absl::OkStatus();
+  return absl::ErrnoToStatus(output_error, "cannot write to standard output");
+}
 
 bool Fancy(int descriptor) {
   return isatty(descriptor) != 0 && EnvironmentVariable("NO_COLOR").empty() &&
@@ -284,12 +293,13 @@ std::string ErrorText(const absl::Status& status, client::Fate fate, const std::
 
 void CatchInterrupts() {
   struct sigaction action{};
-  action.sa_handler = [](int) { interrupted = 1; };
+  action.sa_handler = [](int) { interrupted = true; };
   sigaction(SIGINT, &action, nullptr);
   sigaction(SIGTERM, &action, nullptr);
 }
 
-bool Interrupted() { return interrupted != 0; }
+bool Interrupted() { return interrupted; }
+const std::atomic<bool>& InterruptFlag() { return interrupted; }
 
 std::jthread RunEvery(absl::Duration period, std::function<void()> task) {
   return std::jthread([period, task = std::move(task)](const std::stop_token& stop) {

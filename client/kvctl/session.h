@@ -2,6 +2,7 @@
 // global flags.
 #pragma once
 
+#include <atomic>
 #include <functional>
 #include <future>
 #include <initializer_list>
@@ -40,6 +41,7 @@ const std::vector<Flag>& DestinationFlags();  // dest-…, for Session::ConnectE
 
 // Writes to stdout. main() flushes and reports write errors.
 void Print(std::string_view text);
+absl::Status FlushOutput();  // Fails if any write to stdout has failed.
 // Prints "Error: …" to stderr and returns `code`.
 int Fail(Exit code, std::string_view text);
 // The message of a status.
@@ -54,6 +56,7 @@ void OnInterrupt(std::function<void()> then);
 // From now on SIGINT and SIGTERM do not end the process; they make Interrupted() return true.
 void CatchInterrupts();
 bool Interrupted();
+const std::atomic<bool>& InterruptFlag();  // Its value.
 // Calls `task` after each `period`, until the returned thread is destroyed.
 std::jthread RunEvery(absl::Duration period, std::function<void()> task);
 // Whether to print colours and progress bars to this file descriptor: it is a terminal, and

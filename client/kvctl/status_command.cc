@@ -174,7 +174,7 @@ Outcome ShowClusterStatus(const Arguments& arguments) {
                     Fancy(STDOUT_FILENO) ? RowColours(rows) : Row()));
       Print(BackupLine(diagnosis));
   }
-  std::fflush(stdout);
+  FlushOutput().IgnoreError();
   PrintProblems(diagnosis, cluster);
   if (cluster.leader == 0) return Fail(kNotHealthy, "the cluster has no leader");
   return all_well ? kOk : Fail(kNotHealthy, "the cluster has errors; see the last column");

@@ -172,7 +172,7 @@ Outcome RunTop(const Arguments& arguments) {
   const bool redraw = Fancy(STDOUT_FILENO);
   if (redraw) Print("\033[H\033[2J" + *table);
   for (int64_t shown = 0; count == 0 || shown < count; ++shown) {
-    std::fflush(stdout);
+    FlushOutput().IgnoreError();
     std::this_thread::sleep_for(absl::ToChronoNanoseconds(interval));
     table = refresh();
     const std::string text = table.ok() ? *table : Text(table.status()) + "\n";

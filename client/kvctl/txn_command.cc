@@ -16,7 +16,7 @@ template <typename List, typename Parser>
 absl::Status ReadSection(std::string_view section, bool prompt, Parser parse, List* list) {
   if (prompt) {
     Print(fmt::format("{}{}:\n", section, section == "compares" ? "" : " (get, put, del)"));
-    std::fflush(stdout);
+    FlushOutput().IgnoreError();
   }
   // If the last line has no newline, the input was cut off.
   for (std::string line; std::getline(std::cin, line) && !std::cin.eof();) {

@@ -65,7 +65,7 @@ struct WatchOutput {
 };
 
 void PrintLine(const std::string& line) {
-  std::fflush(stdout);
+  FlushOutput().IgnoreError();
   std::fputs((line + "\n").c_str(), stderr);
 }
 
@@ -80,7 +80,7 @@ bool PrintResponse(const pb::WatchResponse& news, const WatchOrder& order, const
     Print(fmt::format("progress notify: {}\n", revision));
   }
   Print(*Show(news, output.style));
-  std::fflush(stdout);  // A script may wait for this output.
+  FlushOutput().IgnoreError();  // A script may wait for this output.
   if (order.program.empty()) return true;
   for (const mvccpb::Event& event : news.events()) {
     const std::string failure = RunProgram(order.program, VariablesOf(event, revision)).failure;
@@ -103,7 +103,7 @@ struct RunningWatch {
   RunningWatch(client::Client* client, WatchOrder entered, WatchOutput* output)
       : order(std::move(entered)), watcher(client, order.request), thread([this, output] {
           if (PrintEvents(watcher, order, *output)) return;
-          std::fflush(stdout);
+          FlushOutput().IgnoreError();
           std::_Exit(kError);  // The main thread is blocked on standard input.
         }) {}
   ~RunningWatch() {

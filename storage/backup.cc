@@ -212,6 +212,30 @@ absl::StatusOr<Backup> ReadBackup(rocksdb::Env* env, const std::string& path, Su
   return backup;
 }
 
+void BackupChecker::Append(std::string_view bytes) {
+  bytes_ += bytes.size();
+  last_.append(bytes);
+  const size_t settled = last_.size() - std::min(last_.size(), Sha256::kBytes);
+  sum_.Append(std::string_view(last_).substr(0, settled));
+  last_.erase(0, settled);
+}
+
+absl::Status BackupChecker::Finish() {
+  if (bytes_ % kBackupBlockBytes != Sha256::kBytes) {
+    return MakeStatus(
+        absl::StatusCode::kDataLoss,
+        "the download of the backup was cut off after {} bytes; save the backup again", bytes_);
+  }
+  const std::string computed = sum_.Finish();
+  if (computed != last_) {
+    return MakeStatus(
+        absl::StatusCode::kDataLoss,
+        "the backup was damaged on its way: its SHA-256 is {} instead of {}; save the backup again",
+        HexOf(computed), HexOf(last_));
+  }
+  return absl::OkStatus();
+}
+
 absl::StatusOr<BackupFile> BackupFile::Create(rocksdb::Env* env, const std::string& path) {
   ASSIGN_OR_RETURN(OutputFile file, OutputFile::Create(env, path + ".part"));
   return BackupFile(env, path, std::move(file));
@@ -228,27 +252,12 @@ BackupFile::~BackupFile() {
 
 absl::Status BackupFile::Append(std::string_view bytes) {
   RETURN_IF_ERROR(file_->Append(bytes));
-  bytes_ += bytes.size();
-  last_.append(bytes);
-  const size_t settled = last_.size() - std::min(last_.size(), Sha256::kBytes);
-  sum_.Append(std::string_view(last_).substr(0, settled));
-  last_.erase(0, settled);
+  checker_.Append(bytes);
   return absl::OkStatus();
 }
 
 absl::Status BackupFile::Finish() {
-  if (bytes_ % kBackupBlockBytes != Sha256::kBytes) {
-    return MakeStatus(
-        absl::StatusCode::kDataLoss,
-        "the download of the backup was cut off after {} bytes; save the backup again", bytes_);
-  }
-  const std::string computed = sum_.Finish();
-  if (computed != last_) {
-    return MakeStatus(
-        absl::StatusCode::kDataLoss,
-        "the backup was damaged on its way: its SHA-256 is {} instead of {}; save the backup again",
-        HexOf(computed), HexOf(last_));
-  }
+  RETURN_IF_ERROR(checker_.Finish());
   RETURN_IF_ERROR(file_->Finish());
   RETURN_IF_ERROR(Rename(env_, PartPath(), path_));
   file_.reset();

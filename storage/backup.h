@@ -110,6 +110,18 @@ absl::StatusOr<Backup> ReadBackup(rocksdb::Env* env, const std::string& path, Su
                                   const std::string& target = {},
                                   const OnProgress& progress = IgnoreProgress);
 
+// Verifies the checksum at the end of a backup, kvd's or etcd's, while it is downloaded.
+class BackupChecker {
+ public:
+  void Append(std::string_view bytes);
+  absl::Status Finish();
+
+ private:
+  Sha256 sum_;
+  uint64_t bytes_ = 0;
+  std::string last_;  // The latest bytes, not in sum_ yet: they may be the checksum.
+};
+
 // Writes a backup, kvd's or etcd's, to the file `path`. The bytes go to `path`.part. Finish
 // verifies the checksum, makes the file durable and renames it. Without a successful Finish no file
 // remains.
@@ -130,9 +142,7 @@ class BackupFile {
   rocksdb::Env* const env_;
   const std::string path_;
   std::unique_ptr<OutputFile> file_;  // Null after Finish or a move.
-  Sha256 sum_;
-  uint64_t bytes_ = 0;
-  std::string last_;  // The latest bytes, not in sum_ yet: they may be the checksum.
+  BackupChecker checker_;
 };
 
 }  // namespace kv

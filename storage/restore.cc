@@ -116,12 +116,14 @@ absl::Status CheckRestoreTarget(rocksdb::Env* env, const std::string& data_dir) 
     // An interrupted restore may have left these, and their temporary files.
     if (name == kUnfinished || name.starts_with(kInitialClusterFile)) continue;
     if (name.starts_with(kRestoreDownloadFile)) continue;
-    return MakeStatus(
-        absl::StatusCode::kFailedPrecondition,
-        "cannot restore the backup: the data directory {} is not empty (it has {}); "
-        "use an empty data directory. With --restore-from=-, send the backup to the member "
-        "whose log says \"waiting for a backup\"",
-        data_dir, name);
+    const bool waits = std::ranges::count(names, "identity") > std::ranges::count(names, "member");
+    return MakeStatus(absl::StatusCode::kFailedPrecondition,
+                      "cannot restore the backup: the data directory {} is not empty (it has {}); "
+                      "use an empty data directory{}",
+                      data_dir, name,
+                      waits ? ". With --restore-from=-, send the backup to the member whose log "
+                              "says \"waiting for a backup\""
+                            : "");
   }
   return absl::OkStatus();
 }
@@ -191,8 +193,8 @@ absl::StatusOr<std::optional<PendingRestore>> FindRestore(rocksdb::Env* env,
   ASSIGN_OR_RETURN(const bool interrupted, FileExists(env, unfinished));
   if (interrupted) {
     return MakeStatus(absl::StatusCode::kFailedPrecondition,
-                      "{} was left by an interrupted restore; run \"kvctl snapshot restore\" "
-                      "again, or remove the directory to start without the backup",
+                      "{} was left by an interrupted restore; run the restore again, or remove the "
+                      "directory to start without the backup",
                       unfinished);
   }
   ASSIGN_OR_RETURN(const bool exists, FileExists(env, restore));

@@ -19,6 +19,7 @@ std::vector<Command> BrowseCommands();       // tree diff edit
 Outcome Edit(const Arguments& arguments);    // Runs edit.
 std::vector<Command> RecoveryCommands();     // recover cluster
 Command SnapshotCommand();                   // snapshot save|status|restore|convert
+Command BackupCommand();                     // backup key|list|verify|restore|export
 Command StatusCommand();                     // status
 Command TopCommand();                        // top
 Command CheckCommand();                      // check perf|datascale|cluster

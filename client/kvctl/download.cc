@@ -7,10 +7,23 @@
 #include "storage/disk_error.h"
 
 namespace kv::kvctl {
+namespace {
 
-absl::StatusOr<std::string> DownloadBackup(client::Client& client, const std::string& path,
-                                           absl::Duration timeout, const OnProgress& progress) {
-  ASSIGN_OR_RETURN(BackupFile file, BackupFile::Create(rocksdb::Env::Default(), path));
+class BackupOutput {
+ public:
+  absl::Status Append(std::string_view bytes) {
+    checker_.Append(bytes);
+    Print(bytes);
+    return FlushOutput();
+  }
+  absl::Status Finish() { return checker_.Finish(); }
+
+ private:
+  BackupChecker checker_;
+};
+
+absl::StatusOr<std::string> DownloadInto(auto file, client::Client& client, absl::Duration timeout,
+                                         const OnProgress& progress) {
   std::string version;
   uint64_t done = 0;
   const auto take = [&](const pb::SnapshotResponse& response) {
@@ -24,6 +37,15 @@ absl::StatusOr<std::string> DownloadBackup(client::Client& client, const std::st
   if (!answer.ok()) return absl::Status(answer.status.code(), ErrorText(answer));
   RETURN_IF_ERROR(file.Finish());
   return version;
+}
+
+}  // namespace
+
+absl::StatusOr<std::string> DownloadBackup(client::Client& client, const std::string& path,
+                                           absl::Duration timeout, const OnProgress& progress) {
+  if (path == "-") return DownloadInto(BackupOutput(), client, timeout, progress);
+  ASSIGN_OR_RETURN(BackupFile file, BackupFile::Create(rocksdb::Env::Default(), path));
+  return DownloadInto(std::move(file), client, timeout, progress);
 }
 
 }  // namespace kv::kvctl

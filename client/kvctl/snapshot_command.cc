@@ -1,9 +1,6 @@
 // The commands `kvctl snapshot save|status|restore|convert`.
-#include <fcntl.h>
 #include <fmt/format.h>
 #include <rocksdb/env.h>
-#include <sys/file.h>
-#include <sys/stat.h>
 #include <unistd.h>
 
 #include <cerrno>
@@ -12,13 +9,12 @@
 #include <string>
 #include <string_view>
 
-#include "base/descriptor.h"
-#include "base/member_list.h"
 #include "base/status.h"
 #include "client/kvctl/commands.h"
 #include "client/kvctl/download.h"
 #include "client/kvctl/follow.h"
 #include "client/kvctl/progress_line.h"
+#include "client/kvctl/restoring.h"
 #include "client/kvctl/session.h"
 #include "storage/backup.h"
 #include "storage/etcd/export.h"
@@ -28,14 +24,12 @@
 namespace kv::kvctl {
 namespace {
 
-constexpr std::string_view kBumpDefault = "1000000000";
-
-// A backup contains all data, so only this user may read it.
-void CreatePrivateFiles() { umask(077); }
-
 Outcome SaveSnapshot(const Arguments& arguments) {
   if (arguments.rest.size() != 1) return Refused("snapshot save expects one argument");
   const std::string& path = arguments.rest.front();
+  if (path == "-" && isatty(STDOUT_FILENO) != 0) {
+    return Refused("standard output is a terminal; redirect it into a file or a program");
+  }
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   CreatePrivateFiles();
   // The time depends on the size of the store, so there is no default timeout.
@@ -44,7 +38,9 @@ Outcome SaveSnapshot(const Arguments& arguments) {
   ProgressLine line;
   const auto version = DownloadBackup(*session.Connect(), path, timeout, line.Reporter());
   line.Clear();
+  if (!FlushOutput().ok()) return kInputOutput;  // main() reports the error.
   if (!version.ok()) return Fail(kInterrupted, Message(version.status()));
+  if (path == "-") return kOk;
   Print(fmt::format("Snapshot saved at {}\n", path));
   if (!version->empty()) Print(fmt::format("Server version {}\n", *version));
   return kOk;
@@ -69,43 +65,6 @@ Outcome ShowBackupStatus(const Arguments& arguments) {
                             .version = std::string(kBackupVersion)};
   Print(*Show(status, session.style()));
   return kOk;
-}
-
-absl::StatusOr<RestoreOrder> OrderOf(const Arguments& arguments) {
-  const bool follows = arguments.Bool("follow");
-  const int64_t bump =
-      follows && !arguments.Given("bump-revision") ? 0 : arguments.Int("bump-revision");
-  const bool mark = arguments.Given("mark-compacted") ? arguments.Bool("mark-compacted") : bump > 0;
-  if (bump < 0) return Refused("--bump-revision must not be negative");
-  if (follows && (bump > 0 || mark)) {
-    return Refused("--follow keeps the revisions; remove --bump-revision and --mark-compacted");
-  }
-  if (mark != (bump > 0)) {
-    return Refused(
-        "--mark-compacted and --bump-revision must be used together; to keep the revisions, "
-        "use only --bump-revision=0");
-  }
-  return RestoreOrder{.bump = static_cast<uint64_t>(bump), .mark_compacted = mark};
-}
-
-// The default is the directory that kvd would use.
-std::string DataDirOf(const Arguments& arguments) {
-  std::string data_dir = arguments.String("data-dir");
-  if (data_dir.empty() && !arguments.Given("name")) data_dir = EnvironmentVariable("KVD_DATA_DIR");
-  if (data_dir.empty()) data_dir = arguments.String("name") + ".kvd";
-  while (data_dir.size() > 1 && data_dir.back() == '/') data_dir.pop_back();
-  return data_dir;
-}
-
-// Keeps other restores out of the directory. A file is verified before the directory is created, so
-// only a stream creates it here.
-absl::StatusOr<Descriptor> LockForRestore(const std::string& data_dir, bool from_stream) {
-  if (from_stream) RETURN_IF_ERROR(CreateDirectories(rocksdb::Env::Default(), data_dir));
-  Descriptor lock(open(data_dir.c_str(), O_RDONLY | O_DIRECTORY | O_CLOEXEC));
-  if (flock(lock.get(), LOCK_EX | LOCK_NB) == 0 || errno != EWOULDBLOCK) return lock;
-  return MakeStatus(absl::StatusCode::kAborted,
-                    "another restore into {} is running; wait until it has ended, or stop it",
-                    data_dir);
 }
 
 absl::Status SpoolStandardInput(const std::string& path, ProgressLine& line) {
@@ -181,37 +140,14 @@ Outcome RestoreSnapshot(const Arguments& arguments) {
   if (source == "-" && isatty(STDIN_FILENO) != 0) {
     return Refused("standard input is a terminal; redirect the backup into it");
   }
-  ASSIGN_OR_RETURN(const RestoreOrder order, OrderOf(arguments));
-  const std::string& list = arguments.String("initial-cluster");
-  std::vector<ListedMember> members;
-  if (const absl::Status read = ReadMemberList(list, members); !list.empty() && !read.ok()) {
-    return Refused(fmt::format("--initial-cluster=\"{}\": {}", list, Message(read)));
+  if (follows) {
+    return RunRestore(arguments, RestoreSource::kRunningEtcd,
+                      [&](const std::string& data_dir, const RestoreOrder&) {
+                        return RestoreFollowing(arguments, data_dir);
+                      });
   }
-  const std::string data_dir = DataDirOf(arguments);
-
-  CreatePrivateFiles();
-  const absl::StatusOr<Descriptor> lock = LockForRestore(data_dir, follows || source == "-");
-  if (!lock.ok()) return Fail(kError, Message(lock.status()));
-  const bool awaited = IsRestoreRequested(rocksdb::Env::Default(), data_dir).value_or(false);
-  const absl::StatusOr<Backup> backup =
-      follows ? RestoreFollowing(arguments, data_dir) : RestoreFile(arguments, data_dir, order);
-  if (!backup.ok()) return Fail(kError, Message(backup.status()));
-  for (const std::string& warning : backup->warnings) Warn(warning);
-  const BackupHeader& header = backup->header;
-  Print(
-      fmt::format("Restored {} keys at revision {} of {} into {}; the next revision will be {}.\n",
-                  header.keys, header.revision, OriginOf(header.cluster_id), data_dir,
-                  header.revision + static_cast<Revision>(order.bump) + 1));
-  if (!follows) Print(fmt::format("The backup has the SHA-256 {}.\n", backup->sha256));
-  if (awaited) {
-    Print("The kvd that waits for it now creates the cluster.\n");
-    return kOk;
-  }
-  Print(fmt::format(
-      "Next: start kvd with --data-dir={}. It creates a new cluster once all members of its "
-      "--initial-cluster or --join are up. Each of {} an empty data directory.\n",
-      data_dir, follows ? "the others needs" : "them needs this backup or"));
-  return kOk;
+  return RunRestore(arguments, source == "-" ? RestoreSource::kStandardInput : RestoreSource::kFile,
+                    std::bind_front(RestoreFile, arguments));
 }
 
 Outcome ConvertSnapshot(const Arguments& arguments) {
@@ -263,32 +199,16 @@ Command RestoreCommand() {
           "  kvctl snapshot restore backup.db --data-dir=/var/lib/kvd\n"
           "  kvctl snapshot restore https://etcd:2379 --follow --cacert=ca.crt "
           "--data-dir=/var/lib/kvd",
-      .flags = {{.name = "data-dir",
-                 .type = FlagType::kString,
-                 .help = "directory to create (default: $KVD_DATA_DIR, or NAME.kvd)"},
-                {.name = "follow", .help = "restore from a running etcd, until an interrupt"},
-                {.name = "name",
-                 .type = FlagType::kString,
-                 .fallback = "default",
-                 .help = "the --name of kvd, for the default of --data-dir"},
-                {.name = "bump-revision",
-                 .type = FlagType::kInt,
-                 .fallback = kBumpDefault,
-                 .help = "add this number to the revision"},
-                {.name = "mark-compacted",
-                 .fallback = "true",
-                 .help = "mark old revisions as compacted; required by --bump-revision"},
-                {.name = "skip-hash-check", .help = "do not verify the SHA-256 of the file"},
-                {.name = "initial-cluster",
-                 .type = FlagType::kString,
-                 .help = "the members, if kvd is started without --initial-cluster and --join"},
-                {.name = "initial-cluster-token",
-                 .type = FlagType::kString,
-                 .help = "not needed: a new cluster has random IDs"},
-                {.name = "initial-advertise-peer-urls",
-                 .type = FlagType::kString,
-                 .help = "not needed: --initial-cluster has the URLs"},
-                {.name = "wal-dir", .type = FlagType::kString, .help = "not supported"}},
+      .flags = RestoreFlags(
+          {{.name = "follow", .help = "restore from a running etcd, until an interrupt"},
+           {.name = "skip-hash-check", .help = "do not verify the SHA-256 of the file"},
+           {.name = "initial-cluster-token",
+            .type = FlagType::kString,
+            .help = "not needed: a new cluster has random IDs"},
+           {.name = "initial-advertise-peer-urls",
+            .type = FlagType::kString,
+            .help = "not needed: --initial-cluster has the URLs"},
+           {.name = "wal-dir", .type = FlagType::kString, .help = "not supported"}}),
       .run = RestoreSnapshot,
       .offline = true};
 }
@@ -299,11 +219,12 @@ Command SnapshotCommand() {
   const Command save{
       .name = "save",
       .summary = "Saves a backup of the cluster's data to a file",
-      .arguments = "<filename>",
+      .arguments = "<filename | ->",
       .text =
           "Copies the data of one member at one revision. The file is created only after the whole "
           "backup was\nreceived and its SHA-256 is correct. There is no time limit unless "
-          "--command-timeout is given.\n\n"
+          "--command-timeout is given.\nWith -, the backup goes to standard output, and only the "
+          "exit code says whether it is complete.\n\n"
           "Examples:\n"
           "  kvctl snapshot save backup.db",
       .run = SaveSnapshot};

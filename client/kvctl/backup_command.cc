@@ -1,0 +1,320 @@
+// The commands `kvctl backup key|list|verify|restore|export`. They need no running cluster.
+#include <fmt/format.h>
+#include <fmt/ranges.h>
+#include <rocksdb/env.h>
+
+#include <csignal>
+#include <cstdlib>
+#include <cstring>
+
+#include "absl/cleanup/cleanup.h"
+#include "absl/time/clock.h"
+#include "client/kvctl/commands.h"
+#include "client/kvctl/json_lines.h"
+#include "client/kvctl/progress_line.h"
+#include "client/kvctl/requests.h"
+#include "client/kvctl/restoring.h"
+#include "client/kvctl/session.h"
+#include "server/backup/restore.h"
+#include "storage/disk_error.h"
+
+namespace kv::kvctl {
+namespace {
+
+using archive::Planner;
+
+Outcome ExitWith(const absl::Status& status) {
+  return status.ok() ? kOk : Fail(kError, Message(status));
+}
+
+absl::StatusOr<std::unique_ptr<ObjectStore>> StoreOf(const Arguments& arguments) {
+  const std::string url =
+      arguments.rest.empty() ? EnvironmentVariable("KVD_BACKUP_URL") : arguments.rest.front();
+  if (url.empty() || arguments.rest.size() > 1) {
+    return Refused(
+        fmt::format("{} expects one argument: s3://BUCKET/PREFIX or file:///PATH", arguments.path));
+  }
+  return OpenObjectStore(url, ProcessVariables(), &InterruptFlag());
+}
+
+absl::StatusOr<archive::Target> TargetOf(const Arguments& arguments) {
+  archive::Target target;
+  if (arguments.Given("to-revision")) target.revision = arguments.Int("to-revision");
+  if (!arguments.Given("to-time")) return target;
+  if (target.revision)
+    return Refused("--to-time and --to-revision both choose a state; remove one");
+  target.time = archive::ParseTargetTime(arguments.String("to-time"), absl::Now());
+  if (target.time) return target;
+  return Refused(fmt::format(
+      R"(--to-time="{}" must be a time such as 2026-01-31T12:00:00Z (RFC 3339), or "10m ago")",
+      arguments.String("to-time")));
+}
+
+// What verify, restore and export have in common.
+struct ReplayJob {
+  const Arguments& arguments;
+  Planner planner;
+  backup::ReplayOptions options;
+  ProgressLine& line;
+};
+
+Outcome RunReplayJob(std::string_view verb, Outcome (*run)(ReplayJob&),
+                     const Arguments& arguments) {
+  rocksdb::Env* const env = rocksdb::Env::Default();
+  ASSIGN_OR_RETURN(const auto store, StoreOf(arguments));
+  ASSIGN_OR_RETURN(const archive::Target target, TargetOf(arguments));
+  const std::string key_file = arguments.Given("key-file")
+                                   ? arguments.String("key-file")
+                                   : EnvironmentVariable("KVD_BACKUP_KEY_FILE");
+  ASSIGN_OR_RETURN(const archive::Keyring keys, archive::Keyring::Read(env, key_file));
+  const uint64_t cluster_id = ParseNumber<uint64_t>(arguments.String("cluster-id"), 16).value_or(0);
+  if (cluster_id == 0 && arguments.Given("cluster-id")) {
+    return Refused("--cluster-id must be an id that \"kvctl backup list\" prints");
+  }
+  const auto found = archive::Archive::Find(store.get(), cluster_id, keys, Warn);
+  absl::StatusOr<Planner> planner = found.ok() ? Planner::Open(*found) : found.status();
+  if (!planner.ok()) return ExitWith(planner.status());
+
+  CreatePrivateFiles();
+  CatchInterrupts();  // So that the temporary files are removed.
+  std::signal(SIGPIPE, SIG_IGN);
+  // A hangup counts as an interrupt, except under nohup.
+  if (std::signal(SIGHUP, SIG_IGN) != SIG_IGN)
+    std::signal(SIGHUP, [](int) { std::raise(SIGTERM); });
+  ProgressLine line;
+  const auto announce = [&](const archive::Plan& plan) {
+    line.Clear();
+    fmt::print(stderr, "{} {}.\n", verb, backup::DescribePlan(*found, plan));
+  };
+  ReplayJob job{arguments,
+                *std::move(planner),
+                {.env = env, .target = target, .on_plan = announce, .progress = line.Reporter()},
+                line};
+  TheDiskErrorHook() = [&job](const absl::Status& error) {
+    const std::string& scratch = job.options.directory;
+    if (!scratch.empty()) RemoveDirectory(job.options.env, ParentDirectory(scratch)).IgnoreError();
+    std::_Exit(Fail(kError, Message(error)));
+  };
+  return run(job);
+}
+
+// Passes the state to `use`, and then removes it.
+Outcome WithScratchState(ReplayJob& job, const std::function<Outcome(backup::Replay&)>& use) {
+  std::string parent = job.arguments.String("scratch-dir");
+  if (parent.empty()) parent = EnvironmentVariable("TMPDIR", "/tmp");
+  std::string scratch = parent + "/kvctl-backup-XXXXXX";
+  if (mkdtemp(scratch.data()) == nullptr) {
+    return Fail(kError, fmt::format("cannot create a directory in {}: {}; set --scratch-dir",
+                                    parent, std::strerror(errno)));
+  }
+  const absl::Cleanup remove = [&] { RemoveDirectory(job.options.env, scratch).IgnoreError(); };
+  job.options.directory = scratch + "/state";
+  const auto replay = backup::Replay::Run(job.planner, job.options);
+  job.line.Clear();
+  if (!replay.ok()) return ExitWith(replay.status());
+  for (const std::string& damage : job.planner.damage()) Warn(damage + "; it was not needed");
+  return use(**replay);
+}
+
+Outcome VerifyArchive(ReplayJob& job) {
+  job.options.verify = true;
+  const bool newest = !job.options.target.time && !job.options.target.revision;
+  Outcome outcome = WithScratchState(job, [newest](backup::Replay& replay) {
+    const KvMachine& state = replay.machine();
+    Print(fmt::format(
+        "Verified: {} keys, {} leases and {} users at {}.\nThe digest is that of the cluster. So "
+        "is the hash of keys, leases and users, last recorded at revision {}.\n",
+        state.head().keys, state.lease_count(), state.users()->users.size(),
+        PointText(replay.plan().end), replay.hashed_revision()));
+    if (!newest) return kOk;
+    if (const absl::Status recorded = replay.RecordVerification(absl::Now()); !recorded.ok()) {
+      Warn("the cluster will not know of this verification: " + Text(recorded));
+    }
+    return kOk;
+  });
+  if (newest && !job.planner.damage().empty()) {
+    fmt::print(stderr,
+               "Next: move a damaged object out of the backup. A running cluster then makes a new "
+               "base, by default within ten minutes.\n");
+  }
+  return outcome;
+}
+
+Outcome ExportArchive(ReplayJob& job) {
+  const std::string& prefix = job.arguments.String("prefix");
+  const KeyRange range =
+      prefix.empty() ? KeyRange::Everything() : KeyRange::FromRequest(prefix, PrefixEnd(prefix));
+  return WithScratchState(job, [&range](backup::Replay& replay) -> Outcome {
+    const View view = replay.machine().Latest();
+    Walk walk = view.NewWalk(range, Direction::kAscending);
+    int64_t keys = 0;
+    for (; walk.Next() && walk.ReadValue(); ++keys) {
+      mvccpb::KeyValue pair;
+      FillKeyValue(walk.key(), walk.record(), pair);
+      Print(FormatLine(pair));
+      if (std::ferror(stdout) != 0) return kInputOutput;  // main() reports the error.
+      if (Interrupted()) return Fail(kInterrupted, "interrupted; the export is incomplete");
+    }
+    if (!walk.status().ok()) return ExitWith(walk.status());
+    if (FlushOutput().ok()) fmt::print(stderr, "Exported {} keys.\n", keys);
+    return kOk;
+  });
+}
+
+Outcome RestoreArchive(ReplayJob& job) {
+  const auto restore = [&job](const std::string& data_dir, const RestoreOrder& order) {
+    const absl::Cleanup clear = [&job] { job.line.Clear(); };
+    return PrepareRestore(job.options.env, backup::ReadArchive(job.planner, job.options), data_dir,
+                          order, job.arguments.String("initial-cluster"));
+  };
+  return RunRestore(job.arguments, RestoreSource::kArchive, restore);
+}
+
+// Adds a row for each chain of the archive.
+absl::Status AddChains(const archive::Archive& archive, std::vector<Row>& rows) {
+  ASSIGN_OR_RETURN(const Planner planner, Planner::Open(archive));
+  ASSIGN_OR_RETURN(const auto verifications, archive.ListVerifications());
+  if (const absl::Status complete = planner.CheckComplete(); !complete.ok()) Warn(Text(complete));
+  for (const archive::Chain& chain : planner.Chains()) {
+    std::string verified;
+    for (const archive::Verification& one : verifications) {
+      if (one.base < chain.begin.index || one.through > chain.end.index) continue;
+      verified = std::max(verified, archive::TimeText(one.time));
+    }
+    rows.push_back({fmt::format("{:x}", archive.cluster_id()), archive::TimeText(chain.begin.time),
+                    archive::TimeText(chain.end.time), std::to_string(chain.begin.revision),
+                    std::to_string(chain.end.revision), std::to_string(chain.bases.size()),
+                    verified});
+  }
+  return absl::OkStatus();
+}
+
+Outcome ListArchives(const Arguments& arguments) {
+  ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
+  RETURN_IF_ERROR(session.RequireFormat({Format::kSimple, Format::kJson, Format::kTable}));
+  ASSIGN_OR_RETURN(const auto store, StoreOf(arguments));
+  const absl::StatusOr<std::vector<uint64_t>> clusters = archive::ListClusters(*store);
+  if (!clusters.ok()) return ExitWith(clusters.status());
+  std::vector<Row> rows;
+  for (const uint64_t id : *clusters) {
+    const absl::Status added = AddChains({store.get(), id, archive::Keyring(), Warn}, rows);
+    if (!added.ok()) return ExitWith(added);
+  }
+  std::ranges::sort(rows, {}, [](const Row& row) { return row[1]; });
+  std::vector<std::string> objects;
+  for (Row& row : rows) {
+    objects.push_back(
+        fmt::format(R"({{"cluster_id":"{}","from_time":"{}","to_time":"{}","from_revision":{},)"
+                    R"("to_revision":{},"bases":{},"verified":"{}"}})",
+                    row[0], row[1], row[2], row[3], row[4], row[5], row[6]));
+    if (row.back().empty()) row.back() = "never";
+  }
+  const Row head = {"cluster id",  "from",  "to",      "from revision",
+                    "to revision", "bases", "verified"};
+  const Format format = session.style().format;
+  Print(format == Format::kJson    ? fmt::format("[{}]\n", fmt::join(objects, ","))
+        : format == Format::kTable ? Table(head, rows)
+                                   : Columns(head, rows, /*left=*/3));
+  return kOk;
+}
+
+Outcome PrintBackupKey(const Arguments& arguments) {
+  if (!arguments.rest.empty()) return Refused("backup key takes no argument; redirect its output");
+  Print(NewSecretKey());
+  return kOk;
+}
+
+Flag TextFlag(std::string_view name, std::string_view help) {
+  return {.name = name, .type = FlagType::kString, .help = help};
+}
+
+Command WithReplay(std::string_view verb, Outcome (*run)(ReplayJob&), Command command) {
+  command.arguments = "<url>";
+  command.flags.insert(
+      command.flags.end(),
+      {TextFlag("key-file", "the --backup-key-file of kvd (default: $KVD_BACKUP_KEY_FILE)"),
+       TextFlag("cluster-id", "the cluster, if the URL has backups of several"),
+       TextFlag("to-time", "use the state of this time: RFC 3339, or for example \"10m ago\""),
+       {.name = "to-revision",
+        .type = FlagType::kInt,
+        .help = "use the last state with this revision"}});
+  command.run = std::bind_front(RunReplayJob, verb, run);
+  command.offline = true;
+  return command;
+}
+
+std::vector<Command> ReplayCommands() {
+  const Flag scratch =
+      TextFlag("scratch-dir", "directory with room for all data (default: $TMPDIR, or /tmp)");
+  const Command verify{
+      .name = "verify",
+      .summary = "Restores a continuous backup into a scratch directory and checks it",
+      .text =
+          "Compares the digest and the hash that the cluster has recorded, and reads all "
+          "values. It checks the\nobjects that a restore with the same flags would use. A "
+          "success for the newest state is recorded in the backup.\n\n"
+          "Examples:\n"
+          "  kvctl backup verify s3://bucket/prefix --key-file backup.key",
+      .flags = {scratch}};
+  const Command restore{
+      .name = "restore",
+      .summary = "Restores a continuous backup into a new data directory",
+      .text =
+          "Restores the newest state, or that of --to-time or --to-revision. If that is not "
+          "possible, it says\nwhich states can be restored. Restore on one member, leave the "
+          "data directories of the others empty,\nand start all members. The revision is "
+          "raised as by `kvctl snapshot restore`.\n\n"
+          "Examples:\n"
+          "  kvctl backup restore s3://bucket/prefix --key-file backup.key --data-dir "
+          "/var/lib/kvd\n"
+          "  kvctl backup restore file:///mnt/backups --data-dir /var/lib/kvd --to-time '10m ago'",
+      .flags = RestoreFlags({})};
+  const Command part{
+      .name = "export",
+      .summary = "Exports keys from a continuous backup as JSON lines",
+      .text =
+          "`kvctl import` reads this format. So deleted keys come back into the running "
+          "cluster.\n\n"
+          "Examples:\n"
+          "  kvctl backup export file:///mnt/backups --to-time '10m ago' --prefix /app/ > "
+          "app.jsonl",
+      .flags = {scratch, TextFlag("prefix", "export only the keys that begin with this text")}};
+  return {WithReplay("Verifying", VerifyArchive, verify),
+          WithReplay("Restoring", RestoreArchive, restore),
+          WithReplay("Reading", ExportArchive, part)};
+}
+
+}  // namespace
+
+Command BackupCommand() {
+  std::vector<Command> children = ReplayCommands();
+  children.push_back(
+      {.name = "key",
+       .summary = "Prints a new random key for kvd's --backup-key-file",
+       .text = "Keep a copy outside the cluster: nobody can restore the backup without the key.\n\n"
+               "Examples:\n"
+               "  (umask 077; kvctl backup key > backup.key)",
+       .run = PrintBackupKey,
+       .offline = true});
+  children.push_back(
+      {.name = "list",
+       .summary = "Shows from when to when a continuous backup can restore",
+       .arguments = "<url>",
+       .text = "Prints a line for each cluster, and a further one after each gap. It reads the "
+               "names of the objects,\nnot their content, and needs no key.\n\n"
+               "Examples:\n"
+               "  kvctl backup list s3://bucket/prefix",
+       .flags = {TextFlag("key-file", "not needed")},
+       .run = ListArchives,
+       .offline = true});
+  std::ranges::sort(children, {}, &Command::name);
+  return {.name = "backup",
+          .group = "Cluster",
+          .summary = "Lists, verifies and restores continuous backups",
+          .text =
+              "The URL is the --backup-url of kvd; its default is $KVD_BACKUP_URL. Endpoint and "
+              "credentials of S3 come\nfrom the usual AWS_ variables.",
+          .children = children};
+}
+
+}  // namespace kv::kvctl

@@ -1,0 +1,24 @@
+// What `snapshot restore` and `backup restore` have in common: flags, checks and the report.
+#pragma once
+
+#include <functional>
+#include <string>
+#include <vector>
+
+#include "client/kvctl/arguments.h"
+#include "storage/restore.h"
+
+namespace kv::kvctl {
+
+// A backup contains all data. After this call, only this user may read new files.
+void CreatePrivateFiles();
+
+std::vector<Flag> RestoreFlags(std::vector<Flag> further);
+
+enum class RestoreSource { kFile, kStandardInput, kRunningEtcd, kArchive };
+using Restore =
+    std::function<absl::StatusOr<Backup>(const std::string& data_dir, const RestoreOrder&)>;
+// Checks the flags, locks the data directory, calls `restore`, and prints the result.
+Outcome RunRestore(const Arguments& arguments, RestoreSource source, const Restore& restore);
+
+}  // namespace kv::kvctl

@@ -87,8 +87,9 @@ def lay_out(binaries, root):
             put(licence, root, str(licence), 0o644)
     put(pathlib.Path(__file__).resolve().parent.parent / "LICENSE", root,
         "/usr/share/doc/kvd/LICENSE", 0o644)
-    if BUNDLE.exists():
-        put(BUNDLE, root, str(BUNDLE), 0o644)
+    if not BUNDLE.exists():
+        raise SystemExit(f"k8s/image.py: {BUNDLE} is missing, and S3 needs it; install ca-certificates")
+    put(BUNDLE, root, str(BUNDLE), 0o644)
     (root / "etc").mkdir(exist_ok=True)
     (root / "etc/nsswitch.conf").write_text("hosts: files dns\n")
     for folder, mode in (("tmp", 0o1777), ("var/lib/kvd", 0o775)):

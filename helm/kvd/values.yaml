@@ -228,6 +228,22 @@ metrics:
   # -- A ConfigMap with a Grafana dashboard. Grafana's sidecar finds it by its labels.
   dashboard: {enabled: false, labels: {grafana_dashboard: "1"}, annotations: {}}
 
+# -- Continuous backup; see docs/kubernetes.md.
+backup:
+  # -- `s3://bucket/prefix`, optionally with `?endpoint=URL&region=R`. Or `file:///path` on a volume of
+  # extraVolumeMounts that all pods share. Empty: no backup.
+  url: ""
+  # -- A Secret whose entry `keys` is the output of `kvctl backup key`. Its optional entry `credentials`
+  # is a credentials file of AWS. Changes of the entries apply without a restart. Without the Secret,
+  # the backup is not encrypted.
+  secretName: ""
+  # -- true: the certificate of the S3 server is checked with the entry `ca.crt` of that Secret.
+  privateCa: false
+  # -- How far back a restore can go.
+  retention: 7d
+  # -- How often new writes are uploaded.
+  interval: 10s
+
 # -- Creates the cluster from a backup of kvd or etcd if all volumes are empty. Has no effect on an
 # existing cluster.
 restore:
@@ -239,6 +255,15 @@ restore:
     # -- Instead: the pods wait until you send the backup to the first one, with
     # `kubectl exec -i POD -- kvctl snapshot restore - < FILE`. Give that command --bump-revision.
     upload: false
+    # -- Instead: the URL of a continuous backup. Key and credentials come from backup.secretName.
+    url: ""
+    # -- With url: the cluster to restore, in hex digits (use --set-string). Required if the URL holds
+    # several clusters. `kvctl backup list` prints them.
+    clusterId: ""
+    # -- With url: restore up to this time (`2026-05-04T12:30:00Z`), or up to this revision. Default:
+    # the newest state.
+    time: ""
+    revision: 0
   # -- How far revisions continue above those of the backup. Clients that watched the lost cluster
   # then read everything again.
   bumpRevision: 1000000000

@@ -253,5 +253,42 @@ spec:
             increase(kvd_audit_lines_lost_total{job="kvd-peer", namespace="kvd"}[15m]) > 0
           labels:
             severity: warning
-
-
+        - alert: KvdBackupBehind
+          annotations:
+            description: The writes of the last {{ $value | humanizeDuration }} are not in
+              the backup.
+            runbook_url: docs/alerts.md#kvdbackupbehind
+            summary: The backup of kvd is behind.
+          expr: |
+            max by (job, namespace) (
+              kvd_backup_lag_seconds{job="kvd-peer", namespace="kvd"} > 3 * kvd_backup_interval_seconds{job="kvd-peer", namespace="kvd"} + 60
+              and kvd_backup_restorable_timestamp_seconds{job="kvd-peer", namespace="kvd"} == on (job, namespace) group_left
+                max by (job, namespace) (kvd_backup_restorable_timestamp_seconds{job="kvd-peer", namespace="kvd"} > 0)
+            )
+          for: 5m
+          labels:
+            severity: warning
+        - alert: KvdBackupMissing
+          annotations:
+            description: Continuous backup is on, but no member knows a backup that can be
+              restored.
+            runbook_url: docs/alerts.md#kvdbackupmissing
+            summary: kvd has no backup.
+          expr: |
+            max by (job, namespace) (kvd_backup_restorable_timestamp_seconds{job="kvd-peer", namespace="kvd"}) == 0
+            and max by (job, namespace) (kvd_backup_enabled{job="kvd-peer", namespace="kvd"}) == 1
+          for: 30m
+          labels:
+            severity: critical
+        - alert: KvdBackupNotVerified
+          annotations:
+            description: The backup has never passed a verification, or not within twice --backup-verify-interval.
+            runbook_url: docs/alerts.md#kvdbackupnotverified
+            summary: The backup of kvd is not verified.
+          expr: |
+            time() - max by (job, namespace) (kvd_backup_verified_timestamp_seconds{job="kvd-peer", namespace="kvd"})
+            > 2 * max by (job, namespace) (kvd_backup_verify_interval_seconds{job="kvd-peer", namespace="kvd"} > 0)
+            and max by (job, namespace) (kvd_backup_restorable_timestamp_seconds{job="kvd-peer", namespace="kvd"}) > 0
+          for: 1h
+          labels:
+            severity: warning

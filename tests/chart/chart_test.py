@@ -168,6 +168,24 @@ class ChartTest(unittest.TestCase):
         self.assertIn({"name": "KVD_DATA_DIR", "value": settings["data-dir"]}, spec["containers"][0]["env"])
         self.assertNotIn("restore", [volume["name"] for volume in spec["volumes"]])
 
+    def test_a_restore_from_a_url_gets_the_key_and_starts_no_backup(self):
+        values = {"backup": {"secretName": "mine"},
+                  "restore": {"enabled": True, "source": {"url": "s3://b", "revision": 3000000001}}}
+        objects = self.render(values)
+        self.assertLessEqual({"restore-from": "s3://b", "restore-to-revision": "3000000001",
+                              "backup-key-file": "/run/kvd/backup/keys"}.items(), settings_of(objects).items())
+        self.assertIn({"name": "backup", "mountPath": "/run/kvd/backup"},
+                      pod_of(objects)["spec"]["containers"][0]["volumeMounts"])
+        self.assertNotRegex(str(objects), "backup-url|KVD_BACKUP_URL|AWS_CA_BUNDLE|claimName")
+        values["restore"]["enabled"] = False
+        self.assertEqual(self.render(values), self.render())
+
+    def test_a_backup_can_go_to_a_shared_volume_without_a_key(self):
+        objects = self.render({"backup": {"url": "file:///mnt/kvd"},
+                               "extraVolumeMounts": [{"name": "shared", "mountPath": "/mnt/"}]})
+        self.assertEqual(settings_of(objects)["backup-url"], "file:///mnt/kvd")
+        self.assertNotIn("/run/kvd/backup", str(objects))
+
     def test_the_disruption_budget_is_always_one(self):
         for count in (1, 3, 5):
             budget = self.render({"replicaCount": count})["PodDisruptionBudget", "kvd"]["spec"]

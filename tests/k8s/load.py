@@ -25,10 +25,12 @@ class Load:
 
     started = itertools.count()
 
-    def __init__(self, endpoint):
+    def __init__(self, endpoint, judged=True):
         self.endpoint = endpoint
+        self.judged = judged
         self.prefix = f"/w{next(Load.started)}/"
         self.acknowledged = []       # Numbers, in order.
+        self.acknowledged_at = {}    # Number: time.
         self.attempted = -1
         self.errors = {}             # Text of what clients were told: count.
         self.faults = []             # Laws that were broken.
@@ -71,6 +73,7 @@ class Load:
             self.attempted = number
             result = kvctl(self.endpoint, "put", f"{self.prefix}{number:08}", str(number))
             if result.returncode == 0:
+                self.acknowledged_at[number] = time.monotonic()
                 self.acknowledged.append(number)
             else:
                 self.note(result)
@@ -103,7 +106,7 @@ class Load:
         self.stopping.set()
         for thread in self.threads[:2]:
             thread.join()
-        if kind is None:
+        if kind is None and self.judged:
             self.judge()
         self.watcher.terminate()
         self.watcher.wait()

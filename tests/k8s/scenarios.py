@@ -7,6 +7,8 @@ import lzma
 import pathlib
 import re
 import secrets
+import shlex
+import shutil
 import subprocess
 import sys
 import tempfile
@@ -14,12 +16,14 @@ import time
 
 from commands import PATIENCE, Failed, Skipped, await_condition, kubectl_json, sh
 from control_plane import move
-from load import Load, Pressure, ROOT, kvctl
+from load import KVCTL, Load, Pressure, ROOT, kvctl
 from observers import ChartAlerts, await_console, console
 from prober import Prober
 
 sys.path.append(str(ROOT / "tests/e2e"))
 from certificates import Authority, key_id  # noqa: E402
+from cluster import free_ports  # noqa: E402
+from s3_servers import KEY_ID, SECRET, Seaweed  # noqa: E402
 
 CHART = ROOT / "helm/kvd"
 # Small, so that five fit beside each other.
@@ -1434,6 +1438,81 @@ def s29(options):
         return said
 
 
+@contextlib.contextmanager
+def s3_server(options):
+    """SeaweedFS on this machine, with TLS. Yields the URL for the pods, and the certificate of the CA."""
+    if not shutil.which(options.weed):
+        raise Skipped("SeaweedFS not found; name its program with --weed")
+    node = kubectl_json("get", "nodes")["items"][0]["status"]["addresses"][0]["address"]
+    address = json.loads(sh("ip", "-json", "route", "get", node).stdout)[0]["prefsrc"]
+    with tempfile.TemporaryDirectory() as folder, Seaweed(options.weed, pathlib.Path(folder, "s3")) as server:
+        authority = Authority(pathlib.Path(folder, "ca"))
+        pair, (port,) = authority.issue("s3", f"IP:{address}"), free_ports(1)
+        server.command += [f"-s3.ip.bind={address}", f"-s3.port.https={port}", f"-s3.cert.file={pair.cert}",
+                           f"-s3.key.file={pair.key}"]
+        server.endpoint = server.endpoint.replace("127.0.0.1", address)
+        server.start()
+        yield f"s3://backups/kvd?endpoint=https://{address}:{port}", authority.cert.read_text()
+
+
+def restore_as_the_page_says(release, url, lost):
+    text = (ROOT / "docs/kubernetes.md").read_text().split("### From the continuous backup")[1].split("\n#")[0]
+    for example, value in {"\\\n": "", "-n kvd": f"-n {release.namespace}", "helm/kvd": shlex.quote(str(CHART)),
+                           "s3://bucket/kvd": url, "1f2e3d4c5b6a7988": lost}.items():
+        text = text.replace(example, value)
+    upgrade, delete, forget = map(shlex.split, re.findall(r"^    (.+)", text, re.M))
+    sh(release.helm, *upgrade[1:])
+    sh(*delete)
+    await_condition("forget", lambda: (result := sh(*forget, check=False)).returncode == 0 or result.stderr)
+
+
+def s30(options):
+    """all volumes are lost during writes; the cluster comes back from S3, and has lost at most 15 s"""
+    with s3_server(options) as (url, ca), Release(options, "kvd-s30") as release:
+        credentials = f"[default]\naws_access_key_id = {KEY_ID}\naws_secret_access_key = "
+        release.k("create", "secret", "generic", "kvd-backup", f"--from-literal=ca.crt={ca}",
+                  f"--from-literal=keys={sh(KVCTL, 'backup', 'key').stdout}",
+                  f"--from-literal=credentials={credentials}wrong")
+        release.install(backup={"url": url, "secretName": "kvd-backup", "privateCa": True})
+        pods, lost = sorted(release.pods()), f"{release.cluster_id():x}"
+        in_pod(release, "kvd-0", "put", "/app/greeting", "hello")
+        await_condition("a warning about the credentials", lambda: "SignatureDoesNotMatch" in in_pod(
+            release, "kvd-0", "status", check=False).stderr)
+        write_secret(release, "kvd-backup", credentials=credentials + SECRET)
+
+        def await_verified(count):
+            def verified():
+                result = in_pod(release, "kvd-0", "backup", "list", "-w", "json", check=False)
+                clusters = {each["cluster_id"] for each in json.loads(result.stdout or "[]") if each["verified"]}
+                return len(clusters) == count or result.stdout + result.stderr
+            await_condition(f"backups that {count} clusters have verified by themselves", verified)
+
+        await_verified(1)
+        in_pod(release, "kvd-0", "backup", "verify")
+        exported = in_pod(release, "kvd-0", "backup", "export", "--prefix", "/app/").stdout
+        if len(exported.splitlines()) != 1 or release.restarts():
+            raise Failed(f"{release.restarts()} restarts; exported: {exported}")
+
+        with Load(release.endpoint(), judged=False) as load:
+            settle(load)
+            times, numbers = load.acknowledged_at, load.acknowledged
+            await_condition("45 s of writes", lambda: times[numbers[-1]] - times[numbers[0]] > 45)
+            lose_volumes(release, pods)
+            await_said(release, pods, f"no disk holds data, but cluster {lost}")
+        began = time.monotonic()
+        restore_as_the_page_says(release, url, lost)
+        release.await_members(3)
+        release.ready(3)
+        took = time.monotonic() - began
+        gone = written(release, load)
+        seconds = times[numbers[-1]] - times[gone[0]] if gone else 0
+        loss = f"lost {len(gone)} of {len(numbers)} writes, of the last {seconds:.1f} s"
+        if seconds > 15 or gone != numbers[len(numbers) - len(gone):] or release.restarts():
+            raise Failed(f"{loss}: {gone}; {release.restarts()} restarts")
+        await_verified(2)
+        return [loss, f"three members were ready {took:.0f} s after the first command"]
+
+
 ALL = {
     "S01": s01,
     "installs": installs,
@@ -1449,6 +1528,7 @@ ALL = {
     "S17": s17, "S18": s18, "S19": s19,
     "S20": s20, "S21": s21, "S22": s22,
     "S23": s23, "S24": s24, "S25": s25, "S26": s26, "S27": s27, "S28": s28, "S29": s29,
+    "S30": s30,
     "move": move,
 }
 

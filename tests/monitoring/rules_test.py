@@ -104,7 +104,17 @@ def unapplied(entries):
             | series("etcd_server_proposals_applied_total", rising(100)))
 
 
+def backup(member="a", enabled=1, restorable=rising(60, 1), lag=20, interval=10, verified=rising(60), verify_every=300):
+    """promtool's clock starts at 0, so only a short `verify_every` makes the time 0 old."""
+    values = {"enabled": enabled, "restorable_timestamp_seconds": restorable, "lag_seconds": lag,
+              "interval_seconds": interval, "verified_timestamp_seconds": verified,
+              "verify_interval_seconds": verify_every}
+    return {key: text for name, value in values.items()
+            for key, text in series(f"kvd_backup_{name}", value, member=member).items()}
+
+
 OK = cluster()
+BACKUP_ALERTS = "BackupBehind BackupMissing BackupNotVerified"
 # Name, series, the alerts that fire, and the alerts whose silence the case is about.
 CASES = [
     ("healthy", OK, "", "ClusterDown NoLeader MemberDown NoSpareVoter MetricsMissing"),
@@ -160,6 +170,20 @@ CASES = [
     ("hours left", OK | series(DAYS, 0.5, 'port="peer"'), "CertificateExpiresSoon CertificateExpiresToday", ""),
     ("one audit line is lost", OK | series("kvd_audit_lines_lost_total", "0x5 1x75"), "AuditLinesLost", ""),
     ("audit lines were lost long ago", OK | series("kvd_audit_lines_lost_total", 7), "", "AuditLinesLost"),
+    ("the backup is off", OK | backup("a", 0, 0, 0, 0, 0, 0), "", BACKUP_ALERTS),
+    ("an idle cluster", OK | backup(restorable=1, lag=0), "", BACKUP_ALERTS),
+    ("only the uploader reaches the store", OK | backup() | backup("b", restorable=1, lag=rising(60), verified=1)
+     | backup("c", restorable=0, lag=rising(60), verified=0), "", BACKUP_ALERTS),
+    ("uploads fail, and one member sees no writes",
+     OK | backup(restorable=1, lag=rising(60)) | backup("b", restorable=1, lag=0), "BackupBehind", ""),
+    ("the store is away for five minutes", OK | backup(lag="0+60x5 10x75"), "", "BackupBehind"),
+    ("hourly uploads", OK | backup(lag=7000, interval=3600), "", "BackupBehind"),
+    ("there never was a backup", OK | backup(restorable=0, lag=rising(60), verified=0), "BackupMissing", ""),
+    ("a slow first backup", OK | backup(restorable="0x20 1200+60x60", verified="0x50 3000+60x30"), "", BACKUP_ALERTS),
+    ("never verified", OK | backup(verified=0), "BackupNotVerified", ""),
+    ("verified long ago", OK | backup(verified=-180_000, verify_every=86400), "BackupNotVerified", ""),
+    ("verified yesterday", OK | backup(verified=-100_000, verify_every=86400), "", "BackupNotVerified"),
+    ("verification is off", OK | backup(verified=0, verify_every=0), "", "BackupNotVerified"),
 ]
 
 

@@ -258,3 +258,44 @@ groups:
           description: >-
             {{ $labels.instance }} has lost about {{ $value | printf "%.0f" }} audit lines in 15 minutes.
           runbook_url: docs/alerts.md#kvdauditlineslost
+
+      # Only the members that know the newest backup count, because another one may be cut off from the store.
+      - alert: KvdBackupBehind
+        expr: |
+          max by (job, namespace) (
+            kvd_backup_lag_seconds{job="kvd"} > 3 * kvd_backup_interval_seconds{job="kvd"} + 60
+            and kvd_backup_restorable_timestamp_seconds{job="kvd"} == on (job, namespace) group_left
+              max by (job, namespace) (kvd_backup_restorable_timestamp_seconds{job="kvd"} > 0)
+          )
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The backup of kvd is behind.
+          description: >-
+            The writes of the last {{ $value | humanizeDuration }} are not in the backup.
+          runbook_url: docs/alerts.md#kvdbackupbehind
+
+      - alert: KvdBackupMissing
+        expr: |
+          max by (job, namespace) (kvd_backup_restorable_timestamp_seconds{job="kvd"}) == 0
+          and max by (job, namespace) (kvd_backup_enabled{job="kvd"}) == 1
+        for: 30m
+        labels: {severity: critical}
+        annotations:
+          summary: kvd has no backup.
+          description: >-
+            Continuous backup is on, but no member knows a backup that can be restored.
+          runbook_url: docs/alerts.md#kvdbackupmissing
+
+      - alert: KvdBackupNotVerified
+        expr: |
+          time() - max by (job, namespace) (kvd_backup_verified_timestamp_seconds{job="kvd"})
+          > 2 * max by (job, namespace) (kvd_backup_verify_interval_seconds{job="kvd"} > 0)
+          and max by (job, namespace) (kvd_backup_restorable_timestamp_seconds{job="kvd"}) > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: The backup of kvd is not verified.
+          description: >-
+            The backup has never passed a verification, or not within twice --backup-verify-interval.
+          runbook_url: docs/alerts.md#kvdbackupnotverified

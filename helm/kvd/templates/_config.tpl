@@ -42,7 +42,14 @@ termination-grace-period: terminationGracePeriodSeconds
 log-level: logLevel
 busy-poll: busyPoll
 force-new-cluster: recovery.forceNewCluster
+backup-url: backup.url
+backup-key-file: backup.secretName
+backup-interval: backup.interval
+backup-retention: backup.retention
 restore-from: restore.source
+restore-cluster-id: restore.source.clusterId
+restore-to-time: restore.source.time
+restore-to-revision: restore.source.revision
 restore-bump-revision: restore.bumpRevision
 peer-secret-file: peer.secretName
 peer-secret-name: peer.secretName
@@ -77,7 +84,7 @@ runtime-config-file: ""
  enable-log-rotation, log-rotation-config-json, client-cert-allowed-cn,
  tls-min-version, tls-max-version, cipher-suites, client-crl-file, client-cert-allowed-hostname,
  auth-token, auth-token-ttl, bcrypt-cost, cors, host-whitelist, enable-grpc-gateway,
- console, log-format, audit-log, audit-prefix, warning-unary-request-duration]
+ console, log-format, audit-log, audit-prefix, warning-unary-request-duration, backup-verify-interval]
 {{- end -}}
 
 {{/* Numbers in a values file are floats. Printed directly, a large one would become 1e+07. */}}
@@ -139,8 +146,8 @@ force-new-cluster: {{ printf "%s=%s" .pod .cluster }}
 {{- if and $v.restore.enabled $v.restore.source.upload -}}
 {{- $_ := set $config "restore-from" "-" -}}
 {{- else if $v.restore.enabled -}}
-{{- $_ := set $config "restore-from" (printf "/restore/%s" $v.restore.source.pvc.file) -}}
+{{- $_ := set $config "restore-from" ($v.restore.source.url | default (printf "/restore/%s" $v.restore.source.pvc.file)) -}}
 {{- $_ := set $config "restore-bump-revision" (int64 $v.restore.bumpRevision) -}}
 {{- end -}}
-{{- toYaml (mergeOverwrite $config (include "kvd.securityConfig" . | fromYaml) (deepCopy $v.config)) -}}
+{{- toYaml (mergeOverwrite $config (include "kvd.securityConfig" . | fromYaml) (include "kvd.backupConfig" . | fromYaml) (deepCopy $v.config)) -}}
 {{- end -}}

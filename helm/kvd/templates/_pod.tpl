@@ -94,6 +94,7 @@ spec:
         - {name: KVD_DATA_DIR, value: {{ get (include "kvd.config" . | fromYaml) "data-dir" | quote }}}
         {{- end }}
         {{- include "kvd.kvctlEnv" . | nindent 8 }}
+        {{- include "kvd.backupEnv" . | nindent 8 }}
         {{- with $v.extraEnv }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
@@ -102,7 +103,8 @@ spec:
         - {name: peer, containerPort: 2380}
         - {name: admin, containerPort: 2381}
       startupProbe:
-        {{- include "kvd.probe" (dict "path" "/startupz" "over" $v.probes.startup "numbers" (dict "periodSeconds" 5 "timeoutSeconds" 3 "failureThreshold" 360)) | nindent 8 }}
+        {{- /* Half an hour. A restore gets a day, because a restart would begin it again. */}}
+        {{- include "kvd.probe" (dict "path" "/startupz" "over" $v.probes.startup "numbers" (dict "periodSeconds" 5 "timeoutSeconds" 3 "failureThreshold" (ternary 17280 360 $v.restore.enabled))) | nindent 8 }}
       livenessProbe:
         {{- include "kvd.probe" (dict "path" "/livez" "over" $v.probes.liveness "numbers" (dict "periodSeconds" 10 "timeoutSeconds" 5 "failureThreshold" 6)) | nindent 8 }}
       readinessProbe:
@@ -115,7 +117,7 @@ spec:
         - {name: data, mountPath: /var/lib/kvd}
         - {name: config, mountPath: /etc/kvd, readOnly: true}
         - {name: tmp, mountPath: /tmp}
-        {{- if and $v.restore.enabled (not $v.restore.source.upload) }}
+        {{- if and $v.restore.enabled $v.restore.source.pvc.claim }}
         - {name: restore, mountPath: /restore, readOnly: true}
         {{- end }}
         {{- if include "kvd.usesApiServer" . }}
@@ -143,7 +145,7 @@ spec:
           {{- end }}
     - name: tmp
       emptyDir: {}
-    {{- if and $v.restore.enabled (not $v.restore.source.upload) }}
+    {{- if and $v.restore.enabled $v.restore.source.pvc.claim }}
     - name: restore
       persistentVolumeClaim: {claimName: {{ $v.restore.source.pvc.claim }}, readOnly: true}
     {{- end }}

@@ -86,6 +86,11 @@ missing entry in the events of the pod. The mode is 0440, because kvd warns of w
 {{- end -}}
 
 {{- define "kvd.memberSecretVolumes" -}}
+{{- with include "kvd.backupSecret" . }}
+{{- /* All entries, because some are optional. */}}
+- name: backup
+  secret: {secretName: {{ quote . }}, defaultMode: 288}
+{{- end }}
 {{- with .Values.peer.secretName }}
 {{- include "kvd.secretVolume" (list "peer" . "keys") }}
 {{- end }}

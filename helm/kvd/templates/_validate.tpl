@@ -38,8 +38,30 @@
 {{- if and $v.restore.enabled $v.restore.source.upload (ne (int64 $v.restore.bumpRevision) 1000000000) -}}
 {{- fail "restore.bumpRevision has no effect with restore.source.upload; remove it, and give --bump-revision to \"kvctl snapshot restore\"" -}}
 {{- end -}}
-{{- if and $v.restore.enabled (not $v.restore.source.upload) (not (and $v.restore.source.pvc.claim $v.restore.source.pvc.file)) -}}
-{{- fail "restore.enabled=true needs restore.source.pvc.claim, a PersistentVolumeClaim, and restore.source.pvc.file, the path of the backup in it; or set restore.source.upload=true" -}}
+{{- if and $v.restore.enabled (not $v.restore.source.upload) (not $v.restore.source.url) (not (and $v.restore.source.pvc.claim $v.restore.source.pvc.file)) -}}
+{{- fail "restore.enabled=true needs restore.source.pvc.claim, a PersistentVolumeClaim, and restore.source.pvc.file, the path of the backup in it; or set restore.source.url, or restore.source.upload=true" -}}
+{{- end -}}
+{{- $source := ternary $v.restore.source dict $v.restore.enabled -}}
+{{- if and $source.url (or $source.upload $v.restore.source.pvc.claim) -}}
+{{- fail "restore.source.url excludes restore.source.upload and restore.source.pvc.claim; keep only one source" -}}
+{{- end -}}
+{{- if and (or $source.clusterId $source.time (int64 $source.revision)) (not $source.url) -}}
+{{- fail "restore.source.clusterId, time and revision need restore.source.url; remove them to restore a file" -}}
+{{- end -}}
+{{- if and $source.time (int64 $source.revision) -}}
+{{- fail "restore.source.time and restore.source.revision are both set; remove one of them" -}}
+{{- end -}}
+{{- if and $v.backup.privateCa (not $v.backup.secretName) -}}
+{{- fail "backup.privateCa=true needs backup.secretName, a Secret with the entry \"ca.crt\"" -}}
+{{- end -}}
+{{- range $key, $url := dict "backup.url" $v.backup.url "restore.source.url" ($source.url | default "") -}}
+{{- $mounted := false -}}
+{{- range $v.extraVolumeMounts -}}
+{{- $mounted = or $mounted (hasPrefix (printf "file://%s/" (clean .mountPath)) (print $url "/")) -}}
+{{- end -}}
+{{- if and (hasPrefix "file:" $url) (not $mounted) -}}
+{{- fail (printf "%s=%s needs a volume that all pods share; add it to extraVolumes and extraVolumeMounts" $key $url) -}}
+{{- end -}}
 {{- end -}}
 {{- if and $v.restore.enabled (not $v.rbac.create) -}}
 {{- fail "restore.enabled=true needs rbac.create=true: members must read the ConfigMap that records whether there was a cluster before" -}}

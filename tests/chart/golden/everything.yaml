@@ -177,6 +177,10 @@ data:
     auth-root-password-file: /run/kvd/root/password
     auto-compaction-mode: periodic
     auto-compaction-retention: 1h
+    backup-interval: 5s
+    backup-key-file: /run/kvd/backup/keys
+    backup-retention: 30d
+    backup-url: s3://bucket/kvd?endpoint=https://s3.example&region=r
     bootstrap-marker: configmap
     bootstrap-marker-name: kvd-cluster
     bootstrap-max-founders: 3
@@ -205,6 +209,10 @@ data:
     membership-unreachable-before-remove: 30s
     memory-limit-fraction: 0.5
     peer-secret-name: kvd-peer
+    restore-bump-revision: 1000000000
+    restore-cluster-id: "1e5"
+    restore-from: s3://bucket/old
+    restore-to-time: "2026-05-04T12:30:00Z"
     shutdown-delay: 5s
     shutdown-drain-timeout: 15s
     shutdown-guard-max-wait: 120s
@@ -212,7 +220,6 @@ data:
     standby-learners: false
     termination-grace-period: 180s
     trusted-ca-file: /run/kvd/tls/ca.crt
-
 ---
 # Source: kvd/templates/configmap.yaml
 # Settings that members read again while they run. Changes reach them within two minutes, without a
@@ -450,7 +457,7 @@ spec:
   template:
     metadata:
       annotations:
-        checksum/config: df7ea9157871a42b5d8ae87856af0bafd8ef14ae7aecf657661ba5788821415e
+        checksum/config: 0a0970277871be52d613c66c1aac17bbbf913819bad3eef5a60c992c41331755
         pod: annotation
       labels:
         app.kubernetes.io/component: server
@@ -486,6 +493,14 @@ spec:
           value: root
         - name: KVCTL_PASSWORD_FILE
           value: /run/kvd/root/password
+        - name: KVD_BACKUP_URL
+          value: s3://bucket/kvd?endpoint=https://s3.example&region=r
+        - name: KVD_BACKUP_KEY_FILE
+          value: /run/kvd/backup/keys
+        - name: AWS_SHARED_CREDENTIALS_FILE
+          value: /run/kvd/backup/credentials
+        - name: AWS_CA_BUNDLE
+          value: /run/kvd/backup/ca.crt
         - name: A
           value: b
         image: registry.example/kvd:1.2.3
@@ -525,7 +540,7 @@ spec:
             - ALL
           readOnlyRootFilesystem: true
         startupProbe:
-          failureThreshold: 360
+          failureThreshold: 17280
           httpGet:
             path: /startupz
             port: admin
@@ -542,6 +557,8 @@ spec:
         - mountPath: /var/run/secrets/kubernetes.io/serviceaccount
           name: apiserver
           readOnly: true
+        - mountPath: /run/kvd/backup
+          name: backup
         - mountPath: /run/kvd/tls
           name: tls
         - mountPath: /run/kvd/root
@@ -609,6 +626,10 @@ spec:
               - fieldRef:
                   fieldPath: metadata.namespace
                 path: namespace
+      - name: backup
+        secret:
+          defaultMode: 288
+          secretName: my-backup
       - name: tls
         secret:
           defaultMode: 288

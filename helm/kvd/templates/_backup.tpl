@@ -1,0 +1,43 @@
+{{/* The Secret with the key of the backup. Empty: there is none, or no backup or restore needs it. */}}
+{{- define "kvd.backupSecret" -}}
+{{- if or .Values.backup.url (and .Values.restore.enabled .Values.restore.source.url) -}}
+{{- .Values.backup.secretName -}}
+{{- end -}}
+{{- end -}}
+
+{{/* The flags of kvd for the continuous backup, and for the point of it to restore. */}}
+{{- define "kvd.backupConfig" -}}
+{{- if .Values.backup.url }}
+backup-url: {{ quote .Values.backup.url }}
+backup-interval: {{ .Values.backup.interval }}
+backup-retention: {{ .Values.backup.retention }}
+{{- end }}
+{{- if include "kvd.backupSecret" . }}
+backup-key-file: /run/kvd/backup/keys
+{{- end }}
+{{- if .Values.restore.enabled }}
+{{- with .Values.restore.source.clusterId }}
+restore-cluster-id: {{ quote . }}
+{{- end }}
+{{- with .Values.restore.source.time }}
+restore-to-time: {{ quote . }}
+{{- end }}
+{{- with int64 .Values.restore.source.revision }}
+restore-to-revision: {{ quote . }}
+{{- end }}
+{{- end }}
+{{- end -}}
+
+{{/* The environment for S3, and the defaults of `kvctl backup` in the members' pods. */}}
+{{- define "kvd.backupEnv" -}}
+{{- with .Values.backup.url }}
+- {name: KVD_BACKUP_URL, value: {{ quote . }}}
+{{- end }}
+{{- if include "kvd.backupSecret" . }}
+- {name: KVD_BACKUP_KEY_FILE, value: /run/kvd/backup/keys}
+- {name: AWS_SHARED_CREDENTIALS_FILE, value: /run/kvd/backup/credentials}
+{{- if .Values.backup.privateCa }}
+- {name: AWS_CA_BUNDLE, value: /run/kvd/backup/ca.crt}
+{{- end }}
+{{- end }}
+{{- end -}}

@@ -1,0 +1,430 @@
+"""Tests continuous backups to a directory and to a fake S3, and restores from them.
+
+Run: python3 tests/e2e/continuous_backup_test.py (see cluster.py).
+"""
+
+import base64
+import collections
+import datetime
+import json
+import os
+import pathlib
+import re
+import shutil
+import subprocess
+import tempfile
+import time
+import unittest
+
+from backup_test import BUMP
+from cluster import BIN, Cluster, await_condition, fetch
+from join_test import identity, joiners
+from json_client import JsonClient, b64
+from s3_servers import CREDENTIALS, KEY_ID, PRIVATE, SECRET, FakeS3
+
+# The caller's own credentials must not be used.
+for variable in [name for name in os.environ if name.startswith(("AWS_", "KVD_BACKUP_"))]:
+    del os.environ[variable]
+os.environ.update(CREDENTIALS, AWS_SHARED_CREDENTIALS_FILE="/nonexistent")
+NO_KEYS = dict.fromkeys(CREDENTIALS, "")
+LARGE_REQUESTS = f"--max-request-bytes={10 << 20}"
+
+
+def environment(**variables):
+    return ["env", *(f"{name}={value}" for name, value in variables.items())]
+
+
+def backup(*arguments, status=0, **variables):
+    """Runs `kvctl backup`. Returns its output, or its errors if it must fail."""
+    done = subprocess.run([*environment(**variables), BIN / "kvctl", "backup", *arguments],
+                          capture_output=True, text=True)
+    assert done.returncode == status and PRIVATE not in done.stdout + done.stderr, done
+    return done.stderr if status else done.stdout
+
+
+def refusal(*arguments, **variables):
+    return backup(*arguments, status=1, **variables)
+
+
+def chains(url):
+    return json.loads(backup("list", url, "-w", "json"))
+
+
+def new_key(path):
+    path.touch(0o600)
+    path.write_text(backup("key"))
+    return path
+
+
+def replace(path, text):
+    """Changes a file that kvd may be reading."""
+    path.with_suffix(".new").write_text(text)
+    path.with_suffix(".new").rename(path)
+
+
+def flags(url, key=None, verify="0s"):
+    return [f"--backup-url={url}", "--backup-interval=100ms", f"--backup-verify-interval={verify}",
+            *([f"--backup-key-file={key}"] if key else [])]
+
+
+def single(more=()):
+    """A cluster of one member that elects itself soon."""
+    return Cluster(1, ["--heartbeat-interval=20", "--election-timeout=200", *more])
+
+
+def metric(member, name):
+    found = re.search(rf"^kvd_backup_{name} (\S+)", fetch(member, "/metrics")[1], re.MULTILINE)
+    return float(found[1]) if found else -1
+
+
+def await_metric(member, name, value):
+    await_condition(f"{name} of {member.name} to be {value}", lambda: metric(member, name) == value)
+
+
+def write(cluster, *request):
+    """Returns the revision of the write, when it is restorable."""
+    revision = json.loads(cluster.kvctl(*request, "-w", "json").stdout)["header"]["revision"]
+    await_condition(f"revision {revision} to be restorable",
+                    lambda: any(metric(m, "restorable_revision") >= revision for m in cluster.members))
+    return revision
+
+
+def put_large(cluster):
+    """Writes a value that needs a multipart upload, and returns it. Needs LARGE_REQUESTS."""
+    value = os.urandom(9 << 20)
+    with JsonClient(cluster.leader().endpoint) as client:
+        client.call("kv/put", key=b64("large"), value=base64.b64encode(value).decode())
+    return value
+
+
+def rfc3339(seconds):
+    return datetime.datetime.fromtimestamp(seconds, datetime.timezone.utc).isoformat()
+
+
+def between_writes():
+    """Returns a time after all earlier writes and before all later ones, also in milliseconds."""
+    now = time.time()
+    await_condition("the clock to advance", lambda: time.time() > now + 0.004)
+    return rfc3339(now + 0.002)
+
+
+def add_lease_and_user(cluster, name):
+    lease = cluster.kvctl("lease", "grant", "36000").stdout.split()[1]
+    cluster.kvctl("put", f"leased/{name}", "value", f"--lease={lease}")
+    cluster.kvctl("user", "add", f"{name}:password")
+    cluster.kvctl("role", "add", name)
+    cluster.kvctl("role", "grant-permission", name, "read", f"{name}/", "--prefix")
+    cluster.kvctl("user", "grant-role", name, name)
+
+
+def state(cluster):
+    """All keys with their revisions, and all leases, users and roles."""
+    with JsonClient(cluster.leader().endpoint) as client:
+        call = client.call
+        return {
+            "keys": call("kv/range", key=b64("\0"), range_end=b64("\0")).get("kvs", []),
+            "leases": {lease["ID"]: call("lease/timetolive", **lease)["grantedTTL"]
+                       for lease in call("lease/leases").get("leases", [])},
+            "users": {u: call("auth/user/get", name=u).get("roles") for u in call("auth/user/list").get("users", [])},
+            "roles": {r: call("auth/role/get", role=r).get("perm") for r in call("auth/role/list").get("roles", [])},
+        }
+
+
+def restored_state(*arguments):
+    with single() as cluster:
+        backup("restore", *arguments, f"--data-dir={cluster.members[0].data_dir}")
+        return state(cluster.start())
+
+
+def exported(*arguments):
+    lines = map(json.loads, backup("export", *arguments).splitlines())
+    return {base64.b64decode(line["key"]).decode(): base64.b64decode(line["value"]) for line in lines}
+
+
+def status_text(cluster):
+    done = cluster.kvctl("status", check=False)
+    return " ".join((done.stdout + done.stderr).split())
+
+
+class RestoreTest(unittest.TestCase):
+    """Each test has a copy of one backup. Its cluster has deleted app/ after the state `good`."""
+
+    @classmethod
+    def setUpClass(cls):
+        cls.folder = pathlib.Path(cls.enterClassContext(tempfile.TemporaryDirectory(prefix="kvd-backups-")))
+        cls.key = new_key(cls.folder / "key")
+        with single(flags(f"file://{cls.folder}/original", cls.key)) as cluster:
+            write(cluster.start(), "put", "app/a", "confidential")
+            add_lease_and_user(cluster, "alice")
+            cls.revision = write(cluster, "put", "app/b", "2")
+            cls.good, cls.time = state(cluster), between_writes()
+            write(cluster, "del", "app/", "--prefix")
+            add_lease_and_user(cluster, "bob")
+            cls.last_revision = write(cluster, "put", "other", "3")
+            cls.last, cls.cluster_id = state(cluster), identity(cluster.members[0])[0]
+
+    def setUp(self):
+        self.store = shutil.copytree(self.folder / "original", self.folder / "copy")
+        self.addCleanup(shutil.rmtree, self.store)
+        self.url = f"file://{self.store}"
+        self.source = self.url, f"--key-file={self.key}"
+
+    def test_restores_to_a_time_and_to_a_revision(self):
+        self.assertEqual(restored_state(*self.source, f"--to-time={self.time}"), self.good)
+        self.assertEqual(restored_state(*self.source, f"--to-revision={self.revision}"), self.good)
+
+    def test_a_point_outside_the_chain_is_refused_with_the_range(self):
+        (chain,) = chains(self.url)
+        self.assertEqual((chain["cluster_id"], chain["to_revision"]), (self.cluster_id, self.last_revision))
+        for target in "--to-time=48h ago", "--to-time=2200-01-01T00:00:00Z", "--to-revision=999":
+            self.assertRegex(refusal("verify", *self.source, target), f"{chain['from_time']}.*{chain['to_time']}")
+
+    def test_a_deleted_prefix_comes_back_alone(self):
+        with single() as cluster:
+            backup("restore", *self.source, f"--data-dir={cluster.members[0].data_dir}")
+            self.assertEqual(state(cluster.start()), self.last)
+            cluster.kvctl("import", "-", stdin=backup("export", *self.source, f"--to-time={self.time}", "--prefix=app/"))
+            self.assertEqual(cluster.kvctl("get", "app/", "--prefix").stdout.split(), ["app/a", "confidential", "app/b", "2"])
+            self.assertEqual(state(cluster)["keys"][2:], self.last["keys"])
+
+    def test_a_cluster_restores_itself_and_starts_a_chain_of_its_own(self):
+        old = {path: path.read_bytes() for path in self.store.rglob("*") if path.is_file()}
+        with joiners(3, flags=[*flags(self.url, self.key), "--backup-retention=1s", f"--restore-from={self.url}",
+                               f"--restore-to-time={self.time}", "--initial-cluster-state=new"]) as cluster:
+            self.assertEqual(state(cluster.start()), self.good)
+            self.assertGreater(write(cluster, "put", "new", "4"), BUMP)
+            new_id = identity(cluster.leader())[0]
+        self.assertEqual({path: path.read_bytes() for path in old}, old)
+        self.assertEqual({chain["cluster_id"] for chain in chains(self.url)}, {self.cluster_id, new_id})
+        self.assertIn("--cluster-id", refusal("export", *self.source))
+        self.assertIn("new", exported(*self.source, f"--cluster-id={new_id}"))
+        with joiners(1, flags=[f"--restore-from={self.url}", f"--backup-key-file={self.key}", "--initial-cluster-state=new",
+                               f"--restore-cluster-id={self.cluster_id}", f"--restore-to-revision={self.revision}"]) as cluster:
+            self.assertEqual(state(cluster.start()), self.good)
+
+    def test_verify_leaves_a_mark(self):
+        backup("verify", *self.source, f"--to-revision={self.revision}")  # That is not the newest state.
+        self.assertFalse(chains(self.url)[0]["verified"])
+        self.assertIn("3 keys, 2 leases and 2 users", backup("verify", KVD_BACKUP_URL=self.url, KVD_BACKUP_KEY_FILE=self.key))
+        self.assertTrue(chains(self.url)[0]["verified"])
+
+    def test_only_the_key_opens_it(self):
+        for path in self.store.rglob("*"):
+            self.assertEqual(path.stat().st_mode & 0o007, 0, path)
+            self.assertFalse(path.is_file() and b"confidential" in path.read_bytes(), path)
+        for key in [], [f"--key-file={new_key(self.folder / 'wrong')}"]:
+            self.assertRegex(refusal("verify", self.url, *key), f"{self.url}/.* is encrypted with the key")
+
+    def test_a_bad_object_is_named_and_the_restore_stops_before_it_only_when_told(self):
+        segments = sorted(self.store.glob("*/log/*"))
+        deletion = next(path for path in segments if int(path.name.split("_")[1]) > self.revision)
+        file = max(self.store.glob("*/files/*"), key=lambda path: path.stat().st_size)
+        data_dir = self.folder / "data"
+        for path in deletion, file, *self.store.glob("*/bases/*"), *self.store.glob("*/head"):
+            good = path.read_bytes()
+            for how, bad in {"missing": None, "cut": good[:-1], "changed": good[:-9] + bytes([good[-9] ^ 1]) + good[-8:],
+                             "repeated": segments[-1].read_bytes(), "foreign": b"some text\n" * 50}.items():
+                with self.subTest(how, object=path):
+                    path.write_bytes(bad) if bad else path.unlink()
+                    error = refusal("restore", *self.source, f"--data-dir={data_dir}")
+                    self.assertIn(str(path if bad else path.parent), error)
+                    self.assertEqual(list(filter(pathlib.Path.is_file, data_dir.rglob("*"))), [])
+                    if path == deletion:
+                        self.assertIn(f"--to-revision={self.revision}", error)
+                        self.assertEqual(list(exported(*self.source, f"--to-revision={self.revision}")),
+                                         ["app/a", "app/b", "leased/alice"])
+            path.write_bytes(good)
+
+    def test_objects_with_foreign_names_are_ignored(self):
+        for folder in [self.store, *filter(pathlib.Path.is_dir, self.store.rglob("*"))]:
+            (folder / "notes.txt").write_text("hello")
+        self.assertEqual(list(exported(*self.source)), ["leased/alice", "leased/bob", "other"])
+
+
+class UploadTest(unittest.TestCase):
+    def setUp(self):
+        self.s3 = self.enterContext(FakeS3())
+
+    def await_rounds(self, count):
+        """A member reads the head once in each round."""
+        wanted = self.s3.count("GET .*/head") + count
+        await_condition(f"{count} rounds", lambda: self.s3.count("GET .*/head") >= wanted)
+
+    def await_problem(self, cluster, pattern):
+        await_condition(f"the status to say {pattern!r}", lambda: re.search(pattern, status_text(cluster)))
+        self.assertNotIn(PRIVATE, status_text(cluster) + "".join(member.log() for member in cluster.members))
+
+    def test_a_member_verifies_reports_and_then_uploads_nothing(self):
+        url = self.s3.url.replace("127.0.0.1", "localhost") + "&style=host"
+        with single(flags(url, verify="24h")) as cluster:
+            begin, (member,) = int(time.time()), cluster.start().members
+            member.await_log("not encrypted")
+            await_condition("a verification", lambda: metric(member, "verified_timestamp_seconds") >= begin)
+            write(cluster, "put", "k", "v")
+            for name, value in {"enabled": 1, "is_uploader": 1, "failing": 0, "lag_seconds": 0}.items():
+                await_metric(member, name, value)
+            self.assertGreaterEqual(metric(member, "restorable_timestamp_seconds"), begin)
+            self.assertRegex(status_text(cluster), "(?i)backup.*verified")
+            self.assertTrue(chains(url)[0]["verified"])
+
+            def is_idle():  # The hash of the last state may still follow.
+                uploads = self.s3.count("^PUT")
+                self.await_rounds(15)
+                return self.s3.count("^PUT") == uploads
+
+            await_condition("rounds without an upload", is_idle)
+        self.assertEqual(self.s3.count(r"^\w+ (?!backups\.localhost)"), 0)
+
+    def test_a_follower_uploads_if_the_leader_cannot(self):
+        with Cluster(3, flags(self.s3.url)) as cluster:
+            for member in cluster.members:
+                self.s3.accounts[KEY_ID + member.name] = None
+                member.start(prefix=environment(AWS_ACCESS_KEY_ID=KEY_ID + member.name))
+            cluster.await_healthy()
+            write(cluster, "put", "a", "1")
+            leader = cluster.leader()
+            self.s3.fault = lambda r: r.command != "GET" and r.key_id.endswith(leader.name) and (403, "AccessDenied")
+            write(cluster, "put", "b", "2")
+            write(cluster, "put", "c", "3")
+        self.assertEqual(list(exported(self.s3.url)), ["a", "b", "c"])
+        self.assertEqual(len(chains(self.s3.url)), 1)
+
+    def test_a_write_keeps_its_time_over_a_restart(self):
+        with single(flags(self.s3.url)) as cluster:
+            write(cluster.start(), "put", "a", "1")
+            self.s3.fault = lambda _: (403, "AccessDenied")
+            cluster.kvctl("put", "b", "2")
+            before = between_writes()
+            cluster.kvctl("del", "", "--prefix")
+            cluster.members[0].kill()
+            cluster.start()
+            self.s3.fault = lambda _: None
+            write(cluster, "put", "c", "3")
+        self.assertEqual(list(exported(self.s3.url, f"--to-time={before}")), ["a", "b"])
+
+    def test_a_member_without_the_key_does_not_upload(self):
+        with single() as cluster:
+            key = new_key(cluster.folder / "key")
+            cluster.flags += flags(self.s3.url, key)
+            write(cluster.start(), "put", "a", "1")
+            cluster.members[0].kill()
+            cluster.flags.pop()
+            cluster.start().kvctl("put", "b", "2")
+            self.await_problem(cluster, "uploads nothing without a key")
+            self.await_rounds(3)
+            self.assertEqual(list(exported(self.s3.url, f"--key-file={key}")), ["a"])
+
+    def test_a_new_key_needs_no_restart(self):
+        with single() as cluster:
+            old, new, both = new_key(cluster.folder / "old"), new_key(cluster.folder / "new"), cluster.folder / "both"
+            cluster.flags += flags(self.s3.url, shutil.copy(old, both))
+            first = write(cluster.start(), "put", "k", "1")
+            write(cluster, "put", "k", "2")
+            replace(both, new.read_text() + old.read_text())
+            await_condition("a new base", lambda: chains(self.s3.url)[0]["bases"] > 1)
+            write(cluster, "put", "k", "3")
+            self.assertEqual(exported(self.s3.url, f"--key-file={new}"), {"k": b"3"})
+            self.assertEqual(exported(self.s3.url, f"--key-file={both}", f"--to-revision={first}"), {"k": b"1"})
+            self.assertIn("does not have that key", refusal("export", self.s3.url, f"--key-file={old}"))
+
+    def test_a_full_bucket_and_expired_credentials_lose_nothing(self):
+        with single(flags(self.s3.url)) as cluster:
+            (member,), file = cluster.members, cluster.folder / "credentials"
+            profile = f"[kvd]\naws_access_key_id = {KEY_ID}\naws_secret_access_key={SECRET}\n"
+            file.write_text(profile + "[default]\naws_access_key_id = other\n")
+            member.start(prefix=environment(**NO_KEYS, AWS_SHARED_CREDENTIALS_FILE=file, AWS_PROFILE="kvd"))
+            cluster.await_healthy()
+            write(cluster, "put", "a", "1")
+            self.s3.fault = lambda r: r.command == "PUT" and (403, "QuotaExceeded")
+            cluster.kvctl("put", "b", "2")
+            self.await_problem(cluster, r"s3://backups/some/prefix/\S+: the bucket is full")
+            await_metric(member, "failing", 1)
+            await_condition("a lag", lambda: metric(member, "lag_seconds") > 0)
+            self.s3.fault = lambda r: r.key_id == KEY_ID and (400, "ExpiredToken")
+            self.await_problem(cluster, "the credentials have expired")
+            self.s3.accounts["renewed"] = PRIVATE
+            replace(file, profile.replace(KEY_ID, "renewed") + f"aws_session_token = {PRIVATE}\n")
+            write(cluster, "put", "c", "3")
+            await_metric(member, "failing", 0)
+        self.s3.fault = lambda r: None
+        self.assertEqual(list(exported(self.s3.url)), ["a", "b", "c"])
+        self.assertEqual(len(chains(self.s3.url)), 1)
+
+    def test_credentials_of_a_web_identity_are_kept_and_renewed(self):
+        with single(flags(self.s3.url)) as cluster:
+            s3, token = self.s3, cluster.folder / "token"
+            token.write_text(f"wrong {PRIVATE}")
+            cluster.members[0].start(prefix=environment(
+                **NO_KEYS, AWS_WEB_IDENTITY_TOKEN_FILE=token, AWS_ROLE_ARN=s3.role, AWS_ENDPOINT_URL_STS=f"{s3.endpoint}/sts"))
+            self.await_problem(cluster, "InvalidIdentityToken")
+            replace(token, s3.web_token + "\n")
+            write(cluster, "put", "a", "1")
+            issued = set(s3.accounts)
+            self.await_rounds(3)
+            self.assertEqual(set(s3.accounts), issued)
+            s3.role_seconds = 1
+            s3.fault = lambda r: r.key_id in issued and (400, "ExpiredToken")
+            write(cluster, "put", "b", "2")
+            count = len(s3.accounts)
+            await_condition("a renewal without a refusal", lambda: len(s3.accounts) > count)
+            self.assertNotIn(PRIVATE, cluster.members[0].log())
+
+    def test_large_objects_survive_failed_parts_and_broken_downloads(self):
+        attempts = collections.Counter()
+
+        def fault(request):
+            step = request.command, request.path, request.headers["Range"]
+            attempts[step] += 1
+            request.cut = attempts[step] == 1 and f"={8 << 20}-" in request.headers.get("Range", "")
+            if request.command == "POST" and "uploadId" in request.query and not self.s3.count("DELETE .*uploadId"):
+                return 200, "InternalError"
+            return attempts[step] == 1 and "partNumber" in request.query and (503, "SlowDown")
+
+        self.s3.fault = fault
+        with single([*flags(self.s3.url), LARGE_REQUESTS]) as cluster:
+            write(cluster.start(), "put", "k", "1")
+            write(cluster, "put", "k", "2")
+            value = put_large(cluster)
+            write(cluster, "put", "k", "3")
+        self.assertTrue(exported(self.s3.url) == {"k": b"3", "large": value})
+        self.assertEqual(self.s3.uploads, {})
+        for request in "partNumber=2", "DELETE .*uploadId", "continuation-token":
+            self.assertTrue(self.s3.count(request), request)
+
+    def test_each_refusal_says_its_reason(self):
+        url = self.s3.url
+        self.assertIn("there is no backup", refusal("list", "s3://backups", AWS_ENDPOINT_URL=self.s3.endpoint))
+        self.assertIn("bucket does not exist", refusal("list", url.replace("backups", "other")))
+        self.assertIn("another region", refusal("list", url + "&region=eu-west-1"))
+        self.assertIn("secret access key", refusal("list", url, AWS_SECRET_ACCESS_KEY=PRIVATE))
+        self.assertIn("access key id", refusal("list", url, AWS_ACCESS_KEY_ID=PRIVATE))
+        self.assertIn("no credentials", refusal("list", url, **NO_KEYS))
+        self.assertIn("from 127.0.0.1:1 ", refusal("list", "s3://backups?endpoint=http://127.0.0.1:1"))
+        for code, reason in {"RequestTimeTooSkewed": "clocks", "AccessDenied": "access denied", KEY_ID: "denied"}.items():
+            self.s3.fault = lambda _: (403, code)
+            self.assertRegex(refusal("list", url), f"s3://backups/some/prefix: .*{reason}")
+
+    def test_a_password_in_a_url_is_refused_and_not_repeated(self):
+        for url in f"s3://id:{SECRET}@backups", f"s3://backups?endpoint=http://id:{SECRET}@host":
+            self.assertIn("must not contain credentials", backup("list", url, status=128))
+            for flag in "--backup-url", "--restore-from":
+                with self.subTest(flag), joiners(1, flags=[f"{flag}={url}"]) as cluster:
+                    (member,) = cluster.members
+                    member.start()
+                    member.await_log("must not contain credentials")
+                    self.assertNotIn(PRIVATE, member.log())
+
+
+class PipeTest(unittest.TestCase):
+    def test_a_snapshot_goes_through_a_pipe(self):
+        with single() as old, single() as new:
+            add_lease_and_user(old.start(), "alice")
+            saved = old.kvctl("snapshot", "save", "-", text=False).stdout
+            restore = "snapshot", "restore", "-", f"--data-dir={new.members[0].data_dir}"
+            self.assertEqual(new.kvctl(*restore, stdin=saved[:-1], text=False, check=False).returncode, 1)
+            new.kvctl(*restore, stdin=saved, text=False)
+            self.assertEqual(state(new.start()), state(old))
+
+
+if __name__ == "__main__":
+    unittest.main()

@@ -59,8 +59,10 @@ void Journal::Append(const Head& before, std::span<const AppliedEntry> entries) 
   archive::Point at{before.applied.index, before.revision, command_time_};
   uint64_t digest = before.digest;
   const MutexLock lock(mutex_);
-  const bool after_snapshot = !chunks_.empty() && chunks_.back().last() != at.index;
-  if (after_snapshot && !MUTANT("backup.snapshot_overlooked")) Close();
+  if (std::exchange(appended_, at.index + entries.size()) != at.index) {  // After a snapshot.
+    at.time = command_time_ = absl::UnixEpoch();
+    if (!chunks_.empty() && !MUTANT("backup.snapshot_overlooked")) Close();
+  }
   for (const AppliedEntry& applied : entries) {
     const Entry& entry = *applied.entry;
     if (entry.kind == EntryKind::kCommand) {

@@ -53,7 +53,10 @@ class Journal {
   std::string PathOf(Index last) const;
 
   const Parts& parts_;
-  absl::Time command_time_;  // Of the last command. Only for Append.
+  // Only for Append: the last entry, and the time of the last command if that is known.
+  Index appended_ = 0;
+  absl::Time command_time_;
+
   Mutex mutex_;
   std::deque<Chunk> chunks_ ABSL_GUARDED_BY(mutex_);      // Only the last one may be open.
   uint64_t unwritten_bytes_ ABSL_GUARDED_BY(mutex_) = 0;  // Of closed chunks.

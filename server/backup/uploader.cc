@@ -130,6 +130,8 @@ bool Uploader::SignOfLifeIsDue() const {
 }
 
 bool Uploader::IsOurTurn() {
+  // Its own head may be ahead of its machine, because the journal gets the entries first.
+  if (uploads_ && stored_.uploader == parts_.replica.id()) return true;
   const Index applied = parts_.machine.applied().index;
   const absl::Duration now = parts_.runtime.Uptime();
   // A member that lags or has just started has nothing to add.

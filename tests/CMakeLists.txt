@@ -95,7 +95,7 @@ cmake_host_system_information(RESULT cores QUERY NUMBER_OF_LOGICAL_CORES)
 add_test(NAME build COMMAND nice -n 5 ${CMAKE_COMMAND} --build ${PROJECT_BINARY_DIR} --target tests -j ${cores} -- -k 0)
 set_tests_properties(build PROPERTIES LABELS build)
 
-foreach(folder base storage runtime raft replica kv watch cluster node kube auth http peers rpc limits
+foreach(folder base storage archive runtime raft replica kv watch cluster node kube auth http peers rpc limits
                admin monitor services config process client sim fuzz e2e console move hostile compat chart monitoring bench tidy upgrade)
   add_subdirectory(${folder})
 endforeach()

@@ -30,10 +30,12 @@
 #include "server/runtime/thread_runtime.h"
 #include "server/services/services.h"
 #include "server/tls/stream.h"
+#include "storage/archive/plan.h"
 #include "storage/backup.h"
 #include "storage/etcd/bolt.h"
 #include "storage/etcd/import.h"
 #include "storage/files.h"
+#include "tests/archive/memory_store.h"
 #include "tests/replica/no_network.h"
 #include "tests/temporary_directory.h"
 
@@ -205,6 +207,24 @@ void EtcdFiles(std::string_view input) {
   KV_CHECK(imported.ok(), "a verified file cannot be imported: " + Describe(imported));
 }
 
+// The names of the objects of a continuous backup, one per line, and also the content of each.
+void Archives(std::string_view input) {
+  for (std::string_view rest = input; archive::TakeEntry(rest);) continue;
+  archive::BaseManifest::Decode(input);
+  MemoryStore store;
+  const archive::Archive archive(&store, 1, {});
+  store.objects["0000000000000001/head"] = input;
+  if (const auto head = archive::ArchiveHead::Decode(input)) archive.WriteHead(*head).IgnoreError();
+  for (const std::string& name : Split(input.substr(0, 2000), '\n')) {
+    archive.Put(name, std::string(input)).IgnoreError();
+  }
+  archive.ListVerifications().IgnoreError();
+  for (const archive::Target& target :
+       {archive::Target(), {.time = absl::FromUnixSeconds(5)}, {.revision = 5}}) {
+    archive::Planner::Open(archive)->Choose(target).IgnoreError();
+  }
+}
+
 // Arguments, one per line, and also the content of every file.
 void Settings(std::string_view input) {
   ConfigSources sources;
@@ -245,7 +265,8 @@ const std::map<std::string, void (*)(std::string_view)>& FuzzTargets() {
   static const std::map<std::string, void (*)(std::string_view)> targets = {
       {"backups", Backups},   {"commands", Commands},    {"credentials", Credentials},
       {"frames", Frames},     {"peers", Peers},          {"requests", Requests},
-      {"settings", Settings}, {"etcd_files", EtcdFiles}, {"values", Values}};
+      {"settings", Settings}, {"etcd_files", EtcdFiles}, {"values", Values},
+      {"archives", Archives}};
   return targets;
 }
 

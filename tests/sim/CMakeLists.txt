@@ -2,8 +2,9 @@
 kv_module(sim SRCS
   scheduler.cc sim_disk.cc sim_network.cc sim_transport.cc history.cc search_order.cc invariants.cc cluster.cc client.cc
   swarm.cc run.cc run_faults.cc run_api.cc operators.cc member_port.cc platform.cc pods.cc pods_run.cc
-  watchers.cc lockers.cc tenants.cc replayable_rocksdb.cc
-  DEPS kv_node kv_peers kv_watch kv_services kv_fault_disk kv_describe)
+  watchers.cc lockers.cc tenants.cc replayable_rocksdb.cc blocking_sequence.cc
+  archive_checker.cc backups.cc
+  DEPS kv_node kv_replay kv_peers kv_watch kv_services kv_fault_disk kv_describe)
 
 add_executable(kvsim)
 kv_test_sources(kvsim OFF kvsim.cc)
@@ -24,6 +25,7 @@ elseif(NOT KVD_SANITIZE)
   add_dependencies(tests kvsim)
   kv_add_test(sim_explore sim python3 tests/sim/sim_test.py)
   kv_add_test(sim_pods_explore sim python3 tests/sim/sim_test.py --pods)
+  kv_add_test(sim_backups_explore sim python3 tests/sim/sim_test.py --backups)
   set_tests_properties(sim_explore PROPERTIES COST 100)  # The longest test must not start last.
   kv_add_test(sim_compilers compilers python3 tests/sim/sim_test.py --compilers)
   kv_add_test(sim_mutants mutants python3 tests/sim/mutants.py)

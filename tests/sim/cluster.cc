@@ -204,6 +204,7 @@ NodeConfig Cluster::ConfigOf(const Host& host, Process* process) {
       if (dying.up() && dying.process->number == life) Crash(dying);
     });
   };
+  if (configure) configure(host, config);
   return config;
 }
 

@@ -114,6 +114,10 @@ class Cluster {
   // Starts the founders and waits until all are members and one is leader.
   void Found(Time limit = 120 * kSecond);
 
+  // May change the settings of each process that starts.
+  std::function<void(const Host&, NodeConfig&)> configure;
+
+  uint64_t id() const { return cluster_id_; }  // 0 until a member serves.
   Scheduler& scheduler() { return scheduler_; }
   Wire& wire() { return wire_; }
   InvariantChecker& invariants() { return invariants_; }

@@ -5,6 +5,7 @@
 #include <algorithm>
 
 #include "base/check.h"
+#include "base/status.h"
 #include "proto/etcd/rpc.pb.h"
 #include "proto/internal/command.pb.h"
 #include "server/kv/command.h"
@@ -40,11 +41,6 @@ Request InnerRequestOf(const kvd::internal::Command& command) {
   return request;
 }
 
-OperationId OperationOf(std::string_view command) {
-  const uint64_t tag = ReadCommand(command).value_or(CommandView()).login_revision;
-  return tag > kFirstTag && tag < 2 * kFirstTag ? tag - kFirstTag : 0;
-}
-
 }  // namespace
 
 void FailRun(std::string_view violation) {
@@ -52,6 +48,29 @@ void FailRun(std::string_view violation) {
 }
 
 Login LoginFor(OperationId id) { return {.user = "root", .revision = kFirstTag + id}; }
+
+OperationId OperationOf(std::string_view command) {
+  const uint64_t tag = ReadCommand(command).value_or(CommandView()).login_revision;
+  return tag > kFirstTag && tag < 2 * kFirstTag ? tag - kFirstTag : 0;
+}
+
+std::vector<Row> RowsIn(const KvMachine& machine) {
+  etcdserverpb::RangeRequest all;
+  all.set_key(std::string(1, '\0'));
+  all.set_range_end(std::string(1, '\0'));
+  const auto found = machine.Range(all);
+  KV_CHECK(found.ok(), kv::Describe(found.status()));
+  std::vector<Row> held;
+  for (const mvccpb::KeyValue& kv : found->kvs()) {
+    held.push_back({.key = kv.key(),
+                    .value = kv.value(),
+                    .create = kv.create_revision(),
+                    .mod = kv.mod_revision(),
+                    .version = kv.version(),
+                    .lease = kv.lease()});
+  }
+  return held;
+}
 
 bool HaveDisjointQuorums(const raft::Members& a, const raft::Members& b) {
   std::vector<MemberId> all;

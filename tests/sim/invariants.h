@@ -67,6 +67,9 @@ class InvariantChecker {
 
   Index last_committed() const { return base_.index + committed_.size(); }
   const EntryPtr& Committed(Index index) const { return committed_[index - base_.index - 1]; }
+  Time CommittedAt(Index index) const {
+    return index > base_.index ? committed_at_[index - base_.index - 1] : 0;
+  }
   // Of the member that has applied the most.
   Revision newest_revision() const { return digests_.empty() ? 1 : digests_.back().second; }
   // All commands in log order.
@@ -119,11 +122,14 @@ class InvariantChecker {
   std::set<std::pair<std::string, std::string>> adjacent_;  // Pairs of configurations checked.
 };
 
+std::vector<Row> RowsIn(const KvMachine& machine);  // Its live keys.
+
 // Whether a quorum of `a` and a quorum of `b` can have no member in common.
 bool HaveDisjointQuorums(const raft::Members& a, const raft::Members& b);
 
 // A login of root that puts the id of an operation into its command. The services keep no other
 // part of every request.
 Login LoginFor(OperationId id);
+OperationId OperationOf(std::string_view command);  // 0: it has no such login.
 
 }  // namespace kv::sim

@@ -5,6 +5,7 @@
 //   kvsim --shrink --seed N  searches for a smaller run that still fails, and prints its flags
 //   kvsim --mutant NAME ...  with a known bug put back
 //   kvsim --pods ...         runs of pods that discover each other (pods_run.h)
+//   kvsim --backups ...      runs with a continuous backup (backups.h)
 //   kvsim --calm --seeds ... the fixed load without faults for measuring speed
 //
 // The last line is `seed N ok digest H` or `seed N FAILED ...` (with --seeds, a summary).
@@ -41,6 +42,7 @@ struct Settings {
   bool wire = false;      // Include every envelope.
   bool calm = false;
   bool pods = false;
+  bool backups = false;
   bool marks = false;  // Count how often the runs reach each MARK.
 };
 
@@ -64,7 +66,9 @@ Swarm CalmSwarm(uint64_t seed) {
 
 Swarm SwarmOf(uint64_t seed, const Settings& settings) {
   const Shrink& shrink = settings.shrink;
-  Swarm swarm = settings.calm ? CalmSwarm(seed) : DrawSwarm(seed);
+  Swarm swarm = settings.calm      ? CalmSwarm(seed)
+                : settings.backups ? DrawSwarmWithBackups(seed)
+                                   : DrawSwarm(seed);
   if (shrink.voters > 0) swarm.cluster.voters = std::min(swarm.cluster.voters, shrink.voters);
   if (shrink.clients > 0) {
     swarm.workload.clients = std::min(swarm.workload.clients, shrink.clients);
@@ -324,6 +328,7 @@ int Main(int argc, char** argv) {
   app.add_option("--faults-for", faults_for_seconds, "Limit the virtual seconds with faults");
   app.add_option("--without", without, "Disable this kind of fault (may be repeated)");
   app.add_flag("--pods", settings.pods, "Run pods that discover each other");
+  app.add_flag("--backups", settings.backups, "Run members with a continuous backup");
   app.add_flag("--calm", settings.calm, "Run five members without faults, to measure speed");
   app.add_flag("--marks", settings.marks, "Print how often each mark in the code was reached");
   app.add_flag("--shrink", shrink, "Search for a smaller run that still fails");
@@ -359,7 +364,8 @@ int Main(int argc, char** argv) {
       return 2;
     }
     settings.shrink = FindSmaller(*seed, settings);
-    fmt::print("fails with: kvsim --seed {}{}\n", *seed, FlagsOf(settings.shrink));
+    fmt::print("fails with: kvsim{} --seed {}{}\n", settings.backups ? " --backups" : "", *seed,
+               FlagsOf(settings.shrink));
   }
   settings.timeline = true;
   const RunResult result = RunHere(*seed, settings);

@@ -107,8 +107,9 @@ def kill(name):
 
 
 def by_simulation(name):
+    mode = ["--backups"] if name.startswith("backup.") else []
     result = subprocess.run(
-        [BIN / "kvsim", "--mutant", name, "--seeds", f"0..{SEEDS}", "--failures", "1"],
+        [BIN / "kvsim", *mode, "--mutant", name, "--seeds", f"0..{SEEDS}", "--failures", "1"],
         capture_output=True, text=True)
     if result.returncode == 0:
         return None

@@ -123,10 +123,10 @@ bool HoldsIn(const std::vector<Listed>& members, const MemberOperation& operatio
   return !IsAdd(request.kind) || member->learner == (request.kind == MemberKind::kAddLearner);
 }
 
-class Checker {
+class MemberChecker {
  public:
-  Checker(const std::deque<MemberOperation>& operations,
-          const std::vector<Configuration>& configurations)
+  MemberChecker(const std::deque<MemberOperation>& operations,
+                const std::vector<Configuration>& configurations)
       : operations_(operations) {
     for (const Configuration& configuration : configurations) {
       const raft::Members& members = configuration.members;
@@ -293,7 +293,7 @@ bool MemberOperation::refused() const {
 std::optional<std::string> CheckMemberOperations(const std::deque<MemberOperation>& operations,
                                                  const std::vector<Configuration>& configurations,
                                                  bool all) {
-  const Checker checker(operations, configurations);
+  const MemberChecker checker(operations, configurations);
   if (auto fault = checker.CheckAnswers()) return fault;
   return all ? checker.CheckConfigurations() : std::nullopt;
 }

@@ -31,7 +31,10 @@ Run::Run(const Swarm& swarm)
       watchers_(&cluster_, swarm.watchers),
       operators_(&cluster_),
       lockers_(&cluster_, &history_),
-      tenants_(&cluster_) {}
+      tenants_(&cluster_) {
+  if (!swarm.backups) return;
+  backups_ = std::make_unique<Backups>(&cluster_, &history_.operations(), *swarm.backups);
+}
 
 RunResult ResultOf(Cluster& cluster, const History& history, uint64_t faults) {
   Scheduler& scheduler = cluster.scheduler();
@@ -56,6 +59,7 @@ RunResult Run::Execute() {
   lockers_.Start(swarm_.lockers);
   if (swarm_.hoarder) Hoard();
   NextFault();
+  if (backups_) return ExecuteWithBackups();
   scheduler_.RunFor(swarm_.faults_for);
   Heal();
   CheckProgress();
@@ -71,6 +75,27 @@ RunResult Run::Execute() {
   if (const auto fault = lockers_.Check(model)) FailRun(*fault);
   if (const auto fault = tenants_.Check()) FailRun(*fault);
   CheckRottenState();
+  return ResultOf(cluster_, history_, faults_);
+}
+
+// Leaves out the last steps of other runs, which take long and do not concern the backup.
+RunResult Run::ExecuteWithBackups() {
+  const auto start_fallen = [this] { StartFallen(); };
+  backups_->Start();
+  scheduler_.RunFor(swarm_.faults_for);
+  Heal();
+  backups_->Heal();
+  backups_->checker().RestoreSomePoint();
+  CheckProgress();
+  backups_->AwaitVerified(start_fallen);
+  backups_->checker().RestoreAllEnds();
+  if (swarm_.backups->ends_idle) {
+    CheckLeasesEnd();
+    backups_->CheckIdle(start_fallen);
+  }
+  backups_->checker().RestoreSomePoint();
+  backups_->checker().CompareWithLog();
+  CheckContents();
   return ResultOf(cluster_, history_, faults_);
 }
 
@@ -342,21 +367,8 @@ Model Run::CheckContents() {
       FailRun(fmt::format("{} has revision {} at the end instead of {}", host->name,
                           host->machine().head().revision, model.revision()));
     }
-    etcdserverpb::RangeRequest all;
-    all.set_key(std::string(1, '\0'));
-    all.set_range_end(std::string(1, '\0'));
-    const auto found = host->machine().Range(all);
-    KV_CHECK(found.ok(), Describe(found.status()));
-    std::vector<Row> held;
-    for (const mvccpb::KeyValue& kv : found->kvs()) {
-      held.push_back({.key = kv.key(),
-                      .value = kv.value(),
-                      .create = kv.create_revision(),
-                      .mod = kv.mod_revision(),
-                      .version = kv.version(),
-                      .lease = kv.lease()});
-    }
-    if (held != rows) FailRun(host->name + " has other keys than the log produces");
+    if (RowsIn(host->machine()) != rows)
+      FailRun(host->name + " has other keys than the log produces");
     const auto hashed = host->machine().Latest().Hash();
     KV_CHECK(hashed.ok(), Describe(hashed.status()));
     if (!hash) hash = *hashed;

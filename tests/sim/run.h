@@ -12,6 +12,7 @@
 #include <string_view>
 #include <vector>
 
+#include "tests/sim/backups.h"
 #include "tests/sim/client.h"
 #include "tests/sim/cluster.h"
 #include "tests/sim/lockers.h"
@@ -50,6 +51,7 @@ class Run {
   uint64_t step() const { return faults_; }
 
  private:
+  RunResult ExecuteWithBackups();
   void NextFault();
   void Do(Fault fault);
   Host* DrawUp();
@@ -111,6 +113,7 @@ class Run {
   static constexpr Time kChangeDeadline = 4 * kSecond;
 
   const Swarm swarm_;
+  std::unique_ptr<Backups> backups_;  // May be null. Members use it until they end.
   Cluster cluster_;
   Scheduler& scheduler_;
   History history_;

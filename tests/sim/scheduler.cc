@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "base/check.h"
+#include "tests/sim/blocking_sequence.h"
 
 namespace kv::sim {
 namespace {
@@ -252,6 +253,11 @@ absl::Duration SimRuntime::Uptime() {
 std::unique_ptr<Loop> SimRuntime::NewLoop(std::string_view name, LoopOptions options) {
   return std::make_unique<SimLoop>(this, KindOf(name), /*ordered=*/true,
                                    std::move(options.after_batch));
+}
+
+std::unique_ptr<Loop> SimRuntime::NewSequence(std::string_view name) {
+  const bool uses_object_store = name == "uploader" || name == "bases";
+  return uses_object_store ? std::make_unique<BlockingSequence>(this) : NewLoop(name);
 }
 
 std::unique_ptr<Executor> SimRuntime::NewWorkQueue(std::string_view name, int) {

@@ -190,6 +190,7 @@ class SimRuntime final : public Runtime {
   uint64_t Random() override { return chance_.Next(); }
   using Runtime::NewLoop;
   std::unique_ptr<Loop> NewLoop(std::string_view name, LoopOptions options) override;
+  std::unique_ptr<Loop> NewSequence(std::string_view name) override;
   std::unique_ptr<Executor> NewWorkQueue(std::string_view name, int threads) override;
 
   // Sets the speed of this process's clock, in thousandths of virtual time.

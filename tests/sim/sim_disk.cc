@@ -427,6 +427,9 @@ class SimDatabase final : public Database {
     const SimStore::Sequence durable = store_->durable();
     RETURN_IF_ERROR(
         WriteFileAtomically(disk_->env(), path + std::string(kImage), store_->Encode(durable)));
+    if (disk_->lasting_file_) {
+      RETURN_IF_ERROR(WriteFileAtomically(disk_->env(), path + "/TABLE", EncodeU64(durable / 50)));
+    }
     RETURN_IF_ERROR(SyncDirectory(disk_->env(), ParentDirectory(path)));
     return std::make_shared<SimView>(disk_->scheduler_, store_, durable);
   }

@@ -2,9 +2,10 @@
 
     python3 tests/sim/sim_test.py              regressions.txt, 300 seeds, determinism, marks
     python3 tests/sim/sim_test.py --pods       pods_regressions.txt, 100 seeds of `kvsim --pods`
+    python3 tests/sim/sim_test.py --backups    the same for `kvsim --backups`
     python3 tests/sim/sim_test.py --compilers  100 seeds give the same digest with build/gcc/bin/kvsim
 
-The seeds begin at 1, or at KVD_FIRST_SEED. KVD_SIM_SEEDS sets their number; --pods runs a third of it.
+The seeds begin at 1, or at KVD_FIRST_SEED. KVD_SIM_SEEDS sets their number; the two modes run a third.
 From 1000 seeds on, a few long runs without faults follow.
 """
 
@@ -21,7 +22,7 @@ BINARY = pathlib.Path("build/test/bin/kvsim")
 OTHER_BINARY = pathlib.Path("build/gcc/bin/kvsim")  # Another compiler.
 SEEDS = int(os.environ.get("KVD_SIM_SEEDS", 300))
 HITS_WANTED_FROM = 300  # With fewer seeds, rare marks may be missed by chance.
-OF_PODS = "lone_voter."  # These marks are reached only by `kvsim --pods`.
+MODES = {"--pods": "lone_voter.", "--backups": "backup."}  # With the marks that only they reach.
 
 
 def run(*arguments, binary=BINARY, check=True):
@@ -29,8 +30,8 @@ def run(*arguments, binary=BINARY, check=True):
     if check and result.returncode != 0:
         print(result.stdout[-20000:] + result.stderr[-4000:])
         failed = re.findall(r"^seed (\d+) FAILED", result.stdout, re.M)
-        pods = " --pods" if "--pods" in arguments else ""
-        sys.exit(f"sim: failed; replay with {binary}{pods} --seed {failed[0] if failed else 'N'}")
+        mode = "".join(f" {mode}" for mode in MODES if mode in arguments)
+        sys.exit(f"sim: failed; replay with {binary}{mode} --seed {failed[0] if failed else 'N'}")
     return result.stdout
 
 
@@ -47,12 +48,12 @@ def check_marks(output, wanted):
           ", ".join(f"{name} {hit[name]}" for name in sorted(wanted, key=lambda n: int(hit[n]))[:5]))
 
 
-def check_regressions():
+def check_regressions(file, *mode):
     """Runs the seeds that once failed. Each runs twice, because some had failed by not being deterministic."""
-    one, two = (run("--list", "tests/sim/regressions.txt") for _ in range(2))
+    one, two = (run(*mode, "--list", f"tests/sim/{file}") for _ in range(2))
     print("sim: regressions:", one.strip())
     if digest_of(one) != digest_of(two):
-        sys.exit("sim: not deterministic: two runs of regressions.txt gave different digests")
+        sys.exit(f"sim: not deterministic: two runs of {file} gave different digests")
 
 
 def check_determinism(first):
@@ -87,29 +88,30 @@ def check_product():
         sys.exit("sim: found no mutant in kvsim, so this check does not work")
 
 
-def explore_pods(first):
-    print("sim: regressions:", run("--pods", "--list", "tests/sim/pods_regressions.txt").strip())
+def explore(mode, first):
+    check_regressions(f"{mode[2:]}_regressions.txt", mode)
     count = SEEDS // 3
-    output = run("--pods", "--seeds", f"{first}..{first + count - 1}", "--marks")
-    print(f"sim: pods, seeds {first}..{first + count - 1}:", output.splitlines()[0])
-    check_marks(output, {name for name in names("MARK") if name.startswith(OF_PODS)})
+    output = run(mode, "--seeds", f"{first}..{first + count - 1}", "--marks")
+    print(f"sim: {mode[2:]}, seeds {first}..{first + count - 1}:", output.splitlines()[0])
+    check_marks(output, {name for name in names("MARK") if name.startswith(MODES[mode])})
 
 
 def main():
     first = int(os.environ.get("KVD_FIRST_SEED", 1))
-    if "--pods" in sys.argv:
-        return explore_pods(first)
+    for mode in MODES:
+        if mode in sys.argv:
+            return explore(mode, first)
     if "--compilers" in sys.argv:
         return check_other_compiler(first)
     begun = time.monotonic()
     count = SEEDS
     check_product()
-    check_regressions()
+    check_regressions("regressions.txt")
     check_determinism(first)
     output = run("--seeds", f"{first}..{first + count - 1}", "--marks")
     print(f"sim: seeds {first}..{first + count - 1}:", output.splitlines()[0])
     if count >= HITS_WANTED_FROM:
-        check_marks(output, {name for name in names("MARK") if not name.startswith(OF_PODS)})
+        check_marks(output, {name for name in names("MARK") if not name.startswith(tuple(MODES.values()))})
     if count >= 1000:
         print("sim: speed:", run("--calm", "--seeds", "1..8").strip())
     print(f"sim: {time.monotonic() - begun:.0f} s")

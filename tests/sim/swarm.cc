@@ -177,6 +177,26 @@ void DrawServiceClients(Draw& draw, Swarm& swarm) {
   cluster.watch.page_bytes = std::min<size_t>(cluster.watch.page_bytes, 100);
 }
 
+void DrawBackups(Draw& draw, BackupsOptions& backups) {
+  backup::Options& member = backups.member;
+  member.interval = absl::Milliseconds(draw.OneOf(150, 400, 400, 1000));
+  member.retention = absl::Seconds(draw.OneOf(2, 4, 8, 30));
+  member.verify_interval = absl::Seconds(draw.OneOf(3, 6));
+  member.sign_of_life_interval = member.interval * draw.OneOf(1, 4);
+  member.segment_bytes = draw.OneOf(200U, 1000U, 1U << 20);
+  member.journal_bytes_max = draw.OneOf(1000U, 4000U, 1U << 20);
+  backups.encrypted = draw.Below(3) > 0;
+  backups.latency.spread = draw.OneOf(1, 5, 40) * kMillisecond;
+  backups.latency.tail_permille = draw.Sometimes(20);
+  backups.latency.tail = draw.OneOf(300, 4000) * kMillisecond;
+  backups.loss_permille = draw.Sometimes(40);
+  backups.late_permille = draw.Sometimes(1000);
+  backups.clock_skew = draw.OneOf(0, 0, 0, 200) * kMillisecond;
+  backups.clock_jump = draw.OneOf(0, 0, 0, 0, 0, 0, 3, 200'000) * kSecond;
+  backups.between_faults.spread = draw.OneOf(1500, 4000) * kMillisecond;
+  backups.ends_idle = draw.Below(8) == 0;
+}
+
 }  // namespace
 
 std::string_view NameOf(Fault fault) { return kFaultNames[static_cast<size_t>(fault)]; }
@@ -246,6 +266,30 @@ Swarm DrawSwarm(uint64_t seed) {
        {Fault::kAddMember, Fault::kChangeMember, Fault::kReplace, Fault::kWipe, Fault::kRot}) {
     WeightOf(swarm, fault) = 0;
   }
+  return swarm;
+}
+
+Swarm DrawSwarmWithBackups(uint64_t seed) {
+  Swarm swarm = DrawSwarm(seed);
+  Draw draw(~seed);
+  DrawBackups(draw, swarm.backups.emplace());
+  ClusterOptions& cluster = swarm.cluster;
+  cluster.real_rocksdb = false;  // Its files, and so the calls to the store, differ between runs.
+  cluster.real_links = false;
+  cluster.wire.bytes_per_second = 0;
+  cluster.voters = draw.OneOf(1, 2, 3, 3, 3, 3, 3, 5);
+  cluster.tick = absl::Milliseconds(100);
+  cluster.state_check_interval = 60 * kSecond;
+  cluster.port = {};
+  swarm.faults_for = draw.OneOf(6, 12) * kSecond;
+  swarm.workload.clients = 1 + draw.Below(3);
+  swarm.workload.think.spread = draw.OneOf(150, 400, 1500) * kMillisecond;
+  swarm.workload.ranges = 2;
+  swarm.watchers.clients = 0;
+  swarm.lockers = 0;
+  swarm.hoarder = false;
+  swarm.tenants = draw.Below(8) == 0;
+  WeightOf(swarm, Fault::kBurstOfReads) = 0;
   return swarm;
 }
 

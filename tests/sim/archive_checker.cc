@@ -1,0 +1,316 @@
+#include "tests/sim/archive_checker.h"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+
+#include "base/check.h"
+#include "server/kv/command.h"
+
+namespace kv::sim {
+namespace {
+
+template <typename Value>
+Value OrFailRun(absl::StatusOr<Value> value) {
+  if (!value.ok()) FailRun(Message(value.status()));
+  return *std::move(value);
+}
+
+}  // namespace
+
+absl::Time TimeOfDay(Time time) {
+  return absl::FromUnixSeconds(1'800'000'000) + absl::Nanoseconds(time);
+}
+
+backup::ReplayOptions ScratchDisk::ForReplay(const Cluster& cluster) {
+  return {.env = disk.env(),
+          .directory = "/replay",
+          .machine_version = cluster.options().machine_version,
+          .open_database = disk.opener()};
+}
+
+void ArchiveChecker::AllowClockError(absl::Duration error) {
+  clock_error_ = std::max(clock_error_, absl::AbsDuration(error));
+}
+
+void ArchiveChecker::Change(const std::string& object, std::optional<std::string> bytes) {
+  folder_ = fmt::format("{:016x}/", cluster_.id());
+  if (!object.starts_with(folder_)) FailRun("a member changed the foreign object " + object);
+  const std::string name = object.substr(folder_.size());
+  if (!bytes) {
+    if (store_.objects.erase(object) > 0) OnDeleted(name);
+    return;
+  }
+  store_.objects[object] = *std::move(bytes);
+  if (name == archive::kHeadObject) return OnHead();
+  if (name.starts_with(archive::kVerifiedFolder)) return OnVerification(name);
+  last_upload_ = cluster_.scheduler().now();
+  if (name.starts_with(archive::kLogFolder)) OnSegment(name);
+  if (name.starts_with(archive::kBasesFolder)) OnBase(name);
+}
+
+// When the client has sent the last write up to this entry.
+Time ArchiveChecker::LastSent(Index index) const {
+  for (; index > cluster::kFoundingPosition.index; --index) {
+    const Entry& entry = *log_.Committed(index);
+    const OperationId id = entry.kind == EntryKind::kCommand ? OperationOf(entry.data) : 0;
+    if (id != 0) return history_[id - 1].invoked;
+  }
+  return 0;
+}
+
+void ArchiveChecker::CheckComplete(Index index, absl::Time time, std::string_view what) const {
+  time -= clock_error_ + absl::Milliseconds(1);
+  while (++index <= log_.last_committed()) {
+    if (TimeOfDay(log_.CommittedAt(index)) >= time) return;
+    if (log_.Committed(index)->kind != EntryKind::kCommand) continue;
+    // A read under the leader's lease may miss a command that no member has applied yet.
+    const std::vector<CommittedCommand> log = log_.Log();
+    if (TimeOfDay(std::ranges::find(log, index, &CommittedCommand::index)->applied_at) >= time) {
+      return;
+    }
+    FailRun(fmt::format("{} hides entry {}, which was applied before {}", what, index,
+                        archive::TimeText(time)));
+  }
+}
+
+// A base and the point after a gap get the time at which a member makes them. If that member lags,
+// the time is later than that of the next command. The backup is not exact between the two.
+bool ArchiveChecker::IsDoubtful(absl::Time time) const {
+  for (const auto& [index, own] : own_times_) {
+    for (Index next = index + 1; time <= own && next <= log_.last_committed(); ++next) {
+      const Entry& entry = *log_.Committed(next);
+      if (entry.kind != EntryKind::kCommand) continue;
+      if (absl::FromUnixMillis(ReadCommand(entry.data)->time_ms) <= time) return true;
+      break;
+    }
+  }
+  return false;
+}
+
+void ArchiveChecker::CheckPoint(const archive::Point& point, std::optional<uint64_t> digest) {
+  if (point.index > log_.last_committed()) FailRun("the backup has an uncommitted entry");
+  if (point.time + clock_error_ < TimeOfDay(LastSent(point.index))) {
+    FailRun(fmt::format("the state after entry {} has a write that was sent after {}", point.index,
+                        PointText(point)));
+  }
+  revisions_[point.index].insert(point.revision);
+  if (digest) digests_[point.index].insert(*digest);
+}
+
+void ArchiveChecker::OnSegment(const std::string& name) {
+  const archive::Segment& segment = segments_[name] = archive::Segment::Parse(name).value();
+  const absl::StatusOr<std::string> bytes = Open().ReadSegment(segment);
+  if (!bytes.ok()) FailRun("a member uploaded an invalid segment: " + kv::Describe(bytes.status()));
+  CheckPoint(segment.from);
+  absl::Time time = segment.from.time;
+  std::string_view rest = *bytes;
+  while (const std::optional<archive::LoggedEntry> entry = archive::TakeEntry(rest)) {
+    CheckPoint(entry->at, entry->digest);
+    const Entry& real = *log_.Committed(entry->at.index);
+    if (entry->term != real.term || entry->kind != real.kind || entry->data != real.data) {
+      FailRun(fmt::format("entry {} in {} is not the committed one", real.index, name));
+    }
+    if (entry->at.time < time) FailRun("the time goes back within " + name);
+    time = entry->at.time;
+    if (real.kind != EntryKind::kCommand) own_times_.emplace(real.index, time);
+    entry_times_[real.index] = std::max(entry_times_[real.index], time);
+  }
+}
+
+bool ArchiveChecker::IsExpired(Time time) const {
+  const absl::Duration slack = 2 * clock_error_ + absl::Milliseconds(1);
+  return absl::Nanoseconds(cluster_.scheduler().now() - time) + slack >= retention_;
+}
+
+void ArchiveChecker::OnBase(const std::string& name) {
+  const archive::Base base = archive::Base::Parse(name).value();
+  CheckPoint(base.at);
+  own_times_.emplace(base.at.index, base.at.time);
+  const bool overdue = std::ranges::any_of(bases_, [&](const auto& other) {
+    return other.second.base.serial >= base.serial && IsExpired(other.second.since);
+  });
+  const StoredBase& stored =
+      bases_[name] = {.base = base,
+                      .files = OrFailRun(Open().ReadManifest(base)).objects,
+                      .since = absl::ToInt64Nanoseconds(base.at.time - TimeOfDay(0)),
+                      .overdue = overdue};
+  base_indexes_.insert(base.at.index);
+  for (const std::string& file : stored.files) {
+    if (overdue || store_.objects.contains(folder_ + archive::kFilesFolder + file)) continue;
+    FailRun(fmt::format("a new base lacks a file: {} lists {}", name, file));
+  }
+}
+
+void ArchiveChecker::OnVerification(const std::string& name) {
+  if (name < verified_.Name()) return;
+  verified_ = archive::Verification::Parse(name).value();
+  const StoredBase& newest = bases_.rbegin()->second;
+  verified_in_time_ = verified_.IsOf(newest.base) && !newest.overdue;
+}
+
+// A head may arrive after its objects have expired. OnDeleted checks that they stay long enough.
+void ArchiveChecker::OnHead() {
+  head_ = OrFailRun(Open().ReadHead()).head.value();
+  const Index last = head_.last.index;
+  if (cluster_.tracing()) {
+    cluster_.Note(nullptr, fmt::format("head: last={} gap={}..{} restorable={}", last,
+                                       head_.gap_after, head_.gap_through, head_.restorable.index));
+  }
+  CheckPoint(head_.last, head_.digest);
+  const auto require = [this](Index index) {
+    if (entry_times_.contains(index)) return;
+    FailRun(fmt::format("the head claims entry {}, which was never stored", index));
+  };
+  for (Index index = last; index > head_.gap_through; --index) require(index);
+  for (Index index = head_.restorable.index; index > 0 && !base_indexes_.contains(index); --index) {
+    require(index);
+  }
+  if (last == head_.gap_through) own_times_.emplace(last, head_.last.time);
+  const bool is_sign_of_life = last > head_.gap_through && head_.last.time > entry_times_[last];
+  if (is_sign_of_life) CheckComplete(last, head_.last.time, "a sign of life");
+}
+
+// Does not use FindChains, which it checks.
+ArchiveChecker::Indexes ArchiveChecker::Restorable() const {
+  Indexes logged(log_.last_committed() + 2);
+  Indexes states(logged.size());
+  for (const auto& [name, segment] : segments_) {
+    for (Index at = segment.to.index; at > segment.from.index; --at) logged[at] = true;
+  }
+  for (const auto& [name, stored] : bases_) {
+    if (stored.overdue) continue;
+    Index at = stored.base.at.index;
+    for (states[at++] = true; logged[at] && !states[at]; ++at) states[at] = true;
+  }
+  return states;
+}
+
+void ArchiveChecker::OnDeleted(const std::string& name) {
+  const auto refuse = [&name](std::string_view what) {
+    FailRun(fmt::format("the retention deleted {}: {}", what, name));
+  };
+  if (name.starts_with(archive::kFilesFolder)) {
+    const std::string file = name.substr(name.find('/') + 1);
+    for (const auto& [base, stored] : bases_) {
+      if (!stored.overdue && std::ranges::count(stored.files, file) > 0) refuse("a listed file");
+    }
+    return;
+  }
+  if (verified_in_time_ && name == verified_.Name()) refuse("the newest verification");
+  const Indexes before = Restorable();
+  bases_.erase(name);
+  segments_.erase(name);
+  const Indexes after = Restorable();
+  bool has_newer = false;
+  for (Index at = log_.last_committed(); at > 0; --at) {
+    has_newer = has_newer || after[at];
+    if (!before[at] || after[at]) continue;
+    if (!has_newer) refuse("the newest state");
+    if (!IsExpired(log_.CommittedAt(at + 1))) refuse("a state that has not expired");
+    if (verified_in_time_ && verified_.base <= at && at <= verified_.through) {
+      refuse("the newest verified chain");
+    }
+  }
+}
+
+void ArchiveChecker::RestoreSomePoint() {
+  const archive::Planner planner = OrFailRun(archive::Planner::Open(Open()));
+  const std::vector<archive::Chain> chains = planner.Chains();
+  if (std::ranges::none_of(bases_, [](const auto& base) { return base.second.overdue; })) {
+    const Indexes stored = Restorable();
+    Indexes listed(stored.size());
+    for (const archive::Chain& chain : chains) {
+      for (Index at = chain.begin.index; at <= chain.end.index; ++at) listed[at] = true;
+    }
+    if (listed != stored) FailRun("the chains have other states than the objects can restore");
+  }
+  if (chains.empty()) return;
+  Scheduler& scheduler = cluster_.scheduler();
+  const auto& [bases, segments, begin, end] = chains[scheduler.Below(chains.size())];
+  const auto percent = static_cast<int64_t>(scheduler.Below(101));
+  if (scheduler.Below(2) == 0 && begin.time <= end.time) {
+    return Restore(planner, {.time = begin.time + (end.time - begin.time) * percent / 100});
+  }
+  Restore(planner, {.revision = begin.revision + (end.revision - begin.revision) * percent / 100});
+}
+
+void ArchiveChecker::RestoreAllEnds() {
+  const archive::Planner planner = OrFailRun(archive::Planner::Open(Open()));
+  const std::vector<archive::Chain> chains = planner.Chains();
+  for (size_t i = 0; i + 1 < chains.size(); ++i) {
+    Restore(planner, {.revision = chains[i].end.revision});
+  }
+  Restore(planner, {});
+}
+
+void ArchiveChecker::Restore(archive::Planner planner, const archive::Target& target) {
+  ScratchDisk scratch;
+  backup::ReplayOptions options = scratch.ForReplay(cluster_);
+  options.target = target;
+  const auto replay = backup::Replay::Run(planner, options);
+  const bool damaged = !planner.damage().empty();
+  if (damaged && std::ranges::none_of(bases_, [](const auto& b) { return b.second.overdue; })) {
+    FailRun("a restore found damage: " + planner.damage().front());
+  }
+  const bool exact = target.time && !IsDoubtful(*target.time);
+  if (!replay.ok()) {
+    const std::string error(Message(replay.status()));
+    if (damaged && (target.time || target.revision)) return;
+    if (error.find("several leases expired") != std::string::npos) return;
+    const bool ordered = exact && clock_error_ == absl::ZeroDuration();
+    if (!ordered && error.find("ambiguous") != std::string::npos) return;
+    FailRun("a listed state cannot be restored: " + error);
+  }
+  const KvMachine& machine = (*replay)->machine();
+  const Head head = machine.head();
+  if (!target.time && !target.revision && head.applied.index < head_.last.index) {
+    FailRun("a restore of the newest state ends before the head");
+  }
+  CheckPoint({head.applied.index, target.revision.value_or(head.revision),
+              target.time.value_or(absl::InfiniteFuture())},
+             head.digest);
+  if (exact) CheckComplete(head.applied.index, *target.time, "a restore to a time");
+  restored_[head.applied.index].push_back(
+      {.rows = RowsIn(machine), .hash = OrFailRun(machine.Latest().HashState())});
+}
+
+// The model knows the keys. Digests, leases and users come from a machine that gets the whole log,
+// entry by entry, and never a snapshot.
+void ArchiveChecker::CompareWithLog() {
+  ScratchDisk scratch;
+  KvMachineOptions options;
+  options.env = scratch.disk.env();
+  options.data_dir = "/reference";
+  options.machine_version = cluster_.options().machine_version;
+  options.record_cache_bytes = size_t{64} << 10;
+  options.work = [](absl::AnyInvocable<void()&&>) {};
+  options.on_background_error = [](const absl::Status& error) { FailRun(Message(error)); };
+  options.open_database = scratch.disk.opener();
+  KV_CHECK(CreateDirectory(options.env, options.data_dir).ok());
+  const Position first = cluster::kFoundingPosition;
+  KV_CHECK(KvMachine::Create(options, first, log_.Configurations().front().members).ok());
+  const std::unique_ptr<KvMachine> machine = OrFailRun(KvMachine::Open(options));
+  const std::vector<CommittedCommand> commands = log_.Log();
+  auto command = commands.begin();
+  Model model;
+  for (Index at = first.index; at <= log_.last_committed(); ++at) {
+    if (at > first.index) machine->Apply(std::array{Committed{.entry = log_.Committed(at)}});
+    if (command != commands.end() && command->index == at) {
+      model.ApplyOwn(*command);
+      if (command->id != 0) model.Apply(history_[command->id - 1].request, at);
+      ++command;
+    }
+    const auto require = [at](bool equal, std::string_view what) {
+      if (!equal) FailRun(fmt::format("the backup has the wrong {} after entry {}", what, at));
+    };
+    for (const Revision each : revisions_[at]) require(each == model.revision(), "revision");
+    for (const uint64_t each : digests_[at]) require(each == machine->head().digest, "digest");
+    for (const Restored& state : restored_[at]) {
+      require(state.rows == model.Rows(), "keys");
+      require(state.hash == OrFailRun(machine->Latest().HashState()), "history, leases or users");
+    }
+  }
+}
+
+}  // namespace kv::sim

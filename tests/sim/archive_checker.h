@@ -1,0 +1,107 @@
+// The contents of the simulated object store, and the properties of the backup in it.
+//
+// It sees each change of an object, and compares it with the committed log. It ends the run at the
+// first violation. README.md lists the properties.
+#pragma once
+
+#include <map>
+#include <optional>
+#include <set>
+#include <string>
+#include <vector>
+
+#include "server/backup/replay.h"
+#include "tests/archive/memory_store.h"
+#include "tests/sim/cluster.h"
+
+namespace kv::sim {
+
+absl::Time TimeOfDay(Time time);  // As a true clock shows it.
+
+// A disk without faults, for a state that belongs to no member.
+struct ScratchDisk {
+  backup::ReplayOptions ForReplay(const Cluster& cluster);
+
+  Scheduler scheduler{0};
+  SimDisk disk{&scheduler, /*real_rocksdb=*/false};
+};
+
+class ArchiveChecker {
+ public:
+  // The pointers outlive this object.
+  ArchiveChecker(Cluster* cluster, const Operations* history, const archive::Keyring* keys,
+                 absl::Duration retention)
+      : cluster_(*cluster),
+        log_(cluster->invariants()),
+        history_(*history),
+        keys_(*keys),
+        retention_(retention) {}
+
+  ObjectStore& contents() { return store_; }                                 // Only to read.
+  void Change(const std::string& object, std::optional<std::string> bytes);  // Nothing: deletes it.
+  // A clock is wrong by so much. From now on, the properties about times allow for that.
+  void AllowClockError(absl::Duration error);
+
+  void RestoreSomePoint();
+  void RestoreAllEnds();  // Only when the backup has caught up.
+  // Compares all uploaded entries and restored states with those that the committed log produces.
+  void CompareWithLog();
+
+  const archive::ArchiveHead& head() const { return head_; }
+  Index verified_through() const { return verified_.through; }
+  Time last_upload() const { return last_upload_; }  // Of a segment, a file or a manifest.
+
+ private:
+  using Indexes = std::vector<bool>;  // A set of log indexes.
+  struct StoredBase {
+    archive::Base base;
+    std::vector<std::string> files;
+    Time since = 0;
+    bool overdue = false;  // It arrived later than the retention allows, and may lack files.
+  };
+  struct Restored {
+    std::vector<Row> rows;
+    uint32_t hash = 0;
+  };
+
+  archive::Archive Open() { return {&store_, cluster_.id(), keys_}; }
+  Time LastSent(Index index) const;
+  void CheckComplete(Index index, absl::Time time, std::string_view what) const;
+  bool IsDoubtful(absl::Time time) const;
+  void CheckPoint(const archive::Point& point, std::optional<uint64_t> digest = {});
+  void OnSegment(const std::string& name);
+  void OnBase(const std::string& name);
+  void OnVerification(const std::string& name);
+  void OnHead();
+  void OnDeleted(const std::string& name);
+  Indexes Restorable() const;
+  bool IsExpired(Time time) const;
+  void Restore(archive::Planner planner, const archive::Target& target);
+
+  Cluster& cluster_;
+  const InvariantChecker& log_;
+  const Operations& history_;
+  const archive::Keyring& keys_;
+  const absl::Duration retention_;
+  absl::Duration clock_error_;
+  test::MemoryStore store_;
+  std::string folder_;
+  Time last_upload_ = 0;
+
+  // The objects that exist.
+  archive::ArchiveHead head_;
+  std::map<std::string, StoredBase> bases_;
+  std::map<std::string, archive::Segment> segments_;
+  archive::Verification verified_;  // The newest.
+  bool verified_in_time_ = false;   // No member could have decided to delete its base before.
+
+  // What was ever uploaded or restored, by index.
+  std::map<Index, absl::Time> entry_times_;     // The latest, if several members have uploaded it.
+  std::multimap<Index, absl::Time> own_times_;  // Of points that are no commands.
+  std::set<Index> base_indexes_;
+  std::map<Index, std::set<Revision>> revisions_;
+  std::map<Index, std::set<uint64_t>> digests_;
+  std::map<Index, std::vector<Restored>> restored_;
+};
+
+}  // namespace kv::sim

@@ -121,9 +121,7 @@ class Follower {
     backup.header.cluster_id = cluster_id;
     // Two runs may end with different leases at one revision, so they must not count as the same
     // backup. The manifest covers the random id of the database.
-    Sha256 sum;
-    sum.Append(EncodeManifest(backup.header.manifest));
-    backup.sha256 = HexOf(sum.Finish());
+    backup.sha256 = HexSha256(EncodeManifest(backup.header.manifest));
     if (latest > backup.header.revision) {
       backup.warnings.push_back(fmt::format(
           "the source has gone on to revision {}, and those changes are not restored. That does no "

@@ -8,6 +8,7 @@
 
 #include "absl/strings/numbers.h"
 #include "base/check.h"
+#include "base/sha256.h"
 #include "base/status.h"
 #include "base/x509/certificates.h"
 

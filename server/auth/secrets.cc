@@ -1,6 +1,6 @@
 #include "server/auth/secrets.h"
 
-#include <openssl/hmac.h>
+#include <openssl/crypto.h>
 #include <openssl/rand.h>
 
 #include <ctime>
@@ -21,15 +21,6 @@ absl::Time CoarseNow() {
   timespec now{};
   clock_gettime(CLOCK_REALTIME_COARSE, &now);
   return absl::TimeFromTimespec(now);
-}
-
-std::string Hmac(std::string_view key, std::string_view bytes) {
-  std::string sum(kSecretBytes, '\0');
-  KV_CHECK(HMAC(EVP_sha256(), key.data(), static_cast<int>(key.size()),
-                reinterpret_cast<const unsigned char*>(bytes.data()), bytes.size(),
-                reinterpret_cast<unsigned char*>(sum.data()), nullptr) != nullptr,
-           "OpenSSL cannot compute an HMAC");
-  return sum;
 }
 
 bool SameSecret(std::string_view a, std::string_view b) {

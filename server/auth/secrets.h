@@ -1,4 +1,4 @@
-// Secret keys and keyed hashes, from OpenSSL, and their form as text. Thread-safe.
+// Secret keys from OpenSSL, and their form as text. Thread-safe.
 #pragma once
 
 #include <cstddef>
@@ -23,7 +23,6 @@ struct Sources {
   std::function<std::string()> secret = RandomSecret;  // kSecretBytes.
 };
 
-std::string Hmac(std::string_view key, std::string_view bytes);  // With SHA-256.
 // The time that it takes does not tell where the two differ.
 bool SameSecret(std::string_view a, std::string_view b);
 

@@ -5,6 +5,7 @@
 #include <utility>
 
 #include "absl/strings/escaping.h"
+#include "base/sha256.h"
 #include "base/status.h"
 #include "proto/internal/command.pb.h"
 #include "server/auth/secrets.h"

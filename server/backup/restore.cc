@@ -22,10 +22,8 @@ BackupReader ReadArchive(archive::Planner& planner, ReplayOptions options) {
     ASSIGN_OR_RETURN(const KvMachine::Copied copied, replay->machine().Copy(target));
     backup.header.revision = copied.head.revision;
     backup.header.keys = copied.head.keys;
-    Sha256 sum;
-    sum.Append(fmt::format("{} {} {}", backup.header.cluster_id, copied.head.applied.index,
-                           copied.head.digest));
-    backup.sha256 = HexOf(sum.Finish());
+    backup.sha256 = HexSha256(fmt::format("{} {} {}", backup.header.cluster_id,
+                                          copied.head.applied.index, copied.head.digest));
     for (const std::string& damage : planner.damage()) {
       backup.warnings.push_back(damage + "; the restore did not need it");
     }

@@ -1,14 +1,12 @@
 #include "server/cluster/hello.h"
 
 #include <fmt/format.h>
-#include <openssl/evp.h>
-#include <openssl/hmac.h>
 
 #include <algorithm>
 #include <array>
 #include <utility>
 
-#include "base/check.h"
+#include "base/sha256.h"
 #include "base/status.h"
 #include "proto/internal/parse.h"
 #include "proto/internal/peer.pb.h"
@@ -139,16 +137,6 @@ std::optional<NodeStatus> GetNodeStatus(const pb::NodeStatus& from) {
 
 absl::Status Malformed(std::string_view what) {
   return MakeStatus(absl::StatusCode::kInvalidArgument, "malformed {}", what);
-}
-
-std::string Hmac(std::string_view key, std::string_view text) {
-  std::array<unsigned char, EVP_MAX_MD_SIZE> digest{};
-  unsigned int length = 0;
-  const unsigned char* done = HMAC(EVP_sha256(), key.data(), static_cast<int>(key.size()),
-                                   reinterpret_cast<const unsigned char*>(text.data()), text.size(),
-                                   digest.data(), &length);
-  KV_CHECK(done != nullptr);
-  return {reinterpret_cast<const char*>(digest.data()), length};
 }
 
 std::string Text(const std::vector<Listed>& list) {

@@ -1,7 +1,5 @@
 #include "storage/objects/aws.h"
 
-#include <openssl/hmac.h>
-
 #include <algorithm>
 #include <cerrno>
 #include <chrono>
@@ -12,7 +10,6 @@
 
 #include "absl/strings/ascii.h"
 #include "absl/time/clock.h"
-#include "base/check.h"
 #include "base/sha256.h"
 #include "base/status.h"
 
@@ -110,20 +107,6 @@ absl::StatusOr<std::string> ReadCredentialFile(const std::string& path) {
   return MakeStatus(kUnauthenticated, "cannot read {}: {}", path, std::strerror(errno));
 }
 
-std::string HexSum(std::string_view bytes) {
-  Sha256 sum;
-  sum.Append(bytes);
-  return HexOf(sum.Finish());
-}
-
-std::string Hmac(const std::string& key, const std::string& text) {
-  std::string mac(Sha256::kBytes, 0);
-  KV_CHECK(HMAC(EVP_sha256(), key.data(), static_cast<int>(key.size()),
-                reinterpret_cast<const uint8_t*>(text.data()), text.size(),
-                reinterpret_cast<uint8_t*>(mac.data()), nullptr) != nullptr);
-  return mac;
-}
-
 }  // namespace
 
 std::string FirstVariable(const Variables& environment, std::initializer_list<const char*> names) {
@@ -156,7 +139,7 @@ std::string XmlText(const std::string& document, const char* path) {
 
 void SignForS3(HttpClient::Request& request, const Credentials& keys, const std::string& region) {
   const std::string time = absl::FormatTime("%Y%m%dT%H%M%SZ", absl::Now(), absl::UTCTimeZone());
-  const std::string body_sum = HexSum(request.body);
+  const std::string body_sum = HexSha256(request.body);
   const auto url = Split(request.url.substr(request.url.find("//") + 2), '?');
   const size_t path = url[0].find('/');
   std::map<std::string, std::string> headers = {
@@ -178,7 +161,7 @@ void SignForS3(HttpClient::Request& request, const Credentials& keys, const std:
   std::string key = "AWS4" + keys.secret;
   for (const std::string& step : Split(scope, '/')) key = Hmac(key, step);
   const std::string text =
-      fmt::format("AWS4-HMAC-SHA256\n{}\n{}\n{}", time, scope, HexSum(canonical));
+      fmt::format("AWS4-HMAC-SHA256\n{}\n{}\n{}", time, scope, HexSha256(canonical));
   request.headers.push_back(fmt::format(
       "Authorization: AWS4-HMAC-SHA256 Credential={}/{}, SignedHeaders={}, Signature={}",
       keys.key_id, scope, names, HexOf(Hmac(key, text))));

@@ -23,9 +23,7 @@ namespace {
 
 using archive::Planner;
 
-Outcome ExitWith(const absl::Status& status) {
-  return status.ok() ? kOk : Fail(kError, Message(status));
-}
+Outcome ExitWith(const absl::Status& status) { return Fail(kError, Message(status)); }
 
 absl::StatusOr<std::unique_ptr<ObjectStore>> StoreOf(const Arguments& arguments) {
   const std::string url =
@@ -142,8 +140,7 @@ Outcome VerifyArchive(ReplayJob& job) {
 
 Outcome ExportArchive(ReplayJob& job) {
   const std::string& prefix = job.arguments.String("prefix");
-  const KeyRange range =
-      prefix.empty() ? KeyRange::Everything() : KeyRange::FromRequest(prefix, PrefixEnd(prefix));
+  const KeyRange range = KeyRange::FromRequest(prefix, PrefixEnd(prefix));
   return WithScratchState(job, [&range](backup::Replay& replay) -> Outcome {
     const View view = replay.machine().Latest();
     Walk walk = view.NewWalk(range, Direction::kAscending);

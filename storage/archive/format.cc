@@ -154,13 +154,13 @@ std::optional<BaseManifest> BaseManifest::Decode(std::string_view bytes) {
 // The apply loop calls this for every entry, so the numbers are appended at once.
 void AppendEntry(const LoggedEntry& entry, std::string& bytes) {
   static_assert(std::endian::native == std::endian::little);
+  const uint64_t kind_and_size = static_cast<uint64_t>(entry.kind) | (entry.data.size() << 32);
   const std::array<uint64_t, 6> numbers = {entry.at.index,
                                            static_cast<uint64_t>(entry.at.revision),
                                            MillisOf(entry.at.time),
                                            entry.digest,
                                            entry.term,
-                                           static_cast<uint64_t>(entry.kind) | entry.data.size()
-                                                                                   << 32};
+                                           kind_and_size};
   bytes.append(reinterpret_cast<const char*>(numbers.data()), sizeof numbers).append(entry.data);
 }
 std::optional<LoggedEntry> TakeEntry(std::string_view& bytes) {

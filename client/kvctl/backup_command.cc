@@ -119,11 +119,11 @@ Outcome VerifyArchive(ReplayJob& job) {
   const bool newest = !job.options.target.time && !job.options.target.revision;
   Outcome outcome = WithScratchState(job, [newest](backup::Replay& replay) {
     const KvMachine& state = replay.machine();
-    Print(fmt::format(
-        "Verified: {} keys, {} leases and {} users at {}.\nThe digest is that of the cluster. So "
-        "is the hash of keys, leases and users, last recorded at revision {}.\n",
-        state.head().keys, state.lease_count(), state.users()->users.size(),
-        PointText(replay.plan().end), replay.hashed_revision()));
+    Print(
+        fmt::format("Verified: {} keys, {} leases and {} users at {}.\nThe digest matches the "
+                    "cluster's. The hash of keys, leases and users matches at revision {}.\n",
+                    state.head().keys, state.lease_count(), state.users()->users.size(),
+                    PointText(replay.plan().end), replay.hashed_revision()));
     if (!newest) return kOk;
     if (const absl::Status recorded = replay.RecordVerification(absl::Now()); !recorded.ok()) {
       Warn("the cluster will not know of this verification: " + Text(recorded));
@@ -290,7 +290,7 @@ Command BackupCommand() {
        .summary = "Prints a new random key for kvd's --backup-key-file",
        .text = "Keep a copy outside the cluster: nobody can restore the backup without the key.\n\n"
                "Examples:\n"
-               "  (umask 077; kvctl backup key > backup.key)",
+               "  (umask 077; set -C; kvctl backup key > backup.key)",
        .run = PrintBackupKey,
        .offline = true});
   children.push_back(

@@ -13,7 +13,7 @@
 namespace kv::backup {
 namespace {
 
-// In intervals.
+// The next three are multiples of --backup-interval.
 constexpr int kCheckIntervals = 60;
 constexpr int kHashIntervals = 6;
 constexpr int kBackoffIntervalsMax = 6;
@@ -127,7 +127,7 @@ void Bases::Finish(const absl::Status& status) {
 
 absl::Status Bases::TryWork() {
   const Options& options = parts_.options;
-  // Such a state must not replace the good bases.
+  // A corrupt state must not replace the good bases.
   if (parts_.machine.maintenance().Raised({etcdserverpb::CORRUPT, parts_.replica.id()})) {
     return absl::FailedPreconditionError(
         "this member makes no base while it has the alarm CORRUPT");
@@ -192,8 +192,7 @@ absl::StatusOr<std::string> Bases::WhyNewBase(const archive::Archive& archive) {
   if (archive::IsUnreadable(usable) || damaged_) {
     report({});
     if (archive::NeedsOtherKey(usable)) {
-      spdlog::warn("backup: the key file cannot restore the states before now: {}",
-                   Message(usable));
+      spdlog::warn("backup: the key file cannot decrypt the existing backup: {}", Message(usable));
       return "the key has changed";
     }
     return usable.ok() ? "the verification has found damage" : std::string(Message(usable));
@@ -279,7 +278,7 @@ absl::Status Bases::Verify() {
         "the disk has no room for a second copy of the data; enlarge it, or run \"kvctl backup "
         "verify\" regularly on another machine");
   }
-  // A base after a gap is more urgent. And on a busy machine, it might never end.
+  // No base is made during a verification. So a gap or the time limit cancels the verification.
   const auto wanted = [&, harmless = WhileHarmless()] {
     return harmless() && !NeedsCheck() && parts_.runtime.Uptime() - begun < kVerificationMax;
   };
@@ -287,7 +286,7 @@ absl::Status Bases::Verify() {
   absl::Status status = parts_.options.verify(parts_.replica.cluster_id(), path, wanted);
   RemoveDirectory(parts_.env, path).IgnoreError();
   next_check_ = begun;
-  if (!status.ok() && NeedsCheck()) {  // After a gap or at the end of the turn, it says nothing.
+  if (!status.ok() && NeedsCheck()) {  // A gap or the end of the turn may be the cause.
     next_verification_ = begun;
     return absl::OkStatus();
   }

@@ -69,7 +69,7 @@ void Uploader::Round() {
     if (!absl::IsCancelled(status) && error_limit_.Allow(now))
       spdlog::warn("backup: {}", Message(status));
   }
-  // Also if the upload has failed: in a full store, only the retention makes room.
+  // Bases works even after a failed upload, because its retention frees space in a full store.
   bases_.Follow(uploads_ ? std::optional(head_) : std::nullopt);
   const bool complete = IsRestorable(parts_.machine.head(), stored_);
   const MutexLock lock(mutex_);
@@ -110,7 +110,7 @@ absl::Status Uploader::LearnHead(const archive::Archive& archive) {
     head_ = read;
     return absl::OkStatus();
   }
-  // A late write causes this, but also a store that has lost objects. So check the chain again.
+  // The stored head went back: a write arrived late, or the store lost objects. Check the chain.
   if (!found.head) {
     spdlog::warn("backup: {}; check that the store is intact and mounted",
                  Message(found.authentic));
@@ -130,7 +130,7 @@ bool Uploader::SignOfLifeIsDue() const {
 }
 
 bool Uploader::IsOurTurn() {
-  // Its own head may be ahead of its machine, because the journal gets the entries first.
+  // An uploader's head may be ahead of its machine, because the journal gets the entries first.
   if (uploads_ && stored_.uploader == parts_.replica.id()) return true;
   const Index applied = parts_.machine.applied().index;
   const absl::Duration now = parts_.runtime.Uptime();
@@ -186,7 +186,7 @@ absl::Status Uploader::Upload(const archive::Archive& archive) {
     if (result.error != ReplicaError::kNone && !MUTANT("backup.idle_without_quorum")) return;
     loop_->Post([this, state] {
       if (head_.last.index != state.index || parts_.machine.applied().index != state.index) return;
-      if (!SignOfLifeIsDue()) return;  // An earlier read has led to one.
+      if (!SignOfLifeIsDue()) return;  // An earlier read has already caused a sign of life.
       head_.last.time = state.time;
       Round();
     });

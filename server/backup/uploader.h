@@ -1,4 +1,4 @@
-// The continuous backup of a member. Every member has one, and normally only the leader's uploads.
+// Uploads the continuous backup. It runs on every member, but normally only the leader uploads.
 //
 // In each round it reads the head of the archive. If it is this member's turn, it uploads the newer
 // entries of its journal, and then a new head. Members coordinate only through the head, and may

@@ -1,7 +1,7 @@
 // Gives a node the object stores of --backup-url and --restore-from, and runs its verifications.
 //
 // A verification is a child process of the same program. So it can have a low priority, and
-// neither a full disk nor a bug in a replay can end the member.
+// a disk error or a bug in its replay does not end the member.
 #pragma once
 
 #include <atomic>

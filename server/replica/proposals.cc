@@ -166,7 +166,7 @@ void Proposals::AppendGathered() {
       pause_ = full ? Pause::kLogFull : Pause::kPaced;
       break;
     }
-    // An append would double the capacity, which the log keeps.
+    // std::string::append would double the string's capacity, and the log would keep that memory.
     if (!suffix.empty()) proposal.command = absl::StrCat(proposal.command, suffix);
     const uint64_t size = proposal.command.size() + sizeof(Entry);
     bytes += size;

@@ -42,9 +42,8 @@ class Context {
   SSL_CTX* callee() const { return callee_.get(); }
   SSL_CTX* caller() const { return caller_.get(); }
 
-  const std::vector<SecretKey>& keys() const {
-    return keys_;
-  }                                                     // In the order in which to try them.
+  // In the order in which to try them.
+  const std::vector<SecretKey>& keys() const { return keys_; }
   const SecretKey* FindKey(std::string_view id) const;  // Null: there is none.
 
   // For the certificates of the other end.

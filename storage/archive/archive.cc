@@ -145,8 +145,8 @@ absl::StatusOr<std::string> Archive::ReadSegment(const Segment& segment) const {
   const std::string name = segment.Name();
   std::string packed;
   RETURN_IF_ERROR(Get(name, Into(packed, kSegmentBytesMax, name)));
-  const uint64_t bytes =
-      ZSTD_getFrameContentSize(packed.data(), packed.size());  // Errors are huge.
+  // zstd reports an error as a size far above the limit.
+  const uint64_t bytes = ZSTD_getFrameContentSize(packed.data(), packed.size());
   std::string entries(bytes <= kSegmentBytesMax ? bytes : 0, '\0');
   if (ZSTD_decompress(entries.data(), entries.size(), packed.data(), packed.size()) != bytes ||
       !AgreeWithName(entries, segment)) {

@@ -103,7 +103,7 @@ struct BaseManifest {
   static std::optional<BaseManifest> Decode(std::string_view bytes);
 };
 
-// A log entry in a segment, with the result of applying it. `data` belongs to somebody else.
+// A log entry in a segment, with the result of applying it. It does not own `data`.
 struct LoggedEntry {
   Point at;
   uint64_t digest = 0;

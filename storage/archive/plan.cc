@@ -185,8 +185,8 @@ absl::StatusOr<Point> Planner::FindRevision(const std::vector<Chain>& chains, Re
     ASSIGN_OR_RETURN(const Point point, Search(*segment, start, is_before));
     if (point.revision == revision) return point;
     return MakeStatus(absl::StatusCode::kOutOfRange,
-                      "revision {} cannot be restored, because one log entry has made it and the "
-                      "next one, when several leases expired; use --to-revision={}",
+                      "revision {} cannot be restored, because it is in the middle of a log entry "
+                      "that expired several leases; use --to-revision={}",
                       revision, point.revision);
   }
   return Refuse(fmt::format("revision {} cannot be restored", revision));

@@ -69,7 +69,7 @@ absl::Status DeleteFiles(const Archive& archive, Archive::Files files,
   for (const Base& base : kept) {
     if (files.empty() || MUTANT("backup.shared_files_deleted")) break;
     const absl::StatusOr<BaseManifest> manifest = archive.ReadManifest(base);
-    // Its files are unknown then, so all stay until it has expired.
+    // An unreadable base may use any file. So no file is deleted until that base has expired.
     if (IsUnreadable(manifest.status())) return absl::OkStatus();
     RETURN_IF_ERROR(manifest.status());
     for (const std::string& object : manifest->objects) files.erase(object);

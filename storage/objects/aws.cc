@@ -20,7 +20,7 @@ using enum absl::StatusCode;
 
 constexpr int kAttemptsMax = 4;
 constexpr std::chrono::milliseconds kRetryPause(100);
-constexpr std::chrono::seconds kRetryPeriod(5);  // No attempt starts later after the first failure.
+constexpr std::chrono::seconds kRetryPeriod(5);  // Counted from the first failure.
 constexpr size_t kCredentialFileBytesMax = size_t{1} << 20;
 
 struct Refusal {
@@ -57,7 +57,8 @@ constexpr Refusal kRefusals[] = {
 constexpr Refusal kOtherRefusal = {"", kFailedPrecondition, "the server refused the request",
                                    "check the endpoint, the style and the server's log"};
 
-// Servers repeat credentials in their messages, in any encoding. So only two words are shown.
+// Servers repeat credentials in their messages, in any encoding. So the error shows only the code
+// and the region.
 absl::Status Explain(HttpClient::Response& response, const Credentials& hidden) {
   const auto may_show = [&](const std::string& word) {
     const auto has = [&](const std::string& secret) {

@@ -33,7 +33,7 @@ constexpr Refusal kRefusals[] = {
     {"NoSuchKey", kNotFound, "the object does not exist", "check the URL"},
     {"NoSuchBucket", kFailedPrecondition, "the bucket does not exist",
      "create it, or correct the URL"},
-    {"NoSuchUpload", kAborted, "the server has ended the multipart upload", "try again"},
+    {"NoSuchUpload", kFailedPrecondition, "the server has ended the multipart upload", "try again"},
     {"SignatureDoesNotMatch", kUnauthenticated, "the signature is wrong",
      "check the secret access key"},
     {"InvalidAccessKeyId,InvalidToken", kUnauthenticated,

@@ -391,6 +391,11 @@ class UploadTest(unittest.TestCase):
         for request in "partNumber=2", "DELETE .*uploadId", "continuation-token":
             self.assertTrue(self.s3.count(request), request)
 
+    def test_a_base_whose_upload_the_server_ends_is_reported(self):
+        self.s3.fault = lambda r: r.command == "PUT" and "/files/" in r.path and (404, "NoSuchUpload")
+        with single(flags(self.s3.url)) as cluster:
+            self.await_problem(cluster.start(), "cannot make a base.*ended the multipart upload")
+
     def test_each_refusal_says_its_reason(self):
         url = self.s3.url
         self.assertIn("there is no backup", refusal("list", "s3://backups", AWS_ENDPOINT_URL=self.s3.endpoint))

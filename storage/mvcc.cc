@@ -45,13 +45,14 @@ absl::Status FutureRevisionError() {
 
 std::string EncodeHead(const Head& head) {
   std::string out;
-  out.reserve(6 * sizeof(uint64_t));
+  out.reserve(7 * sizeof(uint64_t));
   PutU64(out, head.applied.index);
   PutU64(out, head.applied.term);
   PutU64(out, static_cast<uint64_t>(head.revision));
   PutU64(out, static_cast<uint64_t>(head.compacted));
   PutU64(out, static_cast<uint64_t>(head.keys));
   PutU64(out, head.digest);
+  if (head.time_ms != 0) PutU64(out, static_cast<uint64_t>(head.time_ms));
   return out;
 }
 
@@ -64,6 +65,7 @@ absl::StatusOr<Head> DecodeHead(std::string_view bytes) {
   head.compacted = static_cast<Revision>(reader.U64());
   head.keys = static_cast<int64_t>(reader.U64());
   head.digest = reader.U64();
+  if (!reader.AtEnd()) head.time_ms = static_cast<int64_t>(reader.U64());
   if (!reader.AtEnd() || head.revision < 1 || head.compacted > head.revision || head.keys < 0) {
     return DamagedStateError("has a malformed head");
   }

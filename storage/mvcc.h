@@ -48,6 +48,7 @@ struct Head {
   Revision compacted = -1;  // Reads below it are refused. -1: never compacted.
   int64_t keys = 0;         // Number of live keys at `revision`.
   uint64_t digest = 0;      // Checksum chain over all applied entries, computed by KvMachine.
+  int64_t time_ms = 0;      // Command.time_ms of the last command. 0: unknown.
 
   friend bool operator==(const Head&, const Head&) = default;
 };
@@ -257,6 +258,7 @@ class Batch {
   std::vector<std::string> Attached(int64_t lease, size_t max, std::string_view from = {}) const;
 
   void SetCompacted(Revision revision) { head_.compacted = revision; }
+  void SetTime(int64_t time_ms) { head_.time_ms = time_ms; }
   void SetMetadata(std::string_view name, std::string value);
   bool changes_metadata() const { return !metadata_.empty(); }
   // Ends the current command. If it changed a key, it gets one revision.

@@ -11,6 +11,7 @@ absl::Status Mvcc::ConvertForNewCluster(Database& database, const NewCluster& cl
   const Revision before = head.revision;
   head.applied = cluster.applied;
   head.digest = 0;
+  head.time_ms = 0;  // The backup of the new cluster must not cover times of the old one.
   head.revision += static_cast<Revision>(cluster.bump);
   if (cluster.mark_compacted) head.compacted = head.revision;
 

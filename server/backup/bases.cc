@@ -8,7 +8,6 @@
 #include "base/mark.h"
 #include "proto/etcd/rpc.pb.h"
 #include "storage/archive/chain.h"
-#include "storage/archive/retention.h"
 
 namespace kv::backup {
 namespace {
@@ -138,10 +137,11 @@ absl::Status Bases::TryWork() {
     checked_key_ = archive.keys().id();
     next_check_ = now + std::min(kCheckIntervals * options.interval,
                                  archive::BaseInterval(options.retention) / 2);
-    ASSIGN_OR_RETURN(const std::string reason, WhyNewBase(archive));
+    ASSIGN_OR_RETURN(const archive::Inventory inventory, archive::ListInventory(archive));
+    ASSIGN_OR_RETURN(const std::string reason, WhyNewBase(archive, inventory));
     changed_();
     expired_ = Failed("cannot delete expired objects",
-                      archive::DeleteExpired(archive, options.retention, parts_.Now(),
+                      archive::DeleteExpired(archive, inventory, options.retention, parts_.Now(),
                                              now - std::min(now, newest_since_)));
     if (!reason.empty()) {
       if (backoff_ == absl::ZeroDuration())
@@ -159,14 +159,15 @@ absl::Status Bases::TryWork() {
   return absl::OkStatus();
 }
 
-absl::StatusOr<std::string> Bases::WhyNewBase(const archive::Archive& archive) {
+absl::StatusOr<std::string> Bases::WhyNewBase(const archive::Archive& archive,
+                                              const archive::Inventory& inventory) {
   archive::Point last;
   {
     const MutexLock lock(mutex_);
     if (head_) last = head_->last;
   }
-  ASSIGN_OR_RETURN(const std::vector<archive::Base> bases, archive.ListBases());
-  ASSIGN_OR_RETURN(auto verifications, archive.ListVerifications());
+  const std::vector<archive::Base>& bases = inventory.bases;
+  std::vector<archive::Verification> verifications = inventory.verifications;
   std::erase_if(verifications, [&bases](const archive::Verification& one) {
     return std::ranges::none_of(bases, std::bind_front(&archive::Verification::IsOf, one));
   });
@@ -186,9 +187,8 @@ absl::StatusOr<std::string> Bases::WhyNewBase(const archive::Archive& archive) {
     newest_since_ = parts_.runtime.Uptime();
   }
   const absl::StatusOr<archive::BaseManifest> manifest = archive.ReadManifest(newest);
-  ASSIGN_OR_RETURN(const archive::Archive::Files files, archive.ListFiles());
   const absl::Status usable =
-      manifest.ok() ? archive.CheckFiles(*manifest, files) : manifest.status();
+      manifest.ok() ? archive.CheckFiles(*manifest, inventory.files) : manifest.status();
   if (archive::IsUnreadable(usable) || damaged_) {
     report({});
     if (archive::NeedsOtherKey(usable)) {
@@ -209,7 +209,7 @@ absl::StatusOr<std::string> Bases::WhyNewBase(const archive::Archive& archive) {
   if (manifest->key_id != archive.keys().id()) return "the key has changed";
   if (ReplayTakesTooLong(chain, *manifest)) return "a restore would replay too many changes";
   // An idle cluster makes bases only until the older states have expired.
-  const bool is_old = absl::AbsDuration(parts_.Now() - newest.at.time) >=
+  const bool is_old = absl::AbsDuration(parts_.Now() - newest.created) >=
                       archive::BaseInterval(parts_.options.retention);
   const bool is_only_state = std::ranges::all_of(bases, [&](const archive::Base& base) {
     return base.at.index == applied ||
@@ -227,11 +227,12 @@ absl::Status Bases::BeginBase(const archive::Archive& archive) {
   upload_begun_ = parts_.runtime.Uptime();
   RETURN_IF_ERROR(RemoveDirectory(parts_.env, path));
   ASSIGN_OR_RETURN(const View view, parts_.machine.Checkpoint(path));
-  const archive::Point at{view.head().applied.index, view.revision(), parts_.Now()};
+  archive::Point at = parts_.PointOf(view.head());
+  if (MUTANT("backup.base_has_time_of_upload")) at.time = parts_.Now();
   ASSIGN_OR_RETURN(const uint32_t hash,
                    view.WithCancel([this] { return IsOurTurn(); }).HashState());
   ASSIGN_OR_RETURN(upload_,
-                   BaseUpload::Begin(archive, {parts_.env, path, at, hash},
+                   BaseUpload::Begin(archive, {parts_.env, path, at, hash, parts_.Now()},
                                      damaged_ ? BaseUpload::Reuse::kNo : BaseUpload::Reuse::kYes));
   return absl::OkStatus();
 }

@@ -14,6 +14,7 @@
 #include "base/mutex.h"
 #include "server/backup/options.h"
 #include "storage/archive/base_upload.h"
+#include "storage/archive/retention.h"
 
 namespace kv::backup {
 
@@ -47,7 +48,8 @@ class Bases {
   void Work();
   absl::Status TryWork();
   void Finish(const absl::Status& status);
-  absl::StatusOr<std::string> WhyNewBase(const archive::Archive& archive);  // Empty: no reason.
+  absl::StatusOr<std::string> WhyNewBase(const archive::Archive& archive,
+                                         const archive::Inventory& inventory);  // Empty: no reason.
   absl::Status BeginBase(const archive::Archive& archive);
   absl::Status ContinueBase();
   absl::Status RecordHash();

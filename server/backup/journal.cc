@@ -3,7 +3,6 @@
 #include <rocksdb/env.h>
 
 #include <algorithm>
-#include <utility>
 
 #include "base/mark.h"
 
@@ -24,29 +23,6 @@ void SkipThrough(Index index, Journal::Entries& entries) {
   entries.bytes.erase(0, entries.bytes.size() - rest.size());
 }
 
-// Only commands have a time of their own. This gives `time` to the entries before the first one,
-// unless that command is older.
-void DateBeginning(absl::Time time, Journal::Entries& entries) {
-  std::vector<archive::LoggedEntry> undated;
-  std::string_view rest = entries.bytes;
-  std::optional<archive::LoggedEntry> next;
-  while ((next = archive::TakeEntry(rest)) && next->kind != EntryKind::kCommand) {
-    undated.push_back(*next);
-  }
-  if (next) {
-    time = undated.empty() ? next->at.time : std::min(time, next->at.time);
-  } else {
-    entries.segment.to.time = time;
-  }
-  entries.segment.from.time = time;
-  std::string dated;
-  for (archive::LoggedEntry& entry : undated) {
-    entry.at.time = time;
-    archive::AppendEntry(entry, dated);
-  }
-  entries.bytes.replace(0, dated.size(), dated);
-}
-
 }  // namespace
 
 Journal::Journal(const Parts& parts) : parts_(parts), loop_(parts.runtime.NewSequence("journal")) {}
@@ -56,21 +32,15 @@ std::string Journal::PathOf(Index last) const {
 }
 
 void Journal::Append(const Head& before, std::span<const AppliedEntry> entries) {
-  archive::Point at{before.applied.index, before.revision, command_time_};
+  archive::Point at{before.applied.index, before.revision};
   uint64_t digest = before.digest;
   const MutexLock lock(mutex_);
-  if (std::exchange(appended_, at.index + entries.size()) != at.index) {  // After a snapshot.
-    at.time = command_time_ = absl::UnixEpoch();
-    if (!chunks_.empty() && !MUTANT("backup.snapshot_overlooked")) Close();
-  }
+  const bool follows_snapshot = !chunks_.empty() && chunks_.back().last() != at.index;
+  if (follows_snapshot && !MUTANT("backup.snapshot_overlooked")) Close();
   for (const AppliedEntry& applied : entries) {
     const Entry& entry = *applied.entry;
-    if (entry.kind == EntryKind::kCommand) {
-      // A leader without --backup-url does not set the time.
-      const int64_t millis = ReadCommand(entry.data).value_or(CommandView()).time_ms;
-      command_time_ = millis != 0 ? absl::FromUnixMillis(millis) : parts_.Now();
-    }
-    if (command_time_ < at.time && !chunks_.empty()) {
+    at.time = parts_.TimeOrNow(applied.time_ms);
+    if (!chunks_.empty() && at.time < chunks_.back().range.segment.to.time) {
       MARK("backup.clock_goes_back");
       Close();
     }
@@ -79,7 +49,7 @@ void Journal::Append(const Head& before, std::span<const AppliedEntry> entries) 
                          .bytes = std::make_shared<std::string>()});
     }
     Chunk& chunk = chunks_.back();
-    chunk.range.segment.to = at = {entry.index, applied.revision, command_time_};
+    chunk.range.segment.to = at = {entry.index, applied.revision, at.time};
     chunk.range.digest = digest = applied.digest;
     archive::AppendEntry({at, digest, entry.term, entry.kind, entry.data}, *chunk.bytes);
     if (chunk.bytes->size() >= parts_.options.segment_bytes) Close();
@@ -145,7 +115,7 @@ void Journal::Drop(Index through) {
   }
 }
 
-std::optional<Journal::Entries> Journal::ReadAfter(Index index, absl::Time time) {
+std::optional<Journal::Entries> Journal::ReadAfter(Index index) {
   Chunk chunk;
   {
     const MutexLock lock(mutex_);
@@ -161,13 +131,10 @@ std::optional<Journal::Entries> Journal::ReadAfter(Index index, absl::Time time)
     entries.bytes = InputFile(parts_.env, PathOf(chunk.last())).Take(chunk.file_bytes).value_or("");
     if (entries.bytes.size() != chunk.file_bytes || Crc32c(entries.bytes) != chunk.crc32c) {
       DropThrough(chunk.last());
-      return ReadAfter(index, time);
+      return ReadAfter(index);
     }
   }
   SkipThrough(index, entries);
-  if (time == absl::UnixEpoch()) time = entries.segment.from.time;
-  const bool knows_time = entries.segment.from.index == index && time != absl::UnixEpoch();
-  DateBeginning(knows_time ? time : parts_.Now(), entries);
   return entries;
 }
 

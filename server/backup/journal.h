@@ -30,9 +30,8 @@ class Journal {
     std::string bytes = {};
   };
   // One segment with the oldest entries after `index`, if there are any. They may begin with a gap.
-  // `time` is that of `index`, if the caller knows it. Blocks. Only one thread may call this and
-  // DropThrough.
-  std::optional<Entries> ReadAfter(Index index, absl::Time time = absl::UnixEpoch());
+  // Blocks. Only one thread may call this and DropThrough.
+  std::optional<Entries> ReadAfter(Index index);
   void DropThrough(Index index);
 
  private:
@@ -53,9 +52,6 @@ class Journal {
   std::string PathOf(Index last) const;
 
   const Parts& parts_;
-  // Only for Append: the last entry, and the time of the last command if that is known.
-  Index appended_ = 0;
-  absl::Time command_time_;
 
   Mutex mutex_;
   std::deque<Chunk> chunks_ ABSL_GUARDED_BY(mutex_);      // Only the last one may be open.

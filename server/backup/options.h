@@ -48,6 +48,13 @@ struct Parts {
   std::string directory;  // For temporary files. It exists, and is emptied at each start.
 
   absl::Time Now() const { return absl::FromUnixMillis(options.NowMillis()); }
+  // For Head::time_ms, which a leader without --backup-url does not set.
+  absl::Time TimeOrNow(int64_t time_ms) const {
+    return time_ms != 0 ? absl::FromUnixMillis(time_ms) : Now();
+  }
+  archive::Point PointOf(const Head& state) const {
+    return {state.applied.index, state.revision, TimeOrNow(state.time_ms)};
+  }
   absl::StatusOr<archive::Archive> OpenArchive() const {
     ASSIGN_OR_RETURN(archive::Keyring keys, options.read_keys());
     return archive::Archive(options.store, replica.cluster_id(), std::move(keys));

@@ -6,7 +6,9 @@
 #include <utility>
 
 #include "base/mark.h"
+#include "proto/internal/command.pb.h"
 #include "proto/kvd/v1/admin.pb.h"
+#include "server/kv/command.h"
 
 namespace kv::backup {
 namespace {
@@ -20,6 +22,13 @@ absl::Duration RoundPeriod(const Options& options) { return options.interval * 4
 
 bool IsRestorable(const Head& state, const archive::ArchiveHead& head) {
   return state.applied.index == head.restorable.index && state.digest == head.digest;
+}
+
+// An entry that changes no key, such as that of an election, does not undo a sign of life.
+void SetLastPoint(archive::ArchiveHead& head, archive::Point to, uint64_t digest) {
+  if (to.revision == head.last.revision) to.time = std::max(to.time, head.last.time);
+  head.last = to;
+  head.digest = digest;
 }
 
 absl::Status OtherHistoryError(const archive::Archive& archive, Index index) {
@@ -62,6 +71,7 @@ void Uploader::Tick() {
 }
 
 void Uploader::Round() {
+  GiveStateATime();
   const absl::Status status = TryRound();
   const absl::Duration now = parts_.runtime.Uptime();
   if (!status.ok()) {
@@ -76,6 +86,16 @@ void Uploader::Round() {
   const std::string error(Message(status.ok() ? authentic_ : status));
   if (error.empty() && !published_.error.empty()) spdlog::info("backup: the store works again");
   published_ = {stored_, complete ? parts_.Now() : published_.complete_at, error};
+}
+
+// An idle cluster may have no command with a time. The leader then proposes one without an effect:
+// it raises the cluster version to at least 0.
+void Uploader::GiveStateATime() {
+  if (!parts_.replica.leading() || parts_.machine.head().time_ms != 0) return;
+  parts_.replica.Propose(EncodeCommand(kvd::internal::CLUSTER_VERSION, ""), kQuorumDeadline,
+                         [this](const ProposalResult& result) {
+                           if (result.error == ReplicaError::kNone) Wake();
+                         });
 }
 
 absl::Status Uploader::TryRound() {
@@ -121,11 +141,6 @@ absl::Status Uploader::LearnHead(const archive::Archive& archive) {
 }
 
 bool Uploader::SignOfLifeIsDue() const {
-  // A chain that is only a base begins at the time of that base, so the head must reach that time.
-  const archive::Point end = bases_.findings().chain_end.value_or(archive::Point());
-  if (end.index == head_.last.index && head_.last.time < end.time && end.time < parts_.Now()) {
-    return true;
-  }
   return parts_.runtime.Uptime() - stored_since_ >= parts_.options.sign_of_life_interval;
 }
 
@@ -134,8 +149,9 @@ bool Uploader::IsOurTurn() {
   if (uploads_ && stored_.uploader == parts_.replica.id()) return true;
   const Index applied = parts_.machine.applied().index;
   const absl::Duration now = parts_.runtime.Uptime();
+  const bool can_begin = parts_.replica.leader() != 0 && parts_.machine.head().time_ms != 0;
   // A member that lags or has just started has nothing to add.
-  if (applied < head_.last.index || (head_.last.index == 0 && parts_.replica.leader() == 0)) {
+  if (applied < head_.last.index || (head_.last.index == 0 && !can_begin)) {
     waiting_since_ = now;
     return false;
   }
@@ -163,18 +179,18 @@ absl::Status Uploader::FillGap(const archive::Archive& archive) {
 
 absl::Status Uploader::Upload(const archive::Archive& archive) {
   const Head applied = parts_.machine.head();  // The journal gets entries before the machine does.
-  const archive::Point state{applied.applied.index, applied.revision, parts_.Now()};
+  const archive::Point state = parts_.PointOf(applied);
+  // No restore needs the entries before the first base, and they may have no time.
+  if (head_.last.index == 0) RETURN_IF_ERROR(MoveHead(archive, state, applied.digest));
   // The head is written at least once a period, so that the others see the progress.
   const absl::Duration until = parts_.runtime.Uptime() + RoundPeriod(parts_.options);
   while (head_.last.index < state.index) {
-    const std::optional<Journal::Entries> entries =
-        journal_.ReadAfter(head_.last.index, head_.last.time);
+    const std::optional<Journal::Entries> entries = journal_.ReadAfter(head_.last.index);
     if (!entries) break;
     RETURN_IF_ERROR(MoveHead(archive, entries->segment.from, entries->digest_before));
     absl::Status written = archive.WriteSegment(entries->segment, entries->bytes);
     if (!written.ok() && !MUTANT("backup.failed_upload_counts")) return written;
-    head_.last = entries->segment.to;
-    head_.digest = entries->digest;
+    SetLastPoint(head_, entries->segment.to, entries->digest);
     journal_.DropThrough(head_.last.index);
     if (parts_.runtime.Uptime() >= until) return WriteHead(archive);
   }
@@ -182,12 +198,12 @@ absl::Status Uploader::Upload(const archive::Archive& archive) {
   RETURN_IF_ERROR(WriteHead(archive));
   if (!SignOfLifeIsDue()) return absl::OkStatus();
   // Only a quorum knows that the cluster is idle. This member may be cut off.
-  parts_.replica.Read(kQuorumDeadline, [this, state](const ReadResult& result) {
+  parts_.replica.Read(kQuorumDeadline, [this, state, now = parts_.Now()](const ReadResult& result) {
     if (result.error != ReplicaError::kNone && !MUTANT("backup.idle_without_quorum")) return;
-    loop_->Post([this, state] {
+    loop_->Post([this, state, now] {
       if (head_.last.index != state.index || parts_.machine.applied().index != state.index) return;
       if (!SignOfLifeIsDue()) return;  // An earlier read has already caused a sign of life.
-      head_.last.time = state.time;
+      head_.last.time = now;
       Round();
     });
   });
@@ -211,8 +227,7 @@ absl::Status Uploader::MoveHead(const archive::Archive& archive, const archive::
   }
   head_.gap_after = head_.last.index;
   head_.gap_through = filled_through_ = to.index;
-  head_.last = to;
-  head_.digest = digest;
+  SetLastPoint(head_, to, digest);
   return absl::OkStatus();
 }
 

@@ -36,6 +36,7 @@ class Uploader {
   // On the loop.
   void Tick();
   void Round();
+  void GiveStateATime();
   absl::Status TryRound();
   absl::Status LearnHead(const archive::Archive& archive);
   bool IsOurTurn();

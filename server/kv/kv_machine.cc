@@ -406,7 +406,7 @@ std::vector<Reply> KvMachine::Apply(std::span<const Committed> run) {
     batch.AddCost(replies.back().body.size());
     applied = entry.position();
     digest = FoldEntry(digest, entry, batch);
-    if (record_) recorded.push_back({&entry, batch.revision(), digest});
+    if (record_) recorded.push_back({&entry, batch.revision(), digest, batch.head().time_ms});
   }
   if (record_) record_(head, recorded);
   const bool changes_metadata = batch.changes_metadata();
@@ -439,6 +439,7 @@ Reply KvMachine::ApplyEntry(Batch& batch, const Committed& committed,
   const Entry& entry = *committed.entry;
   if (entry.kind == EntryKind::kCommand) {
     const std::optional<CommandView> command = ReadCommand(entry.data);
+    if (command) batch.SetTime(command->time_ms);
     absl::Status sound = CheckFormat(command, pending_.cluster_version);
     Reply reply =
         sound.ok() ? Execute(batch, *command, committed, lease_changes) : Refused(std::move(sound));

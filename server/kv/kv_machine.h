@@ -46,6 +46,7 @@ struct AppliedEntry {
   const Entry* entry = nullptr;
   Revision revision = 0;
   uint64_t digest = 0;
+  int64_t time_ms = 0;
 };
 
 struct KvMachineOptions {

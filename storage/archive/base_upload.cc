@@ -15,7 +15,9 @@ absl::StatusOr<BaseUpload> BaseUpload::Begin(const Archive& archive, const Check
   ASSIGN_OR_RETURN(upload.names_, ListDirectory(checkpoint.env, checkpoint.path));
   ASSIGN_OR_RETURN(const std::vector<Base> bases, archive.ListBases());
   ASSIGN_OR_RETURN(upload.stored_, archive.ListFiles());
-  upload.base_ = {.serial = bases.empty() ? 1 : bases.back().serial + 1, .at = checkpoint.at};
+  upload.base_ = {.serial = bases.empty() ? 1 : bases.back().serial + 1,
+                  .at = checkpoint.at,
+                  .created = checkpoint.created};
   upload.manifest_.snapshot.position.index = checkpoint.at.index;
   upload.manifest_.hash = checkpoint.hash;
   upload.manifest_.key_id = archive.keys().id();

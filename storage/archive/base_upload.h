@@ -18,6 +18,7 @@ class BaseUpload {
     std::string path;  // Of its directory. Each file is deleted once the archive has it.
     Point at;
     uint32_t hash = 0;  // View::HashState.
+    absl::Time created = at.time;
   };
   enum class Reuse { kYes, kNo };  // kNo: the files of earlier bases may be damaged.
   static absl::StatusOr<BaseUpload> Begin(const Archive& archive, const Checkpoint& checkpoint,

@@ -16,10 +16,6 @@ void Extend(Chain& chain, const std::vector<Segment>& segments) {
     chain.segments.push_back(segment);
     chain.end = segment.to;
   }
-  // A base gets its time when its checkpoint is complete, so later entries may have earlier times.
-  if (!chain.segments.empty()) {
-    chain.begin.time = std::min(chain.begin.time, chain.segments.front().to.time);
-  }
 }
 
 }  // namespace

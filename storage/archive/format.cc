@@ -28,8 +28,8 @@ class NameReader {
       : name_(name), parts_(Split(name.substr(name.find('/') + 1), '_')) {}
 
   uint64_t Number() { return ParseNumber<uint64_t>(Part()).value_or(0); }
-  absl::Time Time() {
-    absl::Time time = absl::UnixEpoch();
+  absl::Time Time(absl::Time if_absent = absl::UnixEpoch()) {
+    absl::Time time = if_absent;
     absl::ParseTime(kTimeInName, Part(), &time, nullptr);
     return time;
   }
@@ -76,11 +76,14 @@ std::optional<uint64_t> LeadingNumber(std::string_view name) {
 }
 
 std::string Base::Name() const {
-  return fmt::format("{}{}_{}", kBasesFolder, NumberName(serial), PointName(at));
+  return fmt::format("{}{}_{}{}", kBasesFolder, NumberName(serial), PointName(at),
+                     created == at.time ? "" : "_" + TimeName(created));
 }
 std::optional<Base> Base::Parse(std::string_view name) {
   NameReader reader(name);
-  return reader.Checked(Base{reader.Number(), reader.NextPoint()});
+  Base base{reader.Number(), reader.NextPoint()};
+  base.created = reader.Time(base.at.time);
+  return reader.Checked(base);
 }
 
 // The end comes first, so that a listing can begin with the segments that a base needs.

@@ -25,7 +25,8 @@ inline constexpr char kVerifiedFolder[] = "verified/";
 struct Point {
   Index index = 0;
   Revision revision = 0;
-  absl::Time time = absl::UnixEpoch();  // When the leader appended it. Stored in milliseconds.
+  // When the leader appended the last command up to this entry. Stored in milliseconds.
+  absl::Time time = absl::UnixEpoch();
   friend bool operator==(const Point&, const Point&) = default;
 };
 std::string TimeText(absl::Time time);      // RFC 3339, in UTC.
@@ -40,13 +41,14 @@ std::optional<uint64_t> LeadingNumber(std::string_view name);
 struct Base {
   uint64_t serial = 0;  // Higher than that of all bases that its uploader knew.
   Point at;
+  absl::Time created = at.time;  // Its age counts from here. The state may be much older.
 
   std::string Name() const;
   static std::optional<Base> Parse(std::string_view name);
 };
 
-// The log entries after `from` through `to`. Segments may overlap. `from` has the time of the first
-// entry, and times do not decrease within a segment.
+// The log entries after `from` through `to`. Segments may overlap. Times do not decrease
+// within a segment, so `from` may have the time of the first entry.
 struct Segment {
   Point from;
   Point to;

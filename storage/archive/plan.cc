@@ -28,6 +28,10 @@ std::vector<Crossing> FindCrossings(const std::vector<Chain>& chains, absl::Time
   std::vector<Crossing> crossings;
   for (const Chain& chain : chains) {
     Point at = chain.begin;
+    // If a gap begins and ends in the same millisecond, that time belongs to the later chain.
+    if (at.time == time && !crossings.empty() && crossings.back().segment == nullptr) {
+      crossings.pop_back();
+    }
     for (const Segment& segment : chain.segments) {
       // The clock may have gone back between two segments.
       const absl::Time since =
@@ -159,7 +163,7 @@ absl::StatusOr<Point> Planner::FindTime(const std::vector<Chain>& chains, absl::
     } else if (time > start.time) {
       RETURN_IF_ERROR(found_.authentic);  // Only the head says that nothing has happened since.
     }
-    // Entries without a command have no exact time. That does not matter if the keys are the same.
+    // A time that occurs twice is not ambiguous if the keys are the same.
     if (places.size() == 1 && points.front().revision == point.revision) continue;
     places.push_back(fmt::format("revision {} (object {})", point.revision,
                                  archive_.UrlOf(segment ? segment->Name() : kHeadObject)));

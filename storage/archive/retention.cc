@@ -20,9 +20,9 @@ absl::StatusOr<uint64_t> FindOldestNeeded(const Archive& archive, const std::vec
   absl::Duration age;
   absl::Time later = now;
   for (const Base& base : bases | std::views::reverse) {
-    age += std::clamp(later - base.at.time, absl::ZeroDuration(),
+    age += std::clamp(later - base.created, absl::ZeroDuration(),
                       2 * BaseInterval(retention) + std::exchange(watched, {}));
-    later = std::min(later, base.at.time);
+    later = std::min(later, base.created);
     if (age < retention) continue;
     const absl::StatusOr<BaseManifest> manifest = archive.ReadManifest(base);
     if (!IsUnreadable(manifest.status())) RETURN_IF_ERROR(manifest.status());
@@ -84,11 +84,18 @@ absl::Duration BaseInterval(absl::Duration retention) {
   return std::min(absl::Hours(24), retention / 4);
 }
 
-absl::Status DeleteExpired(const Archive& archive, absl::Duration retention, absl::Time now,
-                           absl::Duration watched) {
-  ASSIGN_OR_RETURN(const std::vector<Verification> verifications, archive.ListVerifications());
-  ASSIGN_OR_RETURN(const std::vector<Base> bases, archive.ListBases());
-  ASSIGN_OR_RETURN(Archive::Files files, archive.ListFiles());
+// Objects are written in the opposite order, so each list has what the one before refers to.
+absl::StatusOr<Inventory> ListInventory(const Archive& archive) {
+  Inventory inventory;
+  ASSIGN_OR_RETURN(inventory.verifications, archive.ListVerifications());
+  ASSIGN_OR_RETURN(inventory.bases, archive.ListBases());
+  ASSIGN_OR_RETURN(inventory.files, archive.ListFiles());
+  return inventory;
+}
+
+absl::Status DeleteExpired(const Archive& archive, const Inventory& inventory,
+                           absl::Duration retention, absl::Time now, absl::Duration watched) {
+  const auto& [verifications, bases, files] = inventory;
   ASSIGN_OR_RETURN(Verification verified, KeepNewest(archive, verifications, bases));
   if (MUTANT("backup.verified_chain_deleted")) verified = {};
   ASSIGN_OR_RETURN(const uint64_t oldest,
@@ -107,7 +114,7 @@ absl::Status DeleteExpired(const Archive& archive, absl::Duration retention, abs
     }
   }
   RETURN_IF_ERROR(DeleteSegments(archive, first_needed, verified));
-  return DeleteFiles(archive, std::move(files), kept, oldest);
+  return DeleteFiles(archive, files, kept, oldest);
 }
 
 }  // namespace kv::archive

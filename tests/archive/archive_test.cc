@@ -73,6 +73,8 @@ TEST_CASE("names keep their format, and other names are foreign") {
   const std::string nine = "0000000000000009_9_2027-01-15T08-00-09.000Z";
   const std::string ten = "0000000000000010_10_2027-01-15T08-00-10.000Z";
   CHECK(Base::Parse("bases/0000000000000002_" + nine).value().at == At(9));
+  CHECK(Base::Parse("bases/0000000000000002_" + nine).value().created == Second(9));
+  CHECK(Base::Parse(Base{2, At(9), Second(60)}.Name()).value().created == Second(60));
   CHECK(Segment::Parse("log/" + ten + "_" + nine).value().to == At(10));
   CHECK(Verification::Parse(Verification{2, 9, 10, Second(0)}.Name()).value().IsOf({2, At(9)}));
   CHECK_FALSE(Base::Parse("bases/2_" + nine));
@@ -121,6 +123,12 @@ TEST_CASE_METHOD(Objects, "a plan ends exactly at its target, or says what can b
     AddLog(18, 26);
     AddLog(22, 33);
     CHECK(Chains() == "10..40");
+  }
+  SECTION("a gap within one millisecond") {
+    const BaseManifest manifest = archive.ReadManifest(archive.ListBases()->back()).value();
+    REQUIRE(archive.Put(Base{3, At(45, -5)}.Name(), manifest.Encode()).ok());
+    REQUIRE(archive.WriteHead(HeadAt(At(45, -5))).ok());
+    CHECK(Choose({.time = Second(40)}) == "45..45");
   }
   SECTION("a missing tail") {
     store.objects.erase(tail);
@@ -185,8 +193,9 @@ TEST_CASE_METHOD(Objects, "the retention deletes only what no restore needs") {
     bases[n] = AddBase(n, fmt::format("a{}", n / 10));
     AddLog(n, n + 10);
   }
-  const auto expire = [this](int64_t now) {
-    REQUIRE(DeleteExpired(archive, absl::Seconds(40), Second(now)).ok());
+  const auto expire = [this](int64_t now, absl::Duration watched = {}) {
+    REQUIRE(DeleteExpired(archive, *ListInventory(archive), absl::Seconds(40), Second(now), watched)
+                .ok());
     return Chains();
   };
   SECTION("shared files and those of an unfinished base stay") {
@@ -202,8 +211,7 @@ TEST_CASE_METHOD(Objects, "the retention deletes only what no restore needs") {
     CHECK(expire(200'000'000) == "70..100");
   }
   SECTION("objects also expire if no new base fits into the store") {
-    REQUIRE(DeleteExpired(archive, absl::Seconds(40), Second(200), absl::Seconds(100)).ok());
-    CHECK(Chains() == "90..100");
+    CHECK(expire(200, absl::Seconds(100)) == "90..100");
   }
   SECTION("the newest verified chain stays") {
     REQUIRE(archive.Put(Verification{1, 10, 15}.Name(), std::string()).ok());

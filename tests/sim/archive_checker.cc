@@ -5,7 +5,6 @@
 #include <algorithm>
 
 #include "base/check.h"
-#include "server/kv/command.h"
 
 namespace kv::sim {
 namespace {
@@ -74,20 +73,6 @@ void ArchiveChecker::CheckComplete(Index index, absl::Time time, std::string_vie
   }
 }
 
-// A base and the point after a gap get the time at which a member makes them. If that member lags,
-// the time is later than that of the next command. The backup is not exact between the two.
-bool ArchiveChecker::IsDoubtful(absl::Time time) const {
-  for (const auto& [index, own] : own_times_) {
-    for (Index next = index + 1; time <= own && next <= log_.last_committed(); ++next) {
-      const Entry& entry = *log_.Committed(next);
-      if (entry.kind != EntryKind::kCommand) continue;
-      if (absl::FromUnixMillis(ReadCommand(entry.data)->time_ms) <= time) return true;
-      break;
-    }
-  }
-  return false;
-}
-
 void ArchiveChecker::CheckPoint(const archive::Point& point, std::optional<uint64_t> digest) {
   if (point.index > log_.last_committed()) FailRun("the backup has an uncommitted entry");
   if (point.time + clock_error_ < TimeOfDay(LastSent(point.index))) {
@@ -113,8 +98,8 @@ void ArchiveChecker::OnSegment(const std::string& name) {
     }
     if (entry->at.time < time) FailRun("the time goes back within " + name);
     time = entry->at.time;
-    if (real.kind != EntryKind::kCommand) own_times_.emplace(real.index, time);
-    entry_times_[real.index] = std::max(entry_times_[real.index], time);
+    CheckComplete(real.index, time, "the time of an entry");
+    entry_indexes_.insert(real.index);
   }
 }
 
@@ -126,14 +111,14 @@ bool ArchiveChecker::IsExpired(Time time) const {
 void ArchiveChecker::OnBase(const std::string& name) {
   const archive::Base base = archive::Base::Parse(name).value();
   CheckPoint(base.at);
-  own_times_.emplace(base.at.index, base.at.time);
+  CheckComplete(base.at.index, base.at.time, "the time of a base");
   const bool overdue = std::ranges::any_of(bases_, [&](const auto& other) {
     return other.second.base.serial >= base.serial && IsExpired(other.second.since);
   });
   const StoredBase& stored =
       bases_[name] = {.base = base,
                       .files = OrFailRun(Open().ReadManifest(base)).objects,
-                      .since = absl::ToInt64Nanoseconds(base.at.time - TimeOfDay(0)),
+                      .since = absl::ToInt64Nanoseconds(base.created - TimeOfDay(0)),
                       .overdue = overdue};
   base_indexes_.insert(base.at.index);
   for (const std::string& file : stored.files) {
@@ -159,16 +144,14 @@ void ArchiveChecker::OnHead() {
   }
   CheckPoint(head_.last, head_.digest);
   const auto require = [this](Index index) {
-    if (entry_times_.contains(index)) return;
+    if (entry_indexes_.contains(index)) return;
     FailRun(fmt::format("the head claims entry {}, which was never stored", index));
   };
   for (Index index = last; index > head_.gap_through; --index) require(index);
   for (Index index = head_.restorable.index; index > 0 && !base_indexes_.contains(index); --index) {
     require(index);
   }
-  if (last == head_.gap_through) own_times_.emplace(last, head_.last.time);
-  const bool is_sign_of_life = last > head_.gap_through && head_.last.time > entry_times_[last];
-  if (is_sign_of_life) CheckComplete(last, head_.last.time, "a sign of life");
+  CheckComplete(last, head_.last.time, "the time of the head");
 }
 
 // Does not use FindChains, which it checks.
@@ -253,13 +236,12 @@ void ArchiveChecker::Restore(archive::Planner planner, const archive::Target& ta
   if (damaged && std::ranges::none_of(bases_, [](const auto& b) { return b.second.overdue; })) {
     FailRun("a restore found damage: " + planner.damage().front());
   }
-  const bool exact = target.time && !IsDoubtful(*target.time);
   if (!replay.ok()) {
     const std::string error(Message(replay.status()));
     if (damaged && (target.time || target.revision)) return;
-    if (error.find("several leases expired") != std::string::npos) return;
-    const bool ordered = exact && clock_error_ == absl::ZeroDuration();
-    if (!ordered && error.find("ambiguous") != std::string::npos) return;
+    if (error.find("expired several leases") != std::string::npos) return;
+    if (clock_error_ != absl::ZeroDuration() && error.find("ambiguous") != std::string::npos)
+      return;
     FailRun("a listed state cannot be restored: " + error);
   }
   const KvMachine& machine = (*replay)->machine();
@@ -270,7 +252,7 @@ void ArchiveChecker::Restore(archive::Planner planner, const archive::Target& ta
   CheckPoint({head.applied.index, target.revision.value_or(head.revision),
               target.time.value_or(absl::InfiniteFuture())},
              head.digest);
-  if (exact) CheckComplete(head.applied.index, *target.time, "a restore to a time");
+  if (target.time) CheckComplete(head.applied.index, *target.time, "a restore to a time");
   restored_[head.applied.index].push_back(
       {.rows = RowsIn(machine), .hash = OrFailRun(machine.Latest().HashState())});
 }

@@ -67,7 +67,6 @@ class ArchiveChecker {
   archive::Archive Open() { return {&store_, cluster_.id(), keys_}; }
   Time LastSent(Index index) const;
   void CheckComplete(Index index, absl::Time time, std::string_view what) const;
-  bool IsDoubtful(absl::Time time) const;
   void CheckPoint(const archive::Point& point, std::optional<uint64_t> digest = {});
   void OnSegment(const std::string& name);
   void OnBase(const std::string& name);
@@ -96,8 +95,7 @@ class ArchiveChecker {
   bool verified_in_time_ = false;   // No member could have decided to delete its base before.
 
   // What was ever uploaded or restored, by index.
-  std::map<Index, absl::Time> entry_times_;     // The latest, if several members have uploaded it.
-  std::multimap<Index, absl::Time> own_times_;  // Of points that are no commands.
+  std::set<Index> entry_indexes_;
   std::set<Index> base_indexes_;
   std::map<Index, std::set<Revision>> revisions_;
   std::map<Index, std::set<uint64_t>> digests_;

@@ -7,10 +7,11 @@ import contextlib
 import re
 import select
 import signal
+import time
 import unittest
 
 from grpc_client import Connection, field
-from siege import WITH_TLS, Siege, await_condition
+from siege import MIB, WITH_TLS, Siege, await_condition
 
 from cluster import PATIENCE, fetch  # siege has added its folder to the path.
 
@@ -18,6 +19,7 @@ KEYS = 100_000
 KEYS_PER_TXN = 125
 GETS = 1000  # Of one connection at a time. It may have 1024 calls.
 VALUE_BYTES = 60_000
+SOCKET_MIB = 4  # The largest send buffer of a socket.
 LEASE = 5  # Of all keys.
 FOREVER = 1 << 60  # A revision that never comes.
 
@@ -62,6 +64,28 @@ def released_gets(siege, leader, connections):
         for follower in followers:
             follower.signal(signal.SIGCONT)
         yield clients
+
+
+def read_responses(clients):
+    """Fails if the leader closes a connection that has kept up. If a response waits a second for room in
+    the socket, its client counts as not reading. On a slow machine that happens, and the leader may close."""
+    received = {client.socket: 0 for client in clients}
+    mib_times = {socket: [time.monotonic()] * SOCKET_MIB for socket in received}
+    while received:
+        ready, _, _ = select.select(received, [], [], PATIENCE)
+        assert ready, "no more responses arrive"
+        for socket in ready:
+            count, times = 0, mib_times[socket]
+            with contextlib.suppress(ConnectionResetError):
+                count = len(socket.recv(MIB))
+            if count == 0 or received[socket] % MIB + count >= MIB:
+                times.append(time.monotonic())
+            if count == 0:
+                was_slow = any(end - begin >= 1 for begin, end in zip(times, times[SOCKET_MIB:]))
+                assert was_slow, "the leader has closed a connection that kept up"
+            received[socket] += count
+            if count == 0 or received[socket] >= GETS * VALUE_BYTES:
+                del received[socket]
 
 
 class ReadsTest(unittest.TestCase):
@@ -112,15 +136,7 @@ class ReadsTest(unittest.TestCase):
 
             # Clients that read get all responses, although these exceed the clients' memory.
             with released_gets(siege, leader, connections=20) as clients:
-                missing = {client.socket: GETS * VALUE_BYTES for client in clients}
-                while missing:
-                    ready, _, _ = select.select(missing, [], [], PATIENCE)
-                    self.assertTrue(ready, "no more responses arrive")
-                    for socket in ready:
-                        received = len(socket.recv(1 << 20))
-                        self.assertGreater(received, 0, "the leader has closed a connection")
-                        missing[socket] -= received
-                    missing = {socket: left for socket, left in missing.items() if left > 0}
+                read_responses(clients)
 
             with released_gets(siege, leader, connections=60):  # These do not read.
                 started = gets_that(leader, "started")

@@ -579,18 +579,24 @@ TEST_CASE("clients that stop reading a stream hold one page each and do not affe
     grpc::ClientContext context;
     std::unique_ptr<grpc::ClientReader<RangeStreamResponse>> reader;
   };
+  // The client is in this process. By default, it enlarges its windows by the speed and the delay
+  // that it measures, and then holds many pages itself.
+  grpc::ChannelArguments arguments;
+  arguments.SetInt(GRPC_ARG_HTTP2_BDP_PROBE, 0);
+  const auto client = etcdserverpb::KV::NewStub(
+      grpc::CreateCustomChannel(member.address(), grpc::InsecureChannelCredentials(), arguments));
   const size_t before = AllocatedBytes();
   std::vector<std::unique_ptr<Stopped>> streams;
   for (int i = 0; i < 20; ++i) {
     auto stream = std::make_unique<Stopped>();
-    stream->reader = member.kv().RangeStream(&stream->context, Everything());
+    stream->reader = client->RangeStream(&stream->context, Everything());
     stream->reader->WaitForInitialMetadata();
     streams.push_back(std::move(stream));
   }
   for (int i = 0; i < 20; ++i) REQUIRE(member.Put("other", "value").ok());
   // Twenty copies of the 100 MB would be 2 GB. Pages on both ends of the connection are a few MB
   // each.
-  CHECK(AllocatedBytes() < before + (size_t{600} << 20));
+  CHECK(AllocatedBytes() < before + (size_t{200} << 20));
   for (const auto& stream : streams) stream->context.TryCancel();
   for (const auto& stream : streams) CHECK_FALSE(stream->reader->Finish().ok());
   CHECK(member.Put("other", "value").ok());

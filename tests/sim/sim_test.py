@@ -111,7 +111,13 @@ def main():
     output = run("--seeds", f"{first}..{first + count - 1}", "--marks")
     print(f"sim: seeds {first}..{first + count - 1}:", output.splitlines()[0])
     if count >= HITS_WANTED_FROM:
-        check_marks(output, {name for name in names("MARK") if not name.startswith(tuple(MODES.values()))})
+        wanted = {name for name in names("MARK") if not name.startswith(tuple(MODES.values()))}
+        # Only one seed in a hundred reaches the rarest marks, so these seeds may miss one by chance.
+        for more in range(first + count, first + count + HITS_WANTED_FROM, 50):
+            if all(f"mark {name} " in output for name in wanted):
+                break
+            output += run("--seeds", f"{more}..{more + 49}", "--marks")
+        check_marks(output, wanted)
     if count >= 1000:
         print("sim: speed:", run("--calm", "--seeds", "1..8").strip())
     print(f"sim: {time.monotonic() - begun:.0f} s")

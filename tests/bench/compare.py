@@ -3,125 +3,25 @@
 Each round starts both servers one after the other, with empty data directories on the same disk,
 and runs the same loads on each. The order alternates between rounds. The result shows medians and
 their ratios. Without an etcd binary only kvd is measured. It looks for one in KVD_ETCD, a cache
-folder and PATH.
+folder and PATH. For the load of a Kubernetes cluster, see `./dev bench --kubernetes --help`.
 """
 
 import argparse
 import json
 import os
 import pathlib
-import shutil
 import statistics
 import subprocess
 import sys
-import tempfile
 import time
 import urllib.request
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent / "e2e"))
-from certificates import Authority  # noqa: E402
-from cluster import free_ports  # noqa: E402
+from servers import BIN, Servers, fill, find_etcd, steal
 
-BIN = pathlib.Path("build/release/bin").resolve()
 KEYS = 100_000
 RANGE_KEYS = (90_000, 900_000)
 MEMORY_KEYS = 1_000_000
 SNAPSHOT_KEYS = 1_250_000  # With 16-byte keys and 256-byte values etcd's file has about 376 MB.
-
-
-def find_etcd():
-    named = os.environ.get("KVD_ETCD")
-    places = [named] if named else ["~/.cache/kvd-peers/bin/etcd", shutil.which("etcd")]
-    for place in places:
-        if place and os.access(os.path.expanduser(place), os.X_OK):
-            return os.path.expanduser(place)
-    return None
-
-
-class Servers:
-    """A new cluster of `count` members of one kind ("kvd" or "etcd"), with empty directories."""
-
-    def __init__(self, kind, program, count, folder, flags=(), tls=False):
-        self.kind = kind
-        self.program = program
-        self.flags = flags
-        self.folder = pathlib.Path(tempfile.mkdtemp(prefix=f"kvd-bench-{kind}-", dir=folder))
-        self.scheme = "https" if tls else "http"
-        self.client_flags = []  # For kvctl and kvbench.
-        if tls:
-            ca = Authority(self.folder / "ca")
-            pair = ca.issue("member")
-            self.client_flags = [f"--cacert={ca.cert}"]
-            self.flags = [*flags, f"--cert-file={pair.cert}", f"--key-file={pair.key}",
-                          f"--peer-cert-file={pair.cert}", f"--peer-key-file={pair.key}",
-                          f"--peer-trusted-ca-file={ca.cert}", "--peer-client-cert-auth"]
-        ports = free_ports(2 * count)
-        self.client, self.peer = ports[:count], ports[count:]
-        self.processes = [None] * count
-        for number in range(count):
-            self.start(number)
-
-    def start(self, number):
-        cluster = ",".join(f"m{n}={self.scheme}://127.0.0.1:{p}" for n, p in enumerate(self.peer))
-        command = [
-            self.program, f"--name=m{number}", f"--data-dir={self.folder}/m{number}",
-            f"--listen-client-urls={self.scheme}://127.0.0.1:{self.client[number]}",
-            f"--advertise-client-urls={self.scheme}://127.0.0.1:{self.client[number]}",
-            f"--listen-peer-urls={self.scheme}://127.0.0.1:{self.peer[number]}",
-            f"--initial-advertise-peer-urls={self.scheme}://127.0.0.1:{self.peer[number]}",
-            f"--initial-cluster={cluster}", f"--quota-backend-bytes={64 << 30}", *self.flags,
-        ]
-        log = open(self.folder / f"m{number}.log", "ab")
-        self.processes[number] = subprocess.Popen(command, stdout=log, stderr=log)
-        log.close()
-
-    @property
-    def endpoints(self):
-        return ",".join(f"127.0.0.1:{port}" for port in self.client)
-
-    @property
-    def pids(self):
-        return ",".join(str(p.pid) for p in self.processes)
-
-    def kvctl(self, *arguments, check=True):
-        return subprocess.run([BIN / "kvctl", f"--endpoints={self.endpoints}", *self.client_flags,
-                               *arguments], capture_output=True, check=check)
-
-    def await_serving(self):
-        deadline = time.monotonic() + 60
-        while self.kvctl("--command-timeout=2s", "endpoint", "health", check=False).returncode != 0:
-            if time.monotonic() > deadline:
-                sys.exit(f"{self.kind} did not become healthy within 60 s; see {self.folder}")
-            time.sleep(0.1)
-
-    def spawn(self, *arguments):
-        return subprocess.Popen(
-            [BIN / "kvbench", arguments[0], f"--endpoints={self.endpoints}",
-             f"--pids={self.pids}", *self.client_flags, *map(str, arguments[1:])],
-            stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
-
-    def finish(self, process):
-        output, complaint = process.communicate()
-        if process.returncode != 0:
-            sys.exit(f"{self.kind}: {' '.join(map(str, process.args))} failed: {complaint}")
-        return json.loads(output)
-
-    def bench(self, *arguments):
-        return self.finish(self.spawn(*arguments))
-
-    def stop(self):
-        for process in self.processes:
-            process.kill()
-        for process in self.processes:
-            process.wait()
-        shutil.rmtree(self.folder)
-        os.sync()
-
-
-def steal():
-    """CPU time that the hypervisor took from this machine, and all CPU time, in ticks."""
-    fields = open("/proc/stat").readline().split()[1:]
-    return int(fields[7]), sum(map(int, fields))
 
 
 def loads(seconds):
@@ -146,11 +46,6 @@ def loads(seconds):
 
 def figure(result, name):
     return result["latency_ms"][name] if name in ("p50", "p99") else result[name]
-
-
-def fill(servers, keys):
-    servers.bench("put", "--conns=10", "--streams=20", "--target=leader", "--sequential",
-                  f"--key-space={keys}", f"--total={keys}")
 
 
 def row(result, which):

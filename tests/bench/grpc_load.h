@@ -1,7 +1,4 @@
-// A gRPC load generator with low CPU cost: one thread with epoll, nghttp2 and OpenSSL.
-//
-// An ordinary gRPC client uses several times the CPU of the server. On a small machine that would
-// hide the difference between two servers. Only for measurements.
+// Sends independent gRPC requests in an open or a closed loop, and times their responses.
 #pragma once
 
 #include <cstdint>

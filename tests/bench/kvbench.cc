@@ -5,29 +5,25 @@
 // It prints one JSON object: the settings, throughput, latency percentiles in milliseconds, the
 // number of responses by gRPC status, and CPU time per operation of the client. With --pids it also
 // prints CPU time per operation and resident memory of the server processes. ./dev bench uses it to
-// compare kvd with etcd.
+// compare kvd with etcd. For `kvbench kubernetes`, see kubernetes_load.h.
 
-#include <sys/resource.h>
 #include <unistd.h>
 
 #include <CLI/CLI.hpp>
 #include <cstdio>
 #include <cstring>
-#include <ctime>
-#include <fstream>
 #include <map>
-#include <nlohmann/json.hpp>
 #include <random>
 
 #include "proto/etcd/rpc.pb.h"
 #include "server/raft/random.h"
+#include "tests/bench/figures.h"
 #include "tests/bench/grpc_load.h"
 #include "tests/bench/histogram.h"
+#include "tests/bench/kubernetes_load.h"
 
 namespace kv::bench {
 namespace {
-
-using Json = nlohmann::ordered_json;
 
 struct Options {
   LoadPlan plan;
@@ -49,34 +45,6 @@ struct Options {
 };
 
 constexpr int64_t kRenewedLease = 4711;
-
-struct Usage {
-  double cpu_seconds = 0;
-  uint64_t rss_bytes = 0;
-};
-
-Usage UsageOf(int pid) {
-  Usage usage;
-  // Not /proc/PID/stat, which counts in steps of 10 ms.
-  clockid_t clock = 0;
-  timespec used{};
-  if (clock_getcpuclockid(pid, &clock) != 0 || clock_gettime(clock, &used) != 0) return usage;
-  usage.cpu_seconds = static_cast<double>(used.tv_sec) + static_cast<double>(used.tv_nsec) / 1e9;
-  std::ifstream status("/proc/" + std::to_string(pid) + "/status");
-  for (std::string line; std::getline(status, line);) {
-    if (line.starts_with("VmRSS:")) usage.rss_bytes = std::stoull(line.substr(6)) * 1024;
-  }
-  return usage;
-}
-
-double OwnCpuSeconds() {
-  rusage usage{};
-  getrusage(RUSAGE_SELF, &usage);
-  const auto seconds = [](const timeval& t) {
-    return static_cast<double>(t.tv_sec) + static_cast<double>(t.tv_usec) / 1e6;
-  };
-  return seconds(usage.ru_utime) + seconds(usage.ru_stime);
-}
 
 std::string KeyOf(const Options& options, char first, uint64_t number) {
   const std::string digits = std::to_string(number);
@@ -196,18 +164,6 @@ std::vector<std::string> Select(const LoadPlan& plan, const std::string& target)
   return selected;
 }
 
-Json Milliseconds(const Histogram& latency) {
-  const auto ms = [](double nanoseconds) { return nanoseconds / 1e6; };
-  Json out;
-  out["mean"] = ms(latency.mean());
-  for (const auto& [name, share] :
-       {std::pair{"p50", 0.5}, {"p90", 0.9}, {"p99", 0.99}, {"p999", 0.999}}) {
-    out[name] = ms(static_cast<double>(latency.Percentile(share)));
-  }
-  out["max"] = ms(static_cast<double>(latency.max()));
-  return out;
-}
-
 void GrantRenewedLease(const Options& options) {
   etcdserverpb::LeaseGrantRequest grant;
   grant.set_id(kRenewedLease);
@@ -244,12 +200,12 @@ int Measure(const std::string& name, Options& options) {
       {.warm =
            [&] {
              for (int pid : options.pids) before[pid] = UsageOf(pid);
-             client_seconds = OwnCpuSeconds();
+             client_seconds = UsageOf(getpid()).cpu_seconds;
            },
        .done =
            [&] {
              for (int pid : options.pids) after[pid] = UsageOf(pid);
-             client_seconds = OwnCpuSeconds() - client_seconds;
+             client_seconds = UsageOf(getpid()).cpu_seconds - client_seconds;
            }});
   if (!outcome.error.empty()) {
     std::fprintf(stderr, "kvbench: %s\n", outcome.error.c_str());
@@ -319,6 +275,35 @@ void AddOptions(CLI::App& app, Options& options) {
       ->check(CLI::IsMember({"written", "others"}));
 }
 
+void AddKubernetes(CLI::App& parent, KubernetesPlan& plan) {
+  CLI::App& app = *parent.add_subcommand("kubernetes", "The load of Kubernetes' API servers");
+  app.add_option("phase", plan.phase, "What to do")
+      ->check(CLI::IsMember({"fill", "updates", "list", "nodes"}))
+      ->required();
+  app.add_option("--endpoints", plan.endpoints, "host:port of the members, comma-separated")
+      ->delimiter(',')
+      ->required();
+  CLI::Option* pids =
+      app.add_option("--pids", plan.pids, "Their processes, in the same order")->delimiter(',');
+  app.add_option("--objects", plan.objects, "Real objects, as for kvctl import; may be gzipped")
+      ->check(CLI::ExistingFile);
+  app.add_option("--pod-bytes", plan.pod_bytes, "Shorten pods to this mean size")
+      ->check(CLI::Range(100, 1'000'000));
+  app.add_option("--nodes", plan.nodes, "Number of nodes; default: as many as the store has");
+  app.add_option("--rate", plan.rate, "updates: per second; 0: as fast as possible");
+  app.add_option("--in-flight", plan.in_flight, "updates: concurrent writes with --rate=0");
+  app.add_flag("--pods-only", plan.pods_only, "updates: write only pods");
+  app.add_flag("!--no-watch", plan.watch, "Do not watch");
+  app.add_option("--duration", plan.duration, "Least number of seconds after the warm-up");
+  app.add_option("--warmup", plan.warmup, "Seconds at the beginning that are not measured");
+  app.add_option("--compact-every", plan.compact_every, "Seconds between compactions");
+  app.add_option("--give-up", plan.give_up, "End the load if a write waits this many seconds");
+  app.add_flag("--kill-leader", plan.kill_leader,
+               "Then kill the leader and continue for 2 s after the failover")
+      ->needs(pids);
+  app.callback([&plan] { RunKubernetes(plan); });
+}
+
 int Main(int argc, char** argv) {
   CLI::App app("Puts load on an etcd v3 API server and measures it");
   app.require_subcommand(1);
@@ -353,6 +338,8 @@ int Main(int argc, char** argv) {
       result = Measure(name, options);
     });
   }
+  KubernetesPlan kubernetes;
+  AddKubernetes(app, kubernetes);
   CLI11_PARSE(app, argc, argv);
   return result;
 }

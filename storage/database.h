@@ -148,7 +148,7 @@ class Database {
   virtual absl::Status Write(const WriteSet& writes, Sync sync) = 0;
   // Makes everything written before durable. Any thread.
   virtual absl::Status Flush() = 0;
-  // Begins to write the buffers to files, which frees their memory. For idle databases. Any thread.
+  // Begins to write the buffers to files and free them, unless that has begun. Any thread.
   virtual absl::Status ReleaseBuffers() = 0;
   // Copies the durable state to the new directory `path` (which must not exist) and syncs it. Uses
   // hard links where possible and does not block writes. Returns a view of the copy. Only for

@@ -18,6 +18,8 @@ constexpr uint64_t kSmallSync = 8 << 10;
 constexpr uint64_t kSyncsInMean = 32;
 // The page cache has units of up to this size, and evicts only whole ones.
 constexpr uint64_t kEvictBytes = 2 << 20;
+// Disk space that a log reserves at a time.
+constexpr size_t kReservedBytes = 8 << 20;
 
 class PreparedLog final : public rocksdb::FSWritableFileOwnerWrapper {
  public:
@@ -51,6 +53,10 @@ class PreparedLog final : public rocksdb::FSWritableFileOwnerWrapper {
       if (!status.ok()) return status;
     }
     return Base::Close(options, debug);
+  }
+  // RocksDB would reserve the size of a full memtable at once.
+  void SetPreallocationBlockSize(size_t bytes) override {
+    Base::SetPreallocationBlockSize(std::min(bytes, kReservedBytes));
   }
   uint64_t GetFileSize(const IOOptions&, IODebugContext*) override { return size_; }
 

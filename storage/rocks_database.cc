@@ -453,6 +453,8 @@ class RocksDatabase : public Database {
   }
 
   absl::Status ReleaseBuffers() override {
+    // Flush would wait for the running flush, in spite of `wait`.
+    if (Property(rocksdb::DB::Properties::kNumImmutableMemTable) > 0) return absl::OkStatus();
     rocksdb::FlushOptions options;
     options.wait = false;
     return open_->Failed(open_->db->Flush(options, open_->families), "flush");

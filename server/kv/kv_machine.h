@@ -158,8 +158,8 @@ class KvMachine : public Machine {
   Head head() const;  // Applied position, revision, compacted revision, keys, digest.
   // The machine version that all members support; 1 until a command raises it.
   uint32_t cluster_version() const;
-  Maintenance maintenance() const;  // Alarms and downgrade, as of applied().
-  uint64_t data_bytes() const;      // Size of the data, for the quota. See Mvcc.
+  Maintenance maintenance() const;       // Alarms and downgrade, as of applied().
+  uint64_t data_bytes() const override;  // Size of the data, for the quota. See Mvcc.
   // Begins to free disk space if deleted data takes much of it. Call it about once a second.
   // Returns at once.
   void Reclaim(Mvcc::Space space);

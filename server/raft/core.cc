@@ -70,11 +70,10 @@ HardState InitialHardState(const StoredState& stored) {
   return initial;
 }
 
-// Whether a follower that recovers by a snapshot will still need entries up to `index` after it.
-bool WantsBefore(const Progress& follower, Index index) {
-  return follower.recovering && (follower.active || follower.was_active) &&
-         follower.wanted() < index;
-}
+// A drop costs the store a write, so it takes at least max_log_bytes divided by this.
+constexpr uint64_t kDropDivisor = 16;
+// A snapshot is faster than the missed entries if they exceed the state's size divided by this.
+constexpr uint64_t kBacklogDivisor = 4;
 
 }  // namespace
 
@@ -376,21 +375,45 @@ void Core::TakeCommitted(Output& output) {
   while (given_ < through) output.committed.push_back(log_.At(++given_));
 }
 
-void Core::ForgetOldEntries(Output& output) {
+// Returns the last index before the tail that the log keeps for members that are behind.
+Index Core::BeforeTail() const {
   const uint64_t bytes = log_.bytes();
   const uint64_t tail = options_.max_log_bytes / 2;
-  const uint64_t step = options_.max_log_bytes / 16;
-  if (bytes < tail + 2 * step) return;
-  // Keep a tail of the log for followers that are behind.
-  Index through = std::min({durable_, applied_, log_.stable(), log_.EndOfPrefix(bytes - tail)});
+  const uint64_t step = options_.max_log_bytes / kDropDivisor;
+  if (bytes < tail + 2 * step) return 0;
+  Index through = log_.EndOfPrefix(bytes - tail);
   const auto* leader = std::get_if<Leader>(&role_);
   if (leader != nullptr && bytes < tail + 4 * step) {
     for (const auto& [id, follower] : leader->followers) {
       if (follower.active) through = std::min(through, follower.wanted());
     }
   }
-  // In steps, because a drop costs the store a write.
-  if (through <= log_.base().index || log_.BytesIn(log_.base().index, through) < step) return;
+  return through;
+}
+
+// Whether the follower will need entries up to `index` from the backlog.
+bool Core::WantsBefore(MemberId id, const Progress& follower, Index index) const {
+  if (follower.recovering && (follower.active || follower.was_active)) {
+    return follower.wanted() < index;
+  }
+  // A new leader knows no match of a member that is down. A learner may never have started.
+  const Index has = std::max(follower.match(), log_.members().IsVoter(id) ? replicated_ : 0);
+  const uint64_t lacks = (backlog_ ? backlog_bytes_ : 0) + options_.max_log_bytes;
+  return has < index && has >= backlog_.value_or(log_.base()).index &&
+         lacks < state_bytes_ / kBacklogDivisor;
+}
+
+void Core::ForgetOldEntries(Output& output) {
+  if (const auto* leader = std::get_if<Leader>(&role_)) {
+    Index least = commit_;
+    for (const auto& [id, follower] : leader->followers) least = std::min(least, follower.match());
+    replicated_ = std::max(replicated_, least);
+  }
+  const Index base = log_.base().index;
+  const Index through =
+      std::min({durable_, applied_, log_.stable(), std::max(replicated_, BeforeTail())});
+  if (through <= base || log_.BytesIn(base, through) < options_.max_log_bytes / kDropDivisor)
+    return;
   KeepForStragglers(through, output);
   log_.DropThrough(through);
   output.drop = log_.base();
@@ -405,7 +428,7 @@ void Core::ReleaseBacklog(Output& output) {
       if (follower.state() != Progress::State::kSnapshot && follower.match() >= base) {
         follower.recovering = false;
       }
-      wanted = wanted || WantsBefore(follower, base);
+      wanted = wanted || WantsBefore(id, follower, base);
     }
   }
   if (!wanted) DropBacklog(output);
@@ -420,14 +443,15 @@ void Core::DropBacklog(Output& output) {
 void Core::KeepForStragglers(Index through, Output& output) {
   auto* leader = std::get_if<Leader>(&role_);
   if (leader == nullptr) return;
-  if (std::none_of(leader->followers.begin(), leader->followers.end(),
-                   [through](const auto& each) { return WantsBefore(each.second, through); })) {
+  if (std::none_of(leader->followers.begin(), leader->followers.end(), [&](const auto& each) {
+        return WantsBefore(each.first, each.second, through);
+      })) {
     return;
   }
   const Position base = log_.base();
   const uint64_t bytes = log_.BytesIn(base.index, through);
   if (!backlog_) backlog_bytes_ = 0;
-  if (backlog_bytes_ + bytes > options_.max_backlog_bytes) {
+  if (backlog_bytes_ + bytes > options_.max_backlog_bytes + state_bytes_ / kBacklogDivisor) {
     MARK("raft.backlog_too_long");
     if (backlog_) DropBacklog(output);
     for (auto& [id, follower] : leader->followers) follower.recovering = false;

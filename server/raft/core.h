@@ -47,9 +47,10 @@ struct Options {
   uint64_t max_inflight_bytes = uint64_t{8} << 20;
   // The log in memory. A leader whose log is this long refuses proposals.
   uint64_t max_log_bytes = uint64_t{32} << 20;
-  uint64_t max_backlog_bytes = uint64_t{1} << 30;  // The backlog on disk (Output::keep).
-  // After a restart a member votes for nobody for so many ticks, because it has forgotten which
-  // heartbeats it had answered. At least as long as the longest leader lease (SetLeaderLease).
+  // The backlog on disk (Output::keep). It may take this plus a quarter of the state's size.
+  uint64_t max_backlog_bytes = uint64_t{1} << 30;
+  // A member votes for nobody for so many ticks after a restart, and after it has answered a
+  // heartbeat for a leader lease (then at most election_ticks). See SetLeaderLease.
   int silent_ticks = 0;
   // During the leader lease, the leader grants reads without a round of heartbeats.
   bool lease_reads = false;
@@ -151,8 +152,8 @@ struct Output {
   // case. Several followers may share one snapshot.
   std::vector<MemberId> need_snapshot;
 
-  // The backlog stores entries that the log drops while a follower receives a snapshot. Without it
-  // the follower would need the next snapshot as soon as it has this one. Handle these fields in
+  // The backlog stores entries that the log drops while a follower receives a snapshot or is
+  // away. It saves that follower a snapshot (RULES 88 and 99). Handle these fields in
   // order: `release` deletes everything in the backlog; `keep` appends to it; `fetches` read from
   // it. Answer each fetch with Fetched(), or all of them with BacklogLost(). The backlog need not
   // survive a restart.
@@ -243,6 +244,8 @@ class Core {
   void Persisted(WriteId id);           // This write and all earlier ones are durable.
   void Applied(Index index);            // The machine has applied all entries through `index`.
   void DropThrough(Position position);  // The machine's own files hold everything through here.
+  // The size of the machine's data. It decides whether a snapshot is cheaper than old entries.
+  void SetStateBytes(uint64_t bytes) { state_bytes_ = bytes; }
   void SnapshotSent(MemberId to, Position at, bool delivered);
   void Fetched(MemberId to, Position prev, std::vector<EntryPtr> entries);
   void BacklogLost();
@@ -358,6 +361,8 @@ class Core {
   void TakeWrite(Output& output);
   void TakeCommitted(Output& output);
   void ForgetOldEntries(Output& output);
+  Index BeforeTail() const;
+  bool WantsBefore(MemberId id, const Progress& follower, Index index) const;
   void ReleaseBacklog(Output& output);  // If no follower needs it any more.
   void DropBacklog(Output& output);
   void KeepForStragglers(Index through, Output& output);
@@ -448,6 +453,10 @@ class Core {
   // The machine's files hold everything through this index. It may be ahead of applied_, because
   // the shell reports the two separately.
   Index durable_ = 0;
+  // All members have the entries through this index, except those that joined later. It only
+  // decides what the log keeps; safety does not depend on it.
+  Index replicated_ = 0;
+  uint64_t state_bytes_ = 0;
   std::optional<SnapshotOffer> adopting_;
   MemberId adopting_from_ = 0;
   Term adopting_term_ = 0;       // The term in which it was offered.

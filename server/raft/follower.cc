@@ -89,6 +89,7 @@ void Core::On(MemberId from, const Heartbeat& heartbeat) {
       return;
     }
     CommitThrough(heartbeat.commit);
+    replicated_ = std::max(replicated_, std::min(heartbeat.replicated, commit_));
   }
   if (heartbeat.round > 0) {
     silent_ticks_ = std::max(silent_ticks_, options_.election_ticks);

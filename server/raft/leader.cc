@@ -93,7 +93,9 @@ void Core::SendHeartbeat(MemberId to, Progress& follower, ReadRound round) {
   Index commit = std::min(follower.match(), commit_);
   if (MUTANT("raft.heartbeat_tells_too_much")) commit = commit_;
   follower.commit_told = std::max(follower.commit_told, commit);
-  Send(to, Heartbeat{.commit = commit, .round = round});
+  Send(to, Heartbeat{.commit = commit,
+                     .round = round,
+                     .replicated = replicated_});
 }
 
 void Core::AppendOwn(EntryKind kind, std::string data) {

@@ -84,8 +84,9 @@ struct AppendReply {
 using ReadRound = uint64_t;
 
 struct Heartbeat {
-  Index commit = 0;     // Commit index, but never past the receiver's known match.
-  ReadRound round = 0;  // The latest round, which the receiver acknowledges. 0: send no reply.
+  Index commit = 0;      // Commit index, but never past the receiver's known match.
+  ReadRound round = 0;   // The latest round, which the receiver acknowledges. 0: send no reply.
+  Index replicated = 0;  // All members but new ones have the entries through this index.
   friend bool operator==(const Heartbeat&, const Heartbeat&) = default;
 };
 struct HeartbeatReply {

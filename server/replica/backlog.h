@@ -1,5 +1,5 @@
-// A file with the entries that a leader's log drops while a follower receives a snapshot
-// (raft::Output::keep). Without it, a slow follower would need the next snapshot after the first.
+// A file with the entries that a leader's log drops while a follower receives a snapshot or is
+// away (raft::Output::keep). The follower continues from there, which saves it a snapshot.
 //
 // The file is never synced, and is deleted at the next start. Not thread-safe: one loop owns it.
 #pragma once

@@ -31,8 +31,12 @@ void Flusher::FlushIfDue(bool log_full) {
   const Index flushed = std::max(flushed_, core_.log().base().index);
   if (pacer_.flushing() || core_.applied() <= flushed) return;
   const uint64_t due = core_.log().BytesIn(flushed, core_.applied());
-  const bool idle = idle_since_ == absl::InfiniteDuration();
-  if (due < options_.flush_log_bytes / (idle ? 8 : 1) && !log_full) return;
+  // An entry that is not flushed is in memory three times. So a small store flushes earlier.
+  const uint64_t most = options_.flush_log_bytes;
+  const uint64_t enough = idle_since_ == absl::InfiniteDuration()
+                              ? most / 8
+                              : std::clamp(parts_.machine->data_bytes() / 4, most / 2, most);
+  if (due < enough && !log_full) return;
   pacer_.FlushBegins(due, loop_.Now());
   auto done = loop_.Bind([this](Position durable) {
     pacer_.FlushEnds(loop_.Now());
@@ -69,6 +73,7 @@ void Flusher::OnTick() {
     if (log_.Memory().write_buffers >= kIdleBufferBytes) log_.Rest();
   }
   FlushIfDue(/*log_full=*/false);
+  core_.SetStateBytes(parts_.machine->data_bytes());
   ReportSlowFollowers();
 }
 

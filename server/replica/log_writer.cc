@@ -2,6 +2,7 @@
 
 #include <spdlog/spdlog.h>
 
+#include <algorithm>
 #include <string>
 #include <utility>
 
@@ -12,6 +13,8 @@ namespace kv {
 namespace {
 
 constexpr size_t kCommitBytesMax = size_t{8} << 20;
+constexpr uint64_t kBufferBytesKept = uint64_t{4} << 20;
+constexpr uint64_t kDroppedPerLeft = 6;
 constexpr absl::Duration kFloorPeriod = absl::Milliseconds(200);
 constexpr absl::Duration kSlowSync = absl::Seconds(1);
 
@@ -99,13 +102,16 @@ void LogWriter::BeginAdopting(Position position, Loop::Task recorded) {
   });
 }
 
-void LogWriter::DropThrough(Position position) {
-  loop_->Post([this, position] {
+void LogWriter::DropThrough(Position position, uint64_t bytes_left) {
+  loop_->Post([this, position, bytes_left] {
     loop_->AssertCurrent();
     if (failed_) return;
     // After the queued writes, because the core counts them as part of the log already.
     while (!queued_.empty() && !failed_) CommitQueued();
     if (!failed_) Succeeded(store_->DropThrough(position), "deleting old entries of the log");
+    // Dropped entries take memory and disk until the store writes the others to a file. That is
+    // cheap while few are left. Under a heavy load many are, and the buffers grow to their limit.
+    if (Memory().write_buffers >= std::max(kBufferBytesKept, kDroppedPerLeft * bytes_left)) Rest();
   });
 }
 

@@ -37,9 +37,10 @@ class LogWriter {
   void BeginAdopting(Position position, Loop::Task recorded);
 
   // Deletes the log up to and including `position`. Not synced.
-  void DropThrough(Position position);
+  // `bytes_left`: the size of the entries after `position`.
+  void DropThrough(Position position, uint64_t bytes_left);
 
-  // Gives memory back, because nothing was written for a while.
+  // Gives memory back: begins to write the buffers of the store to a file.
   void Rest();
 
   // Syncs all submitted writes and the floor. Then calls `closed` on the log loop.

@@ -63,6 +63,7 @@ class Machine {
   // The position up to which the state survives a power loss. The log may drop entries through it.
   // Any thread.
   virtual absl::StatusOr<Position> Durable() const = 0;
+  virtual uint64_t data_bytes() const = 0;    // Any thread. Never waits for the disk.
   virtual raft::Members members() const = 0;  // As of applied(). Any thread.
   virtual absl::Status Flush() = 0;           // Any thread. Advances Durable().
   // Writes a snapshot to the new directory `path`, at a position >= applied() at the call. Any

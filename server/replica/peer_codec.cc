@@ -102,6 +102,7 @@ struct Encoder {
     pb::Heartbeat* to = out->mutable_heartbeat();
     to->set_commit(message.commit);
     to->set_round(message.round);
+    to->set_replicated(message.replicated);
   }
   void operator()(const raft::HeartbeatReply& message) const {
     pb::HeartbeatReply* to = out->mutable_heartbeat_reply();
@@ -166,7 +167,9 @@ std::optional<raft::Message> DecodeMessage(const pb::Envelope& in) {
     case pb::Envelope::kAppendReply:
       return DecodeAppendReply(in.append_reply());
     case pb::Envelope::kHeartbeat:
-      return raft::Heartbeat{.commit = in.heartbeat().commit(), .round = in.heartbeat().round()};
+      return raft::Heartbeat{.commit = in.heartbeat().commit(),
+                             .round = in.heartbeat().round(),
+                             .replicated = in.heartbeat().replicated()};
     case pb::Envelope::kHeartbeatReply:
       return raft::HeartbeatReply{.round = in.heartbeat_reply().round(),
                                   .flow = FlowOf(in.heartbeat_reply().hold())};

@@ -379,7 +379,7 @@ void Replica::HandleOutput(raft::Output&& output) {
   }
   for (const raft::SnapshotOffer& offer : output.refused_snapshots) snapshots_->Discard(offer.at);
   if (output.drop) {
-    log_->DropThrough(*output.drop);
+    log_->DropThrough(*output.drop, core_.log().bytes());
     proposals_->Resume();
     loop_->WakeUp();
   }

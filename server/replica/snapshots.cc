@@ -101,7 +101,7 @@ void Snapshots::UpdateBacklog(raft::Output& output) {
     }
     if (status.ok()) return;
     spdlog::warn(
-        "cannot keep old log entries for a slow follower; it may need a second snapshot: {}",
+        "cannot keep old log entries for a follower that is behind; it may need a snapshot: {}",
         Describe(status));
     backlog_.Clear();
     loop_.Post([this] { core_.BacklogLost(); });

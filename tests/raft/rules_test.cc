@@ -1481,6 +1481,7 @@ TEST_CASE("78 the log drops only entries that the machine's files contain, and k
   options.max_log_bytes = 4000;
   BareCluster cluster = Led(options);
   cluster.HoldMachine(2);
+  cluster.Isolate(3);
   for (int i = 0; i < 10; ++i) {
     cluster.Propose(1, {std::string(200, 'x')});
     cluster.Settle();
@@ -1493,6 +1494,63 @@ TEST_CASE("78 the log drops only entries that the machine's files contain, and k
   CHECK(cluster.core(1).log().base().index <= cluster[1].disk().applied.index);
   CHECK(cluster.core(1).log().bytes() >= 1700);
   CHECK(cluster.core(2).log().base().index == 1);  // Its machine applied nothing.
+}
+
+TEST_CASE("98 the log keeps no tail once every member has the entries") {
+  Options options;
+  options.max_log_bytes = 8000;
+  BareCluster cluster = Led(options);
+  cluster.Isolate(3);
+  cluster.Propose(1, {std::string(1000, 'x')});
+  const auto flush = [&cluster] {
+    for (int i = 0; i < 4; ++i) {
+      for (const MemberId id : Ids{1, 2, 3}) cluster.Flush(id);
+      cluster.Tick(1);
+      cluster.Settle();
+    }
+  };
+  flush();
+  for (const MemberId id : Ids{1, 2}) CHECK(cluster.core(id).log().bytes() > 1000);
+  cluster.Heal();
+  flush();
+  for (const MemberId id : Ids{1, 2, 3}) CHECK(cluster.core(id).log().bytes() == 0);
+  CHECK(cluster.record(1).need_snapshot.empty());
+}
+
+TEST_CASE("99 a member that was away gets the entries that it missed, if the state is large") {
+  for (const MemberId leader : Ids{1, 2}) {
+    for (const uint64_t state : {uint64_t{1} << 20, uint64_t{12'000}}) {
+      INFO("leader " << leader << ", state " << state);
+      Options options;
+      options.max_log_bytes = 2000;
+      BareCluster cluster = Led(options);
+      cluster.Tick(1);
+      cluster.Settle();
+      cluster.Isolate(3);
+      if (leader != 1) cluster.Transfer(1, leader);
+      cluster.Settle();
+      cluster.core(leader).SetStateBytes(state);
+      for (int i = 0; i < 50; ++i) {
+        REQUIRE(cluster.Propose(leader, {std::string(100, 'x')}).refusal == ProposeRefusal::kNone);
+        cluster.Tick(leader);
+        cluster.Settle();
+        for (const MemberId id : Ids{1, 2}) cluster.Flush(id);
+      }
+      REQUIRE(cluster.core(leader).log().base().index > 30);
+      cluster.Heal();
+      for (int i = 0; i < 40; ++i) {
+        cluster.Tick(leader);
+        cluster.Settle();
+        cluster.Flush(3);
+      }
+      if (state == 12'000) {
+        CHECK(cluster.record(leader).need_snapshot == Ids{3});
+      } else {
+        CHECK(cluster.record(leader).need_snapshot.empty());
+        CHECK(cluster.core(3).log().last() == cluster.core(leader).log().last());
+      }
+    }
+  }
 }
 
 TEST_CASE("79 no read before an entry of the leader's own term is committed") {

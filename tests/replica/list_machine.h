@@ -61,6 +61,7 @@ class ListMachine final : public Machine {
     MutexLock lock(mutex_);
     return durable_.applied;
   }
+  uint64_t data_bytes() const override { return 0; }
   raft::Members members() const override {
     MutexLock lock(mutex_);
     return state_.members;

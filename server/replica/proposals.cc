@@ -129,7 +129,9 @@ void Proposals::Submit() {
       Fail(proposal.caller, ReplicaError::kNoLeader);
     }
     std::erase_if(gathered_, [](const Proposal& proposal) { return proposal.forwarded; });
-    if (status.leader != 0 && pause_ == Pause::kNone) ForwardGathered(status.leader);
+    if (status.leader != 0 && pause_ == Pause::kNone && !WaitsForMore()) {
+      ForwardGathered(status.leader);
+    }
     return;
   }
   if (pause_ != Pause::kNone || status.successor != 0) return;
@@ -140,6 +142,7 @@ void Proposals::Submit() {
     MARK("replica.proposals_gather");
     return;
   }
+  if (WaitsForMore()) return;
   may_wait_for_disk_ = true;
   AppendGathered();
   if (pause_ == Pause::kLogFull) {
@@ -151,6 +154,15 @@ void Proposals::Submit() {
       if (pause_ == Pause::kPaced) Resume();
     });
   }
+}
+
+bool Proposals::WaitsForMore() {
+  if (draining_ || gathered_.empty()) return false;
+  size_t sent = appended_.size();
+  for (const Forward& forward : forwards_) sent += forward.proposals.size();
+  const std::optional<absl::Duration> until = linger_.Until(gathered_.size(), sent, loop_.Now());
+  if (until) loop_.WakeUpAt(*until);
+  return until.has_value();
 }
 
 // Appends as many proposals as the log and its pacer take, and pauses if some remain.
@@ -337,6 +349,7 @@ void Proposals::OnTick() {
     }
   }
   may_wait_for_disk_ = false;
+  linger_.OnTick();
   Resume();
 }
 

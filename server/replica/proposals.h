@@ -14,6 +14,7 @@
 
 #include "server/replica/applier.h"
 #include "server/replica/flusher.h"
+#include "server/replica/linger.h"
 #include "server/replica/peer_directory.h"
 #include "server/replica/raft_loop.h"
 #include "server/replica/replica_parts.h"
@@ -85,6 +86,7 @@ class Proposals {
     std::vector<Proposal> proposals{};
   };
 
+  bool WaitsForMore();
   void AppendGathered();
   void ForwardGathered(MemberId leader);
   void OnForwardAnswered(Forward& forward, std::optional<std::vector<ProposalResult>> results);
@@ -99,6 +101,7 @@ class Proposals {
   std::vector<Proposal> gathered_;
   std::map<Index, Appended> appended_;
   std::list<Forward> forwards_;
+  Linger linger_;
   Pause pause_ = Pause::kNone;
   bool pace_timer_set_ = false;
   bool may_wait_for_disk_ = true;  // False from each tick until the next append.

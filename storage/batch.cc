@@ -70,8 +70,12 @@ KeyRecordPtr Batch::Get(std::string_view key) {
   if (const auto at = pending_.find(key); at != pending_.end()) return NewestOf(at->second);
   if (auto found = store_.cache_.Find(key)) return std::move(found->record);
   KeyRecordPtr record = ReadBase(key);
-  if (record == nullptr || record->has_value()) {
+  if (record != nullptr && record->has_value()) {
     store_.cache_.Offer(key, record, base_revision_, RecordCache::By::kWriter);
+  } else {
+    // A put usually follows a comparison. It must not read the database again.
+    pending_.emplace(std::string(key), PendingKey{.base = record, .versions = {}});
+    cost_ += kRowsBytes + key.size();
   }
   return record;
 }

@@ -63,7 +63,7 @@ absl::StatusOr<Head> ReadHead(const DatabaseView& data);
 
 enum class Direction { kAscending, kDescending };
 
-// The changes of one key in the current batch.
+// The changes of one key in the current batch. It has none if the key was only read.
 struct PendingKey {
   KeyRecordPtr base;                   // The record in the database. Null: the key does not exist.
   std::vector<KeyRecordPtr> versions;  // Versions written since, oldest first, with tombstones.

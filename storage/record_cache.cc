@@ -134,8 +134,9 @@ void RecordCache::Set(std::string_view key, KeyRecordPtr record, Revision since)
   const MutexLock lock(shard.mutex);
   shard.changed = since;
   const size_t place = PlaceOf(shard, hash, key);
-  // A stream of large values that nobody reads would evict all other keys.
-  if (record != nullptr && record->apart && shard.slots[place].entry == nullptr) return;
+  // A stream of large values or new keys that nobody reads would evict all other keys.
+  const bool on_demand = record != nullptr && (record->apart || record->version == 1);
+  if (on_demand && shard.slots[place].entry == nullptr) return;
   Keep(shard, hash, place, Entry::Make(key, std::move(record), since), By::kWriter);
 }
 

@@ -675,7 +675,7 @@ TEST_CASE("a database of a newer format is refused") {
 
 std::shared_ptr<KeyRecord> RecordAt(Revision mod, size_t value_bytes = 0) {
   return std::make_shared<KeyRecord>(
-      KeyRecord{.create = mod, .mod = mod, .version = 1, .value = std::string(value_bytes, 'v')});
+      KeyRecord{.create = mod, .mod = mod, .version = 2, .value = std::string(value_bytes, 'v')});
 }
 
 TEST_CASE("the cache returns the latest record of a key or nothing") {
@@ -794,6 +794,17 @@ TEST_CASE("a large value enters the cache when it is read, or replaces its key's
   cache.Set("k", large(3), 3);
   REQUIRE(cache.Find("k"));
   CHECK(cache.Find("k")->record->mod == 3);
+}
+
+TEST_CASE("a new key enters the cache only in place of its absence") {
+  const auto created = RecordAt(2);
+  created->version = 1;
+  RecordCache cache(size_t{1} << 20);
+  cache.Offer("asked", nullptr, 1);
+  cache.Set("asked", created, 2);
+  cache.Set("other", created, 2);
+  CHECK(cache.Find("asked").value().record != nullptr);
+  CHECK_FALSE(cache.Find("other"));
 }
 
 TEST_CASE("a record that is too large for the cache evicts only its own key") {

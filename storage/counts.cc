@@ -181,4 +181,24 @@ void Counts::Append(std::string_view key) {
   ++keys_;
 }
 
+std::optional<PastCounts::Count> PastCounts::Find(Revision revision, const KeyRange& range) const {
+  const MutexLock lock(mutex_);
+  const Count* best = nullptr;
+  for (const Count& each : counts_) {
+    if (each.revision != revision || each.range.end != range.end) continue;
+    if (each.range.first > range.first) continue;
+    if (best == nullptr || each.range.first > best->range.first) best = &each;
+  }
+  return best == nullptr ? std::nullopt : std::optional(*best);
+}
+
+void PastCounts::Add(Count count) {
+  constexpr size_t kCountsMax = 64;
+  constexpr size_t kRangeBytesMax = 4096;
+  if (count.range.first.size() + count.range.end.size() > kRangeBytesMax) return;
+  const MutexLock lock(mutex_);
+  if (counts_.size() == kCountsMax) counts_.pop_front();
+  counts_.push_back(std::move(count));
+}
+
 }  // namespace kv

@@ -6,6 +6,7 @@
 #pragma once
 
 #include <cstdint>
+#include <deque>
 #include <map>
 #include <optional>
 #include <set>
@@ -13,6 +14,7 @@
 #include <string_view>
 #include <vector>
 
+#include "base/mutex.h"
 #include "storage/database.h"
 #include "storage/keys.h"
 
@@ -87,5 +89,24 @@ class Counts {
 // The number of live keys in a part of a bucket. `data` must be as old as the counts. Scans the
 // part or the rest of the bucket, whichever has fewer keys.
 absl::StatusOr<int64_t> CountPart(const DatabaseView& data, const Counts::Part& part);
+
+// The latest counts at old revisions. Each page of a list asks for the number of keys in the rest
+// of its range, always at the same revision. From the count of an earlier page, that costs as much
+// as the keys in between, and not as much as all changes since the list began. Thread-safe.
+class PastCounts {
+ public:
+  struct Count {
+    Revision revision = 0;
+    KeyRange range;
+    int64_t keys = 0;
+  };
+  // Returns the count of the smallest range that contains `range` and has the same end.
+  std::optional<Count> Find(Revision revision, const KeyRange& range) const;
+  void Add(Count count);  // Forgets the oldest one, if there are many.
+
+ private:
+  mutable Mutex mutex_;
+  std::deque<Count> counts_ ABSL_GUARDED_BY(mutex_);
+};
 
 }  // namespace kv

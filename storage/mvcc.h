@@ -194,7 +194,8 @@ class View {
 
   // Adds the new versions to events from the history. The last revision must be complete.
   absl::Status FillNewRecords(std::vector<RevisionEvents>& revisions) const;
-  absl::StatusOr<int64_t> CountByIteration(const KeyRange& range) const;
+  absl::StatusOr<int64_t> CountByIteration(const KeyRange& range, int64_t most = INT64_MAX) const;
+  absl::StatusOr<int64_t> CountAnew(const KeyRange& range) const;
 
   // The part of a count that was taken from the key counts when the view was made.
   struct PreparedCount {
@@ -436,6 +437,7 @@ class Mvcc : public std::enable_shared_from_this<Mvcc> {
   const std::shared_ptr<Database> database_;
   const size_t cache_bytes_;
   mutable RecordCache cache_;
+  mutable PastCounts past_counts_;
 
   // Held during a step of a compaction or of Reclaim, also while it reads. Lock it before
   // write_mutex_.

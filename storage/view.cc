@@ -163,23 +163,41 @@ Walk View::NewWalk(const KeyRange& range, Direction direction) const {
   return Walk(data_, range, direction, revision_, head_.revision, nullptr);
 }
 
-absl::StatusOr<int64_t> View::CountByIteration(const KeyRange& range) const {
+// Stops counting at `most`.
+absl::StatusOr<int64_t> View::CountByIteration(const KeyRange& range, int64_t most) const {
   int64_t count = 0;
   if (range.empty()) return count;
   if (revision_ == head_.revision) {
     // Every row of this table is a live key, so there is no need to decode them.
     const auto keys = data_->Scan(CurrentLower(range), CurrentUpper(range));
-    for (; keys->Valid(); keys->Next()) ++count;
+    for (; count < most && keys->Valid(); keys->Next()) ++count;
     RETURN_IF_ERROR(keys->status());
     return count;
   }
   Walk walk = NewWalk(range, Direction::kAscending);
-  while (walk.Next()) ++count;
+  while (count < most && walk.Next()) ++count;
   RETURN_IF_ERROR(walk.status());
   return count;
 }
 
 absl::StatusOr<int64_t> View::Count(const KeyRange& range) const {
+  const int64_t changes = head_.revision - revision_;
+  if (changes == 0 || range.empty()) return CountAnew(range);
+  std::optional<int64_t> keys;
+  if (const std::optional<PastCounts::Count> known = store_->past_counts_.Find(revision_, range)) {
+    if (known->range == range) return known->keys;
+    ASSIGN_OR_RETURN(const int64_t passed,
+                     CountByIteration({known->range.first, range.first}, /*most=*/changes));
+    if (passed < changes) keys = known->keys - passed;
+  }
+  if (!keys) {
+    ASSIGN_OR_RETURN(keys, CountAnew(range));
+  }
+  store_->past_counts_.Add({.revision = revision_, .range = range, .keys = *keys});
+  return *keys;
+}
+
+absl::StatusOr<int64_t> View::CountAnew(const KeyRange& range) const {
   // Iterate if there are no key counts for the range, or if there are more changes since the view's
   // revision than keys in the range.
   if (!prepared_ || prepared_->range != range ||

@@ -9,6 +9,7 @@
 #include "base/check.h"
 #include "base/status.h"
 #include "proto/etcd/rpc.pb.h"
+#include "server/kv/encode.h"
 
 namespace kv {
 namespace {
@@ -38,21 +39,25 @@ uint64_t BytesOf(const mvccpb::KeyValue& kv) {
 // Adds key-values to a response, up to a size limit.
 class ResponseBuilder {
  public:
-  ResponseBuilder(const RangeRequest& request, uint64_t bytes_max, RangeResponse& response)
-      : request_(request), bytes_max_(bytes_max), response_(response) {}
+  // `encoded`: see RangePages::Next.
+  ResponseBuilder(const RangeRequest& request, uint64_t bytes_max, RangeResponse& response,
+                  std::string* encoded = nullptr)
+      : request_(request), bytes_max_(bytes_max), response_(response), encoded_(encoded) {}
 
-  absl::Status Add(std::string_view key, const RecordView& record) {
+  absl::Status Add(std::string_view key, RecordView record) {
     KV_CHECK(request_.keys_only() || record.has_value(), "a value was not read for a response");
-    const uint64_t value_bytes = request_.keys_only() ? 0 : record.value.size();
-    bytes_ += key.size() + value_bytes + kKeyValueFrameBytes;
-    RETURN_IF_ERROR(CheckRoomFor(bytes_));
-    mvccpb::KeyValue& kv = *response_.add_kvs();
-    FillKeyValue(key, record, kv);
     if (request_.keys_only()) {
-      kv.clear_value();
+      record.value = "";
       // As in etcd 3.7: it answers these from its index, which has no leases, unless it needs the
       // values.
-      if (request_.sort_target() != RangeRequest::VALUE) kv.clear_lease();
+      if (request_.sort_target() != RangeRequest::VALUE) record.lease = 0;
+    }
+    bytes_ += key.size() + record.value.size() + kKeyValueFrameBytes;
+    RETURN_IF_ERROR(CheckRoomFor(bytes_));
+    if (encoded_ != nullptr) {
+      AppendKeyValue(*encoded_, key, record);
+    } else {
+      FillKeyValue(key, record, *response_.add_kvs());
     }
     return absl::OkStatus();
   }
@@ -65,6 +70,7 @@ class ResponseBuilder {
   const RangeRequest& request_;
   const uint64_t bytes_max_;
   RangeResponse& response_;
+  std::string* const encoded_;
   uint64_t bytes_ = 0;
 };
 
@@ -168,6 +174,16 @@ absl::Status AnswerSorted(const ReadSource& source, const RangeRequest& request,
   response.set_more(limit > 0 && matching > limit);
   response.set_count(passed);
   return absl::OkStatus();
+}
+
+// A page of a list usually reaches its limit, and its first keys tell its size. A string that grows
+// step by step would copy everything once more.
+constexpr int64_t kSampledKeys = 32;
+void ReserveForLimit(std::string& encoded, int64_t limit) {
+  constexpr size_t kBytesMax = size_t{8} << 20;
+  if (limit <= kSampledKeys || limit > 32 * kSampledKeys) return;
+  const size_t expected = encoded.size() / kSampledKeys * static_cast<size_t>(limit);
+  encoded.reserve(std::min(expected + expected / 4, kBytesMax));
 }
 
 }  // namespace
@@ -318,11 +334,11 @@ absl::StatusOr<bool> RangePages::NextSorted(RangeResponse& page) {
   return true;
 }
 
-absl::StatusOr<bool> RangePages::Next(RangeResponse& page) {
+absl::StatusOr<bool> RangePages::Next(RangeResponse& page, std::string* encoded) {
   if (request_->sort_target() != RangeRequest::KEY) return NextSorted(page);
   if (!request_->count_only()) {
     const int64_t limit = request_->limit();
-    ResponseBuilder builder(*request_, kResponseBytesMax, page);
+    ResponseBuilder builder(*request_, kResponseBytesMax, page, encoded);
     Walk walk = view_.NewWalk(rest_, Direction::kAscending);
     while (walk.Next()) {
       if (limit > 0 && sent_ == limit) {
@@ -335,7 +351,7 @@ absl::StatusOr<bool> RangePages::Next(RangeResponse& page) {
       }
       if (!request_->keys_only() && !walk.ReadValue()) break;
       RETURN_IF_ERROR(builder.Add(walk.key(), walk.record()));
-      ++sent_;
+      if (++sent_ == kSampledKeys && encoded != nullptr) ReserveForLimit(*encoded, limit);
     }
     RETURN_IF_ERROR(walk.status());
   }

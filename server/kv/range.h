@@ -91,7 +91,8 @@ class RangePages {
 
   // Fills an empty message with the next page. Returns true for the last page. Only that one has
   // the fields header (revision only), more and count. Any thread, but one at a time.
-  absl::StatusOr<bool> Next(etcdserverpb::RangeResponse& page);
+  // If `encoded` is given, key-values in the order of keys are appended to it instead (encode.h).
+  absl::StatusOr<bool> Next(etcdserverpb::RangeResponse& page, std::string* encoded = nullptr);
 
  private:
   absl::Status Sort();

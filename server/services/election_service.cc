@@ -41,10 +41,10 @@ TxnRequest IfStillLeader(const LeaderKey& leader) {
 
 // Decodes a put. Events are encoded as a field of etcdserverpb.WatchResponse.
 mvccpb::KeyValue PutIn(const SharedEvent& event) {
-  const std::string_view field = event.Field(false);
+  std::string field;
+  event.AppendTo(field, /*previous=*/false);
   etcdserverpb::WatchResponse response;
-  KV_CHECK(response.ParseFromArray(field.data(), static_cast<int>(field.size())) &&
-               response.events_size() == 1,
+  KV_CHECK(response.ParseFromString(field) && response.events_size() == 1,
            "an event of the watch hub cannot be decoded");
   return std::move(*response.mutable_events(0)->mutable_kv());
 }

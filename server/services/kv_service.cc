@@ -80,13 +80,15 @@ absl::StatusOr<Encoded<RangeResponse>> ReadPages(const ServiceContext& context,
   Encoded<RangeResponse> response;
   for (bool last = false; !last;) {
     RangeResponse page;
-    ASSIGN_OR_RETURN(last, pages->Next(page));
+    ASSIGN_OR_RETURN(last, pages->Next(page, &response.bytes));
     if (last) context.FillHeader(page.mutable_header());
     page.AppendToString(&response.bytes);
     if (response.bytes.size() > bytes_max) return TooLargeError(bytes_max);
     held.Resize(response.bytes.size());
     if (!wanted()) return CanceledError();
   }
+  // The budget of clients counts only the size.
+  if (response.bytes.capacity() > 2 * response.bytes.size()) response.bytes.shrink_to_fit();
   return response;
 }
 

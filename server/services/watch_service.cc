@@ -175,11 +175,20 @@ class WatchService::Stream final : public WaitingCall,
       response.set_fragment(false);
       std::string bytes = EncodeHead(response, news.revision);
       const size_t bare = bytes.size();
+      size_t room = bare;
+      for (const SharedEvent* event : news.events.subspan(begin)) {
+        if (news.fragments && room >= bytes_max) break;
+        room += event->EncodedBytesMax(news.previous);
+      }
+      bytes.reserve(room);
       size_t end = begin;
       for (; end < news.events.size(); ++end) {
-        const std::string_view field = news.events[end]->Field(news.previous);
-        if (news.fragments && end > begin && bytes.size() + field.size() >= bytes_max) break;
-        bytes += field;
+        const size_t before = bytes.size();
+        news.events[end]->AppendTo(bytes, news.previous);
+        if (news.fragments && end > begin && bytes.size() >= bytes_max) {
+          bytes.resize(before);
+          break;
+        }
       }
       if (end < news.events.size()) {
         response.set_fragment(true);

@@ -1,9 +1,8 @@
-// A change of a key in the form that watchers receive. It is encoded once for all watchers.
+// A change of a key that all its watchers share.
 #pragma once
 
 #include <cstddef>
 #include <string>
-#include <string_view>
 
 #include "storage/mvcc.h"
 
@@ -21,18 +20,16 @@ class SharedEvent {
   const std::string& key() const { return event_.key; }
   bool deletion() const { return event_.record->tombstone; }
   size_t bytes() const { return BytesOf(event_); }
-  // Approximate memory, including one encoded form.
-  size_t memory() const { return sizeof(SharedEvent) + MemoryOf(event_) + bytes(); }
+  size_t memory() const { return sizeof(Revision) + MemoryOf(event_); }
 
-  // The encoded field `events` of a WatchResponse, with tag and length. Includes prev_kv if
-  // `previous` is set and the event has a previous version with its value.
-  std::string_view Field(bool previous) const;
+  // Appends the event to an encoded WatchResponse. Includes prev_kv if `previous` is set and the
+  // event has a previous version with its value.
+  void AppendTo(std::string& response, bool previous) const;
+  size_t EncodedBytesMax(bool previous) const;  // AppendTo adds about this much at most.
 
  private:
   const Revision revision_;
   const KeyEvent event_;
-  mutable std::string plain_;  // Both forms are empty until they are first needed.
-  mutable std::string with_previous_;
 };
 
 }  // namespace kv

@@ -261,6 +261,20 @@ void CheckReads(Workload& workload, const KvMachine& machine, const Model& model
     sum.MergeFrom(page);
   }
   REQUIRE(sum.DebugString() == whole->DebugString());
+  // Encoded at once, the key-values have the bytes that the generated classes write.
+  std::string encoded;
+  etcdserverpb::RangeResponse rest;
+  REQUIRE(machine.OpenRange(request, kResponseBytesMax).value()->Next(rest, &encoded).value());
+  rest.Clear();
+  *rest.mutable_kvs() = whole->kvs();
+  REQUIRE(encoded == rest.SerializeAsString());
+  // The following pages of a list get their counts from the earlier ones.
+  for (const mvccpb::KeyValue& kv : whole->kvs()) {
+    if (request.range_end().empty() || workload.dice().Below(3) > 0) continue;
+    request.set_key(kv.key() + '\0');
+    request.set_limit(1);
+    REQUIRE(machine.Range(request).value().count() == model.Range(request).value().count());
+  }
 }
 
 void CheckLeases(const KvMachine& machine, const Model& model) {

@@ -122,7 +122,7 @@ class Sink final : public WatchSink {
     // Each revision is delivered completely, in one response.
     REQUIRE(news.events.front()->revision() > before);
     std::string bytes;
-    for (const SharedEvent* event : news.events) bytes += event->Field(news.previous);
+    for (const SharedEvent* event : news.events) event->AppendTo(bytes, news.previous);
     WatchResponse response;
     REQUIRE(response.ParseFromString(bytes));
     for (const mvccpb::Event& event : response.events()) {

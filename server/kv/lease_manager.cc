@@ -133,10 +133,10 @@ void LeaseManager::CheckLeadership() {
   term_ = term;
   // After the confirmation all entries of earlier leaders are applied here, and no other leader
   // renews leases.
-  replica_.ReadByClock(kConfirmTimeout, OnLoop(handle_, [this, term](ReadResult result) {
-                         loop_->AssertCurrent();
-                         OnEstablished(term, result);
-                       }));
+  replica_.Read(kConfirmTimeout, OnLoop(handle_, [this, term](ReadResult result) {
+                  loop_->AssertCurrent();
+                  OnEstablished(term, result);
+                }));
 }
 
 void LeaseManager::OnEstablished(uint64_t term, ReadResult result) {
@@ -299,12 +299,11 @@ void LeaseManager::Handle(Request request) {
   if (!leads) return Forward(std::move(request));
   // Confirm the leadership first. A deposed leader may not know it, and a renewal by it would be
   // worthless: the new leader may already have ended the lease.
-  replica_.ReadByClock(left,
-                       OnLoop(handle_, [this, term = replica_.term(),
-                                        request = std::move(request)](ReadResult result) mutable {
-                         loop_->AssertCurrent();
-                         OnConfirmed(std::move(request), result, term);
-                       }));
+  replica_.Read(left, OnLoop(handle_, [this, term = replica_.term(),
+                                       request = std::move(request)](ReadResult result) mutable {
+                  loop_->AssertCurrent();
+                  OnConfirmed(std::move(request), result, term);
+                }));
 }
 
 void LeaseManager::OnConfirmed(Request request, ReadResult result, uint64_t term) {

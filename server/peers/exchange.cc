@@ -15,6 +15,8 @@ namespace {
 
 namespace pb = kvd::internal;
 
+// Short, because an election may wait for the result. A dying process has closed its port by then.
+constexpr absl::Duration kRedialLost = absl::Milliseconds(20);
 constexpr absl::Duration kRedial = absl::Milliseconds(100);
 constexpr absl::Duration kRedialRefused = absl::Milliseconds(300);
 constexpr absl::Duration kHandshakeTimeout = absl::Seconds(2);
@@ -91,8 +93,10 @@ class PeerLink::Stream final : public Connection::Handler {
   const uint64_t attempt_;
 };
 
-PeerLink::PeerLink(std::shared_ptr<PeerPort> port, PeerAddress peer)
+PeerLink::PeerLink(std::shared_ptr<PeerPort> port, std::shared_ptr<PeerSessions> sessions,
+                   PeerAddress peer)
     : port_(std::move(port)),
+      sessions_(std::move(sessions)),
       id_(peer.id),
       node_uuid_(peer.node_uuid),
       peer_(std::move(peer)),
@@ -121,6 +125,7 @@ void PeerLink::Open() {
 }
 
 void PeerLink::OnDialed(uint64_t attempt, absl::StatusOr<std::shared_ptr<Connection>> connection) {
+  if (connection.status() == ConnectionRefused()) OnRefused();
   PeerAddress asked;
   {
     MutexLock lock(mutex_);
@@ -167,6 +172,7 @@ void PeerLink::OnHandshake(uint64_t attempt, const pb::HandshakeAnswer& answer) 
     spdlog::info("connected to member {:x} ({})", id_, answer.self().name());
     return port_->PeerMet(answer.self());
   }
+  OnRefused();  // For example by the next process of the peer, which is still starting.
   MutexLock lock(mutex_);
   if (attempt_ != attempt) return;
   Report(refusal);
@@ -184,7 +190,16 @@ void PeerLink::OnEnd(uint64_t attempt, const absl::Status& why) {
   spdlog::warn("lost the connection to member {:x}: {}", id_, Message(why));
   port_->LinkLost(id_);
   port_->PeerLost(id_);
-  DialLater(kRedial);
+  DialLater(kRedialLost);
+}
+
+// While the peer's own connection is open, the peer is alive, or its last messages are still
+// unread.
+void PeerLink::OnRefused() {
+  if (connected() || sessions_->Has(id_)) return;
+  if (const auto handlers = port_->handlers(); handlers != nullptr && handlers->peer_down) {
+    handlers->peer_down(id_);
+  }
 }
 
 void PeerLink::GiveUp(const absl::Status& why) {
@@ -364,6 +379,11 @@ void PeerSessions::Send(MemberId to, std::vector<raft::Envelope>& envelopes) {
   } else if (options.send_failed) {
     for (const raft::Envelope& dropped : envelopes) options.send_failed(dropped.to);
   }
+}
+
+bool PeerSessions::Has(MemberId peer) {
+  MutexLock lock(mutex_);
+  return sessions_.contains(peer);
 }
 
 void PeerSessions::Clear() {

@@ -18,6 +18,8 @@ class HandshakeAnswer;
 
 namespace kv {
 
+class PeerSessions;
+
 inline constexpr std::string_view kExchangeMethod = "/kvd.internal.Peer/Exchange";
 
 // The envelopes that wait for room on one connection. Appends stay in order, or they would be
@@ -41,7 +43,8 @@ class Outbox {
 // envelopes while there is none. Thread-safe.
 class PeerLink : public std::enable_shared_from_this<PeerLink> {
  public:
-  PeerLink(std::shared_ptr<PeerPort> port, PeerAddress peer);
+  PeerLink(std::shared_ptr<PeerPort> port, std::shared_ptr<PeerSessions> sessions,
+           PeerAddress peer);
 
   void Open();
   void Close();  // Final.
@@ -62,6 +65,7 @@ class PeerLink : public std::enable_shared_from_this<PeerLink> {
   void OnDialed(uint64_t attempt, absl::StatusOr<std::shared_ptr<Connection>> connection);
   void OnHandshake(uint64_t attempt, const kvd::internal::HandshakeAnswer& answer);
   void OnEnd(uint64_t attempt, const absl::Status& why);
+  void OnRefused() ABSL_LOCKS_EXCLUDED(mutex_);
   // The attempt has failed. Logs why if the peer has been missed for a while, and tries another.
   void GiveUp(const absl::Status& why) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
   // Tries the next URL, some time later.
@@ -75,6 +79,7 @@ class PeerLink : public std::enable_shared_from_this<PeerLink> {
   std::string Url() const ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
 
   const std::shared_ptr<PeerPort> port_;
+  const std::shared_ptr<PeerSessions> sessions_;
   const MemberId id_;
   const std::string node_uuid_;
 
@@ -107,6 +112,7 @@ class PeerSessions : public std::enable_shared_from_this<PeerSessions> {
   // Sends envelopes on the connection that their receiver opened, because this member has none to
   // the receiver's address. Drops them if there is no such connection, or if too much waits.
   void Send(MemberId to, std::vector<raft::Envelope>& envelopes);
+  bool Has(MemberId peer);
   void Clear();  // When the network stops.
 
  private:

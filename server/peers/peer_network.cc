@@ -90,7 +90,7 @@ void PeerNetwork::SetPeers(std::vector<PeerAddress> peers) {
         links_.insert(gone.extract(it));
         continue;
       }
-      auto link = std::make_shared<PeerLink>(port_, peer);
+      auto link = std::make_shared<PeerLink>(port_, sessions_, peer);
       links_[peer.id] = link;
       fresh.push_back(std::move(link));
     }

@@ -229,7 +229,10 @@ class Attempt final : public std::enable_shared_from_this<Attempt> {
     if (dialed_ == nullptr) return;
     watch_.reset();
     socket_ = Descriptor(-1);
-    if (next_ == addresses_.size()) return End(absl::UnavailableError(std::strerror(error_)));
+    if (next_ == addresses_.size()) {
+      return End(error_ == ECONNREFUSED ? ConnectionRefused()
+                                        : absl::UnavailableError(std::strerror(error_)));
+    }
     const size_t number = next_++;
     const auto* address = reinterpret_cast<const sockaddr*>(addresses_[number].data());
     const auto size = static_cast<socklen_t>(addresses_[number].size());

@@ -49,6 +49,9 @@ class Pipe {
   virtual RemoteAddress origin() const = 0;
 };
 
+// The error of Transport::Dial if nothing listens at the address.
+inline absl::Status ConnectionRefused() { return absl::UnavailableError("Connection refused"); }
+
 class Transport {
  public:
   virtual ~Transport() = default;

@@ -240,6 +240,7 @@ void Core::BecomeFollower(Term term, MemberId leader) {
 void Core::EnterTerm(Term term, MemberId vote) {
   KV_CHECK(term > hard_state_.term && term <= kTermMax);
   hard_state_ = {.term = term, .vote = vote};
+  early_ticks_ = 0;
   // Waiting messages of an older term are for a leader or candidate that is gone. They may be about
   // entries that the new leader overwrites before they are written.
   after_sync_.clear();
@@ -252,6 +253,7 @@ void Core::HearLeader(MemberId from) {
            "two leaders in term " + std::to_string(hard_state_.term) + ": " +
                std::to_string(leader_) + " and " + std::to_string(from));
   BecomeFollower(hard_state_.term, from);
+  early_ticks_ = 0;
   ResetElectionTimer();
 }
 
@@ -534,6 +536,7 @@ void Core::CheckInvariants() const {
   const bool forwards = !forwarded_.asked.empty() || !forwarded_.gathering.empty();
   KV_CHECK(!forwards || (leader_ != 0 && leader_ != self_));
   KV_CHECK((leader_ == self_) == IsLeader());
+  KV_CHECK(early_ticks_ == 0 || leader_ == 0);
   const bool candidate = std::holds_alternative<Candidate>(role_);
   KV_CHECK(!candidate || (hard_state_.vote == self_ && leader_ == 0));
   KV_CHECK(!std::holds_alternative<PreCandidate>(role_) || leader_ == 0);

@@ -52,7 +52,7 @@ struct Options {
   // A member votes for nobody for so many ticks after a restart, and after it has answered a
   // heartbeat for a leader lease (then at most election_ticks). See SetLeaderLease.
   int silent_ticks = 0;
-  // During the leader lease, the leader grants reads without a round of heartbeats.
+  // As leader, this member takes a leader lease, and grants reads without a round while it lasts.
   bool lease_reads = false;
   // Followers learn of a commit with the next append, or after this time. At once if one of them
   // forwarded the command or a read: it has a client that waits.
@@ -227,8 +227,8 @@ class Core {
   void SetTime(Time now) { now_ = now; }
   // A leader whose heartbeat was answered by a majority leads alone for this long after it was
   // sent, so it need not ask before each read. At most half as long as any voter, once it has
-  // answered a heartbeat, refuses to vote for others: election_ticks less one, of its own. 0: no
-  // leader lease, every read is confirmed by a round of heartbeats.
+  // answered a heartbeat, refuses to vote for others (its own Options::silent_ticks). If this is 0,
+  // or without Options::lease_reads, every read is confirmed by a round of heartbeats.
   void SetLeaderLease(Time length) { leader_lease_length_ = length; }
   void Tick();
   void Step(Envelope received);
@@ -251,6 +251,9 @@ class Core {
   void BacklogLost();
   void SnapshotAdopted(Position at, Members members);
   void Unreachable(MemberId peer);  // Messages in flight to `peer` may be lost.
+  // The process of `peer` seems to have ended. If it was the leader, an early election begins. A
+  // false report is safe.
+  void PeerDown(MemberId peer);
   // kHold: this follower asks for no more entries, although its log has room. It must be followed
   // by kOpen, even if no message arrives.
   void SetFlow(Flow flow);
@@ -374,6 +377,7 @@ class Core {
   bool HearsFromLeader() const;
   bool IsSilent() const;  // It votes for nobody now, because a leader may rely on that.
   bool IsUpToDate(Position last) const;
+  bool Outranks(MemberId rival, Position last) const;
   bool AnswerRemoved(MemberId from);
   void StartPreVote();
   void Campaign(Cause cause);
@@ -442,6 +446,7 @@ class Core {
   int election_elapsed_ = 0;  // Ticks since the leader's last message or the last campaign.
   int election_timeout_ = 0;
   int silent_ticks_ = 0;  // Votes for nobody for so many more ticks.
+  int early_ticks_ = 0;   // Early election: asks for pre-votes at each of so many more ticks.
   bool removed_ = false;
   Flow flow_ = Flow::kOpen;  // By SetFlow.
 

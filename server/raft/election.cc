@@ -7,7 +7,24 @@
 
 namespace kv::raft {
 
+// The leader may be alive behind a firewall. So this member still needs a majority of pre-votes,
+// and stays silent for the leader lease.
+void Core::PeerDown(MemberId peer) {
+  if (leader_ == 0 || peer != leader_ || IsLeader()) return;
+  MARK("raft.early_election");
+  BecomeFollower(hard_state_.term, 0);
+  // Outlasts the election timeout of voters that get no such report.
+  if (MayCampaign()) early_ticks_ = 2 * options_.election_ticks;
+  if (MUTANT("raft.early_election_ends_silence")) silent_ticks_ = 0;
+  if (MUTANT("raft.early_election_without_pre_vote") && MayCampaign()) Campaign(Cause::kTimeout);
+  RefreshStatus();
+}
+
 void Core::TickElection() {
+  if (early_ticks_ > 0) {
+    --early_ticks_;
+    if (!IsSilent() && MayCampaign()) return StartPreVote();
+  }
   if (++election_elapsed_ < election_timeout_) return;
   ResetElectionTimer();
   if (IsSilent()) return;
@@ -54,6 +71,11 @@ bool Core::IsUpToDate(Position last) const {
   const Position own = log_.last();
   if (MUTANT("raft.logs_compared_by_length")) return last.index >= own.index;
   return last.term > own.term || (last.term == own.term && last.index >= own.index);
+}
+
+// The log comes first, so the member with the highest rank can get every vote.
+bool Core::Outranks(MemberId rival, Position last) const {
+  return last == log_.last() ? self_ < rival : !IsUpToDate(last);
 }
 
 // §4.2.3: a removed member may not receive the entry that removes it, so it is told when it asks
@@ -132,8 +154,17 @@ void Core::CountVotes() {
 void Core::On(MemberId from, const PreVoteRequest& request) {
   if (AnswerRemoved(from)) return;
   if (HearsFromLeader()) MARK("raft.pre_vote_refused_for_a_leader");
-  const bool grants =
+  bool grants =
       request.proposed > hard_state_.term && !HearsFromLeader() && IsUpToDate(request.last);
+  // All followers begin an early election together. Without a rank they would split the votes.
+  if (grants && early_ticks_ > 0 && !MUTANT("raft.early_election_without_rank")) {
+    grants = !Outranks(from, request.last);
+    if (grants) {
+      MARK("raft.withdraw_from_early_election");
+      early_ticks_ = 0;
+      BecomeFollower(hard_state_.term, 0);
+    }
+  }
   Send(from,
        PreVoteReply{.proposed = request.proposed, .vote = grants ? Vote::kGranted : Vote::kDenied});
 }

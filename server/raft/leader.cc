@@ -53,7 +53,7 @@ void Core::TickLeader(Leader& leader) {
   if (++leader.heartbeat_elapsed < options_.heartbeat_ticks) return;
   if (leader.heartbeat_elapsed < options_.idle_heartbeat_ticks && IsIdle(leader)) return;
   leader.heartbeat_elapsed = 0;
-  // A heartbeat with the number of an earlier one would not extend the leader lease.
+  // The leader lease and IsIdle need a new number, to know which heartbeat was answered.
   if (leader_lease_length_ > 0) BeginRound(leader);
   for (auto& [id, follower] : leader.followers) {
     follower.nudge = true;
@@ -95,7 +95,8 @@ void Core::SendHeartbeat(MemberId to, Progress& follower, ReadRound round) {
   follower.commit_told = std::max(follower.commit_told, commit);
   Send(to, Heartbeat{.commit = commit,
                      .round = round,
-                     .replicated = replicated_});
+                     .replicated = replicated_,
+                     .lease = options_.lease_reads});
 }
 
 void Core::AppendOwn(EntryKind kind, std::string data) {
@@ -390,7 +391,7 @@ void Core::StartReadRound(Leader& leader) {
       return id == self_ || leader.followers.at(id).round >= leader.confirming_round;
     });
   };
-  if (options_.lease_reads && now_ < leader.lease_end) {
+  if (now_ < leader.lease_end) {
     MARK("raft.read_by_lease");
     for (auto* reads : {&leader.confirming, &leader.gathering}) {
       GrantReads(std::exchange(*reads, {}), commit_);
@@ -434,7 +435,8 @@ void Core::StartReadRound(Leader& leader) {
 void Core::BeginRound(Leader& leader) {
   ++leader.round;
   if (MUTANT("raft.read_round_used_again")) --leader.round;
-  if (leader_lease_length_ > 0 && !leader.has_asked_for_election) {
+  const bool lease = options_.lease_reads || MUTANT("raft.lease_not_announced");
+  if (lease && leader_lease_length_ > 0 && !leader.has_asked_for_election) {
     leader.sent.emplace_back(leader.round, now_);
   }
 }

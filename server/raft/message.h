@@ -87,6 +87,7 @@ struct Heartbeat {
   Index commit = 0;      // Commit index, but never past the receiver's known match.
   ReadRound round = 0;   // The latest round, which the receiver acknowledges. 0: send no reply.
   Index replicated = 0;  // All members but new ones have the entries through this index.
+  bool lease = false;    // The reply extends the leader lease, so the receiver must withhold votes.
   friend bool operator==(const Heartbeat&, const Heartbeat&) = default;
 };
 struct HeartbeatReply {

@@ -63,7 +63,8 @@ struct LocalIdentity {
   uint64_t boot_epoch = 0;               // Counts the starts on this disk.
   uint32_t machine_version = 1;          // The newest machine version that this build supports.
   std::vector<std::string> peer_urls{};  // At which other members reach this process.
-  // After it has answered a heartbeat, the member votes for nobody else for at least so long.
+  // After it has answered a heartbeat for a leader lease, the member votes for nobody else for at
+  // least so long.
   absl::Duration silence = absl::ZeroDuration();
 };
 
@@ -76,6 +77,9 @@ class Network {
   using ReceiveSnapshot = std::function<void(raft::Envelope offer, Snapshot snapshot)>;
   // A connection to the peer was lost, or messages to it were dropped.
   using PeerLost = std::function<void(MemberId)>;
+  // The peer has refused a connection, and none is open in either direction. Its process has
+  // probably ended, but a firewall looks the same. May be repeated.
+  using PeerDown = std::function<void(MemberId)>;
   // A handshake with a peer succeeded. `peer` is what it says about itself.
   using PeerMet = std::function<void(LocalIdentity peer)>;
   // Finds out whether the member `from` itself sends the snapshot that arrives in its name, and not
@@ -98,6 +102,7 @@ class Network {
     ReceiveSnapshot receive_snapshot;
     VerifySnapshot verify_snapshot;  // May be empty.
     PeerLost peer_lost;
+    PeerDown peer_down{};            // May be empty.
     PeerMet peer_met;                // May be empty.
     LastIndex last_index;            // May be empty.
     AcknowledgedBy acknowledged_by;  // May be empty.

@@ -102,6 +102,7 @@ struct Encoder {
     pb::Heartbeat* to = out->mutable_heartbeat();
     to->set_commit(message.commit);
     to->set_round(message.round);
+    to->set_no_lease(!message.lease);
     to->set_replicated(message.replicated);
   }
   void operator()(const raft::HeartbeatReply& message) const {
@@ -169,7 +170,8 @@ std::optional<raft::Message> DecodeMessage(const pb::Envelope& in) {
     case pb::Envelope::kHeartbeat:
       return raft::Heartbeat{.commit = in.heartbeat().commit(),
                              .round = in.heartbeat().round(),
-                             .replicated = in.heartbeat().replicated()};
+                             .replicated = in.heartbeat().replicated(),
+                             .lease = !in.heartbeat().no_lease()};
     case pb::Envelope::kHeartbeatReply:
       return raft::HeartbeatReply{.round = in.heartbeat_reply().round(),
                                   .flow = FlowOf(in.heartbeat_reply().hold())};

@@ -21,8 +21,7 @@ namespace pb = kvd::internal;
 
 constexpr size_t kReadsMax = 100'000;  // Waiting at the same time.
 constexpr absl::Duration kRaiseDeadline = absl::Seconds(10);
-// After a restart a member votes for nobody for so long (raft::Options::silent_ticks): longer than
-// a leader lease lasts.
+// See raft::Options::silent_ticks. Twice the longest leader lease, also that of older builds.
 constexpr absl::Duration kSilence = absl::Milliseconds(600);
 // A client that waits for each response sends its next command earlier. Its append tells followers
 // of the commit, and they wake up once for each command, not twice.
@@ -33,9 +32,13 @@ constexpr absl::Duration kRoundDelay = absl::Milliseconds(5);
 // processor time of an idle cluster. With the default tick, the leader lease outlasts the gap.
 constexpr int kIdleTicks = 2;
 
+// One more than kSilence takes, because the first tick may come at once.
+int SilentTicks(absl::Duration tick) {
+  return 1 + static_cast<int>(absl::Ceil(kSilence, tick) / tick);
+}
 LocalIdentity WithSilence(LocalIdentity self, const ReplicaOptions& options) {
-  // The first tick may come at once.
-  self.silence = (options.raft.election_ticks - 1) * options.tick;
+  const int ticks = std::min(SilentTicks(options.tick), options.raft.election_ticks);
+  self.silence = (ticks - 1) * options.tick;
   return self;
 }
 ReplicaOptions WithTimes(ReplicaOptions options) {
@@ -43,7 +46,7 @@ ReplicaOptions WithTimes(ReplicaOptions options) {
   options.raft.round_delay = absl::ToInt64Nanoseconds(kRoundDelay);
   // Five heartbeats must still fit into an election timeout.
   if (options.raft.election_ticks >= 5 * kIdleTicks) options.raft.idle_heartbeat_ticks = kIdleTicks;
-  options.raft.silent_ticks = 1 + static_cast<int>(kSilence / options.tick);
+  options.raft.silent_ticks = SilentTicks(options.tick);
   return options;
 }
 
@@ -131,8 +134,16 @@ void Replica::Start() {
     core_.Unreachable(peer);
     board_->PublishFollowers(core_);
   });
+  handlers.peer_down = loop_->Bind([this](MemberId peer) {
+    loop_->AssertCurrent();
+    core_.PeerDown(peer);
+  });
   handlers.peer_met = loop_->Bind([this](LocalIdentity peer) {
     loop_->AssertCurrent();
+    // A leader may restart so quickly that no connection to it is refused.
+    const LocalIdentity* before = peers_->IdentityOf(peer.member_id);
+    const bool restarted = before != nullptr && before->boot_epoch < peer.boot_epoch;
+    if (restarted && !MUTANT("replica.restart_unnoticed")) core_.PeerDown(peer.member_id);
     peers_->OnHandshake(std::move(peer));
     SetMembers(core_.members());
     RaiseClusterVersion();
@@ -208,11 +219,6 @@ void Replica::Propose(std::string command, absl::Duration deadline, ProposalDone
 }
 
 void Replica::Read(absl::Duration deadline, ReadDone done) {
-  if (options_.raft.lease_reads) return ReadByClock(deadline, std::move(done));
-  ReadByRound(deadline, std::move(done));
-}
-
-void Replica::ReadByClock(absl::Duration deadline, ReadDone done) {
   const Index applied = apply_progress_.Get();
   if (stopping_.load() || !leader_lease_->AllowsRead(applied, *parts_.runtime)) {
     return ReadByRound(deadline, std::move(done));

@@ -72,9 +72,6 @@ class Replica {
 
   // Returns when this member has applied everything that any member acknowledged before the call.
   void Read(absl::Duration deadline, ReadDone done);
-  // The same for a request that relies on the members' clocks anyway, such as the renewal of a
-  // client's lease. While this member has the leader lease (reads.h), the answer comes at once.
-  void ReadByClock(absl::Duration deadline, ReadDone done);
 
   // Returns when the change is complete and the leader has applied it: no joint configuration is
   // left. A change waits for an earlier one to finish.

@@ -100,6 +100,7 @@ struct Peer {
          .verify_snapshot = [this](MemberId from,
                                    auto done) { std::move(done)(!verifies || verifies(from)); },
          .peer_lost = [this](MemberId peer) { lost.Add(peer); },
+         .peer_down = [this](MemberId peer) { down.Add(peer); },
          .peer_met =
              [this](const LocalIdentity& peer) {
                if (on_met) on_met(peer);
@@ -126,6 +127,7 @@ struct Peer {
   Arrivals<raft::Envelope> received;
   Arrivals<std::pair<raft::Envelope, Snapshot>> snapshots;
   Arrivals<MemberId> lost;
+  Arrivals<MemberId> down;
   Arrivals<MemberId> met;
   std::latch may_read;  // Until it opens, nothing is read after the first envelope.
   std::function<void(const LocalIdentity&)> on_met;  // Set before Start.
@@ -180,6 +182,27 @@ TEST_CASE("envelopes reach the member they are for, in order, both ways") {
     CHECK(at_b[i].from == 1);
     CHECK(NumberOf(at_a[i]) == i);
   }
+}
+
+TEST_CASE("a peer that is still starting is reported as down") {
+  Peer a(1);
+  const Peer b(2);
+  a.Start();
+  a.network->SetPeers({b.Address()});
+  CHECK(a.down.Await(1)[0] == 2);
+}
+
+TEST_CASE("a peer that refuses connections is not down while its own connection is open") {
+  Peer a(1);
+  Peer b(2);
+  a.Start();
+  b.Start();
+  b.network->SetPeers({a.Address()});
+  a.met.Await(1);
+  const std::vector<std::string> closed = {"http://127.0.0.1:1"};
+  a.network->SetPeers({{.id = 2, .node_uuid = "uuid2", .urls = closed},
+                       {.id = 3, .node_uuid = "uuid3", .urls = closed}});
+  CHECK(std::ranges::count(a.down.Await(2), MemberId{2}) == 0);
 }
 
 TEST_CASE("appends of many megabytes arrive whole, and other messages overtake them") {
@@ -261,6 +284,7 @@ TEST_CASE("a peer that comes back is reached again") {
   AwaitPath(a, *b);
   b.reset();
   CHECK(a.lost.Await(1)[0] == 2);
+  CHECK(a.down.Await(3)[2] == 2);  // Each refusal is reported.
   b = std::make_unique<Peer>(2, port);
   LocalIdentity second_start = b->Identity();
   second_start.boot_epoch = 2;

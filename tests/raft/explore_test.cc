@@ -115,6 +115,10 @@ Swarm DrawSwarm(SplitMix64& chance) {
   swarm.disks_hang = chance.Below(3) == 0;
   swarm.options.max_backlog_bytes = chance.Below(3) == 0 ? 6 * entry : uint64_t{1} << 30;
   swarm.weights[kPace] = sometimes(10);
+  // Followers withhold their votes for a leader lease. It has no length here, so it grants no
+  // reads.
+  swarm.options.lease_reads = chance.Below(2) == 0;
+  if (swarm.options.lease_reads) swarm.options.silent_ticks = swarm.options.election_ticks;
   return swarm;
 }
 
@@ -351,6 +355,7 @@ class World {
         const MemberId peer = 1 + chance_.Below(ids_);
         if (peer == member.id()) return;
         member.core().Unreachable(peer);
+        if (chance_.Below(2) == 0) member.core().PeerDown(peer);
         break;
       }
       case kPace:

@@ -1707,25 +1707,26 @@ size_t VotesOf(BareCluster& cluster, MemberId id) {
       }));
 }
 
-TEST_CASE("89 a member that has answered a heartbeat votes for nobody for an election timeout") {
-  BareCluster cluster = Led();
+TEST_CASE("89 a member that has answered a heartbeat for a lease votes for nobody for a while") {
+  BareCluster cluster = Led({.silent_ticks = 7, .lease_reads = true});
   cluster.Tick(1);
   cluster.Settle();
   cluster.ForgetRecords();
+  cluster.core(2).PeerDown(1);
   // A late answer to an old pre-vote moves it to a newer term, in which it knows no leader.
   Hear(cluster, 3, 2, 8, PreVoteReply{.proposed = 5, .vote = Vote::kDenied});
   REQUIRE(cluster.core(2).status().leader == 0);
   Hear(cluster, 3, 2, 8, kAsks);
   Hear(cluster, 3, 2, 9, kAsks);
   CHECK(VotesOf(cluster, 2) == 0);
-  cluster.Tick(2, 9);
+  cluster.Tick(2, 6);
   Hear(cluster, 3, 2, 9, kAsks);
   CHECK(VotesOf(cluster, 2) == 0);
   cluster.Tick(2);
   Hear(cluster, 3, 2, 9, kAsks);
   CHECK(VotesOf(cluster, 2) == 1);
 
-  Hear(cluster, 3, 2, 9, Heartbeat{.commit = 1, .round = 1});
+  Hear(cluster, 3, 2, 9, Heartbeat{.commit = 1, .round = 1, .lease = true});
   VoteRequest transfer = kAsks;
   transfer.cause = Cause::kTransfer;
   Hear(cluster, 1, 2, 10, transfer);
@@ -1926,6 +1927,51 @@ TEST_CASE("95 a round for reads goes to the voters that confirmed the last one, 
   cluster.Settle();
   cluster.Read(1, 11);
   CHECK((asked(2) && asked(3)));
+}
+
+TEST_CASE("96 a follower whose leader is down asks for pre-votes at each tick") {
+  BareCluster cluster = Led();
+  cluster.core(2).PeerDown(3);
+  CHECK(cluster.core(2).status().leader == 1);
+  cluster.core(2).PeerDown(1);
+  cluster.Tick(2);
+  CHECK(RoleOf(cluster, 2) == Role::kPreCandidate);
+  cluster.Settle();
+  REQUIRE(cluster.core(2).term() == 2);
+  SECTION("until a majority agrees") {
+    cluster.core(3).PeerDown(1);
+    cluster.Tick(2);
+    cluster.Settle();
+    CHECK(RoleOf(cluster, 2) == Role::kLeader);
+  }
+  SECTION("until it hears from the leader") {
+    cluster.Tick(1);
+    cluster.Settle();
+    cluster.Tick(2);
+    CHECK(cluster.core(2).status().leader == 1);
+  }
+  SECTION("for two election timeouts") {
+    cluster.Tick(2, 25);
+    CHECK(cluster.CountOnNetwork({.from = 2, .to = 3}) == 19);
+  }
+}
+
+TEST_CASE("97 an early election goes to the newest log, and then to the lowest id") {
+  for (const Ids& order : {Ids{2, 3}, Ids{3, 2}}) {
+    for (const bool behind : {false, true}) {
+      BareCluster cluster = Led();
+      if (behind) cluster.Cut(1, 2);
+      cluster.Propose(1, {"a"});
+      cluster.Settle();
+      cluster.Crash(1);
+      for (const MemberId id : order) {
+        cluster.core(id).PeerDown(1);
+        cluster.Tick(id);
+      }
+      cluster.Settle();
+      CHECK(RoleOf(cluster, behind ? 3 : 2) == Role::kLeader);
+    }
+  }
 }
 
 TEST_CASE("every rule of the README has its test") {

@@ -41,6 +41,7 @@ std::vector<raft::Message> OneOfEach() {
       raft::AppendReply{.verdict = raft::Rejected{.prev = 9, .hint = {.index = 5, .term = 2}},
                         .flow = raft::Flow::kOpen},
       raft::Heartbeat{.commit = 7, .round = 3},
+      raft::Heartbeat{.commit = 7, .round = 3, .lease = true},
       raft::HeartbeatReply{.round = 3, .flow = raft::Flow::kHold},
       raft::SnapshotOffer{.at = {.index = 9, .term = 3}, .members = std::string("m\0m", 3)},
       raft::TimeoutNow{},
@@ -73,6 +74,12 @@ TEST_CASE("every message is equal after encoding and decoding") {
     CHECK(*back == envelope);
     CHECK(EnvelopeBytes(envelope) + 100 >= Wire(envelope).size());
   }
+}
+
+TEST_CASE("the heartbeat of an older build is for a leader lease") {
+  pb::Envelope packed;
+  packed.mutable_heartbeat()->set_round(3);
+  CHECK(std::get<raft::Heartbeat>(DecodeEnvelope(packed).value().message).lease);
 }
 
 TEST_CASE("every flipped bit of an entry is detected") {

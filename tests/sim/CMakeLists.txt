@@ -33,5 +33,6 @@ endif()
 
 kv_test(checker_test TIER unit SRCS checker_test.cc DEPS kv_sim)
 kv_test(sim_test TIER sim
-  SRCS lease_reads_test.cc pods_test.cc restore_test.cc scenario_test.cc slots_test.cc users_test.cc
+  SRCS failover_test.cc lease_reads_test.cc pods_test.cc restore_test.cc scenario_test.cc
+       slots_test.cc users_test.cc
   DEPS kv_sim)

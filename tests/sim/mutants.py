@@ -26,10 +26,14 @@ OF_SCENARIOS = {
     "acknowledged.by_two_leaders",
     "peers.empty_appends_overtake",
     "raft.answered_heartbeat_forgotten",
+    "raft.early_election_ends_silence",
+    "raft.early_election_without_pre_vote",
     "raft.lease_before_own_commit",
     "raft.lease_during_a_transfer",
+    "raft.lease_not_announced",
     "raft.lease_since_the_answer",
     "raft.read_round_used_again",
+    "raft.silent_by_own_setting",
     "raft.vote_right_after_a_restart",
     "raft.window_overflows_the_outbox",
     "replica.lease_by_own_timeout",
@@ -37,6 +41,7 @@ OF_SCENARIOS = {
     "replica.lease_too_long",
     "replica.lease_without_known_silence",
     "replica.only_the_leader_is_paced",
+    "replica.restart_unnoticed",
 }
 # Random runs of kvsim rarely reach these bugs, so their DIRECTED_TESTS are tried first.
 DIRECTED = {
@@ -48,6 +53,7 @@ DIRECTED = {
     "raft.acknowledge_the_whole_log",
     "raft.commit_of_an_old_term",
     "raft.commit_past_the_append",
+    "raft.early_election_without_rank",
     "raft.lease_of_old_members",
     "raft.match_goes_back",
     "raft.old_vote_replies_count",
@@ -61,7 +67,7 @@ DIRECTED = {
 }
 
 # A test is a program in BIN, and optionally some of its files.
-SCENARIOS = "sim_test scenario_test lease_reads_test"
+SCENARIOS = "sim_test scenario_test lease_reads_test failover_test"
 # kvsim founds its clusters from a list and without faults. So it rarely reaches any bug of these
 # areas, and their own tests are tried first.
 EXPLORED_APART = {

@@ -69,6 +69,7 @@ class Run {
   void Rot();
   void HandOver();
   void Stop();
+  void Reject();
   void Cut(Fault fault);
   void TransferToNewborn();
   void TransferOnce(const Host& newborn, int tries);

@@ -87,6 +87,8 @@ void Run::Do(Fault fault) {
     case Fault::kClog:
     case Fault::kSlowLink:
       return Cut(fault);
+    case Fault::kReject:
+      return Reject();
     case Fault::kHealWire:
       if (cluster_.tracing()) cluster_.Note(nullptr, "all links are healed");
       return cluster_.wire().Heal();
@@ -306,6 +308,29 @@ void Run::LeaveWriterAlone() {
   again(apart, number, life, [this](Host&) { cluster_.wire().Heal(); });
   again(apart + hangs, number, life,
         [](Host& host) { host.process->runtime->Release(LoopKind::kLog); });
+}
+
+// A firewall makes a living member look dead to most or all others.
+void Run::Reject() {
+  Host* victim = DrawVictim();
+  if (victim == nullptr) return;
+  for (const Host& other : cluster_.hosts()) {
+    if (other.url == victim->url || scheduler_.Below(4) == 0) continue;
+    if (cluster_.tracing()) cluster_.Note(victim, "rejects connections with " + other.name);
+    cluster_.wire().Reject(victim->url, other.url);
+  }
+  // There may be two leaders now, too briefly for the other clients to find a stale read.
+  for (Time after = 0; after < kSecond; after += 30 * kMillisecond) {
+    scheduler_.After(after, [this, victim] {
+      Host* next = cluster_.Leader();
+      if (!faulty_ || next == nullptr || next == victim) return;
+      if (!victim->serving() || !victim->replica().leading()) return;
+      const std::string value = std::to_string(scheduler_.now());
+      history_.Issue(*next, {.kind = Kind::kPut, .key = "rejected", .value = value},
+                     absl::Seconds(1));
+      history_.Issue(*victim, {.kind = Kind::kRange, .key = "rejected"}, absl::Seconds(1));
+    });
+  }
 }
 
 void Run::Cut(Fault fault) {

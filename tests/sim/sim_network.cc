@@ -6,6 +6,7 @@
 
 #include "base/status.h"
 #include "server/replica/snapshot_transfer.h"
+#include "tests/sim/sim_transport.h"
 
 namespace kv::sim {
 namespace {
@@ -33,6 +34,30 @@ bool Wire::IsCut(const std::string& from, const std::string& to) const {
   if (links_.empty()) return false;
   const auto link = links_.find(std::pair<std::string_view, std::string_view>(from, to));
   return link != links_.end() && link->second.cut;
+}
+
+bool Wire::Rejects(const std::string& from, const std::string& to) {
+  return IsCut(from, to) && LinkOf(from, to).rejects;
+}
+
+void Wire::Reject(const std::string& a, const std::string& b) {
+  for (const auto& [from, to] : {std::pair(a, b), std::pair(b, a)}) {
+    Cut(from, to);
+    LinkOf(from, to).rejects = true;
+    if (const auto transport = transports_[from].lock()) (*transport)->Reset(to);
+    Redial(from, to);
+  }
+}
+
+void Wire::Redial(const std::string& from, const std::string& to) {
+  scheduler_->At(Arrival(to, from) + 20 * kMillisecond, [this, from, to] {
+    const SimNetwork* caller = At(from);
+    const bool refused = Rejects(from, to) || (At(to) == nullptr && !IsCut(to, from));
+    if (!refused || caller == nullptr || !caller->handlers_.peer_down) return;
+    for (const auto& [id, peer] : std::map(caller->peers_)) {
+      if (peer.IsBelievedAt(to)) caller->handlers_.peer_down(id);
+    }
+  });
 }
 
 void Wire::Clog(const std::string& from, const std::string& to, Time until) {
@@ -81,6 +106,7 @@ void SimNetwork::Close() {
   if (wire_->At(url_) == this) wire_->by_url_.erase(url_);
   wire_->by_serial_[serial_] = nullptr;
   ++wire_->generation_;
+  for (const auto& [url, network] : wire_->by_url_) wire_->Redial(url, url_);
 }
 
 void SimNetwork::Start(const LocalIdentity& self, Handlers handlers) {

@@ -49,6 +49,8 @@ class Wire {
   void Join(const std::string& from, const std::string& to) { LinkOf(from, to).cut = false; }
   void Clog(const std::string& from, const std::string& to, Time until);
   void Slow(const std::string& from, const std::string& to, Time extra);
+  // A firewall in both directions: resets the open connections, and refuses new ones.
+  void Reject(const std::string& a, const std::string& b);
   void Heal() { links_.clear(); }
   // Ends all random faults and heals all links. Delays stay random.
   void Calm();
@@ -67,6 +69,7 @@ class Wire {
   friend class SimTransport;
   struct Link {
     bool cut = false;
+    bool rejects = false;  // Only while it is cut.
     Time clogged_until = 0;
     Time extra = 0;
     Time last = 0;  // Arrival of the latest message, if links are ordered.
@@ -83,6 +86,9 @@ class Wire {
   SimNetwork* Alive(uint64_t serial) const { return by_serial_[serial]; }
   const std::string& UrlOf(uint64_t serial) const { return urls_[serial - 1]; }
   bool IsCut(const std::string& from, const std::string& to) const;
+  bool Rejects(const std::string& from, const std::string& to);
+  // The process at `from` has lost its connections to `to`, and tries a new one.
+  void Redial(const std::string& from, const std::string& to);
   Link& LinkOf(const std::string& from, const std::string& to) { return links_[{from, to}]; }
   Time Arrival(const std::string& from, const std::string& to);
 

@@ -152,6 +152,15 @@ void SimTransport::Close() {
   }
 }
 
+void SimTransport::Reset(const std::string& other_url) {
+  for (const std::weak_ptr<Side>& each : std::vector(sides_)) {
+    const std::shared_ptr<Side> side = each.lock();
+    if (side == nullptr || side->other_url != other_url) continue;
+    side->ended = true;
+    side->Notify();
+  }
+}
+
 std::shared_ptr<SimTransport::Side> SimTransport::NewSide() {
   std::erase_if(sides_, [](const auto& side) { return side.expired(); });
   auto side = std::make_shared<Side>();
@@ -180,6 +189,7 @@ void SimTransport::Dial(const std::string& target, absl::Duration timeout, Loop&
     if (alive.expired()) return;
     loop.Post([dialed, pipe = std::move(pipe)]() mutable { std::move (*dialed)(std::move(pipe)); });
   };
+  if (wire_->Rejects(url_, url)) return answer(ConnectionRefused());
   if (wire_->IsCut(url_, url) || wire_->IsCut(url, url_)) {
     return scheduler.After(absl::ToInt64Nanoseconds(timeout),
                            [answer] { answer(absl::UnavailableError("connection timed out")); });
@@ -193,8 +203,7 @@ void SimTransport::Dial(const std::string& target, absl::Duration timeout, Loop&
         found == wire->transports_.end() ? nullptr : found->second.lock();
     const Time back = wire->Arrival(url, (*caller)->url_);
     if (callee == nullptr || (*callee)->accept_ == nullptr) {
-      return wire->scheduler_->At(
-          back, [answer] { answer(absl::UnavailableError("Connection refused")); });
+      return wire->scheduler_->At(back, [answer] { answer(ConnectionRefused()); });
     }
     std::shared_ptr<Side> there = (*callee)->NewSide();
     std::shared_ptr<Side> here = (*caller)->NewSide();

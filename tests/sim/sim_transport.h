@@ -26,6 +26,7 @@ class SimTransport final : public Transport {
 
   // Call before the process ends: nothing is sent or received any more.
   void Close();
+  void Reset(const std::string& other_url);  // Ends this side of all connections with that URL.
 
  private:
   class End;

@@ -41,6 +41,7 @@ constexpr std::array<std::string_view, kFaults> kFaultNames = {
     "ask-members",
     "quota",
     "burst-of-reads",
+    "reject",
 };
 
 constexpr Time kNarrowLink = 200'000;  // Bytes per second. The clients can write more.
@@ -217,6 +218,7 @@ Swarm DrawSwarm(uint64_t seed) {
   // Not drawn, because that would change all other settings of these seeds.
   cluster.real_links = seed % 4 == 3;
   cluster.raft.lease_reads = seed / 4 % 2 == 1;
+  WeightOf(swarm, Fault::kReject) = seed % 3 * 6;
   if (seed % 16 == 3) {
     cluster.wire.bytes_per_second = kNarrowLink;
     // An append must need much less than an election timeout.

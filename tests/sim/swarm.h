@@ -43,8 +43,9 @@ enum class Fault : uint8_t {
   kAskMembers,
   kQuota,
   kBurstOfReads,
+  kReject,
 };
-inline constexpr size_t kFaults = 30;
+inline constexpr size_t kFaults = 31;
 std::string_view NameOf(Fault fault);
 std::optional<Fault> FaultNamed(std::string_view name);
 

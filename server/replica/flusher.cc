@@ -12,6 +12,7 @@ namespace {
 // A member is idle when its log has not grown for this long. Smaller buffers are not worth a write.
 constexpr absl::Duration kIdle = absl::Seconds(10);
 constexpr uint64_t kIdleBufferBytes = uint64_t{8} << 20;
+constexpr uint64_t kJitterSteps = 256;
 constexpr absl::Duration kSlowReport = absl::Minutes(1);  // Between warnings about slow followers.
 
 }  // namespace
@@ -27,16 +28,21 @@ Flusher::Flusher(const ReplicaOptions& options, const ReplicaParts& parts, RaftL
       flushed_(core.log().base().index),
       flush_loop_(parts.runtime->NewSequence("kvd-flush")) {}
 
+uint64_t Flusher::BytesPerFlush() const {
+  const uint64_t most = options_.flush_log_bytes;
+  if (idle_since_ == absl::InfiniteDuration()) return most / 8;
+  // An entry that is not flushed is in memory three times. So a small store flushes earlier.
+  const uint64_t bytes = std::clamp(parts_.machine->data_bytes() / 4, most / 2, most);
+  // All members apply the same entries. Without jitter, all would be slow at the same moment.
+  return bytes - bytes / 4 * jitter_ / kJitterSteps;
+}
+
 void Flusher::FlushIfDue(bool log_full) {
   const Index flushed = std::max(flushed_, core_.log().base().index);
   if (pacer_.flushing() || core_.applied() <= flushed) return;
   const uint64_t due = core_.log().BytesIn(flushed, core_.applied());
-  // An entry that is not flushed is in memory three times. So a small store flushes earlier.
-  const uint64_t most = options_.flush_log_bytes;
-  const uint64_t enough = idle_since_ == absl::InfiniteDuration()
-                              ? most / 8
-                              : std::clamp(parts_.machine->data_bytes() / 4, most / 2, most);
-  if (due < enough && !log_full) return;
+  if (due < BytesPerFlush() && !log_full) return;
+  jitter_ = parts_.runtime->Random() % kJitterSteps;
   pacer_.FlushBegins(due, loop_.Now());
   auto done = loop_.Bind([this](Position durable) {
     pacer_.FlushEnds(loop_.Now());

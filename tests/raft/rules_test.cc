@@ -1482,7 +1482,7 @@ TEST_CASE("78 the log drops only entries that the machine's files contain, and k
   BareCluster cluster = Led(options);
   cluster.HoldMachine(2);
   cluster.Isolate(3);
-  for (int i = 0; i < 10; ++i) {
+  for (int i = 0; i < 13; ++i) {
     cluster.Propose(1, {std::string(200, 'x')});
     cluster.Settle();
   }

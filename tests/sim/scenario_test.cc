@@ -625,6 +625,8 @@ TEST_CASE("if disks are slower than the load, all puts wait a little and none lo
       GENERATE(table<bool, int>({{true, 0}, {false, 2}, {false, 1}}));
   CAPTURE(slow_leader, slow_followers);
   Story story(3, 7, [](ClusterOptions& options) {
+    // If replies were reordered, a follower's hold could last until the next heartbeat.
+    options.real_links = true;
     options.raft.max_log_bytes = 400'000;
     options.flush_log_bytes = 200'000;
     options.thorough = 64;

@@ -135,6 +135,11 @@ void PutU32(std::string& bytes, uint32_t value);
 void PutU64(std::string& bytes, uint64_t value);
 void PutBytes(std::string& bytes, std::string_view value);  // A u32 length, then the bytes.
 std::string EncodeU64(uint64_t value);                      // What PutU64 appends.
+// Appends a variable-length integer, as in Protocol Buffers.
+inline void PutVarint(std::string& bytes, uint64_t value) {
+  for (; value >= 0x80; value >>= 7) bytes.push_back(static_cast<char>(value | 0x80));
+  bytes.push_back(static_cast<char>(value));
+}
 
 // Reads what the functions above wrote. After reading past the end, ok() stays false and all values
 // are zero.

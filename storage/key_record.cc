@@ -2,20 +2,14 @@
 
 #include <bit>
 
+#include "storage/files.h"
+
 namespace kv {
 namespace {
 
 constexpr uint8_t kWasLive = 1;
 constexpr uint8_t kIsLive = 2;
 constexpr uint8_t kMilestone = 4;
-
-void PutVarint(std::string& out, uint64_t value) {
-  while (value >= 0x80) {
-    out.push_back(static_cast<char>((value & 0x7f) | 0x80));
-    value >>= 7;
-  }
-  out.push_back(static_cast<char>(value));
-}
 
 size_t VarintBytes(uint64_t value) {
   return (static_cast<size_t>(std::bit_width(value | 1)) + 6) / 7;

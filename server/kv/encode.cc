@@ -5,6 +5,7 @@
 #include <cstdint>
 
 #include "proto/etcd/rpc.pb.h"
+#include "storage/files.h"
 
 namespace kv {
 namespace {
@@ -19,10 +20,7 @@ struct ByteCounter {
 };
 struct ByteAppender {
   std::string& bytes;
-  void Varint(uint64_t value) {
-    for (; value >= 0x80; value >>= 7) bytes += static_cast<char>(value | 0x80);
-    bytes += static_cast<char>(value);
-  }
+  void Varint(uint64_t value) { PutVarint(bytes, value); }
   void Raw(std::string_view part) { bytes += part; }
 };
 

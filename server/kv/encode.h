@@ -1,7 +1,7 @@
 // Appends key-values and events to an encoded protobuf message.
 //
-// The bytes are those that the generated classes would write. Those copy each value twice, and
-// lists and watches consist of little else.
+// The result equals that of the generated protobuf classes. But these classes copy each value
+// twice, which would be most of the work for a list or a watch.
 #pragma once
 
 #include <string>

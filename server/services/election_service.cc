@@ -11,6 +11,7 @@
 #include "base/mark.h"
 #include "base/mutex.h"
 #include "server/http/client_memory.h"
+#include "server/kv/range.h"
 #include "server/services/answers.h"
 #include "server/services/key_watch.h"
 
@@ -37,16 +38,6 @@ absl::Status NotLeader() { return absl::UnknownError("election: not leader"); }
 
 TxnRequest IfStillLeader(const LeaderKey& leader) {
   return IfCreatedAt(leader.key(), leader.rev());
-}
-
-// Decodes a put. Events are encoded as a field of etcdserverpb.WatchResponse.
-mvccpb::KeyValue PutIn(const SharedEvent& event) {
-  std::string field;
-  event.AppendTo(field, /*previous=*/false);
-  etcdserverpb::WatchResponse response;
-  KV_CHECK(response.ParseFromString(field) && response.events_size() == 1,
-           "an event of the watch hub cannot be decoded");
-  return std::move(*response.mutable_events(0)->mutable_kv());
 }
 
 }  // namespace
@@ -104,7 +95,8 @@ class ElectionService::Observer final : public WaitingCall,
       LookUp();
       return false;
     }
-    mvccpb::KeyValue kv = PutIn(event);
+    mvccpb::KeyValue kv;
+    FillKeyValue(event.key(), ViewOf(event.record()), kv);
     if (has_leader_) {
       Tell(store, std::move(kv));
       return true;

@@ -18,6 +18,7 @@ class SharedEvent {
 
   Revision revision() const { return revision_; }
   const std::string& key() const { return event_.key; }
+  const KeyRecord& record() const { return *event_.record; }
   bool deletion() const { return event_.record->tombstone; }
   size_t bytes() const { return BytesOf(event_); }
   size_t memory() const { return sizeof(Revision) + MemoryOf(event_); }

@@ -42,14 +42,6 @@ std::optional<DiskSpace> MeasureDiskSpace(const std::string& directory,
   if (previous && previous->free == space.free) return previous;
   std::set<ino_t> linked;
   if (!AddFiles(directory, linked, space.used)) return std::nullopt;
-  // The log's backlog counts as free, because its owner deletes it when space gets short.
-  // Otherwise a member that is down could make the leader refuse writes.
-  std::error_code missing;
-  const uint64_t backlog = fs::file_size(directory + "/member/outgoing/backlog", missing);
-  if (!missing && backlog <= space.used) {
-    space.used -= backlog;
-    space.free += backlog;
-  }
   return space;
 }
 

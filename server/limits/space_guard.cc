@@ -60,9 +60,14 @@ void SpaceGuard::Measure() {
   int64_t limit = quota > 0 ? quota : kUnlimited;
   int64_t disk_limit = kUnlimited;
   auto space = Mvcc::Space::kEnough;
-  if (const auto disk = parts_.measure_disk ? parts_.measure_disk() : std::nullopt) {
+  if (auto disk = parts_.measure_disk ? parts_.measure_disk() : std::nullopt) {
     disk_used_ = disk->used;
     disk_free_ = disk->free;
+    // The backlog counts as free, because the replica deletes it when space gets short. Otherwise a
+    // member that is down could make the leader refuse writes.
+    const uint64_t backlog = std::min(parts_.replica->backlog_bytes(), disk->used);
+    disk->used -= backlog;
+    disk->free += backlog;
     limit = std::min(limit, LimitOf(disk->total()));
     const auto members = static_cast<int64_t>(parts_.machine->members().All().size());
     const int64_t room = static_cast<int64_t>(disk->free) - static_cast<int64_t>(disk->used);

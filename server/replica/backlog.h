@@ -38,6 +38,7 @@ class Backlog {
   absl::StatusOr<Part> Read(Index after, uint64_t bytes_max) const;
 
   void Clear();  // Deletes the file.
+  uint64_t bytes() const { return bytes_; }
 
  private:
   // An offset in the file where an entry starts.

@@ -525,4 +525,6 @@ bool Replica::CloseIfDrained() {
   return true;
 }
 
+uint64_t Replica::backlog_bytes() const { return snapshots_->backlog_bytes(); }
+
 }  // namespace kv

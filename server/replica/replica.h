@@ -102,6 +102,7 @@ class Replica {
   Term term() const { return board_->term(); }
   MemberId leader() const { return board_->leader(); }  // 0: not known.
   bool leading() const { return leader() == id(); }
+  uint64_t backlog_bytes() const ABSL_NO_THREAD_SAFETY_ANALYSIS;  // On disk; see backlog.h.
   // Size of the proposals that this member took and has not answered yet.
   uint64_t inflight_bytes() const {
     return inflight_proposals_.bytes.load(std::memory_order_relaxed);

@@ -99,11 +99,12 @@ void Snapshots::UpdateBacklog(raft::Output& output) {
         core_.Fetched(to, part.prev, std::move(part.entries));
       });
     }
+    if (!status.ok()) backlog_.Clear();
+    backlog_bytes_ = backlog_.bytes();
     if (status.ok()) return;
     spdlog::warn(
         "cannot keep old log entries for a follower that is behind; it may need a snapshot: {}",
         Describe(status));
-    backlog_.Clear();
     loop_.Post([this] { core_.BacklogLost(); });
   });
 }

@@ -5,6 +5,7 @@
 // empties them at the start. Runs on the raft loop; all work on files runs on loops of its own.
 #pragma once
 
+#include <atomic>
 #include <map>
 #include <memory>
 #include <set>
@@ -26,6 +27,7 @@ class Snapshots {
   void Send(MemberId to);
   bool IsSendingTo(MemberId member) const { return sending_.contains(member); }
   void UpdateBacklog(raft::Output& output);  // Handles `release`, `keep` and `fetches`.
+  uint64_t backlog_bytes() const { return backlog_bytes_; }  // Any thread.
 
   // Offers the snapshot to the core, which then asks for Adopt or Discard.
   void OnReceived(raft::Envelope envelope, Snapshot snapshot);
@@ -48,6 +50,7 @@ class Snapshots {
   std::map<Position, Snapshot> received_;
   uint64_t next_directory_ = 1;
   Backlog backlog_ ABSL_GUARDED_BY(*backlog_loop_);
+  std::atomic<uint64_t> backlog_bytes_ = 0;
   const std::unique_ptr<Loop> backlog_loop_;
   const std::unique_ptr<Loop> copy_loop_;  // Makes snapshots, which takes long for a large state.
   const std::unique_ptr<Loop> remove_loop_;

@@ -4,12 +4,10 @@
 #include <rocksdb/env.h>
 
 #include <catch2/catch_test_macros.hpp>
-#include <cstdlib>
 #include <filesystem>
 #include <fstream>
 #include <string>
 
-#include "storage/disk_space.h"
 #include "tests/temporary_directory.h"
 
 namespace kv {
@@ -23,16 +21,6 @@ raft::Kept Entries(Position after, Index last) {
                                      std::string(index * 7919 % 40'000, 'x')));
   }
   return kept;
-}
-
-TEST_CASE("a backlog does not count as used disk space") {
-  std::string data = std::filesystem::temp_directory_path() / "kvd-backlog-XXXXXX";
-  REQUIRE(mkdtemp(data.data()) != nullptr);
-  std::filesystem::create_directories(data + "/member/outgoing");
-  constexpr size_t kBytes = 1 << 20;
-  std::ofstream(data + "/member/outgoing/backlog") << std::string(kBytes, 'x');
-  CHECK(MeasureDiskSpace(data, std::nullopt).value().used < kBytes / 2);
-  std::filesystem::remove_all(data);
 }
 
 }  // namespace

@@ -4,6 +4,7 @@
 #include <catch2/catch_test_macros.hpp>
 #include <catch2/generators/catch_generators.hpp>
 
+#include "server/limits/space_guard.h"
 #include "server/replica/forward.h"
 #include "tests/sim/story.h"
 
@@ -671,6 +672,24 @@ TEST_CASE("a follower with the smallest disk stops all writes until there is spa
         10 * kSecond);
   }
   story.CheckHistory();
+}
+
+TEST_CASE("the entries that a leader keeps for an absent follower do not make it refuse writes") {
+  Story story(3, 7, TinyLog);
+  Host& leader = story.Leader();
+  for (int i = 0; i < 300; ++i) story.Put(leader, "k" + std::to_string(i), std::string(200, 'x'));
+  story.RunFor(kSecond);
+  constexpr uint64_t kHalf = uint64_t{1} << 30;
+  api::SpaceGuard space({.replica = &leader.replica(),
+                         .machine = &leader.machine(),
+                         .measure_disk = [] { return DiskSpace{.used = kHalf, .free = kHalf}; }},
+                        /*quota_bytes=*/0);
+  CHECK_FALSE(space.HasRoom(1));
+  story.cluster().Crash(story.Follower());
+  for (int i = 0; i < 100 && leader.replica().backlog_bytes() == 0; ++i) story.PutMany(leader, 1);
+  space.Measure();
+  CHECK(space.HasRoom(1));
+  CHECK(space.disk().used == kHalf);  // The metrics tell the truth.
 }
 
 TEST_CASE("a deposed leader does not accuse a follower of having lost entries") {

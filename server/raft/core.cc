@@ -72,7 +72,8 @@ HardState InitialHardState(const StoredState& stored) {
 
 // A drop costs the store a write, so it takes at least max_log_bytes divided by this.
 constexpr uint64_t kDropDivisor = 16;
-// A snapshot is faster than the missed entries if they exceed the state's size divided by this.
+// If a follower lacks more than a quarter of the data's size, a snapshot is faster than the
+// entries.
 constexpr uint64_t kBacklogDivisor = 4;
 
 }  // namespace
@@ -402,7 +403,7 @@ bool Core::WantsBefore(MemberId id, const Progress& follower, Index index) const
   const Index has = std::max(follower.match(), log_.members().IsVoter(id) ? replicated_ : 0);
   const uint64_t lacks = (backlog_ ? backlog_bytes_ : 0) + options_.max_log_bytes;
   return has < index && has >= backlog_.value_or(log_.base()).index &&
-         lacks < state_bytes_ / kBacklogDivisor;
+         lacks < data_bytes_ / kBacklogDivisor;
 }
 
 void Core::ForgetOldEntries(Output& output) {
@@ -453,7 +454,7 @@ void Core::KeepForStragglers(Index through, Output& output) {
   const Position base = log_.base();
   const uint64_t bytes = log_.BytesIn(base.index, through);
   if (!backlog_) backlog_bytes_ = 0;
-  if (backlog_bytes_ + bytes > options_.max_backlog_bytes + state_bytes_ / kBacklogDivisor) {
+  if (backlog_bytes_ + bytes > options_.max_backlog_bytes + data_bytes_ / kBacklogDivisor) {
     MARK("raft.backlog_too_long");
     if (backlog_) DropBacklog(output);
     for (auto& [id, follower] : leader->followers) follower.recovering = false;

@@ -9,6 +9,7 @@
 // Not thread-safe. § refers to Ongaro, "Consensus: Bridging Theory and Practice" (2014).
 #pragma once
 
+#include <algorithm>
 #include <cstddef>
 #include <cstdint>
 #include <deque>
@@ -50,8 +51,9 @@ struct Options {
   // The backlog on disk (Output::keep). It may take this plus a quarter of the state's size.
   uint64_t max_backlog_bytes = uint64_t{1} << 30;
   // A member votes for nobody for so many ticks after a restart, and after it has answered a
-  // heartbeat for a leader lease (then at most election_ticks). See SetLeaderLease.
+  // heartbeat for a leader lease. See SetLeaderLease.
   int silent_ticks = 0;
+  int SilentTicksAfterHeartbeat() const { return std::min(silent_ticks, election_ticks); }
   // As leader, this member takes a leader lease, and grants reads without a round while it lasts.
   bool lease_reads = false;
   // Followers learn of a commit with the next append, or after this time. At once if one of them
@@ -225,10 +227,10 @@ class Core {
   // The time, for the leader lease and the delays in Options. Call it before Tick and before
   // TakeOutput.
   void SetTime(Time now) { now_ = now; }
-  // A leader whose heartbeat was answered by a majority leads alone for this long after it was
-  // sent, so it need not ask before each read. At most half as long as any voter, once it has
-  // answered a heartbeat, refuses to vote for others (its own Options::silent_ticks). If this is 0,
-  // or without Options::lease_reads, every read is confirmed by a round of heartbeats.
+  // Sets the length of the leader lease. It starts when the leader sends a heartbeat that a
+  // majority then answers. While it lasts, the leader serves reads without a round of heartbeats.
+  // The length must be at most half of every voter's Options::SilentTicksAfterHeartbeat. There is
+  // no lease if the length is 0, or without Options::lease_reads.
   void SetLeaderLease(Time length) { leader_lease_length_ = length; }
   void Tick();
   void Step(Envelope received);
@@ -245,7 +247,7 @@ class Core {
   void Applied(Index index);            // The machine has applied all entries through `index`.
   void DropThrough(Position position);  // The machine's own files hold everything through here.
   // The size of the machine's data. It decides whether a snapshot is cheaper than old entries.
-  void SetStateBytes(uint64_t bytes) { state_bytes_ = bytes; }
+  void SetDataBytes(uint64_t bytes) { data_bytes_ = bytes; }
   void SnapshotSent(MemberId to, Position at, bool delivered);
   void Fetched(MemberId to, Position prev, std::vector<EntryPtr> entries);
   void BacklogLost();
@@ -461,7 +463,7 @@ class Core {
   // All members have the entries through this index, except those that joined later. It only
   // decides what the log keeps; safety does not depend on it.
   Index replicated_ = 0;
-  uint64_t state_bytes_ = 0;
+  uint64_t data_bytes_ = 0;
   std::optional<SnapshotOffer> adopting_;
   MemberId adopting_from_ = 0;
   Term adopting_term_ = 0;       // The term in which it was offered.

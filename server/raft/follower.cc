@@ -94,8 +94,7 @@ void Core::On(MemberId from, const Heartbeat& heartbeat) {
   if (heartbeat.round > 0) {
     bool lease = heartbeat.lease;
     if (MUTANT("raft.silent_by_own_setting")) lease = options_.lease_reads;
-    const int ticks = std::min(options_.silent_ticks, options_.election_ticks);
-    if (lease) silent_ticks_ = std::max(silent_ticks_, ticks);
+    if (lease) silent_ticks_ = std::max(silent_ticks_, options_.SilentTicksAfterHeartbeat());
     if (MUTANT("raft.answered_heartbeat_forgotten")) silent_ticks_ = 0;
     Send(from, HeartbeatReply{.round = heartbeat.round, .flow = FlowHere()});
   }

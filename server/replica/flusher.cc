@@ -32,7 +32,7 @@ uint64_t Flusher::BytesPerFlush() const {
   const uint64_t most = options_.flush_log_bytes;
   if (idle_since_ == absl::InfiniteDuration()) return most / 8;
   // An entry that is not flushed is in memory three times. So a small store flushes earlier.
-  const uint64_t bytes = std::clamp(parts_.machine->data_bytes() / 4, most / 2, most);
+  const uint64_t bytes = std::clamp(data_bytes_ / 4, most / 2, most);
   // All members apply the same entries. Without jitter, all would be slow at the same moment.
   return bytes - bytes / 4 * jitter_ / kJitterSteps;
 }
@@ -78,8 +78,9 @@ void Flusher::OnTick() {
     idle_since_ = absl::InfiniteDuration();
     if (log_.Memory().write_buffers >= kIdleBufferBytes) log_.Rest();
   }
+  data_bytes_ = parts_.machine->data_bytes();
+  core_.SetDataBytes(data_bytes_);
   FlushIfDue(/*log_full=*/false);
-  core_.SetStateBytes(parts_.machine->data_bytes());
   ReportSlowFollowers();
 }
 

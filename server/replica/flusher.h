@@ -35,8 +35,9 @@ class Flusher {
   raft::Core& core_;
   LogWriter& log_;
   Pacer pacer_;
-  Index flushed_;        // The machine's files contain this index.
-  uint64_t jitter_ = 0;  // Drawn at each flush. The next one comes up to a quarter earlier.
+  Index flushed_;            // The machine's files contain this index.
+  uint64_t data_bytes_ = 0;  // Of the machine, at the last tick.
+  uint64_t jitter_ = 0;      // Drawn at each flush. The next one comes up to a quarter earlier.
   // Since when the log has ended at this index. Infinite: the member has given its memory back.
   Index idle_at_ = 0;
   absl::Duration idle_since_ = absl::InfiniteDuration();

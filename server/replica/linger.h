@@ -1,10 +1,11 @@
 // Decides how long proposals wait for others, so that they share a message, a sync and a batch.
 //
-// At a moderate load, the wake-ups and the sync of a batch cost much more than its commands. But to
-// wait pays only if more proposals are coming. So a batch waits until it has half as many proposals
-// as were lately in progress at the same time, and for kTimeMax at most. Clients that wait for each
-// response reach that number by themselves, and up to three of them never wait. With independent
-// clients the number grows until the time is the limit.
+// At a moderate load, the wake-ups and the sync of a batch cost much more than its commands. But a
+// wait pays only if more proposals are coming. Linger estimates that from the recent peak of
+// concurrent proposals. A batch is sent when it has half of that peak, or after kTimeMax.
+//
+// Up to three clients that wait for each response never linger. If requests arrive independently of
+// responses, the peak grows until each batch waits for kTimeMax.
 //
 // Pure logic; the owner passes the time. Not thread-safe.
 #pragma once

@@ -37,8 +37,7 @@ int SilentTicks(absl::Duration tick) {
   return 1 + static_cast<int>(absl::Ceil(kSilence, tick) / tick);
 }
 LocalIdentity WithSilence(LocalIdentity self, const ReplicaOptions& options) {
-  const int ticks = std::min(SilentTicks(options.tick), options.raft.election_ticks);
-  self.silence = (ticks - 1) * options.tick;
+  self.silence = (options.raft.SilentTicksAfterHeartbeat() - 1) * options.tick;
   return self;
 }
 ReplicaOptions WithTimes(ReplicaOptions options) {
@@ -76,7 +75,7 @@ std::string_view Describe(ReplicaError error) {
 }
 
 Replica::Replica(LocalIdentity self, ReplicaOptions options, Parts parts, raft::StoredState stored)
-    : self_(WithSilence(std::move(self), options)),
+    : self_(WithSilence(std::move(self), WithTimes(options))),
       options_(WithTimes(std::move(options))),
       parts_(std::move(parts)),
       core_(self_.member_id, options_.raft, std::move(stored), parts_.runtime->Random()),

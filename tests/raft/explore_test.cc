@@ -360,7 +360,7 @@ class World {
       }
       case kPace:
         member.core().SetFlow(chance_.Below(3) == 0 ? Flow::kHold : Flow::kOpen);
-        member.core().SetStateBytes(chance_.Below(24) * swarm_.options.max_log_bytes);
+        member.core().SetDataBytes(chance_.Below(24) * swarm_.options.max_log_bytes);
         break;
       default:
         return;

@@ -1529,7 +1529,7 @@ TEST_CASE("99 a member that was away gets the entries that it missed, if the sta
       cluster.Isolate(3);
       if (leader != 1) cluster.Transfer(1, leader);
       cluster.Settle();
-      cluster.core(leader).SetStateBytes(state);
+      cluster.core(leader).SetDataBytes(state);
       for (int i = 0; i < 50; ++i) {
         REQUIRE(cluster.Propose(leader, {std::string(100, 'x')}).refusal == ProposeRefusal::kNone);
         cluster.Tick(leader);

@@ -26,7 +26,7 @@ constexpr size_t kStatusBytesMax = 2 << 10;
 // client with large requests and many watches keeps its watches.
 constexpr int64_t kHeavyCall = 64;
 constexpr size_t kAuthorityBytesMax = 300;  // More than a host name and a port can have.
-constexpr absl::Duration kUnreadPause = absl::Seconds(1);  // A longer one counts as not reading.
+constexpr absl::Duration kUnreadPause = absl::Seconds(1);
 
 absl::Status Shortened(const absl::Status& status) {
   const std::string_view text = Message(status);

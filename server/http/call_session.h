@@ -30,8 +30,8 @@ class CallSession {
   // The clients hold too much memory, and this one the most: drops the heaviest call, if one holds
   // enough.
   virtual bool Shed();
-  // Checks time limits. Called a few times during the shortest of them. False: the client does not
-  // read its responses.
+  // Checks time limits. Called a few times during the shortest of them. False: a response has
+  // waited a second for the client.
   virtual bool Tick();
   virtual void Drain() = 0;  // Accepts no more requests; finishes after the last response.
   virtual void OnClose();    // The connection is closed.

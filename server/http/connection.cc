@@ -31,6 +31,9 @@ constexpr size_t kConnectionBytes = 16 << 10;
 constexpr size_t kUncheckedBytes = 64 << 10;
 // A client that takes nothing for this long does not read.
 constexpr absl::Duration kReadingPause = absl::Seconds(1);
+// Each time that a client has taken this much, it counts as reading for kReadingPause, even if some
+// of its responses wait longer.
+constexpr size_t kReadingBytes = 64 << 10;
 // The socket's buffers are the heaviest part of a connection if they are this fraction (1/8).
 constexpr int64_t kHeavyPart = 8;
 
@@ -196,7 +199,13 @@ void HttpConnection::Send() {
 
 void HttpConnection::CheckSocket() {
   const size_t unread = BytesIn(fd(), SIOCOUTQ);
-  if (unread == 0 || unread < unread_bytes_ + sent_bytes_) last_taken_ = loop_->now();
+  const size_t taken = unread_bytes_ + sent_bytes_ - std::min(unread, unread_bytes_ + sent_bytes_);
+  if (unread == 0 || taken > 0) last_taken_ = loop_->now();
+  progress_bytes_ += taken;
+  if (progress_bytes_ >= kReadingBytes) {
+    progress_bytes_ = 0;
+    reads_until_ = loop_->now() + kReadingPause;
+  }
   unread_bytes_ = unread;
   sent_bytes_ = 0;
   waiting_bytes_ = WantsInput() ? 0 : BytesIn(fd(), SIOCINQ);
@@ -226,8 +235,8 @@ void HttpConnection::Tick() {
   const absl::Duration pause = loop_->now() - last_taken_;
   const bool waits = unread_bytes_ > 0 && pause >= kReadingPause;
   if (waits && pause >= loop_->options().unread_stream_timeout) return Abort();
-  const bool reads = session_->Tick();
-  memory_->SetReads(reads && !waits);
+  const bool responses_flow = session_->Tick();
+  memory_->SetReads((responses_flow && !waits) || loop_->now() < reads_until_);
 }
 
 void HttpConnection::Shed() {

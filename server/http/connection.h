@@ -78,12 +78,14 @@ class HttpConnection {
   std::string first_bytes_;               // Too few to tell the protocol.
   std::string unprocessed_;               // Input for the next batch, decrypted.
   // Of the socket's buffers in the kernel, as CheckSocket found them.
-  size_t unread_bytes_ = 0;    // Sent, but the client has not received them.
-  size_t waiting_bytes_ = 0;   // Received, while the session takes no input.
-  size_t sent_bytes_ = 0;      // Sent since then.
-  absl::Duration last_taken_;  // When the client last received some, or had all.
-  size_t held_bytes_ = 0;      // As counted by the loop.
-  uint32_t events_;            // That epoll reports.
+  size_t unread_bytes_ = 0;     // Sent, but the client has not received them.
+  size_t waiting_bytes_ = 0;    // Received, while the session takes no input.
+  size_t sent_bytes_ = 0;       // Sent since then.
+  absl::Duration last_taken_;   // When the client last received some, or had all.
+  size_t progress_bytes_ = 0;   // Received by the client since reads_until_ was set.
+  absl::Duration reads_until_;  // The client counts as reading at least until then.
+  size_t held_bytes_ = 0;       // As counted by the loop.
+  uint32_t events_;             // That epoll reports.
   bool sending_soon_ = false;
   // Busy: the loop continues these later, but has not yet.
   bool continues_later_ = false;

@@ -19,7 +19,8 @@ KEYS = 100_000
 KEYS_PER_TXN = 125
 GETS = 1000  # Of one connection at a time. It may have 1024 calls.
 VALUE_BYTES = 60_000
-SOCKET_MIB = 4  # The largest send buffer of a socket.
+SLOW_SECONDS = 6
+SLOW_BYTES_PER_SECOND = 800_000
 LEASE = 5  # Of all keys.
 FOREVER = 1 << 60  # A revision that never comes.
 
@@ -67,22 +68,27 @@ def released_gets(siege, leader, connections):
 
 
 def read_responses(clients):
-    """Fails if the leader closes a connection that has kept up. If a response waits a second for room in
-    the socket, its client counts as not reading. On a slow machine that happens, and the leader may close."""
+    """Reads slowly at first, then at full speed. Fails if the leader closes a connection, unless this
+    machine was so busy that the client needed two seconds for a MiB."""
+    begin = time.monotonic()
     received = {client.socket: 0 for client in clients}
-    mib_times = {socket: [time.monotonic()] * SOCKET_MIB for socket in received}
+    mib_times = {socket: [begin] for socket in received}
     while received:
         ready, _, _ = select.select(received, [], [], PATIENCE)
         assert ready, "no more responses arrive"
+        slow = time.monotonic() < begin + SLOW_SECONDS
+        if slow:
+            time.sleep(0.02)  # The pace of the client.
         for socket in ready:
+            allowed = int((time.monotonic() - begin) * SLOW_BYTES_PER_SECOND) - received[socket] if slow else MIB
             count, times = 0, mib_times[socket]
             with contextlib.suppress(ConnectionResetError):
-                count = len(socket.recv(MIB))
+                count = len(socket.recv(max(1, min(allowed, MIB))))
             if count == 0 or received[socket] % MIB + count >= MIB:
                 times.append(time.monotonic())
             if count == 0:
-                was_slow = any(end - begin >= 1 for begin, end in zip(times, times[SOCKET_MIB:]))
-                assert was_slow, "the leader has closed a connection that kept up"
+                stalled = any(later - earlier >= 2 for earlier, later in zip(times, times[1:]))
+                assert stalled, "the leader has closed the connection of a client that reads"
             received[socket] += count
             if count == 0 or received[socket] >= GETS * VALUE_BYTES:
                 del received[socket]

@@ -25,7 +25,8 @@ class ReplayableView final : public DatabaseView {
 
 class ReplayableDatabase final : public Database {
  public:
-  explicit ReplayableDatabase(std::unique_ptr<Database> real) : real_(std::move(real)) {}
+  ReplayableDatabase(std::unique_ptr<Database> real, bool write_ahead_log)
+      : real_(std::move(real)), sync_(write_ahead_log ? Sync::kYes : Sync::kNo) {}
 
   std::shared_ptr<const DatabaseView> View() const override {
     return std::make_shared<ReplayableView>(real_->View());
@@ -37,9 +38,7 @@ class ReplayableDatabase final : public Database {
   absl::StatusOr<std::optional<std::string>> GetPersisted(std::string_view key) const override {
     return real_->GetPersisted(key);
   }
-  absl::Status Write(const WriteSet& writes, Sync sync) override {
-    return real_->Write(writes, sync);
-  }
+  absl::Status Write(const WriteSet& writes, Sync) override { return real_->Write(writes, sync_); }
   absl::Status Flush() override { return real_->Flush(); }
   absl::Status ReleaseBuffers() override { return real_->ReleaseBuffers(); }
   absl::StatusOr<std::shared_ptr<const DatabaseView>> Checkpoint(const std::string& path) override {
@@ -47,11 +46,12 @@ class ReplayableDatabase final : public Database {
   }
   absl::StatusOr<bool> Reclaim() override { return real_->Reclaim(); }
   uint64_t SizeOnDisk() const override { return real_->SizeOnDisk(); }
-  DatabaseMemory Memory() const override { return real_->Memory(); }
+  DatabaseMemory Memory() const override { return {}; }
   void SetCacheSize(CacheSize size) override { real_->SetCacheSize(size); }
 
  private:
   const std::unique_ptr<Database> real_;
+  const Sync sync_;
 };
 
 }  // namespace
@@ -59,7 +59,7 @@ class ReplayableDatabase final : public Database {
 absl::StatusOr<std::unique_ptr<Database>> OpenReplayableRocksDatabase(
     rocksdb::Env* env, const std::string& path, const DatabaseOptions& options) {
   ASSIGN_OR_RETURN(std::unique_ptr<Database> real, OpenRocksDatabase(env, path, options));
-  return std::make_unique<ReplayableDatabase>(std::move(real));
+  return std::make_unique<ReplayableDatabase>(std::move(real), options.write_ahead_log);
 }
 
 }  // namespace kv::sim

@@ -59,7 +59,7 @@ absl::Status PeerNetwork::Listen() {
 void PeerNetwork::Stop() {
   std::map<MemberId, std::shared_ptr<PeerLink>> links;
   std::map<std::string, std::shared_ptr<CallLink>> calls;
-  std::set<std::shared_ptr<CallLink>> retired;
+  std::vector<std::shared_ptr<CallLink>> retired;
   {
     MutexLock lock(mutex_);
     if (std::exchange(stopped_, true)) return;
@@ -140,7 +140,7 @@ void PeerNetwork::SweepLater() {
 
 void PeerNetwork::Sweep() {
   std::map<std::string, std::shared_ptr<CallLink>> links;
-  std::set<std::shared_ptr<CallLink>> retired;
+  std::vector<std::shared_ptr<CallLink>> retired;
   {
     MutexLock lock(mutex_);
     sweep_posted_ = false;
@@ -152,14 +152,14 @@ void PeerNetwork::Sweep() {
     if (link->Sweep(now)) continue;
     link->Close();
     MutexLock lock(mutex_);
-    retired_.erase(link);
+    std::erase(retired_, link);
   }
   bool waiting = false;
   for (const auto& [address, link] : links) {
     waiting |= link->Sweep(now);
     if (!link->outdated()) continue;
     MutexLock lock(mutex_);
-    if (calls_.erase(address) > 0) retired_.insert(link);
+    if (calls_.erase(address) > 0) retired_.push_back(link);
   }
   MutexLock lock(mutex_);
   if ((waiting || !retired_.empty()) && !stopped_) SweepLater();

@@ -113,7 +113,7 @@ class PeerNetwork final : public Network {
   std::map<MemberId, std::shared_ptr<PeerLink>> links_ ABSL_GUARDED_BY(mutex_);
   std::map<std::string, std::shared_ptr<CallLink>> calls_ ABSL_GUARDED_BY(mutex_);
   // Links with an old key. They get no new calls, so no call fails when the key is dropped.
-  std::set<std::shared_ptr<CallLink>> retired_ ABSL_GUARDED_BY(mutex_);
+  std::vector<std::shared_ptr<CallLink>> retired_ ABSL_GUARDED_BY(mutex_);
   bool sweep_posted_ ABSL_GUARDED_BY(mutex_) = false;
 };
 

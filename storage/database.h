@@ -11,11 +11,13 @@
 #include <functional>
 #include <memory>
 #include <optional>
+#include <span>
 #include <string>
 #include <string_view>
 #include <utility>
 #include <vector>
 
+#include "absl/functional/function_ref.h"
 #include "absl/status/status.h"
 #include "absl/status/statusor.h"
 
@@ -98,7 +100,19 @@ class DatabaseView {
  public:
   virtual ~DatabaseView() = default;
   virtual absl::StatusOr<std::optional<std::string>> Get(std::string_view key) const = 0;
-  // The same, but never waits for the disk: fails with Unavailable if it would have to.
+  // Gets several rows of one table, and calls `visit` for each in the order of `keys`. Stops at the
+  // first error.
+  using VisitRow = absl::FunctionRef<absl::Status(std::optional<std::string_view> value)>;
+  virtual absl::Status GetMany(std::span<const std::string> keys, VisitRow visit) const {
+    for (const std::string& key : keys) {
+      const absl::StatusOr<std::optional<std::string>> value = Get(key);
+      if (absl::Status status = value.ok() ? visit(*value) : value.status(); !status.ok()) {
+        return status;
+      }
+    }
+    return absl::OkStatus();
+  }
+  // As Get, but never waits for the disk: fails with Unavailable if it would have to.
   virtual absl::StatusOr<std::optional<std::string>> GetFromMemory(std::string_view key) const {
     return Get(key);
   }

@@ -29,6 +29,7 @@
 #include "storage/key_record.h"
 #include "storage/keys.h"
 #include "storage/record_cache.h"
+#include "storage/values.h"
 
 namespace kv {
 
@@ -154,6 +155,7 @@ class View {
   absl::StatusOr<KeyRecordPtr> Get(std::string_view key) const;  // Null: the key does not exist.
   // The view must outlive the walk.
   Walk NewWalk(const KeyRange& range, Direction direction) const;
+  ValueReader NewValueReader(ValueReader::Visit visit) const;  // Likewise.
   absl::StatusOr<int64_t> Count(const KeyRange& range) const;
 
   // Calls `visit` for the live keys that were attached to a lease when the view was made, in order.

@@ -379,6 +379,21 @@ class RocksView : public DatabaseView {
   absl::StatusOr<std::optional<std::string>> Get(std::string_view key) const override {
     return pinned_->database->Get(pinned_->ReadOptions(), key);
   }
+  absl::Status GetMany(std::span<const std::string> keys, VisitRow visit) const override {
+    if (keys.empty()) return absl::OkStatus();
+    const OpenDatabase& database = *pinned_->database;
+    const std::vector<rocksdb::Slice> slices(keys.begin(), keys.end());
+    std::vector<rocksdb::PinnableSlice> values(keys.size());
+    std::vector<rocksdb::Status> statuses(keys.size());
+    database.db->MultiGet(pinned_->ReadOptions(), database.FamilyOf(keys.front()), keys.size(),
+                          slices.data(), values.data(), statuses.data());
+    for (size_t i = 0; i < keys.size(); ++i) {
+      const bool found = !statuses[i].IsNotFound();
+      if (found) RETURN_IF_ERROR(database.Failed(statuses[i], "read"));
+      RETURN_IF_ERROR(visit(found ? std::optional(values[i].ToStringView()) : std::nullopt));
+    }
+    return absl::OkStatus();
+  }
   absl::StatusOr<std::optional<std::string>> GetFromMemory(std::string_view key) const override {
     rocksdb::ReadOptions options = pinned_->ReadOptions();
     options.read_tier = rocksdb::kBlockCacheTier;

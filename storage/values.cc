@@ -7,14 +7,49 @@
 #include "storage/mvcc.h"
 
 namespace kv {
+namespace {
+
+constexpr size_t kValuesAtOnce = 32;  // RocksDB splits a larger MultiGet.
+
+absl::Status CheckValue(std::optional<std::string_view> value, const RecordView& record) {
+  if (value && value->size() == record.apart.bytes && Crc32c(*value) == record.apart.checksum) {
+    return absl::OkStatus();
+  }
+  return DamagedStateError(
+      fmt::format("has no valid value for change {} of revision {}", record.sub, record.mod));
+}
+
+}  // namespace
 
 absl::StatusOr<std::string> ReadValue(const DatabaseView& data, const RecordView& record) {
   ASSIGN_OR_RETURN(std::optional<std::string> value, data.Get(ValueKey(record.mod, record.sub)));
-  if (!value || value->size() != record.apart.bytes || Crc32c(*value) != record.apart.checksum) {
-    return DamagedStateError(
-        fmt::format("has no valid value for change {} of revision {}", record.sub, record.mod));
-  }
+  RETURN_IF_ERROR(CheckValue(value, record));
   return *std::move(value);
+}
+
+absl::Status ValueReader::Add(std::string_view key, const RecordView& record) {
+  if (record.has_value()) {
+    RETURN_IF_ERROR(Flush());
+    return visit_(key, record);
+  }
+  waiting_.emplace_back(key, record);
+  return waiting_.size() < kValuesAtOnce ? absl::OkStatus() : Flush();
+}
+
+absl::Status ValueReader::Flush() {
+  if (waiting_.empty()) return absl::OkStatus();
+  std::vector<std::string> rows;
+  rows.reserve(waiting_.size());
+  for (const auto& [key, record] : waiting_) rows.push_back(ValueKey(record.mod, record.sub));
+  auto next = waiting_.begin();
+  absl::Status status = data_.GetMany(rows, [&](std::optional<std::string_view> value) {
+    auto& [key, record] = *next++;
+    RETURN_IF_ERROR(CheckValue(value, record));
+    record.value = *value;
+    return visit_(key, record);
+  });
+  waiting_.clear();
+  return status;
 }
 
 absl::StatusOr<KeyRecordPtr> WithValue(const DatabaseView& data, KeyRecordPtr record) {

@@ -53,6 +53,13 @@ class CancellableView final : public DatabaseView {
     if (check_->cancelled()) return CancelCheck::Error();
     return value;
   }
+  absl::Status GetMany(std::span<const std::string> keys, VisitRow visit) const override {
+    return data_->GetMany(keys, [&](std::optional<std::string_view> value) {
+      if (value) check_->CountBytes(value->size());
+      check_->CountMoves(1);
+      return check_->cancelled() ? CancelCheck::Error() : visit(value);
+    });
+  }
   std::unique_ptr<Cursor> NewCursor(std::string_view lower, std::string_view upper) const override {
     return std::make_unique<CancellableCursor>(data_->NewCursor(lower, upper), check_);
   }
@@ -161,6 +168,10 @@ absl::StatusOr<std::optional<std::string>> View::GetMetadata(std::string_view na
 
 Walk View::NewWalk(const KeyRange& range, Direction direction) const {
   return Walk(data_, range, direction, revision_, head_.revision, nullptr);
+}
+
+ValueReader View::NewValueReader(ValueReader::Visit visit) const {
+  return ValueReader(*data_, std::move(visit));
 }
 
 // Stops counting at `most`.

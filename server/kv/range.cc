@@ -64,7 +64,6 @@ class ResponseBuilder {
   absl::Status CheckRoomFor(uint64_t bytes) const {
     return bytes > bytes_max_ ? TooLargeError(bytes_max_) : absl::OkStatus();
   }
-  uint64_t bytes() const { return bytes_; }
 
  private:
   const RangeRequest& request_;
@@ -174,16 +173,6 @@ absl::Status AnswerSorted(const ReadSource& source, const RangeRequest& request,
   response.set_more(limit > 0 && matching > limit);
   response.set_count(passed);
   return absl::OkStatus();
-}
-
-// A page of a list usually reaches its limit, and its first keys tell its size. A string that grows
-// step by step would copy everything once more.
-constexpr int64_t kSampledKeys = 32;
-void ReserveForLimit(std::string& encoded, int64_t limit) {
-  constexpr size_t kBytesMax = size_t{8} << 20;
-  if (limit <= kSampledKeys || limit > 32 * kSampledKeys) return;
-  const size_t expected = encoded.size() / kSampledKeys * static_cast<size_t>(limit);
-  encoded.reserve(std::min(expected + expected / 4, kBytesMax));
 }
 
 }  // namespace
@@ -334,26 +323,37 @@ absl::StatusOr<bool> RangePages::NextSorted(RangeResponse& page) {
   return true;
 }
 
+absl::StatusOr<bool> RangePages::FillPage(RangeResponse& page, std::string* encoded) {
+  const int64_t limit = request_->limit();
+  const bool keys_only = request_->keys_only();
+  ResponseBuilder builder(*request_, kResponseBytesMax, page, encoded);
+  ValueReader values = view_.NewValueReader(std::bind_front(&ResponseBuilder::Add, &builder));
+  Walk walk = view_.NewWalk(rest_, Direction::kAscending);
+  bool last = true;
+  for (uint64_t bytes = 0; walk.Next(); ++sent_) {
+    if (limit > 0 && sent_ == limit) {
+      page.set_more(true);
+      break;
+    }
+    if (bytes >= page_bytes_) {
+      rest_.first = walk.key();
+      last = false;
+      break;
+    }
+    const RecordView& record = walk.record();
+    bytes += walk.key().size() + (keys_only ? 0 : record.value_bytes()) + kKeyValueFrameBytes;
+    RETURN_IF_ERROR(keys_only ? builder.Add(walk.key(), record) : values.Add(walk.key(), record));
+  }
+  RETURN_IF_ERROR(walk.status());
+  RETURN_IF_ERROR(values.Flush());
+  return last;
+}
+
 absl::StatusOr<bool> RangePages::Next(RangeResponse& page, std::string* encoded) {
   if (request_->sort_target() != RangeRequest::KEY) return NextSorted(page);
   if (!request_->count_only()) {
-    const int64_t limit = request_->limit();
-    ResponseBuilder builder(*request_, kResponseBytesMax, page, encoded);
-    Walk walk = view_.NewWalk(rest_, Direction::kAscending);
-    while (walk.Next()) {
-      if (limit > 0 && sent_ == limit) {
-        page.set_more(true);
-        break;
-      }
-      if (builder.bytes() >= page_bytes_) {
-        rest_.first = walk.key();
-        return false;
-      }
-      if (!request_->keys_only() && !walk.ReadValue()) break;
-      RETURN_IF_ERROR(builder.Add(walk.key(), walk.record()));
-      if (++sent_ == kSampledKeys && encoded != nullptr) ReserveForLimit(*encoded, limit);
-    }
-    RETURN_IF_ERROR(walk.status());
+    ASSIGN_OR_RETURN(const bool last, FillPage(page, encoded));
+    if (!last) return false;
   }
   int64_t count = sent_;
   if (request_->count_only() || page.more()) {

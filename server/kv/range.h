@@ -96,6 +96,8 @@ class RangePages {
 
  private:
   absl::Status Sort();
+  // Adds the key-values of the next page. Returns whether it is the last one.
+  absl::StatusOr<bool> FillPage(etcdserverpb::RangeResponse& page, std::string* encoded);
   absl::StatusOr<bool> NextSorted(etcdserverpb::RangeResponse& page);
 
   const View view_;

@@ -87,8 +87,6 @@ absl::StatusOr<Encoded<RangeResponse>> ReadPages(const ServiceContext& context,
     held.Resize(response.bytes.size());
     if (!wanted()) return CanceledError();
   }
-  // The budget of clients counts only the size.
-  if (response.bytes.capacity() > 2 * response.bytes.size()) response.bytes.shrink_to_fit();
   return response;
 }
 

@@ -222,6 +222,7 @@ class Batch {
   Revision revision() const { return head_.revision; }  // Of the last command that changed a key.
   Revision compacted() const { return head_.compacted; }
   const Head& head() const { return head_; }
+  size_t changes() const { return changes_.size(); }  // Of keys, by all commands so far.
   bool changed() const { return sub_ > 0; }  // Whether the current command has changed a key.
   // Loads the records of these keys into the processor's cache, because the next commands use them.
   void Prefetch(std::span<const std::string_view> keys) const;

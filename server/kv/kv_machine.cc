@@ -28,6 +28,10 @@ constexpr std::string_view kMaintenanceRow = "maintenance";
 constexpr std::string_view kTokensRow = "token-ends";
 // History rows per compaction step. A step blocks commits for a few milliseconds.
 constexpr size_t kCompactionRows = 256;
+// While clients write, a compaction deletes this many rows for each of their changes, and at least
+// one step for each rest.
+constexpr size_t kCompactionRowsPerChange = 4;
+constexpr absl::Duration kCompactionRest = absl::Milliseconds(30);
 // Commands whose keys are prefetched together: few enough to stay in the processor's cache until
 // they are applied.
 constexpr size_t kPrefetchedCommands = 64;
@@ -147,11 +151,18 @@ Reply ExecuteCompaction(Batch& batch, const CommandView& command, bool wants_rep
 }  // namespace
 
 // Runs the compactor step by step on other threads, and notifies the callers that wait for it.
+//
+// All members compact at the same time, so a compaction at full speed delays all writes. Therefore
+// it rests between steps while clients write, unless a caller waits for it. It still deletes
+// history several times as fast as the clients create it.
 class KvMachine::Compactions : public std::enable_shared_from_this<Compactions> {
  public:
-  Compactions(std::function<void(absl::AnyInvocable<void() &&>)> work,
-              std::function<void(const absl::Status&)> failed)
-      : work_(std::move(work)), failed_(std::move(failed)) {}
+  explicit Compactions(const KvMachineOptions& options)
+      : work_(options.work),
+        work_after_(options.work_after),
+        failed_(options.on_background_error) {}
+
+  void CountChanges(size_t changes) { changes_.fetch_add(changes, std::memory_order_relaxed); }
 
   // Sets the store to compact.
   void Use(std::shared_ptr<Mvcc> store) {
@@ -169,8 +180,10 @@ class KvMachine::Compactions : public std::enable_shared_from_this<Compactions> 
       wanted_ = true;
       if (running_ || store_ == nullptr) return;
       running_ = true;
+      changes_ = 0;
+      earned_rows_ = 0;
     }
-    PostStep();
+    PostStep(/*rests=*/false);
   }
 
   // Does nothing if the last call is not finished.
@@ -205,10 +218,12 @@ class KvMachine::Compactions : public std::enable_shared_from_this<Compactions> 
  private:
   using Waiter = Caller<absl::Status>;  // Its destructor reports the shutdown.
 
-  void PostStep() {
-    work_([weak = weak_from_this()] {
+  void PostStep(bool rests) {
+    auto step = [weak = weak_from_this()] {
       if (const std::shared_ptr<Compactions> self = weak.lock()) self->Step();
-    });
+    };
+    if (rests && work_after_) return work_after_(kCompactionRest, std::move(step));
+    work_(std::move(step));
   }
 
   void Step() {
@@ -225,12 +240,17 @@ class KvMachine::Compactions : public std::enable_shared_from_this<Compactions> 
     const absl::StatusOr<bool> more = store->CompactStep(kCompactionRows);
     if (FailIf(more.status())) return;
     AnswerWaiters();
+    bool rests = false;
     {
       const MutexLock lock(mutex_);
       running_ = *more || wanted_;
       if (!running_) return;
+      const size_t changes = changes_.exchange(0, std::memory_order_relaxed);
+      earned_rows_ += kCompactionRowsPerChange * changes;
+      rests = changes > 0 && earned_rows_ < kCompactionRows && waiters_.empty();
+      earned_rows_ -= std::min(earned_rows_, kCompactionRows);
     }
-    PostStep();
+    PostStep(rests);
   }
 
   std::shared_ptr<Mvcc> store() {
@@ -262,13 +282,16 @@ class KvMachine::Compactions : public std::enable_shared_from_this<Compactions> 
 
   // Constant after construction.
   const std::function<void(absl::AnyInvocable<void() &&>)> work_;
+  const decltype(KvMachineOptions::work_after) work_after_;
   const std::function<void(const absl::Status&)> failed_;
   std::atomic<bool> reclaiming_ = false;
+  std::atomic<size_t> changes_ = 0;  // Of keys, since the last step.
 
   Mutex mutex_;
   std::shared_ptr<Mvcc> store_ ABSL_GUARDED_BY(mutex_);  // Null: closed.
   bool running_ ABSL_GUARDED_BY(mutex_) = false;         // A step is posted or running.
-  bool wanted_ ABSL_GUARDED_BY(mutex_) = false;  // Start was called during the current step.
+  bool wanted_ ABSL_GUARDED_BY(mutex_) = false;     // Start was called during the current step.
+  size_t earned_rows_ ABSL_GUARDED_BY(mutex_) = 0;  // So many may be deleted without a rest.
   std::multimap<Revision, Waiter> waiters_ ABSL_GUARDED_BY(mutex_);
 };
 
@@ -353,7 +376,7 @@ absl::StatusOr<std::unique_ptr<KvMachine>> KvMachine::OpenSnapshot(KvMachineOpti
 KvMachine::KvMachine(KvMachineOptions options, StateDirectory directory,
                      std::shared_ptr<Mvcc> store, Metadata metadata)
     : options_(std::move(options)),
-      compactions_(std::make_shared<Compactions>(options_.work, options_.on_background_error)),
+      compactions_(std::make_shared<Compactions>(options_)),
       directory_(std::move(directory)),
       pending_(metadata),
       store_(std::move(store)),
@@ -417,6 +440,7 @@ std::vector<Reply> KvMachine::Apply(std::span<const Committed> run) {
     revisions.complete = true;
     revisions.events = batch.Events();
   }
+  compactions_->CountChanges(batch.changes());
   const absl::Status status = store->Commit(std::move(batch), applied, digest);
   RequireDisk(status);
   // After a restart the state is that of the last flush until a leader is heard, and serializable

@@ -64,6 +64,8 @@ struct KvMachineOptions {
   // Runs a task on a thread that may wait for the disk. Tasks may run in any order, and also after
   // the machine is destroyed; then they do nothing.
   std::function<void(absl::AnyInvocable<void() &&>)> work;
+  // The same after a delay. Empty: compactions never rest.
+  std::function<void(absl::Duration, absl::AnyInvocable<void() &&>)> work_after = nullptr;
   // Called from any thread when writing the state failed. The owner must end the process.
   std::function<void(const absl::Status&)> on_background_error;
   OpenDatabase open_database;  // Empty: RocksDB.

@@ -380,6 +380,7 @@ KvMachineOptions DataDirectory::MachineOptions() {
       .command_fields_max = config_.command_fields_max,
       .record_cache_hash = KeyedHash{context_.runtime.Random(), context_.runtime.Random()},
       .work = [this](absl::AnyInvocable<void()&&> task) { context_.work->Post(std::move(task)); },
+      .work_after = std::bind_front(&Executor::PostAfter, context_.work.get()),
       .on_background_error =
           [this](const absl::Status& status) {
             config_.fatal(fmt::format("the state cannot be written: {}", Message(status)));

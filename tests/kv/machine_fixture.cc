@@ -46,6 +46,10 @@ MachineFixture::MachineFixture(size_t record_cache_bytes, rocksdb::Env* env) {
   options_.record_cache_bytes = record_cache_bytes;
   options_.batch_cost_max = uint64_t{16} << 10;
   options_.work = [this](absl::AnyInvocable<void()&&> task) { work_.push_back(std::move(task)); };
+  options_.work_after = [this](absl::Duration, absl::AnyInvocable<void()&&> task) {
+    ++rests_;
+    work_.push_back(std::move(task));
+  };
   raft::Members members;
   members.voters = {1};
   const absl::Status founded = KvMachine::Create(options_, {.index = 1, .term = 1}, members);

@@ -62,6 +62,7 @@ class MachineFixture {
   void Work();
   // Runs one task, if there is one.
   bool WorkOnce();
+  int rests() const { return rests_; }  // How many of these tasks had a delay.
   // Simulates a crash of the process: closes the machine without a flush, opens it again, and
   // applies the entries that are missing from the state.
   void CrashAndRecover();
@@ -72,6 +73,7 @@ class MachineFixture {
   test::TemporaryDirectory directory_;
   KvMachineOptions options_;
   std::deque<absl::AnyInvocable<void() &&>> work_;
+  int rests_ = 0;
   std::vector<EntryPtr> entries_;
   std::unique_ptr<KvMachine> machine_;
 };

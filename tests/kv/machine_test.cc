@@ -553,6 +553,27 @@ TEST_CASE("callers that wait for a compaction get an error when the machine is d
   CHECK(heard == std::vector<absl::StatusCode>{absl::StatusCode::kUnavailable});
 }
 
+TEST_CASE("a compaction rests only while clients write and it is ahead of them") {
+  MachineFixture fixture;
+  const auto write = [&fixture](int count) {
+    for (int i = 0; i < count; ++i) fixture.Do(PUT, PutOf("k", "v"));
+  };
+  const auto rests_with = [&](int writes_per_step, bool awaited) {
+    write(1000);
+    const Revision revision = fixture.machine().head().revision;
+    fixture.Do(COMPACT, CompactOf(revision));
+    if (awaited) fixture.machine().AwaitCompacted(revision, [](const absl::Status&) {});
+    do {
+      write(writes_per_step);
+    } while (fixture.WorkOnce());
+    return fixture.rests();
+  };
+  CHECK(rests_with(0, /*awaited=*/false) == 0);
+  CHECK(rests_with(100, /*awaited=*/false) == 0);
+  CHECK(rests_with(1, /*awaited=*/true) == 0);
+  CHECK(rests_with(1, /*awaited=*/false) >= 3);
+}
+
 TEST_CASE("a compaction continues on the new state when a snapshot is adopted") {
   MachineFixture source;
   for (int i = 0; i < 5; ++i) source.Do(PUT, PutOf("k", std::to_string(i)));

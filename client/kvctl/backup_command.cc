@@ -53,7 +53,6 @@ struct ReplayJob {
   const Arguments& arguments;
   Planner planner;
   backup::ReplayOptions options;
-  ProgressLine& line;
 };
 
 Outcome RunReplayJob(std::string_view verb, Outcome (*run)(ReplayJob&),
@@ -81,13 +80,12 @@ Outcome RunReplayJob(std::string_view verb, Outcome (*run)(ReplayJob&),
     std::signal(SIGHUP, [](int) { std::raise(SIGTERM); });
   ProgressLine line;
   const auto announce = [&](const archive::Plan& plan) {
-    line.Clear();
+    ProgressLine::Clear();
     fmt::print(stderr, "{} {}.\n", verb, backup::DescribePlan(*found, plan));
   };
   ReplayJob job{arguments,
                 *std::move(planner),
-                {.env = env, .target = target, .on_plan = announce, .progress = line.Reporter()},
-                line};
+                {.env = env, .target = target, .on_plan = announce, .progress = line.Reporter()}};
   TheDiskErrorHook() = [&job](const absl::Status& error) {
     const std::string& scratch = job.options.directory;
     if (!scratch.empty()) RemoveDirectory(job.options.env, ParentDirectory(scratch)).IgnoreError();
@@ -108,7 +106,7 @@ Outcome WithScratchState(ReplayJob& job, const std::function<Outcome(backup::Rep
   const absl::Cleanup remove = [&] { RemoveDirectory(job.options.env, scratch).IgnoreError(); };
   job.options.directory = scratch + "/state";
   const auto replay = backup::Replay::Run(job.planner, job.options);
-  job.line.Clear();
+  ProgressLine::Clear();
   if (!replay.ok()) return ExitWith(replay.status());
   for (const std::string& damage : job.planner.damage()) Warn(damage + "; it was not needed");
   return use(**replay);
@@ -160,7 +158,6 @@ Outcome ExportArchive(ReplayJob& job) {
 
 Outcome RestoreArchive(ReplayJob& job) {
   const auto restore = [&job](const std::string& data_dir, const RestoreOrder& order) {
-    const absl::Cleanup clear = [&job] { job.line.Clear(); };
     return PrepareRestore(job.options.env, backup::ReadArchive(job.planner, job.options), data_dir,
                           order, job.arguments.String("initial-cluster"));
   };

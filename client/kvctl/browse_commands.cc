@@ -79,8 +79,7 @@ std::string ChangeText(const KeyChange& change, bool keys_only) {
     if (!added && !removed) line += " -> ";
     if (!removed) line += GoQuoted(change.after->value());
   }
-  if (!Fancy(1)) return line + "\n";
-  return fmt::format("\033[{}m{}\033[0m\n", added ? 32 : removed ? 31 : 33, line);
+  return line + "\n";
 }
 
 Outcome ShowDiff(const Arguments& arguments) {
@@ -119,7 +118,11 @@ Outcome ShowDiff(const Arguments& arguments) {
     const bool same = change.before != nullptr && change.after != nullptr &&
                       (change.before->mod_revision() == change.after->mod_revision() ||
                        (!keys_only && change.before->value() == change.after->value()));
-    if (!same) Print(json ? ChangeJson(change, keys_only) : ChangeText(change, keys_only));
+    const Colour colour = only_after    ? Colour::kGreen
+                          : only_before ? Colour::kRed
+                                        : Colour::kYellow;
+    if (!same && json) Print(ChangeJson(change, keys_only));
+    if (!same && !json) Print(ChangeText(change, keys_only), colour);
     if (std::ferror(stdout) != 0) return kInputOutput;  // main() says so.
     if (!only_after) before = old_side.Next();
     if (!only_before) after = new_side.Next();

@@ -102,7 +102,7 @@ class Comparison {
     const auto first = stores_[0].AuthStatus();
     const auto second = stores_[1].AuthStatus();
     if (!first.ok() || !second.ok() || !*first || !*second) {
-      Note("it is unknown whether authentication is on in both stores; one of them does not tell");
+      Warn("it is unknown whether authentication is on in both stores; one of them does not tell");
     } else if ((*first)->enabled() != (*second)->enabled()) {
       Report("authentication", fmt::format("on {}", kOnlyIn[(*first)->enabled() ? 0 : 1]));
     }
@@ -110,7 +110,6 @@ class Comparison {
   }
 
   int Conclude() {
-    line_.Clear();
     const std::string compared = fmt::format("Compared: {}.", fmt::join(compared_, ", "));
     if (differences_ == 0) {
       Print(fmt::format("The stores are equal. {}\n", compared));
@@ -142,13 +141,13 @@ class Comparison {
     const size_t ahead = first > second ? 0 : 1;
     ASSIGN_OR_RETURN(const bool compacted, Of(ahead, stores_[ahead].IsCompacted(common, key)));
     if (compacted) {
-      Note(fmt::format("the stores have no revision in common; they are read at {} and {}", first,
+      Warn(fmt::format("the stores have no revision in common; they are read at {} and {}", first,
                        second));
     } else if (first > second) {
       // After a move, these are writes that the copy has missed.
       Report(fmt::format("revisions {} to {}", second + 1, first), kOnlyIn[0]);
     } else {
-      Note(
+      Warn(
           fmt::format("the second store has gone on to revision {}; its changes after revision {} "
                       "are not compared",
                       second, first));
@@ -163,7 +162,7 @@ class Comparison {
     for (const size_t store : {0U, 1U}) {
       absl::StatusOr<Described> described = std::invoke(read, stores_[store]);
       if (absl::IsPermissionDenied(described.status())) {
-        Note(fmt::format("{} are not compared, because this user may not read them", what));
+        Warn(fmt::format("{} are not compared, because this user may not read them", what));
         return absl::OkStatus();
       }
       ASSIGN_OR_RETURN(found[store], Of(store, std::move(described)));
@@ -185,13 +184,7 @@ class Comparison {
 
   void Report(std::string_view thing, std::string_view difference) {
     if (++differences_ > shown_max_ && shown_max_ != 0) return;
-    line_.Clear();
     Print(fmt::format("{}: {}\n", thing, difference));
-  }
-
-  void Note(std::string_view text) {
-    line_.Clear();
-    Warn(text);
   }
 
   const std::array<client::Client*, 2> clients_;

@@ -8,7 +8,6 @@
 #include <optional>
 #include <string>
 
-#include "absl/strings/str_replace.h"
 #include "client/kvctl/commands.h"
 #include "client/kvctl/program.h"
 #include "client/kvctl/session.h"
@@ -54,11 +53,6 @@ std::string Meanwhile(const pb::TxnResponse& response) {
                        response.responses(0).response_range().kvs(0).mod_revision());
   }
   return "the key was deleted meanwhile";
-}
-
-// Quotes text for a shell.
-std::string ShellQuoted(const std::string& text) {
-  return "'" + absl::StrReplaceAll(text, {{"'", "'\\''"}}) + "'";
 }
 
 int KeepFile(std::string_view what, const std::string& key, const std::string& path) {

@@ -32,7 +32,6 @@ Outcome RunExport(const Arguments& arguments) {
   for (int64_t exported = 0;;) {
     absl::StatusOr<const mvccpb::KeyValue*> pair = pages.Next();
     if (!pair.ok()) {
-      line.Clear();
       return Fail(kError, Text(pair.status()));
     }
     if (*pair == nullptr) break;

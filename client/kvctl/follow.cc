@@ -287,7 +287,7 @@ class Follower {
   }
 
   void Say(std::string_view text) {
-    line_.Clear();
+    ProgressLine::Clear();
     fmt::print(stderr, "{}\n", text);
   }
 

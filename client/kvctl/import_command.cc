@@ -257,7 +257,7 @@ class Import {
   }
 
   int Conclude(std::unique_lock<std::mutex>& lock, Format format) {
-    progress_line_.Clear();
+    ProgressLine::Clear();
     if (leases_ > 0) {
       Warn(fmt::format(
           "{} pairs have a lease; leases are not imported, so these keys do not expire", leases_));

@@ -4,11 +4,16 @@
 #include <unistd.h>
 
 #include <algorithm>
-#include <utility>
+#include <atomic>
 
 #include "client/kvctl/session.h"
 
 namespace kv::kvctl {
+namespace {
+
+std::atomic<bool> line_is_drawn = false;  // All objects share one line.
+
+}  // namespace
 
 std::string ProgressBar(double part) {
   constexpr size_t kCells = 30;
@@ -22,14 +27,14 @@ ProgressLine::ProgressLine() : visible_(Fancy(STDERR_FILENO)) {}
 
 void ProgressLine::Show(std::string_view text) {
   const auto now = std::chrono::steady_clock::now();
-  if (!visible_ || (drawn_ && now - drawn_at_ < std::chrono::milliseconds(100))) return;
-  drawn_ = true;
+  if (!visible_ || now - drawn_at_ < std::chrono::milliseconds(100)) return;
+  line_is_drawn = true;
   drawn_at_ = now;
   fmt::print(stderr, "\r\033[K{}", text);
 }
 
 void ProgressLine::Clear() {
-  if (std::exchange(drawn_, false)) fmt::print(stderr, "\r\033[K");
+  if (line_is_drawn.exchange(false)) fmt::print(stderr, "\r\033[K");
 }
 
 OnProgress ProgressLine::Reporter() {

@@ -23,14 +23,13 @@ class ProgressLine {
 
   bool visible() const { return visible_; }
   void Show(std::string_view text);  // Draws at most ten times a second.
-  void Clear();                      // Call it before other output.
+  static void Clear();               // Print, Warn and Fail do this themselves. Any thread.
   // Shows a bar for each step. Cancels the task once Interrupted() is true. This object must
   // outlive the result.
   OnProgress Reporter();
 
  private:
   const bool visible_;
-  bool drawn_ = false;
   std::chrono::steady_clock::time_point drawn_at_;
 };
 

@@ -17,6 +17,7 @@
 
 #include "client/kvctl/discovery.h"
 #include "client/kvctl/password.h"
+#include "client/kvctl/progress_line.h"
 
 namespace kv::kvctl {
 namespace {
@@ -117,15 +118,27 @@ absl::StatusOr<int> ByteLimit(const Arguments& arguments, std::string_view flag,
   return bytes == 0 ? fallback : static_cast<int>(bytes);
 }
 
-// `colour` is the code for terminals.
-void PrintLabelled(std::string_view label, int colour, std::string_view text) {
+std::string Painted(std::string_view text, Colour colour) {
+  const size_t end = text.find_last_not_of('\n') + 1;
+  return fmt::format("\033[{}m{}\033[0m{}", static_cast<int>(colour), text.substr(0, end),
+                     text.substr(end));
+}
+
+void PrintLabelled(std::string_view label, Colour colour, std::string_view text) {
   FlushOutput().IgnoreError();
-  const std::string painted = fmt::format("\033[{}m{}\033[0m", colour, label);
-  fmt::print(stderr, "{} {}\n", Fancy(STDERR_FILENO) ? painted : label, text);
+  ProgressLine::Clear();
+  fmt::print(stderr, "{} {}\n", Fancy(STDERR_FILENO) ? Painted(label, colour) : label,
+             isatty(STDERR_FILENO) != 0 ? Visible(text) : text);
 }
 
 std::atomic<bool> interrupted = false;
 std::atomic<int> output_error = EIO;  // The errno of the last failed write to stdout.
+
+void WriteOutput(std::string_view text) {
+  static const bool shares_screen = isatty(STDOUT_FILENO) != 0;
+  if (shares_screen) ProgressLine::Clear();
+  if (std::fwrite(text.data(), 1, text.size(), stdout) < text.size()) output_error = errno;
+}
 
 }  // namespace
 
@@ -228,9 +241,13 @@ const std::vector<Flag>& DestinationFlags() {
   return flags;
 }
 
-void Print(std::string_view text) {
-  if (std::fwrite(text.data(), 1, text.size(), stdout) < text.size()) output_error = errno;
+void Print(std::string_view text, Colour colour) {
+  if (!Interactive()) return WriteOutput(text);
+  const bool painted = colour != Colour::kNone && Fancy(STDOUT_FILENO);
+  WriteOutput(painted ? Painted(Visible(text), colour) : Visible(text));
 }
+
+void ClearScreen() { WriteOutput("\033[H\033[2J"); }
 
 absl::Status FlushOutput() {
   if (std::fflush(stdout) != 0) output_error = errno;
@@ -244,7 +261,7 @@ bool Fancy(int descriptor) {
 }
 
 int Fail(Exit code, std::string_view text) {
-  PrintLabelled("Error:", 31, text);
+  PrintLabelled("Error:", Colour::kRed, text);
   return code;
 }
 
@@ -264,7 +281,7 @@ int Fail(const absl::Status& status) {
   }
 }
 
-void Warn(std::string_view text) { PrintLabelled("Warning:", 33, text); }
+void Warn(std::string_view text) { PrintLabelled("Warning:", Colour::kYellow, text); }
 
 void OnInterrupt(std::function<void()> then) {
   static sigset_t ends;

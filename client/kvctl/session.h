@@ -20,6 +20,7 @@
 #include "client/client.h"
 #include "client/kvctl/arguments.h"
 #include "client/kvctl/output.h"
+#include "client/kvctl/terminal.h"
 
 namespace kv::kvctl {
 
@@ -39,8 +40,13 @@ enum Exit : int {
 const std::vector<Flag>& GlobalFlags();
 const std::vector<Flag>& DestinationFlags();  // dest-…, for Session::ConnectElsewhere.
 
-// Writes to stdout. main() flushes and reports write errors.
-void Print(std::string_view text);
+// The values are those of the terminal's escape sequences.
+enum class Colour { kNone = 0, kRed = 31, kGreen = 32, kYellow = 33 };
+
+// Writes to stdout. main() flushes and reports write errors. If Interactive(), it writes
+// Visible(text), because keys and values come from strangers. The colour shows only then.
+void Print(std::string_view text, Colour colour = Colour::kNone);
+void ClearScreen();
 absl::Status FlushOutput();  // Fails if any write to stdout has failed.
 // Prints "Error: …" to stderr and returns `code`.
 int Fail(Exit code, std::string_view text);

@@ -1,5 +1,4 @@
 #include <fmt/format.h>
-#include <unistd.h>
 
 #include <cstdio>
 #include <set>
@@ -36,12 +35,14 @@ const Row kClusterHead = {"endpoint", "name", "id",      "role",   "term",    "i
 
 constexpr size_t kClusterLeft = 4;  // The first columns are text, the others numbers.
 
-Row RowColours(const std::vector<Row>& rows) {
-  Row colours;
-  for (const Row& row : rows) {
-    colours.emplace_back(row[3] == "down" ? "\033[31m" : row[3] == "leader" ? "\033[32m" : "");
+void PrintColumns(const std::vector<Row>& rows) {
+  const std::vector<std::string> lines = Split(Columns(kClusterHead, rows, kClusterLeft), '\n');
+  for (size_t i = 0; i + 1 < lines.size(); ++i) {
+    const std::string role = i >= 1 && i <= rows.size() ? rows[i - 1][3] : "";
+    Print(lines[i] + "\n", role == "down"     ? Colour::kRed
+                           : role == "leader" ? Colour::kGreen
+                                              : Colour::kNone);
   }
-  return colours;
 }
 
 std::string TimeOr(int64_t seconds, const char* none) {
@@ -170,8 +171,7 @@ Outcome ShowClusterStatus(const Arguments& arguments) {
       Print(ClusterFields(rows));
       break;
     default:
-      Print(Columns(kClusterHead, rows, kClusterLeft,
-                    Fancy(STDOUT_FILENO) ? RowColours(rows) : Row()));
+      PrintColumns(rows);
       Print(BackupLine(diagnosis));
   }
   FlushOutput().IgnoreError();

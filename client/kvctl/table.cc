@@ -68,8 +68,7 @@ std::string Table(const Row& head, const std::vector<Row>& rows) {
   return out + rule("└", "┴", "┘");
 }
 
-std::string Columns(const Row& head, const std::vector<Row>& rows, size_t left,
-                    const Row& colours) {
+std::string Columns(const Row& head, const std::vector<Row>& rows, size_t left) {
   std::vector<size_t> widths(head.size());
   std::vector<Row> all = {head};
   for (std::string& title : all[0]) absl::AsciiStrToUpper(&title);
@@ -87,9 +86,7 @@ std::string Columns(const Row& head, const std::vector<Row>& rows, size_t left,
       text += (i == 0 ? "" : "  ") + (to_left ? cell + space : space + cell);
     }
     text.erase(text.find_last_not_of(' ') + 1);
-    // Colour goes around whole lines, so that columns stay in place.
-    const bool coloured = r > 0 && r <= colours.size() && !colours[r - 1].empty();
-    out += coloured ? colours[r - 1] + text + "\033[0m\n" : text + "\n";
+    out += text + "\n";
   }
   return out;
 }

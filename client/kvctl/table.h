@@ -11,9 +11,8 @@ using Row = std::vector<std::string>;
 // A table with borders, as etcdctl prints it: centred titles in capitals, cells aligned right.
 std::string Table(const Row& head, const std::vector<Row>& rows);
 // A table without borders. The first `left` columns and the last one are aligned left, the others
-// right. `colours` holds a terminal escape sequence for each row; an empty one means no colour.
-std::string Columns(const Row& head, const std::vector<Row>& rows, size_t left,
-                    const Row& colours = {});
+// right.
+std::string Columns(const Row& head, const std::vector<Row>& rows, size_t left);
 // How many columns the text takes on a terminal.
 size_t Width(std::string_view text);
 

@@ -170,13 +170,17 @@ Outcome RunTop(const Arguments& arguments) {
   absl::StatusOr<std::string> table = refresh();
   RETURN_IF_ERROR(table.status());
   const bool redraw = Fancy(STDOUT_FILENO);
-  if (redraw) Print("\033[H\033[2J" + *table);
+  if (redraw) {
+    ClearScreen();
+    Print(*table);
+  }
   for (int64_t shown = 0; count == 0 || shown < count; ++shown) {
     FlushOutput().IgnoreError();
     std::this_thread::sleep_for(absl::ToChronoNanoseconds(interval));
     table = refresh();
     const std::string text = table.ok() ? *table : Text(table.status()) + "\n";
-    Print(redraw ? "\033[H\033[2J" + text : (shown == 0 ? "" : "\n") + text);
+    if (redraw) ClearScreen();
+    Print(redraw || shown == 0 ? text : "\n" + text);
     if (std::ferror(stdout) != 0) return kInputOutput;  // main() reports the error.
   }
   return table.ok() ? kOk : Fail(table.status());

@@ -85,8 +85,6 @@ TEST_CASE("if a single level is too large, the remaining keys are only counted")
 TEST_CASE("columns are aligned with their titles") {
   CHECK(Columns({"name", "n", "note"}, {{"a", "10", "x"}, {"long", "5", ""}}, 1) ==
         "NAME   N  NOTE\na     10  x\nlong   5\n");
-  CHECK(Columns({"a", "b"}, {{"1", "2"}, {"3", "4"}}, 1, {"", "\033[31m"}) ==
-        "A  B\n1  2\n\033[31m3  4\033[0m\n");
 }
 
 TEST_CASE("a load report has the mean and the standard deviation of the latencies") {

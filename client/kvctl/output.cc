@@ -105,6 +105,7 @@ std::optional<std::string> ShowLease(const Response& response, const Style& styl
 // A list in all formats.
 struct ListText {
   Row head = {};               // table
+  Row dispensable = {};        // table; see Fit
   std::vector<Row> rows = {};  // simple, table
   std::string fields = {};
   std::vector<std::string> json = {};
@@ -117,7 +118,7 @@ std::optional<std::string> ShowList(const ListText& list, const Style& style) {
       for (const Row& row : list.rows) out += fmt::format("{}\n", fmt::join(row, ", "));
       return out;
     case Format::kTable:
-      return Table(list.head, list.rows);
+      return Table(list.head, list.rows, {style.width, list.dispensable});
     case Format::kFields:
       return list.fields;
     case Format::kJson:  // Go prints an empty list as null.
@@ -246,7 +247,8 @@ std::optional<std::string> Show(const pb::MemberListResponse& response, const St
   if (style.format != Format::kSimple && style.format != Format::kTable) {
     return ShowMessage(response, style, style.hex);
   }
-  ListText list{.head = {"ID", "Status", "Name", "Peer Addrs", "Client Addrs", "Is Learner"}};
+  ListText list{.head = {"ID", "Status", "Name", "Peer Addrs", "Client Addrs", "Is Learner"},
+                .dispensable = {"ID", "Is Learner", "Client Addrs", "Status", "Peer Addrs"}};
   for (const pb::Member& member : response.members()) {
     list.rows.push_back(
         {fmt::format("{:x}", member.id()), member.name().empty() ? "unstarted" : "started",
@@ -341,10 +343,14 @@ std::optional<std::string> Show(const std::vector<EndpointHealth>& list, const S
 }
 
 std::optional<std::string> Show(const std::vector<EndpointStatus>& list, const Style& style) {
-  ListText text{.head = {"endpoint", "ID", "version", "storage version", "db size", "in use",
-                         "percentage not in use", "quota", "is leader", "is learner", "raft term",
-                         "raft index", "raft applied index", "errors", "downgrade target version",
-                         "downgrade enabled"}};
+  ListText text{
+      .head = {"endpoint", "ID", "version", "storage version", "db size", "in use",
+               "percentage not in use", "quota", "is leader", "is learner", "raft term",
+               "raft index", "raft applied index", "errors", "downgrade target version",
+               "downgrade enabled"},
+      .dispensable = {"is leader", "db size", "ID", "version", "raft applied index", "raft index",
+                      "raft term", "is learner", "in use", "quota", "percentage not in use",
+                      "storage version", "downgrade enabled", "downgrade target version"}};
   for (const EndpointStatus& item : list) {
     const pb::StatusResponse& s = item.status;
     const int64_t unused = s.dbsize() == 0 ? 0 : 100 - s.dbsizeinuse() * 100 / s.dbsize();

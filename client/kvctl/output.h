@@ -31,6 +31,7 @@ struct Style {
   Format format = Format::kSimple;
   bool hex = false;          // simple: bytes as \x..; fields and json: IDs in hexadecimal.
   bool values_only = false;  // simple: omits the keys.
+  size_t width = 0;          // Tables leave columns out to fit it. 0: no limit.
 };
 
 struct EndpointHealth {

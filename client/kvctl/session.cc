@@ -356,7 +356,7 @@ absl::StatusOr<Session> Session::Open(const Arguments& arguments, bool sends_pas
                                arguments.String("write-out")),
                    absl::StatusCode::kUnimplemented);
   }
-  session.style_ = {.format = *format, .hex = arguments.Bool("hex")};
+  session.style_ = {.format = *format, .hex = arguments.Bool("hex"), .width = TerminalWidth()};
   session.command_timeout_ = arguments.Duration("command-timeout");
 
   client::Options& options = session.options_;

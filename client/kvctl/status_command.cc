@@ -35,8 +35,12 @@ const Row kClusterHead = {"endpoint", "name", "id",      "role",   "term",    "i
 
 constexpr size_t kClusterLeft = 4;  // The first columns are text, the others numbers.
 
-void PrintColumns(const std::vector<Row>& rows) {
-  const std::vector<std::string> lines = Split(Columns(kClusterHead, rows, kClusterLeft), '\n');
+void PrintMembers(const std::vector<Row>& rows, const Style& style) {
+  const Fit fit{style.width,
+                {"endpoint", "version", "db size", "id", "memory", "applied", "term", "index"}};
+  if (style.format == Format::kTable) return Print(Table(kClusterHead, rows, fit));
+  const std::vector<std::string> lines =
+      Split(Columns(kClusterHead, rows, kClusterLeft, fit), '\n');
   for (size_t i = 0; i + 1 < lines.size(); ++i) {
     const std::string role = i >= 1 && i <= rows.size() ? rows[i - 1][3] : "";
     Print(lines[i] + "\n", role == "down"     ? Colour::kRed
@@ -164,20 +168,19 @@ Outcome ShowClusterStatus(const Arguments& arguments) {
     case Format::kJson:
       Print(ClusterJson(cluster, diagnosis));
       break;
-    case Format::kTable:
-      Print(Table(kClusterHead, rows) + BackupLine(diagnosis));
-      break;
     case Format::kFields:
       Print(ClusterFields(rows));
       break;
     default:
-      PrintColumns(rows);
+      PrintMembers(rows, session.style());
       Print(BackupLine(diagnosis));
   }
   FlushOutput().IgnoreError();
   PrintProblems(diagnosis, cluster);
   if (cluster.leader == 0) return Fail(kNotHealthy, "the cluster has no leader");
-  return all_well ? kOk : Fail(kNotHealthy, "the cluster has errors; see the last column");
+  if (all_well) return kOk;
+  return Fail(kNotHealthy, Interactive() ? "the cluster has errors; see below the table"
+                                         : "the cluster has errors; see the last column");
 }
 
 }  // namespace

@@ -1,12 +1,74 @@
 #include "client/kvctl/table.h"
 
+#include <fmt/format.h>
+
 #include <algorithm>
+#include <functional>
 
 #include "absl/strings/ascii.h"
 #include "base/text.h"
 #include "client/kvctl/go_text.h"
 
 namespace kv::kvctl {
+namespace {
+
+// The columns that `fit` leaves out, in descending order. Each column takes `gap` besides its
+// cells. `room` is the width for all of them.
+std::vector<size_t> SurplusColumns(const Row& head, const std::vector<Row>& rows, const Fit& fit,
+                                   size_t gap, size_t room) {
+  std::vector<size_t> surplus;
+  if (fit.width == 0) return surplus;
+  const auto width_of = [&](size_t column) {
+    size_t width = Width(head[column]);
+    for (const Row& row : rows) width = std::max(width, Width(row[column]));
+    return width + gap;
+  };
+  size_t used = 0;
+  for (size_t column = 0; column < head.size(); ++column) {
+    if (std::ranges::count(fit.dispensable, head[column]) == 0) used += width_of(column);
+  }
+  for (const std::string& title : fit.dispensable) {
+    const auto column = static_cast<size_t>(std::ranges::find(head, title) - head.begin());
+    if (column == head.size()) continue;
+    if (used + width_of(column) <= room) {
+      used += width_of(column);
+    } else {
+      surplus.push_back(column);
+    }
+  }
+  std::ranges::sort(surplus, std::greater());
+  return surplus;
+}
+
+// Removes the column "errors", and returns its cells as lines.
+std::string TakeErrors(Row& head, std::vector<Row>& rows, const Fit& fit) {
+  const auto column = std::ranges::find(head, "errors") - head.begin();
+  if (fit.width == 0 || column == std::ssize(head)) return "";
+  const size_t name = head[1] == "name" ? 1 : 0;
+  head.erase(head.begin() + column);
+  std::string lines;
+  for (Row& row : rows) {
+    const auto cell = row.begin() + column;
+    if (!cell->empty())
+      lines += fmt::format("{}: {}\n", row[name] == "-" ? row[0] : row[name], *cell);
+    row.erase(cell);
+  }
+  return lines;
+}
+
+// Returns the line that tells the reader.
+std::string RemoveColumns(const std::vector<size_t>& columns, Row& head, std::vector<Row>& rows) {
+  for (const size_t column : columns) {
+    head.erase(head.begin() + static_cast<ptrdiff_t>(column));
+    for (Row& row : rows) row.erase(row.begin() + static_cast<ptrdiff_t>(column));
+  }
+  if (columns.empty()) return "";
+  return fmt::format(
+      "({} not fit; -w json has all)\n",
+      columns.size() == 1 ? "1 column does" : fmt::format("{} columns do", columns.size()));
+}
+
+}  // namespace
 
 size_t Width(std::string_view text) {
   static constexpr RuneSpan kWide[] = {{0x1100, 0x115F},   {0x2E80, 0x303E},  {0x3041, 0xA4CF},
@@ -25,7 +87,10 @@ size_t Width(std::string_view text) {
   return width;
 }
 
-std::string Table(const Row& head, const std::vector<Row>& rows) {
+std::string Table(Row head, std::vector<Row> rows, const Fit& fit) {
+  const std::string errors = TakeErrors(head, rows, fit);
+  const std::string note =
+      RemoveColumns(SurplusColumns(head, rows, fit, /*gap=*/3, fit.width - 1), head, rows);
   Row titles;
   for (const std::string& name : head) {
     std::ranges::replace(titles.emplace_back(absl::AsciiStrToUpper(name)), '_', ' ');
@@ -65,10 +130,15 @@ std::string Table(const Row& head, const std::vector<Row>& rows) {
     }
     out += "│\n";
   }
-  return out + rule("└", "┴", "┘");
+  return out + rule("└", "┴", "┘") + note + errors;
 }
 
-std::string Columns(const Row& head, const std::vector<Row>& rows, size_t left) {
+std::string Columns(Row head, std::vector<Row> rows, size_t left, const Fit& fit) {
+  const std::string errors = TakeErrors(head, rows, fit);
+  const std::vector<size_t> surplus = SurplusColumns(head, rows, fit, /*gap=*/2, fit.width + 2);
+  left -=
+      static_cast<size_t>(std::ranges::count_if(surplus, [left](size_t i) { return i < left; }));
+  const std::string note = RemoveColumns(surplus, head, rows);
   std::vector<size_t> widths(head.size());
   std::vector<Row> all = {head};
   for (std::string& title : all[0]) absl::AsciiStrToUpper(&title);
@@ -88,7 +158,7 @@ std::string Columns(const Row& head, const std::vector<Row>& rows, size_t left) 
     text.erase(text.find_last_not_of(' ') + 1);
     out += text + "\n";
   }
-  return out;
+  return out + note + errors;
 }
 
 }  // namespace kv::kvctl

@@ -8,11 +8,19 @@
 namespace kv::kvctl {
 
 using Row = std::vector<std::string>;
+
+// Makes a table narrower by leaving columns out. A last line then says so. The column
+// "errors" is too long and too important for that, so its cells become lines below the table.
+struct Fit {
+  size_t width = 0;      // Of the terminal. 0: no limit.
+  Row dispensable = {};  // Titles of the columns that may go, the most important one first.
+};
+
 // A table with borders, as etcdctl prints it: centred titles in capitals, cells aligned right.
-std::string Table(const Row& head, const std::vector<Row>& rows);
+std::string Table(Row head, std::vector<Row> rows, const Fit& fit = {});
 // A table without borders. The first `left` columns and the last one are aligned left, the others
 // right.
-std::string Columns(const Row& head, const std::vector<Row>& rows, size_t left);
+std::string Columns(Row head, std::vector<Row> rows, size_t left, const Fit& fit = {});
 // How many columns the text takes on a terminal.
 size_t Width(std::string_view text);
 

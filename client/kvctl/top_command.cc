@@ -71,7 +71,9 @@ class Top {
       rows.push_back(TopRow(cluster, line, old, passed.count()));
       if (line.status) last_[line.id] = *line.status;
     }
-    return Columns(kTopHead, rows, 2);
+    return Columns(kTopHead, rows, 2,
+                   {session.style().width,
+                    {"lag", "errors", "db size", "revision", "growth/s", "entries/s", "in use"}});
   }
 
  private:

@@ -115,13 +115,19 @@ Outcome WithScratchState(ReplayJob& job, const std::function<Outcome(backup::Rep
 Outcome VerifyArchive(ReplayJob& job) {
   job.options.verify = true;
   const bool newest = !job.options.target.time && !job.options.target.revision;
-  Outcome outcome = WithScratchState(job, [newest](backup::Replay& replay) {
+  Outcome outcome = WithScratchState(job, [&job, newest](backup::Replay& replay) {
     const KvMachine& state = replay.machine();
-    Print(
+    PrintResult(
+        job.arguments,
         fmt::format("Verified: {} keys, {} leases and {} users at {}.\nThe digest matches the "
                     "cluster's. The hash of keys, leases and users matches at revision {}.\n",
                     state.head().keys, state.lease_count(), state.users()->users.size(),
-                    PointText(replay.plan().end), replay.hashed_revision()));
+                    PointText(replay.plan().end), replay.hashed_revision()),
+        {{"keys", state.head().keys},
+         {"leases", state.lease_count()},
+         {"users", state.users()->users.size()},
+         {"revision", replay.plan().end.revision},
+         {"time", archive::TimeText(replay.plan().end.time)}});
     if (!newest) return kOk;
     if (const absl::Status recorded = replay.RecordVerification(absl::Now()); !recorded.ok()) {
       Warn("the cluster will not know of this verification: " + Text(recorded));
@@ -214,7 +220,8 @@ Outcome ListArchives(const Arguments& arguments) {
 
 Outcome PrintBackupKey(const Arguments& arguments) {
   if (!arguments.rest.empty()) return Refused("backup key takes no argument; redirect its output");
-  Print(NewSecretKey());
+  const std::string key = NewSecretKey();
+  PrintResult(arguments, key, {{"key", std::string(Trim(key))}});
   return kOk;
 }
 

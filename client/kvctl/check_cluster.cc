@@ -17,9 +17,10 @@ namespace {
 
 class ClusterCheck {
  public:
-  ClusterCheck(const Session& session, int64_t wanted)
-      : session_(session),
-        wanted_(wanted),
+  ClusterCheck(const Arguments& arguments, const Session& session)
+      : arguments_(arguments),
+        session_(session),
+        wanted_(arguments.Int("members")),
         client_(session.Connect()),
         key_(fmt::format("/kvctl-check-cluster/{}-{}", getpid(),
                          std::chrono::system_clock::now().time_since_epoch().count())) {}
@@ -31,14 +32,15 @@ class ClusterCheck {
       Delete();
       Watch();
     }
-    Print(well_ ? "PASS\n" : "FAIL\n");
+    PrintResult(arguments_, well_ ? "PASS\n" : "FAIL\n", {{"passed", well_}});
     return well_;
   }
 
  private:
   void Tell(bool good, const std::string& text) {
     well_ = well_ && good;
-    Print(fmt::format("{}: {}\n", good ? "PASS" : "FAIL", text));
+    PrintResult(arguments_, fmt::format("{}: {}\n", good ? "PASS" : "FAIL", text),
+                {{"passed", good}, {"test", text}});
   }
 
   void CheckMembers() {
@@ -51,7 +53,8 @@ class ClusterCheck {
       if (member.name().empty()) {
         Tell(false, fmt::format("member {:x} was added but has not started", member.id()));
       } else if (member.islearner()) {
-        Print(fmt::format("NOTE: {} is a learner\n", member.name()));
+        PrintResult(arguments_, fmt::format("NOTE: {} is a learner\n", member.name()),
+                    {{"learner", member.name()}});
       } else {
         ++voters;
       }
@@ -139,6 +142,7 @@ class ClusterCheck {
                                     : "a watch did not report the write and the deletion in time");
   }
 
+  const Arguments& arguments_;
   const Session& session_;
   const int64_t wanted_;  // 0: any number.
   const std::unique_ptr<client::Client> client_;
@@ -149,10 +153,9 @@ class ClusterCheck {
 };
 
 Outcome CheckCluster(const Arguments& arguments) {
-  const int64_t wanted = arguments.Int("members");
-  if (wanted < 0) return Refused("--members must not be negative");
+  if (arguments.Int("members") < 0) return Refused("--members must not be negative");
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
-  return ClusterCheck(session, wanted).Run() ? kOk : kError;
+  return ClusterCheck(arguments, session).Run() ? kOk : kError;
 }
 
 }  // namespace

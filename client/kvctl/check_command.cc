@@ -92,19 +92,19 @@ class LoadCheck {
     }
     if (arguments_.Bool("auto-compact")) {
       const int64_t revision = gone.response.header().revision();
-      Print(fmt::format("Compacting with revision {}\n", revision));
+      PrintResult(arguments_, fmt::format("Compacting with revision {}\n", revision), {});
       pb::CompactionRequest request;
       request.set_revision(revision);
       request.set_physical(true);
       RETURN_IF_ERROR(StatusOf(client_->CallAndWait(client::kCompact, request, call)));
-      Print(fmt::format("Compacted with revision {}\n", revision));
+      PrintResult(arguments_, fmt::format("Compacted with revision {}\n", revision), {});
     }
     if (!arguments_.Bool("auto-defrag")) return absl::OkStatus();
     for (const std::string& endpoint : session_.options().endpoints) {
-      Print(fmt::format("Defragmenting {}\n", GoQuoted(endpoint)));
+      PrintResult(arguments_, fmt::format("Defragmenting {}\n", GoQuoted(endpoint)), {});
       ASSIGN_OR_RETURN(const auto member, session_.Connect(endpoint));
       RETURN_IF_ERROR(StatusOf(member->CallAndWait(client::kDefragment, {}, call)));
-      Print(fmt::format("Defragmented {}\n", GoQuoted(endpoint)));
+      PrintResult(arguments_, fmt::format("Defragmented {}\n", GoQuoted(endpoint)), {});
     }
     return absl::OkStatus();
   }
@@ -116,30 +116,34 @@ class LoadCheck {
   const std::unique_ptr<client::Client> client_;
 };
 
-bool PrintErrors(const LoadReport& report) {
+// Returns whether there are none.
+bool PrintErrors(const Arguments& arguments, const LoadReport& report) {
   if (report.errors.empty()) return true;
-  Print("FAIL: too many errors\n");
+  PrintResult(arguments, "FAIL: too many errors\n", {});
   for (const auto& [text, count] : report.errors) {
-    Print(fmt::format("FAIL: ERROR({}) -> {}\n", text, count));
+    PrintResult(arguments, fmt::format("FAIL: ERROR({}) -> {}\n", text, count),
+                {{"error", text}, {"count", count}});
   }
   return false;
 }
 
-bool PrintVerdict(const LoadReport& report, int64_t rate) {
-  bool well = PrintErrors(report);
+bool PrintVerdict(const Arguments& arguments, const LoadReport& report, int64_t rate) {
   const auto writes = static_cast<int64_t>(report.rate()) + 1;
   const bool fast = report.rate() / static_cast<double>(rate) > kRatePart;
-  Print(fmt::format("{} {} writes/s\n",
-                    fast ? "PASS: Throughput is" : "FAIL: Throughput too low:", writes));
   const bool prompt = report.slowest <= kSlowest;
-  Print(fmt::format(
-      "{} {:.6f}s\n",
-      prompt ? "PASS: Slowest request took" : "Slowest request took too long:", report.slowest));
   const bool steady = report.stddev() <= kStddev;
-  Print(fmt::format("{} {:.6f}s\n",
-                    steady ? "PASS: Stddev is" : "Stddev too high:", report.stddev()));
-  well = well && fast && prompt && steady;
-  Print(well ? "PASS\n" : "FAIL\n");
+  const bool well = PrintErrors(arguments, report) && fast && prompt && steady;
+  PrintResult(
+      arguments,
+      fmt::format(
+          "{} {} writes/s\n{} {:.6f}s\n{} {:.6f}s\n{}\n",
+          fast ? "PASS: Throughput is" : "FAIL: Throughput too low:", writes,
+          prompt ? "PASS: Slowest request took" : "Slowest request took too long:", report.slowest,
+          steady ? "PASS: Stddev is" : "Stddev too high:", report.stddev(), well ? "PASS" : "FAIL"),
+      {{"passed", well},
+       {"writes_per_second", writes},
+       {"slowest_seconds", report.slowest},
+       {"stddev_seconds", report.stddev()}});
   return well;
 }
 
@@ -160,7 +164,7 @@ Outcome CheckPerf(const Arguments& arguments) {
                                       "s", absl::ToInt64Seconds(time), true);
   RETURN_IF_ERROR(check.CleanUp());
   if (Interrupted()) return Fail(kNotHealthy, "interrupted; the keys of the check are deleted");
-  return PrintVerdict(report, load.rate) ? kOk : kError;
+  return PrintVerdict(arguments, report, load.rate) ? kOk : kError;
 }
 
 Outcome CheckDatascale(const Arguments& arguments) {
@@ -177,13 +181,17 @@ Outcome CheckDatascale(const Arguments& arguments) {
   };
   const absl::StatusOr<double> before = memory();
   if (!before.ok()) {
-    Print("FAIL: Could not read process_resident_memory_bytes before the put operations.\n");
+    PrintResult(arguments,
+                "FAIL: Could not read process_resident_memory_bytes before the put operations.\n",
+                {{"passed", false}});
     return Fail(kError, Text(before.status()));
   }
-  Print(
+  PrintResult(
+      arguments,
       fmt::format("Start data scale check for work load [{} key-value pairs, 1024 bytes per "
                   "key-value, {} concurrent clients].\n",
-                  load.keys, load.clients));
+                  load.keys, load.clients),
+      {});
   FlushOutput().IgnoreError();
   const LoadReport report = check.Run(
       {.key_bytes = 512, .value_bytes = 512, .clients = load.clients, .puts_max = load.keys},
@@ -192,12 +200,16 @@ Outcome CheckDatascale(const Arguments& arguments) {
   RETURN_IF_ERROR(check.CleanUp());
   if (Interrupted()) return Fail(kNotHealthy, "interrupted; the keys of the check are deleted");
   if (!after.ok()) {
-    Print("FAIL: Could not read process_resident_memory_bytes after the put operations.\n");
+    PrintResult(arguments,
+                "FAIL: Could not read process_resident_memory_bytes after the put operations.\n",
+                {{"passed", false}});
     return Fail(kError, Text(after.status()));
   }
-  if (!PrintErrors(report)) return kError;
-  Print(fmt::format("PASS: Approximate system memory used : {:.2f} MB.\n",
-                    (*after - *before) / (1024 * 1024)));
+  if (!PrintErrors(arguments, report)) return kError;
+  PrintResult(arguments,
+              fmt::format("PASS: Approximate system memory used : {:.2f} MB.\n",
+                          (*after - *before) / (1024 * 1024)),
+              {{"passed", true}, {"memory_bytes", static_cast<int64_t>(*after - *before)}});
   return kOk;
 }
 

@@ -42,11 +42,12 @@ std::vector<std::string> DifferentFields(const mvccpb::KeyValue& a, const mvccpb
 class Comparison {
  public:
   Comparison(client::Client* first, client::Client* second, const client::CallOptions& call,
-             int64_t shown_max)
-      : clients_{first, second},
+             const Arguments& arguments)
+      : arguments_(arguments),
+        clients_{first, second},
         stores_{StoreQueries(first, call), StoreQueries(second, call)},
         call_(call),
-        shown_max_(shown_max) {}
+        shown_max_(arguments.Int("limit")) {}
 
   // `revision` 0: the newest one that both stores have.
   absl::Status CompareKeys(const std::string& prefix, int64_t revision) {
@@ -111,14 +112,17 @@ class Comparison {
 
   int Conclude() {
     const std::string compared = fmt::format("Compared: {}.", fmt::join(compared_, ", "));
+    const JsonFields fields = {{"equal", differences_ == 0}, {"differences", differences_}};
     if (differences_ == 0) {
-      Print(fmt::format("The stores are equal. {}\n", compared));
+      PrintResult(arguments_, fmt::format("The stores are equal. {}\n", compared), fields);
       return kOk;
     }
     const bool all_shown = shown_max_ == 0 || differences_ <= shown_max_;
-    Print(fmt::format("The stores have {} difference{}{}. {}\n", differences_,
-                      differences_ == 1 ? "" : "s", all_shown ? "" : "; --limit=0 shows all",
-                      compared));
+    PrintResult(arguments_,
+                fmt::format("The stores have {} difference{}{}. {}\n", differences_,
+                            differences_ == 1 ? "" : "s", all_shown ? "" : "; --limit=0 shows all",
+                            compared),
+                fields);
     return kError;
   }
 
@@ -184,9 +188,11 @@ class Comparison {
 
   void Report(std::string_view thing, std::string_view difference) {
     if (++differences_ > shown_max_ && shown_max_ != 0) return;
-    Print(fmt::format("{}: {}\n", thing, difference));
+    PrintResult(arguments_, fmt::format("{}: {}\n", thing, difference),
+                {{"subject", std::string(thing)}, {"difference", std::string(difference)}});
   }
 
+  const Arguments& arguments_;
   const std::array<client::Client*, 2> clients_;
   const std::array<StoreQueries, 2> stores_;
   const client::CallOptions call_;
@@ -204,14 +210,11 @@ Outcome CompareStores(const Arguments& arguments) {
     return Refused("--rev and --limit must not be negative");
   }
   ASSIGN_OR_RETURN(const Session session, Session::OpenAt(arguments, arguments.rest[0]));
-  RETURN_IF_ERROR(session.RequireFormat({Format::kSimple}));
-  const bool own_settings = std::ranges::any_of(
-      DestinationFlags(), [&arguments](const Flag& flag) { return arguments.Given(flag.name); });
+  RETURN_IF_ERROR(session.RequireFormat({Format::kSimple, Format::kJson}));
   const std::unique_ptr<client::Client> first = session.Connect();
   ASSIGN_OR_RETURN(const std::unique_ptr<client::Client> second,
-                   own_settings ? session.ConnectElsewhere(arguments, arguments.rest[1], "dest-")
-                                : session.ConnectAlike(arguments.rest[1]));
-  Comparison comparison(first.get(), second.get(), session.call_options(), arguments.Int("limit"));
+                   ConnectToSecond(arguments, session));
+  Comparison comparison(first.get(), second.get(), session.call_options(), arguments);
   RETURN_IF_ERROR(comparison.CompareKeys(arguments.String("prefix"), arguments.Int("rev")));
   if (!arguments.Given("prefix") && !arguments.Given("rev")) {
     RETURN_IF_ERROR(comparison.CompareLeases());

@@ -95,7 +95,9 @@ Outcome Edit(const Arguments& arguments) {
   if (!old.ends_with('\n') && value->ends_with('\n')) value->pop_back();
   if (*value == old) {
     std::remove(path->c_str());
-    Print(before == nullptr ? "empty text; the key is not created\n" : "not changed\n");
+    PrintResult(arguments,
+                before == nullptr ? "empty text; the key is not created\n" : "not changed\n",
+                {{"changed", false}});
     return kOk;
   }
   auto answer = client->CallAndWait(client::kTxn, PutIfUntouched(key, before, *value),
@@ -106,7 +108,8 @@ Outcome Edit(const Arguments& arguments) {
                     key, *path);
   }
   std::remove(path->c_str());
-  Print("OK\n");
+  PrintResult(arguments, "OK\n",
+              {{"changed", true}, {"revision", answer.response.header().revision()}});
   return kOk;
 }
 

@@ -101,7 +101,8 @@ Outcome CompactHistory(const Arguments& arguments) {
   request.set_physical(arguments.Bool("physical"));
   auto answer = session.Call(client::kCompact, request);
   if (!answer.ok()) return Fail(answer);
-  Print(fmt::format("compacted revision {}\n", *revision));
+  PrintResult(arguments, fmt::format("compacted revision {}\n", *revision),
+              {{"compacted_revision", *revision}});
   return kOk;
 }
 

@@ -47,7 +47,9 @@ Outcome Defragment(const Arguments& arguments) {
     auto answer = session.CallAt(endpoint, client::kDefragment, pb::DefragmentRequest());
     const std::string took = GoDuration(absl::FromChrono(std::chrono::steady_clock::now() - begin));
     if (answer.ok()) {
-      Print(fmt::format("Finished defragmenting etcd member[{}]. took {}\n", endpoint, took));
+      PrintResult(arguments,
+                  fmt::format("Finished defragmenting etcd member[{}]. took {}\n", endpoint, took),
+                  {{"endpoint", endpoint}, {"took", took}});
     } else {
       fmt::print(stderr, "Failed to defragment etcd member[{}]. took {}. ({})\n", endpoint, took,
                  ErrorText(answer));
@@ -89,7 +91,9 @@ Outcome MoveLeader(const Arguments& arguments) {
     request.set_targetid(target);
     auto answer = session.CallAt(endpoint, client::kMoveLeader, request);
     if (!answer.ok()) return Fail(answer);
-    Print(fmt::format("Leadership transferred from {:x} to {:x}\n", leader, target));
+    PrintResult(arguments,
+                fmt::format("Leadership transferred from {:x} to {:x}\n", leader, target),
+                {{"from", fmt::format("{:x}", leader)}, {"to", fmt::format("{:x}", target)}});
     return kOk;
   }
   return Refused(

@@ -35,6 +35,7 @@ struct MirrorPlan {
   int64_t revision = 0;  // Mirror changes from this revision on; 0: copy all keys first.
   int64_t ops_max = 128;
   client::CallOptions call;
+  bool json = false;
 };
 
 // All changes before this revision are at the destination. 0: the initial copy is not complete.
@@ -50,7 +51,8 @@ class Mirror {
   // Runs until it fails. Returns the error.
   absl::Status Run() {
     const std::jthread counter = RunEvery(kCountEvery, [this] {
-      Print(fmt::format("{}\n", written_.load()));
+      const auto written = written_.load();
+      Print(plan_.json ? JsonLine({{"written", written}}) : fmt::format("{}\n", written));
       FlushOutput().IgnoreError();
     });
     if (*next_ == 0) RETURN_IF_ERROR(CopyAll());
@@ -190,6 +192,7 @@ Outcome MakeMirror(const Arguments& arguments) {
   if (plan.ops_max < 1) return Refused("--max-txn-ops must be at least 1");
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   plan.call = session.call_options();
+  plan.json = WantsJson(arguments);
   const auto next = std::make_shared<NextRevision>(plan.revision);
   OnInterrupt([next] {
     std::_Exit(Fail(kInterrupted, "interrupted" + NextStep(*next, /*compacted=*/false)));

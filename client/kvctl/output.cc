@@ -1,6 +1,7 @@
 #include "client/kvctl/output.h"
 
 #include <fmt/format.h>
+#include <google/protobuf/util/json_util.h>
 
 #include <algorithm>
 #include <iterator>
@@ -272,6 +273,27 @@ std::optional<std::string> Show(const pb::AlarmResponse& response, const Style& 
     fields += fmt::format("\"AlarmType\" : {}\n\n", AlarmType(alarm));
   }
   return style.format == Format::kSimple ? simple : fields;
+}
+
+std::string JsonLine(const JsonFields& fields) {
+  std::vector<std::string> members;
+  for (const auto& [name, value] : fields) {
+    const auto* text = std::get_if<std::string>(&value);
+    members.push_back(GoJsonString(name) + ":" +
+                      (text != nullptr
+                           ? GoJsonString(*text)
+                           : std::visit([](const auto& v) { return fmt::to_string(v); }, value)));
+  }
+  return fmt::format("{{{}}}\n", fmt::join(members, ","));
+}
+
+std::string JsonLineOf(const google::protobuf::Message& message) {
+  google::protobuf::util::JsonPrintOptions options;
+  options.preserve_proto_field_names = true;
+  std::string json;
+  const bool converted = google::protobuf::util::MessageToJsonString(message, &json, options).ok();
+  KV_CHECK(converted, "a message cannot be converted to JSON");
+  return json + "\n";
 }
 
 std::string KeyRangeText(const std::string& key, const std::string& range_end) {

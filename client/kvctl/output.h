@@ -12,6 +12,8 @@
 #include <optional>
 #include <string>
 #include <string_view>
+#include <utility>
+#include <variant>
 #include <vector>
 
 #include "absl/time/time.h"
@@ -81,6 +83,14 @@ struct NamedRole {
   std::string name;
   pb::AuthRoleGetResponse response;
 };
+
+// An object of JSON on one line, with its newline.
+using JsonFields = std::vector<
+    std::pair<std::string_view, std::variant<std::string, int64_t, uint64_t, double, bool>>>;
+std::string JsonLine(const JsonFields& fields);
+
+// The same for a message of kvd's own API, in the JSON form of Protocol Buffers.
+std::string JsonLineOf(const google::protobuf::Message& message);
 
 // The keys of a permission: "a", "[a, b)" or "[a, <open ended>".
 std::string KeyRangeText(const std::string& key, const std::string& range_end);

@@ -1,6 +1,5 @@
 // Commands for a cluster that lost its quorum or its disks: recover plan, cluster forget.
 #include <fmt/format.h>
-#include <google/protobuf/util/json_util.h>
 
 #include <algorithm>
 
@@ -71,17 +70,7 @@ Outcome ShowPlan(const Arguments& arguments) {
   RETURN_IF_ERROR(session.RequireFormat({Format::kSimple, Format::kJson}));
   const Planned planned = AskForPlan(session);
   if (!planned.ok()) return Refused(ErrorText(planned), planned.status.code());
-  if (session.style().format == Format::kSimple) {
-    Print(PlanText(planned.response));
-    return kOk;
-  }
-  google::protobuf::util::JsonPrintOptions options;
-  options.preserve_proto_field_names = true;
-  std::string json;
-  if (!google::protobuf::util::MessageToJsonString(planned.response, &json, options).ok()) {
-    return Fail(kError, "cannot convert the response to JSON");
-  }
-  Print(json + "\n");
+  Print(WantsJson(arguments) ? JsonLineOf(planned.response) : PlanText(planned.response));
   return kOk;
 }
 
@@ -95,7 +84,9 @@ Outcome ForgetCluster(const Arguments& arguments) {
   request.set_cluster_id(*id);
   auto answer = session.Call(client::kForgetCluster, request);
   if (!answer.ok()) return Fail(answer);
-  Print(fmt::format("Cluster {:x} is forgotten. The processes now form a new cluster\n", *id));
+  PrintResult(arguments,
+              fmt::format("Cluster {:x} is forgotten. The processes now form a new cluster\n", *id),
+              {{"cluster_id", fmt::format("{:x}", *id)}});
   return kOk;
 }
 

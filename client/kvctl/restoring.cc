@@ -97,21 +97,25 @@ Outcome RunRestore(const Arguments& arguments, RestoreSource source, const Resto
   if (!backup.ok()) return Fail(kError, Message(backup.status()));
   for (const std::string& warning : backup->warnings) Warn(warning);
   const BackupHeader& header = backup->header;
-  Print(
+  const Revision next = header.revision + static_cast<Revision>(order.bump) + 1;
+  std::string text =
       fmt::format("Restored {} keys at revision {} of {} into {}; the next revision will be {}.\n",
-                  header.keys, header.revision, OriginOf(header.cluster_id), data_dir,
-                  header.revision + static_cast<Revision>(order.bump) + 1));
+                  header.keys, header.revision, OriginOf(header.cluster_id), data_dir, next);
+  JsonFields fields = {{"data_dir", data_dir},
+                       {"keys", header.keys},
+                       {"revision", header.revision},
+                       {"next_revision", next}};
   if (!follows && source != RestoreSource::kArchive) {
-    Print(fmt::format("The backup has the SHA-256 {}.\n", backup->sha256));
+    text += fmt::format("The backup has the SHA-256 {}.\n", backup->sha256);
+    fields.emplace_back("sha256", backup->sha256);
   }
-  if (awaited) {
-    Print("The kvd that waits for it now creates the cluster.\n");
-    return kOk;
-  }
-  Print(fmt::format(
-      "Next: start kvd with --data-dir={}. It creates a new cluster once all members of its "
-      "--initial-cluster or --join are up. Each of {} an empty data directory.\n",
-      data_dir, follows ? "the others needs" : "them needs this backup or"));
+  text += awaited ? "The kvd that waits for it now creates the cluster.\n"
+                  : fmt::format(
+                        "Next: start kvd with --data-dir={}. It creates a new cluster once all "
+                        "members of its "
+                        "--initial-cluster or --join are up. Each of {} an empty data directory.\n",
+                        data_dir, follows ? "the others needs" : "them needs this backup or");
+  PrintResult(arguments, text, fields);
   return kOk;
 }
 

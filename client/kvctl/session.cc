@@ -249,6 +249,13 @@ void Print(std::string_view text, Colour colour) {
 
 void ClearScreen() { WriteOutput("\033[H\033[2J"); }
 
+bool WantsJson(const Arguments& arguments) { return arguments.String("write-out") == "json"; }
+
+void PrintResult(const Arguments& arguments, std::string_view text, const JsonFields& fields) {
+  if (!WantsJson(arguments)) return Print(text);
+  if (!fields.empty()) Print(JsonLine(fields));
+}
+
 absl::Status FlushOutput() {
   if (std::fflush(stdout) != 0) output_error = errno;
   if (std::ferror(stdout) == 0) return absl::OkStatus();

@@ -47,6 +47,9 @@ enum class Colour { kNone = 0, kRed = 31, kGreen = 32, kYellow = 33 };
 // Visible(text), because keys and values come from strangers. The colour shows only then.
 void Print(std::string_view text, Colour colour = Colour::kNone);
 void ClearScreen();
+bool WantsJson(const Arguments& arguments);  // -w json
+// Prints `text`, or with -w json one line with the fields. Without fields there is no such line.
+void PrintResult(const Arguments& arguments, std::string_view text, const JsonFields& fields);
 absl::Status FlushOutput();  // Fails if any write to stdout has failed.
 // Prints "Error: …" to stderr and returns `code`.
 int Fail(Exit code, std::string_view text);

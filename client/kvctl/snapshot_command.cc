@@ -41,8 +41,9 @@ Outcome SaveSnapshot(const Arguments& arguments) {
   if (!FlushOutput().ok()) return kInputOutput;  // main() reports the error.
   if (!version.ok()) return Fail(kInterrupted, Message(version.status()));
   if (path == "-") return kOk;
-  Print(fmt::format("Snapshot saved at {}\n", path));
-  if (!version->empty()) Print(fmt::format("Server version {}\n", *version));
+  std::string text = fmt::format("Snapshot saved at {}\n", path);
+  if (!version->empty()) text += fmt::format("Server version {}\n", *version);
+  PrintResult(arguments, text, {{"file", path}, {"version", *version}});
   return kOk;
 }
 
@@ -170,10 +171,12 @@ Outcome ConvertSnapshot(const Arguments& arguments) {
   ProgressLine::Clear();
   if (!backup.ok()) return Fail(kError, Message(backup.status()));
   for (const std::string& warning : backup->warnings) Warn(warning);
-  Print(
+  PrintResult(
+      arguments,
       fmt::format("Converted {} keys at revision {} into {}.\n"
                   "Next: run \"etcdutl snapshot restore {}\" for each member of etcd.\n",
-                  backup->header.keys, backup->header.revision, target, target));
+                  backup->header.keys, backup->header.revision, target, target),
+      {{"file", target}, {"keys", backup->header.keys}, {"revision", backup->header.revision}});
   return kOk;
 }
 

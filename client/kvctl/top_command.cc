@@ -6,6 +6,7 @@
 #include <cstdio>
 #include <cstdlib>
 #include <map>
+#include <optional>
 #include <thread>
 #include <utility>
 
@@ -28,33 +29,57 @@ std::string SignedBytes(int64_t bytes) {
   return (bytes < 0 ? "-" : "") + HumanBytes(static_cast<uint64_t>(std::abs(bytes)));
 }
 
-// `before` is the status of the member `seconds` ago. Without it, the row has no rates.
-Row TopRow(const ClusterSurvey& cluster, const MemberSurvey& line, const pb::StatusResponse* before,
-           double seconds) {
-  const std::string name = line.name.empty() ? Address(line.endpoint) : line.name;
-  if (!line.status) return {name, "down", "-", "-", "-", "-", "-", "-", "-", Errors(line)};
-  const pb::StatusResponse& now = *line.status;
+// Per second, since the last update.
+struct MemberRates {
+  double writes = 0;
+  double entries = 0;
+  double growth = 0;
+};
+
+MemberRates RatesBetween(const pb::StatusResponse& before, const pb::StatusResponse& now,
+                         double seconds) {
   const auto rate = [seconds](auto from, auto to) {
     return (static_cast<double>(to) - static_cast<double>(from)) / seconds;
   };
-  std::string writes = "-";
-  std::string entries = "-";
-  std::string growth = "-";
-  if (before != nullptr) {
-    writes = fmt::format("{:.1f}", rate(before->header().revision(), now.header().revision()));
-    entries = fmt::format("{:.1f}", rate(before->raftappliedindex(), now.raftappliedindex()));
-    growth = SignedBytes(static_cast<int64_t>(rate(before->dbsize(), now.dbsize())));
-  }
+  return {.writes = rate(before.header().revision(), now.header().revision()),
+          .entries = rate(before.raftappliedindex(), now.raftappliedindex()),
+          .growth = rate(before.dbsize(), now.dbsize())};
+}
+
+Row TopRow(const ClusterSurvey& cluster, const MemberSurvey& line,
+           const std::optional<MemberRates>& rates) {
+  const std::string name = line.name.empty() ? Address(line.endpoint) : line.name;
+  if (!line.status) return {name, "down", "-", "-", "-", "-", "-", "-", "-", Errors(line)};
+  const pb::StatusResponse& now = *line.status;
   return {name,
           std::string(Role(now)),
           std::to_string(now.header().revision()),
-          writes,
-          entries,
+          rates ? fmt::format("{:.1f}", rates->writes) : "-",
+          rates ? fmt::format("{:.1f}", rates->entries) : "-",
           std::to_string(Lag(cluster, now)),
           SignedBytes(now.dbsize()),
           SignedBytes(now.dbsizeinuse()),
-          growth,
+          rates ? SignedBytes(static_cast<int64_t>(rates->growth)) : "-",
           Errors(line)};
+}
+
+std::string TopJson(const ClusterSurvey& cluster, const MemberSurvey& line,
+                    const std::optional<MemberRates>& rates) {
+  JsonFields fields = {{"name", line.name},
+                       {"role", std::string(line.status ? Role(*line.status) : "down")},
+                       {"errors", Errors(line)}};
+  if (line.status) {
+    fields.insert(fields.end(), {{"revision", line.status->header().revision()},
+                                 {"lag", Lag(cluster, *line.status)},
+                                 {"db_size", line.status->dbsize()},
+                                 {"db_size_in_use", line.status->dbsizeinuse()}});
+  }
+  if (rates) {
+    fields.insert(fields.end(), {{"writes_per_second", rates->writes},
+                                 {"entries_per_second", rates->entries},
+                                 {"growth_per_second", rates->growth}});
+  }
+  return JsonLine(fields);
 }
 
 class Top {
@@ -66,14 +91,20 @@ class Top {
     const std::chrono::duration<double> passed = now - std::exchange(refreshed_, now);
     const auto before = std::exchange(last_, {});
     std::vector<Row> rows;
+    std::string json;
     for (const MemberSurvey& line : cluster.members) {
-      const pb::StatusResponse* old = before.contains(line.id) ? &before.at(line.id) : nullptr;
-      rows.push_back(TopRow(cluster, line, old, passed.count()));
+      std::optional<MemberRates> rates;
+      if (line.status && before.contains(line.id)) {
+        rates = RatesBetween(before.at(line.id), *line.status, passed.count());
+      }
+      rows.push_back(TopRow(cluster, line, rates));
+      json += TopJson(cluster, line, rates);
       if (line.status) last_[line.id] = *line.status;
     }
-    return Columns(kTopHead, rows, 2,
-                   {session.style().width,
-                    {"lag", "errors", "db size", "revision", "growth/s", "entries/s", "in use"}});
+    if (session.style().format == Format::kJson) return json;
+    return Columns(
+        kTopHead, rows, 2,
+        {session.style().width, {"lag", "db size", "revision", "growth/s", "entries/s", "in use"}});
   }
 
  private:
@@ -141,6 +172,7 @@ absl::StatusOr<std::string> ActivityTable(const Session& session, client::Client
         fmt::format("permission denied: --by {} needs a user with the role root; set --user", by));
   }
   if (!activity.ok()) return Refused(ErrorText(activity), activity.status.code());
+  if (session.style().format == Format::kJson) return JsonLineOf(activity.response);
   std::string text =
       by == "prefix" ? PrefixTable(activity.response) : ClientTable(activity.response);
   for (const std::string& member : activity.response.missing_members()) {
@@ -160,10 +192,8 @@ Outcome RunTop(const Arguments& arguments) {
     return Refused("--by must be member, prefix or client");
   }
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
-  if (session.style().format != Format::kSimple) {
-    return Fail(kBadFeature, std::string(Name(session.style().format)) +
-                                 " not supported as output format; use `kvctl status` instead");
-  }
+  RETURN_IF_ERROR(session.RequireFormat({Format::kSimple, Format::kJson}));
+  const bool json = WantsJson(arguments);
   Top top;
   const auto cluster = session.Connect();
   const auto refresh = [&] {
@@ -171,7 +201,7 @@ Outcome RunTop(const Arguments& arguments) {
   };
   absl::StatusOr<std::string> table = refresh();
   RETURN_IF_ERROR(table.status());
-  const bool redraw = Fancy(STDOUT_FILENO);
+  const bool redraw = Fancy(STDOUT_FILENO) && !json;
   if (redraw) {
     ClearScreen();
     Print(*table);
@@ -180,9 +210,10 @@ Outcome RunTop(const Arguments& arguments) {
     FlushOutput().IgnoreError();
     std::this_thread::sleep_for(absl::ToChronoNanoseconds(interval));
     table = refresh();
-    const std::string text = table.ok() ? *table : Text(table.status()) + "\n";
+    const std::string error = Text(table.status());
+    const std::string text = table.value_or(json ? JsonLine({{"error", error}}) : error + "\n");
     if (redraw) ClearScreen();
-    Print(redraw || shown == 0 ? text : "\n" + text);
+    Print(redraw || json || shown == 0 ? text : "\n" + text);
     if (std::ferror(stdout) != 0) return kInputOutput;  // main() reports the error.
   }
   return table.ok() ? kOk : Fail(table.status());

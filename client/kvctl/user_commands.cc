@@ -45,16 +45,16 @@ Outcome EnableAuth(const Arguments& arguments) {
     enabled = cluster->CallAndWait(client::kAuthEnable, {}, call);
   }
   if (!enabled.ok()) return Fail(enabled);
-  Print("Authentication Enabled\n");
+  PrintResult(arguments, "Authentication Enabled\n", {{"enabled", true}});
   return kOk;
 }
 
 Outcome DisableAuth(const Arguments& arguments) {
-  absl::StatusOr<Session> session = Session::Open(arguments);
-  if (session.ok()) session->style() = {};  // etcdctl ignores the format here.
-  return CallAndShow(session, client::kAuthDisable, {}, [](const auto& response) {
-    return Change{.response = response, .text = "Authentication Disabled\n"};
-  });
+  ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
+  const auto disabled = session.Call(client::kAuthDisable, {});
+  if (!disabled.ok()) return Fail(disabled);
+  PrintResult(arguments, "Authentication Disabled\n", {{"enabled", false}});
+  return kOk;
 }
 
 Outcome ShowAuthStatus(const Arguments& arguments) {

@@ -9,14 +9,18 @@
 namespace kv::kvctl {
 namespace {
 
-Outcome PrintVersion(const Arguments&) {
-  Print(
-      fmt::format("kvctl version: {}\nAPI version: {}\n", api::kKvdVersion, api::kApiMinorVersion));
+Outcome PrintVersion(const Arguments& arguments) {
+  PrintResult(
+      arguments,
+      fmt::format("kvctl version: {}\nAPI version: {}\n", api::kKvdVersion, api::kApiMinorVersion),
+      {{"version", std::string(api::kKvdVersion)},
+       {"api_version", std::string(api::kApiMinorVersion)}});
   return kOk;
 }
 
-Outcome PrintPeerKey(const Arguments&) {
-  Print(NewSecretKey());
+Outcome PrintPeerKey(const Arguments& arguments) {
+  const std::string key = NewSecretKey();
+  PrintResult(arguments, key, {{"key", std::string(Trim(key))}});
   return kOk;
 }
 

@@ -7,7 +7,7 @@ kv_module(client
 kv_module(kvctl SELDOM
   SRCS
     kvctl/arguments.cc kvctl/completion.cc kvctl/discovery.cc kvctl/go_text.cc kvctl/table.cc kvctl/output.cc
-    kvctl/password.cc kvctl/terminal.cc kvctl/requests.cc kvctl/session.cc
+    kvctl/password.cc kvctl/contexts.cc kvctl/context_command.cc kvctl/terminal.cc kvctl/requests.cc kvctl/session.cc
     kvctl/txn_syntax.cc kvctl/json_lines.cc kvctl/progress.cc
     kvctl/kv_commands.cc kvctl/txn_command.cc kvctl/watch_command.cc kvctl/lease_commands.cc
     kvctl/lock_commands.cc kvctl/program.cc
@@ -20,7 +20,7 @@ kv_module(kvctl SELDOM
     kvctl/change_feed.cc kvctl/follow.cc kvctl/restoring.cc kvctl/backup_command.cc
     kvctl/user_commands.cc kvctl/utility_commands.cc
   DEPS kv_client kv_command_line kv_etcd_files fmt::fmt nlohmann_json::nlohmann_json kv_http_client Threads::Threads
-       kv_replay resolv)
+       kv_replay resolv yaml-cpp)
 
 add_executable(kvctl kvctl/main.cc)
 kv_optimize(kvctl O1)

@@ -17,15 +17,6 @@ std::optional<int64_t> ParseInt(std::string_view text) {
   return ParseNumber<int64_t>(text);
 }
 
-// Returns the expected form if `text` is not a valid value of this type.
-std::optional<std::string> WhyInvalid(FlagType type, const std::string& text) {
-  if (type == FlagType::kBool && !ParseBool(text)) return "use true or false";
-  if (type == FlagType::kInt && !ParseInt(text)) return "use a whole number";
-  absl::Duration duration;
-  if (type != FlagType::kDuration || absl::ParseDuration(text, &duration)) return std::nullopt;
-  return "use a number with a unit, for example 500ms, 5s or 1m";
-}
-
 constexpr const char* kTypeNames[] = {"", "int", "string", "strings", "duration"};  // By FlagType.
 
 const Command* FindChild(const Command& parent, std::string_view name) {
@@ -108,6 +99,18 @@ absl::Status UnknownFlag(const Arguments& arguments, const std::string& word) {
 
 }  // namespace
 
+std::optional<std::string> WhyInvalid(FlagType type, const std::string& text) {
+  if (type == FlagType::kBool && !ParseBool(text)) return "use true or false";
+  if (type == FlagType::kInt && !ParseInt(text)) return "use a whole number";
+  absl::Duration duration;
+  if (type != FlagType::kDuration || absl::ParseDuration(text, &duration)) return std::nullopt;
+  return "use a number with a unit, for example 500ms, 5s or 1m";
+}
+
+bool Arguments::OnCommandLine(std::string_view flag) const {
+  return on_command_line_.contains(flag);
+}
+
 bool Arguments::Given(std::string_view flag) const { return given_.contains(flag); }
 
 const std::string& Arguments::String(std::string_view flag) const {
@@ -136,6 +139,11 @@ void Arguments::Set(const Flag& flag, const std::string& value) {
   // A list flag may be given several times.
   const bool repeated = !given_.emplace(flag.name).second;
   stored = repeated && flag.type == FlagType::kStrings ? stored + "," + value : value;
+}
+
+void Arguments::Override(const std::string& flag, const std::string& value) {
+  Set({.name = flag}, value);
+  on_command_line_.insert(flag);
 }
 
 absl::StatusOr<Arguments> Parse(const Command& root, const std::vector<Flag>& global,
@@ -170,6 +178,7 @@ absl::StatusOr<Arguments> Parse(const Command& root, const std::vector<Flag>& gl
     }
     arguments.Set(flag, value);
   }
+  arguments.on_command_line_ = arguments.given_;
   return arguments;
 }
 
@@ -179,7 +188,6 @@ absl::Status AddEnvironment(const Command& root, const std::vector<Flag>& global
   std::vector<Flag> inherited = global;
   inherited.insert(inherited.end(), arguments.flags.begin(),
                    arguments.flags.end() - std::ssize(arguments.command->flags));
-  const Arguments on_command_line = arguments;
   std::set<std::string> known;
   for (const Flag& flag : inherited) {
     std::string name = VariableOf(prefix, flag.name);
@@ -187,8 +195,8 @@ absl::Status AddEnvironment(const Command& root, const std::vector<Flag>& global
     auto found = environment.find(name);
     if (found == environment.end() || found->second.empty()) continue;
     const bool overridden = std::ranges::any_of(
-        flag.overridden_by, [&](std::string_view other) { return on_command_line.Given(other); });
-    if (overridden || on_command_line.Given(flag.name)) continue;
+        flag.overridden_by, [&](std::string_view other) { return arguments.OnCommandLine(other); });
+    if (overridden || arguments.OnCommandLine(flag.name)) continue;
     if (auto complaint = WhyInvalid(flag.type, found->second)) {
       return Refused(
           fmt::format("invalid value \"{}\" for {}: {}", found->second, name, *complaint));

@@ -30,6 +30,9 @@ inline absl::Status Refused(std::string text,
 
 enum class FlagType { kBool, kInt, kString, kStrings, kDuration };
 
+// Returns the expected form if `text` is not a valid value of this type.
+std::optional<std::string> WhyInvalid(FlagType type, const std::string& text);
+
 struct Flag {
   std::string_view name;
   char letter = 0;  // The short form; 0: none.
@@ -37,8 +40,9 @@ struct Flag {
   std::string_view fallback = {};  // The default value as text; empty: false, 0 or "".
   std::string_view help = {};
   std::vector<std::string_view> choices = {};  // Offered by shell completion.
-  // The environment variable is ignored if one of these flags is on the command line, because they
-  // set the same thing in another way.
+  // Flags that set the same thing in another way. If one of them is on the command line, this
+  // flag's variable is ignored. If one of them is given at all, this flag's value in a context is
+  // ignored.
   std::vector<std::string_view> overridden_by = {};
 };
 
@@ -72,18 +76,21 @@ class Arguments {
 
   // Values of flags: of the command, of its parents, and global ones.
   bool Given(std::string_view flag) const;  // Set on the command line or in the environment.
+  bool OnCommandLine(std::string_view flag) const;
   bool Bool(std::string_view flag) const;
   int64_t Int(std::string_view flag) const;
   const std::string& String(std::string_view flag) const;
   std::vector<std::string> Strings(std::string_view flag) const;  // Split at commas.
   absl::Duration Duration(std::string_view flag) const;
   void Set(const Flag& flag, const std::string& value);  // `value` must be valid for the flag.
+  void Override(const std::string& flag, const std::string& value);  // As if on the command line.
 
  private:
   friend absl::StatusOr<Arguments> Parse(const Command& root, const std::vector<Flag>& global,
                                          const std::vector<std::string>& words);
   std::map<std::string, std::string, std::less<>> values_;  // Of every flag.
   std::set<std::string, std::less<>> given_;
+  std::set<std::string, std::less<>> on_command_line_;
 };
 
 // Parses `words`, the command line without the program's name. The message of an error is for the

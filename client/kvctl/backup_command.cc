@@ -190,7 +190,7 @@ absl::Status AddChains(const archive::Archive& archive, std::vector<Row>& rows) 
 }
 
 Outcome ListArchives(const Arguments& arguments) {
-  ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
+  ASSIGN_OR_RETURN(const Session session, Session::OpenOffline(arguments));
   RETURN_IF_ERROR(session.RequireFormat({Format::kSimple, Format::kJson, Format::kTable}));
   ASSIGN_OR_RETURN(const auto store, StoreOf(arguments));
   const absl::StatusOr<std::vector<uint64_t>> clusters = archive::ListClusters(*store);

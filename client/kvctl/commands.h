@@ -20,6 +20,7 @@ Outcome Edit(const Arguments& arguments);    // Runs edit.
 std::vector<Command> RecoveryCommands();     // recover cluster
 Command SnapshotCommand();                   // snapshot save|status|restore|convert
 Command BackupCommand();                     // backup key|list|verify|restore|export
+Command ContextCommand();                    // context set|use|unset|list|show|delete
 Command StatusCommand();                     // status
 Command TopCommand();                        // top
 Command CheckCommand();                      // check perf|datascale|cluster

@@ -202,6 +202,17 @@ class Comparison {
   std::vector<std::string> compared_;
 };
 
+absl::StatusOr<std::unique_ptr<client::Client>> ConnectToSecond(const Arguments& arguments,
+                                                                const Session& first) {
+  const bool own_settings = std::ranges::any_of(
+      DestinationFlags(), [&arguments](const Flag& flag) { return arguments.Given(flag.name); });
+  if (own_settings) return first.ConnectElsewhere(arguments, arguments.rest[1], "dest-");
+  if (first.context().empty()) return first.ConnectAlike(arguments.rest[1]);
+  // The context of the first store, with its password, may not apply to the second.
+  ASSIGN_OR_RETURN(const Session second, Session::OpenAt(arguments, arguments.rest[1]));
+  return second.Connect();
+}
+
 Outcome CompareStores(const Arguments& arguments) {
   if (arguments.rest.size() != 2) {
     return Refused("compare expects two arguments: the endpoints of each store");

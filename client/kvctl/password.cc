@@ -3,6 +3,7 @@
 #include <sys/prctl.h>
 #include <termios.h>
 
+#include <cerrno>
 #include <cstdio>
 
 namespace kv::kvctl {
@@ -27,6 +28,21 @@ std::optional<std::string> AskPassword(const std::string& prompt) {
   std::fputs("\n", terminal);
   std::fclose(terminal);
   return password;
+}
+
+absl::StatusOr<std::string> RunPasswordCommand(const std::string& command) {
+  constexpr size_t kBytesMax = 64 << 10;
+  // Standard input may hold the value of a put. NOLINTNEXTLINE(cert-env33-c): the user's own
+  // command.
+  FILE* const output = popen(("exec </dev/null; " + command).c_str(), "r");
+  if (output == nullptr) return absl::ErrnoToStatus(errno, "cannot run the --password-command");
+  std::string text(kBytesMax, '\0');
+  text.resize(std::fread(text.data(), 1, text.size(), output));
+  const bool failed = pclose(output) != 0;
+  std::string password = WithoutLineEnd(text.substr(0, text.find('\n')));
+  if (!failed && !password.empty()) return password;
+  return absl::UnknownError(std::string("the --password-command ") +
+                            (failed ? "has failed: " : "has printed no password: ") + command);
 }
 
 std::string WithoutLineEnd(std::string text) {

@@ -4,6 +4,8 @@
 #include <optional>
 #include <string>
 
+#include "absl/status/statusor.h"
+
 namespace kv::kvctl {
 
 // From now on, a crash leaves no core file. Call it before a password or a token is read.
@@ -14,5 +16,8 @@ std::optional<std::string> AskPassword(const std::string& prompt);
 
 // Removes the line break that editors and `echo` put after a password.
 std::string WithoutLineEnd(std::string text);
+
+// Runs a command with the shell, and returns the first line of its output.
+absl::StatusOr<std::string> RunPasswordCommand(const std::string& command);
 
 }  // namespace kv::kvctl

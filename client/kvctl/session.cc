@@ -15,6 +15,7 @@
 #include <mutex>
 #include <thread>
 
+#include "client/kvctl/contexts.h"
 #include "client/kvctl/discovery.h"
 #include "client/kvctl/password.h"
 #include "client/kvctl/progress_line.h"
@@ -58,6 +59,11 @@ absl::Status AddUser(const Arguments& arguments, const std::string& prefix,
     absl::StatusOr<std::string> content = ReadFlagFile(arguments, prefix + "password-file");
     if (content.ok()) options.password = WithoutLineEnd(*content);
     return content.status();
+  }
+  if (arguments.Given(prefix + "password-command")) {
+    ASSIGN_OR_RETURN(options.password,
+                     RunPasswordCommand(arguments.String(prefix + "password-command")));
+    return absl::OkStatus();
   }
   std::optional<std::string> password = AskPassword("Password: ");
   if (!password) {
@@ -145,6 +151,9 @@ void WriteOutput(std::string_view text) {
 // NOLINTNEXTLINE(readability-function-size): a table.
 const std::vector<Flag>& GlobalFlags() {
   static const std::vector<Flag> flags = {
+      {.name = "context",
+       .type = FlagType::kString,
+       .help = "use this context instead of the current one"},
       {.name = "endpoints",
        .type = FlagType::kStrings,
        .fallback = "127.0.0.1:2379",
@@ -188,10 +197,14 @@ const std::vector<Flag>& GlobalFlags() {
       {.name = "password",
        .type = FlagType::kString,
        .help = "password of --user",
-       .overridden_by = {"password-file"}},
+       .overridden_by = {"password-file", "password-command"}},
       {.name = "password-file",
        .type = FlagType::kString,
-       .help = "file that contains the password of --user"},
+       .help = "file that contains the password of --user",
+       .overridden_by = {"password-command"}},
+      {.name = "password-command",
+       .type = FlagType::kString,
+       .help = "shell command whose first line of output is the password of --user"},
       {.name = "auth-jwt-token",
        .type = FlagType::kString,
        .help = "authentication token, instead of --user",
@@ -349,21 +362,31 @@ std::optional<std::string> ReadFile(const std::string& path) {
 }
 
 absl::StatusOr<Session> Session::OpenAt(Arguments arguments, const std::string& endpoints) {
-  arguments.Set({.name = "endpoints"}, endpoints);
-  arguments.Set({.name = "discovery-srv"}, "");
+  arguments.Override("endpoints", endpoints);
+  arguments.Override("discovery-srv", "");
   return Open(arguments);
 }
 
-absl::StatusOr<Session> Session::Open(const Arguments& arguments, bool sends_password) {
-  Session session;
-  auto format = ParseFormat(arguments.String("write-out"));
+absl::StatusOr<Session> Session::OpenOffline(const Arguments& arguments) {
+  const std::optional<Format> format = ParseFormat(arguments.String("write-out"));
   if (!format) {
     return Refused(fmt::format("unsupported output format \"{}\"; use fields, json, protobuf, "
                                "simple or table",
                                arguments.String("write-out")),
                    absl::StatusCode::kUnimplemented);
   }
+  Session session;
   session.style_ = {.format = *format, .hex = arguments.Bool("hex"), .width = TerminalWidth()};
+  return session;
+}
+
+absl::StatusOr<Session> Session::Open(Arguments arguments, bool sends_password) {
+  ASSIGN_OR_RETURN(Session session, OpenOffline(arguments));
+  const Arguments given = arguments;
+  ASSIGN_OR_RETURN(session.context_, ApplyContext(arguments));
+  if (own_endpoints && !session.context_.empty()) {
+    session.context_ += " at " + arguments.String("endpoints");
+  }
   session.command_timeout_ = arguments.Duration("command-timeout");
 
   client::Options& options = session.options_;

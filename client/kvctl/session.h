@@ -76,16 +76,22 @@ bool Fancy(int descriptor);
 std::string EnvironmentVariable(const char* name, const std::string& otherwise = "");
 std::optional<std::string> ReadFile(const std::string& path);  // nullopt on failure; see errno.
 
-// The settings that the global flags describe: output style, endpoints, TLS, user and timeouts.
+// The settings of the global flags and the context: output style, endpoints, TLS, user and
+// timeouts.
 class Session {
  public:
   // Does not connect yet. `sends_password`: a request will contain one.
-  static absl::StatusOr<Session> Open(const Arguments& arguments, bool sends_password = false);
-  // The same with these endpoints ("host:port,host:port") instead of those of the flags.
+  static absl::StatusOr<Session> Open(Arguments arguments, bool sends_password = false);
+  // Only the output style, for a command that connects to nothing.
+  static absl::StatusOr<Session> OpenOffline(const Arguments& arguments);
+  // As Open, with these endpoints ("host:port,host:port") instead of those of the flags.
   static absl::StatusOr<Session> OpenAt(Arguments arguments, const std::string& endpoints);
 
   const Style& style() const { return style_; }
   Style& style() { return style_; }
+  // The context in use, for a person: its name, and the endpoints if they are overridden. Empty:
+  // none.
+  const std::string& context() const { return context_; }
   const client::Options& options() const { return options_; }
   client::CallOptions call_options() const;
   // A client for all endpoints, or for one. It does not log in at an endpoint without TLS that the
@@ -129,6 +135,7 @@ class Session {
   bool MayLogInAt(const std::string& endpoint) const;
 
   Style style_;
+  std::string context_;
   client::Options options_;
   absl::Duration command_timeout_;
   bool protects_secrets_ = false;

@@ -49,7 +49,7 @@ Outcome SaveSnapshot(const Arguments& arguments) {
 
 Outcome ShowBackupStatus(const Arguments& arguments) {
   if (arguments.rest.size() != 1) return Refused("snapshot status requires exactly one argument");
-  ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
+  ASSIGN_OR_RETURN(const Session session, Session::OpenOffline(arguments));
   RETURN_IF_ERROR(session.CanShow(BackupStatus()));
   const std::string& path = arguments.rest.front();
   if (IsEtcdFile(rocksdb::Env::Default(), path)) {

@@ -66,9 +66,10 @@ std::string BackupLine(const kvd::v1::ClusterStatusResponse& status) {
                      backup.encrypted() ? "" : "; not encrypted");
 }
 
-std::string ClusterJson(const ClusterSurvey& cluster,
+std::string ClusterJson(const std::string& context, const ClusterSurvey& cluster,
                         const kvd::v1::ClusterStatusResponse& status) {
-  std::string out = fmt::format("{{\"leader\":\"{:x}\",\"members\":[", cluster.leader);
+  std::string out = context.empty() ? "{" : fmt::format("{{\"context\":{},", GoJsonString(context));
+  out += fmt::format("\"leader\":\"{:x}\",\"members\":[", cluster.leader);
   for (size_t i = 0; i < cluster.members.size(); ++i) {
     const MemberSurvey& line = cluster.members[i];
     out += fmt::format("{}{{\"endpoint\":{},\"name\":{},\"id\":\"{:x}\",\"role\":{}",
@@ -156,6 +157,11 @@ void PrintProblems(const kvd::v1::ClusterStatusResponse& status, const ClusterSu
 Outcome ShowClusterStatus(const Arguments& arguments) {
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   RETURN_IF_ERROR(session.CanShow(std::vector<EndpointStatus>()));
+  if (!session.context().empty() && !WantsJson(arguments)) {
+    const bool fields = session.style().format == Format::kFields;
+    Print(fields ? fmt::format("\"Context\" : {}\n\n", GoQuoted(session.context()))
+                 : fmt::format("Context: {}\n", session.context()));
+  }
   ASSIGN_OR_RETURN(ClusterSurvey cluster, SurveyCluster(session));
   std::vector<Row> rows;
   bool all_well = true;
@@ -166,7 +172,7 @@ Outcome ShowClusterStatus(const Arguments& arguments) {
   const kvd::v1::ClusterStatusResponse diagnosis = AskForDiagnosis(session, cluster);
   switch (session.style().format) {
     case Format::kJson:
-      Print(ClusterJson(cluster, diagnosis));
+      Print(ClusterJson(session.context(), cluster, diagnosis));
       break;
     case Format::kFields:
       Print(ClusterFields(rows));

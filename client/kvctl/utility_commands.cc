@@ -28,7 +28,7 @@ Outcome PrintOptions(const Arguments&) {
   Print(
       "All commands accept these flags. They can also be set as environment variables\n"
       "KVCTL_<NAME>, for example KVCTL_ENDPOINTS or KVCTL_WRITE_OUT. A flag overrides its\n"
-      "variable.\n" +
+      "variable, and both override the context (`kvctl context --help`).\n" +
       FlagTable(GlobalFlags()));
   return kOk;
 }
@@ -116,7 +116,7 @@ const Command& Root() {
              LockCommands(),
              {ImportCommand(), ExportCommand()},
              BrowseCommands(),
-             {StatusCommand(), TopCommand(), EndpointCommand(), MemberCommand()},
+             {StatusCommand(), TopCommand(), ContextCommand(), EndpointCommand(), MemberCommand()},
              {BackupCommand(), SnapshotCommand()},
              RecoveryCommands(),
              MaintenanceCommands(),

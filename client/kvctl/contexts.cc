@@ -1,0 +1,228 @@
+#include "client/kvctl/contexts.h"
+
+#include <fmt/format.h>
+#include <fmt/ranges.h>
+#include <rocksdb/env.h>
+#include <yaml-cpp/yaml.h>
+
+#include <algorithm>
+#include <cerrno>
+#include <cstring>
+#include <filesystem>
+#include <system_error>
+#include <utility>
+#include <vector>
+
+#include "client/kvctl/session.h"
+#include "storage/files.h"
+
+namespace kv::kvctl {
+namespace {
+
+namespace fs = std::filesystem;
+
+constexpr std::string_view kContextFlags[] = {"endpoints",
+                                              "discovery-srv",
+                                              "discovery-srv-name",
+                                              "cacert",
+                                              "cert",
+                                              "key",
+                                              "user",
+                                              "password-file",
+                                              "password-command",
+                                              "insecure-transport",
+                                              "insecure-skip-tls-verify",
+                                              "insecure-discovery",
+                                              "insecure-credentials",
+                                              "dial-timeout",
+                                              "command-timeout"};
+constexpr std::string_view kFileFlags[] = {"cacert", "cert", "key", "password-file"};
+constexpr std::string_view kNoSecretInContext =
+    "a context holds no password or token; use password-file or password-command";
+
+const Flag& GlobalFlag(std::string_view name) {
+  return *std::ranges::find(GlobalFlags(), name, &Flag::name);
+}
+
+absl::Status CheckSetting(const std::string& name, const std::string& value) {
+  if (name == "password" || name == "auth-jwt-token" ||
+      (name == "user" && value.find(':') != std::string::npos)) {
+    return Refused(std::string(kNoSecretInContext));
+  }
+  if (std::ranges::count(kContextFlags, name) == 0) {
+    return Refused(fmt::format("a context has no setting {}; it may have: {}", name,
+                               fmt::join(kContextFlags, ", ")));
+  }
+  if (const auto why = WhyInvalid(GlobalFlag(name).type, value)) {
+    return Refused(fmt::format("invalid value \"{}\" for {}: {}", value, name, *why));
+  }
+  return absl::OkStatus();
+}
+
+// Makes the name of a file absolute. A relative name begins at `directory`.
+std::string Resolved(const std::string& flag, const std::string& value, const fs::path& directory) {
+  if (value.empty() || std::ranges::count(kFileFlags, flag) == 0) return value;
+  if (value.starts_with("~/")) return EnvironmentVariable("HOME") + value.substr(1);
+  return (directory / value).lexically_normal();
+}
+
+// The functions that take a YAML::Node throw YAML::Exception if it has another shape.
+absl::StatusOr<Context> ParseContext(const YAML::Node& settings) {
+  if (!settings.IsMap() && !settings.IsNull()) return Refused("a context must be a map");
+  Context context;
+  for (const auto& setting : settings) {
+    const auto name = setting.first.as<std::string>();
+    if (setting.second.IsNull()) continue;
+    context[name] =
+        setting.second.IsSequence()
+            ? fmt::format("{}", fmt::join(setting.second.as<std::vector<std::string>>(), ","))
+            : setting.second.as<std::string>();
+    RETURN_IF_ERROR(CheckSetting(name, context[name]));
+  }
+  return context;
+}
+
+absl::Status ParseContexts(const YAML::Node& file, Contexts& contexts) {
+  if (!file.IsMap() && !file.IsNull())
+    return Refused("expected the keys current-context and contexts");
+  for (const auto& entry : file) {
+    const auto key = entry.first.as<std::string>();
+    if (key == "current-context") {
+      contexts.current = entry.second.IsNull() ? "" : entry.second.as<std::string>();
+    } else if (key != "contexts") {
+      return Refused(fmt::format("unknown key {}; expected current-context or contexts", key));
+    } else if (!entry.second.IsMap() && !entry.second.IsNull()) {
+      return Refused("contexts must be a map from names to settings");
+    } else {
+      for (const auto& context : entry.second) {
+        ASSIGN_OR_RETURN(contexts.by_name[context.first.as<std::string>()],
+                         ParseContext(context.second));
+      }
+    }
+  }
+  return absl::OkStatus();
+}
+
+std::string ValueIn(const Context& context, const std::string& flag) {
+  return context.contains(flag) ? context.at(flag) : std::string(GlobalFlag(flag).fallback);
+}
+
+// Whether the flags or the environment name a server that `context` does not. The scheme counts,
+// because it decides about TLS.
+bool NamesOtherServers(const Arguments& arguments, const Context& context) {
+  const std::string& domain = arguments.String("discovery-srv");
+  if (!domain.empty()) return domain != ValueIn(context, "discovery-srv");
+  if (!arguments.Given("endpoints")) return false;
+  if (!context.contains("endpoints") && context.contains("discovery-srv")) return true;
+  const std::vector<std::string> listed = SplitAtCommas(ValueIn(context, "endpoints"));
+  return std::ranges::any_of(arguments.Strings("endpoints"), [&listed](const std::string& given) {
+    return std::ranges::count(listed, given) == 0;
+  });
+}
+
+// The context that applies, with its name. Both are empty if none does.
+absl::StatusOr<std::pair<std::string, Context>> ChooseContext(const Arguments& arguments) {
+  std::pair<std::string, Context> none;
+  const bool named = arguments.Given("context");
+  if (named && arguments.String("context").empty()) return none;
+  const absl::StatusOr<Contexts> contexts = Contexts::Load();
+  const std::string name =
+      named || !contexts.ok() ? arguments.String("context") : contexts->current;
+  if (contexts.ok() && name.empty()) return none;
+  if (absl::Status status = contexts.ok() ? contexts->RequireKnown(name) : contexts.status();
+      !status.ok()) {
+    if (named || !arguments.Given("endpoints")) return status;
+    Warn(Text(status));  // A script with its own endpoints must go on working.
+    return none;
+  }
+  const Context& context = contexts->by_name.at(name);
+  if (!NamesOtherServers(arguments, context)) return std::pair(name, context);
+  if (!arguments.OnCommandLine("context")) return none;
+  if (arguments.OnCommandLine("endpoints") || arguments.OnCommandLine("discovery-srv"))
+    return std::pair(name, context);
+  Warn(fmt::format(
+      "context {} is not used, because KVCTL_ENDPOINTS or KVCTL_DISCOVERY_SRV names other servers",
+      name));
+  return none;
+}
+
+}  // namespace
+
+std::string Contexts::Path() {
+  const std::string home = EnvironmentVariable("HOME");
+  const std::string base =
+      EnvironmentVariable("XDG_CONFIG_HOME", home.empty() ? "" : home + "/.config");
+  return base.empty() ? "" : base + "/kvd/config.yaml";
+}
+
+absl::StatusOr<Contexts> Contexts::Load() {
+  const std::string path = Path();
+  Contexts contexts;
+  // After sudo, HOME may name a directory that this user cannot enter.
+  if (std::error_code ignored; !fs::exists(path, ignored)) return contexts;
+  const std::optional<std::string> text = ReadFile(path);
+  if (!text) return Refused(fmt::format("cannot read {}: {}", path, std::strerror(errno)));
+  absl::Status status;
+  try {
+    status = ParseContexts(YAML::Load(*text), contexts);
+  } catch (const YAML::Exception& error) {
+    status = Refused(fmt::format("line {}: {}", error.mark.line + 1, error.msg));
+  }
+  if (!status.ok()) return Refused(fmt::format("{}: {}", path, Message(status)));
+  return contexts;
+}
+
+absl::Status Contexts::Save() const {
+  if (Path().empty()) return Refused("there is no place for contexts; set HOME or XDG_CONFIG_HOME");
+  YAML::Node file;
+  if (!current.empty()) file["current-context"] = current;
+  file["contexts"] = by_name;
+  std::error_code error;
+  const std::string target = fs::weakly_canonical(Path(), error);  // Keeps a symbolic link.
+  const std::string& path = error ? Path() : target;
+  rocksdb::Env* const env = rocksdb::Env::Default();
+  absl::Status status = CreateDirectories(env, ParentDirectory(path));
+  if (status.ok()) status = WriteFileAtomically(env, path, YAML::Dump(file) + "\n");
+  return status.ok() ? status : absl::UnknownError(status.message());
+}
+
+absl::Status Contexts::RequireKnown(const std::string& name) const {
+  if (by_name.contains(name)) return absl::OkStatus();
+  std::vector<std::string> names;
+  for (const auto& [known, context] : by_name) names.push_back(known);
+  return Refused(fmt::format("there is no context \"{}\"; {}", name,
+                             names.empty()
+                                 ? "`kvctl context set` creates one"
+                                 : fmt::format("the contexts are: {}", fmt::join(names, ", "))));
+}
+
+absl::StatusOr<Context> ContextFrom(const Arguments& arguments) {
+  Context context;
+  std::error_code ignored;
+  for (const Flag& flag : GlobalFlags()) {
+    const std::string name(flag.name);
+    if (!arguments.OnCommandLine(name) || name == "write-out" || name == "yes") continue;
+    RETURN_IF_ERROR(CheckSetting(name, arguments.String(name)));
+    context[name] = Resolved(name, arguments.String(name), fs::current_path(ignored));
+  }
+  return context;
+}
+
+absl::StatusOr<std::string> ApplyContext(Arguments& arguments) {
+  ASSIGN_OR_RETURN(const auto chosen, ChooseContext(arguments));
+  const auto& [name, context] = chosen;
+  const Arguments given = arguments;
+  const bool other_user =
+      given.Given("user") && context.contains("user") && given.String("user") != context.at("user");
+  for (const auto& [setting, value] : context) {
+    const Flag& flag = GlobalFlag(setting);
+    const bool overridden = std::ranges::any_of(
+        flag.overridden_by, [&given](std::string_view other) { return given.Given(other); });
+    if (overridden || given.Given(setting) || (other_user && setting.starts_with("password")))
+      continue;
+    arguments.Set(flag, Resolved(setting, value, fs::path(Contexts::Path()).parent_path()));
+  }
+  return name;
+}
+
+}  // namespace kv::kvctl

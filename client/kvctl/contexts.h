@@ -1,0 +1,50 @@
+// Contexts: named values of the global flags for one cluster, in ~/.config/kvd/config.yaml.
+//
+//     current-context: prod
+//     contexts:
+//       prod:
+//         endpoints: https://db1:2379,https://db2:2379
+//         user: root
+//         password-command: pass show kvd/prod
+//
+// The file holds no secret, only the names of files and commands. The messages of errors are for
+// the user.
+#pragma once
+
+#include <map>
+#include <string>
+#include <string_view>
+
+#include "absl/status/statusor.h"
+#include "client/kvctl/arguments.h"
+
+namespace kv::kvctl {
+
+using Context = std::map<std::string, std::string>;  // Values by the names of their flags.
+
+class Contexts {
+ public:
+  // Reads the file. If there is none, there are no contexts.
+  static absl::StatusOr<Contexts> Load();
+  absl::Status Save() const;  // Replaces the file atomically. Its comments are lost.
+  static std::string Path();  // Empty if the user has no home directory.
+
+  absl::Status RequireKnown(const std::string& name) const;
+
+  std::map<std::string, Context> by_name;
+  std::string current;  // Empty: none.
+};
+
+// The flags on the command line as a context, with absolute paths. An empty value stays empty.
+// Refuses secrets.
+absl::StatusOr<Context> ContextFrom(const Arguments& arguments);
+
+// Sets the flags that are not given yet from a context, and returns its name, or "" if it used
+// none.
+//
+// It uses the context that --context names, or else the current one. A context is not used for
+// endpoints that it does not list, because they would get its password. The exception is a command
+// line with both --context and --endpoints.
+absl::StatusOr<std::string> ApplyContext(Arguments& arguments);
+
+}  // namespace kv::kvctl

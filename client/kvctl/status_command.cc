@@ -21,10 +21,10 @@ Row ClusterRow(const ClusterSurvey& cluster, const MemberSurvey& line) {
                {std::string(Role(s)), std::to_string(s.raftterm()), std::to_string(s.raftindex()),
                 std::to_string(s.raftappliedindex()), std::to_string(Lag(cluster, s)),
                 HumanBytes(static_cast<uint64_t>(s.dbsize())),
-                line.memory ? HumanBytes(line.memory->resident()) : "-", s.version()});
+                line.memory ? HumanBytes(line.memory->resident()) : "-", line.version});
   } else {
     row.insert(row.end(), {line.node_status ? StateOf(*line.node_status) : "down", "-", "-", "-",
-                           "-", "-", "-", line.node_status ? line.node_status->version() : "-"});
+                           "-", "-", "-", line.node_status ? line.version : "-"});
   }
   row.push_back(Errors(line));
   return row;
@@ -83,7 +83,7 @@ std::string ClusterJson(const std::string& context, const ClusterSurvey& cluster
       out += fmt::format(
           ",\"term\":{},\"index\":{},\"applied\":{},\"lag\":{},\"db_size\":{},\"version\":{}",
           s.raftterm(), s.raftindex(), s.raftappliedindex(), Lag(cluster, s), s.dbsize(),
-          GoJsonString(s.version()));
+          GoJsonString(line.version));
     }
     if (line.memory) {
       out += fmt::format(

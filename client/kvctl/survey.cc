@@ -28,6 +28,7 @@ MemberSurvey AskMember(const Session& session, const std::string& endpoint) {
   call.timeout = std::min(call.timeout, session.options().dial_timeout + absl::Seconds(1));
   // A process that does not serve says why. Servers other than kvd do not have this method.
   auto node_status = member.CallAndWait(client::kNodeStatus, kvd::v1::NodeStatusRequest(), call);
+  line.version = node_status.response.version();
   line.warnings.assign(node_status.response.warnings().begin(),
                        node_status.response.warnings().end());
   if (node_status.ok() && node_status.response.waits_size() > 0) {
@@ -45,6 +46,7 @@ MemberSurvey AskMember(const Session& session, const std::string& endpoint) {
     status = answer.status;
     if (answer.ok()) {
       line.id = answer.response.header().member_id();
+      if (line.version.empty()) line.version = answer.response.version();
       line.status = std::move(answer.response);
     }
   }
@@ -113,6 +115,7 @@ class Surveyor {
       if (MemberSurvey* seen = Seen(member.id())) {
         line.endpoint = seen->endpoint;
         line.status = seen->status;
+        line.version = seen->version;
         line.memory = seen->memory;
         line.warnings = seen->warnings;
       } else {
@@ -121,6 +124,7 @@ class Surveyor {
             if (Address(tried.endpoint) != Address(url)) continue;
             line.endpoint = tried.endpoint;
             line.node_status = tried.node_status;
+            if (tried.node_status) line.version = tried.version;
             line.warnings = tried.warnings;
             line.error = tried.status ? "another member answers at this address" : tried.error;
           }

@@ -20,6 +20,7 @@ struct MemberSurvey {
   std::optional<pb::StatusResponse> status = {};
   // Set instead of `status` if the process does not serve client requests.
   std::optional<kvd::v1::NodeStatusResponse> node_status = {};
+  std::string version = {};  // Of kvd itself, or of another server. Empty: unknown.
   std::optional<kvd::v1::Memory> memory = {};  // Only kvd says it.
   std::vector<std::string> warnings = {};      // Likewise.
   std::string error = {};  // Why both are missing, or what is wrong with the member.

@@ -30,7 +30,7 @@ Outcome ShowTree(const Arguments& arguments) {
   Tree tree(static_cast<size_t>(arguments.Int("depth")), kTreeLinesMax);
   for (;;) {
     absl::StatusOr<const mvccpb::KeyValue*> pair = pages.Next();
-    if (!pair.ok()) return Fail(kError, Text(pair.status()));
+    RETURN_IF_ERROR(session.Diagnosed(pair.status()));
     if (*pair == nullptr) break;
     const std::string_view key = (*pair)->key();
     tree.Add(key.substr(prefix.size()), key.size() + (*pair)->value().size());

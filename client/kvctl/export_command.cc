@@ -31,9 +31,7 @@ Outcome RunExport(const Arguments& arguments) {
   Pages pages(client.get(), request, session.call_options());
   for (int64_t exported = 0;;) {
     absl::StatusOr<const mvccpb::KeyValue*> pair = pages.Next();
-    if (!pair.ok()) {
-      return Fail(kError, Text(pair.status()));
-    }
+    RETURN_IF_ERROR(session.Diagnosed(pair.status()));
     if (*pair == nullptr) break;
     Print(FormatLine(**pair));
     if (std::ferror(stdout) != 0) return kInputOutput;  // main() reports the error.

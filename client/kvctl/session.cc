@@ -15,10 +15,12 @@
 #include <mutex>
 #include <thread>
 
+#include "absl/strings/match.h"
 #include "client/kvctl/contexts.h"
 #include "client/kvctl/discovery.h"
 #include "client/kvctl/password.h"
 #include "client/kvctl/progress_line.h"
+#include "client/kvctl/survey.h"
 
 namespace kv::kvctl {
 namespace {
@@ -442,6 +444,34 @@ absl::Status Session::RequireFormat(std::initializer_list<Format> supported) con
   if (std::ranges::count(supported, style_.format) > 0) return absl::OkStatus();
   return absl::UnimplementedError(
       fmt::format("{} not supported as output format", Name(style_.format)));
+}
+
+absl::Status Session::Diagnosed(const absl::Status& status) const {
+  return status.ok() ? status : absl::UnknownError(WhyNoLeader(status).value_or(Text(status)));
+}
+
+std::optional<std::string> Session::WhyNoLeader(const absl::Status& error) const {
+  const auto says = [&error](const char* words) {
+    return absl::StrContains(error.message(), words);
+  };
+  if (!absl::IsDeadlineExceeded(error) &&
+      !(absl::IsUnavailable(error) &&
+        (says("timed out") || says("timeout") || says("no leader")))) {
+    return std::nullopt;
+  }
+  Session quick = *this;
+  quick.command_timeout_ = absl::Seconds(1);
+  quick.options_.dial_timeout = absl::Milliseconds(500);
+  const absl::StatusOr<ClusterSurvey> cluster = SurveyCluster(quick);
+  if (!cluster.ok() || cluster->leader != 0 || cluster->voters == 0) return std::nullopt;
+  const auto answering = std::ranges::count_if(cluster->members, [](const MemberSurvey& member) {
+    return member.status && member.error.empty() && !member.status->islearner();
+  });
+  const bool is_kvd =
+      std::ranges::any_of(cluster->members, [](auto& member) { return member.memory.has_value(); });
+  return fmt::format("no leader: {} of {} members answer{}; see `kvctl {}`", answering,
+                     cluster->voters, answering == 1 ? "s" : "",
+                     is_kvd && 2 * answering <= cluster->voters ? "recover plan" : "status");
 }
 
 bool Session::MayLogInAt(const std::string& endpoint) const {

@@ -101,9 +101,20 @@ class Session {
   // Sends one request to any of the endpoints, and waits for the answer.
   template <typename Method>
   auto Call(const Method& method, const typename Method::Request& request) const {
-    return Connect()->CallAndWait(method, request, call_options());
+    return Diagnosed(Connect()->CallAndWait(method, request, call_options()));
   }
-  // The same for one endpoint, which gets the whole timeout.
+  // If a call has timed out, these ask the members whether they have a leader. If they have none,
+  // the error says so instead. That takes about a second.
+  template <typename Response>
+  client::Answer<Response> Diagnosed(client::Answer<Response> answer) const {
+    if (const std::optional<std::string> why = WhyNoLeader(answer.status)) {
+      answer.status = absl::Status(answer.status.code(), *why);
+      if (answer.fate != client::Fate::kUnknown) answer.endpoint.clear();
+    }
+    return answer;
+  }
+  absl::Status Diagnosed(const absl::Status& status) const;  // An error gets the exit code 1.
+  // As Call for one endpoint, which gets the whole timeout.
   template <typename Method>
   client::Answer<typename Method::Response> CallAt(const std::string& endpoint,
                                                    const Method& method,
@@ -132,6 +143,7 @@ class Session {
   absl::Status RequireFormat(std::initializer_list<Format> supported) const;
 
  private:
+  std::optional<std::string> WhyNoLeader(const absl::Status& error) const;
   bool MayLogInAt(const std::string& endpoint) const;
 
   Style style_;

@@ -112,6 +112,7 @@ class Surveyor {
     std::set<std::string> used;
     for (const pb::Member& member : members.members()) {
       MemberSurvey line{.name = member.name(), .id = member.id()};
+      if (!member.islearner()) ++cluster.voters;
       if (MemberSurvey* seen = Seen(member.id())) {
         line.endpoint = seen->endpoint;
         line.status = seen->status;

@@ -28,6 +28,7 @@ struct MemberSurvey {
 
 struct ClusterSurvey {
   std::vector<MemberSurvey> members;
+  int64_t voters = 0;         // In the member list. 0: no member has told it.
   uint64_t leader = 0;        // 0: none.
   uint64_t leader_index = 0;  // Last log index of the leader.
 };

@@ -75,14 +75,56 @@ std::string FullName(const Arguments& arguments) {
   return arguments.path.empty() ? "kvctl" : "kvctl " + arguments.path;
 }
 
-absl::Status UnknownCommand(const Arguments& arguments, const std::string& word) {
-  std::vector<std::string_view> known;
-  for (const Command& child : arguments.command->children) known.push_back(child.name);
-  return Refused(fmt::format("unknown command \"{}\" for \"{}\"; available commands: {}", word,
-                             FullName(arguments), fmt::join(known, ", ")));
+// The number of insertions, deletions, replacements and swaps of neighbours that turn `a` into `b`.
+size_t EditDistance(std::string_view a, std::string_view b) {
+  std::vector<std::vector<size_t>> distance(a.size() + 1, std::vector<size_t>(b.size() + 1));
+  for (size_t i = 0; i <= a.size(); ++i) {
+    for (size_t j = 0; j <= b.size(); ++j) {
+      size_t& here = distance[i][j] = std::max(i, j);
+      if (i == 0 || j == 0) continue;
+      here = std::min({distance[i - 1][j] + 1, distance[i][j - 1] + 1,
+                       distance[i - 1][j - 1] + (a[i - 1] == b[j - 1] ? 0 : 1)});
+      if (i > 1 && j > 1 && a[i - 1] == b[j - 2] && a[i - 2] == b[j - 1]) {
+        here = std::min(here, distance[i - 2][j - 2] + 1);
+      }
+    }
+  }
+  return distance[a.size()][b.size()];
 }
 
-absl::Status UnknownFlag(const Arguments& arguments, const std::string& word) {
+// The names of the commands or flags that `word` begins, or else of those that it misspells least.
+template <typename Named>
+std::vector<std::string_view> SimilarNames(const std::vector<Named>& all, std::string_view word) {
+  size_t least = word.size() <= 4 ? 1 : 2;
+  std::vector<std::string_view> similar;
+  for (const Named& each : all) {
+    if (word.empty() || word.size() > each.name.size() + least) continue;
+    const size_t distance = each.name.starts_with(word) ? 0 : EditDistance(each.name, word);
+    if (distance < least) similar.clear();
+    if (distance <= least) similar.push_back(each.name);
+    least = std::min(least, distance);
+  }
+  return similar;
+}
+
+absl::Status UnknownCommand(const Arguments& arguments, const std::string& word) {
+  const std::vector<Command>& commands = arguments.command->children;
+  std::vector<std::string_view> meant = SimilarNames(commands, word);
+  std::vector<std::string_view> all;
+  for (const Command& command : commands) {
+    all.push_back(command.name);
+    if (std::ranges::count(command.suggested_for, word) > 0) meant = {command.name};
+  }
+  const std::string help =
+      !meant.empty()           ? fmt::format("did you mean {}?", fmt::join(meant, " or "))
+      : arguments.path.empty() ? "see `kvctl --help`"
+                               : fmt::format("available commands: {}", fmt::join(all, ", "));
+  return Refused(
+      fmt::format("unknown command \"{}\" for \"{}\"; {}", word, FullName(arguments), help));
+}
+
+absl::Status UnknownFlag(const Arguments& arguments, std::vector<Flag> global,
+                         const std::string& word) {
   if (!word.starts_with("--")) {
     return Refused(fmt::format(
         "unknown shorthand flag: '{}' in {}; put `--` before a key or value that begins "
@@ -92,6 +134,11 @@ absl::Status UnknownFlag(const Arguments& arguments, const std::string& word) {
   const std::string flag = word.substr(0, word.find('='));
   if (std::ranges::count(arguments.flags, flag.substr(2), &Flag::name) > 0) {
     return Refused(fmt::format("unknown flag: {}; write it after `{}`", flag, FullName(arguments)));
+  }
+  global.insert(global.end(), arguments.flags.begin(), arguments.flags.end());
+  if (const auto meant = SimilarNames(global, flag.substr(2)); !meant.empty()) {
+    return Refused(
+        fmt::format("unknown flag: {}; did you mean --{}?", flag, fmt::join(meant, " or --")));
   }
   return Refused(fmt::format("unknown flag: {}; see `{} --help` and `kvctl options`", flag,
                              FullName(arguments)));
@@ -163,7 +210,7 @@ absl::StatusOr<Arguments> Parse(const Command& root, const std::vector<Flag>& gl
     arguments.path += fmt::format("{}{}", arguments.path.empty() ? "" : " ", child->name);
     arguments.flags.insert(arguments.flags.end(), child->flags.begin(), child->flags.end());
   }
-  if (parsed.unknown_flag) return UnknownFlag(arguments, *parsed.unknown_flag);
+  if (parsed.unknown_flag) return UnknownFlag(arguments, flags, *parsed.unknown_flag);
   if (parsed.lacks_value) return Refused("flag needs an argument: " + *parsed.lacks_value);
   arguments.rest.assign(word, parsed.words.end());
   const size_t commands = parsed.words.size() - arguments.rest.size();

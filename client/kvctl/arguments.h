@@ -63,6 +63,8 @@ struct Command {
   bool offline = false;  // Needs no connection, so KVCTL_… variables are ignored.
   // Environment variables that the command itself reads, without the prefix.
   std::vector<std::string_view> variables = {};
+  // What other tools call this command. The error for such a word suggests it.
+  std::vector<std::string_view> suggested_for = {};
 };
 
 // A parsed command line.

@@ -127,31 +127,36 @@ Command ContextCommand() {
           "  kvctl context set local --endpoints 127.0.0.1:2379\n"
           "  kvctl context use local\n"
           "  kvctl --context local status",
-      .children = {
-          {.name = "delete",
-           .summary = "Deletes a context",
-           .arguments = "<context>",
-           .run = DeleteContext},
-          {.name = "list", .summary = "Lists the contexts", .run = ListContexts},
-          {.name = "set",
-           .summary = "Creates a context from the flags, or changes one",
-           .arguments = "<context>",
-           .text =
-               "Saves the flags for endpoints, TLS, user and timeouts (`kvctl options`). An empty\n"
-               "value removes a setting. A password is never saved; name a file or a command.\n\n"
-               "Examples:\n"
-               "  kvctl context set prod --endpoints https://db1:2379 --cacert ca.crt\n"
-               "  kvctl context set prod --user root --password-command 'pass show kvd'",
-           .run = SetContext},
-          {.name = "show",
-           .summary = "Shows the settings of a context, by default the current one",
-           .arguments = "[context]",
-           .run = ShowContext},
-          {.name = "unset", .summary = "Leaves no context as the current one", .run = UnsetContext},
-          {.name = "use",
-           .summary = "Makes a context the current one",
-           .arguments = "<context>",
-           .run = UseContext}}};
+      .children =
+          {{.name = "delete",
+            .summary = "Deletes a context",
+            .arguments = "<context>",
+            .run = DeleteContext},
+           {.name = "list", .summary = "Lists the contexts", .run = ListContexts},
+           {.name = "set",
+            .summary = "Creates a context from the flags, or changes one",
+            .arguments = "<context>",
+            .text =
+                "Saves the flags for endpoints, TLS, user and timeouts (`kvctl options`). An "
+                "empty\n"
+                "value removes a file, a command or the user. A password is never saved; name a\n"
+                "file or a command for it.\n\n"
+                "Examples:\n"
+                "  kvctl context set prod --endpoints https://db1:2379 --cacert ca.crt\n"
+                "  kvctl context set prod --user root --password-command 'pass show kvd'",
+            .run = SetContext},
+           {.name = "show",
+            .summary = "Shows the settings of a context, by default the current one",
+            .arguments = "[context]",
+            .run = ShowContext},
+           {.name = "unset",
+            .summary = "Leaves no context as the current one",
+            .run = UnsetContext},
+           {.name = "use",
+            .summary = "Makes a context the current one",
+            .arguments = "<context>",
+            .run = UseContext}},
+      .suggested_for = {"config"}};
   for (Command& child : context.children) child.offline = true;
   return context;
 }

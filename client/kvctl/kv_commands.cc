@@ -123,7 +123,8 @@ std::vector<Command> KvCommands() {
                "  kvctl put offset -- -5\n"
                "  kvctl put greeting hi --prev-kv -w json",
        .flags = PutFlags(),
-       .run = PutKey},
+       .run = PutKey,
+       .suggested_for = {"set"}},
       {.name = "get",
        .group = kGroup,
        .summary = "Prints a key or a range of keys with their values",
@@ -148,7 +149,8 @@ std::vector<Command> KvCommands() {
                "  kvctl del /tmp/ --prefix --prev-kv\n"
                "  kvctl del a b --range",
        .flags = DeletionFlags(),
-       .run = DeleteKeys},
+       .run = DeleteKeys,
+       .suggested_for = {"delete", "rm", "remove"}},
       {.name = "compaction",
        .group = kGroup,
        .summary = "Discards old versions of keys up to a revision",

@@ -4,7 +4,6 @@
 #include <chrono>
 
 #include "client/kvctl/commands.h"
-#include "client/kvctl/requests.h"
 #include "client/kvctl/session.h"
 
 namespace kv::kvctl {
@@ -79,8 +78,8 @@ Outcome ChangeVersion(const Arguments& arguments, pb::DowngradeRequest::Downgrad
 
 Outcome MoveLeader(const Arguments& arguments) {
   if (arguments.rest.size() != 1) return Refused("move-leader command needs 1 argument");
-  ASSIGN_OR_RETURN(const uint64_t target, MemberIdFrom(arguments));
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
+  ASSIGN_OR_RETURN(const uint64_t target, session.MemberIdFrom(arguments));
   // Only the leader accepts the request.
   for (const std::string& endpoint : session.options().endpoints) {
     auto status = session.CallAt(endpoint, client::kStatus, pb::StatusRequest());
@@ -139,9 +138,10 @@ std::vector<Command> MaintenanceCommands() {
       {.name = "move-leader",
        .group = kGroup,
        .summary = "Transfers leadership to another member",
-       .arguments = "<id>",
-       .text = "--endpoints must include the current leader. `kvctl member list` shows the IDs.\n\n"
+       .arguments = "<member>",
+       .text = "--endpoints must include the current leader. <member> is a name or an ID.\n\n"
                "Examples:\n"
+               "  kvctl move-leader m2\n"
                "  kvctl move-leader 8e9e05c52164694d",
        .run = MoveLeader}};
 }

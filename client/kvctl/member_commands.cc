@@ -23,11 +23,11 @@ absl::StatusOr<std::vector<std::string>> PeerUrls(const Arguments& arguments) {
 
 // Sends a change of the member that the argument names. `change` completes "Member … cluster".
 template <typename Method>
-Outcome ChangeMember(const Arguments& arguments, const Method& method,
+Outcome ChangeMember(const Arguments& arguments, const Session& session, const Method& method,
                      typename Method::Request request, std::string_view change) {
-  ASSIGN_OR_RETURN(const uint64_t id, MemberIdFrom(arguments));
+  ASSIGN_OR_RETURN(const uint64_t id, session.MemberIdFrom(arguments));
   request.set_id(id);
-  return CallAndShow(Session::Open(arguments), method, request, [&](const auto& response) {
+  return CallAndShow(session, method, request, [&](const auto& response) {
     return Change{.response = response,
                   .text = fmt::format("Member {:16x} {} cluster {:16x}\n", id, change,
                                       response.header().cluster_id())};
@@ -69,17 +69,13 @@ Outcome AddMember(const Arguments& arguments) {
   });
 }
 
-bool HasPeerSecret(const Arguments& arguments) {
-  const absl::StatusOr<Session> session = Session::Open(arguments);
-  if (!session.ok()) return false;
-  return session->Call(client::kNodeStatus, kvd::v1::NodeStatusRequest())
-      .response.has_peer_secret();
-}
-
 Outcome RemoveMember(const Arguments& arguments) {
-  RETURN_IF_ERROR(MemberIdFrom(arguments).status());
-  const bool has_secret = HasPeerSecret(arguments);  // The endpoint may be the removed member.
-  Outcome result = ChangeMember(arguments, client::kMemberRemove, {}, "removed from");
+  ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
+  // Asked first, because the endpoint may be the removed member.
+  const bool has_secret =
+      arguments.rest.size() == 1 &&
+      session.Call(client::kNodeStatus, kvd::v1::NodeStatusRequest()).response.has_peer_secret();
+  Outcome result = ChangeMember(arguments, session, client::kMemberRemove, {}, "removed from");
   if (result.value_or(kError) == kOk && has_secret) {
     fmt::print(stderr,
                "The removed member still knows the peer secret. If you no longer trust its "
@@ -89,20 +85,23 @@ Outcome RemoveMember(const Arguments& arguments) {
 }
 
 Outcome UpdateMember(const Arguments& arguments) {
-  RETURN_IF_ERROR(MemberIdFrom(arguments).status());
   ASSIGN_OR_RETURN(std::vector<std::string> urls, PeerUrls(arguments));
   pb::MemberUpdateRequest request;
   for (const std::string& url : urls) request.add_peerurls(url);
-  return ChangeMember(arguments, client::kMemberUpdate, request, "updated in");
+  ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
+  return ChangeMember(arguments, session, client::kMemberUpdate, request, "updated in");
 }
 
 Outcome PromoteMember(const Arguments& arguments) {
-  return ChangeMember(arguments, client::kMemberPromote, {}, "promoted in");
+  ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
+  return ChangeMember(arguments, session, client::kMemberPromote, {}, "promoted in");
 }
 
 }  // namespace
 
 Command MemberCommand() {
+  constexpr std::string_view kMemberText =
+      "<member> is a name or an ID, as `kvctl member list` shows them.";
   const Flag peer_urls{.name = "peer-urls",
                        .type = FlagType::kString,
                        .help = "URLs where other members reach this member, separated by commas"};
@@ -134,16 +133,19 @@ Command MemberCommand() {
            .run = ListMembers},
           {.name = "promote",
            .summary = "Promotes a learner that has caught up to a voting member",
-           .arguments = "<id>",
+           .arguments = "<member>",
+           .text = kMemberText,
            .run = PromoteMember},
           {.name = "remove",
            .summary =
                "Removes a member from the cluster; its process exits and does not start again",
-           .arguments = "<id>",
+           .arguments = "<member>",
+           .text = kMemberText,
            .run = RemoveMember},
           {.name = "update",
            .summary = "Changes the peer URLs of a member; restart it with the new URLs afterwards",
-           .arguments = "<id>",
+           .arguments = "<member>",
+           .text = kMemberText,
            .flags = {peer_urls},
            .run = UpdateMember}}};
 }

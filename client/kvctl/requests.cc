@@ -151,14 +151,6 @@ std::vector<Flag> WatchFlags() {
   });
 }
 
-absl::StatusOr<uint64_t> MemberIdFrom(const Arguments& arguments) {
-  if (arguments.rest.size() != 1) return Refused("member ID is not provided");
-  const std::string& text = arguments.rest[0];
-  if (auto id = ParseNumber<uint64_t>(text, 16)) return *id;
-  return Refused(
-      fmt::format("bad member ID arg ({} is no number), expecting ID in Hex", GoQuoted(text)));
-}
-
 absl::StatusOr<bool> Serializable(const std::string& consistency) {
   if (consistency == "s") return true;
   if (consistency == "l") return false;

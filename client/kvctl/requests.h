@@ -29,9 +29,6 @@ absl::StatusOr<etcdserverpb::RangeRequest> RangeRequestFrom(const Arguments& arg
 absl::StatusOr<etcdserverpb::DeleteRangeRequest> DeleteRequestFrom(const Arguments& arguments);
 absl::StatusOr<etcdserverpb::WatchCreateRequest> WatchRequestFrom(const Arguments& arguments);
 
-// The only argument as the ID of a member, in hexadecimal as the lists show it.
-absl::StatusOr<uint64_t> MemberIdFrom(const Arguments& arguments);
-
 // Parses --consistency: true for "s" (serializable), false for "l" (linearizable).
 absl::StatusOr<bool> Serializable(const std::string& consistency);
 

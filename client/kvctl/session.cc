@@ -1,6 +1,7 @@
 #include "client/kvctl/session.h"
 
 #include <fmt/format.h>
+#include <fmt/ranges.h>
 #include <unistd.h>
 
 #include <algorithm>
@@ -505,6 +506,34 @@ absl::StatusOr<std::unique_ptr<client::Client>> Session::ConnectAlike(
   options.endpoints = SplitAtCommas(endpoints);
   RETURN_IF_ERROR(client::Client::Check(options));
   return std::make_unique<client::Client>(std::move(options));
+}
+
+absl::StatusOr<uint64_t> Session::MemberIdFrom(const Arguments& arguments) const {
+  if (arguments.rest.size() != 1 || arguments.rest[0].empty()) {
+    return Refused(
+        fmt::format("{} needs one argument: the name or ID of a member", arguments.path));
+  }
+  const std::string& text = arguments.rest[0];
+  // A name such as db1 is also a number.
+  const std::optional<uint64_t> id = ParseNumber<uint64_t>(text, 16);
+  const auto list = Call(client::kMemberList, pb::MemberListRequest());
+  if (!list.ok()) return absl::UnknownError(ErrorTextWithEndpoint(list));
+  std::vector<std::string> names;
+  std::vector<uint64_t> named;
+  for (const pb::Member& member : list.response.members()) {
+    if (member.id() == id) return *id;
+    if (member.name() == text) named.push_back(member.id());
+    names.push_back(member.name().empty() ? fmt::format("{:x}", member.id()) : member.name());
+  }
+  if (named.size() == 1) return named[0];
+  if (!named.empty()) {
+    return Refused(fmt::format("several members have the name {}; use one of their IDs: {:x}",
+                               GoQuoted(text), fmt::join(named, ", ")));
+  }
+  if (id) return *id;  // The list may be old, so the leader decides.
+  std::ranges::sort(names);
+  return Refused(fmt::format("no member has the name {}; the members are: {}", GoQuoted(text),
+                             fmt::join(names, ", ")));
 }
 
 absl::StatusOr<std::vector<std::string>> Session::MemberEndpoints() const {

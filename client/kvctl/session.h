@@ -134,6 +134,9 @@ class Session {
   std::vector<std::string> EndpointsOf(const pb::Member& member) const;
   absl::StatusOr<std::vector<std::string>> MemberEndpoints() const;  // The same for all members.
 
+  // The ID of the member that the only argument names: by its ID in hexadecimal, or by its name.
+  absl::StatusOr<uint64_t> MemberIdFrom(const Arguments& arguments) const;
+
   // Fails if the output format is not supported for the type of `shape`. Call it before a request
   // is sent; the value does not matter.
   template <typename Shown>

@@ -146,6 +146,7 @@ Outcome HoldLock(const Arguments& arguments) {
   if (arguments.rest.empty()) {
     return Refused("lock takes a lock name argument and an optional command to execute");
   }
+  if (arguments.rest.size() > 1) RETURN_IF_ERROR(CheckProgram(arguments.rest[1]));
   ASSIGN_OR_RETURN(LeaseSession held, OpenLeaseSession(arguments));
   RETURN_IF_ERROR(TakeLease(held, arguments.Int("ttl")));
   v3lockpb::LockRequest request;

@@ -142,10 +142,55 @@ int RunWithLock(const LeaseSession& held, const v3lockpb::LockResponse& locked,
   return end.code;
 }
 
+// The candidates of a lock or an election, the oldest first. The first one holds it.
+pb::RangeRequest CandidatesOf(const std::string& name) {
+  pb::RangeRequest request = KeysBelow(name + '/');
+  request.set_sort_target(pb::RangeRequest::CREATE);
+  request.set_sort_order(pb::RangeRequest::ASCEND);
+  return request;
+}
+
+Outcome ShowHolder(const Arguments& arguments) {
+  if (arguments.rest.size() != 1) return Refused("lock --holder takes only the name of the lock");
+  ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
+  RETURN_IF_ERROR(session.RequireFormat({Format::kSimple, Format::kJson}));
+  pb::RangeRequest request = CandidatesOf(arguments.rest[0]);
+  request.set_limit(1);
+  const auto found = session.Call(client::kRange, request);
+  if (!found.ok()) return Fail(found);
+  if (found.response.kvs().empty()) {
+    PrintResult(arguments, fmt::format("Nobody holds the lock {}.\n", arguments.rest[0]),
+                {{"held", false}});
+    return kOk;
+  }
+  const mvccpb::KeyValue& holder = found.response.kvs(0);
+  pb::LeaseTimeToLiveRequest lease;
+  lease.set_id(holder.lease());
+  const auto left = session.Call(client::kLeaseTimeToLive, lease);
+  if (!left.ok()) return Fail(left);
+  const std::string id = fmt::format("{:016x}", holder.lease());
+  const int64_t waiting = found.response.count() - 1;
+  std::string text = fmt::format("Holder:  {}\n", PrintableName(holder.key()));
+  if (!holder.value().empty()) text += fmt::format("Value:   {}\n", PrintableName(holder.value()));
+  text += holder.lease() == 0 ? "Lease:   none, so the key never expires\n"
+                              : fmt::format("Lease:   {}, expires in {} s unless it is renewed\n",
+                                            id, left.response.ttl());
+  text += fmt::format("Waiting: {}\n", waiting);
+  PrintResult(arguments, text,
+              {{"held", true},
+               {"key", Base64(holder.key())},
+               {"value", Base64(holder.value())},
+               {"lease", id},
+               {"ttl", left.response.ttl()},
+               {"waiting", waiting}});
+  return kOk;
+}
+
 Outcome HoldLock(const Arguments& arguments) {
   if (arguments.rest.empty()) {
     return Refused("lock takes a lock name argument and an optional command to execute");
   }
+  if (arguments.Bool("holder")) return ShowHolder(arguments);
   if (arguments.rest.size() > 1) RETURN_IF_ERROR(CheckProgram(arguments.rest[1]));
   ASSIGN_OR_RETURN(LeaseSession held, OpenLeaseSession(arguments));
   RETURN_IF_ERROR(TakeLease(held, arguments.Int("ttl")));
@@ -201,9 +246,7 @@ std::optional<mvccpb::KeyValue> PrintUntil(const LeaseSession& held, pb::WatchCr
 // Prints the current leader and every later one. It watches the keys of the election instead of
 // calling the Observe method, because a watch resumes at another endpoint without losing events.
 void Observe(const LeaseSession& held, const std::string& name) {
-  pb::RangeRequest oldest = KeysBelow(name + '/');
-  oldest.set_sort_target(pb::RangeRequest::CREATE);
-  oldest.set_sort_order(pb::RangeRequest::ASCEND);
+  pb::RangeRequest oldest = CandidatesOf(name);
   oldest.set_limit(1);
   for (;;) {
     auto found = held.Call(client::kRange, oldest);
@@ -259,17 +302,20 @@ std::vector<Command> LockCommands() {
   return {
       {.name = "lock",
        .group = "Concurrency",
-       .summary = "Acquires a lock and holds it",
+       .summary = "Acquires a lock and holds it, or shows who holds it",
        .arguments = "<name> [program arguments...]",
        .text = "Waits for the lock, prints its key and holds the lock until SIGINT or SIGTERM.\n\n"
                "With a program, runs it while holding the lock and exits with its exit code. Its "
                "environment\ncontains ETCD_LOCK_KEY and ETCD_LOCK_REV.\n\nExamples:\n"
                "  kvctl lock deploy\n"
+               "  kvctl lock deploy --holder\n"
                "  kvctl lock deploy -- sh -c 'echo holding $ETCD_LOCK_KEY'",
        .flags = {{.name = "ttl",
                   .type = FlagType::kInt,
                   .fallback = "10",
-                  .help = "seconds until the lock is released if its holder is killed"}},
+                  .help = "seconds until the lock is released if its holder is killed"},
+                 {.name = "holder",
+                  .help = "only show who holds the lock, and how many wait for it"}},
        .run = HoldLock},
       {.name = "elect",
        .group = "Concurrency",

@@ -272,8 +272,14 @@ class Import {
     std::string text = failure_;
     Save(lock);
     const uint64_t line = lines_.progress().line;
-    text += fmt::format(". Lines 1 to {} of {} are imported", line, options_.file);
-    if (!options_.progress_path.empty()) {
+    if (line > 0) {
+      text += fmt::format(". Lines 1 to {} of {} are imported", line, options_.file);
+    } else if (imported_ + repeated_ + calls_ + retries_.size() == 0) {
+      text += "; nothing was imported";
+    } else {
+      text += "; the first line is not known to be imported, but later ones may be";
+    }
+    if (line > 0 && !options_.progress_path.empty()) {
       text += fmt::format("; run the same command again to continue from line {}", saved_line_ + 1);
     }
     return Fail(code, text);

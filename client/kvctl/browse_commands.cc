@@ -35,8 +35,8 @@ Outcome ShowTree(const Arguments& arguments) {
     const std::string_view key = (*pair)->key();
     tree.Add(key.substr(prefix.size()), key.size() + (*pair)->value().size());
   }
-  Print(session.style().format == Format::kJson ? TreeJson(tree, prefix, sizes)
-                                                : TreeText(tree, prefix, sizes));
+  const std::string root = tree.RemoveLeadingSlash() ? prefix + '/' : prefix;
+  Print(WantsJson(arguments) ? TreeJson(tree, root, sizes) : TreeText(tree, root, sizes));
   if (tree.cut()) {
     Warn(fmt::format(
         "the tree has more than {} lines, so only depth {} is shown; use a longer prefix "

@@ -3,6 +3,7 @@
 #include <fmt/format.h>
 
 #include <algorithm>
+#include <utility>
 
 #include "client/kvctl/go_text.h"
 
@@ -81,8 +82,8 @@ void Tree::Add(std::string_view key, uint64_t bytes) {
   ++at->keys;
   at->bytes += bytes;
   for (size_t depth = 0; depth < depth_ && !key.empty(); ++depth) {
-    const std::string piece(
-        key.substr(0, key.find('/') == key.npos ? key.npos : key.find('/') + 1));
+    const size_t slash = key.find('/', depth == 0 ? 1 : 0);
+    const std::string piece(key.substr(0, slash == key.npos ? key.npos : slash + 1));
     key.remove_prefix(piece.size());
     auto child = at->children.find(piece);
     if (child == at->children.end()) {
@@ -100,6 +101,20 @@ void Tree::Add(std::string_view key, uint64_t bytes) {
     at->bytes += bytes;
   }
   if (key.empty()) at->itself = true;
+}
+
+bool Tree::RemoveLeadingSlash() {
+  std::map<std::string, Node>& children = root_.children;
+  const auto has_slash = [](const auto& child) {
+    return child.first.size() > 1 && child.first[0] == '/';
+  };
+  if (root_.itself || children.empty() || KeysNotShown(root_) > 0 ||
+      !std::ranges::all_of(children, has_slash)) {
+    return false;
+  }
+  for (auto& [name, child] : std::exchange(children, {}))
+    children[name.substr(1)] = std::move(child);
+  return true;
 }
 
 void Tree::DropDeepestLevel() {

@@ -19,9 +19,9 @@ TEST_CASE("a tree is split at each slash and counts the keys below") {
   for (std::string_view key : {"a/1", "a/2", "a/b/3", "c", "/", "//x"}) tree.Add(key, 10);
   CHECK(TreeText(tree, "", false) ==
         "6 keys\n"
-        "├── /  2 keys with itself\n"
-        "│   └── /  1 key\n"
-        "│       └── x\n"
+        "├── /\n"
+        "├── //  1 key\n"
+        "│   └── x\n"
         "├── a/  3 keys\n"
         "│   ├── 1\n"
         "│   ├── 2\n"

@@ -12,10 +12,12 @@
 #include <cstdlib>
 #include <cstring>
 #include <fstream>
+#include <iostream>
 #include <iterator>
 #include <mutex>
 #include <thread>
 
+#include "absl/strings/ascii.h"
 #include "absl/strings/match.h"
 #include "client/kvctl/contexts.h"
 #include "client/kvctl/discovery.h"
@@ -167,6 +169,9 @@ const std::vector<Flag>& GlobalFlags() {
        .fallback = "simple",
        .help = "output format: fields, json, protobuf, simple or table",
        .choices = {"fields", "json", "protobuf", "simple", "table"}},
+      {.name = "yes",
+       .letter = 'y',
+       .help = "answer yes to all questions; without a terminal there are none"},
       {.name = "hex", .help = "print byte strings and IDs in hexadecimal"},
       {.name = "dial-timeout",
        .type = FlagType::kDuration,
@@ -390,6 +395,7 @@ absl::StatusOr<Session> Session::Open(Arguments arguments, bool sends_password) 
   if (own_endpoints && !session.context_.empty()) {
     session.context_ += " at " + arguments.String("endpoints");
   }
+  session.asks_ = Interactive() && !arguments.Bool("yes");
   session.command_timeout_ = arguments.Duration("command-timeout");
 
   client::Options& options = session.options_;
@@ -439,6 +445,18 @@ absl::StatusOr<std::unique_ptr<client::Client>> Session::Connect(
     options.why_no_login = fmt::format("{} requires a login, but {}", endpoint, kNoSecrets);
   }
   return std::make_unique<client::Client>(std::move(options));
+}
+
+absl::Status Session::Confirm(std::string_view question) const {
+  if (!asks_) return absl::OkStatus();
+  Print(fmt::format("{}{}? [y/N] ", question,
+                    context_.empty() ? "" : fmt::format(" (context {})", context_)));
+  RETURN_IF_ERROR(FlushOutput());
+  std::string line;
+  if (!std::getline(std::cin, line)) Print("\n");
+  const std::string answer = absl::AsciiStrToLower(std::string(Trim(line)));
+  if (answer == "y" || answer == "yes") return absl::OkStatus();
+  return absl::CancelledError("not confirmed, so nothing was changed");
 }
 
 absl::Status Session::RequireFormat(std::initializer_list<Format> supported) const {

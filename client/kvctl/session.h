@@ -137,6 +137,12 @@ class Session {
   // The ID of the member that the only argument names: by its ID in hexadecimal, or by its name.
   absl::StatusOr<uint64_t> MemberIdFrom(const Arguments& arguments) const;
 
+  // Whether Confirm would ask: Interactive(), and without --yes.
+  bool asks() const { return asks_; }
+  // Asks `question`, which has no question mark yet, and names the context. Fails unless the answer
+  // is yes. Succeeds at once unless asks().
+  absl::Status Confirm(std::string_view question) const;
+
   // Fails if the output format is not supported for the type of `shape`. Call it before a request
   // is sent; the value does not matter.
   template <typename Shown>
@@ -154,6 +160,7 @@ class Session {
   client::Options options_;
   absl::Duration command_timeout_;
   bool protects_secrets_ = false;
+  bool asks_ = false;
 };
 
 // Why a call failed, and what the user can do about it.

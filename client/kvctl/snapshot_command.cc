@@ -31,6 +31,9 @@ Outcome SaveSnapshot(const Arguments& arguments) {
     return Refused("standard output is a terminal; redirect it into a file or a program");
   }
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
+  if (path != "-" && access(path.c_str(), F_OK) == 0) {
+    RETURN_IF_ERROR(session.Confirm(fmt::format("Overwrite {}", ShellQuoted(path))));
+  }
   CreatePrivateFiles();
   // The time depends on the size of the store, so there is no default timeout.
   const absl::Duration timeout = arguments.Given("command-timeout") ? session.call_options().timeout

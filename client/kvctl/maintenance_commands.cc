@@ -3,6 +3,7 @@
 
 #include <chrono>
 
+#include "client/admin_methods.h"
 #include "client/kvctl/commands.h"
 #include "client/kvctl/session.h"
 
@@ -34,6 +35,26 @@ Outcome DisarmAlarms(const Arguments& arguments) {
   return kOk;
 }
 
+// People defragment to get space back. With kvd they need something else.
+void ExplainSpace(const Session& session, const std::string& endpoint) {
+  if (!session.CallAt(endpoint, client::kNodeStatus, {}).ok()) return;  // The server is not kvd.
+  const auto answer = session.CallAt(endpoint, client::kStatus, {});
+  if (!answer.ok()) return;
+  const pb::StatusResponse& status = answer.response;
+  const auto size = [](int64_t bytes) { return HumanBytes(static_cast<uint64_t>(bytes)); };
+  Print(fmt::format(
+      "\nkvd frees space by itself, so it needs no defragmentation.\n"
+      "In use: {1}{2}, for keys, values and their old versions.\n"
+      "To get out of NOSPACE, delete keys. This shows what is large:\n"
+      "  {0} tree --sizes --depth 2\n"
+      "Then discard the old versions. That cannot be undone. The newest revision is {3}.\n"
+      "  {0} compaction REVISION --physical\n"
+      "The alarm ends by itself. With --quota-backend-bytes, it needs `alarm disarm`.\n",
+      session.command_line(), size(status.dbsizeinuse()),
+      status.dbsizequota() > 0 ? " of " + size(status.dbsizequota()) : "",
+      status.header().revision()));
+}
+
 Outcome Defragment(const Arguments& arguments) {
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   std::vector<std::string> endpoints = session.options().endpoints;
@@ -55,6 +76,8 @@ Outcome Defragment(const Arguments& arguments) {
       code = kError;
     }
   }
+  if (code == kOk && !endpoints.empty() && Interactive() && !WantsJson(arguments))
+    ExplainSpace(session, endpoints.front());
   return code;
 }
 

@@ -27,6 +27,7 @@ Outcome ShowTree(const Arguments& arguments) {
   request.set_revision(arguments.Int("rev"));
   const auto client = session.Connect();
   Pages pages(client.get(), request, session.call_options());
+  pages.ShowProgress();
   Tree tree(static_cast<size_t>(arguments.Int("depth")), kTreeLinesMax);
   for (;;) {
     absl::StatusOr<const mvccpb::KeyValue*> pair = pages.Next();

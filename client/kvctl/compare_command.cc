@@ -10,7 +10,6 @@
 #include "client/kvctl/commands.h"
 #include "client/kvctl/go_text.h"
 #include "client/kvctl/pages.h"
-#include "client/kvctl/progress_line.h"
 #include "client/kvctl/requests.h"
 #include "client/kvctl/session.h"
 #include "client/kvctl/store_queries.h"
@@ -58,6 +57,7 @@ class Comparison {
     }
     request.set_revision(at[0]);
     Pages first(clients_[0], request, call_);
+    first.ShowProgress();
     request.set_revision(at[1]);
     Pages second(clients_[1], request, call_);
     ASSIGN_OR_RETURN(const mvccpb::KeyValue* a, Of(0, first.Next()));
@@ -73,7 +73,6 @@ class Comparison {
         Report("key " + GoQuoted((in_first ? a : b)->key()),
                fmt::format("{}", fmt::join(fields, "; ")));
       }
-      if (keys % 1000 == 0) line_.Show(fmt::format("{} of {} keys", keys, first.total()));
       if (in_first) {
         ASSIGN_OR_RETURN(a, Of(0, first.Next()));
       }
@@ -197,7 +196,6 @@ class Comparison {
   const std::array<StoreQueries, 2> stores_;
   const client::CallOptions call_;
   const int64_t shown_max_;
-  ProgressLine line_;
   int64_t differences_ = 0;
   std::vector<std::string> compared_;
 };

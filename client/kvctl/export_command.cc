@@ -1,12 +1,8 @@
-#include <fmt/format.h>
-#include <unistd.h>
-
 #include <cstdio>
 
 #include "client/kvctl/commands.h"
 #include "client/kvctl/json_lines.h"
 #include "client/kvctl/pages.h"
-#include "client/kvctl/progress_line.h"
 #include "client/kvctl/requests.h"
 #include "client/kvctl/session.h"
 
@@ -26,18 +22,14 @@ Outcome RunExport(const Arguments& arguments) {
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
 
   auto client = session.Connect();
-  const bool redirected = isatty(STDOUT_FILENO) == 0;
-  ProgressLine line;
   Pages pages(client.get(), request, session.call_options());
-  for (int64_t exported = 0;;) {
+  pages.ShowProgress();
+  for (;;) {
     absl::StatusOr<const mvccpb::KeyValue*> pair = pages.Next();
     RETURN_IF_ERROR(session.Diagnosed(pair.status()));
     if (*pair == nullptr) break;
     Print(FormatLine(**pair));
     if (std::ferror(stdout) != 0) return kInputOutput;  // main() reports the error.
-    if (++exported % 1000 == 0 && redirected) {
-      line.Show(fmt::format("{} of {} keys", exported, pages.total()));
-    }
   }
   return kOk;
 }

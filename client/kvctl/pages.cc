@@ -46,6 +46,11 @@ client::Answer<pb::RangeResponse> Pages::RequestPage() {
 }
 
 absl::Status Pages::LoadPage() {
+  if (progress_ && !first_) {
+    progress_->Show(fmt::format(
+        "{} {} of {} keys", ProgressBar(static_cast<double>(read_) / static_cast<double>(total_)),
+        read_, total_));
+  }
   auto answer = RequestPage();
   if (!answer.ok()) {
     std::string text = ErrorText(answer);
@@ -61,7 +66,11 @@ absl::Status Pages::LoadPage() {
   if (std::exchange(first_, false)) total_ = page_.count();
   left_ -= page_.kvs_size();
   more_ = page_.more() && page_.kvs_size() > 0 && left_ > 0;
-  if (!more_) return absl::OkStatus();
+  if (!more_) {
+    progress_.reset();
+    return absl::OkStatus();
+  }
+  read_ += page_.kvs_size();
   request_.set_key(page_.kvs(page_.kvs_size() - 1).key() + std::string(1, '\0'));
   size_t bytes = 0;
   for (const mvccpb::KeyValue& pair : page_.kvs()) {

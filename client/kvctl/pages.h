@@ -2,9 +2,11 @@
 #pragma once
 
 #include <cstdint>
+#include <optional>
 
 #include "absl/status/statusor.h"
 #include "client/client.h"
+#include "client/kvctl/progress_line.h"
 #include "proto/etcd/rpc.pb.h"
 
 namespace kv::kvctl {
@@ -22,6 +24,9 @@ class Pages {
   // the user.
   absl::StatusOr<const mvccpb::KeyValue*> Next();
 
+  // From now on, shows on a terminal how many keys are read.
+  void ShowProgress() { progress_.emplace(); }
+
   // Both are known after the first call of Next.
   int64_t revision() const { return request_.revision(); }
   int64_t total() const { return total_; }  // Keys in the whole range, regardless of the limit.
@@ -38,6 +43,8 @@ class Pages {
   int64_t left_;  // Pairs until the limit is reached.
   int64_t page_keys_ = 100;
   int64_t total_ = 0;
+  int64_t read_ = 0;
+  std::optional<ProgressLine> progress_;
   bool first_ = true;
   bool more_ = true;
 };

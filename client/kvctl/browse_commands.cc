@@ -4,7 +4,9 @@
 #include <string>
 
 #include "client/kvctl/commands.h"
+#include "client/kvctl/key_changes.h"
 #include "client/kvctl/pages.h"
+#include "client/kvctl/readable.h"
 #include "client/kvctl/requests.h"
 #include "client/kvctl/session.h"
 #include "client/kvctl/tree.h"
@@ -47,12 +49,6 @@ Outcome ShowTree(const Arguments& arguments) {
   return kOk;
 }
 
-// The difference of a key between two revisions.
-struct KeyChange {
-  const mvccpb::KeyValue* before;  // Null: added.
-  const mvccpb::KeyValue* after;   // Null: removed.
-};
-
 std::string ChangeJson(const KeyChange& change, bool keys_only) {
   const bool added = change.before == nullptr;
   const bool removed = change.after == nullptr;
@@ -60,7 +56,7 @@ std::string ChangeJson(const KeyChange& change, bool keys_only) {
                                  added     ? "added"
                                  : removed ? "removed"
                                            : "changed",
-                                 Base64(added ? change.after->key() : change.before->key()));
+                                 Base64(change.key()));
   if (!added && !keys_only)
     line += fmt::format(",\"before\":\"{}\"", Base64(change.before->value()));
   if (!removed && !keys_only)
@@ -68,66 +64,55 @@ std::string ChangeJson(const KeyChange& change, bool keys_only) {
   return line + "}\n";
 }
 
-std::string ChangeText(const KeyChange& change, bool keys_only) {
-  const bool added = change.before == nullptr;
-  const bool removed = change.after == nullptr;
-  const char sign = added ? '+' : removed ? '-' : '~';
-  std::string line =
-      fmt::format("{} {}", sign, GoQuoted(added ? change.after->key() : change.before->key()));
-  if (!keys_only) {
-    line += " ";
-    if (!added) line += GoQuoted(change.before->value());
-    if (!added && !removed) line += " -> ";
-    if (!removed) line += GoQuoted(change.after->value());
+// A short value in quotes, or else its size.
+std::string ValueOrSize(const std::string& value) {
+  return FitsInLine(value) ? GoQuoted(value) : fmt::format("({})", HumanBytes(value.size()));
+}
+
+void PrintChange(const KeyChange& change, bool keys_only) {
+  const auto& [before, after] = change;
+  const auto print = [&](char sign, const std::string& values, Colour colour) {
+    Print(fmt::format("{} {}{}\n", sign, GoQuoted(change.key()), keys_only ? "" : values), colour);
+  };
+  if (before == nullptr) return print('+', " " + ValueOrSize(after->value()), Colour::kGreen);
+  if (after == nullptr) return print('-', " " + ValueOrSize(before->value()), Colour::kRed);
+  if (ChangeFitsInLine(before->value(), after->value())) {
+    return print('~', fmt::format(" {} -> {}", GoQuoted(before->value()), GoQuoted(after->value())),
+                 Colour::kYellow);
   }
-  return line + "\n";
+  print('~', "", Colour::kYellow);
+  PrintDiff(before->value(), after->value(), /*margin=*/4);
 }
 
 Outcome ShowDiff(const Arguments& arguments) {
-  if (arguments.rest.size() > 1) return Refused("diff command needs at most a prefix");
-  if (arguments.Int("rev") <= 0) {
+  if (arguments.rest.size() > 1)
+    return Refused("diff takes only a prefix; --rev and --rev2 name the revisions");
+  if (arguments.Int("rev") <= 0 || arguments.Int("rev2") < 0) {
     return Refused(
-        "diff command needs --rev, the older revision; `kvctl get KEY -w json` shows "
-        "revisions");
+        "diff needs a revision from 1 on in --rev, and optionally in --rev2; `kvctl history KEY` "
+        "shows revisions");
   }
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   RETURN_IF_ERROR(session.RequireFormat({Format::kSimple, Format::kJson}));
   const bool keys_only = arguments.Bool("keys-only");
-  const bool json = session.style().format == Format::kJson;
-  const auto client = session.Connect();
-  pb::RangeRequest request = KeysBelow(arguments.rest.empty() ? "" : arguments.rest[0]);
-  request.set_keys_only(keys_only);
-  const auto pages_at = [&](int64_t revision) {
-    request.set_revision(revision);
-    return Pages(client.get(), request, session.call_options());
+  pb::RangeRequest range = KeysBelow(arguments.rest.empty() ? "" : arguments.rest[0]);
+  range.set_keys_only(keys_only);
+  const auto print = [&](const KeyChange& change) {
+    const bool both = change.before != nullptr && change.after != nullptr;
+    if (both && !keys_only && change.before->value() == change.after->value())
+      return absl::OkStatus();
+    if (WantsJson(arguments)) {
+      Print(ChangeJson(change, keys_only));
+    } else {
+      PrintChange(change, keys_only);
+    }
+    return std::ferror(stdout) == 0 ? absl::OkStatus() : absl::CancelledError();
   };
-  Pages old_side = pages_at(arguments.Int("rev"));
-  Pages new_side = pages_at(std::max<int64_t>(0, arguments.Int("rev2")));
-
-  auto before = old_side.Next();
-  auto after = new_side.Next();
-  for (;;) {
-    if (!before.ok()) return Fail(kError, Text(before.status()));
-    if (!after.ok()) return Fail(kError, Text(after.status()));
-    if (*before == nullptr && *after == nullptr) return kOk;
-    const bool only_before =
-        *after == nullptr || (*before != nullptr && (*before)->key() < (*after)->key());
-    const bool only_after =
-        !only_before && (*before == nullptr || (*after)->key() < (*before)->key());
-    const KeyChange change{.before = only_after ? nullptr : *before,
-                           .after = only_before ? nullptr : *after};
-    const bool same = change.before != nullptr && change.after != nullptr &&
-                      (change.before->mod_revision() == change.after->mod_revision() ||
-                       (!keys_only && change.before->value() == change.after->value()));
-    const Colour colour = only_after    ? Colour::kGreen
-                          : only_before ? Colour::kRed
-                                        : Colour::kYellow;
-    if (!same && json) Print(ChangeJson(change, keys_only));
-    if (!same && !json) Print(ChangeText(change, keys_only), colour);
-    if (std::ferror(stdout) != 0) return kInputOutput;  // main() says so.
-    if (!only_after) before = old_side.Next();
-    if (!only_before) after = new_side.Next();
-  }
+  const absl::Status status = VisitChanges(session.Connect().get(), session.call_options(), range,
+                                           arguments.Int("rev"), arguments.Int("rev2"), print);
+  if (std::ferror(stdout) != 0) return kInputOutput;  // main() says so.
+  RETURN_IF_ERROR(session.Diagnosed(status));
+  return kOk;
 }
 
 }  // namespace
@@ -156,8 +141,9 @@ std::vector<Command> BrowseCommands() {
        .group = kGroup,
        .summary = "Shows what changed between two revisions",
        .arguments = "[prefix]",
-       .text = "Prints a line for each key that was added (+), removed (-) or changed (~). With "
-               "--keys-only,\n~ also marks keys that were put again with the same value. Neither "
+       .text = "Prints a line for each key that was added (+), removed (-) or changed (~). For a\n"
+               "long value, the changed lines follow, as `kvctl get --decode` shows them. With\n"
+               "--keys-only, ~ also marks keys that were put again with the same value. Neither\n"
                "revision may be compacted.\n\n"
                "Examples:\n"
                "  kvctl diff /config/ --rev 1000\n"

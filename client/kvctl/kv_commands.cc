@@ -1,5 +1,6 @@
 #include <fmt/format.h>
 
+#include <algorithm>
 #include <chrono>
 #include <cstdio>
 #include <thread>
@@ -31,18 +32,34 @@ Outcome PutKey(const Arguments& arguments) {
   return CallAndShow(Session::Open(arguments), client::kPut, request);
 }
 
-int GetKeysAsStream(const Session& session, const pb::RangeRequest& request) {
+client::Answer<pb::RangeResponse> RangeAsStream(const Session& session,
+                                                const pb::RangeRequest& request) {
   pb::RangeResponse whole;
-  auto answer =
+  const auto answer =
       session.Connect()->StreamAndWait(client::kRangeStream, request, session.call_options(),
                                        // Merging appends the pairs and keeps the last count.
                                        [&whole](const pb::RangeStreamResponse& part) {
                                          whole.MergeFrom(part.range_response());
                                          return absl::OkStatus();
                                        });
-  if (!answer.ok()) return Fail(answer);
-  Print(*Show(whole, session.style()));
-  return kOk;
+  return session.Diagnosed<pb::RangeResponse>(
+      {answer.status, answer.fate, std::move(whole), answer.endpoint});
+}
+
+void SuggestDecode(const pb::RangeResponse& response, const Style& style) {
+  if (!Interactive() || style.format != Format::kSimple || style.decode || style.hex) return;
+  if (std::ranges::any_of(response.kvs(),
+                          [](const auto& pair) { return Visible(pair.value()) != pair.value(); })) {
+    Print("(Control characters are shown as \\xNN. --decode makes values readable.)\n");
+  }
+}
+
+std::vector<Flag> GetCommandFlags() {
+  std::vector<Flag> flags = GetFlags();
+  flags.push_back(
+      {.name = "decode",
+       .help = "indent JSON, name the metadata of Kubernetes objects, dump other bytes in hex"});
+  return flags;
 }
 
 Outcome GetKeys(const Arguments& arguments) {
@@ -57,9 +74,21 @@ Outcome GetKeys(const Arguments& arguments) {
     }
     session.style().values_only = true;
   }
+  if (arguments.Int("rev") < 0 && Interactive()) {
+    Warn("a negative --rev means the latest revision; `kvctl history KEY` shows the older ones");
+  }
+  session.style().decode = arguments.Bool("decode");
+  if (session.style().decode &&
+      (session.style().format != Format::kSimple || session.style().hex)) {
+    return Refused("--decode is only for `--write-out=simple`, without --hex");
+  }
   RETURN_IF_ERROR(session.CanShow(pb::RangeResponse()));
-  if (arguments.Bool("stream")) return GetKeysAsStream(session, request);
-  return CallAndShow(session, client::kRange, request);
+  const auto answer = arguments.Bool("stream") ? RangeAsStream(session, request)
+                                               : session.Call(client::kRange, request);
+  if (!answer.ok()) return Fail(answer);
+  Print(*Show(answer.response, session.style()));
+  SuggestDecode(answer.response, session.style());
+  return kOk;
 }
 
 std::vector<Flag> DeletionFlags() {
@@ -134,10 +163,12 @@ std::vector<Command> KvCommands() {
            "Examples:\n"
            "  kvctl get greeting\n"
            "  kvctl get greeting --print-value-only\n"
+           "  kvctl get greeting --rev 1000   # `kvctl history` shows the revisions of a key\n"
+           "  kvctl get /registry/pods/default/web --decode\n"
            "  kvctl get /debian/ --prefix --keys-only --limit 10\n"
            "  kvctl get a z --sort-by MODIFY --order DESCEND\n"
            "  kvctl get \"\" --prefix --count-only -w fields",
-       .flags = GetFlags(),
+       .flags = GetCommandFlags(),
        .run = GetKeys},
       {.name = "del",
        .group = kGroup,

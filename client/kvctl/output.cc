@@ -6,7 +6,10 @@
 #include <algorithm>
 #include <iterator>
 
+#include "base/check.h"
+#include "client/kvctl/readable.h"
 #include "client/kvctl/requests.h"
+#include "client/kvctl/terminal.h"
 
 namespace kv::kvctl {
 namespace {
@@ -23,6 +26,11 @@ std::string Escaped(std::string_view bytes) {
 }
 
 void AppendSimple(std::string& out, const Style& style, const mvccpb::KeyValue& pair) {
+  if (style.decode) {
+    if (!style.values_only) out += Visible(pair.key()) + "\n";
+    out += ReadableValue(pair.value()) + "\n";
+    return;
+  }
   if (!style.values_only) out += (style.hex ? Escaped(pair.key()) : pair.key()) + "\n";
   out += (style.hex ? Escaped(pair.value()) : pair.value()) + "\n";
 }

@@ -33,6 +33,7 @@ struct Style {
   Format format = Format::kSimple;
   bool hex = false;          // simple: bytes as \x..; fields and json: IDs in hexadecimal.
   bool values_only = false;  // simple: omits the keys.
+  bool decode = false;       // simple: prints ReadableValue (readable.h).
   size_t width = 0;          // Tables leave columns out to fit it. 0: no limit.
 };
 

@@ -2,6 +2,7 @@
 
 #include <fmt/format.h>
 #include <sys/ioctl.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
 #include <algorithm>
@@ -17,6 +18,11 @@ namespace kv::kvctl {
 bool Interactive() {
   static const bool both = isatty(STDIN_FILENO) != 0 && isatty(STDOUT_FILENO) != 0;
   return both;
+}
+
+bool OutputIsPiped() {
+  struct stat output{};
+  return fstat(STDOUT_FILENO, &output) == 0 && S_ISFIFO(output.st_mode);
 }
 
 size_t TerminalWidth() {

@@ -10,6 +10,9 @@ namespace kv::kvctl {
 // Whether standard input and standard output are both terminals. Only then may kvctl ask a question
 // or print something else than etcdctl would.
 bool Interactive();
+// Whether another program reads standard output. It may print to the terminal at any time, and
+// would garble a progress line.
+bool OutputIsPiped();
 size_t TerminalWidth();  // In columns. 0 unless Interactive().
 
 // Replaces bytes that could control a terminal or hide text by \xNN: invalid UTF-8, control

@@ -1,0 +1,53 @@
+#include "client/kvctl/key_changes.h"
+
+#include <fmt/format.h>
+
+#include "client/kvctl/pages.h"
+#include "client/kvctl/readable.h"
+#include "client/kvctl/session.h"
+
+namespace kv::kvctl {
+
+absl::Status VisitChanges(client::Client* client, const client::CallOptions& call,
+                          pb::RangeRequest range, int64_t before, int64_t after,
+                          absl::FunctionRef<absl::Status(const KeyChange&)> visit) {
+  range.set_revision(before);
+  Pages old_side(client, range, call);
+  range.set_revision(after);
+  Pages new_side(client, range, call);
+  ASSIGN_OR_RETURN(const mvccpb::KeyValue* a, old_side.Next());
+  ASSIGN_OR_RETURN(const mvccpb::KeyValue* b, new_side.Next());
+  if (!OutputIsPiped()) (old_side.total() > new_side.total() ? old_side : new_side).ShowProgress();
+  while (a != nullptr || b != nullptr) {
+    const bool in_old = a != nullptr && (b == nullptr || a->key() <= b->key());
+    const bool in_new = b != nullptr && (a == nullptr || b->key() <= a->key());
+    if (!in_old || !in_new || a->mod_revision() != b->mod_revision()) {
+      RETURN_IF_ERROR(visit({.before = in_old ? a : nullptr, .after = in_new ? b : nullptr}));
+    }
+    if (in_old) {
+      ASSIGN_OR_RETURN(a, old_side.Next());
+    }
+    if (in_new) {
+      ASSIGN_OR_RETURN(b, new_side.Next());
+    }
+  }
+  return absl::OkStatus();
+}
+
+void PrintDiff(const std::string& before, const std::string& after, size_t margin,
+               size_t lines_max) {
+  const std::vector<std::string> lines = DiffLines(before, after);
+  const std::string indent(margin, ' ');
+  for (size_t i = 0; i < lines.size(); ++i) {
+    if (i == lines_max && i + 1 < lines.size()) {
+      return Print(
+          fmt::format("{}  ({} more lines; `kvctl diff` shows all)\n", indent, lines.size() - i));
+    }
+    const char sign = lines[i][0];
+    Print(indent + lines[i] + "\n", sign == '-'   ? Colour::kRed
+                                    : sign == '+' ? Colour::kGreen
+                                                  : Colour::kNone);
+  }
+}
+
+}  // namespace kv::kvctl

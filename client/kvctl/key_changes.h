@@ -1,0 +1,33 @@
+// The keys of a range that differ between two revisions, for diff and revert.
+#pragma once
+
+#include <cstdint>
+#include <string>
+
+#include "absl/functional/function_ref.h"
+#include "absl/status/status.h"
+#include "client/client.h"
+
+namespace kv::kvctl {
+
+// One key at two revisions. At least one side is not null.
+struct KeyChange {
+  const mvccpb::KeyValue* before;  // Null: the key did not exist.
+  const mvccpb::KeyValue* after;
+
+  const std::string& key() const { return (before != nullptr ? before : after)->key(); }
+};
+
+// Calls `visit` in key order for each key of `range` that was written or deleted between the two
+// revisions, even if it has the same value again. Revision 0 is the latest one. Reads both sides in
+// pages, and shows its progress. Stops at the first error, whose message is for the user.
+absl::Status VisitChanges(client::Client* client, const client::CallOptions& call,
+                          etcdserverpb::RangeRequest range, int64_t before, int64_t after,
+                          absl::FunctionRef<absl::Status(const KeyChange&)> visit);
+
+// Prints what DiffLines (readable.h) finds, in colours, each line after `margin`. After `lines_max`
+// lines, it says only how many more there are.
+void PrintDiff(const std::string& before, const std::string& after, size_t margin,
+               size_t lines_max = SIZE_MAX);
+
+}  // namespace kv::kvctl

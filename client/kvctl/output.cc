@@ -304,6 +304,15 @@ std::string JsonLineOf(const google::protobuf::Message& message) {
   return json + "\n";
 }
 
+std::string PrintableName(std::string_view name) {
+  std::string quoted = GoQuoted(name);
+  return quoted.substr(1, quoted.size() - 2) == name ? std::string(name) : quoted;
+}
+
+std::string CountOfKeys(int64_t keys) {
+  return fmt::format("{} key{}", keys, keys == 1 ? "" : "s");
+}
+
 std::string KeyRangeText(const std::string& key, const std::string& range_end) {
   if (range_end.empty()) return key;
   return "[" + key + ", " + (range_end == std::string(1, '\0') ? "<open ended>" : range_end + ")");

@@ -93,6 +93,10 @@ std::string JsonLine(const JsonFields& fields);
 // The same for a message of kvd's own API, in the JSON form of Protocol Buffers.
 std::string JsonLineOf(const google::protobuf::Message& message);
 
+// Quotes the name only if it has characters that a terminal would not print within a line.
+std::string PrintableName(std::string_view name);
+std::string CountOfKeys(int64_t keys);  // "1 key" or "2 keys".
+
 // The keys of a permission: "a", "[a, b)" or "[a, <open ended>".
 std::string KeyRangeText(const std::string& key, const std::string& range_end);
 

@@ -1,6 +1,7 @@
 #include "client/kvctl/requests.h"
 
 #include <fmt/format.h>
+#include <fmt/ranges.h>
 
 #include "absl/strings/ascii.h"
 #include "client/kvctl/session.h"
@@ -151,6 +152,28 @@ std::vector<Flag> WatchFlags() {
   });
 }
 
+std::string RangeInWords(const Arguments& arguments) {
+  const std::string key = ShellQuoted(arguments.rest[0]);
+  if (arguments.rest.size() > 1)
+    return fmt::format("from {} to {}", key, ShellQuoted(arguments.rest[1]));
+  if (arguments.rest[0].empty()) return "in the whole store";
+  if (arguments.Bool("from-key")) return fmt::format("from {} on", key);
+  return (arguments.Bool("prefix") ? "under " : "named ") + key;
+}
+
+std::string RangeAsArguments(const Arguments& arguments) {
+  std::vector<std::string> words;
+  for (const std::string& key : arguments.rest) words.push_back(ShellQuoted(key));
+  const bool dashed =
+      std::ranges::any_of(arguments.rest, [](auto& key) { return key.starts_with('-'); });
+  if (dashed) words.insert(words.begin(), "--");
+  for (const std::string_view flag : {"prefix", "from-key"}) {
+    if (arguments.Bool(flag))
+      words.insert(dashed ? words.begin() : words.end(), fmt::format("--{}", flag));
+  }
+  return fmt::format("{}", fmt::join(words, " "));
+}
+
 absl::StatusOr<bool> Serializable(const std::string& consistency) {
   if (consistency == "s") return true;
   if (consistency == "l") return false;
@@ -206,7 +229,9 @@ absl::StatusOr<pb::RangeRequest> RangeRequestFrom(const Arguments& arguments) {
   if (request.keys_only() && request.count_only()) {
     return Refused("`--keys-only` and `--count-only` cannot be set at the same time, choose one");
   }
-  ASSIGN_OR_RETURN(const bool serializable, Serializable(arguments.String("consistency")));
+  ASSIGN_OR_RETURN(
+      const bool serializable,
+      Serializable(arguments.Given("consistency") ? arguments.String("consistency") : "l"));
   request.set_serializable(serializable);
   RETURN_IF_ERROR(SetRange(arguments, request));
   RETURN_IF_ERROR(SetSort(arguments, request));

@@ -29,6 +29,11 @@ absl::StatusOr<etcdserverpb::RangeRequest> RangeRequestFrom(const Arguments& arg
 absl::StatusOr<etcdserverpb::DeleteRangeRequest> DeleteRequestFrom(const Arguments& arguments);
 absl::StatusOr<etcdserverpb::WatchCreateRequest> WatchRequestFrom(const Arguments& arguments);
 
+// The keys that the arguments select, in words for a sentence: "under /app/".
+std::string RangeInWords(const Arguments& arguments);
+// The same as words for a shell, to end a command line with: "/app/ --prefix".
+std::string RangeAsArguments(const Arguments& arguments);
+
 // Parses --consistency: true for "s" (serializable), false for "l" (linearizable).
 absl::StatusOr<bool> Serializable(const std::string& consistency);
 

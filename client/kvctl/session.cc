@@ -129,6 +129,30 @@ absl::StatusOr<int> ByteLimit(const Arguments& arguments, std::string_view flag,
   return bytes == 0 ? fallback : static_cast<int>(bytes);
 }
 
+// Empty if no flag and no variable names them.
+std::string ServersNamedIn(const Arguments& arguments) {
+  if (!arguments.String("discovery-srv").empty()) return arguments.String("discovery-srv");
+  return arguments.Given("endpoints") ? arguments.String("endpoints") : "";
+}
+
+std::string CommandLineFor(const Arguments& arguments, const std::string& context) {
+  constexpr std::string_view kLeftOut[] = {"context", "write-out", "hex",           "yes",
+                                           "debug",   "password",  "auth-jwt-token"};
+  std::string line = "kvctl";
+  // The current context and the environment may differ by the time that somebody runs the command.
+  if (!context.empty()) line += " --context=" + ShellQuoted(context);
+  for (const Flag& flag : GlobalFlags()) {
+    const bool names_servers = flag.name == "endpoints" || flag.name.starts_with("discovery-srv");
+    const bool wanted =
+        names_servers ? arguments.Given(flag.name) : arguments.OnCommandLine(flag.name);
+    if (!wanted || std::ranges::count(kLeftOut, flag.name) > 0) continue;
+    const std::string& value = arguments.String(flag.name);
+    const size_t end = flag.name == "user" ? value.find(':') : std::string::npos;
+    line += fmt::format(" --{}={}", flag.name, ShellQuoted(value.substr(0, end)));
+  }
+  return line;
+}
+
 std::string Painted(std::string_view text, Colour colour) {
   const size_t end = text.find_last_not_of('\n') + 1;
   return fmt::format("\033[{}m{}\033[0m{}", static_cast<int>(colour), text.substr(0, end),
@@ -392,8 +416,10 @@ absl::StatusOr<Session> Session::Open(Arguments arguments, bool sends_password) 
   ASSIGN_OR_RETURN(Session session, OpenOffline(arguments));
   const Arguments given = arguments;
   ASSIGN_OR_RETURN(session.context_, ApplyContext(arguments));
-  if (own_endpoints && !session.context_.empty()) {
-    session.context_ += " at " + arguments.String("endpoints");
+  session.command_line_ = CommandLineFor(given, session.context_);
+  if (const std::string servers = ServersNamedIn(given);
+      !servers.empty() && !session.context_.empty()) {
+    session.context_ += " at " + servers;
   }
   session.asks_ = Interactive() && !arguments.Bool("yes");
   session.command_timeout_ = arguments.Duration("command-timeout");

@@ -92,6 +92,8 @@ class Session {
   // The context in use, for a person: its name, and the endpoints if they are overridden. Empty:
   // none.
   const std::string& context() const { return context_; }
+  // How a command line for the same cluster and user begins. It has no password.
+  const std::string& command_line() const { return command_line_; }
   const client::Options& options() const { return options_; }
   client::CallOptions call_options() const;
   // A client for all endpoints, or for one. It does not log in at an endpoint without TLS that the
@@ -157,6 +159,7 @@ class Session {
 
   Style style_;
   std::string context_;
+  std::string command_line_;
   client::Options options_;
   absl::Duration command_timeout_;
   bool protects_secrets_ = false;

@@ -54,9 +54,9 @@ absl::StatusOr<bool> StoreQueries::IsCompacted(int64_t revision, const std::stri
   return status;
 }
 
-absl::StatusOr<int64_t> StoreQueries::CompactedRevision() const {
+absl::StatusOr<int64_t> StoreQueries::CompactedRevision(const std::string& key) const {
   pb::WatchCreateRequest request;
-  request.set_key(std::string(1, '\0'));
+  request.set_key(key);
   request.set_start_revision(1);
   client::Watcher watcher(client_, request);
   // A watcher retries without limit.

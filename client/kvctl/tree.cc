@@ -6,6 +6,7 @@
 #include <utility>
 
 #include "client/kvctl/go_text.h"
+#include "client/kvctl/output.h"
 
 namespace kv::kvctl {
 namespace {
@@ -26,14 +27,6 @@ size_t Prune(Node& node, size_t depth) {
   return lines;
 }
 
-// Quotes the name only if it contains characters that a terminal would not print.
-std::string PrintableName(std::string_view name) {
-  std::string quoted = GoQuoted(name);
-  return quoted.substr(1, quoted.size() - 2) == name ? std::string(name) : quoted;
-}
-
-std::string KeyCount(int64_t keys) { return fmt::format("{} key{}", keys, keys == 1 ? "" : "s"); }
-
 // Keys below a node that none of its children counts.
 int64_t KeysNotShown(const Node& node) {
   int64_t told = node.itself ? 1 : 0;
@@ -43,7 +36,7 @@ int64_t KeysNotShown(const Node& node) {
 
 std::string TreeLine(std::string_view name, const Node& node, bool sizes) {
   std::string line = PrintableName(name);
-  if (!node.itself || node.keys > 1) line += "  " + KeyCount(node.keys);
+  if (!node.itself || node.keys > 1) line += "  " + CountOfKeys(node.keys);
   if (node.itself && node.keys > 1) line += " with itself";
   if (sizes) line += "  " + HumanBytes(node.bytes);
   return line + "\n";
@@ -57,7 +50,7 @@ void AppendChildren(const Node& node, const std::string& margin, bool sizes, std
     out += margin + (last ? "└── " : "├── ") + TreeLine(name, child, sizes);
     AppendChildren(child, margin + (last ? "    " : "│   "), sizes, out);
   }
-  if (not_shown > 0) out += margin + "└── … " + KeyCount(not_shown) + " more\n";
+  if (not_shown > 0) out += margin + "└── … " + CountOfKeys(not_shown) + " more\n";
 }
 
 void AppendTreeJson(std::string_view name, const Node& node, bool sizes, std::string& out) {
@@ -124,7 +117,7 @@ void Tree::DropDeepestLevel() {
 
 std::string TreeText(const Tree& tree, std::string_view name, bool sizes) {
   std::string out = name.empty() ? "" : PrintableName(name) + "  ";
-  out += KeyCount(tree.root().keys);
+  out += CountOfKeys(tree.root().keys);
   if (tree.root().itself && !name.empty()) out += " with itself";
   out += sizes ? "  " + HumanBytes(tree.root().bytes) + "\n" : "\n";
   AppendChildren(tree.root(), "", sizes, out);

@@ -114,7 +114,7 @@ const Command& Root() {
              KvCommands(),
              {TxnCommand(), WatchCommand(), LeaseCommand()},
              LockCommands(),
-             {ImportCommand(), ExportCommand()},
+             {RevertCommand(), ImportCommand(), ExportCommand()},
              BrowseCommands(),
              {StatusCommand(), TopCommand(), ContextCommand(), EndpointCommand(), MemberCommand()},
              {BackupCommand(), SnapshotCommand()},

@@ -8,6 +8,7 @@
 namespace kv::kvctl {
 
 std::vector<Command> KvCommands();           // put get del compaction
+Command DeleteCommand();                     // del
 Command RevertCommand();                     // revert
 Command TxnCommand();                        // txn
 Command WatchCommand();                      // watch

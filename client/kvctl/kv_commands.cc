@@ -1,12 +1,9 @@
 #include <fmt/format.h>
 
 #include <algorithm>
-#include <chrono>
 #include <cstdio>
-#include <thread>
 
 #include "client/kvctl/commands.h"
-#include "client/kvctl/pages.h"
 #include "client/kvctl/requests.h"
 #include "client/kvctl/session.h"
 
@@ -91,32 +88,6 @@ Outcome GetKeys(const Arguments& arguments) {
   return kOk;
 }
 
-std::vector<Flag> DeletionFlags() {
-  std::vector<Flag> flags = DeleteFlags();
-  flags.push_back(
-      {.name = "in-parts",
-       .help = "split a large range into several requests, each with its own revision"});
-  return flags;
-}
-
-Outcome DeleteKeys(const Arguments& arguments) {
-  ASSIGN_OR_RETURN(pb::DeleteRangeRequest request, DeleteRequestFrom(arguments));
-  ASSIGN_OR_RETURN(Session session, Session::Open(arguments));
-  RETURN_IF_ERROR(session.CanShow(pb::DeleteRangeResponse()));
-  if (arguments.rest.size() > 1 && !arguments.Bool("range")) {
-    Warn(
-        fmt::format("Keys between {} and {} will be deleted. Please interrupt the command within "
-                    "next 2 seconds to cancel. You can provide `--range` flag to avoid the delay.",
-                    GoQuoted(arguments.rest[0]), GoQuoted(arguments.rest[1])));
-    std::this_thread::sleep_for(std::chrono::seconds(2));
-  }
-  if (!arguments.Bool("in-parts")) return CallAndShow(session, client::kDeleteRange, request);
-  auto deleted = DeleteInParts(session.Connect().get(), request, session.call_options());
-  if (!deleted.ok()) return Fail(deleted);
-  Print(*Show(deleted.response, session.style()));
-  return kOk;
-}
-
 Outcome CompactHistory(const Arguments& arguments) {
   if (arguments.rest.size() != 1) return Refused("compaction command needs 1 argument");
   const std::string& text = arguments.rest[0];
@@ -170,18 +141,7 @@ std::vector<Command> KvCommands() {
            "  kvctl get \"\" --prefix --count-only -w fields",
        .flags = GetCommandFlags(),
        .run = GetKeys},
-      {.name = "del",
-       .group = kGroup,
-       .summary = "Deletes a key or a range of keys",
-       .arguments = "<key> [range_end]",
-       .text = "Prints the number of deleted keys.\n\n"
-               "Examples:\n"
-               "  kvctl del greeting\n"
-               "  kvctl del /tmp/ --prefix --prev-kv\n"
-               "  kvctl del a b --range",
-       .flags = DeletionFlags(),
-       .run = DeleteKeys,
-       .suggested_for = {"delete", "rm", "remove"}},
+      DeleteCommand(),
       {.name = "compaction",
        .group = kGroup,
        .summary = "Discards old versions of keys up to a revision",

@@ -24,6 +24,7 @@ class Pages {
   // the user.
   absl::StatusOr<const mvccpb::KeyValue*> Next();
 
+  bool ends_page() const { return at_ == page_.kvs_size(); }  // Next may wait for the server.
   // From now on, shows on a terminal how many keys are read.
   void ShowProgress() { progress_.emplace(); }
 

@@ -114,7 +114,7 @@ const Command& Root() {
              KvCommands(),
              {TxnCommand(), WatchCommand(), LeaseCommand()},
              LockCommands(),
-             {RevertCommand(), ImportCommand(), ExportCommand()},
+             {FindCommand(), RevertCommand(), ImportCommand(), ExportCommand()},
              BrowseCommands(),
              {StatusCommand(), TopCommand(), ContextCommand(), EndpointCommand(), MemberCommand()},
              {BackupCommand(), SnapshotCommand()},

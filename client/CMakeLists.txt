@@ -13,7 +13,7 @@ kv_module(kvctl SELDOM
     kvctl/lock_commands.cc kvctl/program.cc
     kvctl/endpoint_commands.cc kvctl/maintenance_commands.cc kvctl/member_commands.cc
     kvctl/snapshot_command.cc kvctl/survey.cc kvctl/status_command.cc kvctl/top_command.cc
-    kvctl/pages.cc kvctl/recover_commands.cc kvctl/tree.cc kvctl/browse_commands.cc kvctl/edit.cc kvctl/find_command.cc kvctl/delete_command.cc kvctl/revert.cc kvctl/key_changes.cc kvctl/readable.cc
+    kvctl/pages.cc kvctl/recover_commands.cc kvctl/tree.cc kvctl/browse_commands.cc kvctl/edit.cc kvctl/history_command.cc kvctl/find_command.cc kvctl/delete_command.cc kvctl/revert.cc kvctl/key_changes.cc kvctl/readable.cc
     kvctl/load.cc kvctl/admin_port.cc kvctl/check_cluster.cc kvctl/check_command.cc kvctl/mirror_command.cc
     kvctl/import_command.cc kvctl/export_command.cc
     kvctl/progress_line.cc kvctl/store_queries.cc kvctl/compare_command.cc kvctl/download.cc

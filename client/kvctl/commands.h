@@ -10,6 +10,7 @@ namespace kv::kvctl {
 std::vector<Command> KvCommands();           // put get del compaction
 Command DeleteCommand();                     // del
 Command FindCommand();                       // find
+Command HistoryCommand();                    // history
 Command RevertCommand();                     // revert
 Command TxnCommand();                        // txn
 Command WatchCommand();                      // watch

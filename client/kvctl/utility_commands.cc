@@ -114,7 +114,7 @@ const Command& Root() {
              KvCommands(),
              {TxnCommand(), WatchCommand(), LeaseCommand()},
              LockCommands(),
-             {FindCommand(), RevertCommand(), ImportCommand(), ExportCommand()},
+             {FindCommand(), HistoryCommand(), RevertCommand(), ImportCommand(), ExportCommand()},
              BrowseCommands(),
              {StatusCommand(), TopCommand(), ContextCommand(), EndpointCommand(), MemberCommand()},
              {BackupCommand(), SnapshotCommand()},

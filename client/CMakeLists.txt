@@ -6,7 +6,7 @@ kv_module(client
 # All of kvctl except main(), so that tests can link it.
 kv_module(kvctl SELDOM
   SRCS
-    kvctl/arguments.cc kvctl/completion.cc kvctl/discovery.cc kvctl/go_text.cc kvctl/table.cc kvctl/output.cc
+    kvctl/arguments.cc kvctl/completion.cc kvctl/completion_names.cc kvctl/discovery.cc kvctl/go_text.cc kvctl/table.cc kvctl/output.cc
     kvctl/password.cc kvctl/contexts.cc kvctl/context_command.cc kvctl/terminal.cc kvctl/requests.cc kvctl/session.cc
     kvctl/txn_syntax.cc kvctl/json_lines.cc kvctl/progress.cc
     kvctl/kv_commands.cc kvctl/txn_command.cc kvctl/watch_command.cc kvctl/lease_commands.cc

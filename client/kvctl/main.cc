@@ -19,7 +19,8 @@ int FailBadly(const absl::Status& status) { return Fail(kError, Text(status)); }
 
 // Not a regular command, because the words after it are an incomplete command line.
 int ShowCandidates(const std::vector<std::string>& words) {
-  for (const Candidate& candidate : Complete(Root(), GlobalFlags(), words)) {
+  setenv("GRPC_VERBOSITY", "NONE", 1);
+  for (const Candidate& candidate : Complete(Root(), GlobalFlags(), words, LookUpNames)) {
     const char* tab = candidate.help.empty() ? "" : "\t";
     Print(fmt::format("{}{}{}\n", candidate.word, tab, candidate.help));
   }

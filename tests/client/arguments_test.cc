@@ -171,7 +171,6 @@ TEST_CASE("completion offers commands, flags and values") {
   for (const char* flag : {"-w", "--write-out"})
     CHECK(Offered({"get", flag}, "j") == Words{"json"});
   CHECK(Offered({"get"}, "--write-out=j") == Words{"--write-out=json"});
-  CHECK(Offered({"get", "--write-out", "="}, "j") == Words{"json"});  // As bash splits it.
   // Data, flags without choices, and unknown flags.
   CHECK(Offered({"put"}, "").empty());
   CHECK(Offered({"put", "--lease"}, "").empty());

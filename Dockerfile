@@ -2,7 +2,7 @@
 # that the Helm chart uses by default:
 #   docker build -t kvd:0.1.0 .   or   podman build -t docker.io/library/kvd:0.1.0 .
 FROM debian:trixie-slim AS build
-COPY k8s/build-packages.txt /
+COPY packaging/build-packages.txt /
 # The image gets its libraries from this stage, so they need their security updates.
 RUN export DEBIAN_FRONTEND=noninteractive && apt-get update && apt-get upgrade -y -q && \
     xargs apt-get install -y -q --no-install-recommends </build-packages.txt
@@ -14,8 +14,8 @@ COPY storage storage
 COPY server server
 COPY client client
 RUN cmake --preset release && ninja -C build/release kvd kvctl
-COPY k8s/image.py k8s/
-RUN python3 k8s/image.py root build/release/bin /image
+COPY packaging/image.py packaging/
+RUN python3 packaging/image.py root build/release/bin /image
 
 FROM scratch
 LABEL org.opencontainers.image.title="kvd" \

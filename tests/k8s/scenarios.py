@@ -316,7 +316,7 @@ def s03(options):
 
     Needs the image REPOSITORY:failpoints, besides --image, on every node:
       ./dev build release kvd_failpoints kvctl && cp build/release/bin/kvctl build/release/failpoints/
-      python3 k8s/image.py archive build/release/failpoints localhost/kvd:failpoints build/kvd-failpoints.tar
+      python3 packaging/image.py archive build/release/failpoints localhost/kvd:failpoints build/kvd-failpoints.tar
     """
     repository = options.image.rsplit(":", 1)[0]
     points = sorted({point for path in (ROOT / "server").rglob("*.cc")

@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """Builds the content of the container image: kvd, kvctl, shared libraries, certificates, licences.
 
-    k8s/image.py root BIN FOLDER            writes the root file system (for the Dockerfile)
-    k8s/image.py archive BIN TAG FILE       writes an image archive that docker and podman can load
+    packaging/image.py root BIN FOLDER            writes the root file system (for the Dockerfile)
+    packaging/image.py archive BIN TAG FILE       writes an image archive that docker and podman can load
 
 The second command needs no container tool. The result is reproducible: files are sorted, and have
 no times and no owners.
@@ -38,7 +38,7 @@ def closure(binary):
     libraries = set()
     for line in run("ldd", str(binary)).splitlines():
         if "not found" in line:
-            raise SystemExit(f"k8s/image.py: {binary}: {line.strip()}")
+            raise SystemExit(f"packaging/image.py: {binary}: {line.strip()}")
         match = re.search(r"(/\S+)", line.split("=>")[-1])
         if match:
             libraries.add(match.group(1))
@@ -60,7 +60,7 @@ def packages_of(libraries):
         package, path = line.split(": ", 1)
         owners[path.removeprefix("/usr")] = package.split(":")[0]
     if unowned := [name for name in names if name not in owners]:
-        raise SystemExit(f"k8s/image.py: no package owns {', '.join(unowned)}")
+        raise SystemExit(f"packaging/image.py: no package owns {', '.join(unowned)}")
     return set(owners.values())
 
 
@@ -88,7 +88,7 @@ def lay_out(binaries, root):
     put(pathlib.Path(__file__).resolve().parent.parent / "LICENSE", root,
         "/usr/share/doc/kvd/LICENSE", 0o644)
     if not BUNDLE.exists():
-        raise SystemExit(f"k8s/image.py: {BUNDLE} is missing, and S3 needs it; install ca-certificates")
+        raise SystemExit(f"packaging/image.py: {BUNDLE} is missing, and S3 needs it; install ca-certificates")
     put(BUNDLE, root, str(BUNDLE), 0o644)
     (root / "etc").mkdir(exist_ok=True)
     (root / "etc/nsswitch.conf").write_text("hosts: files dns\n")
@@ -130,7 +130,7 @@ def archive(root, tag, target):
             "StopSignal": "SIGTERM",
         },
         "rootfs": {"type": "layers", "diff_ids": ["sha256:" + hashlib.sha256(layer).hexdigest()]},
-        "history": [{"created_by": "k8s/image.py"}],
+        "history": [{"created_by": "packaging/image.py"}],
     }, sort_keys=True).encode()
     name = hashlib.sha256(config).hexdigest()
     manifest = json.dumps([{"Config": f"{name}.json", "RepoTags": [tag],

@@ -134,12 +134,16 @@ absl::Status AddChanges(client::Client* client, const Session& session, const st
   // If the key does not exist, only a progress notification tells that no more events will come.
   if (!exists) WarnOfEarlyProgress(client, session);
   const absl::Duration patience = std::max(kHistoryPatience, session.call_options().timeout);
+  // Only the time in Next counts, because a pager may block the output for any time.
+  std::atomic<bool> waiting = false;
   std::atomic<int64_t> silent_periods = 0;
   const std::jthread asking = RunEvery(kAskProgressEvery, [&] {
+    if (!waiting) return;
     if (!exists) watcher.AskProgress();
     if (++silent_periods * kAskProgressEvery > patience) watcher.Cancel();
   });
-  while (const std::optional<pb::WatchResponse> response = watcher.Next()) {
+  for (waiting = true; const auto response = watcher.Next(); waiting = true) {
+    waiting = false;
     if (response->compact_revision() > 0) {
       return absl::UnknownError(
           "a compaction has removed versions meanwhile; run the command again");

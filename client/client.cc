@@ -575,6 +575,10 @@ Client::~Client() {
   state_->drained.wait(lock, [this] { return state_->calls == 0; });
 }
 
+std::optional<std::string> Client::CauseOf(const absl::Status& error) const {
+  return state_->options.diagnose ? state_->options.diagnose(error) : std::nullopt;
+}
+
 void Client::CallBytes(const char* path, Kind kind, std::string request, const CallOptions& options,
                        Done<std::string> done) {
   {
@@ -702,6 +706,7 @@ Answer<std::string> Client::StreamBytesAndWait(
     // Finds an endpoint that answers, and gets a token if needed.
     CallOptions left = options;
     left.timeout = absl::FromChrono(begun_by - Clock::now());
+    left.diagnose = false;  // StreamAndWait does it.
     const Answer<pb::StatusResponse> ready = CallAndWait(kStatus, pb::StatusRequest(), left);
     if (!ready.ok()) return answer(ready.status, ready.endpoint);
 

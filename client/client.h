@@ -56,6 +56,10 @@ struct Options {
   std::string token;  // A token to use instead of user and password.
   // Without user and token: the error to report if the server requires a login. Empty: its own.
   std::string why_no_login;
+
+  // Looks for the cause of an error, after CallAndWait or StreamAndWait has failed. It runs on the
+  // caller's thread and may block. Its text, if any, replaces the message; the code stays.
+  std::function<std::optional<std::string>(const absl::Status&)> diagnose;
 };
 
 // Whether a call was carried out.
@@ -70,7 +74,7 @@ struct Answer {
   absl::Status status = {};
   Fate fate = Fate::kUnknown;
   Response response = {};
-  std::string endpoint = {};  // The endpoint that answered or failed last.
+  std::string endpoint = {};  // The one that answered or failed last; may be empty if diagnosed.
 
   bool ok() const { return status.ok(); }
 };
@@ -83,6 +87,9 @@ struct CallOptions {
   // Of the first attempt of a read. If the server does not answer in this time, the next endpoint
   // gets all the remaining time. Writes ignore it.
   absl::Duration attempt_timeout = absl::InfiniteDuration();
+  // Whether Options::diagnose runs. It adds to the timeout, so a call that will be retried or must
+  // end in time does without.
+  bool diagnose = true;
 };
 
 enum class Kind { kRead, kWrite };
@@ -195,7 +202,7 @@ class Client {
     auto answer = answered.get_future();
     Call(method, request, options,
          [&answered](Answer<Response> a) { answered.set_value(std::move(a)); });
-    return answer.get();
+    return Diagnosed(answer.get(), options);
   }
 
   // Calls a method with a stream of responses and waits for its end. `each` gets the responses in
@@ -206,7 +213,7 @@ class Client {
   Answer<Response> StreamAndWait(const Method<Request, Response>& method, const Request& request,
                                  const CallOptions& options,
                                  std::type_identity_t<std::function<absl::Status(Response)>> each) {
-    return Parse<Response>(StreamBytesAndWait(
+    Answer<std::string> end = StreamBytesAndWait(
         method.path, request.SerializeAsString(), options, [&each](const std::string& bytes) {
           Response response;
           if (!response.ParseFromString(bytes)) {
@@ -214,7 +221,8 @@ class Client {
                                 "the server sent a response that cannot be parsed");
           }
           return each(std::move(response));
-        }));
+        });
+    return Diagnosed(Parse<Response>(std::move(end)), options);
   }
 
   // A bidirectional stream to one endpoint. Must be destroyed before its client. Only one thread
@@ -263,6 +271,18 @@ class Client {
     }
     return answer;
   }
+
+  template <typename Response>
+  Answer<Response> Diagnosed(Answer<Response> answer, const CallOptions& options) const {
+    if (answer.ok() || !options.diagnose) return answer;
+    if (const std::optional<std::string> cause = CauseOf(answer.status)) {
+      answer.status = absl::Status(answer.status.code(), *cause);
+      // The cause is not at this endpoint, but a write may still be there.
+      if (answer.fate != Fate::kUnknown) answer.endpoint.clear();
+    }
+    return answer;
+  }
+  std::optional<std::string> CauseOf(const absl::Status& error) const;
 
   void CallBytes(const char* path, Kind kind, std::string request, const CallOptions& options,
                  Done<std::string> done);

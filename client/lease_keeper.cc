@@ -96,6 +96,7 @@ CallOptions LeaseKeeper::RenewalOptions() const {
   const absl::Duration left = absl::FromChrono(until_ - Clock::now());
   call.timeout = std::min({call.timeout, share, std::max(left, kRenewPauseMin)});
   call.attempt_timeout = std::min(call.attempt_timeout, call.timeout);
+  call.diagnose = false;  // The owner must learn in time that the lease is lost.
   return call;
 }
 

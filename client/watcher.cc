@@ -12,7 +12,8 @@ using Code = absl::StatusCode;
 constexpr absl::Duration kRewatchPauseMin = absl::Milliseconds(25);
 constexpr absl::Duration kRewatchPauseMax = absl::Milliseconds(500);
 // Limits one search for an endpoint that answers; then the next search begins.
-constexpr CallOptions kSearch{.timeout = absl::Seconds(5), .attempt_timeout = absl::Seconds(2)};
+constexpr CallOptions kSearch{
+    .timeout = absl::Seconds(5), .attempt_timeout = absl::Seconds(2), .diagnose = false};
 
 // Whether another stream may succeed.
 bool MayRetry(const absl::Status& status) {

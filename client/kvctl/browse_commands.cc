@@ -33,7 +33,7 @@ Outcome ShowTree(const Arguments& arguments) {
   Tree tree(static_cast<size_t>(arguments.Int("depth")), kTreeLinesMax);
   for (;;) {
     absl::StatusOr<const mvccpb::KeyValue*> pair = pages.Next();
-    RETURN_IF_ERROR(session.Diagnosed(pair.status()));
+    RETURN_IF_ERROR(AsGeneralError(pair.status()));
     if (*pair == nullptr) break;
     const std::string_view key = (*pair)->key();
     tree.Add(key.substr(prefix.size()), key.size() + (*pair)->value().size());
@@ -111,7 +111,7 @@ Outcome ShowDiff(const Arguments& arguments) {
   const absl::Status status = VisitChanges(session.Connect().get(), session.call_options(), range,
                                            arguments.Int("rev"), arguments.Int("rev2"), print);
   if (std::ferror(stdout) != 0) return kInputOutput;  // main() says so.
-  RETURN_IF_ERROR(session.Diagnosed(status));
+  RETURN_IF_ERROR(AsGeneralError(status));
   return kOk;
 }
 

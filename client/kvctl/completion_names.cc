@@ -24,8 +24,8 @@ constexpr size_t kCompletedKeysMax = 200;
 constexpr int64_t kCompletionPageKeys = 50;
 constexpr std::chrono::seconds kCompletionTime(2);
 constexpr unsigned kCompletionSecondsMax = 8;  // Then a signal ends the process.
-constexpr client::CallOptions kCompletionCall{.timeout = absl::Seconds(2),
-                                              .attempt_timeout = absl::Seconds(1)};
+constexpr client::CallOptions kCompletionCall{
+    .timeout = absl::Seconds(2), .attempt_timeout = absl::Seconds(1), .diagnose = false};
 
 absl::StatusOr<Session> OpenSilently(const std::vector<std::string>& words) {
   // Without a controlling terminal, neither kvctl nor a --password-command can prompt.

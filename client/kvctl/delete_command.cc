@@ -87,7 +87,7 @@ absl::StatusOr<bool> ConfirmDeletion(const Arguments& arguments, const Session& 
   if (absl::IsPermissionDenied(keys.status())) {
     Print("This user may not read the keys, so their number is unknown.\n");
   } else {
-    RETURN_IF_ERROR(session.Diagnosed(keys.status()));
+    RETURN_IF_ERROR(AsGeneralError(keys.status()));
     if (*keys <= kKeysWithoutQuestion) return false;
   }
   RETURN_IF_ERROR(session.Confirm(fmt::format(
@@ -105,7 +105,7 @@ Outcome DeleteKeys(const Arguments& arguments) {
     RETURN_IF_ERROR(session.RequireFormat({Format::kSimple, Format::kJson}));
     const absl::StatusOr<int64_t> keys =
         PreviewDeletion(arguments, session, client.get(), request, 0);
-    RETURN_IF_ERROR(session.Diagnosed(keys.status()));
+    RETURN_IF_ERROR(AsGeneralError(keys.status()));
     PrintResult(arguments,
                 fmt::format("Would delete {} {}.\n", CountOfKeys(*keys), RangeInWords(arguments)),
                 {{"would_delete", *keys}});
@@ -123,9 +123,8 @@ Outcome DeleteKeys(const Arguments& arguments) {
   int64_t before = 0;  // The last revision with all the keys. 0: unknown.
   if (in_parts && Interactive())
     before = StoreQueries(client.get(), call).LatestRevision(request.key()).value_or(0);
-  const auto answer =
-      session.Diagnosed(in_parts ? DeleteInParts(client.get(), request, call)
-                                 : client->CallAndWait(client::kDeleteRange, request, call));
+  const auto answer = in_parts ? DeleteInParts(client.get(), request, call)
+                               : client->CallAndWait(client::kDeleteRange, request, call);
   if (!in_parts) before = answer.response.header().revision() - 1;
   if (answer.ok()) Print(*Show(answer.response, session.style()));
   const int code = answer.ok() ? kOk : Fail(answer);

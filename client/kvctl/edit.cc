@@ -72,8 +72,7 @@ Outcome Edit(const Arguments& arguments) {
   const auto client = session.Connect();
   pb::RangeRequest range;
   range.set_key(key);
-  auto found =
-      session.Diagnosed(client->CallAndWait(client::kRange, range, session.call_options()));
+  auto found = client->CallAndWait(client::kRange, range, session.call_options());
   if (!found.ok()) return Fail(found);
   const mvccpb::KeyValue* before =
       found.response.kvs_size() == 0 ? nullptr : &found.response.kvs(0);

@@ -26,7 +26,7 @@ Outcome RunExport(const Arguments& arguments) {
   pages.ShowProgress();
   for (;;) {
     absl::StatusOr<const mvccpb::KeyValue*> pair = pages.Next();
-    RETURN_IF_ERROR(session.Diagnosed(pair.status()));
+    RETURN_IF_ERROR(AsGeneralError(pair.status()));
     if (*pair == nullptr) break;
     Print(FormatLine(**pair));
     if (std::ferror(stdout) != 0) return kInputOutput;  // main() reports the error.

@@ -145,7 +145,7 @@ Outcome FindKeys(const Arguments& arguments) {
     // The next match may be far away, so the reader gets the last ones now.
     if (pages.ends_page() && !FlushOutput().ok()) return kInputOutput;  // main() says so.
     const absl::StatusOr<const mvccpb::KeyValue*> pair = pages.Next();
-    RETURN_IF_ERROR(session.Diagnosed(pair.status()));
+    RETURN_IF_ERROR(AsGeneralError(pair.status()));
     if (*pair == nullptr) break;
     if (!filter.Passes(**pair)) continue;
     if (found++ == 0 && arguments.Bool("long") && !json) {

@@ -102,8 +102,7 @@ absl::StatusOr<pb::RangeResponse> ReadKeyAt(client::Client* client, const Sessio
   pb::RangeRequest request;
   request.set_key(key);
   request.set_revision(revision);
-  auto answer =
-      session.Diagnosed(client->CallAndWait(client::kRange, request, session.call_options()));
+  auto answer = client->CallAndWait(client::kRange, request, session.call_options());
   RETURN_IF_ERROR(StatusOf(answer));
   return std::move(answer.response);
 }
@@ -178,7 +177,7 @@ Outcome ShowHistory(const Arguments& arguments) {
   const absl::StatusOr<int64_t> oldest = !compacted.ok() ? compacted.status()
                                          : *compacted    ? store.CompactedRevision(key)
                                                          : 1;
-  RETURN_IF_ERROR(session.Diagnosed(oldest.status()));
+  RETURN_IF_ERROR(AsGeneralError(oldest.status()));
   ASSIGN_OR_RETURN(const pb::RangeResponse first, ReadKeyAt(client.get(), session, key, *oldest));
   if (*compacted) {
     PrintResult(arguments,

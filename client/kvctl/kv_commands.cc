@@ -39,8 +39,7 @@ client::Answer<pb::RangeResponse> RangeAsStream(const Session& session,
                                          whole.MergeFrom(part.range_response());
                                          return absl::OkStatus();
                                        });
-  return session.Diagnosed<pb::RangeResponse>(
-      {answer.status, answer.fate, std::move(whole), answer.endpoint});
+  return {answer.status, answer.fate, std::move(whole), answer.endpoint};
 }
 
 void SuggestDecode(const pb::RangeResponse& response, const Style& style) {

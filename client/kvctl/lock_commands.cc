@@ -74,7 +74,7 @@ absl::StatusOr<LeaseSession> OpenLeaseSession(const Arguments& arguments) {
 absl::Status TakeLease(LeaseSession& held, int64_t ttl) {
   pb::LeaseGrantRequest request;
   request.set_ttl(ttl);
-  const auto granted = held.session.Diagnosed(held.Call(client::kLeaseGrant, request));
+  const auto granted = held.Call(client::kLeaseGrant, request);
   RETURN_IF_ERROR(StatusOf(granted));
   held.lease = granted.response.id();
   // Never freed; see LeaseSession.

@@ -35,9 +35,11 @@ absl::StatusOr<const mvccpb::KeyValue*> Pages::Next() {
 client::Answer<pb::RangeResponse> Pages::RequestPage() {
   for (;;) {
     request_.set_limit(std::min(page_keys_, left_));
-    auto answer = client_->CallAndWait(client::kRange, request_, call_);
     // The values of this page may be much larger than those of the last one. Then the page exceeds
     // the server's response limit or the timeout, and fewer keys help.
+    client::CallOptions call = call_;
+    if (!first_ && request_.limit() > 1) call.diagnose = false;  // A timeout is retried.
+    auto answer = client_->CallAndWait(client::kRange, request_, call);
     const bool too_much = answer.status.code() == absl::StatusCode::kResourceExhausted ||
                           (answer.status.code() == absl::StatusCode::kDeadlineExceeded && !first_);
     if (!too_much || request_.limit() == 1) return answer;

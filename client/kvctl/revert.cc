@@ -222,7 +222,7 @@ class Revert {
       LeaveAlone(writes[0], kLeaseGone, "its lease is gone");
       return absl::OkStatus();
     }
-    RETURN_IF_ERROR(StatusOf(session_.Diagnosed(answer)));
+    RETURN_IF_ERROR(StatusOf(answer));
     if (answer.response.responses_size() != std::ssize(writes)) {
       return absl::UnknownError("the server's response to a transaction is incomplete");
     }
@@ -267,7 +267,7 @@ Outcome RevertKeys(const Arguments& arguments) {
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   RETURN_IF_ERROR(session.RequireFormat({Format::kSimple, Format::kJson}));
   Revert revert(arguments, session, std::move(range));
-  RETURN_IF_ERROR(session.Diagnosed(revert.Plan()));
+  RETURN_IF_ERROR(AsGeneralError(revert.Plan()));
   return revert.Run();
 }
 

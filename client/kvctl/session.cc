@@ -153,6 +153,15 @@ std::string CommandLineFor(const Arguments& arguments, const std::string& contex
   return line;
 }
 
+bool MayLackLeader(const absl::Status& error) {
+  const auto says = [&error](const char* words) {
+    return absl::StrContains(error.message(), words);
+  };
+  return absl::IsDeadlineExceeded(error) ||
+         (absl::IsUnavailable(error) &&
+          (says("timed out") || says("timeout") || says("no leader")));
+}
+
 std::string Painted(std::string_view text, Colour colour) {
   const size_t end = text.find_last_not_of('\n') + 1;
   return fmt::format("\033[{}m{}\033[0m{}", static_cast<int>(colour), text.substr(0, end),
@@ -458,7 +467,11 @@ client::CallOptions Session::call_options() const {
 }
 
 std::unique_ptr<client::Client> Session::Connect() const {
-  return std::make_unique<client::Client>(options_);
+  client::Options options = options_;
+  options.diagnose = [session = *this](const absl::Status& error) {
+    return MayLackLeader(error) ? session.WhyNoLeader() : std::nullopt;
+  };
+  return std::make_unique<client::Client>(std::move(options));
 }
 
 absl::StatusOr<std::unique_ptr<client::Client>> Session::Connect(
@@ -491,19 +504,7 @@ absl::Status Session::RequireFormat(std::initializer_list<Format> supported) con
       fmt::format("{} not supported as output format", Name(style_.format)));
 }
 
-absl::Status Session::Diagnosed(const absl::Status& status) const {
-  return status.ok() ? status : absl::UnknownError(WhyNoLeader(status).value_or(Text(status)));
-}
-
-std::optional<std::string> Session::WhyNoLeader(const absl::Status& error) const {
-  const auto says = [&error](const char* words) {
-    return absl::StrContains(error.message(), words);
-  };
-  if (!absl::IsDeadlineExceeded(error) &&
-      !(absl::IsUnavailable(error) &&
-        (says("timed out") || says("timeout") || says("no leader")))) {
-    return std::nullopt;
-  }
+std::optional<std::string> Session::WhyNoLeader() const {
   Session quick = *this;
   quick.command_timeout_ = absl::Seconds(1);
   quick.options_.dial_timeout = absl::Milliseconds(500);

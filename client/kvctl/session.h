@@ -96,26 +96,17 @@ class Session {
   const std::string& command_line() const { return command_line_; }
   const client::Options& options() const { return options_; }
   client::CallOptions call_options() const;
-  // A client for all endpoints, or for one. It does not log in at an endpoint without TLS that the
-  // user has not named. An endpoint from the member list may be invalid.
+  // A client for all endpoints. If a call times out and the cluster has no leader, the error says
+  // WhyNoLeader instead.
   std::unique_ptr<client::Client> Connect() const;
+  // A client for one endpoint, which may be invalid if it is from the member list. It does not log
+  // in at an endpoint without TLS that the user has not named.
   absl::StatusOr<std::unique_ptr<client::Client>> Connect(const std::string& endpoint) const;
   // Sends one request to any of the endpoints, and waits for the answer.
   template <typename Method>
   auto Call(const Method& method, const typename Method::Request& request) const {
-    return Diagnosed(Connect()->CallAndWait(method, request, call_options()));
+    return Connect()->CallAndWait(method, request, call_options());
   }
-  // If a call has timed out, these ask the members whether they have a leader. If they have none,
-  // the error says so instead. That takes about a second.
-  template <typename Response>
-  client::Answer<Response> Diagnosed(client::Answer<Response> answer) const {
-    if (const std::optional<std::string> why = WhyNoLeader(answer.status)) {
-      answer.status = absl::Status(answer.status.code(), *why);
-      if (answer.fate != client::Fate::kUnknown) answer.endpoint.clear();
-    }
-    return answer;
-  }
-  absl::Status Diagnosed(const absl::Status& status) const;  // An error gets the exit code 1.
   // As Call for one endpoint, which gets the whole timeout.
   template <typename Method>
   client::Answer<typename Method::Response> CallAt(const std::string& endpoint,
@@ -132,6 +123,9 @@ class Session {
                                                                    std::string_view prefix) const;
   // A client for another cluster, with all settings of this session.
   absl::StatusOr<std::unique_ptr<client::Client>> ConnectAlike(const std::string& endpoints) const;
+  // Asks the members whether they have a leader, which takes about a second. If they have none,
+  // returns that and the next step, for the user.
+  std::optional<std::string> WhyNoLeader() const;
   // The client URLs of a member. If Connect logs in at some of them, only those.
   std::vector<std::string> EndpointsOf(const pb::Member& member) const;
   absl::StatusOr<std::vector<std::string>> MemberEndpoints() const;  // The same for all members.
@@ -154,7 +148,6 @@ class Session {
   absl::Status RequireFormat(std::initializer_list<Format> supported) const;
 
  private:
-  std::optional<std::string> WhyNoLeader(const absl::Status& error) const;
   bool MayLogInAt(const std::string& endpoint) const;
 
   Style style_;
@@ -171,6 +164,11 @@ std::string ErrorText(const absl::Status& status, client::Fate fate, const std::
 template <typename Response>
 std::string ErrorText(const client::Answer<Response>& answer) {
   return ErrorText(answer.status, answer.fate, answer.endpoint);
+}
+
+// Gives an error the exit code 1, whatever code the server has sent.
+inline absl::Status AsGeneralError(const absl::Status& status) {
+  return status.ok() ? status : absl::UnknownError(Text(status));
 }
 
 // OK, or the ErrorText as an error with the exit code 1.

@@ -82,6 +82,7 @@ class Surveyor {
   client::CallOptions MemberListOptions() const {
     client::CallOptions call = session_.call_options();
     call.timeout = std::min(call.timeout, 2 * session_.options().dial_timeout);
+    call.diagnose = false;  // A diagnosis is itself a survey.
     return call;
   }
 

@@ -373,11 +373,12 @@ class ClusterTest(KvctlCase):
             member.kill()
         await_condition("no leader", lambda: not cluster.members[2].status().get("leader"))
         self.assertIn("\nm1: Connection refused\n", self.shown("status", code=5).text)
-        for command in ["get", "k"], ["put", "k", "v"], ["find"], ["history", "k"], ["member", "list"]:
+        no_leader = "no leader: 1 of 3 members answers; see `kvctl recover plan`"
+        for command in (["get", "k"], ["put", "k", "v"], ["find"], ["history", "k"], ["member", "list"],
+                        ["auth", "enable"]):
             # A busy machine may miss the time that kvctl takes to ask.
             await_condition(f"the error of {command}", lambda: self.run_kvctl(
-                *command, "--command-timeout=1s", code=1).stderr.startswith(
-                "Error: no leader: 1 of 3 members answers; see `kvctl recover plan`"))
+                *command, "--command-timeout=1s", code=1).stderr.startswith(f"Error: {no_leader}"))
 
         for member in cluster.members[:2]:
             member.start()

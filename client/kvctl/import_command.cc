@@ -47,8 +47,10 @@ struct ImportOptions {
 // earlier put has to be repeated.
 class Import {
  public:
-  Import(const ImportOptions& options, client::Client& client, std::FILE* file, Progress start)
+  Import(const ImportOptions& options, const Session& session, client::Client& client,
+         std::FILE* file, Progress start)
       : options_(options),
+        session_(session),
         client_(client),
         reader_(file),
         start_(start),
@@ -215,13 +217,18 @@ class Import {
     failure_ = std::move(text);
   }
 
+  void GiveUp(std::unique_lock<std::mutex>& lock) {
+    const std::string last = "last error: " + (last_error_.empty() ? "no answer" : last_error_);
+    lock.unlock();  // WhyNoLeader needs the threads of gRPC, which may be waiting in Answered.
+    const std::string why = session_.WhyNoLeader().value_or(last);
+    lock.lock();
+    Stop(kBadConnection, fmt::format("no put was acknowledged for {}; {}",
+                                     GoDuration(absl::FromChrono(options_.timeout)), why));
+  }
+
   void DoPeriodicWork(std::unique_lock<std::mutex>& lock) {
     auto now = Clock::now();
-    if (!puts_.empty() && now - moved_ >= options_.timeout) {
-      Stop(kBadConnection, fmt::format("no put was acknowledged for {}; last error: {}",
-                                       GoDuration(absl::FromChrono(options_.timeout)),
-                                       last_error_.empty() ? "no answer" : last_error_));
-    }
+    if (!Stopped() && !puts_.empty() && now - moved_ >= options_.timeout) GiveUp(lock);
     if (now - saved_ >= kSavePause) {
       saved_ = now;
       Save(lock);
@@ -304,6 +311,7 @@ class Import {
 
   // Constant after construction.
   const ImportOptions options_;
+  const Session& session_;
   client::Client& client_;
 
   // Main thread only.
@@ -404,7 +412,7 @@ Outcome RunImport(const Arguments& arguments) {
                ? Fail(kInvalidInput, Text(start.status()))
                : Fail(start.status());
   } else {
-    Import import(options, *client, file, *start);
+    Import import(options, session, *client, file, *start);
     code = import.Run(session.style().format);
     client.reset();  // Its callbacks refer to `import`.
   }

@@ -379,6 +379,8 @@ class ClusterTest(KvctlCase):
             # A busy machine may miss the time that kvctl takes to ask.
             await_condition(f"the error of {command}", lambda: self.run_kvctl(
                 *command, "--command-timeout=1s", code=1).stderr.startswith(f"Error: {no_leader}"))
+        await_condition("the error of import", lambda: no_leader in self.run_kvctl(
+            "import", "-", "--timeout=1s", "--command-timeout=1s", stdin='{"key":"aw=="}\n', code=2).stderr)
 
         for member in cluster.members[:2]:
             member.start()

@@ -11,6 +11,7 @@ using Code = absl::StatusCode;
 
 constexpr absl::Duration kRewatchPauseMin = absl::Milliseconds(25);
 constexpr absl::Duration kRewatchPauseMax = absl::Milliseconds(500);
+constexpr int64_t kFailuresOfOutage = 6;  // The pauses between them take about a second.
 // Limits one search for an endpoint that answers; then the next search begins.
 constexpr CallOptions kSearch{
     .timeout = absl::Seconds(5), .attempt_timeout = absl::Seconds(2), .diagnose = false};
@@ -69,9 +70,9 @@ std::optional<pb::WatchResponse> Watcher::Next() {
       continue;
     }
     if (bytes) stream_->Cancel();  // The response cannot be parsed.
-    const absl::Status status = stream_->Finish();
+    failure_ = stream_->Finish();
     Disconnect();
-    if (!over_ && !MayRetry(status)) return End(status, pb::WatchResponse());
+    if (!over_ && !MayRetry(failure_)) return End(failure_, pb::WatchResponse());
     Pause();
   }
   return std::nullopt;
@@ -90,10 +91,9 @@ bool Watcher::Connect() {
   over_ = canceled_;
   if (over_) return false;
   if (!opened.ok()) {
+    failure_ = opened.status();
     // OpenStream has already tried to replace an invalid token.
-    if (!MayRetry(opened.status()) || absl::IsUnauthenticated(opened.status())) {
-      status_ = opened.status();
-    }
+    if (!MayRetry(failure_) || absl::IsUnauthenticated(failure_)) status_ = failure_;
     return false;
   }
   stream_ = *std::move(opened);
@@ -111,7 +111,8 @@ void Watcher::Disconnect() {
 }
 
 void Watcher::Pause() {
-  if (reconnect_ == Reconnect::kNo) return;
+  if (reconnect_ == Reconnect::kNo || over_) return;
+  if (++failures_ == kFailuresOfOutage && on_outage_) on_outage_(failure_);
   std::unique_lock lock(mutex_);
   woken_.wait_for(lock, absl::ToChronoNanoseconds(pause_), [this] { return canceled_; });
   over_ = over_ || canceled_;
@@ -122,6 +123,7 @@ void Watcher::Pause() {
 std::optional<pb::WatchResponse> Watcher::Take(pb::WatchResponse response) {
   if (response.canceled() && response.cancel_reason().ends_with("etcdserver: invalid auth token")) {
     Disconnect();  // The next stream gets a new token.
+    failure_ = WhyCanceled(response);
     Pause();
     return std::nullopt;
   }
@@ -129,6 +131,7 @@ std::optional<pb::WatchResponse> Watcher::Take(pb::WatchResponse response) {
     absl::Status why = WhyCanceled(response);
     return End(std::move(why), std::move(response));
   }
+  failures_ = 0;
   pause_ = kRewatchPauseMin;
   const int64_t revision = response.header().revision();
   if (response.created()) {

@@ -8,10 +8,12 @@
 #pragma once
 
 #include <condition_variable>
+#include <functional>
 #include <memory>
 #include <mutex>
 #include <optional>
 #include <string>
+#include <utility>
 
 #include "absl/status/status.h"
 #include "absl/time/time.h"
@@ -21,7 +23,7 @@ namespace kv::client {
 
 inline constexpr const char* kWatchPath = "/etcdserverpb.Watch/Watch";
 
-// Only one thread may call Next and status; all other functions are thread-safe.
+// Only one thread may call Next, status and OnOutage; all other functions are thread-safe.
 class Watcher {
  public:
   // With kNo, the watch ends with Unavailable when its first stream fails. So all events come from
@@ -39,6 +41,9 @@ class Watcher {
   std::optional<pb::WatchResponse> Next();
   // Why the watch ended; OK while it runs.
   const absl::Status& status() const { return status_; }
+  // Next calls `report` with the last error when several attempts in a row have failed, once for
+  // each outage. Then it goes on trying. A quick failover is not reported.
+  void OnOutage(std::function<void(const absl::Status&)> report) { on_outage_ = std::move(report); }
 
   // Requests a progress notification. There may be none if the connection fails or the watch lags
   // behind.
@@ -60,6 +65,9 @@ class Watcher {
   // Used only by the thread that calls Next.
   pb::WatchCreateRequest request_;  // start_revision is the next revision; 0: not known yet.
   pb::WatchResponse fragments_;     // Of a revision that is not complete.
+  std::function<void(const absl::Status&)> on_outage_;
+  int64_t failures_ = 0;  // Attempts that have failed since the last response.
+  absl::Status failure_;  // Of the last one.
   absl::Duration pause_;
   absl::Status status_;
   bool attempted_ = false;  // To open a stream.

@@ -60,7 +60,7 @@ std::vector<std::string> VariablesOf(const mvccpb::Event& event, int64_t revisio
 
 // The output that several watches share.
 struct WatchOutput {
-  Style style;
+  const Session& session;
   std::mutex mutex;  // Held while a response is printed.
 };
 
@@ -79,7 +79,7 @@ bool PrintResponse(const pb::WatchResponse& news, const WatchOrder& order, const
   } else if (news.events().empty()) {
     Print(fmt::format("progress notify: {}\n", revision));
   }
-  Print(*Show(news, output.style));
+  Print(*Show(news, output.session.style()));
   FlushOutput().IgnoreError();  // A script may wait for this output.
   if (order.program.empty()) return true;
   for (const mvccpb::Event& event : news.events()) {
@@ -92,6 +92,10 @@ bool PrintResponse(const pb::WatchResponse& news, const WatchOrder& order, const
 }
 
 bool PrintEvents(client::Watcher& watcher, const WatchOrder& order, WatchOutput& output) {
+  watcher.OnOutage([&output](const absl::Status& failure) {
+    Warn(fmt::format("{}. The watch keeps trying, and will continue where it stopped",
+                     output.session.WhyNoLeader().value_or(Text(failure))));
+  });
   while (const auto news = watcher.Next()) {
     if (!PrintResponse(*news, order, watcher.status(), output)) return false;
   }
@@ -141,7 +145,7 @@ Outcome WatchLines(client::Client* client, WatchOutput* output) {
 Outcome RunWatch(const Arguments& arguments) {
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   RETURN_IF_ERROR(session.CanShow(pb::WatchResponse()));
-  WatchOutput output{.style = session.style(), .mutex = {}};
+  WatchOutput output{.session = session, .mutex = {}};
   const bool lines = arguments.Bool("interactive");
   ASSIGN_OR_RETURN(WatchOrder order,
                    lines ? absl::StatusOr<WatchOrder>(WatchOrder()) : OrderFrom(arguments));
@@ -169,7 +173,8 @@ Command WatchCommand() {
       .arguments = "[key] [range_end] [-- program arguments...]",
       .text =
           "Runs until it is interrupted. If an endpoint fails, the watch continues at another one "
-          "without losing\nor repeating events.\n\n"
+          "without losing\nor repeating events. While no member can serve it, it warns once and "
+          "keeps trying.\n\n"
           "With a program, runs it for each event. Its environment contains ETCD_WATCH_REVISION,"
           "\nETCD_WATCH_EVENT_TYPE, ETCD_WATCH_KEY and ETCD_WATCH_VALUE. With -i, reads lines "
           "`watch ...` and\n`progress` from standard input. The environment variables "

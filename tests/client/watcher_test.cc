@@ -173,6 +173,25 @@ TEST_CASE("a watcher resumes at any endpoint without losing or repeating events"
   CHECK(first.wants_leader());
 }
 
+TEST_CASE("a watcher reports each outage once, and no quick failover") {
+  const auto refuse = [](const char* why) -> Act {
+    return [why](const auto&, auto*) { return grpc::Status(GrpcCode::UNAVAILABLE, why); };
+  };
+  std::vector<Act> acts;
+  for (const auto& [refusals, why] : {std::pair{7u, "first"}, {1u, "short"}, {5u, "second"}}) {
+    acts.insert(acts.end(), refusals, refuse(why));
+    acts.push_back(Serve(9, 1, {GrpcCode::UNAVAILABLE, ""}));
+  }
+  WatchServer server;
+  server.Plan(acts);
+  Client client(WatchOptions({server.endpoint()}));
+  Watcher watcher(&client, From(1));
+  std::vector<std::string> reports;
+  watcher.OnOutage([&](const absl::Status& failure) { reports.emplace_back(failure.message()); });
+  CHECK(HearUntil(watcher, 3) == Revisions(1, 3));
+  CHECK(reports == std::vector<std::string>{"first", "second"});
+}
+
 TEST_CASE("a watcher switches to another endpoint when its server stops") {
   auto first = std::make_unique<WatchServer>();
   WatchServer second;

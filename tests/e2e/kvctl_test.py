@@ -381,10 +381,15 @@ class ClusterTest(KvctlCase):
                 *command, "--command-timeout=1s", code=1).stderr.startswith(f"Error: {no_leader}"))
         await_condition("the error of import", lambda: no_leader in self.run_kvctl(
             "import", "-", "--timeout=1s", "--command-timeout=1s", stdin='{"key":"aw=="}\n', code=2).stderr)
+        watch = self.terminal("kvctl", "watch", "after", "--rev=1")
+        watch.expect("The watch keeps trying")
+        self.assertIn("no leader", watch.text)
 
         for member in cluster.members[:2]:
             member.start()
         cluster.await_healthy()
+        self.put({"after": "the outage"})
+        watch.expect("the outage")
         await_condition("the removal", lambda: cluster.kvctl("member", "remove", "m3", check=False).returncode == 0)
         self.assertNotIn("m3", self.out("member", "list", f"--endpoints={cluster.members[0].endpoint}"))
 

@@ -102,10 +102,12 @@ class Session {
   // A client for one endpoint, which may be invalid if it is from the member list. It does not log
   // in at an endpoint without TLS that the user has not named.
   absl::StatusOr<std::unique_ptr<client::Client>> Connect(const std::string& endpoint) const;
-  // Sends one request to any of the endpoints, and waits for the answer.
+  // Sends one request to any of the endpoints, and waits for the answer. All these calls share one
+  // connection and one login. One thread.
   template <typename Method>
   auto Call(const Method& method, const typename Method::Request& request) const {
-    return Connect()->CallAndWait(method, request, call_options());
+    if (client_ == nullptr) client_ = Connect();
+    return client_->CallAndWait(method, request, call_options());
   }
   // As Call for one endpoint, which gets the whole timeout.
   template <typename Method>
@@ -157,6 +159,8 @@ class Session {
   absl::Duration command_timeout_;
   bool protects_secrets_ = false;
   bool asks_ = false;
+  // For Call. Open does not create it, because OnInterrupt must come before the threads of gRPC.
+  mutable std::shared_ptr<client::Client> client_;
 };
 
 // Why a call failed, and what the user can do about it.

@@ -29,20 +29,18 @@ Outcome ChangeUsers(const Arguments& arguments, const Method& method,
 
 Outcome EnableAuth(const Arguments& arguments) {
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
-  const auto cluster = session.Connect();
-  const client::CallOptions call = session.call_options();
-  auto enabled = cluster->CallAndWait(client::kAuthEnable, {}, call);
+  auto enabled = session.Call(client::kAuthEnable, {});
   if (enabled.status.message() == "etcdserver: root user does not have root role") {
     pb::AuthRoleAddRequest role;
     role.set_name("root");
-    const auto added = cluster->CallAndWait(client::kRoleAdd, role, call);
+    const auto added = session.Call(client::kRoleAdd, role);
     if (!added.ok()) return Fail(added);
     pb::AuthUserGrantRoleRequest grant;
     grant.set_user("root");
     grant.set_role("root");
-    const auto granted = cluster->CallAndWait(client::kUserGrantRole, grant, call);
+    const auto granted = session.Call(client::kUserGrantRole, grant);
     if (!granted.ok()) return Fail(granted);
-    enabled = cluster->CallAndWait(client::kAuthEnable, {}, call);
+    enabled = session.Call(client::kAuthEnable, {});
   }
   if (!enabled.ok()) return Fail(enabled);
   PrintResult(arguments, "Authentication Enabled\n", {{"enabled", true}});

@@ -9,6 +9,7 @@
 
 #include "client/kvctl/commands.h"
 #include "client/kvctl/go_text.h"
+#include "client/kvctl/key_changes.h"
 #include "client/kvctl/pages.h"
 #include "client/kvctl/requests.h"
 #include "client/kvctl/session.h"
@@ -60,26 +61,20 @@ class Comparison {
     first.ShowProgress();
     request.set_revision(at[1]);
     Pages second(clients_[1], request, call_);
-    ASSIGN_OR_RETURN(const mvccpb::KeyValue* a, Of(0, first.Next()));
-    ASSIGN_OR_RETURN(const mvccpb::KeyValue* b, Of(1, second.Next()));
     int64_t keys = 0;
-    for (; a != nullptr || b != nullptr; ++keys) {
-      const bool in_first = a != nullptr && (b == nullptr || a->key() <= b->key());
-      const bool in_second = b != nullptr && (a == nullptr || b->key() <= a->key());
+    const auto compare = [&](const KeyChange& key) {
+      ++keys;
+      const auto& [a, b] = key;
       const std::vector<std::string> fields =
-          in_first && in_second ? DifferentFields(*a, *b)
-                                : std::vector{std::string(kOnlyIn[in_first ? 0 : 1])};
+          a != nullptr && b != nullptr ? DifferentFields(*a, *b)
+                                       : std::vector{std::string(kOnlyIn[a != nullptr ? 0 : 1])};
       if (!fields.empty()) {
-        Report("key " + GoQuoted((in_first ? a : b)->key()),
-               fmt::format("{}", fmt::join(fields, "; ")));
+        Report("key " + GoQuoted(key.key()), fmt::format("{}", fmt::join(fields, "; ")));
       }
-      if (in_first) {
-        ASSIGN_OR_RETURN(a, Of(0, first.Next()));
-      }
-      if (in_second) {
-        ASSIGN_OR_RETURN(b, Of(1, second.Next()));
-      }
-    }
+      return absl::OkStatus();
+    };
+    RETURN_IF_ERROR(VisitBothSides([&] { return Of(0, first.Next()); },
+                                   [&] { return Of(1, second.Next()); }, compare));
     compared_.push_back(
         at[0] == at[1] ? fmt::format("{} keys at revision {}", keys, at[0])
                        : fmt::format("{} keys at the revisions {} and {}", keys, at[0], at[1]));

@@ -1,4 +1,5 @@
-// The keys of a range that differ between two revisions, for diff and revert.
+// The keys of a range that differ between two revisions, for diff and revert, or between two
+// stores, for compare.
 #pragma once
 
 #include <cstdint>
@@ -6,17 +7,25 @@
 
 #include "absl/functional/function_ref.h"
 #include "absl/status/status.h"
+#include "absl/status/statusor.h"
 #include "client/client.h"
 
 namespace kv::kvctl {
 
-// One key at two revisions. At least one side is not null.
+// One key at two revisions, or in two stores. At least one side is not null.
 struct KeyChange {
   const mvccpb::KeyValue* before;  // Null: the key did not exist.
   const mvccpb::KeyValue* after;
 
   const std::string& key() const { return (before != nullptr ? before : after)->key(); }
 };
+
+// Returns the next pair in key order, as Pages::Next does.
+using NextPair = absl::FunctionRef<absl::StatusOr<const mvccpb::KeyValue*>()>;
+// Calls `visit` in key order for each key that either side has, changed or not. Stops at the first
+// error.
+absl::Status VisitBothSides(NextPair before, NextPair after,
+                            absl::FunctionRef<absl::Status(const KeyChange&)> visit);
 
 // Calls `visit` in key order for each key of `range` that was written or deleted between the two
 // revisions, even if it has the same value again. Revision 0 is the latest one. Reads both sides in

@@ -192,10 +192,10 @@ std::string GoJsonString(std::string_view text) {
   return "\"" + out + "\"";
 }
 
-std::string GoQuoted(std::string_view text) {
+std::string GoEscaped(std::string_view text) {
   static constexpr std::string_view kNamed = "abfnrtv\"\\";
   static constexpr std::string_view kNamedBytes = "\a\b\f\n\r\t\v\"\\";
-  std::string out = "\"";
+  std::string out;
   auto to = std::back_inserter(out);
   while (!text.empty()) {
     Rune rune = FirstRune(text);
@@ -215,8 +215,10 @@ std::string GoQuoted(std::string_view text) {
       fmt::format_to(to, "\\u{:04x}", rune.point);
     }
   }
-  return out + "\"";
+  return out;
 }
+
+std::string GoQuoted(std::string_view text) { return '"' + GoEscaped(text) + '"'; }
 
 std::string GoDuration(absl::Duration duration) {
   if (duration < absl::ZeroDuration()) return "-" + GoDuration(-duration);

@@ -305,8 +305,7 @@ std::string JsonLineOf(const google::protobuf::Message& message) {
 }
 
 std::string PrintableName(std::string_view name) {
-  std::string quoted = GoQuoted(name);
-  return quoted.substr(1, quoted.size() - 2) == name ? std::string(name) : quoted;
+  return GoEscaped(name) == name ? std::string(name) : GoQuoted(name);
 }
 
 std::string CountOfKeys(int64_t keys) {

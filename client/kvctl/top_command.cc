@@ -113,11 +113,10 @@ class Top {
 };
 
 // Keys and user names are untrusted, and must not control the terminal.
-std::string Printable(std::string_view name, std::string_view if_empty) {
+std::string NameCell(std::string_view name, std::string_view if_empty) {
   constexpr size_t kBytesMax = 60;
   if (name.empty()) return std::string(if_empty);
-  const std::string quoted = GoQuoted(name.substr(0, kBytesMax));
-  return quoted.substr(1, quoted.size() - 2) + (name.size() > kBytesMax ? "..." : "");
+  return GoEscaped(name.substr(0, kBytesMax)) + (name.size() > kBytesMax ? "..." : "");
 }
 
 Row WithRates(Row row, const kvd::v1::Rates& rates, const Row& after) {
@@ -134,9 +133,9 @@ std::string PrefixTable(const kvd::v1::ActivityResponse& activity) {
   for (const kvd::v1::PrefixActivity& prefix : activity.prefixes()) {
     std::string client = prefix.busiest_client().address();
     if (!prefix.busiest_client().user().empty())
-      client += " " + Printable(prefix.busiest_client().user(), "");
+      client += " " + NameCell(prefix.busiest_client().user(), "");
     rows.push_back(
-        WithRates({Printable(prefix.prefix(), "(other keys)")}, prefix.rates(), {client}));
+        WithRates({NameCell(prefix.prefix(), "(other keys)")}, prefix.rates(), {client}));
   }
   rows.resize(std::min(rows.size(), kActivityRowsMax));
   return Columns({"prefix", "reads/s", "writes/s", "events/s", "bytes/s", "busiest client"}, rows,
@@ -149,8 +148,8 @@ std::string ClientTable(const kvd::v1::ActivityResponse& activity) {
     const std::string port =
         fmt::format("{} ({:.0f}%)", client.busiest_port(), 100 * client.busiest_port_share());
     rows.push_back(WithRates(
-        {client.client().address(), Printable(client.client().user(), "-")}, client.rates(),
-        {client.busiest_port() == 0 ? "-" : port, Printable(client.busiest_prefix(), "-")}));
+        {client.client().address(), NameCell(client.client().user(), "-")}, client.rates(),
+        {client.busiest_port() == 0 ? "-" : port, NameCell(client.busiest_prefix(), "-")}));
   }
   rows.resize(std::min(rows.size(), kActivityRowsMax));
   return Columns({"address", "user", "reads/s", "writes/s", "events/s", "bytes/s", "busiest port",

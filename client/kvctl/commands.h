@@ -1,8 +1,10 @@
 // The tables of all commands. Root() in utility_commands.cc collects them.
 #pragma once
 
+#include <string_view>
 #include <vector>
 
+#include "absl/functional/function_ref.h"
 #include "client/kvctl/arguments.h"
 
 namespace kv::kvctl {
@@ -38,5 +40,8 @@ std::vector<Command> UtilityCommands();      // version peer-key completion opti
 
 // The root of the command tree: kvctl itself.
 const Command& Root();
+// AddEnvironment (arguments.h) for kvctl's commands and the KVCTL_… variables of this process.
+absl::Status AddKvctlVariables(Arguments& arguments,
+                               absl::FunctionRef<void(std::string_view)> warn);
 
 }  // namespace kv::kvctl

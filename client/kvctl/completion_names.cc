@@ -33,9 +33,7 @@ absl::StatusOr<Session> OpenSilently(const std::vector<std::string>& words) {
   if (getsid(0) != getpid()) ioctl(terminal.get(), TIOCNOTTY);
   alarm(kCompletionSecondsMax);
   ASSIGN_OR_RETURN(Arguments arguments, Parse(Root(), GlobalFlags(), words));
-  std::vector<std::string> warnings;
-  RETURN_IF_ERROR(
-      AddEnvironment(Root(), GlobalFlags(), ProcessVariables(), "KVCTL", arguments, warnings));
+  RETURN_IF_ERROR(AddKvctlVariables(arguments, /*warn=*/[](std::string_view) {}));
   arguments.Override("dial-timeout", "500ms");
   return Session::Open(arguments);
 }

@@ -38,10 +38,7 @@ int Run(const std::vector<std::string>& words) {
     return kOk;
   }
   if (!arguments->command->offline) {
-    std::vector<std::string> warnings;
-    absl::Status status =
-        AddEnvironment(Root(), GlobalFlags(), ProcessVariables(), "KVCTL", *arguments, warnings);
-    for (const std::string& warning : warnings) Warn(warning);
+    const absl::Status status = AddKvctlVariables(*arguments, Warn);
     if (!status.ok()) return FailBadly(status);
   }
   // gRPC reads this once, at the first connection. Its own log is off by default, because every

@@ -118,10 +118,7 @@ absl::StatusOr<Backup> RestoreFile(const Arguments& arguments, const std::string
 
 absl::StatusOr<Backup> RestoreFollowing(Arguments arguments, const std::string& data_dir) {
   // Only this form of the command connects.
-  std::vector<std::string> warnings;
-  RETURN_IF_ERROR(
-      AddEnvironment(Root(), GlobalFlags(), ProcessVariables(), "KVCTL", arguments, warnings));
-  for (const std::string& warning : warnings) Warn(warning);
+  RETURN_IF_ERROR(AddKvctlVariables(arguments, Warn));
   ASSIGN_OR_RETURN(const Session session, Session::OpenAt(arguments, arguments.rest.front()));
   CatchInterrupts();
   // Only a person says that the writers are stopped. A timeout or a shutdown must not finish it.

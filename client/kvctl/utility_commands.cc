@@ -130,4 +130,13 @@ const Command& Root() {
   return root;
 }
 
+absl::Status AddKvctlVariables(Arguments& arguments,
+                               absl::FunctionRef<void(std::string_view)> warn) {
+  std::vector<std::string> warnings;
+  absl::Status status =
+      AddEnvironment(Root(), GlobalFlags(), ProcessVariables(), "KVCTL", arguments, warnings);
+  for (const std::string& warning : warnings) warn(warning);
+  return status;
+}
+
 }  // namespace kv::kvctl

@@ -4,6 +4,8 @@
 #include <chrono>
 #include <utility>
 
+#include "proto/etcd/errors.h"
+
 namespace kv::client {
 namespace {
 
@@ -34,10 +36,7 @@ bool MayRetry(const absl::Status& status) {
 }
 
 absl::Status WhyCanceled(const pb::WatchResponse& response) {
-  if (response.compact_revision() != 0) {
-    return absl::Status(Code::kOutOfRange,
-                        "etcdserver: mvcc: required revision has been compacted");
-  }
+  if (response.compact_revision() != 0) return api::ToStatus(api::Error::kCompacted);
   return absl::Status(Code::kFailedPrecondition, response.cancel_reason().empty()
                                                      ? "the watch is canceled by the server"
                                                      : response.cancel_reason());

@@ -56,7 +56,7 @@ absl::Status Pages::LoadPage() {
   auto answer = RequestPage();
   if (!answer.ok()) {
     std::string text = ErrorText(answer);
-    if (text == "etcdserver: mvcc: required revision has been compacted") {
+    if (IsCompactedError(answer.status)) {
       text +=
           fmt::format(" (revision {}); run the command again to read a newer revision", revision());
     }

@@ -13,7 +13,6 @@
 #include <utility>
 #include <vector>
 
-#include "absl/strings/match.h"
 #include "client/kvctl/commands.h"
 #include "client/kvctl/key_changes.h"
 #include "client/kvctl/requests.h"
@@ -140,9 +139,7 @@ class Revert {
             return absl::OkStatus();
           return visit(now == nullptr ? kRestore : kReset, change);
         });
-    const bool compacted =
-        absl::StrContains(status.message(), "required revision has been compacted");
-    return compacted ? CompactedAway() : status;
+    return IsCompactedError(status) ? CompactedAway() : status;
   }
 
   absl::StatusOr<bool> LeaseLives(int64_t lease) {

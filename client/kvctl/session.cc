@@ -24,6 +24,7 @@
 #include "client/kvctl/password.h"
 #include "client/kvctl/progress_line.h"
 #include "client/kvctl/survey.h"
+#include "proto/etcd/errors.h"
 
 namespace kv::kvctl {
 namespace {
@@ -356,6 +357,10 @@ void OnInterrupt(std::function<void()> then) {
     }
     then();
   }).detach();
+}
+
+bool IsCompactedError(const absl::Status& status) {
+  return Message(status).starts_with(api::Error::kCompacted.text);
 }
 
 std::string ErrorText(const absl::Status& status, client::Fate fate, const std::string& endpoint) {

@@ -163,6 +163,9 @@ class Session {
   mutable std::shared_ptr<client::Client> client_;
 };
 
+// Whether a read has failed because its revision is compacted. The message may have been extended.
+bool IsCompactedError(const absl::Status& status);
+
 // Why a call failed, and what the user can do about it.
 std::string ErrorText(const absl::Status& status, client::Fate fate, const std::string& endpoint);
 template <typename Response>

@@ -229,9 +229,7 @@ absl::StatusOr<pb::RangeRequest> RangeRequestFrom(const Arguments& arguments) {
   if (request.keys_only() && request.count_only()) {
     return Refused("`--keys-only` and `--count-only` cannot be set at the same time, choose one");
   }
-  ASSIGN_OR_RETURN(
-      const bool serializable,
-      Serializable(arguments.Given("consistency") ? arguments.String("consistency") : "l"));
+  ASSIGN_OR_RETURN(const bool serializable, Serializable(arguments.String("consistency")));
   request.set_serializable(serializable);
   RETURN_IF_ERROR(SetRange(arguments, request));
   RETURN_IF_ERROR(SetSort(arguments, request));
@@ -246,6 +244,12 @@ absl::StatusOr<pb::RangeRequest> RangeRequestFrom(const Arguments& arguments) {
   request.set_max_create_revision(positive("max-create-rev"));
   request.set_min_mod_revision(positive("min-mod-rev"));
   request.set_max_mod_revision(positive("max-mod-rev"));
+  return request;
+}
+
+absl::StatusOr<pb::RangeRequest> KeysFrom(const Arguments& arguments) {
+  pb::RangeRequest request;
+  RETURN_IF_ERROR(SetRange(arguments, request));
   return request;
 }
 

@@ -26,6 +26,8 @@ std::vector<Flag> WithRangeFlags(std::vector<Flag> flags);
 absl::StatusOr<etcdserverpb::PutRequest> PutRequestFrom(const Arguments& arguments,
                                                         bool* value_missing);
 absl::StatusOr<etcdserverpb::RangeRequest> RangeRequestFrom(const Arguments& arguments);
+// Sets only the key and the range end. There must be at least one argument.
+absl::StatusOr<etcdserverpb::RangeRequest> KeysFrom(const Arguments& arguments);
 absl::StatusOr<etcdserverpb::DeleteRangeRequest> DeleteRequestFrom(const Arguments& arguments);
 absl::StatusOr<etcdserverpb::WatchCreateRequest> WatchRequestFrom(const Arguments& arguments);
 

@@ -260,7 +260,8 @@ Outcome RevertKeys(const Arguments& arguments) {
     return Refused(
         "revert needs a revision from 1 on in --rev; `kvctl history KEY` shows revisions");
   }
-  ASSIGN_OR_RETURN(pb::RangeRequest range, RangeRequestFrom(arguments));
+  ASSIGN_OR_RETURN(pb::RangeRequest range, KeysFrom(arguments));
+  range.set_revision(arguments.Int("rev"));
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   RETURN_IF_ERROR(session.RequireFormat({Format::kSimple, Format::kJson}));
   Revert revert(arguments, session, std::move(range));

@@ -40,17 +40,17 @@ std::vector<size_t> SurplusColumns(const Row& head, const std::vector<Row>& rows
   return surplus;
 }
 
-// Removes the column "errors", and returns its cells as lines.
+// Removes the column of errors, and returns its cells as lines.
 std::string TakeErrors(Row& head, std::vector<Row>& rows, const Fit& fit) {
-  const auto column = std::ranges::find(head, "errors") - head.begin();
+  const auto column = std::ranges::find(head, fit.errors) - head.begin();
   if (fit.width == 0 || column == std::ssize(head)) return "";
-  const size_t name = head[1] == "name" ? 1 : 0;
+  const auto label = static_cast<size_t>(std::ranges::find(head, fit.label) - head.begin());
   head.erase(head.begin() + column);
   std::string lines;
   for (Row& row : rows) {
     const auto cell = row.begin() + column;
-    if (!cell->empty())
-      lines += fmt::format("{}: {}\n", row[name] == "-" ? row[0] : row[name], *cell);
+    const bool labelled = label < row.size() && row[label] != "-";
+    if (!cell->empty()) lines += fmt::format("{}: {}\n", row[labelled ? label : 0], *cell);
     row.erase(cell);
   }
   return lines;

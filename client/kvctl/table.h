@@ -9,11 +9,16 @@ namespace kv::kvctl {
 
 using Row = std::vector<std::string>;
 
-// Makes a table narrower by leaving columns out. A last line then says so. The column
-// "errors" is too long and too important for that, so its cells become lines below the table.
+// Makes a table narrower by leaving columns out. A last line then says so. Columns are named by
+// their titles.
 struct Fit {
   size_t width = 0;      // Of the terminal. 0: no limit.
-  Row dispensable = {};  // Titles of the columns that may go, the most important one first.
+  Row dispensable = {};  // The columns that may go, the most important one first.
+  // This column is too long to fit and too important to go, so its cells become lines below.
+  std::string errors = "errors";
+  // Such a line begins with the row's cell in this column. If there is none, or it is "-", the line
+  // begins with the first cell.
+  std::string label = "name";
 };
 
 // A table with borders, as etcdctl prints it: centred titles in capitals, cells aligned right.

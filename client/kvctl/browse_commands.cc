@@ -2,6 +2,7 @@
 
 #include <cstdio>
 #include <string>
+#include <utility>
 
 #include "client/kvctl/commands.h"
 #include "client/kvctl/key_changes.h"
@@ -71,16 +72,21 @@ std::string ValueOrSize(const std::string& value) {
 
 void PrintChange(const KeyChange& change, bool keys_only) {
   const auto& [before, after] = change;
-  const auto print = [&](char sign, const std::string& values, Colour colour) {
-    Print(fmt::format("{} {}{}\n", sign, GoQuoted(change.key()), keys_only ? "" : values), colour);
-  };
-  if (before == nullptr) return print('+', " " + ValueOrSize(after->value()), Colour::kGreen);
-  if (after == nullptr) return print('-', " " + ValueOrSize(before->value()), Colour::kRed);
-  if (ChangeFitsInLine(before->value(), after->value())) {
-    return print('~', fmt::format(" {} -> {}", GoQuoted(before->value()), GoQuoted(after->value())),
-                 Colour::kYellow);
+  const auto [sign, colour] = before == nullptr  ? std::pair{'+', Colour::kGreen}
+                              : after == nullptr ? std::pair{'-', Colour::kRed}
+                                                 : std::pair{'~', Colour::kYellow};
+  const std::string line = fmt::format("{} {}", sign, GoQuoted(change.key()));
+  if (keys_only) return Print(line + "\n", colour);
+  if (before == nullptr || after == nullptr) {
+    const std::string& value = (before != nullptr ? before : after)->value();
+    return Print(fmt::format("{} {}\n", line, ValueOrSize(value)), colour);
   }
-  print('~', "", Colour::kYellow);
+  if (ChangeFitsInLine(before->value(), after->value())) {
+    return Print(
+        fmt::format("{} {} -> {}\n", line, GoQuoted(before->value()), GoQuoted(after->value())),
+        colour);
+  }
+  Print(line + "\n", colour);
   PrintDiff(before->value(), after->value(), /*margin=*/4);
 }
 

@@ -90,6 +90,7 @@ class Top {
     ASSIGN_OR_RETURN(const ClusterSurvey cluster, SurveyCluster(session));
     const std::chrono::duration<double> passed = now - std::exchange(refreshed_, now);
     const auto before = std::exchange(last_, {});
+    const bool wants_json = session.style().format == Format::kJson;
     std::vector<Row> rows;
     std::string json;
     for (const MemberSurvey& line : cluster.members) {
@@ -97,11 +98,14 @@ class Top {
       if (line.status && before.contains(line.id)) {
         rates = RatesBetween(before.at(line.id), *line.status, passed.count());
       }
-      rows.push_back(TopRow(cluster, line, rates));
-      json += TopJson(cluster, line, rates);
+      if (wants_json) {
+        json += TopJson(cluster, line, rates);
+      } else {
+        rows.push_back(TopRow(cluster, line, rates));
+      }
       if (line.status) last_[line.id] = *line.status;
     }
-    if (session.style().format == Format::kJson) return json;
+    if (wants_json) return json;
     return Columns(
         kTopHead, rows, 2,
         {session.style().width, {"lag", "db size", "revision", "growth/s", "entries/s", "in use"}});

@@ -106,7 +106,7 @@ Outcome WithScratchState(ReplayJob& job, const std::function<Outcome(backup::Rep
   const absl::Cleanup remove = [&] { RemoveDirectory(job.options.env, scratch).IgnoreError(); };
   job.options.directory = scratch + "/state";
   const auto replay = backup::Replay::Run(job.planner, job.options);
-  ProgressLine::Clear();
+  ProgressLine::Clear();  // `use` may write to standard error directly.
   if (!replay.ok()) return ExitWith(replay.status());
   for (const std::string& damage : job.planner.damage()) Warn(damage + "; it was not needed");
   return use(**replay);

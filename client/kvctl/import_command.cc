@@ -264,7 +264,6 @@ class Import {
   }
 
   int Conclude(std::unique_lock<std::mutex>& lock, Format format) {
-    ProgressLine::Clear();
     if (leases_ > 0) {
       Warn(fmt::format(
           "{} pairs have a lease; leases are not imported, so these keys do not expire", leases_));

@@ -40,7 +40,6 @@ Outcome SaveSnapshot(const Arguments& arguments) {
                                                                     : absl::InfiniteDuration();
   ProgressLine line;
   const auto version = DownloadBackup(*session.Connect(), path, timeout, line.Reporter());
-  ProgressLine::Clear();
   if (!FlushOutput().ok()) return kInputOutput;  // main() reports the error.
   if (!version.ok()) return Fail(kInterrupted, Message(version.status()));
   if (path == "-") return kOk;
@@ -168,7 +167,6 @@ Outcome ConvertSnapshot(const Arguments& arguments) {
   CatchInterrupts();  // So that the temporary files are removed.
   ProgressLine line;
   const auto backup = ConvertToEtcd(rocksdb::Env::Default(), path, target, line.Reporter());
-  ProgressLine::Clear();
   if (!backup.ok()) return Fail(kError, Message(backup.status()));
   for (const std::string& warning : backup->warnings) Warn(warning);
   PrintResult(

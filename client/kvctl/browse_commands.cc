@@ -95,8 +95,8 @@ Outcome ShowDiff(const Arguments& arguments) {
     return Refused("diff takes only a prefix; --rev and --rev2 name the revisions");
   if (arguments.Int("rev") <= 0 || arguments.Int("rev2") < 0) {
     return Refused(
-        "diff needs a revision from 1 on in --rev, and optionally in --rev2; `kvctl history KEY` "
-        "shows revisions");
+        "diff needs --rev with a revision of 1 or more, and --rev2 must not be negative; "
+        "`kvctl history KEY` shows revisions");
   }
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   RETURN_IF_ERROR(session.RequireFormat({Format::kSimple, Format::kJson}));

@@ -19,8 +19,9 @@ namespace {
 
 constexpr size_t kGroupsMax = 20;
 
-// Counts keys by their next level below a prefix. Keeps the first groups and the last one, because
-// keys that were not meant are at either end.
+// Counts keys in groups. The keys of a group are equal up to the first slash after the prefix. Of
+// more than kGroupsMax groups, it lists the first ones and the last one: if a range is too wide,
+// the wrong keys are at its ends.
 class KeyGroups {
  public:
   explicit KeyGroups(size_t prefix_bytes) : prefix_bytes_(std::max<size_t>(prefix_bytes, 1)) {}

@@ -18,7 +18,7 @@ namespace {
 
 constexpr std::string_view kWildcards = "*?[";
 
-// Both ends belong to it.
+// The numbers from `min` to `max`, both included.
 struct Bounds {
   int64_t min = 0;
   int64_t max = INT64_MAX;
@@ -29,7 +29,9 @@ struct Bounds {
 struct KeyFilter {
   std::string prefix;
   std::optional<std::string> pattern;
-  size_t optional_bytes = 0;  // The pattern may leave out so many at the beginning of a key.
+  // A key matches if the pattern matches all of it, or the rest after this many bytes. So a pattern
+  // that follows a prefix on the command line need not repeat the prefix.
+  size_t skippable_bytes = 0;
   Bounds size;
   Bounds mod_revision;
   Bounds create_revision;
@@ -47,7 +49,7 @@ struct KeyFilter {
     if (!pattern) return true;
     std::ranges::replace(key, '\0', '\1');  // fnmatch would stop there. A pattern cannot name it.
     return fnmatch(pattern->c_str(), key.c_str(), 0) == 0 ||
-           fnmatch(pattern->c_str(), key.c_str() + optional_bytes, 0) == 0;
+           fnmatch(pattern->c_str(), key.c_str() + skippable_bytes, 0) == 0;
   }
 };
 
@@ -76,7 +78,7 @@ absl::StatusOr<KeyFilter> FilterFrom(const Arguments& arguments) {
   if (!rest.empty()) filter.prefix = rest[0];
   if (rest.size() == 2) {
     filter.pattern = rest[1];
-    filter.optional_bytes = filter.prefix.size();
+    filter.skippable_bytes = filter.prefix.size();
   } else if (const size_t wildcard = filter.prefix.find_first_of(kWildcards);
              wildcard != std::string::npos) {
     filter.pattern = rest[0];

@@ -258,7 +258,7 @@ Outcome RevertKeys(const Arguments& arguments) {
   }
   if (arguments.Int("rev") <= 0) {
     return Refused(
-        "revert needs a revision from 1 on in --rev; `kvctl history KEY` shows revisions");
+        "revert needs --rev with a revision of 1 or more; `kvctl history KEY` shows revisions");
   }
   ASSIGN_OR_RETURN(pb::RangeRequest range, KeysFrom(arguments));
   range.set_revision(arguments.Int("rev"));
@@ -288,7 +288,8 @@ Command RevertCommand() {
           "writes, in several transactions. A key that changes meanwhile is left alone, and\n"
           "so is a key whose lease is gone. Then the exit code is 1.\n\n"
           "If standard input and output are terminals, the plan needs a yes when it has more\n"
-          "than 100 keys, or resets or deletes keys of a range. To page it, use --dry-run.\n\n"
+          "than 100 keys, or resets or deletes keys of a range. To read the whole plan\n"
+          "first, use --dry-run.\n\n"
           "To undo a deletion, find its revision with `kvctl history KEY`, and revert to the\n"
           "revision before it.\n\n"
           "Examples:\n"

@@ -36,6 +36,12 @@ uint64_t BytesOf(const mvccpb::KeyValue& kv) {
   return kv.key().size() + kv.value().size() + kKeyValueFrameBytes;
 }
 
+// The size of a key-value in the response to `request`. Its value need not have been read.
+uint64_t BytesInResponse(const RangeRequest& request, std::string_view key,
+                         const RecordView& record) {
+  return key.size() + (request.keys_only() ? 0 : record.value_bytes()) + kKeyValueFrameBytes;
+}
+
 // Adds key-values to a response, up to a size limit.
 class ResponseBuilder {
  public:
@@ -52,7 +58,7 @@ class ResponseBuilder {
       // values.
       if (request_.sort_target() != RangeRequest::VALUE) record.lease = 0;
     }
-    bytes_ += key.size() + record.value.size() + kKeyValueFrameBytes;
+    bytes_ += BytesInResponse(request_, key, record);
     RETURN_IF_ERROR(CheckRoomFor(bytes_));
     if (encoded_ != nullptr) {
       AppendKeyValue(*encoded_, key, record);
@@ -265,8 +271,7 @@ absl::StatusOr<RangeSize> MeasureRange(const View& view, const RangeRequest& req
     if (++size.keys > most.keys) break;
     if (picked_by_sort || !Passes(request, walk.record())) continue;
     ++taken;
-    const uint64_t value_bytes = request.keys_only() ? 0 : walk.record().value_bytes();
-    size.bytes += walk.key().size() + value_bytes + kKeyValueFrameBytes;
+    size.bytes += BytesInResponse(request, walk.key(), walk.record());
     if (size.bytes > most.bytes) break;
   }
   RETURN_IF_ERROR(walk.status());
@@ -341,7 +346,7 @@ absl::StatusOr<bool> RangePages::FillPage(RangeResponse& page, std::string* enco
       break;
     }
     const RecordView& record = walk.record();
-    bytes += walk.key().size() + (keys_only ? 0 : record.value_bytes()) + kKeyValueFrameBytes;
+    bytes += BytesInResponse(*request_, walk.key(), record);
     RETURN_IF_ERROR(keys_only ? builder.Add(walk.key(), record) : values.Add(walk.key(), record));
   }
   RETURN_IF_ERROR(walk.status());

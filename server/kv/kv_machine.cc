@@ -28,8 +28,9 @@ constexpr std::string_view kMaintenanceRow = "maintenance";
 constexpr std::string_view kTokensRow = "token-ends";
 // History rows per compaction step. A step blocks commits for a few milliseconds.
 constexpr size_t kCompactionRows = 256;
-// While clients write, a compaction deletes this many rows for each of their changes, and at least
-// one step for each rest.
+// While clients write, a compaction pauses for kCompactionRest between its steps, to leave them the
+// processor. To keep up with them, it may delete this many rows without a pause for each changed
+// key.
 constexpr size_t kCompactionRowsPerChange = 4;
 constexpr absl::Duration kCompactionRest = absl::Milliseconds(30);
 // Commands whose keys are prefetched together: few enough to stay in the processor's cache until
@@ -290,8 +291,9 @@ class KvMachine::Compactions : public std::enable_shared_from_this<Compactions> 
   Mutex mutex_;
   std::shared_ptr<Mvcc> store_ ABSL_GUARDED_BY(mutex_);  // Null: closed.
   bool running_ ABSL_GUARDED_BY(mutex_) = false;         // A step is posted or running.
-  bool wanted_ ABSL_GUARDED_BY(mutex_) = false;     // Start was called during the current step.
-  size_t earned_rows_ ABSL_GUARDED_BY(mutex_) = 0;  // So many may be deleted without a rest.
+  bool wanted_ ABSL_GUARDED_BY(mutex_) = false;  // Start was called during the current step.
+  // Rows that may be deleted without a pause. Changed keys add to it, and each step takes from it.
+  size_t earned_rows_ ABSL_GUARDED_BY(mutex_) = 0;
   std::multimap<Revision, Waiter> waiters_ ABSL_GUARDED_BY(mutex_);
 };
 

@@ -150,6 +150,23 @@ class EtcdImport {
   Backup backup_;
 };
 
+// Returns the database file if `path` is a data directory of etcd, and else `path` itself.
+absl::StatusOr<std::string> FileToRestore(rocksdb::Env* env, const std::string& path) {
+  std::string database = path + "/member/snap/db";
+  if (env->FileExists(database).ok()) return database;
+  bool is_directory = false;
+  const rocksdb::Status opened = env->IsDirectory(path, &is_directory);
+  // Usually only etcd's own user may look into its directory.
+  if (opened.IsIOError() && env->FileExists(path).ok()) {
+    return FromRocks(opened, "cannot read " + path);
+  }
+  if (!is_directory) return path;
+  return MakeStatus(absl::StatusCode::kFailedPrecondition,
+                    "{} is a directory without etcd's file member/snap/db; use the --data-dir of "
+                    "a stopped etcd, or a file that \"snapshot save\" made",
+                    path);
+}
+
 }  // namespace
 
 bool IsEtcdFile(rocksdb::Env* env, const std::string& path) {
@@ -164,8 +181,7 @@ BackupReader OpenBackup(rocksdb::Env* env, std::string path, ImportOptions optio
   return [env, path = std::move(path), options = std::move(options),
           etcd](const std::string& target) mutable -> absl::StatusOr<Backup> {
     if (etcd == nullptr) {
-      const std::string database = path + "/member/snap/db";
-      if (env->FileExists(database).ok()) path = database;
+      ASSIGN_OR_RETURN(path, FileToRestore(env, path));
       if (IsEtcdFile(env, path)) etcd = std::make_shared<EtcdImport>(env, path, options);
     }
     if (etcd != nullptr) return etcd->Read(target);

@@ -121,6 +121,14 @@ TEST_CASE("import: a missing revision is refused only if the history is needed")
   CHECK(OpenBackup(env, directory.path("db"), {.history = false})({}).ok());
 }
 
+TEST_CASE("import: a directory without etcd's database is refused as such") {
+  const TemporaryDirectory directory;
+  rocksdb::Env* const env = rocksdb::Env::Default();
+  REQUIRE(CreateDirectory(env, directory.path("data")).ok());
+  CHECK(Says(OpenBackup(env, directory.path("data"))({}).status(),
+             "is a directory without etcd's file member/snap/db"));
+}
+
 TEST_CASE("import: versions that an unfinished compaction has left take no space") {
   const TemporaryDirectory directory;
   const std::string large(5000, 'x');

@@ -75,8 +75,8 @@ std::string_view Describe(ReplicaError error) {
 }
 
 Replica::Replica(LocalIdentity self, ReplicaOptions options, Parts parts, raft::StoredState stored)
-    : self_(WithSilence(std::move(self), WithTimes(options))),
-      options_(WithTimes(std::move(options))),
+    : options_(WithTimes(std::move(options))),
+      self_(WithSilence(std::move(self), options_)),
       parts_(std::move(parts)),
       core_(self_.member_id, options_.raft, std::move(stored), parts_.runtime->Random()),
       board_(std::make_shared<StatusBoard>(core_, parts_.runtime->Uptime())),

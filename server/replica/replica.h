@@ -154,8 +154,8 @@ class Replica {
   void ServeCall(const char* method, auto serve);
 
   // Constant after construction.
-  const LocalIdentity self_;
   const ReplicaOptions options_;
+  const LocalIdentity self_;
   Parts parts_;
 
   // Guarded by the raft loop.

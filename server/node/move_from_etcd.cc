@@ -1,29 +1,17 @@
 #include "server/node/move_from_etcd.h"
 
 #include <fmt/format.h>
-#include <fmt/ranges.h>
 
 #include <vector>
+
+#include "server/node/shell.h"
 
 namespace kv {
 namespace {
 
-std::string ForShell(const std::string& word) {
-  constexpr std::string_view kPlain =
-      "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_-+=.,:/@";
-  if (word.find_first_not_of(kPlain) == std::string::npos) return word;
-  std::string quoted = "'";
-  for (const char c : word) quoted += c == '\'' ? std::string("'\\''") : std::string(1, c);
-  return quoted + "'";
-}
-
 void AddToList(std::vector<std::string>& list, const std::string& name,
                const std::vector<std::string>& urls) {
   for (const std::string& url : urls) list.push_back(fmt::format("{}={}", name, url));
-}
-
-std::string JoinForShell(const std::vector<std::string>& items) {
-  return ForShell(fmt::format("{}", fmt::join(items, ",")));
 }
 
 // The files of etcd's members differ, so only this member restores. The others join it.

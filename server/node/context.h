@@ -31,7 +31,7 @@ inline constexpr std::string_view kRestoreFromKvctl = "-";
 
 struct NodeConfig {
   std::string name = "default";
-  std::string data_dir;
+  std::string data_dir;                          // Without a trailing slash.
   std::vector<cluster::Listed> initial_cluster;  // Sorted by name; holds `name`.
   std::string initial_cluster_token;
   bool initial_cluster_exists = false;

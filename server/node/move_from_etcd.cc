@@ -41,8 +41,7 @@ std::string StepsWithList(const NodeConfig& config, const std::string& new_dir) 
 }  // namespace
 
 std::string HowToMoveFromEtcd(const NodeConfig& config) {
-  std::string old_dir = config.data_dir;
-  while (old_dir.size() > 1 && old_dir.back() == '/') old_dir.pop_back();
+  const std::string& old_dir = config.data_dir;
   const std::string new_dir = ForShell(old_dir + ".kvd");
   const std::string restore = fmt::format(
       "{} is a data directory of etcd. kvd cannot use it, and has not changed it. These steps move "

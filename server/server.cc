@@ -6,8 +6,10 @@
 #include <spdlog/spdlog.h>
 #include <sys/resource.h>
 #include <sys/stat.h>
+#include <unistd.h>
 
 #include <algorithm>
+#include <cerrno>
 #include <filesystem>
 #include <functional>
 #include <future>
@@ -19,6 +21,7 @@
 #include "server/http/listen_url.h"
 #include "server/monitor/diagnosis.h"
 #include "server/monitor/monitor.h"
+#include "server/node/shell.h"
 #include "server/peers/tcp_transport.h"
 #include "server/process/admin_handlers.h"
 #include "server/process/process_log.h"
@@ -96,6 +99,22 @@ void WarnAboutOpenFiles(const Config& config) {
   check("the key file", config.backup.key_file);
   check("the password file", config.services.auth.root_password_file);
   if (config.services.auth.jwt) check("the key file", config.services.auth.jwt->private_key_file);
+}
+
+// Root leaves such files if it restores into a new directory, or starts kvd by hand. RocksDB
+// reports some of them as missing, so later errors would say that data is lost.
+absl::Status CheckOwnerOfData(const std::string& data_dir) {
+  for (const char* part : {"", "/LOCK", "/identity", "/member", "/restore"}) {
+    const std::string path = data_dir + part;
+    struct stat about{};
+    if (stat(path.c_str(), &about) != 0 || about.st_uid == geteuid()) continue;
+    if (access(path.c_str(), R_OK | W_OK) == 0 || errno != EACCES) continue;
+    return MakeStatus(absl::StatusCode::kPermissionDenied,
+                      "permission denied: {} belongs to user {}, but kvd runs as user {}; run as "
+                      "root: chown -R {}:{} {}",
+                      path, about.st_uid, geteuid(), geteuid(), getegid(), ForShell(data_dir));
+  }
+  return absl::OkStatus();
 }
 
 // Prepares the process before any part of the server exists, and logs the settings.
@@ -223,6 +242,7 @@ void Server::WatchDisk() {
 absl::Status Server::Start() {
   disk_loop_->Post([this] { WatchDisk(); });
   RETURN_IF_ERROR(platform_.status);
+  RETURN_IF_ERROR(CheckOwnerOfData(config_.data_dir));
   RETURN_IF_ERROR(security_.LoadFiles());
   RETURN_IF_ERROR(backup_store_.CheckKeys());
   RETURN_IF_ERROR(logins_.Start());

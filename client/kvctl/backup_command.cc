@@ -164,7 +164,7 @@ Outcome ExportArchive(ReplayJob& job) {
 
 Outcome RestoreArchive(ReplayJob& job) {
   const auto restore = [&job](const std::string& data_dir, const RestoreOrder& order) {
-    return PrepareRestore(job.options.env, backup::ReadArchive(job.planner, job.options), data_dir,
+    return PrepareRestore(RestoreEnv(), backup::ReadArchive(job.planner, job.options), data_dir,
                           order, job.arguments.String("initial-cluster"));
   };
   return RunRestore(job.arguments, RestoreSource::kArchive, restore);

@@ -14,6 +14,7 @@
 #include "client/kvctl/change_feed.h"
 #include "client/kvctl/download.h"
 #include "client/kvctl/progress_line.h"
+#include "client/kvctl/restoring.h"
 #include "client/kvctl/store_queries.h"
 #include "storage/disk_error.h"
 #include "storage/etcd/etcd_file.h"
@@ -323,9 +324,8 @@ absl::StatusOr<Backup> FollowIntoRestore(const Session& session, const std::stri
     absl::Status why = client.status();
     if (client.ok()) {
       Follower follower(session, client->get(), data_dir);
-      absl::StatusOr<Backup> backup =
-          PrepareRestore(rocksdb::Env::Default(), std::bind_front(&Follower::Read, &follower),
-                         data_dir, {}, initial_cluster);
+      absl::StatusOr<Backup> backup = PrepareRestore(
+          RestoreEnv(), std::bind_front(&Follower::Read, &follower), data_dir, {}, initial_cluster);
       if (backup.ok()) return backup;
       why = backup.status();
     } else if (attempt == 1) {

@@ -1,11 +1,15 @@
 #include "client/kvctl/restoring.h"
 
+#include <dirent.h>
 #include <fcntl.h>
 #include <rocksdb/env.h>
 #include <sys/file.h>
 #include <sys/stat.h>
+#include <unistd.h>
 
 #include <cerrno>
+#include <cstring>
+#include <memory>
 
 #include "base/descriptor.h"
 #include "base/member_list.h"
@@ -52,9 +56,48 @@ absl::StatusOr<Descriptor> LockForRestore(const std::string& data_dir, bool from
                     data_dir);
 }
 
+// Gives `name` in the directory `parent`, and everything below it, to the owner in `about`. It
+// follows no symbolic link, because that user could otherwise get any file of the machine.
+bool GiveTree(int parent, const char* name, const struct stat& about) {
+  const int flags = O_RDONLY | O_DIRECTORY | O_NOFOLLOW | O_CLOEXEC;
+  if (const int opened = openat(parent, name, flags); opened >= 0) {
+    const std::unique_ptr<DIR, int (*)(DIR*)> directory(fdopendir(opened), closedir);
+    if (directory == nullptr) return false;
+    while (const dirent* entry = readdir(directory.get())) {
+      const std::string_view child = entry->d_name;
+      if (child != "." && child != ".." && !GiveTree(opened, entry->d_name, about)) return false;
+    }
+  }
+  return fchownat(parent, name, about.st_uid, about.st_gid, AT_SYMLINK_NOFOLLOW) == 0;
+}
+
+// A restore ends by renaming its files into the data directory. They change their owner before
+// that, because a kvd may be waiting for them.
+class DirectoryOwnerEnv final : public rocksdb::EnvWrapper {
+ public:
+  DirectoryOwnerEnv() : EnvWrapper(rocksdb::Env::Default()) {}
+  const char* Name() const override { return "kvd.DirectoryOwnerEnv"; }
+
+  rocksdb::Status RenameFile(const std::string& from, const std::string& to) override {
+    struct stat about{};
+    const bool of_other_user =
+        geteuid() == 0 && stat(ParentDirectory(to).c_str(), &about) == 0 && about.st_uid != 0;
+    if (of_other_user && !GiveTree(AT_FDCWD, from.c_str(), about)) {
+      Warn(fmt::format("cannot give {} to user {}, who owns its directory: {}", to, about.st_uid,
+                       std::strerror(errno)));
+    }
+    return EnvWrapper::RenameFile(from, to);
+  }
+};
+
 }  // namespace
 
 void CreatePrivateFiles() { umask(077); }
+
+rocksdb::Env* RestoreEnv() {
+  static rocksdb::Env* const env = new DirectoryOwnerEnv;
+  return env;
+}
 
 std::vector<Flag> RestoreFlags(std::vector<Flag> further) {
   further.insert(further.begin(),

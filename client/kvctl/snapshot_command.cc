@@ -100,7 +100,7 @@ absl::StatusOr<Backup> RestoreFile(const Arguments& arguments, const std::string
         .check = arguments.Bool("skip-hash-check") ? SumCheck::kNo : SumCheck::kYes,
         .history = !order.mark_compacted,
         .progress = line.Reporter()};
-    return PrepareRestore(env, OpenBackup(env, path, options), data_dir, order,
+    return PrepareRestore(RestoreEnv(), OpenBackup(env, path, options), data_dir, order,
                           arguments.String("initial-cluster"));
   };
   if (arguments.rest.front() != "-") return restore(arguments.rest.front());

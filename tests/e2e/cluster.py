@@ -36,6 +36,7 @@ KVD = pathlib.Path(os.environ.get("SANITIZED_KVD", BIN / "kvd")).resolve()
 for name in [name for name in os.environ if name.startswith(("KVCTL_", "ETCD_"))]:
     del os.environ[name]
 PATIENCE = 120.0  # Timeout of a condition, in seconds. Not a measure of speed.
+SERVICE_USER = 65534  # The user id and group id of nobody.
 
 
 def fail_on_sanitizer_reports():
@@ -129,6 +130,18 @@ def with_mounts(test, commands):
     if subprocess.run([*prefix, "true"]).returncode != 0:
         test.skipTest("cannot make a mount namespace (needs root)")
     return prefix
+
+
+def as_service_user(cluster):
+    """The prefix for a kvd that runs like the package's: as a user that owns the empty data directory,
+    but cannot write to its parent. Without root, kvd runs as the user of the test."""
+    if os.geteuid() != 0:
+        return []
+    cluster.folder.chmod(0o755)
+    for member in cluster.members:
+        member.data_dir.mkdir(mode=0o700)
+        os.chown(member.data_dir, SERVICE_USER, SERVICE_USER)
+    return ["setpriv", f"--reuid={SERVICE_USER}", f"--regid={SERVICE_USER}", "--clear-groups"]
 
 
 def with_clock_step(file):

@@ -5,13 +5,16 @@ Run: python3 tests/e2e/restore_test.py (see cluster.py).
 
 import hashlib
 import json
+import os
 import pathlib
+import re
 import shutil
+import subprocess
 import tempfile
 import unittest
 
 from backup_test import BUMP, restore
-from cluster import Cluster, await_condition
+from cluster import SERVICE_USER, Cluster, as_service_user, await_condition
 from join_test import Joiner, identity, joiners, voters
 
 
@@ -148,6 +151,29 @@ class RestoreTest(unittest.TestCase):
             empty.start(f"--force-new-cluster={empty.name}={identity(empty)[0]}")
             self.assertEqual(empty.await_exit(), 1)
             self.assertIn("never received any data", empty.log())
+
+    @unittest.skipUnless(os.geteuid() == 0, "needs root")
+    def test_root_restores_into_the_directory_of_the_service(self):
+        with Cluster(1) as cluster:
+            member, service = cluster.members[0], as_service_user(cluster)
+            done = restore(self.monday, member.data_dir, f"--initial-cluster={cluster.initial_cluster()}")
+            self.assertEqual((done.returncode, done.stderr), (0, ""))
+            self.assertEqual({path.stat().st_uid for path in member.data_dir.rglob("*")}, {SERVICE_USER})
+            member.start(prefix=service)
+            self.check_one_cluster(cluster)
+
+    @unittest.skipUnless(os.geteuid() == 0, "needs root")
+    def test_kvd_prints_the_command_that_gives_it_the_files_of_root(self):
+        for directory_owner in 0, SERVICE_USER:
+            with self.subTest(directory_owner=directory_owner), Cluster(1) as cluster:
+                member, service = cluster.members[0], as_service_user(cluster)
+                self.restore(member, self.monday)  # Into a new directory.
+                os.chown(member.data_dir, directory_owner, -1)
+                member.start(prefix=service)
+                self.assertEqual(member.await_exit(), 1)
+                subprocess.run(re.search("run as root: (chown .*)", member.log())[1], shell=True, check=True)
+                member.start(prefix=service)
+                self.check_one_cluster(cluster)
 
     def test_a_restored_disk_refuses_a_second_backup_in_its_settings(self):
         with joiners(1, flags=[f"--restore-from={self.tuesday}"]) as cluster:

@@ -1,7 +1,7 @@
 // The main function of kvd: loads the configuration, runs a Server and handles signals.
 //
 // Exit status: 0 after SIGTERM or SIGINT, or if the member was removed from its cluster; 1 if it
-// cannot start or continue; 2 for a wrong configuration, before anything on the disk changes.
+// cannot start or continue; 2 for a wrong configuration, before any data changes.
 #include <fcntl.h>
 #include <fmt/format.h>
 #include <netdb.h>
@@ -142,6 +142,7 @@ int OpenSignals() {
 constexpr uint64_t kFailed = 1;   // The server cannot start.
 constexpr uint64_t kStopped = 2;  // Server::Stop has finished.
 constexpr uint64_t kRemoved = 4;  // The member was removed from its cluster.
+constexpr uint64_t kRefused = 8;  // The settings name another cluster than the disk has.
 
 constexpr int kReloadEvery = 10'000;  // Milliseconds.
 
@@ -193,8 +194,9 @@ int Run(kv::Config config, const kv::ConfigSources& sources) {
     return [events, event] { (void)!write(events, &event, sizeof event); };
   };
   const int poll_timeout = config.runtime_config_file.empty() ? -1 : kReloadEvery;
-  kv::Server server(std::move(config),
-                    [&tell](int exit_status) { tell(exit_status == 0 ? kRemoved : kFailed)(); });
+  kv::Server server(std::move(config), [&tell](int exit_status) {
+    tell(std::array{kRemoved, kFailed, kRefused}.at(static_cast<size_t>(exit_status)))();
+  });
   if (const absl::Status status = server.Start(); !status.ok()) {
     spdlog::critical("cannot start: {}", kv::Message(status));
     return 1;
@@ -231,6 +233,7 @@ int Run(kv::Config config, const kv::ConfigSources& sources) {
     uint64_t told = 0;
     if (ready[1].revents != 0) (void)!read(events, &told, sizeof told);
     if ((told & kFailed) != 0) exit_status = 1;
+    if ((told & kRefused) != 0) exit_status = 2;
     if ((told & kStopped) != 0) return LimitExitTime(exit_status);
     if (!stopping) {
       stopping = true;

@@ -21,6 +21,7 @@
 #include "server/http/listen_url.h"
 #include "server/monitor/diagnosis.h"
 #include "server/monitor/monitor.h"
+#include "server/node/cluster_of_one.h"
 #include "server/node/shell.h"
 #include "server/peers/tcp_transport.h"
 #include "server/process/admin_handlers.h"
@@ -332,7 +333,7 @@ void Server::AwaitLeader() {
 void Server::End(const absl::Status& status) {
   failed_ = true;
   spdlog::critical("cannot start: {}", Message(status));
-  ended_(1);
+  ended_(IsClusterOfOneRefusal(status) ? 2 : 1);
 }
 
 void Server::Reload(const Config& now) {

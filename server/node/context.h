@@ -33,6 +33,8 @@ struct NodeConfig {
   std::string name = "default";
   std::string data_dir;                          // Without a trailing slash.
   std::vector<cluster::Listed> initial_cluster;  // Sorted by name; holds `name`.
+  // Why a blank disk could not start with --initial-cluster; empty: it could. A member can.
+  std::string initial_cluster_fault;
   std::string initial_cluster_token;
   bool initial_cluster_exists = false;
   // Instead of initial_cluster: the members find each other. After a contradiction the process

@@ -10,6 +10,7 @@
 #include "base/failpoint.h"
 #include "base/mark.h"
 #include "base/status.h"
+#include "server/node/cluster_of_one.h"
 #include "server/node/move_from_etcd.h"
 #include "server/replica/forward.h"
 #include "server/replica/recovery.h"
@@ -57,11 +58,17 @@ DataDirectory::DataDirectory(NodeContext& context, OnLeases on_leases)
       peer_urls_(config_.peer_urls) {}
 
 DataDirectory::~DataDirectory() {
+  opened_.reset();
   if (lock_ != nullptr) env_->UnlockFile(lock_);
 }
 
 std::string DataDirectory::Path(std::string_view name) const {
   return fmt::format("{}/{}", config_.data_dir, name);
+}
+
+std::string DataDirectory::AsidePath() const {
+  const std::string_view prefix = identity_.superseded_by == 0 ? kAside : kSuperseded;
+  return Path(fmt::format("{}{:x}", prefix, identity_.member_id));
 }
 
 std::string DataDirectory::NewUuid() {
@@ -111,6 +118,8 @@ absl::Status DataDirectory::LoadIdentity() {
   }
   if (!identity) identity.emplace().node_uuid = NewUuid();
   identity_ = *std::move(identity);
+  ASSIGN_OR_RETURN(const bool gives_up, GivesUpCluster(has_member));
+  if (gives_up) return GiveUpCluster();
   // A member moves to a new address if its URLs differ from those of its last start. URLs that kvd
   // has only guessed must not cause that.
   if (config_.peer_urls_are_guessed && !identity_.published_urls.empty()) {
@@ -122,6 +131,31 @@ absl::Status DataDirectory::LoadIdentity() {
   if (ended && identity_.next_uuid.empty()) identity_.next_uuid = NewUuid();
   ++identity_.boot_epoch;
   return Write(identity_);
+}
+
+// This is decided before the ports open, because other blank disks must not meet a member here.
+absl::StatusOr<bool> DataDirectory::GivesUpCluster(bool has_member) {
+  if (identity_.state == cluster::State::kMember && !has_member) {
+    // If the data was moved aside, a crash has interrupted GiveUpCluster.
+    ASSIGN_OR_RETURN(const bool moved, FileExists(env_, AsidePath()));
+    if (moved) return true;
+  }
+  if (!MayGiveUpClusterOfOne(config_, identity_)) return false;
+  if (identity_.data_laid) {
+    ASSIGN_OR_RETURN(opened_, OpenLogAndState());
+  }
+  return ShouldGiveUpClusterOfOne(config_, identity_, opened_ ? &*opened_ : nullptr);
+}
+
+absl::Status DataDirectory::GiveUpCluster() {
+  opened_.reset();
+  context_.Info(fmt::format(
+      "giving up the cluster of one on this disk, because it was never written to and the settings "
+      "name other members: cluster={:x} data-dir={}",
+      identity_.cluster_id, config_.data_dir));
+  // Nobody learns the uuid before the blank identity is durable, so a restart may draw another one.
+  identity_.next_uuid = NewUuid();
+  return MakeBlank();
 }
 
 absl::Status DataDirectory::CheckIdentity(bool has_member) const {
@@ -239,6 +273,14 @@ absl::StatusOr<MemberData> DataDirectory::Open(const std::optional<raft::Members
         identity_.record ? FoundingMembers(*identity_.record, config_.discovery.has_value())
                          : joined.value_or(raft::Members())));
   }
+  if (!opened_) {
+    ASSIGN_OR_RETURN(opened_, OpenLogAndState());
+  }
+  opened_->stored.first_start = identity_.boot_epoch == 1;
+  return *std::exchange(opened_, std::nullopt);
+}
+
+absl::StatusOr<MemberData> DataDirectory::OpenLogAndState() {
   for (const std::string_view part : {"member/log", "member/STATE"}) {
     ASSIGN_OR_RETURN(const bool exists, FileExists(env_, Path(part)));
     if (exists) continue;
@@ -265,7 +307,6 @@ absl::StatusOr<MemberData> DataDirectory::Open(const std::optional<raft::Members
   }
   ASSIGN_OR_RETURN(data.stored,
                    Recover(std::move(contents), *data.log, *data.floor, *data.machine));
-  data.stored.first_start = identity_.boot_epoch == 1;
   context_.Info(fmt::format("log and state are open: log={} term={} state={} took={}ms", last.index,
                             data.stored.hard_state.term, data.stored.applied,
                             absl::ToInt64Milliseconds(context_.runtime.Uptime() - begun)));
@@ -426,7 +467,7 @@ std::string DataDirectory::StaleNextStep() const {
     }
     return fmt::format(
         "its next start asks to join the new cluster as a new member; the old data is kept in {}",
-        Path(fmt::format("{}{:x}", kSuperseded, identity_.member_id)));
+        AsidePath());
   }
   if (config_.discovery) {
     return fmt::format(
@@ -452,8 +493,8 @@ void DataDirectory::EndAs(cluster::State state, std::string message) {
   (in_order ? config_.removed : config_.fatal)(message);
 }
 
-// The identity durably says REMOVED or STALE and has the next uuid. A crash may interrupt any step
-// below; the next start repeats it. member/ is moved away before the disk becomes BLANK.
+// The identity has the next uuid. A crash may interrupt any step below; the next start repeats it.
+// member/ is moved away before the disk becomes BLANK.
 absl::Status DataDirectory::MakeBlank() {
   const std::string member = Path("member");
   ASSIGN_OR_RETURN(const bool exists, FileExists(env_, member));
@@ -463,8 +504,7 @@ absl::Status DataDirectory::MakeBlank() {
     for (const std::string& name : names) {
       if (name.starts_with(kAside)) RETURN_IF_ERROR(RemoveDirectory(env_, Path(name)));
     }
-    const std::string_view prefix = identity_.superseded_by == 0 ? kAside : kSuperseded;
-    const std::string aside = Path(fmt::format("{}{:x}", prefix, identity_.member_id));
+    const std::string aside = AsidePath();
     RETURN_IF_ERROR(FromRocks(env_->RenameFile(member, aside),
                               fmt::format("cannot rename {} to {}", member, aside)));
   }

@@ -6,7 +6,7 @@
 //   <data>/identity    who this disk is (server/cluster/identity.h)
 //   <data>/member/     log/ (with log/FLOOR), STATE, state-N/, incoming/, outgoing/
 //   <data>/restore/    a backup with which this disk founds a cluster (storage/restore.h)
-//   <data>/removed-*/  under discovery: data of the disk's former member, until the new one votes
+//   <data>/removed-*/  data of the disk's former member, until the new one votes
 //   <data>/superseded-*/  the same if that member's cluster was given up: an operator deletes it
 #pragma once
 
@@ -46,6 +46,7 @@ class DataDirectory {
   // Creates and locks the directory. False: another process holds the lock.
   absl::StatusOr<bool> TryLock();
   // Once locked: reads or creates the identity, counts this start, and checks a restored backup.
+  // It may give up a cluster of one (cluster_of_one.h).
   absl::Status Load();
   // For a member: whether Open must wait, because kvctl has not delivered the backup that the
   // cluster is to begin with. Ask again later.
@@ -67,13 +68,15 @@ class DataDirectory {
   void EndAsStale(std::string_view evidence);
   void EndAsSuperseded(uint64_t by);  // Its cluster was given up for cluster `by`.
 
-  // Under discovery: moves the data of an ended member aside, and makes this a blank disk.
+  // Moves the data of the disk's former member aside, and makes this a blank disk.
   absl::Status MakeBlank();
   // Deletes removed-* in the background. Call it when the new member votes.
   void RemoveOldCopies();
 
  private:
   absl::Status LoadIdentity();
+  absl::StatusOr<bool> GivesUpCluster(bool has_member);
+  absl::Status GiveUpCluster();
   absl::Status CheckIdentity(bool has_member) const;
   absl::Status LoadBackup();
   bool RestoresFromFile() const;
@@ -82,10 +85,12 @@ class DataDirectory {
   absl::Status CreateData(const raft::Members& members);
   absl::Status CreateState(Position at, raft::Members members,
                            const std::optional<PendingRestore>& restore);
+  absl::StatusOr<MemberData> OpenLogAndState();
   absl::StatusOr<LogStore::Contents> OpenLog(bool create, MemberData& data);
   KvMachineOptions MachineOptions();
   void EndAs(cluster::State state, std::string message);
   std::string StaleNextStep() const;
+  std::string AsidePath() const;  // Where the data of this member goes when the disk becomes blank.
   std::string NewUuid();
 
   NodeContext& context_;
@@ -96,6 +101,7 @@ class DataDirectory {
   cluster::Identity identity_;
   std::vector<std::string> peer_urls_;
   std::string backup_;
+  std::optional<MemberData> opened_;  // If Load had to look at the data: until Open returns it.
   bool copies_removed_ = false;
 };
 

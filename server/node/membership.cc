@@ -79,8 +79,7 @@ void Membership::Tick() {
   ReturnOwnPermit();
   AskWhetherRemoved(status);
   LogMissingLeader(status);
-  if (context_.config.discovery && status.core.members.IsVoter(replica_.id()))
-    disk_.RemoveOldCopies();
+  if (status.core.members.IsVoter(replica_.id())) disk_.RemoveOldCopies();
   context_.After(kMembershipTick, [this] { Tick(); });
 }
 

@@ -1,6 +1,7 @@
 // Startup takes a node from its settings to the open data of a member:
 //
 //   1. It locks the data directory, loads the identity, and lets the owner open the ports.
+//      Before the ports open, it may give up a cluster of one (cluster_of_one.h).
 //   2. With --force-new-cluster, it recovers a lost cluster (recovery.h).
 //   3. If the disk is no member, it founds or joins a cluster (server/cluster/bootstrap.h).
 //      With --restore-from=-, a founder then waits for its backup.

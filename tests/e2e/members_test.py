@@ -199,8 +199,8 @@ class MembersTest(unittest.TestCase):
             self.assertEqual(first.stop(), 0)
             first.data_dir.rename(first.folder / "newer")
             (first.folder / "copy").rename(first.data_dir)
-            # With --initial-cluster it asks nobody and is leader until another member connects.
-            first.start()
+            # With its first --initial-cluster it asks nobody and is leader until another member connects.
+            first.start(f"--initial-cluster=m1={first.peer_url}")
             self.assertEqual(first.await_exit(), 1)
             # The others know it by the length of its log, or by the number of its last start.
             self.assertRegex(first.log(), r"this disk is older than what its member acknowledged: "

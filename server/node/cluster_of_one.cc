@@ -1,0 +1,116 @@
+#include "server/node/cluster_of_one.h"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <array>
+
+#include "absl/strings/cord.h"
+#include "proto/internal/command.pb.h"
+#include "server/node/shell.h"
+#include "server/replica/forward.h"
+#include "server/replica/recovery.h"
+
+namespace kv {
+namespace {
+
+constexpr char kRefusalMark[] = "kvd/cluster-of-one";
+
+// Not FAILED_PRECONDITION: under discovery, the process would stay up and answer others as HALTED.
+absl::Status RefuseSettings(const std::string& message) {
+  absl::Status status = absl::InvalidArgumentError(message);
+  status.SetPayload(kRefusalMark, absl::Cord());
+  return status;
+}
+
+// Every command counts as a write, except those that a member proposes without any client.
+bool MayWriteData(const Entry& entry) {
+  using enum kvd::internal::Kind;
+  static constexpr std::array<uint32_t, 7> kWithoutClient = {
+      CLUSTER_VERSION, ACKNOWLEDGED, REQUIRE_TLS, STOP_PERMIT, ALARM, COMPACT, SIGNING_KEY};
+  if (entry.kind != EntryKind::kCommand) return false;
+  const std::optional<CommandView> command = ReadCommand(entry.data);
+  return !command || std::ranges::count(kWithoutClient, command->kind) == 0;
+}
+
+// After a crash, acknowledged writes may be only in the log.
+bool WasWrittenTo(const MemberData& data) {
+  const std::shared_ptr<const Users> users = data.machine->users();
+  return data.machine->head().revision > Head().revision || data.machine->lease_count() > 0 ||
+         !users->users.empty() || !users->roles.empty() ||
+         std::ranges::any_of(data.stored.entries, [&data](const EntryPtr& entry) {
+           return entry->index > data.stored.applied && MayWriteData(*entry);
+         });
+}
+
+// The directory itself stays, because it may be a mount point, and because kvd may lack the right
+// to create it again. Each command stands alone on an indented line.
+std::string HowToKeepOrDiscard(const NodeConfig& config, uint64_t cluster_id,
+                               const std::vector<std::string>& client_urls) {
+  const std::string aside = fmt::format("{}-{:x}", config.data_dir, cluster_id);
+  const std::string move =
+      fmt::format("mkdir -m 700 {1} && mv {0}/* {1}", ForShell(config.data_dir), ForShell(aside));
+  return fmt::format(
+      "{dir} holds a cluster of one that has data, but {flag} names other members. kvd has not "
+      "changed the data, and serves it again if you return to the earlier settings. The commands "
+      "below may need a shell of root.\n"
+      "To keep the data in the new cluster, follow these steps on one machine only. If that "
+      "cluster already runs, copy the keys with \"kvctl export\" and \"kvctl import\" instead.\n"
+      "1. Start kvd with the earlier settings. Stop all clients that write. Save a backup; add the "
+      "flags for TLS and users if kvctl needs them.\n"
+      "    kvctl --endpoints={endpoints} snapshot save {backup}\n"
+      "2. Stop kvd. Move its files aside, and restore the backup.\n"
+      "    {move}\n"
+      "    kvctl snapshot restore {backup} --data-dir={quoted_dir} --bump-revision=0\n"
+      "3. Start kvd with the new settings. The cluster begins with the data once all members run.\n"
+      "To discard the data, move the files aside, and start kvd again.\n"
+      "    {move}",
+      fmt::arg("dir", config.data_dir), fmt::arg("quoted_dir", ForShell(config.data_dir)),
+      fmt::arg("flag", config.discovery ? "--join" : "--initial-cluster"),
+      fmt::arg("endpoints", JoinForShell(client_urls)), fmt::arg("backup", ForShell(aside + ".db")),
+      fmt::arg("move", move));
+}
+
+}  // namespace
+
+bool MayGiveUpClusterOfOne(const NodeConfig& config, const cluster::Identity& identity) {
+  const bool founded_alone = identity.state == cluster::State::kMember && identity.record &&
+                             identity.record->founders.size() == 1;
+  const bool forced = identity.supersedes != 0 || config.force_new_cluster == identity.cluster_id;
+  if (!founded_alone || forced) return false;
+  const cluster::Founder& founder = identity.record->founders.front();
+  const bool renamed = founder.name != config.name;
+  if (config.discovery) {
+    // Without a state, only the name shows that the cluster was not created with this --join.
+    return !config.discovery->counts_slots() && (identity.data_laid || renamed);
+  }
+  if (config.initial_cluster.size() < 2) return false;
+  const auto listed =
+      std::ranges::find(config.initial_cluster, founder.name, &cluster::Listed::name);
+  if (listed == config.initial_cluster.end()) return true;
+  if (renamed) return false;  // The disk of another listed member, which DataDirectory refuses.
+  // An operator may restore a backup on one listed member, and then add the others.
+  return founder.backup.empty() || listed->peer_urls != founder.peer_urls;
+}
+
+absl::StatusOr<bool> ShouldGiveUpClusterOfOne(const NodeConfig& config,
+                                              const cluster::Identity& identity,
+                                              const MemberData* data) {
+  std::optional<MemberRecord> self;
+  if (data != nullptr) {
+    const raft::Members members = NewestMembers(data->stored);
+    self = RecordOf(members, identity.member_id);
+    if (!self || self->managed || members.All().size() > 1 || !members.removed.empty())
+      return false;
+  }
+  if (!config.initial_cluster_fault.empty()) return RefuseSettings(config.initial_cluster_fault);
+  if (data == nullptr) return true;
+  if (!HoldsBackup(identity.record->founders) && !WasWrittenTo(*data)) return true;
+  return RefuseSettings(HowToKeepOrDiscard(config, identity.cluster_id, self->client_urls));
+}
+
+bool IsClusterOfOneRefusal(const absl::Status& status) {
+  return status.GetPayload(kRefusalMark).has_value();
+}
+
+}  // namespace kv

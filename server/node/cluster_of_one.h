@@ -1,0 +1,25 @@
+// Decides what happens to a cluster of one when the settings name other members: kvd gives it up if
+// it has no data, and otherwise refuses to start. server/cluster/README.md has the rule, and
+// DataDirectory carries it out. The functions change nothing.
+#pragma once
+
+#include "absl/status/statusor.h"
+#include "server/node/data_directory.h"
+
+namespace kv {
+
+// Whether this disk founded its cluster alone, and the settings name other members. If not, the
+// rule does not apply, and log and state need not be open to know it.
+bool MayGiveUpClusterOfOne(const NodeConfig& config, const cluster::Identity& identity);
+
+// For such a disk. `data` is null if log and state were never created. False: the start continues
+// with this cluster, because it has had other members, or was created under discovery. An error
+// says how to keep or discard the data, or how to correct the settings.
+absl::StatusOr<bool> ShouldGiveUpClusterOfOne(const NodeConfig& config,
+                                              const cluster::Identity& identity,
+                                              const MemberData* data);
+
+// Whether `status` is such an error. A restart with the same settings and disk gets it again.
+bool IsClusterOfOneRefusal(const absl::Status& status);
+
+}  // namespace kv

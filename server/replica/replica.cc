@@ -145,7 +145,6 @@ void Replica::Start() {
     if (restarted && !MUTANT("replica.restart_unnoticed")) core_.PeerDown(peer.member_id);
     peers_->OnHandshake(std::move(peer));
     SetMembers(core_.members());
-    RaiseClusterVersion();
   });
   // Every member reads the index recorded in the log. Only the leader knows the progress since
   // then.
@@ -422,7 +421,6 @@ void Replica::OnStatusChange(const raft::CoreStatus& status) {
   reads_->Resume();
   changes_->Resume();
   loop_->WakeUp();
-  if (status.role != raft::Role::kLeader) raised_to_ = 0;
   if (status.removed) spdlog::warn("raft: this member was removed from the cluster");
   SetMembers(status.members);
   const MemberId before = leader();
@@ -446,21 +444,22 @@ void Replica::SetMembers(const raft::Members& members) {
 
 void Replica::RaiseClusterVersion() {
   if (!options_.raise_cluster_version || !core_.status().established || shutdown_) return;
+  if (loop_->Now() < raise_deadline_) return;
   uint32_t least = self_.machine_version;
-  for (MemberId member : core_.members().All()) {
-    const LocalIdentity* identity = peers_->IdentityOf(member);
-    if (identity == nullptr) return;
+  for (const raft::FollowerStatus& follower : core_.Followers()) {
+    // The last handshake of a member that is away proves nothing: it may come back with the old
+    // release.
+    const bool connected = follower.active && follower.state == raft::Progress::State::kReplicate;
+    const LocalIdentity* identity = peers_->IdentityOf(follower.id);
+    if (!connected || identity == nullptr) return;
     least = std::min(least, identity->machine_version);
   }
-  if (least <= raised_to_) return;
-  raised_to_ = least;
   std::optional<std::string> command = options_.raise_cluster_version(least);
   if (!command) return;
   spdlog::info("all members support machine version {}: raising the cluster to it", least);
+  raise_deadline_ = loop_->Now() + kRaiseDeadline;
   // It counts as forwarded, so that it goes to no other leader. That one proposes this itself.
-  proposals_->Add({.command = *std::move(command),
-                   .deadline = loop_->Now() + kRaiseDeadline,
-                   .forwarded = true});
+  proposals_->Add({.command = *std::move(command), .deadline = raise_deadline_, .forwarded = true});
 }
 
 void Replica::NotifyWhenActive(std::function<void()> notify) {

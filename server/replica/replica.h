@@ -161,7 +161,7 @@ class Replica {
   // Guarded by the raft loop.
   raft::Core core_ ABSL_GUARDED_BY(*loop_);
   ActivityListener listener_ ABSL_GUARDED_BY(*loop_);
-  uint32_t raised_to_ ABSL_GUARDED_BY(*loop_) = 0;  // The cluster version, during this leadership.
+  absl::Duration raise_deadline_ ABSL_GUARDED_BY(*loop_);  // Of the last raise of the version.
   std::optional<Shutdown> shutdown_ ABSL_GUARDED_BY(*loop_);
 
   // Any thread.

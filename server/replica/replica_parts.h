@@ -26,9 +26,9 @@ struct ReplicaOptions {
   size_t flush_log_bytes = size_t{16} << 20;
   std::string data_dir;  // Contains outgoing/ and incoming/, the directories for snapshots.
   // Returns the command that raises the cluster's machine version to `version`, or nothing if the
-  // cluster has that version already. The leader calls it when all members have announced their
-  // newest version in a handshake; `version` is the lowest of them. Runs on the raft loop and must
-  // be cheap. May be empty.
+  // cluster has that version already. The leader calls it at each tick while all members are
+  // connected. `version` is the lowest one that their handshakes have announced. Runs on the raft
+  // loop and must be cheap. May be empty.
   std::function<std::optional<std::string>(uint32_t version)> raise_cluster_version;
   // Returns bytes that the leader adds to each command that it appends now. Runs on the raft loop.
   // May be empty.

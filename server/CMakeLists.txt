@@ -21,7 +21,11 @@ target_link_libraries(kvd_failpoints PRIVATE kv_flags kv_server kv_allocator)
 set_target_properties(kvd_failpoints PROPERTIES
   OUTPUT_NAME kvd RUNTIME_OUTPUT_DIRECTORY ${CMAKE_BINARY_DIR}/failpoints)
 
-# The same program with one more machine version, for tests/upgrade.
-add_executable(kvd_next EXCLUDE_FROM_ALL $<TARGET_OBJECTS:kvd_main> kv/machine_version.cc)
-target_compile_definitions(kvd_next PRIVATE KVD_VERSIONS_AHEAD=1)
-target_link_libraries(kvd_next PRIVATE kv_flags kv_server kv_allocator)
+# The same program as later releases, for tests/upgrade. kvd_next has one more machine version.
+# kvd_after_next has two more, and has dropped those of kvd.
+foreach(program kvd_next kvd_after_next)
+  add_executable(${program} EXCLUDE_FROM_ALL $<TARGET_OBJECTS:kvd_main> kv/machine_version.cc)
+  string(TOUPPER ${program} macro)
+  target_compile_definitions(${program} PRIVATE ${macro})
+  target_link_libraries(${program} PRIVATE kv_flags kv_server kv_allocator)
+endforeach()

@@ -57,6 +57,12 @@ std::string Incompatible(const JoinRequest& request, const JoinFacts& facts) {
         "newer release",
         request.version, request.machine_version, facts.cluster_version);
   }
+  if (request.oldest_machine_version > facts.cluster_version) {
+    return fmt::format(
+        "its release ({}) supports no machine version below {}, but the cluster uses {}; install "
+        "the release of the other members",
+        request.version, request.oldest_machine_version, facts.cluster_version);
+  }
   return {};
 }
 

@@ -11,6 +11,7 @@
 #include "base/mark.h"
 #include "base/status.h"
 #include "server/cluster/discovery_bootstrap.h"
+#include "server/kv/machine_version.h"
 
 namespace kv::cluster {
 namespace {
@@ -211,6 +212,7 @@ JoinRequest Bootstrap::MakeJoinRequest() const {
           .client_urls = options_.client_urls,
           .version = options_.version,
           .machine_version = options_.machine_version,
+          .oldest_machine_version = kOldestMachineVersion,
           .token_hash = options_.token_hash,
           .added = !options_.discovery};
 }

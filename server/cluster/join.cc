@@ -44,6 +44,7 @@ std::string Encode(const JoinRequest& request) {
   message.set_added(request.added);
   message.set_version(request.version);
   message.set_machine_version(request.machine_version);
+  message.set_oldest_machine_version(request.oldest_machine_version);
   message.set_token_hash(request.token_hash);
   return message.SerializeAsString();
 }
@@ -62,6 +63,7 @@ absl::StatusOr<JoinRequest> DecodeJoinRequest(std::string_view bytes) {
                      .client_urls = {message.client_urls().begin(), message.client_urls().end()},
                      .version = message.version(),
                      .machine_version = message.machine_version(),
+                     .oldest_machine_version = message.oldest_machine_version(),
                      .protocol_min = message.protocol_min(),
                      .protocol_max = message.protocol_max(),
                      .token_hash = message.token_hash(),

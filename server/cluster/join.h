@@ -30,6 +30,7 @@ struct JoinRequest {
   std::vector<std::string> client_urls;
   std::string version;           // Of the build, for the log.
   uint32_t machine_version = 0;  // The newest that the build can run.
+  uint32_t oldest_machine_version = 0;
   uint32_t protocol_min = kProtocolMin;
   uint32_t protocol_max = kProtocolMax;
   std::string token_hash;

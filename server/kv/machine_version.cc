@@ -1,7 +1,38 @@
 #include "server/kv/machine_version.h"
 
-#ifndef KVD_VERSIONS_AHEAD
-#define KVD_VERSIONS_AHEAD 0
+#include "base/status.h"
+
+namespace kv {
+
+constexpr uint32_t kNewestOfRelease = 1;
+[[maybe_unused]] constexpr uint32_t kOldestOfRelease = 1;
+
+// server/CMakeLists.txt builds the releases of the future for tests/upgrade.
+#if defined(KVD_AFTER_NEXT)
+const uint32_t kMachineVersion = kNewestOfRelease + 2;
+const uint32_t kOldestMachineVersion = kNewestOfRelease + 1;
+#elif defined(KVD_NEXT)
+const uint32_t kMachineVersion = kNewestOfRelease + 1;
+const uint32_t kOldestMachineVersion = kOldestOfRelease;
+#else
+const uint32_t kMachineVersion = kNewestOfRelease;
+const uint32_t kOldestMachineVersion = kOldestOfRelease;
 #endif
 
-const uint32_t kv::kMachineVersion = 1 + KVD_VERSIONS_AHEAD;
+absl::Status CheckMachineVersion(std::string_view subject, uint32_t version, uint32_t newest) {
+  if (version > newest) {
+    return MakeStatus(absl::StatusCode::kFailedPrecondition,
+                      "{} needs machine version {}, but this release is too old: it supports at "
+                      "most version {}; use a newer release",
+                      subject, version, newest);
+  }
+  if (version < kOldestMachineVersion) {
+    return MakeStatus(absl::StatusCode::kFailedPrecondition,
+                      "{} needs machine version {}, but this release is too new: it supports no "
+                      "version below {}; use an older release, and upgrade one release at a time",
+                      subject, version, kOldestMachineVersion);
+  }
+  return absl::OkStatus();
+}
+
+}  // namespace kv

@@ -1,18 +1,27 @@
-// A machine version is a set of commands and their effects. It lets members of two releases apply
-// the same log with the same results.
+// A machine version is a set of commands, their effects, and the formats in which they are stored.
+// It lets members of two releases apply the same log with the same results.
 //
-// A cluster begins at version 1. Members tell their version in the handshake, and the leader raises
-// the cluster to the lowest of them with an entry of the log. A command names the version that it
-// needs (command.h), and all members refuse it until the cluster has reached that version. A member
-// that is too old for its cluster cannot join, apply that entry or open its state.
+// A release supports a range of versions, and a new cluster begins at the oldest one. Members tell
+// their newest version in the handshake, and the leader raises the cluster to the lowest of them
+// with an entry of the log. A command names the version that it needs (command.h), and all members
+// refuse it until the cluster has reached that version. A release refuses a data directory, a
+// backup or a cluster whose version is outside its range. docs/upgrade.md has the promises.
 #pragma once
 
 #include <cstdint>
+#include <string_view>
+
+#include "absl/status/status.h"
 
 namespace kv {
 
-// The newest version that this program supports. It is defined in a file of its own, so that the
-// upgrade test can link a program with the next version.
+// The newest and the oldest version that this program supports. They are defined in a file of their
+// own, so that the upgrade tests can link programs with other ranges.
 extern const uint32_t kMachineVersion;
+extern const uint32_t kOldestMachineVersion;
+
+// FAILED_PRECONDITION unless `version` is in the range from kOldestMachineVersion to `newest`.
+// `subject` has that version, and begins the message: "the backup".
+absl::Status CheckMachineVersion(std::string_view subject, uint32_t version, uint32_t newest);
 
 }  // namespace kv

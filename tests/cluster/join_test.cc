@@ -17,6 +17,7 @@ JoinRequest SomeJoin() {
           .client_urls = {"http://kvd-3:2379", "http://elsewhere:1"},
           .version = "1.2.3",
           .machine_version = 4,
+          .oldest_machine_version = 3,
           .token_hash = "t",
           .added = false};
 }

@@ -37,6 +37,7 @@ Record Encode(const RestoreOrder& order) {
   PutU8(record.body, order.mark_compacted ? 1 : 0);
   PutBytes(record.body, order.sha256);
   PutU8(record.body, order.checksums == Checksums::kAllFiles ? 1 : 0);
+  PutU32(record.body, order.machine_version);
   return record;
 }
 
@@ -49,6 +50,7 @@ absl::StatusOr<RestoreOrder> Decode(const Record& record, const std::string& pat
   order.mark_compacted = reader.U8() != 0;
   order.sha256 = std::string(reader.Bytes());
   order.checksums = reader.U8() != 0 ? Checksums::kAllFiles : Checksums::kSmallFiles;
+  order.machine_version = reader.U32();
   if (!record.WasReadBy(reader)) {
     return MakeStatus(absl::StatusCode::kDataLoss,
                       "{} is damaged: it has the wrong length; empty the data directory and run "
@@ -95,6 +97,7 @@ absl::StatusOr<Backup> Unpack(rocksdb::Env* env, const BackupReader& read,
   order.revision = backup.header.revision;
   order.sha256 = backup.sha256;
   order.checksums = backup.checksums;
+  order.machine_version = backup.header.machine_version;
   return backup;
 }
 

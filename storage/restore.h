@@ -41,6 +41,7 @@ struct RestoreOrder {
   Revision revision = 1;
   std::string sha256{};  // Backup::sha256. Empty if the data does not come from a file.
   Checksums checksums = Checksums::kAllFiles;
+  uint32_t machine_version = 1;
   // The first revision of the new cluster is `revision` + `bump`.
   uint64_t bump = 0;
   // If set, reads of revisions below that one are refused as compacted.

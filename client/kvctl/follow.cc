@@ -16,6 +16,7 @@
 #include "client/kvctl/progress_line.h"
 #include "client/kvctl/restoring.h"
 #include "client/kvctl/store_queries.h"
+#include "server/backup/restore.h"
 #include "storage/disk_error.h"
 #include "storage/etcd/etcd_file.h"
 #include "storage/etcd/import.h"
@@ -74,8 +75,8 @@ class Follower {
     ASSIGN_OR_RETURN(feed_, ChangeFeed::Open(client_, revision + 1, download_));
     Say("Downloading a backup.");
     RETURN_IF_ERROR(DownloadTo(download_));
-    backup_ =
-        OpenBackup(env_, download_, {.checksums = Checksums::kSmallFiles, .progress = Reporter()});
+    backup_ = backup::WithVersionCheck(
+        OpenBackup(env_, download_, {.checksums = Checksums::kSmallFiles, .progress = Reporter()}));
     ASSIGN_OR_RETURN(Backup verified, backup_({}));
     if (verified.header.revision >= revision) return verified;
     return absl::AbortedError("the backup came from a member that is behind");

@@ -16,6 +16,7 @@
 #include "client/kvctl/progress_line.h"
 #include "client/kvctl/restoring.h"
 #include "client/kvctl/session.h"
+#include "server/backup/restore.h"
 #include "storage/backup.h"
 #include "storage/etcd/export.h"
 #include "storage/etcd/import.h"
@@ -100,8 +101,8 @@ absl::StatusOr<Backup> RestoreFile(const Arguments& arguments, const std::string
         .check = arguments.Bool("skip-hash-check") ? SumCheck::kNo : SumCheck::kYes,
         .history = !order.mark_compacted,
         .progress = line.Reporter()};
-    return PrepareRestore(RestoreEnv(), OpenBackup(env, path, options), data_dir, order,
-                          arguments.String("initial-cluster"));
+    return PrepareRestore(RestoreEnv(), backup::WithVersionCheck(OpenBackup(env, path, options)),
+                          data_dir, order, arguments.String("initial-cluster"));
   };
   if (arguments.rest.front() != "-") return restore(arguments.rest.front());
 

@@ -4,6 +4,7 @@
 #include <vector>
 
 #include "base/status.h"
+#include "proto/internal/command.pb.h"
 #include "storage/disk_error.h"
 
 namespace kv::backup {
@@ -12,6 +13,17 @@ namespace {
 // A verification runs beside a member, within its memory limit.
 constexpr size_t kReplayBufferBytes = size_t{16} << 20;
 constexpr size_t kReplayBatchEntries = 1024;
+
+// The state machine ends the process at an entry that raises the cluster beyond `newest`.
+absl::Status CheckRaise(const archive::LoggedEntry& entry, uint32_t newest) {
+  if (entry.kind != EntryKind::kCommand) return absl::OkStatus();
+  const std::optional<CommandView> command = ReadCommand(entry.data);
+  if (!command || command->kind != kvd::internal::CLUSTER_VERSION) return absl::OkStatus();
+  const auto raise = BodyOf<kvd::internal::ClusterVersion>(*command);
+  if (!raise.ok() || raise->version() <= newest) return absl::OkStatus();
+  return CheckMachineVersion(fmt::format("after revision {}, the backup", entry.at.revision),
+                             raise->version(), newest);
+}
 
 }  // namespace
 
@@ -111,6 +123,7 @@ absl::Status Replay::ApplySegment(const archive::Segment& segment) {
     const archive::LoggedEntry entry = *archive::TakeEntry(rest);
     if (entry.at.index <= at.index) continue;
     if (entry.term < at.term) return mismatch(entry.at.index);
+    RETURN_IF_ERROR(CheckRaise(entry, options_.machine_version));
     at = {entry.at.index, entry.term};
     batch.push_back({MakeEntry(at.index, at.term, entry.kind, std::string(entry.data))});
     const bool has_hash = at.index == plan_.hash.index;

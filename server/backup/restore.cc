@@ -20,6 +20,7 @@ BackupReader ReadArchive(archive::Planner& planner, ReplayOptions options) {
     options.directory = target + ".replay";
     ASSIGN_OR_RETURN(const std::unique_ptr<Replay> replay, Replay::Run(planner, options));
     ASSIGN_OR_RETURN(const KvMachine::Copied copied, replay->machine().Copy(target));
+    backup.header.machine_version = copied.cluster_version;
     backup.header.revision = copied.head.revision;
     backup.header.keys = copied.head.keys;
     backup.sha256 = HexSha256(fmt::format("{} {} {}", backup.header.cluster_id,
@@ -27,6 +28,14 @@ BackupReader ReadArchive(archive::Planner& planner, ReplayOptions options) {
     for (const std::string& damage : planner.damage()) {
       backup.warnings.push_back(damage + "; the restore did not need it");
     }
+    return backup;
+  };
+}
+
+BackupReader WithVersionCheck(BackupReader read, uint32_t newest) {
+  return [read = std::move(read), newest](const std::string& target) -> absl::StatusOr<Backup> {
+    ASSIGN_OR_RETURN(Backup backup, read(target));
+    RETURN_IF_ERROR(CheckMachineVersion("the backup", backup.header.machine_version, newest));
     return backup;
   };
 }

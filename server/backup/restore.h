@@ -1,4 +1,4 @@
-// Restores a state from an archive in the same way as a backup file (storage/restore.h).
+// Readers of backups for a restore (storage/restore.h).
 #pragma once
 
 #include <string>
@@ -8,9 +8,13 @@
 
 namespace kv::backup {
 
+// Reads a state from an archive in the same way as a backup file.
 // `planner` must outlive the result. The reader chooses ReplayOptions::directory. Backup::sha256
 // identifies the state, so members that have restored the same one can create a cluster together.
 BackupReader ReadArchive(archive::Planner& planner, ReplayOptions options);
+
+// Like `read`, but refuses a backup whose machine version this release does not support.
+BackupReader WithVersionCheck(BackupReader read, uint32_t newest = kMachineVersion);
 
 // For operators: "cluster 1f2e up to revision 9 (…): the base at …".
 std::string DescribePlan(const archive::Archive& archive, const archive::Plan& plan);

@@ -94,6 +94,7 @@ absl::StatusOr<RestoreOrder> ForcedRecovery::BackUpOwnData() {
   RETURN_IF_ERROR(VerifySnapshot(context_.env, path).status());
   return RestoreOrder{.cluster_id = self_.cluster_id,
                       .revision = copied.head.revision,
+                      .machine_version = copied.cluster_version,
                       .bump = kRevisionBump,
                       .mark_compacted = true};
 }

@@ -87,6 +87,12 @@ absl::StatusOr<std::shared_ptr<Mvcc>> OpenStore(const KvMachineOptions& options,
                                           .cache_hash = options.record_cache_hash});
 }
 
+std::string EncodeVersion(uint32_t version) {
+  std::string encoded;
+  PutU32(encoded, version);
+  return encoded;
+}
+
 absl::Status CheckBlank(const KvMachineOptions& options, const StateDirectory& directory) {
   ASSIGN_OR_RETURN(const bool exists, directory.Exists());
   if (!exists) return absl::OkStatus();
@@ -312,13 +318,7 @@ absl::StatusOr<KvMachine::Metadata> KvMachine::ReadMetadata(const View& view,
   metadata.maintenance = *std::move(maintenance);
   ASSIGN_OR_RETURN(const std::optional<std::string> version, view.GetMetadata(kClusterVersionRow));
   if (version) metadata.cluster_version = ByteReader(*version).U32();
-  if (metadata.cluster_version > machine_version) {
-    return MakeStatus(
-        absl::StatusCode::kFailedPrecondition,
-        "the state needs machine version {}, but this kvd supports only {}; start the "
-        "newer release that wrote it",
-        metadata.cluster_version, machine_version);
-  }
+  RETURN_IF_ERROR(CheckMachineVersion("the state", metadata.cluster_version, machine_version));
   ASSIGN_OR_RETURN(Users users, UsersOf(view));
   ASSIGN_OR_RETURN(const std::optional<std::string> tokens_row, view.GetMetadata(kTokensRow));
   std::optional<TokenEnds> token_ends = DecodeTokenEnds(tokens_row.value_or(""));
@@ -333,9 +333,12 @@ absl::Status KvMachine::Create(const KvMachineOptions& options, Position at,
   StateDirectory directory = DirectoryOf(options);
   RETURN_IF_ERROR(CheckBlank(options, directory));
   ASSIGN_OR_RETURN(std::shared_ptr<Database> database, directory.Create());
-  RETURN_IF_ERROR(Mvcc::Create(*database, at, {{std::string(kMembersRow), raft::Encode(members)}}));
+  RETURN_IF_ERROR(
+      Mvcc::Create(*database, at,
+                   {{std::string(kMembersRow), raft::Encode(members)},
+                    {std::string(kClusterVersionRow), EncodeVersion(kOldestMachineVersion)}}));
   database.reset();
-  return directory.Switch();
+  return directory.Switch(kOldestMachineVersion);
 }
 
 absl::Status KvMachine::CreateFromSnapshot(const KvMachineOptions& options, Position at,
@@ -350,10 +353,10 @@ absl::Status KvMachine::CreateFromSnapshot(const KvMachineOptions& options, Posi
                   .mark_compacted = origin.mark_compacted,
                   .metadata = {{std::string(kMembersRow), raft::Encode(members)}}}));
   ASSIGN_OR_RETURN(const std::shared_ptr<Mvcc> store, OpenStore(options, database));
-  RETURN_IF_ERROR(ReadMetadata(store->Latest(), options.machine_version).status());
+  ASSIGN_OR_RETURN(const Metadata metadata, ReadMetadata(store->Latest(), options.machine_version));
   // Opening the store wrote to it. Make that durable before the switch.
   RETURN_IF_ERROR(store->Flush());
-  return directory.Switch();
+  return directory.Switch(metadata.cluster_version);
 }
 
 absl::StatusOr<std::unique_ptr<KvMachine>> KvMachine::Open(KvMachineOptions options) {
@@ -362,6 +365,8 @@ absl::StatusOr<std::unique_ptr<KvMachine>> KvMachine::Open(KvMachineOptions opti
   ASSIGN_OR_RETURN(std::shared_ptr<Database> database, directory.Open());
   ASSIGN_OR_RETURN(std::shared_ptr<Mvcc> store, OpenStore(options, std::move(database)));
   ASSIGN_OR_RETURN(Metadata metadata, ReadMetadata(store->Latest(), options.machine_version));
+  // STATE has no version after OpenSnapshot, or after an operator has written it.
+  RETURN_IF_ERROR(directory.RaiseMachineVersion(metadata.cluster_version));
   return std::unique_ptr<KvMachine>(new KvMachine(std::move(options), std::move(directory),
                                                   std::move(store), std::move(metadata)));
 }
@@ -370,7 +375,7 @@ absl::StatusOr<std::unique_ptr<KvMachine>> KvMachine::OpenSnapshot(KvMachineOpti
                                                                    const Snapshot& snapshot) {
   StateDirectory directory = DirectoryOf(options);
   RETURN_IF_ERROR(directory.Link(snapshot).status());
-  RETURN_IF_ERROR(directory.Switch());
+  RETURN_IF_ERROR(directory.Switch(/*machine_version=*/1));
   RETURN_IF_ERROR(RemoveDirectory(options.env, snapshot.path));
   return Open(std::move(options));
 }
@@ -410,6 +415,7 @@ std::vector<Reply> KvMachine::Apply(std::span<const Committed> run) {
   uint64_t digest = head.digest;
   std::vector<LeaseChange> lease_changes;
   const std::shared_ptr<const Users> users_before = pending_.users;
+  const uint32_t version_before = pending_.cluster_version;
   std::vector<Reply> replies;
   replies.reserve(run.size());
   std::vector<AppliedEntry> recorded;
@@ -447,9 +453,10 @@ std::vector<Reply> KvMachine::Apply(std::span<const Committed> run) {
   RequireDisk(status);
   // After a restart the state is that of the last flush until a leader is heard, and serializable
   // reads are served meanwhile. Rights that have ended must not be back then.
-  if (pending_.users != users_before && !OnlyAddsRights(*users_before, *pending_.users)) {
-    RequireDisk(store->Flush());
-  }
+  const bool ends_rights =
+      pending_.users != users_before && !OnlyAddsRights(*users_before, *pending_.users);
+  // Nor must the old machine version be back, because the next release may not support it.
+  if (ends_rights || pending_.cluster_version != version_before) RequireDisk(store->Flush());
   if (changes_metadata) {
     const MutexLock lock(mutex_);
     metadata_ = pending_;
@@ -608,15 +615,15 @@ absl::Status KvMachine::CheckCommand(std::string_view bytes) const {
 Reply KvMachine::ExecuteClusterVersion(Batch& batch, const CommandView& command) {
   const auto request = BodyOf<kvd::internal::ClusterVersion>(command);
   if (!request.ok()) return Refused(request.status());
-  KV_CHECK(request->version() <= options_.machine_version,
-           fmt::format("the cluster needs machine version {}, but this kvd supports only {}; start "
-                       "the newer release that the other members run",
-                       request->version(), options_.machine_version));
   if (request->version() > pending_.cluster_version) {
+    // STATE comes first, so that no crash leaves a database that is newer than STATE says. If this
+    // release is too old, its next start is then refused at once.
+    RequireDisk(directory_.RaiseMachineVersion(request->version()));
+    const absl::Status supported =
+        CheckMachineVersion("the cluster", request->version(), options_.machine_version);
+    KV_CHECK(supported.ok(), Message(supported));
     pending_.cluster_version = request->version();
-    std::string encoded;
-    PutU32(encoded, request->version());
-    batch.SetMetadata(kClusterVersionRow, std::move(encoded));
+    batch.SetMetadata(kClusterVersionRow, EncodeVersion(request->version()));
   }
   kvd::internal::ClusterVersion response;
   response.set_version(pending_.cluster_version);
@@ -703,7 +710,7 @@ absl::Status KvMachine::Adopt(const Snapshot& snapshot) {
   ASSIGN_OR_RETURN(Metadata metadata, ReadMetadata(next->Latest(), options_.machine_version));
   // Opening the store wrote to it. Make that durable before the switch.
   RETURN_IF_ERROR(next->Flush());
-  RETURN_IF_ERROR(directory_.Switch());
+  RETURN_IF_ERROR(directory_.Switch(metadata.cluster_version));
   compactions_->Use(next);
   if (MUTANT("kv.adopted_members_forgotten")) metadata.members = members();
   if (MUTANT("rights.adopted_users_forgotten")) metadata.users = pending_.users;

@@ -158,7 +158,7 @@ class KvMachine : public Machine {
   Rights RightsWithLeases(const Login& login) const;
 
   Head head() const;  // Applied position, revision, compacted revision, keys, digest.
-  // The machine version that all members support; 1 until a command raises it.
+  // The machine version of the cluster, as of applied(). Only a command raises it.
   uint32_t cluster_version() const;
   Maintenance maintenance() const;       // Alarms and downgrade, as of applied().
   uint64_t data_bytes() const override;  // Size of the data, for the quota. See Mvcc.

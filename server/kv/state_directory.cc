@@ -10,6 +10,7 @@
 #include "base/check.h"
 #include "base/mark.h"
 #include "base/status.h"
+#include "base/text.h"
 #include "storage/files.h"
 
 namespace kv {
@@ -39,23 +40,48 @@ StateDirectory::StateDirectory(rocksdb::Env* env, std::string data_dir, Database
       options_(std::move(options)),
       open_(open ? std::move(open) : std::bind_front(OpenRocksDatabase, env)) {}
 
-absl::StatusOr<std::string> StateDirectory::ReadName() const {
-  const std::string path = PathOf(kStateFile);
-  ASSIGN_OR_RETURN(std::optional<std::string> text, ReadFile(env_, path));
-  if (!text) return std::string();
+absl::StatusOr<StateDirectory::State> StateDirectory::ReadStateFile(rocksdb::Env* env,
+                                                                    const std::string& data_dir) {
+  const std::string path = data_dir + "/" + kStateFile;
+  ASSIGN_OR_RETURN(std::optional<std::string> text, ReadFile(env, path));
+  if (!text) return State();
   if (!text->empty() && text->back() == '\n') text->pop_back();
-  if (!NumberOf(*text)) {
+  const size_t space = text->find(' ');
+  const std::string name = text->substr(0, space);
+  const std::optional<uint32_t> version =
+      space == std::string::npos ? 1 : ParseNumber<uint32_t>(text->substr(space + 1));
+  if (!NumberOf(name) || !version) {
     return MakeStatus(absl::StatusCode::kDataLoss,
                       "{} is damaged: it does not contain the name of a state directory; write the "
                       "name of the existing directory state-* into it, or {}",
                       path, kReplaceMemberStep);
   }
-  return *std::move(text);
+  return State{.name = name, .machine_version = *version};
+}
+
+absl::Status StateDirectory::WriteStateFile(State& state, uint32_t machine_version) {
+  const std::string version = machine_version == 1 ? "" : fmt::format(" {}", machine_version);
+  RETURN_IF_ERROR(WriteFileAtomically(env_, PathOf(kStateFile), state.name + version + "\n"));
+  state.machine_version = machine_version;
+  return absl::OkStatus();
 }
 
 absl::StatusOr<bool> StateDirectory::Exists() const {
-  ASSIGN_OR_RETURN(const std::string name, ReadName());
-  return !name.empty();
+  ASSIGN_OR_RETURN(const State state, ReadStateFile(env_, data_dir_));
+  return !state.name.empty();
+}
+
+absl::StatusOr<std::optional<uint32_t>> StateDirectory::ReadMachineVersion(
+    rocksdb::Env* env, const std::string& data_dir) {
+  ASSIGN_OR_RETURN(const State state, ReadStateFile(env, data_dir));
+  if (state.name.empty()) return std::nullopt;
+  return state.machine_version;
+}
+
+absl::Status StateDirectory::RaiseMachineVersion(uint32_t machine_version) {
+  KV_CHECK(current_ != nullptr, "there is no current state");
+  if (machine_version <= current_->machine_version) return absl::OkStatus();
+  return WriteStateFile(*current_, machine_version);
 }
 
 absl::Status StateDirectory::RemoveOthers(const std::string& kept) const {
@@ -82,7 +108,8 @@ absl::StatusOr<std::shared_ptr<Database>> StateDirectory::OpenAt(const std::stri
 }
 
 absl::StatusOr<std::shared_ptr<Database>> StateDirectory::Open() {
-  ASSIGN_OR_RETURN(const std::string name, ReadName());
+  ASSIGN_OR_RETURN(const State state, ReadStateFile(env_, data_dir_));
+  const std::string& name = state.name;
   if (name.empty()) {
     return MakeStatus(absl::StatusCode::kNotFound, "there is no state database in {}", data_dir_);
   }
@@ -98,6 +125,7 @@ absl::StatusOr<std::shared_ptr<Database>> StateDirectory::Open() {
   RETURN_IF_ERROR(RemoveOthers(name));
   ASSIGN_OR_RETURN(std::shared_ptr<Database> database, OpenAt(name));
   current_ = std::move(next_);
+  current_->machine_version = state.machine_version;
   return database;
 }
 
@@ -121,11 +149,11 @@ absl::StatusOr<std::shared_ptr<Database>> StateDirectory::Link(const Snapshot& s
   return OpenAt(NameOf(1));
 }
 
-absl::Status StateDirectory::Switch() {
+absl::Status StateDirectory::Switch(uint32_t machine_version) {
   KV_CHECK(next_ != nullptr, "there is no new state directory");
   if (MUTANT("kv.snapshot_not_switched_to") && current_ != nullptr) return absl::OkStatus();
   RETURN_IF_ERROR(SyncDirectory(env_, data_dir_));
-  RETURN_IF_ERROR(WriteFileAtomically(env_, PathOf(kStateFile), next_->name + "\n"));
+  RETURN_IF_ERROR(WriteStateFile(*next_, machine_version));
   if (current_ != nullptr) current_->replaced = true;
   current_ = std::move(next_);
   return absl::OkStatus();

@@ -1,14 +1,16 @@
 // Manages the directories with the database of the state machine.
 //
-//     STATE           the name of the current state directory; replaced by rename
+//     STATE           the name of the current state directory, and its machine version
 //     state-000007/   the database
 //
 // Only the directory that STATE names is valid. Others are left over from a crash; the next start
-// removes them. Not thread-safe.
+// removes them. STATE is replaced by rename. Not thread-safe.
 #pragma once
 
+#include <cstdint>
 #include <functional>
 #include <memory>
+#include <optional>
 #include <string>
 
 #include "absl/status/status.h"
@@ -34,6 +36,14 @@ class StateDirectory {
   // Whether there is a state. Fails if STATE is unreadable or malformed.
   absl::StatusOr<bool> Exists() const;
 
+  // The machine version that STATE in `data_dir` names; nothing if there is no STATE. Opens no
+  // database and changes nothing.
+  static absl::StatusOr<std::optional<uint32_t>> ReadMachineVersion(rocksdb::Env* env,
+                                                                    const std::string& data_dir);
+  // Writes `machine_version` to STATE, durably, unless STATE has this or a higher one. Call it
+  // before the current database gets that version.
+  absl::Status RaiseMachineVersion(uint32_t machine_version);
+
   // Opens the current state and removes other state directories.
   absl::StatusOr<std::shared_ptr<Database>> Open();
 
@@ -46,17 +56,20 @@ class StateDirectory {
   absl::StatusOr<std::shared_ptr<Database>> Link(const Snapshot& snapshot);
   // Makes the database of Create, Place or Link the current state, durably. The old directory is
   // removed when its database is closed.
-  absl::Status Switch();
+  absl::Status Switch(uint32_t machine_version);
 
  private:
   // Shared with the deleter of an open database.
   struct State {
     std::string name;
+    uint32_t machine_version = 1;
     bool replaced = false;  // Remove the directory when the database is closed.
   };
 
   std::string PathOf(const std::string& name) const { return data_dir_ + "/" + name; }
-  absl::StatusOr<std::string> ReadName() const;
+  // What STATE says. The name is empty if there is no such file.
+  static absl::StatusOr<State> ReadStateFile(rocksdb::Env* env, const std::string& data_dir);
+  absl::Status WriteStateFile(State& state, uint32_t machine_version);
   absl::Status RemoveOthers(const std::string& kept) const;
   absl::StatusOr<std::shared_ptr<Database>> OpenAt(const std::string& name, bool create = false);
 

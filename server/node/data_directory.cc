@@ -10,10 +10,12 @@
 #include "base/failpoint.h"
 #include "base/mark.h"
 #include "base/status.h"
+#include "server/backup/restore.h"
 #include "server/node/cluster_of_one.h"
 #include "server/node/move_from_etcd.h"
 #include "server/replica/forward.h"
 #include "server/replica/recovery.h"
+#include "storage/disk_error.h"
 #include "storage/etcd/import.h"
 #include "storage/files.h"
 
@@ -89,6 +91,7 @@ absl::StatusOr<bool> DataDirectory::TryLock() {
   // member/wal.
   ASSIGN_OR_RETURN(const bool of_etcd, FileExists(env_, Path("member/snap")));
   if (of_etcd) return absl::InvalidArgumentError(HowToMoveFromEtcd(config_));
+  RETURN_IF_ERROR(CheckVersion());
   RETURN_IF_ERROR(CreateDirectories(env_, config_.data_dir));
   const std::string path = Path("LOCK");
   const rocksdb::Status locked = env_->LockFile(path, &lock_);
@@ -98,6 +101,25 @@ absl::StatusOr<bool> DataDirectory::TryLock() {
   if (locked.ToString().find("open a file for lock") == std::string::npos) return false;
   return FromRocks(
       locked, fmt::format("cannot lock {}; check the directory's owner and permissions", path));
+}
+
+// Damaged files are left to Load and Open, which know whether they are still needed.
+absl::Status DataDirectory::CheckVersion() const {
+  const auto named = StateDirectory::ReadMachineVersion(env_, Path("member"));
+  if (IsDiskError(named.status())) return named.status();
+  std::optional<uint32_t> version = named.value_or(std::nullopt);
+  if (!version) {
+    const auto restore = FindRestore(env_, config_.data_dir);
+    if (IsDiskError(restore.status())) return restore.status();
+    if (!restore.ok() || !*restore) return absl::OkStatus();
+    version = (*restore)->order.machine_version;
+  }
+  const absl::Status supported =
+      CheckMachineVersion("the data in " + config_.data_dir, *version, config_.machine_version);
+  if (supported.ok()) return absl::OkStatus();
+  // Not FAILED_PRECONDITION, because the process must end under discovery too.
+  return MakeStatus(absl::StatusCode::kInvalidArgument, "{}; nothing was changed",
+                    Message(supported));
 }
 
 absl::Status DataDirectory::Load() {
@@ -351,7 +373,9 @@ absl::StatusOr<std::optional<PendingRestore>> DataDirectory::FirstBackup() {
       config_.restore_archive
           ? config_.restore_archive(env_)
           : AddRestore(env_,
-                       OpenBackup(env_, config_.restore_from, {.history = !order.mark_compacted}),
+                       backup::WithVersionCheck(OpenBackup(env_, config_.restore_from,
+                                                           {.history = !order.mark_compacted}),
+                                                config_.machine_version),
                        config_.data_dir, order);
   // The process ends, so that its restart tries again. The store may be back by then.
   if (absl::IsUnavailable(backup.status())) return backup.status();

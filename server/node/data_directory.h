@@ -43,7 +43,8 @@ class DataDirectory {
   DataDirectory(const DataDirectory&) = delete;
   DataDirectory& operator=(const DataDirectory&) = delete;
 
-  // Creates and locks the directory. False: another process holds the lock.
+  // Creates and locks the directory. False: another process holds the lock. Fails, and changes
+  // nothing, if this release is too old or too new for the data.
   absl::StatusOr<bool> TryLock();
   // Once locked: reads or creates the identity, counts this start, and checks a restored backup.
   // It may give up a cluster of one (cluster_of_one.h).
@@ -74,6 +75,7 @@ class DataDirectory {
   void RemoveOldCopies();
 
  private:
+  absl::Status CheckVersion() const;
   absl::Status LoadIdentity();
   absl::StatusOr<bool> GivesUpCluster(bool has_member);
   absl::Status GiveUpCluster();

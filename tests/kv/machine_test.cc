@@ -314,8 +314,41 @@ TEST_CASE("a command takes effect only once the cluster has the version that it 
   fixture.Close();
   KvMachineOptions older = fixture.options();
   older.machine_version = 1;
-  CHECK(Describe(KvMachine::Open(older).status()).find("start the newer release") !=
+  CHECK(Describe(KvMachine::Open(older).status()).find("this release is too old") !=
         std::string::npos);
+}
+
+TEST_CASE("STATE names the machine version, however the state has reached it") {
+  const auto named = [](const MachineFixture& fixture) {
+    return StateDirectory::ReadMachineVersion(fixture.options().env, fixture.path()).value();
+  };
+  MachineFixture raised;
+  CHECK(named(raised) == 1);
+  kvd::internal::ClusterVersion version;
+  version.set_version(2);
+  REQUIRE(raised.Do(CLUSTER_VERSION, version).status.ok());
+  CHECK(named(raised) == 2);
+  CHECK(raised.machine().Durable().value() == raised.machine().applied());
+
+  MachineFixture other;
+  SECTION("by a snapshot of the leader") {
+    REQUIRE(other.machine().Adopt(Transfer(TakeFrom(raised, "taken"), other, "in")).ok());
+    CHECK(named(other) == 2);
+  }
+  SECTION("if the member crashed before the database had it") {
+    other.Close();
+    std::ofstream(other.path() + "/STATE") << "state-000001 2\n";
+    other.Open();
+    CHECK(named(other) == 2);
+    REQUIRE(other.Do(CLUSTER_VERSION, version).status.ok());
+    CHECK(other.machine().cluster_version() == 2);
+  }
+  SECTION("if an operator has written STATE without it") {
+    raised.Close();
+    std::ofstream(raised.path() + "/STATE") << "state-000001\n";
+    raised.Open();
+    CHECK(named(raised) == 2);
+  }
 }
 
 // Another member may have appended these. If they stopped a member, they would stop it again at
@@ -379,6 +412,8 @@ TEST_CASE("a member stops when the cluster needs a newer machine version") {
     } catch (const Stopped& stopped) {
       why = stopped.why;
     }
+    CHECK(StateDirectory::ReadMachineVersion(fixture.options().env, fixture.path()).value() ==
+          version.version());
   }
   TheCheckHook() = nullptr;
   CHECK(why.find("the cluster needs machine version") != std::string::npos);

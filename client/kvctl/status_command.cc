@@ -1,4 +1,5 @@
 #include <fmt/format.h>
+#include <fmt/ranges.h>
 
 #include <cstdio>
 #include <set>
@@ -66,6 +67,34 @@ std::string BackupLine(const kvd::v1::ClusterStatusResponse& status) {
                      backup.encrypted() ? "" : "; not encrypted");
 }
 
+// Empty at the first machine version, because no release has a lower one.
+std::string UpgradeLine(const kvd::v1::Upgrade& upgrade) {
+  const uint32_t version = upgrade.machine_version();
+  if (!upgrade.in_progress()) {
+    if (version <= 1) return "";
+    return fmt::format(
+        "Upgrade: complete; the cluster has machine version {}, and there is no way back to a "
+        "release with a lower one\n",
+        version);
+  }
+  const std::string waits =
+      upgrade.waits_for().empty()
+          ? ""
+          : fmt::format(", waiting for {}", fmt::join(upgrade.waits_for(), ", "));
+  return fmt::format("Upgrade: in progress from machine version {}{}; {}\n", version, waits,
+                     upgrade.rollback_possible() ? "a rollback is still possible"
+                                                 : "it may be too late for a rollback");
+}
+
+std::string UpgradeJson(const kvd::v1::Upgrade& upgrade) {
+  std::vector<std::string> names;
+  for (const std::string& name : upgrade.waits_for()) names.push_back(GoJsonString(name));
+  return fmt::format(
+      R"({{"machine_version":{},"in_progress":{},"waits_for":[{}],"rollback_possible":{}}})",
+      upgrade.machine_version(), upgrade.in_progress(), fmt::join(names, ","),
+      upgrade.rollback_possible());
+}
+
 std::string ClusterJson(const std::string& context, const ClusterSurvey& cluster,
                         const kvd::v1::ClusterStatusResponse& status) {
   std::string out = context.empty() ? "{" : fmt::format("{{\"context\":{},", GoJsonString(context));
@@ -94,9 +123,11 @@ std::string ClusterJson(const std::string& context, const ClusterSurvey& cluster
     }
     out += fmt::format(",\"errors\":{}}}", GoJsonString(Errors(line)));
   }
-  if (!status.has_backup()) return out + "]}\n";
+  out += "]";
+  if (status.has_upgrade()) out += ",\"upgrade\":" + UpgradeJson(status.upgrade());
+  if (!status.has_backup()) return out + "}\n";
   const kvd::v1::ContinuousBackup& backup = status.backup();
-  return out + fmt::format(R"(],"backup":{{"restorable_time":"{}","restorable_revision":{},)"
+  return out + fmt::format(R"(,"backup":{{"restorable_time":"{}","restorable_revision":{},)"
                            R"("lag_seconds":{},"verified_time":"{}"}}}})"
                            "\n",
                            TimeOr(backup.restorable_time(), ""), backup.restorable_revision(),
@@ -179,7 +210,7 @@ Outcome ShowClusterStatus(const Arguments& arguments) {
       break;
     default:
       PrintMembers(rows, session.style());
-      Print(BackupLine(diagnosis));
+      Print(BackupLine(diagnosis) + UpgradeLine(diagnosis.upgrade()));
   }
   FlushOutput().IgnoreError();
   PrintProblems(diagnosis, cluster);
@@ -200,7 +231,8 @@ Command StatusCommand() {
               "entries of the\nleader that the member has not applied yet. A process that does not "
               "serve "
               "yet says what it waits\nfor; if it waits forever, see `kvctl recover "
-              "plan`.\nProblems and their next steps follow on standard error.\n\n"
+              "plan`.\nThe line \"Upgrade\" says whether a rollback is still possible.\nProblems "
+              "and their next steps follow on standard error.\n\n"
               "Exit codes: 5 if a member is down or has errors, or if there is no leader; 2 if no "
               "member "
               "answers.\n\n"

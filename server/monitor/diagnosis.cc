@@ -217,6 +217,23 @@ void Diagnose(const raft::Members& members, Cluster& cluster) {
   CheckBackup(cluster);
 }
 
+kvd::v1::Upgrade DiagnoseUpgrade(const Cluster& cluster, uint32_t machine_version, bool confirmed) {
+  kvd::v1::Upgrade upgrade;
+  upgrade.set_machine_version(machine_version);
+  const auto is_newer = [machine_version](const MemberStatus& member) {
+    return member.machine_version() > machine_version;
+  };
+  if (std::ranges::none_of(cluster.members(), is_newer)) return upgrade;
+  upgrade.set_in_progress(true);
+  for (const MemberStatus& member : cluster.members()) {
+    if (is_newer(member)) continue;
+    upgrade.add_waits_for(member.name());
+    // A member that does not answer may be starting with the new release.
+    if (confirmed && Answers(member)) upgrade.set_rollback_possible(true);
+  }
+  return upgrade;
+}
+
 Cluster DiagnoseWaiting(std::string_view reason) {
   Cluster cluster;
   AddProblem(cluster, Problem::CRITICAL,

@@ -13,6 +13,11 @@ namespace kv::api {
 // problems.
 void Diagnose(const raft::Members& members, kvd::v1::ClusterStatusResponse& cluster);
 
+// `machine_version` is that of the asking member's state. `confirmed`: a linearizable read has
+// shown that this state is current.
+kvd::v1::Upgrade DiagnoseUpgrade(const kvd::v1::ClusterStatusResponse& cluster,
+                                 uint32_t machine_version, bool confirmed);
+
 // The status at a process that does not serve clients. `reason` may be empty.
 kvd::v1::ClusterStatusResponse DiagnoseWaiting(std::string_view reason);
 

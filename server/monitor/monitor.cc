@@ -134,24 +134,40 @@ void Monitor::OnReport(Survey& survey, size_t member, const absl::StatusOr<std::
   if (--survey.awaited == 0) EndSurvey(survey);
 }
 
-void Monitor::EndSurvey(Survey& survey) const {
+void Monitor::EndSurvey(Survey& survey) {
   for (size_t i = 0; i < survey.ids.size(); ++i) {
     AddRecord(survey.members, survey.ids[i], *survey.reports[i].mutable_status());
   }
   std::ranges::sort(survey.reports, {},
                     [](const Report& report) { return report.status().name(); });
-  Question& question = survey.question;
-  if (question.activity) {
-    question.protobuf = FindHeavyHitters(survey.reports).SerializeAsString();
-  } else {
-    kvd::v1::ClusterStatusResponse cluster;
-    cluster.set_cluster_id(parts_.replica->cluster_id());
-    cluster.set_member_id(parts_.replica->id());
-    for (Report& report : survey.reports) cluster.add_members()->Swap(report.mutable_status());
-    Diagnose(survey.members, cluster);
-    question.protobuf = cluster.SerializeAsString();
-    question.json = ToJson(cluster);
+  if (survey.question.activity) {
+    activity_.protobuf = FindHeavyHitters(survey.reports).SerializeAsString();
+    return AnswerCallers(activity_);
   }
+  kvd::v1::ClusterStatusResponse cluster;
+  cluster.set_cluster_id(parts_.replica->cluster_id());
+  cluster.set_member_id(parts_.replica->id());
+  for (Report& report : survey.reports) cluster.add_members()->Swap(report.mutable_status());
+  Diagnose(survey.members, cluster);
+  if (!DiagnoseUpgrade(cluster, parts_.machine->cluster_version(), false).in_progress()) {
+    return AnswerStatus(std::move(cluster), /*confirmed=*/false);
+  }
+  // This member may lag behind the entry that has raised the version.
+  auto answer = [this, cluster = std::move(cluster)](const ReadResult& read) mutable {
+    AnswerStatus(std::move(cluster), /*confirmed=*/read.error == ReplicaError::kNone);
+  };
+  parts_.replica->Read(kReportTimeout, OnLoop(handle_, std::move(answer)));
+}
+
+void Monitor::AnswerStatus(kvd::v1::ClusterStatusResponse cluster, bool confirmed) {
+  *cluster.mutable_upgrade() =
+      DiagnoseUpgrade(cluster, parts_.machine->cluster_version(), confirmed);
+  status_.protobuf = cluster.SerializeAsString();
+  status_.json = ToJson(cluster);
+  AnswerCallers(status_);
+}
+
+void Monitor::AnswerCallers(Question& question) const {
   question.answered_at = parts_.runtime->Uptime();
   for (auto& [encoding, caller] : std::exchange(question.callers, {})) {
     caller.Answer(question.answer(encoding));
@@ -199,6 +215,7 @@ MemberStatus Monitor::OwnStatus() const {
                   : replica.core.members.IsLearner(id) ? MemberStatus::LEARNER
                                                        : MemberStatus::FOLLOWER);
   status.set_version(std::string(kKvdVersion));
+  status.set_machine_version(parts_.machine->options().machine_version);
   status.set_uptime_seconds(absl::ToInt64Seconds(parts_.runtime->Uptime()));
   status.set_term(replica.core.term);
   status.set_leader_id(replica.core.leader);

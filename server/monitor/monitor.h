@@ -66,7 +66,9 @@ class Monitor {
   // On the loop.
   void BeginSurvey(Question& question);
   void OnReport(Survey& survey, size_t member, const absl::StatusOr<std::string>& answer);
-  void EndSurvey(Survey& survey) const;
+  void EndSurvey(Survey& survey);
+  void AnswerStatus(kvd::v1::ClusterStatusResponse cluster, bool confirmed);
+  void AnswerCallers(Question& question) const;
   void Serve(const std::string& request, PeerCaller caller);
   void ReportTo(PeerCaller caller, bool activity);
   kvd::v1::MemberStatus OwnStatus() const;

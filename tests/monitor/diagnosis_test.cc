@@ -68,6 +68,26 @@ TEST_CASE("the diagnosis names each problem, the critical ones first") {
   CHECK(cluster.spare_voters() == spare);
 }
 
+TEST_CASE("a rollback is promised only while the machine version cannot have risen") {
+  constexpr uint32_t kDown = 0;
+  const auto diagnose = [](const std::vector<uint32_t>& releases, bool confirmed) {
+    kvd::v1::ClusterStatusResponse cluster;
+    for (const uint32_t version : releases) {
+      MemberStatus& member = *cluster.add_members();
+      member.set_name("m" + std::to_string(cluster.members_size()));
+      member.set_role(version == kDown ? MemberStatus::DOWN : MemberStatus::FOLLOWER);
+      member.set_machine_version(version);
+    }
+    return DiagnoseUpgrade(cluster, /*machine_version=*/1, confirmed).ShortDebugString();
+  };
+  CHECK(diagnose({1, 1, kDown}, true) == "machine_version: 1");
+  const std::string begun = "machine_version: 1 in_progress: true";
+  CHECK(diagnose({2, 2, 1}, true) == begun + R"( waits_for: "m3" rollback_possible: true)");
+  CHECK(diagnose({2, 2, 1}, false) == begun + R"( waits_for: "m3")");
+  CHECK(diagnose({2, 2, kDown}, true) == begun + R"( waits_for: "m3")");
+  CHECK(diagnose({2, 2, 2}, true) == begun);
+}
+
 TEST_CASE("the diagnosis of the backup trusts the member that knows the most") {
   const raft::Members members{.voters = {1, 2, 3}};
   kvd::v1::ClusterStatusResponse cluster;

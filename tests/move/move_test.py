@@ -26,8 +26,8 @@ import tempfile
 import threading
 import unittest
 
-from stores import (BIN, PASSWORD, VERSIONS, Store, Writer, answers, assert_same, b64, fill, find_program, run, single,
-                    snapshot)
+from stores import (BIN, PASSWORD, VERSIONS, Store, Writer, answers, assert_same, b64, files_below, fill, find_program,
+                    run, single, snapshot)
 
 from cluster import Cluster, await_condition, fetch, kvctl, with_mounts
 from join_test import joiners
@@ -57,10 +57,6 @@ def recorded(version="3.7"):
 
 def newest(found):
     return found['kv/range {"key": "AA==", "range_end": "AA=="}']
-
-
-def files_below(folder):
-    return {path: path.is_file() and path.read_bytes() for path in folder.rglob("*")}
 
 
 def started(member, *flags):

@@ -44,6 +44,10 @@ def snapshot(*arguments, **options):
     return run(BIN / "kvctl", "snapshot", *arguments, **options)
 
 
+def files_below(folder):
+    return {path: path.is_file() and path.read_bytes() for path in folder.rglob("*")}
+
+
 def single(program=None):
     """A cluster of one member that is not started yet: of kvd, or of this etcd."""
     cluster = Cluster(1, flags=[*QUICK_ELECTION, "--bcrypt-cost=4"])

@@ -17,12 +17,12 @@ import tempfile
 import unittest
 
 from cluster import BIN, PATIENCE, Cluster, await_condition
+from printed import blocks
 from skipping import not_installed
 from terminal import Terminal
 
 ETCD = pathlib.Path(os.environ.get("KVD_ETCD") or pathlib.Path.home() / ".cache/kvd-peers/bin/etcd")
 OBJECTS = pathlib.Path(__file__).parent.parent / "console/kubernetes-objects.jsonl.gz"
-PAGE = pathlib.Path("docs/kvctl.md")
 os.environ["PATH"] = f"{BIN}:{os.environ['PATH']}"
 
 
@@ -474,8 +474,8 @@ class ClusterTest(KvctlCase):
     def test_the_commands_of_the_page_run_as_printed(self):
         """In the page, `...` stands for any text."""
         cluster = self.enterContext(Cluster(1)).start()
-        page = PAGE.read_text().replace("127.0.0.1:2379", cluster.endpoints)
-        steps = re.findall(r"^    \$ (.*)\n((?:    (?!\$ ).*\n)*)", page, re.M)
+        page = "".join(blocks("docs/kvctl.md", "kvctl")).replace("127.0.0.1:2379", cluster.endpoints)
+        steps = re.findall(r"^\$ (.*)\n((?:(?!\$ ).*\n)*)", page, re.M)
         self.assertGreater(len(steps), 10)
         for command, printed in steps:
             terminal = self.terminal("bash", "-c", command)
@@ -483,7 +483,7 @@ class ClusterTest(KvctlCase):
                 terminal.expect("[y/N] ")
                 terminal.type("y\n")
             self.assertEqual(terminal.finish().code, 0, f"{command}\n{terminal.text}")
-            pattern = re.escape(re.sub("(?m)^    ", "", printed)).replace(re.escape("..."), ".*")
+            pattern = re.escape(printed).replace(re.escape("..."), ".*")
             self.assertTrue(re.fullmatch(pattern, terminal.text, re.S), f"{command}\n{terminal.text}")
 
     def test_the_examples_in_the_help_are_valid_command_lines(self):

@@ -23,6 +23,7 @@ from prober import Prober
 sys.path.append(str(ROOT / "tests/e2e"))
 from certificates import Authority, key_id  # noqa: E402
 from cluster import free_ports  # noqa: E402
+from printed import blocks  # noqa: E402
 from s3_servers import KEY_ID, SECRET, Seaweed  # noqa: E402
 
 CHART = ROOT / "helm/kvd"
@@ -1456,11 +1457,11 @@ def s3_server(options):
 
 
 def restore_as_the_page_says(release, url, lost):
-    text = (ROOT / "docs/kubernetes.md").read_text().split("### From the continuous backup")[1].split("\n#")[0]
+    text = blocks("docs/kubernetes.md", "From the continuous backup")[0]
     for example, value in {"\\\n": "", "-n kvd": f"-n {release.namespace}", "helm/kvd": shlex.quote(str(CHART)),
                            "s3://bucket/kvd": url, "1f2e3d4c5b6a7988": lost}.items():
         text = text.replace(example, value)
-    upgrade, delete, forget = map(shlex.split, re.findall(r"^    (.+)", text, re.M))
+    upgrade, delete, forget = map(shlex.split, text.splitlines())
     sh(release.helm, *upgrade[1:])
     sh(*delete)
     await_condition("forget", lambda: (result := sh(*forget, check=False)).returncode == 0 or result.stderr)

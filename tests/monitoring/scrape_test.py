@@ -12,9 +12,10 @@ import re
 import signal
 import unittest
 
-from prometheus import ALERTS, DASHBOARD, ROOT, Prometheus, groups_of, program, queries_of
+from prometheus import ALERTS, DASHBOARD, Prometheus, groups_of, program, queries_of
 from cluster import Cluster, await_condition, fetch, use_tls
 from locks_test import Holder
+from printed import blocks
 from skipping import not_installed, skip_all
 
 ETCD_RULES, ETCD_DASHBOARD = os.environ.get("KVD_ETCD_RULES"), os.environ.get("KVD_ETCD_DASHBOARD")
@@ -160,8 +161,8 @@ class ScrapeTest(unittest.TestCase):
         self.assertLessEqual(metrics_in(theirs), metrics_in(CHANGED_BY_CLIENTS + CHANGED_BY_FAULTS))
 
     def the_commands_of_the_page_work(self):
-        page = (ROOT / "docs/alerts.md").read_text().replace("<revision>", "2")
-        for command in sorted(set(re.findall(r"^    kvctl ([^<\n]+)$", page, re.M))):
+        page = "".join(blocks("docs/alerts.md", "Alerts")).replace("<revision>", "2")
+        for command in sorted(set(re.findall(r"^kvctl ([^<\n]+)$", page, re.M))):
             self.cluster.kvctl(*command.split(), *(["--count=1"] if command.startswith("top") else []))
 
     def set_quota(self, size):

@@ -1,0 +1,26 @@
+"""Reads the code blocks of a Markdown page, so that tests can run its commands as they are printed."""
+
+import pathlib
+import re
+import textwrap
+
+ROOT = pathlib.Path(__file__).resolve().parent.parent.parent
+# A heading, a fenced block or an indented block. The last one begins after an empty line, and may contain some.
+PART = re.compile(r"^(?P<level>#+) (?P<title>.*)"
+                  r"|^ *```.*\n(?P<fenced>(?:.*\n)*?) *```"
+                  r"|(?<=\n\n)(?P<indented>(?:\n* {4}.*\n)+)", re.M)
+
+
+def blocks(page, heading):
+    """The code blocks under `heading` and its subheadings, in order and without their indentation. Each ends
+    with a newline. `page` is relative to the top of the repository. Fails if there is no such block."""
+    found, level = [], None
+    for part in PART.finditer((ROOT / page).read_text()):
+        if level is None:
+            level = part["level"] if part["title"] == heading else None
+        elif not part["level"]:
+            found.append(textwrap.dedent(part["fenced"] or part["indented"]))
+        elif len(part["level"]) <= len(level):
+            break
+    assert found, f'{page} has no code block under the heading "{heading}"'
+    return found

@@ -53,7 +53,7 @@ def keys():
 
 
 def invalid_requests():
-    """Without the mistakes that only kvd tolerates; docs/operating.md lists them."""
+    """Without the mistakes that only kvd tolerates; docs/differences.md lists them."""
     for body in ("{", "}", "null", "[]", "7", "key=a", '{"key"}', '{"key":"YQ==', '{"key":"!"}', '{"key":"Y"}',
                  "{key:'YQ=='}", b'{"key":"YQ==","x":"\xff"}'):
         yield row("kv/range", body, vary=["message"])

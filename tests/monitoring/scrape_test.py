@@ -161,7 +161,8 @@ class ScrapeTest(unittest.TestCase):
         self.assertLessEqual(metrics_in(theirs), metrics_in(CHANGED_BY_CLIENTS + CHANGED_BY_FAULTS))
 
     def the_commands_of_the_page_work(self):
-        page = "".join(blocks("docs/alerts.md", "Alerts")).replace("<revision>", "2")
+        page = "".join([*blocks("docs/alerts.md", "Alerts"), *blocks("docs/repair.md", "The store is full"),
+                        *blocks("docs/repair.md", "Members have different data")]).replace("<revision>", "2")
         for command in sorted(set(re.findall(r"^kvctl ([^<\n]+)$", page, re.M))):
             self.cluster.kvctl(*command.split(), *(["--count=1"] if command.startswith("top") else []))
 

@@ -6,10 +6,15 @@ replicaCount: 3
 # -- Permits an even number of members. It tolerates no more failures than one member less.
 allowEvenReplicas: false
 
+# -- Replaces the chart's name in the names and labels of the objects.
 nameOverride: ""
+# -- The name of the objects, called <name> below. Default: from the names of release and chart.
 fullnameOverride: ""
+# -- The namespace of the objects. Default: that of the release.
 namespaceOverride: ""
+# -- Labels of all objects.
 commonLabels: {}
+# -- Annotations of all objects.
 commonAnnotations: {}
 
 # -- Shared with a parent chart. Registry and storage class override the chart's own.
@@ -18,6 +23,7 @@ global:
   imagePullSecrets: []
   storageClass: ""
 
+# -- The image of the members. Every node must have it or be able to pull it.
 image:
   registry: ""
   repository: kvd
@@ -90,6 +96,7 @@ membership:
   # -- Permits more members than maxVoters. The surplus members are learners: they have the data but
   # no vote.
   standbyLearners: false
+  # -- How many members may have a vote.
   maxVoters: 7
   # -- How many members may join at the same time.
   maxCatchingUp: 2
@@ -116,6 +123,7 @@ logLevel: info
 # `kvd --help`. For logs, there are `log-format: json` and `audit-log: stdout`.
 config: {}
 
+# -- The volume of each member. The data may take two fifths of its size.
 persistence:
   # -- false: use an emptyDir. The data is lost when the pod is deleted or moves to another node.
   enabled: true
@@ -136,6 +144,7 @@ resources:
 # member may then use three whole cores. Raise resources.requests.cpu with it.
 busyPoll: false
 
+# -- The `securityContext` of the pods.
 podSecurityContext:
   runAsNonRoot: true
   runAsUser: 65532
@@ -143,6 +152,7 @@ podSecurityContext:
   fsGroup: 65532
   fsGroupChangePolicy: OnRootMismatch
   seccompProfile: {type: RuntimeDefault}
+# -- The `securityContext` of kvd's container.
 containerSecurityContext:
   allowPrivilegeEscalation: false
   readOnlyRootFilesystem: true
@@ -151,6 +161,7 @@ containerSecurityContext:
 # -- An update reaches only pods with this number or a higher one. Use it to try an update on some
 # pods.
 updateStrategy: {partition: 0}
+# -- How long a restarted pod must be ready before an update restarts the next one.
 minReadySeconds: 10
 # -- Must be at least shutdown.quorumGuardMaxWait + delay + drainTimeout + 30 s.
 terminationGracePeriodSeconds: 180
@@ -168,6 +179,7 @@ shutdown:
 # -- Times and thresholds of the probes, such as `readiness: {periodSeconds: 2}`.
 probes: {startup: {}, liveness: {}, readiness: {}}
 
+# -- The PodDisruptionBudget. It lets one pod be away at a time.
 pdb: {unhealthyPodEvictionPolicy: IfHealthyBudget}
 
 # -- How pods are spread over hosts. soft: two pods share a host only if there is no other. hard:
@@ -176,11 +188,16 @@ pdb: {unhealthyPodEvictionPolicy: IfHealthyBudget}
 spread: {mode: soft, zoneKey: topology.kubernetes.io/zone, hostKey: kubernetes.io/hostname}
 # -- Replaces the constraints that `spread` creates.
 topologySpreadConstraints: []
+# -- The `affinity` of the pods.
 affinity: {}
+# -- The `nodeSelector` of the pods.
 nodeSelector: {}
+# -- The `tolerations` of the pods.
 tolerations: []
+# -- The `priorityClassName` of the pods.
 priorityClassName: ""
 
+# -- The Service <name> for clients. The IP families apply to the other Services too.
 service:
   type: ClusterIP
   port: 2379
@@ -198,18 +215,21 @@ networkPolicy:
   # tls.client.requireCertificates). The admin port is open to all. The lists below replace these
   # defaults.
   enabled: true
-  # -- NetworkPolicyPeers, such as `{namespaceSelector: {}}`.
+  # -- Who may connect to the client port: NetworkPolicyPeers, such as `{namespaceSelector: {}}`.
   allowClientsFrom: []
+  # -- The same for the admin port.
   allowMetricsFrom: []
 
+# -- The ServiceAccount of the pods. With `create: false`, `name` is one that exists.
 serviceAccount: {create: true, name: "", annotations: {}}
 # -- Creates a Role that lets members read the StatefulSet, and read and patch the ConfigMap
 # <name>-cluster and the Secrets <name>-peer and <name>-root. Without it, set peer.secretName.
 rbac: {create: true}
 
 metrics:
-  # -- Tell the Prometheus operator to scrape the members. Enable one of the two.
+  # -- Tells the Prometheus operator to scrape the members. Enable either this or podMonitor.
   serviceMonitor: {enabled: false, interval: 30s, labels: {}}
+  # -- The same with a PodMonitor.
   podMonitor: {enabled: false, interval: 30s, labels: {}}
   # -- If Prometheus finds the pods in another way: the PromQL matchers that select exactly the members
   # of this release, such as `job="pods", namespace="shop", app="kvd"`. Alerts and dashboard use them.
@@ -260,9 +280,9 @@ restore:
     # -- With url: the cluster to restore, in hex digits (use --set-string). Required if the URL holds
     # several clusters. `kvctl backup list` prints them.
     clusterId: ""
-    # -- With url: restore up to this time (`2026-05-04T12:30:00Z`), or up to this revision. Default:
-    # the newest state.
+    # -- With url: restore up to this time (`2026-05-04T12:30:00Z`). Default: the newest state.
     time: ""
+    # -- With url, instead of time: restore up to this revision.
     revision: 0
   # -- How far revisions continue above those of the backup. Clients that watched the lost cluster
   # then read everything again.
@@ -273,12 +293,19 @@ restore:
 # not restart pods.
 recovery: {forceNewCluster: {pod: "", cluster: ""}}
 
+# -- Further environment variables of kvd's container.
 extraEnv: []
+# -- Further volumes of the pods.
 extraVolumes: []
+# -- Further mounts of kvd's container.
 extraVolumeMounts: []
+# -- Further containers of the pods.
 sidecars: []
+# -- Init containers of the pods.
 initContainers: []
+# -- Further labels of the pods.
 podLabels: {}
+# -- Further annotations of the pods.
 podAnnotations: {}
 # -- Fields that are merged into the pod template and override it.
 podTemplate: {merge: {}}

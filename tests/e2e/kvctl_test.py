@@ -17,7 +17,7 @@ import tempfile
 import unittest
 
 from cluster import BIN, PATIENCE, Cluster, await_condition
-from printed import blocks
+from printed import transcript
 from skipping import not_installed
 from terminal import Terminal
 
@@ -472,19 +472,16 @@ class ClusterTest(KvctlCase):
             self.assertEqual(name("--endpoints", prod.endpoints, "--user=root:secret"), "prod")
 
     def test_the_commands_of_the_page_run_as_printed(self):
-        """In the page, `...` stands for any text."""
         cluster = self.enterContext(Cluster(1)).start()
-        page = "".join(blocks("docs/kvctl.md", "kvctl")).replace("127.0.0.1:2379", cluster.endpoints)
-        steps = re.findall(r"^\$ (.*)\n((?:(?!\$ ).*\n)*)", page, re.M)
+        steps = transcript("docs/kvctl.md", "kvctl")
         self.assertGreater(len(steps), 10)
-        for command, printed in steps:
-            terminal = self.terminal("bash", "-c", command)
-            if "[y/N] y" in printed:
+        for command, output in steps:
+            terminal = self.terminal("bash", "-c", command.replace("127.0.0.1:2379", cluster.endpoints))
+            if re.escape("[y/N] y") in output.pattern:
                 terminal.expect("[y/N] ")
                 terminal.type("y\n")
             self.assertEqual(terminal.finish().code, 0, f"{command}\n{terminal.text}")
-            pattern = re.escape(printed).replace(re.escape("..."), ".*")
-            self.assertTrue(re.fullmatch(pattern, terminal.text, re.S), f"{command}\n{terminal.text}")
+            self.assertTrue(output.fullmatch(terminal.text), f"{command}\n{terminal.text}")
 
     def test_the_examples_in_the_help_are_valid_command_lines(self):
         def examples(path):

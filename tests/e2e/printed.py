@@ -24,3 +24,10 @@ def blocks(page, heading):
             break
     assert found, f'{page} has no code block under the heading "{heading}"'
     return found
+
+
+def transcript(page, heading):
+    """The commands that follow a `$` in these blocks, each with a pattern for the output that is printed below
+    it. There, `...` stands for any text."""
+    steps = re.findall(r"^\$ (.*)\n((?:(?!\$ ).*\n)*)", "".join(blocks(page, heading)), re.M)
+    return [(command, re.compile(re.escape(output).replace(re.escape("..."), ".*"), re.S)) for command, output in steps]

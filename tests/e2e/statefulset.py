@@ -43,10 +43,15 @@ def enter():
                {**os.environ, "KVD_E2E_INSIDE": "1"})
 
 
-def prepare():
-    with socket.socket() as any_socket:  # The same as `ip link set lo up`.
+def loopback_up():
+    """The same as `ip link set lo up`."""
+    with socket.socket() as any_socket:
         up = struct.pack("16sH14x", b"lo", 0x1)  # IFF_UP
         fcntl.ioctl(any_socket, 0x8914, up)  # SIOCSIFFLAGS
+
+
+def prepare():
+    loopback_up()
     folder = pathlib.Path(tempfile.mkdtemp(prefix="kvd-pods-"))
     names = folder / "resolv.conf"
     names.write_text("nameserver 127.0.0.1\noptions ndots:5\n"

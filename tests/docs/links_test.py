@@ -1,0 +1,67 @@
+"""Checks the links of all Markdown files, and the names of pages in the other sources. It follows no URL."""
+
+import os
+import pathlib
+import re
+import sys
+import unittest
+
+sys.path.append(str(pathlib.Path(__file__).resolve().parent.parent / "e2e"))
+from printed import PART, ROOT  # noqa: E402
+
+
+def files(*suffixes):
+    """The files of the source tree. It need not be a git repository."""
+    for folder, folders, names in os.walk(ROOT):
+        folders[:] = [name for name in folders if name not in ("build", "node_modules") and not name.startswith(".")]
+        yield from (pathlib.Path(folder, name) for name in names if name.endswith(suffixes))
+
+
+def anchors_of(page):
+    """The anchors that GitHub gives to the headings of a page."""
+    titles = (part["title"] for part in PART.finditer(page.read_text()) if part["title"])
+    return {re.sub(r"[^\w -]", "", title.lower()).replace(" ", "-") for title in titles}
+
+
+def links_of(page):
+    """The file and the anchor of each relative link or picture of a page."""
+    text = re.sub(r"`[^`\n]*`", "", page.read_text())
+    for path, anchor in re.findall(r'(?:\]\(|src=")(?!\w+:)([^)"#]*)#?([^)"]*)', text):
+        yield (page.parent / path).resolve() if path else page, anchor
+
+
+def exists(file, anchor):
+    return file.is_relative_to(ROOT) and file.exists() and (not anchor or anchor in anchors_of(file))
+
+
+class LinksTest(unittest.TestCase):
+    maxDiff = None
+
+    def test_each_link_leads_to_a_file_and_its_heading(self):
+        broken = [f"{page.relative_to(ROOT)}: {os.path.relpath(file, ROOT)}#{anchor}"
+                  for page in files(".md") for file, anchor in links_of(page) if not exists(file, anchor)]
+        self.assertEqual(broken, [])
+
+    def test_each_page_that_a_message_or_a_comment_names_exists(self):
+        broken = [f"{source.relative_to(ROOT)}: {path}#{anchor}"
+                  for source in files(".cc", ".h", ".js", ".json", ".md", ".py", ".tpl", ".txt", ".yaml")
+                  for path, anchor in re.findall(r"(?<![\w/])(docs/[\w-]+\.md)#?([\w-]*)", source.read_text(errors="replace"))
+                  if not exists(ROOT / path, anchor)]
+        self.assertEqual(broken, [])
+
+    def test_the_index_lists_each_page_of_its_folder(self):
+        index = ROOT / "docs/README.md"
+        self.assertEqual(set(index.parent.glob("*.md")) - {file for file, _ in links_of(index)}, {index})
+
+    def test_links_lead_from_the_index_to_every_page(self):
+        unreached = set(files(".md")) - {ROOT / "README.md"}  # The front page is where a reader begins.
+        pending = [ROOT / "docs/README.md"]
+        for page in pending:
+            found = unreached & {file for file, _ in links_of(page)}
+            unreached -= found
+            pending += found
+        self.assertEqual(unreached, set())
+
+
+if __name__ == "__main__":
+    unittest.main()

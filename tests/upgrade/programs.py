@@ -1,0 +1,37 @@
+"""The programs that play later releases (server/CMakeLists.txt), and what the upgrade tests share."""
+
+import json
+import pathlib
+import sys
+
+HERE = pathlib.Path(__file__).resolve().parent
+sys.path[:0] = [str(HERE.parent / "e2e"), str(HERE.parent / "move")]
+
+from cluster import BIN, await_condition  # noqa: E402
+from continuous_backup_test import metric  # noqa: E402
+from join_test import joiners  # noqa: E402
+from stores import QUICK_ELECTION  # noqa: E402
+
+NEXT = BIN / "kvd_next"  # Supports one more machine version than kvd.
+AFTER_NEXT = BIN / "kvd_after_next"  # Supports two more, but not those of kvd.
+RELEASES = HERE / "releases"
+
+
+def upgrade_status(cluster, **options):
+    """The part "upgrade" of `kvctl status -w json`; empty if no member has answered."""
+    answer = cluster.kvctl("status", "-w", "json", check=False, **options).stdout
+    return json.loads(answer or "{}").get("upgrade", {})
+
+
+def await_restorable(cluster, revision):
+    await_condition(f"revision {revision} to be restorable",
+                    lambda: any(metric(member, "restorable_revision") >= revision for member in cluster.members))
+
+
+def restoring(program, source, *flags):
+    """A started cluster of one member, which `program` creates from a backup with all its revisions."""
+    cluster = joiners(1, flags=[f"--restore-from={source}", "--restore-bump-revision=0",
+                                "--initial-cluster-state=new", *QUICK_ELECTION, *flags])
+    cluster.program = program
+    cluster.members[0].start()
+    return cluster

@@ -13,6 +13,8 @@ COPY proto proto
 COPY storage storage
 COPY server server
 COPY client client
+# For --version: --build-arg KVD_COMMIT=$(git rev-parse --short=12 HEAD)
+ARG KVD_COMMIT
 RUN cmake --preset release && ninja -C build/release kvd kvctl
 COPY packaging/image.py packaging/
 RUN python3 packaging/image.py root build/release/bin /image

@@ -1,6 +1,7 @@
 kv_module(entry SRCS entry.cc DEPS PkgConfig::isal)
 kv_module(base SELDOM
   SRCS member_list.cc secret_key.cc sha256.cc socket_address.cc text.cc url.cc
+  ALONE version.cc
   DEPS OpenSSL::Crypto absl::status absl::statusor absl::strings absl::time fmt::fmt)
 kv_module(command_line SELDOM SRCS command_line.cc DEPS CLI11::CLI11 absl::strings fmt::fmt)
 kv_module(http_client SELDOM
@@ -9,3 +10,19 @@ kv_module(http_client SELDOM
 kv_module(x509 SELDOM
   SRCS x509/certificates.cc x509/chain.cc x509/names.cc
   DEPS kv_base OpenSSL::SSL absl::strings absl::time)
+
+# What --version prints. A build outside git, such as the Dockerfile's, gets its commit from the
+# environment variable KVD_COMMIT.
+set(commit "$ENV{KVD_COMMIT}")
+if(NOT commit AND EXISTS ${PROJECT_SOURCE_DIR}/.git)
+  execute_process(
+    COMMAND git describe --always --abbrev=12 --exclude=* --dirty=-modified
+    WORKING_DIRECTORY ${PROJECT_SOURCE_DIR} OUTPUT_VARIABLE commit OUTPUT_STRIP_TRAILING_WHITESPACE ERROR_QUIET)
+endif()
+if(NOT commit)
+  set(commit unknown)
+endif()
+string(REPLACE x86_64 amd64 architecture ${CMAKE_SYSTEM_PROCESSOR})
+string(REPLACE aarch64 arm64 architecture ${architecture})
+set_property(SOURCE version.cc PROPERTY COMPILE_DEFINITIONS
+  KVD_VERSION="${PROJECT_VERSION}" KVD_COMMIT="${commit}" KVD_ARCHITECTURE="${architecture}")

@@ -27,7 +27,8 @@ int ShowCandidates(const std::vector<std::string>& words) {
   return kOk;
 }
 
-int Run(const std::vector<std::string>& words) {
+int Run(std::vector<std::string> words) {
+  if (!words.empty() && words[0] == "--version") words[0] = "version";
   if (!words.empty() && words[0] == "__complete") {
     return ShowCandidates({words.begin() + 1, words.end()});
   }

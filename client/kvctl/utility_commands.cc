@@ -12,9 +12,12 @@ namespace {
 Outcome PrintVersion(const Arguments& arguments) {
   PrintResult(
       arguments,
-      fmt::format("kvctl version: {}\nAPI version: {}\n", api::kKvdVersion, api::kApiMinorVersion),
+      fmt::format("kvctl version: {}\nAPI version: {}\ncommit: {}\narchitecture: {}\n",
+                  api::kKvdVersion, api::kApiMinorVersion, api::kCommit, api::kArchitecture),
       {{"version", std::string(api::kKvdVersion)},
-       {"api_version", std::string(api::kApiMinorVersion)}});
+       {"api_version", std::string(api::kApiMinorVersion)},
+       {"commit", std::string(api::kCommit)},
+       {"architecture", std::string(api::kArchitecture)}});
   return kOk;
 }
 
@@ -100,7 +103,7 @@ std::vector<Command> UtilityCommands() {
        .offline = true},
       {.name = "version",
        .group = kGroup,
-       .summary = "Prints the version",
+       .summary = "Prints the version, commit and architecture, as --version does",
        .run = PrintVersion,
        .offline = true},
   };

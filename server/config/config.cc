@@ -470,8 +470,8 @@ absl::StatusOr<CommandLine> LoadConfig(const ConfigSources& sources) {
     return line;
   }
   if (arguments.version) {
-    line.print =
-        fmt::format("kvd version {}\nAPI version {}\n", api::kKvdVersion, api::kApiVersion);
+    line.print = fmt::format("kvd version {}\nAPI version {}\ncommit {}\narchitecture {}\n",
+                             api::kKvdVersion, api::kApiVersion, api::kCommit, api::kArchitecture);
     return line;
   }
   RETURN_IF_ERROR(ApplySources(flags, sources, arguments.settings, config));

@@ -5,6 +5,7 @@
 #include <rocksdb/env.h>
 #include <spawn.h>
 #include <spdlog/spdlog.h>
+#include <sys/auxv.h>
 #include <sys/prctl.h>
 #include <sys/resource.h>
 #include <sys/wait.h>
@@ -63,6 +64,13 @@ int ReportVerification(const absl::Status& status) {
 
 // Returns the child's process id. Its standard error goes to `errors`.
 absl::StatusOr<pid_t> SpawnSelf(std::vector<std::string> words, Descriptor errors) {
+  // The tar archive starts kvd through a dynamic loader of its own (packaging/run). Then the kernel
+  // has loaded no interpreter, and /proc/self/exe is that loader, which needs the path of kvd.
+  if (getauxval(AT_BASE) == 0) {
+    // NOLINTNEXTLINE(performance-no-int-to-ptr): getauxval returns addresses as numbers.
+    const auto* program = reinterpret_cast<const char*>(getauxval(AT_EXECFN));
+    words.insert(words.begin() + 1, {"--argv0", words.front(), program});
+  }
   std::vector<char*> argv;
   for (std::string& word : words) argv.push_back(word.data());
   argv.push_back(nullptr);

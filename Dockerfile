@@ -16,7 +16,7 @@ COPY client client
 # For --version: --build-arg KVD_COMMIT=$(git rev-parse --short=12 HEAD)
 ARG KVD_COMMIT
 RUN cmake --preset release && ninja -C build/release kvd kvctl
-COPY packaging/image.py packaging/
+COPY packaging/image.py packaging/libraries.py packaging/
 RUN python3 packaging/image.py root build/release/bin /image
 
 FROM scratch
@@ -30,4 +30,8 @@ WORKDIR /
 ENV PATH=/usr/bin
 STOPSIGNAL SIGTERM
 EXPOSE 2379 2380 2381
+VOLUME /var/lib/kvd
 ENTRYPOINT ["/usr/bin/kvd"]
+# Without arguments: one member, which a client reaches through the published port 2379.
+CMD ["--data-dir=/var/lib/kvd", "--listen-client-urls=http://0.0.0.0:2379", \
+     "--advertise-client-urls=http://localhost:2379"]

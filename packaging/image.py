@@ -5,7 +5,7 @@
     packaging/image.py archive BIN TAG FILE       writes an image archive that docker and podman can load
 
 The second command needs no container tool. The result is reproducible: files are sorted, and have
-no times and no owners.
+no times.
 """
 
 import hashlib
@@ -13,122 +13,66 @@ import io
 import json
 import os
 import pathlib
-import re
-import shutil
-import subprocess
 import sys
 import tarfile
 import tempfile
 
-PROGRAMS = ("kvd", "kvctl")
-USER = "65532:65532"
-PORTS = (2379, 2380, 2381)
-# Packages whose code is part of the programs: static libraries and headers. Boost is not listed,
-# because its licence requires no notice in compiled programs.
-BUILT_IN = {"libcli11-dev", "libjemalloc-dev", "libjs-dygraphs", "librocksdb-dev", "nlohmann-json3-dev"}
+import libraries
+from libraries import copy
+
+USER = 65532
+DATA = "var/lib/kvd"
 BUNDLE = pathlib.Path("/etc/ssl/certs/ca-certificates.crt")
-
-
-def run(*command):
-    return subprocess.run(command, check=True, capture_output=True, text=True).stdout
-
-
-def closure(binary):
-    """Paths of all shared libraries that the binary needs, including the dynamic loader."""
-    libraries = set()
-    for line in run("ldd", str(binary)).splitlines():
-        if "not found" in line:
-            raise SystemExit(f"packaging/image.py: {binary}: {line.strip()}")
-        match = re.search(r"(/\S+)", line.split("=>")[-1])
-        if match:
-            libraries.add(match.group(1))
-    return libraries
-
-
-def packages_of(libraries):
-    """Debian packages that contain these libraries. The image includes their licences."""
-    # /lib can be a link to /usr/lib. A package lists its files under one of the two paths.
-    def short(path):
-        return os.path.realpath(path).removeprefix("/usr")
-    names = sorted({short(library) for library in libraries})
-    # One call for all files, because each call reads the whole package database. Its exit status is
-    # ignored: it fails for the path of the two that does not exist.
-    found = subprocess.run(["dpkg-query", "-S", *names, *("/usr" + name for name in names)],
-                           capture_output=True, text=True).stdout
-    owners = {}
-    for line in found.splitlines():
-        package, path = line.split(": ", 1)
-        owners[path.removeprefix("/usr")] = package.split(":")[0]
-    if unowned := [name for name in names if name not in owners]:
-        raise SystemExit(f"packaging/image.py: no package owns {', '.join(unowned)}")
-    return set(owners.values())
-
-
-def put(source, root, path, mode):
-    target = root / path.lstrip("/")
-    target.parent.mkdir(parents=True, exist_ok=True)
-    shutil.copyfile(source, target)
-    target.chmod(mode)
+# As in the Dockerfile.
+SETTINGS = {
+    "User": f"{USER}:{USER}",
+    "WorkingDir": "/",
+    "Env": ["PATH=/usr/bin"],
+    "StopSignal": "SIGTERM",
+    "ExposedPorts": {f"{port}/tcp": {} for port in (2379, 2380, 2381)},
+    "Volumes": {f"/{DATA}": {}},
+    "Entrypoint": ["/usr/bin/kvd"],
+    "Cmd": [f"--data-dir=/{DATA}", "--listen-client-urls=http://0.0.0.0:2379",
+            "--advertise-client-urls=http://localhost:2379"],
+}
 
 
 def lay_out(binaries, root):
-    root.mkdir(parents=True, exist_ok=True)
-    libraries = set()
-    for program in PROGRAMS:
-        binary = pathlib.Path(binaries) / program
-        put(binary, root, f"/usr/bin/{program}", 0o755)
-        run("strip", "--strip-all", str(root / "usr/bin" / program))
-        libraries |= closure(binary)
-    for library in sorted(libraries):
-        put(os.path.realpath(library), root, library, 0o755)
-    for package in sorted(packages_of(libraries) | BUILT_IN):
-        licence = pathlib.Path("/usr/share/doc") / package / "copyright"
-        if licence.exists():
-            put(licence, root, str(licence), 0o644)
-    put(pathlib.Path(__file__).resolve().parent.parent / "LICENSE", root,
-        "/usr/share/doc/kvd/LICENSE", 0o644)
+    libraries.copy_programs(binaries, root / "usr/bin")
+    for library in libraries.shared_libraries(binaries):
+        copy(library, root / library.relative_to("/"), 0o755)
+    libraries.copy_licences(libraries.packages(binaries), root / "usr/share/doc/kvd/licenses")
+    copy(libraries.ROOT / "LICENSE", root / "usr/share/doc/kvd/LICENSE")
     if not BUNDLE.exists():
         raise SystemExit(f"packaging/image.py: {BUNDLE} is missing, and S3 needs it; install ca-certificates")
-    put(BUNDLE, root, str(BUNDLE), 0o644)
-    (root / "etc").mkdir(exist_ok=True)
+    copy(BUNDLE, root / BUNDLE.relative_to("/"))
     (root / "etc/nsswitch.conf").write_text("hosts: files dns\n")
-    for folder, mode in (("tmp", 0o1777), ("var/lib/kvd", 0o775)):
-        (root / folder).mkdir(parents=True, exist_ok=True)
+    for folder, mode in (("tmp", 0o1777), (DATA, 0o700)):
+        (root / folder).mkdir(parents=True)
         (root / folder).chmod(mode)
 
 
-def layer_of(root):
-    buffer = io.BytesIO()
-    with tarfile.open(fileobj=buffer, mode="w", format=tarfile.GNU_FORMAT) as tar:
+def pack(root, target, mode="w", prefix="", mtime=0):
+    """Writes the content of the folder `root` as a tar archive into the open file `target`."""
+    with tarfile.open(fileobj=target, mode=mode, format=tarfile.GNU_FORMAT) as tar:
         for path in sorted(root.rglob("*")):
-            entry = tar.gettarinfo(str(path), str(path.relative_to(root)))
-            entry.uid = entry.gid = entry.mtime = 0
+            entry = tar.gettarinfo(path, prefix + str(path.relative_to(root)))
+            entry.uid = entry.gid = USER if entry.name == DATA else 0
             entry.uname = entry.gname = ""
-            if path.is_file():
-                with path.open("rb") as content:
-                    tar.addfile(entry, content)
-            else:
-                tar.addfile(entry)
-    return buffer.getvalue()
+            entry.mtime = mtime
+            tar.addfile(entry, io.BytesIO(path.read_bytes()) if entry.isfile() else None)
 
 
-def architecture():
-    return {"x86_64": "amd64", "aarch64": "arm64"}[os.uname().machine]
-
-
-def archive(root, tag, target):
-    layer = layer_of(root)
+def archive(binaries, tag, target):
+    buffer = io.BytesIO()
+    with tempfile.TemporaryDirectory() as folder:
+        lay_out(binaries, pathlib.Path(folder))
+        pack(pathlib.Path(folder), buffer)
+    layer = buffer.getvalue()
     config = json.dumps({
-        "architecture": architecture(),
+        "architecture": libraries.architecture(),
         "os": "linux",
-        "config": {
-            "User": USER,
-            "WorkingDir": "/",
-            "Entrypoint": ["/usr/bin/kvd"],
-            "Env": ["PATH=/usr/bin"],
-            "ExposedPorts": {f"{port}/tcp": {} for port in PORTS},
-            "StopSignal": "SIGTERM",
-        },
+        "config": SETTINGS,
         "rootfs": {"type": "layers", "diff_ids": ["sha256:" + hashlib.sha256(layer).hexdigest()]},
         "history": [{"created_by": "packaging/image.py"}],
     }, sort_keys=True).encode()
@@ -141,17 +85,16 @@ def archive(root, tag, target):
             entry = tarfile.TarInfo(path)
             entry.size = len(content)
             tar.addfile(entry, io.BytesIO(content))
-    print(f"{target}: {tag}, {len(layer) / 2**20:.0f} MiB unpacked")
 
 
 def main(arguments):
+    os.umask(0o022)
     if len(arguments) == 3 and arguments[0] == "root":
-        lay_out(arguments[1], pathlib.Path(arguments[2]))
+        root = pathlib.Path(arguments[2])
+        lay_out(pathlib.Path(arguments[1]), root)
+        os.chown(root / DATA, USER, USER)
     elif len(arguments) == 4 and arguments[0] == "archive":
-        with tempfile.TemporaryDirectory() as folder:
-            root = pathlib.Path(folder) / "root"
-            lay_out(arguments[1], root)
-            archive(root, arguments[2], arguments[3])
+        archive(pathlib.Path(arguments[1]), arguments[2], arguments[3])
     else:
         raise SystemExit(__doc__)
 

@@ -1,0 +1,160 @@
+"""Makes the man pages, kvd.yaml and docs/flags.md from the output of --help.
+
+So the tables of flags in the programs are the only source of these texts.
+"""
+
+import dataclasses
+import re
+import textwrap
+
+from libraries import run
+
+# A flag, with its description in the same line or in the next one.
+FLAG = re.compile(r"^ {2,6}(?P<title>(?:-\w, )?--\S+(?: \S+)*)(?: {3,}|\n {6})(?P<help>\S.*)$", re.M)
+COMMAND = re.compile(r"^  (?P<title>[a-z][\w-]*) {2,}(?P<help>\S.*)$", re.M)
+DATA_DIR = "/var/lib/kvd"
+
+
+@dataclasses.dataclass
+class Setting:
+    name: str
+    default: str  # A value, or a description of it.
+    help: str
+
+    def has_literal_default(self):
+        return self.default not in ("none", "any") and not re.search(r"[ <]", self.default)
+
+
+def settings_of(binaries):
+    """The settings of kvd, by the title of their group."""
+    groups = {}
+    for paragraph in run(binaries / "kvd", "--help").split("\n\n"):
+        for flag in FLAG.finditer(paragraph):
+            if named := re.fullmatch(r"--(\S+) \[(.*)\]", flag["title"]):
+                title = paragraph.strip().split(":\n")[0]
+                groups.setdefault(title, []).append(Setting(named[1], named[2], flag["help"]))
+    return groups
+
+
+def sentence(text):
+    """Begins with a capital letter, unless the text begins with a value such as `new:`."""
+    return (text if re.match(r"\w+:", text) else text[0].upper() + text[1:]) + ("" if text.endswith(".") else ".")
+
+
+def config_file(binaries):
+    text = textwrap.dedent("""\
+        # The settings of kvd. After a change: systemctl restart kvd
+        #
+        # Each setting stands here with its default. Remove the # before a setting to change it. An empty
+        # value means the default. Each setting is also a flag; see man kvd.
+        #
+        # As installed, kvd is a cluster of one member, which only this machine can reach. To make a
+        # cluster of three machines, add the same three lines on each:
+        #
+        #     join: host1,host2,host3
+        #     peer-secret-file: /etc/kvd/peer.secret
+        #     auth-root-password-file: /etc/kvd/root.password
+        #
+        # With join, kvd takes its name and addresses from that list, and listens to the network.
+        # /usr/share/doc/kvd/docs/install.md shows how to make the two files.
+        """)
+    for title, settings in settings_of(binaries).items():
+        text += f"\n# ---- {title} ".ljust(101, "-") + "\n"
+        for setting in settings:
+            if setting.name == "config-file":  # A file with settings cannot name a file with settings.
+                continue
+            text += f"\n# {sentence(setting.help)}"
+            if setting.name == "data-dir":
+                text += f"\ndata-dir: {DATA_DIR}\n"
+            elif setting.has_literal_default():
+                text += f"\n#{setting.name}: {yaml_value(setting.default)}\n"
+            else:
+                text += f" Default: {setting.default}.\n#{setting.name}:\n"
+    return text.split("\n# ---- Other")[0]
+
+
+def yaml_value(text):
+    return text if text[0].isalnum() or text[0] == "/" else f'"{text}"'
+
+
+def flags_page(binaries):
+    def cell(text):
+        return re.sub(r"([<*|\[])", r"\\\1", text)
+
+    text = textwrap.dedent("""\
+        # Flags of kvd
+
+        <!-- Generated from kvd --help: KVD_REWRITE=1 python3 tests/package/generated_test.py -->
+
+        Each flag is also a key in `kvd.yaml`, and an environment variable: `--data-dir` is `data-dir:` and
+        `KVD_DATA_DIR`. Commas separate the values of a list. `kvd --help` also lists the flags of etcd that
+        kvd accepts and ignores.
+        """)
+    for title, settings in settings_of(binaries).items():
+        text += f"\n## {title}\n\n| flag | default | meaning |\n|---|---|---|\n"
+        for setting in settings:
+            default = f"`{setting.default}`" if setting.has_literal_default() else cell(setting.default)
+            text += f"| `--{setting.name}` | {default} | {cell(setting.help)} |\n"
+    return text
+
+
+def escaped(text):
+    text = text.replace("\\", r"\e").replace("-", r"\-").replace("'", r"\(aq").replace("`", r"\(ga")
+    return re.sub(r"^\.", r"\\&.", text, flags=re.M)
+
+
+def roff(help_text):
+    """Converts a help page: lists of flags and commands, indented examples, and plain paragraphs."""
+    text = ""
+    for paragraph in filter(str.strip, help_text.strip("\n").split("\n\n")):
+        paragraph = paragraph.strip("\n")
+        title, _, rest = paragraph.partition("\n")
+        entries = next((list(form.finditer(rest)) for form in (FLAG, COMMAND) if not form.sub("", rest).strip()), [])
+        if entries:
+            text += f".PP\n.B {escaped(title)}\n"
+            text += "".join(f".TP\n\\fB{escaped(entry['title'])}\\fR\n{escaped(entry['help'])}\n" for entry in entries)
+        else:
+            body = re.sub(r"(?:^ .*\n)+", lambda lines: f".EX\n{lines[0]}.EE\n", escaped(paragraph) + "\n", flags=re.M)
+            text += f".PP\n{body}"
+    return text
+
+
+def man_page(name, section, version, summary, body):
+    return (f'.TH {name.upper()} {section} "" "kvd {version}"\n.nh\n.ad l\n'
+            f".SH NAME\n{name} \\- {summary}\n{body}"
+            f".SH SEE ALSO\n.BR {'kvctl (1),' if name == 'kvd' else 'kvd (1),'}\n/usr/share/doc/kvd/docs/README.md\n")
+
+
+def kvd_page(binaries, version):
+    body = f".SH DESCRIPTION\n{roff(run(binaries / 'kvd', '--help'))}" + textwrap.dedent(f"""\
+        .SH FILES
+        .TP
+        /etc/kvd/kvd.yaml
+        The settings of the service kvd.
+        .TP
+        /etc/kvd/environment
+        Environment variables of the service, such as credentials for S3. The file is optional.
+        .TP
+        {DATA_DIR}
+        The data. It stays when the package is removed or purged.
+        .SH EXIT STATUS
+        0 after SIGTERM or SIGINT, or if the member was removed from its cluster.
+        1 if kvd cannot start or continue.
+        2 if its settings are wrong.
+        """)
+    return man_page("kvd", 1, version, "replicated key-value store with the etcd v3 API", body)
+
+
+def kvctl_commands(binaries, path=()):
+    """Yields the words of each command with its help page, parents first."""
+    text = run(binaries / "kvctl", *path, "--help")
+    yield path, re.sub(r"^Run `kvctl .*\n", "", text, flags=re.M)
+    for command in COMMAND.finditer(text.split("\nUsage:\n")[1]):
+        yield from kvctl_commands(binaries, (*path, command["title"]))
+
+
+def kvctl_page(binaries, version):
+    (_, overview), *commands = kvctl_commands(binaries)
+    body = f".SH DESCRIPTION\n{roff(overview)}.SH OPTIONS\n{roff(run(binaries / 'kvctl', 'options'))}.SH COMMANDS\n"
+    body += "".join(f".SS kvctl {escaped(' '.join(path))}\n{roff(text)}" for path, text in commands)
+    return man_page("kvctl", 1, version, "command line of kvd and other servers with the etcd v3 API", body)

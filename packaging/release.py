@@ -1,0 +1,131 @@
+#!/usr/bin/env python3
+"""Packs the programs in BIN into the files of a release. `./dev package` builds them and calls this.
+
+    packaging/release.py BIN FOLDER
+"""
+
+import email.utils
+import gzip
+import hashlib
+import json
+import os
+import pathlib
+import re
+import shutil
+import sys
+import tempfile
+
+import image
+import libraries
+import manuals
+from libraries import PROGRAMS, ROOT, copy, run
+
+HERE = ROOT / "packaging"
+COMPLETIONS = {"bash": "bash-completion/completions/kvctl", "zsh": "zsh/vendor-completions/_kvctl",
+               "fish": "fish/vendor_completions.d/kvctl.fish"}
+
+
+def write(path, text):
+    path.parent.mkdir(parents=True, exist_ok=True)
+    path.write_text(text)
+
+
+class Release:
+    """Each `make_` method writes one file into the folder `dist`. It gets an empty folder to work in."""
+
+    def __init__(self, binaries, dist):
+        self.binaries, self.dist = binaries, dist
+        printed = run(binaries / "kvd", "--version")
+        self.version, self.commit, self.architecture = (
+            re.search(rf"^{word} (\S+)$", printed, re.M)[1] for word in ("kvd version", "commit", "architecture"))
+        # The files have the time of the commit, so that the same commit gives the same files.
+        self.time = int(os.environ.get("SOURCE_DATE_EPOCH") or run("git", "-C", ROOT, "log", "-1", "--format=%ct"))
+        self.name = f"kvd-{self.version}-linux-{self.architecture}"
+
+    def add_manuals(self, share, licences):
+        write(share / "man/man1/kvd.1", manuals.kvd_page(self.binaries, self.version))
+        write(share / "man/man1/kvctl.1", manuals.kvctl_page(self.binaries, self.version))
+        for shell, path in COMPLETIONS.items():
+            write(share / path, run(self.binaries / "kvctl", "completion", shell))
+        for path in ROOT / "README.md", ROOT / "SECURITY.md", ROOT / "CHANGELOG.md", *(ROOT / "docs").iterdir():
+            copy(path, share / "doc/kvd" / path.relative_to(ROOT))
+        libraries.copy_licences(licences, share / "doc/kvd/licenses")
+
+    def pack(self, folder, name, prefix):
+        with gzip.GzipFile(self.dist / name, "wb", compresslevel=6, mtime=self.time) as target:
+            image.pack(folder, target, prefix=prefix, mtime=self.time)
+
+    def make_deb(self, work):
+        source = work / "kvd"
+        shutil.copytree(HERE / "debian", source / "debian")
+        maintainer = re.search(r"^Maintainer: (.*)", (source / "debian/control").read_text(), re.M)[1]
+        write(source / "debian/changelog",
+              f"kvd ({self.version}) unstable; urgency=medium\n\n"
+              f"  * Built from commit {self.commit}. CHANGELOG.md lists the changes.\n\n"
+              f" -- {maintainer}  {email.utils.formatdate(self.time, usegmt=True).replace('GMT', '+0000')}\n")
+        libraries.copy_programs(self.binaries, source / "files/usr/bin")
+        self.add_manuals(source / "files/usr/share", libraries.BUILT_IN)
+        shutil.rmtree(source / "files/usr/share/doc/kvd/licenses/common-licenses")  # Debian has them.
+        write(source / "files/etc/kvd/kvd.yaml", manuals.config_file(self.binaries))
+        run("dpkg-buildpackage", "--build=binary", "--no-sign", cwd=source)
+        shutil.move(next(work.glob("kvd_*.deb")), self.dist)
+
+    def make_tar_archive(self, work):
+        libraries.copy_programs(self.binaries, work / "libexec")
+        shared = libraries.shared_libraries(self.binaries)
+        for library in shared:
+            copy(library, work / "lib" / library.name, 0o755)
+        loader = next(library.name for library in shared if library.name.startswith("ld-"))
+        for program in PROGRAMS:
+            # Unlike RUNPATH, RPATH also finds the libraries of libraries, and comes before LD_LIBRARY_PATH.
+            run("patchelf", "--force-rpath", "--set-rpath", "$ORIGIN/../lib", work / "libexec" / program)
+            (work / "lib" / program).symlink_to(loader)
+            copy(HERE / "run", work / "bin" / program, 0o755)
+        self.add_manuals(work / "share", libraries.packages(self.binaries))
+        copy(ROOT / "LICENSE", work / "LICENSE")
+        write(work / "share/kvd/kvd.yaml", manuals.config_file(self.binaries))
+        write(work / "share/kvd/kvd.service",
+              (HERE / "debian/kvd.service").read_text().replace("/usr/bin/kvd", "/opt/kvd/bin/kvd"))
+        for name in "sysusers", "tmpfiles":
+            copy(HERE / f"debian/kvd.{name}", work / f"share/kvd/{name}.conf")
+        self.pack(work, f"{self.name}.tar.gz", prefix=f"{self.name}/")
+
+    def make_image(self, _):
+        # The chart means this name by kvd:VERSION. The file is not compressed, because podman 4.3 could not load it.
+        image.archive(self.binaries, f"docker.io/library/kvd:{self.version}", self.dist / f"{self.name}.image.tar")
+
+    def make_chart(self, work):
+        # A packaged chart is a tar archive of its folder. Debian has no helm, which would make the same.
+        ignored = (ROOT / "helm/kvd/.helmignore").read_text().split()
+        shutil.copytree(ROOT / "helm/kvd", work, ignore=shutil.ignore_patterns(*ignored), dirs_exist_ok=True)
+        self.pack(work, f"kvd-{self.version}.tgz", prefix="kvd/")
+
+    def make_bill_of_materials(self, _):
+        document = libraries.bill_of_materials(self.binaries, self.version, self.commit)
+        write(self.dist / f"{self.name}.cdx.json", json.dumps(document, indent=2) + "\n")
+
+    def make_checksums(self, _):
+        write(self.dist / "SHA256SUMS", "".join(
+            f"{hashlib.sha256(path.read_bytes()).hexdigest()}  {path.name}\n" for path in sorted(self.dist.iterdir())))
+
+
+def main(arguments):
+    if len(arguments) != 2:
+        raise SystemExit(__doc__)
+    os.umask(0o022)
+    binaries, dist = (pathlib.Path(argument).resolve() for argument in arguments)
+    release = Release(binaries, dist)
+    dist.mkdir(parents=True)
+    for make in (release.make_deb, release.make_tar_archive, release.make_image, release.make_chart,
+                 release.make_bill_of_materials, release.make_checksums):
+        with tempfile.TemporaryDirectory() as work:
+            make(pathlib.Path(work))
+    print(f"kvd {release.version}, commit {release.commit}:")
+    for path in sorted(dist.iterdir()):
+        print(f"  {os.path.relpath(path):55} {path.stat().st_size / 1000:7.0f} kB")
+    if release.commit.endswith("-modified"):
+        print("Files differ from the commit. Do not publish this build.")
+
+
+if __name__ == "__main__":
+    main(sys.argv[1:])

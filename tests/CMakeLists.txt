@@ -96,6 +96,7 @@ add_test(NAME build COMMAND nice -n 5 ${CMAKE_COMMAND} --build ${PROJECT_BINARY_
 set_tests_properties(build PROPERTIES LABELS build)
 
 foreach(folder base storage archive runtime raft replica kv watch cluster node kube auth http peers rpc limits
-               admin monitor services config process client sim fuzz e2e console move hostile compat chart monitoring docs bench tidy upgrade)
+               admin monitor services config process client sim fuzz e2e console move hostile compat chart monitoring docs bench
+               tidy upgrade package)
   add_subdirectory(${folder})
 endforeach()

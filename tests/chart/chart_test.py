@@ -416,7 +416,7 @@ class ChartTest(unittest.TestCase):
             (parent / "charts/kvd").symlink_to(CHART)
             (parent / "Chart.yaml").write_text(
                 "apiVersion: v2\nname: parent\nversion: 1.0.0\n"
-                "dependencies: [{name: kvd, version: 0.1.0, condition: kvd.enabled}]\n")
+                "dependencies: [{name: kvd, version: '*', condition: kvd.enabled}]\n")
             values = {"global": {"imageRegistry": "r.example", "other": 1},
                       "kvd": {"enabled": True, "replicaCount": 1}}
             objects = self.helm.objects(values, chart=parent)

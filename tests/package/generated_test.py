@@ -1,0 +1,81 @@
+"""Checks what a release derives from the programs: the version in chart and pages, and the manuals.
+
+KVD_REWRITE=1 writes the version and docs/flags.md.
+"""
+
+import os
+import pathlib
+import re
+import subprocess
+import sys
+import tempfile
+import unittest
+
+import yaml
+
+ROOT = pathlib.Path(__file__).resolve().parent.parent.parent
+sys.path += [str(ROOT / "tests/e2e"), str(ROOT / "packaging")]
+import manuals  # noqa: E402
+from cluster import BIN, await_condition, free_ports, kvctl  # noqa: E402
+
+VERSION = re.search(r"project\(kvd VERSION (\S+)", (ROOT / "CMakeLists.txt").read_text())[1]
+# The version in the chart, and in the names of images and files.
+COPY = re.compile(r"(^(?:version|appVersion): |\bkvd[:_-])\d+\.\d+\.\d+", re.M)
+
+
+def printed(program, *arguments):
+    return subprocess.run([BIN / program, *arguments], check=True, capture_output=True, text=True).stdout
+
+
+class GeneratedTest(unittest.TestCase):
+    maxDiff = None
+
+    def assert_file(self, path, text):
+        if os.environ.get("KVD_REWRITE"):
+            path.write_text(text)
+        self.assertEqual(path.read_text(), text, f"{path} is outdated; run this test with KVD_REWRITE=1")
+
+    def test_everything_has_the_version_of_the_top_cmake_file(self):
+        for program in "kvd", "kvctl":
+            self.assertRegex(printed(program, "--version"), rf"(?s)^{program} version:? {re.escape(VERSION)}\n"
+                             r".*\ncommit:? ([0-9a-f]{12,}(-modified)?|unknown)\narchitecture:? \w+\n$")
+        self.assertIn(f"\n## {VERSION}", (ROOT / "CHANGELOG.md").read_text())
+        for path in (*(ROOT / name for name in ("helm/kvd/Chart.yaml", "packaging/compose.yaml", "Dockerfile",
+                                                "README.md")), *ROOT.glob("docs/*.md")):
+            self.assert_file(path, COPY.sub(rf"\g<1>{VERSION}", path.read_text()))
+
+    def test_the_page_of_flags_is_up_to_date(self):
+        self.assert_file(ROOT / "docs/flags.md", manuals.flags_page(BIN))
+
+    def test_the_manuals_have_every_flag_and_command(self):
+        flags = set(re.findall(r"^ +--([\w-]+) \[", printed("kvd", "--help"), re.M))
+        self.assertIn("join", flags)
+        self.assertEqual(set(re.findall(r"^#?([a-z-]+):", manuals.config_file(BIN), re.M)),
+                         flags - {"config-file", "runtime-config-file"})
+        page = manuals.kvd_page(BIN, VERSION).replace("\\-", "-")
+        self.assertEqual([flag for flag in flags if f".TP\n\\fB--{flag} " not in page], [])
+        page = manuals.kvctl_page(BIN, VERSION).replace("\\-", "-")
+        for command in [line.split("\t")[0] for line in printed("kvctl", "__complete", "").splitlines()] + ["lease grant"]:
+            self.assertIn(f".SS kvctl {command}\n", page)
+
+    def test_kvd_accepts_every_line_of_its_settings_file(self):
+        settings = re.sub(r"^#(?=[a-z])", "", manuals.config_file(BIN), flags=re.M)
+        self.assertGreater(len(yaml.safe_load(settings)), 50)
+        client, peer = (f"http://127.0.0.1:{port}" for port in free_ports(2))
+        with tempfile.TemporaryDirectory() as folder:
+            pathlib.Path(folder, "kvd.yaml").write_text(settings)
+            kvd = subprocess.Popen([BIN / "kvd", "--config-file=kvd.yaml", "--data-dir=data",
+                                    f"--listen-client-urls={client}", f"--listen-peer-urls={peer}"],
+                                   cwd=folder, stderr=subprocess.PIPE, text=True)
+            try:
+                await_condition("a put", lambda: kvd.poll() is not None
+                                or kvctl("put", "a", "b", endpoints=client, check=False).returncode == 0)
+            finally:
+                kvd.terminate()
+                log = kvd.communicate()[1]
+        self.assertEqual(kvd.returncode, 0, log)
+        self.assertNotRegex(log, r"kvd\.yaml:\d+")  # A warning about a line.
+
+
+if __name__ == "__main__":
+    unittest.main()

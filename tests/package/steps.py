@@ -1,0 +1,45 @@
+"""Steps of docs/install.md that several tests take."""
+
+import json
+
+from machines import DEB, HOSTS
+
+from printed import blocks  # machines has added its folder to the path.
+
+
+def commands(heading, page="docs/install.md"):
+    """The code blocks of a section, for the architecture of this machine."""
+    architecture = DEB.stem.split("_")[-1]
+    return [block.replace("amd64", architecture) for block in blocks(page, heading)]
+
+
+def install(machine):
+    return machine.run(commands("One machine")[0])
+
+
+def await_three_voters(machine):
+    machine.repeat("""kvctl endpoint health --cluster 2>&1 | grep -c 'is healthy' | grep -x 3
+        kvctl member list | grep -c ', started, .*, false$' | grep -x 3""")
+
+
+def three_members(network):
+    """Installs the package on three new machines, and makes them one cluster."""
+    machines = [network.machine(host) for host in HOSTS]
+    secrets, settings, context = commands("Three machines")
+    for machine in machines:
+        install(machine)
+    machines[0].run(secrets)
+    for machine in machines:
+        machine.run(settings)
+    for machine in machines:
+        machine.repeat(context)
+    await_three_voters(machines[0])
+    return machines
+
+
+def value(machine, key):
+    return machine.repeat(f"kvctl get {key} --print-value-only").strip()
+
+
+def status(machine):
+    return json.loads(machine.repeat("kvctl status -w json 2>/dev/null"))

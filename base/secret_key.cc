@@ -11,6 +11,7 @@
 #include "base/check.h"
 #include "base/sha256.h"
 #include "base/status.h"
+#include "base/text.h"
 
 namespace kv {
 namespace {
@@ -40,7 +41,10 @@ absl::StatusOr<SecretKey> ParseKey(const SecretKind& kind, absl::string_view lin
   std::string key;
   const bool hexadecimal = std::ranges::all_of(line, absl::ascii_isxdigit);
   if (hexadecimal) {
-    key = absl::HexStringToBytes(line);
+    // No form of absl::HexStringToBytes compiles without a warning on both Debian 12 and 13.
+    for (size_t i = 0; i + 1 < line.size(); i += 2) {
+      key += static_cast<char>(ParseNumber<uint8_t>({line.data() + i, 2}, 16).value_or(0));
+    }
   } else if (!absl::Base64Unescape(line, &key)) {
     return refuse("is neither base64 nor hexadecimal");
   }

@@ -164,7 +164,12 @@ class FileReader {
   absl::Status ReadEntry(const YAML::Node& key, const YAML::Node& value,
                          const std::string& section) {
     const std::string name = absl::AsciiStrToLower(key.Scalar());
-    if (value.IsNull()) return absl::OkStatus();
+    if (value.IsNull()) {
+      // yaml-cpp reads a last line such as "client-cert-auth:true" as a key without a value.
+      if (name.find_first_of(":= ") == std::string::npos) return absl::OkStatus();
+      return Wrong(Where(key) +
+                   ": must have the form \"flag: value\", with a space after the colon");
+    }
     if (name == "<<" && value.IsSequence()) {
       // Of several merged maps the first wins, so it is read last.
       for (size_t i = value.size(); i-- > 0;) RETURN_IF_ERROR(ReadSection(key, value[i], section));

@@ -1316,6 +1316,14 @@ TEST_CASE("a file that is not YAML is refused with its line") {
   CHECK(error.find("not valid YAML") != std::string::npos);
 }
 
+TEST_CASE("a last line without a colon and a space is refused, not ignored") {
+  for (const std::string last : {"client-cert-auth:true", "client-cert-auth=true", "join a,b,c"}) {
+    const std::string error =
+        Error(Load({"--config-file=kvd.yaml"}, {}, "name: a\n" + last + "\n"));
+    CHECK(error.starts_with("kvd.yaml:2: must have the form"));
+  }
+}
+
 TEST_CASE("--help and --version ignore all other arguments") {
   absl::StatusOr<CommandLine> line = Load({"--help", "--nonsense"});
   REQUIRE(line.ok());

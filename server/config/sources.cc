@@ -11,6 +11,7 @@
 #include "absl/strings/ascii.h"
 #include "base/command_line.h"
 #include "base/status.h"
+#include "server/config/security.h"
 #include "server/config/values.h"
 
 namespace kv {
@@ -31,10 +32,23 @@ size_t EditDistance(std::string_view left, std::string_view right) {
   return row.back();
 }
 
-// The flag with the most similar name, or nothing if none is similar.
+std::string_view WithoutExperimental(std::string_view name) {
+  constexpr std::string_view kPrefix = "experimental-";
+  return name.starts_with(kPrefix) ? name.substr(kPrefix.size()) : name;
+}
+
+// The flag that somebody probably means by `name`, or nothing if none is similar.
 std::string_view NearestFlag(const Flags& flags, std::string_view name) {
-  if (name.starts_with("experimental-"))
-    name.remove_prefix(std::string_view("experimental-").size());
+  // Names from etcd 3.3 and from scripts of deployments. The most similar flag means something
+  // else.
+  static constexpr std::pair<std::string_view, std::string_view> kOtherNames[] = {
+      {"ca-file", "trusted-ca-file"},           {"cacert-file", "trusted-ca-file"},
+      {"client-ca-file", "trusted-ca-file"},    {"crl-file", "client-crl-file"},
+      {"peer-ca-file", "peer-trusted-ca-file"}, {"root-password", "auth-root-password-file"}};
+  name = WithoutExperimental(name);
+  for (const auto& [other, flag] : kOtherNames) {
+    if (name == other) return flag;
+  }
   std::string_view nearest;
   size_t least = std::max<size_t>(2, name.size() / 3) + 1;
   for (const Flag& flag : flags) {
@@ -52,6 +66,26 @@ std::string_view NearestFlag(const Flags& flags, std::string_view name) {
 std::string Suggest(const Flags& flags, std::string_view name, std::string_view prefix) {
   const std::string_view nearest = NearestFlag(flags, name);
   return nearest.empty() ? "" : fmt::format("did you mean {}{}? ", prefix, nearest);
+}
+
+// Whether `name` is `meant` with at most two wrong characters.
+bool IsMisspelled(std::string_view name, std::string_view meant) {
+  return EditDistance(WithoutExperimental(name), meant) <= 2;
+}
+
+// The security flag that the unknown `name` is a misspelling of, or nothing. etcd ignores such a
+// name, and then serves without the protection.
+std::string_view MisspelledSecurityFlag(const Flags& flags, std::string_view name) {
+  const Flag* nearest = FindFlag(flags, NearestFlag(flags, name));
+  const bool protects = nearest && (IsSecurityFlag(*nearest) || nearest->name == "host-whitelist");
+  return protects && IsMisspelled(name, nearest->name) ? nearest->name : "";
+}
+
+absl::Status RefuseMisspelled(std::string_view setting, std::string_view meant) {
+  return Wrong(
+      fmt::format("{} is unknown; did you mean {}? kvd does not ignore a setting for security, so "
+                  "correct the name or remove it",
+                  setting, meant));
 }
 
 // Kubernetes sets variables such as KVD_SERVICE_HOST and KVD_PORT_2379_TCP in every pod if there is
@@ -83,9 +117,7 @@ bool IsForOthers(std::string_view variable) {
 }
 
 std::string UnknownVariable(const Flags& flags, std::string_view variable, std::string_view name) {
-  // The scripts of Bitnami's image enable users with ETCD_ROOT_PASSWORD.
-  const std::string_view nearest =
-      name == "root-password" ? "auth-root-password-file" : NearestFlag(flags, name);
+  const std::string_view nearest = NearestFlag(flags, name);
   return fmt::format("{} is ignored, because kvd has no such setting; {}", variable,
                      nearest.empty() ? "see kvd --help"
                                      : fmt::format("did you mean {}?", VariableOf("KVD", nearest)));
@@ -146,13 +178,15 @@ class FileReader {
 
  private:
   static constexpr int kEntriesMax = 1000;
+  static constexpr std::string_view kClientSection = "client-transport-security";
+  static constexpr std::string_view kPeerSection = "peer-transport-security";
 
   // The flag for a key of a section.
   static std::string FlagOf(const std::string& name, std::string_view section) {
     if (section == "socket-options") return "socket-" + name;
     if (section == "discovery-config") return "discovery-" + name;
     if (section.empty() || name.starts_with("peer-")) return name;
-    const bool peer = section == "peer-transport-security";
+    const bool peer = section == kPeerSection;
     if (name.starts_with("allowed-")) return (peer ? "peer-cert-" : "client-cert-") + name;
     return peer ? "peer-" + name : name;
   }
@@ -178,8 +212,8 @@ class FileReader {
     if (name == "<<" || (section == "discovery-config" && value.IsMap())) {
       return ReadSection(key, value, section);
     }
-    if (name == "client-transport-security" || name == "peer-transport-security" ||
-        name == "socket-options" || name == "discovery-config") {
+    if (name == kClientSection || name == kPeerSection || name == "socket-options" ||
+        name == "discovery-config") {
       return ReadSection(key, value, name);
     }
     // etcd also reads some settings under the names of its Go fields. These restrict access.
@@ -189,6 +223,8 @@ class FileReader {
     }
     const std::string flag_name = FlagOf(name, section);
     const Flag* flag = FindFlag(*flags_, flag_name);
+    const bool is_set = !value.IsScalar() || !value.Scalar().empty();
+    if (flag == nullptr && is_set) RETURN_IF_ERROR(CheckUnknownKey(key, name, section));
     if (flag == nullptr || NamesFile(*flag)) {
       warnings_->push_back(fmt::format("{}: the unknown key \"{}\" is ignored; {}see kvd --help",
                                        Where(key), name,
@@ -202,6 +238,20 @@ class FileReader {
     const int rank = in_section ? 2 : flag_name == flag->name ? 1 : 0;
     Put(*flag, {std::move(text), fmt::format("{}: {}", Where(key), name)}, rank);
     return absl::OkStatus();
+  }
+
+  absl::Status CheckUnknownKey(const YAML::Node& key, std::string name,
+                               std::string_view section) const {
+    std::ranges::replace(name, '_', '-');
+    std::string_view meant = MisspelledSecurityFlag(*flags_, FlagOf(name, section));
+    // No flag has the name of these keys.
+    static constexpr std::string_view kOnlyInFile[] = {kClientSection, kPeerSection, "allowed-cn",
+                                                       "allowed-hostname"};
+    for (const std::string_view known : kOnlyInFile) {
+      if (IsMisspelled(name, known)) meant = known;
+    }
+    if (meant.empty()) return absl::OkStatus();
+    return RefuseMisspelled(fmt::format("{}: the key \"{}\"", Where(key), key.Scalar()), meant);
   }
 
   absl::Status ReadSection(const YAML::Node& key, const YAML::Node& value,
@@ -303,8 +353,9 @@ absl::StatusOr<Arguments> ReadArguments(const Flags& flags,
   return result;
 }
 
-Settings ReadEnvironment(const Flags& flags, const Variables& environment, std::string_view prefix,
-                         std::vector<std::string>& warnings) {
+absl::StatusOr<Settings> ReadEnvironment(const Flags& flags, const Variables& environment,
+                                         std::string_view prefix,
+                                         std::vector<std::string>& warnings) {
   Settings result;
   for (const auto& [variable, value] : environment) {
     if (value.empty() || !variable.starts_with(prefix)) continue;
@@ -318,6 +369,9 @@ Settings ReadEnvironment(const Flags& flags, const Variables& environment, std::
         warnings.push_back(Overridden(given, at->second));
       }
     } else if (!IsForOthers(variable)) {
+      if (const std::string_view meant = MisspelledSecurityFlag(flags, name); !meant.empty()) {
+        return RefuseMisspelled(variable, VariableOf(prefix.substr(0, prefix.size() - 1), meant));
+      }
       warnings.push_back(UnknownVariable(flags, variable, name));
     }
   }

@@ -569,6 +569,34 @@ TEST_CASE("errors name the setting, the allowed values and the next step") {
        "",
        "-max-txn-ops=\"x\": must be a whole number from 0 to 1000000; correct it, or remove it to "
        "use the default (128)"},
+      // Misspelled settings for security.
+      {file,
+       {},
+       "client-transport-security: {allowed_hostname: a}",
+       "kvd.yaml:1: the key \"allowed_hostname\" is unknown; did you mean allowed-hostname? kvd "
+       "does not ignore a setting for security, so correct the name or remove it"},
+      {file,
+       {},
+       "client-cert-auht: true",
+       "kvd.yaml:1: the key \"client-cert-auht\" is unknown; did you mean client-cert-auth? kvd "
+       "does not ignore a setting for security, so correct the name or remove it"},
+      {file,
+       {},
+       "auth_root_password_file: f",
+       "kvd.yaml:1: the key \"auth_root_password_file\" is unknown; did you mean "
+       "auth-root-password-file? kvd does not ignore a setting for security, so correct the name "
+       "or remove it"},
+      {file,
+       {},
+       "peer-transport-securty: {auto-tls: true}",
+       "kvd.yaml:1: the key \"peer-transport-securty\" is unknown; did you mean "
+       "peer-transport-security? kvd does not ignore a setting for security, so correct the name "
+       "or remove it"},
+      {{},
+       {{"ETCD_PEER_CERT_ALLOWED_CNS", "a"}},
+       "",
+       "ETCD_PEER_CERT_ALLOWED_CNS is unknown; did you mean ETCD_PEER_CERT_ALLOWED_CN? kvd does "
+       "not ignore a setting for security, so correct the name or remove it"},
       // Who the members are is said once.
       {{"--join=a,b", "--initial-cluster=a=http://a:1"},
        {},
@@ -980,6 +1008,10 @@ TEST_CASE("the file is read as etcd reads it") {
   check("election-timeut: 5", "warnings",
         "kvd.yaml:1: the unknown key \"election-timeut\" is ignored; did you mean "
         "election-timeout? see kvd --help");
+  check("peer-transport-security: {ca-file: c}", "warnings",
+        "kvd.yaml:1: the unknown key \"ca-file\" is ignored; did you mean peer-trusted-ca-file? "
+        "see kvd --help");
+  check("cert-fil: ''", "name", "default");
   check("socket-options: {reuse-port: true}", "warnings",
         "kvd.yaml:1: reuse-port is ignored: kvd never shares a port");
   check("experimental-snapshot-catch-up-entries: 5\ngrpc-additional-server-options: []", "name",

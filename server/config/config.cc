@@ -96,8 +96,10 @@ bool IsSameAddress(const ConfigSources& sources, const Url& left, const Url& rig
   return std::ranges::find_first_of(addresses, sources.resolve(right.host)) != addresses.end();
 }
 
-// The default of --initial-advertise-peer-urls.
-std::vector<Url> DerivePeerUrls(const ConfigSources& sources, Config& config) {
+// The default of --initial-advertise-peer-urls. `listens_by_default`: --listen-peer-urls is not set
+// either.
+std::vector<Url> DerivePeerUrls(const ConfigSources& sources, bool listens_by_default,
+                                Config& config) {
   std::vector<Url> listen = config.listen_peer_urls;
   const auto self = std::ranges::find(config.initial_cluster, config.name, &ListedMember::name);
   if (self != config.initial_cluster.end()) {
@@ -108,7 +110,7 @@ std::vector<Url> DerivePeerUrls(const ConfigSources& sources, Config& config) {
       return self->peer_urls;
     }
   }
-  config.peer_urls_are_guessed = std::ranges::any_of(listen, IsWildcard);
+  config.peer_urls_are_guessed = listens_by_default || std::ranges::any_of(listen, IsWildcard);
   // On another machine, a loopback address would lead to the wrong member.
   if (!std::ranges::all_of(listen, &Url::IsLocal)) {
     std::erase_if(listen, std::mem_fn(&Url::IsLocal));
@@ -238,14 +240,15 @@ absl::Status FillDefaults(const ConfigSources& sources, Config& config) {
   RETURN_IF_ERROR(FillRestoredList(sources, config));
   if (config.listen_client_urls.empty())
     config.listen_client_urls = {{"localhost", 2379, DefaultScheme(config.client_tls)}};
-  if (config.listen_peer_urls.empty())
+  const bool listens_by_default = config.listen_peer_urls.empty();
+  if (listens_by_default)
     config.listen_peer_urls = {{"localhost", 2380, DefaultScheme(config.peer_tls)}};
   if (config.advertise_client_urls.empty()) {
     config.advertise_client_urls =
         DeriveUrls(sources, "--advertise-client-urls", config.listen_client_urls, config);
   }
   if (config.initial_advertise_peer_urls.empty()) {
-    config.initial_advertise_peer_urls = DerivePeerUrls(sources, config);
+    config.initial_advertise_peer_urls = DerivePeerUrls(sources, listens_by_default, config);
   }
   if (config.initial_cluster.empty() && !config.discovery.on()) {
     std::vector<Url> urls = config.initial_advertise_peer_urls;

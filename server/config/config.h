@@ -93,7 +93,9 @@ struct Config {
   std::vector<Url> advertise_client_urls;
   std::vector<Url> listen_peer_urls;
   std::vector<Url> initial_advertise_peer_urls;
-  bool peer_urls_are_guessed = false;  // From the host name. A member then keeps those that it has.
+  // They come from the host name, or are localhost by default. A member then keeps those that it
+  // has.
+  bool peer_urls_are_guessed = false;
   std::vector<Url> listen_metrics_urls;  // The admin port; off when empty.
 
   // Cluster.

@@ -991,6 +991,11 @@ TEST_CASE("a value that only etcd supports becomes the nearest one, with a warni
                   "nothing; give a number of revisions, or use the mode periodic"}});
 }
 
+TEST_CASE("only a peer URL that somebody has set can move a member") {
+  CHECK(Load({}, {})->config.peer_urls_are_guessed);
+  CHECK_FALSE(Load({"--listen-peer-urls=http://localhost:2380"}, {})->config.peer_urls_are_guessed);
+}
+
 TEST_CASE("the file is read as etcd reads it") {
   const auto check = [](const std::string& file, std::string_view what, std::string_view value) {
     CheckAccepted({{{"--config-file=kvd.yaml"}, {}, file, what, value}});

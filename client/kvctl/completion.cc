@@ -4,7 +4,7 @@
 #include <optional>
 #include <utility>
 
-#include "client/kvctl/terminal.h"
+#include "base/quoting.h"
 
 namespace kv::kvctl {
 namespace {

@@ -5,6 +5,7 @@
 #include <utility>
 #include <vector>
 
+#include "base/quoting.h"
 #include "client/kvctl/commands.h"
 #include "client/kvctl/contexts.h"
 #include "client/kvctl/session.h"

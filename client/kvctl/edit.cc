@@ -8,6 +8,7 @@
 #include <optional>
 #include <string>
 
+#include "base/quoting.h"
 #include "client/kvctl/commands.h"
 #include "client/kvctl/program.h"
 #include "client/kvctl/session.h"

@@ -13,6 +13,7 @@
 #include "absl/strings/ascii.h"
 #include "absl/strings/escaping.h"
 #include "absl/strings/str_replace.h"
+#include "base/quoting.h"
 #include "base/text.h"
 
 namespace kv::kvctl {

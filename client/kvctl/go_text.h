@@ -12,18 +12,6 @@
 
 namespace kv::kvctl {
 
-// A range of code points; `last` belongs to it.
-struct RuneSpan {
-  uint32_t first, last;
-};
-template <size_t kSize>
-bool InSpans(uint32_t point, const RuneSpan (&spans)[kSize]) {
-  for (RuneSpan span : spans) {
-    if (span.first <= point && point <= span.last) return true;
-  }
-  return false;
-}
-
 // The message as Go's encoding/json prints its generated struct. With `hex_ids`, IDs of clusters
 // and members are strings in hexadecimal.
 std::string GoJson(const google::protobuf::Message& message, bool hex_ids = false);

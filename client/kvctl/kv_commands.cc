@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <cstdio>
 
+#include "base/quoting.h"
 #include "client/kvctl/commands.h"
 #include "client/kvctl/requests.h"
 #include "client/kvctl/session.h"

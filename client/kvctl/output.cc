@@ -7,9 +7,9 @@
 #include <iterator>
 
 #include "base/check.h"
+#include "base/quoting.h"
 #include "client/kvctl/readable.h"
 #include "client/kvctl/requests.h"
-#include "client/kvctl/terminal.h"
 
 namespace kv::kvctl {
 namespace {

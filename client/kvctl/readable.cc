@@ -7,9 +7,9 @@
 #include <span>
 
 #include "absl/strings/ascii.h"
+#include "base/quoting.h"
 #include "base/text.h"
 #include "client/kvctl/go_text.h"
-#include "client/kvctl/terminal.h"
 #include "proto/value_text.h"
 
 namespace kv::kvctl {

@@ -4,6 +4,7 @@
 #include <fmt/ranges.h>
 
 #include "absl/strings/ascii.h"
+#include "base/quoting.h"
 #include "client/kvctl/session.h"
 
 namespace kv::kvctl {

@@ -13,6 +13,7 @@
 #include <utility>
 #include <vector>
 
+#include "base/quoting.h"
 #include "client/kvctl/commands.h"
 #include "client/kvctl/key_changes.h"
 #include "client/kvctl/requests.h"

@@ -19,6 +19,7 @@
 
 #include "absl/strings/ascii.h"
 #include "absl/strings/match.h"
+#include "base/quoting.h"
 #include "client/kvctl/contexts.h"
 #include "client/kvctl/discovery.h"
 #include "client/kvctl/password.h"

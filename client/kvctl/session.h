@@ -17,6 +17,7 @@
 
 #include "absl/status/status.h"
 #include "absl/status/statusor.h"
+#include "base/quoting.h"
 #include "client/client.h"
 #include "client/kvctl/arguments.h"
 #include "client/kvctl/output.h"

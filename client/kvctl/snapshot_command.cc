@@ -9,6 +9,7 @@
 #include <string>
 #include <string_view>
 
+#include "base/quoting.h"
 #include "base/status.h"
 #include "client/kvctl/commands.h"
 #include "client/kvctl/download.h"

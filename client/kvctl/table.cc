@@ -6,6 +6,7 @@
 #include <functional>
 
 #include "absl/strings/ascii.h"
+#include "base/quoting.h"
 #include "base/text.h"
 #include "client/kvctl/go_text.h"
 

@@ -1,9 +1,7 @@
-// The terminal of a person who runs kvctl, and text that is safe to show there.
+// The terminal of a person who runs kvctl.
 #pragma once
 
 #include <cstddef>
-#include <string>
-#include <string_view>
 
 namespace kv::kvctl {
 
@@ -14,12 +12,5 @@ bool Interactive();
 // would garble a progress line.
 bool OutputIsPiped();
 size_t TerminalWidth();  // In columns. 0 unless Interactive().
-
-// Replaces bytes that could control a terminal or hide text by \xNN: invalid UTF-8, control
-// characters except newline and tab, and marks that change the direction of text.
-std::string Visible(std::string_view text);
-
-// One word for a shell that means exactly `text`. Quotes it only if necessary.
-std::string ShellQuoted(std::string_view text);
 
 }  // namespace kv::kvctl

@@ -7,7 +7,7 @@
 #include <string>
 #include <vector>
 
-#include "client/kvctl/terminal.h"
+#include "base/quoting.h"
 
 namespace kv::kvctl {
 

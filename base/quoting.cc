@@ -1,0 +1,45 @@
+#include "base/quoting.h"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+
+#include "absl/strings/ascii.h"
+#include "absl/strings/escaping.h"
+#include "absl/strings/str_replace.h"
+#include "base/text.h"
+
+namespace kv {
+
+std::string Visible(std::string_view text) {
+  static constexpr RuneSpan kHidden[] = {{0x00, 0x08},     {0x0B, 0x1F},     {0x7F, 0x9F},
+                                         {0x061C, 0x061C}, {0x200B, 0x200B}, {0x200E, 0x200F},
+                                         {0x2028, 0x202E}, {0x2060, 0x2069}, {0xFEFF, 0xFEFF}};
+  std::string visible;
+  while (!text.empty()) {
+    const Rune rune = FirstRune(text);
+    const std::string_view bytes = text.substr(0, rune.bytes);
+    text.remove_prefix(rune.bytes);
+    if (rune.valid && !InSpans(rune.point, kHidden)) {
+      visible += bytes;
+      continue;
+    }
+    for (const char byte : bytes) visible += fmt::format("\\x{:02x}", static_cast<uint8_t>(byte));
+  }
+  return visible;
+}
+
+std::string ShellQuoted(std::string_view text) {
+  const auto is_plain = [](char c) {
+    return absl::ascii_isalnum(static_cast<unsigned char>(c)) ||
+           std::string_view("/._-:,@+").find(c) != std::string_view::npos;
+  };
+  const absl::string_view view(text.data(), text.size());
+  if (!text.empty() && std::ranges::all_of(text, is_plain)) return std::string(text);
+  if (Visible(text) != text || text.find_first_of("\n\t") != std::string_view::npos) {
+    return "$'" + absl::CEscape(view) + "'";
+  }
+  return "'" + absl::StrReplaceAll(view, {{"'", "'\\''"}}) + "'";
+}
+
+}  // namespace kv

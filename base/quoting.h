@@ -1,0 +1,30 @@
+// Makes text safe to show on a terminal, or to paste into a shell.
+#pragma once
+
+#include <cstddef>
+#include <cstdint>
+#include <string>
+#include <string_view>
+
+namespace kv {
+
+// A range of code points; `last` belongs to it.
+struct RuneSpan {
+  uint32_t first, last;
+};
+template <size_t kSize>
+bool InSpans(uint32_t point, const RuneSpan (&spans)[kSize]) {
+  for (RuneSpan span : spans) {
+    if (span.first <= point && point <= span.last) return true;
+  }
+  return false;
+}
+
+// Replaces bytes that could control a terminal or hide text by \xNN: invalid UTF-8, control
+// characters except newline and tab, and marks that change the direction of text.
+std::string Visible(std::string_view text);
+
+// One word for a shell that means exactly `text`. Quotes it only if necessary.
+std::string ShellQuoted(std::string_view text);
+
+}  // namespace kv

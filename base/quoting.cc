@@ -1,6 +1,7 @@
 #include "base/quoting.h"
 
 #include <fmt/format.h>
+#include <fmt/ranges.h>
 
 #include <algorithm>
 
@@ -32,14 +33,20 @@ std::string Visible(std::string_view text) {
 std::string ShellQuoted(std::string_view text) {
   const auto is_plain = [](char c) {
     return absl::ascii_isalnum(static_cast<unsigned char>(c)) ||
-           std::string_view("/._-:,@+").find(c) != std::string_view::npos;
+           std::string_view("/._-:,@+=").find(c) != std::string_view::npos;
   };
   const absl::string_view view(text.data(), text.size());
-  if (!text.empty() && std::ranges::all_of(text, is_plain)) return std::string(text);
+  // zsh expands a word that begins with "=".
+  if (!text.empty() && text[0] != '=' && std::ranges::all_of(text, is_plain))
+    return std::string(text);
   if (Visible(text) != text || text.find_first_of("\n\t") != std::string_view::npos) {
     return "$'" + absl::CEscape(view) + "'";
   }
   return "'" + absl::StrReplaceAll(view, {{"'", "'\\''"}}) + "'";
+}
+
+std::string ShellQuotedList(const std::vector<std::string>& items) {
+  return ShellQuoted(fmt::format("{}", fmt::join(items, ",")));
 }
 
 }  // namespace kv

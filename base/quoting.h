@@ -5,6 +5,7 @@
 #include <cstdint>
 #include <string>
 #include <string_view>
+#include <vector>
 
 namespace kv {
 
@@ -26,5 +27,7 @@ std::string Visible(std::string_view text);
 
 // One word for a shell that means exactly `text`. Quotes it only if necessary.
 std::string ShellQuoted(std::string_view text);
+// The same for the items with commas between them.
+std::string ShellQuotedList(const std::vector<std::string>& items);
 
 }  // namespace kv

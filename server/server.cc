@@ -16,13 +16,13 @@
 #include <utility>
 
 #include "base/descriptors.h"
+#include "base/quoting.h"
 #include "base/status.h"
 #include "base/version.h"
 #include "server/http/listen_url.h"
 #include "server/monitor/diagnosis.h"
 #include "server/monitor/monitor.h"
 #include "server/node/cluster_of_one.h"
-#include "server/node/shell.h"
 #include "server/peers/tcp_transport.h"
 #include "server/process/admin_handlers.h"
 #include "server/process/process_log.h"
@@ -113,7 +113,7 @@ absl::Status CheckOwnerOfData(const std::string& data_dir) {
     return MakeStatus(absl::StatusCode::kPermissionDenied,
                       "permission denied: {} belongs to user {}, but kvd runs as user {}; run as "
                       "root: chown -R {}:{} {}",
-                      path, about.st_uid, geteuid(), geteuid(), getegid(), ForShell(data_dir));
+                      path, about.st_uid, geteuid(), geteuid(), getegid(), ShellQuoted(data_dir));
   }
   return absl::OkStatus();
 }

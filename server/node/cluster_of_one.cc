@@ -6,8 +6,8 @@
 #include <array>
 
 #include "absl/strings/cord.h"
+#include "base/quoting.h"
 #include "proto/internal/command.pb.h"
-#include "server/node/shell.h"
 #include "server/replica/forward.h"
 #include "server/replica/recovery.h"
 
@@ -48,8 +48,8 @@ bool WasWrittenTo(const MemberData& data) {
 std::string HowToKeepOrDiscard(const NodeConfig& config, uint64_t cluster_id,
                                const std::vector<std::string>& client_urls) {
   const std::string aside = fmt::format("{}-{:x}", config.data_dir, cluster_id);
-  const std::string move =
-      fmt::format("mkdir -m 700 {1} && mv {0}/* {1}", ForShell(config.data_dir), ForShell(aside));
+  const std::string move = fmt::format("mkdir -m 700 {1} && mv {0}/* {1}",
+                                       ShellQuoted(config.data_dir), ShellQuoted(aside));
   return fmt::format(
       "{dir} holds a cluster of one that has data, but {flag} names other members. kvd has not "
       "changed the data, and serves it again if you return to the earlier settings. The commands "
@@ -65,10 +65,10 @@ std::string HowToKeepOrDiscard(const NodeConfig& config, uint64_t cluster_id,
       "3. Start kvd with the new settings. The cluster begins with the data once all members run.\n"
       "To discard the data, move the files aside, and start kvd again.\n"
       "    {move}",
-      fmt::arg("dir", config.data_dir), fmt::arg("quoted_dir", ForShell(config.data_dir)),
+      fmt::arg("dir", config.data_dir), fmt::arg("quoted_dir", ShellQuoted(config.data_dir)),
       fmt::arg("flag", config.discovery ? "--join" : "--initial-cluster"),
-      fmt::arg("endpoints", JoinForShell(client_urls)), fmt::arg("backup", ForShell(aside + ".db")),
-      fmt::arg("move", move));
+      fmt::arg("endpoints", ShellQuotedList(client_urls)),
+      fmt::arg("backup", ShellQuoted(aside + ".db")), fmt::arg("move", move));
 }
 
 }  // namespace

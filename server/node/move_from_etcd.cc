@@ -4,7 +4,7 @@
 
 #include <vector>
 
-#include "server/node/shell.h"
+#include "base/quoting.h"
 
 namespace kv {
 namespace {
@@ -23,7 +23,7 @@ std::string StepsWithList(const NodeConfig& config, const std::string& new_dir) 
       "    --data-dir={} --initial-cluster={}\n"
       "4. Add the other members, one after the other. Each needs an empty data directory. Give "
       "kvctl the flags for TLS and users that etcdctl needed.",
-      new_dir, JoinForShell(list));
+      new_dir, ShellQuotedList(list));
   for (const cluster::Listed& other : config.initial_cluster) {
     if (other.name == config.name) continue;
     AddToList(list, other.name, other.peer_urls);
@@ -31,8 +31,8 @@ std::string StepsWithList(const NodeConfig& config, const std::string& new_dir) 
         "\n    kvctl --endpoints={} member add {} --peer-urls={}\n"
         "  Then start kvd on {} with its empty --data-dir and these flags after its other ones:\n"
         "    --initial-cluster={} --initial-cluster-state=existing",
-        JoinForShell(config.client_urls), ForShell(other.name), JoinForShell(other.peer_urls),
-        other.name, JoinForShell(list));
+        ShellQuotedList(config.client_urls), ShellQuoted(other.name),
+        ShellQuotedList(other.peer_urls), other.name, ShellQuotedList(list));
   }
   if (config.initial_cluster.size() > 1) return text;
   return text + " \"kvctl member add NAME --peer-urls=URL\" prints the settings of each.";
@@ -42,7 +42,7 @@ std::string StepsWithList(const NodeConfig& config, const std::string& new_dir) 
 
 std::string HowToMoveFromEtcd(const NodeConfig& config) {
   const std::string& old_dir = config.data_dir;
-  const std::string new_dir = ForShell(old_dir + ".kvd");
+  const std::string new_dir = ShellQuoted(old_dir + ".kvd");
   const std::string restore = fmt::format(
       "{} is a data directory of etcd. kvd cannot use it, and has not changed it. These steps move "
       "the data to kvd, with all revisions. Follow them on one member only, or you get several "
@@ -53,7 +53,7 @@ std::string HowToMoveFromEtcd(const NodeConfig& config) {
       "2. Restore the data of this member. If etcd's directory is a volume, choose a new "
       "--data-dir on a volume too.\n"
       "    kvctl snapshot restore {} --data-dir={} --bump-revision=0\n",
-      old_dir, ForShell(old_dir), new_dir);
+      old_dir, ShellQuoted(old_dir), new_dir);
   if (!config.discovery) return restore + StepsWithList(config, new_dir);
   return restore + fmt::format(
                        "3. Start kvd here with this flag after its other ones.\n"

@@ -1,7 +1,8 @@
 // The main function of kvd: loads the configuration, runs a Server and handles signals.
 //
 // Exit status: 0 after SIGTERM or SIGINT, or if the member was removed from its cluster; 1 if it
-// cannot start or continue; 2 for a wrong configuration, before any data changes.
+// cannot start or continue; 2 if the settings are wrong, or the disk has data of etcd or of an
+// unsupported version. With 2, no data has changed.
 #include <fcntl.h>
 #include <fmt/format.h>
 #include <netdb.h>
@@ -142,7 +143,7 @@ int OpenSignals() {
 constexpr uint64_t kFailed = 1;   // The server cannot start.
 constexpr uint64_t kStopped = 2;  // Server::Stop has finished.
 constexpr uint64_t kRemoved = 4;  // The member was removed from its cluster.
-constexpr uint64_t kRefused = 8;  // The settings name another cluster than the disk has.
+constexpr uint64_t kRefused = 8;  // The settings or the program do not fit the disk.
 
 constexpr int kReloadEvery = 10'000;  // Milliseconds.
 

@@ -22,7 +22,7 @@
 #include "server/http/listen_url.h"
 #include "server/monitor/diagnosis.h"
 #include "server/monitor/monitor.h"
-#include "server/node/cluster_of_one.h"
+#include "server/node/refusal.h"
 #include "server/peers/tcp_transport.h"
 #include "server/process/admin_handlers.h"
 #include "server/process/process_log.h"
@@ -333,7 +333,7 @@ void Server::AwaitLeader() {
 void Server::End(const absl::Status& status) {
   failed_ = true;
   spdlog::critical("cannot start: {}", Message(status));
-  ended_(IsClusterOfOneRefusal(status) ? 2 : 1);
+  ended_(IsFinalRefusal(status) ? 2 : 1);
 }
 
 void Server::Reload(const Config& now) {

@@ -32,7 +32,7 @@ namespace kv {
 class Server {
  public:
   // Calls `ended` at most once, from any thread, if the process must exit by itself. The exit
-  // status is 1 if it cannot start, 2 if the settings name another cluster than the disk has, and 0
+  // status is 1 if it cannot start, 2 if the settings or the program do not fit the disk, and 0
   // if the member was removed from its cluster. The reason is in the log. `ended` must not block.
   // After a failed write to the disk, the process exits at once instead. The log must be open
   // (process_log.h).

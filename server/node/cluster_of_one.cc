@@ -5,23 +5,14 @@
 #include <algorithm>
 #include <array>
 
-#include "absl/strings/cord.h"
 #include "base/quoting.h"
 #include "proto/internal/command.pb.h"
+#include "server/node/refusal.h"
 #include "server/replica/forward.h"
 #include "server/replica/recovery.h"
 
 namespace kv {
 namespace {
-
-constexpr char kRefusalMark[] = "kvd/cluster-of-one";
-
-// Not FAILED_PRECONDITION: under discovery, the process would stay up and answer others as HALTED.
-absl::Status RefuseSettings(const std::string& message) {
-  absl::Status status = absl::InvalidArgumentError(message);
-  status.SetPayload(kRefusalMark, absl::Cord());
-  return status;
-}
 
 // Every command counts as a write, except those that a member proposes without any client.
 bool MayWriteData(const Entry& entry) {
@@ -103,14 +94,10 @@ absl::StatusOr<bool> ShouldGiveUpClusterOfOne(const NodeConfig& config,
     if (!self || self->managed || members.All().size() > 1 || !members.removed.empty())
       return false;
   }
-  if (!config.initial_cluster_fault.empty()) return RefuseSettings(config.initial_cluster_fault);
+  if (!config.initial_cluster_fault.empty()) return FinalRefusal(config.initial_cluster_fault);
   if (data == nullptr) return true;
   if (!HoldsBackup(identity.record->founders) && !WasWrittenTo(*data)) return true;
-  return RefuseSettings(HowToKeepOrDiscard(config, identity.cluster_id, self->client_urls));
-}
-
-bool IsClusterOfOneRefusal(const absl::Status& status) {
-  return status.GetPayload(kRefusalMark).has_value();
+  return FinalRefusal(HowToKeepOrDiscard(config, identity.cluster_id, self->client_urls));
 }
 
 }  // namespace kv

@@ -13,13 +13,10 @@ namespace kv {
 bool MayGiveUpClusterOfOne(const NodeConfig& config, const cluster::Identity& identity);
 
 // For such a disk. `data` is null if log and state were never created. False: the start continues
-// with this cluster, because it has had other members, or was created under discovery. An error
-// says how to keep or discard the data, or how to correct the settings.
+// with this cluster, because it has had other members, or was created under discovery. A
+// FinalRefusal says how to keep or discard the data, or how to correct the settings.
 absl::StatusOr<bool> ShouldGiveUpClusterOfOne(const NodeConfig& config,
                                               const cluster::Identity& identity,
                                               const MemberData* data);
-
-// Whether `status` is such an error. A restart with the same settings and disk gets it again.
-bool IsClusterOfOneRefusal(const absl::Status& status);
 
 }  // namespace kv

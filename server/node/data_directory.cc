@@ -13,6 +13,7 @@
 #include "server/backup/restore.h"
 #include "server/node/cluster_of_one.h"
 #include "server/node/move_from_etcd.h"
+#include "server/node/refusal.h"
 #include "server/replica/forward.h"
 #include "server/replica/recovery.h"
 #include "storage/disk_error.h"
@@ -90,7 +91,7 @@ absl::StatusOr<bool> DataDirectory::TryLock() {
   // First of all, because even the lock would change etcd's directory. With --wal-dir, etcd has no
   // member/wal.
   ASSIGN_OR_RETURN(const bool of_etcd, FileExists(env_, Path("member/snap")));
-  if (of_etcd) return absl::InvalidArgumentError(HowToMoveFromEtcd(config_));
+  if (of_etcd) return FinalRefusal(HowToMoveFromEtcd(config_));
   RETURN_IF_ERROR(CheckVersion());
   RETURN_IF_ERROR(CreateDirectories(env_, config_.data_dir));
   const std::string path = Path("LOCK");
@@ -117,9 +118,7 @@ absl::Status DataDirectory::CheckVersion() const {
   const absl::Status supported =
       CheckMachineVersion("the data in " + config_.data_dir, *version, config_.machine_version);
   if (supported.ok()) return absl::OkStatus();
-  // Not FAILED_PRECONDITION, because the process must end under discovery too.
-  return MakeStatus(absl::StatusCode::kInvalidArgument, "{}; nothing was changed",
-                    Message(supported));
+  return FinalRefusal(fmt::format("{}; nothing was changed", Message(supported)));
 }
 
 absl::Status DataDirectory::Load() {

@@ -187,7 +187,7 @@ class FileTest(MoveCase):
             first = cluster.members[0]
             before = files_below(self.etcd_directory(first.data_dir))
             first.start()
-            self.assertEqual(first.await_exit(), 1)
+            self.assertEqual(first.await_exit(), 2)
             restore, alone, *adding = map(shlex.split, re.findall(r"^    (.*)$", first.log(), re.M))
             self.assertIn("may lack the last 100 ms", run(BIN / restore[0], *restore[1:]).stderr)
             started(first, *alone)

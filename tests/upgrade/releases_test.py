@@ -59,7 +59,7 @@ class RefusalTest(unittest.TestCase):
         before, logged = files_below(member.data_dir), len(member.log())
         member.cluster.program = program
         member.start()
-        self.assertEqual(member.await_exit(), 1)
+        self.assertEqual(member.await_exit(), 2)
         self.assertRegex(member.log()[logged:], message)
         self.assertEqual(files_below(member.data_dir), before)
 

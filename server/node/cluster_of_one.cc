@@ -64,7 +64,7 @@ std::string HowToKeepOrDiscard(const NodeConfig& config, uint64_t cluster_id,
 
 }  // namespace
 
-bool MayGiveUpClusterOfOne(const NodeConfig& config, const cluster::Identity& identity) {
+bool IsFoundedAloneButListsOthers(const NodeConfig& config, const cluster::Identity& identity) {
   const bool founded_alone = identity.state == cluster::State::kMember && identity.record &&
                              identity.record->founders.size() == 1;
   const bool forced = identity.supersedes != 0 || config.force_new_cluster == identity.cluster_id;

@@ -10,7 +10,7 @@ namespace kv {
 
 // Whether this disk founded its cluster alone, and the settings name other members. If not, the
 // rule does not apply, and log and state need not be open to know it.
-bool MayGiveUpClusterOfOne(const NodeConfig& config, const cluster::Identity& identity);
+bool IsFoundedAloneButListsOthers(const NodeConfig& config, const cluster::Identity& identity);
 
 // For such a disk. `data` is null if log and state were never created. False: the start continues
 // with this cluster, because it has had other members, or was created under discovery. A

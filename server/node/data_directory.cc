@@ -139,7 +139,7 @@ absl::Status DataDirectory::LoadIdentity() {
   }
   if (!identity) identity.emplace().node_uuid = NewUuid();
   identity_ = *std::move(identity);
-  ASSIGN_OR_RETURN(const bool gives_up, GivesUpCluster(has_member));
+  ASSIGN_OR_RETURN(const bool gives_up, ShouldGiveUpCluster(has_member));
   if (gives_up) return GiveUpCluster();
   // A member moves to a new address if its URLs differ from those of its last start. URLs that kvd
   // has only guessed must not cause that.
@@ -155,13 +155,13 @@ absl::Status DataDirectory::LoadIdentity() {
 }
 
 // This is decided before the ports open, because other blank disks must not meet a member here.
-absl::StatusOr<bool> DataDirectory::GivesUpCluster(bool has_member) {
+absl::StatusOr<bool> DataDirectory::ShouldGiveUpCluster(bool has_member) {
   if (identity_.state == cluster::State::kMember && !has_member) {
     // If the data was moved aside, a crash has interrupted GiveUpCluster.
     ASSIGN_OR_RETURN(const bool moved, FileExists(env_, AsidePath()));
     if (moved) return true;
   }
-  if (!MayGiveUpClusterOfOne(config_, identity_)) return false;
+  if (!IsFoundedAloneButListsOthers(config_, identity_)) return false;
   if (identity_.data_laid) {
     ASSIGN_OR_RETURN(opened_, OpenLogAndState());
   }

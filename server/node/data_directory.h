@@ -77,7 +77,7 @@ class DataDirectory {
  private:
   absl::Status CheckVersion() const;
   absl::Status LoadIdentity();
-  absl::StatusOr<bool> GivesUpCluster(bool has_member);
+  absl::StatusOr<bool> ShouldGiveUpCluster(bool has_member);
   absl::Status GiveUpCluster();
   absl::Status CheckIdentity(bool has_member) const;
   absl::Status LoadBackup();

@@ -18,6 +18,7 @@
 #include "base/descriptors.h"
 #include "base/quoting.h"
 #include "base/status.h"
+#include "base/user_name.h"
 #include "base/version.h"
 #include "server/http/listen_url.h"
 #include "server/monitor/diagnosis.h"
@@ -102,20 +103,34 @@ void WarnAboutOpenFiles(const Config& config) {
   if (config.services.auth.jwt) check("the key file", config.services.auth.jwt->private_key_file);
 }
 
-// Root leaves such files if it restores into a new directory, or starts kvd by hand. RocksDB
-// reports some of them as missing, so later errors would say that data is lost.
+// Root leaves files that kvd cannot open if it restores into a new directory. RocksDB reports some
+// of them as missing, so later errors would say that data is lost.
 absl::Status CheckOwnerOfData(const std::string& data_dir) {
   for (const char* part : {"", "/LOCK", "/identity", "/member", "/restore"}) {
     const std::string path = data_dir + part;
     struct stat about{};
     if (stat(path.c_str(), &about) != 0 || about.st_uid == geteuid()) continue;
     if (access(path.c_str(), R_OK | W_OK) == 0 || errno != EACCES) continue;
-    return MakeStatus(absl::StatusCode::kPermissionDenied,
-                      "permission denied: {} belongs to user {}, but kvd runs as user {}; run as "
-                      "root: chown -R {}:{} {}",
-                      path, about.st_uid, geteuid(), geteuid(), getegid(), ShellQuoted(data_dir));
+    return MakeStatus(
+        absl::StatusCode::kPermissionDenied,
+        "permission denied: {0} belongs to user {1}, but kvd runs as user {2}; run as "
+        "root: chown -R {2} {3}",
+        path, UserName(about.st_uid), UserName(geteuid()), ShellQuoted(data_dir));
   }
   return absl::OkStatus();
+}
+
+// A start by hand must not leave files of root among those of the service.
+absl::Status RefuseRootOnDataOfOthers(const std::string& data_dir) {
+  struct stat about{};
+  if (geteuid() != 0 || stat((data_dir + "/identity").c_str(), &about) != 0 || about.st_uid == 0) {
+    return absl::OkStatus();
+  }
+  return MakeStatus(
+      absl::StatusCode::kPermissionDenied,
+      "the data in {0} belongs to user {1}, who could not open the files that kvd "
+      "creates as root; start kvd as that user, or take the data over: chown -R root {2}",
+      data_dir, UserName(about.st_uid), ShellQuoted(data_dir));
 }
 
 // Prepares the process before any part of the server exists, and logs the settings.
@@ -244,6 +259,7 @@ absl::Status Server::Start() {
   disk_loop_->Post([this] { WatchDisk(); });
   RETURN_IF_ERROR(platform_.status);
   RETURN_IF_ERROR(CheckOwnerOfData(config_.data_dir));
+  RETURN_IF_ERROR(RefuseRootOnDataOfOthers(config_.data_dir));
   RETURN_IF_ERROR(security_.LoadFiles());
   RETURN_IF_ERROR(backup_store_.CheckKeys());
   RETURN_IF_ERROR(logins_.Start());

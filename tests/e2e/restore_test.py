@@ -175,6 +175,20 @@ class RestoreTest(unittest.TestCase):
                 member.start(prefix=service)
                 self.check_one_cluster(cluster)
 
+    @unittest.skipUnless(os.geteuid() == 0, "needs root")
+    def test_root_does_not_run_on_the_data_of_the_service(self):
+        with Cluster(1) as cluster:
+            member = cluster.members[0]
+            member.start(prefix=as_service_user(cluster))
+            cluster.await_healthy()
+            member.stop()
+            member.start()
+            self.assertEqual(member.await_exit(), 1)
+            self.assertEqual({path.stat().st_uid for path in member.data_dir.rglob("*")}, {SERVICE_USER})
+            subprocess.run(re.search("take the data over: (chown .*)", member.log())[1], shell=True, check=True)
+            member.start()
+            cluster.await_healthy()
+
     def test_a_restored_disk_refuses_a_second_backup_in_its_settings(self):
         with joiners(1, flags=[f"--restore-from={self.tuesday}"]) as cluster:
             self.restore(cluster.members[0], self.monday)

@@ -16,6 +16,7 @@
 #include "base/check.h"
 #include "base/descriptor.h"
 #include "base/status.h"
+#include "base/user_name.h"
 #include "base/x509/names.h"
 
 namespace kv::tls {
@@ -86,6 +87,11 @@ absl::StatusOr<File> ReadKeyFile(const std::string& path) {
   };
   // Without O_NONBLOCK, opening a named pipe waits for its writer.
   const Descriptor in(open(path.c_str(), O_RDONLY | O_CLOEXEC | O_NONBLOCK | O_NOCTTY));
+  if (in.get() < 0 && errno == EACCES) {
+    return refuse(
+        fmt::format("permission denied; let user {} read this file and enter its directories",
+                    UserName(geteuid())));
+  }
   struct stat about{};
   if (in.get() < 0 || fstat(in.get(), &about) != 0) return refuse(std::strerror(errno));
   if (!S_ISREG(about.st_mode)) return refuse("it is not a regular file");

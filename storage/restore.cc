@@ -119,7 +119,14 @@ absl::Status CheckRestoreTarget(rocksdb::Env* env, const std::string& data_dir) 
     // An interrupted restore may have left these, and their temporary files.
     if (name == kUnfinished || name.starts_with(kInitialClusterFile)) continue;
     if (name.starts_with(kRestoreDownloadFile)) continue;
-    const bool waits = std::ranges::count(names, "identity") > std::ranges::count(names, "member");
+    if (std::ranges::count(names, "member") > 0) {
+      return MakeStatus(absl::StatusCode::kFailedPrecondition,
+                        "cannot restore the backup: the data directory {} is not empty (it has the "
+                        "data of a member); "
+                        "stop that member and move its files aside, or use another directory",
+                        data_dir);
+    }
+    const bool waits = std::ranges::count(names, "identity") > 0;
     return MakeStatus(absl::StatusCode::kFailedPrecondition,
                       "cannot restore the backup: the data directory {} is not empty (it has {}); "
                       "use an empty data directory{}",

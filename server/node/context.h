@@ -33,7 +33,8 @@ struct NodeConfig {
   std::string name = "default";
   std::string data_dir;                          // Without a trailing slash.
   std::vector<cluster::Listed> initial_cluster;  // Sorted by name; holds `name`.
-  // Why a blank disk could not start with --initial-cluster; empty: it could. A member can.
+  // The error if --initial-cluster does not list this member correctly; else empty. It matters only
+  // if the disk becomes blank, because a member does not need that list.
   std::string initial_cluster_fault;
   std::string initial_cluster_token;
   bool initial_cluster_exists = false;

@@ -23,7 +23,7 @@ from skipping import skip_all  # noqa: E402
 DIST = ROOT / "build/dist"
 HOSTS = ("host1", "host2", "host3")
 PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin"
-# What every server has. The first one makes the folder a machine that boots.
+# What every server has. With systemd-sysv, the folder can boot as a machine.
 SERVER = "systemd-sysv dbus iproute2 openssh-server openssl procps"
 # What the pages install.
 DOWNLOADS = "etcd-client etcd-server man-db patroni python3-etcd postgresql"

@@ -47,10 +47,8 @@ bool IsTransient(const absl::Status& status) {
 }
 
 absl::Status NothingRestored(const absl::Status& why) {
-  const bool needs_root =
-      absl::IsPermissionDenied(why) || Text(why).starts_with("etcdserver: user name is empty");
   return MakeStatus(why.code(), "{}. Nothing is restored; run the command again{}", Message(why),
-                    needs_root ? " with --user=root" : "");
+                    absl::IsPermissionDenied(why) ? " with --user=root" : "");
 }
 
 // One attempt. It fails with Aborted if it has missed changes; another attempt may then succeed.

@@ -461,6 +461,8 @@ absl::StatusOr<Session> Session::Open(Arguments arguments, bool sends_password) 
   options.keepalive_time = arguments.Duration("keepalive-time");
   options.keepalive_timeout = arguments.Duration("keepalive-timeout");
   RETURN_IF_ERROR(AddUser(arguments, "", options));
+  // Scripts look for etcd's words.
+  if (!logs_in) options.why_no_login = "etcdserver: user name is empty; log in with --user";
   return session;
 }
 

@@ -170,7 +170,7 @@ absl::StatusOr<std::string> ActivityTable(const Session& session, client::Client
         fmt::format("--by {} needs kvd; this server does not record who causes its load", by));
   }
   if (absl::IsPermissionDenied(activity.status) ||
-      Message(activity.status) == api::Error::kUserEmpty.text) {
+      Message(activity.status).starts_with(api::Error::kUserEmpty.text)) {
     return Refused(
         fmt::format("permission denied: --by {} needs a user with the role root; set --user", by));
   }

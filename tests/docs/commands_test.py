@@ -80,7 +80,7 @@ class CommandsTest(unittest.TestCase):
         self.succeed(start)
         await_condition("the first write of root", lambda: self.enter(write_as_root)[1])
         self.succeed(add_a_user)
-        for command, refusal in (("kvctl get greeting", "user name is empty"),
+        for command, refusal in (("kvctl get greeting", "user name is empty; log in with --user"),
                                  ("kvctl --user cart --password-file cart.password get greeting", "permission denied")):
             self.assertIn(refusal, self.enter(command)[0])
 

@@ -228,6 +228,7 @@ Outcome HoldLeadership(const Arguments& arguments) {
 std::optional<mvccpb::KeyValue> PrintUntil(const LeaseSession& held, pb::WatchCreateRequest request,
                                            mvccpb::Event::EventType last) {
   client::Watcher watcher(held.client, std::move(request));
+  watcher.OnOutage(held.session.OutageWarning());
   while (const auto news = watcher.Next()) {
     if (news->canceled()) break;
     for (const mvccpb::Event& event : news->events()) {

@@ -5,6 +5,7 @@
 #include <chrono>
 #include <cstdio>
 #include <cstdlib>
+#include <functional>
 #include <memory>
 #include <optional>
 #include <thread>
@@ -36,6 +37,7 @@ struct MirrorPlan {
   int64_t ops_max = 128;
   client::CallOptions call;
   bool json = false;
+  std::function<void(const absl::Status&)> on_outage = nullptr;  // Of the source.
 };
 
 // All changes before this revision are at the destination. 0: the initial copy is not complete.
@@ -80,6 +82,7 @@ class Mirror {
     auto request = KeysBelow<pb::WatchCreateRequest>(plan_.prefix);
     request.set_start_revision(*next_);
     client::Watcher watcher(from_, request);
+    watcher.OnOutage(plan_.on_outage);
     while (const auto news = watcher.Next()) {
       if (news->canceled()) return watcher.status();
       for (const mvccpb::Event& event : news->events()) {
@@ -192,6 +195,7 @@ Outcome MakeMirror(const Arguments& arguments) {
   if (plan.ops_max < 1) return Refused("--max-txn-ops must be at least 1");
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   plan.call = session.call_options();
+  plan.on_outage = session.OutageWarning();
   plan.json = WantsJson(arguments);
   const auto next = std::make_shared<NextRevision>(plan.revision);
   OnInterrupt([next] {

@@ -494,6 +494,13 @@ absl::StatusOr<std::unique_ptr<client::Client>> Session::Connect(
   return std::make_unique<client::Client>(std::move(options));
 }
 
+std::function<void(const absl::Status&)> Session::OutageWarning() const {
+  return [session = *this](const absl::Status& failure) {
+    Warn(fmt::format("{}. The watch keeps trying, and will continue where it stopped",
+                     session.WhyNoLeader().value_or(Text(failure))));
+  };
+}
+
 absl::Status Session::Confirm(std::string_view question) const {
   if (!asks_) return absl::OkStatus();
   Print(fmt::format("{}{}? [y/N] ", question,

@@ -129,6 +129,8 @@ class Session {
   // Asks the members whether they have a leader, which takes about a second. If they have none,
   // returns that and the next step, for the user.
   std::optional<std::string> WhyNoLeader() const;
+  // For Watcher::OnOutage: prints a warning.
+  std::function<void(const absl::Status&)> OutageWarning() const;
   // The client URLs of a member. If Connect logs in at some of them, only those.
   std::vector<std::string> EndpointsOf(const pb::Member& member) const;
   absl::StatusOr<std::vector<std::string>> MemberEndpoints() const;  // The same for all members.

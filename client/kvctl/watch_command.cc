@@ -92,10 +92,7 @@ bool PrintResponse(const pb::WatchResponse& news, const WatchOrder& order, const
 }
 
 bool PrintEvents(client::Watcher& watcher, const WatchOrder& order, WatchOutput& output) {
-  watcher.OnOutage([&output](const absl::Status& failure) {
-    Warn(fmt::format("{}. The watch keeps trying, and will continue where it stopped",
-                     output.session.WhyNoLeader().value_or(Text(failure))));
-  });
+  watcher.OnOutage(output.session.OutageWarning());
   while (const auto news = watcher.Next()) {
     if (!PrintResponse(*news, order, watcher.status(), output)) return false;
   }

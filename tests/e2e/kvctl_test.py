@@ -369,6 +369,9 @@ class ClusterTest(KvctlCase):
         self.assertEqual(self.objects("move-leader", other.name)[0]["to"], f"{other.status()['header']['member_id']:x}")
         self.assertIn("the members are: m1, m2, m3", self.run_kvctl("member", "remove", "m4", code=128).stderr)
 
+        self.put({"leaders/1": "ann"})
+        listener = self.terminal("kvctl", "elect", "--listen", "leaders")
+        listener.expect("ann")
         for member in cluster.members[:2]:
             member.kill()
         await_condition("no leader", lambda: not cluster.members[2].status().get("leader"))
@@ -384,6 +387,7 @@ class ClusterTest(KvctlCase):
         watch = self.terminal("kvctl", "watch", "after", "--rev=1")
         watch.expect("The watch keeps trying")
         self.assertIn("no leader", watch.text)
+        listener.expect("The watch keeps trying")
 
         for member in cluster.members[:2]:
             member.start()

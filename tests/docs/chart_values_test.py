@@ -3,15 +3,16 @@
 KVD_REWRITE=1 rewrites the file.
 """
 
-import os
 import pathlib
 import re
+import sys
 import unittest
 
 import yaml
 
-ROOT = pathlib.Path(__file__).resolve().parent.parent.parent
-PAGE = ROOT / "docs/chart-values.md"
+sys.path.append(str(pathlib.Path(__file__).resolve().parent.parent / "e2e"))
+from printed import ROOT, assert_generated  # noqa: E402
+
 VALUES = (ROOT / "helm/kvd/values.yaml").read_text()
 INTRODUCTION = """\
 # Chart values
@@ -51,9 +52,7 @@ class ChartValuesTest(unittest.TestCase):
 
     def test_the_page_is_up_to_date(self):
         page = INTRODUCTION + "".join(rows_of(yaml.compose(VALUES)))
-        if os.environ.get("KVD_REWRITE"):
-            PAGE.write_text(page)
-        self.assertEqual(PAGE.read_text(), page, "docs/chart-values.md is outdated; run this test with KVD_REWRITE=1")
+        assert_generated(self, "docs/chart-values.md", page)
 
 
 if __name__ == "__main__":

@@ -1,5 +1,7 @@
-"""Reads the code blocks of a Markdown page, so that tests can run its commands as they are printed."""
+"""Reads the code blocks of a Markdown page, so that tests can run its commands as they are printed.
+Also checks generated pages."""
 
+import os
 import pathlib
 import re
 import textwrap
@@ -31,3 +33,10 @@ def transcript(page, heading):
     it. There, `...` stands for any text."""
     steps = re.findall(r"^\$ (.*)\n((?:(?!\$ ).*\n)*)", "".join(blocks(page, heading)), re.M)
     return [(command, re.compile(re.escape(output).replace(re.escape("..."), ".*"), re.S)) for command, output in steps]
+
+
+def assert_generated(test, page, text):
+    """Fails `test` unless the file `page` contains exactly `text`. With KVD_REWRITE=1, writes it first."""
+    if os.environ.get("KVD_REWRITE"):
+        (ROOT / page).write_text(text)
+    test.assertEqual((ROOT / page).read_text(), text, f"{page} is outdated; run this test with KVD_REWRITE=1")

@@ -4,14 +4,13 @@ KVD_REWRITE=1 rewrites the file.
 """
 
 import collections
-import os
 import re
 import unittest
 
 from prometheus import ROOT
 from cluster import Cluster, await_condition, fetch, use_tls
+from printed import assert_generated
 
-PAGE = ROOT / "docs/metrics.md"
 INTRODUCTION = """\
 # Metrics
 
@@ -80,9 +79,7 @@ class ReferenceTest(unittest.TestCase):
                 self.fail(f"no member serves {sorted(in_code - set(rows))}; make this test cause their first event")
         page = page_of(rows)
         self.assertEqual([name for name, row in rows.items() if row not in page], [], "add a section for them")
-        if os.environ.get("KVD_REWRITE"):
-            PAGE.write_text(page)
-        self.assertEqual(PAGE.read_text(), page, "docs/metrics.md is outdated; run this test with KVD_REWRITE=1")
+        assert_generated(self, "docs/metrics.md", page)
 
 
 if __name__ == "__main__":

@@ -3,7 +3,6 @@
 KVD_REWRITE=1 writes the version and docs/flags.md.
 """
 
-import os
 import pathlib
 import re
 import subprocess
@@ -17,6 +16,7 @@ ROOT = pathlib.Path(__file__).resolve().parent.parent.parent
 sys.path += [str(ROOT / "tests/e2e"), str(ROOT / "packaging")]
 import manuals  # noqa: E402
 from cluster import BIN, await_condition, free_ports, kvctl  # noqa: E402
+from printed import assert_generated  # noqa: E402
 
 VERSION = re.search(r"project\(kvd VERSION (\S+)", (ROOT / "CMakeLists.txt").read_text())[1]
 # The version in the chart, and in the names of images and files.
@@ -30,11 +30,6 @@ def printed(program, *arguments):
 class GeneratedTest(unittest.TestCase):
     maxDiff = None
 
-    def assert_file(self, path, text):
-        if os.environ.get("KVD_REWRITE"):
-            path.write_text(text)
-        self.assertEqual(path.read_text(), text, f"{path} is outdated; run this test with KVD_REWRITE=1")
-
     def test_everything_has_the_version_of_the_top_cmake_file(self):
         for program in "kvd", "kvctl":
             self.assertRegex(printed(program, "--version"), rf"(?s)^{program} version:? {re.escape(VERSION)}\n"
@@ -42,10 +37,10 @@ class GeneratedTest(unittest.TestCase):
         self.assertIn(f"\n## {VERSION}", (ROOT / "CHANGELOG.md").read_text())
         for path in (*(ROOT / name for name in ("helm/kvd/Chart.yaml", "packaging/compose.yaml", "Dockerfile",
                                                 "README.md")), *ROOT.glob("docs/*.md")):
-            self.assert_file(path, COPY.sub(rf"\g<1>{VERSION}", path.read_text()))
+            assert_generated(self, path, COPY.sub(rf"\g<1>{VERSION}", path.read_text()))
 
     def test_the_page_of_flags_is_up_to_date(self):
-        self.assert_file(ROOT / "docs/flags.md", manuals.flags_page(BIN))
+        assert_generated(self, "docs/flags.md", manuals.flags_page(BIN))
 
     def test_the_manuals_have_every_flag_and_command(self):
         flags = set(re.findall(r"^ +--([\w-]+) \[", printed("kvd", "--help"), re.M))

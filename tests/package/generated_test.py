@@ -3,6 +3,7 @@
 KVD_REWRITE=1 writes the version and docs/flags.md.
 """
 
+import json
 import pathlib
 import re
 import subprocess
@@ -14,6 +15,7 @@ import yaml
 
 ROOT = pathlib.Path(__file__).resolve().parent.parent.parent
 sys.path += [str(ROOT / "tests/e2e"), str(ROOT / "packaging")]
+import image  # noqa: E402
 import manuals  # noqa: E402
 from cluster import BIN, await_condition, free_ports, kvctl  # noqa: E402
 from printed import assert_generated  # noqa: E402
@@ -38,6 +40,14 @@ class GeneratedTest(unittest.TestCase):
         for path in (*(ROOT / name for name in ("helm/kvd/Chart.yaml", "packaging/compose.yaml", "Dockerfile",
                                                 "README.md")), *ROOT.glob("docs/*.md")):
             assert_generated(self, path, COPY.sub(rf"\g<1>{VERSION}", path.read_text()))
+
+    def test_the_released_image_has_the_settings_of_the_dockerfile(self):
+        last_stage = (ROOT / "Dockerfile").read_text().replace("\\\n", "").split("\nFROM ")[-1]
+        line = dict(re.findall(r"^([A-Z]+) (.*)", last_stage, re.M))
+        self.assertEqual(image.SETTINGS, {
+            "User": line["USER"], "WorkingDir": line["WORKDIR"], "Env": [line["ENV"]], "StopSignal": line["STOPSIGNAL"],
+            "ExposedPorts": {f"{port}/tcp": {} for port in line["EXPOSE"].split()}, "Volumes": {line["VOLUME"]: {}},
+            "Entrypoint": json.loads(line["ENTRYPOINT"]), "Cmd": json.loads(line["CMD"])})
 
     def test_the_page_of_flags_is_up_to_date(self):
         assert_generated(self, "docs/flags.md", manuals.flags_page(BIN))

@@ -4,6 +4,7 @@ The image and the tar archive contain these libraries and their licences. The bi
 lists them.
 """
 
+import functools
 import os
 import pathlib
 import re
@@ -63,6 +64,7 @@ def architecture():
     return run("dpkg", "--print-architecture").strip()
 
 
+@functools.cache
 def shared_libraries(binaries):
     """The paths of all shared libraries that the programs need, including the dynamic loader."""
     paths = set()
@@ -75,6 +77,7 @@ def shared_libraries(binaries):
     return sorted(paths)
 
 
+@functools.cache
 def packages(binaries):
     """The names of the Debian packages whose code the programs contain or load."""
     # /lib can be a link to /usr/lib. A package lists its files under one of the two paths.

@@ -4,6 +4,7 @@ So the tables of flags in the programs are the only source of these texts.
 """
 
 import dataclasses
+import functools
 import re
 import textwrap
 
@@ -59,10 +60,10 @@ def config_file(binaries):
         # /usr/share/doc/kvd/docs/install.md shows how to make the two files.
         """)
     for title, settings in settings_of(binaries).items():
+        if title == "Other":  # These name files with settings, which such a file cannot do.
+            continue
         text += f"\n# ---- {title} ".ljust(101, "-") + "\n"
         for setting in settings:
-            if setting.name == "config-file":  # A file with settings cannot name a file with settings.
-                continue
             text += f"\n# {sentence(setting.help)}"
             if setting.name == "data-dir":
                 text += f"\ndata-dir: {DATA_DIR}\n"
@@ -70,7 +71,7 @@ def config_file(binaries):
                 text += f"\n#{setting.name}: {yaml_value(setting.default)}\n"
             else:
                 text += f" Default: {setting.default}.\n#{setting.name}:\n"
-    return text.split("\n# ---- Other")[0]
+    return text
 
 
 def yaml_value(text):
@@ -153,6 +154,7 @@ def kvctl_commands(binaries, path=()):
         yield from kvctl_commands(binaries, (*path, command["title"]))
 
 
+@functools.cache
 def kvctl_page(binaries, version):
     (_, overview), *commands = kvctl_commands(binaries)
     body = f".SH DESCRIPTION\n{roff(overview)}.SH OPTIONS\n{roff(run(binaries / 'kvctl', 'options'))}.SH COMMANDS\n"

@@ -1,6 +1,7 @@
 #include "server/node/data_directory.h"
 
 #include <fmt/format.h>
+#include <fmt/ranges.h>
 #include <rocksdb/env.h>
 
 #include <algorithm>
@@ -30,6 +31,10 @@ constexpr std::string_view kSuperseded = "superseded-";
 
 absl::Status Refuse(std::string_view message) {
   return MakeStatus(absl::StatusCode::kFailedPrecondition, "{}", message);
+}
+
+std::string_view WithoutScheme(std::string_view url) {
+  return url.substr(std::min(url.find(':'), url.size()));
 }
 
 // `managed`: the cluster was created under discovery.
@@ -142,9 +147,14 @@ absl::Status DataDirectory::LoadIdentity() {
   ASSIGN_OR_RETURN(const bool gives_up, ShouldGiveUpCluster(has_member));
   if (gives_up) return GiveUpCluster();
   // A member moves to a new address if its URLs differ from those of its last start. URLs that kvd
-  // has only guessed must not cause that.
-  if (config_.peer_urls_are_guessed && !identity_.published_urls.empty()) {
+  // has only guessed must not cause that, except to turn TLS on or off.
+  if (config_.peer_urls_are_guessed && !identity_.published_urls.empty() &&
+      !std::ranges::equal(peer_urls_, identity_.published_urls, {}, WithoutScheme, WithoutScheme)) {
     peer_urls_ = identity_.published_urls;
+    context_.Info(
+        fmt::format("keeping the peer URLs of the last start, because "
+                    "--initial-advertise-peer-urls is not set: peer-urls={}",
+                    fmt::join(peer_urls_, ",")));
   }
   RETURN_IF_ERROR(CheckIdentity(has_member));
   const bool ended =

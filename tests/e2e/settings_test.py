@@ -155,6 +155,16 @@ class SettingsTest(unittest.TestCase):
                 self.assertIn(url, listed())
                 member.stop()
 
+    def test_a_guessed_peer_url_follows_the_change_to_tls(self):
+        with Cluster(0) as cluster:
+            member = add_bare(cluster, "a")
+            for scheme, flags in ("http", []), ("https", ["--peer-auto-tls"]):
+                client = f"http://127.0.0.1:{free_ports(1)[0]}"
+                member.start(f"--listen-client-urls={client}", f"--listen-peer-urls={scheme}://0.0.0.0:0", *flags)
+                await_condition(f"a peer URL with {scheme}", lambda: f", default, {scheme}://" in cluster.kvctl(
+                    "member", "list", endpoints=client, check=False).stdout)
+                member.stop()
+
     def test_log_files(self):
         with Cluster(1) as cluster:
             member, log = cluster.members[0], cluster.folder / "kvd.log"

@@ -255,7 +255,8 @@ void Cluster::Start(Host& host) {
       if (cluster_id_ != 0 && cluster_id != cluster_id_) {
         FailRun(fmt::format("two clusters serve: {:x} and {:x}", cluster_id_, cluster_id));
       }
-      if (cluster_id_ == 0) invariants_.Founded(process->node->machine().members());
+      const KvMachine& machine = process->node->machine();
+      if (cluster_id_ == 0) invariants_.Founded(machine.applied(), machine.members());
       cluster_id_ = cluster_id;
       return Serve(started);
     }

@@ -58,8 +58,12 @@ class InvariantChecker {
 
   // The cluster begins with a backup, and its log at a later position. Before the first start.
   void BeginsAt(Position base) { base_ = base; }
-  // Sets the first configuration.
-  void Founded(const raft::Members& members) { founding_ = members; }
+  // Call with the state of the first member that serves. The checks begin there, because pods
+  // commit entries before that, and only the marker shows which of their clusters counts.
+  void Founded(Position applied, const raft::Members& members) {
+    if (applied.index > base_.index) base_ = applied;
+    founding_ = members;
+  }
   void AfterRaft(Life& life, const raft::Core& core, Time now);
   void AfterApply(Life& life, MemberId id, const KvMachine& machine, Time now);
   // Call before the envelope is sent.

@@ -350,11 +350,16 @@ def s04(options):
     with Release(options, "kvd-s04") as release:
         release.k("create", "quota", "two", "--hard=pods=2")
         release.install(wait=False)
-        await_condition("two pods that wait for kvd-2", lambda: len(release.pods()) == 2 and all(
-            "kvd-2" in release.log(pod) for pod in release.pods()))
+        await_condition("two pods", lambda: len(release.pods()) == 2)
+        # The pods are created in parallel, so the quota can refuse any of them.
+        missing, = {"kvd-0", "kvd-1", "kvd-2"} - set(release.pods())
+        await_condition(f"both pods to wait for {missing}", lambda: all(
+            f"waiting for: {missing} " in release.log(pod) for pod in release.pods()))
         if kvctl(release.endpoint(), "endpoint", "health", timeout="2s").returncode == 0:
             raise Failed("two of three founded a cluster")
         release.k("delete", "quota", "two")
+        # After so many refusals, Kubernetes would wait for minutes. A change makes it try again at once.
+        release.k("annotate", "statefulset/kvd", "quota=removed")
         release.ready(3)
         release.await_members(3)
         return [f"{release.restarts()} restarts"]

@@ -1158,7 +1158,8 @@ def restore_first_pod(release, lost, **values):
     restore = {"enabled": True, "source": {"pvc": {"claim": "backups", "file": "last.db"}}}
     release.install(wait=False, replicaCount=1, restore=restore, **values)
     await_condition("one pod", lambda: len(release.pods()) == 1 or "more")
-    release.k("delete", "pod", "kvd-0", "--force", "--grace-period=0")
+    # With local volumes, the empty volume of kvd-0 may be on another node than the backup.
+    lose_volumes(release, ["kvd-0"])
     await_said(release, ["kvd-0"], "no disk holds data, but cluster")
     in_pod(release, "kvd-0", "cluster", "forget", lost)
 

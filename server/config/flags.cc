@@ -164,9 +164,10 @@ Flags UsedFlags(Config& config) {
       {"cors", kUsed, kList, "origins of web pages that may read responses of the client port",
        kMember, "*",
        Into(config.services.allowed_origins, ReadAllowList, std::vector<std::string>{"*"})},
-      {"host-whitelist", kUsed, kList,
-       "host names that HTTP requests without TLS may use; does not apply to gRPC", kMember, "*",
-       Into(config.services.allowed_hosts, ReadAllowList, std::vector<std::string>{})},
+      ForSecurity({"host-whitelist", kUsed, kList,
+                   "host names that HTTP requests without TLS may use; does not apply to gRPC",
+                   kMember, "*",
+                   Into(config.services.allowed_hosts, ReadAllowList, std::vector<std::string>{})}),
       {"initial-advertise-peer-urls", kUsed, kList,
        "addresses at which other members can reach this one", kCluster,
        "same as --listen-peer-urls", Into(config.initial_advertise_peer_urls, ReadUrls)},
@@ -388,7 +389,7 @@ Flags ForeignFlags() {
 Flags MakeFlags(Config& config) {
   Flags flags = UsedFlags(config);
   // Flags are read in this order. The URLs of --join depend on the TLS flags.
-  std::ranges::move(SecurityFlags(config), std::back_inserter(flags));
+  std::ranges::transform(SecurityFlags(config), std::back_inserter(flags), ForSecurity);
   std::ranges::move(DiscoveryFlags(config), std::back_inserter(flags));
   std::ranges::move(BackupFlags(config), std::back_inserter(flags));
   using enum FlagStance;

@@ -77,7 +77,15 @@ struct Flag {
   // Allowed in --runtime-config-file: it can change while kvd runs, or only matters at the next
   // start.
   bool reloads = false;
+  // kvd does not start if the name of this flag is misspelled, because a protection would be
+  // missing. Not for short names such as "cors": too many other words are similar.
+  bool for_security = false;
 };
+
+inline Flag ForSecurity(Flag flag) {
+  flag.for_security = true;
+  return flag;
+}
 
 // A file with settings must not name another one.
 inline bool NamesFile(const Flag& flag) { return flag.stance == FlagStance::kUsed && !flag.apply; }

@@ -268,11 +268,6 @@ Flags SecurityFlags(Config& config) {
   };
 }
 
-bool IsSecurityFlag(const Flag& flag) {
-  return flag.group == kClientTls || flag.group == kPeerTls || flag.group == kAnyTls ||
-         flag.group == kUsers;
-}
-
 absl::Status CheckSecurity(Config& config) {
   for (tls::Settings* port : {&config.client_tls, &config.peer_tls}) {
     const std::string_view prefix = port == &config.peer_tls ? "--peer-" : "--";

@@ -8,7 +8,6 @@
 namespace kv {
 
 Flags SecurityFlags(Config& config);
-bool IsSecurityFlag(const Flag& flag);  // Whether SecurityFlags has it.
 
 // Refuses settings that contradict each other or the URLs, and adds warnings about doubtful ones.
 // Call it when the URLs have their defaults. It reads no file.

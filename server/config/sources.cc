@@ -11,7 +11,6 @@
 #include "absl/strings/ascii.h"
 #include "base/command_line.h"
 #include "base/status.h"
-#include "server/config/security.h"
 #include "server/config/values.h"
 
 namespace kv {
@@ -77,13 +76,12 @@ bool IsMisspelled(std::string_view name, std::string_view meant) {
 // name, and then serves without the protection.
 std::string_view MisspelledSecurityFlag(const Flags& flags, std::string_view name) {
   const Flag* nearest = FindFlag(flags, NearestFlag(flags, name));
-  const bool protects = nearest && (IsSecurityFlag(*nearest) || nearest->name == "host-whitelist");
-  return protects && IsMisspelled(name, nearest->name) ? nearest->name : "";
+  return nearest && nearest->for_security && IsMisspelled(name, nearest->name) ? nearest->name : "";
 }
 
 absl::Status RefuseMisspelled(std::string_view setting, std::string_view meant) {
   return Wrong(
-      fmt::format("{} is unknown; did you mean {}? kvd does not ignore a setting for security, so "
+      fmt::format("{} is unknown; did you mean {}? kvd does not ignore a security setting, so "
                   "correct the name or remove it",
                   setting, meant));
 }

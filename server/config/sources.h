@@ -36,14 +36,14 @@ absl::StatusOr<Arguments> ReadArguments(const Flags& flags,
                                         const std::vector<std::string>& arguments);
 
 // Reads the variables that begin with `prefix`. An empty variable counts as not set. Adds warnings
-// about variables that look like settings but are not. Fails for a misspelled setting for security.
+// about variables that look like settings but are not. Fails for a misspelled security setting.
 absl::StatusOr<Settings> ReadEnvironment(const Flags& flags, const Variables& environment,
                                          std::string_view prefix,
                                          std::vector<std::string>& warnings);
 
 // `text` is the content of the file. `path` is used in messages only. An empty value counts as not
 // set, so that the sample file of etcd works. Unknown and repeated keys, which etcd accepts, become
-// warnings. A misspelled key for security is an error.
+// warnings. A misspelled security setting is an error.
 absl::StatusOr<Settings> ReadConfigFile(const Flags& flags, const std::string& path,
                                         const std::string& text,
                                         std::vector<std::string>& warnings);

@@ -569,34 +569,44 @@ TEST_CASE("errors name the setting, the allowed values and the next step") {
        "",
        "-max-txn-ops=\"x\": must be a whole number from 0 to 1000000; correct it, or remove it to "
        "use the default (128)"},
-      // Misspelled settings for security.
+      // Misspelled security settings.
       {file,
        {},
        "client-transport-security: {allowed_hostname: a}",
        "kvd.yaml:1: the key \"allowed_hostname\" is unknown; did you mean allowed-hostname? kvd "
-       "does not ignore a setting for security, so correct the name or remove it"},
+       "does not ignore a security setting, so correct the name or remove it"},
       {file,
        {},
        "client-cert-auht: true",
        "kvd.yaml:1: the key \"client-cert-auht\" is unknown; did you mean client-cert-auth? kvd "
-       "does not ignore a setting for security, so correct the name or remove it"},
+       "does not ignore a security setting, so correct the name or remove it"},
       {file,
        {},
        "auth_root_password_file: f",
        "kvd.yaml:1: the key \"auth_root_password_file\" is unknown; did you mean "
-       "auth-root-password-file? kvd does not ignore a setting for security, so correct the name "
+       "auth-root-password-file? kvd does not ignore a security setting, so correct the name "
        "or remove it"},
       {file,
        {},
        "peer-transport-securty: {auto-tls: true}",
        "kvd.yaml:1: the key \"peer-transport-securty\" is unknown; did you mean "
-       "peer-transport-security? kvd does not ignore a setting for security, so correct the name "
+       "peer-transport-security? kvd does not ignore a security setting, so correct the name "
        "or remove it"},
       {{},
        {{"ETCD_PEER_CERT_ALLOWED_CNS", "a"}},
        "",
        "ETCD_PEER_CERT_ALLOWED_CNS is unknown; did you mean ETCD_PEER_CERT_ALLOWED_CN? kvd does "
-       "not ignore a setting for security, so correct the name or remove it"},
+       "not ignore a security setting, so correct the name or remove it"},
+      {file,
+       {},
+       "backup-keyfile: f",
+       "kvd.yaml:1: the key \"backup-keyfile\" is unknown; did you mean backup-key-file? kvd does "
+       "not ignore a security setting, so correct the name or remove it"},
+      {{},
+       {{"KVD_PEER_SECRETS_NAME", "a"}},
+       "",
+       "KVD_PEER_SECRETS_NAME is unknown; did you mean KVD_PEER_SECRET_NAME? kvd does not ignore a "
+       "security setting, so correct the name or remove it"},
       // Who the members are is said once.
       {{"--join=a,b", "--initial-cluster=a=http://a:1"},
        {},

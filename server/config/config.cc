@@ -342,9 +342,9 @@ absl::Status FillOwnEntry(const ConfigSources& sources, Config& config) {
 absl::Status ApplySources(const Flags& flags, const ConfigSources& sources, Settings arguments,
                           Config& config) {
   ASSIGN_OR_RETURN(Settings own,
-                   ReadEnvironment(flags, sources.environment, "KVD_", config.warnings));
+                   ReadEnvironment(flags, sources.environment, "KVD", config.warnings));
   ASSIGN_OR_RETURN(Settings etcd,
-                   ReadEnvironment(flags, sources.environment, "ETCD_", config.warnings));
+                   ReadEnvironment(flags, sources.environment, "ETCD", config.warnings));
   const auto note_etcd = [&config](const Given& used, const Given& of_etcd) {
     if (used.origin == of_etcd.origin) config.etcd_variables.push_back(used.origin);
     if (used.value != of_etcd.value) config.warnings.push_back(Overridden(of_etcd, used));

@@ -93,8 +93,8 @@ struct Config {
   std::vector<Url> advertise_client_urls;
   std::vector<Url> listen_peer_urls;
   std::vector<Url> initial_advertise_peer_urls;
-  // They come from the host name, or are localhost by default. A member then keeps those that it
-  // has.
+  // True if the advertised peer URLs come from the host name, or are localhost by default. A member
+  // that has published other URLs then keeps them.
   bool peer_urls_are_guessed = false;
   std::vector<Url> listen_metrics_urls;  // The admin port; off when empty.
 

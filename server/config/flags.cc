@@ -401,14 +401,19 @@ Flags MakeFlags(Config& config) {
   return flags;
 }
 
+std::string_view WithoutExperimental(std::string_view name) {
+  constexpr std::string_view kPrefix = "experimental-";
+  return name.starts_with(kPrefix) ? name.substr(kPrefix.size()) : name;
+}
+
 const Flag* FindFlag(const Flags& flags, std::string_view name) {
-  const auto at = std::ranges::find(flags, name, &Flag::name);
-  if (at != flags.end()) return &*at;
-  if (name == "log-output") return FindFlag(flags, "log-outputs");
-  if (name == "snapshot-catch-up-entries") return FindFlag(flags, "snapshot-catchup-entries");
-  constexpr std::string_view kOld = "experimental-";
-  if (!name.starts_with(kOld) || name.substr(kOld.size()).starts_with(kOld)) return nullptr;
-  return FindFlag(flags, name.substr(kOld.size()));
+  for (std::string_view current : {name, WithoutExperimental(name)}) {
+    if (current == "log-output") current = "log-outputs";
+    if (current == "snapshot-catch-up-entries") current = "snapshot-catchup-entries";
+    const auto at = std::ranges::find(flags, current, &Flag::name);
+    if (at != flags.end()) return &*at;
+  }
+  return nullptr;
 }
 
 cli::Option OptionOf(const Flag& flag) {

@@ -95,6 +95,8 @@ using Flags = std::vector<Flag>;
 // The flags that kvd uses, by group; then those that only etcd has. They write into `config`, which
 // must outlive them.
 Flags MakeFlags(Config& config);
+// Removes one prefix "experimental-". Older releases of etcd had it in the names of many flags.
+std::string_view WithoutExperimental(std::string_view name);
 // Also finds a flag by a name of older releases of etcd, such as experimental-NAME. Null: unknown.
 const Flag* FindFlag(const Flags& flags, std::string_view name);
 

@@ -31,11 +31,6 @@ size_t EditDistance(std::string_view left, std::string_view right) {
   return row.back();
 }
 
-std::string_view WithoutExperimental(std::string_view name) {
-  constexpr std::string_view kPrefix = "experimental-";
-  return name.starts_with(kPrefix) ? name.substr(kPrefix.size()) : name;
-}
-
 // The flag that somebody probably means by `name`, or nothing if none is similar.
 std::string_view NearestFlag(const Flags& flags, std::string_view name) {
   // Names from etcd 3.3 and from scripts of deployments. The most similar flag means something
@@ -355,9 +350,10 @@ absl::StatusOr<Settings> ReadEnvironment(const Flags& flags, const Variables& en
                                          std::string_view prefix,
                                          std::vector<std::string>& warnings) {
   Settings result;
+  const std::string start = VariableOf(prefix, "");
   for (const auto& [variable, value] : environment) {
-    if (value.empty() || !variable.starts_with(prefix)) continue;
-    std::string name = absl::AsciiStrToLower(variable.substr(prefix.size()));
+    if (value.empty() || !variable.starts_with(start)) continue;
+    std::string name = absl::AsciiStrToLower(variable.substr(start.size()));
     std::ranges::replace(name, '_', '-');
     Given given{.value = value, .origin = variable};
     if (const Flag* flag = FindFlag(flags, name)) {
@@ -368,7 +364,7 @@ absl::StatusOr<Settings> ReadEnvironment(const Flags& flags, const Variables& en
       }
     } else if (!IsForOthers(variable)) {
       if (const std::string_view meant = MisspelledSecurityFlag(flags, name); !meant.empty()) {
-        return RefuseMisspelled(variable, VariableOf(prefix.substr(0, prefix.size() - 1), meant));
+        return RefuseMisspelled(variable, VariableOf(prefix, meant));
       }
       warnings.push_back(UnknownVariable(flags, variable, name));
     }

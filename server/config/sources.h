@@ -35,8 +35,9 @@ struct Arguments {
 absl::StatusOr<Arguments> ReadArguments(const Flags& flags,
                                         const std::vector<std::string>& arguments);
 
-// Reads the variables that begin with `prefix`. An empty variable counts as not set. Adds warnings
-// about variables that look like settings but are not. Fails for a misspelled security setting.
+// Reads the variables that begin with `prefix` and "_". An empty variable counts as not set. Adds
+// warnings about variables that look like settings but are not. Fails for a misspelled security
+// setting.
 absl::StatusOr<Settings> ReadEnvironment(const Flags& flags, const Variables& environment,
                                          std::string_view prefix,
                                          std::vector<std::string>& warnings);

@@ -37,6 +37,11 @@ std::string_view Trim(std::string_view text) {
   return {trimmed.data(), trimmed.size()};
 }
 
+std::string_view WithoutTrailingSlashes(std::string_view path) {
+  while (path.size() > 1 && path.ends_with('/')) path.remove_suffix(1);
+  return path;
+}
+
 std::vector<std::string> Split(std::string_view text, char separator) {
   return absl::StrSplit(std::string(text), separator);
 }

@@ -31,6 +31,8 @@ std::optional<bool> ParseBool(std::string_view text);
 std::optional<absl::Duration> ParseDurationOrDays(std::string_view text);
 
 std::string_view Trim(std::string_view text);  // Removes white space at both ends.
+// The root directory keeps its slash.
+std::string_view WithoutTrailingSlashes(std::string_view path);
 std::vector<std::string> Split(std::string_view text, char separator);
 // The items between commas, trimmed, without empty ones.
 std::vector<std::string> SplitAtCommas(std::string_view text);

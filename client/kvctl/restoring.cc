@@ -13,6 +13,7 @@
 
 #include "base/descriptor.h"
 #include "base/member_list.h"
+#include "base/text.h"
 #include "client/kvctl/session.h"
 
 namespace kv::kvctl {
@@ -41,8 +42,7 @@ std::string DataDirOf(const Arguments& arguments) {
   std::string data_dir = arguments.String("data-dir");
   if (data_dir.empty() && !arguments.Given("name")) data_dir = EnvironmentVariable("KVD_DATA_DIR");
   if (data_dir.empty()) data_dir = arguments.String("name") + ".kvd";
-  while (data_dir.size() > 1 && data_dir.back() == '/') data_dir.pop_back();
-  return data_dir;
+  return std::string(WithoutTrailingSlashes(data_dir));
 }
 
 // Keeps other restores out of the directory. A file is verified before the directory is created, so

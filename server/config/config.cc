@@ -174,7 +174,7 @@ void FillLimits(const ConfigSources& sources, Config& config) {
 }
 
 absl::Status FillDataDir(const ConfigSources& sources, Config& config) {
-  while (config.data_dir.size() > 1 && config.data_dir.back() == '/') config.data_dir.pop_back();
+  config.data_dir = WithoutTrailingSlashes(config.data_dir);
   if (!config.data_dir.empty()) return absl::OkStatus();
   config.data_dir = config.name + ".kvd";
   if (!sources.exists(config.name + ".etcd")) return absl::OkStatus();

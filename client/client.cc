@@ -19,6 +19,7 @@
 #include "base/status.h"
 #include "base/url.h"
 #include "client/tls_channel.h"
+#include "proto/etcd/errors.h"
 
 namespace kv::client {
 namespace {
@@ -82,7 +83,6 @@ bool Contains(std::string_view text, std::string_view part) {
 // carried out.
 constexpr std::string_view kNoMemberHere = "no member serves here: ";
 constexpr std::string_view kNoConnection = "failed to connect to all addresses";
-constexpr std::string_view kNoLogin = "etcdserver: user name is empty";
 
 // Removes the text that gRPC puts around the real reason, such as "Connection refused".
 std::string Reason(const grpc::Status& status) {
@@ -262,7 +262,8 @@ struct Client::State {
   bool TokenIsStale(const std::string& text) const {
     if (options.user.empty()) return false;
     return text == "etcdserver: invalid auth token" ||
-           text == "etcdserver: revision of auth store is old" || text == kNoLogin;
+           text == "etcdserver: revision of auth store is old" ||
+           text == api::Error::kUserEmpty.text;
   }
   // Keeps a newer token that another call has requested in the meantime.
   void ForgetToken(const std::string& rejected) {
@@ -500,7 +501,7 @@ class Client::Attempts : public std::enable_shared_from_this<Client::Attempts> {
   void Finish(absl::Status status, Fate fate) {
     Answer<std::string> answer;
     const std::string& why = state_->options.why_no_login;
-    const bool explain = !why.empty() && Message(status) == kNoLogin;
+    const bool explain = !why.empty() && Message(status) == api::Error::kUserEmpty.text;
     answer.status = explain ? absl::Status(status.code(), why) : std::move(status);
     answer.fate = fate;
     answer.endpoint = endpoint().name();

@@ -461,8 +461,10 @@ absl::StatusOr<Session> Session::Open(Arguments arguments, bool sends_password) 
   options.keepalive_time = arguments.Duration("keepalive-time");
   options.keepalive_timeout = arguments.Duration("keepalive-timeout");
   RETURN_IF_ERROR(AddUser(arguments, "", options));
-  // Scripts look for etcd's words.
-  if (!logs_in) options.why_no_login = "etcdserver: user name is empty; log in with --user";
+  // The message begins with etcd's text, because scripts search for that text.
+  if (!logs_in) {
+    options.why_no_login = fmt::format("{}; log in with --user", api::Error::kUserEmpty.text);
+  }
   return session;
 }
 

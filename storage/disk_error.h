@@ -6,23 +6,18 @@
 #include <utility>
 
 #include "absl/status/status.h"
-#include "absl/strings/cord.h"
 #include "base/check.h"
 #include "base/status.h"
+#include "base/status_tag.h"
 
 namespace kv {
 
-inline constexpr char kDiskErrorMark[] = "kvd/disk-error";
+inline constexpr StatusTag kDiskErrorTag{"kvd/disk-error"};
 
-// Marks an error as one of the disk. Copies keep the mark; a new status with the same text does not
-// have it.
 inline absl::Status DiskError(absl::Status status) {
-  status.SetPayload(kDiskErrorMark, absl::Cord());
-  return status;
+  return kDiskErrorTag.AddTo(std::move(status));
 }
-inline bool IsDiskError(const absl::Status& status) {
-  return status.GetPayload(kDiskErrorMark).has_value();
-}
+inline bool IsDiskError(const absl::Status& status) { return kDiskErrorTag.IsOn(status); }
 
 // Called by RequireDisk with the error. It must end the process. The server installs it; tests have
 // none.

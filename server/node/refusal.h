@@ -5,21 +5,17 @@
 #include <string>
 
 #include "absl/status/status.h"
-#include "absl/strings/cord.h"
+#include "base/status_tag.h"
 
 namespace kv {
 
-inline constexpr char kFinalRefusalMark[] = "kvd/final-refusal";
+inline constexpr StatusTag kFinalRefusalTag{"kvd/final-refusal"};
 
 // Not FAILED_PRECONDITION: under discovery, the process would stay up and answer others as HALTED.
 inline absl::Status FinalRefusal(const std::string& message) {
-  absl::Status status = absl::InvalidArgumentError(message);
-  status.SetPayload(kFinalRefusalMark, absl::Cord());
-  return status;
+  return kFinalRefusalTag.AddTo(absl::InvalidArgumentError(message));
 }
 
-inline bool IsFinalRefusal(const absl::Status& status) {
-  return status.GetPayload(kFinalRefusalMark).has_value();
-}
+inline bool IsFinalRefusal(const absl::Status& status) { return kFinalRefusalTag.IsOn(status); }
 
 }  // namespace kv

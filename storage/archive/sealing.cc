@@ -6,10 +6,10 @@
 #include <optional>
 #include <utility>
 
-#include "absl/strings/cord.h"
 #include "base/check.h"
 #include "base/sha256.h"
 #include "base/status.h"
+#include "base/status_tag.h"
 #include "storage/files.h"
 
 namespace kv::archive {
@@ -40,18 +40,15 @@ std::string SubKey(const SecretKey& key, KeyUse use) {
   return derived;
 }
 
-constexpr char kOtherKeyMark[] = "kvd/other-key";
+constexpr StatusTag kOtherKeyTag{"kvd/other-key"};
 absl::Status OtherKeyError(std::string_view url, std::string_view how) {
-  absl::Status error = MakeStatus(absl::StatusCode::kUnauthenticated, "the object {} {}", url, how);
-  error.SetPayload(kOtherKeyMark, absl::Cord());
-  return error;
+  return kOtherKeyTag.AddTo(
+      MakeStatus(absl::StatusCode::kUnauthenticated, "the object {} {}", url, how));
 }
 
 }  // namespace
 
-bool NeedsOtherKey(const absl::Status& status) {
-  return status.GetPayload(kOtherKeyMark).has_value();
-}
+bool NeedsOtherKey(const absl::Status& status) { return kOtherKeyTag.IsOn(status); }
 
 absl::Status DamagedObject(std::string_view url, std::string_view how) {
   return MakeStatus(absl::StatusCode::kDataLoss, "the object {} {}", url, how);

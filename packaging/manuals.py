@@ -141,7 +141,8 @@ def kvd_page(binaries, version):
         .SH EXIT STATUS
         0 after SIGTERM or SIGINT, or if the member was removed from its cluster.
         1 if kvd cannot start or continue.
-        2 if the settings are wrong, or if the data directory is etcd's or has an unsupported version.
+        2 if the settings are wrong, if the data directory is etcd's or has an unsupported version,
+        or if root starts kvd on another user's data.
         """)
     return man_page("kvd", 1, version, "replicated key-value store with the etcd v3 API", body)
 

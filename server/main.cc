@@ -1,8 +1,8 @@
 // The main function of kvd: loads the configuration, runs a Server and handles signals.
 //
 // Exit status: 0 after SIGTERM or SIGINT, or if the member was removed from its cluster; 1 if it
-// cannot start or continue; 2 if the settings are wrong, or the disk has data of etcd or of an
-// unsupported version. With 2, no data has changed.
+// cannot start or continue; 2 if the settings are wrong, if the disk has data of etcd or of an
+// unsupported version, or if root starts kvd on another user's data. With 2, no data has changed.
 #include <fcntl.h>
 #include <fmt/format.h>
 #include <netdb.h>
@@ -36,6 +36,7 @@
 #include "base/status.h"
 #include "base/text.h"
 #include "server/config/config.h"
+#include "server/node/refusal.h"
 #include "server/process/process_log.h"
 #include "server/server.h"
 
@@ -200,7 +201,7 @@ int Run(kv::Config config, const kv::ConfigSources& sources) {
   });
   if (const absl::Status status = server.Start(); !status.ok()) {
     spdlog::critical("cannot start: {}", kv::Message(status));
-    return 1;
+    return kv::ExitStatusOf(status);
   }
   int exit_status = 0;
   bool stopping = false;

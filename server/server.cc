@@ -126,11 +126,10 @@ absl::Status RefuseRootOnDataOfOthers(const std::string& data_dir) {
   if (geteuid() != 0 || stat((data_dir + "/identity").c_str(), &about) != 0 || about.st_uid == 0) {
     return absl::OkStatus();
   }
-  return MakeStatus(
-      absl::StatusCode::kPermissionDenied,
+  return FinalRefusal(fmt::format(
       "the data in {0} belongs to user {1}, who could not open the files that kvd "
       "creates as root; start kvd as that user, or take the data over: chown -R root {2}",
-      data_dir, UserName(about.st_uid), ShellQuoted(data_dir));
+      data_dir, UserName(about.st_uid), ShellQuoted(data_dir)));
 }
 
 // Prepares the process before any part of the server exists, and logs the settings.
@@ -349,7 +348,7 @@ void Server::AwaitLeader() {
 void Server::End(const absl::Status& status) {
   failed_ = true;
   spdlog::critical("cannot start: {}", Message(status));
-  ended_(IsFinalRefusal(status) ? 2 : 1);
+  ended_(ExitStatusOf(status));
 }
 
 void Server::Reload(const Config& now) {

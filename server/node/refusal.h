@@ -1,5 +1,6 @@
-// The error of a start whose settings or program do not fit the disk. The data is unchanged, and a
-// restart would fail in the same way. So kvd exits with status 2, and systemd does not restart it.
+// The error of a start whose settings, program or user do not fit the disk. The data is unchanged,
+// and a restart would fail in the same way. So kvd exits with status 2, and systemd does not
+// restart it.
 #pragma once
 
 #include <string>
@@ -16,6 +17,7 @@ inline absl::Status FinalRefusal(const std::string& message) {
   return kFinalRefusalTag.AddTo(absl::InvalidArgumentError(message));
 }
 
-inline bool IsFinalRefusal(const absl::Status& status) { return kFinalRefusalTag.IsOn(status); }
+// The exit status of kvd after a start has failed with `error`.
+inline int ExitStatusOf(const absl::Status& error) { return kFinalRefusalTag.IsOn(error) ? 2 : 1; }
 
 }  // namespace kv

@@ -183,7 +183,7 @@ class RestoreTest(unittest.TestCase):
             cluster.await_healthy()
             member.stop()
             member.start()
-            self.assertEqual(member.await_exit(), 1)
+            self.assertEqual(member.await_exit(), 2)
             self.assertEqual({path.stat().st_uid for path in member.data_dir.rglob("*")}, {SERVICE_USER})
             subprocess.run(re.search("take the data over: (chown .*)", member.log())[1], shell=True, check=True)
             member.start()

@@ -113,19 +113,19 @@ absl::Status CheckRestoreTarget(rocksdb::Env* env, const std::string& data_dir) 
   ASSIGN_OR_RETURN(const bool requested, IsRestoreRequested(env, data_dir));
   if (!exists || requested) return absl::OkStatus();
   ASSIGN_OR_RETURN(const std::vector<std::string> names, ListDirectory(env, data_dir));
+  if (std::ranges::count(names, "member") > 0) {
+    return MakeStatus(absl::StatusCode::kFailedPrecondition,
+                      "cannot restore the backup: the data directory {} is not empty (it has the "
+                      "data of a member); "
+                      "stop that member and move its files aside, or use another directory",
+                      data_dir);
+  }
   for (const std::string& name : names) {
     // The root directory of a file system has a lost+found.
     if (name == "lost+found") continue;
     // An interrupted restore may have left these, and their temporary files.
     if (name == kUnfinished || name.starts_with(kInitialClusterFile)) continue;
     if (name.starts_with(kRestoreDownloadFile)) continue;
-    if (std::ranges::count(names, "member") > 0) {
-      return MakeStatus(absl::StatusCode::kFailedPrecondition,
-                        "cannot restore the backup: the data directory {} is not empty (it has the "
-                        "data of a member); "
-                        "stop that member and move its files aside, or use another directory",
-                        data_dir);
-    }
     const bool waits = std::ranges::count(names, "identity") > 0;
     return MakeStatus(absl::StatusCode::kFailedPrecondition,
                       "cannot restore the backup: the data directory {} is not empty (it has {}); "

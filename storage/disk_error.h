@@ -19,8 +19,8 @@ inline absl::Status DiskError(absl::Status status) {
 }
 inline bool IsDiskError(const absl::Status& status) { return kDiskErrorTag.IsOn(status); }
 
-// Called by RequireDisk with the error. It must end the process. The server installs it; tests have
-// none.
+// Called by RequireDisk with the error. It ends the process. If it returns, or if there is none, a
+// check fails.
 using DiskErrorHook = std::function<void(const absl::Status&)>;
 inline DiskErrorHook& TheDiskErrorHook() {
   static DiskErrorHook hook;

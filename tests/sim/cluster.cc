@@ -18,6 +18,7 @@
 #include "server/peers/peer_network.h"
 #include "server/replica/forward.h"
 #include "server/services/service_set.h"
+#include "storage/disk_error.h"
 #include "storage/etcd/import.h"
 #include "storage/files.h"
 #include "tests/raft/describe.h"
@@ -115,6 +116,18 @@ Cluster::Cluster(const ClusterOptions& options)
         std::make_shared<spdlog::logger>("timeline", std::make_shared<TimelineSink>(this)));
   }
   scheduler_.SetObserver([this](SimLoop& loop) { After(loop); });
+  scheduler_.SetExitObserver([this](SimLoop& loop, std::string_view reason) {
+    const Process& process = *static_cast<Process*>(loop.runtime().owner);
+    if (!process.host->disk->full()) {
+      FailRun(fmt::format("{} exited although its disk has space: {}", process.host->name, reason));
+    }
+    Exit(process, reason);
+  });
+  // A full disk is the only fault of the simulation that may reach the state machine. The hook is
+  // global, so only one Cluster may exist at a time.
+  TheDiskErrorHook() = [](const absl::Status& error) {
+    if (absl::IsResourceExhausted(error)) throw ProcessExit{Describe(error)};
+  };
   wire_.tap = [this](const raft::Envelope& envelope) {
     invariants_.Sent(envelope);
     if (options_.trace_wire) Note(HostOf(envelope.from), "sends " + raft::Describe(envelope));
@@ -133,6 +146,7 @@ Cluster::Cluster(const ClusterOptions& options)
 }
 
 Cluster::~Cluster() {
+  TheDiskErrorHook() = nullptr;
   if (options_.trace) spdlog::set_level(spdlog::level::off);
   for (Host& host : hosts_) {
     if (host.up()) End(host);
@@ -188,21 +202,9 @@ NodeConfig Cluster::ConfigOf(const Host& host, Process* process) {
   config.log = [this, number = host.number](LineLevel, std::string_view line) {
     if (tracing()) Note(&this->host(number), std::string(line));
   };
-  // Ends the process in the next event, because its code is still on the stack now.
-  config.fatal = [this, process, number = host.number,
-                  thread = std::this_thread::get_id()](std::string_view sentence) {
+  config.fatal = [this, process, thread = std::this_thread::get_id()](std::string_view sentence) {
     // RocksDB's own threads may notice the power loss at any time. The process is ending anyway.
-    if (std::this_thread::get_id() != thread) return;
-    Host& ending = this->host(number);
-    ending.refusal = sentence;
-    if (ending.refusal.find("must join the cluster again") != std::string::npos && !ending.rotten) {
-      FailRun(fmt::format("{} ended although its disk is intact: {}", ending.name, ending.refusal));
-    }
-    if (tracing()) Note(&ending, fmt::format("ends: {}", sentence));
-    scheduler_.After(0, [this, number, life = process->number] {
-      Host& dying = this->host(number);
-      if (dying.up() && dying.process->number == life) Crash(dying);
-    });
+    if (std::this_thread::get_id() == thread) Exit(*process, sentence);
   };
   if (configure) configure(host, config);
   return config;
@@ -267,10 +269,25 @@ void Cluster::Start(Host& host) {
                           started.refusal));
     }
     if (IsFinal(started.refusal)) started.retired = true;
-    scheduler_.After(0, [this, number, life = process->number] {
-      Host& dying = this->host(number);
-      if (dying.up() && dying.process->number == life) Crash(dying);
-    });
+    CrashInNextEvent(*process);
+  });
+}
+
+void Cluster::Exit(const Process& process, std::string_view reason) {
+  Host& host = *process.host;
+  host.refusal = reason;
+  if (host.refusal.find("must join the cluster again") != std::string::npos && !host.rotten) {
+    FailRun(fmt::format("{} ended although its disk is intact: {}", host.name, host.refusal));
+  }
+  if (tracing()) Note(&host, fmt::format("ends: {}", reason));
+  CrashInNextEvent(process);
+}
+
+// The code of the process may still be on the stack now.
+void Cluster::CrashInNextEvent(const Process& process) {
+  scheduler_.After(0, [this, number = process.host->number, life = process.number] {
+    Host& dying = host(number);
+    if (dying.up() && dying.process->number == life) Crash(dying);
   });
 }
 

@@ -191,6 +191,8 @@ class Cluster {
   void Serve(Host& host);
   NodeConfig ConfigOf(const Host& host, Process* process);
   [[noreturn]] void FailWait(std::string_view what, Time limit);
+  void Exit(const Process& process, std::string_view reason);  // The process exits by itself.
+  void CrashInNextEvent(const Process& process);
   void End(Host& host);
   void After(SimLoop& loop);
   void Recognize(Process& process);

@@ -209,9 +209,6 @@ void Run::FailSync() {
 void Run::FillDisk() {
   Host* host = DrawVictim();
   if (host == nullptr) return;
-  // A member that cannot write its new machine version exits within that task, like a crash. The
-  // simulation cannot end a process within a task.
-  if (host->machine().cluster_version() < cluster_.options().machine_version) return;
   host->disk->SetFull(true);
   if (cluster_.tracing()) cluster_.Note(host, "has a full disk");
   const Time span = scheduler_.Draw({.least = 100 * kMillisecond, .spread = 4 * kSecond});

@@ -1232,6 +1232,32 @@ TEST_CASE("the cluster's machine version rises after the last member is upgraded
   story.CheckHistory();
 }
 
+TEST_CASE("a member exits if its disk is full when the machine version rises") {
+  Story story(3, 7, [](ClusterOptions& options) { options.machine_version = 1; });
+  story.PutMany(story.Leader(), 3);
+  for (Host& host : story.cluster().hosts()) {
+    story.cluster().Crash(host);
+    host.machine_version = 2;
+    story.cluster().Start(host);
+  }
+  // The follower has the new version in its log, but applies it only when its disk is full.
+  Host& follower = story.Follower();
+  follower.process->runtime->Hold(LoopKind::kApply);
+  story.cluster().Await(
+      "version 2", [&] { return story.Leader().machine().cluster_version() == 2; }, 30 * kSecond);
+  story.RunFor(kSecond);
+  REQUIRE(follower.machine().cluster_version() == 1);
+  follower.disk->SetFull(true);
+  follower.process->runtime->Release(LoopKind::kApply);
+  story.cluster().Await("the follower to exit", [&] { return !follower.up(); }, kSecond);
+  CHECK(follower.refusal.find("STATE") != std::string::npos);
+  follower.disk->SetFull(false);
+  story.cluster().Start(follower);
+  story.AwaitCaughtUp(follower);
+  CHECK(follower.machine().cluster_version() == 2);
+  story.CheckHistory();
+}
+
 TEST_CASE("the alarm of a removed member ends") {
   Story story(4);
   Host& removed = story.Follower();

@@ -123,13 +123,20 @@ void Scheduler::Run(SimLoop* loop, Loop::Task&& task) {
   work_ = 0;
   Note(static_cast<uint64_t>(now_) ^ (uint64_t{loop == nullptr ? 0 : loop->ordinal_} << 48));
   SimLoop* const before = std::exchange(current_, loop);
-  if (task != nullptr) {
-    std::move(task)();
-    task = nullptr;
-    if (loop != nullptr && loop->after_batch_) loop->EndBatchLater();
-  } else {
-    loop->batch_ends_ = false;
-    loop->after_batch_();
+  try {
+    if (task != nullptr) {
+      std::move(task)();
+      task = nullptr;
+      if (loop != nullptr && loop->after_batch_) loop->EndBatchLater();
+    } else {
+      loop->batch_ends_ = false;
+      loop->after_batch_();
+    }
+  } catch (const ProcessExit& exit) {
+    KV_CHECK(loop != nullptr, "only a task of a loop can exit its process: " + exit.reason);
+    current_ = before;
+    loop->runtime().Pause();
+    return exit_observer_(*loop, exit.reason);
   }
   current_ = before;
   // `loop` still exists: loops end only in events that belong to no loop.

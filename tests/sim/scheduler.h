@@ -11,6 +11,7 @@
 #include <deque>
 #include <functional>
 #include <memory>
+#include <string>
 #include <string_view>
 #include <utility>
 #include <vector>
@@ -45,6 +46,13 @@ inline constexpr uint64_t kDiskWork = 1'000'000;
 
 class SimLoop;
 
+// Thrown within a task of a loop, where a real process would exit at once. The scheduler then runs
+// no further task of that process. Unlike a real exit, the exception runs the destructors of the
+// task. It must not be thrown in a BlockingSequence, which has a stack of its own.
+struct ProcessExit {
+  std::string reason;
+};
+
 // The event queue, the virtual clock and the random generator of a run. Single-threaded.
 class Scheduler {
  public:
@@ -71,6 +79,9 @@ class Scheduler {
   // Called after every event that ran on a loop.
   using Observer = std::function<void(SimLoop&)>;
   void SetObserver(Observer observer) { observer_ = std::move(observer); }
+  // Called instead if the event has thrown ProcessExit.
+  using ExitObserver = std::function<void(SimLoop&, std::string_view reason)>;
+  void SetExitObserver(ExitObserver observer) { exit_observer_ = std::move(observer); }
 
   // The fastest clock that any process has had, in thousandths of virtual time.
   int64_t fastest_clock() const { return fastest_clock_; }
@@ -134,6 +145,7 @@ class Scheduler {
   std::vector<Chained> chain_;
   SimLoop* current_ = nullptr;
   Observer observer_;
+  ExitObserver exit_observer_;
 };
 
 // The loops of a member. Each kind has its own delays and can be held on its own.

@@ -414,10 +414,7 @@ class SimDatabase final : public Database {
   absl::Status Flush() override {
     disk_->scheduler_->AddWork(kDiskWork);
     if (disk_->life_ != life_) return Gone();
-    // The machine flushes while it applies the end of a right. A failure there ends the real
-    // process at once, like a crash. The simulation cannot end a process within a task.
-    const SimLoop* const loop = disk_->scheduler_->current();
-    if (disk_->full_ && (loop == nullptr || loop->kind() != LoopKind::kApply)) return Full();
+    if (disk_->full_) return Full();
     store_->MakeDurable();
     return absl::OkStatus();
   }

@@ -137,16 +137,18 @@ class Load:
 
 
 class Pressure:
-    """As a context: fills the members' memory from every side. Large values are put as fast as they are
+    """As a context: fills the members' memory from every side. Values are put as fast as they are
     taken, many of them are read at once, and watchers never read what they are told."""
 
-    VALUE = 256 << 10
-    COUNT = 256  # Keys, put again and again.
+    READ_BYTES = 8 << 20
     READERS = 4
     WATCHERS = 4
 
-    def __init__(self, endpoint):
+    def __init__(self, endpoint, data_bytes, value_bytes):
         self.endpoint = endpoint
+        self.value_bytes = value_bytes
+        self.count = data_bytes // self.value_bytes  # Keys, put again and again.
+        self.reads = itertools.count()
         self.rounds = 0
         self.running = set()
         self.stopping = threading.Event()
@@ -155,9 +157,9 @@ class Pressure:
 
     def __enter__(self):
         self.file = tempfile.NamedTemporaryFile("w")
-        for number in range(self.COUNT):
-            value = base64.b64encode(os.urandom(self.VALUE)).decode()
-            key = base64.b64encode(f"/big/{number:04}".encode()).decode()
+        for number in range(self.count):
+            value = base64.b64encode(os.urandom(self.value_bytes)).decode()
+            key = base64.b64encode(f"/big/{number:07}".encode()).decode()
             self.file.write(json.dumps({"key": key, "value": value}) + "\n")
         self.file.flush()
         self.watchers = [subprocess.Popen(
@@ -198,8 +200,11 @@ class Pressure:
         return done
 
     def get(self):
-        return self.call("get", "/big/", "--prefix", "--limit=32")
+        """Each call reads the next keys, so that all keys pass through the caches."""
+        step = self.READ_BYTES // self.value_bytes
+        first = next(self.reads) * step % self.count
+        return self.call("get", f"/big/{first:07}", f"/big/{first + step:07}")
 
     def taken(self):
         """Bytes of values that were put."""
-        return self.rounds * self.COUNT * self.VALUE
+        return self.rounds * self.count * self.value_bytes

@@ -858,13 +858,14 @@ def s16_oom(options):
             return pressure.taken() >= 4 * limit or f"{pressure.taken() >> 20} MiB"
         with release.load() as load:
             settle(load)
-            with Pressure(release.endpoint()) as pressure:
+            with Pressure(release.endpoint(), limit // 4, value_bytes=256 << 10) as pressure:
                 await_condition("four times the limit to be put", lambda: taken(pressure), 900)
             if not most:
                 raise Failed("no member says how much memory it has")
             settle(load)
             release.install(**resources, config={"memory-bytes": 16 * limit})
-            with Pressure(release.endpoint()) as pressure:
+            # The caches must outgrow the limit. They keep only small values.
+            with Pressure(release.endpoint(), limit, value_bytes=1000):
                 await_condition("a member that the kernel ends",
                                 lambda: bool(release.ended_for_memory()) or "none", 900)
                 ended = release.ended_for_memory()

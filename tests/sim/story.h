@@ -137,10 +137,13 @@ class Story {
         },
         60 * kSecond);
   }
+  // Waits for every member that runs now, also if it is still starting.
   void AwaitAllCaughtUp() {
+    std::vector<Host*> running;
     for (Host& host : cluster_.hosts()) {
-      if (host.serving()) AwaitCaughtUp(host);
+      if (host.up()) running.push_back(&host);
     }
+    for (Host* host : running) AwaitCaughtUp(*host);
   }
   void RunFor(Time time) { cluster_.scheduler().RunFor(time); }
 

@@ -51,9 +51,11 @@ class CommandsTest(unittest.TestCase):
         member, = siege.cluster.members
         print(f"{peak_memory(member) // MIB} MiB before the restart", file=sys.stderr)
         self.assertLessEqual(peak_memory(member), siege.memory_max)
+        siege.report()
         member.kill()
         member.start()
         siege.cluster.await_healthy()
+        siege.report(outage=True)
 
     def test_puts_that_write_a_large_value_again(self):
         with Siege() as siege:

@@ -67,13 +67,15 @@ class Siege:
         self.honest.stdout.readline()
         return self
 
-    def report(self):
-        """What the honest client has seen since the last report (honest_client.py)."""
+    def report(self, outage=False):
+        """What the honest client has seen since the last report (honest_client.py). `outage`: the test itself
+        has stopped the cluster in that time, so the client may have waited for long."""
         print(file=self.honest.stdin, flush=True)
         report = json.loads(self.honest.stdout.readline() or "{}")
         assert report, "the honest client has failed"
         print(f"honest client: {report}", file=sys.stderr)
-        assert not STRICT or report["longest_wait"] <= LONGEST_WAIT, "the honest client had to wait"
+        if STRICT and not outage:
+            assert report["longest_wait"] <= LONGEST_WAIT, "the honest client had to wait"
         return report
 
     def __exit__(self, kind, error, trace):

@@ -3,12 +3,14 @@
 Run: python3 tests/e2e/leases_test.py (see cluster.py).
 """
 
+import contextlib
 import json
+import math
 import subprocess
 import time
 import unittest
 
-from cluster import BIN, Cluster, await_condition
+from cluster import BIN, PATIENCE, Cluster, await_condition
 
 
 def grant(cluster, ttl):
@@ -26,11 +28,38 @@ def look(cluster, *arguments, **options):
 
 
 def bench(cluster, *arguments):
-    """Sends many requests with kvbench. All must succeed."""
+    """Sends many requests with kvbench, and returns the gRPC status codes of the responses."""
     result = subprocess.run([BIN / "kvbench", *arguments, f"--endpoints={cluster.endpoints}"],
                             capture_output=True, text=True, check=True)
-    answers = json.loads(result.stdout)["answers"]
-    assert set(answers) == {"0"}, answers
+    return set(json.loads(result.stdout)["answers"])
+
+
+@contextlib.contextmanager
+def cluster_with_leases(count):
+    """Yields a cluster, its revision and a TTL. The cluster has `count` leases with one key each, and
+    they all expire at the same moment. A slow machine may need longer than the TTL to create them; it
+    then begins again with a longer TTL."""
+    many = ["--conns=4", "--streams=32", "--sequential", f"--total={count}", f"--key-space={count}"]
+    ttl = 20
+    while True:
+        with Cluster(3) as cluster:
+            cluster.start()
+            begun = time.monotonic()
+            codes = bench(cluster, "lease-grant", f"--ttl={ttl}", *many)
+            codes |= bench(cluster, "put", "--leased", "--value-bytes=16", *many)
+            revision = look(cluster, "--limit=1")["header"]["revision"]
+            # A new leader restarts the full TTL of all leases at the same moment.
+            leader = cluster.leader()
+            other = next(m for m in cluster.members if m is not leader)
+            cluster.kvctl("move-leader", f"{other.status()['header']['member_id']:x}",
+                          endpoints=leader.endpoint)
+            took = time.monotonic() - begun
+            if took < ttl:
+                assert codes == {"0"}, codes
+                yield cluster, revision, ttl
+                return
+        print(f"creating the leases took {took:.0f} s, which is longer than their TTL of {ttl} s", flush=True)
+        ttl = 2 * math.ceil(took)
 
 
 class LeasesTest(unittest.TestCase):
@@ -72,17 +101,7 @@ class LeasesTest(unittest.TestCase):
 
     def test_20000_leases_expire_together_on_all_members(self):
         count = 20_000
-        with Cluster(3) as cluster:
-            cluster.start()
-            many = ["--conns=4", "--streams=32", "--sequential", f"--total={count}", f"--key-space={count}"]
-            bench(cluster, "lease-grant", "--ttl=30", *many)
-            bench(cluster, "put", "--leased", "--value-bytes=16", *many)
-            before = look(cluster)["header"]["revision"]
-            # A new leader restarts the full TTL of all leases at the same moment.
-            leader = cluster.leader()
-            other = next(m for m in cluster.members if m is not leader)
-            cluster.kvctl("move-leader", f"{other.status()['header']['member_id']:x}",
-                          endpoints=leader.endpoint)
+        with cluster_with_leases(count) as (cluster, before, ttl):
             begun = None
             for member in cluster.members:
 
@@ -95,7 +114,7 @@ class LeasesTest(unittest.TestCase):
                         begun = asked
                     return left == 0
 
-                await_condition(f"{member.name} to have no key left", gone)
+                await_condition(f"{member.name} to have no key left", gone, ttl + PATIENCE)
             print(f"{count} leases with a key each were gone on three members after "
                   f"{time.monotonic() - begun:.2f} s", flush=True)
             cluster.await_caught_up()

@@ -175,7 +175,7 @@ grpc::ChannelArguments Arguments(const Options& options) {
 Verdict Judge(Kind kind, Code code, std::string_view text) {
   if (code == Code::kOk) return {.fate = Fate::kDone, .retry = false};
   // An overloaded server refuses the request before it does anything. etcd sends code Unknown.
-  bool overload = text == "etcdserver: too many requests";
+  bool overload = text == api::Error::kTooManyRequests.text;
   if (kind == Kind::kRead) {
     bool retry = overload || code == Code::kUnavailable || code == Code::kDeadlineExceeded;
     return {.fate = Fate::kNotDone, .retry = retry};
@@ -195,11 +195,11 @@ Verdict Judge(Kind kind, Code code, std::string_view text) {
       return {.fate = Fate::kNotDone, .retry = false};
     case Code::kUnavailable:
       // Refused before anything was appended to the log.
-      if (text == "etcdserver: no leader") return {.fate = Fate::kNotDone, .retry = true};
+      if (text == api::Error::kNoLeader.text) return {.fate = Fate::kNotDone, .retry = true};
       if (text.starts_with(kNoMemberHere)) return {.fate = Fate::kNotDone, .retry = true};
       // gRPC found no connection to send it on: the server closed the last one a moment before.
       if (text.starts_with(kNoConnection)) return {.fate = Fate::kNotDone, .retry = true};
-      if (text == "etcdserver: unhealthy cluster") return {.fate = Fate::kNotDone, .retry = false};
+      if (text == api::Error::kUnhealthy.text) return {.fate = Fate::kNotDone, .retry = false};
       [[fallthrough]];
     default:
       return {.fate = Fate::kUnknown, .retry = false};
@@ -261,7 +261,7 @@ struct Client::State {
 
   bool TokenIsStale(const std::string& text) const {
     if (options.user.empty()) return false;
-    return text == "etcdserver: invalid auth token" ||
+    return text == api::Error::kInvalidAuthToken.text ||
            text == "etcdserver: revision of auth store is old" ||
            text == api::Error::kUserEmpty.text;
   }

@@ -3,6 +3,8 @@
 #include <algorithm>
 #include <utility>
 
+#include "proto/etcd/errors.h"
+
 namespace kv::client {
 namespace {
 
@@ -71,7 +73,7 @@ absl::Status LeaseKeeper::Keep() {
     const auto answer = RenewLease(client_, id_, RenewalOptions());
     if (answer.ok()) {
       if (answer.response.ttl() <= 0) {
-        return absl::Status(absl::StatusCode::kNotFound, "etcdserver: requested lease not found");
+        return api::ToStatus(api::Error::kLeaseNotFound);
       }
       ttl_ = absl::Seconds(answer.response.ttl());
       until_ = sent + absl::ToChronoNanoseconds(ttl_);

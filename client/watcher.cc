@@ -4,6 +4,7 @@
 #include <chrono>
 #include <utility>
 
+#include "base/status.h"
 #include "proto/etcd/errors.h"
 
 namespace kv::client {
@@ -29,7 +30,7 @@ bool MayRetry(const absl::Status& status) {
     case Code::kUnavailable:
       return true;
     case Code::kUnauthenticated:
-      return status.message() == "etcdserver: invalid auth token";
+      return Message(status) == api::Error::kInvalidAuthToken.text;
     default:
       return false;
   }
@@ -120,7 +121,8 @@ void Watcher::Pause() {
 
 // Returns what Next should deliver, if anything.
 std::optional<pb::WatchResponse> Watcher::Take(pb::WatchResponse response) {
-  if (response.canceled() && response.cancel_reason().ends_with("etcdserver: invalid auth token")) {
+  if (response.canceled() &&
+      response.cancel_reason().ends_with(api::Error::kInvalidAuthToken.text)) {
     Disconnect();  // The next stream gets a new token.
     failure_ = WhyCanceled(response);
     Pause();

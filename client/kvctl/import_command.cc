@@ -18,6 +18,7 @@
 #include "client/kvctl/progress.h"
 #include "client/kvctl/progress_line.h"
 #include "client/kvctl/session.h"
+#include "proto/etcd/errors.h"
 
 namespace kv::kvctl {
 namespace {
@@ -196,7 +197,7 @@ class Import {
     bool again = answer.fate == client::Fate::kUnknown ||
                  answer.status.code() == absl::StatusCode::kUnavailable ||
                  answer.status.code() == absl::StatusCode::kDeadlineExceeded ||
-                 text == "etcdserver: too many requests";
+                 text == api::Error::kTooManyRequests.text;
     if (again) {
       last_error_ = answer.endpoint + ": " + text;
       retries_.push_back({.due = Clock::now() + kRetryPause, .put = std::move(put)});

@@ -5,6 +5,7 @@
 #include "client/kvctl/commands.h"
 #include "client/kvctl/session.h"
 #include "client/lease_keeper.h"
+#include "proto/etcd/errors.h"
 
 namespace kv::kvctl {
 namespace {
@@ -86,7 +87,7 @@ Outcome KeepLeaseAlive(const Arguments& arguments) {
   auto answer = client::RenewLease(to.get(), id, session.call_options());
   if (!answer.ok()) return Fail(kBadConnection, ErrorText(answer));
   if (answer.response.ttl() <= 0) {
-    return Fail(kBadConnection, "etcdserver: requested lease not found");
+    return Fail(kBadConnection, api::Error::kLeaseNotFound.text);
   }
   Print(*Show(answer.response, session.style()));
   return kOk;

@@ -9,6 +9,7 @@
 #include "client/kvctl/password.h"
 #include "client/kvctl/requests.h"
 #include "client/kvctl/session.h"
+#include "proto/etcd/errors.h"
 
 namespace kv::kvctl {
 namespace {
@@ -30,7 +31,7 @@ Outcome ChangeUsers(const Arguments& arguments, const Method& method,
 Outcome EnableAuth(const Arguments& arguments) {
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   auto enabled = session.Call(client::kAuthEnable, {});
-  if (enabled.status.message() == "etcdserver: root user does not have root role") {
+  if (Message(enabled.status) == api::Error::kRootRoleNotExist.text) {
     pb::AuthRoleAddRequest role;
     role.set_name("root");
     const auto added = session.Call(client::kRoleAdd, role);

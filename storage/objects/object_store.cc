@@ -22,8 +22,7 @@ absl::StatusOr<std::string> ServiceEndpoint(std::string given, const char* servi
     return fmt::format("https://{}.{}.amazonaws.com{}", service, region,
                        region.starts_with("cn-") ? ".cn" : "");
   }
-  given = absl::StrReplaceAll(given, {{"%3A", ":"}, {"%2F", "/"}});
-  while (given.ends_with('/')) given.pop_back();
+  given = WithoutTrailingSlashes(absl::StrReplaceAll(given, {{"%3A", ":"}, {"%2F", "/"}}));
   const bool is_http = given.starts_with("http://") || given.starts_with("https://");
   if (is_http && IsPlain(given, ":/.-_[]")) return given;
   return MakeStatus(absl::StatusCode::kInvalidArgument,

@@ -407,13 +407,12 @@ std::string_view WithoutExperimental(std::string_view name) {
 }
 
 const Flag* FindFlag(const Flags& flags, std::string_view name) {
-  for (std::string_view current : {name, WithoutExperimental(name)}) {
-    if (current == "log-output") current = "log-outputs";
-    if (current == "snapshot-catch-up-entries") current = "snapshot-catchup-entries";
-    const auto at = std::ranges::find(flags, current, &Flag::name);
-    if (at != flags.end()) return &*at;
-  }
-  return nullptr;
+  std::string_view current = WithoutExperimental(name);
+  if (current == "log-output") current = "log-outputs";
+  if (current == "snapshot-catch-up-entries") current = "snapshot-catchup-entries";
+  const auto at = std::ranges::find_if(
+      flags, [&](const Flag& flag) { return flag.name == name || flag.name == current; });
+  return at == flags.end() ? nullptr : &*at;
 }
 
 cli::Option OptionOf(const Flag& flag) {

@@ -19,8 +19,8 @@ inline absl::Status DiskError(absl::Status status) {
 }
 inline bool IsDiskError(const absl::Status& status) { return kDiskErrorTag.IsOn(status); }
 
-// Called by RequireDisk with the error. It ends the process. If it returns, or if there is none, a
-// check fails.
+// Called by RequireDisk with the error. The hook should end the process. If it returns, or if no
+// hook is set, RequireDisk aborts.
 using DiskErrorHook = std::function<void(const absl::Status&)>;
 inline DiskErrorHook& TheDiskErrorHook() {
   static DiskErrorHook hook;

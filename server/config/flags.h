@@ -78,7 +78,7 @@ struct Flag {
   // start.
   bool reloads = false;
   // kvd does not start if the name of this flag is misspelled, because a protection would be
-  // missing. Not for short names such as "cors": too many other words are similar.
+  // missing. A short name such as "cors" cannot have this: too many other words resemble it.
   bool for_security = false;
 };
 

@@ -283,7 +283,7 @@ void Cluster::Exit(const Process& process, std::string_view reason) {
   CrashInNextEvent(process);
 }
 
-// The code of the process may still be on the stack now.
+// The crash must wait, because it destroys the process, whose code may still be on the stack.
 void Cluster::CrashInNextEvent(const Process& process) {
   scheduler_.After(0, [this, number = process.host->number, life = process.number] {
     Host& dying = host(number);

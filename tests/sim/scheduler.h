@@ -79,7 +79,7 @@ class Scheduler {
   // Called after every event that ran on a loop.
   using Observer = std::function<void(SimLoop&)>;
   void SetObserver(Observer observer) { observer_ = std::move(observer); }
-  // Called instead if the event has thrown ProcessExit.
+  // Called instead of the Observer if the event has thrown ProcessExit.
   using ExitObserver = std::function<void(SimLoop&, std::string_view reason)>;
   void SetExitObserver(ExitObserver observer) { exit_observer_ = std::move(observer); }
 

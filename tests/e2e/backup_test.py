@@ -36,7 +36,7 @@ class Load(threading.Thread):
         self.start()
 
     def run(self):
-        while not self.ended.is_set():
+        while not self.ended.is_set() and not self.cluster.closed.is_set():
             number = self.written + 1
             txn = f"\n\nput pair/left {number}\nput pair/right {number}\n\n\n"
             if self.cluster.kvctl("txn", stdin=txn[1:], check=False).returncode == 0:

@@ -6,9 +6,10 @@ folder for data. KVD_E2E_TLS=1 calls use_tls(). SANITIZED_KVD names a kvd that i
 sanitizer; it replaces the one in KVD_BIN.
 
 A Cluster owns its processes, ports and data directories. At its end it kills exactly these
-processes. If a test fails, it keeps the data and the logs, and prints where they are. Tests wait
-for conditions, never for a fixed time. The timeouts are generous, so that only a real fault reaches
-them.
+processes. A test fails if a member crashes, or if it exits and the test does not take its exit status
+with `await_exit` or `stop`. If a test fails, it keeps the data and the logs, and prints where they are.
+Tests wait for conditions, never for a fixed time. The timeouts are generous, so that only a real
+fault reaches them.
 """
 
 import atexit
@@ -23,6 +24,7 @@ import socket
 import subprocess
 import sys
 import tempfile
+import threading
 import time
 import urllib.error
 import urllib.request
@@ -33,7 +35,7 @@ BIN = pathlib.Path(os.environ.get("KVD_BIN", "build/release/bin")).resolve()
 SANITIZED = "SANITIZED_KVD" in os.environ
 KVD = pathlib.Path(os.environ.get("SANITIZED_KVD", BIN / "kvd")).resolve()
 # Settings of the caller's shell must not change what the tests see.
-for name in [name for name in os.environ if name.startswith(("KVCTL_", "ETCD_"))]:
+for name in [name for name in os.environ if name.startswith(("KVCTL_", "ETCD_", "ETCDCTL_"))]:
     del os.environ[name]
 PATIENCE = 120.0  # Timeout of a condition, in seconds. Not a measure of speed.
 SERVICE_USER = 65534  # The user id and group id of nobody.
@@ -91,12 +93,18 @@ def fetch(member, path):
         return 0, ""
 
 
+open_clusters = []
+
+
 def await_condition(what, condition, patience=PATIENCE):
     """Calls `condition` repeatedly until it returns something true, and returns that."""
     deadline = time.monotonic() + patience
     while True:
         if value := condition():
             return value
+        for cluster in list(open_clusters):
+            for member in list(cluster.members):
+                member.check_no_crash()
         if time.monotonic() > deadline:
             raise AssertionError(f"timeout: waited {patience:.0f} s for {what}")
         time.sleep(0.05)
@@ -162,6 +170,7 @@ class Member:
         self.folder.mkdir()
         (self.folder / "log").touch()
         self.process = None
+        self.signals = set()  # The test has sent these to the current process.
 
     @property
     def endpoint(self):
@@ -190,6 +199,7 @@ class Member:
 
     def start(self, *extra, prefix=()):
         assert self.process is None, f"{self.name} already runs"
+        self.signals = set()
         log = open(self.folder / "log", "ab")
         self.process = subprocess.Popen(
             [*prefix, str(self.cluster.program), *self.arguments(), *extra], stdout=log, stderr=log
@@ -199,21 +209,44 @@ class Member:
     def log(self):
         return (self.folder / "log").read_text(errors="replace")
 
+    def exit_status(self):
+        """The status of a process that has exited, until the test takes it. Otherwise None."""
+        process = self.process
+        return process and process.poll()
+
+    def check_no_exit(self):
+        status = self.exit_status()
+        assert status is None, f"{self.name} has exited with status {status}; its log ends with:\n{self.log()[-3000:]}"
+
+    def check_no_crash(self):
+        """Fails if the process has died of a signal that the test did not send."""
+        status = self.exit_status()
+        if status is not None and status < 0 and -status not in self.signals:
+            self.check_no_exit()
+
     def await_log(self, pattern, times=1):
+        def logged():
+            status = self.exit_status()  # Before the log is read, because its last line may match.
+            found = len(re.findall(pattern, self.log())) >= times
+            assert found or status is None, f"{self.name} has exited with status {status} and not logged {pattern!r}"
+            return found
+
         try:
-            await_condition(f"{self.name} to log {pattern!r}", lambda: len(re.findall(pattern, self.log())) >= times)
+            await_condition(f"{self.name} to log {pattern!r}", logged)
         except AssertionError as error:
             raise AssertionError(f"{error}; its log ends with:\n{self.log()[-3000:]}") from None
 
     def signal(self, number):
+        self.check_no_crash()
+        self.signals.add(number)
         self.process.send_signal(number)
         if number == signal.SIGSTOP:  # Its other threads run on until one has taken the signal.
             os.waitid(os.P_PID, self.process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
 
     def kill(self):
+        self.check_no_exit()
         self.signal(signal.SIGKILL)
-        self.process.wait()
-        self.process = None
+        self.await_exit()
 
     def stop(self):
         """Sends SIGTERM and returns the exit status."""
@@ -222,6 +255,7 @@ class Member:
 
     def await_exit(self):
         status = self.process.wait(timeout=PATIENCE)
+        self.check_no_crash()
         self.process = None
         return status
 
@@ -258,7 +292,7 @@ class Cluster:
         self.members = []
         for number in range(1, members + 1):
             self.members.append(Member(self, f"m{number}"))
-        self.passed = False
+        self.closed = threading.Event()  # Threads that make load end with the cluster.
 
     def initial_cluster(self):
         return ",".join(f"{m.name}={m.peer_url}" for m in self.members)
@@ -268,20 +302,27 @@ class Cluster:
         return ",".join(m.endpoint for m in self.members)
 
     def __enter__(self):
+        open_clusters.append(self)
         return self
 
     def __exit__(self, kind, *_):
-        for member in self.members:
-            if member.process is not None:
-                member.process.kill()  # Works on a stopped process too.
-                member.process.wait()
-        if kind is None:
+        self.closed.set()
+        if self in open_clusters:
+            open_clusters.remove(self)
+        running = [member for member in self.members if member.process is not None]
+        exited = {member.name: status for member in running if (status := member.exit_status()) is not None}
+        for member in running:
+            member.process.kill()  # Works on a stopped process too.
+            if (status := member.process.wait()) < 0 and status != -signal.SIGKILL:
+                exited[member.name] = status
+        if kind is None and not exited:
             shutil.rmtree(self.folder)
-        else:
-            print(f"data and logs are in {self.folder}", file=sys.stderr)
-            for member in self.members:
-                tail = member.log().splitlines()[-15:]
-                print(f"--- {member.name}", *tail, sep="\n", file=sys.stderr)
+            return
+        print(f"data and logs are in {self.folder}", file=sys.stderr)
+        for member in self.members:
+            tail = member.log().splitlines()[-15:]
+            print(f"--- {member.name}", *tail, sep="\n", file=sys.stderr)
+        assert kind is not None, f"members have exited unexpectedly, with these statuses: {exited}"
 
     def start(self):
         for member in self.members:
@@ -293,6 +334,8 @@ class Cluster:
         endpoints = ",".join(m.endpoint for m in members or self.members)
 
         def healthy():
+            for member in members or self.members:
+                member.check_no_exit()
             result = kvctl("endpoint", "health", endpoints=endpoints, check=False, timeout="2s")
             return result.returncode == 0
 

@@ -136,6 +136,7 @@ class ClusterOfOneTest(unittest.TestCase):
             self.assertEqual(first.log().count("log and state are open"), 2)  # Once for each start.
             # The cluster shrinks to one, and the list is stale.
             cluster.kvctl("member", "remove", identity(added)[1], endpoints=first.endpoint)
+            self.assertEqual(added.await_exit(), 0)
             self.assertEqual(first.stop(), 0)
             first.start()
             cluster.await_healthy([first])

@@ -416,7 +416,8 @@ class UploadTest(unittest.TestCase):
                 with self.subTest(flag), joiners(1, flags=[f"{flag}={url}"]) as cluster:
                     (member,) = cluster.members
                     member.start()
-                    member.await_log("must not contain credentials")
+                    self.assertEqual(member.await_exit(), 2)
+                    self.assertIn("must not contain credentials", member.log())
                     self.assertNotIn(PRIVATE, member.log())
 
 

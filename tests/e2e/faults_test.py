@@ -17,18 +17,17 @@ from cluster import Cluster, await_condition, fetch, kvctl
 class Writer(threading.Thread):
     """A thread that keeps writing new keys and remembers the acknowledged ones."""
 
-    def __init__(self, endpoints):
+    def __init__(self, cluster):
         super().__init__()
-        self.endpoints = endpoints
+        self.cluster = cluster
         self.acknowledged = []
         self.stopping = threading.Event()
 
     def run(self):
         number = 0
-        while not self.stopping.is_set():
+        while not self.stopping.is_set() and not self.cluster.closed.is_set():
             number += 1
-            result = kvctl("put", f"w/{number:06}", str(number), endpoints=self.endpoints,
-                           check=False, timeout="5s")
+            result = self.cluster.kvctl("put", f"w/{number:06}", str(number), check=False, timeout="5s")
             if result.returncode == 0:
                 self.acknowledged.append(number)
 
@@ -125,7 +124,7 @@ class FaultsTest(unittest.TestCase):
     def test_killed_leaders_lose_no_acknowledged_write(self):
         with Cluster(3) as cluster:
             cluster.start()
-            writer = Writer(cluster.endpoints)
+            writer = Writer(cluster)
             writer.start()
             for _ in range(4):
                 target = len(writer.acknowledged) + 20
@@ -140,7 +139,7 @@ class FaultsTest(unittest.TestCase):
     def test_killing_all_members_at_once_loses_no_acknowledged_write(self):
         with Cluster(3) as cluster:
             cluster.start()
-            writer = Writer(cluster.endpoints)
+            writer = Writer(cluster)
             writer.start()
             for _ in range(3):
                 target = len(writer.acknowledged) + 20

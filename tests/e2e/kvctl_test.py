@@ -395,6 +395,7 @@ class ClusterTest(KvctlCase):
         self.put({"after": "the outage"})
         watch.expect("the outage")
         await_condition("the removal", lambda: cluster.kvctl("member", "remove", "m3", check=False).returncode == 0)
+        self.assertEqual(cluster.members[2].await_exit(), 0)
         self.assertNotIn("m3", self.out("member", "list", f"--endpoints={cluster.members[0].endpoint}"))
 
     def test_every_command_takes_json(self):

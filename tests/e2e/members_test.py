@@ -27,7 +27,7 @@ class Writer(threading.Thread):
 
     def run(self):
         number = 0
-        while not self.ended.is_set():
+        while not self.ended.is_set() and not self.cluster.closed.is_set():
             number += 1
             put = self.cluster.kvctl("put", f"load/{number:06}", str(number), check=False)
             if put.returncode == 0:
@@ -343,7 +343,8 @@ class MembersTest(unittest.TestCase):
                 for member in cluster.members:
                     cluster.kvctl("put", "k", "v", endpoints=member.endpoint)
             finally:
-                copy.kill()
+                copy.signal(signal.SIGKILL)  # It may have exited already, because its log is too old.
+                copy.await_exit()
             self.assertEqual(original.stop(), 0)
             original.start()
             cluster.await_healthy()

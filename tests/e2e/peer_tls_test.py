@@ -151,6 +151,7 @@ class PeerTlsTest(unittest.TestCase):
         # The cluster refuses a removal until its members have been connected for a while.
         await_condition("the removal, with its advice", lambda: "change the key" in self.cluster.kvctl(
             "member", "remove", last, endpoints=self.members[0].endpoint, check=False).stderr)
+        self.assertEqual(self.members[2].await_exit(), 0)
 
     def test_a_running_cluster_gets_a_secret_and_requires_tls(self):
         self.cluster.start()

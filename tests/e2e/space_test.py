@@ -104,6 +104,8 @@ class SpaceTest(unittest.TestCase):
                 self.small_disk(member, size)
                 mounts.callback(subprocess.run, ["umount", "-l", member.data_dir], check=False)
             cluster.start()
+            for member in cluster.members:
+                mounts.callback(member.kill)  # It would halt when its disk is unmounted.
             member = cluster.members[0]
             if cluster.leader() is not member:
                 cluster.kvctl("move-leader", f"{member.status()['header']['member_id']:x}")

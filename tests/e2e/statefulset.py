@@ -207,11 +207,11 @@ class Pods(Cluster):
             threading.Thread(target=server.serve_forever, daemon=True).start()
             self.servers.callback(server.server_close)
             self.servers.callback(server.shutdown)
-        return self
+        return super().__enter__()
 
     def __exit__(self, *fault):
-        super().__exit__(*fault)
-        self.servers.close()
+        with self.servers:
+            super().__exit__(*fault)
 
     def pod(self, slot):
         while len(self.members) <= slot:

@@ -17,6 +17,8 @@ namespace {
 constexpr std::string_view kFloorKind = "kvd floor";
 constexpr size_t kSlotBytes = 4096;
 constexpr size_t kRecordBytes = 16 + 3 * 4 + 8 * 8 + 4;  // A record with eight integers.
+// In format 1, `commit` could cover entries that the next write of the log was about to replace.
+constexpr uint32_t kFloorFormat = 2;
 
 struct Slot {
   uint64_t sequence = 0;
@@ -37,6 +39,7 @@ absl::StatusOr<Slot> DecodeSlot(std::string_view bytes, std::string_view origin)
   slot.mark.commit = reader.U64();
   slot.mark.last.index = reader.U64();
   slot.mark.last.term = reader.U64();
+  if (record.format < kFloorFormat) slot.mark.commit = 0;
   return slot;
 }
 
@@ -185,7 +188,7 @@ absl::Status Floor::Write(const Mark& mark) {
 }
 
 std::string Floor::EncodeSlot(const Mark& mark, uint64_t sequence) const {
-  Record record{.kind = std::string(kFloorKind)};
+  Record record{.kind = std::string(kFloorKind), .format = kFloorFormat};
   for (const uint64_t field : {sequence, owner_.cluster_id, owner_.member_id, mark.term, mark.vote,
                                mark.commit, mark.last.index, mark.last.term}) {
     PutU64(record.body, field);

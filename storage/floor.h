@@ -3,7 +3,8 @@
 // It detects a damaged log. When RocksDB recovers its write-ahead log, it stops at the first bad
 // checksum and reports no error, even if the records after it had been synced and acknowledged. The
 // floor records a term, a commit index and a last position that were durable in the log. A log that
-// contains less has lost data.
+// contains less has lost data. After a restart, a member applies its log up to the floor's commit
+// index without waiting for a leader.
 //
 // A power loss alone never makes the check fail: the floor is raised only to what a sync of the log
 // has covered, and it is lowered before the log is cut below it.
@@ -55,9 +56,9 @@ class Floor {
                                                      const LogStore::Contents& contents);
   ~Floor();
 
-  // Raises the floor to the current content of `log`, durably. `commit` is the Raft core's commit
-  // index; it may be ahead of the log. Call it every 200 ms while the log changes, and at a clean
-  // shutdown. Fewer calls only detect less. Does nothing if the floor would not change.
+  // Raises the floor to the current content of `log`, durably. The entries that `log` has
+  // up to `commit` must be the committed ones. Call it every 200 ms while the log changes, and at a
+  // clean shutdown. Fewer calls only detect less. Does nothing if the floor would not change.
   absl::Status Raise(Index commit, const LogStore& log);
 
   // Call it before LogStore::Commit(updates). If the updates cut the log below the floor, lowers

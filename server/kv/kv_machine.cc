@@ -451,7 +451,7 @@ std::vector<Reply> KvMachine::Apply(std::span<const Committed> run) {
   compactions_->CountChanges(batch.changes());
   const absl::Status status = store->Commit(std::move(batch), applied, digest);
   RequireDisk(status);
-  // After a restart the state is that of the last flush until a leader is heard, and serializable
+  // After a crash the state may lack the last entries until a leader is heard, and serializable
   // reads are served meanwhile. Rights that have ended must not be back then.
   const bool ends_rights =
       pending_.users != users_before && !OnlyAddsRights(*users_before, *pending_.users);

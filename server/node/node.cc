@@ -56,6 +56,7 @@ void Node::Start(absl::AnyInvocable<void(absl::Status) &&> started) {
 void Node::Run(MemberData data) {
   const cluster::NodeStatus self = startup_.node_status();  // Without what changes as it runs.
   machine_ = std::move(data.machine);
+  commit_at_start_ = data.stored.commit;
   MakeReplica(std::move(data));
   // Before the replica starts, because replica and machine call the lease manager from then on.
   leases_ = std::make_unique<LeaseManager>(
@@ -144,12 +145,15 @@ void Node::AwaitData(absl::AnyInvocable<void() &&> done) {
 
 void Node::LookForData(absl::AnyInvocable<void() &&> done) {
   if (!context_.active) return;
-  if (machine_->applied() != cluster::kFoundingPosition ||
-      machine_->members().IsVoter(replica_->id())) {
+  const Position applied = machine_->applied();
+  const bool replays = applied.index < commit_at_start_;
+  if (!replays &&
+      (applied != cluster::kFoundingPosition || machine_->members().IsVoter(replica_->id()))) {
     context_.Report(cluster::State::kMember, {});
     return std::move(done)();
   }
-  context_.Report(cluster::State::kMember, {"the data of the cluster, from its leader"});
+  context_.Report(cluster::State::kMember,
+                  {replays ? "the replay of its log" : "the data of the cluster, from its leader"});
   context_.After(kDataPoll,
                  [this, done = std::move(done)]() mutable { LookForData(std::move(done)); });
 }

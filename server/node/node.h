@@ -46,9 +46,10 @@ class Node {
   // marker.
   void Start(absl::AnyInvocable<void(absl::Status) &&> started);
 
-  // Once started: calls `done` on the node's loop when the state is one of this cluster. A disk
-  // that joined begins empty, without the keys and the users, so it must not answer clients yet.
-  // `done` is not called if the node is stopped before. Any thread.
+  // Once started: calls `done` on the node's loop when the state is one of this cluster, and has
+  // all entries that the disk records as committed. A disk that joined begins empty, without the
+  // keys and the users, so it must not answer clients yet. `done` is not called if the node is
+  // stopped before. Any thread.
   void AwaitData(absl::AnyInvocable<void() &&> done);
 
   // Uploads the last changes, transfers leadership, waits at most `drain` for requests in flight,
@@ -94,6 +95,7 @@ class Node {
   Startup startup_;
   absl::AnyInvocable<void(absl::Status) &&> started_;
   bool halted_ = false;
+  Index commit_at_start_ = 0;
   std::unique_ptr<KvMachine> machine_;
   // Machine and replica call the next two, which use both. So these are closed before the replica
   // is destroyed, and destroyed after it.

@@ -102,6 +102,7 @@ Core::Core(MemberId self, const Options& options, StoredState stored, uint64_t s
   KV_CHECK(options_.max_inflight_appends >= 1);
   KV_CHECK(applied_ >= log_.base().index && applied_ <= log_.last_index(),
            "the machine's applied index is not in the log");
+  CommitThrough(stored.commit);
   forwarded_.number = random_.Next();
   ResetElectionTimer();
   if (!stored.first_start) silent_ticks_ = options_.silent_ticks;

@@ -74,6 +74,8 @@ struct StoredState {
   Index applied = 0;  // By the machine. From base.index to the last entry's index.
   // No process has run on this disk before, so none has answered a heartbeat.
   bool first_start = false;
+  // The entries up to this index are known to be committed. It may be below `applied`.
+  Index commit = 0;
 };
 
 enum class Role : uint8_t { kFollower, kPreCandidate, kCandidate, kLeader };

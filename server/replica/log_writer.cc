@@ -32,12 +32,17 @@ LogWriter::LogWriter(ReplicaParts& parts, Done done)
       parts_(parts),
       done_(std::move(done)),
       loop_(parts_.runtime->NewLoop("kvd-log",
-                                    {.after_batch = [this] { CommitQueued(); }, .polls = true})) {}
-
-void LogWriter::Submit(raft::Write write, Index commit) {
-  loop_->Post([this, write = std::move(write), commit]() mutable {
+                                    {.after_batch = [this] { CommitQueued(); }, .polls = true})) {
+  // The entries of the last process may be committed without any further write.
+  loop_->Post([this] {
     loop_->AssertCurrent();
-    commit_ = commit;
+    RaiseFloorLater();
+  });
+}
+
+void LogWriter::Submit(raft::Write write) {
+  loop_->Post([this, write = std::move(write)]() mutable {
+    loop_->AssertCurrent();
     queued_.push_back(std::move(write));
     if (queued_.size() > 1) MARK("replica.group_commit");
   });
@@ -83,6 +88,9 @@ void LogWriter::RaiseFloorLater() {
     loop_->AssertCurrent();
     floor_due_ = false;
     RaiseFloor();
+    if (MUTANT("recovery.last_commit_not_recorded")) return;
+    // The last entries are committed only after their write.
+    if (!failed_ && floor_->mark().commit < store_->last().index) RaiseFloorLater();
   });
 }
 

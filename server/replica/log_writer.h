@@ -7,6 +7,7 @@
 // later writes succeed.
 #pragma once
 
+#include <atomic>
 #include <functional>
 #include <memory>
 #include <string_view>
@@ -26,8 +27,11 @@ class LogWriter {
   void Stop() { loop_->Stop(); }              // Drops all queued and later work.
 
   // Any thread may call it; only the raft loop does. Writes become durable in the order submitted.
-  // `commit` is the current commit index, to which the floor is raised periodically.
-  void Submit(raft::Write write, Index commit);
+  void Submit(raft::Write write);
+
+  // The entries up to `commit` are committed, and durable in this log. The floor records that
+  // within 200 ms. Any thread. It does not wake the log loop.
+  void SetCommit(Index commit) { commit_.store(commit, std::memory_order_relaxed); }
 
   // The memory of the log's database. Any thread.
   DatabaseMemory Memory() const ABSL_NO_THREAD_SAFETY_ANALYSIS { return store_->Memory(); }
@@ -58,9 +62,10 @@ class LogWriter {
   const std::unique_ptr<LogStore> store_ ABSL_PT_GUARDED_BY(*loop_);
   const std::unique_ptr<Floor> floor_ ABSL_PT_GUARDED_BY(*loop_);
   std::vector<raft::Write> queued_ ABSL_GUARDED_BY(*loop_);
-  Index commit_ ABSL_GUARDED_BY(*loop_) = 0;
   bool floor_due_ ABSL_GUARDED_BY(*loop_) = false;
   bool failed_ ABSL_GUARDED_BY(*loop_) = false;
+
+  std::atomic<Index> commit_ = 0;
 
   // Constant after construction.
   const ReplicaParts& parts_;

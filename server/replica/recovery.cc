@@ -32,7 +32,8 @@ absl::StatusOr<raft::StoredState> Recover(LogStore::Contents contents, LogStore&
                              .base = contents.base,
                              .base_members = machine.members(),
                              .entries = std::move(contents.entries),
-                             .applied = applied.index};
+                             .applied = applied.index,
+                             .commit = floor.mark().commit};
   }
   if (contents.adopting == applied) {
     MARK("replica.finish_adoption_at_start");

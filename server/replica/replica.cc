@@ -336,6 +336,8 @@ void Replica::AfterBatch() {
   }
   if (const raft::Time due = core_.next_due(); due > 0) loop_->WakeUpAt(absl::Nanoseconds(due));
   board_->PublishLog(core_);
+  // Beyond the stable index, the disk may still have entries that a write is about to replace.
+  log_->SetCommit(std::min(core_.commit(), core_.log().stable()));
   loop_->RunSomeAnswers();
   if (!CloseIfDrained()) RequestWakeUp();
 }
@@ -402,7 +404,7 @@ void Replica::Write(raft::Write&& write) {
     return core_.Persisted(write.id);
   }
   if (MUTANT("replica.replies_before_sync")) Send(std::exchange(write.after_sync, {}));
-  log_->Submit(std::move(write), core_.commit());
+  log_->Submit(std::move(write));
 }
 
 void Replica::Send(std::vector<raft::Envelope> envelopes) {

@@ -3,14 +3,17 @@
 #include <rocksdb/env.h>
 #include <unistd.h>
 
+#include <algorithm>
 #include <cerrno>
 #include <csignal>
 #include <cstring>
+#include <memory>
 #include <string>
 #include <string_view>
 
 #include "base/quoting.h"
 #include "base/status.h"
+#include "client/admin_methods.h"
 #include "client/kvctl/commands.h"
 #include "client/kvctl/download.h"
 #include "client/kvctl/follow.h"
@@ -26,6 +29,49 @@
 namespace kv::kvctl {
 namespace {
 
+// A member that can send a snapshot.
+struct SnapshotSource {
+  std::unique_ptr<client::Client> client;
+  std::string warning = {};  // Empty if a quorum has confirmed that its state is the newest.
+};
+
+// A member sends its own state, however old that is. After a linearizable read, that state has all
+// acknowledged writes. If no member can do such a read, the one that has applied most is chosen.
+SnapshotSource ChooseSnapshotSource(const Session& session) {
+  constexpr absl::Duration kQuorumTimeout = absl::Seconds(3);  // Outlasts an election.
+  const client::CallOptions call{
+      .timeout = std::min(session.call_options().timeout, kQuorumTimeout), .diagnose = false};
+  pb::RangeRequest read;
+  read.set_key("a");  // The key need not exist.
+  read.set_count_only(true);
+  SnapshotSource best{.client = session.Connect(),
+                      .warning =
+                          "no member has confirmed in time that its state is the newest, so "
+                          "the snapshot may lack acknowledged writes"};
+  uint64_t best_index = 0;
+  for (const std::string& endpoint : session.options().endpoints) {
+    auto member = session.Connect(endpoint);
+    if (!member.ok()) continue;
+    const absl::Status confirmed = (*member)->CallAndWait(client::kRange, read, call).status;
+    if (confirmed.ok()) return {.client = *std::move(member)};
+    const auto status = (*member)->CallAndWait(client::kStatus, {}, call).response;
+    if (status.islearner() || status.raftappliedindex() <= best_index) continue;
+    best_index = status.raftappliedindex();
+    const int64_t time_ms =
+        (*member)->CallAndWait(client::kNodeStatus, {}, call).response.log().time_ms();
+    best.warning = fmt::format(
+        "{} {}, so the snapshot may lack acknowledged writes. It has revision {}, the state of {}. "
+        "\"kvctl recover plan\" shows where the newest state is",
+        endpoint,
+        status.leader() == 0 ? "has no leader"
+                             : fmt::format("could not confirm its state ({})", Message(confirmed)),
+        status.header().revision(),
+        time_ms == 0 ? "an unknown time" : archive::TimeText(absl::FromUnixMillis(time_ms)));
+    best.client = *std::move(member);
+  }
+  return best;
+}
+
 Outcome SaveSnapshot(const Arguments& arguments) {
   if (arguments.rest.size() != 1) return Refused("snapshot save expects one argument");
   const std::string& path = arguments.rest.front();
@@ -40,10 +86,11 @@ Outcome SaveSnapshot(const Arguments& arguments) {
   // The time depends on the size of the store, so there is no default timeout.
   const absl::Duration timeout = arguments.Given("command-timeout") ? session.call_options().timeout
                                                                     : absl::InfiniteDuration();
-  ProgressLine line;
-  const auto version = DownloadBackup(*session.Connect(), path, timeout, line.Reporter());
+  const SnapshotSource source = ChooseSnapshotSource(session);
+  const auto version = DownloadBackup(*source.client, path, timeout, ProgressLine().Reporter());
   if (!FlushOutput().ok()) return kInputOutput;  // main() reports the error.
   if (!version.ok()) return Fail(kInterrupted, Message(version.status()));
+  if (!source.warning.empty()) Warn(source.warning);
   if (path == "-") return kOk;
   std::string text = fmt::format("Snapshot saved at {}\n", path);
   if (!version->empty()) text += fmt::format("Server version {}\n", *version);

@@ -74,6 +74,7 @@ void SetHolding(const Holding& from, pb::Holding* to) {
   to->set_commit(from.commit);
   to->set_revision(from.revision);
   to->set_members(raft::Encode(from.members));
+  to->set_time_ms(from.time_ms);
 }
 
 // Nothing when the configuration is one that this build cannot read.
@@ -84,7 +85,8 @@ std::optional<Holding> GetHolding(const pb::Holding& from) {
                  .last = {.index = from.last().index(), .term = from.last().term()},
                  .commit = from.commit(),
                  .revision = from.revision(),
-                 .members = *std::move(members)};
+                 .members = *std::move(members),
+                 .time_ms = from.time_ms()};
 }
 
 void SetNodeStatus(const NodeStatus& from, pb::NodeStatus* to) {

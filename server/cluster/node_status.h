@@ -20,6 +20,7 @@ struct Holding {
   Index commit = 0;
   int64_t revision = 0;
   raft::Members members{};  // The newest configuration in the log.
+  int64_t time_ms = 0;      // The time of the applied state (Head::time_ms).
   friend bool operator==(const Holding&, const Holding&) = default;
 };
 

@@ -54,7 +54,9 @@ std::string WithLogin(std::string_view command, const Login& login) {
   more.set_user(login.user);
   more.set_login_revision(login.revision);
   std::string joined;
-  joined.reserve(command.size() + more.ByteSizeLong());  // The log keeps its whole capacity.
+  // The log keeps the whole capacity. The leader appends the command's time.
+  constexpr size_t kTimeBytes = 7;
+  joined.reserve(command.size() + more.ByteSizeLong() + kTimeBytes);
   more.AppendToString(&joined.append(command));
   return joined;
 }

@@ -94,7 +94,7 @@ void Node::MakeReplica(MemberData data) {
     if (machine->cluster_version() >= version) return std::nullopt;
     return RaiseClusterVersion(version);
   };
-  if (config.backup.store != nullptr) {
+  if (config.backup.now) {
     options.command_suffix = [&config] { return EncodeCommandTime(config.backup.NowMillis()); };
   }
   Replica::Parts parts;
@@ -192,7 +192,8 @@ void Node::AddRunningStatus(cluster::NodeStatus& node_status) const {
                                        .last = status.last,
                                        .commit = status.commit,
                                        .revision = machine_->head().revision,
-                                       .members = status.core.members};
+                                       .members = status.core.members,
+                                       .time_ms = machine_->head().time_ms};
 }
 
 void Node::ReadNodeStatus(absl::AnyInvocable<void(cluster::NodeStatus) &&> done) {

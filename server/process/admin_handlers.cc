@@ -52,6 +52,7 @@ kvd::v1::NodeStatusResponse ToWire(const cluster::NodeStatus& node_status) {
     log->set_last_term(node_status.holds->last.term);
     log->set_commit_index(node_status.holds->commit);
     log->set_revision(node_status.holds->revision);
+    log->set_time_ms(node_status.holds->time_ms);
   }
   return response;
 }

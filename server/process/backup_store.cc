@@ -122,13 +122,13 @@ void BackupStore::AddTo(NodeConfig& node) {
   if (IsObjectStoreUrl(node.restore_from)) {
     node.restore_archive = std::bind_front(&BackupStore::Restore, this);
   }
+  node.backup.now = absl::Now;  // A snapshot needs the time of its state, too.
   if (config_.backup.url.empty()) return;
   // LoadConfig has checked the URL.
   store_ = OpenObjectStore(config_.backup.url, ProcessVariables(), &cancelled_).value();
   node.backup.store = store_.get();
   node.backup.read_keys =
       std::bind_front(archive::Keyring::Read, rocksdb::Env::Default(), config_.backup.key_file);
-  node.backup.now = absl::Now;
   node.backup.spare_bytes = std::bind_front(SpareBytesOf, config_.data_dir);
   node.backup.verify = std::bind_front(VerifyInChild, config_.backup);
 }

@@ -178,8 +178,12 @@ void Proposals::AppendGathered() {
       pause_ = full ? Pause::kLogFull : Pause::kPaced;
       break;
     }
-    // std::string::append would double the string's capacity, and the log would keep that memory.
-    if (!suffix.empty()) proposal.command = absl::StrCat(proposal.command, suffix);
+    if (proposal.command.size() + suffix.size() <= proposal.command.capacity()) {
+      proposal.command += suffix;
+    } else {
+      // std::string::append would double the string's capacity, and the log would keep that memory.
+      proposal.command = absl::StrCat(proposal.command, suffix);
+    }
     const uint64_t size = proposal.command.size() + sizeof(Entry);
     bytes += size;
     flusher_.pacer().Took(size);

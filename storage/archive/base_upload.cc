@@ -18,7 +18,7 @@ absl::StatusOr<BaseUpload> BaseUpload::Begin(const Archive& archive, const Check
   upload.base_ = {.serial = bases.empty() ? 1 : bases.back().serial + 1,
                   .at = checkpoint.at,
                   .created = checkpoint.created};
-  upload.manifest_.snapshot.position.index = checkpoint.at.index;
+  upload.manifest_.snapshot.position = {.index = checkpoint.at.index, .term = checkpoint.term};
   upload.manifest_.hash = checkpoint.hash;
   upload.manifest_.key_id = archive.keys().id();
   if (bases.empty() || reuse == Reuse::kNo) return upload;

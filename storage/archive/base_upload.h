@@ -19,6 +19,7 @@ class BaseUpload {
     Point at;
     uint32_t hash = 0;  // View::HashState.
     absl::Time created = at.time;
+    Term term = 0;  // The term of the entry `at`.
   };
   enum class Reuse { kYes, kNo };  // kNo: the files of earlier bases may be damaged.
   static absl::StatusOr<BaseUpload> Begin(const Archive& archive, const Checkpoint& checkpoint,

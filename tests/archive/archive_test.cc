@@ -6,6 +6,7 @@
 
 #include "storage/archive/base_upload.h"
 #include "storage/archive/plan.h"
+#include "storage/archive/restorable_end.h"
 #include "storage/archive/retention.h"
 #include "storage/files.h"
 #include "tests/archive/memory_store.h"
@@ -68,6 +69,27 @@ struct Objects {
   test::MemoryStore store;
   Archive archive{&store, 7, Keyring::Parse(NewSecretKey()).value()};
 };
+
+TEST_CASE("the restorable end lies before a gap and before damaged objects") {
+  Objects objects;
+  const auto end = [&objects] {
+    const RestorableEnd found = FindRestorableEnd(objects.archive).value();
+    return fmt::format("{}{}", found.at.index, found.complete ? " complete" : "");
+  };
+  CHECK(absl::IsDataLoss(FindRestorableEnd(objects.archive).status()));
+  objects.AddBase(10);
+  objects.AddLog(10, 15);
+  const std::string last = objects.AddLog(15, 20);
+  CHECK(end() == "20 complete");
+  objects.AddLog(25, 30);
+  CHECK(end() == "20");
+  const std::string base = objects.AddBase(27, "b");
+  CHECK(end() == "30 complete");
+  objects.store.objects.at(base).clear();
+  CHECK(end() == "20");
+  objects.store.objects.at(last).clear();
+  CHECK(end() == "15");
+}
 
 TEST_CASE("names keep their format, and other names are foreign") {
   const std::string nine = "0000000000000009_9_2027-01-15T08-00-09.000Z";

@@ -1,0 +1,55 @@
+#include "storage/archive/restorable_end.h"
+
+#include <algorithm>
+#include <functional>
+#include <utility>
+
+#include "base/status.h"
+#include "storage/archive/chain.h"
+
+namespace kv::archive {
+namespace {
+
+absl::StatusOr<RestorableEnd> FindEndAfter(const Archive& archive, const Base& base,
+                                           const Archive::Files& files) {
+  ASSIGN_OR_RETURN(const BaseManifest manifest, archive.ReadManifest(base));
+  RETURN_IF_ERROR(archive.CheckFiles(manifest, files));
+  ASSIGN_OR_RETURN(std::vector<Segment> segments, archive.ListSegments(base.at.index));
+  RestorableEnd end{.at = base.at, .term = manifest.snapshot.position.term};
+  while (true) {
+    const Chain chain = FindChains({base}, segments, Point()).front();
+    if (chain.segments.empty()) return end;
+    const Segment& last = chain.segments.back();
+    const absl::StatusOr<std::string> bytes = archive.ReadSegment(last);
+    if (absl::IsDataLoss(bytes.status())) {
+      segments.erase(std::ranges::find(segments, last.Name(), &Segment::Name));
+      continue;
+    }
+    RETURN_IF_ERROR(bytes.status());
+    std::string_view rest = *bytes;
+    while (const auto entry = TakeEntry(rest)) end = {.at = entry->at, .term = entry->term};
+    return end;
+  }
+}
+
+}  // namespace
+
+absl::StatusOr<RestorableEnd> FindRestorableEnd(const Archive& archive) {
+  // The head comes first, so that the lists have all that it describes.
+  ASSIGN_OR_RETURN(const Archive::FoundHead found, archive.ReadHead());
+  ASSIGN_OR_RETURN(std::vector<Base> bases, archive.ListBases());
+  ASSIGN_OR_RETURN(const Archive::Files files, archive.ListFiles());
+  std::ranges::sort(bases, std::greater(),
+                    [](const Base& base) { return std::pair(base.at.index, base.serial); });
+  absl::StatusOr<RestorableEnd> end = DamagedObject(archive.UrlOf(kBasesFolder), "has no base");
+  for (const Base& base : bases) {
+    end = FindEndAfter(archive, base, files);
+    if (!absl::IsDataLoss(end.status())) break;
+  }
+  if (end.ok()) {
+    end->complete = found.head && found.authentic.ok() && found.head->last.index <= end->at.index;
+  }
+  return end;
+}
+
+}  // namespace kv::archive

@@ -35,6 +35,14 @@ void PeerDirectory::SetMembers(const raft::Members& members) {
       peer.node_uuid = std::move(record->node_uuid);
     }
   }
+  std::erase_if(found_, [&peers](const auto& found) {
+    const auto peer = peers.find(found.first);
+    return peer == peers.end() || std::ranges::count(peer->second.urls, found.second.front()) > 0;
+  });
+  for (const auto& [member, found] : found_) {
+    std::vector<std::string>& known = peers[member].urls;
+    known.insert(known.begin(), found.begin(), found.end());
+  }
   for (const auto& [member, met] : met_) {
     if (members.IsRemoved(member)) continue;
     PeerAddress& peer = peers[member];

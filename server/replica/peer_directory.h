@@ -25,6 +25,10 @@ class PeerDirectory {
 
   void SetMembers(const raft::Members& members);
   void OnHandshake(LocalIdentity peer);  // Call SetMembers afterwards.
+  // See Replica::AddAddress. Call SetMembers afterwards.
+  void AddAddress(MemberId member, std::vector<std::string> urls) {
+    found_[member] = std::move(urls);
+  }
   // What a member said about itself in its last handshake; null if there was none.
   const LocalIdentity* IdentityOf(MemberId member) const;
   const LocalIdentity& self() const { return self_; }
@@ -58,7 +62,9 @@ class PeerDirectory {
   raft::Core& core_;
   std::map<MemberId, PeerAddress> addresses_;
   std::map<MemberId, LocalIdentity> met_;  // By their handshakes.
-  std::list<LeaderCall> leader_calls_;     // Each stays until the network has answered.
+  // The URLs from AddAddress, until the configuration has them.
+  std::map<MemberId, std::vector<std::string>> found_;
+  std::list<LeaderCall> leader_calls_;  // Each stays until the network has answered.
   // Counts the calls that did not reach the leader. The network's threads increase it.
   const std::shared_ptr<std::atomic<size_t>> unreached_ = std::make_shared<std::atomic<size_t>>(0);
   bool verifying_removal_ = false;

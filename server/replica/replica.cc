@@ -464,6 +464,14 @@ void Replica::RaiseClusterVersion() {
   proposals_->Add({.command = *std::move(command), .deadline = raise_deadline_, .forwarded = true});
 }
 
+void Replica::AddAddress(MemberId member, std::vector<std::string> urls) {
+  loop_->Post([this, member, urls = std::move(urls)]() mutable {
+    loop_->AssertCurrent();
+    peers_->AddAddress(member, std::move(urls));
+    SetMembers(core_.members());
+  });
+}
+
 void Replica::NotifyWhenActive(std::function<void()> notify) {
   loop_->Post([this, notify = std::move(notify)]() mutable {
     loop_->AssertCurrent();

@@ -90,6 +90,10 @@ class Replica {
                  Network::CallDone done);
   void AnswerAsLeader(const char* method, Network::Serve serve);
 
+  // `member` has answered at `urls`, which are not empty, but the configuration has other ones.
+  // They are trusted like those of the configuration, so they must not come from an incoming call.
+  void AddAddress(MemberId member, std::vector<std::string> urls);
+
   // Calls `notify` at the end of each tick in which entries were applied, the leader changed, or no
   // leader was known. So the caller need not poll an idle member. Runs on the raft loop.
   // Replaces the function of an earlier call.
@@ -113,7 +117,7 @@ class Replica {
   bool answers_delayed() const;
   // Time without a leader; 0 if there is one.
   absl::Duration leaderless() const { return board_->leaderless(parts_.runtime->Uptime()); }
-  // Only for tests that run all loops in one thread.
+  // Only after Stop has finished, and for tests that run all loops in one thread.
   const raft::Core& core() const ABSL_NO_THREAD_SAFETY_ANALYSIS { return core_; }
 
  private:

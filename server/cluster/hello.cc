@@ -89,6 +89,26 @@ std::optional<Holding> GetHolding(const pb::Holding& from) {
                  .time_ms = from.time_ms()};
 }
 
+void SetAncestors(const std::vector<Ancestor>& from, pb::Ancestors* to) {
+  for (const Ancestor& ancestor : from) {
+    pb::Ancestors::Cluster* added = to->add_clusters();
+    added->set_cluster_id(ancestor.cluster_id);
+    added->mutable_kept()->set_index(ancestor.kept.index);
+    added->mutable_kept()->set_term(ancestor.kept.term);
+    added->set_members(raft::Encode(ancestor.members));
+  }
+}
+
+std::vector<Ancestor> GetAncestors(const pb::Ancestors& from) {
+  std::vector<Ancestor> ancestors;
+  for (const pb::Ancestors::Cluster& each : from.clusters()) {
+    ancestors.push_back({.cluster_id = each.cluster_id(),
+                         .kept = {.index = each.kept().index(), .term = each.kept().term()},
+                         .members = raft::DecodeMembers(each.members()).value_or(raft::Members())});
+  }
+  return ancestors;
+}
+
 void SetNodeStatus(const NodeStatus& from, pb::NodeStatus* to) {
   to->set_name(from.name);
   to->set_node_uuid(from.node_uuid);
@@ -108,6 +128,8 @@ void SetNodeStatus(const NodeStatus& from, pb::NodeStatus* to) {
   to->set_leader_id(from.leader);
   if (from.holds) SetHolding(*from.holds, to->mutable_holds());
   to->set_backup(from.backup);
+  to->set_superseded_by(from.superseded_by);
+  SetAncestors(from.ancestors, to->mutable_ancestors());
 }
 
 std::optional<NodeStatus> GetNodeStatus(const pb::NodeStatus& from) {
@@ -134,6 +156,8 @@ std::optional<NodeStatus> GetNodeStatus(const pb::NodeStatus& from) {
   node_status.leader = from.leader_id();
   if (from.has_holds()) node_status.holds = GetHolding(from.holds());
   node_status.backup = from.backup();
+  node_status.superseded_by = from.superseded_by();
+  node_status.ancestors = GetAncestors(from.ancestors());
   return node_status;
 }
 
@@ -180,6 +204,17 @@ absl::StatusOr<NodeStatus> DecodeHelloAnswer(std::string_view bytes) {
   std::optional<NodeStatus> node_status = GetNodeStatus(response.self());
   if (!node_status) return Malformed("answer to hello");
   return *std::move(node_status);
+}
+
+std::string EncodeAncestors(const std::vector<Ancestor>& ancestors) {
+  pb::Ancestors message;
+  SetAncestors(ancestors, &message);
+  return message.SerializeAsString();
+}
+
+std::vector<Ancestor> DecodeAncestors(std::string_view bytes) {
+  pb::Ancestors message;
+  return ParseFromPeer(bytes, message) ? GetAncestors(message) : std::vector<Ancestor>();
 }
 
 std::string EncodeRecordRequest(const FoundingRecord& record) {

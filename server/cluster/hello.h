@@ -26,6 +26,10 @@ absl::StatusOr<Hello> DecodeHello(std::string_view bytes);
 std::string EncodeHelloAnswer(const NodeStatus& node_status);
 absl::StatusOr<NodeStatus> DecodeHelloAnswer(std::string_view bytes);
 
+// The concatenation of two encoded lists is the encoding of both. A malformed list reads as empty.
+std::string EncodeAncestors(const std::vector<Ancestor>& ancestors);
+std::vector<Ancestor> DecodeAncestors(std::string_view bytes);
+
 // The request of Prepare and Commit is a record, the response a refusal (empty: granted).
 std::string EncodeRecordRequest(const FoundingRecord& record);
 absl::StatusOr<FoundingRecord> DecodeRecordRequest(std::string_view bytes);

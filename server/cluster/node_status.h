@@ -13,7 +13,7 @@
 
 namespace kv::cluster {
 
-// The log of a running member.
+// The log of a member.
 struct Holding {
   Term term = 0;  // Of the hard state.
   Position last;
@@ -22,6 +22,14 @@ struct Holding {
   raft::Members members{};  // The newest configuration in the log.
   int64_t time_ms = 0;      // The time of the applied state (Head::time_ms).
   friend bool operator==(const Holding&, const Holding&) = default;
+};
+
+// A cluster that --force-new-cluster has given up (fork.h).
+struct Ancestor {
+  uint64_t cluster_id = 0;
+  Position kept;            // The successor has this cluster's log up to here.
+  raft::Members members{};  // Empty if they are not known.
+  friend bool operator==(const Ancestor&, const Ancestor&) = default;
 };
 
 struct NodeStatus {
@@ -41,7 +49,9 @@ struct NodeStatus {
   std::vector<std::string> client_urls;
   MemberId leader = 0;  // As far as this member knows; 0: none.
   std::optional<Holding> holds{};
-  std::string backup{};  // Until the disk is a member: as Founder::backup.
+  std::string backup{};               // Until the disk is a member: as Founder::backup.
+  uint64_t superseded_by = 0;         // As in Identity.
+  std::vector<Ancestor> ancestors{};  // The clusters that its own has replaced, oldest first.
   friend bool operator==(const NodeStatus&, const NodeStatus&) = default;
 };
 

@@ -25,6 +25,7 @@ namespace {
 constexpr std::string_view kMembersRow = "members";
 constexpr std::string_view kClusterVersionRow = "cluster_version";
 constexpr std::string_view kMaintenanceRow = "maintenance";
+constexpr std::string_view kAncestorsRow = "ancestors";
 constexpr std::string_view kTokensRow = "token-ends";
 // History rows per compaction step. A step blocks commits for a few milliseconds.
 constexpr size_t kCompactionRows = 256;
@@ -347,11 +348,15 @@ absl::Status KvMachine::CreateFromSnapshot(const KvMachineOptions& options, Posi
   StateDirectory directory = DirectoryOf(options);
   RETURN_IF_ERROR(CheckBlank(options, directory));
   ASSIGN_OR_RETURN(std::shared_ptr<Database> database, directory.Link(snapshot));
+  ASSIGN_OR_RETURN(const auto earlier, database->View()->Get(MetadataKey(kAncestorsRow)));
+  const std::string ancestors =
+      origin.ancestors.empty() ? "" : earlier.value_or("") + origin.ancestors;
   RETURN_IF_ERROR(Mvcc::ConvertForNewCluster(
       *database, {.applied = at,
                   .bump = origin.revision_bump,
                   .mark_compacted = origin.mark_compacted,
-                  .metadata = {{std::string(kMembersRow), raft::Encode(members)}}}));
+                  .metadata = {{std::string(kMembersRow), raft::Encode(members)},
+                               {std::string(kAncestorsRow), ancestors}}}));
   ASSIGN_OR_RETURN(const std::shared_ptr<Mvcc> store, OpenStore(options, database));
   ASSIGN_OR_RETURN(const Metadata metadata, ReadMetadata(store->Latest(), options.machine_version));
   // Opening the store wrote to it. Make that durable before the switch.
@@ -656,6 +661,10 @@ absl::StatusOr<Position> KvMachine::Durable() const {
 raft::Members KvMachine::members() const {
   const MutexLock lock(mutex_);
   return metadata_.members;
+}
+
+std::string KvMachine::Ancestors() const {
+  return Latest().GetMetadata(kAncestorsRow).value_or(std::nullopt).value_or("");
 }
 
 absl::Status KvMachine::Flush() { return store()->Flush(); }

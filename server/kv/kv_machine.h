@@ -83,6 +83,8 @@ class KvMachine : public Machine {
   struct Origin {
     uint64_t revision_bump = 0;
     bool mark_compacted = false;
+    // These bytes are appended to the snapshot's Ancestors(). If they are empty, those are deleted.
+    std::string ancestors = {};
   };
   static absl::Status CreateFromSnapshot(const KvMachineOptions& options, Position at,
                                          const raft::Members& members, const Snapshot& snapshot,
@@ -162,6 +164,9 @@ class KvMachine : public Machine {
   uint32_t cluster_version() const;
   Maintenance maintenance() const;       // Alarms and downgrade, as of applied().
   uint64_t data_bytes() const override;  // Size of the data, for the quota. See Mvcc.
+  // The clusters that this one has replaced, as server/cluster encodes them. Reads the disk. Empty
+  // after an error.
+  std::string Ancestors() const;
   // Begins to free disk space if deleted data takes much of it. Call it about once a second.
   // Returns at once.
   void Reclaim(Mvcc::Space space);

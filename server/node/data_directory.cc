@@ -12,6 +12,7 @@
 #include "base/mark.h"
 #include "base/status.h"
 #include "server/backup/restore.h"
+#include "server/cluster/hello.h"
 #include "server/node/cluster_of_one.h"
 #include "server/node/move_from_etcd.h"
 #include "server/node/refusal.h"
@@ -338,10 +339,26 @@ absl::StatusOr<MemberData> DataDirectory::OpenLogAndState() {
   }
   ASSIGN_OR_RETURN(data.stored,
                    Recover(std::move(contents), *data.log, *data.floor, *data.machine));
+  const Head head = data.machine->head();
+  holding_ = {.term = data.stored.hard_state.term,
+              .last = data.stored.entries.empty() ? data.stored.base : last,
+              .commit = std::max(data.stored.applied, data.stored.commit),
+              .revision = head.revision,
+              .members = NewestMembers(data.stored),
+              .time_ms = head.time_ms};
+  ancestors_ = cluster::DecodeAncestors(data.machine->Ancestors());
   context_.Info(fmt::format("log and state are open: log={} term={} state={} took={}ms", last.index,
                             data.stored.hard_state.term, data.stored.applied,
                             absl::ToInt64Milliseconds(context_.runtime.Uptime() - begun)));
   return data;
+}
+
+void DataDirectory::Describe(cluster::NodeStatus& status) const {
+  status.superseded_by = identity_.superseded_by;
+  // A disk that is about to get other data holds nothing yet.
+  if (!identity_.data_laid) return;
+  status.holds = holding_;
+  status.ancestors = ancestors_;
 }
 
 // Until data_laid is durable, this member has sent nothing, so data that a crash left incomplete is
@@ -409,15 +426,22 @@ absl::Status DataDirectory::CreateState(Position at, raft::Members members,
   // Members of a cluster that was given up for this one learn it when they come back. A cluster
   // that began with any other backup says nothing to them: theirs may still be in use.
   const auto before = raft::DecodeMembers(snapshot.manifest.members);
+  std::vector<cluster::Ancestor> ancestors;
   if (before && identity_.supersedes != 0) {
+    ancestors.push_back({restore->order.cluster_id, snapshot.manifest.position, *before});
+    // After a fork, this disk may replace its own successor. It has none of that cluster's entries.
+    if (identity_.supersedes != restore->order.cluster_id) {
+      ancestors.push_back({identity_.supersedes, cluster::kRestoredPosition});
+    }
     members.removed = before->removed;
     std::ranges::copy(before->All(), std::back_inserter(members.removed));
     std::erase_if(members.removed, [&members](MemberId id) { return members.IsMember(id); });
     std::ranges::sort(members.removed);
   }
-  return KvMachine::CreateFromSnapshot(
-      MachineOptions(), at, members, snapshot,
-      {.revision_bump = restore->order.bump, .mark_compacted = restore->order.mark_compacted});
+  return KvMachine::CreateFromSnapshot(MachineOptions(), at, members, snapshot,
+                                       {.revision_bump = restore->order.bump,
+                                        .mark_compacted = restore->order.mark_compacted,
+                                        .ancestors = cluster::EncodeAncestors(ancestors)});
 }
 
 // Opens the log and its floor into `data`, and returns what the log holds.

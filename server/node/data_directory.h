@@ -62,6 +62,8 @@ class DataDirectory {
   absl::Status Write(cluster::Identity identity);
   const std::vector<std::string>& peer_urls() const { return peer_urls_; }  // To advertise.
   const std::string& backup() const { return backup_; }  // As Founder::backup, found by Load.
+  // Adds what log and state held when they were opened, and the cluster that has replaced theirs.
+  void Describe(cluster::NodeStatus& status) const;
   std::string Path(std::string_view name) const;
 
   // These record that the disk's member must never run again, and end the process.
@@ -104,6 +106,8 @@ class DataDirectory {
   std::vector<std::string> peer_urls_;
   std::string backup_;
   std::optional<MemberData> opened_;  // If Load had to look at the data: until Open returns it.
+  std::optional<cluster::Holding> holding_;
+  std::vector<cluster::Ancestor> ancestors_;
   bool copies_removed_ = false;
 };
 

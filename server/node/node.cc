@@ -6,6 +6,7 @@
 
 #include "base/status.h"
 #include "proto/internal/command.pb.h"
+#include "server/cluster/hello.h"
 
 namespace kv {
 namespace {
@@ -185,9 +186,11 @@ void Node::AfterLastUpload(Loop::Task then) {
 // For operators.
 
 void Node::AddRunningStatus(cluster::NodeStatus& node_status) const {
-  if (!replica_ || halted_) return;
+  disk_.Describe(node_status);
+  if (!replica_) return;
   const ReplicaStatus status = replica_->Status();
-  node_status.leader = replica_->leader();
+  node_status.leader = halted_ ? 0 : replica_->leader();
+  node_status.ancestors = cluster::DecodeAncestors(machine_->Ancestors());
   node_status.holds = cluster::Holding{.term = status.core.term,
                                        .last = status.last,
                                        .commit = status.commit,

@@ -151,8 +151,10 @@ void Startup::Close() {
 }
 
 cluster::NodeStatus Startup::node_status() const {
-  return bootstrap_ ? bootstrap_->node_status()
-                    : cluster::StatusOf(MakeBootstrapOptions(), disk_.identity());
+  if (bootstrap_) return bootstrap_->node_status();
+  cluster::NodeStatus status = cluster::StatusOf(MakeBootstrapOptions(), disk_.identity());
+  disk_.Describe(status);
+  return status;
 }
 
 }  // namespace kv

@@ -234,6 +234,7 @@ NodeConfig Server::MakeNodeConfig() {
     removed_ = true;
     ended_(0);
   };
+  node.superseded = [this] { loop_->Post([this] { StopServing(); }); };
   node.metrics = metrics_.ForReplica();
   node.lease_metrics = metrics_.ForLeases();
   return node;
@@ -286,7 +287,7 @@ void Server::ReadClusterJson(api::Done<std::string> done) {
 }
 
 void Server::OpenWaitingPort() {
-  if (phase_ == Phase::kShuttingDown || services_) return;
+  if (phase_ == Phase::kShuttingDown || serving_ || waiting_port_) return;
   waiting_port_ = std::make_unique<api::WaitingPort>(
       &runtime_, &metrics_, MakeAdminHandlers(&node_, &security_, config_.discovery),
       [this] { return Waits(); }, config_.services.auth, config_.services.audit);
@@ -328,6 +329,15 @@ void Server::Serve() {
   if (const absl::Status status = services_->Start(); !status.ok()) return End(status);
   admin_.SetStarted();
   AwaitLeader();
+}
+
+// The process stays up, and tells clients and probes what it waits for.
+void Server::StopServing() {
+  if (serving_.exchange(false)) {
+    services_->Stop(absl::ZeroDuration());
+    admin_.probes().Close("");
+  }
+  OpenWaitingPort();
 }
 
 // Repeats a linearizable read until it succeeds, which shows that the cluster has a leader.

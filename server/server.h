@@ -72,6 +72,7 @@ class Server {
   void ReadClusterJson(api::Done<std::string> done);
   void OnStarted(absl::Status status);
   void Serve();
+  void StopServing();
   void AwaitLeader();
   void End(const absl::Status& status);
   void ShutDown(std::function<void()> stopped);

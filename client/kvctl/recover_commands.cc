@@ -84,9 +84,10 @@ Outcome ForgetCluster(const Arguments& arguments) {
   request.set_cluster_id(*id);
   auto answer = session.Call(client::kForgetCluster, request);
   if (!answer.ok()) return Fail(answer);
-  PrintResult(arguments,
-              fmt::format("Cluster {:x} is forgotten. The processes now form a new cluster\n", *id),
-              {{"cluster_id", fmt::format("{:x}", *id)}});
+  PrintResult(
+      arguments,
+      fmt::format("Cluster {:x} is forgotten. The processes now form or join a new cluster\n", *id),
+      {{"cluster_id", fmt::format("{:x}", *id)}});
   return kOk;
 }
 
@@ -119,7 +120,9 @@ std::vector<Command> RecoveryCommands() {
             .arguments = "<cluster id>",
             .text = "Run it on the machine of one of the processes. It is refused if any of "
                     "them has data. The data of\nthe old cluster is lost. If a disk of the "
-                    "old cluster returns, its data is put aside.\n"
+                    "old cluster returns, its member halts and keeps its data.\n"
+                    "At such a member, this command ends the process. Its next start puts the data "
+                    "aside and joins the new cluster.\n"
                     "If kvd runs with --auth-root-password-file, add --user root.\n\n"
                     "Example:\n"
                     "  kubectl -n kvd exec kvd-0 -- kvctl cluster forget 1f2e3d4c5b6a7988",

@@ -37,7 +37,8 @@ class Probes {
   explicit Probes(std::function<std::string()> waits_for = {}) : waits_for_(std::move(waits_for)) {}
   using Set = std::vector<std::pair<ProbeKind, Probe>>;
   void Open(Set set);
-  // No probe is started after it returns. `reason` is reported from then on.
+  // No probe is started after it returns. `reason` is reported from then on. If it is empty,
+  // the result of `waits_for` is.
   void Close(std::string_view reason);
   void AwaitIdle();  // Blocks until all probes that were started have answered.
 

@@ -729,6 +729,7 @@ NodeStatus Bootstrap::node_status() const {
 }
 
 std::vector<std::string> Bootstrap::Missing() const {
+  if (!halted_.empty()) return {halted_};
   std::vector<std::string> missing;
   if (IsMember()) return missing;
   if (std::string conflict = RestoreConflict(); !conflict.empty()) return {conflict};

@@ -7,6 +7,7 @@
 
 #include "base/mark.h"
 #include "base/status.h"
+#include "server/cluster/fork.h"
 #include "server/cluster/hello.h"
 
 namespace kv::cluster {
@@ -17,9 +18,14 @@ constexpr uint64_t kPlatformRounds = 5;
 // A larger count than any cluster can have members is a mistake.
 constexpr uint64_t kSlotsMax = raft::kMembersMax;
 
-// Drops members without a leader if others have one. The last members of a cluster that was given
-// up (force.h) have none, and end when they hear of it: they are no second cluster.
+// Drops the members of a cluster that was given up (force.h). They stop when they hear of it, so
+// they are no second cluster. Also drops members without a leader if others have one.
 std::vector<const NodeStatus*> WithLeader(std::vector<const NodeStatus*> members) {
+  std::erase_if(members, [all = members](const NodeStatus* member) {
+    return std::ranges::any_of(all, [member](const NodeStatus* other) {
+      return FindAncestor(*other, member->cluster_id) != nullptr;
+    });
+  });
   const auto leaderless = [](const NodeStatus* member) { return member->leader == 0; };
   if (!std::ranges::all_of(members, leaderless)) std::erase_if(members, leaderless);
   return members;

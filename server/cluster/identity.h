@@ -88,6 +88,7 @@ struct Identity {
   // MEMBER: the lost cluster that its own replaces (force.h). Its marker may be taken over.
   uint64_t supersedes = 0;
   // STALE: the cluster that replaces this one; 0: acknowledged data is missing.
+  // MEMBER: if it is set, the disk may have writes which that cluster lacks (fork.h).
   uint64_t superseded_by = 0;
   // REMOVED and STALE, under discovery: the uuid of the blank disk that this one becomes. It is
   // written before any data is moved, so that a start after a crash uses the same one.

@@ -13,6 +13,11 @@
 
 namespace kv::cluster {
 
+// Compares two logs of one cluster by their last positions, as an election does.
+inline bool IsNewer(Position last, Position other) {
+  return last.term != other.term ? last.term > other.term : last.index > other.index;
+}
+
 // The log of a member.
 struct Holding {
   Term term = 0;  // Of the hard state.

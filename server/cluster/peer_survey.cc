@@ -63,4 +63,12 @@ std::vector<Listed> OthersOf(const raft::Members& members, MemberId self) {
   return others;
 }
 
+std::vector<const NodeStatus*> DisksAmong(const std::vector<PeerStatus>& seen) {
+  std::vector<const NodeStatus*> disks;
+  for (const auto& [who, status] : seen) {
+    if (status.ok() && status->holds) disks.push_back(&*status);
+  }
+  return disks;
+}
+
 }  // namespace kv::cluster

@@ -3,10 +3,9 @@
 #include <fmt/format.h>
 
 #include <algorithm>
-#include <array>
 
 #include "base/quoting.h"
-#include "proto/internal/command.pb.h"
+#include "server/cluster/fork.h"
 #include "server/node/refusal.h"
 #include "server/replica/forward.h"
 #include "server/replica/recovery.h"
@@ -14,23 +13,13 @@
 namespace kv {
 namespace {
 
-// Every command counts as a write, except those that a member proposes without any client.
-bool MayWriteData(const Entry& entry) {
-  using enum kvd::internal::Kind;
-  static constexpr std::array<uint32_t, 7> kWithoutClient = {
-      CLUSTER_VERSION, ACKNOWLEDGED, REQUIRE_TLS, STOP_PERMIT, ALARM, COMPACT, SIGNING_KEY};
-  if (entry.kind != EntryKind::kCommand) return false;
-  const std::optional<CommandView> command = ReadCommand(entry.data);
-  return !command || std::ranges::count(kWithoutClient, command->kind) == 0;
-}
-
 // After a crash, acknowledged writes may be only in the log.
 bool WasWrittenTo(const MemberData& data) {
   const std::shared_ptr<const Users> users = data.machine->users();
   return data.machine->head().revision > Head().revision || data.machine->lease_count() > 0 ||
          !users->users.empty() || !users->roles.empty() ||
          std::ranges::any_of(data.stored.entries, [&data](const EntryPtr& entry) {
-           return entry->index > data.stored.applied && MayWriteData(*entry);
+           return entry->index > data.stored.applied && cluster::MayWriteData(*entry);
          });
 }
 

@@ -91,6 +91,9 @@ struct NodeConfig {
   // This member was removed, and its disk says so: the process may end without an error. If empty,
   // `fatal` is called.
   std::function<void(std::string_view message)> removed;
+  // The member's cluster was given up for another one. The process stays up, but must stop serving
+  // clients. Called on the node's loop. May be empty.
+  std::function<void()> superseded;
   ReplicaMetrics metrics;
   LeaseMetrics lease_metrics;
 };
@@ -101,6 +104,7 @@ struct MembershipStatus {
   // The reasons why the process does not serve clients yet, each with names. When halted:
   // the contradiction. Empty: nothing.
   std::vector<std::string> waits;
+  std::vector<std::string> warnings;  // Problems to fix, although the process serves.
 };
 
 // Node owns it. It outlives all parts of the node, which run on `loop`.
@@ -122,10 +126,15 @@ class NodeContext {
     });
   }
 
-  // These two are thread-safe.
+  // These three are thread-safe.
   void Report(cluster::State state, std::vector<std::string> waits) {
     const MutexLock lock(mutex_);
-    status_ = {.state = state, .waits = std::move(waits)};
+    status_.state = state;
+    status_.waits = std::move(waits);
+  }
+  void SetWarnings(std::vector<std::string> warnings) {
+    const MutexLock lock(mutex_);
+    status_.warnings = std::move(warnings);
   }
   MembershipStatus status() const {
     const MutexLock lock(mutex_);

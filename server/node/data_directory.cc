@@ -193,7 +193,11 @@ absl::Status DataDirectory::GiveUpCluster() {
 absl::Status DataDirectory::CheckIdentity(bool has_member) const {
   const cluster::State state = identity_.state;
   const bool renamed = state != cluster::State::kBlank && identity_.name != config_.name;
-  if (config_.discovery && renamed) {
+  const auto& list = config_.discovery ? config_.discovery->slots : config_.initial_cluster;
+  const bool listed = std::ranges::count(list, identity_.name, &cluster::Listed::name) > 0;
+  // With --join, a member's name is its host by default. So it changes when the member moves.
+  const bool has_moved = identity_.data_laid && !list.empty() && !listed;
+  if (config_.discovery && renamed && !has_moved) {
     return Refuse(fmt::format(
         "{} holds the data of \"{}\", and this is \"{}\"; start each member with its own volume",
         config_.data_dir, identity_.name, config_.name));
@@ -205,6 +209,10 @@ absl::Status DataDirectory::CheckIdentity(bool has_member) const {
                     identity_.member_id, identity_.cluster_id, config_.data_dir, config_.name));
   }
   if (state == cluster::State::kStale && !config_.discovery) {
+    if (identity_.superseded_by != 0) {
+      return Refuse(fmt::format("cluster {:x} was given up, and cluster {:x} replaces it; {}",
+                                identity_.cluster_id, identity_.superseded_by, StaleNextStep()));
+    }
     return Refuse(fmt::format("{} is older than what its member {:x} acknowledged: {}",
                               config_.data_dir, identity_.member_id, StaleNextStep()));
   }
@@ -221,8 +229,6 @@ absl::Status DataDirectory::CheckIdentity(bool has_member) const {
         "--initial-cluster-state=new, or empty the data directory to join another cluster",
         Path("identity")));
   }
-  const bool listed = std::ranges::find(config_.initial_cluster, identity_.name,
-                                        &cluster::Listed::name) != config_.initial_cluster.end();
   if (state == cluster::State::kMember && renamed && listed) {
     return Refuse(fmt::format(
         "{} holds the data of member \"{}\", which --initial-cluster lists beside this one, "
@@ -505,22 +511,28 @@ void DataDirectory::EndAsStale(std::string_view evidence) {
                     StaleNextStep()));
 }
 
-void DataDirectory::EndAsSuperseded(uint64_t by) {
-  if (identity_.state != cluster::State::kMember) return;
-  identity_.superseded_by = by;
-  EndAs(
-      cluster::State::kStale,
+void DataDirectory::SetSupersededBy(uint64_t by) {
+  if (std::exchange(identity_.superseded_by, by) == by) return;
+  if (const absl::Status written = Write(identity_); !written.ok()) config_.fatal(Message(written));
+}
+
+std::string DataDirectory::GiveUpForSuccessor() {
+  std::string message =
       fmt::format("cluster {:x} was given up, and cluster {:x} replaces it: this member stops; {}",
-                  identity_.cluster_id, by, StaleNextStep()));
+                  identity_.cluster_id, identity_.superseded_by, StaleNextStep());
+  RecordEnd(cluster::State::kStale, message);
+  return message;
 }
 
 std::string DataDirectory::StaleNextStep() const {
   if (identity_.superseded_by != 0) {
     if (!config_.discovery) {
       return fmt::format(
-          "to join the new cluster, run \"kvctl member add {}\" on one of its members and start "
-          "with an empty data directory; keep {} if you may still need its data",
-          config_.name, config_.data_dir);
+          "to join the new cluster, run \"kvctl member add {} --peer-urls={}\" on one of its "
+          "members, and start "
+          "with an empty data directory and --initial-cluster-state=existing; keep {} if you may "
+          "still need its data",
+          config_.name, fmt::join(peer_urls_, ","), config_.data_dir);
     }
     return fmt::format(
         "its next start asks to join the new cluster as a new member; the old data is kept in {}",
@@ -541,13 +553,19 @@ std::string DataDirectory::StaleNextStep() const {
 
 void DataDirectory::EndAs(cluster::State state, std::string message) {
   if (!context_.active || identity_.state != cluster::State::kMember) return;
+  const bool in_order =
+      RecordEnd(state, message) && state == cluster::State::kRemoved && config_.removed;
+  (in_order ? config_.removed : config_.fatal)(message);
+}
+
+// Returns whether that has worked. Otherwise adds the error to `message`.
+bool DataDirectory::RecordEnd(cluster::State state, std::string& message) {
   identity_.state = state;
   identity_.formed = false;
   if (config_.discovery) identity_.next_uuid = NewUuid();
   const absl::Status written = Write(identity_);
   if (!written.ok()) message += fmt::format(" (which could not be recorded: {})", Message(written));
-  const bool in_order = state == cluster::State::kRemoved && written.ok() && config_.removed;
-  (in_order ? config_.removed : config_.fatal)(message);
+  return written.ok();
 }
 
 // The identity has the next uuid. A crash may interrupt any step below; the next start repeats it.

@@ -69,7 +69,12 @@ class DataDirectory {
   // These record that the disk's member must never run again, and end the process.
   void EndAsRemoved();
   void EndAsStale(std::string_view evidence);
-  void EndAsSuperseded(uint64_t by);  // Its cluster was given up for cluster `by`.
+
+  // Records that the member's cluster was given up for cluster `by`. An error ends the process.
+  void SetSupersededBy(uint64_t by);
+  // After that: makes the disk STALE, so that it can join the successor. Returns the message with
+  // which the caller must end the process.
+  std::string GiveUpForSuccessor();
 
   // Moves the data of the disk's former member aside, and makes this a blank disk.
   absl::Status MakeBlank();
@@ -93,6 +98,7 @@ class DataDirectory {
   absl::StatusOr<LogStore::Contents> OpenLog(bool create, MemberData& data);
   KvMachineOptions MachineOptions();
   void EndAs(cluster::State state, std::string message);
+  bool RecordEnd(cluster::State state, std::string& message);
   std::string StaleNextStep() const;
   std::string AsidePath() const;  // Where the data of this member goes when the disk becomes blank.
   std::string NewUuid();

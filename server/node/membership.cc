@@ -55,8 +55,10 @@ Membership::Membership(NodeContext& context, DataDirectory& disk, Replica& repli
   request_.set_boot_epoch(self.boot_epoch);
 }
 
-void Membership::Start(std::function<void(absl::Status)> formed) {
+void Membership::Start(std::function<void(absl::Status)> formed,
+                       std::function<void(uint64_t)> superseded) {
   formed_ = std::move(formed);
+  superseded_ = std::move(superseded);
   leader_.Start();
   for (const MemberId other : machine_.members().All()) {
     if (other != replica_.id()) AskWhetherRemoved(other);
@@ -106,6 +108,7 @@ void Membership::Publish(const raft::CoreStatus& core) {
   if (record == known) {
     if (!moved || !core.members_committed) return;
     cluster::Identity identity = disk_.identity();
+    identity.name = record.name;
     identity.published_urls = disk_.peer_urls();
     return disk_.Write(std::move(identity)).IgnoreError();  // The next tick tries again.
   }
@@ -144,7 +147,7 @@ void Membership::AskWhetherRemoved(MemberId other) {
     if (!answer || !answer->done()) return;
     removed_ = true;
     const uint64_t by = answer->cluster_id();
-    by == 0 || by == replica_.cluster_id() ? disk_.EndAsRemoved() : disk_.EndAsSuperseded(by);
+    by == 0 || by == replica_.cluster_id() ? disk_.EndAsRemoved() : superseded_(by);
   };
   // The question is repeated, so a random choice finds a URL that works.
   const std::vector<std::string>& urls = record->peer_urls;
@@ -198,7 +201,7 @@ void Membership::CarryOut(const cluster::Forming::Output& output) {
   if (!context_.active) return;
   if (!output.halt.empty())
     return formed_(MakeStatus(absl::StatusCode::kFailedPrecondition, "{}", output.halt));
-  if (output.superseded_by != 0) return disk_.EndAsSuperseded(output.superseded_by);
+  if (output.superseded_by != 0) return superseded_(output.superseded_by);
   if (!output.warning.empty()) context_.Warn(output.warning);
   if (output.formed) {
     cluster::Identity identity = disk_.identity();

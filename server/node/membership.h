@@ -27,7 +27,8 @@ class Membership {
 
   // Calls `formed` with OK when clients may be served: at once, or when the marker says so
   // (server/cluster/forming.h). FAILED_PRECONDITION: the marker names another cluster.
-  void Start(std::function<void(absl::Status)> formed);
+  // Calls `superseded` with the id of a cluster that has replaced this one.
+  void Start(std::function<void(absl::Status)> formed, std::function<void(uint64_t)> superseded);
 
   // Empty: success. Otherwise the reason to wait and ask again. An error: no leader answered.
   using Answered = absl::AnyInvocable<void(absl::StatusOr<std::string>) &&>;
@@ -60,6 +61,7 @@ class Membership {
   LogLimit leaderless_log_limit_;
   std::optional<cluster::Forming> forming_;  // If there is a marker.
   std::function<void(absl::Status)> formed_;
+  std::function<void(uint64_t)> superseded_;
   LogLimit marker_log_limit_;
 };
 

@@ -1,5 +1,8 @@
 #include "server/node/node.h"
 
+#include <fmt/format.h>
+
+#include <functional>
 #include <map>
 #include <optional>
 #include <vector>
@@ -55,6 +58,10 @@ void Node::Start(absl::AnyInvocable<void(absl::Status) &&> started) {
 }
 
 void Node::Run(MemberData data) {
+  if (identity().superseded_by != 0) {
+    OnSuperseded(identity().superseded_by);
+    return RunAsSuperseded(data.stored.base, std::move(data.stored.entries));
+  }
   const cluster::NodeStatus self = startup_.node_status();  // Without what changes as it runs.
   machine_ = std::move(data.machine);
   commit_at_start_ = data.stored.commit;
@@ -72,7 +79,10 @@ void Node::Run(MemberData data) {
   state_check_ = std::make_unique<StateCheck>(context_, *replica_, *machine_);
   state_check_->Start();
   membership_ = std::make_unique<Membership>(context_, disk_, *replica_, *machine_, self);
-  membership_->Start([this](absl::Status formed) { OnStarted(std::move(formed)); });
+  const auto superseded = std::bind_front(&Node::OnSuperseded, this);
+  membership_->Start([this](absl::Status formed) { OnStarted(std::move(formed)); }, superseded);
+  peer_watch_.emplace(context_, *replica_, [this] { return startup_.node_status(); }, superseded);
+  peer_watch_->Survey();
 }
 
 void Node::MakeReplica(MemberData data) {
@@ -133,11 +143,40 @@ void Node::OnStarted(absl::Status status) {
   std::move(started)(std::move(status));
 }
 
-void Node::Halt(std::string reason) {
+// If there is a replica, `stopped` runs on the node's loop after it has stopped.
+void Node::Halt(std::string reason, Loop::Task stopped) {
   halted_ = true;
   context_.active = false;
-  if (replica_) replica_->Stop(absl::ZeroDuration(), [] {});
+  if (replica_) {
+    replica_->Stop(absl::ZeroDuration(), [this, stopped = std::move(stopped)]() mutable {
+      context_.handle->Post(std::move(stopped));
+    });
+  }
   startup_.Halt(std::move(reason));
+}
+
+// The replica stops first, because its log must not grow after the comparison with the successor.
+void Node::OnSuperseded(uint64_t by) {
+  if (!context_.active || identity().state != cluster::State::kMember) return;
+  disk_.SetSupersededBy(by);
+  context_.SetWarnings({});
+  Halt(fmt::format("cluster {:x} was given up; checking whether cluster {:x} has all writes of "
+                   "this disk",
+                   identity().cluster_id, by),
+       [this] {
+         context_.network.SetPeers({});
+         machine_->Flush().IgnoreError();  // Later starts then report the right revision.
+         const raft::Log& log = replica_->core().log();
+         std::vector<EntryPtr> entries;
+         for (Index at = log.base().index; at < log.last_index();) entries.push_back(log.At(++at));
+         RunAsSuperseded(log.base(), std::move(entries));
+       });
+  if (context_.config.superseded) context_.config.superseded();
+}
+
+void Node::RunAsSuperseded(Position base, std::vector<EntryPtr> entries) {
+  superseded_.emplace(context_, disk_, startup_, base, std::move(entries));
+  superseded_->Survey();
 }
 
 void Node::AwaitData(absl::AnyInvocable<void() &&> done) {
@@ -166,6 +205,7 @@ void Node::Stop(absl::Duration drain, absl::AnyInvocable<void() &&> stopped) {
   };
   context_.loop->Post([this, drain, close = std::move(close)]() mutable {
     context_.active = false;
+    if (superseded_) superseded_->Close();
     if (!replica_ || halted_) return close();
     AfterLastUpload([this, drain, closed = OnLoop(context_.handle, std::move(close))]() mutable {
       replica_->Stop(drain, std::move(closed));
@@ -225,6 +265,7 @@ void Node::SurveyPeers(cluster::PeersSurveyed done) {
 
 void Node::ForgetCluster(uint64_t cluster_id, absl::AnyInvocable<void(absl::Status) &&> done) {
   context_.handle->Post([this, cluster_id, done = std::move(done)]() mutable {
+    if (superseded_) return std::move(done)(superseded_->Forget(cluster_id));
     if (auto* bootstrap = startup_.bootstrap())
       return bootstrap->Forget(cluster_id, std::move(done));
     std::move(done)(MakeStatus(absl::StatusCode::kUnavailable, "this process has just started"));

@@ -5,6 +5,8 @@
 //   Startup        everything before the replica runs, founding, joining and recovery included
 //   Uploader       the continuous backup, if there is one
 //   Membership     the member's place in its cluster, and the leader's changes of the members
+//   PeerWatch      the other processes: their new addresses, and other clusters among them
+//   SupersededMember  what runs instead of the replica after the cluster was given up
 //
 // It starts no thread, opens no socket and reads no clock except through Runtime and Network. Start
 // returns at once and works on the node's own loop. An error has the reason and the next step, and
@@ -13,8 +15,10 @@
 
 #include <cstdint>
 #include <memory>
+#include <optional>
 #include <string>
 #include <utility>
+#include <vector>
 
 #include "absl/functional/any_invocable.h"
 #include "absl/status/status.h"
@@ -23,8 +27,10 @@
 #include "server/node/context.h"
 #include "server/node/data_directory.h"
 #include "server/node/membership.h"
+#include "server/node/peer_watch.h"
 #include "server/node/startup.h"
 #include "server/node/state_check.h"
+#include "server/node/superseded_member.h"
 
 namespace kv {
 
@@ -77,7 +83,8 @@ class Node {
   void ReadNodeStatus(absl::AnyInvocable<void(cluster::NodeStatus) &&> done);
   // Asks all processes that this one knows for their status. Its own is the first; `done` as above.
   void SurveyPeers(cluster::PeersSurveyed done);
-  // An operator gives up a cluster whose disks are all lost. An error says why that is refused.
+  // An operator gives up a cluster whose disks are all lost, or the losing side of a fork. An error
+  // says why that is refused.
   void ForgetCluster(uint64_t cluster_id, absl::AnyInvocable<void(absl::Status) &&> done);
 
  private:
@@ -85,7 +92,9 @@ class Node {
   void MakeReplica(MemberData data);
   void AfterLastUpload(Loop::Task then);
   void OnStarted(absl::Status status);
-  void Halt(std::string reason);
+  void Halt(std::string reason, Loop::Task stopped = [] {});
+  void OnSuperseded(uint64_t by);
+  void RunAsSuperseded(Position base, std::vector<EntryPtr> entries);
   void LookForData(absl::AnyInvocable<void() &&> done);
   void AddRunningStatus(cluster::NodeStatus& node_status) const;
 
@@ -104,6 +113,8 @@ class Node {
   std::unique_ptr<Replica> replica_;
   std::unique_ptr<StateCheck> state_check_;
   std::unique_ptr<Membership> membership_;
+  std::optional<PeerWatch> peer_watch_;
+  std::optional<SupersededMember> superseded_;
 };
 
 }  // namespace kv

@@ -123,7 +123,8 @@ void Startup::AwaitBackup() {
 
 void Startup::OpenData() {
   const cluster::Identity& identity = disk_.identity();
-  const bool may_be_old = context_.config.discovery && identity.data_laid;
+  const bool may_be_old =
+      context_.config.discovery && identity.data_laid && identity.superseded_by == 0;
   absl::StatusOr<MemberData> data = disk_.Open(bootstrap_->joined());
   if (!data.ok() || !may_be_old) return done_(std::move(data));
   const raft::StoredState& stored = data->stored;

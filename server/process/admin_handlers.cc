@@ -63,6 +63,7 @@ kvd::v1::NodeStatusResponse Own(const Node& node, const cluster::NodeStatus& nod
   const MembershipStatus now = node.membership_status();
   response.set_state(ToWire(now.state));
   response.mutable_waits()->Assign(now.waits.begin(), now.waits.end());
+  response.mutable_warnings()->Assign(now.warnings.begin(), now.warnings.end());
   return response;
 }
 
@@ -93,6 +94,8 @@ void DescribeProcess(const Node* node, const PortSecurity* security,
                      kvd::v1::MemberStatus& status) {
   if (node->uploader() != nullptr) node->uploader()->Describe(*status.mutable_backup());
   for (const std::string& warning : security->warnings()) status.add_warnings(warning);
+  const MembershipStatus membership = node->membership_status();
+  for (const std::string& warning : membership.warnings) status.add_warnings(warning);
   if (const auto hang = FindDiskHang())
     status.add_warnings("slow disk: " + hang->text + "; check the disk");
   for (const tls::Credentials* port : {security->client(), security->peer()}) {

@@ -1,0 +1,90 @@
+#include "server/cluster/fork.h"
+
+#include <fmt/format.h>
+#include <fmt/ranges.h>
+
+#include <algorithm>
+#include <array>
+#include <map>
+#include <ranges>
+#include <set>
+
+#include "base/mark.h"
+#include "proto/internal/command.pb.h"
+#include "server/kv/command.h"
+
+namespace kv::cluster {
+
+bool MayWriteData(const Entry& entry) {
+  using enum kvd::internal::Kind;
+  static constexpr auto kWithoutClient = std::to_array<uint32_t>(
+      {CLUSTER_VERSION, ACKNOWLEDGED, REQUIRE_TLS, STOP_PERMIT, ALARM, COMPACT, SIGNING_KEY,
+       LEASE_EXPIRE, LEASE_CHECKPOINT, TOKEN_EXTENSION});
+  if (entry.kind != EntryKind::kCommand) return false;
+  const std::optional<CommandView> command = ReadCommand(entry.data);
+  return !command || std::ranges::count(kWithoutClient, command->kind) == 0;
+}
+
+bool MayHaveWritesAfter(Position kept, Position base, std::span<const EntryPtr> entries) {
+  if (MUTANT("recovery.fork_overlooked")) return false;
+  // The newer of two logs has all committed entries of the other (Raft thesis §3.6.1).
+  if (!IsNewer(entries.empty() ? base : entries.back()->position(), kept)) return false;
+  // One leader has written all entries of a term, so the logs are equal up to such an entry (§3.5).
+  const auto is_kept = [kept](Position at) {
+    return at.term == kept.term && at.index <= kept.index;
+  };
+  for (const EntryPtr& entry : entries | std::views::reverse) {
+    if (is_kept(entry->position())) return false;
+    if (MayWriteData(*entry)) return true;
+  }
+  return !is_kept(base);
+}
+
+const Ancestor* FindAncestor(const NodeStatus& process, uint64_t cluster_id) {
+  const auto found = std::ranges::find(process.ancestors, cluster_id, &Ancestor::cluster_id);
+  return found == process.ancestors.end() ? nullptr : &*found;
+}
+
+const NodeStatus* FindSuccessor(uint64_t cluster_id, const std::vector<PeerStatus>& seen) {
+  const NodeStatus* successor = nullptr;
+  for (const NodeStatus* disk : DisksAmong(seen)) {
+    if (disk->state != State::kMember || FindAncestor(*disk, cluster_id) == nullptr) continue;
+    if (successor == nullptr || FindAncestor(*disk, successor->cluster_id) != nullptr) {
+      successor = disk;
+    }
+  }
+  return successor;
+}
+
+uint64_t SupersededBy(uint64_t cluster_id, const std::vector<PeerStatus>& seen) {
+  if (const NodeStatus* successor = FindSuccessor(cluster_id, seen)) return successor->cluster_id;
+  for (const auto& [who, status] : seen) {
+    if (status.ok() && status->cluster_id == cluster_id && status->superseded_by != 0) {
+      return status->superseded_by;
+    }
+  }
+  return 0;
+}
+
+std::vector<std::string> DescribeForks(const NodeStatus& self,
+                                       const std::vector<PeerStatus>& seen) {
+  std::map<uint64_t, std::set<std::string>> names;
+  for (const NodeStatus* disk : DisksAmong(seen)) {
+    const auto is_shared = [disk](const Ancestor& own) {
+      return own.cluster_id == disk->cluster_id || FindAncestor(*disk, own.cluster_id) != nullptr;
+    };
+    const bool related =
+        disk->superseded_by == self.cluster_id || std::ranges::any_of(self.ancestors, is_shared);
+    if (related && disk->cluster_id != self.cluster_id) names[disk->cluster_id].insert(disk->name);
+  }
+  std::vector<std::string> warnings;
+  for (const auto& [cluster_id, members] : names) {
+    warnings.push_back(fmt::format(
+        "the history has forked: cluster {:x} ({}) may have writes that this cluster lacks; run "
+        "\"kvctl recover plan\", and choose one history",
+        cluster_id, fmt::join(members, ", ")));
+  }
+  return warnings;
+}
+
+}  // namespace kv::cluster

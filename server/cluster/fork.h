@@ -1,0 +1,37 @@
+// Recognizes forks: two clusters that continue one history in different ways. Pure.
+//
+// --force-new-cluster (force.h) makes a successor of a cluster from one disk. Other disks of that
+// ancestor may have further writes, for example because they were only cut off. No program can
+// merge the two histories. So these disks stop serving and wait for an operator.
+#pragma once
+
+#include <cstdint>
+#include <span>
+#include <string>
+#include <vector>
+
+#include "server/cluster/peer_survey.h"
+
+namespace kv::cluster {
+
+// True for every command, except those that a member proposes without any client.
+bool MayWriteData(const Entry& entry);
+
+// Whether a log may have an acknowledged write that the log up to `kept` lacks. Both belong to one
+// cluster. Entries count also if they are not known to be committed. If the log does not go back
+// far enough to tell, the answer is true.
+bool MayHaveWritesAfter(Position kept, Position base, std::span<const EntryPtr> entries);
+
+// Returns null unless the cluster of `process` has replaced `cluster_id`.
+const Ancestor* FindAncestor(const NodeStatus& process, uint64_t cluster_id);
+
+// A running member of the newest cluster that has replaced `cluster_id`, or null.
+const NodeStatus* FindSuccessor(uint64_t cluster_id, const std::vector<PeerStatus>& seen);
+
+// The id of a cluster that has replaced `cluster_id`, as far as any of `seen` knows. 0: none.
+uint64_t SupersededBy(uint64_t cluster_id, const std::vector<PeerStatus>& seen);
+
+// A warning for the member `self` about each other cluster that shares a part of its history.
+std::vector<std::string> DescribeForks(const NodeStatus& self, const std::vector<PeerStatus>& seen);
+
+}  // namespace kv::cluster

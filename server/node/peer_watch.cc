@@ -1,0 +1,104 @@
+#include "server/node/peer_watch.h"
+
+#include <algorithm>
+#include <iterator>
+#include <set>
+
+#include "base/mark.h"
+#include "server/cluster/fork.h"
+
+namespace kv {
+namespace {
+
+using cluster::Listed;
+using cluster::PeerStatus;
+
+constexpr absl::Duration kWatchInterval = absl::Seconds(5);
+constexpr absl::Duration kWatchIntervalLeaderless = absl::Seconds(1);
+
+void AddMembers(const raft::Members& members, std::vector<Listed>& list) {
+  std::ranges::move(cluster::OthersOf(members, 0), std::back_inserter(list));
+}
+
+// Asks those of `wanted` that are not in `seen` yet, and adds their answers to it.
+void SurveyRest(NodeContext& context, const Listed& self, const std::vector<Listed>& wanted,
+                std::vector<PeerStatus> seen, cluster::PeersSurveyed done) {
+  std::vector<Listed> rest;
+  for (const Listed& listed : wanted) {
+    const auto is_same = [&listed](const Listed& other) {
+      return other.name == listed.name && cluster::ShareAny(other.peer_urls, listed.peer_urls);
+    };
+    if (is_same(self) || std::ranges::any_of(rest, is_same)) continue;
+    if (std::ranges::none_of(seen, is_same, &PeerStatus::who)) rest.push_back(listed);
+  }
+  // The Hello of a member would affect a blank disk, and an old address may have a stranger now.
+  cluster::SurveyPeers(
+      &context.network, context.handle, cluster::NodeStatus(), rest, cluster::kSurveyTimeout,
+      [seen = std::move(seen), done = std::move(done)](std::vector<PeerStatus> more) mutable {
+        std::ranges::move(more, std::back_inserter(seen));
+        std::move(done)(std::move(seen));
+      });
+}
+
+}  // namespace
+
+void SurveyAll(NodeContext& context, const cluster::NodeStatus& self, std::vector<Listed> more,
+               cluster::PeersSurveyed done) {
+  const NodeConfig& config = context.config;
+  if (!MUTANT("recovery.listed_addresses_unheeded")) {
+    std::ranges::copy(config.discovery ? config.discovery->slots : config.initial_cluster,
+                      std::back_inserter(more));
+  }
+  if (self.holds) AddMembers(self.holds->members, more);
+  for (const cluster::Ancestor& ancestor : self.ancestors) AddMembers(ancestor.members, more);
+  if (config.discovery && config.discovery->counts_slots()) {
+    for (const Listed& pod : std::vector(more)) {
+      if (!cluster::SlotNumber(config.discovery->slot_prefix, pod.name)) continue;
+      more.push_back(config.discovery->Slot(pod.name));  // The namespace may be another one now.
+    }
+  }
+  const Listed own{.name = self.name, .peer_urls = self.peer_urls};
+  SurveyRest(context, own, more, {},
+             [&context, own, done = std::move(done)](std::vector<PeerStatus> seen) mutable {
+               std::vector<Listed> named;
+               for (const auto* disk : DisksAmong(seen)) AddMembers(disk->holds->members, named);
+               SurveyRest(context, own, named, std::move(seen), std::move(done));
+             });
+}
+
+void PeerWatch::Survey() {
+  const cluster::NodeStatus self = read_self_();
+  const auto done = std::bind_front(&PeerWatch::OnSurvey, this);
+  // The list in the settings may be years old. A cluster that is complete leaves it alone.
+  if (misses_member_ || context_.config.discovery || !self.ancestors.empty()) {
+    return SurveyAll(context_, self, {}, done);
+  }
+  SurveyRest(context_, {}, cluster::OthersOf(self.holds->members, self.member_id), {}, done);
+}
+
+void PeerWatch::OnSurvey(const std::vector<PeerStatus>& seen) {
+  if (!context_.active) return;
+  const cluster::NodeStatus self = read_self_();
+  if (const uint64_t by = SupersededBy(self.cluster_id, seen); by != 0) return superseded_(by);
+
+  std::set<MemberId> answering = {self.member_id};
+  for (const auto& [who, status] : seen) {
+    if (!status.ok() || status->cluster_id != self.cluster_id) continue;
+    const std::optional<MemberRecord> record = RecordOf(self.holds->members, status->member_id);
+    if (!record || !answering.insert(status->member_id).second) continue;
+    if (cluster::ShareAny(record->peer_urls, who.peer_urls)) continue;
+    MARK("recovery.member_has_moved");
+    replica_.AddAddress(status->member_id, who.peer_urls);
+  }
+  misses_member_ = answering.size() < self.holds->members.All().size();
+
+  std::vector<std::string> forks = DescribeForks(self, seen);
+  if (forks != context_.status().warnings) {
+    for (const std::string& fork : forks) context_.Warn(fork);
+    context_.SetWarnings(std::move(forks));
+  }
+  context_.After(self.leader == 0 ? kWatchIntervalLeaderless : kWatchInterval,
+                 [this] { Survey(); });
+}
+
+}  // namespace kv

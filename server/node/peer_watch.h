@@ -1,0 +1,45 @@
+// Finds the other processes of a node's cluster, also those that its Raft log does not know.
+// Everything here runs on the node's loop.
+#pragma once
+
+#include <cstdint>
+#include <functional>
+#include <utility>
+#include <vector>
+
+#include "server/cluster/peer_survey.h"
+#include "server/node/context.h"
+
+namespace kv {
+
+// Asks for the status of `more`, of the processes that the settings list, and of the present and
+// former members that `self` knows. It then asks the members that the answers name. The result may
+// have a process twice, at two addresses. `done` is called unless the node is destroyed first.
+void SurveyAll(NodeContext& context, const cluster::NodeStatus& self,
+               std::vector<cluster::Listed> more, cluster::PeersSurveyed done);
+
+// PeerWatch surveys the other processes every few seconds, while the node is active. It tells the
+// replica of members that have moved, reports forks (server/cluster/fork.h), and notices that the
+// cluster was given up.
+class PeerWatch {
+ public:
+  using ReadSelf = std::function<cluster::NodeStatus()>;
+  using Superseded = std::function<void(uint64_t by_cluster)>;
+  PeerWatch(NodeContext& context, Replica& replica, ReadSelf read_self, Superseded superseded)
+      : context_(context),
+        replica_(replica),
+        read_self_(std::move(read_self)),
+        superseded_(std::move(superseded)) {}
+  void Survey();  // Call it once.
+
+ private:
+  void OnSurvey(const std::vector<cluster::PeerStatus>& seen);
+
+  NodeContext& context_;
+  Replica& replica_;
+  const ReadSelf read_self_;
+  const Superseded superseded_;
+  bool misses_member_ = false;  // A member has not answered the last survey.
+};
+
+}  // namespace kv

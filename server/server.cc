@@ -289,7 +289,7 @@ void Server::ReadClusterJson(api::Done<std::string> done) {
 void Server::OpenWaitingPort() {
   if (phase_ == Phase::kShuttingDown || serving_ || waiting_port_) return;
   waiting_port_ = std::make_unique<api::WaitingPort>(
-      &runtime_, &metrics_, MakeAdminHandlers(&node_, &security_, config_.discovery),
+      &runtime_, &metrics_, MakeAdminHandlers(&node_, &security_, config_),
       [this] { return Waits(); }, config_.services.auth, config_.services.audit);
   const absl::Status status = waiting_port_->Start(options_.listen_client_urls, security_.client());
   if (!status.ok())
@@ -314,17 +314,16 @@ void Server::Serve() {
     return last = MeasureDiskSpace(directory, last);
   };
   services_ = std::make_unique<api::Services>(
-      options_,
-      api::Services::Parts{.runtime = &runtime_,
-                           .replica = &node_.replica(),
-                           .machine = &node_.machine(),
-                           .metrics = &metrics_,
-                           .probes = &admin_.probes(),
-                           .leases = &node_.leases(),
-                           .admin = MakeAdminHandlers(&node_, &security_, config_.discovery),
-                           .jwt = logins_.jwt(),
-                           .service_accounts = logins_.service_accounts(),
-                           .network = &network_});
+      options_, api::Services::Parts{.runtime = &runtime_,
+                                     .replica = &node_.replica(),
+                                     .machine = &node_.machine(),
+                                     .metrics = &metrics_,
+                                     .probes = &admin_.probes(),
+                                     .leases = &node_.leases(),
+                                     .admin = MakeAdminHandlers(&node_, &security_, config_),
+                                     .jwt = logins_.jwt(),
+                                     .service_accounts = logins_.service_accounts(),
+                                     .network = &network_});
   serving_ = true;
   if (const absl::Status status = services_->Start(); !status.ok()) return End(status);
   admin_.SetStarted();

@@ -2,12 +2,15 @@
 #include <fmt/format.h>
 
 #include <algorithm>
+#include <tuple>
+#include <utility>
 
 #include "client/admin_methods.h"
 #include "client/kvctl/commands.h"
 #include "client/kvctl/session.h"
 #include "client/kvctl/survey.h"
 #include "client/kvctl/table.h"
+#include "storage/archive/format.h"
 
 namespace kv::kvctl {
 namespace {
@@ -15,61 +18,102 @@ namespace {
 using kvd::v1::RecoverPlanResponse;
 using Planned = client::Answer<RecoverPlanResponse>;
 
-const Row kPlanHead = {"name",       "state",     "cluster",  "member",
-                       "last entry", "committed", "revision", ""};
+const Row kPlanHead = {"name",      "state",    "cluster", "member", "last entry",
+                       "committed", "revision", "time",    ""};
 constexpr size_t kPlanLeft = 4;
+// A server waits 4 s for other processes, and 10 s for the backup.
+constexpr absl::Duration kPlanTimeout = absl::Seconds(21);
 
-Row PlanRow(const RecoverPlanResponse::Process& process) {
-  if (!process.has_node_status()) {
-    return {process.name(), "no answer", "-", "-", "-", "-", "-", process.error()};
-  }
-  const kvd::v1::NodeStatusResponse& node_status = process.node_status();
-  const auto id = [](uint64_t value) { return value == 0 ? "-" : fmt::format("{:x}", value); };
-  Row row = {process.name(), StateOf(node_status), id(node_status.cluster_id()),
-             id(node_status.member_id())};
-  if (node_status.has_log()) {
-    const kvd::v1::Log& log = node_status.log();
+std::string IdOrDash(uint64_t id) { return id == 0 ? "-" : fmt::format("{:x}", id); }
+
+// Completes a row that has its first four cells.
+Row WithLog(Row row, const kvd::v1::Log& log, const std::string& remark) {
+  if (log.last_index() != 0) {
     row.push_back(fmt::format("{} of term {}", log.last_index(), log.last_term()));
     row.push_back(std::to_string(log.commit_index()));
     row.push_back(std::to_string(log.revision()));
-  } else {
-    row.insert(row.end(), {"-", "-", "-"});
+    if (log.time_ms() != 0) row.push_back(archive::TimeText(absl::FromUnixMillis(log.time_ms())));
   }
-  row.push_back(WaitsOf(node_status));
+  row.resize(kPlanHead.size() - 1, "-");
+  row.push_back(remark);
   return row;
 }
 
 std::string PlanText(const RecoverPlanResponse& plan) {
   std::vector<Row> rows;
   for (const RecoverPlanResponse::Process& process : plan.processes()) {
-    rows.push_back(PlanRow(process));
+    const kvd::v1::NodeStatusResponse& status = process.node_status();
+    rows.push_back(
+        WithLog({process.name(), process.has_node_status() ? StateOf(status) : "no answer",
+                 IdOrDash(status.cluster_id()), IdOrDash(status.member_id())},
+                status.log(), process.error() + WaitsOf(status)));
+  }
+  for (const RecoverPlanResponse::Backup& backup : plan.backups()) {
+    rows.push_back(WithLog(
+        {"backup", backup.has_log() ? "found" : "not read", IdOrDash(backup.cluster_id()), "-"},
+        backup.log(), backup.url()));
   }
   std::string text = Columns(kPlanHead, rows, kPlanLeft) + "\n" + plan.verdict() + "\n";
+  for (const std::string& source : plan.not_asked()) text += "could not ask: " + source + "\n";
   if (!plan.loss().empty()) text += "lost at worst: " + plan.loss() + "\n";
   if (!plan.steps().empty()) text += "\nnext:\n";
   for (const std::string& step : plan.steps()) text += "  " + step + "\n";
   return text;
 }
 
-// Every process asks all others that it knows of. Returns the plan of the one that reached most.
-Planned AskForPlan(const Session& session) {
-  const auto plans = AskAll(session.options().endpoints, [&session](const std::string& endpoint) {
-    return session.CallAt(endpoint, client::kRecoverPlan, {});
-  });
-  const auto reached = [](const Planned& planned) {
-    int count = planned.ok() ? 1 : 0;
-    for (const auto& process : planned.response.processes()) count += process.has_node_status();
-    return count;
+// Each endpoint asks the processes that it reaches, which may differ. One of them then makes the
+// plan from all answers.
+Planned AskForPlan(const Session& session, absl::Duration timeout) {
+  const auto ask = [&](const std::string& endpoint,
+                       const kvd::v1::RecoverPlanRequest& request = {}) -> Planned {
+    const auto process = session.Connect(endpoint);
+    if (!process.ok()) return {.status = process.status(), .fate = client::Fate::kNotDone};
+    return (*process)->CallAndWait(client::kRecoverPlan, request, {.timeout = timeout});
   };
-  return *std::ranges::max_element(plans, {}, reached);
+  const std::vector<std::string>& endpoints = session.options().endpoints;
+  const std::vector<Planned> plans = AskAll(endpoints, ask);
+  const auto can_merge = [](const Planned& planned) {
+    return planned.response.processes_size() > 0 && !planned.response.processes(0).report().empty();
+  };
+  // The plan restores on the machine that makes it, so that machine should reach the backup.
+  const auto best = std::ranges::max_element(plans, {}, [&](const Planned& planned) {
+    std::pair<uint64_t, uint64_t> newest;
+    for (const auto& process : planned.response.processes()) {
+      const kvd::v1::Log& log = process.node_status().log();
+      newest = std::max(newest, {log.last_term(), log.last_index()});
+    }
+    const auto backups =
+        std::ranges::count_if(planned.response.backups(), &RecoverPlanResponse::Backup::has_log);
+    return std::tuple(planned.ok(), can_merge(planned), backups, newest);
+  });
+  if (best->ok() && !can_merge(*best)) {
+    Warn(
+        "kvd 0.1.0 has made this plan, without the backup and the other endpoints; compare it with "
+        "\"kvctl backup list\"");
+  }
+  if (plans.size() == 1 || !can_merge(*best)) return *best;
+  kvd::v1::RecoverPlanRequest all;
+  *all.add_processes() = best->response.processes(0);
+  *all.mutable_backups() = best->response.backups();
+  for (size_t i = 0; i < plans.size(); ++i) {
+    all.mutable_processes()->MergeFrom(plans[i].response.processes());
+    all.mutable_backups()->MergeFrom(plans[i].response.backups());
+    if (plans[i].ok()) continue;
+    RecoverPlanResponse::Process& silent = *all.add_processes();
+    silent.set_name(endpoints[i]);
+    silent.set_error(WithoutEndpoint(endpoints[i], plans[i].status));
+  }
+  return ask(endpoints[static_cast<size_t>(best - plans.begin())], all);
 }
 
 Outcome ShowPlan(const Arguments& arguments) {
   if (!arguments.rest.empty()) return Refused("too many arguments");
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   RETURN_IF_ERROR(session.RequireFormat({Format::kSimple, Format::kJson}));
-  const Planned planned = AskForPlan(session);
+  Planned planned = AskForPlan(
+      session, arguments.Given("command-timeout") ? session.call_options().timeout : kPlanTimeout);
   if (!planned.ok()) return Refused(ErrorText(planned), planned.status.code());
+  for (auto& process : *planned.response.mutable_processes()) process.clear_report();
   Print(WantsJson(arguments) ? JsonLineOf(planned.response) : PlanText(planned.response));
   return kOk;
 }
@@ -99,16 +143,17 @@ std::vector<Command> RecoveryCommands() {
        .group = "Cluster",
        .summary = "Shows how to recover a cluster that lost its quorum or its disks",
        .children = {{.name = "plan",
-                     .summary = "Shows which disk has the latest data, what may be lost, and the "
+                     .summary = "Shows where the newest data is, what may be lost, and the "
                                 "next step",
-                     .text =
-                         "Works without a quorum: one process asks all others that it knows of. "
-                         "Changes nothing.\nIf kvd runs with --auth-root-password-file, it needs "
-                         "the password of root.\n\n"
-                         "Examples:\n"
-                         "  kvctl recover plan\n"
-                         "  kvctl --user root --password-file root.password recover plan\n"
-                         "  kubectl -n kvd exec kvd-0 -- kvctl recover plan",
+                     .text = "Works without a quorum: each endpoint asks all processes that it "
+                             "knows, and reads the continuous backup.\n"
+                             "Name every endpoint that you can reach. Changes nothing.\nIf kvd "
+                             "runs with --auth-root-password-file, it needs "
+                             "the password of root.\n\n"
+                             "Examples:\n"
+                             "  kvctl recover plan\n"
+                             "  kvctl --user root --password-file root.password recover plan\n"
+                             "  kubectl -n kvd exec kvd-0 -- kvctl recover plan",
                      .run = ShowPlan}}},
       {.name = "cluster",
        .group = "Cluster",

@@ -10,14 +10,6 @@
 namespace kv::kvctl {
 namespace {
 
-// Shortens "no endpoint can be reached: HOST: reason" to the reason, because the table shows the
-// endpoint.
-std::string WithoutEndpoint(const std::string& endpoint, const absl::Status& status) {
-  std::string text = Text(status);
-  std::string known = "no endpoint can be reached: " + endpoint + ": ";
-  return text.starts_with(known) ? text.substr(known.size()) : text;
-}
-
 MemberSurvey AskMember(const Session& session, const std::string& endpoint) {
   const auto connected = session.Connect(endpoint);
   if (!connected.ok()) return {.endpoint = endpoint, .error = Text(connected.status())};
@@ -200,6 +192,12 @@ std::string Address(std::string endpoint) {
     if (endpoint.starts_with(scheme)) endpoint.erase(0, scheme.size());
   }
   return endpoint;
+}
+
+std::string WithoutEndpoint(const std::string& endpoint, const absl::Status& status) {
+  std::string text = Text(status);
+  std::string known = "no endpoint can be reached: " + endpoint + ": ";
+  return text.starts_with(known) ? text.substr(known.size()) : text;
 }
 
 std::string Errors(const MemberSurvey& line) {

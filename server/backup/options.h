@@ -16,6 +16,9 @@ namespace kv::backup {
 // Its functions may be called from any thread.
 struct Options {
   ObjectStore* store = nullptr;  // Null: there is no continuous backup. Outlives the node.
+  // --backup-url and --backup-key-file, for the commands that a recovery plan prints.
+  std::string url;
+  std::string key_file;
   std::function<absl::StatusOr<archive::Keyring>()> read_keys;  // For each round.
   std::function<absl::Time()> now;                              // The time of day. It may jump.
   // How much more the data directory may hold before the member must refuse writes. May block.

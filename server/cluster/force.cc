@@ -7,6 +7,7 @@
 #include <utility>
 
 #include "base/mark.h"
+#include "server/cluster/fork.h"
 
 namespace kv::cluster {
 namespace {
@@ -17,14 +18,36 @@ ForceDecision Over(const ForceFacts& facts, std::string_view evidence, uint64_t 
   return {.kind = ForceKind::kOver,
           .reason = fmt::format("cluster {:x} was given up before: {} cluster {:x}. "
                                 "--force-new-cluster has no effect",
-                                facts.cluster_id, evidence, now)};
+                                facts.given_up, evidence, now)};
 }
 
 ForceDecision Refused(const ForceFacts& facts, std::string_view why) {
   return {.kind = ForceKind::kRefused,
           .reason = fmt::format("cluster {:x} is not lost: {}. Next: remove "
                                 "--force-new-cluster and start this member again",
-                                facts.cluster_id, why)};
+                                facts.given_up, why)};
+}
+
+ForceDecision DecideByData(const ForceFacts& facts) {
+  if (facts.discards_newer) return {};
+  const Position own = facts.self.holds->last;
+  const auto refuse = [&](const std::string& source, Position last) -> ForceDecision {
+    return {.kind = ForceKind::kRefused,
+            .reason = fmt::format("--force-new-cluster would lose writes: {} reaches entry {} of "
+                                  "term {}, but the log on this "
+                                  "disk ends at entry {} of term {}. Next: start this member "
+                                  "without the flag, and follow "
+                                  "\"kvctl recover plan\". To lose those writes instead, use "
+                                  "--force-new-cluster={}={:x}{}",
+                                  source, last.index, last.term, own.index, own.term,
+                                  facts.self.name, facts.given_up, kDiscardNewer)};
+  };
+  if (const BackupEnd* backup = NewerBackup(facts.others, facts.self)) {
+    return refuse("the backup " + backup->url, backup->last);
+  }
+  const NodeStatus* other = NewestDisk(facts.others, facts.self.cluster_id);
+  if (other == nullptr || !IsNewer(other->holds->last, own)) return {};
+  return refuse("the disk of " + other->name, other->holds->last);
 }
 
 }  // namespace
@@ -32,21 +55,26 @@ ForceDecision Refused(const ForceFacts& facts, std::string_view why) {
 ForceDecision DecideForceNewCluster(const ForceFacts& facts) {
   const std::optional<Marker>& marker = facts.marker;
   bool replaced =
-      marker && marker->phase != Marker::Phase::kNone && marker->cluster_id != facts.cluster_id;
+      marker && marker->phase != Marker::Phase::kNone && marker->cluster_id != facts.given_up;
   if (MUTANT("force.marker_unheeded")) replaced = false;
   if (replaced) {
     return Over(facts, "the marker names", marker->cluster_id);
   }
-  std::set<MemberId> answering = {facts.self};
-  for (const PeerStatus& other : facts.others) {
+  const NodeStatus& self = facts.self;
+  const uint64_t successor = SupersededBy(facts.given_up, facts.others.processes);
+  if (successor != 0) return Over(facts, "another process knows its successor,", successor);
+  if (facts.given_up != self.cluster_id) return DecideByData(facts);
+  std::set<MemberId> answering = {self.member_id};
+  for (const PeerStatus& other : facts.others.processes) {
     if (!other.node_status.ok() || other.node_status->state != State::kMember) continue;
     const NodeStatus& node_status = *other.node_status;
-    if (node_status.cluster_id != facts.cluster_id) {
+    if (FindAncestor(self, node_status.cluster_id) != nullptr) continue;
+    if (node_status.cluster_id != self.cluster_id) {
       if (MUTANT("force.successor_overlooked")) continue;
       return Over(facts, fmt::format("\"{}\" is a member of", node_status.name),
                   node_status.cluster_id);
     }
-    bool has_leader = node_status.leader != 0 && node_status.leader != facts.self;
+    bool has_leader = node_status.leader != 0 && node_status.leader != self.member_id;
     if (MUTANT("force.beside_a_leader")) has_leader = false;
     if (has_leader) {
       return Refused(facts, fmt::format("\"{}\" has a leader", node_status.name));
@@ -54,14 +82,14 @@ ForceDecision DecideForceNewCluster(const ForceFacts& facts) {
     answering.insert(node_status.member_id);
   }
   const auto answers = [&answering](MemberId id) { return answering.contains(id); };
-  bool is_quorum = raft::IsQuorum(facts.members, answers);
+  bool is_quorum = raft::IsQuorum(self.holds->members, answers);
   if (MUTANT("force.beside_a_quorum")) is_quorum = false;
   if (is_quorum) {
     return Refused(facts, fmt::format("{} of its {} voters run, which can elect a leader",
-                                      std::ranges::count_if(facts.members.voters, answers),
-                                      facts.members.voters.size()));
+                                      std::ranges::count_if(self.holds->members.voters, answers),
+                                      self.holds->members.voters.size()));
   }
-  return {};
+  return DecideByData(facts);
 }
 
 }  // namespace kv::cluster

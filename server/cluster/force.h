@@ -3,24 +3,30 @@
 //
 // The operator names the cluster to give up. The new cluster has another id, so the setting has no
 // effect after that and may stay. It is refused if the other members have a leader or could elect
-// one. It has no effect if the cluster was already given up: then this disk is an old copy. Pure.
+// one, and if another disk or the backup has newer data. It has no effect if the cluster was
+// already given up: then this disk is an old copy.
+//
+// After a fork (fork.h), the operator may name the successor of this disk's cluster instead. That
+// choice replaces the successor even while it runs. Pure.
 #pragma once
 
 #include <optional>
 #include <string>
-#include <vector>
+#include <string_view>
 
-#include "server/cluster/peer_survey.h"
 #include "server/cluster/platform.h"
-#include "server/raft/members.h"
+#include "server/cluster/recovery_facts.h"
 
 namespace kv::cluster {
 
+// With this suffix, the flag accepts the loss of newer data on other disks and in the backup.
+inline constexpr std::string_view kDiscardNewer = ":discard-newer";
+
 struct ForceFacts {
-  uint64_t cluster_id = 0;  // Of this member: the cluster to give up.
-  MemberId self = 0;
-  raft::Members members;           // The newest in its log.
-  std::vector<PeerStatus> others;  // Their status now.
+  NodeStatus self;        // With its log.
+  uint64_t given_up = 0;  // The cluster that the operator has named.
+  bool discards_newer = false;
+  RecoveryFacts others{};
   std::optional<Marker> marker{};  // If there is one.
 };
 
@@ -28,7 +34,7 @@ struct ForceDecision {
   enum class Kind {
     kForce,
     kOver,     // The cluster was given up before.
-    kRefused,  // The cluster is not lost.
+    kRefused,  // The cluster is not lost, or newer data exists.
   };
   Kind kind = Kind::kForce;
   std::string reason{};  // Unless kForce: the reason and the next step.

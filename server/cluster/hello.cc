@@ -75,6 +75,7 @@ void SetHolding(const Holding& from, pb::Holding* to) {
   to->set_revision(from.revision);
   to->set_members(raft::Encode(from.members));
   to->set_time_ms(from.time_ms);
+  to->set_stale(from.stale);
 }
 
 // Nothing when the configuration is one that this build cannot read.
@@ -86,7 +87,8 @@ std::optional<Holding> GetHolding(const pb::Holding& from) {
                  .commit = from.commit(),
                  .revision = from.revision(),
                  .members = *std::move(members),
-                 .time_ms = from.time_ms()};
+                 .time_ms = from.time_ms(),
+                 .stale = from.stale()};
 }
 
 void SetAncestors(const std::vector<Ancestor>& from, pb::Ancestors* to) {

@@ -26,6 +26,7 @@ struct Holding {
   int64_t revision = 0;
   raft::Members members{};  // The newest configuration in the log.
   int64_t time_ms = 0;      // The time of the applied state (Head::time_ms).
+  bool stale = false;       // The disk is State::kStale.
   friend bool operator==(const Holding&, const Holding&) = default;
 };
 

@@ -1,5 +1,6 @@
 #include "server/cluster/peer_survey.h"
 
+#include <algorithm>
 #include <string>
 #include <utility>
 
@@ -68,6 +69,10 @@ std::vector<const NodeStatus*> DisksAmong(const std::vector<PeerStatus>& seen) {
   for (const auto& [who, status] : seen) {
     if (status.ok() && status->holds) disks.push_back(&*status);
   }
+  const auto is_given_up = [](const NodeStatus* disk) {
+    return disk->holds->stale && disk->superseded_by != 0;
+  };
+  if (!std::ranges::all_of(disks, is_given_up)) std::erase_if(disks, is_given_up);
   return disks;
 }
 

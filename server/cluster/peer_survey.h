@@ -31,7 +31,8 @@ void SurveyPeers(Network* network, const std::shared_ptr<LoopHandle>& handle,
 // The members without `self`, with the addresses in their records.
 std::vector<Listed> OthersOf(const raft::Members& members, MemberId self);
 
-// The processes that have reported the log of a member, whether they run or have halted.
+// The processes that have reported the log of a member, whether they run or have halted. A disk
+// that has been given up for a successor counts only if there is no other one.
 std::vector<const NodeStatus*> DisksAmong(const std::vector<PeerStatus>& seen);
 
 }  // namespace kv::cluster

@@ -7,157 +7,369 @@
 #include <set>
 #include <utility>
 
+#include "base/quoting.h"
 #include "base/status.h"
+#include "server/cluster/fork.h"
 #include "server/replica/forward.h"
 
 namespace kv::cluster {
 namespace {
-
-// The running members that reported the state of their logs.
-std::vector<NodeStatus> SurvivorsAmong(const std::vector<PeerStatus>& seen) {
-  std::vector<NodeStatus> survivors;
-  for (const PeerStatus& peer : seen) {
-    const absl::StatusOr<NodeStatus>& node_status = peer.node_status;
-    if (node_status.ok() && node_status->state == State::kMember && node_status->holds) {
-      survivors.push_back(*node_status);
-    }
-  }
-  return survivors;
-}
 
 std::string NameOfMember(const raft::Members& members, MemberId id) {
   const std::optional<MemberRecord> record = RecordOf(members, id);
   return record && !record->name.empty() ? record->name : fmt::format("{:x}", id);
 }
 
-// A voter that is not running, with the reason: `kvd-1 (its disk is blank)`.
-std::string DescribeAbsent(const std::string& name, const std::vector<PeerStatus>& seen) {
-  for (const PeerStatus& peer : seen) {
-    if (peer.who.name != name) continue;
-    if (!peer.node_status.ok()) {
-      return fmt::format("{} ({})", name, Message(peer.node_status.status()));
-    }
-    const State state = peer.node_status->state;
-    if (!peer.node_status->backup.empty()) return name + " (its disk holds a restored backup)";
-    if (state == State::kBlank || state == State::kPromised) return name + " (its disk is blank)";
-    if (state == State::kMember) return name + " (runs with another disk or in another cluster)";
-    return fmt::format("{} ({}; see its log)", name, ToString(state));
-  }
-  return name + " (address unknown)";
+// Why a process does not count as a running member: `kvd-1 (its disk is blank)`.
+std::string DescribeAbsent(const PeerStatus& peer) {
+  const std::string& name = peer.who.name;
+  if (!peer.node_status.ok())
+    return fmt::format("{} ({})", name, Message(peer.node_status.status()));
+  const State state = peer.node_status->state;
+  if (!peer.node_status->backup.empty()) return name + " (its disk holds a restored backup)";
+  if (state == State::kBlank || state == State::kPromised) return name + " (its disk is blank)";
+  if (state != State::kMember) return fmt::format("{} ({}; see its log)", name, ToString(state));
+  return name + (peer.node_status->holds ? " (runs with another disk)" : " (is starting)");
 }
 
-// For the case that no process that answers is a member.
-RecoveryPlan PlanWithoutSurvivors(const std::vector<PeerStatus>& seen) {
-  RecoveryPlan plan;
-  std::vector<std::string> silent;
-  std::vector<std::string> halted;
-  for (const PeerStatus& peer : seen) {
-    if (!peer.node_status.ok()) {
-      silent.push_back(fmt::format("{} ({})", peer.who.name, Message(peer.node_status.status())));
-    } else if (peer.node_status->state == State::kHalted) {
-      halted.push_back(peer.who.name);
+// Names the end of the backup for `kvctl backup restore` and `verify`.
+std::string RestoreArguments(const BackupEnd& backup) {
+  return fmt::format("{}{} --cluster-id {:x}{}", ShellQuoted(backup.url),
+                     backup.key_file.empty() ? "" : " --key-file " + ShellQuoted(backup.key_file),
+                     backup.cluster_id,
+                     backup.complete ? "" : fmt::format(" --to-revision {}", backup.revision));
+}
+
+class RecoveryPlanner {
+ public:
+  RecoveryPlanner(const RecoveryFacts& facts, const Deployment& deployment)
+      : facts_(facts), deployment_(deployment) {}
+
+  RecoveryPlan Plan() && {
+    std::set<uint64_t> clusters;
+    for (const NodeStatus* disk : disks_) clusters.insert(disk->cluster_id);
+    const auto superseded = std::ranges::find_if(disks_, &NodeStatus::superseded_by);
+    if (disks_.empty()) {
+      PlanWithoutDisks();
+    } else if (superseded != disks_.end()) {
+      PlanFork((*superseded)->cluster_id, (*superseded)->superseded_by);
+    } else if (clusters.size() > 1) {
+      PlanSeveralClusters(clusters);
+    } else {
+      PlanOneCluster(*NewestDisk(facts_, *clusters.begin()));
     }
+    plan_.not_asked = UnknownDisks();
+    for (const BackupEnd& backup : facts_.backups) {
+      if (!backup.error.empty()) plan_.not_asked.push_back("the backup (" + backup.error + ")");
+    }
+    return std::move(plan_);
   }
-  if (!silent.empty()) {
-    const bool restores = std::ranges::any_of(seen, [](const PeerStatus& peer) {
+
+ private:
+  template <typename... Args>
+  void Step(fmt::format_string<Args...> format, Args&&... args) {
+    plan_.steps.push_back(indent_ + fmt::format(format, std::forward<Args>(args)...));
+  }
+  // The following steps belong to this choice.
+  void Choice(std::string title) {
+    plan_.steps.push_back(std::move(title));
+    indent_ = "  ";
+  }
+  bool on_kubernetes() const { return !deployment_.statefulset.empty(); }
+
+  // The processes that may have data, but have not reported any.
+  std::vector<std::string> UnknownDisks() const {
+    std::vector<std::string> unknown;
+    for (const PeerStatus& peer : facts_.processes) {
+      if (!peer.node_status.ok() ||
+          (!peer.node_status->holds && peer.node_status->cluster_id != 0)) {
+        unknown.push_back(DescribeAbsent(peer));
+      }
+    }
+    return unknown;
+  }
+
+  bool HasSoundDisk(MemberId id) const {
+    return std::ranges::any_of(disks_, [id](const NodeStatus* disk) {
+      return disk->member_id == id && !disk->holds->stale;
+    });
+  }
+
+  std::set<std::string> NamesIn(uint64_t cluster_id) const {
+    std::set<std::string> names;
+    for (const NodeStatus* disk : disks_) {
+      if (disk->cluster_id == cluster_id) names.insert(disk->name);
+    }
+    return names;
+  }
+
+  std::string DescribeCluster(uint64_t id) const {
+    const NodeStatus* newest = NewestDisk(facts_, id);
+    if (newest == nullptr) return fmt::format("cluster {:x} (no member answers)", id);
+    return fmt::format("cluster {:x} ({}; revision {})", id, fmt::join(NamesIn(id), ", "),
+                       newest->holds->revision);
+  }
+
+  void PlanWithoutDisks() {
+    const std::vector<std::string> unknown = UnknownDisks();
+    const bool restores = std::ranges::any_of(facts_.processes, [](const PeerStatus& peer) {
       return peer.node_status.ok() && !peer.node_status->backup.empty();
     });
-    plan.verdict = restores ? "a backup is restored, and waits until all listed members are up"
-                            : "none of the processes that answer has data";
-    plan.steps.push_back(
-        fmt::format("start the others, which may have data: {}", fmt::join(silent, ", ")));
-    return plan;
+    if (unknown.empty()) {
+      plan_.verdict = "all processes answer, but none is a member of a cluster";
+      Step("run \"kvctl status\", which shows what each process waits for");
+    } else {
+      plan_.verdict = restores ? "a backup is restored, and waits until all listed members are up"
+                               : "none of the processes that answer has data";
+      Step("start the others, which may have data: {}", fmt::join(unknown, ", "));
+    }
+    // A recovery continues above all revisions under the URL, so the highest one is the newest.
+    const auto newest = std::ranges::max_element(facts_.backups, {}, &BackupEnd::revision);
+    if (restores || newest == facts_.backups.end() || !newest->error.empty()) return;
+    plan_.loss = fmt::format("writes after revision {}", newest->revision);
+    if (!unknown.empty()) AddSwitchOff();
+    if (facts_.backups.size() > 1) {
+      Step(
+          "check that cluster {:x} is the right one: the URL has backups of several clusters, and "
+          "this one has the highest revision",
+          newest->cluster_id);
+    }
+    Step("if all disks are lost, restore the backup");
+    AddRestore(*newest);
   }
-  plan.verdict = "all processes answer, but none is a member of a cluster";
-  plan.steps.push_back(halted.empty()
-                           ? "wait: new processes create a cluster by themselves; \"kvctl status\" "
-                             "shows what each waits for"
-                           : fmt::format("run \"kvctl status\" and follow the advice for {}",
-                                         fmt::join(halted, ", ")));
-  return plan;
-}
 
-std::vector<std::string> StepsFor(const RecoveryPlan& plan, const Deployment& deployment) {
-  if (deployment.statefulset.empty()) {
-    return {fmt::format("restart {0} with its usual flags and --force-new-cluster={0}={1:x}",
-                        plan.survivor, plan.cluster_id)};
+  void PlanFork(uint64_t old, uint64_t successor) {
+    const NodeStatus& best = *NewestDisk(facts_, old);
+    plan_.verdict = fmt::format(
+        "the history has forked: {} has replaced {}, which may have further writes and has stopped "
+        "serving",
+        DescribeCluster(successor), DescribeCluster(old));
+    plan_.loss = "the writes that only the other history has; its data directories keep them";
+    Step("choose one history, because kvd cannot merge them");
+    Choice(fmt::format("either keep cluster {:x}:", successor));
+    AddGiveUp(old);
+    AddRejoin();
+    Choice(fmt::format("or keep cluster {:x}:", old));
+    Step(
+        "stop the clients of cluster {:x}, and save its keys with \"kvctl export\" if you need "
+        "them",
+        successor);
+    if (const BackupEnd* backup = NewerBackup(facts_, best)) return AddRestore(*backup);
+    AddForce(best, successor);
+    Step("wait until {} serves, and cluster {:x} has stopped serving", best.name, successor);
+    AddGiveUp(successor);
+    AddRejoin();
   }
-  return {
-      fmt::format(
-          "helm upgrade {0} helm/kvd -n {1} --reuse-values --set recovery.forceNewCluster.pod={2} "
-          "--set-string recovery.forceNewCluster.cluster={3:x}",
-          deployment.statefulset, deployment.kubernetes_namespace, plan.survivor, plan.cluster_id),
-      fmt::format("kubectl -n {} delete pod {}", deployment.kubernetes_namespace, plan.survivor)};
-}
+
+  void PlanSeveralClusters(const std::set<uint64_t>& clusters) {
+    std::vector<std::string> described;
+    for (const uint64_t id : clusters) described.push_back(DescribeCluster(id));
+    plan_.verdict = fmt::format("the processes belong to different clusters: {}",
+                                fmt::join(described, " and "));
+    Step("if an endpoint belongs to an unrelated cluster, ask again without it");
+    Step(
+        "otherwise choose one cluster, because kvd cannot merge them; save the data of the others "
+        "with \"kvctl snapshot save\"");
+    Step("stop the members of the other clusters, and move their data directories away");
+    AddRejoin();
+  }
+
+  void PlanOneCluster(const NodeStatus& best) {
+    const raft::Members& members = best.holds->members;
+    std::set<MemberId> running;
+    for (const NodeStatus* disk : disks_) {
+      if (disk->state == State::kMember) running.insert(disk->member_id);
+      if (disk->leader == 0) continue;
+      plan_.verdict = fmt::format("cluster {:x} has a leader ({}) and needs no recovery",
+                                  best.cluster_id, NameOfMember(members, disk->leader));
+      return AddLaterBackups(best);
+    }
+    const auto runs = [&running](MemberId id) { return running.contains(id); };
+    const auto count = std::ranges::count_if(members.voters, runs);
+    if (raft::IsQuorum(members, runs)) {
+      plan_.verdict =
+          fmt::format("{} of the {} voters of cluster {:x} are running and can elect a leader",
+                      count, members.voters.size(), best.cluster_id);
+      Step(
+          "wait a moment; if no leader appears, check the network between the members, and their "
+          "logs");
+      Step("if their addresses have changed, restart them with the new list of members");
+      return;
+    }
+    std::set<std::string> absent;
+    for (const MemberId id : members.voters) {
+      if (runs(id)) continue;
+      const std::string name = NameOfMember(members, id);
+      const auto peer = std::ranges::find(facts_.processes, name,
+                                          [](const PeerStatus& each) { return each.who.name; });
+      absent.insert(peer == facts_.processes.end() ? name + " (address unknown)"
+                                                   : DescribeAbsent(*peer));
+    }
+    plan_.verdict = fmt::format(
+        "cluster {:x} has lost its quorum: only {} of {} voters are running; missing: {}",
+        best.cluster_id, count, members.voters.size(), fmt::join(absent, ", "));
+    if (!raft::IsQuorum(members, [this](MemberId id) { return HasSoundDisk(id); }))
+      return PlanLostQuorum(best);
+    Step(
+        "enough disks exist for a quorum: correct what the halted members report, and restart "
+        "them");
+  }
+
+  void PlanLostQuorum(const NodeStatus& best) {
+    const Holding& holds = *best.holds;
+    const BackupEnd* backup = NewerBackup(facts_, best);
+    if (backup == nullptr && holds.last == kFoundingPosition) {
+      Step(
+          "start the missing members if their disks still exist: no running member has received "
+          "any data yet");
+      Step("otherwise empty all data directories, and restore a backup");
+      return;
+    }
+    Step(
+        "if enough of the missing disks still exist, start their members and stop here: then "
+        "nothing is lost");
+    AddSwitchOff();
+    AddLaterBackups(best);
+    if (backup != nullptr) {
+      plan_.loss = fmt::format("writes that were not uploaded, after entry {} (revision {})",
+                               backup->last.index, backup->revision);
+      Step("restore the backup, which is newer than the disk of {} (revision {})", best.name,
+           holds.revision);
+      AddRestore(*backup);
+      Step(
+          "if the backup is damaged and offers no revision above {}, continue from the disk of {} "
+          "instead; "
+          "docs/repair.md says how",
+          holds.revision, best.name);
+      return;
+    }
+    plan_.survivor = best.name;
+    plan_.cluster_id = best.cluster_id;
+    const auto is_missing = [this](MemberId id) { return !HasSoundDisk(id); };
+    plan_.loss = raft::IsQuorum(holds.members, is_missing)
+                     ? fmt::format(
+                           "writes that the others acknowledged without {}, after entry {} "
+                           "of term {} (revision {})",
+                           best.name, holds.last.index, holds.last.term, holds.revision)
+                     : fmt::format("nothing: every majority includes {}",
+                                   disks_.size() == 1 ? best.name : "a running member");
+    Step("create a new cluster from {}, which has the newest data that could be reached:",
+         best.name);
+    AddForce(best, best.cluster_id);
+    AddRejoin();
+  }
+
+  void AddSwitchOff() {
+    Step(
+        "otherwise make sure first that the members that do not answer are switched off. kvd "
+        "cannot "
+        "tell a dead member from one that is cut off. If they still run, two clusters will accept "
+        "writes");
+  }
+
+  // The disks may be left over from before an earlier recovery. Or a new, empty cluster has formed
+  // after all disks were lost.
+  void AddLaterBackups(const NodeStatus& disk) {
+    for (const BackupEnd& backup : facts_.backups) {
+      if (backup.cluster_id == disk.cluster_id || backup.revision <= disk.holds->revision) continue;
+      if (FindAncestor(disk, backup.cluster_id) != nullptr) continue;
+      Step(
+          "check the backup of cluster {0:x}, which has the higher revision {1}. If that is your "
+          "newest data, restore it with --cluster-id {0:x} as docs/backups.md says, and stop here",
+          backup.cluster_id, backup.revision);
+    }
+  }
+
+  void AddForce(const NodeStatus& disk, uint64_t given_up) {
+    if (!on_kubernetes()) {
+      return Step("restart {0} with its usual flags and --force-new-cluster={0}={1:x}", disk.name,
+                  given_up);
+    }
+    Step(
+        "{} --set recovery.forceNewCluster.pod={} --set-string "
+        "recovery.forceNewCluster.cluster={:x} "
+        "--set restore.enabled=false",
+        HelmUpgrade(), disk.name, given_up);
+    Step("kubectl -n {} delete pod {}", deployment_.kubernetes_namespace, disk.name);
+  }
+
+  void AddRejoin() {
+    if (on_kubernetes()) return Step("the other pods then join by themselves");
+    if (deployment_.discovers) {
+      return Step(
+          "then start the other members, which join by themselves; start one again if it exits");
+    }
+    Step(
+        "then add each other member with \"kvctl member add NAME --peer-urls=URL\", and start it "
+        "with "
+        "an empty data directory and --initial-cluster-state=existing");
+  }
+
+  void AddGiveUp(uint64_t cluster_id) {
+    const std::set<std::string> names = NamesIn(cluster_id);
+    if (on_kubernetes()) {
+      for (const std::string& name : names) AddForget(name, cluster_id);
+    } else if (!names.empty()) {
+      Step("stop {}, and move each data directory away", fmt::join(names, ", "));
+    }
+  }
+
+  void AddRestore(const BackupEnd& backup) {
+    if (on_kubernetes()) return AddRestoreOfPods(backup);
+    Step("stop all members, and move their data directories away. Then run this on {}:",
+         deployment_.name);
+    Step("kvctl backup restore {} --data-dir {}", RestoreArguments(backup),
+         ShellQuoted(deployment_.data_dir));
+    Step("start all members{}. They wait for each other, so list only machines that exist",
+         deployment_.discovers ? "" : " with --initial-cluster-state=new");
+  }
+
+  void AddRestoreOfPods(const BackupEnd& backup) {
+    const std::string& space = deployment_.kubernetes_namespace;
+    const std::string& set = deployment_.statefulset;
+    if (!disks_.empty()) {
+      Step(
+          "the next commands delete the volumes, so check the backup first, and go on only if that "
+          "succeeds:");
+      Step("kubectl -n {} exec {} -- kvctl backup verify {} --scratch-dir {}", space,
+           deployment_.name, RestoreArguments(backup), ShellQuoted(deployment_.data_dir));
+    }
+    Step(
+        "{} --set restore.enabled=true --set {} --set-string restore.source.clusterId={:x} "
+        "--set restore.source.revision={} --set restore.source.time= "
+        "--set recovery.forceNewCluster.pod= --set recovery.forceNewCluster.cluster=",
+        HelmUpgrade(), ShellQuoted("restore.source.url=" + backup.url), backup.cluster_id,
+        backup.complete ? 0 : backup.revision);
+    for (const NodeStatus* disk : disks_) {
+      Step("kubectl -n {} delete pvc data-{} --wait=false", space, disk->name);
+    }
+    Step("kubectl -n {} delete pod -l app.kubernetes.io/instance={}", space, set);
+    Step("repeat the next command until all pods run and it succeeds:");
+    const uint64_t successor = SupersededBy(backup.cluster_id, facts_.processes);
+    AddForget(deployment_.name, successor != 0 ? successor : backup.cluster_id);
+  }
+
+  void AddForget(const std::string& pod, uint64_t cluster_id) {
+    Step("kubectl -n {} exec {} -- kvctl cluster forget {:x}", deployment_.kubernetes_namespace,
+         pod, cluster_id);
+  }
+
+  std::string HelmUpgrade() const {
+    return fmt::format("helm upgrade {} helm/kvd -n {} --reuse-values", deployment_.statefulset,
+                       deployment_.kubernetes_namespace);
+  }
+
+  const RecoveryFacts& facts_;
+  const Deployment& deployment_;
+  const std::vector<const NodeStatus*> disks_ = DisksAmong(facts_.processes);
+  RecoveryPlan plan_;
+  std::string indent_;
+};
 
 }  // namespace
 
-RecoveryPlan PlanRecovery(const std::vector<PeerStatus>& seen, const Deployment& deployment) {
-  const std::vector<NodeStatus> survivors = SurvivorsAmong(seen);
-  if (survivors.empty()) return PlanWithoutSurvivors(seen);
-  RecoveryPlan plan;
-  for (const NodeStatus& survivor : survivors) {
-    if (survivor.leader == 0) continue;
-    plan.verdict =
-        fmt::format("cluster {:x} has a leader ({}) and needs no recovery", survivor.cluster_id,
-                    NameOfMember(survivor.holds->members, survivor.leader));
-    return plan;
-  }
-  // Raft's election rule: the log with the highest last term, then index, has all committed entries
-  // that any survivor has.
-  const NodeStatus& best = *std::ranges::max_element(survivors, {}, [](const NodeStatus& survivor) {
-    const Position last = survivor.holds->last;
-    return std::pair(last.term, last.index);
-  });
-  const uint64_t cluster_id = best.cluster_id;
-  const raft::Members& members = best.holds->members;
-  std::set<MemberId> present;
-  for (const NodeStatus& survivor : survivors) {
-    if (survivor.cluster_id == cluster_id) present.insert(survivor.member_id);
-  }
-  const auto is_present = [&present](MemberId id) { return present.contains(id); };
-  if (raft::IsQuorum(members, is_present)) {
-    plan.verdict = fmt::format(
-        "{} of the {} voters of cluster {:x} are running and can elect a leader: wait a moment, "
-        "then check their logs",
-        std::ranges::count_if(members.voters, is_present), members.voters.size(), cluster_id);
-    return plan;
-  }
-  std::vector<std::string> absent;
-  for (const MemberId id : members.voters) {
-    if (!is_present(id)) absent.push_back(DescribeAbsent(NameOfMember(members, id), seen));
-  }
-  plan.verdict =
-      fmt::format("cluster {:x} has lost its quorum: only {} of {} voters are running; missing: {}",
-                  cluster_id, std::ranges::count_if(members.voters, is_present),
-                  members.voters.size(), fmt::join(absent, ", "));
-  if (best.holds->last == kFoundingPosition) {
-    plan.steps = {
-        "start the missing members if their disks still exist: no running member has "
-        "received any data yet",
-        "otherwise empty all data directories, and restore a backup"};
-    return plan;
-  }
-  plan.survivor = best.name;
-  plan.cluster_id = cluster_id;
-  const auto is_absent = [&present](MemberId id) { return !present.contains(id); };
-  const Holding& holds = *best.holds;
-  plan.loss = raft::IsQuorum(members, is_absent)
-                  ? fmt::format(
-                        "writes that the others acknowledged without {}, after entry {} of term {} "
-                        "(revision {})",
-                        plan.survivor, holds.last.index, holds.last.term, holds.revision)
-                  : fmt::format("nothing: every majority includes {}",
-                                present.size() == 1 ? plan.survivor : "a running member");
-  plan.steps.emplace_back(
-      "if enough of the missing disks still exist, start their members and stop here: then nothing "
-      "is lost");
-  plan.steps.push_back(
-      fmt::format("otherwise create a new cluster from {}, which has the newest data; the other "
-                  "members then join it and set their old data aside:",
-                  plan.survivor));
-  for (std::string& step : StepsFor(plan, deployment)) plan.steps.push_back(std::move(step));
-  return plan;
+RecoveryPlan PlanRecovery(const RecoveryFacts& facts, const Deployment& deployment) {
+  return RecoveryPlanner(facts, deployment).Plan();
 }
 
 }  // namespace kv::cluster

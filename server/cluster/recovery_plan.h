@@ -1,33 +1,38 @@
-// Advice for a person whose cluster has lost its quorum ("kvctl recover plan"): which disk has the
-// newest data, what is lost at worst if the cluster continues from it, and the commands to run.
+// Advice for a person whose cluster has lost its quorum or has forked ("kvctl recover plan").
 //
-// Pure: depends only on the status that each process reported.
+// The steps lead to the newest state that could be reached, on a disk or in the continuous backup.
+// The plan names each source that could not be asked. Pure.
 #pragma once
 
 #include <cstdint>
 #include <string>
 #include <vector>
 
-#include "server/cluster/peer_survey.h"
+#include "server/cluster/recovery_facts.h"
 
 namespace kv::cluster {
 
-// How the processes are deployed, which determines the commands in the steps.
+// How the planning process is deployed, which determines the commands in the steps.
 struct Deployment {
-  std::string statefulset;  // Empty: started by hand.
-  std::string kubernetes_namespace;
+  std::string name;
+  std::string data_dir;
+  bool discovers = false;     // An empty disk joins by itself.
+  std::string statefulset{};  // Empty: started by hand.
+  std::string kubernetes_namespace{};
 };
 
 struct RecoveryPlan {
-  std::string verdict;             // The state of the cluster, in one sentence.
-  std::string loss;                // The data that the steps lose at worst; empty: not applicable.
-  std::vector<std::string> steps;  // Instructions and commands, in order.
-  // The member whose disk to continue from, and the cluster that it replaces. Empty and 0: none.
-  std::string survivor;
+  std::string verdict;  // The state of the cluster, in one sentence.
+  std::string loss{};   // The data that the steps lose at worst; empty: not applicable.
+  std::vector<std::string> not_asked{};  // Each source that may have newer data, with the reason.
+  std::vector<std::string> steps{};      // Instructions and commands, in order.
+  // The member whose disk to continue from, and the cluster that it replaces. Empty and 0 if the
+  // backup is newer, if a person must choose, or if there is nothing to recover.
+  std::string survivor{};
   uint64_t cluster_id = 0;
 };
 
-// `seen` contains all known processes, including this one.
-RecoveryPlan PlanRecovery(const std::vector<PeerStatus>& seen, const Deployment& deployment);
+// `facts` has no duplicates, and includes the planning process.
+RecoveryPlan PlanRecovery(const RecoveryFacts& facts, const Deployment& deployment);
 
 }  // namespace kv::cluster

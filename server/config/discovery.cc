@@ -9,6 +9,7 @@
 #include <utility>
 
 #include "base/status.h"
+#include "server/cluster/force.h"
 #include "server/cluster/slots.h"
 #include "server/config/values.h"
 #include "server/raft/members.h"
@@ -117,6 +118,8 @@ absl::Status ReadPath(std::string_view text, std::string& target) {
 // Reads NAME=CLUSTER, which "kvctl recover plan" prints.
 absl::Status ReadForce(std::string_view text, Config& config) {
   if (!ParseBool(text).value_or(true)) return absl::OkStatus();  // etcd's default value.
+  config.node.force_discards_newer = text.ends_with(cluster::kDiscardNewer);
+  if (config.node.force_discards_newer) text.remove_suffix(cluster::kDiscardNewer.size());
   const size_t equals = text.rfind('=');
   const std::string_view id = equals == std::string_view::npos ? "" : text.substr(equals + 1);
   config.force_cluster_id = ParseNumber<uint64_t>(id, 16).value_or(0);
@@ -313,7 +316,8 @@ Flags DiscoveryFlags(Config& config) {
        Into(config.node.reconciler.unreachable_before_remove, ReadDuration, absl::Seconds(1))},
 
       {"force-new-cluster", kUsed, kOptional,
-       "NAME=CLUSTER: member NAME replaces a cluster that lost its quorum; see kvctl recover plan",
+       "NAME=CLUSTER[:discard-newer]: member NAME replaces a cluster that lost its quorum; see "
+       "kvctl recover plan",
        kRecovery, "none", Into(config, ReadForce), /*reloads=*/true},
       {"restore-from", kUsed, kValue,
        "file or URL of a backup to create the cluster from, or - to wait for one; needs --join or "

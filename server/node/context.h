@@ -55,6 +55,7 @@ struct NodeConfig {
   // new one with its data (server/cluster/force.h). 0: none. Ignored if the disk has another
   // cluster.
   uint64_t force_new_cluster = 0;
+  bool force_discards_newer = false;  // The flag has the suffix kDiscardNewer.
   // Under discovery: a backup that a cluster of one founder begins with. Empty: no data.
   // kRestoreFromKvctl: the founder waits until kvctl has restored one into its data directory.
   std::string restore_from;

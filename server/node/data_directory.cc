@@ -351,7 +351,8 @@ absl::StatusOr<MemberData> DataDirectory::OpenLogAndState() {
               .commit = std::max(data.stored.applied, data.stored.commit),
               .revision = head.revision,
               .members = NewestMembers(data.stored),
-              .time_ms = head.time_ms};
+              .time_ms = head.time_ms,
+              .stale = identity_.state == cluster::State::kStale};
   ancestors_ = cluster::DecodeAncestors(data.machine->Ancestors());
   context_.Info(fmt::format("log and state are open: log={} term={} state={} took={}ms", last.index,
                             data.stored.hard_state.term, data.stored.applied,

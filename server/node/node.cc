@@ -244,22 +244,21 @@ void Node::ReadNodeStatus(absl::AnyInvocable<void(cluster::NodeStatus) &&> done)
       [this, done = std::move(done)]() mutable { std::move(done)(startup_.node_status()); });
 }
 
-void Node::SurveyPeers(cluster::PeersSurveyed done) {
-  context_.handle->Post([this, done = std::move(done)]() mutable {
+void Node::GatherFacts(absl::Duration backup_timeout, FactsGathered done) {
+  context_.handle->Post([this, backup_timeout, done = std::move(done)]() mutable {
     const cluster::NodeStatus self = startup_.node_status();
-    std::vector<cluster::Listed> others;
-    if (self.holds) {
-      others = cluster::OthersOf(self.holds->members, self.member_id);
-    } else if (startup_.bootstrap() != nullptr) {
-      others = startup_.bootstrap()->peers();
-    }
-    cluster::SurveyPeers(
-        &context_.network, context_.handle, self, others, cluster::kSurveyTimeout,
-        [self, done = std::move(done)](std::vector<cluster::PeerStatus> seen) mutable {
-          seen.insert(seen.begin(), {.who = {.name = self.name, .peer_urls = self.peer_urls},
-                                     .node_status = self});
-          std::move(done)(std::move(seen));
-        });
+    const auto* bootstrap = self.holds ? nullptr : startup_.bootstrap();
+    SurveyAll(context_, self, bootstrap ? bootstrap->peers() : std::vector<cluster::Listed>(),
+              [=, this, done = std::move(done)](std::vector<cluster::PeerStatus> seen) mutable {
+                seen.insert(seen.begin(), {.who = {.name = self.name, .peer_urls = self.peer_urls},
+                                           .node_status = startup_.node_status()});
+                backups_.Read(
+                    self.cluster_id, backup_timeout,
+                    [seen = std::move(seen),
+                     done = std::move(done)](std::vector<cluster::BackupEnd> ends) mutable {
+                      std::move(done)(cluster::WithoutDuplicates({seen, std::move(ends)}));
+                    });
+              });
   });
 }
 

@@ -24,6 +24,7 @@
 #include "absl/status/status.h"
 #include "absl/time/time.h"
 #include "server/backup/uploader.h"
+#include "server/node/backup_survey.h"
 #include "server/node/context.h"
 #include "server/node/data_directory.h"
 #include "server/node/membership.h"
@@ -81,8 +82,10 @@ class Node {
   MembershipStatus membership_status() const { return context_.status(); }
   // `done` runs on the node's loop, or never if the node is destroyed before.
   void ReadNodeStatus(absl::AnyInvocable<void(cluster::NodeStatus) &&> done);
-  // Asks all processes that this one knows for their status. Its own is the first; `done` as above.
-  void SurveyPeers(cluster::PeersSurveyed done);
+  // Asks all processes that this one knows for their status, and then reads the backup for at
+  // most `backup_timeout`. This process is the first of the result; `done` as above.
+  using FactsGathered = absl::AnyInvocable<void(cluster::RecoveryFacts) &&>;
+  void GatherFacts(absl::Duration backup_timeout, FactsGathered done);
   // An operator gives up a cluster whose disks are all lost, or the losing side of a fork. An error
   // says why that is refused.
   void ForgetCluster(uint64_t cluster_id, absl::AnyInvocable<void(absl::Status) &&> done);
@@ -102,6 +105,7 @@ class Node {
   NodeContext context_;
   DataDirectory disk_;
   Startup startup_;
+  BackupSurvey backups_{context_};
   absl::AnyInvocable<void(absl::Status) &&> started_;
   bool halted_ = false;
   Index commit_at_start_ = 0;

@@ -6,7 +6,7 @@
 #include <iterator>
 
 #include "base/status.h"
-#include "server/replica/recovery.h"
+#include "server/node/peer_watch.h"
 
 namespace kv {
 namespace {
@@ -36,10 +36,10 @@ absl::Status ForcedRecovery::ReadMembers() {
         "backup",
         self_.cluster_id);
   }
-  facts_ = {.cluster_id = self_.cluster_id,
-            .self = self_.member_id,
-            .members = NewestMembers(data.stored),
-            .others = {}};
+  facts_ = {.self = self_,
+            .given_up = context_.config.force_new_cluster,
+            .discards_newer = context_.config.force_discards_newer};
+  disk_.Describe(facts_.self);
   return absl::OkStatus();
 }
 
@@ -56,13 +56,11 @@ void ForcedRecovery::Survey() {
                     {fmt::format("the marker cannot be read: {}", Message(marker.status()))});
     context_.After(kSurveyPause, [this] { Survey(); });
   };
-  cluster::SurveyPeers(&context_.network, context_.handle, self_,
-                       cluster::OthersOf(facts_.members, facts_.self), cluster::kSurveyTimeout,
-                       [this, on_marker](std::vector<cluster::PeerStatus> seen) {
-                         facts_.others = std::move(seen);
-                         if (context_.config.marker == nullptr) return Decide();
-                         context_.config.marker->Read(OnLoop(context_.handle, on_marker));
-                       });
+  SurveyAll(context_, facts_.self, {}, [this, on_marker](std::vector<cluster::PeerStatus> seen) {
+    facts_.others.processes = std::move(seen);
+    if (context_.config.marker == nullptr) return Decide();
+    context_.config.marker->Read(OnLoop(context_.handle, on_marker));
+  });
 }
 
 void ForcedRecovery::Decide() {
@@ -77,8 +75,23 @@ void ForcedRecovery::Decide() {
       return std::move(done_)(absl::OkStatus());
     case cluster::ForceDecision::Kind::kForce:
       if (++surveys_ == kLossSurveys) return std::move(done_)(CreateCluster());
+      if (surveys_ == kLossSurveys - 1) return ReadBackups();
       return context_.After(kSurveyPause, [this] { Survey(); });
   }
+}
+
+// This comes late, because members that are only cut off may still upload.
+void ForcedRecovery::ReadBackups() {
+  backups_.Read(
+      self_.cluster_id, BackupSurvey::kTimeout, [this](std::vector<cluster::BackupEnd> ends) {
+        for (const cluster::BackupEnd& end : ends) {
+          if (end.error.empty()) continue;
+          context_.Warn("--force-new-cluster: cannot tell whether the backup has newer data: " +
+                        end.error);
+        }
+        facts_.others.backups = std::move(ends);
+        context_.After(kSurveyPause, [this] { Survey(); });
+      });
 }
 
 // The whole log is applied to the backup: entries that only this member still has may have been
@@ -92,10 +105,19 @@ absl::StatusOr<RestoreOrder> ForcedRecovery::BackUpOwnData() {
   ASSIGN_OR_RETURN(const std::string path, BeginRestore(context_.env, context_.config.data_dir));
   ASSIGN_OR_RETURN(const KvMachine::Copied copied, data.machine->CopyWith(rest, path));
   RETURN_IF_ERROR(VerifySnapshot(context_.env, path).status());
+  // Clients may have seen the revisions of any other history. A successor that does not answer has
+  // begun about one bump above this disk.
+  Revision highest = copied.head.revision;
+  if (self_.superseded_by != 0) highest += static_cast<Revision>(kRevisionBump);
+  for (const auto& backup : facts_.others.backups) highest = std::max(highest, backup.revision);
+  for (const cluster::NodeStatus* other : DisksAmong(facts_.others.processes)) {
+    highest = std::max(highest, other->holds->revision);
+  }
+  highest = std::min(highest, std::max(kRevisionMax, copied.head.revision));
   return RestoreOrder{.cluster_id = self_.cluster_id,
                       .revision = copied.head.revision,
                       .machine_version = copied.cluster_version,
-                      .bump = kRevisionBump,
+                      .bump = static_cast<uint64_t>(highest - copied.head.revision) + kRevisionBump,
                       .mark_compacted = true};
 }
 
@@ -112,7 +134,7 @@ absl::Status ForcedRecovery::CreateCluster() {
   identity.cluster_id = draw();
   identity.member_id = draw();
   identity.name = self_.name;
-  identity.supersedes = self_.cluster_id;
+  identity.supersedes = facts_.given_up;
   identity.record = {.cluster_id = identity.cluster_id,
                      .attempt = 1,
                      .token_hash = self_.token_hash,

@@ -11,17 +11,18 @@
 #include "base/log_limit.h"
 #include "server/cluster/force.h"
 #include "server/cluster/lone_voter.h"
+#include "server/node/backup_survey.h"
 #include "server/node/data_directory.h"
 
 namespace kv {
 
-// --force-new-cluster: confirms that the other members are lost, and then makes this disk the only
-// founder of a new cluster with the same keys (server/cluster/force.h).
+// --force-new-cluster: confirms that the other members are lost and that no newer data exists, and
+// then makes this disk the only founder of a new cluster with the same keys
+// (server/cluster/force.h).
 class ForcedRecovery {
  public:
   // OK: the start goes on with the disk's identity, which may be a new one.
   using Done = absl::AnyInvocable<void(absl::Status) &&>;
-  // `self` is sent with each Hello.
   ForcedRecovery(NodeContext& context, DataDirectory& disk, cluster::NodeStatus self, Done done)
       : context_(context), disk_(disk), self_(std::move(self)), done_(std::move(done)) {}
   void Start();
@@ -30,6 +31,7 @@ class ForcedRecovery {
   absl::Status ReadMembers();
   void Survey();
   void Decide();
+  void ReadBackups();
   absl::StatusOr<RestoreOrder> BackUpOwnData();
   absl::Status CreateCluster();
 
@@ -38,6 +40,7 @@ class ForcedRecovery {
   const cluster::NodeStatus self_;
   Done done_;
   cluster::ForceFacts facts_;
+  BackupSurvey backups_{context_};
   int surveys_ = 0;  // So many have shown that the cluster is lost.
 };
 

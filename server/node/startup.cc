@@ -34,8 +34,15 @@ void Startup::LoadDisk() {
   const cluster::Identity& identity = disk_.identity();
   const bool holds_data = identity.data_laid && (identity.state == cluster::State::kMember ||
                                                  identity.state == cluster::State::kStale);
-  if (!holds_data || context_.config.force_new_cluster != identity.cluster_id)
+  // After a fork, only a new decision counts: the flag must name the successor.
+  const uint64_t replaceable =
+      identity.superseded_by != 0 ? identity.superseded_by : identity.cluster_id;
+  if (!holds_data) return BecomeMember();
+  if (context_.config.force_new_cluster != replaceable) {
+    // A stale disk reports its log, because it may be all that is left. It can join without it.
+    if (identity.state == cluster::State::kStale) disk_.Open(std::nullopt).IgnoreError();
     return BecomeMember();
+  }
   forced_recovery_.emplace(context_, disk_, node_status(), [this](const absl::Status& recovered) {
     recovered.ok() ? BecomeMember() : done_(recovered);
   });

@@ -1,11 +1,14 @@
 #include "server/process/admin_handlers.h"
 
+#include <algorithm>
+#include <filesystem>
 #include <functional>
 #include <memory>
 #include <utility>
 
 #include "absl/time/clock.h"
 #include "base/status.h"
+#include "server/cluster/hello.h"
 #include "server/runtime/caller.h"
 #include "storage/disk_watch.h"
 
@@ -33,6 +36,17 @@ kvd::v1::State ToWire(State state) {
   return kvd::v1::STATE_UNSPECIFIED;
 }
 
+kvd::v1::Log ToWire(const cluster::Holding& holds) {
+  kvd::v1::Log log;
+  log.set_term(holds.term);
+  log.set_last_index(holds.last.index);
+  log.set_last_term(holds.last.term);
+  log.set_commit_index(holds.commit);
+  log.set_revision(holds.revision);
+  log.set_time_ms(holds.time_ms);
+  return log;
+}
+
 kvd::v1::NodeStatusResponse ToWire(const cluster::NodeStatus& node_status) {
   kvd::v1::NodeStatusResponse response;
   response.set_name(node_status.name);
@@ -45,15 +59,7 @@ kvd::v1::NodeStatusResponse ToWire(const cluster::NodeStatus& node_status) {
   response.mutable_peer_urls()->Assign(node_status.peer_urls.begin(), node_status.peer_urls.end());
   response.mutable_client_urls()->Assign(node_status.client_urls.begin(),
                                          node_status.client_urls.end());
-  if (node_status.holds) {
-    kvd::v1::Log* log = response.mutable_log();
-    log->set_term(node_status.holds->term);
-    log->set_last_index(node_status.holds->last.index);
-    log->set_last_term(node_status.holds->last.term);
-    log->set_commit_index(node_status.holds->commit);
-    log->set_revision(node_status.holds->revision);
-    log->set_time_ms(node_status.holds->time_ms);
-  }
+  if (node_status.holds) *response.mutable_log() = ToWire(*node_status.holds);
   return response;
 }
 
@@ -67,23 +73,67 @@ kvd::v1::NodeStatusResponse Own(const Node& node, const cluster::NodeStatus& nod
   return response;
 }
 
-kvd::v1::RecoverPlanResponse ToWire(const Node& node, const std::vector<PeerStatus>& seen,
-                                    cluster::RecoveryPlan plan) {
+kvd::v1::RecoverPlanResponse::Backup ToWire(const cluster::BackupEnd& end) {
+  kvd::v1::RecoverPlanResponse::Backup backup;
+  backup.set_url(end.url);
+  backup.set_key_file(end.key_file);
+  backup.set_cluster_id(end.cluster_id);
+  backup.set_error(end.error);
+  backup.set_complete(end.complete);
+  if (!end.error.empty()) return backup;
+  *backup.mutable_log() = ToWire(cluster::Holding{.last = end.last,
+                                                  .commit = end.last.index,
+                                                  .revision = end.revision,
+                                                  .time_ms = end.time_ms});
+  return backup;
+}
+
+cluster::RecoveryFacts FromWire(const kvd::v1::RecoverPlanRequest& request) {
+  cluster::RecoveryFacts facts;
+  for (const auto& process : request.processes()) {
+    const absl::Status unknown = absl::UnknownError(
+        process.has_node_status() ? "only kvd 0.1.0 has reached it; ask that endpoint alone"
+                                  : process.error());
+    facts.processes.push_back(
+        {.who = {process.name(), {process.peer_urls().begin(), process.peer_urls().end()}},
+         .node_status =
+             process.report().empty() ? unknown : cluster::DecodeHelloAnswer(process.report())});
+  }
+  for (const auto& backup : request.backups()) {
+    const kvd::v1::Log& log = backup.log();
+    facts.backups.push_back({.url = backup.url(),
+                             .key_file = backup.key_file(),
+                             .cluster_id = backup.cluster_id(),
+                             .error = backup.error(),
+                             .last = {.index = log.last_index(), .term = log.last_term()},
+                             .revision = log.revision(),
+                             .time_ms = log.time_ms(),
+                             .complete = backup.complete()});
+  }
+  return cluster::WithoutDuplicates(facts);
+}
+
+kvd::v1::RecoverPlanResponse MakePlan(const Node& node, const cluster::RecoveryFacts& facts,
+                                      const cluster::Deployment& deployment) {
   kvd::v1::RecoverPlanResponse response;
-  for (const PeerStatus& peer : seen) {
+  for (const PeerStatus& peer : facts.processes) {
     kvd::v1::RecoverPlanResponse::Process* process = response.add_processes();
     process->set_name(peer.who.name);
     process->mutable_peer_urls()->Assign(peer.who.peer_urls.begin(), peer.who.peer_urls.end());
     if (!peer.node_status.ok()) {
       process->set_error(std::string(Message(peer.node_status.status())));
     } else {
-      const bool own = &peer == &seen.front();
+      const bool own = &peer == &facts.processes.front() && peer.who.name == deployment.name;
       *process->mutable_node_status() =
           own ? Own(node, *peer.node_status) : ToWire(*peer.node_status);
+      process->set_report(cluster::EncodeHelloAnswer(*peer.node_status));
     }
   }
+  for (const cluster::BackupEnd& end : facts.backups) *response.add_backups() = ToWire(end);
+  cluster::RecoveryPlan plan = cluster::PlanRecovery(facts, deployment);
   response.set_verdict(std::move(plan.verdict));
   response.set_loss(std::move(plan.loss));
+  response.mutable_not_asked()->Assign(plan.not_asked.begin(), plan.not_asked.end());
   response.mutable_steps()->Assign(plan.steps.begin(), plan.steps.end());
   response.set_survivor(std::move(plan.survivor));
   response.set_cluster_id(plan.cluster_id);
@@ -117,9 +167,14 @@ Caller<absl::StatusOr<Response>> Answered(api::Done<Response> done) {
 }  // namespace
 
 api::AdminHandlers MakeAdminHandlers(Node* node, const PortSecurity* security,
-                                     const DiscoveryConfig& discovery) {
-  const cluster::Deployment deployment{.statefulset = discovery.statefulset,
-                                       .kubernetes_namespace = discovery.kubernetes_namespace};
+                                     const Config& config) {
+  std::error_code ignored;
+  const cluster::Deployment deployment{
+      .name = config.name,
+      .data_dir = std::filesystem::absolute(config.data_dir, ignored),
+      .discovers = config.discovery.on(),
+      .statefulset = config.discovery.statefulset,
+      .kubernetes_namespace = config.discovery.kubernetes_namespace};
   api::AdminHandlers handlers;
   handlers.node_status = [node, security](api::Done<kvd::v1::NodeStatusResponse> done) {
     node->ReadNodeStatus([node, security, caller = Answered(std::move(done))](
@@ -130,11 +185,15 @@ api::AdminHandlers MakeAdminHandlers(Node* node, const PortSecurity* security,
       caller.Answer(std::move(response));
     });
   };
-  handlers.plan = [node, deployment](api::Done<kvd::v1::RecoverPlanResponse> done) {
-    node->SurveyPeers([node, deployment, caller = Answered(std::move(done))](
-                          const std::vector<PeerStatus>& seen) mutable {
-      caller.Answer(ToWire(*node, seen, cluster::PlanRecovery(seen, deployment)));
-    });
+  handlers.plan = [node, deployment](const api::Call& call,
+                                     const kvd::v1::RecoverPlanRequest& request,
+                                     api::Done<kvd::v1::RecoverPlanResponse> done) {
+    auto answer = [node, deployment, caller = Answered(std::move(done))](
+                      const cluster::RecoveryFacts& facts) mutable {
+      caller.Answer(MakePlan(*node, facts, deployment));
+    };
+    if (request.processes_size() > 0) return answer(FromWire(request));
+    node->GatherFacts(std::min(BackupSurvey::kTimeout, call.deadline / 2), std::move(answer));
   };
   handlers.forget = [node](uint64_t cluster_id, api::Done<kvd::v1::ForgetClusterResponse> done) {
     node->ForgetCluster(cluster_id,

@@ -11,6 +11,6 @@ namespace kv {
 // Both pointers must outlive the handlers. Calls that the node drops while it stops are answered
 // with an error.
 api::AdminHandlers MakeAdminHandlers(Node* node, const PortSecurity* security,
-                                     const DiscoveryConfig& discovery);
+                                     const Config& config);
 
 }  // namespace kv

@@ -14,6 +14,7 @@
 #include <array>
 #include <csignal>
 #include <cstring>
+#include <filesystem>
 #include <fstream>
 
 #include "absl/time/clock.h"
@@ -127,6 +128,9 @@ void BackupStore::AddTo(NodeConfig& node) {
   // LoadConfig has checked the URL.
   store_ = OpenObjectStore(config_.backup.url, ProcessVariables(), &cancelled_).value();
   node.backup.store = store_.get();
+  node.backup.url = config_.backup.url;
+  std::error_code ignored;  // An empty path stays empty.
+  node.backup.key_file = std::filesystem::absolute(config_.backup.key_file, ignored);
   node.backup.read_keys =
       std::bind_front(archive::Keyring::Read, rocksdb::Env::Default(), config_.backup.key_file);
   node.backup.spare_bytes = std::bind_front(SpareBytesOf, config_.data_dir);

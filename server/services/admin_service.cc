@@ -37,9 +37,18 @@ void AdminService::NodeStatus(const Call&, kvd::v1::NodeStatusRequest,
   });
 }
 
-void AdminService::RecoverPlan(const Call&, kvd::v1::RecoverPlanRequest,
+void AdminService::RecoverPlan(const Call& call, kvd::v1::RecoverPlanRequest request,
                                Done<kvd::v1::RecoverPlanResponse> done) {
-  handlers_.plan(std::move(done));
+  // Rows are compared in pairs, and this loop serves other clients too.
+  constexpr int kRowsMax = 512;
+  constexpr size_t kRowBytesMax = size_t{1} << 20;
+  if (request.processes_size() + request.backups_size() > kRowsMax ||
+      request.ByteSizeLong() > kRowBytesMax) {
+    return std::move(done)(MakeStatus(
+        absl::StatusCode::kInvalidArgument,
+        "a plan takes at most {} rows and {} bytes; name fewer endpoints", kRowsMax, kRowBytesMax));
+  }
+  handlers_.plan(call, std::move(request), std::move(done));
 }
 
 void AdminService::ForgetCluster(const Call& call, kvd::v1::ForgetClusterRequest request,

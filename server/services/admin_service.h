@@ -17,7 +17,8 @@ class RpcService;
 struct AdminHandlers {
   std::function<void(Done<kvd::v1::NodeStatusResponse>)> node_status;
   std::function<kvd::v1::Memory()> memory = {};  // For the status; may be empty.
-  std::function<void(Done<kvd::v1::RecoverPlanResponse>)> plan;
+  std::function<void(const Call&, kvd::v1::RecoverPlanRequest, Done<kvd::v1::RecoverPlanResponse>)>
+      plan;
   std::function<void(uint64_t cluster_id, Done<kvd::v1::ForgetClusterResponse>)> forget;
   // Adds the backup, the certificates and the warnings of a member. May be empty.
   std::function<void(kvd::v1::MemberStatus&)> describe = {};

@@ -4,10 +4,13 @@
 //   member NAME last=INDEX/TERM [of=a,b,c] [cluster=C] [leader=NAME] [commit=INDEX] [revision=R]
 //                                  runs as a member of cluster C (1) with those voters (the last
 //                                  ones that were named)
+//       [superseded-by=C]          has halted, because cluster C has replaced its own
+//   backup last=INDEX/TERM [cluster=C] [revision=R] [incomplete] | backup error=TEXT
 //   blank NAME… | halted NAME… | stale NAME…
 //   silent NAME…                   nobody answers there
 //   plan [kubernetes]              recovery_plan.h
-//   force NAME [marker=C|forming|none]   force.h: whether NAME may go on alone
+//   force NAME [marker=C|none] [cluster=C] [discard-newer]
+//                                  force.h: whether NAME may go on alone
 #include <fmt/format.h>
 
 #include <algorithm>
@@ -26,11 +29,21 @@ namespace {
 // a is member a, b member b: letters of hexadecimal digits.
 MemberId IdOf(const std::string& name) { return name.empty() ? 0 : std::stoull(name, nullptr, 16); }
 
+Position LastOf(const ScriptLine& line) {
+  const std::string last = line.Get("last", "1/1");
+  return {.index = std::stoull(last), .term = std::stoull(last.substr(last.find('/') + 1))};
+}
+
+bool HasWord(const ScriptLine& line, std::string_view word) {
+  return std::ranges::count(line.args, word) > 0;
+}
+
 class RecoveryVocabulary {
  public:
   std::string Run(const ScriptBlock& block) {
     const ScriptLine line = block.Command();
     if (line.command == "member") return Member(line);
+    if (line.command == "backup") return AddBackup(line);
     if (line.command == "plan") return Plan(line);
     if (line.command == "force") return Force(line);
     const std::map<std::string, State> states = {
@@ -71,33 +84,54 @@ class RecoveryVocabulary {
       }
     }
     const std::string& name = line.args.at(0);
-    const std::string last = line.Get("last", "1/1");
-    const size_t slash = last.find('/');
     NodeStatus node_status;
     node_status.name = name;
-    node_status.state = State::kMember;
+    node_status.superseded_by = IdOf(line.Get("superseded-by", ""));
+    node_status.state = node_status.superseded_by == 0 ? State::kMember : State::kHalted;
     node_status.cluster_id = std::stoull(line.Get("cluster", "1"), nullptr, 16);
     node_status.member_id = IdOf(name);
     node_status.leader = IdOf(line.Get("leader", ""));
-    node_status.holds =
-        Holding{.term = std::stoull(last.substr(slash + 1)),
-                .last = {.index = std::stoull(last), .term = std::stoull(last.substr(slash + 1))},
-                .commit = std::stoull(line.Get("commit", "1")),
-                .revision = std::stoll(line.Get("revision", "1")),
-                .members = members_};
+    node_status.holds = Holding{.term = LastOf(line).term,
+                                .last = LastOf(line),
+                                .commit = std::stoull(line.Get("commit", "1")),
+                                .revision = std::stoll(line.Get("revision", "1")),
+                                .members = members_};
     Say(name, node_status);
     return "ok\n";
   }
 
-  std::string Plan(const ScriptLine& line) const {
-    std::vector<PeerStatus> seen;
-    for (const auto& [name, peer] : seen_) seen.push_back(peer);
-    Deployment deployment;
-    if (std::ranges::find(line.args, "kubernetes") != line.args.end()) {
-      deployment = {.statefulset = "kvd", .kubernetes_namespace = "prod"};
+  std::string AddBackup(const ScriptLine& line) {
+    BackupEnd end{.url = "s3://b/p?region=r",
+                  .key_file = "/key",
+                  .cluster_id = IdOf(line.Get("cluster", "1")),
+                  .error = line.Get("error", "")};
+    if (end.error.empty()) {
+      end.last = LastOf(line);
+      end.revision = std::stoll(line.Get("revision", "1"));
+      end.complete = !HasWord(line, "incomplete");
     }
-    const RecoveryPlan plan = PlanRecovery(seen, deployment);
+    backups_.insert_or_assign(end.cluster_id, end);
+    return "ok\n";
+  }
+
+  RecoveryFacts FactsWithout(const std::string& excluded) const {
+    RecoveryFacts facts;
+    for (const auto& [name, peer] : seen_) {
+      if (name != excluded) facts.processes.push_back(peer);
+    }
+    for (const auto& [id, end] : backups_) facts.backups.push_back(end);
+    return facts;
+  }
+
+  std::string Plan(const ScriptLine& line) const {
+    Deployment deployment{.name = "c", .data_dir = "/data", .discovers = true};
+    if (HasWord(line, "kubernetes")) {
+      deployment.statefulset = "kvd";
+      deployment.kubernetes_namespace = "prod";
+    }
+    const RecoveryPlan plan = PlanRecovery(FactsWithout(""), deployment);
     std::string text = plan.verdict + "\n";
+    for (const std::string& source : plan.not_asked) text += "not asked: " + source + "\n";
     if (!plan.loss.empty()) text += "loss: " + plan.loss + "\n";
     for (const std::string& step : plan.steps) text += "- " + step + "\n";
     return text;
@@ -105,13 +139,10 @@ class RecoveryVocabulary {
 
   std::string Force(const ScriptLine& line) const {
     const std::string& name = line.args.at(0);
-    ForceFacts facts{.cluster_id = seen_.at(name).node_status->cluster_id,
-                     .self = IdOf(name),
-                     .members = seen_.at(name).node_status->holds->members,
-                     .others = {}};
-    for (const auto& [other, peer] : seen_) {
-      if (other != name) facts.others.push_back(peer);
-    }
+    ForceFacts facts{.self = *seen_.at(name).node_status,
+                     .given_up = IdOf(line.Get("cluster", "1")),
+                     .discards_newer = HasWord(line, "discard-newer"),
+                     .others = FactsWithout(name)};
     if (const std::string marker = line.Get("marker", ""); marker == "none") {
       facts.marker = Marker();
     } else if (!marker.empty()) {
@@ -132,6 +163,7 @@ class RecoveryVocabulary {
   }
 
   std::map<std::string, PeerStatus> seen_;
+  std::map<uint64_t, BackupEnd> backups_;
   raft::Members members_;
 };
 

@@ -55,9 +55,9 @@ class FuzzedMember {
     api::Services::Parts parts{&runtime_, &node_.replica(), &node_.machine(), &metrics_};
     parts.leases = &node_.leases();
     const auto refuse = [](auto done) { std::move(done)(absl::UnavailableError("not a process")); };
-    parts.admin = {.node_status = refuse, .plan = refuse, .forget = [refuse](uint64_t, auto done) {
-                     refuse(std::move(done));
-                   }};
+    parts.admin = {.node_status = refuse,
+                   .plan = [refuse](const auto&, auto, auto done) { refuse(std::move(done)); },
+                   .forget = [refuse](uint64_t, auto done) { refuse(std::move(done)); }};
     services_.emplace(options, parts);
     KV_CHECK(services_->Start().ok(), "the client port does not open");
     Propose(RaiseClusterVersion(kMachineVersion));  // Waits until the member is the leader.

@@ -1,0 +1,78 @@
+#include "server/cluster/recovery_facts.h"
+
+#include <algorithm>
+#include <tuple>
+
+#include "base/mark.h"
+#include "server/cluster/slots.h"
+
+namespace kv::cluster {
+namespace {
+
+// Whether `answer` comes from the process that did not answer as `silent`, perhaps at an old
+// address.
+bool AnswersFor(const PeerStatus& answer, const Listed& silent) {
+  const NodeStatus& status = *answer.node_status;
+  if (!status.holds)
+    return status.name == silent.name && ShareAny(status.peer_urls, silent.peer_urls);
+  const std::optional<MemberRecord> record = RecordOf(status.holds->members, status.member_id);
+  return status.name == silent.name || (record && record->name == silent.name);
+}
+
+bool IsSameProcess(const PeerStatus& one, const PeerStatus& other) {
+  if (!one.node_status.ok()) {
+    return other.node_status.ok() ? AnswersFor(other, one.who) : one.who == other.who;
+  }
+  return other.node_status.ok() && one.node_status->node_uuid == other.node_status->node_uuid &&
+         one.node_status->peer_urls == other.node_status->peer_urls;
+}
+
+}  // namespace
+
+RecoveryFacts WithoutDuplicates(const RecoveryFacts& facts) {
+  RecoveryFacts unique;
+  for (const PeerStatus& process : facts.processes) {
+    const auto covers = [&](const PeerStatus& other) { return IsSameProcess(process, other); };
+    if (std::ranges::any_of(unique.processes, covers)) continue;
+    std::erase_if(unique.processes,
+                  [&](const PeerStatus& other) { return IsSameProcess(other, process); });
+    unique.processes.push_back(process);
+  }
+  const auto rank = [](const BackupEnd& end) { return std::tuple(end.last.index, end.last.term); };
+  for (const BackupEnd& backup : facts.backups) {
+    const auto known = std::ranges::find_if(unique.backups, [&](const BackupEnd& other) {
+      return other.url == backup.url && other.cluster_id == backup.cluster_id;
+    });
+    if (known == unique.backups.end()) {
+      unique.backups.push_back(backup);
+    } else if (rank(*known) < rank(backup)) {
+      *known = backup;
+    }
+  }
+  return unique;
+}
+
+const NodeStatus* NewestDisk(const RecoveryFacts& facts, uint64_t cluster_id) {
+  const NodeStatus* newest = nullptr;
+  for (const NodeStatus* disk : DisksAmong(facts.processes)) {
+    if (disk->cluster_id != cluster_id) continue;
+    if (newest == nullptr || IsNewer(disk->holds->last, newest->holds->last)) newest = disk;
+  }
+  return newest;
+}
+
+const BackupEnd* NewerBackup(const RecoveryFacts& facts, const NodeStatus& disk) {
+  if (MUTANT("recovery.backup_overlooked")) return nullptr;
+  const BackupEnd* newest = nullptr;
+  for (const BackupEnd& backup : facts.backups) {
+    if (backup.cluster_id != disk.cluster_id) continue;
+    const Position last = newest == nullptr ? disk.holds->last : newest->last;
+    // A deposed leader may have a longer log, of entries that were never committed.
+    bool has_later_term = backup.last.term > last.term;
+    if (MUTANT("recovery.backup_compared_by_index")) has_later_term = false;
+    if (has_later_term || backup.last.index > last.index) newest = &backup;
+  }
+  return newest;
+}
+
+}  // namespace kv::cluster

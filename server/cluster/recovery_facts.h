@@ -1,0 +1,41 @@
+// RecoveryFacts say where the data of a cluster is: on the disks of processes, and in the
+// continuous backup. The plan (recovery_plan.h) and --force-new-cluster (force.h) both compare
+// these sources with the functions here, so they agree. Pure.
+#pragma once
+
+#include <cstdint>
+#include <string>
+#include <vector>
+
+#include "server/cluster/peer_survey.h"
+
+namespace kv::cluster {
+
+// The newest state that the continuous backup of one cluster can restore.
+struct BackupEnd {
+  std::string url;
+  std::string key_file{};   // Empty: the backup is not encrypted.
+  uint64_t cluster_id = 0;  // 0 if the store could not be listed.
+  std::string error{};      // Why the fields below are not known.
+  Position last{};          // Its term is 0 if that is not known.
+  int64_t revision = 0;
+  int64_t time_ms = 0;
+  bool complete = false;  // False: a restore must name the revision, because objects are missing.
+};
+
+struct RecoveryFacts {
+  std::vector<PeerStatus> processes;
+  std::vector<BackupEnd> backups{};
+};
+
+// Keeps one entry for each process and each backup, and their order. An answer replaces a failure.
+RecoveryFacts WithoutDuplicates(const RecoveryFacts& facts);
+
+// The disk of this cluster that has the newest log, or null.
+const NodeStatus* NewestDisk(const RecoveryFacts& facts, uint64_t cluster_id);
+
+// The backup of the disk's cluster, if it has a committed entry that the disk's whole log lacks.
+// Otherwise null. `disk.holds` must be set.
+const BackupEnd* NewerBackup(const RecoveryFacts& facts, const NodeStatus& disk);
+
+}  // namespace kv::cluster

@@ -1,0 +1,79 @@
+#include "server/node/backup_survey.h"
+
+#include <fmt/format.h>
+
+#include <utility>
+
+#include "base/status.h"
+#include "storage/archive/restorable_end.h"
+
+namespace kv {
+namespace {
+
+cluster::BackupEnd ToBackupEnd(const backup::Options& options, uint64_t cluster_id,
+                               const absl::StatusOr<archive::RestorableEnd>& found) {
+  cluster::BackupEnd end{
+      .url = options.url, .key_file = options.key_file, .cluster_id = cluster_id};
+  if (!found.ok()) {
+    end.error = Message(found.status());
+    return end;
+  }
+  end.last = {.index = found->at.index, .term = found->term};
+  end.revision = found->at.revision;
+  end.time_ms = absl::ToUnixMillis(found->at.time);
+  end.complete = found->complete;
+  return end;
+}
+
+}  // namespace
+
+// The reader uses only `deadline`.
+struct BackupSurvey::Request {
+  const absl::Duration deadline;
+  Done done;
+  std::vector<cluster::BackupEnd> ends{};
+
+  void Finish() {
+    if (done) std::exchange(done, nullptr)(ends);
+  }
+};
+
+void BackupSurvey::Read(uint64_t cluster_id, absl::Duration timeout, Done done) {
+  const backup::Options& options = context_.config.backup;
+  if (options.store == nullptr) return std::move(done)({});
+  if (reader_ == nullptr) reader_ = context_.runtime.NewSequence("backup-survey");
+  const auto request =
+      std::make_shared<Request>(Request{context_.runtime.Uptime() + timeout, std::move(done)});
+  reader_->Post([this, request, cluster_id] { ReadStore(request, cluster_id); });
+  context_.loop->PostAfter(timeout, [&options, request, timeout] {
+    request->ends.push_back(ToBackupEnd(
+        options, 0,
+        MakeStatus(absl::StatusCode::kDeadlineExceeded, "{} could not be read within {:.1f} s",
+                   options.url, absl::ToDoubleSeconds(timeout))));
+    request->Finish();
+  });
+}
+
+void BackupSurvey::ReadStore(const std::shared_ptr<Request>& request, uint64_t first) {
+  const backup::Options& options = context_.config.backup;
+  const auto is_late = [&] { return context_.runtime.Uptime() >= request->deadline; };
+  auto add = OnLoop(context_.handle,
+                    [request](cluster::BackupEnd end) { request->ends.push_back(std::move(end)); });
+  if (is_late()) return;
+  const absl::StatusOr<archive::Keyring> keys = options.read_keys();
+  absl::StatusOr<std::vector<uint64_t>> ids =
+      keys.ok() ? archive::ListClusters(*options.store) : keys.status();
+  if (!ids.ok()) {
+    add(ToBackupEnd(options, 0, ids.status()));
+  } else {
+    std::erase(*ids, first);
+    if (first != 0) ids->insert(ids->begin(), first);
+    for (const uint64_t id : *ids) {
+      if (is_late()) return;
+      add(ToBackupEnd(options, id, archive::FindRestorableEnd({options.store, id, *keys})));
+    }
+  }
+  context_.handle->Post([request] { request->Finish(); });
+}
+
+}  // namespace kv

@@ -1,0 +1,37 @@
+// BackupSurvey finds out how far the backups under --backup-url reach, for a recovery.
+//
+// The store may hang, so it is read on a sequence of its own, and each caller has a timeout. Use
+// this class on the node's loop.
+#pragma once
+
+#include <cstdint>
+#include <memory>
+#include <vector>
+
+#include "absl/functional/any_invocable.h"
+#include "server/cluster/recovery_facts.h"
+#include "server/node/context.h"
+
+namespace kv {
+
+class BackupSurvey {
+ public:
+  static constexpr absl::Duration kTimeout = absl::Seconds(10);
+
+  explicit BackupSurvey(NodeContext& context) : context_(context) {}
+
+  // Calls `done` once, within `timeout`, unless the node is destroyed first. It gets an entry for
+  // each cluster under the URL, or one with an error. Without --backup-url it gets none. The backup
+  // of `cluster_id` is read first; that may be 0.
+  using Done = absl::AnyInvocable<void(std::vector<cluster::BackupEnd>) &&>;
+  void Read(uint64_t cluster_id, absl::Duration timeout, Done done);
+
+ private:
+  struct Request;
+  void ReadStore(const std::shared_ptr<Request>& request, uint64_t first);
+
+  NodeContext& context_;
+  std::unique_ptr<Loop> reader_;  // Null until it is needed.
+};
+
+}  // namespace kv

@@ -255,6 +255,7 @@ void Cluster::Start(Host& host) {
       started.id = process->node->identity().member_id;
       const uint64_t cluster_id = process->node->identity().cluster_id;
       if (cluster_id_ != 0 && cluster_id != cluster_id_) {
+        if (options_.recoveries) return Serve(started);
         FailRun(fmt::format("two clusters serve: {:x} and {:x}", cluster_id_, cluster_id));
       }
       const KvMachine& machine = process->node->machine();
@@ -315,6 +316,14 @@ void Cluster::PutBack(Host& host, std::unique_ptr<SimDisk> disk) {
   replaced_disks_.push_back(std::exchange(host.disk, std::move(disk)));
 }
 
+void Cluster::ReplaceDisk(Host& host) {
+  KV_CHECK(!host.up(), "cannot replace the disk of a running process");
+  if (tracing()) Note(&host, "gets a blank disk");
+  replaced_disks_.push_back(
+      std::exchange(host.disk, std::make_unique<SimDisk>(&scheduler_, options_.real_rocksdb)));
+  host.id = 0;
+}
+
 std::string Cluster::TakeBackup(Host& host) {
   auto copied = host.machine().Copy("/backup");
   KV_CHECK(copied.ok(), Describe(copied.status()));
@@ -335,16 +344,14 @@ std::string Cluster::TakeBackup(Host& host) {
 }
 
 void Cluster::Restore(Host& host, std::string_view backup, uint64_t bump) {
-  KV_CHECK(!host.up(), "cannot replace the disk of a running process");
-  if (tracing()) Note(&host, "gets a new disk with a restored backup");
-  auto disk = std::make_unique<SimDisk>(&scheduler_, options_.real_rocksdb);
+  ReplaceDisk(host);
+  if (tracing()) Note(&host, "restores a backup");
+  SimDisk* const disk = host.disk.get();
   KV_CHECK(WriteFileAtomically(disk->env(), "/backup", backup).ok());
   const absl::StatusOr<Backup> restored =
       PrepareRestore(disk->env(), OpenBackup(disk->env(), "/backup"), kDataDir,
                      {.bump = bump, .mark_compacted = bump > 0});
   KV_CHECK(restored.ok(), Describe(restored.status()));
-  replaced_disks_.push_back(std::exchange(host.disk, std::move(disk)));
-  host.id = 0;
   if (cluster_id_ == 0) invariants_.BeginsAt(cluster::kRestoredPosition);
 }
 
@@ -664,6 +671,18 @@ bool Cluster::SurvivesWithout(const std::vector<const Host*>& lost) {
   return true;
 }
 
+InvariantChecker& Cluster::InvariantsOf(Node& node) {
+  const uint64_t cluster_id = node.replica().cluster_id();
+  if (cluster_id == cluster_id_) return invariants_;
+  const auto [at, is_new] = later_invariants_.try_emplace(
+      cluster_id, [this](MemberId id) { return DiskOf(id); }, options_.thorough);
+  if (is_new) {
+    at->second.BeginsAt(cluster::kRestoredPosition);
+    at->second.Founded(node.machine().applied(), node.machine().members());
+  }
+  return at->second;
+}
+
 void Cluster::After(SimLoop& loop) {
   auto* const process = static_cast<Process*>(loop.runtime().owner);
   if (options_.pods && loop.kind() == LoopKind::kNode) Recognize(*process);
@@ -679,7 +698,7 @@ void Cluster::After(SimLoop& loop) {
     }
     const raft::Core& core = process->node->replica().core();
     const raft::Role before = process->life.led ? raft::Role::kLeader : raft::Role::kFollower;
-    invariants_.AfterRaft(process->life, core, scheduler_.now());
+    InvariantsOf(*process->node).AfterRaft(process->life, core, scheduler_.now());
     if (options_.pods && process->host->rotten && process->life.led) {
       FailRun(fmt::format("{} became leader with an old copy of its disk", process->host->name));
     }
@@ -687,8 +706,8 @@ void Cluster::After(SimLoop& loop) {
       Note(process->host, fmt::format("becomes leader in term {}", core.term()));
     }
   } else if (loop.kind() == LoopKind::kApply) {
-    invariants_.AfterApply(process->life, process->host->id, process->node->machine(),
-                           scheduler_.now());
+    InvariantsOf(*process->node)
+        .AfterApply(process->life, process->host->id, process->node->machine(), scheduler_.now());
     if (process->host->dies_adopting) DieIfAdopting(*process);
   }
 }

@@ -8,6 +8,7 @@
 #include <cstdint>
 #include <deque>
 #include <functional>
+#include <map>
 #include <memory>
 #include <optional>
 #include <string>
@@ -51,6 +52,8 @@ struct ClusterOptions {
   bool join = false;   // Not for pods: the hosts are started with --join, not --initial-cluster.
   bool marker = true;  // Pods only: the platform stores a cluster marker.
   size_t founders_max = 3;  // With `pods` or `join`.
+  // An operator may create further clusters. Each of them gets an InvariantChecker of its own.
+  bool recoveries = false;
   bool trace = false;
   bool trace_wire = false;  // The timeline also shows every envelope.
   // Of the members. It is ahead of a new cluster, so that the leader must raise the version.
@@ -143,6 +146,8 @@ class Cluster {
   void LosePower(Host& host);  // Also loses everything that was not synced.
   // Replaces the disk of `host`, which must be down, by an older copy of it.
   void PutBack(Host& host, std::unique_ptr<SimDisk> disk);
+  // The same with a blank disk.
+  void ReplaceDisk(Host& host);
   // The bytes of a backup of `host`, which must be serving.
   std::string TakeBackup(Host& host);
   // Replaces the disk of `host`, which must be down, by one on which the backup was restored.
@@ -197,6 +202,7 @@ class Cluster {
   void After(SimLoop& loop);
   void Recognize(Process& process);
   void DieIfAdopting(const Process& process);
+  InvariantChecker& InvariantsOf(Node& node);
   const SimDisk* DiskOf(MemberId id);
 
   const ClusterOptions options_;
@@ -204,6 +210,7 @@ class Cluster {
   Scheduler scheduler_;
   Wire wire_;
   InvariantChecker invariants_;
+  std::map<uint64_t, InvariantChecker> later_invariants_;  // By cluster id.
   SimPlatform platform_;
   std::deque<Host> hosts_;
   std::vector<std::unique_ptr<Process>> dying_;

@@ -6,6 +6,7 @@
 //   kvsim --mutant NAME ...  with a known bug put back
 //   kvsim --pods ...         runs of pods that discover each other (pods_run.h)
 //   kvsim --backups ...      runs with a continuous backup (backups.h)
+//   kvsim --recovery ...     runs with disasters and an operator (recovery_run.h)
 //   kvsim --calm --seeds ... the fixed load without faults for measuring speed
 //
 // The last line is `seed N ok digest H` or `seed N FAILED ...` (with --seeds, a summary).
@@ -28,6 +29,7 @@
 #include "base/check.h"
 #include "base/mark.h"
 #include "tests/sim/pods_run.h"
+#include "tests/sim/recovery_run.h"
 #include "tests/sim/run.h"
 
 namespace kv::sim {
@@ -43,6 +45,7 @@ struct Settings {
   bool calm = false;
   bool pods = false;
   bool backups = false;
+  bool recovery = false;
   bool marks = false;  // Count how often the runs reach each MARK.
 };
 
@@ -121,6 +124,10 @@ RunResult RunHere(uint64_t seed, const Settings& settings) {
   if (settings.pods) {
     return RunHere(seed, settings,
                    std::make_unique<PodsRun>(seed, settings.timeline, settings.wire));
+  }
+  if (settings.recovery) {
+    return RunHere(seed, settings,
+                   std::make_unique<RecoveryRun>(seed, settings.timeline, settings.wire));
   }
   Swarm swarm = SwarmOf(seed, settings);
   swarm.cluster.trace = settings.timeline;
@@ -329,6 +336,7 @@ int Main(int argc, char** argv) {
   app.add_option("--without", without, "Disable this kind of fault (may be repeated)");
   app.add_flag("--pods", settings.pods, "Run pods that discover each other");
   app.add_flag("--backups", settings.backups, "Run members with a continuous backup");
+  app.add_flag("--recovery", settings.recovery, "Run disasters, and follow the recovery plan");
   app.add_flag("--calm", settings.calm, "Run five members without faults, to measure speed");
   app.add_flag("--marks", settings.marks, "Print how often each mark in the code was reached");
   app.add_flag("--shrink", shrink, "Search for a smaller run that still fails");

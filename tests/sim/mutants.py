@@ -113,7 +113,7 @@ def kill(name):
 
 
 def by_simulation(name):
-    mode = ["--backups"] if name.startswith("backup.") else []
+    mode = {"backup": ["--backups"], "recovery": ["--recovery"]}.get(name.partition(".")[0], [])
     result = subprocess.run(
         [BIN / "kvsim", *mode, "--mutant", name, "--seeds", f"0..{SEEDS}", "--failures", "1"],
         capture_output=True, text=True)

@@ -1,14 +1,24 @@
-"""Tests the recovery of a cluster that has lost its quorum, from the disk of one member.
+"""Tests the recovery of a cluster that has lost its quorum or has forked, with the commands that the plan and
+docs/repair.md print.
 
 Run: python3 tests/e2e/recover_test.py (see cluster.py).
 """
 
+import datetime
 import json
 import re
+import shlex
 import shutil
+import signal
+import socket
+import struct
+import subprocess
+import time
 import unittest
 
-from cluster import Cluster, await_condition
+import printed
+from cluster import BIN, Cluster, await_condition, fetch, free_ports
+from continuous_backup_test import chains, flags as backup_flags, new_key
 from join_test import identity, joiners, voters
 
 
@@ -16,9 +26,14 @@ def status(member):
     return member.cluster.kvctl("status", endpoints=member.endpoint, check=False, timeout="5s")
 
 
+def status_text(member):
+    result = status(member)
+    return result.stdout + result.stderr
+
+
 def await_status(member, pattern):
     await_condition(f"kvctl status of {member.name} to show {pattern!r}",
-                    lambda: re.search(pattern, status(member).stdout))
+                    lambda: re.search(pattern, status_text(member)))
 
 
 def plan(member):
@@ -32,6 +47,263 @@ def answers(member):
     """Whether the process responds. One that does not serve needs some seconds before it does."""
     return member.cluster.kvctl("recover", "plan", endpoints=member.endpoint,
                                 check=False).returncode == 0
+
+
+def await_plan(members, verdict):
+    """Runs the page's command at these members until the plan has this verdict. Returns its text."""
+    command = shlex.split(printed.blocks("docs/repair.md", "The quorum is lost")[0], comments=True)[1:]
+
+    def ask():
+        said = members[0].cluster.kvctl(*command, endpoints=",".join(m.endpoint for m in members), check=False).stdout
+        return verdict in said and said
+    return await_condition(f"a plan with {verdict!r}", ask)
+
+
+def force_flag(text):
+    return re.search(r"--force-new-cluster=\S+", text).group(0)
+
+
+def put(member, key):
+    """Returns the revision of the write."""
+    def written():
+        return member.cluster.kvctl("put", key, "v", "-w", "json", endpoints=member.endpoint, check=False).stdout
+    return json.loads(await_condition(f"a put at {member.name}", written))["header"]["revision"]
+
+
+def keys(member, *options):
+    return member.cluster.kvctl("get", "", "--prefix", "--keys-only", *options, endpoints=member.endpoint).stdout.split()
+
+
+def move_away(member):
+    if member.process is not None:
+        member.kill()
+    member.data_dir.rename(member.folder / f"old-{len(list(member.folder.iterdir()))}")
+
+
+def recorded_commit(member):
+    """The commit index in the member's floor (storage/README.md)."""
+    floor = (member.data_dir / "member/log/FLOOR").read_bytes()
+    return max(struct.unpack_from("<8Q", floor, slot + 28)[5] for slot in (0, 4096))
+
+
+def await_backup(member, url, revision):
+    def uploaded():
+        found = re.search(r"restorable up to \S+ \(revision (\d+)", status(member).stdout)
+        return found and int(found[1]) >= revision
+    await_condition(f"revision {revision} in {url}", uploaded)
+
+
+class RestartTest(unittest.TestCase):
+    def test_a_member_without_a_quorum_serves_and_saves_what_was_committed(self):
+        with Cluster(3) as cluster:
+            cluster.start()
+            saved = str(cluster.folder / "saved.db")
+            # This comes before the put, because a snapshot flushes the state.
+            await_condition("a snapshot without a warning", lambda: not cluster.kvctl("snapshot", "save", saved).stderr)
+            began = time.time()
+            revision = put(cluster.members[0], "a")
+            cluster.await_caught_up()
+            stopped, killed, third = cluster.members
+            applied = killed.status()["raftAppliedIndex"]
+            await_condition("the floor", lambda: recorded_commit(killed) >= applied)
+            killed.kill()
+            third.kill()
+            self.assertEqual(stopped.stop(), 0)
+            ended = time.time()
+            for member in stopped, killed:
+                member.start()
+                self.assertEqual(await_condition("its start", member.status)["header"]["revision"], revision)
+                self.assertEqual(keys(member, "--consistency=s"), ["a"])
+                warning = cluster.kvctl("snapshot", "save", saved).stderr
+                said = re.search(rf"has no leader.* revision {revision}, the state of (\S+)Z", warning)
+                self.assertTrue(said, warning)
+                self.assertTrue(began <= datetime.datetime.fromisoformat(said[1] + "+00:00").timestamp() <= ended + 0.001)
+                self.assertEqual(json.loads(cluster.kvctl("snapshot", "status", saved, "-w", "json").stdout)["totalKey"], 1)
+                self.assertIn(f"(revision {revision})", plan(member)[0])
+                member.kill()
+
+
+class MoveTest(unittest.TestCase):
+    def stop_with_one_behind(self, cluster):
+        behind, *rest = cluster.start().members
+        behind.stop()
+        put(rest[0], "late")
+        for member in rest:
+            member.kill()
+
+    def check_goes_on(self, cluster):
+        before = [identity(member) for member in cluster.members]
+        cluster.start()
+        self.assertEqual(keys(cluster.members[0]), ["late"])
+        self.assertEqual([identity(member) for member in cluster.members], before)
+        await_condition("the new addresses in the list of members", lambda: all(
+            f"{m.name}, {m.peer_url}," in cluster.kvctl("member", "list").stdout for m in cluster.members))
+
+    def test_members_find_each_other_under_new_names_and_addresses(self):
+        with joiners() as cluster:
+            self.stop_with_one_behind(cluster)
+            for member in cluster.members:
+                member.name, member.peer_port = f"new-{member.name}", free_ports(1)[0]
+            cluster.listed = [member.name for member in cluster.members]
+            self.check_goes_on(cluster)
+
+    def test_members_find_each_other_after_they_have_swapped_their_addresses(self):
+        with Cluster(3) as cluster:
+            self.stop_with_one_behind(cluster)
+            a, b, c = cluster.members
+            a.peer_port, b.peer_port, c.peer_port = b.peer_port, c.peer_port, a.peer_port
+            self.check_goes_on(cluster)
+
+    def test_the_plan_asks_every_endpoint(self):
+        with Cluster(3) as cluster:
+            self.stop_with_one_behind(cluster)
+            a, b, c = cluster.members
+            for member in a, b:  # Neither knows where the other is.
+                member.peer_port = free_ports(1)[0]
+                cluster.initial_cluster = lambda: f"{member.name}={member.peer_url}"
+                member.start()
+                await_condition("its start", member.status)
+            said = await_plan(cluster.members, "voters")
+            self.assertIn("restart them with the new list", said)
+            self.assertIn(f"could not ask: {c.endpoint}", said)
+            self.assertNotIn("--force-new-cluster", said)
+            del cluster.initial_cluster
+            for member in a, b:
+                member.kill()
+            self.check_goes_on(cluster)
+
+
+class BackupTest(unittest.TestCase):
+    def lose_two_disks(self, cluster):
+        """Returns the last member. It is stopped, and lacks a write that the backup has."""
+        self.url = f"file://{cluster.folder}/backup"
+        cluster.flags += backup_flags(self.url, new_key(cluster.folder / "key"))
+        a, b, c = cluster.start().members
+        put(c, "early")
+        c.stop()
+        self.revision = put(a, "late")
+        await_backup(a, self.url, self.revision)
+        move_away(a)
+        move_away(b)
+        return c
+
+    def test_the_plan_restores_a_backup_that_is_newer_than_the_disk(self):
+        with joiners() as cluster:
+            last = self.lose_two_disks(cluster)
+            last.start(f"--force-new-cluster=m3={identity(last)[0]}")
+            last.await_log("HALTED: --force-new-cluster would lose writes: the backup|creating a new cluster")
+            said = await_plan([last], "cluster")
+            self.assertRegex(said, rf"(?m)^backup +found +{identity(last)[0]} .* {self.revision} ")
+            self.assertNotIn("--force-new-cluster", said.partition("\nnext:")[2])
+            move_away(last)
+            restore = re.search(r"run this on m3:\n +(kvctl .*)", said)[1]
+            subprocess.run(f"{BIN}/{restore}", shell=True, check=True, capture_output=True)
+            cluster.start()
+            self.assertEqual(keys(last), ["early", "late"])
+
+    def test_an_operator_may_discard_the_newer_backup(self):
+        with Cluster(3) as cluster:
+            last = self.lose_two_disks(cluster)
+            old = identity(last)[0]
+            plain, discarding = (force_flag(block).replace("host1", "m3").replace("1f2e3d4c5b6a7988", old)
+                                 for block in printed.blocks("docs/repair.md", "The quorum is lost")[1:])
+            last.start(plain)
+            self.assertEqual(last.await_exit(), 1)
+            self.assertEqual(force_flag(last.log()), discarding)
+            last.start(discarding)
+            revision = put(last, "new")
+            self.assertEqual(keys(last), ["early", "new"])
+            # The page says what becomes of revisions, history and the backup.
+            self.assertGreater(revision, self.revision + 10**9)
+            self.assertIn("compacted", cluster.kvctl("get", "early", "--rev=2", check=False).stderr)
+            await_backup(last, self.url, revision)
+            self.assertEqual({chain["cluster_id"] for chain in chains(self.url)}, {old, identity(last)[0]})
+
+    def test_a_backup_that_hangs_is_named_and_blocks_nothing(self):
+        with Cluster(2) as cluster, socket.create_server(("127.0.0.1", 0)) as mute:
+            last, lost = cluster.start().members
+            put(last, "a")
+            lost.kill()
+            last.kill()
+            cluster.flags += backup_flags(f"s3://bucket/p?endpoint=http://127.0.0.1:{mute.getsockname()[1]}")
+            last.start()
+            said = await_plan([last], "lost its quorum")
+            self.assertIn("could not ask: the backup (", said)
+            last.kill()
+            last.start(force_flag(said))
+            cluster.await_healthy([last])
+            self.assertEqual(keys(last), ["a"])
+            self.assertIn("cannot tell whether the backup has newer data", last.log())
+
+
+class ForkTest(unittest.TestCase):
+    def fork(self, cluster):
+        """Follows the plan at m3, while the others are only paused. Both sides write. Returns the next plan."""
+        *majority, alone = cluster.start().members
+        put(alone, "both")
+        for member in majority:
+            member.signal(signal.SIGSTOP)
+        said = await_plan([alone], "lost its quorum")
+        alone.kill()
+        alone.start(force_flag(said))
+        self.revision = put(alone, "new")
+        alone.signal(signal.SIGSTOP)
+        for member in majority:
+            member.signal(signal.SIGCONT)
+        put(majority[0], "old")
+        alone.signal(signal.SIGCONT)
+        for member in majority:
+            member.await_log("HALTED: .* the history has forked")
+        self.assertRegex(said, "switched off.* cannot tell a dead member from one that is cut off")
+        majority[1].kill()
+        majority[1].start()
+        for member in cluster.members:
+            await_status(member, "the history has forked")
+        for member in majority:
+            read = cluster.kvctl("get", "old", "--consistency=s", endpoints=member.endpoint, check=False, timeout="1s")
+            self.assertNotEqual(read.returncode, 0)
+            self.assertEqual((fetch(member, "/livez")[0], fetch(member, "/readyz")[0]), (200, 503))
+        return await_plan([alone], "(m1, m2; revision")
+
+    def check_healed(self, cluster, expected):
+        await_condition("three voters", lambda: voters(cluster) == ["m1", "m2", "m3"])
+        cluster.await_healthy()
+        self.assertEqual([keys(member) for member in cluster.members], [expected] * 3)
+        await_condition("the end of the report", lambda: "forked" not in status_text(cluster.members[2]))
+
+    def test_the_operator_keeps_the_new_cluster(self):
+        with joiners() as cluster:
+            self.assertIn("stop m1, m2, and move each data directory away", self.fork(cluster))
+            a, b, c = cluster.members
+            self.assertEqual(a.stop(), 0)
+            move_away(a)
+            # On Kubernetes, the plan prints this command instead.
+            self.assertEqual(cluster.kvctl("cluster", "forget", identity(c)[0], endpoints=b.endpoint, check=False).returncode, 1)
+            cluster.kvctl("cluster", "forget", identity(b)[0], endpoints=b.endpoint)
+            self.assertEqual(b.await_exit(), 1)
+            a.start()
+            b.start()
+            self.check_healed(cluster, ["both", "new"])
+            self.assertEqual(len(list(b.data_dir.glob("superseded-*/STATE"))), 1)
+
+    def test_the_operator_keeps_the_old_history(self):
+        with Cluster(3) as cluster:
+            said = self.fork(cluster)
+            flag = force_flag(said)
+            *majority, alone = cluster.members
+            other, chosen = sorted(majority, key=lambda member: f"={member.name}=" in flag)
+            chosen.kill()
+            chosen.start(flag)
+            self.assertGreater(put(chosen, "third"), self.revision)
+            alone.await_log("HALTED: .* the history has forked")
+            self.assertEqual(other.await_exit(), 1)  # The chosen disk has all its writes.
+            for member in other, alone:
+                move_away(member)
+                add = re.search(r'"kvctl (member add .*?)"', said)[1].replace("NAME", member.name).replace("URL", member.peer_url)
+                await_condition(add, lambda: cluster.kvctl(*add.split(), endpoints=chosen.endpoint, check=False).returncode == 0)
+                member.start("--initial-cluster-state=existing")
+                cluster.await_healthy([member])
+            self.check_healed(cluster, ["both", "old", "third"])
 
 
 class RecoverTest(unittest.TestCase):

@@ -6,6 +6,7 @@
 #include <string_view>
 #include <vector>
 
+#include "absl/strings/str_split.h"
 #include "base/text.h"
 
 namespace kv {
@@ -53,9 +54,10 @@ CgroupLimits ReadCgroupLimits(const ReadText& read_file) {
   CgroupLimits limits;
   const absl::StatusOr<std::string> groups = read_file("/proc/self/cgroup");
   if (!groups.ok()) return limits;
-  // Each line is id:controllers:path. The line of version 2 has no controllers.
+  // Each line is id:controllers:path. The line of version 2 has no controllers. The path may
+  // contain colons.
   for (const std::string& line : Split(Trim(*groups), '\n')) {
-    const std::vector<std::string> parts = Split(line, ':');
+    const std::vector<std::string> parts = absl::StrSplit(line, absl::MaxSplits(':', 2));
     if (parts.size() < 3) continue;
     for (const std::string& controller : Split(parts[1], ',')) {
       for (std::string_view group = parts[2]; group.size() > 1 && group[0] == '/';

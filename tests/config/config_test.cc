@@ -494,6 +494,13 @@ TEST_CASE("memory and threads depend on the limits of the container") {
        256,
        0,
        16},
+      // containerd puts colons into the names of groups.
+      {{},
+       {{"/proc/self/cgroup", "0::/a.slice:cri-containerd:1\n"},
+        {"/sys/fs/cgroup/a.slice:cri-containerd:1/memory.max", "33554432"}},
+       48,
+       32,
+       16},
       // Too little to share out.
       {{}, {{"/proc/self/cgroup", two}, {"/sys/fs/cgroup/memory.max", "33554432"}}, 48, 32, 16},
   };

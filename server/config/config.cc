@@ -18,6 +18,7 @@
 #include "server/config/security.h"
 #include "server/config/sources.h"
 #include "server/config/values.h"
+#include "server/node/move_from_etcd.h"
 #include "storage/restore.h"
 
 namespace kv {
@@ -173,16 +174,16 @@ void FillLimits(const ConfigSources& sources, Config& config) {
   config.services.request_bytes_max = fitting;
 }
 
-absl::Status FillDataDir(const ConfigSources& sources, Config& config) {
-  config.data_dir = WithoutTrailingSlashes(config.data_dir);
-  if (!config.data_dir.empty()) return absl::OkStatus();
-  config.data_dir = config.name + ".kvd";
-  if (!sources.exists(config.name + ".etcd")) return absl::OkStatus();
-  return Wrong(fmt::format(
-      "{0}.etcd exists: etcd keeps its data there by default, and kvd cannot read that data; set "
-      "--data-dir={0}.kvd to start without it. To copy the keys, start etcd and run \"kvctl "
-      "--endpoints ETCD export | kvctl --endpoints KVD import -\"",
-      config.name));
+// etcd keeps its data in NAME.etcd by default. An empty store must not silently take its place.
+absl::Status RefuseDefaultDirOfEtcd(const ConfigSources& sources, const Config& config) {
+  NodeConfig node = config.node;
+  node.peer_urls = Texts(config.initial_advertise_peer_urls);
+  node.data_dir = node.name + ".etcd";
+  if (!sources.exists(node.data_dir)) return absl::OkStatus();
+  return Wrong(
+      fmt::format("{0}.etcd exists, and --data-dir is not set. To start without that data, set "
+                  "--data-dir={0}.kvd.\n{1}",
+                  node.name, HowToMoveFromEtcd(node)));
 }
 
 bool HasMemberData(const ConfigSources& sources, const Config& config) {
@@ -236,7 +237,8 @@ absl::Status FillDefaults(const ConfigSources& sources, Config& config) {
   FillLimits(sources, config);
   ShareMemory(config);
   if (config.name.empty()) config.name = "default";
-  RETURN_IF_ERROR(FillDataDir(sources, config));
+  config.data_dir = WithoutTrailingSlashes(config.data_dir);
+  if (config.data_dir.empty()) config.data_dir = config.name + ".kvd";
   RETURN_IF_ERROR(FillRestoredList(sources, config));
   if (config.listen_client_urls.empty())
     config.listen_client_urls = {{"localhost", 2379, DefaultScheme(config.client_tls)}};
@@ -481,12 +483,14 @@ absl::StatusOr<CommandLine> LoadConfig(const ConfigSources& sources) {
   }
   RETURN_IF_ERROR(ApplySources(flags, sources, arguments.settings, config));
   RETURN_IF_ERROR(CheckBackup(sources, config));
+  const bool default_data_dir = config.data_dir.empty();
   RETURN_IF_ERROR(FillDefaults(sources, config));
   WarnAboutWildcards(config);
   RETURN_IF_ERROR(Validate(config));
   RETURN_IF_ERROR(CheckSecurity(config));
   if (!config.discovery.on()) RETURN_IF_ERROR(FillOwnEntry(sources, config));
   DeriveOptions(config);
+  if (default_data_dir) RETURN_IF_ERROR(RefuseDefaultDirOfEtcd(sources, config));
   return line;
 }
 

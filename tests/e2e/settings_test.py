@@ -199,6 +199,8 @@ class SettingsTest(unittest.TestCase):
             self.assertNotIn(READY, member.log())
             self.assertEqual(member.await_exit(), 2)
             self.assertFalse((cluster.folder / "a.kvd").exists())
+            self.assertIn("kvctl snapshot restore a.etcd --data-dir=a.etcd.kvd", member.log())
+            self.assertIn(f"--data-dir=a.etcd.kvd --initial-cluster=a={member.peer_url}", member.log())
 
     def test_permissions_of_the_data_and_of_secrets(self):
         with Cluster(1) as cluster:

@@ -6,13 +6,12 @@
 #include <yaml-cpp/yaml.h>
 
 #include <algorithm>
-#include <cerrno>
-#include <cstring>
 #include <filesystem>
 #include <system_error>
 #include <utility>
 #include <vector>
 
+#include "base/file.h"
 #include "client/kvctl/session.h"
 #include "storage/files.h"
 
@@ -160,8 +159,8 @@ absl::StatusOr<Contexts> Contexts::Load() {
   Contexts contexts;
   // After sudo, HOME may name a directory that this user cannot enter.
   if (std::error_code ignored; !fs::exists(path, ignored)) return contexts;
-  const std::optional<std::string> text = ReadFile(path);
-  if (!text) return Refused(fmt::format("cannot read {}: {}", path, std::strerror(errno)));
+  const absl::StatusOr<std::string> text = ReadWholeFile(path);
+  if (!text.ok()) return Refused(Text(text.status()));
   absl::Status status;
   try {
     status = ParseContexts(YAML::Load(*text), contexts);

@@ -8,6 +8,7 @@
 #include <optional>
 #include <string>
 
+#include "base/file.h"
 #include "base/quoting.h"
 #include "client/kvctl/commands.h"
 #include "client/kvctl/program.h"
@@ -89,9 +90,8 @@ Outcome Edit(const Arguments& arguments) {
                             "Set $VISUAL or $EDITOR to choose another editor",
                             editor, *path));
   }
-  std::optional<std::string> value = ReadFile(*path);
-  if (!value)
-    return Fail(kInputOutput, "cannot read the edited file " + *path + ": " + std::strerror(errno));
+  absl::StatusOr<std::string> value = ReadWholeFile(*path);
+  if (!value.ok()) return Fail(kInputOutput, Text(value.status()));
   // Editors add a newline at the end of the last line.
   if (!old.ends_with('\n') && value->ends_with('\n')) value->pop_back();
   if (*value == old) {

@@ -12,6 +12,7 @@
 #include <sstream>
 
 #include "base/descriptor.h"
+#include "base/file.h"
 #include "client/kvctl/session.h"
 
 namespace kv::kvctl {
@@ -50,13 +51,13 @@ absl::StatusOr<std::optional<Progress>> LoadProgress(const std::string& path) {
     if (error) return absl::Status(absl::StatusCode::kDataLoss, path + ": " + error.message());
     return std::optional<Progress>();
   }
-  const std::optional<std::string> text = ReadFile(path);
-  if (!text) return FileError("read", path);
+  const absl::StatusOr<std::string> text = ReadWholeFile(path);
+  if (!text.ok()) return absl::DataLossError(text.status().message());
   Progress progress;
   std::string word;
   std::istringstream(*text) >> progress.line >> word >> std::hex >> progress.cluster_id >> word >>
       progress.sum;
-  if (text != ProgressText(progress)) {
+  if (*text != ProgressText(progress)) {
     return Refused(path +
                    " is not a progress file of an import; remove it to import from the first line");
   }

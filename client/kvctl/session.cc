@@ -10,15 +10,13 @@
 #include <csignal>
 #include <cstdio>
 #include <cstdlib>
-#include <cstring>
-#include <fstream>
 #include <iostream>
-#include <iterator>
 #include <mutex>
 #include <thread>
 
 #include "absl/strings/ascii.h"
 #include "absl/strings/match.h"
+#include "base/file.h"
 #include "base/quoting.h"
 #include "client/kvctl/contexts.h"
 #include "client/kvctl/discovery.h"
@@ -38,11 +36,9 @@ absl::StatusOr<std::string> ReadFlagFile(const Arguments& arguments, std::string
   if (!arguments.Given(flag)) return std::string();
   const std::string& path = arguments.String(flag);
   if (path.empty()) return Refused(fmt::format("empty string is passed to --{} option", flag));
-  std::optional<std::string> content = ReadFile(path);
-  if (!content) {
-    return Refused(fmt::format("--{}: cannot read {}: {}", flag, path, std::strerror(errno)));
-  }
-  return *std::move(content);
+  absl::StatusOr<std::string> content = ReadWholeFile(path);
+  if (!content.ok()) return Refused(fmt::format("--{}: {}", flag, Message(content.status())));
+  return content;
 }
 
 // `prefix` is put before the names of the flags, for example "dest-".
@@ -398,14 +394,6 @@ std::jthread RunEvery(absl::Duration period, std::function<void()> task) {
 std::string EnvironmentVariable(const char* name, const std::string& otherwise) {
   const char* value = std::getenv(name);
   return value == nullptr || *value == 0 ? otherwise : value;
-}
-
-std::optional<std::string> ReadFile(const std::string& path) {
-  errno = 0;
-  std::ifstream file(path, std::ios::binary);
-  std::string content((std::istreambuf_iterator<char>(file)), std::istreambuf_iterator<char>());
-  if (!file) return std::nullopt;
-  return content;
 }
 
 absl::StatusOr<Session> Session::OpenAt(Arguments arguments, const std::string& endpoints) {

@@ -75,7 +75,6 @@ bool Fancy(int descriptor);
 
 // Returns `otherwise` if the variable is not set or is empty.
 std::string EnvironmentVariable(const char* name, const std::string& otherwise = "");
-std::optional<std::string> ReadFile(const std::string& path);  // nullopt on failure; see errno.
 
 // The settings of the global flags and the context: output style, endpoints, TLS, user and
 // timeouts.

@@ -2,11 +2,10 @@
 
 #include <fmt/format.h>
 
-#include <fstream>
-#include <iterator>
 #include <nlohmann/json.hpp>
 #include <utility>
 
+#include "base/file.h"
 #include "base/status.h"
 
 namespace kv::kube {
@@ -27,9 +26,9 @@ std::string Describe(const ApiAnswer& answer) {
 }
 
 std::optional<std::string> ReadPlatformFile(const std::string& path) {
-  std::ifstream in(path);
-  std::string text((std::istreambuf_iterator<char>(in)), std::istreambuf_iterator<char>());
-  if (!in) return std::nullopt;
+  absl::StatusOr<std::string> content = ReadWholeFile(path);
+  if (!content.ok()) return std::nullopt;
+  std::string text = *std::move(content);
   while (!text.empty() && (text.back() == '\n' || text.back() == ' ')) text.pop_back();
   return text;
 }

@@ -1,15 +1,13 @@
 #include "storage/objects/aws.h"
 
 #include <algorithm>
-#include <cerrno>
 #include <chrono>
-#include <cstring>
-#include <fstream>
 #include <pugixml.hpp>
 #include <thread>
 
 #include "absl/strings/ascii.h"
 #include "absl/time/clock.h"
+#include "base/file.h"
 #include "base/sha256.h"
 #include "base/status.h"
 
@@ -21,7 +19,6 @@ using enum absl::StatusCode;
 constexpr int kAttemptsMax = 4;
 constexpr std::chrono::milliseconds kRetryPause(100);
 constexpr std::chrono::seconds kRetryPeriod(5);  // Counted from the first failure.
-constexpr size_t kCredentialFileBytesMax = size_t{1} << 20;
 
 struct Refusal {
   std::string_view causes;  // Error codes and HTTP statuses.
@@ -101,11 +98,9 @@ absl::StatusOr<HttpClient::Response> CallOnce(const HttpClient& http,
 }
 
 absl::StatusOr<std::string> ReadCredentialFile(const std::string& path) {
-  std::ifstream file(path);
-  std::string text;
-  for (char c = 0; text.size() < kCredentialFileBytesMax && file.get(c);) text += c;
-  if (file.is_open() && !file.bad()) return text;
-  return MakeStatus(kUnauthenticated, "cannot read {}: {}", path, std::strerror(errno));
+  absl::StatusOr<std::string> text = ReadWholeFile(path);
+  if (!text.ok()) return absl::Status(kUnauthenticated, text.status().message());
+  return text;
 }
 
 }  // namespace

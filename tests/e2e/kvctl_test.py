@@ -419,6 +419,14 @@ class ClusterTest(KvctlCase):
         self.assertRegex(self.shown("defrag").text, r"(?s)^Finished defrag.*by itself.*In use: 50 kB of .*NOSPACE")
         self.assertRegex(self.out("defrag"), r"^Finished defragmenting[^\n]*\n$")
 
+    def test_a_file_that_cannot_be_read_is_an_error(self):
+        for path, reason in (self.folder, "Is a directory"), ("/dev/zero", "it is larger than 64 MiB"):
+            for flag in "--cacert", "--cert", "--key", "--password-file":
+                self.assertEqual(self.run_kvctl("get", "k", "--user=u", flag, path, code=128).stderr,
+                                 f"Error: {flag}: cannot read {path}: {reason}\n")
+        (self.folder / "kvd/config.yaml").mkdir(parents=True)
+        self.assertIn("config.yaml: Is a directory", self.run_kvctl("get", "k", code=128).stderr)
+
     def test_a_wrong_word_gets_a_suggestion(self):
         for words, meant in (("stauts", "status"), ("member lsit", "list"), ("delete", "del"), ("undo", "revert"),
                              ("get k --prefx", "--prefix"), ("re", "revert or recover")):

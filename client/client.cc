@@ -79,6 +79,16 @@ bool Contains(std::string_view text, std::string_view part) {
   return text.find(part) != std::string_view::npos;
 }
 
+// gRPC ends the process if a header has other characters than these.
+absl::Status CheckToken(const std::string& token) {
+  const auto bad = std::ranges::find_if(token, [](char c) { return c < ' ' || c > '~'; });
+  if (bad == token.end()) return absl::OkStatus();
+  return MakeStatus(Code::kInvalidArgument,
+                    "byte {} of the authentication token is {:#04x}; a token may contain only "
+                    "printable ASCII characters, and no line break",
+                    bad - token.begin() + 1, static_cast<unsigned char>(*bad));
+}
+
 // The error of a kvd process that is not a member yet (server/services/waiting_port.h). Nothing was
 // carried out.
 constexpr std::string_view kNoMemberHere = "no member serves here: ";
@@ -345,6 +355,9 @@ class Client::Attempts : public std::enable_shared_from_this<Client::Attempts> {
         [this](const grpc::Status& status) {
           pb::AuthenticateResponse response;
           if (status.ok() && response.ParseFromString(ToString(sent_->response))) {
+            if (absl::Status valid = CheckToken(response.token()); !valid.ok()) {
+              return Finish(std::move(valid), Fate::kNotDone);
+            }
             std::lock_guard lock(state_->mutex);
             state_->token = response.token();
           } else if (Contains(status.error_message(), "authentication is not enabled")) {
@@ -547,6 +560,7 @@ absl::Status Client::Check(const Options& options) {
   for (const std::string& endpoint : options.endpoints) {
     if (auto target = ParseEndpoint(endpoint, options.tls); !target.ok()) return target.status();
   }
+  RETURN_IF_ERROR(CheckToken(options.token));
   return CheckTlsOptions(options);
 }
 

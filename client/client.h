@@ -175,8 +175,9 @@ class Client {
   struct State;
 
  public:
-  // InvalidArgument if there is no endpoint, an endpoint cannot be parsed, or a certificate cannot
-  // be used. Call it before the constructor, which ignores such endpoints. Neither connects.
+  // InvalidArgument if there is no endpoint, an endpoint cannot be parsed, or a certificate or the
+  // token cannot be used. Call it before the constructor, which ignores such endpoints. Neither
+  // connects.
   static absl::Status Check(const Options& options);
   // Whether `endpoint` uses TLS, or is one of the endpoints in `options`, however it is written.
   static bool IsEncryptedOrListed(const Options& options, const std::string& endpoint);

@@ -49,7 +49,8 @@ absl::Status AddUser(const Arguments& arguments, const std::string& prefix,
   if (!options.token.empty() || !user.empty() || arguments.Given(prefix + "password")) {
     DisableCoreFiles();
   }
-  if (!options.token.empty() || user.empty()) return absl::OkStatus();
+  if (!options.token.empty()) return client::Client::Check(options);
+  if (user.empty()) return absl::OkStatus();
   options.user = user;
   options.password = arguments.String(prefix + "password");
   if (!options.password.empty()) return absl::OkStatus();

@@ -427,6 +427,11 @@ class ClusterTest(KvctlCase):
         (self.folder / "kvd/config.yaml").mkdir(parents=True)
         self.assertIn("config.yaml: Is a directory", self.run_kvctl("get", "k", code=128).stderr)
 
+    def test_a_token_with_a_line_break_is_an_error(self):
+        for token in "abc\r", "abc\nd", "abc\u00e4":
+            self.assertIn("byte 4 of the authentication token",
+                          self.run_kvctl("get", "k", "--auth-jwt-token", token, code=128).stderr)
+
     def test_a_wrong_word_gets_a_suggestion(self):
         for words, meant in (("stauts", "status"), ("member lsit", "list"), ("delete", "del"), ("undo", "revert"),
                              ("get k --prefx", "--prefix"), ("re", "revert or recover")):

@@ -198,11 +198,12 @@ Outcome MakeMirror(const Arguments& arguments) {
   plan.on_outage = session.OutageWarning();
   plan.json = WantsJson(arguments);
   const auto next = std::make_shared<NextRevision>(plan.revision);
+  BlockInterrupts();  // OnInterrupt must not take the signals from the prompt for a password.
+  ASSIGN_OR_RETURN(const std::unique_ptr<client::Client> to,
+                   session.ConnectElsewhere(arguments, arguments.rest[0], "dest-"));
   OnInterrupt([next] {
     std::_Exit(Fail(kInterrupted, "interrupted" + NextStep(*next, /*compacted=*/false)));
   });
-  ASSIGN_OR_RETURN(const std::unique_ptr<client::Client> to,
-                   session.ConnectElsewhere(arguments, arguments.rest[0], "dest-"));
   const std::unique_ptr<client::Client> from = session.Connect();
   // A watcher retries forever, so check first that both clusters can be reached.
   std::vector<uint64_t> ids;

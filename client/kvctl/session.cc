@@ -343,13 +343,17 @@ int Fail(const absl::Status& status) {
 
 void Warn(std::string_view text) { PrintLabelled("Warning:", Colour::kYellow, text); }
 
-void OnInterrupt(std::function<void()> then) {
-  static sigset_t ends;
+sigset_t BlockInterrupts() {
+  sigset_t ends;
   sigemptyset(&ends);
   sigaddset(&ends, SIGINT);
   sigaddset(&ends, SIGTERM);
   pthread_sigmask(SIG_BLOCK, &ends, nullptr);
-  std::thread([then = std::move(then)] {
+  return ends;
+}
+
+void OnInterrupt(std::function<void()> then) {
+  std::thread([ends = BlockInterrupts(), then = std::move(then)] {
     int signal = 0;
     while (sigwait(&ends, &signal) != 0) {
     }

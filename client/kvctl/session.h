@@ -3,6 +3,7 @@
 #pragma once
 
 #include <atomic>
+#include <csignal>
 #include <functional>
 #include <future>
 #include <initializer_list>
@@ -63,6 +64,8 @@ void Warn(std::string_view text);
 // Calls `then` on a thread of its own at the first SIGINT or SIGTERM and ignores later ones. Call
 // it before any other thread starts, because threads inherit the signal mask.
 void OnInterrupt(std::function<void()> then);
+// Sets and returns that mask. OnInterrupt may then follow the start of other threads.
+sigset_t BlockInterrupts();
 // From now on SIGINT and SIGTERM do not end the process; they make Interrupted() return true.
 void CatchInterrupts();
 bool Interrupted();

@@ -14,6 +14,7 @@ import shlex
 import shutil
 import subprocess
 import tempfile
+import termios
 import unittest
 
 from cluster import BIN, PATIENCE, Cluster, await_condition
@@ -431,6 +432,16 @@ class ClusterTest(KvctlCase):
         for token in "abc\r", "abc\nd", "abc\u00e4":
             self.assertIn("byte 4 of the authentication token",
                           self.run_kvctl("get", "k", "--auth-jwt-token", token, code=128).stderr)
+
+    def test_a_signal_at_the_password_prompt_restores_the_echo(self):
+        for command in "get k --user=u", "user add u", "make-mirror --dest-user=u 127.0.0.1:1":
+            for interrupt in lambda: terminal.type("\x03"), lambda: terminal.process.terminate():
+                terminal = self.terminal("env", "--default-signal", "kvctl", *command.split())
+                terminal.expect("Password")
+                self.assertFalse(termios.tcgetattr(terminal.master)[3] & termios.ECHO)
+                interrupt()
+                self.assertNotEqual(terminal.finish().code, 0)
+                self.assertTrue(termios.tcgetattr(terminal.master)[3] & termios.ECHO, command)
 
     def test_a_wrong_word_gets_a_suggestion(self):
         for words, meant in (("stauts", "status"), ("member lsit", "list"), ("delete", "del"), ("undo", "revert"),

@@ -14,9 +14,15 @@
 #include <thread>
 #include <utility>
 
+#include <arpa/inet.h>
 #include "absl/status/statusor.h"
 #include "absl/strings/escaping.h"
+#include "absl/strings/match.h"
+#include "absl/strings/str_join.h"
+#include "absl/strings/str_split.h"
+#include "base/file.h"
 #include "base/status.h"
+#include "base/text.h"
 #include "base/url.h"
 #include "client/tls_channel.h"
 #include "proto/etcd/errors.h"
@@ -178,6 +184,37 @@ grpc::ChannelArguments Arguments(const Options& options) {
   arguments.SetMaxReceiveMessageSize(options.receive_bytes_max > 0 ? options.receive_bytes_max
                                                                    : -1);
   return arguments;
+}
+
+// The addresses that the hosts file has for `url`, as a target of gRPC. Empty if it has none.
+std::string TargetInHostsFile(const Url& url) {
+  std::deque<std::string> addresses;
+  for (const std::string& line : Split(ReadWholeFile("/etc/hosts").value_or(""), '\n')) {
+    const std::vector<std::string> words =
+        absl::StrSplit(line.substr(0, line.find('#')), absl::ByAnyChar(" \t\r"), absl::SkipEmpty());
+    const auto is_host = [&url](const std::string& name) {
+      return absl::EqualsIgnoreCase(name, url.host);
+    };
+    if (words.empty() || std::none_of(words.begin() + 1, words.end(), is_host)) continue;
+    // A target has one family. gRPC connects to a mapped IPv4 address also on a host without IPv6.
+    if (in6_addr parsed{}; inet_pton(AF_INET, words[0].c_str(), &parsed) == 1) {
+      addresses.push_back(fmt::format("[::ffff:{}]:{}", words[0], url.port));
+    } else if (inet_pton(AF_INET6, words[0].c_str(), &parsed) == 1) {
+      addresses.push_front(fmt::format("[{}]:{}", words[0], url.port));
+    }
+  }
+  return addresses.empty() ? "" : "ipv6:" + absl::StrJoin(addresses, ",");
+}
+
+// DNS may be down because the store is down, so the hosts file must be enough. Neither resolver of
+// gRPC allows that: the default one always waits for DNS, and in the native one a name that hangs
+// delays the other names.
+std::shared_ptr<grpc::Channel> OpenChannel(const Options& options, const Target& target) {
+  grpc::ChannelArguments arguments = Arguments(options);
+  const std::string listed = target.url.is_unix() ? "" : TargetInHostsFile(target.url);
+  if (!listed.empty()) arguments.SetString(GRPC_ARG_DEFAULT_AUTHORITY, target.address);
+  return grpc::CreateCustomChannel(listed.empty() ? target.address : listed,
+                                   Credentials(options, target), arguments);
 }
 
 }  // namespace
@@ -578,10 +615,8 @@ Client::Client(Options options) : state_(std::make_unique<State>()) {
   for (const std::string& endpoint : state_->options.endpoints) {
     auto target = ParseEndpoint(endpoint, state_->options.tls);
     if (!target.ok()) continue;  // Check() reports it.
-    state_->endpoints.push_back(std::make_unique<Endpoint>(
-        endpoint, *target,
-        grpc::CreateCustomChannel(target->address, Credentials(state_->options, *target),
-                                  Arguments(state_->options))));
+    state_->endpoints.push_back(
+        std::make_unique<Endpoint>(endpoint, *target, OpenChannel(state_->options, *target)));
   }
 }
 

@@ -16,7 +16,7 @@ import subprocess
 import tempfile
 import unittest
 
-from cluster import BIN, Cluster, await_condition, kvctl
+from cluster import BIN, PATIENCE, Cluster, await_condition, kvctl, with_mounts
 from skipping import not_installed
 
 
@@ -137,6 +137,18 @@ class ToolsTest(unittest.TestCase):
                 result = kvctl(*command, endpoints=endpoint, check=False)
                 self.assertNotEqual(result.returncode, 0, endpoint)
                 self.assertIn(words, result.stderr, f"{command} with {endpoint}")
+
+    def test_the_hosts_file_is_enough_while_dns_is_down(self):
+        folder, port = self.cluster.folder, self.cluster.members[0].client_port
+        server = f"127.53.{port >> 8}.{port & 255}"
+        (folder / "hosts").write_text("# 127.0.0.9 unlisted.example\n::1 db2\n127.0.0.1\tDB1.example db2 # a comment\n")
+        (folder / "resolv.conf").write_text(f"nameserver {server}\noptions timeout:30 attempts:5\n")
+        prefix = with_mounts(self, f"for f in hosts resolv.conf; do mount --bind {folder}/$f /etc/$f; done")
+        self.enterContext(socket.socket(type=socket.SOCK_DGRAM)).bind((server, 53))  # It never answers.
+        for endpoints in f"db1.example:{port}", f"unlisted.example:{port},db2:{port}":
+            for command in ["put", "dns", "down"], ["get", "dns"]:
+                subprocess.run([*prefix, BIN / "kvctl", f"--endpoints={endpoints}", "--command-timeout=10s", *command],
+                               check=True, stdout=subprocess.DEVNULL, timeout=PATIENCE)
 
     def test_a_mirror_into_its_own_range_is_refused(self):
         cluster = self.cluster

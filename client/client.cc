@@ -244,6 +244,9 @@ Verdict Judge(Kind kind, Code code, std::string_view text) {
       // Refused before anything was appended to the log.
       if (text == api::Error::kNoLeader.text) return {.fate = Fate::kNotDone, .retry = true};
       if (text.starts_with(kNoMemberHere)) return {.fate = Fate::kNotDone, .retry = true};
+      if (text == api::Error::kNotSupportedForLearner.text) {
+        return {.fate = Fate::kNotDone, .retry = true};
+      }
       // gRPC found no connection to send it on: the server closed the last one a moment before.
       if (text.starts_with(kNoConnection)) return {.fate = Fate::kNotDone, .retry = true};
       if (text == api::Error::kUnhealthy.text) return {.fate = Fate::kNotDone, .retry = false};
@@ -304,6 +307,14 @@ struct Client::State {
 
   void Failed(size_t endpoint) {
     current.compare_exchange_strong(endpoint, (endpoint + 1) % endpoints.size());
+  }
+
+  // A learner's refusal is final only if there is no other endpoint. Otherwise it counts as
+  // Unavailable, so that calls and streams try the next one.
+  absl::Status StatusFrom(const grpc::Status& status) const {
+    if (status.error_message() != api::Error::kNotSupportedForLearner.text) return ToStatus(status);
+    return {endpoints.size() > 1 ? Code::kUnavailable : Code::kFailedPrecondition,
+            status.error_message()};
   }
 
   bool TokenIsStale(const std::string& text) const {
@@ -405,7 +416,8 @@ class Client::Attempts : public std::enable_shared_from_this<Client::Attempts> {
             // A process that is not a member answers this service, but issues no tokens.
             send_password_ = true;
             return Send();
-          } else if (Judge(Kind::kRead, ToStatus(status).code(), status.error_message()).retry) {
+          } else if (Judge(Kind::kRead, state_->StatusFrom(status).code(), status.error_message())
+                         .retry) {
             return NotConnected(status);
           } else {
             return Finish(ToStatus(status), Fate::kNotDone);
@@ -421,7 +433,7 @@ class Client::Attempts : public std::enable_shared_from_this<Client::Attempts> {
         endpoint().SetWorked();
         return Finish(absl::OkStatus(), Fate::kDone);
       }
-      Verdict verdict = Judge(kind_, ToStatus(status).code(), status.error_message());
+      Verdict verdict = Judge(kind_, state_->StatusFrom(status).code(), status.error_message());
       // Either the server rejected our request as too large, or we rejected its response. The
       // second is possible only if we have a limit, and then the write was carried out.
       if (kind_ == Kind::kWrite && state_->options.receive_bytes_max > 0 &&
@@ -721,7 +733,7 @@ absl::Status Client::Stream::Finish() {
   Await(-1);
   if (!call_->status.ok()) state_->Failed(endpoint_);
   if (state_->TokenIsStale(call_->status.error_message())) state_->ForgetToken(call_->token);
-  return ToStatus(call_->status);
+  return state_->StatusFrom(call_->status);
 }
 
 void Client::Stream::Cancel() { call_->context.TryCancel(); }

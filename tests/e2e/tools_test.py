@@ -17,7 +17,9 @@ import tempfile
 import unittest
 
 from cluster import BIN, PATIENCE, Cluster, await_condition, kvctl, with_mounts
+from members_test import join
 from skipping import not_installed
+from terminal import Terminal
 
 
 def base64_of(text):
@@ -312,6 +314,25 @@ class ToolsTest(unittest.TestCase):
             self.assertEqual(subprocess.run(["zsh", "-n"], input=script).returncode, 0)
         else:
             print("SKIPPED:", not_installed("zsh is not installed"))
+
+
+class LearnerTest(unittest.TestCase):
+    @classmethod
+    def setUpClass(cls):
+        cls.cluster = cls.enterClassContext(Cluster(1)).start()
+        cls.learner, _ = join(cls.cluster, "standby", "--learner")
+        await_condition("the learner", lambda: cls.learner.endpoint in cls.cluster.kvctl("member", "list").stdout
+                        and cls.learner.status())
+
+    def test_requests_and_streams_pass_over_a_learner(self):
+        both = f"{self.learner.endpoint},{self.cluster.members[0].endpoint}"
+        lease = kvctl("lease", "grant", "600", endpoints=both).stdout.split()[1]
+        for command in "put k seen", "get k", "get k --stream", f"lease keep-alive --once {lease}", "lock l true":
+            kvctl(*command.split(), endpoints=both)
+        with Terminal([BIN / "kvctl", f"--endpoints={both}", "watch", "k", "--rev=1"]) as watch:
+            watch.expect("seen")
+        self.assertIn("Error: etcdserver: rpc not supported for learner",
+                      kvctl("get", "k", endpoints=self.learner.endpoint, check=False).stderr)
 
 
 if __name__ == "__main__":

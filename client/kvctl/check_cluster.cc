@@ -6,6 +6,7 @@
 #include <set>
 #include <thread>
 
+#include <map>
 #include "client/kvctl/commands.h"
 #include "client/kvctl/requests.h"
 #include "client/kvctl/session.h"
@@ -58,7 +59,9 @@ class ClusterCheck {
       } else {
         ++voters;
       }
-      for (const std::string& url : session_.EndpointsOf(member)) endpoints_.insert(url);
+      for (const std::string& url : session_.EndpointsOf(member)) {
+        is_learner_[url] = member.islearner();
+      }
     }
     if (wanted_ == 0) {
       Tell(voters > 0, fmt::format("the cluster has {} voting members", voters));
@@ -100,12 +103,26 @@ class ClusterCheck {
     return put.ok();
   }
 
-  // A linearizable read at any member must return the write.
-  void ReadEverywhere() {
-    for (const std::string& endpoint : endpoints_) {
-      pb::RangeRequest request;
-      request.set_key(key_);
+  // A voter must return the write at once. A learner serves only serializable reads, so it gets the
+  // time of a request to catch up.
+  client::Answer<pb::RangeResponse> ReadAt(const std::string& endpoint, bool learner) const {
+    constexpr std::chrono::milliseconds kLearnerPause(50);
+    pb::RangeRequest request;
+    request.set_key(key_);
+    request.set_serializable(learner);
+    const auto began = std::chrono::steady_clock::now();
+    for (;;) {
       auto read = session_.CallAt(endpoint, client::kRange, request);
+      const bool behind = learner && read.ok() && read.response.header().revision() < revision_;
+      const absl::Duration waited = absl::FromChrono(std::chrono::steady_clock::now() - began);
+      if (!behind || waited >= session_.call_options().timeout) return read;
+      std::this_thread::sleep_for(kLearnerPause);
+    }
+  }
+
+  void ReadEverywhere() {
+    for (const auto& [endpoint, learner] : is_learner_) {
+      const auto read = ReadAt(endpoint, learner);
       const bool found = read.ok() && read.response.kvs_size() == 1 &&
                          read.response.kvs(0).value() == key_ &&
                          read.response.kvs(0).mod_revision() == revision_;
@@ -147,7 +164,7 @@ class ClusterCheck {
   const int64_t wanted_;  // 0: any number.
   const std::unique_ptr<client::Client> client_;
   const std::string key_;
-  std::set<std::string> endpoints_;
+  std::map<std::string, bool> is_learner_;  // It has the endpoints of all members.
   int64_t revision_ = 0;
   bool well_ = true;
 };

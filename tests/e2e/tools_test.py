@@ -334,6 +334,10 @@ class LearnerTest(unittest.TestCase):
         self.assertIn("Error: etcdserver: rpc not supported for learner",
                       kvctl("get", "k", endpoints=self.learner.endpoint, check=False).stderr)
 
+    def test_check_cluster_reads_at_a_learner(self):
+        self.assertIn(f"PASS: read it at http://{self.learner.endpoint}\n",
+                      self.cluster.kvctl("check", "cluster", "--members=1").stdout)
+
 
 if __name__ == "__main__":
     unittest.main()

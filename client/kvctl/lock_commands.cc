@@ -131,12 +131,50 @@ void PrintNow(const pb::RangeResponse& response, const Style& style) {
   FlushOutput().IgnoreError();  // A script may wait for this output.
 }
 
+// Adds kExpired when `key` is deleted after `revision`. Renewals of the lease would not show that.
+void WatchOwnKey(const LeaseSession& held, const std::string& key, int64_t revision) {
+  pb::WatchCreateRequest request;
+  request.set_key(key);
+  request.set_start_revision(revision + 1);
+  request.add_filters(pb::WatchCreateRequest::NOPUT);
+  request.set_progress_notify(true);  // So that it does not resume at a compacted revision.
+  std::thread([held, request] {
+    client::Watcher watcher(held.client, request);
+    while (const auto news = watcher.Next()) {
+      if (!news->events().empty()) return held.wakeups->Add(Wakeup::kExpired);
+    }
+  }).detach();
+}
+
+// The program is not stopped if the lock is lost, because half of its work may do more harm than
+// all of it.
 int RunWithLock(const LeaseSession& held, const v3lockpb::LockResponse& locked,
-                std::vector<std::string> program) {
-  const ProgramEnd end =
-      RunProgram(std::move(program), {"ETCD_LOCK_KEY=" + locked.key(),
-                                      fmt::format("ETCD_LOCK_REV={}", locked.header().revision())});
-  const int code = EndSession(held);
+                const std::vector<std::string>& program) {
+  ProgramEnd end;
+  const std::jthread runner([&] {
+    end = RunProgram(program, {"ETCD_LOCK_KEY=" + locked.key(),
+                               fmt::format("ETCD_LOCK_REV={}", locked.header().revision())});
+    held.wakeups->Add(Wakeup::kAnswered);
+  });
+  const std::string key = PrintableName(locked.key());
+  bool warned = false;
+  for (Wakeup event = held.wakeups->Await(); event != Wakeup::kAnswered;
+       event = held.wakeups->Await()) {
+    if (event != Wakeup::kExpired || std::exchange(warned, true)) continue;
+    Warn(fmt::format("the lock {} is lost, or its lease cannot be renewed; the program still runs",
+                     key));
+  }
+  // Only the key itself proves that the lock was held until the end.
+  const absl::StatusOr<pb::RangeResponse> own = GetKey(held, locked.key());
+  int code = EndSession(held);
+  if (!own.ok()) {
+    code = Fail(kError, fmt::format("the lock {} may have been lost while the program ran: {}", key,
+                                    Text(own.status())));
+  } else if (own->kvs().empty()) {
+    code = Fail(kError, fmt::format("the lock {} was lost while the program ran; check whether "
+                                    "another holder worked at the same time",
+                                    key));
+  }
   if (end.failure.empty()) return code;
   Fail(kError, end.failure);
   return end.code;
@@ -198,6 +236,7 @@ Outcome HoldLock(const Arguments& arguments) {
   request.set_name(arguments.rest[0]);
   request.set_lease(held.lease);
   ASSIGN_OR_RETURN(const auto locked, AwaitWin(held, client::kLock, request, "session expired"));
+  WatchOwnKey(held, locked.key(), locked.header().revision());
   if (arguments.rest.size() > 1) {
     return RunWithLock(held, locked, {arguments.rest.begin() + 1, arguments.rest.end()});
   }
@@ -218,6 +257,8 @@ Outcome HoldLeadership(const Arguments& arguments) {
   ASSIGN_OR_RETURN(const auto won,
                    AwaitWin(held, client::kCampaign, request, "elect: session expired"));
   ASSIGN_OR_RETURN(pb::RangeResponse own, GetKey(held, won.leader().key()));
+  if (own.kvs().empty()) return Fail(kError, "elect: session expired");
+  WatchOwnKey(held, won.leader().key(), own.header().revision());
   PrintNow(own, held.session.style());
   if (held.wakeups->Await() == Wakeup::kExpired) return Fail(kError, "elect: session expired");
   return EndSession(held);
@@ -305,12 +346,14 @@ std::vector<Command> LockCommands() {
        .group = "Concurrency",
        .summary = "Acquires a lock and holds it, or shows who holds it",
        .arguments = "<name> [program arguments...]",
-       .text = "Waits for the lock, prints its key and holds the lock until SIGINT or SIGTERM.\n\n"
-               "With a program, runs it while holding the lock and exits with its exit code. Its "
-               "environment\ncontains ETCD_LOCK_KEY and ETCD_LOCK_REV.\n\nExamples:\n"
-               "  kvctl lock deploy\n"
-               "  kvctl lock deploy --holder\n"
-               "  kvctl lock deploy -- sh -c 'echo holding $ETCD_LOCK_KEY'",
+       .text =
+           "Waits for the lock, prints its key and holds the lock until SIGINT or SIGTERM.\n\n"
+           "With a program, runs it while holding the lock and exits with its exit code. Its "
+           "environment\ncontains ETCD_LOCK_KEY and ETCD_LOCK_REV. If the lock is lost meanwhile, "
+           "kvctl warns and lets\nthe program finish. The exit code is then never 0.\n\nExamples:\n"
+           "  kvctl lock deploy\n"
+           "  kvctl lock deploy --holder\n"
+           "  kvctl lock deploy -- sh -c 'echo holding $ETCD_LOCK_KEY'",
        .flags = {{.name = "ttl",
                   .type = FlagType::kInt,
                   .fallback = "10",

@@ -8,6 +8,7 @@ import subprocess
 import unittest
 
 from cluster import BIN, PATIENCE, Cluster, await_condition
+from terminal import Terminal
 
 
 class Holder:
@@ -48,6 +49,23 @@ class LocksTest(unittest.TestCase):
             self.a_released_lock_goes_to_the_next_client(cluster)
             self.a_killed_client_loses_the_lock(cluster)
             self.an_election_is_observed(cluster)
+
+    def test_a_lost_lock_is_reported(self):
+        with Cluster(1).start() as cluster:
+            command = [str(BIN / "kvctl"), f"--endpoints={cluster.endpoints}"]
+            for loss in "lease revoke ${ETCD_LOCK_KEY#job/}", "del $ETCD_LOCK_KEY":
+                script = f"{' '.join(command)} {loss}"
+                done = cluster.kvctl("lock", "job", "--", "sh", "-c", script, check=False)
+                self.assertEqual(done.returncode, 1)
+                self.assertIn("was lost while the program ran", done.stderr)
+                with Terminal([*command, "lock", "job", "--", "sh", "-c", f"{script}; read line; exit 7"]) as running:
+                    running.expect("the program still runs")
+                    running.type("\n")
+                    self.assertEqual(running.finish().code, 7)
+            for arguments in ["lock", "door"], ["elect", "boss", "me"]:
+                with Holder(cluster, *arguments) as holder:
+                    cluster.kvctl("del", holder.line().strip())
+                    self.assertEqual(holder.process.wait(PATIENCE), 1)
 
     def a_program_runs_under_the_lock(self, cluster):
         done = cluster.kvctl("lock", "job", "--", "sh", "-c",

@@ -43,12 +43,144 @@ struct MirrorPlan {
 // All changes before this revision are at the destination. 0: the initial copy is not complete.
 using NextRevision = std::atomic<int64_t>;
 
+// Writes transactions to the destination, so that they take effect in order.
+//
+// An attempt without an answer may still arrive at any time, and would undo newer changes. So each
+// transaction requires that one existing key, the guard, has the revision that it had before.
+// Before a retry, the guard is written again with its own value. Its old revision never returns, so
+// the late attempt does nothing. Comparing only the written keys is not enough: after their
+// deletion they look as they did before their creation.
+//
+// There is no guard if the range is empty, or if the user may not read it. Then an attempt without
+// an answer is not repeated.
+class OrderedWriter {
+ public:
+  OrderedWriter(client::Client* to, const MirrorPlan& plan)
+      : to_(to), prefix_(plan.to_prefix), call_(plan.call) {}
+
+  // `changes` has at least one put or deletion of a single key, and nothing else.
+  absl::Status Write(const pb::TxnRequest& changes) {
+    until_ = Clock::now() + kRetryTime;
+    do {
+      const bool search = guard_.empty() && may_read_;
+      if (search) RETURN_IF_ERROR(FindGuard());
+      const auto answer = Call(client::kTxn, Guarded(changes), /*idempotent=*/false);
+      if (answer.ok() && answer.response.succeeded()) {
+        revision_ = answer.response.header().revision();
+        if (may_read_) UpdateGuard(changes, /*replace=*/search);
+        return absl::OkStatus();
+      }
+      if (answer.fate == client::Fate::kUnknown && !guard_.empty()) {
+        RETURN_IF_ERROR(RewriteGuard());
+      } else if (!answer.ok()) {
+        return Failure(answer);
+      }
+      guard_.clear();
+    } while (Clock::now() < until_);
+    return absl::UnknownError(
+        "the destination has accepted no transaction for a minute; it is too slow for "
+        "--command-timeout, or another client writes the same keys");
+  }
+
+ private:
+  template <typename Response>
+  static absl::Status Failure(const client::Answer<Response>& answer) {
+    return MakeStatus(
+        absl::StatusCode::kUnknown, "the destination {} failed: {}{}", answer.endpoint,
+        Message(answer.status),
+        answer.fate == client::Fate::kUnknown
+            ? "; the last write may still arrive, so wait until that member answers or is stopped"
+            : "");
+  }
+
+  template <typename Method>
+  client::Answer<typename Method::Response> Call(const Method& method,
+                                                 const typename Method::Request& request,
+                                                 bool idempotent) const {
+    for (;;) {
+      auto answer = to_->CallAndWait(method, request, call_);
+      const bool again =
+          answer.fate == client::Fate::kUnknown
+              ? idempotent
+              : absl::IsUnavailable(answer.status) || absl::IsDeadlineExceeded(answer.status);
+      if (!again || Clock::now() >= until_) return answer;
+      std::this_thread::sleep_for(kRetryInterval);
+    }
+  }
+
+  static void RequireRevision(pb::TxnRequest& txn, const std::string& key,
+                              pb::Compare::CompareResult relation, int64_t revision) {
+    pb::Compare& compare = *txn.add_compare();
+    compare.set_key(key);
+    compare.set_target(pb::Compare::MOD);
+    compare.set_result(relation);
+    compare.set_mod_revision(revision);
+  }
+
+  pb::TxnRequest Guarded(pb::TxnRequest txn) const {
+    if (!may_read_) return txn;
+    if (!guard_.empty()) RequireRevision(txn, guard_, pb::Compare::EQUAL, guard_revision_);
+    // If this process ends, the next run does not know the guard. But it writes this key again.
+    const pb::RequestOp& first = txn.success(0);
+    RequireRevision(
+        txn,
+        first.has_request_put() ? first.request_put().key() : first.request_delete_range().key(),
+        pb::Compare::LESS, revision_ + 1);
+    return txn;
+  }
+
+  absl::Status FindGuard() {
+    pb::RangeRequest request = KeysBelow(prefix_);
+    request.set_limit(1);
+    request.set_keys_only(true);
+    const auto found = Call(client::kRange, request, /*idempotent=*/true);
+    may_read_ = !absl::IsPermissionDenied(found.status);
+    if (!found.ok() && may_read_) return Failure(found);
+    revision_ = found.response.header().revision();
+    if (found.response.kvs().empty()) return absl::OkStatus();
+    guard_ = found.response.kvs(0).key();
+    guard_revision_ = found.response.kvs(0).mod_revision();
+    return absl::OkStatus();
+  }
+
+  // With `replace`, a written key becomes the guard, because other clients rarely change those.
+  void UpdateGuard(const pb::TxnRequest& written, bool replace) {
+    for (const pb::RequestOp& op : written.success()) {
+      if (op.request_delete_range().key() == guard_) guard_.clear();
+      if (op.has_request_put() && (replace || guard_.empty() || op.request_put().key() == guard_)) {
+        guard_ = op.request_put().key();
+        guard_revision_ = revision_;
+      }
+    }
+  }
+
+  absl::Status RewriteGuard() const {
+    pb::TxnRequest txn;
+    RequireRevision(txn, guard_, pb::Compare::EQUAL, guard_revision_);
+    pb::PutRequest& put = *txn.add_success()->mutable_request_put();
+    put.set_key(guard_);
+    put.set_ignore_value(true);
+    put.set_ignore_lease(true);
+    const auto answer = Call(client::kTxn, txn, /*idempotent=*/true);
+    return answer.ok() ? absl::OkStatus() : Failure(answer);
+  }
+
+  client::Client* const to_;
+  const std::string prefix_;
+  const client::CallOptions call_;
+  Clock::time_point until_;  // The current Write gives up then.
+  bool may_read_ = true;
+  int64_t revision_ = 0;  // The newest known revision of the destination.
+  std::string guard_;     // Empty if there is none.
+  int64_t guard_revision_ = 0;
+};
+
 class Mirror {
  public:
   // Stores its progress in `next`.
   Mirror(client::Client* from, client::Client* to, MirrorPlan plan,
          std::shared_ptr<NextRevision> next)
-      : from_(from), to_(to), plan_(std::move(plan)), next_(std::move(next)) {}
+      : from_(from), to_(to, plan), plan_(std::move(plan)), next_(std::move(next)) {}
 
   // Runs until it fails. Returns the error.
   absl::Status Run() {
@@ -124,22 +256,9 @@ class Mirror {
     return full ? Send() : absl::OkStatus();
   }
 
-  // Repeats a transaction if its outcome is unknown. This is safe, because it writes the same
-  // values again and no later change is sent before it succeeds.
   absl::Status Send() {
     if (txn_.success_size() == 0) return absl::OkStatus();
-    const Clock::time_point until = Clock::now() + kRetryTime;
-    for (;;) {
-      auto answer = to_->CallAndWait(client::kTxn, txn_, plan_.call);
-      if (answer.ok()) break;
-      const bool again = answer.fate == client::Fate::kUnknown ||
-                         answer.status.code() == absl::StatusCode::kUnavailable;
-      if (!again || Clock::now() >= until) {
-        return Refused("the destination " + answer.endpoint + " failed: " + Text(answer.status),
-                       absl::StatusCode::kUnknown);
-      }
-      std::this_thread::sleep_for(kRetryInterval);
-    }
+    RETURN_IF_ERROR(to_.Write(txn_));
     written_ += txn_.success_size();
     txn_.Clear();
     bytes_ = 0;
@@ -147,7 +266,7 @@ class Mirror {
   }
 
   client::Client* const from_;
-  client::Client* const to_;
+  OrderedWriter to_;
   const MirrorPlan plan_;
   const std::shared_ptr<NextRevision> next_;
   pb::TxnRequest txn_;  // The next transaction.

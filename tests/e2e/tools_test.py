@@ -10,6 +10,7 @@ import os
 import pathlib
 import re
 import shutil
+import signal
 import socket
 import stat
 import subprocess
@@ -221,6 +222,48 @@ class ToolsTest(unittest.TestCase):
             _, said = process.communicate(timeout=120)
             self.assertEqual(process.returncode, 1)
             self.assertIn("required revision has been compacted; run it again without --rev", said)
+
+    def test_a_late_write_of_a_mirror_undoes_nothing(self):
+        source = self.cluster
+        other = self.enterContext(Cluster(3)).start()
+        for prefix, change, wanted in (("late1/", ["put", "late1/k", "2"], {"late1/k": "2"}),
+                                       ("late2/", ["del", "late2/k"], {})):
+            leader = other.leader()
+            follower = next(member for member in other.members if member is not leader)
+            source.kvctl("put", prefix + "step", "copied")
+
+            def await_step(step):
+                await_condition(step, lambda: step in kvctl("get", prefix + "step", endpoints=leader.endpoint).stdout)
+
+            with self.subTest(change=change), Terminal([
+                    BIN / "kvctl", f"--endpoints={source.endpoints}", "make-mirror", f"--prefix={prefix}",
+                    f"{follower.endpoint},{leader.endpoint}"]):
+                await_step("copied")
+                source.kvctl("put", prefix + "step", "following")
+                await_step("following")
+                follower.signal(signal.SIGSTOP)
+                source.kvctl("put", prefix + "k", "1")
+                source.kvctl(*change)
+                source.kvctl("put", prefix + "step", "done")
+                await_step("done")
+                follower.signal(signal.SIGCONT)
+                await_condition("a write behind the late one", lambda: kvctl(
+                    "put", "x", "y", endpoints=follower.endpoint, check=False).returncode == 0)
+                self.assertEqual(pairs(other, prefix + "k"), wanted)
+
+    def test_a_mirror_that_may_not_read_stops_at_an_unknown_outcome(self):
+        other = self.enterContext(Cluster(1, ["--bcrypt-cost=4"])).start()
+        for command in ("user add root:r", "user add u:p", "role add w", "user grant-role u w",
+                        "role grant-permission w write blind/ --prefix", "auth enable"):
+            other.kvctl(*command.split())
+        self.cluster.kvctl("put", "blind/k", "1")
+        with Terminal([BIN / "kvctl", f"--endpoints={self.cluster.endpoints}", "make-mirror", "--prefix=blind/",
+                       "--dest-user=u:p", other.endpoints]) as mirror:
+            await_condition("the copy", lambda: other.kvctl("get", "blind/k", "--user=root:r").stdout)
+            other.members[0].signal(signal.SIGSTOP)
+            self.cluster.kvctl("put", "blind/k", "2")
+            self.assertEqual(mirror.finish().code, 1)
+            self.assertIn("the last write may still arrive", mirror.text)
 
     def test_check_deletes_its_keys_and_reports_failure_in_its_exit_status(self):
         cluster = self.cluster

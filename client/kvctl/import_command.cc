@@ -13,6 +13,8 @@
 #include <mutex>
 #include <set>
 
+#include <functional>
+#include <map>
 #include "client/kvctl/commands.h"
 #include "client/kvctl/json_lines.h"
 #include "client/kvctl/progress.h"
@@ -45,7 +47,8 @@ struct ImportOptions {
 // Sends the pairs of a file with many puts in flight.
 //
 // Two puts of the same key are never in flight together, so the last line of a key wins even if an
-// earlier put has to be repeated.
+// earlier put has to be repeated. But a put without an answer may still arrive later. That gets a
+// warning, because a comparison in each put would need the right to read.
 class Import {
  public:
   Import(const ImportOptions& options, const Session& session, client::Client& client,
@@ -153,6 +156,12 @@ class Import {
       DoPeriodicWork(lock);
     }
     if (Stopped()) return;
+    if (const auto earlier = unanswered_.extract(std::hash<std::string>()(put->key))) {
+      Warn(
+          fmt::format("line {} has the key {} of line {}, whose first put got no answer and may "
+                      "still arrive; check that key when all members answer again",
+                      put->line, GoQuoted(put->key), earlier.mapped()));
+    }
     if (puts_.empty()) moved_ = Clock::now();  // The timeout starts with the first put in flight.
     puts_.insert(put->key);
     bytes_ += put->key.size() + put->value.size();
@@ -193,6 +202,9 @@ class Import {
       return Acknowledge(put->line);
     }
     std::string text = Text(answer.status);
+    if (answer.fate == client::Fate::kUnknown) {
+      unanswered_[std::hash<std::string>()(put->key)] = put->line;
+    }
     // A put with an unknown outcome can be repeated, because it writes the same value.
     bool again = answer.fate == client::Fate::kUnknown ||
                  answer.status.code() == absl::StatusCode::kUnavailable ||
@@ -330,6 +342,8 @@ class Import {
   uint64_t repeated_ = 0;
   uint64_t leases_ = 0;
   bool unsaved_ = false;  // The warning about the progress file was printed.
+  // The lines whose put had an unknown outcome, by the hash of their key.
+  std::map<size_t, uint64_t> unanswered_;
   std::string last_error_;
   std::string failure_;
   Exit code_ = kOk;
@@ -440,7 +454,8 @@ Command ImportCommand() {
           "The import continues when the leader changes or an endpoint fails. It repeats a put "
           "whose "
           "outcome is\nunknown, so the version of a new key may be greater than 1. If a key occurs "
-          "more than once, the last\nline wins.\n\n"
+          "more than once, the last\nline wins; kvctl warns if the put of an earlier line may "
+          "still arrive.\n\n"
           "Exit codes: 2 if the cluster is unreachable, 3 if a line is malformed, 5 if "
           "interrupted, "
           "6 if the\nfile cannot be read.\n\n"

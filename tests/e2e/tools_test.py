@@ -265,6 +265,18 @@ class ToolsTest(unittest.TestCase):
             self.assertEqual(mirror.finish().code, 1)
             self.assertIn("the last write may still arrive", mirror.text)
 
+    def test_import_warns_if_a_late_put_may_undo_a_later_line(self):
+        other = self.enterContext(Cluster(3)).start()
+        leader = other.leader()
+        follower = next(member for member in other.members if member is not leader)
+        with subprocess.Popen([BIN / "kvctl", f"--endpoints={follower.endpoint},{leader.endpoint}", "import", "-"],
+                              stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as run:
+            print(json.dumps({"key": base64_of("first")}), file=run.stdin, flush=True)
+            await_condition("the first key", lambda: pairs(other))
+            follower.signal(signal.SIGSTOP)
+            _, said = run.communicate(2 * (json.dumps({"key": base64_of("k")}) + "\n"), timeout=PATIENCE)
+        self.assertIn('line 3 has the key "k" of line 2, whose first put got no answer', said)
+
     def test_check_deletes_its_keys_and_reports_failure_in_its_exit_status(self):
         cluster = self.cluster
         member = cluster.members[0]

@@ -188,6 +188,12 @@ void Arguments::Set(const Flag& flag, const std::string& value) {
   stored = repeated && flag.type == FlagType::kStrings ? stored + "," + value : value;
 }
 
+void Arguments::Unset(const Flag& flag) {
+  const std::string name(flag.name);
+  values_[name] = flag.fallback;
+  given_.erase(name);
+}
+
 void Arguments::Override(const std::string& flag, const std::string& value) {
   Set({.name = flag}, value);
   on_command_line_.insert(flag);

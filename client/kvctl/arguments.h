@@ -86,6 +86,7 @@ class Arguments {
   absl::Duration Duration(std::string_view flag) const;
   void Set(const Flag& flag, const std::string& value);  // `value` must be valid for the flag.
   void Override(const std::string& flag, const std::string& value);  // As if on the command line.
+  void Unset(const Flag& flag);  // Returns to the default value.
 
  private:
   friend absl::StatusOr<Arguments> Parse(const Command& root, const std::vector<Flag>& global,

@@ -40,7 +40,8 @@ std::vector<Command> UtilityCommands();      // version peer-key completion opti
 
 // The root of the command tree: kvctl itself.
 const Command& Root();
-// AddEnvironment (arguments.h) for kvctl's commands and the KVCTL_… variables of this process.
+// AddEnvironment (arguments.h) for kvctl's commands and the KVCTL_… and ETCDCTL_… variables of this
+// process.
 absl::Status AddKvctlVariables(Arguments& arguments,
                                absl::FunctionRef<void(std::string_view)> warn);
 

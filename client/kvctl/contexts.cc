@@ -12,6 +12,7 @@
 #include <vector>
 
 #include "base/file.h"
+#include "base/quoting.h"
 #include "client/kvctl/session.h"
 #include "storage/files.h"
 
@@ -106,43 +107,139 @@ std::string ValueIn(const Context& context, const std::string& flag) {
   return context.contains(flag) ? context.at(flag) : std::string(GlobalFlag(flag).fallback);
 }
 
-// Whether the flags or the environment name a server that `context` does not. The scheme counts,
-// because it decides about TLS.
-bool NamesOtherServers(const Arguments& arguments, const Context& context) {
-  const std::string& domain = arguments.String("discovery-srv");
-  if (!domain.empty()) return domain != ValueIn(context, "discovery-srv");
-  if (!arguments.Given("endpoints")) return false;
-  if (!context.contains("endpoints") && context.contains("discovery-srv")) return true;
-  const std::vector<std::string> listed = SplitAtCommas(ValueIn(context, "endpoints"));
-  return std::ranges::any_of(arguments.Strings("endpoints"), [&listed](const std::string& given) {
-    return std::ranges::count(listed, given) == 0;
-  });
+bool NamesServers(const Context& settings) {
+  return settings.contains("endpoints") || settings.contains("discovery-srv");
 }
 
-// The context that applies, with its name. Both are empty if none does.
-absl::StatusOr<std::pair<std::string, Context>> ChooseContext(const Arguments& arguments) {
-  std::pair<std::string, Context> none;
+std::string ServersOf(const Context& settings) {
+  return ValueIn(settings, settings.contains("discovery-srv") ? "discovery-srv" : "endpoints");
+}
+
+// Whether `context` lists all servers of `settings`. The scheme counts, because it decides about
+// TLS.
+bool ListsServersOf(const Context& context, const Context& settings) {
+  if (settings.contains("discovery-srv"))
+    return ServersOf(settings) == ValueIn(context, "discovery-srv");
+  if (!context.contains("endpoints") && context.contains("discovery-srv")) return false;
+  const std::vector<std::string> listed = SplitAtCommas(ValueIn(context, "endpoints"));
+  return std::ranges::all_of(
+      SplitAtCommas(ServersOf(settings)),
+      [&listed](const std::string& given) { return std::ranges::count(listed, given) > 0; });
+}
+
+bool NamesOtherServers(const Context& settings, const Context& context) {
+  return NamesServers(settings) && !ListsServersOf(context, settings);
+}
+
+Context ServersIn(const Arguments& arguments) {
+  if (const std::string& domain = arguments.String("discovery-srv"); !domain.empty()) {
+    return {{"discovery-srv", domain}};
+  }
+  if (!arguments.Given("endpoints")) return {};
+  return {{"endpoints", arguments.String("endpoints")}};
+}
+
+bool ServersOnCommandLine(const Arguments& arguments) {
+  return arguments.OnCommandLine("endpoints") || arguments.OnCommandLine("discovery-srv");
+}
+
+// The variables for the connection that begin with `prefix`, with absolute paths.
+Context ConnectionIn(const Variables& environment, std::string_view prefix) {
+  Context settings;
+  std::error_code ignored;
+  for (const Flag& flag : GlobalFlags()) {
+    const std::string name(flag.name);
+    const auto found = environment.find(VariableOf(prefix, name));
+    if (!IsConnectionFlag(name) || found == environment.end() || found->second.empty()) continue;
+    settings[name] = Resolved(name, found->second, fs::current_path(ignored));
+  }
+  return settings;
+}
+
+// The context that --context or KVCTL_CONTEXT names, or else the current one.
+absl::StatusOr<NamedContext> FindContext(const Arguments& arguments) {
   const bool named = arguments.Given("context");
-  if (named && arguments.String("context").empty()) return none;
+  if (named && arguments.String("context").empty()) return NamedContext();
   const absl::StatusOr<Contexts> contexts = Contexts::Load();
   const std::string name =
       named || !contexts.ok() ? arguments.String("context") : contexts->current;
-  if (contexts.ok() && name.empty()) return none;
+  if (contexts.ok() && name.empty()) return NamedContext();
   if (absl::Status status = contexts.ok() ? contexts->RequireKnown(name) : contexts.status();
       !status.ok()) {
     if (named || !arguments.Given("endpoints")) return status;
     Warn(Text(status));  // A script with its own endpoints must go on working.
-    return none;
+    return NamedContext();
   }
-  const Context& context = contexts->by_name.at(name);
-  if (!NamesOtherServers(arguments, context)) return std::pair(name, context);
-  if (!arguments.OnCommandLine("context")) return none;
-  if (arguments.OnCommandLine("endpoints") || arguments.OnCommandLine("discovery-srv"))
-    return std::pair(name, context);
-  Warn(fmt::format(
-      "context {} is not used, because KVCTL_ENDPOINTS or KVCTL_DISCOVERY_SRV names other servers",
-      name));
-  return none;
+  NamedContext context{name, contexts->by_name.at(name)};
+  for (auto& [flag, value] : context.settings) {
+    value = Resolved(flag, value, fs::path(Contexts::Path()).parent_path());
+  }
+  return context;
+}
+
+// If the KVCTL_… variables name another cluster, their login and certificates belong to it.
+void DropVariablesOfOtherCluster(const Variables& environment, const NamedContext& context,
+                                 Arguments& arguments) {
+  const auto named = environment.find("KVCTL_CONTEXT");
+  const bool other_context =
+      named != environment.end() && !named->second.empty() && named->second != context.name;
+  if (!other_context && !NamesOtherServers(ConnectionIn(environment, "KVCTL"), context.settings))
+    return;
+  for (const Flag& flag : GlobalFlags()) {
+    if (IsConnectionFlag(flag.name) && !arguments.OnCommandLine(flag.name)) arguments.Unset(flag);
+  }
+}
+
+absl::Status Contradiction(const NamedContext& context, std::string_view variables,
+                           std::string_view theirs, std::string_view ours) {
+  return Refused(
+      fmt::format("{} names {}, but the context {} has {}; add --context={} to use the context, or "
+                  "--context= to use the environment",
+                  variables, theirs, context.name, ours, ShellQuoted(context.name)));
+}
+
+// Fails if the variables of etcdctl name other servers, files or another user than the context.
+absl::Status CheckAgreement(const Context& etcdctl, const NamedContext& context,
+                            const Arguments& arguments) {
+  if (!ServersOnCommandLine(arguments) && !ListsServersOf(context.settings, etcdctl)) {
+    std::string source =
+        etcdctl.contains("discovery-srv") ? "ETCDCTL_DISCOVERY_SRV" : "ETCDCTL_ENDPOINTS";
+    if (!NamesServers(etcdctl)) {
+      source = VariableOf("ETCDCTL", etcdctl.begin()->first) + " without ETCDCTL_ENDPOINTS";
+    }
+    return Contradiction(context, source, ServersOf(etcdctl), ServersOf(context.settings));
+  }
+  for (const std::string flag : {"discovery-srv-name", "cacert", "cert", "key", "user"}) {
+    if (arguments.Given(flag) || !etcdctl.contains(flag) || !context.settings.contains(flag))
+      continue;
+    const std::string value = flag == "user" ? Split(etcdctl.at(flag), ':')[0] : etcdctl.at(flag);
+    if (value == context.settings.at(flag)) continue;
+    return Contradiction(context, VariableOf("ETCDCTL", flag), value, context.settings.at(flag));
+  }
+  return absl::OkStatus();
+}
+
+// The variables of etcdctl for the connection are used like a context without a name.
+absl::Status AddEtcdctlConnection(const Context& etcdctl, const NamedContext& context,
+                                  Arguments& arguments) {
+  if (etcdctl.empty()) return absl::OkStatus();
+  if (NamesServers(etcdctl) && NamesOtherServers(ServersIn(arguments), etcdctl)) {
+    if (etcdctl.size() > 1) {
+      Warn(fmt::format(
+          "the ETCDCTL_ variables for TLS and the login are not used, because they are for {}",
+          ServersOf(etcdctl)));
+    }
+    return absl::OkStatus();
+  }
+  for (const auto& [flag, value] : etcdctl) {
+    if (const auto why = WhyInvalid(GlobalFlag(flag).type, value)) {
+      return Refused(
+          fmt::format("invalid value \"{}\" for {}: {}", value, VariableOf("ETCDCTL", flag), *why));
+    }
+  }
+  if (!context.name.empty()) RETURN_IF_ERROR(CheckAgreement(etcdctl, context, arguments));
+  ApplyContext(etcdctl, arguments);
+  return absl::OkStatus();
 }
 
 }  // namespace
@@ -207,9 +304,32 @@ absl::StatusOr<Context> ContextFrom(const Arguments& arguments) {
   return context;
 }
 
-absl::StatusOr<std::string> ApplyContext(Arguments& arguments) {
-  ASSIGN_OR_RETURN(const auto chosen, ChooseContext(arguments));
-  const auto& [name, context] = chosen;
+bool IsConnectionFlag(std::string_view name) {
+  return name == "password" || name == "auth-jwt-token" ||
+         (std::ranges::count(kContextFlags, name) > 0 && !name.ends_with("-timeout"));
+}
+
+absl::StatusOr<NamedContext> ChooseCluster(const Variables& environment, Arguments& arguments) {
+  ASSIGN_OR_RETURN(NamedContext context, FindContext(arguments));
+  if (!context.name.empty() && arguments.OnCommandLine("context")) {
+    DropVariablesOfOtherCluster(environment, context, arguments);
+    return context;
+  }
+  const Context servers = ServersIn(arguments);
+  if (!context.name.empty() && NamesOtherServers(servers, context.settings)) {
+    if (arguments.Given("context") && !ServersOnCommandLine(arguments)) {
+      return Contradiction(context, VariableOf("KVCTL", servers.begin()->first), ServersOf(servers),
+                           ServersOf(context.settings));
+    }
+    context = {};
+  }
+  if (!NamesServers(ConnectionIn(environment, "KVCTL"))) {
+    RETURN_IF_ERROR(AddEtcdctlConnection(ConnectionIn(environment, "ETCDCTL"), context, arguments));
+  }
+  return context;
+}
+
+void ApplyContext(const Context& context, Arguments& arguments) {
   const Arguments given = arguments;
   const bool other_user =
       given.Given("user") && context.contains("user") && given.String("user") != context.at("user");
@@ -219,9 +339,8 @@ absl::StatusOr<std::string> ApplyContext(Arguments& arguments) {
         flag.overridden_by, [&given](std::string_view other) { return given.Given(other); });
     if (overridden || given.Given(setting) || (other_user && setting.starts_with("password")))
       continue;
-    arguments.Set(flag, Resolved(setting, value, fs::path(Contexts::Path()).parent_path()));
+    arguments.Set(flag, value);
   }
-  return name;
 }
 
 }  // namespace kv::kvctl

@@ -39,12 +39,25 @@ class Contexts {
 // Refuses secrets.
 absl::StatusOr<Context> ContextFrom(const Arguments& arguments);
 
-// Sets the flags that are not given yet from a context, and returns its name, or "" if it used
-// none.
+// Whether a global flag says where a cluster is, how to verify it, or how to log in there.
+bool IsConnectionFlag(std::string_view name);
+
+struct NamedContext {
+  std::string name;  // Empty if no context applies.
+  Context settings;
+};
+
+// Decides which cluster a command is for, and returns its context: the one that --context names, or
+// else the current one. Refuses sources of the same rank that name different clusters.
 //
-// It uses the context that --context names, or else the current one. A context is not used for
-// endpoints that it does not list, because they would get its password. The exception is a command
-// line with both --context and --endpoints.
-absl::StatusOr<std::string> ApplyContext(Arguments& arguments);
+// `arguments` has the flags and the KVCTL_… variables. It loses the variables for another cluster
+// than that of --context, and gains the ETCDCTL_… variables for the connection if they apply.
+//
+// A context is not used for endpoints that it does not list, because they would get its password.
+// The exception is a command line with both --context and --endpoints.
+absl::StatusOr<NamedContext> ChooseCluster(const Variables& environment, Arguments& arguments);
+
+// Sets the flags that are not given yet from a context.
+void ApplyContext(const Context& context, Arguments& arguments);
 
 }  // namespace kv::kvctl

@@ -422,8 +422,10 @@ absl::StatusOr<Session> Session::OpenOffline(const Arguments& arguments) {
 
 absl::StatusOr<Session> Session::Open(Arguments arguments, bool sends_password) {
   ASSIGN_OR_RETURN(Session session, OpenOffline(arguments));
+  ASSIGN_OR_RETURN(const NamedContext context, ChooseCluster(ProcessVariables(), arguments));
   const Arguments given = arguments;
-  ASSIGN_OR_RETURN(session.context_, ApplyContext(arguments));
+  ApplyContext(context.settings, arguments);
+  session.context_ = context.name;
   session.command_line_ = CommandLineFor(given, session.context_);
   if (const std::string servers = ServersNamedIn(given);
       !servers.empty() && !session.context_.empty()) {

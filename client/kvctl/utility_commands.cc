@@ -4,6 +4,7 @@
 #include "base/version.h"
 #include "client/kvctl/commands.h"
 #include "client/kvctl/completion.h"
+#include "client/kvctl/contexts.h"
 #include "client/kvctl/session.h"
 
 namespace kv::kvctl {
@@ -31,7 +32,9 @@ Outcome PrintOptions(const Arguments&) {
   Print(
       "All commands accept these flags. They can also be set as environment variables\n"
       "KVCTL_<NAME>, for example KVCTL_ENDPOINTS or KVCTL_WRITE_OUT. A flag overrides its\n"
-      "variable, and both override the context (`kvctl context --help`).\n" +
+      "variable, and both override the context (`kvctl context --help`).\n"
+      "kvctl also reads ETCDCTL_<NAME>. Those for endpoints, TLS and the login count\n"
+      "only without KVCTL_ENDPOINTS and --context.\n" +
       FlagTable(GlobalFlags()));
   return kOk;
 }
@@ -136,8 +139,18 @@ const Command& Root() {
 absl::Status AddKvctlVariables(Arguments& arguments,
                                absl::FunctionRef<void(std::string_view)> warn) {
   std::vector<std::string> warnings;
-  absl::Status status =
-      AddEnvironment(Root(), GlobalFlags(), ProcessVariables(), "KVCTL", arguments, warnings);
+  Variables environment = ProcessVariables();
+  environment.erase("ETCDCTL_API");
+  for (const Flag& flag : GlobalFlags()) {
+    // ChooseCluster decides about the connection. etcdctl has no contexts and asks no questions.
+    if (IsConnectionFlag(flag.name) || flag.name == "context" || flag.name == "yes") {
+      environment.erase(VariableOf("ETCDCTL", flag.name));
+    }
+  }
+  absl::Status status;
+  for (const std::string_view prefix : {"ETCDCTL", "KVCTL"}) {  // The later one wins.
+    status.Update(AddEnvironment(Root(), GlobalFlags(), environment, prefix, arguments, warnings));
+  }
   for (const std::string& warning : warnings) warn(warning);
   return status;
 }

@@ -25,10 +25,13 @@ struct WatchOrder {
 };
 
 absl::StatusOr<WatchOrder> OrderFrom(Arguments arguments) {
-  const std::string key = EnvironmentVariable("KVCTL_WATCH_KEY");
-  const std::string range_end = EnvironmentVariable("KVCTL_WATCH_RANGE_END");
+  const bool own =
+      !EnvironmentVariable("KVCTL_WATCH_KEY", EnvironmentVariable("KVCTL_WATCH_RANGE_END")).empty();
+  const std::string prefix = own ? "KVCTL" : "ETCDCTL";
+  const std::string key = EnvironmentVariable((prefix + "_WATCH_KEY").c_str());
+  const std::string range_end = EnvironmentVariable((prefix + "_WATCH_RANGE_END").c_str());
   if (key.empty() && !range_end.empty()) {
-    return Refused(fmt::format("KVCTL_WATCH_KEY is empty but got KVCTL_WATCH_RANGE_END={}",
+    return Refused(fmt::format("{0}_WATCH_KEY is empty but got {0}_WATCH_RANGE_END={1}", prefix,
                                GoQuoted(range_end)));
   }
   WatchOrder order;

@@ -484,8 +484,6 @@ class ClusterTest(KvctlCase):
         self.assertEqual(name("--endpoints", other.endpoints), "other")
         self.run_kvctl("compare", other.endpoints, other.endpoints)
         self.assertEqual(name("--endpoints", other.endpoints, KVCTL_CONTEXT="prod"), "other")
-        self.assertIn("context prod is not used",
-                      self.run_kvctl("get", "k", "--context=prod", KVCTL_ENDPOINTS=other.endpoints).stderr)
         self.run_kvctl("get", "name", "--user=alice:wrong", code=1)
         self.assertFalse((self.folder / "asked").exists())
         self.assertEqual(name(), "prod")
@@ -523,6 +521,62 @@ class ClusterTest(KvctlCase):
         self.assertGreater(len(found), 50)
         for example in found:
             self.run_kvctl("--help", *shlex.split(re.split(r" [<>|#] ", example)[0]))
+
+
+class ChoiceOfClusterTest(KvctlCase):
+    """Each cluster has its name as the password of root, and in the key `name`."""
+
+    @classmethod
+    def setUpClass(cls):
+        for name in "prod", "staging":
+            cluster = cls.enterClassContext(Cluster(1, ["--bcrypt-cost=4"])).start()
+            for command in f"put name {name}", f"user add root:{name}", "auth enable":
+                cluster.kvctl(*command.split())
+            setattr(cls, name, cluster.endpoints)
+
+    def setUp(self):
+        super().setUp()
+        self.run_kvctl("context", "set", "staging", "--endpoints", self.staging, "--user=root",
+                       "--password-command=echo staging")
+        self.run_kvctl("context", "set", "anonymous", "--endpoints", self.staging)
+
+    def name(self, *flags, **env):
+        result = self.run_kvctl("get", "name", "--print-value-only", *flags, **env)
+        return (result.stdout + result.stderr).strip()
+
+    def test_the_variables_of_etcdctl_count_as_one_set(self):
+        self.env |= {"ETCDCTL_API": "3", "ETCDCTL_ENDPOINTS": self.prod, "ETCDCTL_USER": "root",
+                     "ETCDCTL_PASSWORD": "prod"}
+        self.assertEqual(self.name(), "prod")
+        self.assertEqual(self.name("--endpoints", self.prod, ETCDCTL_ENDPOINTS=""), "prod")
+        self.assertEqual(self.name("--context=staging", ETCDCTL_CACERT="missing"), "staging")
+        self.assertIn("user name is empty", self.name(KVCTL_ENDPOINTS=self.staging, code=1))
+        self.assertRegex(self.name("--endpoints", self.staging, code=1), "are not used.*\n.*user name is empty")
+        self.assertIn("unrecognized environment variable ETCDCTL_ENDPOINT", self.name(ETCDCTL_ENDPOINT="x"))
+        self.assertIn("ETCDCTL_INSECURE_TRANSPORT", self.name(ETCDCTL_INSECURE_TRANSPORT="no", code=128))
+        self.assertIn('"kvs"', self.out("get", "name", "--context=staging", ETCDCTL_WRITE_OUT="json"))
+        self.assertEqual(self.name(ETCDCTL_WRITE_OUT="json", KVCTL_WRITE_OUT="simple"), "prod")
+        self.terminal("kvctl", "watch", "--rev=1", env={"ETCDCTL_WATCH_KEY": "name"}).expect("prod")
+
+    def test_variables_that_contradict_the_context_are_refused(self):
+        self.run_kvctl("context", "use", "staging")
+        for env in ({"ETCDCTL_ENDPOINTS": self.prod, "ETCDCTL_USER": "root:prod"},
+                    {"KVCTL_ENDPOINTS": self.prod, "KVCTL_USER": "root:prod", "KVCTL_CONTEXT": "staging"}):
+            advice = re.findall(r"--context=\S*", self.name(code=128, **env))
+            self.assertEqual([self.name(flag, **env) for flag in advice], ["staging", "prod"])
+        self.assertIn("names 127.0.0.1:2379, but", self.name(ETCDCTL_USER="root:x", code=128))
+        self.assertIn("ETCDCTL_USER names ann, but",
+                      self.name(ETCDCTL_ENDPOINTS=self.staging, ETCDCTL_USER="ann:x", code=128))
+        self.assertEqual(self.name(ETCDCTL_ENDPOINTS=self.staging), "staging")
+
+    def test_the_flag_context_wins_and_sends_no_login_of_another_cluster(self):
+        for other in {"KVCTL_ENDPOINTS": self.prod}, {"KVCTL_DISCOVERY_SRV": "prod.invalid"}, {"KVCTL_CONTEXT": "prod"}:
+            for login in ({"KVCTL_USER": "root", "KVCTL_PASSWORD": "prod"}, {"KVCTL_AUTH_JWT_TOKEN": "x"},
+                          {"KVCTL_CERT": "x"}):
+                self.assertEqual(self.name("--context=staging", **other, **login), "staging")
+                self.assertIn("user name is empty",
+                              self.name("--context=anonymous", "--endpoints", self.staging, code=1, **other, **login))
+        self.assertEqual(self.name("--context=anonymous", KVCTL_USER="root:staging"), "staging")
 
 
 if __name__ == "__main__":

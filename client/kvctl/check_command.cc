@@ -42,6 +42,11 @@ absl::StatusOr<Workload> WorkloadIn(const Arguments& arguments) {
                  absl::StatusCode::kUnimplemented);
 }
 
+absl::Status ConfirmAutoCompaction(const Arguments& arguments, const Session& session) {
+  if (!arguments.Bool("auto-compact")) return absl::OkStatus();
+  return session.ConfirmForCluster("After the check, discard the history of all keys in");
+}
+
 class LoadCheck {
  public:
   LoadCheck(const Arguments& arguments, const Session& session)
@@ -154,6 +159,7 @@ Outcome CheckPerf(const Arguments& arguments) {
     return Refused("--duration must be between 1s and 24h");
   }
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
+  RETURN_IF_ERROR(ConfirmAutoCompaction(arguments, session));
   LoadCheck check(arguments, session);
   RETURN_IF_ERROR(check.RefuseUsedPrefix());
   const LoadReport report = check.Run({.key_bytes = 256,
@@ -170,6 +176,7 @@ Outcome CheckPerf(const Arguments& arguments) {
 Outcome CheckDatascale(const Arguments& arguments) {
   ASSIGN_OR_RETURN(Workload load, WorkloadIn(arguments));
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
+  RETURN_IF_ERROR(ConfirmAutoCompaction(arguments, session));
   LoadCheck check(arguments, session);
   RETURN_IF_ERROR(check.RefuseUsedPrefix());
   const std::string endpoint = session.options().endpoints[0];

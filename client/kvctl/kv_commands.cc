@@ -96,6 +96,8 @@ Outcome CompactHistory(const Arguments& arguments) {
     return Fail(kError, fmt::format("bad revision \"{}\"; write a whole number", text));
   }
   ASSIGN_OR_RETURN(Session session, Session::Open(arguments));
+  RETURN_IF_ERROR(session.ConfirmForCluster(
+      fmt::format("Discard the history before revision {} in", *revision)));
   pb::CompactionRequest request;
   request.set_revision(*revision);
   request.set_physical(arguments.Bool("physical"));
@@ -146,11 +148,11 @@ std::vector<Command> KvCommands() {
        .group = kGroup,
        .summary = "Discards old versions of keys up to a revision",
        .arguments = "<revision>",
-       .text =
-           "Afterwards, reads at older revisions fail. The latest version of each key stays.\n\n"
-           "Examples:\n"
-           "  kvctl compaction 1000\n"
-           "  kvctl compaction 1000 --physical",
+       .text = "Afterwards, reads at older revisions fail. The latest version of each key stays.\n"
+               "That cannot be undone, so on a terminal it needs a yes (or --yes).\n\n"
+               "Examples:\n"
+               "  kvctl compaction 1000\n"
+               "  kvctl compaction 1000 --physical",
        .flags = {{.name = "physical", .help = "wait until the old versions are removed from disk"}},
        .run = CompactHistory},
   };

@@ -1,5 +1,6 @@
 #include <fmt/format.h>
 
+#include <type_traits>
 #include "client/admin_methods.h"
 #include "client/kvctl/commands.h"
 #include "client/kvctl/requests.h"
@@ -21,12 +22,26 @@ absl::StatusOr<std::vector<std::string>> PeerUrls(const Arguments& arguments) {
   return urls;
 }
 
+absl::Status ConfirmRemoval(const Session& session, uint64_t id) {
+  if (!session.asks()) return absl::OkStatus();
+  std::string label = fmt::format("{:x}", id);
+  const auto list = session.Call(client::kMemberList, pb::MemberListRequest());
+  for (const pb::Member& member : list.response.members()) {
+    if (member.id() != id || member.name().empty()) continue;
+    label = fmt::format("{} ({:x})", member.name(), id);
+  }
+  return session.ConfirmForCluster(fmt::format("Remove member {} from", label));
+}
+
 // Sends a change of the member that the argument names. `change` completes "Member … cluster".
 template <typename Method>
 Outcome ChangeMember(const Arguments& arguments, const Session& session, const Method& method,
                      typename Method::Request request, std::string_view change) {
   ASSIGN_OR_RETURN(const uint64_t id, session.MemberIdFrom(arguments));
   request.set_id(id);
+  if constexpr (std::is_same_v<typename Method::Request, pb::MemberRemoveRequest>) {
+    RETURN_IF_ERROR(ConfirmRemoval(session, id));
+  }
   return CallAndShow(session, method, request, [&](const auto& response) {
     return Change{.response = response,
                   .text = fmt::format("Member {:16x} {} cluster {:16x}\n", id, change,

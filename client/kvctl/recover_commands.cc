@@ -124,6 +124,7 @@ Outcome ForgetCluster(const Arguments& arguments) {
   const auto id = ParseNumber<uint64_t>(text, 16);
   if (!id) return Refused(fmt::format("bad cluster ID arg ({}), expecting ID in Hex", text));
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
+  RETURN_IF_ERROR(session.Confirm(fmt::format("Give up cluster {:x} and all its data", *id)));
   kvd::v1::ForgetClusterRequest request;
   request.set_cluster_id(*id);
   auto answer = session.Call(client::kForgetCluster, request);

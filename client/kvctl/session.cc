@@ -510,6 +510,14 @@ absl::Status Session::Confirm(std::string_view question) const {
   return absl::CancelledError("not confirmed, so nothing was changed");
 }
 
+absl::Status Session::ConfirmForCluster(std::string_view question) const {
+  if (!asks_) return absl::OkStatus();
+  const auto status = Call(client::kStatus, pb::StatusRequest());
+  RETURN_IF_ERROR(StatusOf(status));
+  return Confirm(fmt::format("This cannot be undone.\n{} cluster {:x} at {}", question,
+                             status.response.header().cluster_id(), status.endpoint));
+}
+
 absl::Status Session::RequireFormat(std::initializer_list<Format> supported) const {
   if (std::ranges::count(supported, style_.format) > 0) return absl::OkStatus();
   return absl::UnimplementedError(

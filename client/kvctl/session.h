@@ -145,6 +145,8 @@ class Session {
   // Asks `question`, which has no question mark yet, and names the context. Fails unless the answer
   // is yes. Succeeds at once unless asks().
   absl::Status Confirm(std::string_view question) const;
+  // The same for a change that cannot be undone. It appends "cluster ID at ENDPOINT" to `question`.
+  absl::Status ConfirmForCluster(std::string_view question) const;
 
   // Fails if the output format is not supported for the type of `shape`. Call it before a request
   // is sent; the value does not matter.

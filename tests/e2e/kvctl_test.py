@@ -399,6 +399,19 @@ class ClusterTest(KvctlCase):
         self.assertEqual(cluster.members[2].await_exit(), 0)
         self.assertNotIn("m3", self.out("member", "list", f"--endpoints={cluster.members[0].endpoint}"))
 
+    def test_changes_that_cannot_be_undone_need_a_yes(self):
+        cluster = self.use(self.enterContext(Cluster(1)).start())
+        revision = self.put({"a": "1", "b": "2"})
+        added = self.objects("member", "add", "m2", "--learner", "--peer-urls=http://127.0.0.1:1")[0]
+        name = f"cluster {added['header']['cluster_id']:x} at {cluster.endpoints}? [y/N]"
+        self.assertIn(name, self.shown("check", "perf", "--duration=1s", "--auto-compact", answer="n", code=1).text)
+        self.assertIn("Remove member m1 (", self.shown("member", "remove", "m1", answer="", code=1).text)
+        self.assertIn("Give up cluster 1f", self.shown("cluster", "forget", "1f", answer="n", code=1).text)
+        for command in ["compaction", revision], ["member", "remove", f"{added['member']['ID']:x}"]:
+            self.assertIn(name, self.shown(*command, answer="n", code=1).text)
+            self.shown(*command, answer="y")
+            self.assertRegex(self.shown(*command, "--yes", code=1).text, "has been compacted|not found")
+
     def test_every_command_takes_json(self):
         cluster = self.use(self.enterContext(Cluster(1, ["--bcrypt-cost=4"])).start())
         self.put({"k": "v"})

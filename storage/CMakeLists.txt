@@ -7,7 +7,7 @@ kv_module(storage
   DEPS kv_base kv_entry kv_prepared_logs RocksDB::rocksdb OpenSSL::Crypto absl::status absl::statusor absl::strings fmt::fmt)
 # The versioned map over a Database.
 kv_module(mvcc
-  SRCS keys.cc key_record.cc record_cache.cc counts.cc past.cc values.cc walk.cc batch.cc view.cc mvcc.cc
+  SRCS keys.cc key_record.cc record_cache.cc counts.cc past.cc values.cc walk.cc batch.cc view.cc live_bytes.cc mvcc.cc
        compactor.cc reclaim.cc new_cluster.cc users.cc
   DEPS kv_storage absl::status absl::statusor fmt::fmt)
 add_subdirectory(archive)

@@ -8,6 +8,7 @@
 #include "base/mark.h"
 #include "base/status.h"
 #include "storage/files.h"
+#include "storage/live_bytes.h"
 #include "storage/past.h"
 
 namespace kv {
@@ -19,9 +20,6 @@ constexpr std::string_view kFormatRow = "format";
 // After a crash, opening replays the history since the counts were last persisted. This limits its
 // length. A larger limit applies if persisting the counts would write many rows.
 constexpr size_t kChangesUnpersistedMin = 16384;
-
-// A lease's row in the database, and a little more: leases also take memory.
-constexpr uint64_t kLeaseBytes = 32;
 
 bool IsLive(const KeyRecordPtr& record) { return record != nullptr && !record->tombstone; }
 

@@ -135,8 +135,9 @@ std::string ServersNamedIn(const Arguments& arguments) {
 }
 
 std::string CommandLineFor(const Arguments& arguments, const std::string& context) {
-  constexpr std::string_view kLeftOut[] = {"context", "write-out", "hex",           "yes",
-                                           "debug",   "password",  "auth-jwt-token"};
+  constexpr std::string_view kLeftOut[] = {
+      "context",        "write-out",      "hex", "yes", "debug", "password",
+      "auth-jwt-token", "command-timeout"};
   std::string line = "kvctl";
   // The current context and the environment may differ by the time that somebody runs the command.
   if (!context.empty()) line += " --context=" + ShellQuoted(context);

@@ -4,6 +4,7 @@
 #include <cstdio>
 #include <set>
 
+#include <algorithm>
 #include "client/admin_methods.h"
 #include "client/kvctl/commands.h"
 #include "client/kvctl/session.h"
@@ -48,6 +49,16 @@ void PrintMembers(const std::vector<Row>& rows, const Style& style) {
                            : role == "leader" ? Colour::kGreen
                                               : Colour::kNone);
   }
+}
+
+// The newest revision among the members that answer, or 0 if none serves.
+int64_t NewestRevision(const ClusterSurvey& cluster) {
+  int64_t revision = 0;
+  for (const MemberSurvey& line : cluster.members) {
+    if (!line.status || !line.error.empty()) continue;
+    revision = std::max(revision, line.status->header().revision());
+  }
+  return revision;
 }
 
 std::string TimeOr(int64_t seconds, const char* none) {
@@ -124,6 +135,9 @@ std::string ClusterJson(const std::string& context, const ClusterSurvey& cluster
     out += fmt::format(",\"errors\":{}}}", GoJsonString(Errors(line)));
   }
   out += "]";
+  if (const int64_t revision = NewestRevision(cluster)) {
+    out += fmt::format(",\"revision\":{}", revision);
+  }
   if (status.has_upgrade()) out += ",\"upgrade\":" + UpgradeJson(status.upgrade());
   if (!status.has_backup()) return out + "}\n";
   const kvd::v1::ContinuousBackup& backup = status.backup();
@@ -168,12 +182,27 @@ kvd::v1::ClusterStatusResponse AskForDiagnosis(const Session& session,
   return status;
 }
 
-void PrintProblems(const kvd::v1::ClusterStatusResponse& status, const ClusterSurvey& cluster) {
+// Adds the flags of this session to the advised commands that change a cluster. Without them, a
+// copied command could reach another cluster.
+std::string WithSessionFlags(const Session& session, std::string advice) {
+  const std::string flags = session.command_line().substr(std::string_view("kvctl").size());
+  for (const char* command : {"`kvctl compaction", "`kvctl alarm disarm", "`kvctl member remove"}) {
+    const size_t begin = advice.find(command);
+    const size_t end = begin == std::string::npos ? begin : advice.find('`', begin + 1);
+    if (end != std::string::npos) advice.insert(end, flags);
+  }
+  return advice;
+}
+
+void PrintProblems(const Session& session, const kvd::v1::ClusterStatusResponse& status,
+                   const ClusterSurvey& cluster) {
   std::set<std::string> printed;
   for (const kvd::v1::Problem& problem : status.problems()) {
     const bool critical = problem.severity() == kvd::v1::Problem::CRITICAL;
     fmt::print(stderr, "{}: {}\n", critical ? "Critical" : "Warning", problem.summary());
-    if (!problem.next_step().empty()) fmt::print(stderr, "  {}\n", problem.next_step());
+    if (!problem.next_step().empty()) {
+      fmt::print(stderr, "  {}\n", WithSessionFlags(session, problem.next_step()));
+    }
     printed.insert(problem.summary());
   }
   // That member does not know the warnings of processes that it cannot reach.
@@ -201,19 +230,22 @@ Outcome ShowClusterStatus(const Arguments& arguments) {
     if (!line.status || !Errors(line).empty()) all_well = false;
   }
   const kvd::v1::ClusterStatusResponse diagnosis = AskForDiagnosis(session, cluster);
+  const int64_t revision = NewestRevision(cluster);
   switch (session.style().format) {
     case Format::kJson:
       Print(ClusterJson(session.context(), cluster, diagnosis));
       break;
     case Format::kFields:
       Print(ClusterFields(rows));
+      if (revision > 0) Print(fmt::format("\"Revision\" : {}\n", revision));
       break;
     default:
       PrintMembers(rows, session.style());
+      if (revision > 0) Print(fmt::format("Revision: {}\n", revision));
       Print(BackupLine(diagnosis) + UpgradeLine(diagnosis.upgrade()));
   }
   FlushOutput().IgnoreError();
-  PrintProblems(diagnosis, cluster);
+  PrintProblems(session, diagnosis, cluster);
   if (cluster.leader == 0) return Fail(kNotHealthy, "the cluster has no leader");
   if (all_well) return kOk;
   return Fail(kNotHealthy, Interactive() ? "the cluster has errors; see below the table"

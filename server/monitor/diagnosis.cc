@@ -51,10 +51,27 @@ void AddProblem(Cluster& cluster, Problem::Severity severity, std::string summar
   }
 }
 
-std::string HowToFreeSpace() {
-  return "Find the largest prefixes with `kvctl tree --sizes --depth 3`, and delete keys that you "
-         "do not need. Remove old versions with `kvctl compaction REVISION`. Or enlarge the disk "
-         "or `--quota-backend-bytes`.";
+uint64_t PercentOfLimit(const MemberStatus& member) {
+  return member.data_bytes_max() == 0 ? 0 : member.data_bytes() * 100 / member.data_bytes_max();
+}
+
+std::string HowToFreeSpace(const Cluster& cluster, const HistoryShare& history) {
+  const int64_t revision =
+      std::ranges::max_element(cluster.members(), {}, &MemberStatus::revision)->revision();
+  std::string text = "The history is compacted already. ";
+  if (revision > history.compacted) {
+    text = history.revision == 0 ? "The share of history in the data is still being measured. "
+                                 : fmt::format("History takes {} % of the data at revision {}. ",
+                                               history.percent, history.revision);
+    // Without --physical, the space may not be free yet when the operator disarms the alarm.
+    text += fmt::format(
+        "To discard all history for good, run `kvctl compaction {} --physical "
+        "--command-timeout=10m`. ",
+        revision);
+  }
+  return text +
+         "To free more, find the largest prefixes with `kvctl tree --sizes --depth 3`, delete "
+         "keys, and read this advice again. Or enlarge the disk or `--quota-backend-bytes`.";
 }
 
 void CheckQuorum(Cluster& cluster) {
@@ -76,7 +93,7 @@ void CheckQuorum(Cluster& cluster) {
   }
 }
 
-void CheckAlarms(Cluster& cluster) {
+void CheckAlarms(Cluster& cluster, const HistoryShare& history) {
   const MemberStatus& newest =
       *std::ranges::max_element(cluster.members(), {}, &MemberStatus::applied_index);
   std::map<std::string, std::vector<std::string>> raised;
@@ -89,9 +106,9 @@ void CheckAlarms(Cluster& cluster) {
     std::ranges::sort(names);
     const std::string alarm = fmt::format("alarm {} on {}", type, fmt::join(names, ", "));
     if (type == "NOSPACE") {
-      AddProblem(cluster, Problem::CRITICAL,
-                 alarm + ": the store is full, so writes that add data fail",
-                 HowToFreeSpace() + " If the alarm stays, run `kvctl alarm disarm`.");
+      AddProblem(
+          cluster, Problem::CRITICAL, alarm + ": the store is full, so writes that add data fail",
+          HowToFreeSpace(cluster, history) + " If the alarm stays, run `kvctl alarm disarm`.");
     } else if (type == "CORRUPT") {
       AddProblem(cluster, Problem::CRITICAL,
                  alarm + ": the data of the members differs, so writes fail",
@@ -119,7 +136,7 @@ void AddDown(const raft::Members& members, const MemberStatus& member, Cluster& 
   AddProblem(cluster, Problem::WARNING, fmt::format("member {} is down", member.name()), step);
 }
 
-void CheckMember(const MemberStatus& member, Cluster& cluster) {
+void CheckMember(const MemberStatus& member, Cluster& cluster, const HistoryShare& history) {
   const std::string& name = member.name();
   if (member.leader_id() == 0 && cluster.spare_voters() >= 0 && HasLeader(cluster)) {
     AddProblem(
@@ -134,12 +151,11 @@ void CheckMember(const MemberStatus& member, Cluster& cluster) {
                     name),
         "Enlarge the disk, or delete other files on it. kvd needs as much free space as it uses.");
   }
-  const uint64_t percent =
-      member.data_bytes_max() == 0 ? 0 : member.data_bytes() * 100 / member.data_bytes_max();
+  const uint64_t percent = PercentOfLimit(member);
   if (percent >= kFullPercent && member.alarms().empty()) {
     AddProblem(cluster, Problem::WARNING,
                fmt::format("the data of member {} has reached {} % of its limit", name, percent),
-               HowToFreeSpace());
+               HowToFreeSpace(cluster, history));
   }
   if (member.lag() > kLagWarning) {
     AddProblem(cluster, Problem::WARNING,
@@ -197,7 +213,15 @@ void CheckBackup(Cluster& cluster) {
 
 }  // namespace
 
-void Diagnose(const raft::Members& members, Cluster& cluster) {
+bool IsShortOfSpace(const Cluster& cluster) {
+  return std::ranges::any_of(cluster.members(), [](const MemberStatus& member) {
+    return PercentOfLimit(member) >= kFullPercent ||
+           std::ranges::any_of(member.alarms(),
+                               [](const auto& alarm) { return alarm.type() == "NOSPACE"; });
+  });
+}
+
+void Diagnose(const raft::Members& members, Cluster& cluster, const HistoryShare& history) {
   if (cluster.members().empty()) return;
   const uint64_t commit =
       std::ranges::max_element(cluster.members(), {}, &MemberStatus::commit_index)->commit_index();
@@ -207,12 +231,12 @@ void Diagnose(const raft::Members& members, Cluster& cluster) {
   cluster.set_spare_voters(raft::SpareVoters(
       members, [&cluster](MemberId id) { return Answers(*FindMember(cluster, id)); }));
   CheckQuorum(cluster);
-  CheckAlarms(cluster);
+  CheckAlarms(cluster, history);
   for (const MemberStatus& member : cluster.members()) {
     if (!Answers(member)) AddDown(members, member, cluster);
   }
   for (const MemberStatus& member : cluster.members()) {
-    if (Answers(member)) CheckMember(member, cluster);
+    if (Answers(member)) CheckMember(member, cluster, history);
   }
   CheckBackup(cluster);
 }

@@ -15,6 +15,7 @@
 #include "server/replica/forward.h"
 #include "server/replica/serve_on_loop.h"
 #include "server/rpc/errors.h"
+#include "storage/live_bytes.h"
 
 namespace kv::api {
 namespace {
@@ -28,6 +29,10 @@ constexpr absl::Duration kSurveyPause = absl::Milliseconds(250);
 // So many callers wait for a survey. Further ones get the previous answer, if it is recent.
 constexpr size_t kCallersMax = 64;
 constexpr absl::Duration kAnswerAgeMax = absl::Seconds(3);
+// A status waits so long for the share of history. Otherwise a later status has the result.
+constexpr absl::Duration kShareWait = absl::Seconds(1);
+// The pause after a measurement of that share is so many times its duration.
+constexpr int kSharePauseFactor = 10;
 
 LocalIdentity IdsOf(const Replica& replica) {
   return {.cluster_id = replica.cluster_id(), .member_id = replica.id()};
@@ -53,7 +58,9 @@ struct Monitor::Survey {
 };
 
 Monitor::Monitor(Parts parts)
-    : parts_(std::move(parts)), loop_(parts_.runtime->NewSequence("monitor")) {}
+    : parts_(std::move(parts)),
+      loop_(parts_.runtime->NewSequence("monitor")),
+      reader_(parts_.runtime->NewWorkQueue("monitor-read", 1)) {}
 
 void Monitor::Start() {
   handle_->Open(loop_.get());
@@ -69,6 +76,7 @@ void Monitor::Start() {
 void Monitor::Stop() {
   handle_->Close();
   loop_->Stop();
+  reader_->Stop();
   status_.callers.clear();
   activity_.callers.clear();
 }
@@ -148,7 +156,44 @@ void Monitor::EndSurvey(Survey& survey) {
   cluster.set_cluster_id(parts_.replica->cluster_id());
   cluster.set_member_id(parts_.replica->id());
   for (Report& report : survey.reports) cluster.add_members()->Swap(report.mutable_status());
-  Diagnose(survey.members, cluster);
+  if (!IsShortOfSpace(cluster)) return DiagnoseAndAnswer(survey.members, std::move(cluster));
+  MeasureShare([this, members = survey.members, cluster] { DiagnoseAndAnswer(members, cluster); });
+}
+
+// It reads all keys, because a sample would miss a few large values. The operator would then
+// discard the history for nothing.
+void Monitor::MeasureShare(std::function<void()> then) {
+  const View view = parts_.machine->Latest();
+  const uint64_t data = parts_.machine->data_bytes();
+  const absl::Duration began = parts_.runtime->Uptime();
+  const bool current = view.revision() == share_.revision && data == share_data_bytes_;
+  if (current || began < next_measurement_) return then();
+  next_measurement_ = absl::InfiniteDuration();
+  const auto once = [waiting = std::make_shared<std::function<void()>>(std::move(then))] {
+    if (*waiting) std::exchange(*waiting, nullptr)();
+  };
+  loop_->PostAfter(kShareWait, once);
+  auto measured =
+      OnLoop(handle_, [=, this, revision = view.revision()](const absl::StatusOr<uint64_t>& live) {
+        const absl::Duration now = parts_.runtime->Uptime();
+        next_measurement_ = now + kSharePauseFactor * (now - began);
+        if (live.ok()) {
+          share_ = {.revision = revision,
+                    .percent = data > *live ? (data - *live) * 100 / data : 0};
+          share_data_bytes_ = data;
+        }
+        once();
+      });
+  reader_->Post([this, view, measured]() mutable {
+    const auto running = [this] { return handle_->With([](Loop&) {}); };
+    measured(LiveBytes(view.WithCancel(running), parts_.machine->lease_count()));
+  });
+}
+
+void Monitor::DiagnoseAndAnswer(const raft::Members& members,
+                                kvd::v1::ClusterStatusResponse cluster) {
+  share_.compacted = parts_.machine->head().compacted;
+  Diagnose(members, cluster, share_);
   if (!DiagnoseUpgrade(cluster, parts_.machine->cluster_version(), false).in_progress()) {
     return AnswerStatus(std::move(cluster), /*confirmed=*/false);
   }

@@ -1,5 +1,6 @@
 // Answers questions about the whole cluster: it collects a report from each member, and sends this
-// member's report to the others. It needs no leader and no quorum, and never reads the disk.
+// member's report to the others. It needs no leader and no quorum, and its loop never reads the
+// disk.
 //
 // Callers share one survey of the members, and there are at most four a second. So the work does
 // not grow with the number of callers. Thread-safe. Each `done` is called exactly once, on any
@@ -13,6 +14,7 @@
 
 #include "server/admin/metrics.h"
 #include "server/monitor/activity.h"
+#include "server/monitor/diagnosis.h"
 #include "server/monitor/history.h"
 #include "server/replica/replica.h"
 #include "server/rpc/call.h"
@@ -67,6 +69,9 @@ class Monitor {
   void BeginSurvey(Question& question);
   void OnReport(Survey& survey, size_t member, const absl::StatusOr<std::string>& answer);
   void EndSurvey(Survey& survey);
+  // Brings `share_` up to date, if that takes little time. Then calls `then`.
+  void MeasureShare(std::function<void()> then);
+  void DiagnoseAndAnswer(const raft::Members& members, kvd::v1::ClusterStatusResponse cluster);
   void AnswerStatus(kvd::v1::ClusterStatusResponse cluster, bool confirmed);
   void AnswerCallers(Question& question) const;
   void Serve(const std::string& request, PeerCaller caller);
@@ -76,10 +81,14 @@ class Monitor {
 
   const Parts parts_;
   History history_;
+  HistoryShare share_;
+  uint64_t share_data_bytes_ = 0;    // The size of the data when `share_` was measured.
+  absl::Duration next_measurement_;  // No measurement begins before this uptime.
   Question status_;
   Question activity_{.activity = true};
   const std::shared_ptr<LoopHandle> handle_ = std::make_shared<LoopHandle>();
   const std::unique_ptr<Loop> loop_;
+  const std::unique_ptr<Executor> reader_;
 };
 
 std::string ToJson(const kvd::v1::ClusterStatusResponse& cluster);  // As the JSON API prints it.

@@ -3,5 +3,5 @@ kvd_process_tests(e2e
   cluster basics process import etcdctl compare tools kvctl watch leases locks members join links faults
   limits space memory backup continuous_backup restore founding pods recover tls peer_tls chains
   users json json_compare users_commands settings deployments logs browse monitor
-  cluster_of_one)
+  cluster_of_one repair)
 kvd_process_tests(s3 seaweed)

@@ -113,7 +113,8 @@ void CheckAlarms(Cluster& cluster, const HistoryShare& history) {
       AddProblem(cluster, Problem::CRITICAL,
                  alarm + ": the data of the members differs, so writes fail",
                  "Compare the members with `kvctl endpoint hashkv --cluster`. Replace the one that "
-                 "differs by a member with an empty disk. Then run `kvctl alarm disarm`.");
+                 "differs by a member with an empty disk. Its removal ends the alarm. If no "
+                 "majority has the same hash, restore a backup.");
     }
   }
 }

@@ -140,14 +140,24 @@ void StateCheck::Ask(const std::shared_ptr<Round>& round, MemberId member,
 }
 
 void StateCheck::Evaluate(const Round& round) {
+  // In a tie the leader's hash wins. But only a majority justifies giving up a member's data.
+  std::map<uint32_t, size_t> votes;
+  size_t most = 0;
+  for (const auto& [member, answer] : round.answers) most = std::max(most, ++votes[answer.hash]);
+  const bool outvoted = 2 * most > round.answers.size();
   for (const MemberId member : DivergentMembers(replica_.id(), round.answers)) {
     MARK("state_check.member_differs");
+    const std::string next =
+        outvoted ? fmt::format(
+                       "\"kvctl member remove {:x}\", which ends the alarm; then add it again with "
+                       "an empty data directory",
+                       member)
+                 : "compare all members with \"kvctl endpoint hashkv --cluster\", because this one "
+                   "may be right; if no majority has the same hash, restore a backup";
     context_.Warn(fmt::format(
-        "data corruption: the keys of member {0:x} differ from those of the other members at "
-        "revision {1}; writes are refused until the alarm CORRUPT is disarmed. Next: \"kvctl "
-        "member remove {0:x}\", add it again with an empty data directory, then \"kvctl alarm "
-        "disarm\"",
-        member, round.revision));
+        "data corruption: the keys of member {:x} differ from those of the other members at "
+        "revision {}; writes are refused while the alarm CORRUPT is raised. Next: {}",
+        member, round.revision, next));
     Raise(member);
   }
 }

@@ -3,13 +3,18 @@
 Run: python3 tests/e2e/repair_test.py (see cluster.py). The tests with a small disk need root.
 """
 
+import ctypes
+import ctypes.util
 import json
 import os
 import re
+import shutil
 import subprocess
+import tempfile
 import unittest
 
 from cluster import BIN, Cluster, await_condition
+from join_test import identity, joiners, voters
 from printed import blocks
 from space_test import NO_SPACE, fill
 
@@ -22,6 +27,34 @@ def writable(cluster, **options):
 
 def await_problem(cluster, pattern):
     return await_condition(pattern, lambda: re.search(pattern, cluster.kvctl("status", check=False).stderr))
+
+
+def falsify(member, key, value):
+    """Replaces the end of a value in the state of a stopped member. RocksDB writes it, so all checksums are right."""
+    library = ctypes.CDLL(ctypes.util.find_library("rocksdb"))
+    error, size = ctypes.c_char_p(), ctypes.c_size_t()
+
+    def call(name, *arguments):
+        function = getattr(library, "rocksdb_" + name)
+        function.restype = ctypes.c_void_p
+        result = function(*(ctypes.c_size_t(a) if isinstance(a, int) else a for a in arguments), ctypes.byref(error))
+        assert not error.value, error.value
+        return result
+
+    path, = map(bytes, member.data_dir.glob("member/state-*"))
+    options = call("options_create")
+    names = call("list_column_families", options, path, ctypes.byref(size))
+    array = ctypes.c_void_p * size.value
+    families = array()
+    database = call("open_column_families", options, path, size, names, array(*[options] * size.value), families)
+    row = b"k" + key  # See storage/README.md.
+    for family in families:
+        if old := call("get_cf", database, call("readoptions_create"), family, row, len(row), ctypes.byref(size)):
+            new = ctypes.string_at(old, size.value - len(value)) + value
+            call("put_cf", database, call("writeoptions_create"), family, row, len(row), new, len(new))
+            call("flush_cf", database, call("flushoptions_create"), family)
+        call("column_family_handle_destroy", family)
+    call("close", database)
 
 
 class RepairTest(unittest.TestCase):
@@ -68,6 +101,129 @@ class RepairTest(unittest.TestCase):
             self.assertFalse(writable(cluster))
             self.shell(disarm, cluster.endpoints)
             self.assertTrue(writable(cluster))
+
+    def on_small_disk(self):
+        cluster = self.enterContext(Cluster(1))
+        member = cluster.members[0]
+        member.data_dir.mkdir()
+        if subprocess.run(["mount", "-t", "tmpfs", "-o", "size=300m", "tmpfs", member.data_dir]).returncode != 0:
+            self.skipTest("cannot mount a small file system (needs root)")
+        self.addCleanup(subprocess.run, ["umount", "-l", member.data_dir])
+        cluster.start().kvctl("put", "k", "good")
+        return cluster, member
+
+    def occupy(self, member, but):
+        """Fills the member's disk with a file that it cannot see. Closing the file frees the space."""
+        file = self.enterContext(tempfile.TemporaryFile(dir=member.data_dir))
+        os.posix_fallocate(file.fileno(), 0, shutil.disk_usage(member.data_dir).free - but)
+        return file
+
+    def test_a_disk_that_is_short_of_space(self):
+        cluster, member = self.on_small_disk()
+        for number in range(20):
+            cluster.kvctl("put", f"bulk/{number}", stdin=os.urandom(1_000_000), text=False)
+        for repair in (lambda: other.close(),
+                       lambda: subprocess.run(["mount", "-o", "remount,size=600m", member.data_dir], check=True)):
+            other = self.occupy(member, but=15_000_000)
+            await_problem(cluster, "the disk of member m1 is short of space")
+            self.assertIn(NO_SPACE, cluster.kvctl("put", "k", "v", check=False).stderr)
+            self.shell(blocks(PAGE, "A disk is full")[0].replace("/var/lib/kvd", str(member.data_dir)))
+            repair()
+            await_condition("a put", lambda: writable(cluster))
+
+    def test_a_disk_that_is_completely_full(self):
+        cluster, member = self.on_small_disk()
+        with self.occupy(member, but=0):
+            # A deletion is never refused, and needs space in the log.
+            await_condition("a failed write", lambda: subprocess.run(
+                [BIN / "kvctl", "--endpoints", member.endpoint, "del", os.urandom(50_000).hex()],
+                capture_output=True).returncode)
+            self.assertNotEqual(member.await_exit(), 0)
+            self.assertIn("No space left on device", member.log())
+        cluster.start()
+        self.assertTrue(writable(cluster))
+        self.assert_has_data(member)
+
+    def assert_has_data(self, member):
+        await_condition(f"the data at {member.name}", lambda: member.cluster.kvctl(
+            "get", "k", endpoints=member.endpoint, check=False).stdout == "k\ngood\n")
+
+    def replace(self, member):
+        """Follows the steps for --initial-cluster."""
+        cluster = member.cluster
+        script = re.sub(r" c\b", " " + member.name, blocks(PAGE, "A disk is lost")[0])
+        cluster.leader(but=[member])
+        self.shell(script.replace("http://10.0.0.3:2380", member.peer_url),
+                   ",".join(m.endpoint for m in cluster.members if m is not member))
+        shutil.rmtree(member.data_dir)
+        member.start("--initial-cluster-state", "existing")
+        self.assert_has_data(member)
+        await_condition("three voters", lambda: voters(cluster) == ["m1", "m2", "m3"])
+
+    def test_a_lost_damaged_or_old_disk_with_a_list(self):
+        with Cluster(3).start() as cluster:
+            member = cluster.members[2]
+            for fault in "rm -r data", "echo damage > data/member/log/CURRENT", "rm -r data; mv copy data":
+                member.stop()
+                self.shell(f"cd {member.folder}; rm -rf copy; cp -a data copy")
+                member.start()
+                cluster.await_healthy()
+                cluster.kvctl("put", "k", "good", endpoints=member.endpoint)
+                member.stop()
+                self.shell(f"cd {member.folder}; {fault}; : > log")
+                member.start()
+                self.assertEqual(member.await_exit(), 1, fault)
+                if fault == "rm -r data":
+                    self.assertIn("member remove", member.log())
+                self.replace(member)
+
+    def test_a_lost_disk_with_join(self):
+        with joiners().start() as cluster:
+            cluster.kvctl("put", "k", "good")
+            member = cluster.members[2]
+            cluster_id, old_id = identity(member)
+            member.kill()
+            shutil.rmtree(member.data_dir)
+            member.start()
+            self.assert_has_data(member)
+            self.assertEqual(identity(member)[0], cluster_id)
+            await_condition("the old member to go", lambda: old_id not in cluster.kvctl("member", "list").stdout)
+            self.assertEqual(voters(cluster), ["m1", "m2", "m3"])
+
+    def with_values(self, *values):
+        """A cluster whose members have these values under one key, and have noticed it."""
+        cluster = self.enterContext(Cluster(len(values), ["--compact-hash-check-time=1s"])).start()
+        cluster.kvctl("put", "k", "good")
+        cluster.await_caught_up()
+        for member in cluster.members:  # This writes the state to its files.
+            cluster.kvctl("snapshot", "save", "-", endpoints=member.endpoint, text=False)
+        for member, value in zip(cluster.members, values):
+            member.stop()
+            falsify(member, b"k", value)
+        for member in cluster.members:
+            member.start()
+        await_problem(cluster, "alarm CORRUPT")
+        self.assertIn("corrupt cluster", cluster.kvctl("put", "k", "v", check=False).stderr)
+        return cluster
+
+    def test_a_member_with_different_data(self):
+        cluster = self.with_values(b"good", b"good", b"evil")
+        odd = cluster.members[2]
+        self.assertIn(f"the keys of member {odd.status()['header']['member_id']:x} differ",
+                      "".join(member.log() for member in cluster.members))
+        shown = self.shell(blocks(PAGE, "Members have different data")[0], cluster.endpoints)
+        first, second, third = (re.search(rf"{m.endpoint}, (\d+)", shown)[1] for m in cluster.members)
+        self.assertTrue(first == second != third, shown)
+        odd.stop()
+        self.replace(odd)
+        await_condition("the end of the alarm", lambda: writable(cluster))
+
+    def test_without_a_majority_of_equal_hashes_no_removal_is_advised(self):
+        cluster = self.with_values(b"good", b"evil")
+        logs = "".join(member.log() for member in cluster.members)
+        self.assertNotIn("member remove", logs)
+        self.assertIn("restore a backup", logs)
+        await_problem(cluster, "restore a backup")
 
 
 if __name__ == "__main__":

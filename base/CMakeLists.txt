@@ -1,6 +1,6 @@
 kv_module(entry SRCS entry.cc DEPS PkgConfig::isal)
 kv_module(base SELDOM
-  SRCS file.cc member_list.cc quoting.cc secret_key.cc sha256.cc socket_address.cc text.cc url.cc
+  SRCS file.cc member_list.cc owned_path.cc quoting.cc secret_key.cc sha256.cc socket_address.cc text.cc url.cc
   ALONE version.cc
   DEPS OpenSSL::Crypto absl::status absl::statusor absl::strings absl::time fmt::fmt)
 kv_module(command_line SELDOM SRCS command_line.cc DEPS CLI11::CLI11 absl::strings fmt::fmt)

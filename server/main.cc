@@ -32,10 +32,13 @@
 #include <utility>
 #include <vector>
 
+#include "base/quoting.h"
 #include "base/standard_files.h"
 #include "base/status.h"
 #include "base/text.h"
+#include "base/user_name.h"
 #include "server/config/config.h"
+#include "server/node/move_from_etcd.h"
 #include "server/node/refusal.h"
 #include "server/process/process_log.h"
 #include "server/server.h"
@@ -170,6 +173,26 @@ int RefuseConfig(const absl::Status& status) {
   return 2;
 }
 
+// A start by hand must not follow the links of the service's user, or leave files of root among
+// those of the service. A member that has always run as root in that directory may go on.
+absl::Status RefuseRootOnDataOfOthers(const kv::Config& config) {
+  const std::string& data_dir = config.data_dir;
+  struct stat about{};
+  const bool exists =
+      lstat((data_dir + "/identity").c_str(), &about) == 0 || stat(data_dir.c_str(), &about) == 0;
+  if (geteuid() != 0 || !exists || about.st_uid == 0) return absl::OkStatus();
+  // The directory of etcd must keep its owner.
+  if (access((data_dir + "/member/snap").c_str(), F_OK) == 0) {
+    kv::NodeConfig node = config.node;
+    node.peer_urls = Texts(config.initial_advertise_peer_urls);
+    return kv::FinalRefusal(kv::HowToMoveFromEtcd(node));
+  }
+  return kv::FinalRefusal(fmt::format(
+      "the data in {0} belongs to user {1}, who could not open the files that kvd "
+      "creates as root; start kvd as that user, or take the data over: chown -R root {2}",
+      data_dir, kv::UserName(about.st_uid), kv::ShellQuoted(data_dir + "/")));
+}
+
 // After Server::Stop everything is durable. But the destructors wait for all threads, and one may
 // hang in the network file system of a backup. Returns `exit_status`.
 int LimitExitTime(int exit_status) {
@@ -267,6 +290,9 @@ int main(int argc, char** argv) {
   if (line->print) {
     std::fputs(line->print->c_str(), stdout);
     return 0;
+  }
+  if (const absl::Status owned = RefuseRootOnDataOfOthers(line->config); !owned.ok()) {
+    return RefuseConfig(owned);
   }
   umask(umask(0) | S_IRWXO);  // Other users of the machine must not read the data.
   DisableCoreDumps();

@@ -98,6 +98,13 @@ void WarnAboutOpenFiles(const Config& config) {
                  path, about.st_mode & 0777);
   };
   check("the data directory", config.data_dir);
+  if (struct stat about{};
+      geteuid() == 0 && stat(config.data_dir.c_str(), &about) == 0 && about.st_uid != 0) {
+    spdlog::warn(
+        "kvd runs as root, but user {} owns the data directory and can redirect its writes; run: "
+        "chown root {}",
+        UserName(about.st_uid), ShellQuoted(config.data_dir));
+  }
   check("the key file", config.backup.key_file);
   check("the password file", config.services.auth.root_password_file);
   if (config.services.auth.jwt) check("the key file", config.services.auth.jwt->private_key_file);
@@ -118,18 +125,6 @@ absl::Status CheckOwnerOfData(const std::string& data_dir) {
         path, UserName(about.st_uid), UserName(geteuid()), ShellQuoted(data_dir));
   }
   return absl::OkStatus();
-}
-
-// A start by hand must not leave files of root among those of the service.
-absl::Status RefuseRootOnDataOfOthers(const std::string& data_dir) {
-  struct stat about{};
-  if (geteuid() != 0 || stat((data_dir + "/identity").c_str(), &about) != 0 || about.st_uid == 0) {
-    return absl::OkStatus();
-  }
-  return FinalRefusal(fmt::format(
-      "the data in {0} belongs to user {1}, who could not open the files that kvd "
-      "creates as root; start kvd as that user, or take the data over: chown -R root {2}",
-      data_dir, UserName(about.st_uid), ShellQuoted(data_dir)));
 }
 
 // Prepares the process before any part of the server exists, and logs the settings.
@@ -259,7 +254,6 @@ absl::Status Server::Start() {
   disk_loop_->Post([this] { WatchDisk(); });
   RETURN_IF_ERROR(platform_.status);
   RETURN_IF_ERROR(CheckOwnerOfData(config_.data_dir));
-  RETURN_IF_ERROR(RefuseRootOnDataOfOthers(config_.data_dir));
   RETURN_IF_ERROR(security_.LoadFiles());
   RETURN_IF_ERROR(backup_store_.CheckKeys());
   RETURN_IF_ERROR(logins_.Start());

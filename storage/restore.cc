@@ -14,14 +14,13 @@ namespace {
 
 constexpr std::string_view kRestoreKind = "kvd restore";
 constexpr std::string_view kDirectory = "restore";
-constexpr std::string_view kUnfinished = "restore.part";
 constexpr std::string_view kWanted = "restore.wanted";
 
 std::string DirectoryIn(const std::string& data_dir) {
   return fmt::format("{}/{}", data_dir, kDirectory);
 }
 std::string UnfinishedIn(const std::string& data_dir) {
-  return fmt::format("{}/{}", data_dir, kUnfinished);
+  return fmt::format("{}/{}", data_dir, kUnfinishedRestore);
 }
 std::string WantedIn(const std::string& data_dir) {
   return fmt::format("{}/{}", data_dir, kWanted);
@@ -124,7 +123,7 @@ absl::Status CheckRestoreTarget(rocksdb::Env* env, const std::string& data_dir) 
     // The root directory of a file system has a lost+found.
     if (name == "lost+found") continue;
     // An interrupted restore may have left these, and their temporary files.
-    if (name == kUnfinished || name.starts_with(kInitialClusterFile)) continue;
+    if (name == kUnfinishedRestore || name.starts_with(kInitialClusterFile)) continue;
     if (name.starts_with(kRestoreDownloadFile)) continue;
     const bool waits = std::ranges::count(names, "identity") > 0;
     return MakeStatus(absl::StatusCode::kFailedPrecondition,

@@ -32,6 +32,7 @@ inline constexpr uint64_t kRevisionBump = 1'000'000'000;
 // The name of the file in the data directory. kvd reads it if its settings list no members.
 inline constexpr std::string_view kInitialClusterFile = "initial-cluster";
 inline constexpr std::string_view kRestoreDownloadFile = "restore.download";
+inline constexpr std::string_view kUnfinishedRestore = "restore.part";
 // Far more than any cluster reaches, and far below the maximum of the type.
 inline constexpr Revision kRevisionMax = Revision{1} << 62;
 

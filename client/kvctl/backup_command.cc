@@ -2,15 +2,19 @@
 #include <fmt/format.h>
 #include <fmt/ranges.h>
 #include <rocksdb/env.h>
+#include <sys/stat.h>
 
 #include <csignal>
 #include <cstdlib>
 #include <cstring>
+#include <random>
 
 #include "absl/cleanup/cleanup.h"
 #include "absl/time/clock.h"
+#include "base/owned_path.h"
 #include "client/kvctl/commands.h"
 #include "client/kvctl/json_lines.h"
+#include "client/kvctl/owner_env.h"
 #include "client/kvctl/progress_line.h"
 #include "client/kvctl/requests.h"
 #include "client/kvctl/restoring.h"
@@ -57,13 +61,14 @@ struct ReplayJob {
 
 Outcome RunReplayJob(std::string_view verb, Outcome (*run)(ReplayJob&),
                      const Arguments& arguments) {
-  rocksdb::Env* const env = rocksdb::Env::Default();
+  rocksdb::Env* const env = OwnerEnv();
   ASSIGN_OR_RETURN(const auto store, StoreOf(arguments));
   ASSIGN_OR_RETURN(const archive::Target target, TargetOf(arguments));
   const std::string key_file = arguments.Given("key-file")
                                    ? arguments.String("key-file")
                                    : EnvironmentVariable("KVD_BACKUP_KEY_FILE");
-  ASSIGN_OR_RETURN(const archive::Keyring keys, archive::Keyring::Read(env, key_file));
+  ASSIGN_OR_RETURN(const archive::Keyring keys,
+                   archive::Keyring::Read(rocksdb::Env::Default(), key_file));
   const uint64_t cluster_id = ParseNumber<uint64_t>(arguments.String("cluster-id"), 16).value_or(0);
   if (cluster_id == 0 && arguments.Given("cluster-id")) {
     return Refused("--cluster-id must be an id that \"kvctl backup list\" prints");
@@ -98,8 +103,10 @@ Outcome RunReplayJob(std::string_view verb, Outcome (*run)(ReplayJob&),
 Outcome WithScratchState(ReplayJob& job, const std::function<Outcome(backup::Replay&)>& use) {
   std::string parent = job.arguments.String("scratch-dir");
   if (parent.empty()) parent = EnvironmentVariable("TMPDIR", "/tmp");
-  std::string scratch = parent + "/kvctl-backup-XXXXXX";
-  if (mkdtemp(scratch.data()) == nullptr) {
+  std::random_device random;
+  const std::string scratch =
+      fmt::format("{}/kvctl-backup-{:08x}{:08x}", parent, random(), random());
+  if (OwnedPath(scratch).Call([](const char* name) { return mkdir(name, S_IRWXU); }) != 0) {
     return Fail(kError, fmt::format("cannot create a directory in {}: {}; set --scratch-dir",
                                     parent, std::strerror(errno)));
   }
@@ -129,6 +136,7 @@ Outcome VerifyArchive(ReplayJob& job) {
          {"revision", replay.plan().end.revision},
          {"time", archive::TimeText(replay.plan().end.time)}});
     if (!newest) return kOk;
+    umask(S_IRWXO);  // The members may have access to the backup only through its group.
     if (const absl::Status recorded = replay.RecordVerification(absl::Now()); !recorded.ok()) {
       Warn("the cluster will not know of this verification: " + Text(recorded));
     }
@@ -164,7 +172,7 @@ Outcome ExportArchive(ReplayJob& job) {
 
 Outcome RestoreArchive(ReplayJob& job) {
   const auto restore = [&job](const std::string& data_dir, const RestoreOrder& order) {
-    return PrepareRestore(RestoreEnv(), backup::ReadArchive(job.planner, job.options), data_dir,
+    return PrepareRestore(OwnerEnv(), backup::ReadArchive(job.planner, job.options), data_dir,
                           order, job.arguments.String("initial-cluster"));
   };
   return RunRestore(job.arguments, RestoreSource::kArchive, restore);

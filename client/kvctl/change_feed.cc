@@ -7,6 +7,7 @@
 #include <cstring>
 #include <utility>
 
+#include "base/owned_path.h"
 #include "base/status.h"
 #include "client/kvctl/requests.h"
 #include "storage/files.h"
@@ -45,8 +46,10 @@ bool Transfer(Call call, int file, std::string& bytes, int64_t& offset) {
 
 absl::StatusOr<std::unique_ptr<ChangeFeed>> ChangeFeed::Open(client::Client* client, int64_t first,
                                                              const std::string& path) {
-  Descriptor file(open(path.c_str(), O_RDWR | O_CREAT | O_TRUNC | O_CLOEXEC, 0600));
-  if (file.get() < 0 || unlink(path.c_str()) != 0) return QueueError("create");
+  const OwnedPath owned(path);
+  Descriptor file(owned.Call(
+      [](const char* name) { return open(name, O_RDWR | O_CREAT | O_TRUNC | O_CLOEXEC, 0600); }));
+  if (file.get() < 0 || owned.Call(unlink) != 0) return QueueError("create");
   auto request = KeysBelow<etcdserverpb::WatchCreateRequest>("");
   request.set_start_revision(first);
   request.set_fragment(true);

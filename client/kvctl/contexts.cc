@@ -12,7 +12,9 @@
 #include <vector>
 
 #include "base/file.h"
+#include "base/owned_path.h"
 #include "base/quoting.h"
+#include "client/kvctl/owner_env.h"
 #include "client/kvctl/session.h"
 #include "storage/files.h"
 
@@ -275,8 +277,11 @@ absl::Status Contexts::Save() const {
   file["contexts"] = by_name;
   std::error_code error;
   const std::string target = fs::weakly_canonical(Path(), error);  // Keeps a symbolic link.
-  const std::string& path = error ? Path() : target;
-  rocksdb::Env* const env = rocksdb::Env::Default();
+  // The link of another user must not lead root to a file that is not that user's.
+  const uid_t user = OwnedPath(Path(), OwnedPath::Use::kOpen).user();
+  const bool leaves_user = user != 0 && user != OwnedPath(target).user();
+  const std::string& path = error || leaves_user ? Path() : target;
+  rocksdb::Env* const env = OwnerEnv();
   absl::Status status = CreateDirectories(env, ParentDirectory(path));
   if (status.ok()) status = WriteFileAtomically(env, path, YAML::Dump(file) + "\n");
   return status.ok() ? status : absl::UnknownError(status.message());

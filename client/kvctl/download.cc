@@ -1,8 +1,7 @@
 #include "client/kvctl/download.h"
 
-#include <rocksdb/env.h>
-
 #include "base/status.h"
+#include "client/kvctl/owner_env.h"
 #include "client/kvctl/session.h"
 #include "storage/disk_error.h"
 
@@ -44,7 +43,7 @@ absl::StatusOr<std::string> DownloadInto(auto file, client::Client& client, absl
 absl::StatusOr<std::string> DownloadBackup(client::Client& client, const std::string& path,
                                            absl::Duration timeout, const OnProgress& progress) {
   if (path == "-") return DownloadInto(BackupOutput(), client, timeout, progress);
-  ASSIGN_OR_RETURN(BackupFile file, BackupFile::Create(rocksdb::Env::Default(), path));
+  ASSIGN_OR_RETURN(BackupFile file, BackupFile::Create(OwnerEnv(), path));
   return DownloadInto(std::move(file), client, timeout, progress);
 }
 

@@ -1,7 +1,6 @@
 #include "client/kvctl/follow.h"
 
 #include <fmt/format.h>
-#include <rocksdb/env.h>
 
 #include <chrono>
 #include <functional>
@@ -13,6 +12,7 @@
 #include "base/sha256.h"
 #include "client/kvctl/change_feed.h"
 #include "client/kvctl/download.h"
+#include "client/kvctl/owner_env.h"
 #include "client/kvctl/progress_line.h"
 #include "client/kvctl/restoring.h"
 #include "client/kvctl/store_queries.h"
@@ -291,7 +291,7 @@ class Follower {
     fmt::print(stderr, "{}\n", text);
   }
 
-  rocksdb::Env* const env_ = rocksdb::Env::Default();
+  rocksdb::Env* const env_ = OwnerEnv();
   client::Client* const client_;
   const StoreQueries source_;
   const std::string download_;
@@ -324,7 +324,7 @@ absl::StatusOr<Backup> FollowIntoRestore(const Session& session, const std::stri
     if (client.ok()) {
       Follower follower(session, client->get(), data_dir);
       absl::StatusOr<Backup> backup = PrepareRestore(
-          RestoreEnv(), std::bind_front(&Follower::Read, &follower), data_dir, {}, initial_cluster);
+          OwnerEnv(), std::bind_front(&Follower::Read, &follower), data_dir, {}, initial_cluster);
       if (backup.ok()) return backup;
       why = backup.status();
     } else if (attempt == 1) {

@@ -15,6 +15,7 @@
 
 #include <functional>
 #include <map>
+#include "base/owned_path.h"
 #include "client/kvctl/commands.h"
 #include "client/kvctl/json_lines.h"
 #include "client/kvctl/progress.h"
@@ -283,7 +284,7 @@ class Import {
     }
     if (Interrupted()) Stop(kNotHealthy, "interrupted");
     if (failure_.empty()) {
-      if (!options_.progress_path.empty()) std::remove(options_.progress_path.c_str());
+      if (!options_.progress_path.empty()) OwnedPath(options_.progress_path).Call(unlink);
       Report(format);
       return kOk;
     }

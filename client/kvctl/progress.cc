@@ -1,27 +1,19 @@
 #include "client/kvctl/progress.h"
 
-#include <fcntl.h>
 #include <fmt/format.h>
-#include <unistd.h>
 
 #include <algorithm>
 #include <cerrno>
-#include <cstdio>
 #include <cstring>
 #include <filesystem>
 #include <sstream>
 
-#include "base/descriptor.h"
 #include "base/file.h"
+#include "client/kvctl/owner_env.h"
 #include "client/kvctl/session.h"
 
 namespace kv::kvctl {
 namespace {
-
-absl::Status FileError(std::string_view what, const std::string& path) {
-  return absl::Status(absl::StatusCode::kDataLoss,
-                      fmt::format("{} cannot be {}: {}", path, what, std::strerror(errno)));
-}
 
 std::string ProgressText(const Progress& progress) {
   return fmt::format("{}\ncluster {:x}\nsum {:x}\n", progress.line, progress.cluster_id,
@@ -65,15 +57,7 @@ absl::StatusOr<std::optional<Progress>> LoadProgress(const std::string& path) {
 }
 
 absl::Status SaveProgress(const std::string& path, const Progress& progress) {
-  std::string text = ProgressText(progress);
-  std::string next = path + ".next";
-  const Descriptor file(::open(next.c_str(), O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0644));
-  if (file.get() < 0 || ::write(file.get(), text.data(), text.size()) != std::ssize(text) ||
-      ::fsync(file.get()) != 0) {
-    return FileError("written", next);
-  }
-  if (std::rename(next.c_str(), path.c_str()) != 0) return FileError("written", path);
-  return absl::OkStatus();
+  return WriteFileAtomically(OwnerEnv(), path, ProgressText(progress));
 }
 
 }  // namespace kv::kvctl

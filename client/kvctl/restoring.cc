@@ -1,19 +1,18 @@
 #include "client/kvctl/restoring.h"
 
-#include <dirent.h>
 #include <fcntl.h>
-#include <rocksdb/env.h>
 #include <sys/file.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
 #include <cerrno>
-#include <cstring>
-#include <memory>
+#include <filesystem>
 
 #include "base/descriptor.h"
 #include "base/member_list.h"
+#include "base/owned_path.h"
 #include "base/text.h"
+#include "client/kvctl/owner_env.h"
 #include "client/kvctl/session.h"
 
 namespace kv::kvctl {
@@ -48,7 +47,7 @@ std::string DataDirOf(const Arguments& arguments) {
 // Keeps other restores out of the directory. A file is verified before the directory is created, so
 // only a stream creates it here.
 absl::StatusOr<Descriptor> LockForRestore(const std::string& data_dir, bool from_stream) {
-  if (from_stream) RETURN_IF_ERROR(CreateDirectories(rocksdb::Env::Default(), data_dir));
+  if (from_stream) RETURN_IF_ERROR(CreateDirectories(OwnerEnv(), data_dir));
   Descriptor lock(open(data_dir.c_str(), O_RDONLY | O_DIRECTORY | O_CLOEXEC));
   if (flock(lock.get(), LOCK_EX | LOCK_NB) == 0 || errno != EWOULDBLOCK) return lock;
   return MakeStatus(absl::StatusCode::kAborted,
@@ -56,48 +55,20 @@ absl::StatusOr<Descriptor> LockForRestore(const std::string& data_dir, bool from
                     data_dir);
 }
 
-// Gives `name` in the directory `parent`, and everything below it, to the owner in `about`. It
-// follows no symbolic link, because that user could otherwise get any file of the machine.
-bool GiveTree(int parent, const char* name, const struct stat& about) {
-  const int flags = O_RDONLY | O_DIRECTORY | O_NOFOLLOW | O_CLOEXEC;
-  if (const int opened = openat(parent, name, flags); opened >= 0) {
-    const std::unique_ptr<DIR, int (*)(DIR*)> directory(fdopendir(opened), closedir);
-    if (directory == nullptr) return false;
-    while (const dirent* entry = readdir(directory.get())) {
-      const std::string_view child = entry->d_name;
-      if (child != "." && child != ".." && !GiveTree(opened, entry->d_name, about)) return false;
-    }
-  }
-  return fchownat(parent, name, about.st_uid, about.st_gid, AT_SYMLINK_NOFOLLOW) == 0;
+// Empties the directory of an interrupted restore. Unlike RemoveDirectory, this follows no links,
+// so the other files of the directory's owner are safe too. The restore reports what is in its way.
+void ClearUnfinishedRestore(const std::string& data_dir) {
+  const OwnedPath unfinished(fmt::format("{}/{}", data_dir, kUnfinishedRestore));
+  if (unfinished.user() == 0 || !CheckRestoreTarget(OwnerEnv(), data_dir).ok()) return;
+  unfinished.Call([](const char* name) {
+    std::error_code ignored;
+    return std::filesystem::remove_all(name, ignored) == 0 ? 0 : mkdir(name, S_IRWXU);
+  });
 }
-
-// A restore ends by renaming its files into the data directory. They change their owner before
-// that, because a kvd may be waiting for them.
-class DirectoryOwnerEnv final : public rocksdb::EnvWrapper {
- public:
-  DirectoryOwnerEnv() : EnvWrapper(rocksdb::Env::Default()) {}
-  const char* Name() const override { return "kvd.DirectoryOwnerEnv"; }
-
-  rocksdb::Status RenameFile(const std::string& from, const std::string& to) override {
-    struct stat about{};
-    const bool of_other_user =
-        geteuid() == 0 && stat(ParentDirectory(to).c_str(), &about) == 0 && about.st_uid != 0;
-    if (of_other_user && !GiveTree(AT_FDCWD, from.c_str(), about)) {
-      Warn(fmt::format("cannot give {} to user {}, who owns its directory: {}", to, about.st_uid,
-                       std::strerror(errno)));
-    }
-    return EnvWrapper::RenameFile(from, to);
-  }
-};
 
 }  // namespace
 
 void CreatePrivateFiles() { umask(077); }
-
-rocksdb::Env* RestoreEnv() {
-  static rocksdb::Env* const env = new DirectoryOwnerEnv;
-  return env;
-}
 
 std::vector<Flag> RestoreFlags(std::vector<Flag> further) {
   further.insert(further.begin(),
@@ -135,7 +106,8 @@ Outcome RunRestore(const Arguments& arguments, RestoreSource source, const Resto
   const absl::StatusOr<Descriptor> lock =
       LockForRestore(data_dir, follows || source == RestoreSource::kStandardInput);
   if (!lock.ok()) return Fail(kError, Message(lock.status()));
-  const bool awaited = IsRestoreRequested(rocksdb::Env::Default(), data_dir).value_or(false);
+  ClearUnfinishedRestore(data_dir);
+  const bool awaited = IsRestoreRequested(OwnerEnv(), data_dir).value_or(false);
   const absl::StatusOr<Backup> backup = restore(data_dir, order);
   if (!backup.ok()) return Fail(kError, Message(backup.status()));
   for (const std::string& warning : backup->warnings) Warn(warning);

@@ -13,10 +13,6 @@ namespace kv::kvctl {
 // A backup contains all data. After this call, only this user may read new files.
 void CreatePrivateFiles();
 
-// The disk for PrepareRestore. If root restores into the directory of another user, such as the
-// user of the service, the restored files belong to that user.
-rocksdb::Env* RestoreEnv();
-
 std::vector<Flag> RestoreFlags(std::vector<Flag> further);
 
 enum class RestoreSource { kFile, kStandardInput, kRunningEtcd, kArchive };

@@ -17,6 +17,7 @@
 #include "client/kvctl/commands.h"
 #include "client/kvctl/download.h"
 #include "client/kvctl/follow.h"
+#include "client/kvctl/owner_env.h"
 #include "client/kvctl/progress_line.h"
 #include "client/kvctl/restoring.h"
 #include "client/kvctl/session.h"
@@ -120,7 +121,7 @@ Outcome ShowBackupStatus(const Arguments& arguments) {
 }
 
 absl::Status SpoolStandardInput(const std::string& path, ProgressLine& line) {
-  ASSIGN_OR_RETURN(OutputFile file, OutputFile::Create(rocksdb::Env::Default(), path));
+  ASSIGN_OR_RETURN(OutputFile file, OutputFile::Create(OwnerEnv(), path));
   std::string buffer(size_t{1} << 20, '\0');
   for (uint64_t bytes = 0;;) {
     const ssize_t count = read(STDIN_FILENO, buffer.data(), buffer.size());
@@ -142,15 +143,15 @@ absl::Status SpoolStandardInput(const std::string& path, ProgressLine& line) {
 
 absl::StatusOr<Backup> RestoreFile(const Arguments& arguments, const std::string& data_dir,
                                    const RestoreOrder& order) {
-  rocksdb::Env* const env = rocksdb::Env::Default();
+  rocksdb::Env* const env = OwnerEnv();
   ProgressLine line;
   const auto restore = [&](const std::string& path) {
     const ImportOptions options{
         .check = arguments.Bool("skip-hash-check") ? SumCheck::kNo : SumCheck::kYes,
         .history = !order.mark_compacted,
         .progress = line.Reporter()};
-    return PrepareRestore(RestoreEnv(), backup::WithVersionCheck(OpenBackup(env, path, options)),
-                          data_dir, order, arguments.String("initial-cluster"));
+    return PrepareRestore(env, backup::WithVersionCheck(OpenBackup(env, path, options)), data_dir,
+                          order, arguments.String("initial-cluster"));
   };
   if (arguments.rest.front() != "-") return restore(arguments.rest.front());
 
@@ -209,13 +210,13 @@ Outcome ConvertSnapshot(const Arguments& arguments) {
   if (path == "-" || target == "-") {
     return Refused("snapshot convert cannot use standard input or output; name two files");
   }
-  if (IsEtcdFile(rocksdb::Env::Default(), path)) {
+  if (IsEtcdFile(OwnerEnv(), path)) {
     return Fail(kError, fmt::format("{} is a file of etcd already; use it as it is", path));
   }
   CreatePrivateFiles();
   CatchInterrupts();  // So that the temporary files are removed.
   ProgressLine line;
-  const auto backup = ConvertToEtcd(rocksdb::Env::Default(), path, target, line.Reporter());
+  const auto backup = ConvertToEtcd(OwnerEnv(), path, target, line.Reporter());
   if (!backup.ok()) return Fail(kError, Message(backup.status()));
   for (const std::string& warning : backup->warnings) Warn(warning);
   PrintResult(

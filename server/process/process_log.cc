@@ -26,6 +26,7 @@
 #include "absl/time/clock.h"
 #include "base/check.h"
 #include "base/log_fields.h"
+#include "base/owned_path.h"
 #include "base/status.h"
 #include "server/http/plain_http.h"
 #include "server/runtime/thread_runtime.h"
@@ -87,12 +88,36 @@ class LineSink final : public spdlog::sinks::base_sink<std::mutex> {
   const LogFormat format_;
 };
 
+// Release 0.1.0 has left log files of root, which the owner of the directory cannot continue.
+int MoveLogOfRootAside(const char* name) {
+  struct stat about{};
+  if (geteuid() == 0 || lstat(name, &about) != 0 || !S_ISREG(about.st_mode) || about.st_uid != 0)
+    return 0;
+  return std::rename(name, fmt::format("{}.root", name).c_str());
+}
+
 // A LogOutput that starts a new file when the current one is full.
 struct RotatingOutput {
   size_t operator()(std::string_view text, std::string& error) {
+    if (sink == nullptr || access(path.c_str(), F_OK) != 0) {
+      sink = nullptr;
+      owned = std::make_shared<OwnedPath>(path);
+      if (owned->user() != 0) owned->Call(MoveLogOfRootAside);
+    }
+    size_t written = 0;
+    // Any write may rename and create files.
+    const auto write = [&](const char* name) {
+      written = Write(name, text, error);
+      return 0;
+    };
+    if (owned->Call(write) != 0) error = std::strerror(errno);
+    return written;
+  }
+
+  size_t Write(const char* name, std::string_view text, std::string& error) {
     try {
-      if (sink == nullptr || access(path.c_str(), F_OK) != 0) {
-        sink = std::make_shared<spdlog::sinks::rotating_file_sink_st>(path, rotation.file_bytes_max,
+      if (sink == nullptr) {
+        sink = std::make_shared<spdlog::sinks::rotating_file_sink_st>(name, rotation.file_bytes_max,
                                                                       rotation.old_files_max);
         sink->set_formatter(std::make_unique<spdlog::pattern_formatter>(
             "%v", spdlog::pattern_time_type::utc, /*eol=*/""));
@@ -109,6 +134,7 @@ struct RotatingOutput {
 
   std::string path;
   LogRotation rotation;
+  std::shared_ptr<OwnedPath> owned = nullptr;
   spdlog::sink_ptr sink = nullptr;
 };
 
@@ -121,7 +147,9 @@ struct FileOutput {
     if (stat(path.c_str(), &named) != 0 || fstat(file, &opened) != 0 ||
         named.st_ino != opened.st_ino) {
       if (file >= 0) close(file);
-      file = open(path.c_str(), O_WRONLY | O_APPEND | O_CREAT | O_CLOEXEC | O_NOCTTY, 0666);
+      file = OwnedPath(path, OwnedPath::Use::kOpen).Call([](const char* name) {
+        return open(name, O_WRONLY | O_APPEND | O_CREAT | O_CLOEXEC | O_NOCTTY, 0666);
+      });
     }
     if (file >= 0) return DescriptorOutput(file)(text, error);
     error = std::strerror(errno);

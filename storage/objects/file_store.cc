@@ -3,14 +3,17 @@
 #include <fcntl.h>
 #include <sys/stat.h>
 
+#include <algorithm>
 #include <cerrno>
 #include <cstdio>
 #include <cstring>
 #include <filesystem>
+#include <functional>
 #include <random>
 #include <set>
 
 #include "base/descriptor.h"
+#include "base/owned_path.h"
 #include "base/status.h"
 #include "storage/objects/stores.h"
 
@@ -21,7 +24,7 @@ namespace fs = std::filesystem;
 
 constexpr size_t kFilePieceBytes = size_t{256} << 10;
 
-// These two set errno if they fail. Some network file systems cannot sync a directory (EINVAL).
+// These three set errno if they fail. Some network file systems cannot sync a directory (EINVAL).
 bool SyncParent(const fs::path& path) {
   const Descriptor parent(open(path.parent_path().c_str(), O_RDONLY | O_DIRECTORY | O_CLOEXEC));
   return parent.get() >= 0 && (fsync(parent.get()) == 0 || errno == EINVAL);
@@ -30,8 +33,16 @@ bool SyncParent(const fs::path& path) {
 bool CreateParents(const fs::path& path) {
   const fs::path parent = path.parent_path();
   if (access(parent.c_str(), F_OK) == 0) return true;
+  const auto create = [](const char* name) { return mkdir(name, 0770); };
   return errno == ENOENT && CreateParents(parent) &&
-         (mkdir(parent.c_str(), 0770) == 0 || errno == EEXIST) && SyncParent(parent);
+         (OwnedPath(parent).Call(create) == 0 || errno == EEXIST) && SyncParent(parent);
+}
+
+bool RenameAsOwner(const std::string& from, const std::string& to) {
+  const OwnedPath target(to);
+  return OwnedPath(from).Call([&target](const char* name) {
+    return target.Call(std::bind_front(std::rename, name));
+  }) == 0;
 }
 
 class FileStore final : public ObjectStore {
@@ -46,10 +57,10 @@ class FileStore final : public ObjectStore {
     const std::string temporary = fmt::format("{}.{:08x}{:08x}.tmp", path, random(), random());
     if (!CreateParents(path)) return Failed("write", name);
     absl::Status status = Write(name, temporary, source);
-    if (status.ok() && (std::rename(temporary.c_str(), path.c_str()) != 0 || !SyncParent(path))) {
+    if (status.ok() && (!RenameAsOwner(temporary, path) || !SyncParent(path))) {
       status = Failed("write", name);
     }
-    if (!status.ok()) unlink(temporary.c_str());
+    if (!status.ok()) OwnedPath(temporary).Call(unlink);
     return status;
   }
 
@@ -73,7 +84,8 @@ class FileStore final : public ObjectStore {
   absl::Status Delete(const std::string& name) override {
     if (Cancelled()) return Failed("delete", name, ECANCELED);
     const std::string path = root_ + name;
-    if ((unlink(path.c_str()) == 0 && SyncParent(path)) || errno == ENOENT) return absl::OkStatus();
+    if ((OwnedPath(path).Call(unlink) == 0 && SyncParent(path)) || errno == ENOENT)
+      return absl::OkStatus();
     return Failed("delete", name);
   }
 
@@ -118,13 +130,16 @@ class FileStore final : public ObjectStore {
     }
     if (error == EACCES || error == EPERM || error == EROFS) {
       return MakeStatus(absl::StatusCode::kPermissionDenied,
-                        "{}; give user {} access to the directory", what, geteuid());
+                        "{}; give user {} access to the directory", what,
+                        std::max(geteuid(), OwnedPath(root_ + name).user()));
     }
     return absl::UnavailableError(what + "; check the path, and that its storage is mounted");
   }
 
   absl::Status Write(const std::string& name, const std::string& path, const Source& source) const {
-    const Descriptor file(open(path.c_str(), O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0660));
+    const Descriptor file(OwnedPath(path).Call([](const char* owned) {
+      return open(owned, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0660);
+    }));
     if (file.get() < 0) return Failed("write", name);
     while (!Cancelled()) {
       ASSIGN_OR_RETURN(const std::string piece, source());

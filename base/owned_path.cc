@@ -1,0 +1,123 @@
+#include "base/owned_path.h"
+
+#include <fcntl.h>
+#include <linux/magic.h>
+#include <pwd.h>
+#include <sys/syscall.h>
+#include <sys/vfs.h>
+#include <unistd.h>
+
+#include <array>
+#include <cerrno>
+#include <climits>
+#include <deque>
+#include <filesystem>
+#include <optional>
+#include <utility>
+#include <vector>
+
+#include "base/check.h"
+
+namespace kv {
+namespace {
+
+constexpr int kLinksInPathMax = 40;  // As in Linux.
+
+// Gives the rights of a user to this thread of root. It makes the system calls directly, because
+// the functions of the C library change all threads. setfsuid would leave /proc/sys writable.
+class ThreadUser {
+ public:
+  ThreadUser(uid_t user, gid_t group) : groups_(static_cast<size_t>(getgroups(0, nullptr))) {
+    KV_CHECK(getgroups(static_cast<int>(groups_.size()), groups_.data()) >= 0);
+    if (syscall(SYS_setgroups, 0, nullptr) == 0 && syscall(SYS_setresgid, -1, group, -1) == 0) {
+      syscall(SYS_setresuid, -1, user, -1);
+    }
+  }
+  ~ThreadUser() {
+    const int error = errno;
+    KV_CHECK(geteuid() == 0 || syscall(SYS_setresuid, -1, 0, -1) == 0);
+    syscall(SYS_setresgid, -1, group_, -1);
+    syscall(SYS_setgroups, groups_.size(), groups_.data());
+    errno = error;
+  }
+  ThreadUser(const ThreadUser&) = delete;
+  ThreadUser& operator=(const ThreadUser&) = delete;
+
+ private:
+  const gid_t group_ = getegid();
+  std::vector<gid_t> groups_;
+};
+
+// The directory's group may have more rights than its owner: `chown USER` leaves the group root.
+gid_t GroupOfOwner(const struct stat& directory) {
+  passwd entry{};
+  passwd* found = nullptr;
+  std::array<char, 4096> texts{};
+  getpwuid_r(directory.st_uid, &entry, texts.data(), texts.size(), &found);
+  if (found != nullptr) return found->pw_gid;
+  return directory.st_gid != 0 ? directory.st_gid : directory.st_uid;
+}
+
+// Opens a link itself, except in /proc, where the text of a link does not say where it leads.
+Descriptor OpenPart(const Descriptor& directory, const std::string& name) {
+  struct statfs system{};
+  const bool follows = fstatfs(directory.get(), &system) == 0 && system.f_type == PROC_SUPER_MAGIC;
+  return Descriptor(
+      openat(directory.get(), name.c_str(), O_PATH | O_CLOEXEC | (follows ? 0 : O_NOFOLLOW)));
+}
+
+void PrependParts(const std::filesystem::path& path, std::deque<std::string>& parts) {
+  parts.insert(parts.begin(), path.begin(), path.end());
+  std::erase(parts, "");
+}
+
+}  // namespace
+
+OwnedPath::OwnedPath(const std::string& path, Use use) : name_(path) {
+  if (geteuid() == 0) Resolve(use);
+}
+
+// Walks along the path until it ends, a part is missing, or a part is a link of another user.
+void OwnedPath::Resolve(Use use) {
+  std::deque<std::string> rest;
+  PrependParts(name_, rest);
+  held_ = Descriptor(open(name_.starts_with('/') ? "/" : ".", O_PATH | O_CLOEXEC));
+  struct stat directory{};
+  bool passes_other_user = false;
+  for (int links = 0; !rest.empty() && fstat(held_.get(), &directory) == 0;) {
+    passes_other_user |= directory.st_uid != 0;
+    Descriptor part = OpenPart(held_, rest.front());
+    struct stat about{};
+    if (fstat(part.get(), &about) != 0) break;
+    const bool is_link = S_ISLNK(about.st_mode);
+    const bool is_shared = (directory.st_mode & (S_IWGRP | S_IWOTH)) != 0;
+    has_foreign_link_ = is_link && (directory.st_uid != 0 || (is_shared && about.st_uid != 0) ||
+                                    ++links > kLinksInPathMax);
+    if (has_foreign_link_ || (rest.size() == 1 && use == Use::kChange)) break;
+    rest.pop_front();
+    std::array<char, PATH_MAX + 1> target{};
+    if (is_link && readlinkat(part.get(), "", target.data(), PATH_MAX) > 0) {
+      PrependParts(target.data(), rest);
+    } else {
+      held_ = std::move(part);
+    }
+  }
+  if (!passes_other_user) return;
+  if (!rest.empty()) user_ = directory.st_uid;
+  if (user_ != 0) group_ = GroupOfOwner(directory);
+  const std::string held = "/proc/self/fd/" + std::to_string(held_.get());
+  if (access(held.c_str(), F_OK) != 0) return;  // A chroot may have no /proc.
+  name_ = held;
+  for (const std::string& part : rest) name_.append("/").append(part);
+}
+
+int OwnedPath::Call(const std::function<int(const char*)>& call) const {
+  std::optional<ThreadUser> as_user;
+  if (user_ != 0 && geteuid() == 0) as_user.emplace(user_, group_);
+  // The thread is still root in a directory of root, or in a container without CAP_SETUID.
+  if (!has_foreign_link_ || geteuid() != 0) return call(name_.c_str());
+  errno = EACCES;
+  return -1;
+}
+
+}  // namespace kv

@@ -78,11 +78,12 @@ absl::StatusOr<Backup> Unpack(rocksdb::Env* env, const BackupReader& read,
                               const std::string& data_dir, RestoreOrder& order) {
   ASSIGN_OR_RETURN(const Backup verified, read({}));
   const Revision revision = verified.header.revision;
-  if (order.bump > static_cast<uint64_t>(kRevisionMax - std::min(kRevisionMax, revision))) {
+  if (order.BumpFor(revision) >
+      static_cast<uint64_t>(kRevisionMax - std::min(kRevisionMax, revision))) {
     return MakeStatus(absl::StatusCode::kInvalidArgument,
                       "the revision {} of the backup cannot be raised by {}: the maximum is {}; "
                       "use a lower --bump-revision",
-                      revision, order.bump, kRevisionMax);
+                      revision, order.BumpFor(revision), kRevisionMax);
   }
   // The files of an interrupted restore are removed first, so that their space counts as free.
   ASSIGN_OR_RETURN(const bool remains, FileExists(env, UnfinishedIn(data_dir)));
@@ -94,6 +95,7 @@ absl::StatusOr<Backup> Unpack(rocksdb::Env* env, const BackupReader& read,
   if (backup.sha256.empty()) backup.sha256 = verified.sha256;
   order.cluster_id = backup.header.cluster_id;
   order.revision = backup.header.revision;
+  order.bump = order.BumpFor(order.revision);
   order.sha256 = backup.sha256;
   order.checksums = backup.checksums;
   order.machine_version = backup.header.machine_version;
@@ -101,6 +103,12 @@ absl::StatusOr<Backup> Unpack(rocksdb::Env* env, const BackupReader& read,
 }
 
 }  // namespace
+
+uint64_t RestoreOrder::BumpFor(Revision restored) const {
+  const Revision highest = std::min(above, kRevisionMax);
+  if (bump == 0 || highest <= restored) return bump;
+  return ((static_cast<uint64_t>(highest - restored) + bump / 2) / bump + 1) * bump;
+}
 
 std::string RestoreOrder::Describe() const {
   return fmt::format("SHA-256 {}, revision {}, bump {}{}", sha256, revision, bump,

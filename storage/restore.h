@@ -47,6 +47,14 @@ struct RestoreOrder {
   uint64_t bump = 0;
   // If set, reads of revisions below that one are refused as compacted.
   bool mark_compacted = false;
+  // The highest known revision of the earlier clusters. It is not stored, because PrepareRestore
+  // and AddRestore replace `bump` by BumpFor(revision).
+  Revision above = 0;
+
+  // The lowest multiple of `bump` that raises `restored` at least half a bump beyond `above`. That
+  // margin is for the writes that no backup has. With whole multiples, members that restore one
+  // after the other agree although another cluster still raises `above`.
+  uint64_t BumpFor(Revision restored) const;
 
   // Names the state that the restore makes, for members and operators. Two restores make the same
   // state if their descriptions are equal.

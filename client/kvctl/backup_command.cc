@@ -55,6 +55,7 @@ absl::StatusOr<archive::Target> TargetOf(const Arguments& arguments) {
 // What verify, restore and export have in common.
 struct ReplayJob {
   const Arguments& arguments;
+  ObjectStore& store;
   Planner planner;
   backup::ReplayOptions options;
 };
@@ -89,6 +90,7 @@ Outcome RunReplayJob(std::string_view verb, Outcome (*run)(ReplayJob&),
     fmt::print(stderr, "{} {}.\n", verb, backup::DescribePlan(*found, plan));
   };
   ReplayJob job{arguments,
+                *store,
                 *std::move(planner),
                 {.env = env, .target = target, .on_plan = announce, .progress = line.Reporter()}};
   TheDiskErrorHook() = [&job](const absl::Status& error) {
@@ -171,7 +173,16 @@ Outcome ExportArchive(ReplayJob& job) {
 }
 
 Outcome RestoreArchive(ReplayJob& job) {
-  const auto restore = [&job](const std::string& data_dir, const RestoreOrder& order) {
+  const auto restore = [&job](const std::string& data_dir,
+                              RestoreOrder& order) -> absl::StatusOr<Backup> {
+    if (const absl::Status read = backup::BeginAboveClusters(job.store, order); !read.ok()) {
+      if (!job.arguments.Given("bump-revision")) {
+        return Refused(
+            Text(read) +
+            ". To restore anyway, set --bump-revision above the revisions of that cluster");
+      }
+      Warn(Text(read));
+    }
     return PrepareRestore(OwnerEnv(), backup::ReadArchive(job.planner, job.options), data_dir,
                           order, job.arguments.String("initial-cluster"));
   };
@@ -271,8 +282,8 @@ std::vector<Command> ReplayCommands() {
       .text =
           "Restores the newest state, or that of --to-time or --to-revision. If that is not "
           "possible, it says\nwhich states can be restored. Restore on one member, leave the "
-          "data directories of the others empty,\nand start all members. The revision is "
-          "raised as by `kvctl snapshot restore`.\n\n"
+          "data directories of the others empty,\nand start all members. --bump-revision is "
+          "added until the revision is far above those of all clusters\nunder the URL.\n\n"
           "Examples:\n"
           "  kvctl backup restore s3://bucket/prefix --key-file backup.key --data-dir "
           "/var/lib/kvd\n"

@@ -94,7 +94,7 @@ std::vector<Flag> RestoreFlags(std::vector<Flag> further) {
 
 Outcome RunRestore(const Arguments& arguments, RestoreSource source, const Restore& restore) {
   const bool follows = source == RestoreSource::kRunningEtcd;
-  ASSIGN_OR_RETURN(const RestoreOrder order, OrderOf(arguments, follows));
+  ASSIGN_OR_RETURN(RestoreOrder order, OrderOf(arguments, follows));
   const std::string& list = arguments.String("initial-cluster");
   std::vector<ListedMember> members;
   if (const absl::Status read = ReadMemberList(list, members); !list.empty() && !read.ok()) {
@@ -112,7 +112,13 @@ Outcome RunRestore(const Arguments& arguments, RestoreSource source, const Resto
   if (!backup.ok()) return Fail(kError, Message(backup.status()));
   for (const std::string& warning : backup->warnings) Warn(warning);
   const BackupHeader& header = backup->header;
-  const Revision next = header.revision + static_cast<Revision>(order.bump) + 1;
+  const Revision next = header.revision + static_cast<Revision>(order.BumpFor(header.revision)) + 1;
+  if (next <= order.above) {
+    Warn(
+        fmt::format("a cluster under this URL has reached revision {}, so its clients will miss "
+                    "changes; restart them, or restore again without --bump-revision=0",
+                    order.above));
+  }
   std::string text =
       fmt::format("Restored {} keys at revision {} of {} into {}; the next revision will be {}.\n",
                   header.keys, header.revision, OriginOf(header.cluster_id), data_dir, next);
@@ -123,6 +129,13 @@ Outcome RunRestore(const Arguments& arguments, RestoreSource source, const Resto
   if (!follows && source != RestoreSource::kArchive) {
     text += fmt::format("The backup has the SHA-256 {}.\n", backup->sha256);
     fields.emplace_back("sha256", backup->sha256);
+    if (!arguments.Given("bump-revision")) {
+      text += fmt::format(
+          "If an earlier restore or recovery has served clients since this backup, these clients "
+          "would miss changes. In that case, empty the directory, and restore again with "
+          "--bump-revision={}; add {} for each further one.\n",
+          2 * kRevisionBump, kRevisionBump);
+    }
   }
   text += awaited ? "The kvd that waits for it now creates the cluster.\n"
                   : fmt::format(

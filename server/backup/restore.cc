@@ -1,11 +1,41 @@
 #include "server/backup/restore.h"
 
+#include <algorithm>
 #include <utility>
+#include <vector>
 
 #include "base/sha256.h"
 #include "base/status.h"
 
 namespace kv::backup {
+namespace {
+
+// The head may be missing or old, so the names of the objects count too. Nothing here needs to be
+// authentic, because it can only raise the revision.
+absl::Status RaiseToEndOf(const archive::Archive& archive, Revision& highest) {
+  ASSIGN_OR_RETURN(const archive::Archive::FoundHead found, archive.ReadHead());
+  const archive::Point last = found.head ? found.head->last : archive::Point();
+  highest = std::max(highest, last.revision);
+  ASSIGN_OR_RETURN(const auto bases, archive.ListBases());
+  for (const archive::Base& base : bases) highest = std::max(highest, base.at.revision);
+  ASSIGN_OR_RETURN(const auto segments, archive.ListSegments(last.index));
+  for (const archive::Segment& segment : segments) highest = std::max(highest, segment.to.revision);
+  return absl::OkStatus();
+}
+
+}  // namespace
+
+absl::Status BeginAboveClusters(ObjectStore& store, RestoreOrder& order) {
+  const absl::StatusOr<std::vector<uint64_t>> clusters = archive::ListClusters(store);
+  absl::Status status = absl::IsNotFound(clusters.status()) ? absl::OkStatus() : clusters.status();
+  for (const uint64_t id : clusters.value_or(std::vector<uint64_t>())) {
+    status.Update(RaiseToEndOf({&store, id, archive::Keyring()}, order.above));
+  }
+  if (status.ok()) return status;
+  return MakeStatus(status.code(),
+                    "the restored cluster may repeat the revisions of another one under {}: {}",
+                    store.UrlOf(""), Message(status));
+}
 
 BackupReader ReadArchive(archive::Planner& planner, ReplayOptions options) {
   return [&planner, options](const std::string& target) mutable -> absl::StatusOr<Backup> {

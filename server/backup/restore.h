@@ -13,6 +13,10 @@ namespace kv::backup {
 // identifies the state, so members that have restored the same one can create a cluster together.
 BackupReader ReadArchive(archive::Planner& planner, ReplayOptions options);
 
+// Raises RestoreOrder::above to the highest revision of all clusters in the store. It needs no key.
+// If it cannot read a cluster, it still counts the others, and returns an error that names it.
+absl::Status BeginAboveClusters(ObjectStore& store, RestoreOrder& order);
+
 // Like `read`, but refuses a backup whose machine version this release does not support.
 BackupReader WithVersionCheck(BackupReader read, uint32_t newest = kMachineVersion);
 

@@ -400,11 +400,16 @@ absl::StatusOr<std::optional<PendingRestore>> DataDirectory::FirstBackup() {
   if (!identity_.record) return std::optional<PendingRestore>();
   ASSIGN_OR_RETURN(std::optional<PendingRestore> restore, FindRestore(env_, config_.data_dir));
   if (restore || !RestoresFromFile() || identity_.record->founders.size() > 1) return restore;
-  const RestoreOrder& order = config_.restore_order;
+  RestoreOrder order = config_.restore_order;
   context_.Report(identity_.state, {"the restore of the backup " + config_.restore_from});
+  // An earlier restore with the same settings has left its cluster under --backup-url.
+  if (config_.backup.store != nullptr) {
+    const absl::Status read = backup::BeginAboveClusters(*config_.backup.store, order);
+    if (!read.ok()) context_.Warn(std::string(Message(read)));
+  }
   const absl::StatusOr<Backup> backup =
       config_.restore_archive
-          ? config_.restore_archive(env_)
+          ? config_.restore_archive(env_, order)
           : AddRestore(env_,
                        backup::WithVersionCheck(OpenBackup(env_, config_.restore_from,
                                                            {.history = !order.mark_compacted}),

@@ -141,11 +141,20 @@ absl::Status BackupStore::CheckKeys() const {
   return archive::Keyring::Read(rocksdb::Env::Default(), config_.backup.key_file).status();
 }
 
-absl::StatusOr<Backup> BackupStore::Restore(rocksdb::Env* env) const {
+absl::StatusOr<Backup> BackupStore::Restore(rocksdb::Env* env, RestoreOrder order) const {
   ASSIGN_OR_RETURN(const auto store,
                    OpenObjectStore(config_.node.restore_from, ProcessVariables(), &cancelled_));
   ASSIGN_OR_RETURN(archive::Planner planner, OpenPlanner(store.get(), config_.backup.key_file,
                                                          config_.backup.restore_cluster_id));
+  if (const absl::Status read = backup::BeginAboveClusters(*store, order); !read.ok()) {
+    if (order.bump == kRevisionBump) {
+      return MakeStatus(
+          read.code(),
+          "{}. To restore anyway, set --restore-bump-revision above the revisions of that cluster",
+          Message(read));
+    }
+    spdlog::warn("{}", Message(read));
+  }
   backup::ReplayOptions options{.env = env, .target = config_.backup.restore_target};
   options.on_plan = [&planner](const archive::Plan& plan) {
     spdlog::info("restoring {}", backup::DescribePlan(planner.archive(), plan));
@@ -157,8 +166,7 @@ absl::StatusOr<Backup> BackupStore::Restore(rocksdb::Env* env) const {
     }
     return absl::OkStatus();
   };
-  return AddRestore(env, backup::ReadArchive(planner, options), config_.data_dir,
-                    config_.node.restore_order);
+  return AddRestore(env, backup::ReadArchive(planner, options), config_.data_dir, order);
 }
 
 std::optional<int> RunIfVerification(int argc, char** argv) {

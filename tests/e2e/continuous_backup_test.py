@@ -5,6 +5,7 @@ Run: python3 tests/e2e/continuous_backup_test.py (see cluster.py).
 
 import base64
 import collections
+import concurrent.futures
 import datetime
 import json
 import os
@@ -201,6 +202,50 @@ class RestoreTest(unittest.TestCase):
         with joiners(1, flags=[f"--restore-from={self.url}", f"--backup-key-file={self.key}", "--initial-cluster-state=new",
                                f"--restore-cluster-id={self.cluster_id}", f"--restore-to-revision={self.revision}"]) as cluster:
             self.assertEqual(state(cluster.start()), self.good)
+
+    def test_each_restore_begins_above_all_clusters_under_the_url(self):
+        revisions, file = [self.last_revision], self.folder / "file.db"
+
+        def check(cluster):
+            revisions.append(write(cluster.start(), "put", "k", "v"))
+            self.assertGreater(revisions[-1], revisions[-2] + BUMP // 2)
+
+        def restore(member):
+            return json.loads(backup("restore", *self.source, f"--cluster-id={self.cluster_id}", "-w", "json",
+                                     f"--to-revision={self.revision}", f"--data-dir={member.data_dir}"))["next_revision"]
+
+        with Cluster(2, flags(self.url, new_key(self.folder / "other"))) as first, Cluster(3, flags(self.url)) as second:
+            member, lost = first.members
+            restore(member)
+            restore(lost)
+            check(first)
+            first.kvctl("snapshot", "save", file)
+            first.flags.append(f"--force-new-cluster={member.name}={identity(member)[0]}")
+            member.kill()
+            first.members.pop().kill()
+            check(first)
+            # The members agree, although the first cluster goes on between their restores.
+            with concurrent.futures.ThreadPoolExecutor() as pool:
+                printed = list(pool.map(restore, second.members[:2]))
+            write(first, "put", "k", "later")
+            printed.append(restore(second.members[2]))
+            check(second)
+            self.assertEqual(printed, [revisions[-1]] * 3)
+        with joiners(1, flags=[*flags(self.url), f"--restore-from={file}", "--initial-cluster-state=new"]) as cluster:
+            check(cluster)
+        for head in self.store.glob("*/head"):
+            head.unlink()
+        with joiners(1, flags=[*flags(f"{self.url}/new", self.key), f"--restore-from={self.url}", "--initial-cluster-state=new",
+                               f"--restore-cluster-id={self.cluster_id}", f"--restore-to-revision={self.revision}"]) as cluster:
+            check(cluster)
+
+    def test_a_restore_says_if_revisions_may_repeat(self):
+        (self.store / f"{1:016x}/head").mkdir(parents=True)
+        with single() as cluster:
+            restore = ("restore", *self.source, f"--cluster-id={self.cluster_id}", f"--to-revision={self.revision}",
+                       f"--data-dir={cluster.members[0].data_dir}")
+            self.assertRegex(refusal(*restore), "may repeat the revisions.*0001/head.*set --bump-revision")
+            self.assertIn(f"has reached revision {self.last_revision}", cluster.kvctl("backup", *restore, "--bump-revision=0").stderr)
 
     def test_verify_leaves_a_mark(self):
         backup("verify", *self.source, f"--to-revision={self.revision}")  # That is not the newest state.

@@ -109,6 +109,13 @@ class RestoreTest(unittest.TestCase):
                 self.restore(member, self.monday)
             self.check_one_cluster(cluster.start())
 
+    def test_kvctl_says_how_a_second_restore_begins_above_the_first(self):
+        with Cluster(1) as first, Cluster(1) as second:
+            self.restore(first.members[0], self.tuesday)
+            advice = re.search(r"--bump-revision=\d+", restore(self.monday, second.members[0].data_dir).stdout)
+            self.restore(second.members[0], self.monday, advice[0])
+            self.assertLess(*(cluster.start().members[0].status()["header"]["revision"] for cluster in (first, second)))
+
     def test_a_list_of_one_makes_a_cluster_of_one(self):
         with joiners(1) as cluster:
             self.restore(cluster.members[0], self.monday)

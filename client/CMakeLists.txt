@@ -18,6 +18,7 @@ kv_module(kvctl SELDOM
     kvctl/import_command.cc kvctl/export_command.cc
     kvctl/progress_line.cc kvctl/store_queries.cc kvctl/compare_command.cc kvctl/download.cc
     kvctl/change_feed.cc kvctl/follow.cc kvctl/restoring.cc kvctl/backup_command.cc kvctl/owner_env.cc
+    kvctl/replay_job.cc kvctl/backup_history.cc
     kvctl/user_commands.cc kvctl/utility_commands.cc
   DEPS kv_client kv_command_line kv_etcd_files fmt::fmt nlohmann_json::nlohmann_json kv_http_client Threads::Threads
        kv_replay kv_value_text resolv yaml-cpp)

@@ -1,26 +1,17 @@
 // The commands `kvctl backup key|list|verify|restore|export`. They need no running cluster.
 #include <fmt/format.h>
 #include <fmt/ranges.h>
-#include <rocksdb/env.h>
 #include <sys/stat.h>
 
-#include <csignal>
-#include <cstdlib>
-#include <cstring>
-#include <random>
-
-#include "absl/cleanup/cleanup.h"
 #include "absl/time/clock.h"
-#include "base/owned_path.h"
 #include "client/kvctl/commands.h"
 #include "client/kvctl/json_lines.h"
 #include "client/kvctl/owner_env.h"
-#include "client/kvctl/progress_line.h"
+#include "client/kvctl/replay_job.h"
 #include "client/kvctl/requests.h"
 #include "client/kvctl/restoring.h"
 #include "client/kvctl/session.h"
 #include "server/backup/restore.h"
-#include "storage/disk_error.h"
 
 namespace kv::kvctl {
 namespace {
@@ -28,98 +19,6 @@ namespace {
 using archive::Planner;
 
 Outcome ExitWith(const absl::Status& status) { return Fail(kError, Message(status)); }
-
-absl::StatusOr<std::unique_ptr<ObjectStore>> StoreOf(const Arguments& arguments) {
-  const std::string url =
-      arguments.rest.empty() ? EnvironmentVariable("KVD_BACKUP_URL") : arguments.rest.front();
-  if (url.empty() || arguments.rest.size() > 1) {
-    return Refused(
-        fmt::format("{} expects one argument: s3://BUCKET/PREFIX or file:///PATH", arguments.path));
-  }
-  return OpenObjectStore(url, ProcessVariables(), &InterruptFlag());
-}
-
-absl::StatusOr<archive::Target> TargetOf(const Arguments& arguments) {
-  archive::Target target;
-  if (arguments.Given("to-revision")) target.revision = arguments.Int("to-revision");
-  if (!arguments.Given("to-time")) return target;
-  if (target.revision)
-    return Refused("--to-time and --to-revision both choose a state; remove one");
-  target.time = archive::ParseTargetTime(arguments.String("to-time"), absl::Now());
-  if (target.time) return target;
-  return Refused(fmt::format(
-      R"(--to-time="{}" must be a time such as 2026-01-31T12:00:00Z (RFC 3339), or "10m ago")",
-      arguments.String("to-time")));
-}
-
-// What verify, restore and export have in common.
-struct ReplayJob {
-  const Arguments& arguments;
-  ObjectStore& store;
-  Planner planner;
-  backup::ReplayOptions options;
-};
-
-Outcome RunReplayJob(std::string_view verb, Outcome (*run)(ReplayJob&),
-                     const Arguments& arguments) {
-  rocksdb::Env* const env = OwnerEnv();
-  ASSIGN_OR_RETURN(const auto store, StoreOf(arguments));
-  ASSIGN_OR_RETURN(const archive::Target target, TargetOf(arguments));
-  const std::string key_file = arguments.Given("key-file")
-                                   ? arguments.String("key-file")
-                                   : EnvironmentVariable("KVD_BACKUP_KEY_FILE");
-  ASSIGN_OR_RETURN(const archive::Keyring keys,
-                   archive::Keyring::Read(rocksdb::Env::Default(), key_file));
-  const uint64_t cluster_id = ParseNumber<uint64_t>(arguments.String("cluster-id"), 16).value_or(0);
-  if (cluster_id == 0 && arguments.Given("cluster-id")) {
-    return Refused("--cluster-id must be an id that \"kvctl backup list\" prints");
-  }
-  const auto found = archive::Archive::Find(store.get(), cluster_id, keys, Warn);
-  absl::StatusOr<Planner> planner = found.ok() ? Planner::Open(*found) : found.status();
-  if (!planner.ok()) return ExitWith(planner.status());
-
-  CreatePrivateFiles();
-  CatchInterrupts();  // So that the temporary files are removed.
-  std::signal(SIGPIPE, SIG_IGN);
-  // A hangup counts as an interrupt, except under nohup.
-  if (std::signal(SIGHUP, SIG_IGN) != SIG_IGN)
-    std::signal(SIGHUP, [](int) { std::raise(SIGTERM); });
-  ProgressLine line;
-  const auto announce = [&](const archive::Plan& plan) {
-    ProgressLine::Clear();
-    fmt::print(stderr, "{} {}.\n", verb, backup::DescribePlan(*found, plan));
-  };
-  ReplayJob job{arguments,
-                *store,
-                *std::move(planner),
-                {.env = env, .target = target, .on_plan = announce, .progress = line.Reporter()}};
-  TheDiskErrorHook() = [&job](const absl::Status& error) {
-    const std::string& scratch = job.options.directory;
-    if (!scratch.empty()) RemoveDirectory(job.options.env, ParentDirectory(scratch)).IgnoreError();
-    std::_Exit(Fail(kError, Message(error)));
-  };
-  return run(job);
-}
-
-// Passes the state to `use`, and then removes it.
-Outcome WithScratchState(ReplayJob& job, const std::function<Outcome(backup::Replay&)>& use) {
-  std::string parent = job.arguments.String("scratch-dir");
-  if (parent.empty()) parent = EnvironmentVariable("TMPDIR", "/tmp");
-  std::random_device random;
-  const std::string scratch =
-      fmt::format("{}/kvctl-backup-{:08x}{:08x}", parent, random(), random());
-  if (OwnedPath(scratch).Call([](const char* name) { return mkdir(name, S_IRWXU); }) != 0) {
-    return Fail(kError, fmt::format("cannot create a directory in {}: {}; set --scratch-dir",
-                                    parent, std::strerror(errno)));
-  }
-  const absl::Cleanup remove = [&] { RemoveDirectory(job.options.env, scratch).IgnoreError(); };
-  job.options.directory = scratch + "/state";
-  const auto replay = backup::Replay::Run(job.planner, job.options);
-  ProgressLine::Clear();  // `use` may write to standard error directly.
-  if (!replay.ok()) return ExitWith(replay.status());
-  for (const std::string& damage : job.planner.damage()) Warn(damage + "; it was not needed");
-  return use(**replay);
-}
 
 Outcome VerifyArchive(ReplayJob& job) {
   job.options.verify = true;
@@ -244,28 +143,17 @@ Outcome PrintBackupKey(const Arguments& arguments) {
   return kOk;
 }
 
-Flag TextFlag(std::string_view name, std::string_view help) {
-  return {.name = name, .type = FlagType::kString, .help = help};
-}
-
 Command WithReplay(std::string_view verb, Outcome (*run)(ReplayJob&), Command command) {
   command.arguments = "<url>";
-  command.flags.insert(
-      command.flags.end(),
-      {TextFlag("key-file", "the --backup-key-file of kvd (default: $KVD_BACKUP_KEY_FILE)"),
-       TextFlag("cluster-id", "the cluster, if the URL has backups of several"),
-       TextFlag("to-time", "use the state of this time: RFC 3339, or for example \"10m ago\""),
-       {.name = "to-revision",
-        .type = FlagType::kInt,
-        .help = "use the last state with this revision"}});
-  command.run = std::bind_front(RunReplayJob, verb, run);
+  command.flags = WithBackupFlags(std::move(command.flags));
+  command.run = [verb, run](const Arguments& arguments) {
+    return RunReplayJob(verb, run, arguments);
+  };
   command.offline = true;
   return command;
 }
 
 std::vector<Command> ReplayCommands() {
-  const Flag scratch =
-      TextFlag("scratch-dir", "directory with room for all data (default: $TMPDIR, or /tmp)");
   const Command verify{
       .name = "verify",
       .summary = "Restores a continuous backup into a scratch directory and checks it",
@@ -275,7 +163,7 @@ std::vector<Command> ReplayCommands() {
           "success for the newest state is recorded in the backup.\n\n"
           "Examples:\n"
           "  kvctl backup verify s3://bucket/prefix --key-file backup.key",
-      .flags = {scratch}};
+      .flags = {ScratchFlag()}};
   const Command restore{
       .name = "restore",
       .summary = "Restores a continuous backup into a new data directory",
@@ -298,10 +186,11 @@ std::vector<Command> ReplayCommands() {
           "Examples:\n"
           "  kvctl backup export file:///mnt/backups --to-time '10m ago' --prefix /app/ > "
           "app.jsonl",
-      .flags = {scratch, TextFlag("prefix", "export only the keys that begin with this text")}};
+      .flags = {ScratchFlag(),
+                TextFlag("prefix", "export only the keys that begin with this text")}};
   return {WithReplay("Verifying", VerifyArchive, verify),
           WithReplay("Restoring", RestoreArchive, restore),
-          WithReplay("Reading", ExportArchive, part)};
+          WithReplay("Reading", ExportArchive, part), BackupHistoryCommand()};
 }
 
 }  // namespace

@@ -1,5 +1,6 @@
 #include "server/backup/replay.h"
 
+#include <algorithm>
 #include <utility>
 #include <vector>
 
@@ -26,6 +27,23 @@ absl::Status CheckRaise(const archive::LoggedEntry& entry, uint32_t newest) {
 }
 
 }  // namespace
+
+// Gives each applied revision the time of its log entry.
+struct Replay::Changes final : ApplyListener {
+  bool WantsEvents() const override { return true; }
+  void OnApplied(AppliedRevisions applied) override {
+    for (const RevisionEvents& events : applied.events) {
+      const auto point =
+          std::ranges::lower_bound(points, events.revision, {}, &archive::Point::revision);
+      // A revision that no entry has recorded also shows in the digest.
+      if (status.ok() && point != points.end()) status = visit(events, point->time);
+    }
+  }
+
+  OnChanges visit;
+  std::vector<archive::Point> points;  // One for each entry of the current batch.
+  absl::Status status;
+};
 
 absl::StatusOr<std::unique_ptr<Replay>> Replay::Run(archive::Planner& planner,
                                                     const ReplayOptions& options) {
@@ -58,6 +76,18 @@ absl::Status Replay::Make() {
     RETURN_IF_ERROR(planner_.Avoid(segment.Name(), ApplySegment(segment)));
   }
   return options_.verify ? ReadValues() : absl::OkStatus();
+}
+
+absl::Status Replay::Continue(const std::vector<archive::Segment>& segments, OnChanges visit) {
+  changes_ = std::make_shared<Changes>();
+  changes_->visit = std::move(visit);
+  machine_->SetApplyListener(changes_);
+  for (const archive::Segment& segment : segments) {
+    if (segment.to.index <= machine_->applied().index) continue;
+    plan_.end = segments.back().to;
+    RETURN_IF_ERROR(planner_.Avoid(segment.Name(), ApplySegment(segment)));
+  }
+  return absl::OkStatus();
 }
 
 absl::Status Replay::Download(const std::string& path) {
@@ -126,12 +156,17 @@ absl::Status Replay::ApplySegment(const archive::Segment& segment) {
     RETURN_IF_ERROR(CheckRaise(entry, options_.machine_version));
     at = {entry.at.index, entry.term};
     batch.push_back({MakeEntry(at.index, at.term, entry.kind, std::string(entry.data))});
+    if (changes_ != nullptr) changes_->points.push_back(entry.at);
     const bool has_hash = at.index == plan_.hash.index;
     if (batch.size() < kReplayBatchEntries && at.index < last && !has_hash) continue;
     for (std::span<const Committed> run = batch; !run.empty();) {
       run = run.subspan(machine_->Apply(run).size());
     }
     batch.clear();
+    if (changes_ != nullptr) {
+      changes_->points.clear();
+      RETURN_IF_ERROR(changes_->status);
+    }
     if (machine_->head().digest != entry.digest) return mismatch(at.index);
     if (has_hash) RETURN_IF_ERROR(CompareHash(plan_.hash.value, segment.Name()));
     for (; !work_.empty(); work_.pop_front()) std::move(work_.front())();

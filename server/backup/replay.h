@@ -9,6 +9,7 @@
 #include <functional>
 #include <memory>
 #include <string>
+#include <vector>
 
 #include "server/kv/kv_machine.h"
 #include "storage/archive/plan.h"
@@ -36,6 +37,11 @@ class Replay {
                                                      const ReplayOptions& options);
   ~Replay();
 
+  // Applies the rest of these segments of a chain, and passes the changes of each further revision
+  // to `visit`. An error of `visit` ends it. After any error, the state is of no use.
+  using OnChanges = std::function<absl::Status(const RevisionEvents&, absl::Time)>;
+  absl::Status Continue(const std::vector<archive::Segment>& segments, OnChanges visit);
+
   const archive::Plan& plan() const { return plan_; }
   KvMachine& machine() { return *machine_; }
   Revision hashed_revision() const { return hashed_revision_; }  // Of the last compared hash.
@@ -43,6 +49,8 @@ class Replay {
   absl::Status RecordVerification(absl::Time now) const;
 
  private:
+  struct Changes;
+
   Replay(archive::Planner& planner, const ReplayOptions& options, archive::Plan plan)
       : planner_(planner), options_(options), plan_(std::move(plan)) {}
 
@@ -55,7 +63,8 @@ class Replay {
 
   archive::Planner& planner_;
   const ReplayOptions options_;
-  const archive::Plan plan_;
+  archive::Plan plan_;
+  std::shared_ptr<Changes> changes_;  // Null before Continue.
   Revision hashed_revision_ = 0;
   std::deque<absl::AnyInvocable<void() &&>> work_;  // The steps of the machine's compactions.
   std::unique_ptr<KvMachine> machine_;

@@ -142,6 +142,13 @@ def exported(*arguments):
     return {base64.b64decode(line["key"]).decode(): base64.b64decode(line["value"]) for line in lines}
 
 
+def history(*arguments, status=0):
+    """Returns the changes with decoded keys, and the errors."""
+    done = subprocess.run([BIN / "kvctl", "backup", "history", "-w", "json", *arguments], capture_output=True, text=True)
+    assert done.returncode == status, done
+    return [{**c, "key": base64.b64decode(c["key"]).decode()} for c in map(json.loads, done.stdout.splitlines())], done.stderr
+
+
 def status_text(cluster):
     done = cluster.kvctl("status", check=False)
     return " ".join((done.stdout + done.stderr).split())
@@ -464,6 +471,67 @@ class UploadTest(unittest.TestCase):
                     self.assertEqual(member.await_exit(), 2)
                     self.assertIn("must not contain credentials", member.log())
                     self.assertNotIn(PRIVATE, member.log())
+
+
+class UndoTest(unittest.TestCase):
+    def setUp(self):
+        self.s3, self.cluster = self.enterContext(FakeS3()), self.enterContext(single())
+        self.key = new_key(self.cluster.folder / "backup.key")
+        self.source = self.s3.url, f"--key-file={self.key}"
+        self.cluster.flags += flags(self.s3.url, self.key)
+        write(self.cluster.start(), "put", "other", "1")
+        self.lease = self.cluster.kvctl("lease", "grant", "36000").stdout.split()[1]
+
+    def test_the_history_has_each_change_and_reads_each_segment_once(self):
+        steps = [(("put", "/app/a", "x" * 50000), [("created", "/app/a")]),
+                 (("put", "/app/a", "--ignore-value", f"--lease={self.lease}"), [("changed", "/app/a")]),
+                 (("put", "/apple", "1"), []),
+                 (("txn",), [("created", "/app/b"), ("created", "/app/c")]),
+                 (("lease", "revoke", self.lease), [("deleted", "/app/a")]),
+                 (("del", "/", "--prefix"), [("deleted", "/app/b"), ("deleted", "/app/c")])]
+        expected, times = [], {2: between_writes()}
+        for revision, (request, changes) in enumerate(steps, 3):
+            self.cluster.kvctl(*request, stdin='value("other") = "2"\n\nput /app/no 1\n\nput /app/b 1\nput /app/c 1\n\n')
+            self.cluster.kvctl("compaction", str(revision))
+            expected += [(revision, *change) for change in changes]
+            times[revision] = between_writes()
+        write(self.cluster, "put", "other", "2")
+        changes, _ = history(*self.source, "--prefix=/app/")
+        self.assertLessEqual(self.s3.count(r"^GET [^?]*/log/\d"), self.s3.count("^PUT .*/log/") + 2)  # To find the start.
+        self.assertEqual([(c["revision"], c["change"], c["key"]) for c in changes], expected)
+        self.assertEqual((changes[1]["value"], changes[1]["lease"]), (b64("x" * 50000), self.lease))
+        for change in changes:
+            around = [*map(datetime.datetime.fromisoformat, (times[change["revision"] - 1], change["time"], times[change["revision"]]))]
+            self.assertEqual(around, sorted(around))
+        for part in ("--from-revision=4", "--to-revision=6"), (f"--from-time={times[3]}", f"--to-time={times[6]}"):
+            self.assertEqual(history(*self.source, "--prefix=/app/", *part)[0], changes[1:4])
+
+    def test_the_history_names_what_it_cannot_list_and_goes_on(self):
+        with single() as cluster:
+            url, new = f"file://{cluster.folder}/store", new_key(cluster.folder / "new")
+            cluster.flags += flags(url, self.key)
+            cluster.start()
+            _, _, lost, _ = (write(cluster, "put", key, "v") for key in ("first", "/a", "/b", "/c"))
+            replace(self.key, new.read_text() + self.key.read_text())
+            await_condition("a new base", lambda: chains(url)[0]["bases"] > 1)
+            last = write(cluster, "put", "/d", "v")
+            cluster.members[0].stop()
+
+            def check(keys, warning, *more, key=self.key):
+                changes, errors = history(url, "--prefix=/", f"--key-file={key}", *more, status=int(bool(warning)))
+                self.assertEqual("".join(change["key"] for change in changes), keys)
+                self.assertIn(warning, errors)
+
+            check("/a/b/c/d", "")
+            check("/d", "does not have that key", key=new)
+            check("/d", "", f"--from-revision={last}", key=new)
+            segment = next(path for path in sorted(cluster.folder.glob("store/*/log/*")) if path.name.split("_")[1] == str(lost))
+            segment.write_text("damaged")
+            check("/a/d", segment.name)
+            segment.unlink()
+            check("/a/d", f"a gap between revision {lost - 1}")
+            max(cluster.folder.glob("store/*/log/*")).unlink()
+            check("", "is missing", f"--from-revision={last}")
 
 
 class PipeTest(unittest.TestCase):

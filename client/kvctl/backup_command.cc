@@ -181,8 +181,8 @@ std::vector<Command> ReplayCommands() {
       .name = "export",
       .summary = "Exports keys from a continuous backup as JSON lines",
       .text =
-          "`kvctl import` reads this format. So deleted keys come back into the running "
-          "cluster.\n\n"
+          "`kvctl import` reads this format. It overwrites newer values and drops leases, so use\n"
+          "`kvctl revert --from-backup` to bring back deleted keys.\n\n"
           "Examples:\n"
           "  kvctl backup export file:///mnt/backups --to-time '10m ago' --prefix /app/ > "
           "app.jsonl",

@@ -1,7 +1,8 @@
 // The command `kvctl revert`.
 //
 // It goes twice through the changes between the old revision and the latest one at its start: for
-// the plan, and to write. So its memory does not depend on the number of keys.
+// the plan, and to write. So its memory does not depend on the number of keys. With
+// --from-backup, the old keys come from a state that it restores into a scratch directory.
 #include "client/kvctl/revert.h"
 
 #include <fmt/format.h>
@@ -16,6 +17,8 @@
 #include "base/quoting.h"
 #include "client/kvctl/commands.h"
 #include "client/kvctl/key_changes.h"
+#include "client/kvctl/pages.h"
+#include "client/kvctl/replay_job.h"
 #include "client/kvctl/requests.h"
 #include "client/kvctl/store_queries.h"
 
@@ -66,9 +69,44 @@ class Revert {
         client_(session.Connect()),
         store_(client_.get(), session.call_options()) {}
 
+  Outcome Run() {
+    RETURN_IF_ERROR(AsGeneralError(Plan()));
+    return Write();
+  }
+
+  Outcome RunFromBackup() {
+    // This also finds a wrong address or login before the long download.
+    pb::RangeRequest probe;
+    probe.set_key(range_.key());
+    probe.set_count_only(true);
+    const auto answer = client_->CallAndWait(client::kRange, probe, session_.call_options());
+    RETURN_IF_ERROR(StatusOf(answer));
+    const uint64_t cluster = answer.response.header().cluster_id();
+    const auto run = [&](ReplayJob& job) {
+      if (arguments_.Given("rev")) job.options.target.revision = range_.revision();
+      const uint64_t origin = job.planner.archive().cluster_id();
+      if (origin != cluster && !arguments_.Given("cluster-id")) {
+        other_cluster_ = origin;
+        Warn(fmt::format("the backup is of cluster {:x}, but kvctl is connected to cluster {:x}",
+                         origin, cluster));
+      }
+      return WithScratchState(job, [this](backup::Replay& replay) {
+        backup_ = &replay.machine();
+        range_.set_revision(replay.plan().end.revision);
+        return Run();
+      });
+    };
+    Arguments with_url = arguments_;
+    with_url.rest = {arguments_.String("from-backup")};
+    std::erase(with_url.rest, "");
+    with_url.path = "--from-backup";
+    return RunReplayJob("Reading", run, with_url, cluster);
+  }
+
+ private:
   absl::Status Plan() {
     ASSIGN_OR_RETURN(latest_, store_.LatestRevision(range_.key()));
-    if (range_.revision() > latest_) {
+    if (backup_ == nullptr && range_.revision() > latest_) {
       return Refused(fmt::format("revision {} does not exist yet; the latest one is {}",
                                  range_.revision(), latest_));
     }
@@ -83,8 +121,8 @@ class Revert {
     std::string text =
         unlisted > 0 ? fmt::format("... and {} more; --dry-run lists all\n", unlisted) : "";
     if (planned_.written() + planned_.left_alone() == 0) {
-      text += fmt::format("Nothing {} differs from revision {}.\n", RangeInWords(arguments_),
-                          range_.revision());
+      text += fmt::format("Nothing {} {} revision {}.\n", RangeInWords(arguments_),
+                          only_missing() ? "is missing since" : "differs from", range_.revision());
       if (range_.range_end().empty()) text += "For all keys that begin with it, add --prefix.\n";
     } else {
       text += fmt::format("Plan: restore {}, reset {}, delete {}.\n",
@@ -101,12 +139,19 @@ class Revert {
     return absl::OkStatus();
   }
 
-  Outcome Run() {
+  Outcome Write() {
     if (dry_run()) return kOk;
     if (planned_.written() == 0) return planned_.left_alone() == 0 ? kOk : kError;
+    if (other_cluster_ != 0 && planned_[kReset] + planned_[kDelete] > 0) {
+      return Fail(
+          kError,
+          fmt::format("the backup of another cluster would overwrite or delete keys, so nothing "
+                      "was changed; if that is what you want, add --cluster-id={:x}",
+                      other_cluster_));
+    }
     // The user may not know all newer writes in a range.
     const bool discards = !range_.range_end().empty() && planned_[kReset] + planned_[kDelete] > 0;
-    if (discards || planned_.written() > kKeysWithoutQuestion) {
+    if (discards || other_cluster_ != 0 || planned_.written() > kKeysWithoutQuestion) {
       RETURN_IF_ERROR(session_.Confirm(fmt::format("Revert {} {} to revision {}",
                                                    CountOfKeys(planned_.written()),
                                                    RangeInWords(arguments_), range_.revision())));
@@ -123,24 +168,51 @@ class Revert {
     return done_.left_alone() == 0 ? kOk : kError;
   }
 
- private:
+  bool only_missing() const { return arguments_.Bool("only-missing"); }
   bool dry_run() const { return arguments_.Bool("dry-run"); }
 
+  // Passes at least the keys that differ. A backup may be of another cluster, so equal revisions
+  // prove nothing there.
+  absl::Status VisitKeys(absl::FunctionRef<absl::Status(const KeyChange&)> visit) {
+    if (backup_ == nullptr) {
+      const absl::Status status = VisitChanges(client_.get(), session_.call_options(), range_,
+                                               range_.revision(), latest_, visit);
+      return IsCompactedError(status) ? CompactedAway() : status;
+    }
+    const View view = backup_->Latest();
+    Walk walk = view.NewWalk(KeyRange::FromRequest(range_.key(), range_.range_end()),
+                             Direction::kAscending);
+    mvccpb::KeyValue pair;
+    const auto next_old = [&]() -> absl::StatusOr<const mvccpb::KeyValue*> {
+      const bool found = walk.Next() && walk.ReadValue();
+      RETURN_IF_ERROR(walk.status());
+      if (found) FillKeyValue(walk.key(), walk.record(), pair);
+      return found ? &pair : nullptr;
+    };
+    pb::RangeRequest now = range_;
+    now.set_revision(latest_);
+    now.set_keys_only(only_missing());
+    Pages pages(client_.get(), now, session_.call_options());
+    const absl::Status status = VisitBothSides(next_old, [&pages] { return pages.Next(); }, visit);
+    return IsCompactedError(status)
+               ? Refused("the cluster was compacted meanwhile; run the command again")
+               : status;
+  }
+
   absl::Status Visit(absl::FunctionRef<absl::Status(Action, const KeyChange&)> visit) {
-    const absl::Status status = VisitChanges(
-        client_.get(), session_.call_options(), range_, range_.revision(), latest_,
-        [&](const KeyChange& change) -> absl::Status {
-          const auto& [old, now] = change;
-          if (old == nullptr) return visit(kDelete, change);
-          if (now != nullptr && now->value() == old->value() && now->lease() == old->lease())
-            return absl::OkStatus();
-          ASSIGN_OR_RETURN(const bool lives, LeaseLives(old->lease()));
-          if (!lives && !arguments_.Bool("without-lease")) return visit(kLeaseGone, change);
-          if (!lives && now != nullptr && now->value() == old->value() && now->lease() == 0)
-            return absl::OkStatus();
-          return visit(now == nullptr ? kRestore : kReset, change);
-        });
-    return IsCompactedError(status) ? CompactedAway() : status;
+    return VisitKeys([&](const KeyChange& change) -> absl::Status {
+      if (Interrupted()) return absl::CancelledError("interrupted");
+      const auto& [old, now] = change;
+      if (now != nullptr && only_missing()) return absl::OkStatus();
+      if (old == nullptr) return visit(kDelete, change);
+      if (now != nullptr && now->value() == old->value() && now->lease() == old->lease())
+        return absl::OkStatus();
+      ASSIGN_OR_RETURN(const bool lives, LeaseLives(old->lease()));
+      if (!lives && !arguments_.Bool("without-lease")) return visit(kLeaseGone, change);
+      if (!lives && now != nullptr && now->value() == old->value() && now->lease() == 0)
+        return absl::OkStatus();
+      return visit(now == nullptr ? kRestore : kReset, change);
+    });
   }
 
   absl::StatusOr<bool> LeaseLives(int64_t lease) {
@@ -153,16 +225,15 @@ class Revert {
 
   absl::Status CompactedAway() const {
     const absl::StatusOr<int64_t> oldest = store_.CompactedRevision(range_.key());
-    const bool has_prefix = arguments_.rest.size() == 1 && !arguments_.Bool("from-key");
+    std::string flags;
+    for (const char* flag : {"only-missing", "without-lease", "dry-run"}) {
+      if (arguments_.Bool(flag)) flags += fmt::format(" --{}", flag);
+    }
     return Refused(fmt::format(
         "compaction has removed revision {0}{1}. A continuous backup may still have it:\n"
-        "  kvctl backup export URL --to-revision {0}{2} > keys.jsonl\n"
-        "{3}`kvctl import keys.jsonl` then overwrites the keys in that file.",
+        "  {2} revert --from-backup URL --key-file FILE --rev {0}{3} {4}",
         range_.revision(), oldest.ok() ? fmt::format("; the oldest one left is {}", *oldest) : "",
-        has_prefix ? " --prefix=" + ShellQuoted(arguments_.rest[0]) : "",
-        arguments_.Bool("prefix")
-            ? ""
-            : "The file may have other keys too; remove their lines first.\n"));
+        session_.command_line(), flags, RangeAsArguments(arguments_)));
   }
 
   void PrintStep(Action action, const KeyChange& change) const {
@@ -242,9 +313,11 @@ class Revert {
 
   const Arguments& arguments_;
   const Session& session_;
-  const pb::RangeRequest range_;  // With the old revision.
+  pb::RangeRequest range_;  // With the old revision.
   const std::unique_ptr<client::Client> client_;
   const StoreQueries store_;
+  const KvMachine* backup_ = nullptr;  // The old state. Null: the cluster still has it.
+  uint64_t other_cluster_ = 0;  // The backup's cluster, if it is neither this one nor was named.
   int64_t latest_ = 0;
   std::map<int64_t, bool> leases_ = {{0, true}};  // Whether each exists. 0 means "no lease".
   Tally planned_;
@@ -257,7 +330,18 @@ Outcome RevertKeys(const Arguments& arguments) {
   if (arguments.rest.empty() || arguments.rest.size() > 2) {
     return Refused("revert needs a key, and optionally a range_end");
   }
-  if (arguments.Int("rev") <= 0) {
+  const bool from_backup = arguments.Given("from-backup");
+  for (const Flag& flag : WithBackupFlags({ScratchFlag()})) {
+    if (from_backup || !arguments.Given(flag.name)) continue;
+    return Refused(fmt::format("--{} needs --from-backup", flag.name));
+  }
+  const bool has_target = arguments.Given("to-time") || arguments.Given("to-revision");
+  if (from_backup && has_target == arguments.Given("rev")) {
+    return Refused(
+        "--from-backup needs exactly one of --rev, --to-revision and --to-time; `kvctl backup "
+        "history` shows revisions and times");
+  }
+  if (!has_target && arguments.Int("rev") <= 0) {
     return Refused(
         "revert needs --rev with a revision of 1 or more; `kvctl history KEY` shows revisions");
   }
@@ -266,8 +350,7 @@ Outcome RevertKeys(const Arguments& arguments) {
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   RETURN_IF_ERROR(session.RequireFormat({Format::kSimple, Format::kJson}));
   Revert revert(arguments, session, std::move(range));
-  RETURN_IF_ERROR(AsGeneralError(revert.Plan()));
-  return revert.Run();
+  return from_backup ? revert.RunFromBackup() : revert.Run();
 }
 
 }  // namespace
@@ -292,15 +375,20 @@ Command RevertCommand() {
           "than 100 keys, or resets or deletes keys of a range. To read the whole plan\n"
           "first, use --dry-run.\n\n"
           "To undo a deletion, find its revision with `kvctl history KEY`, and revert to the\n"
-          "revision before it.\n\n"
+          "revision before it. --only-missing then keeps all that was written since.\n\n"
+          "After a compaction, --from-backup reads the old keys from a continuous backup.\n"
+          "`kvctl backup history` shows its revisions. --to-time can then replace --rev.\n\n"
           "Examples:\n"
           "  kvctl revert greeting --rev 1000\n"
-          "  kvctl revert /config/ --prefix --rev 1000 --dry-run",
-      .flags = WithRangeFlags(
-          {{.name = "rev", .type = FlagType::kInt, .help = "the revision to go back to (required)"},
+          "  kvctl revert /config/ --prefix --rev 1000 --dry-run\n"
+          "  kvctl revert /config/ --prefix --rev 1000 --only-missing --from-backup s3://b/p",
+      .flags = WithRangeFlags(WithBackupFlags(
+          {{.name = "rev", .type = FlagType::kInt, .help = "the revision to go back to"},
            {.name = "dry-run", .help = "only show the plan, with all keys"},
-           {.name = "without-lease",
-            .help = "if a key's lease is gone, write the key without one"}}),
+           {.name = "without-lease", .help = "if a key's lease is gone, write the key without one"},
+           {.name = "only-missing", .help = "only restore deleted keys; leave existing ones alone"},
+           TextFlag("from-backup", "URL of a continuous backup ('' for $KVD_BACKUP_URL)"),
+           ScratchFlag()})),
       .run = RevertKeys,
       .suggested_for = {"undo", "undelete", "rollback"}};
 }

@@ -11,6 +11,7 @@ import json
 import os
 import pathlib
 import re
+import shlex
 import shutil
 import subprocess
 import tempfile
@@ -21,7 +22,9 @@ from backup_test import BUMP
 from cluster import BIN, Cluster, await_condition, fetch
 from join_test import identity, joiners
 from json_client import JsonClient, b64
+from printed import transcript
 from s3_servers import CREDENTIALS, KEY_ID, PRIVATE, SECRET, FakeS3
+from terminal import Terminal
 
 # The caller's own credentials must not be used.
 for variable in [name for name in os.environ if name.startswith(("AWS_", "KVD_BACKUP_"))]:
@@ -532,6 +535,72 @@ class UndoTest(unittest.TestCase):
             check("/a/d", f"a gap between revision {lost - 1}")
             max(cluster.folder.glob("store/*/log/*")).unlink()
             check("", "is missing", f"--from-revision={last}")
+
+    def delete_by_mistake(self):
+        """Returns a time before the deletion, at revision 6."""
+        for put in ("/app/k1", "old"), ("/app/k2", "old"), ("/app/lock", "me", f"--lease={self.lease}"), ("other", "2"):
+            self.cluster.kvctl("put", *put)
+        before = between_writes()
+        self.cluster.kvctl("del", "/app/", "--prefix")
+        self.cluster.kvctl("compaction", str(write(self.cluster, "put", "/app/k1", "new")))
+        return before
+
+    def values(self):
+        return " ".join(self.cluster.kvctl("get", "/app/", "--prefix").stdout.split())
+
+    def test_the_page_brings_back_deleted_keys_and_harms_no_others(self):
+        self.delete_by_mistake()
+        self.cluster.kvctl("lease", "revoke", self.lease)
+        for code, (command, printed) in enumerate(transcript("docs/backups.md", "Bring back deleted keys")):
+            words = [{"s3://bucket/prefix": self.s3.url, "backup.key": self.key}.get(word, word) for word in shlex.split(command)]
+            done = self.cluster.kvctl(*words[1:], check=False)
+            self.assertTrue(printed.fullmatch(done.stdout) and done.returncode == code, done)
+        self.assertEqual(self.values(), "/app/k1 new /app/k2 old")
+
+    def test_the_advice_after_a_compaction_keeps_a_living_lease(self):
+        self.delete_by_mistake()
+        advice = self.cluster.kvctl("revert", "/app/", "--prefix", "--rev=6", "--only-missing", check=False).stderr.splitlines()[-1]
+        words = [{"kvctl": BIN / "kvctl", "URL": self.s3.url, "FILE": self.key}.get(word, word) for word in shlex.split(advice)]
+        subprocess.run(words, check=True, capture_output=True)
+        self.assertEqual(self.values(), "/app/k1 new /app/k2 old /app/lock me")
+        self.cluster.kvctl("lease", "revoke", self.lease)
+        self.assertEqual(self.values(), "/app/k1 new /app/k2 old")
+        # --only-missing needs no backup.
+        revision = write(self.cluster, "del", "/app/k1") - 1
+        self.cluster.kvctl("put", "/app/k2", "new")
+        self.cluster.kvctl("put", "/app/k3", "new")
+        self.cluster.kvctl("revert", "/app/", "--prefix", f"--rev={revision}", "--only-missing")
+        self.assertEqual(self.values(), "/app/k1 new /app/k2 new /app/k3 new")
+
+    def test_revert_asks_before_it_overwrites(self):
+        command = [BIN / "kvctl", f"--endpoints={self.cluster.endpoints}", "revert", "/app/", "--prefix",
+                   "--from-backup", "", f"--to-time={self.delete_by_mistake()}"]
+        variables = {"KVD_BACKUP_URL": self.s3.url, "KVD_BACKUP_KEY_FILE": self.key, "TMPDIR": self.cluster.folder}
+        for answer, values in ("n\n", "/app/k1 new"), ("\x03", "/app/k1 new"), ("y\n", "/app/k1 old /app/k2 mine /app/lock me"):
+            with Terminal(command, env=variables) as terminal:
+                terminal.expect("[y/N]")
+                self.assertIn("restore 2 keys, reset 1, delete 0", terminal.text)
+                if answer == "y\n":
+                    self.cluster.kvctl("put", "/app/k2", "mine")
+                terminal.type(answer + "\n")
+                self.assertEqual((terminal.finish().code, self.values()), (1, values))
+            self.assertEqual(list(self.cluster.folder.glob("kvctl-backup-*")), [])
+
+    def test_the_backup_of_another_cluster_overwrites_only_when_it_is_named(self):
+        self.delete_by_mistake()
+        revert = "revert", "/app/k1", "--rev=6", "--from-backup", *self.source
+        with single() as other:
+            other.start()
+            for _ in range(2):  # The key then has the same revision as in the backup.
+                other.kvctl("put", "/app/k1", "mine")
+            error = other.kvctl(*revert, check=False).stderr
+            self.assertIn("mine", other.kvctl("get", "/app/k1").stdout)
+            other.kvctl(*revert, re.search(r"--cluster-id=\w+", error)[0])
+            self.assertIn("old", other.kvctl("get", "/app/k1").stdout)
+        with single(flags(self.s3.url)) as other:
+            write(other.start(), "put", "k", "v")
+        self.cluster.kvctl(*revert)  # It finds its own backup among several.
+        self.assertEqual(self.values(), "/app/k1 old")
 
 
 class PipeTest(unittest.TestCase):

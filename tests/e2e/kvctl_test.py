@@ -212,7 +212,7 @@ class KeysTest(KvctlCase):
         self.assertNotIn('"a"', history)
         error = self.run_kvctl("revert", "/h/", "--prefix", "--rev", revisions[0], code=1).stderr
         self.assertIn(f"the oldest one left is {revisions[1]}", error)
-        self.assertIn(f"kvctl backup export URL --to-revision {revisions[0]} --prefix=/h/", error)
+        self.assertIn(f"revert --from-backup URL --key-file FILE --rev {revisions[0]} /h/ --prefix", error)
         self.run_kvctl("del", "/h/k")
         self.run_kvctl("compaction", self.revision())
         self.assertIn("has no history", self.out("history", "/h/k"))

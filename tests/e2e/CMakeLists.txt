@@ -3,5 +3,5 @@ kvd_process_tests(e2e
   cluster basics process import etcdctl compare tools kvctl watch leases locks members join links faults
   limits space memory backup continuous_backup restore owner founding pods recover tls peer_tls chains
   users json json_compare users_commands settings deployments logs browse monitor
-  cluster_of_one repair)
+  cluster_of_one repair backups_page)
 kvd_process_tests(s3 seaweed)

@@ -320,8 +320,7 @@ struct Client::State {
   bool TokenIsStale(const std::string& text) const {
     if (options.user.empty()) return false;
     return text == api::Error::kInvalidAuthToken.text ||
-           text == "etcdserver: revision of auth store is old" ||
-           text == api::Error::kUserEmpty.text;
+           text == api::Error::kAuthOldRevision.text || text == api::Error::kUserEmpty.text;
   }
   // Keeps a newer token that another call has requested in the meantime.
   void ForgetToken(const std::string& rejected) {

@@ -1,5 +1,5 @@
-// The errors of etcd's API that kvd returns: code and exact text. Clients compare the texts, so
-// neither may change.
+// The errors of etcd's API that kvd returns or handles: code and exact text. Clients compare the
+// texts, so neither may change.
 #pragma once
 
 #include <string>
@@ -44,6 +44,8 @@ struct Error {
                                                  "etcdserver: permission not given"};
   static constexpr EtcdError kInvalidAuthMgmt{Code::kInvalidArgument,
                                               "etcdserver: invalid auth management"};
+  static constexpr EtcdError kAuthOldRevision{Code::kInvalidArgument,
+                                              "etcdserver: revision of auth store is old"};
   static constexpr EtcdError kWrongDowngradeVersionFormat{
       Code::kInvalidArgument, "etcdserver: wrong downgrade target version format"};
   static constexpr EtcdError kInvalidDowngradeTargetVersion{

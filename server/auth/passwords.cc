@@ -11,6 +11,7 @@
 #include "base/sha256.h"
 #include "base/status.h"
 #include "base/x509/certificates.h"
+#include "proto/etcd/errors.h"
 
 namespace kv::auth {
 namespace {
@@ -104,7 +105,7 @@ void Passwords::Add(const ConnectionId& client, Job job) {
     const bool shortcut = job.user && !closed_.contains(*job.user) && of_connection == 0 &&
                           of_address < kJobsForShortcutMax;
     if (of_connection >= kJobsOfConnectionMax || of_address >= kJobsOfAddressMax) {
-      result = absl::ResourceExhaustedError("etcdserver: too many requests");
+      result = ToStatus(api::Error::kTooManyRequests);
     } else if (shortcut && WasRight(job)) {
       Trust(client.address);
     } else {

@@ -1,5 +1,7 @@
 #include "server/services/watch_service.h"
 
+#include <fmt/format.h>
+
 #include <atomic>
 #include <deque>
 #include <functional>
@@ -35,23 +37,27 @@ constexpr size_t kFragmentOverhead = size_t{512} << 10;
 constexpr int64_t kNoId = -1;
 constexpr double kReportJitter = 0.1;
 
-std::string_view TextOf(WatchRefusal refusal) {
+// An error as Go's gRPC library prints it. Clients of etcd compare these texts.
+std::string GoErrorText(std::string_view code, EtcdError error) {
+  return fmt::format("rpc error: code = {} desc = {}", code, error.text);
+}
+
+std::string TextOf(WatchRefusal refusal) {
   switch (refusal) {
     case WatchRefusal::kCompacted:
-      return Error::kCompacted.text;
+      return std::string(Error::kCompacted.text);
     case WatchRefusal::kEmptyRange:
       return "mvcc: watcher range is empty";
     case WatchRefusal::kDuplicateId:
       return "mvcc: duplicate watch ID provided on the WatchStream";
     case WatchRefusal::kTooMany:
-      return Error::kTooManyRequests.text;
-    // Clients of etcd compare these texts, which its gRPC library has made.
+      return std::string(Error::kTooManyRequests.text);
     case WatchRefusal::kNoLogin:
-      return "rpc error: code = InvalidArgument desc = etcdserver: user name is empty";
+      return GoErrorText("InvalidArgument", Error::kUserEmpty);
     case WatchRefusal::kInvalidToken:
-      return "rpc error: code = Unauthenticated desc = etcdserver: invalid auth token";
+      return GoErrorText("Unauthenticated", Error::kInvalidAuthToken);
     case WatchRefusal::kPermissionDenied:
-      return "rpc error: code = PermissionDenied desc = etcdserver: permission denied";
+      return GoErrorText("PermissionDenied", Error::kPermissionDenied);
   }
   return {};
 }

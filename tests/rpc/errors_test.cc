@@ -42,6 +42,7 @@ const std::vector<Row> kContract = {
      "etcdserver: authentication failed, invalid user ID or password"},
     {Error::kPermissionNotGiven, Code::kInvalidArgument, "etcdserver: permission not given"},
     {Error::kInvalidAuthMgmt, Code::kInvalidArgument, "etcdserver: invalid auth management"},
+    {Error::kAuthOldRevision, Code::kInvalidArgument, "etcdserver: revision of auth store is old"},
     {Error::kWrongDowngradeVersionFormat, Code::kInvalidArgument,
      "etcdserver: wrong downgrade target version format"},
     {Error::kInvalidDowngradeTargetVersion, Code::kInvalidArgument,

@@ -51,8 +51,7 @@ def cluster_with_leases(count):
             # A new leader restarts the full TTL of all leases at the same moment.
             leader = cluster.leader()
             other = next(m for m in cluster.members if m is not leader)
-            cluster.kvctl("move-leader", f"{other.status()['header']['member_id']:x}",
-                          endpoints=leader.endpoint)
+            cluster.kvctl("move-leader", other.name, endpoints=leader.endpoint)
             took = time.monotonic() - begun
             if took < ttl:
                 assert codes == {"0"}, codes

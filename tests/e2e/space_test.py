@@ -108,7 +108,7 @@ class SpaceTest(unittest.TestCase):
                 mounts.callback(member.kill)  # It would halt when its disk is unmounted.
             member = cluster.members[0]
             if cluster.leader() is not member:
-                cluster.kvctl("move-leader", f"{member.status()['header']['member_id']:x}")
+                cluster.kvctl("move-leader", member.name)
             with urllib.request.urlopen(f"http://127.0.0.1:{member.admin_port}/metrics") as metrics:
                 limit = re.search(rb"^etcd_server_quota_backend_bytes (\S+)", metrics.read(), re.M).group(1)
             self.assertAlmostEqual(float(limit) / (sizes[0] << 20), 0.33, delta=0.05)

@@ -12,6 +12,8 @@ import unittest
 
 from cluster import BIN, PATIENCE, Cluster, await_condition
 
+OK, NOT_FOUND = "0", "5"  # Status codes of gRPC, as kvbench prints them.
+
 
 def grant(cluster, ttl):
     answer = json.loads(cluster.kvctl("lease", "grant", str(ttl), "-w", "json").stdout)
@@ -41,7 +43,7 @@ def cluster_with_leases(count):
     then begins again with a longer TTL."""
     many = ["--conns=4", "--streams=32", "--sequential", f"--total={count}", f"--key-space={count}"]
     ttl = 20
-    while True:
+    for _ in range(3):
         with Cluster(3) as cluster:
             cluster.start()
             begun = time.monotonic()
@@ -54,11 +56,13 @@ def cluster_with_leases(count):
             cluster.kvctl("move-leader", other.name, endpoints=leader.endpoint)
             took = time.monotonic() - begun
             if took < ttl:
-                assert codes == {"0"}, codes
+                assert codes == {OK}, codes
                 yield cluster, revision, ttl
                 return
+        assert codes <= {OK, NOT_FOUND}, codes  # A put fails if its lease has expired.
         print(f"creating the leases took {took:.0f} s, which is longer than their TTL of {ttl} s", flush=True)
         ttl = 2 * math.ceil(took)
+    raise AssertionError("in three attempts, creating the leases took longer than their TTL")
 
 
 class LeasesTest(unittest.TestCase):

@@ -78,7 +78,8 @@ struct Flag {
   // start.
   bool reloads = false;
   // kvd does not start if the name of this flag is misspelled, because a protection would be
-  // missing. A short name such as "cors" cannot have this: too many other words resemble it.
+  // missing. A short name such as "cors" is not marked as a security setting, because too many
+  // other words resemble it.
   bool for_security = false;
 };
 

@@ -24,7 +24,7 @@ SLOW_BYTES_PER_SECOND = 800_000
 LEASE = 5  # Of all keys.
 FOREVER = 1 << 60  # A revision that never comes.
 # How long an honest read may wait for its turn. With a sanitizer, one read of an attacker can take seconds.
-OWN_TURN = "60s" if SANITIZED else "5s"
+HONEST_READ_TIMEOUT = "60s" if SANITIZED else "5s"
 
 
 def put(key, value):
@@ -108,7 +108,7 @@ class ReadsTest(unittest.TestCase):
                 attacker = attackers.enter_context(Connection(endpoint))
                 attacker.send(b"".join(attacker.request(path, message) for _ in range(500)))
             for _ in range(5):
-                listed = siege.cluster.kvctl("get", "few/", "--prefix", timeout=OWN_TURN).stdout
+                listed = siege.cluster.kvctl("get", "few/", "--prefix", timeout=HONEST_READ_TIMEOUT).stdout
                 self.assertEqual(listed, "few/1\nx\n")
 
     def test_full_scans_that_find_nothing(self):
@@ -131,7 +131,7 @@ class ReadsTest(unittest.TestCase):
             for _ in range(20):
                 attacker = attackers.enter_context(Connection(siege.cluster.endpoints))
                 attacker.send(b"".join(attacker.request("/etcdserverpb.KV/Txn", txn) for txn in txns))
-            siege.cluster.kvctl("get", keys[0], timeout=OWN_TURN)
+            siege.cluster.kvctl("get", keys[0], timeout=HONEST_READ_TIMEOUT)
 
     def test_many_gets_that_wait_for_the_same_round_of_heartbeats(self):
         """The election timeout is long, so that a slow machine keeps its leader while the followers pause.

@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <utility>
 
+#include "base/check.h"
 #include "base/mark.h"
 #include "base/status.h"
 #include "proto/internal/command.pb.h"
@@ -29,6 +30,10 @@ constexpr absl::Duration kRefusedRetryInterval = absl::Seconds(1);
 constexpr size_t kLeasesPerExpiry = 500;
 constexpr size_t kExpiriesInFlight = 2;
 constexpr size_t kLeasesPerCheckpoint = 1000;
+// Concurrent requests divide this number of leases among them. So many large requests cannot keep
+// a small one waiting on the loop.
+constexpr size_t kLeasesOfAllRequests = 32'768;
+constexpr int64_t kNoSuchLease = -1;  // See LeaseCallAnswer.more_seconds.
 
 std::string ExpiryCommand(uint64_t term, const std::vector<Lease>& leases) {
   kvd::internal::LeaseExpiry expiry;
@@ -56,18 +61,28 @@ std::string CheckpointCommand(uint64_t term, const std::vector<Lease>& leases) {
 std::string Encode(const LeaseAnswer& answer) {
   kvd::internal::LeaseCallAnswer message;
   message.set_error(static_cast<uint32_t>(answer.error));
-  if (answer.seconds) message.set_seconds(*answer.seconds);
+  if (!answer.seconds.empty() && answer.seconds[0]) message.set_seconds(*answer.seconds[0]);
+  for (size_t i = 1; i < answer.seconds.size(); ++i) {
+    message.add_more_seconds(answer.seconds[i].value_or(kNoSuchLease));
+  }
   return message.SerializeAsString();
 }
 
-std::optional<LeaseAnswer> Decode(std::string_view bytes) {
+std::optional<LeaseAnswer> Decode(std::string_view bytes, size_t leases_asked) {
   kvd::internal::LeaseCallAnswer message;
   if (!ParseFromPeer(bytes, message) ||
+      std::cmp_greater_equal(message.more_seconds_size(), leases_asked) ||
       message.error() > static_cast<uint32_t>(ReplicaError::kUnknown)) {
     return std::nullopt;
   }
   LeaseAnswer answer{.error = static_cast<ReplicaError>(message.error())};
-  if (message.has_seconds()) answer.seconds = message.seconds();
+  if (answer.error != ReplicaError::kNone) return answer;
+  answer.seconds.emplace_back();
+  if (message.has_seconds()) answer.seconds.back() = message.seconds();
+  for (const int64_t seconds : message.more_seconds()) {
+    answer.seconds.emplace_back();
+    if (seconds != kNoSuchLease) answer.seconds.back() = seconds;
+  }
   return answer;
 }
 
@@ -255,12 +270,12 @@ void LeaseManager::Checkpoint() {
                    }));
 }
 
-void LeaseManager::Renew(int64_t id, absl::Duration deadline, Done done) {
-  Begin(RequestKind::kRenew, id, deadline, /*forwarded=*/false, std::move(done));
+void LeaseManager::Renew(std::vector<int64_t> ids, absl::Duration deadline, Done done) {
+  Begin(RequestKind::kRenew, std::move(ids), deadline, /*forwarded=*/false, std::move(done));
 }
 
-void LeaseManager::TimeLeft(int64_t id, absl::Duration deadline, Done done) {
-  Begin(RequestKind::kTimeLeft, id, deadline, /*forwarded=*/false, std::move(done));
+void LeaseManager::TimeLeft(std::vector<int64_t> ids, absl::Duration deadline, Done done) {
+  Begin(RequestKind::kTimeLeft, std::move(ids), deadline, /*forwarded=*/false, std::move(done));
 }
 
 void LeaseManager::Serve(const std::string& request, absl::Duration deadline, PeerCaller caller) {
@@ -271,19 +286,27 @@ void LeaseManager::Serve(const std::string& request, absl::Duration deadline, Pe
   const RequestKind kind = call.ask() == kvd::internal::LeaseCall::TIME_LEFT
                                ? RequestKind::kTimeLeft
                                : RequestKind::kRenew;
+  std::vector<int64_t> ids(call.more_ids().begin(), call.more_ids().end());
+  ids.insert(ids.begin(), call.id());
   Begin(
-      kind, call.id(), deadline, /*forwarded=*/true,
+      kind, std::move(ids), deadline, /*forwarded=*/true,
       [caller = std::move(caller)](LeaseAnswer answer) mutable { caller.Answer(Encode(answer)); });
 }
 
-void LeaseManager::Begin(RequestKind kind, int64_t id, absl::Duration deadline, bool forwarded,
-                         Done done) {
+void LeaseManager::Begin(RequestKind kind, std::vector<int64_t> ids, absl::Duration deadline,
+                         bool forwarded, Done done) {
+  KV_CHECK(!ids.empty());
+  ids.resize(std::clamp<size_t>(kLeasesOfAllRequests / ++*requests_, 1, ids.size()));
+  Done counted = [requests = requests_, done = std::move(done)](LeaseAnswer answer) mutable {
+    --*requests;
+    std::move(done)(std::move(answer));
+  };
   Request request{
       .kind = kind,
-      .id = id,
+      .ids = std::move(ids),
       .deadline = Now() + deadline,
       .forwarded = forwarded,
-      .caller = Caller<LeaseAnswer>(std::move(done), {.error = ReplicaError::kStopped})};
+      .caller = Caller<LeaseAnswer>(std::move(counted), {.error = ReplicaError::kStopped})};
   handle_->Post([this, request = std::move(request)]() mutable {
     loop_->AssertCurrent();
     Handle(std::move(request));
@@ -309,43 +332,56 @@ void LeaseManager::Handle(Request request) {
 void LeaseManager::OnConfirmed(Request request, ReadResult result, uint64_t term) {
   if (result.error != ReplicaError::kNone) return request.caller.Answer({.error = result.error});
   if (!LeadsIn(term)) return RetryLater(std::move(request));
-  if (!machine_.FindLease(request.id)) return request.caller.Answer({});
   if (!established_ || term_ != term) {
     OnLeadership();
     return RetryLater(std::move(request));
   }
-  if (request.kind == RequestKind::kTimeLeft) {
-    request.caller.Answer({.seconds = lessor_.SecondsLeft(request.id, Now())});
-  } else {
-    AnswerRenewal(std::move(request));
+  if (request.kind == RequestKind::kRenew) return AnswerRenewal(std::move(request));
+  LeaseAnswer answer;
+  for (const int64_t id : request.ids) {
+    answer.seconds.push_back(machine_.FindLease(id) ? lessor_.SecondsLeft(id, Now())
+                                                    : std::nullopt);
   }
+  request.caller.Answer(std::move(answer));
 }
 
 void LeaseManager::AnswerRenewal(Request request) {
-  const std::optional<Lessor::Renewal> renewal = lessor_.Renew(request.id, Now());
-  if (!renewal) return request.caller.Answer({});
-  if (metrics_.renewed) metrics_.renewed();
-  const int64_t ttl = renewal->ttl;
-  if (!renewal->clears) return request.caller.Answer({.seconds = ttl});
+  LeaseAnswer answer;
+  std::vector<Lease> checkpoints;
+  std::vector<Lessor::Renewal> clearing;
+  for (const int64_t id : request.ids) {
+    answer.seconds.emplace_back();
+    if (!machine_.FindLease(id)) continue;
+    const std::optional<Lessor::Renewal> renewal = lessor_.Renew(id, Now());
+    if (!renewal) continue;
+    if (metrics_.renewed) metrics_.renewed();
+    answer.seconds.back() = renewal->ttl;
+    if (!renewal->clears) continue;
+    checkpoints.push_back(*renewal->clears);
+    clearing.push_back(*renewal);
+  }
+  if (checkpoints.empty()) return request.caller.Answer(std::move(answer));
   MARK("lease.renewal_takes_checkpoint_back");
   request.caller.Otherwise({.error = ReplicaError::kUnknown});
   const absl::Duration deadline = std::max(request.deadline - Now(), absl::ZeroDuration());
-  replica_.Propose(
-      CheckpointCommand(term_, {*renewal->clears}), deadline,
-      [this, handle = handle_, term = term_, ttl, lease = *renewal->clears, after = renewal->after,
-       request = std::move(request)](const ProposalResult& result) mutable {
-        if (result.error != ReplicaError::kNone) {
-          return request.caller.Answer({.error = result.error});
-        }
-        // If another leader wrote the entry, the state machine ignored it.
-        const bool done = result.position.term == term;
-        if (done) request.caller.Answer({.seconds = ttl});
-        handle->Post([this, done, lease, after, request = std::move(request)]() mutable {
-          loop_->AssertCurrent();
-          if (done) return lessor_.Cleared(lease, after);
-          Handle(std::move(request));
-        });
-      });
+  replica_.Propose(CheckpointCommand(term_, checkpoints), deadline,
+                   [this, handle = handle_, term = term_, answer = std::move(answer),
+                    clearing = std::move(clearing),
+                    request = std::move(request)](const ProposalResult& result) mutable {
+                     if (result.error != ReplicaError::kNone) {
+                       return request.caller.Answer({.error = result.error});
+                     }
+                     // If another leader wrote the entry, the state machine ignored it.
+                     const bool done = result.position.term == term;
+                     if (done) request.caller.Answer(std::move(answer));
+                     handle->Post([this, done, clearing = std::move(clearing),
+                                   request = std::move(request)]() mutable {
+                       loop_->AssertCurrent();
+                       if (!done) return Handle(std::move(request));
+                       for (const Lessor::Renewal& each : clearing)
+                         lessor_.Cleared(*each.clears, each.after);
+                     });
+                   });
 }
 
 void LeaseManager::RetryLater(Request request) {
@@ -359,7 +395,8 @@ void LeaseManager::Forward(Request request) {
   kvd::internal::LeaseCall call;
   call.set_ask(request.kind == RequestKind::kRenew ? kvd::internal::LeaseCall::RENEW
                                                    : kvd::internal::LeaseCall::TIME_LEFT);
-  call.set_id(request.id);
+  call.set_id(request.ids.front());
+  call.mutable_more_ids()->Add(request.ids.begin() + 1, request.ids.end());
   const absl::Duration deadline = request.deadline - Now();
   replica_.AskLeader(kLeaseCall, call.SerializeAsString(), deadline,
                      OnLoop(handle_, [this, request = std::move(request)](
@@ -372,11 +409,11 @@ void LeaseManager::Forward(Request request) {
 // Requests are idempotent, so they are retried until the deadline.
 void LeaseManager::OnForwarded(Request request, absl::StatusOr<std::string> answer) {
   std::optional<LeaseAnswer> decoded;
-  if (answer.ok()) decoded = Decode(*answer);
+  if (answer.ok()) decoded = Decode(*answer, request.ids.size());
   const bool led = decoded && decoded->error != ReplicaError::kNoLeader &&
                    decoded->error != ReplicaError::kStopped;
   if (!led) return RetryLater(std::move(request));
-  request.caller.Answer(*decoded);
+  request.caller.Answer(*std::move(decoded));
 }
 
 void LeaseManager::InOrder(absl::AnyInvocable<void(std::vector<int64_t>) &&> done) {

@@ -30,10 +30,12 @@
 
 namespace kv {
 
-// The answer to a client's request about a lease.
+// The answer to a client's request about leases.
 struct LeaseAnswer {
   ReplicaError error = ReplicaError::kNone;
-  std::optional<int64_t> seconds = std::nullopt;  // Nothing: the lease does not exist.
+  // The results for the first leases of the request: at least one, unless there is an error. The
+  // caller asks again for the others. Nothing: the lease does not exist.
+  std::vector<std::optional<int64_t>> seconds = {};
 };
 
 // Callbacks for metrics, called on loops. Empty ones are skipped.
@@ -66,11 +68,11 @@ class LeaseManager {
   // Makes the manager check whether this member leads. The replica calls it when that changes.
   void OnLeadership();
 
-  // Renews the lease for its full TTL, which is returned as `seconds`. First confirms that this
-  // member is still the leader.
-  void Renew(int64_t id, absl::Duration deadline, Done done);
-  // Returns the remaining time as `seconds`.
-  void TimeLeft(int64_t id, absl::Duration deadline, Done done);
+  // Renews leases for their full TTLs, which are returned as `seconds`. The leader first confirms
+  // its leadership, once for all of them. `ids` must not be empty.
+  void Renew(std::vector<int64_t> ids, absl::Duration deadline, Done done);
+  // Like Renew, but only returns the remaining times.
+  void TimeLeft(std::vector<int64_t> ids, absl::Duration deadline, Done done);
   // Returns the ids of all leases, ordered by their remaining time. On followers this is the time
   // at the last checkpoint.
   void InOrder(absl::AnyInvocable<void(std::vector<int64_t>) &&> done);
@@ -79,7 +81,7 @@ class LeaseManager {
   enum class RequestKind : uint8_t { kRenew, kTimeLeft };
   struct Request {
     RequestKind kind = RequestKind::kRenew;
-    int64_t id = 0;
+    std::vector<int64_t> ids;
     absl::Duration deadline;  // As Runtime::Uptime.
     bool forwarded = false;   // Another member sent it; do not forward it again.
     Caller<LeaseAnswer> caller;
@@ -87,7 +89,8 @@ class LeaseManager {
   // Answers a forwarded Renew or TimeLeft of another member.
   void Serve(const std::string& request, absl::Duration deadline, PeerCaller caller);
 #define KV_LEASE_LOOP ABSL_EXCLUSIVE_LOCKS_REQUIRED(*loop_)
-  void Begin(RequestKind kind, int64_t id, absl::Duration deadline, bool forwarded, Done done);
+  void Begin(RequestKind kind, std::vector<int64_t> ids, absl::Duration deadline, bool forwarded,
+             Done done);
   void Handle(Request request) KV_LEASE_LOOP;
   void RetryLater(Request request) KV_LEASE_LOOP;
   void Forward(Request request) KV_LEASE_LOOP;
@@ -116,6 +119,8 @@ class LeaseManager {
   Replica& replica_;
   const LeaseMetrics metrics_;
   const std::shared_ptr<LoopHandle> handle_ = std::make_shared<LoopHandle>();
+  // Counts the unanswered requests, which may outlive the manager.
+  const std::shared_ptr<std::atomic<size_t>> requests_ = std::make_shared<std::atomic<size_t>>(0);
 
   // Whether OnLeases does anything: set while this member is or becomes leader.
   std::atomic<bool> listening_ = false;

@@ -258,8 +258,8 @@ std::vector<LeaseInfo*> LeasesIn(LocksResponse& response) {
   return leases;
 }
 
-// Only the leader knows the time that a lease has left. It is asked for one lease after the other,
-// because renewals wait in the same queue.
+// Only the leader knows the time that a lease has left. It may answer for only some leases at a
+// time.
 template <typename Response>
 struct TimesLeft {
   static Done<Response> Before(Done<Response> done, const ServiceContext* context,
@@ -277,10 +277,14 @@ struct TimesLeft {
     if (self->asked == self->leases.size() || time <= absl::ZeroDuration()) {
       return std::move(self->done)(std::move(self->response));
     }
-    LeaseInfo* lease = self->leases[self->asked++];
+    std::vector<int64_t> ids;
+    for (size_t i = self->asked; i < self->leases.size(); ++i) ids.push_back(self->leases[i]->id());
     LeaseManager& manager = self->context->leases();
-    manager.TimeLeft(lease->id(), time, [lease, self = std::move(self)](LeaseAnswer left) mutable {
-      if (left.seconds) lease->set_seconds_left(*left.seconds);
+    manager.TimeLeft(std::move(ids), time, [self = std::move(self)](LeaseAnswer left) mutable {
+      for (const auto& seconds : left.seconds) {
+        LeaseInfo* lease = self->leases[self->asked++];
+        if (seconds) lease->set_seconds_left(*seconds);
+      }
       if (left.error != ReplicaError::kNone) self->asked = self->leases.size();
       AskNext(std::move(self));
     });

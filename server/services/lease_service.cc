@@ -1,6 +1,7 @@
 #include "server/services/lease_service.h"
 
 #include <algorithm>
+#include <deque>
 #include <functional>
 #include <limits>
 #include <memory>
@@ -9,6 +10,7 @@
 #include <utility>
 #include <vector>
 
+#include "base/mark.h"
 #include "base/mutex.h"
 #include "base/status.h"
 #include "server/http/client_memory.h"
@@ -36,9 +38,20 @@ using etcdserverpb::LeaseTimeToLiveResponse;
 constexpr size_t kLeasesForReadersMax = 10'000;
 // Bytes that a lease counts for against the quota, as in etcd.
 constexpr int64_t kLeaseCost = 64;
+// A keep-alive stream reads no further request while this many have no response.
+constexpr size_t kPendingRenewalsMax = 4096;
+// The memory of such a request, in its stream and in the LeaseManager.
+constexpr size_t kPendingRenewalBytes = 128;
+// One task checks the rights for at most so many renewals, and for about so long.
+constexpr size_t kRightsChecksMax = 256;
+constexpr absl::Duration kRightsCheckSlice = absl::Milliseconds(1);
 
-// One LeaseKeepAlive stream. It reads the next request when the response to the previous one is
-// sent. The client, an error, the loss of the leader, or a shutdown ends it.
+// One LeaseKeepAlive stream. Responses and errors have the order of the requests. The client, an
+// error, the loss of the leader, or a shutdown ends it.
+//
+// A client may renew thousands of leases on one stream, and a renewal takes a round trip between
+// members. So the stream reads on while it waits, and then renews all that it has read as one
+// batch.
 class KeepAliveStream final : public WaitingCall,
                               public std::enable_shared_from_this<KeepAliveStream> {
  public:
@@ -50,12 +63,13 @@ class KeepAliveStream final : public WaitingCall,
         address_(call.address),
         port_(call.port),
         token_ended_(std::move(token_ended)),
+        memory_(call.memory),
         reader_(reader),
         writer_(writer) {}
 
   void Begin() {
     context_->waiting().Add(shared_from_this());
-    ReadNext();
+    Advance();
   }
 
   void End(absl::Status status) override {
@@ -68,48 +82,137 @@ class KeepAliveStream final : public WaitingCall,
   }
 
  private:
-  void ReadNext() {
-    const MutexLock lock(mutex_);
-    if (ended_) return;
+  struct Renewal {
+    int64_t id = 0;
+    // As in etcd, the revision is read before the renewal, so it is never past the lease's end.
+    Revision revision = 0;
+    int64_t ttl = 0;
+  };
+
+  // Starts each step that is idle and has work: reading, authorizing, renewing and writing.
+  void Advance() {
+    std::vector<int64_t> batch;
+    std::optional<absl::Status> end;
+    {
+      const MutexLock lock(mutex_);
+      if (ended_) return;
+      if (!writing_ && renewed_ > 0) WriteNext();
+      if (!reading_ && !last_status_ && pending_.size() < kPendingRenewalsMax) ReadNext();
+      if (!authorizing_ && authorized_ < pending_.size()) AuthorizeNext();
+      if (renewing_ == 0) {
+        renewing_ = std::min(authorized_ - renewed_, batch_max_);
+        for (size_t i = 0; i < renewing_; ++i) batch.push_back(pending_[renewed_ + i].id);
+      }
+      memory_.Resize(pending_.size() * kPendingRenewalBytes);
+      if (pending_.empty() && !writing_) end = last_status_;
+    }
+    if (end) return End(*std::move(end));
+    if (batch.empty()) return;
+    if (batch.size() > 1) MARK("lease.renewals_share_a_round");
+    context_->leases().Renew(std::move(batch), RequestTimeout(context_->options()),
+                             std::bind_front(&KeepAliveStream::OnRenewed, shared_from_this()));
+  }
+
+  void ReadNext() ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_) {
+    reading_ = true;
     reader_->Read([self = shared_from_this()](std::optional<LeaseKeepAliveRequest> request) {
-      request ? self->Authorize(request->id()) : self->End(absl::OkStatus());
+      request ? self->OnRequest(request->id()) : self->EndAfterResponses(absl::OkStatus());
     });
   }
 
-  void Authorize(int64_t id) {
+  void OnRequest(int64_t id) {
     context_->activity().Count(Activity::Kind::kRead, {address_, port_, login_.user}, /*key=*/{},
                                /*count=*/1, /*bytes=*/0);
-    if (token_ended_()) return End(ToStatus(Error::kInvalidAuthToken));
-    if (context_->RightsOf(login_).unlimited()) return Renew(id);
-    // On a reading thread, because the keys of the lease are on the disk.
-    context_->After(absl::ZeroDuration(), [self = shared_from_this(), id] {
-      absl::Status allowed = self->context_->machine()
-                                 .RightsWithLeases(self->login_)
-                                 .CheckLease(Rights::Access::kWrite, id);
-      allowed.ok() ? self->Renew(id) : self->End(std::move(allowed));
-    });
+    if (token_ended_()) return EndAfterResponses(ToStatus(Error::kInvalidAuthToken));
+    const bool unlimited = context_->RightsOf(login_).unlimited();
+    const Revision revision = context_->machine().head().revision;
+    {
+      const MutexLock lock(mutex_);
+      reading_ = false;
+      if (last_status_) return;
+      if (unlimited && authorized_ == pending_.size()) ++authorized_;
+      pending_.push_back({.id = id, .revision = revision});
+    }
+    Advance();
   }
 
-  void Renew(int64_t id) {
-    context_->leases().Renew(id, RequestTimeout(context_->options()),
-                             [self = shared_from_this(), id](LeaseAnswer answer) {
-                               if (answer.error != ReplicaError::kNone) {
-                                 return self->End(ToStatus(answer.error));
-                               }
-                               self->Answer(id, answer.seconds.value_or(0));
-                             });
+  void AuthorizeNext() ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_) {
+    authorizing_ = true;
+    std::vector<int64_t> ids(std::min(pending_.size() - authorized_, kRightsChecksMax));
+    for (size_t i = 0; i < ids.size(); ++i) ids[i] = pending_[authorized_ + i].id;
+    context_->After(absl::ZeroDuration(),
+                    [self = shared_from_this(), ids = std::move(ids)] { self->Authorize(ids); });
   }
 
-  void Answer(int64_t id, int64_t ttl) {
+  // Runs on a reading thread, because the keys of the leases are on the disk.
+  void Authorize(const std::vector<int64_t>& ids) {
+    const Rights rights = context_->machine().RightsWithLeases(login_);
+    const absl::Duration until = context_->runtime().Uptime() + kRightsCheckSlice;
+    size_t allowed = 0;
+    absl::Status status;
+    for (const int64_t id : ids) {
+      status = rights.CheckLease(Rights::Access::kWrite, id);
+      if (status.ok()) ++allowed;
+      if (!status.ok() || context_->runtime().Uptime() > until) break;
+    }
+    {
+      const MutexLock lock(mutex_);
+      authorizing_ = false;
+      if (authorized_ == pending_.size()) return;  // An earlier request has failed meanwhile.
+      authorized_ += allowed;
+      if (!status.ok()) FailAt(authorized_, std::move(status));
+    }
+    Advance();
+  }
+
+  // Drops the requests from `index` on. The stream ends with `error` in place of their responses.
+  void FailAt(size_t index, absl::Status error) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_) {
+    pending_.resize(index);
+    authorized_ = index;
+    last_status_ = std::move(error);
+  }
+
+  void EndAfterResponses(absl::Status status) {
+    {
+      const MutexLock lock(mutex_);
+      if (!last_status_) last_status_ = std::move(status);
+    }
+    Advance();
+  }
+
+  void OnRenewed(const LeaseAnswer& answer) {
+    {
+      const MutexLock lock(mutex_);
+      for (const auto& seconds : answer.seconds) pending_[renewed_++].ttl = seconds.value_or(0);
+      // A leader that renews only a few leases at a time should not be sent thousands each time.
+      const bool partial = answer.seconds.size() < std::exchange(renewing_, 0);
+      batch_max_ = partial ? 2 * answer.seconds.size() : kPendingRenewalsMax;
+      if (answer.error != ReplicaError::kNone) FailAt(renewed_, ToStatus(answer.error));
+    }
+    Advance();
+  }
+
+  void WriteNext() ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_) {
     LeaseKeepAliveResponse response;
-    context_->FillCurrentHeader(response.mutable_header());
-    response.set_id(id);
-    response.set_ttl(ttl);
-    const MutexLock lock(mutex_);
-    if (ended_) return;
-    writer_->Write(std::move(response), [self = shared_from_this()](bool taken) {
-      taken ? self->ReadNext() : self->End(absl::CancelledError());
-    });
+    context_->FillHeader(response.mutable_header());
+    response.mutable_header()->set_revision(pending_.front().revision);
+    response.set_id(pending_.front().id);
+    response.set_ttl(pending_.front().ttl);
+    pending_.pop_front();
+    --authorized_;
+    --renewed_;
+    writing_ = true;
+    writer_->Write(std::move(response),
+                   std::bind_front(&KeepAliveStream::OnWritten, shared_from_this()));
+  }
+
+  void OnWritten(bool taken) {
+    if (!taken) return End(absl::CancelledError());
+    {
+      const MutexLock lock(mutex_);
+      writing_ = false;
+    }
+    Advance();
   }
 
   ServiceContext* const context_;
@@ -119,6 +222,19 @@ class KeepAliveStream final : public WaitingCall,
   const std::function<bool()> token_ended_;
 
   Mutex mutex_;
+  // The requests without a response. The first `authorized_` are allowed. Of these, the first
+  // `renewed_` have their result, and the next `renewing_` are with the LeaseManager.
+  std::deque<Renewal> pending_ ABSL_GUARDED_BY(mutex_);
+  size_t authorized_ ABSL_GUARDED_BY(mutex_) = 0;
+  size_t renewed_ ABSL_GUARDED_BY(mutex_) = 0;
+  size_t renewing_ ABSL_GUARDED_BY(mutex_) = 0;
+  size_t batch_max_ ABSL_GUARDED_BY(mutex_) = kPendingRenewalsMax;
+  bool reading_ ABSL_GUARDED_BY(mutex_) = false;
+  bool authorizing_ ABSL_GUARDED_BY(mutex_) = false;
+  bool writing_ ABSL_GUARDED_BY(mutex_) = false;
+  // If this is set, the stream takes no more requests, and ends after the last response.
+  std::optional<absl::Status> last_status_ ABSL_GUARDED_BY(mutex_);
+  HeldMemory memory_ ABSL_GUARDED_BY(mutex_);
   // Both live until Finish.
   Reader<LeaseKeepAliveRequest>* const reader_ ABSL_PT_GUARDED_BY(mutex_);
   Writer<LeaseKeepAliveResponse>* const writer_ ABSL_PT_GUARDED_BY(mutex_);
@@ -265,10 +381,11 @@ void LeaseService::TimeToLive(const Call& call, const LeaseTimeToLiveRequest& re
   auto describe = [context = context_, call, request,
                    done = std::move(done)](LeaseAnswer left) mutable {
     if (left.error != ReplicaError::kNone) return std::move(done)(ToStatus(left.error));
+    const std::optional<int64_t> seconds = left.seconds.front();
     ReadScheduler::Request from = ReadScheduler::Long(call);
-    if (!request.keys() || !left.seconds) from.kind = ReadScheduler::Kind::kPoint;
+    if (!request.keys() || !seconds) from.kind = ReadScheduler::Kind::kPoint;
     auto read = [=](const Wanted& wanted) {
-      return DescribeLease(*context, call, request, left.seconds, wanted);
+      return DescribeLease(*context, call, request, seconds, wanted);
     };
     context->reads().Run(std::move(from), std::move(read), std::move(done));
   };
@@ -278,7 +395,7 @@ void LeaseService::TimeToLive(const Call& call, const LeaseTimeToLiveRequest& re
        describe = std::move(describe)](ReadResult read) mutable {
         if (phases != nullptr) phases->Add(read.phases);
         if (read.error != ReplicaError::kNone) return describe({.error = read.error});
-        context->leases().TimeLeft(id, time, std::move(describe));
+        context->leases().TimeLeft({id}, time, std::move(describe));
       });
 }
 

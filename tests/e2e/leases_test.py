@@ -11,6 +11,10 @@ import time
 import unittest
 
 from cluster import BIN, PATIENCE, Cluster, await_condition
+from links_test import distant_cluster
+from users import DENIED, READWRITE, Client, message
+
+from grpc_client import DATA, END_STREAM, envelope, fields_of, frame  # users.py adds its folder to the path.
 
 OK, NOT_FOUND = "0", "5"  # Status codes of gRPC, as kvbench prints them.
 
@@ -65,7 +69,41 @@ def cluster_with_leases(count):
     raise AssertionError("in three attempts, creating the leases took longer than their TTL")
 
 
+def renew_on_one_stream(client, leases):
+    """Sends all requests at once, and closes its side. Yields (ID, TTL) of each response, and then the text of the status."""
+    with client.open("Lease/LeaseKeepAlive", message(leases[0]), close=False) as stream:
+        stream.send(b"".join(frame(DATA, 0, 1, envelope(message(lease))) for lease in leases[1:])
+                    + frame(DATA, END_STREAM, 1))
+        while isinstance(answer := stream.read_answer(), bytes):
+            fields = dict(fields_of(answer))
+            yield fields[2], fields.get(3, 0)
+        yield answer
+
+
 class LeasesTest(unittest.TestCase):
+    def test_renewals_of_one_stream_share_round_trips_and_keep_their_order(self):
+        ttls = {1: 1000, 2: 2000, 3: 0, 4: 4000, 5: 0}
+        leases = list(ttls) * 1200  # With a round trip of 40 ms for each, they would take 240 s.
+        with distant_cluster(delay=0.02).start() as cluster:
+            for lease in filter(ttls.get, ttls):
+                Client(cluster.leader()).do("Lease/LeaseGrant", ttls[lease], lease)
+            for member in cluster.members:
+                deadline = time.monotonic() + PATIENCE
+                answers = renew_on_one_stream(Client(member), leases)
+                for lease in leases:
+                    self.assertEqual(next(answers), (lease, ttls[lease]))
+                    self.assertLess(time.monotonic(), deadline, "the renewals do not share round trips")
+                self.assertEqual(list(answers), [""])
+
+    def test_a_forbidden_renewal_ends_its_stream_after_the_earlier_responses(self):
+        with Cluster(1, ["--bcrypt-cost=4"]).start() as cluster:
+            root = Client(cluster.members[0]).enable()
+            root.add_user("ann", (READWRITE, "hers"))
+            for lease, key in (1, "hers"), (2, "his"):
+                root.do("Lease/LeaseGrant", 1000, lease)
+                root.do("KV/Put", key, "", lease)
+            self.assertEqual(list(renew_on_one_stream(root.login("ann"), [1] * 100 + [2, 1])), [(1, 1000)] * 100 + [DENIED])
+
     def test_a_lease_outlives_its_leader_and_expires_at_one_revision(self):
         ttl = 6
         with Cluster(3) as cluster:

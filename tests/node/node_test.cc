@@ -162,7 +162,7 @@ class Nodes {
 
   LeaseAnswer Renew(const std::string& at, int64_t lease, absl::Duration deadline) {
     std::optional<LeaseAnswer> answer;
-    node(at).leases().Renew(lease, deadline, [&answer](LeaseAnswer given) { answer = given; });
+    node(at).leases().Renew({lease}, deadline, [&answer](LeaseAnswer given) { answer = given; });
     REQUIRE(runtime_.RunUntil([&answer] { return answer.has_value(); }));
     return *answer;
   }
@@ -682,8 +682,8 @@ TEST_CASE("a lease outlives its leader, and ends on all members at one revision"
   nodes.runtime().RunFor(absl::Seconds(8));
   const absl::Duration renewed = nodes.runtime().Uptime();
   for (const char* at : {"a", "b", "c"}) {
-    CHECK(nodes.Renew(at, 7, absl::Seconds(5)).seconds == 10);
-    CHECK(nodes.Renew(at, 8, absl::Seconds(5)).seconds == std::nullopt);
+    CHECK(nodes.Renew(at, 7, absl::Seconds(5)).seconds.at(0) == 10);
+    CHECK(nodes.Renew(at, 8, absl::Seconds(5)).seconds.at(0) == std::nullopt);
   }
   const std::string first = nodes.LeaderName();
   nodes.Crash(first);
@@ -703,15 +703,15 @@ TEST_CASE("a leader that is cut off renews nothing, and the next one does") {
   nodes.AwaitAllServe();
   nodes.Do("a", GrantCommand(7, 30));
   const std::string cut = nodes.LeaderName();
-  CHECK(nodes.Renew(cut, 7, absl::Seconds(5)).seconds == 30);
+  CHECK(nodes.Renew(cut, 7, absl::Seconds(5)).seconds.at(0) == 30);
   nodes.hub().Cut(UrlOf(cut));
   // It still believes that it leads.
   CHECK(nodes.node(cut).replica().leading());
   CHECK(nodes.Renew(cut, 7, absl::Seconds(20)).error != ReplicaError::kNone);
   const std::string other = cut == "a" ? "b" : "a";
-  CHECK(nodes.Renew(other, 7, absl::Seconds(20)).seconds == 30);
+  CHECK(nodes.Renew(other, 7, absl::Seconds(20)).seconds.at(0) == 30);
   nodes.hub().Heal();
-  CHECK(nodes.Renew(cut, 7, absl::Seconds(20)).seconds == 30);
+  CHECK(nodes.Renew(cut, 7, absl::Seconds(20)).seconds.at(0) == 30);
 }
 
 TEST_CASE("a long lease does not start over with every leader, unless it is renewed") {
@@ -732,7 +732,7 @@ TEST_CASE("a long lease does not start over with every leader, unless it is rene
   REQUIRE(nodes.Leader()->machine().FindLease(7)->remaining > 0);
   change_leader();
   // What a checkpoint took is given back, before the renewal is acknowledged.
-  CHECK(nodes.Renew("a", 7, absl::Seconds(20)).seconds == 900);
+  CHECK(nodes.Renew("a", 7, absl::Seconds(20)).seconds.at(0) == 900);
   CHECK(nodes.Leader()->machine().FindLease(7)->remaining == 0);
   began = nodes.runtime().Uptime();
   for (int i = 0; i < 3; ++i) {

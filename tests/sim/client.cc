@@ -273,26 +273,34 @@ OperationId History::Issue(Host& host, Request request, absl::Duration deadline,
   return id;
 }
 
-void History::Renew(Host& host, int64_t lease, std::function<void(bool)> done) {
-  etcdserverpb::LeaseKeepAliveRequest request;
-  request.set_id(lease);
+void History::Renew(Host& host, const std::vector<int64_t>& leases,
+                    std::function<void(bool)> done) {
+  const auto request = [](int64_t lease) {
+    etcdserverpb::LeaseKeepAliveRequest message;
+    message.set_id(lease);
+    return message.SerializeAsString();
+  };
   const auto call = std::make_shared<std::weak_ptr<SimCall>>();
-  const auto renewed = [this, lease, begun = cluster_->scheduler().now(), call,
-                        done](const std::string& bytes) {
-    call->lock()->Cancel();
-    const int64_t seconds = Parsed<etcdserverpb::LeaseKeepAliveResponse>(bytes).ttl();
-    if (seconds > 0) {
-      renewals_.push_back({.lease = lease,
-                           .seconds = seconds,
+  const auto renewed = [this, leases, begun = cluster_->scheduler().now(), call, done,
+                        answered = std::make_shared<size_t>(0)](const std::string& bytes) {
+    const auto response = Parsed<etcdserverpb::LeaseKeepAliveResponse>(bytes);
+    if (response.id() != leases.at((*answered)++)) FailRun("renewals were answered out of order");
+    if (response.ttl() > 0) {
+      renewals_.push_back({.lease = response.id(),
+                           .seconds = response.ttl(),
                            .invoked = begun,
                            .returned = cluster_->scheduler().now()});
     }
-    done(seconds > 0);
+    if (*answered < leases.size()) return;
+    call->lock()->Cancel();
+    done(response.ttl() > 0);
   };
-  *call =
-      host.port().Open("/etcdserverpb.Lease/LeaseKeepAlive", AsRoot(), request.SerializeAsString(),
+  const std::shared_ptr<SimCall> stream =
+      host.port().Open("/etcdserverpb.Lease/LeaseKeepAlive", AsRoot(), request(leases.front()),
                        {.message = renewed,
                         .ended = [done = std::move(done)](const absl::Status&) { done(false); }});
+  *call = stream;
+  for (size_t i = 1; i < leases.size(); ++i) stream->Write(request(leases[i]));
 }
 
 void History::Finish(OperationId id, const absl::Status& status, const std::string& response) {
@@ -442,7 +450,10 @@ void Workload::Granted(const Operation& grant) {
 void Workload::KeepAlive(int64_t lease, Time every, Time until) {
   scheduler_.After(every, [this, lease, every, until] {
     if (stopped_ || scheduler_.now() > until) return;
-    if (Host* host = cluster_->DrawServing()) history_->Renew(*host, lease, [](bool) {});
+    // Half of the leases are renewed in a batch, between leases that do not exist.
+    const auto leases =
+        lease % 2 == 0 ? std::vector{lease} : std::vector<int64_t>{-1, -2, lease, -3};
+    if (Host* host = cluster_->DrawServing()) history_->Renew(*host, leases, [](bool) {});
     KeepAlive(lease, every, until);
   });
 }

@@ -23,9 +23,9 @@ class History {
   // Sends a request to the member on `host`, which must be serving. `done` may be empty.
   OperationId Issue(Host& host, Request request, absl::Duration deadline, Done done = {});
 
-  // Renews a lease through the member on `host`, which must be serving. `done` gets whether it
-  // succeeded.
-  void Renew(Host& host, int64_t lease, std::function<void(bool)> done);
+  // Renews leases on one stream to the member on `host`, which must be serving. `done` gets whether
+  // the last one was renewed.
+  void Renew(Host& host, const std::vector<int64_t>& leases, std::function<void(bool)> done);
 
   const Operations& operations() const { return operations_; }
   const std::vector<Renewal>& renewals() const { return renewals_; }  // Successful ones only.

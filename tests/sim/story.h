@@ -97,7 +97,7 @@ class Story {
   // Renews a lease. The result is set by the response: true if the lease is alive.
   std::shared_ptr<std::optional<bool>> AskRenewal(Host& host, int64_t lease) {
     auto answer = std::make_shared<std::optional<bool>>();
-    history_.Renew(host, lease, [answer](bool lives) { *answer = lives; });
+    history_.Renew(host, {lease}, [answer](bool lives) { *answer = lives; });
     return answer;
   }
   const Operation& operation(OperationId id) const { return history_.operation(id); }

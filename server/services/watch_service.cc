@@ -198,7 +198,8 @@ class WatchService::Stream final : public WaitingCall,
       }
       if (end < news.events.size()) {
         response.set_fragment(true);
-        bytes.replace(0, bare, EncodeHead(response, news.revision));
+        // The header must not pass the events of the next fragment.
+        bytes.replace(0, bare, EncodeHead(response, news.events[end - 1]->revision()));
       }
       // One of the events stands for all in this message.
       const size_t sampled = begin + static_cast<size_t>(news.revision) % (end - begin);

@@ -68,7 +68,7 @@ struct WatchStream {
   std::optional<Login> login;
   bool reports = false;  // Whether the timer for progress notifications runs.
   int64_t next_id = 0;
-  // The newest revision in a response header. Later headers must not have an older one.
+  // The newest revision in a response header. Only a response with events may have an older one.
   Revision header_revision = 0;
   std::map<int64_t, std::unique_ptr<Watcher>> watchers;  // No hash table: clients choose the ids.
   WatcherList blocked;  // Watchers that wait until the sink accepts events.
@@ -174,7 +174,7 @@ void WatchHub::FindLagging(size_t most,
 
 namespace {
 
-// The revision for a response header. As in etcd, it is the store's revision, not the watcher's.
+// The revision for the header of a response without events. It never falls within a stream.
 Revision HeaderRevision(WatchStream& stream, Revision revision) {
   stream.header_revision = std::max(stream.header_revision, revision);
   return stream.header_revision;
@@ -517,7 +517,7 @@ void WatchHub::Advance(std::vector<RevisionEvents> revisions, Revision through) 
       watcher.begun = true;
       Move(watcher, Watcher::State::kBlocked);
     } else {
-      Send(watcher, gathered.events);
+      Send(watcher, gathered.events, through);
     }
     gathered.events.clear();
   }
@@ -602,7 +602,7 @@ void WatchHub::SendRecent(Watcher& watcher) {
     events.push_back(&*at);
   }
   MARK("watch.told_from_recent");
-  Send(watcher, events);
+  Send(watcher, events, through);
   watcher.next = through + 1;
   Move(watcher, watcher.next > revision_ ? Watcher::State::kSynced : Watcher::State::kUnsynced);
 }
@@ -649,7 +649,7 @@ void WatchHub::SendPage(const Page& page) {
         events.push_back(&event);
       }
     }
-    Send(watcher, events);
+    Send(watcher, events, page.through);
     watcher.next = page.through + 1;
     if (MUTANT("watch.event_lost_at_hand_over")) ++watcher.next;
     if (watcher.next > revision_) {
@@ -662,8 +662,9 @@ void WatchHub::SendPage(const Page& page) {
 }
 
 // Sends the events in responses of complete revisions. A response has about page_bytes, or one
-// revision.
-void WatchHub::Send(Watcher& watcher, std::span<const SharedEvent* const> events) {
+// revision. The watcher lacks no other events up to the revision `through`.
+void WatchHub::Send(Watcher& watcher, std::span<const SharedEvent* const> events,
+                    Revision through) {
   events_told_ += events.size();
   size_t begin = 0;
   size_t bytes = 0;
@@ -674,8 +675,11 @@ void WatchHub::Send(Watcher& watcher, std::span<const SharedEvent* const> events
       continue;
     }
     watcher.report_due = false;
+    Revision revision = i + 1 < events.size() ? events[i]->revision() : through;
+    if (MUTANT("watch.header_passes_events")) revision = revision_;
+    watcher.stream->header_revision = std::max(watcher.stream->header_revision, revision);
     watcher.stream->sink->OnEvents({.id = watcher.id,
-                                    .revision = HeaderRevision(*watcher.stream, revision_),
+                                    .revision = revision,
                                     .previous = watcher.previous,
                                     .fragments = watcher.fragments,
                                     .events = events.subspan(begin, i + 1 - begin)});

@@ -66,7 +66,9 @@ enum class WatchRefusal : uint8_t {
 // Events for one watcher: complete revisions, in order.
 struct WatchEvents {
   int64_t id = 0;
-  Revision revision = 0;  // The store's revision, for the response header.
+  // The revision for the response header. With these events, the watcher has all up to it. It may
+  // be older than the store's revision, because some clients resume a watch after the last header.
+  Revision revision = 0;
   bool previous = false;
   bool fragments = false;
   std::span<const SharedEvent* const> events;
@@ -196,7 +198,8 @@ class WatchHub {
   void Step() KV_HUB_LOOP;
   void SendRecent(Watcher& watcher) KV_HUB_LOOP;
   void SendPage(const Page& page) KV_HUB_LOOP;
-  void Send(Watcher& watcher, std::span<const SharedEvent* const> events) KV_HUB_LOOP;
+  void Send(Watcher& watcher, std::span<const SharedEvent* const> events,
+            Revision through) KV_HUB_LOOP;
   void ReadPage(KeyRange keys, Revision first, Revision last, WithPage then) KV_HUB_LOOP;
 #undef KV_HUB_LOOP
 

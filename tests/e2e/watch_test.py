@@ -10,6 +10,7 @@ import subprocess
 import unittest
 
 from cluster import BIN, Cluster, await_condition
+from users import Client, fields_of, message
 
 PEERS = pathlib.Path.home() / ".cache/kvd-peers/bin"
 
@@ -48,6 +49,24 @@ class Watch:
 
 
 class WatchTest(unittest.TestCase):
+    def test_a_client_that_resumes_after_the_last_header_misses_no_event(self):
+        """npm's etcd3 resumes like this. Here the connection breaks after each response with events."""
+        def part(encoded, number):
+            return dict(fields_of(encoded))[number]
+
+        with Cluster(1, ["--max-request-bytes=100000"]).start() as cluster:
+            client = Client(cluster.members[0])
+            written = [part(client.do("KV/Put", "k", "v" * 40_000)[1], 3) for _ in range(60)]
+            for fragments in False, True:
+                seen, header = [], 1
+                while header < written[-1]:
+                    with client.open("Watch/Watch", message(message("k", f3=header + 1, f8=fragments))) as stream:
+                        stream.read_answer()  # The watcher was created.
+                        response = stream.read_answer()
+                    header = part(part(response, 1), 3)
+                    seen += [part(part(event, 2), 3) for number, event in fields_of(response) if number == 11]
+                self.assertEqual(seen, written)
+
     def test_past_and_new_events(self):
         with Cluster(1) as cluster:
             cluster.start()

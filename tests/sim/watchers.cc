@@ -200,6 +200,10 @@ void Watchers::Hear(Client& client, Watcher& watcher, const etcdserverpb::WatchR
       FailRun("a watch response has events newer than the revision in its header");
     }
   }
+  // Some clients resume after this header, so it promises as much as a progress notification.
+  if (!response.events().empty()) {
+    watcher.heard.push_back({.what = Heard::What::kProgress, .revision = revision});
+  }
 }
 
 bool Watchers::Watcher::Wants(const Event& event) const {
@@ -260,8 +264,8 @@ std::optional<std::string> Watchers::Check(const Watcher& watcher, const std::ve
         break;
       case Heard::What::kProgress:
         if (due != events.end() && due->revision <= heard.revision) {
-          return fmt::format("got a progress notification for {} but had missed: {}",
-                             heard.revision, Describe(*due));
+          return fmt::format("got a header with revision {} but had missed: {}", heard.revision,
+                             Describe(*due));
         }
         break;
       case Heard::What::kEvent: {

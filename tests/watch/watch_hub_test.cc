@@ -4,6 +4,7 @@
 #include <rocksdb/env.h>
 #include <rocksdb/file_system.h>
 
+#include <algorithm>
 #include <catch2/catch_test_macros.hpp>
 #include <catch2/generators/catch_generators.hpp>
 #include <map>
@@ -84,6 +85,7 @@ struct Change {
 struct Heard {
   WatchSpec order;
   Revision from = 0;
+  Revision header = 0;  // The revision of the last response with events.
   std::vector<Change> events;
   Revision compacted = 0;
   bool over = false;
@@ -114,13 +116,13 @@ class Sink final : public WatchSink {
   }
   void Failed(int64_t, const absl::Status& status) override { FAIL(status.ToString()); }
   void OnEvents(const WatchEvents& news) override {
-    Say(news.revision);
+    said = std::max(said, news.revision);
     Heard& heard = watchers.at(news.id);
     REQUIRE(!heard.over);
     REQUIRE(!news.events.empty());
-    const Revision before = heard.events.empty() ? 0 : heard.events.back().revision;
-    // Each revision is delivered completely, in one response.
-    REQUIRE(news.events.front()->revision() > before);
+    // Each revision is delivered completely, in one response, and no earlier header has covered it.
+    REQUIRE(news.events.front()->revision() > heard.header);
+    heard.header = news.revision;
     std::string bytes;
     for (const SharedEvent* event : news.events) event->AppendTo(bytes, news.previous);
     WatchResponse response;

@@ -92,7 +92,8 @@ MaintenanceService::MaintenanceService(ServiceContext* context)
 void MaintenanceService::Status(const Call&, StatusRequest, Done<StatusResponse> done) {
   const ReplicaStatus replica = context_->replica().Status();
   const Head head = context_->machine().head();
-  const auto bytes = static_cast<int64_t>(context_->machine().data_bytes());
+  // The size is never 0, because etcdctl divides by it.
+  const auto bytes = std::max<int64_t>(static_cast<int64_t>(context_->machine().data_bytes()), 1);
   StatusResponse response;
   response.mutable_header()->set_revision(head.revision);
   context_->FillHeader(response.mutable_header());

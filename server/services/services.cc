@@ -136,7 +136,8 @@ class Services::Running {
     return {.replica = parts_.replica->Status(),
             .member_id = parts_.replica->id(),
             .learner = context_.learner(),
-            .db_bytes = parts_.machine->data_bytes(),
+            // etcd's dashboards and alerts divide by this size.
+            .db_bytes = std::max<uint64_t>(parts_.machine->data_bytes(), 1),
             .db_file_bytes = parts_.machine->SizeOnDisk(),
             .db_memory = parts_.machine->Memory(),
             .client_bytes = server_.client_bytes(),

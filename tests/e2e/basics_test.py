@@ -31,6 +31,12 @@ if not IPV6:
 
 
 class BasicsTest(unittest.TestCase):
+    def test_an_empty_store_has_a_size_that_tools_can_divide_by(self):
+        with Cluster(1).start() as cluster:
+            member = cluster.members[0]
+            self.assertGreater(member.status().get("dbSize", 0), 0)
+            self.assertRegex(fetch(member, "/metrics")[1], r"\netcd_mvcc_db_total_size_in_bytes [1-9]")
+
     def test_a_unix_socket(self):
         with Cluster(1) as cluster:
             member = cluster.members[0]

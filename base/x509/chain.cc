@@ -111,21 +111,25 @@ int CheckAny(X509& certificate, const Requirements& requirements) {
   return allowed ? X509_V_OK : X509_V_ERR_INVALID_PURPOSE;
 }
 
-// The checks for the CA at `path[at]`.
-int CheckAuthority(const Chain& path, size_t at) {
-  X509* const authority = path[at].get();
+// Checks whether the first certificate of `path` may sign another one. The CAs above it have passed
+// this check, and the last one is trusted.
+int CheckIssuer(const Chain& path, const Requirements& requirements) {
+  X509& issuer = *path.front();
+  const bool trusted = path.size() == 1;
   // A certificate of version 1 cannot say that it is a CA. It is one if the operator trusts it.
-  const bool old_root = at + 1 == path.size() && X509_get_version(authority) != X509_VERSION_3;
-  if ((!old_root && (X509_get_extension_flags(authority) & EXFLAG_CA) == 0) ||
-      (X509_get_key_usage(authority) & KU_KEY_CERT_SIGN) == 0) {
+  const bool old_root = trusted && X509_get_version(&issuer) != X509_VERSION_3;
+  if ((!old_root && (X509_get_extension_flags(&issuer) & EXFLAG_CA) == 0) ||
+      (X509_get_key_usage(&issuer) & KU_KEY_CERT_SIGN) == 0) {
     return X509_V_ERR_INVALID_CA;
   }
-  const int64_t below_max = X509_get_pathlen(authority);
-  if (below_max >= 0 && std::cmp_greater(at - 1, below_max)) return X509_V_ERR_PATH_LENGTH_EXCEEDED;
-  for (size_t i = 0; i < at; ++i) {
-    if (!PermitsNamesOf(*authority, *path[i])) return X509_V_ERR_PERMITTED_VIOLATION;
+  for (size_t at = 1; at < path.size(); ++at) {
+    const int64_t below_max = X509_get_pathlen(path[at].get());
+    if (below_max >= 0 && std::cmp_greater(at, below_max)) return X509_V_ERR_PATH_LENGTH_EXCEEDED;
   }
-  return X509_V_OK;
+  if (const int code = CheckAny(issuer, requirements)) return code;
+  if (trusted) return X509_V_OK;
+  if (HasHugeKey(issuer)) return X509_V_ERR_EE_KEY_TOO_SMALL;
+  return HasGoodSignature(issuer) ? X509_V_OK : X509_V_ERR_CA_MD_TOO_WEAK;
 }
 
 // RFC 5280 §6.1. Any policy will do, but a CA may demand that the path has one.
@@ -143,13 +147,14 @@ bool HasValidPolicies(const Chain& path) {
   return result == X509_PCY_TREE_VALID;
 }
 
-// For a path whose signatures are correct, and whose first certificate has passed VerifyAlone.
-Fault CheckPath(const Chain& path, const Requirements& requirements) {
+// The remaining checks for a complete path whose signatures are correct. Its first certificate has
+// passed VerifyAlone, and the others have passed CheckIssuer.
+Fault CheckPath(const Chain& path) {
+  if (!HasGoodSignature(*path.front())) return {X509_V_ERR_CA_MD_TOO_WEAK};
   for (size_t at = 1; at < path.size(); ++at) {
-    if (!HasGoodSignature(*path[at - 1])) return {X509_V_ERR_CA_MD_TOO_WEAK, at > 1};
-    if (const int code = CheckAuthority(path, at)) return {code, true};
-    if (const int code = CheckAny(*path[at], requirements)) return {code, true};
-    if (at + 1 < path.size() && HasHugeKey(*path[at])) return {X509_V_ERR_EE_KEY_TOO_SMALL, true};
+    for (size_t below = 0; below < at; ++below) {
+      if (!PermitsNamesOf(*path[at], *path[below])) return {X509_V_ERR_PERMITTED_VIOLATION, true};
+    }
   }
   return {HasValidPolicies(path) ? X509_V_OK : X509_V_ERR_NO_EXPLICIT_POLICY};
 }
@@ -170,6 +175,7 @@ class PathSearch {
       }
     }
     if (of_first_path_) return {.fault = of_first_path_};
+    if (of_first_issuer_) return {.fault = of_first_issuer_};
     if (checks_ > kSignatureChecksMax) return {.fault = {X509_V_ERR_CERT_CHAIN_TOO_LONG}};
     return {.fault = {wrong_key_ ? X509_V_ERR_UNABLE_TO_VERIFY_LEAF_SIGNATURE
                                  : X509_V_ERR_UNABLE_TO_GET_ISSUER_CERT_LOCALLY}};
@@ -184,13 +190,22 @@ class PathSearch {
         std::ranges::any_of(path_, is_next) || ++checks_ > kSignatureChecksMax) {
       return false;
     }
-    if (X509_verify(&next, X509_get0_pubkey(issuer)) != 1) {
+    // The key of an invalid issuer may be made to be slow. It is used only if the operator trusts
+    // it and it is an ordinary key, because "another key" may then be the true reason for the
+    // refusal.
+    const Fault of_issuer{CheckIssuer(path_, requirements_), true};
+    const bool may_use_key = !of_issuer || (path_.size() == 1 && HasGoodKey(*issuer));
+    if (may_use_key && X509_verify(&next, X509_get0_pubkey(issuer)) != 1) {
       wrong_key_ = true;
+      return false;
+    }
+    if (of_issuer) {
+      if (!of_first_issuer_) of_first_issuer_ = of_issuer;
       return false;
     }
     path_.insert(path_.begin(), Share(next));
     if (&next == shown_.front().get()) {
-      const Fault fault = CheckPath(path_, requirements_);
+      const Fault fault = CheckPath(path_);
       if (!fault) return true;
       if (!of_first_path_) of_first_path_ = fault;
     } else if (std::ranges::any_of(shown_, [this](const auto& each) { return TryBelow(*each); })) {
@@ -206,6 +221,7 @@ class PathSearch {
   int checks_ = 0;
   bool wrong_key_ = false;
   Fault of_first_path_;
+  Fault of_first_issuer_;
 };
 
 std::string_view PredicateOf(int code) {

@@ -43,7 +43,8 @@ Owned<X509_STORE> TrustSystem();                         // Obeys SSL_CERT_FILE 
 bool IsTrusted(X509_STORE& trusted, X509& certificate);  // Whether it is in the store itself.
 
 // Succeeds if any path from the first certificate in `shown` to a trusted one is valid. The other
-// certificates may have any order. Checks at most 100 signatures, and none with a stranger's key.
+// certificates may have any order. Checks at most 100 signatures. It uses the key of a shown
+// certificate only after that has proved to be a valid CA below a trusted one.
 Verification Verify(X509_STORE& trusted, const Chain& shown, const Requirements& requirements);
 // The checks of Verify that need no other certificate.
 Fault VerifyAlone(X509& certificate, const Requirements& requirements);

@@ -184,6 +184,19 @@ def make_cases(mint):
     case("required policy", leaf(strict, "certificatePolicies=critical,1.2.3") + strict)
     case("wrong policy", leaf(strict, "certificatePolicies=1.2.4") + strict, "policy constraints")
 
+    # Six certificates with one name and one key sign each other in 720 orders. A search that uses the
+    # key of the invalid issuer above them ends with "too many possible issuers".
+    slow = (*RSA, "-pkeyopt", f"rsa_keygen_pubexp:{2**255 + 95}")
+    outsider = leaf(mint.make(None, CA, subject="/CN=maze"), *NO_IDS)
+    for name, above, extension, options, refusal in (
+            ("an expired holder", root, BOTH, {"dates": PAST}, NO_CA),
+            ("an expired CA", root, CA, {"dates": PAST}, "a CA of .* has expired"),
+            ("a CA with a slow key", root, CA, {"key": slow}, "a CA of .* unsupported key"),
+            ("a CA beyond the path length", last, CA, {}, "than its path length allows")):
+        entry = mint.make(above, extension, subject="/CN=maze", **options)
+        maze = [mint.make(entry, CA, subject=entry.subject, key=entry) for _ in range(6)]
+        case(f"many paths below {name}", [outsider, *maze, entry, above], refusal)
+
     # Dates, keys and hashes.
     case("expired", leaf(root, dates=PAST), "has expired")
     case("early", leaf(root, dates=FUTURE), "is not yet valid")

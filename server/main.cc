@@ -40,7 +40,9 @@
 #include "server/config/config.h"
 #include "server/node/move_from_etcd.h"
 #include "server/node/refusal.h"
+#include "server/process/crash_report.h"
 #include "server/process/process_log.h"
+#include "server/runtime/signal_stack.h"
 #include "server/server.h"
 
 // Options of jemalloc. Its background thread returns unused memory also while kvd is idle.
@@ -281,6 +283,8 @@ void DisableCoreDumps() {
 KV_OPEN_STANDARD_FILES;
 
 int main(int argc, char** argv) {
+  kv::SignalStack signal_stack;
+  kv::ReportCrashes({"stderr"}, /*json=*/false);  // OpenProcessLog sets the real outputs.
   unsetenv("SSLKEYLOGFILE");  // libcurl would write the keys of its TLS sessions to that file.
   if (const std::optional<int> verified = kv::RunIfVerification(argc, argv)) return *verified;
   SettingsFiles files;

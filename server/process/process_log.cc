@@ -29,6 +29,7 @@
 #include "base/owned_path.h"
 #include "base/status.h"
 #include "server/http/plain_http.h"
+#include "server/process/crash_report.h"
 #include "server/runtime/thread_runtime.h"
 #include "storage/disk_error.h"
 
@@ -291,6 +292,7 @@ absl::Status OpenProcessLog(const LogConfig& config) {
     EndProcess(fmt::format("disk error: the state cannot be read or written: {}", Message(error)));
   };
   std::set_terminate(OnUncaughtException);
+  ReportCrashes(config.outputs, config.format == LogFormat::kJson);
   return absl::OkStatus();
 }
 

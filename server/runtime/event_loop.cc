@@ -9,6 +9,7 @@
 #include <utility>
 
 #include "base/check.h"
+#include "server/runtime/signal_stack.h"
 
 namespace kv {
 namespace {
@@ -93,6 +94,7 @@ std::unique_ptr<SocketWatch> EventLoop::Watch(int socket, std::function<void()> 
 }
 
 void EventLoop::Run() {
+  SignalStack signal_stack;
   current_loop = this;
   for (bool may_poll = false; !closed_;) {
     poller_->Wait(PrepareToSleep(), may_poll);

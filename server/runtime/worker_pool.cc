@@ -11,6 +11,7 @@
 
 #include "base/check.h"
 #include "server/runtime/loop_handle.h"
+#include "server/runtime/signal_stack.h"
 
 namespace kv {
 namespace {
@@ -138,6 +139,7 @@ void WorkerPool::Run(Executor::Task job) {
 
 void WorkerPool::Work(Workers::iterator self) {
   pthread_setname_np(pthread_self(), "kvd-worker");
+  SignalStack signal_stack;
   mutex_.lock();
   while (AwaitJob(*self)) {
     Executor::Task job = std::move(jobs_.front());

@@ -170,7 +170,7 @@ class Member:
         self.folder.mkdir()
         (self.folder / "log").touch()
         self.process = None
-        self.signals = set()  # The test has sent these to the current process.
+        self.signals = set()  # The test has sent these to the current process, or expects them.
 
     @property
     def endpoint(self):

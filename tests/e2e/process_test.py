@@ -3,7 +3,10 @@
 Run: python3 tests/e2e/process_test.py (see cluster.py).
 """
 
+import fcntl
+import json
 import os
+import pathlib
 import random
 import re
 import resource
@@ -13,7 +16,7 @@ import socket
 import subprocess
 import unittest
 
-from cluster import BIN, KVD, PATIENCE, Cluster, await_condition, with_mounts
+from cluster import BIN, KVD, PATIENCE, SANITIZED, Cluster, await_condition, with_mounts
 
 
 class ProcessTest(unittest.TestCase):
@@ -176,6 +179,37 @@ class ProcessTest(unittest.TestCase):
             member.start(prefix=["bash", "-c", 'ulimit -S -c hard; exec "$@"', "bash"])
             cluster.await_healthy()
             self.assertEqual(resource.prlimit(member.process.pid, resource.RLIMIT_CORE)[0], 0)
+
+
+@unittest.skipIf(SANITIZED, "the sanitizer reports crashes itself")
+class CrashTest(unittest.TestCase):
+    def test_the_log_gets_the_signal_the_version_and_a_stack(self):
+        for number in signal.SIGSEGV, signal.SIGBUS, signal.SIGILL, signal.SIGFPE, signal.SIGABRT:
+            with self.subTest(number.name), Cluster(1).start() as cluster:
+                member = cluster.members[0]
+                member.signal(number)
+                self.assertEqual(member.await_exit(), -number)
+                self.assertRegex(member.log(), rf"Z critical kvd has crashed: signal={number.name} version=\d.* another process")
+                self.assertRegex(member.log(), r"Z critical stack of the crash:( \S+\+0x[0-9a-f]+)+\n")
+
+    def test_a_stack_overflow_is_reported_as_json_in_a_file_while_another_output_blocks(self):
+        with Cluster(1) as cluster:
+            member = cluster.members[0]
+            library, trigger, pipe, log = (cluster.folder / name for name in ("overflow.so", "now", "pipe", "kvd.log"))
+            subprocess.run(["cc", "-shared", "-fPIC", "-o", library, pathlib.Path(__file__).with_name("overflow.c")], check=True)
+            os.mkfifo(pipe)
+            unread = self.enterContext(open(pipe, "r+b", buffering=0))
+            unread.write(bytes(fcntl.fcntl(unread, fcntl.F_GETPIPE_SZ)))
+            member.start("--log-format=json", f"--log-outputs={pipe},{log}",
+                         prefix=["env", f"LD_PRELOAD={library}", f"OVERFLOW={trigger}"])
+            cluster.await_healthy()
+            member.signals.add(signal.SIGSEGV)  # This crash is expected.
+            trigger.touch()
+            cluster.kvctl("put", "k", "v", check=False, timeout="5s")
+            self.assertEqual(member.await_exit(), -signal.SIGSEGV)
+            first, stack = (line["msg"] for line in map(json.loads, log.read_text().splitlines()) if line["level"] == "fatal")
+            self.assertRegex(first, r"signal=SIGSEGV .* thread=kvd-\w+; see")
+            self.assertIn("stack of the crash: overflow.so+0x", stack)
 
 
 if __name__ == "__main__":

@@ -1,0 +1,30 @@
+// A separate stack for the signal handlers of one thread. Without it, no handler can report that
+// the thread's own stack has overflowed. Make it a local variable of the thread's first function.
+#pragma once
+
+#include <signal.h>
+
+#include <array>
+#include <cstddef>
+
+namespace kv {
+
+class SignalStack {
+ public:
+  SignalStack() {
+    const stack_t stack{.ss_sp = memory_.data(), .ss_flags = 0, .ss_size = memory_.size()};
+    sigaltstack(nullptr, &before_);
+    // A sanitizer has set a stack already.
+    if ((before_.ss_flags & SS_DISABLE) != 0) sigaltstack(&stack, nullptr);
+  }
+  ~SignalStack() { sigaltstack(&before_, nullptr); }
+  SignalStack(const SignalStack&) = delete;
+  SignalStack& operator=(const SignalStack&) = delete;
+
+ private:
+  stack_t before_{};
+  // It is not initialized, so that its pages take no memory until a signal arrives.
+  std::array<char, size_t{64} << 10> memory_;
+};
+
+}  // namespace kv

@@ -90,6 +90,11 @@ class Release:
             copy(HERE / f"debian/kvd.{name}", work / f"share/kvd/{name}.conf")
         self.pack(work, f"{self.name}.tar.gz", prefix=f"{self.name}/")
 
+    def make_symbols(self, work):
+        for program in PROGRAMS:
+            run("objcopy", "--only-keep-debug", self.binaries / program, work / f"{program}.debug")
+        self.pack(work, f"{self.name}.symbols.tar.gz", prefix="symbols/")
+
     def make_image(self, _):
         # The chart means this name by kvd:VERSION. The file is not compressed, because podman 4.3 could not load it.
         image.archive(self.binaries, f"docker.io/library/kvd:{self.version}", self.dist / f"{self.name}.image.tar")
@@ -116,8 +121,8 @@ def main(arguments):
     binaries, dist = (pathlib.Path(argument).resolve() for argument in arguments)
     release = Release(binaries, dist)
     dist.mkdir(parents=True)
-    for make in (release.make_deb, release.make_tar_archive, release.make_image, release.make_chart,
-                 release.make_bill_of_materials, release.make_checksums):
+    for make in (release.make_deb, release.make_tar_archive, release.make_symbols, release.make_image,
+                 release.make_chart, release.make_bill_of_materials, release.make_checksums):
         with tempfile.TemporaryDirectory() as work:
             make(pathlib.Path(work))
     print(f"kvd {release.version}, commit {release.commit}:")

@@ -6,18 +6,22 @@ KVD_REWRITE=1 writes the version and docs/flags.md.
 import json
 import pathlib
 import re
+import signal
 import subprocess
 import sys
 import tempfile
 import unittest
+import unittest.mock
 
 import yaml
 
 ROOT = pathlib.Path(__file__).resolve().parent.parent.parent
 sys.path += [str(ROOT / "tests/e2e"), str(ROOT / "packaging")]
 import image  # noqa: E402
+import libraries  # noqa: E402
 import manuals  # noqa: E402
-from cluster import BIN, await_condition, free_ports, kvctl  # noqa: E402
+import release  # noqa: E402
+from cluster import BIN, Cluster, await_condition, free_ports, kvctl  # noqa: E402
 from printed import assert_generated  # noqa: E402
 
 VERSION = re.search(r"project\(kvd VERSION (\S+)", (ROOT / "CMakeLists.txt").read_text())[1]
@@ -31,6 +35,20 @@ def printed(program, *arguments):
 
 class GeneratedTest(unittest.TestCase):
     maxDiff = None
+
+    @unittest.mock.patch.dict("os.environ", SOURCE_DATE_EPOCH="1")  # The test must run without git.
+    def test_the_commands_of_the_page_resolve_the_stack_of_a_program_without_symbols(self):
+        section = (ROOT / "docs/repair.md").read_text().split("## A member crashes")[1].split("\n## ")[0]
+        with Cluster(1) as cluster, tempfile.TemporaryDirectory() as work:
+            release.Release(BIN, cluster.folder).make_symbols(pathlib.Path(work))
+            libraries.copy_programs(BIN, cluster.folder)
+            cluster.program = cluster.folder / "kvd"
+            member = cluster.start().members[0]
+            member.signal(signal.SIGSEGV)
+            member.await_exit()
+            (cluster.folder / "kvd.log").write_text(member.log())
+            commands = "\n".join(re.findall(r"^    (.*)", section, re.M))
+            self.assertRegex(subprocess.check_output(["sh", "-ec", commands], cwd=cluster.folder, text=True), r"\bmain at ")
 
     def test_everything_has_the_version_of_the_top_cmake_file(self):
         for program in "kvd", "kvctl":

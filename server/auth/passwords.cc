@@ -84,6 +84,9 @@ void Passwords::Hash(const api::Call& call, std::string password, Done done) {
 
 void Passwords::Verify(const api::Call& call, std::string_view user, std::string password,
                        std::string hash, Done done) {
+  // etcd 3.4 let users set longer passwords, and bcrypt ignored the rest. As in etcd, they can log
+  // in.
+  password = password.substr(0, kPasswordBytesMax);
   if (!CheckPassword(password).ok()) return std::move(done)(WrongPassword());
   if (hash.empty()) hash = NewSalt(cost_, sources_.secret());  // No hash equals a bare salt.
   Add(call.connection, {std::move(password), std::move(hash), call.client_waits, std::move(done),

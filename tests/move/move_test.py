@@ -1,6 +1,7 @@
 """Tests the move from etcd to kvd and back, without an etcd.
 
-files/ has a small backup of each etcd from 3.4 to 3.7, and the answers that this etcd gave.
+files/ has a small backup of each etcd from 3.4 to 3.7, and the answers that this etcd gave. It also
+has two data directories of etcd 3.4 (record_directories).
 KVD_REWRITE=1 makes them anew with the real programs (find_program in stores.py).
 
 Run: python3 tests/move/move_test.py (see ../e2e/cluster.py).
@@ -22,6 +23,7 @@ import signal
 import socket
 import socketserver
 import subprocess
+import tarfile
 import tempfile
 import threading
 import unittest
@@ -29,12 +31,14 @@ import unittest
 from stores import (BIN, PASSWORD, VERSIONS, Store, Writer, answers, assert_same, b64, files_below, fill, find_program,
                     run, single, snapshot)
 
+from certificates import Authority
 from cluster import Cluster, await_condition, fetch, kvctl, with_mounts
 from join_test import joiners
 
 FILES = pathlib.Path(__file__).resolve().parent / "files"
 ROOT = f"--user=root:{PASSWORD}"
 PAGE = 4096
+LONG_PASSWORD = "0123456789" * 8
 
 
 def record(version):
@@ -49,6 +53,31 @@ def record(version):
             writer.step()
         (FILES / f"etcd-{version}.json.xz").write_bytes(lzma.compress(json.dumps(answers(store)).encode()))
         (FILES / f"etcd-{version}.db.xz").write_bytes(lzma.compress(store.save(etcd.folder / "db").read_bytes()))
+
+
+def jwt_flag(public_key):
+    return f"--auth-token=jwt,sign-method=ES256,pub-key={public_key}"
+
+
+def record_directories():
+    """Both directories have a key of the v2 API: "wal" in its write-ahead log, and "snap" only in a snapshot.
+    root has changed its password to LONG_PASSWORD. `tokens` has its JWTs from before and after that."""
+    with tarfile.open(FILES / "etcd-3.4-directories.tar.xz", "w:xz") as archive:
+        for name, flags in ("wal", []), ("snap", ["--snapshot-count=2"]):
+            with single(find_program("etcd", "3.4")) as etcd:
+                member, signer = etcd.members[0], Authority(etcd.folder / "ca").own
+                run("openssl", "ec", "-in", signer.key, "-out", etcd.folder / "key")  # etcd 3.4 needs this format.
+                store = started(member, "--enable-v2", f"{jwt_flag(signer.cert)},priv-key={etcd.folder}/key,ttl=800000h", *flags)
+                store.connection.ask("/v2/keys/network/config?value=x", method="PUT").read()
+                Writer(store, seed=1).add_users(enable=True)
+                store.call("auth/user/changepw", name="root", password=LONG_PASSWORD)
+                new = store.call("auth/authenticate", token="", name="root", password=LONG_PASSWORD)["token"]
+                member.stop()
+                (member.data_dir / "tokens").write_text(f"{store.token} {new}")
+                shutil.copy(signer.cert, member.data_dir / "jwt.crt")
+                for log in member.data_dir.glob("member/wal/*"):
+                    os.truncate(log, 4 * PAGE if name == "wal" else 0)  # etcd reserves 64 MB.
+                archive.add(member.data_dir, name)
 
 
 def recorded(version="3.7"):
@@ -196,6 +225,25 @@ class FileTest(MoveCase):
                 started(member, *flags)
             self.check_all_serve(cluster)
             self.assertEqual(files_below(first.data_dir), before)
+
+
+class Etcd34Test(MoveCase):
+    def setUp(self):
+        super().setUp()
+        run("tar", "-C", self.folder, "-xf", FILES / "etcd-3.4-directories.tar.xz")
+
+    def moved(self, *flags):
+        member = self.enterContext(single()).members[0]
+        snapshot("restore", self.folder / "wal", "--data-dir", member.data_dir)
+        member.start(*flags)
+        member.await_log("ready to serve")
+        return member
+
+    def test_the_first_72_bytes_of_a_long_password_count(self):
+        member = self.moved()
+        for password, right in (LONG_PASSWORD, True), (LONG_PASSWORD[:72] + "x" * 999, True), (LONG_PASSWORD[:71], False):
+            done = kvctl("get", "k", f"--user=root:{password}", endpoints=member.endpoint, check=False)
+            self.assertEqual(done.returncode == 0, right, done.stderr)
 
 
 class BadInputTest(MoveCase):
@@ -443,4 +491,5 @@ if __name__ == "__main__":
     if os.environ.get("KVD_REWRITE"):
         for each in VERSIONS:
             record(each)
+        record_directories()
     unittest.main()

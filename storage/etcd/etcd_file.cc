@@ -177,8 +177,10 @@ absl::Status EtcdReader::ReadUsers(Users& users) {
     authpb::User user;
     if (!found) return bolt_.Damaged("there are users, but the bucket \"auth\" is missing");
     if (!Parse(user, value) || user.name() != name) return bolt_.Damaged("a user is malformed");
+    // etcd does not store when a password has changed. It refuses all tokens of older revisions.
     users.users[user.name()] = {.password_hash = user.password(),
                                 .no_password = user.options().no_password(),
+                                .password_revision = users.revision,
                                 .roles = {user.roles().begin(), user.roles().end()}};
     return absl::OkStatus();
   };

@@ -34,6 +34,7 @@ from stores import (BIN, PASSWORD, VERSIONS, Store, Writer, answers, assert_same
 from certificates import Authority
 from cluster import Cluster, await_condition, fetch, kvctl, with_mounts
 from join_test import joiners
+from users import INVALID, Client
 
 FILES = pathlib.Path(__file__).resolve().parent / "files"
 ROOT = f"--user=root:{PASSWORD}"
@@ -244,6 +245,13 @@ class Etcd34Test(MoveCase):
         for password, right in (LONG_PASSWORD, True), (LONG_PASSWORD[:72] + "x" * 999, True), (LONG_PASSWORD[:71], False):
             done = kvctl("get", "k", f"--user=root:{password}", endpoints=member.endpoint, check=False)
             self.assertEqual(done.returncode == 0, right, done.stderr)
+
+    def test_a_jwt_from_before_a_new_password_stays_revoked(self):
+        member = self.moved(jwt_flag(self.folder / "wal/jwt.crt"))
+        old, new = (self.folder / "wal/tokens").read_text().split()
+        Client(member, new).do("KV/Put", "k")
+        for method in "KV/Range", "KV/Put":
+            self.assertEqual(Client(member, old).ask(method, "k"), INVALID)
 
 
 class BadInputTest(MoveCase):

@@ -12,6 +12,7 @@
 #include "base/status.h"
 #include "storage/etcd/etcd_file.h"
 #include "storage/etcd/state_builder.h"
+#include "storage/etcd/v2_keys.h"
 #include "storage/files.h"
 
 namespace kv {
@@ -120,6 +121,7 @@ class EtcdImport {
                              : "The members of etcd differed: check that this file has the data "
                                "that you want"));
     }
+    if (const auto warning = WarningAboutV2Keys(env_, path_)) backup_.warnings.push_back(*warning);
     reader_ = std::move(reader);
     return absl::OkStatus();
   }

@@ -253,6 +253,18 @@ class Etcd34Test(MoveCase):
         for method in "KV/Range", "KV/Put":
             self.assertEqual(Client(member, old).ask(method, "k"), INVALID)
 
+    def test_a_restore_warns_about_keys_of_the_v2_api(self):
+        def warnings(source):
+            return snapshot("restore", self.folder / source, "--data-dir", tempfile.mkdtemp(dir=self.folder)).stderr
+
+        for source in "wal", "snap", "wal/member/snap/db":
+            self.assertIn("have written keys to this etcd with the v2 API", warnings(source))
+        for file in *self.folder.glob("*/member/wal/*.wal"), *self.folder.glob("*/member/snap/*.snap"):
+            file.write_bytes(file.read_bytes().replace(b"/1/network", b"/0/network"))  # etcd's own keys are below /0.
+        self.assertNotIn("v2 API", warnings("wal") + warnings("snap"))
+        shutil.rmtree(self.folder / "wal/member/wal")  # etcd's --wal-dir may name another place.
+        self.assertIn("cannot check whether this etcd has keys of the v2 API", warnings("wal"))
+
 
 class BadInputTest(MoveCase):
     def check_refused(self, file, pattern, *flags):

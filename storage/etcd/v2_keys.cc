@@ -1,0 +1,94 @@
+#include "storage/etcd/v2_keys.h"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <string_view>
+#include <vector>
+
+#include "base/status.h"
+#include "storage/files.h"
+
+namespace kv {
+namespace {
+
+constexpr size_t kPatternBytesMax = 32;
+
+// A snapshot has the v2 store as JSON. The keys of clients are below /1, and etcd's own below /0.
+bool HasV2Node(std::string_view bytes) { return bytes.find(R"({"Path":"/1/)") != bytes.npos; }
+
+// In the log, a v2 request is a protobuf message. Its field 2 is the method, and field 3 the path.
+bool HasV2Write(std::string_view bytes) {
+  for (const std::string_view method : {"\x12\x03PUT\x1a", "\x12\x04POST\x1a"}) {
+    for (size_t at = bytes.find(method); at != bytes.npos; at = bytes.find(method, at + 1)) {
+      const std::string_view field = bytes.substr(at + method.size());
+      // The path follows its length, a varint.
+      const auto last = std::ranges::find_if(field, [](char byte) { return (byte & 0x80) == 0; });
+      if (last != field.end() && std::string_view(last + 1, field.end()).starts_with("/1"))
+        return true;
+    }
+  }
+  return false;
+}
+
+// Returns the paths of the files with this suffix, the oldest first.
+absl::StatusOr<std::vector<std::string>> FilesWithSuffix(rocksdb::Env* env,
+                                                         const std::string& folder,
+                                                         std::string_view suffix) {
+  std::vector<std::string> paths;
+  ASSIGN_OR_RETURN(const bool exists, FileExists(env, folder));
+  if (!exists) return paths;
+  ASSIGN_OR_RETURN(const std::vector<std::string> names, ListDirectory(env, folder));
+  for (const std::string& name : names) {
+    if (name.ends_with(suffix)) paths.push_back(fmt::format("{}/{}", folder, name));
+  }
+  std::ranges::sort(paths);
+  return paths;
+}
+
+absl::StatusOr<bool> FileMatches(rocksdb::Env* env, const std::string& path,
+                                 bool (*matches)(std::string_view)) {
+  InputFile file(env, path);
+  std::string window;
+  while (!matches(window)) {
+    ASSIGN_OR_RETURN(const std::string piece, file.Next());
+    if (piece.empty()) return false;
+    window.erase(0, window.size() - std::min(window.size(), kPatternBytesMax));
+    window += piece;
+  }
+  return true;
+}
+
+absl::StatusOr<bool> HasV2Keys(rocksdb::Env* env, const std::string& member) {
+  bool found = false;
+  ASSIGN_OR_RETURN(const auto snapshots, FilesWithSuffix(env, member + "/snap", ".snap"));
+  if (!snapshots.empty()) {
+    ASSIGN_OR_RETURN(found, FileMatches(env, snapshots.back(), HasV2Node));
+  }
+  if (found) return true;
+  ASSIGN_OR_RETURN(const auto logs, FilesWithSuffix(env, member + "/wal", ".wal"));
+  if (logs.empty()) {
+    return MakeStatus(absl::StatusCode::kNotFound, "its write-ahead log is not in {}/wal", member);
+  }
+  for (size_t i = 0; !found && i < logs.size(); ++i) {
+    ASSIGN_OR_RETURN(found, FileMatches(env, logs[i], HasV2Write));
+  }
+  return found;
+}
+
+}  // namespace
+
+std::optional<std::string> WarningAboutV2Keys(rocksdb::Env* env, const std::string& database) {
+  if (!database.ends_with("snap/db")) return std::nullopt;
+  const absl::StatusOr<bool> found = HasV2Keys(env, ParentDirectory(ParentDirectory(database)));
+  if (found.ok() && !*found) return std::nullopt;
+  return fmt::format(
+      "{}. Such keys are not restored, because kvd has only the v3 API. If a client still needs "
+      "them, keep etcd and its directory. etcd 3.4 or 3.5 with --enable-v2 lists them at "
+      "/v2/keys?recursive=true",
+      found.ok() ? "clients have written keys to this etcd with the v2 API"
+                 : fmt::format("cannot check whether this etcd has keys of the v2 API: {}",
+                               Message(found.status())));
+}
+
+}  // namespace kv

@@ -1,0 +1,18 @@
+// Detects keys of etcd's v2 API in a data directory. A restore cannot move them: they are not in
+// the database, but only in etcd's Raft snapshots and its write-ahead log.
+#pragma once
+
+#include <optional>
+#include <string>
+
+namespace rocksdb {
+class Env;
+}  // namespace rocksdb
+
+namespace kv {
+
+// Returns a warning if the files around `database` (member/snap/db) show such keys, or cannot be
+// read. It does not replay the log, so the keys may have been deleted since.
+std::optional<std::string> WarningAboutV2Keys(rocksdb::Env* env, const std::string& database);
+
+}  // namespace kv

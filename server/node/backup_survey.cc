@@ -2,9 +2,11 @@
 
 #include <fmt/format.h>
 
+#include <algorithm>
 #include <utility>
 
 #include "base/status.h"
+#include "server/backup/restore.h"
 #include "storage/archive/restorable_end.h"
 
 namespace kv {
@@ -32,15 +34,17 @@ struct BackupSurvey::Request {
   const absl::Duration deadline;
   Done done;
   std::vector<cluster::BackupEnd> ends{};
+  Revision highest = 0;
 
   void Finish() {
-    if (done) std::exchange(done, nullptr)(ends);
+    for (const cluster::BackupEnd& end : ends) highest = std::max(highest, end.revision);
+    if (done) std::exchange(done, nullptr)(ends, highest);
   }
 };
 
 void BackupSurvey::Read(uint64_t cluster_id, absl::Duration timeout, Done done) {
   const backup::Options& options = context_.config.backup;
-  if (options.store == nullptr) return std::move(done)({});
+  if (options.store == nullptr) return std::move(done)({}, 0);
   if (reader_ == nullptr) reader_ = context_.runtime.NewSequence("backup-survey");
   const auto request =
       std::make_shared<Request>(Request{context_.runtime.Uptime() + timeout, std::move(done)});
@@ -73,7 +77,12 @@ void BackupSurvey::ReadStore(const std::shared_ptr<Request>& request, uint64_t f
       add(ToBackupEnd(options, id, archive::FindRestorableEnd({options.store, id, *keys})));
     }
   }
-  context_.handle->Post([request] { request->Finish(); });
+  RestoreOrder order;
+  if (ids.ok()) backup::BeginAboveClusters(*options.store, order).IgnoreError();
+  context_.handle->Post([request, highest = order.above] {
+    request->highest = highest;
+    request->Finish();
+  });
 }
 
 }  // namespace kv

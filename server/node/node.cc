@@ -254,8 +254,8 @@ void Node::GatherFacts(absl::Duration backup_timeout, FactsGathered done) {
                                            .node_status = startup_.node_status()});
                 backups_.Read(
                     self.cluster_id, backup_timeout,
-                    [seen = std::move(seen),
-                     done = std::move(done)](std::vector<cluster::BackupEnd> ends) mutable {
+                    [seen = std::move(seen), done = std::move(done)](
+                        std::vector<cluster::BackupEnd> ends, Revision) mutable {
                       std::move(done)(cluster::WithoutDuplicates({seen, std::move(ends)}));
                     });
               });

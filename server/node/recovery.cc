@@ -83,7 +83,9 @@ void ForcedRecovery::Decide() {
 // This comes late, because members that are only cut off may still upload.
 void ForcedRecovery::ReadBackups() {
   backups_.Read(
-      self_.cluster_id, BackupSurvey::kTimeout, [this](std::vector<cluster::BackupEnd> ends) {
+      self_.cluster_id, BackupSurvey::kTimeout,
+      [this](std::vector<cluster::BackupEnd> ends, Revision highest) {
+        highest_in_backups_ = highest;
         for (const cluster::BackupEnd& end : ends) {
           if (end.error.empty()) continue;
           context_.Warn("--force-new-cluster: cannot tell whether the backup has newer data: " +
@@ -105,20 +107,22 @@ absl::StatusOr<RestoreOrder> ForcedRecovery::BackUpOwnData() {
   ASSIGN_OR_RETURN(const std::string path, BeginRestore(context_.env, context_.config.data_dir));
   ASSIGN_OR_RETURN(const KvMachine::Copied copied, data.machine->CopyWith(rest, path));
   RETURN_IF_ERROR(VerifySnapshot(context_.env, path).status());
+  RestoreOrder order{.cluster_id = self_.cluster_id,
+                     .revision = copied.head.revision,
+                     .machine_version = copied.cluster_version,
+                     .bump = kRevisionBump,
+                     .mark_compacted = true,
+                     .above = highest_in_backups_};
   // Clients may have seen the revisions of any other history. A successor that does not answer has
   // begun about one bump above this disk.
-  Revision highest = copied.head.revision;
-  if (self_.superseded_by != 0) highest += static_cast<Revision>(kRevisionBump);
-  for (const auto& backup : facts_.others.backups) highest = std::max(highest, backup.revision);
-  for (const cluster::NodeStatus* other : DisksAmong(facts_.others.processes)) {
-    highest = std::max(highest, other->holds->revision);
+  if (self_.superseded_by != 0) {
+    order.above = std::max(order.above, order.revision + static_cast<Revision>(kRevisionBump));
   }
-  highest = std::min(highest, std::max(kRevisionMax, copied.head.revision));
-  return RestoreOrder{.cluster_id = self_.cluster_id,
-                      .revision = copied.head.revision,
-                      .machine_version = copied.cluster_version,
-                      .bump = static_cast<uint64_t>(highest - copied.head.revision) + kRevisionBump,
-                      .mark_compacted = true};
+  for (const cluster::NodeStatus* other : DisksAmong(facts_.others.processes)) {
+    order.above = std::max(order.above, other->holds->revision);
+  }
+  order.bump = order.BumpFor(order.revision);
+  return order;
 }
 
 // The other members are lost, so no agreement is possible. Until the identity is written nothing

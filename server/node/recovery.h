@@ -41,6 +41,7 @@ class ForcedRecovery {
   Done done_;
   cluster::ForceFacts facts_;
   BackupSurvey backups_{context_};
+  Revision highest_in_backups_ = 0;
   int surveys_ = 0;  // So many have shown that the cluster is lost.
 };
 

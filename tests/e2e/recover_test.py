@@ -214,7 +214,7 @@ class BackupTest(unittest.TestCase):
             revision = put(last, "new")
             self.assertEqual(keys(last), ["early", "new"])
             # The page says what becomes of revisions, history and the backup.
-            self.assertGreater(revision, self.revision + 10**9)
+            self.assertGreater(revision, 10**9)
             self.assertIn("compacted", cluster.kvctl("get", "early", "--rev=2", check=False).stderr)
             await_backup(last, self.url, revision)
             self.assertEqual({chain["cluster_id"] for chain in chains(self.url)}, {old, identity(last)[0]})

@@ -335,8 +335,10 @@ void RecoveryRun::Restore(uint64_t cluster_id, const archive::Target& target) {
                                       .target = target,
                                       .machine_version = cluster_.options().machine_version,
                                       .open_database = first.disk->opener()};
-  const auto restored = PrepareRestore(options.env, backup::ReadArchive(planner, options), "/data",
-                                       {.bump = kRevisionBump, .mark_compacted = true});
+  RestoreOrder order{.bump = kRevisionBump, .mark_compacted = true};
+  KV_CHECK(backup::BeginAboveClusters(store_, order).ok());
+  const auto restored =
+      PrepareRestore(options.env, backup::ReadArchive(planner, options), "/data", order);
   if (!restored.ok())
     FailRun(fmt::format("the plan's restore fails: {}", Message(restored.status())));
   for (Host& host : cluster_.hosts()) cluster_.Start(host);

@@ -2,6 +2,7 @@
 
 import base64
 import contextlib
+import itertools
 import json
 import lzma
 import pathlib
@@ -570,12 +571,12 @@ def cordoned(nodes):
             sh("kubectl", "uncordon", node)
 
 
-def install_apart(release):
+def install_apart(release, **values):
     """Each of three pods on a node of its own, kvd-0 not on the gateway. The nodes, by pod."""
     behind = gateway()
     with cordoned([behind] if behind else []):
         release.k("create", "quota", "one", "--hard=pods=1")
-        release.install(wait=False, spread={"mode": "hard"})
+        release.install(wait=False, spread={"mode": "hard"}, **values)
         await_condition("kvd-0 to have a node", lambda: "kvd-0" in release.pods() and
                         "nodeName" in release.pods()["kvd-0"]["spec"] or "none")
     release.k("delete", "quota", "one")
@@ -1474,6 +1475,77 @@ def restore_as_the_page_says(release, url, lost):
     await_condition("forget", lambda: (result := sh(*forget, check=False)).returncode == 0 or result.stderr)
 
 
+def await_plan(release, pod, words):
+    """Returns the steps of the recovery plan, once it has these words."""
+    plans = []
+
+    def planned():
+        plans.append(in_pod(release, pod, "recover", "plan", "-w", "json", check=False).stdout)
+        return words in plans[-1] or plans[-1]
+    await_condition(f"a plan with {words!r}", planned)
+    return json.loads(plans[-1])["steps"]
+
+
+def follow(release, steps):
+    """Runs the commands among the steps of a plan. `forget` works only when its pod has halted."""
+    for step in map(str.strip, steps):
+        if step.startswith("helm "):
+            sh(release.helm, *(str(CHART) if word == "helm/kvd" else word for word in shlex.split(step)[1:]))
+        elif "cluster forget" in step:
+            await_condition(step, lambda: (result := sh(*shlex.split(step), check=False)).returncode == 0 or result.stderr)
+        elif step.startswith("kubectl "):
+            sh(*shlex.split(step))
+
+
+def put_in(release, pod, key):
+    await_condition(f"a put in {pod}", lambda: (
+        result := in_pod(release, pod, "put", key, "v", check=False)).returncode == 0 or result.stderr)
+
+
+def check_keys(release, expected):
+    release.await_members(3)
+    release.ready(3)
+    for pod in release.pods():
+        if (keys := in_pod(release, pod, "get", "/", "--prefix", "--keys-only").stdout.split()) != expected:
+            raise Failed(f"{pod} has {keys} instead of {expected}")
+
+
+def s10_fork(options):
+    """a pod that is only cut off is forced; the operator then keeps the history of the others"""
+    if not options.chaos:
+        raise Skipped("nodes cannot be cut off without --chaos")
+    with Release(options, "kvd-s10-fork") as release:
+        nodes = install_apart(release)
+        with trouble(options, "isolate", "heal", nodes["kvd-2"], nodes["kvd-0"], nodes["kvd-1"]):
+            put_in(release, "kvd-0", "/old")
+            follow(release, await_plan(release, "kvd-2", "lost its quorum"))
+            put_in(release, "kvd-2", "/new")
+        await_said(release, ["kvd-0", "kvd-1"], "the history has forked")
+        steps = await_plan(release, "kvd-2", "(kvd-0, kvd-1; revision")
+        follow(release, itertools.dropwhile(lambda step: not step.startswith("or keep"), steps))
+        check_keys(release, ["/old"])
+        return ["three members have the chosen history"]
+
+
+def s10_backup(options):
+    """two volumes are lost, and the backup is newer than the third; the plan restores it"""
+    if not options.chaos:
+        raise Skipped("nodes cannot be cut off without --chaos")
+    with s3_server(options) as (url, ca), Release(options, "kvd-s10-backup") as release:
+        release.k("create", "secret", "generic", "kvd-backup", f"--from-literal=ca.crt={ca}",
+                  f"--from-literal=keys={sh(KVCTL, 'backup', 'key').stdout}",
+                  f"--from-literal=credentials=[default]\naws_access_key_id = {KEY_ID}\naws_secret_access_key = {SECRET}")
+        nodes = install_apart(release, backup={"url": url, "secretName": "kvd-backup", "privateCa": True})
+        with trouble(options, "isolate", "heal", nodes["kvd-2"], nodes["kvd-0"], nodes["kvd-1"]):
+            put_in(release, "kvd-0", "/late")
+            await_said(release, ["kvd-0"], "all writes")
+            lose_volumes(release, ["kvd-0", "kvd-1"])
+            await_said(release, ["kvd-0", "kvd-1"], "waits for")
+        follow(release, await_plan(release, "kvd-0", "newer than the disk of kvd-2"))
+        check_keys(release, ["/late"])
+        return ["three members have the write that only the backup had"]
+
+
 def s30(options):
     """all volumes are lost during writes; the cluster comes back from S3, and has lost at most 15 s"""
     with s3_server(options) as (url, ca), Release(options, "kvd-s30") as release:
@@ -1529,7 +1601,7 @@ ALL = {
     "S04": s04, "S05": s05, "S06": s06, "S06b": s06b, "S07": s07, "S08": s08,
     "S08-machine": s08_machine,
     "S09": s09,
-    "S10": s10, "S11": s11,
+    "S10": s10, "S10-fork": s10_fork, "S10-backup": s10_backup, "S11": s11,
     "S12": s12, "S13": s13, "S14": s14,
     "S15": s15, "S16": s16, "S16-power": s16_power, "S16-pause": s16_pause,
     "S16-twin": s16_twin, "S16-oom": s16_oom,

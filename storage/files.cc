@@ -255,7 +255,7 @@ uint64_t RecordBytes(std::string_view head) {
 }
 
 absl::StatusOr<Record> DecodeRecord(std::string_view bytes, std::string_view kind,
-                                    std::string_view origin) {
+                                    std::string_view origin, uint32_t known_format) {
   if (bytes.size() < kFrameBytes) {
     return MakeStatus(absl::StatusCode::kDataLoss,
                       "{} is damaged: it has only {} bytes, too few for a file of kind \"{}\"; "
@@ -296,12 +296,12 @@ absl::StatusOr<Record> DecodeRecord(std::string_view bytes, std::string_view kin
                       "{} is a file of kind \"{}\" instead of \"{}\"; put the right file there",
                       origin, found, kind);
   }
-  if (record.minimum_reader > kDiskFormat) {
+  if (record.minimum_reader > known_format) {
     return MakeStatus(
         absl::StatusCode::kFailedPrecondition,
         "{} was written by a newer release: it needs a reader of format {}, but this release reads "
         "formats up to {}; start the release that wrote it, or a newer one",
-        origin, record.minimum_reader, kDiskFormat);
+        origin, record.minimum_reader, known_format);
   }
   return record;
 }

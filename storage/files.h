@@ -120,8 +120,9 @@ inline constexpr size_t kRecordHeadBytes = 28;
 uint64_t RecordBytes(std::string_view head);
 // Decodes a record of the given kind. Fails if the record is damaged, has another kind, is from a
 // development build or needs a newer reader. The error names `origin` (a path) and the next step.
+// `known_format` is the newest format that the caller understands.
 absl::StatusOr<Record> DecodeRecord(std::string_view bytes, std::string_view kind,
-                                    std::string_view origin);
+                                    std::string_view origin, uint32_t known_format = kDiskFormat);
 
 // Reads the record at `path`; returns nothing if there is no file. The record is durable when it
 // returns, even if its writer died before the last sync, so callers may act on it.

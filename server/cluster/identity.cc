@@ -11,6 +11,9 @@ namespace kv::cluster {
 namespace {
 
 constexpr char kKind[] = "identity";
+// Only the identity of a member that waits after a fork has this format. 0.1.0 must refuse it,
+// because it would serve again, or join the successor without the operator's choice.
+constexpr uint32_t kForkedFormat = 2;
 
 bool IsUuid(std::string_view text) {
   return text.size() == 32 && std::ranges::all_of(text, [](char c) {
@@ -78,6 +81,9 @@ bool HoldsBackup(const std::vector<Founder>& founders) {
 
 std::string EncodeIdentity(const Identity& identity) {
   Record record{.kind = kKind};
+  if (identity.state == State::kMember && identity.superseded_by != 0) {
+    record.format = record.minimum_reader = kForkedFormat;
+  }
   std::string& body = record.body;
   PutU8(body, static_cast<uint8_t>(identity.state));
   PutBytes(body, identity.node_uuid);
@@ -97,7 +103,7 @@ std::string EncodeIdentity(const Identity& identity) {
 }
 
 absl::StatusOr<Identity> DecodeIdentity(std::string_view bytes, std::string_view origin) {
-  ASSIGN_OR_RETURN(const Record record, DecodeRecord(bytes, kKind, origin));
+  ASSIGN_OR_RETURN(const Record record, DecodeRecord(bytes, kKind, origin, kForkedFormat));
   ByteReader reader(record.body);
   Identity identity;
   identity.state = static_cast<State>(reader.U8());

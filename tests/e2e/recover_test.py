@@ -256,6 +256,8 @@ class ForkTest(unittest.TestCase):
             member.await_log("HALTED: .* the history has forked")
         self.assertRegex(said, "switched off.* cannot tell a dead member from one that is cut off")
         majority[1].kill()
+        minimum_reader = struct.unpack_from("<I", (majority[1].data_dir / "identity").read_bytes(), 20)[0]
+        self.assertGreater(minimum_reader, 1, "0.1.0 must refuse this disk")
         majority[1].start()
         for member in cluster.members:
             await_status(member, "the history has forked")

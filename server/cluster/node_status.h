@@ -23,7 +23,7 @@ struct Holding {
   Term term = 0;  // Of the hard state.
   Position last;
   Index commit = 0;
-  int64_t revision = 0;
+  int64_t revision = 0;     // 0: not known, because the committed log is not applied yet.
   raft::Members members{};  // The newest configuration in the log.
   int64_t time_ms = 0;      // The time of the applied state (Head::time_ms).
   bool stale = false;       // The disk is State::kStale.

@@ -6,6 +6,7 @@
 
 #include <algorithm>
 #include <iterator>
+#include <span>
 #include <utility>
 
 #include "base/failpoint.h"
@@ -345,19 +346,39 @@ absl::StatusOr<MemberData> DataDirectory::OpenLogAndState() {
   }
   ASSIGN_OR_RETURN(data.stored,
                    Recover(std::move(contents), *data.log, *data.floor, *data.machine));
-  const Head head = data.machine->head();
-  holding_ = {.term = data.stored.hard_state.term,
-              .last = data.stored.entries.empty() ? data.stored.base : last,
-              .commit = std::max(data.stored.applied, data.stored.commit),
-              .revision = head.revision,
-              .members = NewestMembers(data.stored),
-              .time_ms = head.time_ms,
-              .stale = identity_.state == cluster::State::kStale};
-  ancestors_ = cluster::DecodeAncestors(data.machine->Ancestors());
+  Remember(data);
   context_.Info(fmt::format("log and state are open: log={} term={} state={} took={}ms", last.index,
                             data.stored.hard_state.term, data.stored.applied,
                             absl::ToInt64Milliseconds(context_.runtime.Uptime() - begun)));
   return data;
+}
+
+absl::Status DataDirectory::Inspect() {
+  ASSIGN_OR_RETURN(const MemberData data, Open(std::nullopt));
+  std::vector<Committed> committed;
+  for (const EntryPtr& entry : data.stored.entries) {
+    if (entry->index > data.stored.applied && entry->index <= data.stored.commit)
+      committed.push_back({entry});
+  }
+  for (std::span<const Committed> run = committed; !run.empty();) {
+    run = run.subspan(data.machine->Apply(run).size());
+  }
+  Remember(data);
+  return absl::OkStatus();
+}
+
+void DataDirectory::Remember(const MemberData& data) {
+  const raft::StoredState& stored = data.stored;
+  const Head head = data.machine->head();
+  const bool is_applied = head.applied.index >= stored.commit;
+  holding_ = {.term = stored.hard_state.term,
+              .last = stored.entries.empty() ? stored.base : stored.entries.back()->position(),
+              .commit = std::max(stored.applied, stored.commit),
+              .revision = is_applied ? head.revision : 0,
+              .members = NewestMembers(stored),
+              .time_ms = is_applied ? head.time_ms : 0,
+              .stale = identity_.state == cluster::State::kStale};
+  ancestors_ = cluster::DecodeAncestors(data.machine->Ancestors());
 }
 
 void DataDirectory::Describe(cluster::NodeStatus& status) const {

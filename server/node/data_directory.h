@@ -55,6 +55,9 @@ class DataDirectory {
   // For a member: opens log and state. The first call creates them; a disk that has joined then
   // needs `joined`, the members that admitted it.
   absl::StatusOr<MemberData> Open(const std::optional<raft::Members>& joined);
+  // For a disk whose replica does not run: applies the committed log, so that Describe knows its
+  // revision. Closes log and state again.
+  absl::Status Inspect();
 
   const cluster::Identity& identity() const { return identity_; }
   void set_identity(cluster::Identity written) { identity_ = std::move(written); }
@@ -96,6 +99,7 @@ class DataDirectory {
                            const std::optional<PendingRestore>& restore);
   absl::StatusOr<MemberData> OpenLogAndState();
   absl::StatusOr<LogStore::Contents> OpenLog(bool create, MemberData& data);
+  void Remember(const MemberData& data);
   KvMachineOptions MachineOptions();
   void EndAs(cluster::State state, std::string message);
   bool RecordEnd(cluster::State state, std::string& message);

@@ -18,7 +18,7 @@ constexpr int kLossSurveys = 5;
 }  // namespace
 
 void ForcedRecovery::Start() {
-  if (absl::Status read = ReadMembers(); !read.ok()) return std::move(done_)(std::move(read));
+  if (absl::Status read = ReadOwnLog(); !read.ok()) return std::move(done_)(std::move(read));
   context_.Warn(fmt::format(
       "--force-new-cluster: checking that the other members are lost before this member "
       "continues alone: cluster={:x} member={:x}",
@@ -26,9 +26,13 @@ void ForcedRecovery::Start() {
   Survey();
 }
 
-absl::Status ForcedRecovery::ReadMembers() {
-  ASSIGN_OR_RETURN(const MemberData data, disk_.Open(std::nullopt));
-  if (data.stored.entries.empty() && data.stored.base == cluster::kFoundingPosition) {
+absl::Status ForcedRecovery::ReadOwnLog() {
+  RETURN_IF_ERROR(disk_.Inspect());
+  facts_ = {.self = self_,
+            .given_up = context_.config.force_new_cluster,
+            .discards_newer = context_.config.force_discards_newer};
+  disk_.Describe(facts_.self);
+  if (facts_.self.holds->last == cluster::kFoundingPosition) {
     return MakeStatus(
         absl::StatusCode::kFailedPrecondition,
         "--force-new-cluster: this member never received any data of cluster {:x}, so the new "
@@ -36,10 +40,6 @@ absl::Status ForcedRecovery::ReadMembers() {
         "backup",
         self_.cluster_id);
   }
-  facts_ = {.self = self_,
-            .given_up = context_.config.force_new_cluster,
-            .discards_newer = context_.config.force_discards_newer};
-  disk_.Describe(facts_.self);
   return absl::OkStatus();
 }
 

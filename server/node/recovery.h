@@ -28,7 +28,7 @@ class ForcedRecovery {
   void Start();
 
  private:
-  absl::Status ReadMembers();
+  absl::Status ReadOwnLog();
   void Survey();
   void Decide();
   void ReadBackups();

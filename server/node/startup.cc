@@ -40,7 +40,7 @@ void Startup::LoadDisk() {
   if (!holds_data) return BecomeMember();
   if (context_.config.force_new_cluster != replaceable) {
     // A stale disk reports its log, because it may be all that is left. It can join without it.
-    if (identity.state == cluster::State::kStale) disk_.Open(std::nullopt).IgnoreError();
+    if (identity.state == cluster::State::kStale) disk_.Inspect().IgnoreError();
     return BecomeMember();
   }
   forced_recovery_.emplace(context_, disk_, node_status(), [this](const absl::Status& recovered) {

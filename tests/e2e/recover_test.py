@@ -194,6 +194,7 @@ class BackupTest(unittest.TestCase):
             last.await_log("HALTED: --force-new-cluster would lose writes: the backup|creating a new cluster")
             said = await_plan([last], "cluster")
             self.assertRegex(said, rf"(?m)^backup +found +{identity(last)[0]} .* {self.revision} ")
+            self.assertIn(f"newer than the disk of m3 (revision {self.revision - 1})", said)
             self.assertNotIn("--force-new-cluster", said.partition("\nnext:")[2])
             move_away(last)
             restore = re.search(r"run this on m3:\n +(kvctl .*)", said)[1]

@@ -86,10 +86,12 @@ Planned AskForPlan(const Session& session, absl::Duration timeout) {
         std::ranges::count_if(planned.response.backups(), &RecoverPlanResponse::Backup::has_log);
     return std::tuple(planned.ok(), can_merge(planned), backups, newest);
   });
-  if (best->ok() && !can_merge(*best)) {
+  for (const Planned& planned : plans) {
+    if (!planned.ok() || can_merge(planned)) continue;
     Warn(
-        "kvd 0.1.0 has made this plan, without the backup and the other endpoints; compare it with "
-        "\"kvctl backup list\"");
+        fmt::format("{} runs kvd 0.1.0, whose plan ignores the backup and the other endpoints; "
+                    "upgrade it, or compare the plan with \"kvctl backup list\"",
+                    planned.endpoint));
   }
   if (plans.size() == 1 || !can_merge(*best)) return *best;
   kvd::v1::RecoverPlanRequest all;
@@ -114,6 +116,7 @@ Outcome ShowPlan(const Arguments& arguments) {
       session, arguments.Given("command-timeout") ? session.call_options().timeout : kPlanTimeout);
   if (!planned.ok()) return Refused(ErrorText(planned), planned.status.code());
   for (auto& process : *planned.response.mutable_processes()) process.clear_report();
+  for (auto& backup : *planned.response.mutable_backups()) backup.clear_ancestors();
   Print(WantsJson(arguments) ? JsonLineOf(planned.response) : PlanText(planned.response));
   return kOk;
 }

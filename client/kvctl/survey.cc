@@ -20,11 +20,11 @@ MemberSurvey AskMember(const Session& session, const std::string& endpoint) {
   call.timeout = std::min(call.timeout, session.options().dial_timeout + absl::Seconds(1));
   // A process that does not serve says why. Servers other than kvd do not have this method.
   auto node_status = member.CallAndWait(client::kNodeStatus, kvd::v1::NodeStatusRequest(), call);
+  line.name = node_status.response.name();
   line.version = node_status.response.version();
   line.warnings.assign(node_status.response.warnings().begin(),
                        node_status.response.warnings().end());
   if (node_status.ok() && node_status.response.waits_size() > 0) {
-    line.name = node_status.response.name();
     line.id = node_status.response.member_id();
     line.node_status = std::move(node_status.response);
     return line;

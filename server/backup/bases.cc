@@ -231,10 +231,11 @@ absl::Status Bases::BeginBase(const archive::Archive& archive) {
   if (MUTANT("backup.base_has_time_of_upload")) at.time = parts_.Now();
   ASSIGN_OR_RETURN(const uint32_t hash,
                    view.WithCancel([this] { return IsOurTurn(); }).HashState());
-  ASSIGN_OR_RETURN(
-      upload_, BaseUpload::Begin(
-                   archive, {parts_.env, path, at, hash, parts_.Now(), view.head().applied.term},
-                   damaged_ ? BaseUpload::Reuse::kNo : BaseUpload::Reuse::kYes));
+  ASSIGN_OR_RETURN(upload_,
+                   BaseUpload::Begin(archive,
+                                     {parts_.env, path, at, hash, parts_.Now(),
+                                      view.head().applied.term, parts_.machine.Ancestors()},
+                                     damaged_ ? BaseUpload::Reuse::kNo : BaseUpload::Reuse::kYes));
   return absl::OkStatus();
 }
 

@@ -28,19 +28,31 @@ ForceDecision Refused(const ForceFacts& facts, std::string_view why) {
                                 facts.given_up, why)};
 }
 
+ForceDecision WouldLoseWrites(const ForceFacts& facts, std::string_view why) {
+  return {
+      .kind = ForceKind::kRefused,
+      .reason = fmt::format(
+          "--force-new-cluster would lose writes: {}. Next: start this member without the flag, "
+          "and follow "
+          "\"kvctl recover plan\". To lose those writes instead, use --force-new-cluster={}={:x}{}",
+          why, facts.self.name, facts.given_up, kDiscardNewer)};
+}
+
 ForceDecision DecideByData(const ForceFacts& facts) {
   if (facts.discards_newer) return {};
+  if (const BackupEnd* backup = BackupOfSuccessor(facts.others, facts.given_up)) {
+    return WouldLoseWrites(
+        facts,
+        fmt::format("the backup {} has cluster {:x}, which has already replaced cluster {:x}",
+                    backup->url, backup->cluster_id, facts.given_up));
+  }
   const Position own = facts.self.holds->last;
-  const auto refuse = [&](const std::string& source, Position last) -> ForceDecision {
-    return {.kind = ForceKind::kRefused,
-            .reason = fmt::format("--force-new-cluster would lose writes: {} reaches entry {} of "
-                                  "term {}, but the log on this "
-                                  "disk ends at entry {} of term {}. Next: start this member "
-                                  "without the flag, and follow "
-                                  "\"kvctl recover plan\". To lose those writes instead, use "
-                                  "--force-new-cluster={}={:x}{}",
-                                  source, last.index, last.term, own.index, own.term,
-                                  facts.self.name, facts.given_up, kDiscardNewer)};
+  const auto refuse = [&](const std::string& source, Position last) {
+    return WouldLoseWrites(
+        facts,
+        fmt::format(
+            "{} reaches entry {} of term {}, but the log on this disk ends at entry {} of term {}",
+            source, last.index, last.term, own.index, own.term));
   };
   if (const BackupEnd* backup = NewerBackup(facts.others, facts.self)) {
     return refuse("the backup " + backup->url, backup->last);

@@ -70,7 +70,9 @@ std::vector<std::string> DescribeForks(const NodeStatus& self,
                                        const std::vector<PeerStatus>& seen) {
   std::map<uint64_t, std::set<std::string>> names;
   for (const NodeStatus* disk : DisksAmong(seen)) {
-    if (disk->holds->stale) continue;
+    const Ancestor* ancestor = FindAncestor(self, disk->cluster_id);
+    const bool is_behind = ancestor != nullptr && !IsNewer(disk->holds->last, ancestor->kept);
+    if (is_behind || disk->holds->stale) continue;
     const auto is_shared = [disk](const Ancestor& own) {
       return own.cluster_id == disk->cluster_id || FindAncestor(*disk, own.cluster_id) != nullptr;
     };

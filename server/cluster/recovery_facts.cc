@@ -75,4 +75,13 @@ const BackupEnd* NewerBackup(const RecoveryFacts& facts, const NodeStatus& disk)
   return newest;
 }
 
+const BackupEnd* BackupOfSuccessor(const RecoveryFacts& facts, uint64_t cluster_id) {
+  const BackupEnd* newest = nullptr;
+  for (const BackupEnd& backup : facts.backups) {
+    if (std::ranges::count(backup.ancestors, cluster_id, &Ancestor::cluster_id) == 0) continue;
+    if (newest == nullptr || backup.revision > newest->revision) newest = &backup;
+  }
+  return newest;
+}
+
 }  // namespace kv::cluster

@@ -21,6 +21,7 @@ struct BackupEnd {
   int64_t revision = 0;
   int64_t time_ms = 0;
   bool complete = false;  // False: a restore must name the revision, because objects are missing.
+  std::vector<Ancestor> ancestors{};
 };
 
 struct RecoveryFacts {
@@ -37,5 +38,8 @@ const NodeStatus* NewestDisk(const RecoveryFacts& facts, uint64_t cluster_id);
 // The backup of the disk's cluster, if it has a committed entry that the disk's whole log lacks.
 // Otherwise null. `disk.holds` must be set.
 const BackupEnd* NewerBackup(const RecoveryFacts& facts, const NodeStatus& disk);
+
+// The newest backup of a cluster that has replaced `cluster_id` by a forced recovery, or null.
+const BackupEnd* BackupOfSuccessor(const RecoveryFacts& facts, uint64_t cluster_id);
 
 }  // namespace kv::cluster

@@ -9,6 +9,7 @@
 
 #include "base/quoting.h"
 #include "base/status.h"
+#include "server/cluster/force.h"
 #include "server/cluster/fork.h"
 #include "server/replica/forward.h"
 
@@ -55,12 +56,18 @@ class RecoveryPlanner {
       PlanFork((*superseded)->cluster_id, (*superseded)->superseded_by);
     } else if (clusters.size() > 1) {
       PlanSeveralClusters(clusters);
+    } else if (const BackupEnd* backup = BackupOfSuccessor(facts_, *clusters.begin())) {
+      PlanOldDisks(*NewestDisk(facts_, *clusters.begin()), *backup);
     } else {
       PlanOneCluster(*NewestDisk(facts_, *clusters.begin()));
     }
     plan_.not_asked = UnknownDisks();
     for (const BackupEnd& backup : facts_.backups) {
       if (!backup.error.empty()) plan_.not_asked.push_back("the backup (" + backup.error + ")");
+    }
+    if (facts_.backups.empty() && !plan_.loss.empty()) {
+      plan_.not_asked.emplace_back(
+          "a continuous backup, if there is one (no endpoint has --backup-url)");
     }
     return std::move(plan_);
   }
@@ -135,7 +142,7 @@ class RecoveryPlanner {
           newest->cluster_id);
     }
     Step("if all disks are lost, restore the backup");
-    AddRestore(*newest);
+    AddRestore(*newest, newest->cluster_id);
   }
 
   void PlanFork(uint64_t old, uint64_t successor) {
@@ -147,18 +154,68 @@ class RecoveryPlanner {
     plan_.loss = "the writes that only the other history has; its data directories keep them";
     Step("choose one history, because kvd cannot merge them");
     Choice(fmt::format("either keep cluster {:x}:", successor));
-    AddGiveUp(old);
-    AddRejoin();
+    if (NewestDisk(facts_, successor) != nullptr) {
+      AddGiveUp(old);
+      AddRejoin();
+    } else {
+      // Without a member to join, the emptied disks would create an empty cluster.
+      AddFindSuccessor(successor, BackupOfSuccessor(facts_, old));
+    }
     Choice(fmt::format("or keep cluster {:x}:", old));
-    Step(
-        "stop the clients of cluster {:x}, and save its keys with \"kvctl export\" if you need "
-        "them",
-        successor);
-    if (const BackupEnd* backup = NewerBackup(facts_, best)) return AddRestore(*backup);
+    const bool answers = NewestDisk(facts_, successor) != nullptr;
+    if (answers) {
+      Step(
+          "stop the clients of cluster {:x}, and save its keys with \"kvctl export\" if you need "
+          "them",
+          successor);
+    } else {
+      Step("make sure that the members of cluster {:x} are switched off", successor);
+    }
+    if (const BackupEnd* backup = NewerBackup(facts_, best)) return AddRestore(*backup, successor);
     AddForce(best, successor);
-    Step("wait until {} serves, and cluster {:x} has stopped serving", best.name, successor);
-    AddGiveUp(successor);
+    if (answers) {
+      Step("wait until {} serves, and cluster {:x} has stopped serving", best.name, successor);
+      AddGiveUp(successor);
+    }
     AddRejoin();
+  }
+
+  // Only the backup shows that the cluster of the disks has a successor.
+  void PlanOldDisks(const NodeStatus& best, const BackupEnd& successor) {
+    plan_.verdict = fmt::format(
+        "{} was given up before; the backup has its successor, cluster {:x} (revision {})",
+        DescribeCluster(best.cluster_id), successor.cluster_id, successor.revision);
+    const Position kept =
+        std::ranges::find(successor.ancestors, best.cluster_id, &Ancestor::cluster_id)->kept;
+    if (!IsNewer(best.holds->last, kept)) {
+      plan_.loss = fmt::format("writes after revision {}", successor.revision);
+      return AddFindSuccessor(successor.cluster_id, &successor);
+    }
+    plan_.loss = "the writes that only the other history has";
+    Step("choose one history, because {} may have writes that the successor lacks", best.name);
+    Choice(fmt::format("either keep cluster {:x}:", successor.cluster_id));
+    AddFindSuccessor(successor.cluster_id, &successor);
+    Choice(fmt::format("or keep cluster {:x}:", best.cluster_id));
+    Step("make sure that the members that do not answer are switched off");
+    if (raft::IsQuorum(best.holds->members, [this](MemberId id) { return HasSoundDisk(id); })) {
+      return Step(
+          "move the folder {:016x} out of the backup, and start the other members with empty data "
+          "directories",
+          successor.cluster_id);
+    }
+    if (const BackupEnd* own = NewerBackup(facts_, best))
+      return AddRestore(*own, successor.cluster_id);
+    AddForce(best, best.cluster_id, kDiscardNewer);
+    AddRejoin();
+  }
+
+  void AddFindSuccessor(uint64_t successor, const BackupEnd* backup) {
+    Step("if a disk of cluster {:x} still exists, start its member, and ask for a new plan",
+         successor);
+    if (backup == nullptr)
+      return Step("otherwise it cannot be kept, because no backup of it was found");
+    AddSwitchOff();
+    AddRestore(*backup, backup->cluster_id);
   }
 
   void PlanSeveralClusters(const std::set<uint64_t>& clusters) {
@@ -190,6 +247,14 @@ class RecoveryPlanner {
       plan_.verdict =
           fmt::format("{} of the {} voters of cluster {:x} are running and can elect a leader",
                       count, members.voters.size(), best.cluster_id);
+      if (members.voters.size() == 1) {
+        return Step(
+            "wait: a single voter first asks the other listed processes whether its disk is an old "
+            "copy. {}",
+            on_kubernetes() ? "If a machine is lost for good, delete its pod"
+                            : "It waits up to two minutes for those that are down. To avoid that, "
+                              "remove them from --join");
+      }
       Step(
           "wait a moment; if no leader appears, check the network between the members, and their "
           "logs");
@@ -235,7 +300,7 @@ class RecoveryPlanner {
                                backup->last.index, backup->revision);
       Step("restore the backup, which is newer than the disk of {} (revision {})", best.name,
            holds.revision);
-      AddRestore(*backup);
+      AddRestore(*backup, best.cluster_id);
       Step(
           "if the backup is damaged and offers no revision above {}, continue from the disk of {} "
           "instead; "
@@ -271,8 +336,16 @@ class RecoveryPlanner {
   // after all disks were lost.
   void AddLaterBackups(const NodeStatus& disk) {
     for (const BackupEnd& backup : facts_.backups) {
-      if (backup.cluster_id == disk.cluster_id || backup.revision <= disk.holds->revision) continue;
-      if (FindAncestor(disk, backup.cluster_id) != nullptr) continue;
+      if (const Ancestor* ancestor = FindAncestor(disk, backup.cluster_id)) {
+        if (!IsNewer(backup.last, ancestor->kept)) continue;
+        Step(
+            "the backup of the former cluster {0:x} may have writes that this cluster lacks; if "
+            "you need them, "
+            "find them with \"kvctl backup history\" and --cluster-id {0:x}",
+            backup.cluster_id);
+        continue;
+      }
+      if (backup.cluster_id == disk.cluster_id || disk.holds->revision >= backup.revision) continue;
       Step(
           "check the backup of cluster {0:x}, which has the higher revision {1}. If that is your "
           "newest data, restore it with --cluster-id {0:x} as docs/backups.md says, and stop here",
@@ -280,16 +353,15 @@ class RecoveryPlanner {
     }
   }
 
-  void AddForce(const NodeStatus& disk, uint64_t given_up) {
+  void AddForce(const NodeStatus& disk, uint64_t given_up, std::string_view suffix = "") {
     if (!on_kubernetes()) {
-      return Step("restart {0} with its usual flags and --force-new-cluster={0}={1:x}", disk.name,
-                  given_up);
+      return Step("restart {0} with its usual flags and --force-new-cluster={0}={1:x}{2}",
+                  disk.name, given_up, suffix);
     }
     Step(
         "{} --set recovery.forceNewCluster.pod={} --set-string "
-        "recovery.forceNewCluster.cluster={:x} "
-        "--set restore.enabled=false",
-        HelmUpgrade(), disk.name, given_up);
+        "recovery.forceNewCluster.cluster={:x}{} --set restore.enabled=false",
+        HelmUpgrade(), disk.name, given_up, suffix);
     Step("kubectl -n {} delete pod {}", deployment_.kubernetes_namespace, disk.name);
   }
 
@@ -314,8 +386,9 @@ class RecoveryPlanner {
     }
   }
 
-  void AddRestore(const BackupEnd& backup) {
-    if (on_kubernetes()) return AddRestoreOfPods(backup);
+  // `current` is the cluster that the marker names.
+  void AddRestore(const BackupEnd& backup, uint64_t current) {
+    if (on_kubernetes()) return AddRestoreOfPods(backup, current);
     Step("stop all members, and move their data directories away. Then run this on {}:",
          deployment_.name);
     Step("kvctl backup restore {} --data-dir {}", RestoreArguments(backup),
@@ -324,7 +397,7 @@ class RecoveryPlanner {
          deployment_.discovers ? "" : " with --initial-cluster-state=new");
   }
 
-  void AddRestoreOfPods(const BackupEnd& backup) {
+  void AddRestoreOfPods(const BackupEnd& backup, uint64_t current) {
     const std::string& space = deployment_.kubernetes_namespace;
     const std::string& set = deployment_.statefulset;
     if (!disks_.empty()) {
@@ -345,8 +418,7 @@ class RecoveryPlanner {
     }
     Step("kubectl -n {} delete pod -l app.kubernetes.io/instance={}", space, set);
     Step("repeat the next command until all pods run and it succeeds:");
-    const uint64_t successor = SupersededBy(backup.cluster_id, facts_.processes);
-    AddForget(deployment_.name, successor != 0 ? successor : backup.cluster_id);
+    AddForget(deployment_.name, current);
   }
 
   void AddForget(const std::string& pod, uint64_t cluster_id) {

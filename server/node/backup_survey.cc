@@ -7,6 +7,7 @@
 
 #include "base/status.h"
 #include "server/backup/restore.h"
+#include "server/cluster/hello.h"
 #include "storage/archive/restorable_end.h"
 
 namespace kv {
@@ -24,6 +25,7 @@ cluster::BackupEnd ToBackupEnd(const backup::Options& options, uint64_t cluster_
   end.revision = found->at.revision;
   end.time_ms = absl::ToUnixMillis(found->at.time);
   end.complete = found->complete;
+  end.ancestors = cluster::DecodeAncestors(found->ancestors);
   return end;
 }
 

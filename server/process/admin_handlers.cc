@@ -80,6 +80,7 @@ kvd::v1::RecoverPlanResponse::Backup ToWire(const cluster::BackupEnd& end) {
   backup.set_cluster_id(end.cluster_id);
   backup.set_error(end.error);
   backup.set_complete(end.complete);
+  backup.set_ancestors(cluster::EncodeAncestors(end.ancestors));
   if (!end.error.empty()) return backup;
   *backup.mutable_log() = ToWire(cluster::Holding{.last = end.last,
                                                   .commit = end.last.index,
@@ -108,7 +109,8 @@ cluster::RecoveryFacts FromWire(const kvd::v1::RecoverPlanRequest& request) {
                              .last = {.index = log.last_index(), .term = log.last_term()},
                              .revision = log.revision(),
                              .time_ms = log.time_ms(),
-                             .complete = backup.complete()});
+                             .complete = backup.complete(),
+                             .ancestors = cluster::DecodeAncestors(backup.ancestors())});
   }
   return cluster::WithoutDuplicates(facts);
 }

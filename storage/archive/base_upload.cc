@@ -20,6 +20,7 @@ absl::StatusOr<BaseUpload> BaseUpload::Begin(const Archive& archive, const Check
                   .created = checkpoint.created};
   upload.manifest_.snapshot.position = {.index = checkpoint.at.index, .term = checkpoint.term};
   upload.manifest_.hash = checkpoint.hash;
+  upload.manifest_.ancestors = checkpoint.ancestors;
   upload.manifest_.key_id = archive.keys().id();
   if (bases.empty() || reuse == Reuse::kNo) return upload;
   if (const auto newest = archive.ReadManifest(bases.back()); newest.ok()) {

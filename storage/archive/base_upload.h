@@ -20,6 +20,7 @@ class BaseUpload {
     uint32_t hash = 0;  // View::HashState.
     absl::Time created = at.time;
     Term term = 0;  // The term of the entry `at`.
+    std::string ancestors = {};
   };
   enum class Reuse { kYes, kNo };  // kNo: the files of earlier bases may be damaged.
   static absl::StatusOr<BaseUpload> Begin(const Archive& archive, const Checkpoint& checkpoint,

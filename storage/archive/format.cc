@@ -137,6 +137,7 @@ std::string BaseManifest::Encode() const {
   for (const std::string& object : objects) PutBytes(bytes, object);
   PutU32(bytes, hash);
   PutBytes(bytes, key_id);
+  if (!ancestors.empty()) PutBytes(bytes, ancestors);
   return bytes;
 }
 std::optional<BaseManifest> BaseManifest::Decode(std::string_view bytes) {
@@ -151,6 +152,7 @@ std::optional<BaseManifest> BaseManifest::Decode(std::string_view bytes) {
   }
   manifest.hash = reader.U32();
   manifest.key_id = reader.Bytes();
+  if (!reader.AtEnd()) manifest.ancestors = reader.Bytes();
   return reader.ok() ? std::optional(std::move(manifest)) : std::nullopt;
 }
 

@@ -100,6 +100,7 @@ struct BaseManifest {
   std::vector<std::string> objects;  // For each file of `snapshot`, its name in kFilesFolder.
   uint32_t hash = 0;                 // View::HashState.
   std::string key_id;                // Of the key that encrypts it and its files.
+  std::string ancestors = {};        // KvMachine::Ancestors. It is empty in a base of 0.1.0.
 
   std::string Encode() const;
   static std::optional<BaseManifest> Decode(std::string_view bytes);

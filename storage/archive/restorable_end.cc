@@ -15,7 +15,8 @@ absl::StatusOr<RestorableEnd> FindEndAfter(const Archive& archive, const Base& b
   ASSIGN_OR_RETURN(const BaseManifest manifest, archive.ReadManifest(base));
   RETURN_IF_ERROR(archive.CheckFiles(manifest, files));
   ASSIGN_OR_RETURN(std::vector<Segment> segments, archive.ListSegments(base.at.index));
-  RestorableEnd end{.at = base.at, .term = manifest.snapshot.position.term};
+  RestorableEnd end{
+      .at = base.at, .term = manifest.snapshot.position.term, .ancestors = manifest.ancestors};
   while (true) {
     const Chain chain = FindChains({base}, segments, Point()).front();
     if (chain.segments.empty()) return end;
@@ -27,7 +28,10 @@ absl::StatusOr<RestorableEnd> FindEndAfter(const Archive& archive, const Base& b
     }
     RETURN_IF_ERROR(bytes.status());
     std::string_view rest = *bytes;
-    while (const auto entry = TakeEntry(rest)) end = {.at = entry->at, .term = entry->term};
+    while (const auto entry = TakeEntry(rest)) {
+      end.at = entry->at;
+      end.term = entry->term;
+    }
     return end;
   }
 }

@@ -4,6 +4,8 @@
 // checks that they exist. So a restore may still find damage.
 #pragma once
 
+#include <string>
+
 #include "storage/archive/archive.h"
 
 namespace kv::archive {
@@ -12,6 +14,7 @@ struct RestorableEnd {
   Point at;
   Term term = 0;          // The term of that entry. It is 0 if only a base of 0.1.0 has the entry.
   bool complete = false;  // The head confirms that nothing later was uploaded.
+  std::string ancestors = {};  // As in BaseManifest.
 };
 
 // Blocks. DataLoss: no state can be restored. Other errors are those of Archive.

@@ -6,6 +6,7 @@
 //                                  ones that were named)
 //       [superseded-by=C]          has halted, because cluster C has replaced its own
 //   backup last=INDEX/TERM [cluster=C] [revision=R] [incomplete] | backup error=TEXT
+//       [kept=INDEX/TERM]          its cluster has replaced cluster 1, with the log up to there
 //   blank NAME… | halted NAME… | stale NAME…
 //   silent NAME…                   nobody answers there
 //   plan [kubernetes]              recovery_plan.h
@@ -29,8 +30,8 @@ namespace {
 // a is member a, b member b: letters of hexadecimal digits.
 MemberId IdOf(const std::string& name) { return name.empty() ? 0 : std::stoull(name, nullptr, 16); }
 
-Position LastOf(const ScriptLine& line) {
-  const std::string last = line.Get("last", "1/1");
+Position LastOf(const ScriptLine& line, const std::string& name = "last") {
+  const std::string last = line.Get(name, "1/1");
   return {.index = std::stoull(last), .term = std::stoull(last.substr(last.find('/') + 1))};
 }
 
@@ -110,6 +111,8 @@ class RecoveryVocabulary {
       end.revision = std::stoll(line.Get("revision", "1"));
       end.complete = !HasWord(line, "incomplete");
     }
+    if (!line.Get("kept", "").empty())
+      end.ancestors = {{.cluster_id = 1, .kept = LastOf(line, "kept")}};
     backups_.insert_or_assign(end.cluster_id, end);
     return "ok\n";
   }

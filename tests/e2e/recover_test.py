@@ -187,6 +187,12 @@ class BackupTest(unittest.TestCase):
         move_away(b)
         return c
 
+    def restore(self, member, said):
+        move_away(member)
+        restore = re.search(rf"run this on {member.name}:\n +(kvctl .*)", said)[1]
+        subprocess.run(f"{BIN}/{restore}", shell=True, check=True, capture_output=True)
+        member.cluster.start()
+
     def test_the_plan_restores_a_backup_that_is_newer_than_the_disk(self):
         with joiners() as cluster:
             last = self.lose_two_disks(cluster)
@@ -196,10 +202,7 @@ class BackupTest(unittest.TestCase):
             self.assertRegex(said, rf"(?m)^backup +found +{identity(last)[0]} .* {self.revision} ")
             self.assertIn(f"newer than the disk of m3 (revision {self.revision - 1})", said)
             self.assertNotIn("--force-new-cluster", said.partition("\nnext:")[2])
-            move_away(last)
-            restore = re.search(r"run this on m3:\n +(kvctl .*)", said)[1]
-            subprocess.run(f"{BIN}/{restore}", shell=True, check=True, capture_output=True)
-            cluster.start()
+            self.restore(last, said)
             self.assertEqual(keys(last), ["early", "late"])
 
     def test_an_operator_may_discard_the_newer_backup(self):
@@ -219,6 +222,17 @@ class BackupTest(unittest.TestCase):
             self.assertIn("compacted", cluster.kvctl("get", "early", "--rev=2", check=False).stderr)
             await_backup(last, self.url, revision)
             self.assertEqual({chain["cluster_id"] for chain in chains(self.url)}, {old, identity(last)[0]})
+
+            # The new cluster is lost too, and a disk of the old one turns up.
+            move_away(last)
+            found = cluster.members[0]
+            next(found.folder.glob("old-*")).rename(found.data_dir)
+            found.start(plain.replace("m3", "m1"))
+            self.assertEqual(found.await_exit(), 1)
+            self.assertIn(f"which has already replaced cluster {old}", found.log())
+            found.start()
+            self.restore(found, await_plan([found], "was given up before"))
+            self.assertEqual(keys(found), ["early", "new"])
 
     def test_a_backup_that_hangs_is_named_and_blocks_nothing(self):
         with Cluster(2) as cluster, socket.create_server(("127.0.0.1", 0)) as mute:

@@ -375,8 +375,9 @@ void RecoveryRun::ResolveFork() {
     const cluster::RecoveryPlan plan = AskForPlan();
     const uint64_t old = ParseId(WordAfter({plan.verdict}, "has replaced cluster "));
     if (old == 0) FailRun("the plan does not report the fork");
-    // The operator may change sides more than once.
-    if (attempt < 2 && scheduler_.Below(2) == 0) {
+    if (attempt == 0 && scheduler_.Below(4) == 0) {
+      LoseSuccessor(old);
+    } else if (attempt < 2 && scheduler_.Below(2) == 0) {
       MARK("recovery.operator_keeps_old_history");
       FollowCommands(plan, Reachable(old));
     } else {
@@ -384,6 +385,25 @@ void RecoveryRun::ResolveFork() {
     }
   }
   FailRun("ten plans have not ended the fork");
+}
+
+// The operator takes the plan's first choice if it has a command, and otherwise the second.
+void RecoveryRun::LoseSuccessor(uint64_t old) {
+  MARK("recovery.successor_is_lost");
+  for (Host& host : cluster_.hosts()) {
+    if (!HasHalted(host)) Wipe(host);
+  }
+  const cluster::RecoveryPlan plan = AskForPlan();
+  cluster::RecoveryPlan first = plan;
+  const auto is_second = [](const std::string& step) { return step.starts_with("or keep"); };
+  first.steps.erase(std::ranges::find_if(first.steps, is_second), first.steps.end());
+  if (!WordAfter(first.steps, "kvctl backup restore ").empty()) {
+    FollowCommands(first, Reachable(current_));
+    return;
+  }
+  if (!WordAfter(first.steps, " move ").empty()) FailRun("the plan empties the last disks");
+  CheckIncludes({}, Reachable(current_), "the plan does not find");
+  FollowCommands(plan, Reachable(old));
 }
 
 void RecoveryRun::GiveUp(uint64_t cluster_id) {

@@ -62,6 +62,7 @@ class RecoveryRun {
   bool Force(Host& host, uint64_t given_up);
   void Restore(uint64_t cluster_id, const archive::Target& target);
   void ResolveFork();
+  void LoseSuccessor(uint64_t old);
   void GiveUp(uint64_t cluster_id);
   void Rejoin();
   void AddOrRemoveMember(Host& leader);

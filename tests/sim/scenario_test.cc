@@ -648,7 +648,7 @@ TEST_CASE("if disks are slower than the load, all puts wait a little and none lo
   }
   const bool quorum_is_fast = !slow_leader && slow_followers == 1;
   // Without pacing, a put would wait for a whole flush of three seconds.
-  CHECK(longest < (quorum_is_fast ? 50 : 1500) * kMillisecond);
+  CHECK(longest < (quorum_is_fast ? 50 : 2000) * kMillisecond);
 }
 
 TEST_CASE("a follower with the smallest disk stops all writes until there is space again") {

@@ -43,7 +43,9 @@ bool Progress::Accepted(Index match) {
     window_bytes_ -= window_.front().bytes;
     window_.pop_front();
   }
-  if (state_ == State::kProbe || (state_ == State::kSnapshot && match_ >= floor_)) {
+  // A late reply does not answer the probe. Otherwise each would send a whole window again.
+  if ((state_ == State::kProbe && match == match_) ||
+      (state_ == State::kSnapshot && match_ >= floor_)) {
     state_ = State::kReplicate;
     next_ = match_ + 1;
     ClearWindow();

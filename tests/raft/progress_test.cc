@@ -34,6 +34,17 @@ TEST_CASE("an accepted probe begins replication behind it") {
   CHECK(progress.next() == 7);
 }
 
+TEST_CASE("a late reply does not end a probe") {
+  Progress progress(7);
+  progress.Accepted(6);
+  progress.Sent(9, 10);
+  REQUIRE(progress.Rejected(8, 7));
+  progress.Accepted(5);
+  CHECK(progress.state() == State::kProbe);
+  progress.Accepted(6);
+  CHECK(progress.state() == State::kReplicate);
+}
+
 TEST_CASE("replication runs ahead as far as the window") {
   Progress progress(7);
   progress.Accepted(6);

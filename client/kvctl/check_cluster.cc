@@ -3,10 +3,10 @@
 #include <unistd.h>
 
 #include <chrono>
+#include <map>
 #include <set>
 #include <thread>
 
-#include <map>
 #include "client/kvctl/commands.h"
 #include "client/kvctl/requests.h"
 #include "client/kvctl/session.h"

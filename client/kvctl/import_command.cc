@@ -9,12 +9,12 @@
 #include <cstdio>
 #include <cstring>
 #include <deque>
+#include <functional>
+#include <map>
 #include <memory>
 #include <mutex>
 #include <set>
 
-#include <functional>
-#include <map>
 #include "base/owned_path.h"
 #include "client/kvctl/commands.h"
 #include "client/kvctl/json_lines.h"

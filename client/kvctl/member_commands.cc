@@ -1,6 +1,7 @@
 #include <fmt/format.h>
 
 #include <type_traits>
+
 #include "client/admin_methods.h"
 #include "client/kvctl/commands.h"
 #include "client/kvctl/requests.h"

@@ -1,10 +1,10 @@
 #include <fmt/format.h>
 #include <fmt/ranges.h>
 
+#include <algorithm>
 #include <cstdio>
 #include <set>
 
-#include <algorithm>
 #include "client/admin_methods.h"
 #include "client/kvctl/commands.h"
 #include "client/kvctl/session.h"

@@ -1,6 +1,5 @@
 #include "client/kvctl/change_feed.h"
 
-#include <fcntl.h>
 #include <unistd.h>
 
 #include <cerrno>
@@ -9,6 +8,7 @@
 
 #include "base/owned_path.h"
 #include "base/status.h"
+#include "client/kvctl/owner_env.h"
 #include "client/kvctl/requests.h"
 #include "storage/files.h"
 
@@ -47,8 +47,7 @@ bool Transfer(Call call, int file, std::string& bytes, int64_t& offset) {
 absl::StatusOr<std::unique_ptr<ChangeFeed>> ChangeFeed::Open(client::Client* client, int64_t first,
                                                              const std::string& path) {
   const OwnedPath owned(path);
-  Descriptor file(owned.Call(
-      [](const char* name) { return open(name, O_RDWR | O_CREAT | O_TRUNC | O_CLOEXEC, 0600); }));
+  Descriptor file(owned.Call([](const char* name) { return CreateExclusively(name, 0600); }));
   if (file.get() < 0 || owned.Call(unlink) != 0) return QueueError("create");
   auto request = KeysBelow<etcdserverpb::WatchCreateRequest>("");
   request.set_start_revision(first);

@@ -1,11 +1,14 @@
 #include "client/kvctl/owner_env.h"
 
+#include <fcntl.h>
 #include <fmt/format.h>
 #include <rocksdb/env.h>
 #include <rocksdb/file_system.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
 #include <cerrno>
+#include <cstring>
 #include <functional>
 #include <memory>
 #include <string>
@@ -41,7 +44,18 @@ class OwnerFileSystem final : public rocksdb::FileSystemWrapper {
               file, debug);
   }
   Status NewWritableFile(Path path, FileOptions options, Writable file, Debug debug) override {
-    return On(OwnedPath(path), &FileSystem::NewWritableFile, options, file, debug);
+    return Run(OwnedPath(path), [&](const char* name) {
+      const Descriptor created(CreateExclusively(name, 0644));
+      if (created.get() >= 0) {
+        return target()->NewWritableFile(StableName(created, name), options, file, debug);
+      }
+      if (errno == EEXIST) {
+        return Status::IOError(
+            "a link or another user's file has that name; remove it, or use another path");
+      }
+      if (errno == ENOENT) return Status::PathNotFound(std::strerror(errno));
+      return errno == ENOSPC ? Status::NoSpace() : Status::IOError(std::strerror(errno));
+    });
   }
   Status ReopenWritableFile(Path path, FileOptions options, Writable file, Debug debug) override {
     return On(OwnedPath(path), &FileSystem::ReopenWritableFile, options, file, debug);
@@ -104,7 +118,7 @@ class OwnerFileSystem final : public rocksdb::FileSystemWrapper {
         "path of its target");
     path.Call([&](const char* name) {
       status = call(name);
-      if (!status.ok() && errno == EACCES && geteuid() != 0) {
+      if (!status.ok() && errno == EACCES && getuid() == 0 && geteuid() != 0) {
         status =
             Status::IOError(fmt::format("permission denied for user {}; root acts as that user, "
                                         "who owns a directory of this path",
@@ -128,9 +142,18 @@ class OwnerFileSystem final : public rocksdb::FileSystemWrapper {
 
 rocksdb::Env* OwnerEnv() {
   static rocksdb::Env* const env =
-      geteuid() != 0 ? rocksdb::Env::Default()
-                     : rocksdb::NewCompositeEnv(std::make_shared<OwnerFileSystem>()).release();
+      rocksdb::NewCompositeEnv(std::make_shared<OwnerFileSystem>()).release();
   return env;
+}
+
+int CreateExclusively(const char* name, unsigned mode) {
+  if (struct stat about{}; lstat(name, &about) == 0 && S_ISREG(about.st_mode)) unlink(name);
+  return open(name, O_RDWR | O_CREAT | O_EXCL | O_CLOEXEC, mode);
+}
+
+std::string StableName(const Descriptor& file, const std::string& path) {
+  const std::string name = fmt::format("/proc/self/fd/{}", file.get());
+  return access(name.c_str(), F_OK) == 0 ? name : path;
 }
 
 }  // namespace kv::kvctl

@@ -1,11 +1,22 @@
 // The disk for all files that kvctl writes.
 #pragma once
 
+#include <string>
+
+#include "base/descriptor.h"
 #include "storage/files.h"
 
 namespace kv::kvctl {
 
 // Like rocksdb::Env::Default(), but root acts as the owner of each directory (base/owned_path.h).
+// New files are created with CreateExclusively.
 rocksdb::Env* OwnerEnv();
+
+// Opens a new file for reading and writing, and returns as open(2) does. It first removes a regular
+// file of that name: that is a leftover, or a file of another user who wants to read the data.
+int CreateExclusively(const char* name, unsigned mode);
+
+// A name of the open file that no other user can redirect. Without /proc, it returns `path`.
+std::string StableName(const Descriptor& file, const std::string& path);
 
 }  // namespace kv::kvctl

@@ -84,7 +84,7 @@ class OwnerTest(unittest.TestCase):
                                   stdin=subprocess.PIPE, stderr=subprocess.PIPE) as restore:
                 await_condition("the download", (data / "restore.download").exists)
                 plant(data / "restore.part" / name, target)
-                self.assertIn(b"root acts as that user", restore.communicate(self.file.read_bytes())[1])
+                self.assertRegex(restore.communicate(self.file.read_bytes())[1], b"root acts as that user|a link or")
 
     def test_other_links_end_a_restore(self):
         for name, source in (("initial-cluster.tmp", [self.file]), ("restore.download", ["-"]),
@@ -123,7 +123,22 @@ class OwnerTest(unittest.TestCase):
         self.kvctl("context", "set", "a", prefix=["env", f"XDG_CONFIG_HOME={home}"])
         self.kvctl("snapshot", "save", home / "saved.db", code=5)
         os.link(self.victim, home / "hard.db.part")
-        self.kvctl("snapshot", "save", home / "hard.db", code=5)
+        self.kvctl("snapshot", "save", home / "hard.db")
+
+    def test_a_planted_temporary_file_gets_no_data(self):
+        shared = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory()))
+        shared.chmod(0o1777)
+        with open(shared / "p.db.part", "w+b") as planted:
+            give(shared / "p.db.part").chmod(0o666)
+            self.kvctl("snapshot", "save", shared / "p.db")
+            self.assertEqual((len(planted.read()), owners(shared)), (0, {0}))
+        (shared / "p.db.part").touch()
+        (shared / "p.db.part").chmod(0o666)
+        user = ["setpriv", f"--reuid={SERVICE_USER}"]
+        self.assertIn("another user's file", self.kvctl("snapshot", "save", shared / "p.db", code=5, prefix=user))
+        self.kvctl("snapshot", "save", shared / "q.db", "--user=u:p", prefix=user)
+        self.kvctl("snapshot", "convert", shared / "q.db", "--to=etcd", shared / "e.db", prefix=user)
+        self.kvctl("snapshot", "restore", shared / "e.db", f"--data-dir={shared}/data", prefix=user)
 
     def test_root_that_stays_root_refuses_links(self):
         shared = self.directory()

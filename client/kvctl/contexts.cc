@@ -338,13 +338,17 @@ void ApplyContext(const Context& context, Arguments& arguments) {
   const Arguments given = arguments;
   const bool other_user =
       given.Given("user") && context.contains("user") && given.String("user") != context.at("user");
+  const bool has_password = given.String("user").find(':') != std::string::npos ||
+                            !given.String("password").empty() || given.Given("password-file") ||
+                            given.Given("password-command");
   for (const auto& [setting, value] : context) {
     const Flag& flag = GlobalFlag(setting);
     const bool overridden = std::ranges::any_of(
         flag.overridden_by, [&given](std::string_view other) { return given.Given(other); });
-    if (overridden || given.Given(setting) || (other_user && setting.starts_with("password")))
-      continue;
-    arguments.Set(flag, value);
+    if (overridden || given.Given(setting)) continue;
+    if ((other_user || has_password) && setting.starts_with("password")) continue;
+    arguments.Set(flag,
+                  has_password && setting == "user" ? value.substr(0, value.find(':')) : value);
   }
 }
 

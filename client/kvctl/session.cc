@@ -51,14 +51,21 @@ absl::Status AddUser(const Arguments& arguments, const std::string& prefix,
   }
   if (!options.token.empty()) return client::Client::Check(options);
   if (user.empty()) return absl::OkStatus();
-  options.user = user;
+  const auto is_flag = [&](const char* name) { return arguments.OnCommandLine(prefix + name); };
+  const size_t colon = user.find(':');
+  options.user = user.substr(0, colon);
   options.password = arguments.String(prefix + "password");
-  if (!options.password.empty()) return absl::OkStatus();
-  if (size_t colon = user.find(':'); colon != std::string::npos) {
-    options.user = user.substr(0, colon);
+  if (!options.password.empty() && is_flag("user") == is_flag("password")) {
+    options.user = user;  // As in etcdctl, this allows a name with a colon.
+    return absl::OkStatus();
+  }
+  const bool has_password_flag =
+      is_flag("password") || is_flag("password-file") || is_flag("password-command");
+  if (colon != std::string::npos && (is_flag("user") || !has_password_flag)) {
     options.password = user.substr(colon + 1);
     return absl::OkStatus();
   }
+  if (!options.password.empty()) return absl::OkStatus();
   if (arguments.Given(prefix + "password-file")) {
     absl::StatusOr<std::string> content = ReadFlagFile(arguments, prefix + "password-file");
     if (content.ok()) options.password = WithoutLineEnd(*content);

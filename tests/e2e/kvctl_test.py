@@ -571,6 +571,16 @@ class ChoiceOfClusterTest(KvctlCase):
         self.assertEqual(self.name(ETCDCTL_WRITE_OUT="json", KVCTL_WRITE_OUT="simple"), "prod")
         self.terminal("kvctl", "watch", "--rev=1", env={"ETCDCTL_WATCH_KEY": "name"}).expect("prod")
 
+    def test_the_password_of_the_higher_source_wins(self):
+        self.env["ETCDCTL_ENDPOINTS"] = self.prod
+        (self.folder / "password").write_text("prod")
+        for tool in "KVCTL", "ETCDCTL":
+            self.assertEqual(self.name("--user=root:prod", **{f"{tool}_PASSWORD": "bad"}), "prod")
+            for flag in "--password=prod", "--password-file=password", "--password-command=echo prod":
+                self.assertEqual(self.name(flag, **{f"{tool}_USER": "root:bad"}), "prod")
+        self.assertEqual(self.name(KVCTL_USER="root:prod", ETCDCTL_PASSWORD="bad"), "prod")
+        self.assertEqual(self.name(KVCTL_PASSWORD="prod", ETCDCTL_USER="root:bad"), "prod")
+
     def test_variables_that_contradict_the_context_are_refused(self):
         self.run_kvctl("context", "use", "staging")
         for env in ({"ETCDCTL_ENDPOINTS": self.prod, "ETCDCTL_USER": "root:prod"},

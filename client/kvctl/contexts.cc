@@ -1,8 +1,11 @@
 #include "client/kvctl/contexts.h"
 
+#include <fcntl.h>
 #include <fmt/format.h>
 #include <fmt/ranges.h>
 #include <rocksdb/env.h>
+#include <sys/stat.h>
+#include <unistd.h>
 #include <yaml-cpp/yaml.h>
 
 #include <algorithm>
@@ -11,6 +14,8 @@
 #include <utility>
 #include <vector>
 
+#include "absl/strings/str_replace.h"
+#include "base/descriptor.h"
 #include "base/file.h"
 #include "base/owned_path.h"
 #include "base/quoting.h"
@@ -172,7 +177,7 @@ absl::StatusOr<NamedContext> FindContext(const Arguments& arguments) {
     Warn(Text(status));  // A script with its own endpoints must go on working.
     return NamedContext();
   }
-  NamedContext context{name, contexts->by_name.at(name)};
+  NamedContext context{name, contexts->by_name.at(name), contexts->foreign};
   for (auto& [flag, value] : context.settings) {
     value = Resolved(flag, value, fs::path(Contexts::Path()).parent_path());
   }
@@ -258,8 +263,14 @@ absl::StatusOr<Contexts> Contexts::Load() {
   Contexts contexts;
   // After sudo, HOME may name a directory that this user cannot enter.
   if (std::error_code ignored; !fs::exists(path, ignored)) return contexts;
-  const absl::StatusOr<std::string> text = ReadWholeFile(path);
-  if (!text.ok()) return Refused(Text(text.status()));
+  // The file is held, so that nobody can replace it between the check and the read.
+  const Descriptor file(open(path.c_str(), O_PATH | O_CLOEXEC));
+  struct stat about{};
+  contexts.foreign = fstat(file.get(), &about) != 0 || (about.st_mode & (S_IWGRP | S_IWOTH)) != 0 ||
+                     (about.st_uid != 0 && about.st_uid != geteuid());
+  const std::string name = StableName(file, path);
+  const absl::StatusOr<std::string> text = ReadWholeFile(name);
+  if (!text.ok()) return Refused(absl::StrReplaceAll(Text(text.status()), {{name, path}}));
   absl::Status status;
   try {
     status = ParseContexts(YAML::Load(*text), contexts);

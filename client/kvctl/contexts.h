@@ -32,7 +32,8 @@ class Contexts {
   absl::Status RequireKnown(const std::string& name) const;
 
   std::map<std::string, Context> by_name;
-  std::string current;  // Empty: none.
+  std::string current;   // Empty: none.
+  bool foreign = false;  // A user other than this one and root owns the file, or can write it.
 };
 
 // The flags on the command line as a context, with absolute paths. An empty value stays empty.
@@ -45,6 +46,7 @@ bool IsConnectionFlag(std::string_view name);
 struct NamedContext {
   std::string name;  // Empty if no context applies.
   Context settings;
+  bool foreign = false;  // See Contexts::foreign.
 };
 
 // Decides which cluster a command is for, and returns its context: the one that --context names, or

@@ -433,6 +433,14 @@ absl::StatusOr<Session> Session::Open(Arguments arguments, bool sends_password) 
   ASSIGN_OR_RETURN(const NamedContext context, ChooseCluster(ProcessVariables(), arguments));
   const Arguments given = arguments;
   ApplyContext(context.settings, arguments);
+  // The author of the context could run any command, or have any file sent to its endpoints.
+  for (const char* flag : {"password-command", "password-file"}) {
+    if (!context.foreign || given.Given(flag) || !arguments.Given(flag)) continue;
+    return Refused(fmt::format(
+        "the {0} of the context {1} is refused, because another user owns or can write {2}; use a "
+        "file of your own with the mode 0644, or put --{0} on the command line",
+        flag, context.name, Contexts::Path()));
+  }
   session.context_ = context.name;
   session.command_line_ = CommandLineFor(given, session.context_);
   if (const std::string servers = ServersNamedIn(given);

@@ -140,6 +140,17 @@ class OwnerTest(unittest.TestCase):
         self.kvctl("snapshot", "convert", shared / "q.db", "--to=etcd", shared / "e.db", prefix=user)
         self.kvctl("snapshot", "restore", shared / "e.db", f"--data-dir={shared}/data", prefix=user)
 
+    def test_the_context_of_another_user_runs_no_command_and_sends_no_file(self):
+        for flag in f"--password-command=touch {self.victims}/ran", f"--password-file={self.victim}":
+            home = self.directory()
+            prefix, file = ["env", f"XDG_CONFIG_HOME={home}"], home / "kvd/config.yaml"
+            self.kvctl("context", "set", "a", "--user=u", flag, prefix=prefix)
+            for owner, mode in (SERVICE_USER, 0o600), (0, 0o664), (0, 0o646):
+                os.chown(file, owner, -1)
+                file.chmod(mode)
+                self.assertIn("another user owns or can write", self.kvctl("get", "k", "--context=a", code=128, prefix=prefix))
+            self.kvctl("get", "k", "--context=a", "--password-command=echo p", prefix=prefix)
+
     def test_root_that_stays_root_refuses_links(self):
         shared = self.directory()
         os.chown(shared, 0, SERVICE_USER)

@@ -8,6 +8,7 @@
 #include <functional>
 #include <memory>
 #include <optional>
+#include <string_view>
 #include <thread>
 #include <utility>
 #include <vector>
@@ -25,6 +26,7 @@ namespace {
 using Clock = std::chrono::steady_clock;
 
 constexpr absl::Duration kCountEvery = absl::Seconds(30);
+constexpr absl::Duration kClusterCheckEvery = absl::Seconds(5);
 constexpr size_t kTxnBytesMax = size_t{512} << 10;
 // How long a transaction is repeated if the destination does not answer.
 constexpr std::chrono::seconds kRetryTime(60);
@@ -38,7 +40,18 @@ struct MirrorPlan {
   client::CallOptions call;
   bool json = false;
   std::function<void(const absl::Status&)> on_outage = nullptr;  // Of the source.
+  uint64_t from_cluster = 0;
+  uint64_t to_cluster = 0;
 };
+
+// Fails if the response is from another cluster than at the start. Like a compaction, that has the
+// code OutOfRange: only a full copy helps. A failed call has an empty header, which passes.
+absl::Status CheckClusterId(std::string_view side, uint64_t id, const pb::ResponseHeader& header) {
+  if (header.cluster_id() == 0 || header.cluster_id() == id) return absl::OkStatus();
+  return MakeStatus(absl::StatusCode::kOutOfRange,
+                    "the {} was restored or replaced: its cluster ID has changed from {:x} to {:x}",
+                    side, id, header.cluster_id());
+}
 
 // All changes before this revision are at the destination. 0: the initial copy is not complete.
 using NextRevision = std::atomic<int64_t>;
@@ -56,7 +69,7 @@ using NextRevision = std::atomic<int64_t>;
 class OrderedWriter {
  public:
   OrderedWriter(client::Client* to, const MirrorPlan& plan)
-      : to_(to), prefix_(plan.to_prefix), call_(plan.call) {}
+      : to_(to), cluster_(plan.to_cluster), prefix_(plan.to_prefix), call_(plan.call) {}
 
   // `changes` has at least one put or deletion of a single key, and nothing else.
   absl::Status Write(const pb::TxnRequest& changes) {
@@ -65,6 +78,7 @@ class OrderedWriter {
       const bool search = guard_.empty() && may_read_;
       if (search) RETURN_IF_ERROR(FindGuard());
       const auto answer = Call(client::kTxn, Guarded(changes), /*idempotent=*/false);
+      RETURN_IF_ERROR(CheckClusterId("destination", cluster_, answer.response.header()));
       if (answer.ok() && answer.response.succeeded()) {
         revision_ = answer.response.header().revision();
         if (may_read_) UpdateGuard(changes, /*replace=*/search);
@@ -134,6 +148,7 @@ class OrderedWriter {
     request.set_limit(1);
     request.set_keys_only(true);
     const auto found = Call(client::kRange, request, /*idempotent=*/true);
+    RETURN_IF_ERROR(CheckClusterId("destination", cluster_, found.response.header()));
     may_read_ = !absl::IsPermissionDenied(found.status);
     if (!found.ok() && may_read_) return Failure(found);
     revision_ = found.response.header().revision();
@@ -166,6 +181,7 @@ class OrderedWriter {
   }
 
   client::Client* const to_;
+  const uint64_t cluster_;
   const std::string prefix_;
   const client::CallOptions call_;
   Clock::time_point until_;  // The current Write gives up then.
@@ -216,6 +232,7 @@ class Mirror {
     client::Watcher watcher(from_, request);
     watcher.OnOutage(plan_.on_outage);
     while (const auto news = watcher.Next()) {
+      RETURN_IF_ERROR(CheckClusterId("source", plan_.from_cluster, news->header()));
       if (news->canceled()) return watcher.status();
       for (const mvccpb::Event& event : news->events()) {
         RETURN_IF_ERROR(Take(event));
@@ -291,12 +308,25 @@ bool SameCluster(client::Client* from, client::Client* to, const client::CallOpt
 }
 
 // Tells the user how to continue.
-std::string NextStep(int64_t next, bool compacted) {
-  if (compacted || next == 0) {
+std::string NextStep(int64_t next, bool needs_copy) {
+  if (needs_copy || next == 0) {
     return "; run it again without --rev to copy all keys again (keys deleted in the meantime "
            "stay at the destination)";
   }
-  return fmt::format("; run it again with --rev {} to continue", next);
+  return fmt::format(
+      "; run it again with --rev {} to continue, or without --rev if either cluster has been "
+      "restored or replaced",
+      next);
+}
+
+// Ends the process if the cluster changes. A mirror without new events would not notice that.
+std::jthread ExitOnOtherCluster(std::string_view side, uint64_t id, client::Client* cluster) {
+  return RunEvery(kClusterCheckEvery, [=] {
+    const auto answer = cluster->CallAndWait(client::kStatus, {},
+                                             {.timeout = kClusterCheckEvery, .diagnose = false});
+    const absl::Status same = CheckClusterId(side, id, answer.response.header());
+    if (!same.ok()) std::_Exit(Fail(kError, Text(same) + NextStep(0, /*needs_copy=*/true)));
+  });
 }
 
 Outcome MakeMirror(const Arguments& arguments) {
@@ -321,7 +351,7 @@ Outcome MakeMirror(const Arguments& arguments) {
   ASSIGN_OR_RETURN(const std::unique_ptr<client::Client> to,
                    session.ConnectElsewhere(arguments, arguments.rest[0], "dest-"));
   OnInterrupt([next] {
-    std::_Exit(Fail(kInterrupted, "interrupted" + NextStep(*next, /*compacted=*/false)));
+    std::_Exit(Fail(kInterrupted, "interrupted" + NextStep(*next, /*needs_copy=*/false)));
   });
   const std::unique_ptr<client::Client> from = session.Connect();
   // A watcher retries forever, so check first that both clusters can be reached.
@@ -330,6 +360,13 @@ Outcome MakeMirror(const Arguments& arguments) {
     auto found = one->CallAndWait(client::kStatus, pb::StatusRequest(), plan.call);
     if (!found.ok()) return Fail(found);
     ids.push_back(found.response.header().cluster_id());
+    const int64_t latest = found.response.header().revision();
+    if (one == from.get() && plan.revision > latest + 1) {
+      Warn(
+          fmt::format("the source is only at revision {}, so nothing is copied until it reaches "
+                      "--rev {}; to copy all keys, run it without --rev",
+                      latest, plan.revision));
+    }
   }
   if (ids[0] == ids[1] && FeedsBack(plan) && SameCluster(from.get(), to.get(), plan.call)) {
     return Refused(
@@ -338,6 +375,10 @@ Outcome MakeMirror(const Arguments& arguments) {
                     "--dest-prefix that do not begin with each other",
                     arguments.rest[0], ids[0]));
   }
+  plan.from_cluster = ids[0];
+  plan.to_cluster = ids[1];
+  const std::jthread source_check = ExitOnOtherCluster("source", ids[0], from.get());
+  const std::jthread destination_check = ExitOnOtherCluster("destination", ids[1], to.get());
   const absl::Status end = Mirror(from.get(), to.get(), std::move(plan), next).Run();
   return Fail(kError, Text(end) + NextStep(*next, end.code() == absl::StatusCode::kOutOfRange));
 }

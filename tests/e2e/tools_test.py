@@ -223,6 +223,26 @@ class ToolsTest(unittest.TestCase):
             self.assertEqual(process.returncode, 1)
             self.assertIn("required revision has been compacted; run it again without --rev", said)
 
+    def test_a_mirror_stops_if_a_cluster_is_replaced(self):
+        for side in "source", "destination":
+            with self.subTest(side), Cluster(1).start() as source, Cluster(1).start() as other:
+                source.kvctl("put", "a", "1")
+                with Terminal([BIN / "kvctl", f"--endpoints={source.endpoints}", "make-mirror", other.endpoints]) as mirror:
+                    await_condition("the copy", lambda: pairs(other))
+                    (member,) = (source if side == "source" else other).members
+                    member.stop()
+                    shutil.rmtree(member.data_dir)
+                    member.start("--initial-cluster-token=new")
+                    member.cluster.await_healthy()
+                    source.kvctl("put", "b", "2")
+                    self.assertEqual(mirror.process.wait(PATIENCE), 1)
+                    self.assertRegex(mirror.finish().text, f"the {side} was restored or replaced.*again without --rev")
+
+    def test_a_mirror_warns_of_a_future_revision(self):
+        with Terminal([BIN / "kvctl", f"--endpoints={self.cluster.endpoints}", "make-mirror", "--rev=999999",
+                       "--prefix=a/", "--dest-prefix=b/", self.cluster.endpoints]) as mirror:
+            mirror.expect("nothing is copied until it reaches --rev 999999")
+
     def test_a_late_write_of_a_mirror_undoes_nothing(self):
         source = self.cluster
         other = self.enterContext(Cluster(3)).start()

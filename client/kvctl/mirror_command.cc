@@ -253,12 +253,19 @@ class Mirror {
     }
     revision_ = revision;
     if (event.type() == mvccpb::Event::PUT) return Put(event.kv());
+    if (Renamed(event.kv().key()).empty()) return absl::OkStatus();  // It was never copied.
     RETURN_IF_ERROR(MakeRoom(0));
     txn_.add_success()->mutable_request_delete_range()->set_key(Renamed(event.kv().key()));
     return absl::OkStatus();
   }
 
   absl::Status Put(const mvccpb::KeyValue& pair) {
+    if (Renamed(pair.key()).empty()) {
+      return MakeStatus(absl::StatusCode::kOutOfRange,
+                        "the key {} would have an empty name at the destination; first delete it, "
+                        "or use --dest-prefix instead of --no-dest-prefix",
+                        GoQuoted(pair.key()));
+    }
     const size_t bytes = pair.key().size() + pair.value().size();
     RETURN_IF_ERROR(MakeRoom(bytes));
     pb::PutRequest* put = txn_.add_success()->mutable_request_put();

@@ -243,6 +243,12 @@ class ToolsTest(unittest.TestCase):
                        "--prefix=a/", "--dest-prefix=b/", self.cluster.endpoints]) as mirror:
             mirror.expect("nothing is copied until it reaches --rev 999999")
 
+    def test_a_mirror_names_the_key_that_would_be_empty(self):
+        self.cluster.kvctl("put", "bare/", "x")
+        with Cluster(1).start() as other:
+            done = self.cluster.kvctl("make-mirror", "--prefix=bare/", "--no-dest-prefix", other.endpoints, check=False)
+        self.assertIn('the key "bare/" would have an empty name', done.stderr)
+
     def test_a_late_write_of_a_mirror_undoes_nothing(self):
         source = self.cluster
         other = self.enterContext(Cluster(3)).start()

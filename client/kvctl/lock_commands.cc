@@ -170,7 +170,7 @@ int RunWithLock(const LeaseSession& held, const v3lockpb::LockResponse& locked,
   if (!own.ok()) {
     code = Fail(kError, fmt::format("the lock {} may have been lost while the program ran: {}", key,
                                     Text(own.status())));
-  } else if (own->kvs().empty()) {
+  } else if (own->kvs().empty() || own->kvs(0).create_revision() > locked.header().revision()) {
     code = Fail(kError, fmt::format("the lock {} was lost while the program ran; check whether "
                                     "another holder worked at the same time",
                                     key));

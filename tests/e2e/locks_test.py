@@ -67,6 +67,13 @@ class LocksTest(unittest.TestCase):
                     cluster.kvctl("del", holder.line().strip())
                     self.assertEqual(holder.process.wait(PATIENCE), 1)
 
+    def test_a_key_that_is_created_again_is_not_the_lock(self):
+        with Cluster(1).start() as cluster:
+            kvctl = f"{BIN}/kvctl --endpoints={cluster.endpoints}"
+            put = kvctl + " put $ETCD_LOCK_KEY x --lease ${ETCD_LOCK_KEY#job/}"
+            for script, code in (put, 0), (f"{kvctl} del $ETCD_LOCK_KEY; {put}", 1):
+                self.assertEqual(cluster.kvctl("lock", "job", "--", "sh", "-c", script, check=False).returncode, code)
+
     def a_program_runs_under_the_lock(self, cluster):
         done = cluster.kvctl("lock", "job", "--", "sh", "-c",
                              "echo $ETCD_LOCK_KEY at $ETCD_LOCK_REV; exit 7", check=False)

@@ -1,6 +1,8 @@
 #include <fmt/format.h>
+#include <unistd.h>
 
 #include <condition_variable>
+#include <csignal>
 #include <cstdio>
 #include <deque>
 #include <memory>
@@ -67,6 +69,10 @@ absl::StatusOr<LeaseSession> OpenLeaseSession(const Arguments& arguments) {
   RETURN_IF_ERROR(session.CanShow(pb::RangeResponse()));
   LeaseSession held{.session = std::move(session), .wakeups = new Wakeups};
   OnInterrupt([wakeups = held.wakeups] { wakeups->Add(Wakeup::kInterrupted); });
+  // A hangup counts as an interrupt, except under nohup.
+  if (std::signal(SIGHUP, SIG_IGN) != SIG_IGN) {
+    std::signal(SIGHUP, [](int) { kill(getpid(), SIGTERM); });
+  }
   held.client = held.session.Connect().release();
   return held;
 }

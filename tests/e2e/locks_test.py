@@ -74,6 +74,15 @@ class LocksTest(unittest.TestCase):
             for script, code in (put, 0), (f"{kvctl} del $ETCD_LOCK_KEY; {put}", 1):
                 self.assertEqual(cluster.kvctl("lock", "job", "--", "sh", "-c", script, check=False).returncode, code)
 
+    def test_a_hangup_does_not_free_the_lock_of_a_program(self):
+        with Cluster(1).start() as cluster:
+            kvctl = [str(BIN / "kvctl"), f"--endpoints={cluster.endpoints}"]
+            # Under nohup, the program ignores the signal too.
+            for mode, targets in ("default", "$PPID"), ("ignore", "$PPID $$"):
+                subprocess.run(["env", f"--{mode}-signal=HUP", *kvctl, "lock", "job", "--", "sh", "-c",
+                                f"kill -HUP {targets}; {' '.join(kvctl)} get $ETCD_LOCK_KEY | grep -q job/"], check=True)
+                self.assertEqual(keys(cluster, "job/"), [])
+
     def a_program_runs_under_the_lock(self, cluster):
         done = cluster.kvctl("lock", "job", "--", "sh", "-c",
                              "echo $ETCD_LOCK_KEY at $ETCD_LOCK_REV; exit 7", check=False)

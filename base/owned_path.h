@@ -28,6 +28,8 @@ class OwnedPath {
   explicit OwnedPath(const std::string& path, Use use = Use::kChange);
 
   uid_t user() const { return user_; }  // 0: the process keeps its own rights.
+  // Whether the process is root, and the path has a link that another user may have made.
+  bool has_foreign_link() const { return has_foreign_link_; }
 
   // Calls `call` with a name of the file, while this thread has the user's rights. As with a system
   // call, a failure returns -1 and sets errno.

@@ -32,6 +32,7 @@
 #include <utility>
 #include <vector>
 
+#include "base/owned_path.h"
 #include "base/quoting.h"
 #include "base/standard_files.h"
 #include "base/status.h"
@@ -180,8 +181,15 @@ int RefuseConfig(const absl::Status& status) {
 absl::Status RefuseRootOnDataOfOthers(const kv::Config& config) {
   const std::string& data_dir = config.data_dir;
   struct stat about{};
-  const bool exists =
-      lstat((data_dir + "/identity").c_str(), &about) == 0 || stat(data_dir.c_str(), &about) == 0;
+  const std::string identity = data_dir + "/identity";
+  const bool has_member = lstat(identity.c_str(), &about) == 0;
+  if (!has_member && kv::OwnedPath(identity).has_foreign_link()) {
+    return kv::FinalRefusal(fmt::format(
+        "the path {} has a link that another user may have made, so root creates no member there; "
+        "start kvd as that user, or set --data-dir to a path without the link",
+        data_dir));
+  }
+  const bool exists = has_member || stat(data_dir.c_str(), &about) == 0;
   if (geteuid() != 0 || !exists || about.st_uid == 0) return absl::OkStatus();
   // The directory of etcd must keep its owner.
   if (access((data_dir + "/member/snap").c_str(), F_OK) == 0) {

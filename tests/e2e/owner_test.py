@@ -191,6 +191,18 @@ class OwnerTest(unittest.TestCase):
             self.assertEqual(member.await_exit(), 2)
             self.assertRegex(member.log(), f"(?s)is a data directory of etcd.*--initial-cluster=m1={member.peer_url}")
 
+    def test_only_an_existing_member_runs_behind_a_link(self):
+        with single() as cluster:
+            (member,), link = cluster.members, plant(self.directory() / "link", self.victims)
+            for path in link, link / "new":
+                member.start(f"--data-dir={path}")
+                self.assertEqual(member.await_exit(), 2)
+                self.assertIn(f"the path {path} has a link", member.log())
+            cluster.start()
+            member.stop()
+            member.start(f"--data-dir={plant(self.directory() / 'data', member.data_dir)}")
+            cluster.await_healthy()
+
     def test_kvd_does_not_log_through_a_link(self):
         for rotation in "false", "true":
             with single([f"--enable-log-rotation={rotation}"]) as cluster:

@@ -128,6 +128,11 @@ class FileStore final : public ObjectStore {
     if (error == ENOSPC || error == EDQUOT) {
       return absl::ResourceExhaustedError(what + " (disk full); free some space, or add more");
     }
+    if (error == EACCES && OwnedPath(root_ + name).has_foreign_link()) {
+      return absl::PermissionDeniedError(what +
+                                         "; the path has a link that another user may have made; "
+                                         "remove the link, or use a path without it");
+    }
     if (error == EACCES || error == EPERM || error == EROFS) {
       return MakeStatus(absl::StatusCode::kPermissionDenied,
                         "{}; give user {} access to the directory", what,

@@ -203,6 +203,12 @@ class OwnerTest(unittest.TestCase):
             member.start(f"--data-dir={plant(self.directory() / 'data', member.data_dir)}")
             cluster.await_healthy()
 
+    def test_kvd_names_a_link_in_the_path_of_its_backup(self):
+        with single(flags(f"file://{plant(self.directory() / 'link', self.victims)}", self.key)) as cluster:
+            (member,) = cluster.start().members
+            member.await_log("Permission denied")
+            self.assertIn("remove the link", member.log())
+
     def test_kvd_does_not_log_through_a_link(self):
         for rotation in "false", "true":
             with single([f"--enable-log-rotation={rotation}"]) as cluster:

@@ -14,6 +14,7 @@
 #include <utility>
 #include <vector>
 
+#include "absl/strings/match.h"
 #include "base/quoting.h"
 #include "client/kvctl/commands.h"
 #include "client/kvctl/key_changes.h"
@@ -82,7 +83,7 @@ class Revert {
     const auto answer = client_->CallAndWait(client::kRange, probe, session_.call_options());
     RETURN_IF_ERROR(StatusOf(answer));
     const uint64_t cluster = answer.response.header().cluster_id();
-    const auto run = [&](ReplayJob& job) {
+    const auto run = [&](ReplayJob& job) -> Outcome {
       if (arguments_.Given("rev")) job.options.target.revision = range_.revision();
       const uint64_t origin = job.planner.archive().cluster_id();
       if (origin != cluster && !arguments_.Given("cluster-id")) {
@@ -90,11 +91,20 @@ class Revert {
         Warn(fmt::format("the backup is of cluster {:x}, but kvctl is connected to cluster {:x}",
                          origin, cluster));
       }
-      return WithScratchState(job, [this](backup::Replay& replay) {
+      Outcome outcome = WithScratchState(job, [this](backup::Replay& replay) {
         backup_ = &replay.machine();
         range_.set_revision(replay.plan().end.revision);
         return Run();
       });
+      if (origin != cluster ||
+          !absl::StrContains(outcome.status().message(), "cannot be restored;")) {
+        return outcome;
+      }
+      return MakeStatus(
+          outcome.status().code(),
+          "{}. This is the backup of cluster {:x}; for a state from before a restore, set "
+          "--cluster-id to the earlier cluster, which `kvctl backup list` shows",
+          Text(outcome.status()), origin);
     };
     Arguments with_url = arguments_;
     with_url.rest = {arguments_.String("from-backup")};

@@ -599,6 +599,7 @@ class UndoTest(unittest.TestCase):
             self.assertIn("old", other.kvctl("get", "/app/k1").stdout)
         with single(flags(self.s3.url)) as other:
             write(other.start(), "put", "k", "v")
+            self.assertRegex(other.kvctl(*revert[:4], self.s3.url, check=False).stderr, "cannot be restored.*--cluster-id")
         self.cluster.kvctl(*revert)  # It finds its own backup among several.
         self.assertEqual(self.values(), "/app/k1 old")
 

@@ -516,8 +516,14 @@ std::function<void(const absl::Status&)> Session::OutageWarning() const {
 
 absl::Status Session::Confirm(std::string_view question) const {
   if (!asks_) return absl::OkStatus();
-  Print(fmt::format("{}{}? [y/N] ", question,
-                    context_.empty() ? "" : fmt::format(" (context {})", context_)));
+  std::string where;
+  if (!context_.empty()) {
+    where = fmt::format(" (context {})", context_);
+  } else if (const auto contexts = Contexts::Load(); contexts.ok() && !contexts->by_name.empty()) {
+    // The user may believe that a context applies.
+    where = fmt::format(" (at {}, without a context)", fmt::join(options_.endpoints, ","));
+  }
+  Print(fmt::format("{}{}? [y/N] ", question, where));
   RETURN_IF_ERROR(FlushOutput());
   std::string line;
   if (!std::getline(std::cin, line)) Print("\n");

@@ -581,6 +581,12 @@ class ChoiceOfClusterTest(KvctlCase):
         self.assertEqual(self.name(KVCTL_USER="root:prod", ETCDCTL_PASSWORD="bad"), "prod")
         self.assertEqual(self.name(KVCTL_PASSWORD="prod", ETCDCTL_USER="root:bad"), "prod")
 
+    def test_a_question_names_the_endpoints_that_override_the_context(self):
+        self.run_kvctl("context", "use", "staging")
+        self.env |= {"KVCTL_ENDPOINTS": self.prod, "KVCTL_USER": "root:prod"}
+        self.put({f"q/{n}": "" for n in range(101)})
+        self.assertIn(f"(at {self.prod}, without a context)?", self.shown("del", "q/", "--prefix", answer="n", code=1).text)
+
     def test_variables_that_contradict_the_context_are_refused(self):
         self.run_kvctl("context", "use", "staging")
         for env in ({"ETCDCTL_ENDPOINTS": self.prod, "ETCDCTL_USER": "root:prod"},

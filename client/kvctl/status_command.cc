@@ -182,11 +182,12 @@ kvd::v1::ClusterStatusResponse AskForDiagnosis(const Session& session,
   return status;
 }
 
-// Adds the flags of this session to the advised commands that change a cluster. Without them, a
+// Adds the flags of this session to the advised commands for a repair. Without them, a
 // copied command could reach another cluster.
 std::string WithSessionFlags(const Session& session, std::string advice) {
   const std::string flags = session.command_line().substr(std::string_view("kvctl").size());
-  for (const char* command : {"`kvctl compaction", "`kvctl alarm disarm", "`kvctl member remove"}) {
+  for (const char* command : {"`kvctl compaction", "`kvctl alarm disarm", "`kvctl member remove",
+                              "`kvctl tree", "`kvctl endpoint hashkv"}) {
     const size_t begin = advice.find(command);
     const size_t end = begin == std::string::npos ? begin : advice.find('`', begin + 1);
     if (end != std::string::npos) advice.insert(end, flags);

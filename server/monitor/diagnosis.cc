@@ -59,7 +59,11 @@ std::string HowToFreeSpace(const Cluster& cluster, const HistoryShare& history) 
   const int64_t revision =
       std::ranges::max_element(cluster.members(), {}, &MemberStatus::revision)->revision();
   std::string text = "The history is compacted already. ";
-  if (revision > history.compacted) {
+  if (revision > history.compacted && history.revision != 0 && history.percent == 0) {
+    text = fmt::format(
+        "History takes 0 % of the data at revision {}, so a compaction alone does not help. ",
+        history.revision);
+  } else if (revision > history.compacted) {
     text = history.revision == 0 ? "The share of history in the data is still being measured. "
                                  : fmt::format("History takes {} % of the data at revision {}. ",
                                                history.percent, history.revision);
@@ -72,6 +76,17 @@ std::string HowToFreeSpace(const Cluster& cluster, const HistoryShare& history) 
   return text +
          "To free more, find the largest prefixes with `kvctl tree --sizes --depth 3`, delete "
          "keys, and read this advice again. Or enlarge the disk or `--quota-backend-bytes`.";
+}
+
+std::string HowToEndSpaceAlarm(const Cluster& cluster, const HistoryShare& history) {
+  const uint64_t percent =
+      PercentOfLimit(*std::ranges::max_element(cluster.members(), {}, PercentOfLimit));
+  if (percent >= kFullPercent) {
+    return HowToFreeSpace(cluster, history) + " If the alarm stays, run `kvctl alarm disarm`.";
+  }
+  return fmt::format(
+      "The fullest member that answers now uses only {} % of its limit. Run `kvctl alarm disarm`.",
+      percent);
 }
 
 void CheckQuorum(Cluster& cluster) {
@@ -106,9 +121,9 @@ void CheckAlarms(Cluster& cluster, const HistoryShare& history) {
     std::ranges::sort(names);
     const std::string alarm = fmt::format("alarm {} on {}", type, fmt::join(names, ", "));
     if (type == "NOSPACE") {
-      AddProblem(
-          cluster, Problem::CRITICAL, alarm + ": the store is full, so writes that add data fail",
-          HowToFreeSpace(cluster, history) + " If the alarm stays, run `kvctl alarm disarm`.");
+      AddProblem(cluster, Problem::CRITICAL,
+                 alarm + ": the store is full, so writes that add data fail",
+                 HowToEndSpaceAlarm(cluster, history));
     } else if (type == "CORRUPT") {
       AddProblem(cluster, Problem::CRITICAL,
                  alarm + ": the data of the members differs, so writes fail",

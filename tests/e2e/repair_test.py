@@ -92,6 +92,8 @@ class RepairTest(unittest.TestCase):
             for member in cluster.members:
                 self.assertIn(NO_SPACE, cluster.kvctl("put", "k", "v", endpoints=member.endpoint, check=False).stderr)
             self.assertIn("bulk/", cluster.kvctl("get", "bulk/", "--prefix", "--keys-only").stdout)
+            advice = await_problem(cluster, "History takes 0 %.*")[0]
+            self.assertIn("bulk/", self.shell(re.search("`(.*?)`", advice)[1]))
             compact_as_printed()
             await_problem(cluster, "The history is compacted already. To free more")
             cluster.kvctl("del", "bulk/", "--prefix")
@@ -99,6 +101,7 @@ class RepairTest(unittest.TestCase):
             compact_as_printed()
             await_condition("all compactions", lambda: all(m.status()["dbSize"] < 100_000 for m in cluster.members))
             self.assertFalse(writable(cluster))
+            await_problem(cluster, r"only \d % of its limit. Run `kvctl alarm disarm")
             self.shell(disarm, cluster.endpoints)
             self.assertTrue(writable(cluster))
 
@@ -109,6 +112,7 @@ class RepairTest(unittest.TestCase):
         if subprocess.run(["mount", "-t", "tmpfs", "-o", "size=300m", "tmpfs", member.data_dir]).returncode != 0:
             self.skipTest("cannot mount a small file system (needs root)")
         self.addCleanup(subprocess.run, ["umount", "-l", member.data_dir])
+        self.addCleanup(lambda: member.process and member.kill())  # It would halt when its disk is unmounted.
         cluster.start().kvctl("put", "k", "good")
         return cluster, member
 

@@ -462,9 +462,10 @@ absl::Status DataDirectory::CreateState(Position at, raft::Members members,
   std::vector<cluster::Ancestor> ancestors;
   if (before && identity_.supersedes != 0) {
     ancestors.push_back({restore->order.cluster_id, snapshot.manifest.position, *before});
-    // After a fork, this disk may replace its own successor. It has none of that cluster's entries.
+    // After a fork, this disk may replace its own successor. It has none of that cluster's entries,
+    // and perhaps not even the state with which that cluster began.
     if (identity_.supersedes != restore->order.cluster_id) {
-      ancestors.push_back({identity_.supersedes, cluster::kRestoredPosition});
+      ancestors.push_back({identity_.supersedes, cluster::kFoundingPosition});
     }
     members.removed = before->removed;
     std::ranges::copy(before->All(), std::back_inserter(members.removed));

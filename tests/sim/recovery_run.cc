@@ -417,6 +417,7 @@ void RecoveryRun::GiveUp(uint64_t cluster_id) {
       Wipe(host);
     }
   }
+  scheduler_.RunFor(100 * kMillisecond);  // The operator waits for the responses.
 }
 
 void RecoveryRun::Rejoin() {

@@ -387,7 +387,7 @@ std::string Bootstrap::ConfigFaultOf(const NodeStatus& node_status) const {
   if (node_status.config_hash.empty()) return "does not know yet how many members are wanted";
   return options_.discovery->counts_slots()
              ? "has a different number of wanted members or of founders"
-             : "has a different --join or --bootstrap-max-founders";
+             : "has a different --join, --bootstrap-max-founders or --restore-from";
 }
 
 std::optional<std::vector<Founder>> Bootstrap::AnsweringFounders() const {

@@ -129,6 +129,9 @@ class RecoveryPlanner {
       plan_.verdict = restores ? "a backup is restored, and waits until all listed members are up"
                                : "none of the processes that answer has data";
       Step("start the others, which may have data: {}", fmt::join(unknown, ", "));
+      if (!restores && !on_kubernetes()) {
+        Step("do not start them with empty data directories, unless you want a new, empty cluster");
+      }
     }
     // A recovery continues above all revisions under the URL, so the highest one is the newest.
     const auto newest = std::ranges::max_element(facts_.backups, {}, &BackupEnd::revision);
@@ -141,6 +144,8 @@ class RecoveryPlanner {
           "this one has the highest revision",
           newest->cluster_id);
     }
+    for (const BackupEnd& backup : facts_.backups)
+      AddForkedBackups(backup.cluster_id, backup.ancestors);
     Step("if all disks are lost, restore the backup");
     AddRestore(*newest, newest->cluster_id);
   }
@@ -154,8 +159,10 @@ class RecoveryPlanner {
     plan_.loss = "the writes that only the other history has; its data directories keep them";
     Step("choose one history, because kvd cannot merge them");
     Choice(fmt::format("either keep cluster {:x}:", successor));
-    if (NewestDisk(facts_, successor) != nullptr) {
+    if (const NodeStatus* kept = NewestDisk(facts_, successor)) {
       AddGiveUp(old);
+      if (kept->leader == 0)
+        Step("cluster {:x} reports no leader, so ask for a new plan first", successor);
       AddRejoin();
     } else {
       // Without a member to join, the emptied disks would create an empty cluster.
@@ -187,12 +194,15 @@ class RecoveryPlanner {
         DescribeCluster(best.cluster_id), successor.cluster_id, successor.revision);
     const Position kept =
         std::ranges::find(successor.ancestors, best.cluster_id, &Ancestor::cluster_id)->kept;
-    if (!IsNewer(best.holds->last, kept)) {
+    const BackupEnd* own = NewerBackup(facts_, best);
+    const bool disk_has_more = IsNewer(best.holds->last, kept);
+    if (!disk_has_more && (own == nullptr || !IsNewer(own->last, kept))) {
       plan_.loss = fmt::format("writes after revision {}", successor.revision);
       return AddFindSuccessor(successor.cluster_id, &successor);
     }
     plan_.loss = "the writes that only the other history has";
-    Step("choose one history, because {} may have writes that the successor lacks", best.name);
+    Step("choose one history, because {} may have writes that the successor lacks",
+         disk_has_more ? best.name : fmt::format("the backup of cluster {:x}", best.cluster_id));
     Choice(fmt::format("either keep cluster {:x}:", successor.cluster_id));
     AddFindSuccessor(successor.cluster_id, &successor);
     Choice(fmt::format("or keep cluster {:x}:", best.cluster_id));
@@ -203,8 +213,7 @@ class RecoveryPlanner {
           "directories",
           successor.cluster_id);
     }
-    if (const BackupEnd* own = NewerBackup(facts_, best))
-      return AddRestore(*own, successor.cluster_id);
+    if (own != nullptr) return AddRestore(*own, successor.cluster_id);
     AddForce(best, best.cluster_id, kDiscardNewer);
     AddRejoin();
   }
@@ -215,6 +224,7 @@ class RecoveryPlanner {
     if (backup == nullptr)
       return Step("otherwise it cannot be kept, because no backup of it was found");
     AddSwitchOff();
+    AddHigherBackups(backup->cluster_id, backup->revision, backup->ancestors);
     AddRestore(*backup, backup->cluster_id);
   }
 
@@ -247,6 +257,7 @@ class RecoveryPlanner {
       plan_.verdict =
           fmt::format("{} of the {} voters of cluster {:x} are running and can elect a leader",
                       count, members.voters.size(), best.cluster_id);
+      AddLaterBackups(best);
       if (members.voters.size() == 1) {
         return Step(
             "wait: a single voter first asks the other listed processes whether its disk is an old "
@@ -303,8 +314,7 @@ class RecoveryPlanner {
       AddRestore(*backup, best.cluster_id);
       Step(
           "if the backup is damaged and offers no revision above {}, continue from the disk of {} "
-          "instead; "
-          "docs/repair.md says how",
+          "instead; docs/repair.md says how",
           holds.revision, best.name);
       return;
     }
@@ -327,25 +337,34 @@ class RecoveryPlanner {
   void AddSwitchOff() {
     Step(
         "otherwise make sure first that the members that do not answer are switched off. kvd "
-        "cannot "
-        "tell a dead member from one that is cut off. If they still run, two clusters will accept "
-        "writes");
+        "cannot tell a dead member from one that is cut off. If they still run, two clusters will "
+        "accept writes");
   }
 
-  // The disks may be left over from before an earlier recovery. Or a new, empty cluster has formed
-  // after all disks were lost.
   void AddLaterBackups(const NodeStatus& disk) {
+    AddForkedBackups(disk.cluster_id, disk.ancestors);
+    AddHigherBackups(disk.cluster_id, disk.holds->revision, disk.ancestors);
+  }
+
+  // An ancestor may have continued after the cluster replaced it.
+  void AddForkedBackups(uint64_t cluster_id, const std::vector<Ancestor>& ancestors) {
     for (const BackupEnd& backup : facts_.backups) {
-      if (const Ancestor* ancestor = FindAncestor(disk, backup.cluster_id)) {
-        if (!IsNewer(backup.last, ancestor->kept)) continue;
-        Step(
-            "the backup of the former cluster {0:x} may have writes that this cluster lacks; if "
-            "you need them, "
-            "find them with \"kvctl backup history\" and --cluster-id {0:x}",
-            backup.cluster_id);
-        continue;
-      }
-      if (backup.cluster_id == disk.cluster_id || disk.holds->revision >= backup.revision) continue;
+      const auto ancestor = std::ranges::find(ancestors, backup.cluster_id, &Ancestor::cluster_id);
+      if (ancestor == ancestors.end() || !IsNewer(backup.last, ancestor->kept)) continue;
+      Step(
+          "the backup of the former cluster {0:x} may have writes that cluster {1:x} lacks; if you "
+          "need them, find them with \"kvctl backup history\" and --cluster-id {0:x}",
+          backup.cluster_id, cluster_id);
+    }
+  }
+
+  // The cluster may be left over from before a restore. Or it is a new, empty one that has formed
+  // after all disks were lost.
+  void AddHigherBackups(uint64_t cluster_id, int64_t revision,
+                        const std::vector<Ancestor>& ancestors) {
+    for (const BackupEnd& backup : facts_.backups) {
+      if (backup.cluster_id == cluster_id || revision >= backup.revision) continue;
+      if (std::ranges::count(ancestors, backup.cluster_id, &Ancestor::cluster_id) > 0) continue;
       Step(
           "check the backup of cluster {0:x}, which has the higher revision {1}. If that is your "
           "newest data, restore it with --cluster-id {0:x} as docs/backups.md says, and stop here",
@@ -373,8 +392,7 @@ class RecoveryPlanner {
     }
     Step(
         "then add each other member with \"kvctl member add NAME --peer-urls=URL\", and start it "
-        "with "
-        "an empty data directory and --initial-cluster-state=existing");
+        "with an empty data directory and --initial-cluster-state=existing");
   }
 
   void AddGiveUp(uint64_t cluster_id) {
@@ -393,6 +411,8 @@ class RecoveryPlanner {
          deployment_.name);
     Step("kvctl backup restore {} --data-dir {}", RestoreArguments(backup),
          ShellQuoted(deployment_.data_dir));
+    if (deployment_.restores)
+      Step("remove --restore-from and the other --restore-* flags on all members");
     Step("start all members{}. They wait for each other, so list only machines that exist",
          deployment_.discovers ? "" : " with --initial-cluster-state=new");
   }

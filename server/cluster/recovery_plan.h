@@ -17,6 +17,7 @@ struct Deployment {
   std::string name;
   std::string data_dir;
   bool discovers = false;     // An empty disk joins by itself.
+  bool restores = false;      // It runs with --restore-from.
   std::string statefulset{};  // Empty: started by hand.
   std::string kubernetes_namespace{};
 };

@@ -252,8 +252,9 @@ absl::Status DataDirectory::LoadBackup() {
   if (!restore) return absl::OkStatus();
   if (RestoresFromFile() && identity_.state == cluster::State::kBlank) {
     return Refuse(fmt::format(
-        "there are two backups: --restore-from={}, and one that was restored into {} ({}); remove "
-        "the flag, or empty the data directory",
+        "there are two backups: --restore-from={}, and one that was restored into {} ({}). To use "
+        "the restored one, remove the --restore-* flags on all members. To discard it, empty the "
+        "data directory",
         config_.restore_from, config_.data_dir, backup_));
   }
   // Before any promise, so that the other disks are not bound to a damaged one.

@@ -175,6 +175,7 @@ api::AdminHandlers MakeAdminHandlers(Node* node, const PortSecurity* security,
       .name = config.name,
       .data_dir = std::filesystem::absolute(config.data_dir, ignored),
       .discovers = config.discovery.on(),
+      .restores = !config.node.restore_from.empty(),
       .statefulset = config.discovery.statefulset,
       .kubernetes_namespace = config.discovery.kubernetes_namespace};
   api::AdminHandlers handlers;

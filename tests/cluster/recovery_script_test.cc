@@ -9,7 +9,7 @@
 //       [kept=INDEX/TERM]          its cluster has replaced cluster 1, with the log up to there
 //   blank NAME… | halted NAME… | stale NAME…
 //   silent NAME…                   nobody answers there
-//   plan [kubernetes]              recovery_plan.h
+//   plan [kubernetes|restores]     recovery_plan.h
 //   force NAME [marker=C|none] [cluster=C] [discard-newer]
 //                                  force.h: whether NAME may go on alone
 #include <fmt/format.h>
@@ -127,7 +127,8 @@ class RecoveryVocabulary {
   }
 
   std::string Plan(const ScriptLine& line) const {
-    Deployment deployment{.name = "c", .data_dir = "/data", .discovers = true};
+    Deployment deployment{
+        .name = "c", .data_dir = "/data", .discovers = true, .restores = HasWord(line, "restores")};
     if (HasWord(line, "kubernetes")) {
       deployment.statefulset = "kvd";
       deployment.kubernetes_namespace = "prod";

@@ -140,12 +140,12 @@ TEST_CASE("a newer format that this build may read is read, one that it may not 
       DecodeRecord(EncodeIdentity(Member()), "identity", "identity");
   REQUIRE(record.ok());
   Record newer = *record;
-  newer.format = kDiskFormat + 1;
+  newer.format = 1000;
   newer.body += "fields of the future";
   const absl::StatusOr<Identity> read = DecodeIdentity(EncodeRecord(newer), "identity");
   REQUIRE(read.ok());
   CHECK(*read == Member());
-  newer.minimum_reader = kDiskFormat + 1;
+  newer.minimum_reader = newer.format;
   CHECK_FALSE(DecodeIdentity(EncodeRecord(newer), "identity").ok());
 }
 

@@ -146,6 +146,19 @@ constexpr size_t CacheBytes(size_t configured, CacheSize size) {
 
 enum class Sync { kNo, kYes };
 
+// One pass over the files that a database had when the pass began. It reads each file from the
+// disk, and compares it with the checksums from the time of writing. It skips files that the
+// database has dropped meanwhile. It keeps neither files nor the database alive between its steps,
+// so it may take a day. Not thread-safe.
+class ScrubPass {
+ public:
+  virtual ~ScrubPass() = default;
+  virtual uint64_t bytes_left() const = 0;  // 0: the pass is complete, or the database is closed.
+  // Checks the next part, usually a MiB. Blocks on the disk. DataLoss: a file is damaged, and the
+  // error names it. After any error, the next step continues with the next file.
+  virtual absl::Status Step() = 0;
+};
+
 class Database {
  public:
   virtual ~Database() = default;
@@ -173,6 +186,12 @@ class Database {
   // one level further down at each call. May wait for the compaction of one file per family. False:
   // a compaction is running, so nothing was begun. Only for databases without a write-ahead log.
   virtual absl::StatusOr<bool> Reclaim() = 0;
+  virtual absl::StatusOr<std::unique_ptr<ScrubPass>> Scrub() const {
+    return nullptr;
+  }  // Any thread.
+  // DataLoss if a file that the next start needs is missing, replaced or too short. Reads no rows,
+  // so it is quick. Any thread.
+  virtual absl::Status CheckFilesExist() const { return absl::OkStatus(); }
   virtual uint64_t SizeOnDisk() const = 0;  // Size of the live files, in bytes.
   // An estimate of the bytes that the database must still rewrite to merge its files.
   virtual uint64_t CompactionDebt() const { return 0; }
@@ -191,6 +210,9 @@ struct DatabaseOptions {
   bool create_if_missing = true;
   // Called once, from any thread, when a background write fails. The owner must end the process.
   std::function<void(const absl::Status&)> on_background_error;
+  // Called from any thread, whenever an operation or a compaction of the open database finds a
+  // damaged, missing or unreadable file. The error is DataLoss and names the file. Must not block.
+  std::function<void(const absl::Status&)> on_damage = nullptr;
 };
 
 // Opens the RocksDB database in the directory `path`. Its files are accessed through `env`:

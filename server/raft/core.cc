@@ -230,7 +230,10 @@ void Core::BecomeFollower(Term term, MemberId leader) {
   const bool changes = term != hard_state_.term || leader != leader_ || IsLeader();
   if (IsLeader() && term > hard_state_.term) MARK("raft.leader_meets_a_newer_term");
   if (term > hard_state_.term) EnterTerm(term, 0);
-  if (changes) DropReads();
+  if (changes) {
+    DropReads();
+    repair_offer_ = RepairOffer::kLater;
+  }
   if (MUTANT("raft.vote_forgotten_on_step_down")) hard_state_.vote = 0;
   if (!std::holds_alternative<Follower>(role_)) {
     role_ = Follower{};
@@ -255,7 +258,7 @@ void Core::HearLeader(MemberId from) {
            "two leaders in term " + std::to_string(hard_state_.term) + ": " +
                std::to_string(leader_) + " and " + std::to_string(from));
   BecomeFollower(hard_state_.term, from);
-  early_ticks_ = 0;
+  early_ticks_ = leaderless_timeouts_ = 0;
   ResetElectionTimer();
 }
 
@@ -372,6 +375,13 @@ void Core::TakeCommitted(Output& output) {
     adopting_given_ = true;
     return;
   }
+  if (replacing_) {
+    // After a crash, recovery must find the position of the new state in the log.
+    if (log_.stable() < replacing_->at.index) return;
+    if (!std::exchange(adopting_given_, true)) output.adopt = replacing_;
+    return;
+  }
+  if (health_ == Health::kStalled || IsPausedForRepair()) return;
   Index through = std::min(commit_, log_.stable());
   if (MUTANT("raft.apply_before_durable")) through = commit_;
   if (through <= given_) return;
@@ -397,7 +407,7 @@ Index Core::BeforeTail() const {
 
 // Whether the follower will need entries up to `index` from the backlog.
 bool Core::WantsBefore(MemberId id, const Progress& follower, Index index) const {
-  if (follower.recovering && (follower.active || follower.was_active)) {
+  if ((follower.recovering || follower.wants_repair) && (follower.active || follower.was_active)) {
     return follower.wanted() < index;
   }
   // A new leader knows no match of a member that is down. A learner may never have started.
@@ -494,6 +504,11 @@ void Core::RefreshStatus() {
   set(status_.removed, removed_);
   set(status_.successor, successor);
   set(status_.members_committed, committed);
+  std::optional<RepairOffer> repair;
+  if (health_ != Health::kSound) {
+    repair = leader_ == 0 || IsLeader() ? RepairOffer::kNone : repair_offer_;
+  }
+  set(status_.repair, repair);
   if (status_members_version_ != log_.members_version()) {
     status_members_version_ = log_.members_version();
     status_.members = log_.members();
@@ -545,6 +560,7 @@ void Core::CheckInvariants() const {
   if (adopting_) {
     KV_CHECK(!IsLeader() && adopting_->at.index > commit_ && !log_.Holds(adopting_->at));
   }
+  if (replacing_) KV_CHECK(!IsLeader() && !adopting_ && replacing_->at.index <= commit_);
   if (const auto* leader = std::get_if<Leader>(&role_)) CheckLeader(*leader);
 }
 

@@ -92,7 +92,8 @@ struct CoreStatus {
   Members members;           // The newest configuration in the log, committed or not.
   Index members_index = 0;   // The index of that configuration.
   bool members_committed = false;
-  Index commit = 0;  // When this status was published.
+  std::optional<RepairOffer> repair;  // Set while this member is damaged.
+  Index commit = 0;                   // When this status was published.
   friend bool operator==(const CoreStatus&, const CoreStatus&) = default;
 };
 
@@ -203,7 +204,7 @@ enum class TransferRefusal : uint8_t {
   kNone,
   kNotLeader,
   kUnderWay,  // A transfer to another member is in progress.
-  kNotVoter,  // The target is not another voter of the current configuration.
+  kNotVoter,  // The target is not another voter, or its health is worse than the leader's.
 };
 
 // A leader's view of one other member.
@@ -261,6 +262,11 @@ class Core {
   // kHold: this follower asks for no more entries, although its log has room. It must be followed
   // by kOpen, even if no message arrives.
   void SetFlow(Flow flow);
+  // Reports damage on this member's disk (RULES 100 to 105). After kStalled, the shell may discard
+  // the entries that were handed out, and only an adopted snapshot may improve the health.
+  void SetHealth(Health health, bool wants_repair);
+  // A snapshot for `to` has failed, so that member need not pause until SnapshotSent.
+  void SnapshotFailed(MemberId to);
 
   // Returns all actions requested since the last call.
   Output TakeOutput();
@@ -336,6 +342,8 @@ class Core {
     Time lease_end = 0;
     Index awaited = 0;                    // Followers wait for the commit of entries through here.
     Time untold_since = 0;                // Some follower does not know of a commit; 0: all do.
+    MemberId repairing = 0;               // This follower gets RepairOffer::kNow.
+    int step_aside_rest = 0;              // Ticks until a damaged leader tries another transfer.
     bool has_asked_for_election = false;  // It has sent a TimeoutNow, and lost its leader lease.
   };
   // Reads that this follower forwards to the leader.
@@ -436,6 +444,15 @@ class Core {
   void On(MemberId from, const HeartbeatReply& reply);
   void On(MemberId from, const ReadRequest& request);
 
+  // repair.cc
+  bool IsPausedForRepair() const;
+  bool ReplacesOnlyState(const SnapshotOffer& offer) const;
+  void StateReplaced(Position at, Members members);
+  void TickRepairs(Leader& leader);
+  void StepAside(Leader& leader);
+  RepairOffer OfferFor(MemberId follower) const;
+  void TakeHealth(MemberId from, Leader& leader, const HeartbeatReply& reply);
+
   void CheckLeader(const Leader& leader) const;
 
   const MemberId self_;
@@ -470,6 +487,12 @@ class Core {
   MemberId adopting_from_ = 0;
   Term adopting_term_ = 0;       // The term in which it was offered.
   bool adopting_given_ = false;  // Handed out in Output::adopt.
+
+  Health health_ = Health::kSound;
+  bool wants_repair_ = false;
+  RepairOffer repair_offer_ = RepairOffer::kLater;  // From the last heartbeat of this leader.
+  int leaderless_timeouts_ = 0;                     // Election timeouts that it sat out.
+  std::optional<SnapshotOffer> replacing_;          // Like adopting_, but the log stays.
 
   // The backlog holds the entries after this position up to the log's base. Empty: no backlog.
   std::optional<Position> backlog_;

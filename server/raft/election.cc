@@ -7,6 +7,10 @@
 
 namespace kv::raft {
 
+// A damaged member leaves so many elections to the sound ones. Then it campaigns, because its log
+// may be the only one that can win.
+constexpr int kTimeoutsOfDamaged = 2;
+
 // The leader may be alive behind a firewall. So this member still needs a majority of pre-votes,
 // and stays silent for the leader lease.
 void Core::PeerDown(MemberId peer) {
@@ -14,7 +18,7 @@ void Core::PeerDown(MemberId peer) {
   MARK("raft.early_election");
   BecomeFollower(hard_state_.term, 0);
   // Outlasts the election timeout of voters that get no such report.
-  if (MayCampaign()) early_ticks_ = 2 * options_.election_ticks;
+  if (MayCampaign() && health_ == Health::kSound) early_ticks_ = 2 * options_.election_ticks;
   if (MUTANT("raft.early_election_ends_silence")) silent_ticks_ = 0;
   if (MUTANT("raft.early_election_without_pre_vote") && MayCampaign()) Campaign(Cause::kTimeout);
   RefreshStatus();
@@ -28,7 +32,9 @@ void Core::TickElection() {
   if (++election_elapsed_ < election_timeout_) return;
   ResetElectionTimer();
   if (IsSilent()) return;
-  if (MayCampaign()) {
+  const bool sits_out = health_ != Health::kSound && leaderless_timeouts_ < kTimeoutsOfDamaged;
+  if (sits_out) ++leaderless_timeouts_;
+  if (MayCampaign() && !sits_out) {
     StartPreVote();
   } else {
     // Requests that wait for the leader must learn that there is none.
@@ -46,7 +52,7 @@ void Core::ResetElectionTimer() {
 bool Core::MayCampaign() const {
   // A member that adopts a snapshot lacks committed entries. It cannot win, and as a candidate it
   // would refuse the snapshot.
-  if (removed_ || adopting_ || hard_state_.term >= kTermMax) return false;
+  if (removed_ || adopting_ || replacing_ || hard_state_.term >= kTermMax) return false;
   if (log_.members().IsVoter(self_)) return true;
   if (MUTANT("raft.learner_campaigns") && log_.members().IsLearner(self_)) return true;
   // §4.2.2: until the configuration without this member is committed, it may be the only one that

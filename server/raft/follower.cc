@@ -91,12 +91,18 @@ void Core::On(MemberId from, const Heartbeat& heartbeat) {
     CommitThrough(heartbeat.commit);
     replicated_ = std::max(replicated_, std::min(heartbeat.replicated, commit_));
   }
+  repair_offer_ = heartbeat.repair;
   if (heartbeat.round > 0) {
     bool lease = heartbeat.lease;
     if (MUTANT("raft.silent_by_own_setting")) lease = options_.lease_reads;
     if (lease) silent_ticks_ = std::max(silent_ticks_, options_.SilentTicksAfterHeartbeat());
     if (MUTANT("raft.answered_heartbeat_forgotten")) silent_ticks_ = 0;
-    Send(from, HeartbeatReply{.round = heartbeat.round, .flow = FlowHere()});
+    const bool awaits_snapshot = IsPausedForRepair() && !adopting_ && !replacing_;
+    Send(from, HeartbeatReply{.round = heartbeat.round,
+                              .flow = FlowHere(),
+                              .health = health_,
+                              .wants_repair = wants_repair_,
+                              .paused_at = awaits_snapshot ? given_ : 0});
   }
 }
 
@@ -104,8 +110,16 @@ void Core::On(MemberId from, const Heartbeat& heartbeat) {
 // contents are committed; but the offer does not prove that its sender leads.
 void Core::On(MemberId from, SnapshotOffer& offer) {
   if (from == leader_) ResetElectionTimer();
-  if (IsLeader()) {
+  if (IsLeader() || replacing_ || (health_ != Health::kSound && !wants_repair_)) {
     refused_snapshots_.push_back(std::move(offer));
+    return;
+  }
+  if (ReplacesOnlyState(offer)) {
+    MARK("repair.state_is_replaced");
+    BecomeFollower(hard_state_.term, leader_);
+    CommitThrough(offer.at.index);
+    replacing_ = std::move(offer);
+    adopting_given_ = false;
     return;
   }
   const bool held = log_.Holds(offer.at);
@@ -135,6 +149,7 @@ void Core::On(MemberId from, SnapshotOffer& offer) {
 }
 
 void Core::SnapshotAdopted(Position at, Members members) {
+  if (replacing_) return StateReplaced(at, std::move(members));
   KV_CHECK(adopting_ && adopting_given_ && adopting_->at == at,
            "the core did not request this adoption");
   KV_CHECK(!IsLeader() && at.index > commit_);

@@ -50,6 +50,7 @@ void Core::TickLeader(Leader& leader) {
     leader.successor = 0;
   }
   TickDisk(leader);
+  TickRepairs(leader);
   if (++leader.heartbeat_elapsed < options_.heartbeat_ticks) return;
   if (leader.heartbeat_elapsed < options_.idle_heartbeat_ticks && IsIdle(leader)) return;
   leader.heartbeat_elapsed = 0;
@@ -96,7 +97,8 @@ void Core::SendHeartbeat(MemberId to, Progress& follower, ReadRound round) {
   Send(to, Heartbeat{.commit = commit,
                      .round = round,
                      .replicated = replicated_,
-                     .lease = options_.lease_reads});
+                     .lease = options_.lease_reads,
+                     .repair = OfferFor(to)});
 }
 
 void Core::AppendOwn(EntryKind kind, std::string data) {
@@ -199,6 +201,8 @@ void Core::SendAppendsTo(MemberId to, Progress& follower) {
     // No snapshot is made for a follower that does not answer.
     const bool probing = follower.state() == Progress::State::kProbe && !MaySendEntries(follower);
     if (probing || !follower.responsive) return;
+    // A damaged leader has none to give. A damaged follower gets one when it is its turn.
+    if (health_ != Health::kSound || follower.health != Health::kSound) return;
     MARK("raft.need_snapshot");
     follower.BecomeSnapshot(applied_);
     need_snapshot_.push_back(to);
@@ -314,15 +318,18 @@ void Core::StepDownDismissed(Leader& leader) {
   RefreshStatus();
 }
 
-// Returns the active voter with the longest log; 0 if there is none.
+// Returns the active voter with the best health, and then the longest log; 0 if there is none.
 MemberId Core::BestSuccessor(const Leader& leader) const {
   MemberId best = 0;
   Index furthest = 0;
+  Health health = Health::kStalled;
   for (const MemberId id : log_.members().voters) {
     if (id == self_) continue;
     const Progress& follower = leader.followers.at(id);
     if (!follower.active && !follower.was_active) continue;
-    if (best != 0 && follower.match() <= furthest) continue;
+    if (follower.health > health) continue;
+    if (best != 0 && follower.health == health && follower.match() <= furthest) continue;
+    health = follower.health;
     best = id;
     furthest = follower.match();
   }
@@ -334,6 +341,10 @@ TransferRefusal Core::TransferLeadership(MemberId to) {
   if (leader == nullptr) return TransferRefusal::kNotLeader;
   if (leader->successor != 0) {
     return to == 0 || to == leader->successor ? TransferRefusal::kNone : TransferRefusal::kUnderWay;
+  }
+  const auto chosen = leader->followers.find(to);
+  if (chosen != leader->followers.end() && chosen->second.health > health_) {
+    return TransferRefusal::kNotVoter;
   }
   if (to == 0) to = BestSuccessor(*leader);
   const std::vector<MemberId>& voters = log_.members().voters;
@@ -513,6 +524,7 @@ void Core::On(MemberId from, const HeartbeatReply& reply) {
   follower.flow = reply.flow;
   follower.round = std::max(follower.round, reply.round);
   ExtendLeaderLease(*leader);
+  TakeHealth(from, *leader, reply);
   // Once per heartbeat interval, so that many rounds of reads do not cause many probes.
   if (!std::exchange(follower.nudge, false)) return;
   follower.HeardFrom();
@@ -543,6 +555,10 @@ void Core::SnapshotSent(MemberId to, Position at, bool delivered) {
   if (found == leader->followers.end()) return;
   if (!delivered) MARK("raft.snapshot_failed");
   if (MUTANT("raft.snapshot_waits_for_ever") && !delivered) return;
+  // Replies that are still on their way must not cause a second snapshot.
+  if (std::exchange(found->second.repair_requested, false)) {
+    found->second.repair_rest = options_.election_ticks;
+  }
   found->second.SnapshotEnded(delivered ? std::min(at.index, log_.last_index()) : 0);
   found->second.commit_told = 0;
 }

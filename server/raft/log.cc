@@ -26,6 +26,11 @@ Log::Log(Position base, Members base_members, std::vector<EntryPtr> entries)
   unwritten_ = last_index() + 1;
 }
 
+void Log::SetBaseMembers(Members members) {
+  configurations_.front().members = std::move(members);
+  ++members_version_;
+}
+
 Position Log::last() const { return slots_.empty() ? base_ : slots_.back().entry->position(); }
 
 std::optional<Term> Log::TermAt(Index index) const {

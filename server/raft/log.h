@@ -58,6 +58,7 @@ class Log {
   void Append(EntryPtr entry);                 // `entry` must follow the last one.
   void TruncateFrom(Index index);              // Removes `index` and everything after it.
   void Reset(Position base, Members members);  // Replaces the whole log by a snapshot at `base`.
+  void SetBaseMembers(Members members);        // For a member that had lost them with its state.
   void DropThrough(Index index);               // Removes a durable prefix.
 
   // Changes that no write contains yet. TakeUnwritten hands them out as the write `id`.

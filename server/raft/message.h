@@ -83,16 +83,34 @@ struct AppendReply {
 // term.
 using ReadRound = uint64_t;
 
+// What damage on its disk leaves of a member. A higher value is worse.
+enum class Health : uint8_t {
+  kSound = 0,
+  kDamaged = 1,  // The member still applies entries, but sends no snapshots.
+  kStalled = 2,  // It only stores entries and votes, until a snapshot replaces its state.
+};
+
+// What a leader offers to a damaged follower.
+enum class RepairOffer : uint8_t {
+  kLater = 0,
+  kNow = 1,   // The follower must stop applying entries, because it is about to get a snapshot.
+  kNone = 2,  // There is no sound leader.
+};
+
 struct Heartbeat {
   Index commit = 0;      // Commit index, but never past the receiver's known match.
   ReadRound round = 0;   // The latest round, which the receiver acknowledges. 0: send no reply.
   Index replicated = 0;  // All members but new ones have the entries through this index.
   bool lease = false;    // The reply extends the leader lease, so the receiver must withhold votes.
+  RepairOffer repair = RepairOffer::kLater;
   friend bool operator==(const Heartbeat&, const Heartbeat&) = default;
 };
 struct HeartbeatReply {
   ReadRound round = 0;  // From the heartbeat. 0: no heartbeat, only tells the sender's term.
   Flow flow = Flow::kOpen;
+  Health health = Health::kSound;
+  bool wants_repair = false;
+  Index paused_at = 0;  // After RepairOffer::kNow: the snapshot must reach this index.
   friend bool operator==(const HeartbeatReply&, const HeartbeatReply&) = default;
 };
 

@@ -61,6 +61,10 @@ class Progress {
   bool fetching = false;     // Entries for it are being read from the backlog.
   bool recovering = false;   // It needs a snapshot or the backlog: it has not reached the log yet.
   bool nudge = true;         // Its next heartbeat reply gets an append if it is behind or probed.
+  Health health = Health::kSound;
+  bool wants_repair = false;
+  bool repair_requested = false;  // The shell has not reported the end of that snapshot yet.
+  int repair_rest = 0;            // Ticks until it may get another snapshot for a repair.
 
   void CheckInvariants() const;
 

@@ -104,11 +104,15 @@ struct Encoder {
     to->set_round(message.round);
     to->set_no_lease(!message.lease);
     to->set_replicated(message.replicated);
+    to->set_repair(static_cast<uint32_t>(message.repair));
   }
   void operator()(const raft::HeartbeatReply& message) const {
     pb::HeartbeatReply* to = out->mutable_heartbeat_reply();
     to->set_round(message.round);
     to->set_hold(message.flow == raft::Flow::kHold);
+    to->set_health(static_cast<uint32_t>(message.health));
+    to->set_wants_repair(message.wants_repair);
+    to->set_paused_at(message.paused_at);
   }
   void operator()(const raft::SnapshotOffer& message) const {
     pb::SnapshotOffer* to = out->mutable_snapshot_offer();
@@ -128,6 +132,11 @@ struct Encoder {
 };
 
 raft::Vote VoteOf(bool granted) { return granted ? raft::Vote::kGranted : raft::Vote::kDenied; }
+template <typename Enum>
+Enum AtMost(uint32_t value, Enum last) {
+  return value < static_cast<uint32_t>(last) ? static_cast<Enum>(value) : last;
+}
+
 raft::Flow FlowOf(bool hold) { return hold ? raft::Flow::kHold : raft::Flow::kOpen; }
 
 raft::AppendReply DecodeAppendReply(const pb::AppendReply& in) {
@@ -171,10 +180,15 @@ std::optional<raft::Message> DecodeMessage(const pb::Envelope& in) {
       return raft::Heartbeat{.commit = in.heartbeat().commit(),
                              .round = in.heartbeat().round(),
                              .replicated = in.heartbeat().replicated(),
-                             .lease = !in.heartbeat().no_lease()};
+                             .lease = !in.heartbeat().no_lease(),
+                             .repair = AtMost(in.heartbeat().repair(), raft::RepairOffer::kNone)};
     case pb::Envelope::kHeartbeatReply:
-      return raft::HeartbeatReply{.round = in.heartbeat_reply().round(),
-                                  .flow = FlowOf(in.heartbeat_reply().hold())};
+      return raft::HeartbeatReply{
+          .round = in.heartbeat_reply().round(),
+          .flow = FlowOf(in.heartbeat_reply().hold()),
+          .health = AtMost(in.heartbeat_reply().health(), raft::Health::kStalled),
+          .wants_repair = in.heartbeat_reply().wants_repair(),
+          .paused_at = in.heartbeat_reply().paused_at()};
     case pb::Envelope::kSnapshotOffer:
       return raft::SnapshotOffer{.at = DecodePosition(in.snapshot_offer().at()),
                                  .members = in.snapshot_offer().members()};

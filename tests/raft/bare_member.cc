@@ -174,7 +174,12 @@ void BareMember::FinishAdoption() {
   KV_CHECK(members, "an offer that the core took names its members");
   KV_CHECK(committed_.empty() || committed_.back()->index <= offer.at.index);
   committed_.clear();
-  disk_.Adopt(offer.at, *members);
+  if (core_->log().Holds(offer.at)) {  // A repair.
+    disk_.applied = offer.at;
+    disk_.applied_members = *members;
+  } else {
+    disk_.Adopt(offer.at, *members);
+  }
   applied_ = offer.at;
   applied_members_ = *members;
   core_->SnapshotAdopted(offer.at, *members);

@@ -1384,6 +1384,96 @@ TEST_CASE("74 a snapshot is handed out once its term is durable") {
   CHECK(cluster[1].adoption());
 }
 
+void LeaderTicks(BareCluster& cluster, int ticks) {
+  for (; ticks > 0; --ticks) {
+    cluster.Tick(1);
+    cluster.Settle();
+  }
+}
+
+TEST_CASE("100 a damaged leader hands over to a healthier voter, and only to such a one") {
+  BareCluster cluster = Led();
+  cluster.core(2).SetHealth(Health::kDamaged, false);
+  cluster.core(3).SetHealth(Health::kDamaged, false);
+  LeaderTicks(cluster, 1);
+  CHECK(cluster.Transfer(1, 2) == TransferRefusal::kNotVoter);
+  cluster.core(1).SetHealth(Health::kDamaged, true);
+  cluster.core(2).SetHealth(Health::kDamaged, true);
+  LeaderTicks(cluster, 30);
+  CHECK(RoleOf(cluster, 1) == Role::kLeader);
+  CHECK(cluster.record(1).need_snapshot.empty());
+  CHECK(cluster.core(2).status().repair == RepairOffer::kNone);
+  cluster.core(3).SetHealth(Health::kSound, false);
+  LeaderTicks(cluster, 2);
+  CHECK(RoleOf(cluster, 3) == Role::kLeader);
+}
+
+TEST_CASE("101 a damaged member campaigns late") {
+  BareCluster cluster = Three();
+  cluster.core(1).SetHealth(Health::kStalled, true);
+  cluster.Tick(1, 29);
+  CHECK(CountSent(cluster, 1, "pre-vote-request") == 0);
+  cluster.Tick(1, 31);
+  CHECK(CountSent(cluster, 1, "pre-vote-request") > 0);
+}
+
+TEST_CASE("102 one follower at a time pauses for its repair, until its snapshot fails") {
+  BareCluster cluster = Led();
+  cluster.core(2).SetHealth(Health::kDamaged, true);
+  cluster.core(3).SetHealth(Health::kDamaged, true);
+  LeaderTicks(cluster, 5);
+  CHECK(cluster.record(1).need_snapshot == Ids{2});
+  cluster.Propose(1, {"x"});
+  LeaderTicks(cluster, 1);
+  CHECK(cluster.core(2).commit() == 3);
+  CHECK(cluster.core(2).applied() == 2);
+  CHECK(cluster.core(3).applied() == 3);
+  cluster.core(1).SnapshotFailed(2);
+  LeaderTicks(cluster, 2);
+  CHECK(cluster.core(2).applied() == 3);
+  CHECK(cluster.record(1).need_snapshot == Ids{2, 3});
+}
+
+TEST_CASE("103 a repair replaces only the state, and never by an older one") {
+  BareCluster cluster = Three({1, 1, 1}, 2);
+  const HardState before = cluster.core(1).hard_state();
+  cluster.core(1).SetHealth(Health::kStalled, true);
+  Hear(cluster, 2, 1, 2, Offer({.index = 3, .term = 1}, {.voters = {1, 2, 3}}));
+  cluster.Settle({1});
+  CHECK(cluster.core(1).applied() == 3);
+  CHECK(cluster.record(1).committed.empty());
+  Hear(cluster, 2, 1, 2, Offer({.index = 2, .term = 1}, {.voters = {1, 2, 3}}));
+  CHECK(cluster.record(1).refused_snapshots.size() == 1);
+  cluster.Crash(1);
+  cluster.Restart(1);
+  CHECK(cluster.core(1).applied() == 3);
+  CHECK(cluster.core(1).log().last() == Position{.index = 4, .term = 1});
+  CHECK(cluster.core(1).hard_state() == before);
+}
+
+TEST_CASE("104 a repair waits until the log is durable up to the snapshot") {
+  BareCluster cluster = Three({}, 2);
+  cluster.core(1).SetHealth(Health::kDamaged, true);
+  Hear(cluster, 2, 1, 2, AppendOf({.index = 1, .term = 1}, {Command(2, 2)}));
+  Hear(cluster, 2, 1, 2, Offer({.index = 2, .term = 2}, {.voters = {1, 2, 3}}));
+  CHECK_FALSE(cluster[1].adoption());
+  FinishWrites(cluster, 1);
+  CHECK(cluster[1].adoption());
+}
+
+TEST_CASE("105 a stalled member that wants no repair only stores entries") {
+  BareCluster cluster = Led();
+  cluster.Isolate(3);
+  cluster.core(2).SetHealth(Health::kStalled, false);
+  cluster.Propose(1, {"x"});
+  LeaderTicks(cluster, 5);
+  CHECK(cluster.core(1).applied() == 3);
+  CHECK(cluster.core(2).applied() == 2);
+  CHECK(cluster.record(1).need_snapshot.empty());
+  Hear(cluster, 1, 2, 2, Offer({.index = 9, .term = 2}, {.voters = {1, 2, 3}}));
+  CHECK(cluster.record(2).refused_snapshots.size() == 1);
+}
+
 TEST_CASE("75 during the adoption of a snapshot nothing is appended or applied") {
   BareCluster cluster = Three();
   cluster.HoldMachine(1);

@@ -1,0 +1,102 @@
+// Damaged members: they avoid the leadership, and a snapshot replaces their state while their log
+// stays. The idea of repairing each part from the other members comes from Alagappan et al.,
+// "Protocol-Aware Recovery for Consensus-Based Storage" (FAST 2018).
+#include <utility>
+
+#include "base/check.h"
+#include "base/mark.h"
+#include "server/raft/core.h"
+
+namespace kv::raft {
+namespace {
+
+// A transfer blocks proposals, so a failed one is repeated only after so many election timeouts.
+constexpr int kStepAsideElections = 5;
+
+bool Answers(const Progress& follower) {
+  return follower.responsive && (follower.active || follower.was_active);
+}
+
+}  // namespace
+
+void Core::SetHealth(Health health, bool wants_repair) {
+  wants_repair_ = wants_repair;
+  if (std::exchange(health_, health) == health) return;
+  if (health != Health::kSound) early_ticks_ = 0;
+  if (auto* leader = std::get_if<Leader>(&role_)) StepAside(*leader);
+  RefreshStatus();
+}
+
+// A state must never go back, and a snapshot is old when it arrives. So the follower waits for it.
+bool Core::IsPausedForRepair() const {
+  if (MUTANT("repair.follower_does_not_pause")) return false;
+  return wants_repair_ && repair_offer_ == RepairOffer::kNow;
+}
+
+bool Core::ReplacesOnlyState(const SnapshotOffer& offer) const {
+  return wants_repair_ && !adopting_ && log_.Holds(offer.at) && offer.at.index >= given_;
+}
+
+void Core::StateReplaced(Position at, Members members) {
+  KV_CHECK(adopting_given_ && replacing_->at == at, "the core did not request this adoption");
+  replacing_.reset();
+  given_ = applied_ = durable_ = at.index;
+  if (MUTANT("repair.log_is_reset")) {
+    log_.Reset(at, members);
+    commit_ = at.index;
+  }
+  // As at a start, a later configuration may stand for that of the base, because it is committed.
+  if (log_.MembersAt(log_.base().index).voters.empty()) log_.SetBaseMembers(std::move(members));
+  RefreshStatus();
+}
+
+void Core::TickRepairs(Leader& leader) {
+  if (leader.step_aside_rest > 0) --leader.step_aside_rest;
+  StepAside(leader);
+  MemberId next = 0;
+  for (auto& [id, follower] : leader.followers) {
+    if (follower.repair_rest > 0) --follower.repair_rest;
+    if (health_ != Health::kSound || !follower.wants_repair || !Answers(follower)) continue;
+    if (id == leader.repairing || (next == 0 && !follower.repair_requested)) next = id;
+  }
+  leader.repairing = next;
+}
+
+void Core::StepAside(Leader& leader) {
+  if (health_ == Health::kSound || leader.step_aside_rest > 0) return;
+  if (MUTANT("repair.damaged_leader_stays")) return;
+  const MemberId best = BestSuccessor(leader);
+  if (best == 0) return;
+  const Progress& follower = leader.followers.at(best);
+  // Only a reply to a heartbeat tells the health.
+  const bool is_better = follower.round > 0 && follower.health < health_;
+  if (!is_better || !Answers(follower) || follower.state() != Progress::State::kReplicate) return;
+  MARK("repair.leader_steps_aside");
+  leader.step_aside_rest = kStepAsideElections * options_.election_ticks;
+  TransferLeadership(best);
+}
+
+RepairOffer Core::OfferFor(MemberId follower) const {
+  if (health_ != Health::kSound) return RepairOffer::kNone;
+  return std::get<Leader>(role_).repairing == follower ? RepairOffer::kNow : RepairOffer::kLater;
+}
+
+void Core::TakeHealth(MemberId from, Leader& leader, const HeartbeatReply& reply) {
+  if (reply.round == 0) return;  // It tells only the term.
+  Progress& follower = leader.followers.at(from);
+  follower.health = reply.health;
+  follower.wants_repair = reply.wants_repair;
+  if (from != leader.repairing || reply.paused_at == 0 || reply.paused_at > applied_) return;
+  if (follower.repair_requested || follower.repair_rest > 0) return;
+  follower.repair_requested = true;
+  // A follower that is behind the log needs no further snapshot after this one.
+  if (follower.next() <= log_.base().index) follower.BecomeSnapshot(applied_);
+  need_snapshot_.push_back(from);
+}
+
+void Core::SnapshotFailed(MemberId to) {
+  auto* leader = std::get_if<Leader>(&role_);
+  if (leader != nullptr && leader->repairing == to) leader->repairing = 0;
+}
+
+}  // namespace kv::raft

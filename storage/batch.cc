@@ -4,7 +4,6 @@
 #include "base/check.h"
 #include "base/mark.h"
 #include "base/status.h"
-#include "storage/disk_error.h"
 #include "storage/mvcc.h"
 #include "storage/values.h"
 
@@ -57,11 +56,10 @@ Batch::Batch(Mvcc& store) : store_(store) {
 
 KeyRecordPtr Batch::ReadBase(std::string_view key) const {
   absl::StatusOr<std::optional<std::string>> bytes = store_.database_->Get(CurrentKey(key));
-  RequireDisk(bytes.status());
-  if (!*bytes) return nullptr;
-  RecordView record;
-  KV_CHECK(DecodeKeyRecord(**bytes, record), "the current record of a key is malformed");
-  return CopyKeyRecord(record);
+  if (!Require(bytes.status()) || !*bytes) return nullptr;
+  if (RecordView record; DecodeKeyRecord(**bytes, record)) return CopyKeyRecord(record);
+  Require(DamagedStateError("has a malformed record"));
+  return nullptr;
 }
 
 void Batch::Prefetch(std::span<const std::string_view> keys) const { store_.cache_.Prefetch(keys); }
@@ -81,9 +79,8 @@ KeyRecordPtr Batch::Get(std::string_view key) {
 }
 
 KeyRecordPtr Batch::WithValue(KeyRecordPtr record) const {
-  absl::StatusOr<KeyRecordPtr> complete = kv::WithValue(*base_, std::move(record));
-  RequireDisk(complete.status());
-  return *std::move(complete);
+  absl::StatusOr<KeyRecordPtr> complete = kv::WithValue(*base_, record);
+  return Require(complete.status()) ? *std::move(complete) : std::move(record);
 }
 
 PendingKeys::value_type& Batch::PendingFor(std::string_view key) {
@@ -108,7 +105,7 @@ int64_t Batch::Count(const KeyRange& range, Revision at) const {
     Walk walk = NewWalk(range, Direction::kAscending, at);
     while (walk.Next()) ++count;
     const bool limited = rows_left_ != nullptr && *rows_left_ == 0;
-    if (!limited) RequireDisk(walk.status());
+    if (!limited) Require(walk.status());
     return count;
   }
   Counts::Sum sum;
@@ -119,8 +116,7 @@ int64_t Batch::Count(const KeyRange& range, Revision at) const {
   count = sum.whole;
   for (const Counts::Part& end : sum.ends) {
     const absl::StatusOr<int64_t> counted = CountPart(*base_, end);
-    RequireDisk(counted.status());
-    count += *counted;
+    if (Require(counted.status())) count += *counted;
   }
   const auto last = range.unbounded() ? pending_.end() : pending_.lower_bound(range.end);
   for (auto key = pending_.lower_bound(range.first); key != last; ++key) {
@@ -172,7 +168,7 @@ std::vector<Batch::Deleted> Batch::DeleteRange(const KeyRange& range) {
     while (walk.Next()) {
       deleted.push_back({.key = std::string(walk.key()), .record = CopyKeyRecord(walk.record())});
     }
-    RequireDisk(walk.status());
+    Require(walk.status());
   }
   for (const Deleted& each : deleted) {
     // For a key that is not pending, the walk returned the record in the database.
@@ -236,7 +232,7 @@ std::vector<std::string> Batch::Attached(int64_t lease, size_t max, std::string_
       keys.emplace_back(key);
     }
   }
-  RequireDisk(rows->status());
+  Require(rows->status());
   if (const auto at = attached_.find(lease); at != attached_.end()) {
     for (const PendingKeys::value_type* key : at->second) {
       // Checks of rights ask for one key at each put, so they must not copy all keys.
@@ -258,7 +254,7 @@ void Batch::Finish() {
   sub_ = 0;
 }
 
-std::vector<RevisionEvents> Batch::Events() const {
+absl::StatusOr<std::vector<RevisionEvents>> Batch::Events() const {
   std::vector<RevisionEvents> revisions;
   uint64_t previous_bytes = 0;
   for (const Change& change : changes_) {
@@ -271,11 +267,9 @@ std::vector<RevisionEvents> Batch::Events() const {
       previous = VersionAt(change.key->second, change.record->mod - 1);
     }
     if (MUTANT("mvcc.event_previous_of_another")) previous = change.key->second.base;
-    absl::StatusOr<KeyRecordPtr> read =
-        WithPreviousValue(*base_, std::move(previous), previous_bytes);
-    RequireDisk(read.status());
+    ASSIGN_OR_RETURN(previous, WithPreviousValue(*base_, std::move(previous), previous_bytes));
     revisions.back().events.push_back(
-        {.key = change.key->first, .record = change.record, .previous = *std::move(read)});
+        {.key = change.key->first, .record = change.record, .previous = std::move(previous)});
   }
   return revisions;
 }
@@ -288,8 +282,7 @@ bool Batch::HasMilestone(const Change& change) const {
   // An import may continue the revision of the last batch.
   if (change.record->mod == base_revision_) {
     const auto earlier = base_->Get(MilestoneKey(change.key->first, base_revision_));
-    RequireDisk(earlier.status());
-    if (earlier->has_value()) return false;
+    if (!Require(earlier.status()) || earlier->has_value()) return false;
   }
   const std::vector<KeyRecordPtr>& versions = change.key->second.versions;
   return std::none_of(versions.rbegin(), versions.rend(), [&change](const KeyRecordPtr& version) {

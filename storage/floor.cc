@@ -43,7 +43,35 @@ absl::StatusOr<Slot> DecodeSlot(std::string_view bytes, std::string_view origin)
   return slot;
 }
 
+absl::StatusOr<Slot> ReadNewestSlot(rocksdb::Env* env, const std::string& path) {
+  ASSIGN_OR_RETURN(const std::optional<std::string> bytes, ReadFile(env, path));
+  if (!bytes || bytes->size() != 2 * kSlotBytes) {
+    return MakeStatus(absl::StatusCode::kDataLoss, "{} is damaged: it has {} bytes instead of {}",
+                      path, bytes ? bytes->size() : 0, 2 * kSlotBytes);
+  }
+  std::optional<Slot> newest;
+  for (size_t i = 0; i < 2; ++i) {
+    const absl::StatusOr<Slot> slot =
+        DecodeSlot(std::string_view(*bytes).substr(i * kSlotBytes, kSlotBytes), path);
+    if (slot.ok()) {
+      if (!newest || slot->sequence > newest->sequence) newest = *slot;
+    } else if (slot.status().code() == absl::StatusCode::kFailedPrecondition) {
+      return slot.status();
+    }  // Otherwise it is possibly a torn write, and the other slot is valid.
+  }
+  if (!newest) {
+    return MakeStatus(absl::StatusCode::kDataLoss,
+                      "{} is damaged: the checksums of both its slots are wrong", path);
+  }
+  return *newest;
+}
+
 }  // namespace
+
+absl::StatusOr<Floor::Owner> Floor::ReadOwner(rocksdb::Env* env, const std::string& path) {
+  ASSIGN_OR_RETURN(const Slot newest, ReadNewestSlot(env, path));
+  return newest.owner;
+}
 
 Floor::Floor(rocksdb::Env* env, std::string path, Owner owner)
     : env_(env), path_(std::move(path)), owner_(owner) {}
@@ -61,8 +89,8 @@ absl::StatusOr<std::unique_ptr<Floor>> Floor::Open(rocksdb::Env* env, const std:
     RETURN_IF_ERROR(floor->Create());
   } else {
     return MakeStatus(absl::StatusCode::kDataLoss,
-                      "{} is missing, but the Raft log beside it ends at index {} (term {}); {}",
-                      path, contents.last().index, contents.last().term, kReplaceMemberStep);
+                      "{} is missing, but the Raft log beside it ends at index {} (term {})", path,
+                      contents.last().index, contents.last().term);
   }
   RETURN_IF_ERROR(FromRocks(env->NewRandomRWFile(path, &floor->file_, rocksdb::EnvOptions()),
                             fmt::format("cannot open {}", path)));
@@ -102,36 +130,16 @@ absl::Status Floor::Read() {
   // If the last process died in Write, the newest slot may be visible but not durable. Sync it, so
   // that a power loss cannot take it back after it was used.
   RETURN_IF_ERROR(SyncFile(env_, path_));
-  ASSIGN_OR_RETURN(const std::optional<std::string> bytes, ReadFile(env_, path_));
-  if (!bytes || bytes->size() != 2 * kSlotBytes) {
-    return MakeStatus(absl::StatusCode::kDataLoss,
-                      "{} is damaged: it has {} bytes instead of {}; {}", path_,
-                      bytes ? bytes->size() : 0, 2 * kSlotBytes, kReplaceMemberStep);
-  }
-  std::optional<Slot> newest;
-  for (size_t i = 0; i < 2; ++i) {
-    const absl::StatusOr<Slot> slot =
-        DecodeSlot(std::string_view(*bytes).substr(i * kSlotBytes, kSlotBytes), path_);
-    if (slot.ok()) {
-      if (!newest || slot->sequence > newest->sequence) newest = *slot;
-    } else if (slot.status().code() == absl::StatusCode::kFailedPrecondition) {
-      return slot.status();
-    }  // Otherwise it is possibly a torn write, and the other slot is valid.
-  }
-  if (!newest) {
-    return MakeStatus(absl::StatusCode::kDataLoss,
-                      "{} is damaged: the checksums of both its slots are wrong; {}", path_,
-                      kReplaceMemberStep);
-  }
-  if (newest->owner != owner_) {
+  ASSIGN_OR_RETURN(const Slot newest, ReadNewestSlot(env_, path_));
+  if (newest.owner != owner_) {
     return MakeStatus(absl::StatusCode::kFailedPrecondition,
                       "{} belongs to member {:016x} of cluster {:016x}, but this is member {:016x} "
                       "of cluster {:016x}; use a separate data directory for each member",
-                      path_, newest->owner.member_id, newest->owner.cluster_id, owner_.member_id,
+                      path_, newest.owner.member_id, newest.owner.cluster_id, owner_.member_id,
                       owner_.cluster_id);
   }
-  sequence_ = newest->sequence;
-  mark_ = newest->mark;
+  sequence_ = newest.sequence;
+  mark_ = newest.mark;
   return absl::OkStatus();
 }
 
@@ -147,30 +155,30 @@ absl::Status Floor::Check(const LogStore::Contents& contents) const {
   if (last.index < mark_.commit || last.index < mark_.last.index) {
     return MakeStatus(absl::StatusCode::kDataLoss,
                       "the Raft log is damaged: it ends at index {} (term {}), but {} records that "
-                      "it reached index {} (term {}) and that index {} was committed; {}",
-                      last.index, last.term, path_, mark_.last.index, mark_.last.term, mark_.commit,
-                      kReplaceMemberStep);
+                      "it reached index {} (term {}) and that index {} was committed",
+                      last.index, last.term, path_, mark_.last.index, mark_.last.term,
+                      mark_.commit);
   }
   if (contents.hard_state.term < mark_.term) {
     return MakeStatus(absl::StatusCode::kDataLoss,
                       "the Raft log is damaged: its hard state has term {}, but {} records that it "
-                      "reached term {}; {}",
-                      contents.hard_state.term, path_, mark_.term, kReplaceMemberStep);
+                      "reached term {}",
+                      contents.hard_state.term, path_, mark_.term);
   }
   if (contents.hard_state.term == mark_.term && mark_.vote != 0 &&
       contents.hard_state.vote != mark_.vote) {
     return MakeStatus(absl::StatusCode::kDataLoss,
                       "the Raft log is damaged: its hard state has a vote for member {:016x} in "
-                      "term {}, but {} records a vote for member {:016x}; {}",
-                      contents.hard_state.vote, mark_.term, path_, mark_.vote, kReplaceMemberStep);
+                      "term {}, but {} records a vote for member {:016x}",
+                      contents.hard_state.vote, mark_.term, path_, mark_.vote);
   }
   const bool comparable = mark_.last.term != 0 && mark_.last.index >= contents.base.index;
   if (comparable && !contents.Holds(mark_.last)) {
     return MakeStatus(absl::StatusCode::kDataLoss,
                       "the Raft log is damaged: it covers index {} (term {}) to index {} (term "
-                      "{}), but not index {} of term {}, which {} records as written; {}",
+                      "{}), but not index {} of term {}, which {} records as written",
                       contents.base.index, contents.base.term, last.index, last.term,
-                      mark_.last.index, mark_.last.term, path_, kReplaceMemberStep);
+                      mark_.last.index, mark_.last.term, path_);
   }
   return absl::OkStatus();
 }

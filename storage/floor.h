@@ -49,11 +49,13 @@ class Floor {
 
   // Reads the floor from the file `path` (<data>/member/log/FLOOR in production) and checks the log
   // against it. If the file is missing, it is created for an empty log; a log with content is
-  // refused. Every error names the file, both positions and the next step. Call it with the result
+  // refused. Every error names the file and both positions. Call it with the result
   // of LogStore::Load, before anything changes the log.
   static absl::StatusOr<std::unique_ptr<Floor>> Open(rocksdb::Env* env, const std::string& path,
                                                      Owner owner,
                                                      const LogStore::Contents& contents);
+  // Returns the owner that the file names. Fails if the file is missing or damaged.
+  static absl::StatusOr<Owner> ReadOwner(rocksdb::Env* env, const std::string& path);
   ~Floor();
 
   // Raises the floor to the current content of `log`, durably. The entries that `log` has

@@ -16,6 +16,7 @@ constexpr std::string_view kFormatKey = "f";
 constexpr std::string_view kHardStateKey = "h";
 constexpr std::string_view kBaseKey = "b";
 constexpr std::string_view kAdoptingKey = "a";
+constexpr std::string_view kBaseMembersKey = "m";
 constexpr char kEntryPrefix = 'e';
 constexpr std::string_view kEntriesEnd = "f";  // After every entry's key.
 constexpr size_t kEntryHeadBytes = 8 + 1 + 4;  // Term, kind, checksum.
@@ -55,8 +56,8 @@ std::string EncodePair(uint64_t first, uint64_t second) {
 template <typename... Args>
 absl::Status DamagedLog(fmt::format_string<Args...> format, Args&&... args) {
   return MakeStatus(absl::StatusCode::kDataLoss,
-                    "the Raft log (member/log in the data directory) is damaged: {}; {}",
-                    fmt::format(format, std::forward<Args>(args)...), kReplaceMemberStep);
+                    "the Raft log (member/log in the data directory) is damaged: {}",
+                    fmt::format(format, std::forward<Args>(args)...));
 }
 
 struct Pair {
@@ -161,6 +162,10 @@ absl::StatusOr<LogStore::Contents> LogStore::Load() {
   if (hard_state) contents.hard_state = {.term = hard_state->first, .vote = hard_state->second};
   if (base) contents.base = {.index = base->first, .term = base->second};
   if (adopting) contents.adopting = Position{.index = adopting->first, .term = adopting->second};
+  ASSIGN_OR_RETURN(const std::optional<std::string> members, view->Get(kBaseMembersKey));
+  const std::string prefix = EncodePair(contents.base.index, contents.base.term);
+  if (members && members->starts_with(prefix))
+    contents.base_members = members->substr(prefix.size());
   RETURN_IF_ERROR(LoadEntries(*view, contents));
   if (!format && !contents.empty()) return DamagedLog("its format record is missing");
   if (contents.hard_state.term < contents.last().term) {
@@ -212,6 +217,12 @@ absl::Status LogStore::DropThrough(Position position) {
   Position base = position;
   if (MUTANT("storage.base_not_moved")) base = base_;
   draft.writes.Put(std::string(kBaseKey), EncodePair(base.index, base.term));
+  return Write(std::move(draft), Sync::kNo);
+}
+
+absl::Status LogStore::SetBaseMembers(Position base, std::string_view members) {
+  Draft draft{.writes = {}, .hard_state = hard_state_, .base = base_, .last = last_};
+  draft.writes.Put(kBaseMembersKey, EncodePair(base.index, base.term), members);
   return Write(std::move(draft), Sync::kNo);
 }
 

@@ -29,6 +29,7 @@ class LogStore {
     Position base;  // The log begins after this position.
     std::vector<EntryPtr> entries;
     std::optional<Position> adopting;
+    std::string base_members = {};  // From SetBaseMembers. Empty: they are not known for `base`.
 
     Position last() const { return entries.empty() ? base : entries.back()->position(); }
     // Whether the log has an entry, or its base, at exactly this position.
@@ -41,7 +42,7 @@ class LogStore {
   ~LogStore();
 
   // Reads and verifies the log. Call it once, before anything else. An error names the damaged
-  // record, the problem and the next step.
+  // record and the problem.
   absl::StatusOr<Contents> Load();
 
   // Applies the updates in order, as one atomic batch with one sync.
@@ -53,6 +54,12 @@ class LogStore {
 
   // Records durably that the snapshot at `position` is about to replace the state.
   absl::Status BeginAdopting(Position position);
+
+  // Records the encoded configuration at `base`, so that a member that loses its state can still
+  // campaign. Not synced. Load ignores the record if the log has another base.
+  absl::Status SetBaseMembers(Position base, std::string_view members);
+
+  const Database& database() const { return *database_; }  // For checks of its files. Any thread.
 
   // Gives the memory of the database's buffers back. For an idle log. Any thread.
   absl::Status ReleaseBuffers() { return database_->ReleaseBuffers(); }

@@ -26,10 +26,9 @@ bool IsLive(const KeyRecordPtr& record) { return record != nullptr && !record->t
 }  // namespace
 
 absl::Status DamagedStateError(std::string_view what) {
-  return MakeStatus(
-      absl::StatusCode::kDataLoss,
-      "the state database (member/state-* in the data directory) is damaged: it {}; {}", what,
-      kReplaceMemberStep);
+  return MakeStatus(absl::StatusCode::kDataLoss,
+                    "the state database (member/state-* in the data directory) is damaged: it {}",
+                    what);
 }
 
 absl::Status CompactedError() {
@@ -347,6 +346,7 @@ absl::Status Mvcc::Commit(Batch batch, Position applied, uint64_t digest) {
   batch.head_.applied = applied;
   batch.head_.digest = digest;
   auto [writes, grown, replaced] = batch.EncodeRows();
+  RETURN_IF_ERROR(batch.status());
   bool with_head = true;
   if (MUTANT("mvcc.head_written_late")) with_head = applied.index % 2 == 0;
   if (with_head) writes.Put(MetadataKey(kHeadRow), EncodeHead(batch.head_));
@@ -410,7 +410,7 @@ void Mvcc::Publish(const Batch& batch) {
 
 // write_mutex_ is held, so the database does not change between the counts and the iteration.
 absl::Status Mvcc::SplitOversized() {
-  for (;;) {
+  while (can_split_) {
     std::optional<Counts::Oversized> bucket;
     std::shared_ptr<const DatabaseView> data;
     {
@@ -422,12 +422,16 @@ absl::Status Mvcc::SplitOversized() {
     const int64_t left = bucket->keys / 2;
     const auto keys = data->Scan(CurrentLower(bucket->range), CurrentUpper(bucket->range));
     for (int64_t passed = 0; passed < left && keys->Valid(); ++passed) keys->Next();
+    // A large bucket only makes counting slow, so damage here need not stop the writes.
+    can_split_ = !absl::IsDataLoss(keys->status());
+    if (!can_split_) break;
     RETURN_IF_ERROR(keys->status());
     KV_CHECK(keys->Valid(), "a bucket has fewer keys than its count");
     std::string middle(KeyOfCurrent(keys->key()));
     const MutexLock lock(state_mutex_);
     counts_.Split(bucket->range.first, std::move(middle), bucket->keys - left);
   }
+  return absl::OkStatus();
 }
 
 absl::Status Mvcc::PersistCounts() {

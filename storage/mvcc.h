@@ -213,11 +213,17 @@ class View {
 };
 
 // A run of commands. Each command reads the changes of those before it. Commit writes them all at
-// once. A failed read ends the process, because a member that skips a command diverges from the
-// others.
+// once. After a failed read, its results are wrong: status() has the error, and Commit refuses it.
 class Batch {
  public:
   explicit Batch(Mvcc& store);
+
+  const absl::Status& status() const { return status_; }
+  // Returns whether a read that the current command needs has succeeded. Otherwise the batch fails.
+  bool Require(const absl::Status& read) const {
+    status_.Update(read);
+    return read.ok();
+  }
 
   Revision revision() const { return head_.revision; }  // Of the last command that changed a key.
   Revision compacted() const { return head_.compacted; }
@@ -277,7 +283,7 @@ class Batch {
   void RaiseRevision(Revision revision);
 
   // The changes of the finished commands. View::History returns the same after the commit.
-  std::vector<RevisionEvents> Events() const;
+  absl::StatusOr<std::vector<RevisionEvents>> Events() const;
 
  private:
   friend class Mvcc;
@@ -306,6 +312,7 @@ class Batch {
   void EncodeChanges(Rows& rows) const;
 
   Mvcc& store_;
+  mutable absl::Status status_;
   std::shared_ptr<const DatabaseView> base_;
   Revision base_revision_ = 0;
   Head head_;
@@ -386,6 +393,7 @@ class Mvcc : public std::enable_shared_from_this<Mvcc> {
   // Bytes of all keys, with their values, old versions and leases. Members that are equally far
   // with their compaction have the same number. The overhead of the database does not count.
   uint64_t data_bytes() const;
+  const Database& database() const { return *database_; }  // For checks of its files.
   uint64_t SizeOnDisk() const { return database_->SizeOnDisk(); }
   uint64_t CompactionDebt() const { return database_->CompactionDebt(); }
   DatabaseMemory Memory() const;      // With the record cache.
@@ -460,6 +468,7 @@ class Mvcc : public std::enable_shared_from_this<Mvcc> {
   // Held while the database and the values that must agree with it are written. Lock it before
   // state_mutex_.
   Mutex write_mutex_;
+  bool can_split_ ABSL_GUARDED_BY(write_mutex_) = true;  // False: SplitOversized has met damage.
   size_t changes_since_persisted_ ABSL_GUARDED_BY(write_mutex_) = 0;
   uint64_t deleted_bytes_ ABSL_GUARDED_BY(write_mutex_) = 0;  // Since Reclaim last looked.
 

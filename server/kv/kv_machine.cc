@@ -7,6 +7,7 @@
 #include <string_view>
 #include <utility>
 
+#include <array>
 #include "base/check.h"
 #include "base/mark.h"
 #include "base/status.h"
@@ -73,12 +74,28 @@ const google::protobuf::Descriptor& BodyTypeOf(uint32_t kind) {
   }
 }
 
+// Returns whether the error is damage or may follow from known damage, and reports it if so.
+bool ReportDamage(StateDamage* damage, StateDamage::Kind kind, const absl::Status& error) {
+  if (damage == nullptr || absl::IsResourceExhausted(error)) return false;
+  if (!absl::IsDataLoss(error) && damage->kind() == StateDamage::Kind::kNone) return false;
+  damage->Report(kind, Message(error));
+  return true;
+}
+
 StateDirectory DirectoryOf(const KvMachineOptions& options) {
+  const auto damaged = [damage = options.damage](const absl::Status& error) {
+    ReportDamage(damage.get(), StateDamage::Kind::kFiles, error);
+  };
+  const auto failed = [damage = options.damage,
+                       fatal = options.on_background_error](const absl::Status& error) {
+    if (!ReportDamage(damage.get(), StateDamage::Kind::kStalled, error) && fatal) fatal(error);
+  };
   return StateDirectory(options.env, options.data_dir,
                         {.write_ahead_log = false,
                          .memtable_bytes = options.memtable_bytes,
                          .block_cache_bytes = options.block_cache_bytes,
-                         .on_background_error = options.on_background_error},
+                         .on_background_error = failed,
+                         .on_damage = damaged},
                         options.open_database);
 }
 
@@ -92,6 +109,12 @@ std::string EncodeVersion(uint32_t version) {
   std::string encoded;
   PutU32(encoded, version);
   return encoded;
+}
+
+absl::Status CreateStore(Database& database, Position at, const raft::Members& members) {
+  return Mvcc::Create(database, at,
+                      {{std::string(kMembersRow), raft::Encode(members)},
+                       {std::string(kClusterVersionRow), EncodeVersion(kOldestMachineVersion)}});
 }
 
 absl::Status CheckBlank(const KvMachineOptions& options, const StateDirectory& directory) {
@@ -168,7 +191,8 @@ class KvMachine::Compactions : public std::enable_shared_from_this<Compactions> 
   explicit Compactions(const KvMachineOptions& options)
       : work_(options.work),
         work_after_(options.work_after),
-        failed_(options.on_background_error) {}
+        failed_(options.on_background_error),
+        damage_(options.damage) {}
 
   void CountChanges(size_t changes) { changes_.fetch_add(changes, std::memory_order_relaxed); }
 
@@ -200,7 +224,8 @@ class KvMachine::Compactions : public std::enable_shared_from_this<Compactions> 
     work_([weak = weak_from_this(), space] {
       const std::shared_ptr<Compactions> self = weak.lock();
       if (self == nullptr) return;
-      if (const std::shared_ptr<Mvcc> store = self->store()) self->FailIf(store->Reclaim(space));
+      if (const std::shared_ptr<Mvcc> store = self->store())
+        self->Check(store, store->Reclaim(space));
       self->reclaiming_ = false;
     });
   }
@@ -246,12 +271,12 @@ class KvMachine::Compactions : public std::enable_shared_from_this<Compactions> 
       }
     }
     const absl::StatusOr<bool> more = store->CompactStep(kCompactionRows);
-    if (FailIf(more.status())) return;
+    Check(store, more.status());
     AnswerWaiters();
     bool rests = false;
     {
       const MutexLock lock(mutex_);
-      running_ = *more || wanted_;
+      running_ = more.value_or(false) || wanted_;
       if (!running_) return;
       const size_t changes = changes_.exchange(0, std::memory_order_relaxed);
       earned_rows_ += kCompactionRowsPerChange * changes;
@@ -266,12 +291,12 @@ class KvMachine::Compactions : public std::enable_shared_from_this<Compactions> 
     return store_;
   }
 
-  // Reports the error, if it is one.
-  bool FailIf(const absl::Status& status) {
-    if (status.ok()) return false;
+  // Reports an error of `used`, unless a snapshot has replaced that store.
+  void Check(const std::shared_ptr<Mvcc>& used, const absl::Status& status) {
+    if (status.ok() || used != store()) return;
+    if (ReportDamage(damage_.get(), StateDamage::Kind::kFiles, status)) return;
     KV_CHECK(failed_, Describe(status));
     failed_(status);
-    return true;
   }
 
   void AnswerWaiters() {
@@ -292,6 +317,7 @@ class KvMachine::Compactions : public std::enable_shared_from_this<Compactions> 
   const std::function<void(absl::AnyInvocable<void() &&>)> work_;
   const decltype(KvMachineOptions::work_after) work_after_;
   const std::function<void(const absl::Status&)> failed_;
+  const std::shared_ptr<StateDamage> damage_;
   std::atomic<bool> reclaiming_ = false;
   std::atomic<size_t> changes_ = 0;  // Of keys, since the last step.
 
@@ -334,10 +360,7 @@ absl::Status KvMachine::Create(const KvMachineOptions& options, Position at,
   StateDirectory directory = DirectoryOf(options);
   RETURN_IF_ERROR(CheckBlank(options, directory));
   ASSIGN_OR_RETURN(std::shared_ptr<Database> database, directory.Create());
-  RETURN_IF_ERROR(
-      Mvcc::Create(*database, at,
-                   {{std::string(kMembersRow), raft::Encode(members)},
-                    {std::string(kClusterVersionRow), EncodeVersion(kOldestMachineVersion)}}));
+  RETURN_IF_ERROR(CreateStore(*database, at, members));
   database.reset();
   return directory.Switch(kOldestMachineVersion);
 }
@@ -372,6 +395,20 @@ absl::StatusOr<std::unique_ptr<KvMachine>> KvMachine::Open(KvMachineOptions opti
   ASSIGN_OR_RETURN(Metadata metadata, ReadMetadata(store->Latest(), options.machine_version));
   // STATE has no version after OpenSnapshot, or after an operator has written it.
   RETURN_IF_ERROR(directory.RaiseMachineVersion(metadata.cluster_version));
+  return std::unique_ptr<KvMachine>(new KvMachine(std::move(options), std::move(directory),
+                                                  std::move(store), std::move(metadata)));
+}
+
+absl::StatusOr<std::unique_ptr<KvMachine>> KvMachine::OpenPlaceholder(KvMachineOptions options,
+                                                                      Position at,
+                                                                      const raft::Members& members,
+                                                                      std::string_view why) {
+  options.damage->Report(StateDamage::Kind::kLost, why);
+  StateDirectory directory = DirectoryOf(options);
+  ASSIGN_OR_RETURN(std::shared_ptr<Database> database, directory.CreatePlaceholder());
+  RETURN_IF_ERROR(CreateStore(*database, at, members));
+  ASSIGN_OR_RETURN(std::shared_ptr<Mvcc> store, OpenStore(options, std::move(database)));
+  ASSIGN_OR_RETURN(Metadata metadata, ReadMetadata(store->Latest(), options.machine_version));
   return std::unique_ptr<KvMachine>(new KvMachine(std::move(options), std::move(directory),
                                                   std::move(store), std::move(metadata)));
 }
@@ -413,13 +450,65 @@ void KvMachine::SetApplyListener(std::shared_ptr<ApplyListener> listener) {
   apply_listener_.swap(listener);
 }
 
+std::shared_ptr<const Database> KvMachine::database() const {
+  const std::shared_ptr<Mvcc> store = this->store();
+  return {store, &store->database()};
+}
+
+raft::Health KvMachine::health() const {
+  const StateDamage::Kind kind = damage();
+  if (kind == StateDamage::Kind::kNone) return raft::Health::kSound;
+  return kind < StateDamage::Kind::kStalled ? raft::Health::kDamaged : raft::Health::kStalled;
+}
+
+bool KvMachine::Require(const absl::Status& status) {
+  if (status.ok()) return true;
+  if (!ReportDamage(options_.damage.get(), StateDamage::Kind::kStalled, status))
+    RequireDisk(status);
+  MARK("repair.machine_stalls");
+  return false;
+}
+
+absl::Status KvMachine::Explain(const std::shared_ptr<Mvcc>& used, absl::Status status) const {
+  if (status.ok()) return status;
+  const bool explained =
+      used != store() || ReportDamage(options_.damage.get(), StateDamage::Kind::kStalled, status);
+  return explained ? DiskError(absl::DataLossError(status.message())) : status;
+}
+
+absl::Status KvMachine::DryRun(std::string_view bytes) {
+  using enum kvd::internal::Kind;
+  // Only these commands read keys. They change nothing outside of their batch.
+  constexpr std::array<uint32_t, 5> kReading = {PUT, DELETE_RANGE, TXN, LEASE_REVOKE, LEASE_EXPIRE};
+  const std::optional<CommandView> command = ReadCommand(bytes);
+  if (!command || std::ranges::count(kReading, command->kind) == 0) return absl::OkStatus();
+  const std::shared_ptr<Mvcc> store = this->store();
+  Batch batch(*store);
+  const Position at = batch.head().applied;
+  std::vector<LeaseChange> unused;
+  Execute(batch, *command,
+          {.entry = MakeEntry(at.index + 1, at.term, EntryKind::kCommand, ""), .wants_reply = true},
+          unused);
+  return batch.status().ok() ? absl::OkStatus() : DamagedMemberError();
+}
+
+void KvMachine::UndoPending(std::shared_ptr<const Users> users,
+                            std::shared_ptr<const TokenEnds> token_ends) {
+  const MutexLock lock(mutex_);
+  pending_ = metadata_;
+  pending_.users = std::move(users);
+  pending_.token_ends = std::move(token_ends);
+}
+
 std::vector<Reply> KvMachine::Apply(std::span<const Committed> run) {
+  if (health() == raft::Health::kStalled) return {};
   const std::shared_ptr<Mvcc> store = this->store();
   const Head head = store->head();
   Position applied = head.applied;
   uint64_t digest = head.digest;
   std::vector<LeaseChange> lease_changes;
   const std::shared_ptr<const Users> users_before = pending_.users;
+  const std::shared_ptr<const TokenEnds> tokens_before = pending_.token_ends;
   const uint32_t version_before = pending_.cluster_version;
   std::vector<Reply> replies;
   replies.reserve(run.size());
@@ -438,6 +527,13 @@ std::vector<Reply> KvMachine::Apply(std::span<const Committed> run) {
              fmt::format("entry {} of term {} does not follow {} of term {}", entry.index,
                          entry.term, applied.index, applied.term));
     Reply reply = ApplyEntry(batch, committed, lease_changes);
+    if (!batch.status().ok()) {
+      // The entries before this one may have been acknowledged before a restart.
+      UndoPending(users_before, tokens_before);
+      if (i > 0) return Apply(run.first(i));
+      Require(batch.status());
+      return {};
+    }
     replies.push_back(committed.wants_reply ? std::move(reply) : Reply{});
     batch.AddCost(replies.back().body.size());
     applied = entry.position();
@@ -450,18 +546,18 @@ std::vector<Reply> KvMachine::Apply(std::span<const Committed> run) {
   const std::shared_ptr<ApplyListener> listener = this->apply_listener();
   AppliedRevisions revisions{.before = head.revision, .after = batch.revision(), .events = {}};
   if (listener != nullptr && revisions.after > revisions.before && listener->WantsEvents()) {
-    revisions.complete = true;
-    revisions.events = batch.Events();
+    absl::StatusOr<std::vector<RevisionEvents>> events = batch.Events();
+    revisions.complete = events.ok();  // Otherwise only the watchers of the damaged key fail.
+    if (events.ok()) revisions.events = *std::move(events);
   }
   compactions_->CountChanges(batch.changes());
-  const absl::Status status = store->Commit(std::move(batch), applied, digest);
-  RequireDisk(status);
+  if (!Require(store->Commit(std::move(batch), applied, digest))) return {};
   // After a crash the state may lack the last entries until a leader is heard, and serializable
   // reads are served meanwhile. Rights that have ended must not be back then.
   const bool ends_rights =
       pending_.users != users_before && !OnlyAddsRights(*users_before, *pending_.users);
   // Nor must the old machine version be back, because the next release may not support it.
-  if (ends_rights || pending_.cluster_version != version_before) RequireDisk(store->Flush());
+  if (ends_rights || pending_.cluster_version != version_before) Require(store->Flush());
   if (changes_metadata) {
     const MutexLock lock(mutex_);
     metadata_ = pending_;
@@ -654,8 +750,10 @@ Reply KvMachine::ExecuteMaintenance(Batch& batch, const CommandView& command,
 Position KvMachine::applied() const { return store()->head().applied; }
 
 absl::StatusOr<Position> KvMachine::Durable() const {
-  ASSIGN_OR_RETURN(const Head head, store()->DurableHead());
-  return head.applied;
+  const std::shared_ptr<Mvcc> used = store();
+  const absl::StatusOr<Head> head = used->DurableHead();
+  RETURN_IF_ERROR(Explain(used, head.status()));
+  return head->applied;
 }
 
 raft::Members KvMachine::members() const {
@@ -667,7 +765,16 @@ std::string KvMachine::Ancestors() const {
   return Latest().GetMetadata(kAncestorsRow).value_or(std::nullopt).value_or("");
 }
 
-absl::Status KvMachine::Flush() { return store()->Flush(); }
+absl::Status KvMachine::Flush() {
+  const std::shared_ptr<Mvcc> used = store();
+  return Explain(used, used->Flush());
+}
+
+absl::StatusOr<View> KvMachine::Checkpoint(const std::string& path) {
+  if (health() == raft::Health::kSound) return store()->Checkpoint(path);
+  return DiskError(MakeStatus(absl::StatusCode::kDataLoss, "a damaged state is not copied: {}",
+                              options_.damage->finding().text));
+}
 
 absl::StatusOr<Snapshot> KvMachine::Take(const std::string& path) {
   ASSIGN_OR_RETURN(Copied copied, Copy(path));
@@ -688,6 +795,7 @@ absl::StatusOr<KvMachine::Copied> KvMachine::CopyWith(std::span<const EntryPtr> 
   KvMachineOptions options = options_;
   options.data_dir = path + ".state";
   options.on_leases = nullptr;
+  options.damage = nullptr;
   RETURN_IF_ERROR(CreateDirectory(options.env, options.data_dir));
   ASSIGN_OR_RETURN(const Copied base, Copy(path + ".base"));
   absl::StatusOr<Copied> copied;
@@ -730,6 +838,11 @@ absl::Status KvMachine::Adopt(const Snapshot& snapshot) {
     const MutexLock lock(mutex_);
     store_.swap(next);
     metadata_ = std::move(metadata);
+  }
+  if (health() != raft::Health::kSound) {
+    // The files serve only an examination. If they stay in place, they are removed later.
+    directory_.KeepOlderIn(options_.damaged_dir).IgnoreError();
+    options_.damage->OnReplaced();
   }
   NotifyListener({.before = 0, .after = revision, .events = {}});
   return absl::OkStatus();
@@ -833,7 +946,9 @@ Maintenance KvMachine::maintenance() const {
 }
 
 uint64_t KvMachine::data_bytes() const { return store()->data_bytes(); }
-void KvMachine::Reclaim(Mvcc::Space space) { compactions_->Reclaim(space); }
+void KvMachine::Reclaim(Mvcc::Space space) {
+  if (health() == raft::Health::kSound) compactions_->Reclaim(space);
+}
 uint64_t KvMachine::CompactionDebt() const { return store()->CompactionDebt(); }
 uint64_t KvMachine::SizeOnDisk() const { return store()->SizeOnDisk(); }
 DatabaseMemory KvMachine::Memory() const { return store()->Memory(); }

@@ -26,6 +26,7 @@
 #include "server/kv/maintenance.h"
 #include "server/kv/range.h"
 #include "server/kv/rights.h"
+#include "server/kv/state_damage.h"
 #include "server/kv/state_directory.h"
 #include "server/raft/members.h"
 #include "server/replica/machine.h"
@@ -71,6 +72,9 @@ struct KvMachineOptions {
   OpenDatabase open_database;  // Empty: RocksDB.
   // Called on the apply loop with the changes of leases, after they are readable. May be empty.
   std::function<void(std::vector<LeaseChange>)> on_leases;
+  // Receives all findings of damage. If it is null, damage that blocks an entry ends the process.
+  std::shared_ptr<StateDamage> damage = nullptr;
+  std::string damaged_dir = {};  // With `damage`: where Adopt leaves the files of a damaged state.
 };
 
 class KvMachine : public Machine {
@@ -90,6 +94,12 @@ class KvMachine : public Machine {
                                          const raft::Members& members, const Snapshot& snapshot,
                                          const Origin& origin);
   static absl::StatusOr<std::unique_ptr<KvMachine>> Open(KvMachineOptions options);
+  // Returns a stalled machine without keys or users, in place of a state that cannot be opened. So
+  // the member can use its log, and receive a snapshot. The machine must not serve clients.
+  static absl::StatusOr<std::unique_ptr<KvMachine>> OpenPlaceholder(KvMachineOptions options,
+                                                                    Position at,
+                                                                    const raft::Members& members,
+                                                                    std::string_view why);
   // Opens the state of a snapshot as it is, in a data_dir without a state. Removes the snapshot.
   static absl::StatusOr<std::unique_ptr<KvMachine>> OpenSnapshot(KvMachineOptions options,
                                                                  const Snapshot& snapshot);
@@ -97,6 +107,11 @@ class KvMachine : public Machine {
   ~KvMachine() override;
 
   std::vector<Reply> Apply(std::span<const Committed> run) override;
+  raft::Health health() const override;
+  absl::Status DryRun(std::string_view command) override;
+  // False: the state is a placeholder or has diverged, so it must not answer clients.
+  bool IsTrusted() const { return damage() < StateDamage::Kind::kLost; }
+  std::shared_ptr<const Database> database() const;  // For checks of its files.
   absl::Status CheckCommand(std::string_view command) const override;
   Position applied() const override;
   absl::StatusOr<Position> Durable() const override;
@@ -111,8 +126,9 @@ class KvMachine : public Machine {
     uint32_t cluster_version = 1;
   };
   absl::StatusOr<Copied> Copy(const std::string& path);
-  // Only the files of such a copy, which takes a short time at any size. See Mvcc.
-  absl::StatusOr<View> Checkpoint(const std::string& path) { return store()->Checkpoint(path); }
+  // Only the files of such a copy, which takes a short time at any size. See Mvcc. No copy is made
+  // of a state that is known to be damaged.
+  absl::StatusOr<View> Checkpoint(const std::string& path);
   // A copy with further entries applied, which must follow applied(). The machine itself does not
   // change. Uses the temporary directories `path`.base and `path`.state.
   absl::StatusOr<Copied> CopyWith(std::span<const EntryPtr> entries, const std::string& path);
@@ -203,7 +219,16 @@ class KvMachine : public Machine {
             Metadata metadata);
   static absl::StatusOr<Metadata> ReadMetadata(const View& view, uint32_t machine_version);
   std::shared_ptr<Mvcc> store() const;
+  StateDamage::Kind damage() const {
+    return options_.damage ? options_.damage->kind() : StateDamage::Kind::kNone;
+  }
+  // Returns whether `status` is OK. Otherwise stalls the machine, or ends the process.
+  bool Require(const absl::Status& status);
+  // Turns an error of `used` into DataLoss if damage or a repair explains it.
+  absl::Status Explain(const std::shared_ptr<Mvcc>& used, absl::Status status) const;
   std::shared_ptr<ApplyListener> apply_listener() const;
+  // Discards what a failed batch has done to pending_. The arguments are from before that batch.
+  void UndoPending(std::shared_ptr<const Users> users, std::shared_ptr<const TokenEnds> token_ends);
   void NotifyListener(AppliedRevisions applied);
   Reply ApplyEntry(Batch& batch, const Committed& committed,
                    std::vector<LeaseChange>& lease_changes);

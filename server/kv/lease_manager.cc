@@ -371,6 +371,10 @@ void LeaseManager::AnswerRenewal(Request request) {
                      if (result.error != ReplicaError::kNone) {
                        return request.caller.Answer({.error = result.error});
                      }
+                     // A damaged member has refused the command.
+                     if (absl::IsUnavailable(result.reply.status)) {
+                       return request.caller.Answer({.error = ReplicaError::kNotAccepted});
+                     }
                      // If another leader wrote the entry, the state machine ignored it.
                      const bool done = result.position.term == term;
                      if (done) request.caller.Answer(std::move(answer));

@@ -7,6 +7,7 @@
 #include <utility>
 #include <vector>
 
+#include <algorithm>
 #include "base/check.h"
 #include "base/mark.h"
 #include "base/status.h"
@@ -17,6 +18,7 @@ namespace kv {
 namespace {
 
 constexpr char kStateFile[] = "STATE";
+constexpr char kPlaceholder[] = "placeholder";
 constexpr std::string_view kPrefix = "state-";
 
 std::string NameOf(uint64_t number) { return fmt::format("{}{:06}", kPrefix, number); }
@@ -52,9 +54,7 @@ absl::StatusOr<StateDirectory::State> StateDirectory::ReadStateFile(rocksdb::Env
       space == std::string::npos ? 1 : ParseNumber<uint32_t>(text->substr(space + 1));
   if (!NumberOf(name) || !version) {
     return MakeStatus(absl::StatusCode::kDataLoss,
-                      "{} is damaged: it does not contain the name of a state directory; write the "
-                      "name of the existing directory state-* into it, or {}",
-                      path, kReplaceMemberStep);
+                      "{} is damaged: it does not contain the name of a state directory", path);
   }
   return State{.name = name, .machine_version = *version};
 }
@@ -87,7 +87,8 @@ absl::Status StateDirectory::RaiseMachineVersion(uint32_t machine_version) {
 absl::Status StateDirectory::RemoveOthers(const std::string& kept) const {
   ASSIGN_OR_RETURN(const std::vector<std::string> names, ListDirectory(env_, data_dir_));
   for (const std::string& name : names) {
-    if (NumberOf(name) && name != kept) RETURN_IF_ERROR(RemoveDirectory(env_, PathOf(name)));
+    const bool is_state = NumberOf(name) || name == kPlaceholder;
+    if (is_state && name != kept) RETURN_IF_ERROR(RemoveDirectory(env_, PathOf(name)));
   }
   return absl::OkStatus();
 }
@@ -96,34 +97,43 @@ absl::StatusOr<std::shared_ptr<Database>> StateDirectory::OpenAt(const std::stri
                                                                  bool create) {
   DatabaseOptions options = options_;
   options.create_if_missing = create;
-  ASSIGN_OR_RETURN(std::unique_ptr<Database> database, open_(PathOf(name), options));
   next_ = std::make_shared<State>(State{.name = name});
+  for (auto* report : {&options.on_damage, &options.on_background_error}) {
+    *report = [inner = *report, replaced = next_->replaced](const absl::Status& error) {
+      if (inner && !*replaced) inner(error);
+    };
+  }
+  ASSIGN_OR_RETURN(std::unique_ptr<Database> database, open_(PathOf(name), options));
   // Readers may still use the database of a replaced state. The last one removes its files.
   return std::shared_ptr<Database>(
       database.release(), [env = env_, path = PathOf(name), state = next_](Database* closed) {
         delete closed;
         // If this fails, the next start removes it.
-        if (state->replaced) RemoveDirectory(env, path).IgnoreError();
+        if (*state->replaced) RemoveDirectory(env, path).IgnoreError();
       });
 }
 
+absl::Status StateDirectory::CheckStateFile(rocksdb::Env* env, const std::string& data_dir) {
+  ASSIGN_OR_RETURN(const State state, ReadStateFile(env, data_dir));
+  if (state.name.empty()) {
+    return MakeStatus(absl::StatusCode::kDataLoss, "{}/{} is missing", data_dir, kStateFile);
+  }
+  ASSIGN_OR_RETURN(const bool there, FileExists(env, data_dir + "/" + state.name));
+  if (there) return absl::OkStatus();
+  return MakeStatus(absl::StatusCode::kDataLoss,
+                    "the state database {0}/{1}, which {0}/{2} names, is missing", data_dir,
+                    state.name, kStateFile);
+}
+
 absl::StatusOr<std::shared_ptr<Database>> StateDirectory::Open() {
+  RETURN_IF_ERROR(CheckStateFile(env_, data_dir_));
   ASSIGN_OR_RETURN(const State state, ReadStateFile(env_, data_dir_));
   const std::string& name = state.name;
-  if (name.empty()) {
-    return MakeStatus(absl::StatusCode::kNotFound, "there is no state database in {}", data_dir_);
-  }
-  ASSIGN_OR_RETURN(const bool there, FileExists(env_, PathOf(name)));
-  if (!there) {
-    return MakeStatus(absl::StatusCode::kDataLoss,
-                      "the state database {}, which {} names, is missing; {}", PathOf(name),
-                      PathOf(kStateFile), kReplaceMemberStep);
-  }
   // If the last process died in Switch, a power loss could still restore the old STATE, which names
   // a directory that is about to be removed.
   RETURN_IF_ERROR(SyncDirectory(env_, data_dir_));
-  RETURN_IF_ERROR(RemoveOthers(name));
   ASSIGN_OR_RETURN(std::shared_ptr<Database> database, OpenAt(name));
+  RETURN_IF_ERROR(RemoveOthers(name));
   current_ = std::move(next_);
   current_->machine_version = state.machine_version;
   return database;
@@ -135,10 +145,22 @@ absl::StatusOr<std::shared_ptr<Database>> StateDirectory::Create() {
   return OpenAt(NameOf(1), /*create=*/true);
 }
 
+absl::StatusOr<std::shared_ptr<Database>> StateDirectory::CreatePlaceholder() {
+  RETURN_IF_ERROR(RemoveDirectory(env_, PathOf(kPlaceholder)));
+  ASSIGN_OR_RETURN(std::shared_ptr<Database> database, OpenAt(kPlaceholder, /*create=*/true));
+  current_ = std::move(next_);
+  return database;
+}
+
 absl::StatusOr<std::shared_ptr<Database>> StateDirectory::Place(const Snapshot& snapshot) {
   KV_CHECK(current_ != nullptr, "a snapshot can only be adopted if there is a current state");
-  const std::string name = NameOf(NumberOf(current_->name).value_or(0) + 1);
-  RETURN_IF_ERROR(RemoveDirectory(env_, PathOf(name)));
+  ASSIGN_OR_RETURN(std::vector<std::string> names, ListDirectory(env_, data_dir_));
+  // After damage, STATE and the open database may each name a directory that does not exist.
+  names.push_back(ReadStateFile(env_, data_dir_).value_or(State()).name);
+  names.push_back(current_->name);
+  uint64_t highest = 0;
+  for (const std::string& each : names) highest = std::max(highest, NumberOf(each).value_or(0));
+  const std::string name = NameOf(highest + 1);
   RETURN_IF_ERROR(PlaceSnapshot(env_, snapshot, PathOf(name)));
   return OpenAt(name);
 }
@@ -154,8 +176,19 @@ absl::Status StateDirectory::Switch(uint32_t machine_version) {
   if (MUTANT("kv.snapshot_not_switched_to") && current_ != nullptr) return absl::OkStatus();
   RETURN_IF_ERROR(SyncDirectory(env_, data_dir_));
   RETURN_IF_ERROR(WriteStateFile(*next_, machine_version));
-  if (current_ != nullptr) current_->replaced = true;
+  if (current_ != nullptr) *current_->replaced = true;
   current_ = std::move(next_);
+  return absl::OkStatus();
+}
+
+absl::Status StateDirectory::KeepOlderIn(const std::string& path) {
+  RETURN_IF_ERROR(RemoveDirectory(env_, path));
+  RETURN_IF_ERROR(CreateDirectory(env_, path));
+  ASSIGN_OR_RETURN(const std::vector<std::string> names, ListDirectory(env_, data_dir_));
+  for (const std::string& name : names) {
+    if (!NumberOf(name) || name == current_->name) continue;
+    RETURN_IF_ERROR(Rename(env_, PathOf(name), fmt::format("{}/{}", path, name)));
+  }
   return absl::OkStatus();
 }
 

@@ -2,6 +2,7 @@
 //
 //     STATE           the name of the current state directory, and its machine version
 //     state-000007/   the database
+//     placeholder/    an empty database, while the current one cannot be opened
 //
 // Only the directory that STATE names is valid. Others are left over from a crash; the next start
 // removes them. STATE is replaced by rename. Not thread-safe.
@@ -13,6 +14,7 @@
 #include <optional>
 #include <string>
 
+#include <atomic>
 #include "absl/status/status.h"
 #include "absl/status/statusor.h"
 #include "storage/database.h"
@@ -49,6 +51,9 @@ class StateDirectory {
 
   // Creates an empty database for a new state. Removes remains of an earlier attempt.
   absl::StatusOr<std::shared_ptr<Database>> Create();
+  // Creates an empty database that stands in for a state that cannot be opened. STATE never names
+  // it, and all other files stay.
+  absl::StatusOr<std::shared_ptr<Database>> CreatePlaceholder();
   // Moves the snapshot's database to a new state directory. Call Switch to make it current.
   absl::StatusOr<std::shared_ptr<Database>> Place(const Snapshot& snapshot);
   // Copies the snapshot's database to a new state directory; the snapshot stays. Removes remains of
@@ -57,13 +62,17 @@ class StateDirectory {
   // Makes the database of Create, Place or Link the current state, durably. The old directory is
   // removed when its database is closed.
   absl::Status Switch(uint32_t machine_version);
+  // After Switch: moves the older states into the directory `path`, in place of its content.
+  absl::Status KeepOlderIn(const std::string& path);
+  // DataLoss unless STATE in `data_dir` names a state directory. Any thread.
+  static absl::Status CheckStateFile(rocksdb::Env* env, const std::string& data_dir);
 
  private:
-  // Shared with the deleter of an open database.
   struct State {
     std::string name;
     uint32_t machine_version = 1;
-    bool replaced = false;  // Remove the directory when the database is closed.
+    // If it is set, errors of the database are ignored, and closing it removes its directory.
+    std::shared_ptr<std::atomic<bool>> replaced = std::make_shared<std::atomic<bool>>(false);
   };
 
   std::string PathOf(const std::string& name) const { return data_dir_ + "/" + name; }

@@ -12,7 +12,6 @@
 #include "base/mark.h"
 #include "base/status.h"
 #include "proto/etcd/rpc.pb.h"
-#include "storage/disk_error.h"
 
 namespace kv {
 namespace {
@@ -306,7 +305,7 @@ void Range(Batch& batch, const RangeRequest& request, ReplyBudget& budget,
     return;
   }
   if (!status.ok()) {
-    if (status.code() != absl::StatusCode::kResourceExhausted) RequireDisk(status);
+    if (status.code() != absl::StatusCode::kResourceExhausted) batch.Require(status);
     budget.refusal = ReplyTooLargeError();
     return;
   }
@@ -460,7 +459,7 @@ Reply DoTxn(Batch& batch, const TxnRequest& request, bool wants_reply) {
   CommandWork work;
   Path path;
   absl::Status status = EvaluateCompares(source, request, work, path);
-  if (!work.exceeded()) RequireDisk(status);
+  if (!work.exceeded()) batch.Require(status);
   if (status.ok()) {
     PathReader checked = path.begin();
     status = Check(source, batch.head(), request, checked, work);

@@ -48,7 +48,9 @@ size_t Applier::ApplySome(std::span<Work> run) {
   }
   absl::Duration begun = parts_.runtime->Uptime();
   std::vector<Reply> replies = parts_.machine->Apply(committed);
-  KV_CHECK(!replies.empty() && replies.size() <= run.size(), "one reply for each applied entry");
+  // A stalled machine gets these entries with a snapshot. Their callers learn no outcome.
+  if (replies.empty()) return run.size();
+  KV_CHECK(replies.size() <= run.size(), "one reply for each applied entry");
   run = run.first(replies.size());
   const absl::Duration now = parts_.runtime->Uptime();
   const absl::Duration took = now - begun;
@@ -67,6 +69,12 @@ size_t Applier::ApplySome(std::span<Work> run) {
                         .phases = done.phases});
   }
   return run.size();
+}
+
+void Applier::DryRun(std::string command, absl::AnyInvocable<void(absl::Status) &&> done) {
+  loop_->Post([this, command = std::move(command), done = std::move(done)]() mutable {
+    std::move(done)(parts_.machine->DryRun(command));
+  });
 }
 
 void Applier::Adopt(Snapshot snapshot, Loop::Task adopted) {

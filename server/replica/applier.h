@@ -35,6 +35,8 @@ class Applier {
 
   // Entries must come in the order of the log. Any thread may call it; only the raft loop does.
   void Submit(std::vector<Work> work);
+  // Calls `done` on the apply loop with the result of Machine::DryRun.
+  void DryRun(std::string command, absl::AnyInvocable<void(absl::Status) &&> done);
   // After applying all submitted entries, replaces the machine's state by the verified snapshot and
   // calls `adopted`.
   void Adopt(Snapshot snapshot, Loop::Task adopted);

@@ -40,6 +40,7 @@ uint64_t Flusher::BytesPerFlush() const {
 void Flusher::FlushIfDue(bool log_full) {
   const Index flushed = std::max(flushed_, core_.log().base().index);
   if (pacer_.flushing() || core_.applied() <= flushed) return;
+  if (parts_.machine->health() == raft::Health::kStalled) return;
   const uint64_t due = core_.log().BytesIn(flushed, core_.applied());
   if (due < BytesPerFlush() && !log_full) return;
   jitter_ = parts_.runtime->Random() % kJitterSteps;
@@ -55,6 +56,7 @@ void Flusher::FlushIfDue(bool log_full) {
     const absl::Status status = parts_.machine->Flush();
     const absl::StatusOr<Position> durable = status.ok() ? parts_.machine->Durable() : status;
     if (durable.ok()) return done(*durable);
+    if (absl::IsDataLoss(durable.status())) return done(Position());  // The log keeps the entries.
     parts_.fatal(fmt::format("disk error: cannot flush the state: {}", Describe(durable.status())));
   });
 }

@@ -123,6 +123,14 @@ void LogWriter::DropThrough(Position position, uint64_t bytes_left) {
   });
 }
 
+void LogWriter::SetBaseMembers(Position base, std::string members) {
+  loop_->Post([this, base, members = std::move(members)] {
+    loop_->AssertCurrent();
+    if (!failed_)
+      Succeeded(store_->SetBaseMembers(base, members), "recording the members in the log");
+  });
+}
+
 void LogWriter::Rest() {
   loop_->Post([this] {
     loop_->AssertCurrent();

@@ -44,6 +44,8 @@ class LogWriter {
   // `bytes_left`: the size of the entries after `position`.
   void DropThrough(Position position, uint64_t bytes_left);
 
+  void SetBaseMembers(Position base, std::string members);  // See LogStore.
+
   // Gives memory back: begins to write the buffers of the store to a file.
   void Rest();
 

@@ -15,6 +15,7 @@
 #include "absl/status/statusor.h"
 #include "base/entry.h"
 #include "server/raft/members.h"
+#include "server/raft/message.h"
 #include "storage/snapshot.h"
 
 namespace kv {
@@ -39,6 +40,13 @@ inline absl::Status AppliedWithoutResponse(std::string_view why) {
   return absl::UnknownError("the request was applied, but " + std::string(why));
 }
 
+// The error for a request that a damaged member cannot serve. Clients may try another member.
+inline absl::Status DamagedMemberError() {
+  return absl::UnavailableError(
+      "the data of this member is damaged, and the request had no effect; use another member, and "
+      "see \"kvctl status\"");
+}
+
 struct Committed {
   EntryPtr entry;
   bool wants_reply = false;  // False: no caller on this member waits for the reply.
@@ -51,8 +59,14 @@ class Machine {
   // Applies the first entries of `run` in order, as one atomic batch with the new applied position.
   // Returns a Reply for each applied entry, at least one; empty where none was wanted. The machine
   // stops early if the batch would take too much memory. All members refuse a malformed command
-  // alike. Ends the process if a write fails, or if the cluster needs a newer build.
+  // alike. Ends the process if a write fails, or if the cluster needs a newer build. Returns no
+  // Reply only if the machine is stalled.
   virtual std::vector<Reply> Apply(std::span<const Committed> run) = 0;
+
+  // Any thread. Adopt makes the machine sound again.
+  virtual raft::Health health() const = 0;
+  // Returns the error for the client if the command would stall this machine now. Changes nothing.
+  virtual absl::Status DryRun(std::string_view command) = 0;
 
   // Returns an error if no member should append this command. The leader asks before it appends a
   // command that another member forwarded, because that member may have a defect or run another
@@ -65,7 +79,8 @@ class Machine {
   virtual absl::StatusOr<Position> Durable() const = 0;
   virtual uint64_t data_bytes() const = 0;    // Any thread. Never waits for the disk.
   virtual raft::Members members() const = 0;  // As of applied(). Any thread.
-  virtual absl::Status Flush() = 0;           // Any thread. Advances Durable().
+  virtual absl::Status
+  Flush() = 0;  // Any thread. Advances Durable(). DataLoss: the state is damaged.
   // Writes a snapshot to the new directory `path`, at a position >= applied() at the call. Any
   // thread.
   virtual absl::StatusOr<Snapshot> Take(const std::string& path) = 0;

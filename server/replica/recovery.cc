@@ -15,8 +15,7 @@ absl::StatusOr<raft::StoredState> Recover(LogStore::Contents contents, LogStore&
   if (contents.hard_state.term < applied.term) {
     return MakeStatus(absl::StatusCode::kDataLoss,
                       "the state on disk is at index {}, term {}, but the log ends in term {}: the "
-                      "log lost entries or belongs to another member; remove this member from the "
-                      "cluster and add it again with an empty data directory",
+                      "log lost entries or belongs to another member",
                       applied.index, applied.term, contents.hard_state.term);
   }
   bool held = contents.Holds(applied);
@@ -50,8 +49,7 @@ absl::StatusOr<raft::StoredState> Recover(LogStore::Contents contents, LogStore&
   return MakeStatus(
       absl::StatusCode::kDataLoss,
       "the state on disk is at index {}, term {}, but the log contains entries ({}, {}] up to term "
-      "{} and not that position: the log lost entries or belongs to another member; remove this "
-      "member from the cluster and add it again with an empty data directory",
+      "{} and not that position: the log lost entries or belongs to another member",
       applied.index, applied.term, contents.base.index, contents.last().index,
       contents.last().term);
 }

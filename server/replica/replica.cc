@@ -163,6 +163,7 @@ void Replica::Start() {
   loop_->Post([this] {
     loop_->AssertCurrent();
     SetMembers(core_.members());
+    RecordBaseMembers();
     TickLater();
   });
 }
@@ -210,10 +211,28 @@ void Replica::Propose(std::string command, absl::Duration deadline, ProposalDone
                                .caller = {std::move(done), {.error = ReplicaError::kStopped}}};
   if (stopping_.load()) return;
   if (!Proposals::Admit(proposal, inflight_proposals_, options_, parts_.metrics)) return;
-  loop_->Post([this, admitted = std::move(proposal)]() mutable {
-    loop_->AssertCurrent();
-    proposals_->Add(std::move(admitted));
+  const auto add = [this](Proposals::Proposal& admitted) {
+    loop_->Post([this, posted = std::move(admitted)]() mutable {
+      loop_->AssertCurrent();
+      proposals_->Add(std::move(posted));
+    });
+  };
+  if (parts_.machine->health() == raft::Health::kSound) return add(proposal);
+  // Without a sound copy, one command that needs damaged data would stop all later ones for good.
+  std::string tried = proposal.command;
+  applier_->DryRun(std::move(tried), [add, waiting = std::move(proposal), applies = CheckApplies()](
+                                         const absl::Status& result) mutable {
+    applies.Update(result);
+    if (applies.ok()) return add(waiting);
+    waiting.caller.Answer({.error = ReplicaError::kNone, .reply = Refused(std::move(applies))});
   });
+}
+
+absl::Status Replica::CheckApplies() const {
+  const raft::Health health = parts_.machine->health();
+  if (health == raft::Health::kSound) return absl::OkStatus();
+  const bool pauses = board_->Get().core.repair == raft::RepairOffer::kNow;
+  return pauses || health == raft::Health::kStalled ? DamagedMemberError() : absl::OkStatus();
 }
 
 void Replica::Read(absl::Duration deadline, ReadDone done) {
@@ -324,6 +343,7 @@ void Replica::AfterBatch() {
     proposals_->OnSynced(stable);
   }
   if (Index index = apply_progress_.Get(); index > core_.applied()) OnApplied(index);
+  ReportHealth();
   flusher_->UpdateFlow();
   proposals_->Submit();
   reads_->StartRound();
@@ -340,6 +360,17 @@ void Replica::AfterBatch() {
   log_->SetCommit(std::min(core_.commit(), core_.log().stable()));
   loop_->RunSomeAnswers();
   if (!CloseIfDrained()) RequestWakeUp();
+}
+
+void Replica::ReportHealth() {
+  const raft::Health state = parts_.machine->health();
+  const raft::Health log = log_damaged_ ? raft::Health::kDamaged : raft::Health::kSound;
+  core_.SetHealth(std::max(state, log), state != raft::Health::kSound && repair_allowed_);
+}
+
+void Replica::RecordBaseMembers() {
+  const Position base = core_.log().base();
+  log_->SetBaseMembers(base, raft::Encode(core_.log().MembersAt(base.index)));
 }
 
 void Replica::RequestWakeUp() {
@@ -380,12 +411,14 @@ void Replica::HandleOutput(raft::Output&& output) {
     snapshots_->Adopt(*output.adopt, *log_, *applier_, [this, index] {
       loop_->AssertCurrent();
       flusher_->OnSnapshotAdopted(index);
+      RecordBaseMembers();
       OnApplied(index);
     });
   }
   for (const raft::SnapshotOffer& offer : output.refused_snapshots) snapshots_->Discard(offer.at);
   if (output.drop) {
     log_->DropThrough(*output.drop, core_.log().bytes());
+    RecordBaseMembers();
     proposals_->Resume();
     loop_->WakeUp();
   }

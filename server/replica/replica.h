@@ -99,6 +99,14 @@ class Replica {
   // Replaces the function of an earlier call.
   void NotifyWhenActive(std::function<void()> notify);
 
+  // The replica learns of a damaged state from its machine, but asks for a repair only while that
+  // is allowed.
+  void AllowRepair(bool allowed) { repair_allowed_ = allowed; }
+  // While the files of the log are damaged, the member avoids the leadership.
+  void SetLogDamaged(bool damaged) { log_damaged_ = damaged; }
+  // Fails while damage keeps this member from applying entries, so that requests would only wait.
+  absl::Status CheckApplies() const;
+
   MemberId id() const { return self_.member_id; }
   uint64_t cluster_id() const { return self_.cluster_id; }
   ReplicaStatus Status() const;
@@ -142,6 +150,8 @@ class Replica {
   void OnApplied(Index index) KV_RAFT_LOOP;
   void OnStatusChange(const raft::CoreStatus& status) KV_RAFT_LOOP;
   void SetMembers(const raft::Members& members) KV_RAFT_LOOP;
+  void ReportHealth() KV_RAFT_LOOP;
+  void RecordBaseMembers() KV_RAFT_LOOP;
   void RaiseClusterVersion() KV_RAFT_LOOP;
   void NotifyIfActive() KV_RAFT_LOOP;
   void RequestWakeUp() KV_RAFT_LOOP;  // From the log and apply loops, if a part waits for them.
@@ -170,6 +180,8 @@ class Replica {
 
   // Any thread.
   std::atomic<bool> stopping_ = false;
+  std::atomic<bool> repair_allowed_ = false;
+  std::atomic<bool> log_damaged_ = false;
   Inflight inflight_proposals_;
   Inflight inflight_reads_;
   LoopProgress log_progress_;                 // The id of the last durable write.

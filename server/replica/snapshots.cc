@@ -78,6 +78,7 @@ void Snapshots::OnSent(MemberId to, Position at, const std::string& path, bool d
     failures_.erase(to);
     return end();
   }
+  core_.SnapshotFailed(to);
   // A snapshot reads the whole state, so the pause before the next one doubles after each failure.
   failures_[to] = std::min(failures_[to] + 1, kFailuresCounted);
   loop_.PostAfter(options_.tick * (1 << failures_[to]), end);
@@ -141,6 +142,8 @@ void Snapshots::Adopt(const raft::SnapshotOffer& offer, LogWriter& log, Applier&
     core_.SnapshotAdopted(offer.at, *std::move(members));
     std::move(then)();
   });
+  // A repair keeps the log. Its record would let a recovery reset a log that has lost entries.
+  if (core_.log().Holds(offer.at)) return applier.Adopt(std::move(snapshot), std::move(done));
   log.BeginAdopting(offer.at,
                     [&applier, files = std::move(snapshot), done = std::move(done)]() mutable {
                       applier.Adopt(std::move(files), std::move(done));

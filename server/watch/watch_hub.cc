@@ -7,7 +7,6 @@
 #include "base/check.h"
 #include "base/mark.h"
 #include "server/kv/errors.h"
-#include "storage/disk_error.h"
 
 namespace kv {
 namespace {
@@ -466,8 +465,11 @@ void WatchHub::CatchUp() {
   ReadPage(KeyRange::Everything(), revision_ + 1, applied_, [this](Page page) {
     loop_->AssertCurrent();
     hub_reads_ = false;
-    RequireDisk(page.status);
-    if (page.compacted > revision_ + 1) {
+    if (!page.status.ok()) {
+      // Each watcher then reads these revisions for its own keys, and fails only if they are
+      // damaged.
+      if (page.through > revision_) SkipCompacted(page.through + 1);
+    } else if (page.compacted > revision_ + 1) {
       SkipCompacted(page.compacted);
     } else if (page.compacted == 0 && page.through > revision_) {
       Advance(std::move(page.revisions), page.through);

@@ -292,7 +292,7 @@ TEST_CASE("the events of a batch are those of the history, also of keys that cha
   batch.Finish();
   batch.Put("b", "4", 0);
   batch.Finish();
-  const std::string events = told(batch.Events());
+  const std::string events = told(*batch.Events());
   CHECK(events ==
         "2 a=1 was -\n3 b=2 was -\n3 a deleted was 1\n3 b deleted was -\n3 a=3 was -\n"
         "3 a deleted was 1\n4 b=4 was -\n");
@@ -328,7 +328,7 @@ TEST_CASE("the events of a revision hold a bounded amount of the values that it 
   Batch deletion(*store);
   deletion.DeleteRange(KeyRange::Everything());
   deletion.Finish();
-  CHECK(with_previous(deletion.Events().front()) == 32);
+  CHECK(with_previous(deletion.Events()->front()) == 32);
   Commit(*store, std::move(deletion));
 
   const std::vector<RevisionEvents> history = store->Latest().History(2, 1000).value();

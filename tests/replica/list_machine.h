@@ -50,6 +50,8 @@ class ListMachine final : public Machine {
     ++runs_;
     return replies;
   }
+  raft::Health health() const override { return raft::Health::kSound; }
+  absl::Status DryRun(std::string_view) override { return absl::OkStatus(); }
   absl::Status CheckCommand(std::string_view command) const override {
     return command == "malformed" ? absl::InvalidArgumentError("as asked") : absl::OkStatus();
   }

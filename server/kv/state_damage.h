@@ -1,0 +1,71 @@
+// StateDamage is what a member knows about damage in its current state. Any thread may report a
+// finding. Only the first finding of the worst kind is kept. Thread-safe.
+#pragma once
+
+#include <atomic>
+#include <cstdint>
+#include <functional>
+#include <string>
+#include <string_view>
+#include <utility>
+
+#include "base/mutex.h"
+
+namespace kv {
+
+class StateDamage {
+ public:
+  enum class Kind : uint8_t {  // A later kind is worse.
+    kNone,
+    kRemembered,  // An earlier process found damaged files. The operator may have restored them.
+    kFiles,       // Some reads fail.
+    kStalled,     // The next entry cannot be applied.
+    kLost,        // The state cannot be opened. An empty placeholder stands in for it.
+    kDiverged,    // The state differs from that of the majority, so reads may be wrong.
+  };
+  struct Finding {
+    Kind kind = Kind::kNone;
+    std::string text;      // For the operator. It may name files.
+    uint64_t repairs = 0;  // How many damaged states this process has replaced.
+  };
+
+  // Calls `changed` after each change, under a mutex. So it may only post a task.
+  explicit StateDamage(std::function<void()> changed) : changed_(std::move(changed)) {}
+
+  Kind kind() const { return kind_; }
+  Finding finding() const {
+    const MutexLock lock(mutex_);
+    return {kind_, text_, repairs_};
+  }
+
+  void Report(Kind kind, std::string_view text) {
+    const MutexLock lock(mutex_);
+    if (kind > kind_) Set(kind, text);
+  }
+  void OnReplaced() {
+    const MutexLock lock(mutex_);
+    if (kind_ == Kind::kNone) return;
+    ++repairs_;
+    Set(Kind::kNone, "");
+  }
+  // Call it when all files have passed a check that began after the start.
+  void OnFilesVerified() {
+    const MutexLock lock(mutex_);
+    if (kind_ == Kind::kRemembered) Set(Kind::kNone, "");
+  }
+
+ private:
+  void Set(Kind kind, std::string_view text) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_) {
+    kind_ = kind;
+    text_ = text;
+    changed_();
+  }
+
+  const std::function<void()> changed_;
+  std::atomic<Kind> kind_ = Kind::kNone;
+  mutable Mutex mutex_;
+  std::string text_ ABSL_GUARDED_BY(mutex_);
+  uint64_t repairs_ ABSL_GUARDED_BY(mutex_) = 0;
+};
+
+}  // namespace kv

@@ -1,5 +1,5 @@
-foreach(room runtime raft replica kv watch backup cluster node kube tls auth http peers rpc limits
-             console admin monitor services config process)
+foreach(room runtime raft replica kv watch backup cluster repair node kube tls auth http peers rpc
+             limits console admin monitor services config process)
   add_subdirectory(${room})
 endforeach()
 

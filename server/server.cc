@@ -27,6 +27,7 @@
 #include "server/peers/tcp_transport.h"
 #include "server/process/admin_handlers.h"
 #include "server/process/process_log.h"
+#include "server/process/restart.h"
 #include "storage/disk_watch.h"
 
 namespace kv {
@@ -223,7 +224,10 @@ NodeConfig Server::MakeNodeConfig() {
                 "{}", line);
   };
   backup_store_.AddTo(node);
+  node.now = absl::Now;
+  node.measure_disk = [this] { return MeasureDiskSpace(config_.data_dir, std::nullopt); };
   node.fatal = EndProcess;
+  node.restart = RestartProcess;
   node.removed = [this](std::string_view message) {
     spdlog::warn("{}", message);
     removed_ = true;

@@ -623,8 +623,7 @@ absl::Status CheckPresence(rocksdb::Env* env, const std::string& path, bool crea
     }
   }
   if (create_if_missing) return absl::OkStatus();
-  return MakeStatus(absl::StatusCode::kNotFound, "there is no database in {}; {}", path,
-                    kReplaceMemberStep);
+  return MakeStatus(absl::StatusCode::kNotFound, "there is no database in {}", path);
 }
 
 // Syncs the write-ahead log before RocksDB reads it. If the last process died before its sync, the

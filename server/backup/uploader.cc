@@ -109,6 +109,11 @@ absl::Status Uploader::TryRound() {
                       "--backup-key-file, or use a new --backup-url",
                       archive.UrlOf(""));
   }
+  if (StepsAside()) {
+    uploads_ = false;
+    journal_.DropThrough(head_.last.index);
+    return absl::OkStatus();
+  }
   RETURN_IF_ERROR(FillGap(archive));
   journal_.DropThrough(head_.last.index);
   uploads_ = IsOurTurn();
@@ -142,6 +147,13 @@ absl::Status Uploader::LearnHead(const archive::Archive& archive) {
 
 bool Uploader::SignOfLifeIsDue() const {
   return parts_.runtime.Uptime() - stored_since_ >= parts_.options.sign_of_life_interval;
+}
+
+// Without a sound leader, a damaged member goes on. Its entries do not come from its files, and
+// the backup may soon be the only copy.
+bool Uploader::StepsAside() const {
+  const std::optional<raft::RepairOffer> offer = parts_.replica.Status().core.repair;
+  return !parts_.machine.IsTrusted() || (offer && offer != raft::RepairOffer::kNone);
 }
 
 bool Uploader::IsOurTurn() {

@@ -39,6 +39,7 @@ class Uploader {
   void GiveStateATime();
   absl::Status TryRound();
   absl::Status LearnHead(const archive::Archive& archive);
+  bool StepsAside() const;
   bool IsOurTurn();
   absl::Status FillGap(const archive::Archive& archive);
   absl::Status Upload(const archive::Archive& archive);

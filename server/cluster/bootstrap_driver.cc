@@ -51,10 +51,11 @@ void BootstrapDriver::Start(Done done) {
     std::move(answer)(absl::UnavailableError("the joining process " + ProtocolFault(1, 1)));
   });
   if (bootstrap_->IsMember() && bootstrap_->halted().empty()) return Finish(absl::OkStatus());
+  if (!bootstrap_->halted().empty()) return Tick();
   std::vector<std::string> others;
   for (const Listed& peer : peers()) others.push_back(peer.name);
   if (options_.discovery) {
-    if (bootstrap_->halted().empty()) parts_.log("not a member yet; looking for the others");
+    parts_.log("not a member yet; looking for the others");
   } else if (options_.cluster_exists && options_.backup.empty()) {
     parts_.log(fmt::format(
         "asking the cluster for the record that was added for this member: peer-urls={} members={}",

@@ -382,8 +382,7 @@ std::string DiscoveryBootstrap::WhyStale() const {
         identity_.superseded_by, identity_.cluster_id, identity_.member_id);
   }
   return fmt::format(
-      "a leader with a quorum to admit this disk as a new one: it is older than what member {:x} "
-      "of "
+      "a leader with a quorum to admit this disk as a new one: it may lack what member {:x} of "
       "cluster {:x} acknowledged; its data stays in place until then",
       identity_.member_id, identity_.cluster_id);
 }

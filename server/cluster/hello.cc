@@ -76,6 +76,8 @@ void SetHolding(const Holding& from, pb::Holding* to) {
   to->set_members(raft::Encode(from.members));
   to->set_time_ms(from.time_ms);
   to->set_stale(from.stale);
+  to->set_state_damaged(from.state_damaged);
+  to->set_log_damaged(from.log_damaged);
 }
 
 // Nothing when the configuration is one that this build cannot read.
@@ -88,7 +90,9 @@ std::optional<Holding> GetHolding(const pb::Holding& from) {
                  .revision = from.revision(),
                  .members = *std::move(members),
                  .time_ms = from.time_ms(),
-                 .stale = from.stale()};
+                 .stale = from.stale(),
+                 .state_damaged = from.state_damaged(),
+                 .log_damaged = from.log_damaged()};
 }
 
 void SetAncestors(const std::vector<Ancestor>& from, pb::Ancestors* to) {

@@ -27,6 +27,8 @@ struct Holding {
   raft::Members members{};  // The newest configuration in the log.
   int64_t time_ms = 0;      // The time of the applied state (Head::time_ms).
   bool stale = false;       // The disk is State::kStale.
+  bool state_damaged = false;
+  bool log_damaged = false;  // Or the identity.
   friend bool operator==(const Holding&, const Holding&) = default;
 };
 

@@ -7,16 +7,6 @@ namespace {
 
 constexpr std::string_view kBackupGroup = "Continuous backup";
 
-absl::Status ReadLongDuration(std::string_view text, absl::Duration low, absl::Duration& target) {
-  const std::optional<absl::Duration> duration = ParseDurationOrDays(text);
-  if (!duration || *duration < low) {
-    return Wrong(fmt::format("must be a duration such as 12h or 7d, of at least {}",
-                             absl::FormatDuration(low)));
-  }
-  target = *duration;
-  return absl::OkStatus();
-}
-
 // "10m ago" would mean another time after each restart.
 absl::Status ReadRestoreTime(std::string_view text, std::optional<absl::Time>& target) {
   target = archive::ParseTargetTime(std::string(text), absl::UnixEpoch());

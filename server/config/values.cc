@@ -163,4 +163,14 @@ absl::Status ReadFraction(std::string_view text, uint64_t& percent) {
   return absl::OkStatus();
 }
 
+absl::Status ReadLongDuration(std::string_view text, absl::Duration low, absl::Duration& target) {
+  const std::optional<absl::Duration> duration = ParseDurationOrDays(text);
+  if (!duration || *duration < low) {
+    return Wrong(fmt::format("must be a duration such as 12h or 7d, of at least {}",
+                             absl::FormatDuration(low)));
+  }
+  target = *duration;
+  return absl::OkStatus();
+}
+
 }  // namespace kv

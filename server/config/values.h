@@ -57,8 +57,10 @@ absl::Status ReadNearestNumber(std::string_view text, Number low, Number high,
 absl::Status ReadMilliseconds(std::string_view text, int64_t high, absl::Duration& target);
 // From `low` to one year.
 absl::Status ReadDuration(std::string_view text, absl::Duration low, absl::Duration& target);
-// The same for a setting of etcd: a duration beyond the limits is Adjusted. Zero or less leaves
-// `target` as it is, unless `low` is zero.
+// Also takes days, such as 7d, and has no upper limit.
+absl::Status ReadLongDuration(std::string_view text, absl::Duration low, absl::Duration& target);
+// Like ReadDuration, for a setting of etcd: a duration beyond the limits is Adjusted. Zero or less
+// leaves `target` as it is, unless `low` is zero.
 absl::Status ReadNearestDuration(std::string_view text, absl::Duration low, absl::Duration& target);
 // Reads 0.05 to 0.9 and returns it as a percentage.
 absl::Status ReadFraction(std::string_view text, uint64_t& percent);

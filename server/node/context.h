@@ -21,6 +21,7 @@
 #include "server/replica/replica.h"
 #include "server/runtime/loop_handle.h"
 #include "server/runtime/runtime.h"
+#include "storage/disk_space.h"
 #include "storage/restore.h"
 
 namespace kv {
@@ -28,6 +29,15 @@ namespace kv {
 enum class LineLevel { kDebug, kInfo, kWarn };
 
 inline constexpr std::string_view kRestoreFromKvctl = "-";
+
+// What a node knows about damage on its disk, as kvd.v1.DiskHealth describes it.
+struct DiskHealth {
+  std::string damage = {};
+  std::string next_step = {};
+  bool needs_operator = false;
+  absl::Time last_repair = absl::UnixEpoch();
+  absl::Time last_scrub = absl::UnixEpoch();
+};
 
 struct NodeConfig {
   std::string name = "default";
@@ -75,12 +85,16 @@ struct NodeConfig {
   size_t record_cache_bytes = size_t{52} << 20;
 
   absl::Duration state_check_interval = absl::Minutes(1);
+  absl::Duration scrub_interval = absl::Hours(24);           // Zero: no scrubber.
   absl::Duration acknowledged_interval = absl::Seconds(10);  // server/cluster/acknowledged.h
 
   cluster::ReconcilerOptions reconciler;
   bool count_decides = true;  // False: the desired count is used for founding only.
   absl::Duration desired_poll_interval = absl::Seconds(10);  // Of the leader.
 
+  std::function<absl::Time()> now =
+      absl::UnixEpoch;  // The time of day, for the history of repairs.
+  std::function<std::optional<DiskSpace>()> measure_disk;  // Empty: the disk has no limit.
   OpenDatabase open_database;  // RocksDB under the node's Env when empty.
   // Called after the identity was read and before any network traffic: the place to open ports. May
   // be empty.
@@ -92,6 +106,8 @@ struct NodeConfig {
   // This member was removed, and its disk says so: the process may end without an error. If empty,
   // `fatal` is called.
   std::function<void(std::string_view message)> removed;
+  // The process must begin again at once, as after a crash. If empty, `fatal` is called.
+  std::function<void(std::string_view message)> restart;
   // The member's cluster was given up for another one. The process stays up, but must stop serving
   // clients. Called on the node's loop. May be empty.
   std::function<void()> superseded;
@@ -106,6 +122,7 @@ struct MembershipStatus {
   // the contradiction. Empty: nothing.
   std::vector<std::string> waits;
   std::vector<std::string> warnings;  // Problems to fix, although the process serves.
+  DiskHealth disk;
 };
 
 // Node owns it. It outlives all parts of the node, which run on `loop`.
@@ -127,7 +144,7 @@ class NodeContext {
     });
   }
 
-  // These three are thread-safe.
+  // These four are thread-safe.
   void Report(cluster::State state, std::vector<std::string> waits) {
     const MutexLock lock(mutex_);
     status_.state = state;
@@ -136,6 +153,10 @@ class NodeContext {
   void SetWarnings(std::vector<std::string> warnings) {
     const MutexLock lock(mutex_);
     status_.warnings = std::move(warnings);
+  }
+  void SetDiskHealth(DiskHealth health) {
+    const MutexLock lock(mutex_);
+    status_.disk = std::move(health);
   }
   MembershipStatus status() const {
     const MutexLock lock(mutex_);

@@ -31,6 +31,29 @@ constexpr std::string_view kAside = "removed-";
 // Only an operator can decide whether this data is still needed, so it is never deleted.
 constexpr std::string_view kSuperseded = "superseded-";
 
+constexpr std::string_view kDamagedFiles = "damaged";
+constexpr std::string_view kHistoryFile = "repairs";
+constexpr std::string_view kFloorFile = "member/log/FLOOR";
+
+// Whether an error of opening a database means that data is gone.
+bool IsDamage(const absl::Status& error) {
+  return absl::IsDataLoss(error) || absl::IsNotFound(error);
+}
+
+// Returns the part of a damaged log that continues the state.
+raft::StoredState Salvage(LogStore::Contents log, const KvMachine& machine) {
+  const Position applied = machine.applied();
+  if (!log.Holds(applied)) {
+    log.base = applied;
+    log.entries.clear();
+  }
+  return {.hard_state = log.hard_state,
+          .base = log.base,
+          .base_members = machine.members(),
+          .entries = std::move(log.entries),
+          .applied = applied.index};
+}
+
 absl::Status Refuse(std::string_view message) {
   return MakeStatus(absl::StatusCode::kFailedPrecondition, "{}", message);
 }
@@ -60,11 +83,15 @@ raft::Members FoundingMembers(const cluster::FoundingRecord& record, bool manage
 
 }  // namespace
 
-DataDirectory::DataDirectory(NodeContext& context, OnLeases on_leases)
+DataDirectory::DataDirectory(NodeContext& context, OnLeases on_leases,
+                             std::function<void()> history_changed)
     : context_(context),
       config_(context.config),
       env_(context.env),
       on_leases_(std::move(on_leases)),
+      history_changed_(std::move(history_changed)),
+      state_damage_(
+          std::make_shared<StateDamage>(OnLoop(context.handle, [this] { OnStateDamage(); }))),
       peer_urls_(config_.peer_urls) {}
 
 DataDirectory::~DataDirectory() {
@@ -77,6 +104,8 @@ std::string DataDirectory::Path(std::string_view name) const {
 }
 
 std::string DataDirectory::AsidePath() const {
+  const bool is_stale = identity_.state == cluster::State::kStale && identity_.superseded_by == 0;
+  if (is_stale && log_damaged()) return Path(kDamagedFiles);
   const std::string_view prefix = identity_.superseded_by == 0 ? kAside : kSuperseded;
   return Path(fmt::format("{}{:x}", prefix, identity_.member_id));
 }
@@ -114,7 +143,7 @@ absl::StatusOr<bool> DataDirectory::TryLock() {
 // Damaged files are left to Load and Open, which know whether they are still needed.
 absl::Status DataDirectory::CheckVersion() const {
   const auto named = StateDirectory::ReadMachineVersion(env_, Path("member"));
-  if (IsDiskError(named.status())) return named.status();
+  if (IsDiskError(named.status()) && !IsDamage(named.status())) return named.status();
   std::optional<uint32_t> version = named.value_or(std::nullopt);
   if (!version) {
     const auto restore = FindRestore(env_, config_.data_dir);
@@ -129,21 +158,31 @@ absl::Status DataDirectory::CheckVersion() const {
 }
 
 absl::Status DataDirectory::Load() {
+  LoadHistory();
   RETURN_IF_ERROR(LoadIdentity());
+  // A member with a damaged log must not answer as a member. Open reports all other errors.
+  if (identity_.state == cluster::State::kMember && identity_.data_laid) {
+    if (!opened_) {
+      if (absl::StatusOr<MemberData> data = OpenLogAndState(); data.ok())
+        opened_ = *std::move(data);
+    }
+    // After a fork, only the operator may give this disk up.
+    if (log_damaged() && identity_.superseded_by == 0 && !MUTANT("repair.damaged_log_waits")) {
+      identity_.state = cluster::State::kStale;
+      identity_.formed = false;
+      identity_.next_uuid = NewUuid();
+    }
+  }
   return LoadBackup();
 }
 
 absl::Status DataDirectory::LoadIdentity() {
   const std::string path = Path("identity");
-  ASSIGN_OR_RETURN(std::optional<cluster::Identity> identity, cluster::ReadIdentity(env_, path));
   ASSIGN_OR_RETURN(const bool has_member, FileExists(env_, Path("member")));
-  if (!identity && has_member) {
-    return Refuse(fmt::format(
-        "{} is missing beside {}: this disk holds a member's data, but not who it is; restore the "
-        "file, or replace the member: \"kvctl member remove\" and \"kvctl member add\" on a live "
-        "member, and start with an empty data directory",
-        path, Path("member")));
-  }
+  auto read = cluster::ReadIdentity(env_, path);
+  if (has_member && read.ok() && !*read) read = absl::DataLossError(path + " is missing");
+  if (has_member && absl::IsDataLoss(read.status())) return LoadWithoutIdentity(read.status());
+  ASSIGN_OR_RETURN(std::optional<cluster::Identity> identity, std::move(read));
   if (!identity) identity.emplace().node_uuid = NewUuid();
   identity_ = *std::move(identity);
   ASSIGN_OR_RETURN(const bool gives_up, ShouldGiveUpCluster(has_member));
@@ -166,6 +205,25 @@ absl::Status DataDirectory::LoadIdentity() {
   return Write(identity_);
 }
 
+// The floor also names the member.
+absl::Status DataDirectory::LoadWithoutIdentity(const absl::Status& damage) {
+  OnLogDamage(damage);
+  const absl::StatusOr<Floor::Owner> owner = Floor::ReadOwner(env_, Path(kFloorFile));
+  if (!owner.ok()) {
+    return Refuse(fmt::format("{}, and the log does not name its member either; {}",
+                              Message(damage), kReplaceMemberStep));
+  }
+  identity_.state = cluster::State::kStale;
+  identity_.node_uuid = NewUuid();
+  identity_.next_uuid = NewUuid();
+  identity_.boot_epoch = 1;
+  identity_.cluster_id = owner->cluster_id;
+  identity_.member_id = owner->member_id;
+  identity_.name = config_.name;
+  identity_.data_laid = true;
+  return absl::OkStatus();
+}
+
 // This is decided before the ports open, because other blank disks must not meet a member here.
 absl::StatusOr<bool> DataDirectory::ShouldGiveUpCluster(bool has_member) {
   if (identity_.state == cluster::State::kMember && !has_member) {
@@ -177,6 +235,7 @@ absl::StatusOr<bool> DataDirectory::ShouldGiveUpCluster(bool has_member) {
   if (identity_.data_laid) {
     ASSIGN_OR_RETURN(opened_, OpenLogAndState());
   }
+  if (history_.damaged()) return false;  // Damaged data may look as if nobody had written to it.
   return ShouldGiveUpClusterOfOne(config_, identity_, opened_ ? &*opened_ : nullptr);
 }
 
@@ -209,7 +268,7 @@ absl::Status DataDirectory::CheckIdentity(bool has_member) const {
                     "cluster={:x}; empty {} and add it as a new one with \"kvctl member add {}\"",
                     identity_.member_id, identity_.cluster_id, config_.data_dir, config_.name));
   }
-  if (state == cluster::State::kStale && !config_.discovery) {
+  if (state == cluster::State::kStale && !config_.discovery && !log_damaged()) {
     if (identity_.superseded_by != 0) {
       return Refuse(fmt::format("cluster {:x} was given up, and cluster {:x} replaces it; {}",
                                 identity_.cluster_id, identity_.superseded_by, StaleNextStep()));
@@ -316,42 +375,63 @@ absl::StatusOr<MemberData> DataDirectory::Open(const std::optional<raft::Members
   if (!opened_) {
     ASSIGN_OR_RETURN(opened_, OpenLogAndState());
   }
+  if (identity_.state == cluster::State::kMember && log_damaged()) {
+    return absl::DataLossError(history_.log_damage);
+  }
   opened_->stored.first_start = identity_.boot_epoch == 1;
   return *std::exchange(opened_, std::nullopt);
 }
 
 absl::StatusOr<MemberData> DataDirectory::OpenLogAndState() {
-  for (const std::string_view part : {"member/log", "member/STATE"}) {
-    ASSIGN_OR_RETURN(const bool exists, FileExists(env_, Path(part)));
-    if (exists) continue;
-    return Refuse(fmt::format(
-        "{0} is missing: the data of member {1:x} is lost, and a member that forgot must not vote; "
-        "\"kvctl member remove {1:x}\" and \"kvctl member add {2}\" on a live member, and start "
-        "with an empty data directory",
-        Path(part), identity_.member_id, config_.name));
-  }
   const absl::Duration begun = context_.runtime.Uptime();
   MemberData data;
-  ASSIGN_OR_RETURN(LogStore::Contents contents, OpenLog(/*create=*/false, data));
+  LogStore::Contents contents;
+  const absl::Status log = OpenLog(/*create=*/false, data, contents);
+  if (!IsDamage(log)) RETURN_IF_ERROR(log);
+  if (!log.ok()) OnLogDamage(log);
   const Position last = contents.last();
-  ASSIGN_OR_RETURN(data.machine, KvMachine::Open(MachineOptions()));
+  ASSIGN_OR_RETURN(data.machine,
+                   log.ok() ? OpenState(contents) : KvMachine::Open(MachineOptions()));
+  OnStateDamage();
   const raft::Members members = data.machine->members();
   // Only a founder is in every configuration of its log. A member that joined later first replays
   // older ones, and may have been stopped while it did.
-  if (identity_.record && !members.IsMember(identity_.member_id) &&
+  if (identity_.record && data.machine->IsTrusted() && !members.IsMember(identity_.member_id) &&
       !members.IsRemoved(identity_.member_id)) {
     return Refuse(
         fmt::format("{} holds the state of a cluster that does not know member {:x}; it "
                     "is from another disk: restore the right one, or replace the member",
                     Path("member"), identity_.member_id));
   }
-  ASSIGN_OR_RETURN(data.stored,
-                   Recover(std::move(contents), *data.log, *data.floor, *data.machine));
+  auto stored = log.ok() ? Recover(contents, *data.log, *data.floor, *data.machine) : log;
+  if (IsDamage(stored.status())) {
+    MARK("repair.log_is_damaged_at_start");
+    OnLogDamage(stored.status());
+    stored = Salvage(std::move(contents), *data.machine);
+  } else if (stored.ok() && identity_.state == cluster::State::kMember) {
+    WithdrawLogDamage();
+  }
+  ASSIGN_OR_RETURN(data.stored, std::move(stored));
   Remember(data);
   context_.Info(fmt::format("log and state are open: log={} term={} state={} took={}ms", last.index,
                             data.stored.hard_state.term, data.stored.applied,
                             absl::ToInt64Milliseconds(context_.runtime.Uptime() - begun)));
   return data;
+}
+
+absl::StatusOr<std::unique_ptr<KvMachine>> DataDirectory::OpenState(const LogStore::Contents& log) {
+  absl::StatusOr<std::unique_ptr<KvMachine>> machine = KvMachine::Open(MachineOptions());
+  if (machine.ok() && (*machine)->applied().index < log.base.index) {
+    machine =
+        MakeStatus(absl::StatusCode::kDataLoss,
+                   "the state in {} has lost writes: it is at entry {}, but had reached entry {}",
+                   Path("member"), (*machine)->applied().index, log.base.index);
+  }
+  if (!IsDamage(machine.status())) return machine;
+  MARK("repair.state_cannot_be_opened");
+  return KvMachine::OpenPlaceholder(MachineOptions(), log.base,
+                                    raft::DecodeMembers(log.base_members).value_or(raft::Members()),
+                                    Message(machine.status()));
 }
 
 absl::Status DataDirectory::Inspect() {
@@ -361,7 +441,8 @@ absl::Status DataDirectory::Inspect() {
     if (entry->index > data.stored.applied && entry->index <= data.stored.commit)
       committed.push_back({entry});
   }
-  for (std::span<const Committed> run = committed; !run.empty();) {
+  for (std::span<const Committed> run = committed;
+       !run.empty() && data.machine->health() != raft::Health::kStalled;) {
     run = run.subspan(data.machine->Apply(run).size());
   }
   Remember(data);
@@ -386,8 +467,13 @@ void DataDirectory::Describe(cluster::NodeStatus& status) const {
   status.superseded_by = identity_.superseded_by;
   // A disk that is about to get other data holds nothing yet.
   if (!identity_.data_laid) return;
-  status.holds = holding_;
-  status.ancestors = ancestors_;
+  if (!status.holds) {
+    status.holds = holding_;
+    status.ancestors = ancestors_;
+  }
+  if (!status.holds) return;
+  status.holds->state_damaged = state_damage_->kind() != StateDamage::Kind::kNone;
+  status.holds->log_damaged = log_damaged();
 }
 
 // Until data_laid is durable, this member has sent nothing, so data that a crash left incomplete is
@@ -397,9 +483,11 @@ absl::Status DataDirectory::CreateData(const raft::Members& members) {
   const Position at = restore ? cluster::kRestoredPosition : cluster::kFoundingPosition;
   RETURN_IF_ERROR(RemoveDirectory(env_, Path("member")));
   RETURN_IF_ERROR(CreateDirectory(env_, Path("member")));
+  ForgetDamage();
   {
     MemberData data;
-    RETURN_IF_ERROR(OpenLog(/*create=*/true, data).status());
+    LogStore::Contents none;
+    RETURN_IF_ERROR(OpenLog(/*create=*/true, data, none));
     LogUpdate begin;
     begin.hard_state = HardState{.term = at.term, .vote = 0};
     begin.reset = at;
@@ -479,27 +567,34 @@ absl::Status DataDirectory::CreateState(Position at, raft::Members members,
                                         .ancestors = cluster::EncodeAncestors(ancestors)});
 }
 
-// Opens the log and its floor into `data`, and returns what the log holds.
-absl::StatusOr<LogStore::Contents> DataDirectory::OpenLog(bool create, MemberData& data) {
+// Opens the log and its floor into `data`, and reads the log into `contents`. These may be set
+// although the floor fails.
+absl::Status DataDirectory::OpenLog(bool create, MemberData& data, LogStore::Contents& contents) {
   DatabaseOptions options{
       .write_ahead_log = true,
       .memtable_bytes = config_.log_memtable_bytes,
       .block_cache_bytes = kLogBlockCacheBytes,
       .create_if_missing = create,
-      .on_background_error = [this](const absl::Status& status) {
-        config_.fatal(fmt::format("the log cannot be written: {}", Message(status)));
-      }};
+      .on_background_error =
+          [this](const absl::Status& status) {
+            config_.fatal(fmt::format("the log cannot be written: {}", Message(status)));
+          },
+      .on_damage = OnLoop(context_.handle, std::bind_front(&DataDirectory::OnLogDamage, this))};
   const std::string path = Path("member/log");
   ASSIGN_OR_RETURN(std::unique_ptr<Database> database,
                    config_.open_database ? config_.open_database(path, options)
                                          : OpenRocksDatabase(env_, path, options));
   data.log = std::make_unique<LogStore>(std::move(database));
-  ASSIGN_OR_RETURN(LogStore::Contents contents, data.log->Load());
-  ASSIGN_OR_RETURN(data.floor, Floor::Open(env_, Path("member/log/FLOOR"),
+  ASSIGN_OR_RETURN(contents, data.log->Load());
+  if (!create && contents.empty()) {
+    return MakeStatus(absl::StatusCode::kDataLoss, "the Raft log in {} has lost all its entries",
+                      path);
+  }
+  ASSIGN_OR_RETURN(data.floor, Floor::Open(env_, Path(kFloorFile),
                                            {.cluster_id = identity_.cluster_id,
                                             .member_id = identity_.member_id},
                                            contents));
-  return contents;
+  return absl::OkStatus();
 }
 
 KvMachineOptions DataDirectory::MachineOptions() {
@@ -519,7 +614,97 @@ KvMachineOptions DataDirectory::MachineOptions() {
             config_.fatal(fmt::format("the state cannot be written: {}", Message(status)));
           },
       .open_database = config_.open_database,
-      .on_leases = on_leases_};
+      .on_leases = on_leases_,
+      .damage = state_damage_,
+      .damaged_dir = Path(kDamagedFiles)};
+}
+
+// Damage.
+
+void DataDirectory::LoadHistory() {
+  using Kind = StateDamage::Kind;
+  history_ = repair::History::Read(env_, Path(kHistoryFile));
+  context_.handle->Post(history_changed_);
+  if (history_.damaged()) {
+    context_.Warn("damaged disk, found before this start: " +
+                  (log_damaged() ? history_.log_damage : history_.state_damage));
+  }
+  if (history_.state_damage.empty() || MUTANT("repair.damage_is_forgotten")) return;
+  state_damage_->Report(history_.diverged ? Kind::kDiverged : Kind::kRemembered,
+                        history_.state_damage);
+}
+
+void DataDirectory::UpdateHistory(repair::History next) {
+  next.UpdateSuspect(config_.now());
+  if (next == history_) return;
+  for (const auto part : {&repair::History::log_damage, &repair::History::state_damage}) {
+    const std::string& finding = next.*part;
+    if (!finding.empty() && finding != history_.*part) context_.Warn("damaged disk: " + finding);
+  }
+  if (next.last_repair != history_.last_repair) {
+    context_.Info(
+        fmt::format("repair: the damaged files are replaced; {} keeps them while there is room",
+                    Path(kDamagedFiles)));
+  } else if (!next.damaged()) {
+    context_.Info("repair: the files of this member are sound again");
+  }
+  history_ = std::move(next);
+  const absl::Status written = history_.Write(env_, Path(kHistoryFile));
+  if (!written.ok()) context_.Warn(Message(written));
+  context_.handle->Post(history_changed_);
+}
+
+void DataDirectory::OnStateDamage() {
+  StateDamage::Finding finding = state_damage_->finding();
+  repair::History next = history_;
+  for (; state_repairs_ < finding.repairs; ++state_repairs_) next.CountRepair(config_.now());
+  next.state_damage = std::move(finding.text);
+  next.diverged = finding.kind == StateDamage::Kind::kDiverged;
+  UpdateHistory(std::move(next));
+}
+
+void DataDirectory::OnLogDamage(const absl::Status& damage) {
+  repair::History next = history_;
+  if (!log_damaged()) next.log_damage = Message(damage);
+  UpdateHistory(std::move(next));
+}
+
+void DataDirectory::WithdrawLogDamage() {
+  repair::History next = history_;
+  next.log_damage.clear();
+  UpdateHistory(std::move(next));
+}
+
+void DataDirectory::ForgetDamage() {
+  state_damage_->OnReplaced();
+  state_repairs_ = state_damage_->finding().repairs;
+  repair::History next{.last_repair = history_.last_repair,
+                       .repair_before = history_.repair_before};
+  if (log_damaged() && !identity_.record)
+    next.CountRepair(config_.now());  // The disk has joined again.
+  UpdateHistory(std::move(next));
+}
+
+bool DataDirectory::CheckSmallFiles() {
+  // An adoption may switch to another state during the check, so a second check must agree.
+  const auto check_state = [this] { return StateDirectory::CheckStateFile(env_, Path("member")); };
+  if (const absl::Status state = check_state(); absl::IsDataLoss(state) && state == check_state()) {
+    state_damage_->Report(StateDamage::Kind::kFiles, Message(state));
+  }
+  const auto identity = cluster::ReadIdentity(env_, Path("identity"));
+  absl::Status status = identity.status();
+  if (status.ok() && !*identity) status = absl::DataLossError(Path("identity") + " is missing");
+  status.Update(Floor::ReadOwner(env_, Path(kFloorFile)).status());
+  if (absl::IsDataLoss(status)) OnLogDamage(status);
+  return status.ok();
+}
+
+void DataDirectory::RemoveDamagedFilesIfShort() {
+  const std::string path = Path(kDamagedFiles);
+  if (!config_.measure_disk || !FileExists(env_, path).value_or(false)) return;
+  const std::optional<DiskSpace> disk = config_.measure_disk();
+  if (!disk || disk->free > 2 * disk->used || !RemoveDirectory(env_, path).ok()) return;
+  context_.Info(fmt::format("repair: deleted {}, because the disk is short of space", path));
 }
 
 // The end of a member.
@@ -538,6 +723,15 @@ void DataDirectory::EndAsStale(std::string_view evidence) {
   EndAs(cluster::State::kStale,
         fmt::format("this disk is older than what its member acknowledged: {}; {}", evidence,
                     StaleNextStep()));
+}
+
+void DataDirectory::EndAsDamaged() {
+  if (identity_.state != cluster::State::kMember) return;
+  MARK("repair.running_member_gives_up_its_id");
+  std::string message =
+      fmt::format("damaged disk: member {:x} never votes again; kvd restarts", identity_.member_id);
+  RecordEnd(cluster::State::kStale, message);
+  (config_.restart ? config_.restart : config_.fatal)(message);
 }
 
 void DataDirectory::SetSupersededBy(uint64_t by) {
@@ -602,11 +796,13 @@ bool DataDirectory::RecordEnd(cluster::State state, std::string& message) {
 absl::Status DataDirectory::MakeBlank() {
   const std::string member = Path("member");
   ASSIGN_OR_RETURN(const bool exists, FileExists(env_, member));
+  if (log_damaged()) RETURN_IF_ERROR(Write(identity_));  // It may be STALE only in memory.
   if (exists) {
     // Keep only the copy that is made now.
     ASSIGN_OR_RETURN(const std::vector<std::string> names, ListDirectory(env_, config_.data_dir));
     for (const std::string& name : names) {
-      if (name.starts_with(kAside)) RETURN_IF_ERROR(RemoveDirectory(env_, Path(name)));
+      if (name.starts_with(kAside) || (name == kDamagedFiles && log_damaged()))
+        RETURN_IF_ERROR(RemoveDirectory(env_, Path(name)));
     }
     const std::string aside = AsidePath();
     RETURN_IF_ERROR(FromRocks(env_->RenameFile(member, aside),

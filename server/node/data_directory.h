@@ -8,6 +8,8 @@
 //   <data>/restore/    a backup with which this disk founds a cluster (storage/restore.h)
 //   <data>/removed-*/  data of the disk's former member, until the new one votes
 //   <data>/superseded-*/  the same if that member's cluster was given up: an operator deletes it
+//   <data>/repairs     its damage and its last repairs (server/repair/history.h)
+//   <data>/damaged/    the files that the last repair has replaced, while there is room
 #pragma once
 
 #include <functional>
@@ -20,6 +22,7 @@
 #include "absl/status/statusor.h"
 #include "server/cluster/identity.h"
 #include "server/node/context.h"
+#include "server/repair/history.h"
 
 namespace rocksdb {
 class FileLock;
@@ -38,7 +41,8 @@ struct MemberData {
 class DataDirectory {
  public:
   using OnLeases = std::function<void(std::vector<LeaseChange>)>;  // As in KvMachineOptions.
-  DataDirectory(NodeContext& context, OnLeases on_leases);
+  // Posts `history_changed` to the node's loop after each change of history().
+  DataDirectory(NodeContext& context, OnLeases on_leases, std::function<void()> history_changed);
   ~DataDirectory();
   DataDirectory(const DataDirectory&) = delete;
   DataDirectory& operator=(const DataDirectory&) = delete;
@@ -47,13 +51,17 @@ class DataDirectory {
   // nothing, if this release is too old or too new for the data.
   absl::StatusOr<bool> TryLock();
   // Once locked: reads or creates the identity, counts this start, and checks a restored backup.
-  // It may give up a cluster of one (cluster_of_one.h).
+  // It may give up a cluster of one (cluster_of_one.h). If the log or the identity is damaged,
+  // identity() is STALE. The file changes only in MakeBlank, so an operator can still restore the
+  // damaged files.
   absl::Status Load();
   // For a member: whether Open must wait, because kvctl has not delivered the backup that the
   // cluster is to begin with. Ask again later.
   absl::StatusOr<bool> AwaitsBackup();
   // For a member: opens log and state. The first call creates them; a disk that has joined then
-  // needs `joined`, the members that admitted it.
+  // needs `joined`, the members that admitted it. A placeholder stands in for a state that cannot
+  // be opened. A stale disk with a damaged log returns the entries that are left, without log and
+  // floor.
   absl::StatusOr<MemberData> Open(const std::optional<raft::Members>& joined);
   // For a disk whose replica does not run: applies the committed log, so that Describe knows its
   // revision. Closes log and state again.
@@ -65,12 +73,23 @@ class DataDirectory {
   absl::Status Write(cluster::Identity identity);
   const std::vector<std::string>& peer_urls() const { return peer_urls_; }  // To advertise.
   const std::string& backup() const { return backup_; }  // As Founder::backup, found by Load.
-  // Adds what log and state held when they were opened, and the cluster that has replaced theirs.
+  // Adds what log and state held when they were opened, unless `status` has newer facts. Also adds
+  // their damage, and the cluster that has replaced theirs.
   void Describe(cluster::NodeStatus& status) const;
   std::string Path(std::string_view name) const;
 
+  const repair::History& history() const { return history_; }
+  bool log_damaged() const { return !history_.log_damage.empty(); }  // Or the identity.
+  StateDamage& state_damage() { return *state_damage_; }
+  // Checks the files outside of the databases, and records damage. False: the identity or the floor
+  // is not known to be sound.
+  bool CheckSmallFiles();
+  void WithdrawLogDamage();
+  void RemoveDamagedFilesIfShort();  // Deletes damaged/ before it can cause the alarm NOSPACE.
+
   // These record that the disk's member must never run again, and end the process.
   void EndAsRemoved();
+  void EndAsDamaged();
   void EndAsStale(std::string_view evidence);
 
   // Records that the member's cluster was given up for cluster `by`. An error ends the process.
@@ -87,6 +106,12 @@ class DataDirectory {
  private:
   absl::Status CheckVersion() const;
   absl::Status LoadIdentity();
+  absl::Status LoadWithoutIdentity(const absl::Status& damage);
+  void LoadHistory();
+  void UpdateHistory(repair::History next);
+  void ForgetDamage();  // The disk has new files.
+  void OnStateDamage();
+  void OnLogDamage(const absl::Status& damage);
   absl::StatusOr<bool> ShouldGiveUpCluster(bool has_member);
   absl::Status GiveUpCluster();
   absl::Status CheckIdentity(bool has_member) const;
@@ -98,7 +123,8 @@ class DataDirectory {
   absl::Status CreateState(Position at, raft::Members members,
                            const std::optional<PendingRestore>& restore);
   absl::StatusOr<MemberData> OpenLogAndState();
-  absl::StatusOr<LogStore::Contents> OpenLog(bool create, MemberData& data);
+  absl::Status OpenLog(bool create, MemberData& data, LogStore::Contents& contents);
+  absl::StatusOr<std::unique_ptr<KvMachine>> OpenState(const LogStore::Contents& log);
   void Remember(const MemberData& data);
   KvMachineOptions MachineOptions();
   void EndAs(cluster::State state, std::string message);
@@ -111,6 +137,10 @@ class DataDirectory {
   const NodeConfig& config_;
   rocksdb::Env* const env_;
   const OnLeases on_leases_;
+  const std::function<void()> history_changed_;
+  const std::shared_ptr<StateDamage> state_damage_;
+  repair::History history_;
+  uint64_t state_repairs_ = 0;  // Those of `state_damage_` that `history_` has counted.
   rocksdb::FileLock* lock_ = nullptr;
   cluster::Identity identity_;
   std::vector<std::string> peer_urls_;

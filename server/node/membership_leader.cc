@@ -119,6 +119,10 @@ void MembershipLeader::ProbeSlotHolders(const std::shared_ptr<PendingJoin>& join
 
 void MembershipLeader::Admit(PendingJoin& join, const std::vector<cluster::PeerStatus>& holders) {
   if (!Leads()) return join.caller.Answer(NotLeading());
+  // A stale disk gives up its data when it is admitted, and this leader could not replace it.
+  if (machine_.health() != raft::Health::kSound) {
+    return join.caller.Answer(RetryJoin("the leader's data is damaged"));
+  }
   const cluster::JoinRequest& request = join.request;
   cluster::JoinFacts facts{.cluster_version = machine_.cluster_version(),
                            .token_hash = self_.token_hash,

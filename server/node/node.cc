@@ -27,10 +27,12 @@ std::string RaiseClusterVersion(uint32_t version) {
 
 Node::Node(Runtime& runtime, Network& network, rocksdb::Env* env, NodeConfig config)
     : context_(runtime, network, env, std::move(config)),
-      disk_(context_,
-            [this](std::vector<LeaseChange> changes) {
-              if (leases_) leases_->OnLeases(std::move(changes));
-            }),
+      disk_(
+          context_,
+          [this](std::vector<LeaseChange> changes) {
+            if (leases_) leases_->OnLeases(std::move(changes));
+          },
+          [this] { repair_.OnChange(); }),
       startup_(
           context_, disk_, [this](cluster::NodeStatus& status) { AddRunningStatus(status); },
           [this](absl::StatusOr<MemberData> data) {
@@ -41,6 +43,7 @@ Node::~Node() {
   startup_.Close();
   context_.handle->Close();
   context_.loop->Stop();
+  repair_.Close();
   state_check_.reset();
   if (leases_) leases_->Close();
   if (uploader_) uploader_->Close();
@@ -65,6 +68,7 @@ void Node::Run(MemberData data) {
   const cluster::NodeStatus self = startup_.node_status();  // Without what changes as it runs.
   machine_ = std::move(data.machine);
   commit_at_start_ = data.stored.commit;
+  LogStore& log = *data.log;
   MakeReplica(std::move(data));
   // Before the replica starts, because replica and machine call the lease manager from then on.
   leases_ = std::make_unique<LeaseManager>(
@@ -76,6 +80,7 @@ void Node::Run(MemberData data) {
                       disk_.Path("member/outgoing")});
   }
   replica_->Start();
+  repair_.Watch(*replica_, *machine_, log);
   state_check_ = std::make_unique<StateCheck>(context_, *replica_, *machine_);
   state_check_->Start();
   membership_ = std::make_unique<Membership>(context_, disk_, *replica_, *machine_, self);
@@ -133,12 +138,15 @@ void Node::MakeReplica(MemberData data) {
 }
 
 // Under discovery the platform would only restart a process that ends. So it stays up after a
-// contradiction, and reports it.
+// contradiction, and reports it. So does any process with a damaged log.
 void Node::OnStarted(absl::Status status) {
   if (started_ == nullptr) return;
   auto started = std::exchange(started_, nullptr);
   const bool contradiction = absl::IsFailedPrecondition(status) || absl::IsDataLoss(status);
-  if (contradiction && context_.config.discovery) return Halt(std::string(Message(status)));
+  const bool is_damaged =
+      absl::IsDataLoss(status) && disk_.identity().data_laid && disk_.log_damaged();
+  if (is_damaged || (contradiction && context_.config.discovery))
+    return Halt(std::string(Message(status)));
   if (status.ok()) context_.Report(cluster::State::kMember, {});
   std::move(started)(std::move(status));
 }
@@ -185,26 +193,33 @@ void Node::AwaitData(absl::AnyInvocable<void() &&> done) {
 
 void Node::LookForData(absl::AnyInvocable<void() &&> done) {
   if (!context_.active) return;
+  const bool trusted = machine_->IsTrusted();
   const Position applied = machine_->applied();
-  const bool replays = applied.index < commit_at_start_;
-  if (!replays &&
+  const bool replays =
+      applied.index < commit_at_start_ && machine_->health() != raft::Health::kStalled;
+  if (trusted && !replays &&
       (applied != cluster::kFoundingPosition || machine_->members().IsVoter(replica_->id()))) {
     context_.Report(cluster::State::kMember, {});
     return std::move(done)();
   }
   context_.Report(cluster::State::kMember,
-                  {replays ? "the replay of its log" : "the data of the cluster, from its leader"});
+                  {!trusted  ? "a sound copy of its damaged state"
+                   : replays ? "the replay of its log"
+                             : "the data of the cluster, from its leader"});
   context_.After(kDataPoll,
                  [this, done = std::move(done)]() mutable { LookForData(std::move(done)); });
 }
 
 void Node::Stop(absl::Duration drain, absl::AnyInvocable<void() &&> stopped) {
   auto close = [this, stopped = std::move(stopped)]() mutable {
+    // The caches may have let this process apply entries that the next one cannot replay.
+    if (machine_ && disk_.history().damaged()) machine_->Flush().IgnoreError();
     startup_.Close();
     std::move(stopped)();
   };
   context_.loop->Post([this, drain, close = std::move(close)]() mutable {
     context_.active = false;
+    repair_.Close();
     if (superseded_) superseded_->Close();
     if (!replica_ || halted_) return close();
     AfterLastUpload([this, drain, closed = OnLoop(context_.handle, std::move(close))]() mutable {
@@ -226,8 +241,7 @@ void Node::AfterLastUpload(Loop::Task then) {
 // For operators.
 
 void Node::AddRunningStatus(cluster::NodeStatus& node_status) const {
-  disk_.Describe(node_status);
-  if (!replica_) return;
+  if (!replica_) return disk_.Describe(node_status);
   const ReplicaStatus status = replica_->Status();
   node_status.leader = halted_ ? 0 : replica_->leader();
   node_status.ancestors = cluster::DecodeAncestors(machine_->Ancestors());
@@ -237,6 +251,7 @@ void Node::AddRunningStatus(cluster::NodeStatus& node_status) const {
                                        .revision = machine_->head().revision,
                                        .members = status.core.members,
                                        .time_ms = machine_->head().time_ms};
+  disk_.Describe(node_status);
 }
 
 void Node::ReadNodeStatus(absl::AnyInvocable<void(cluster::NodeStatus) &&> done) {

@@ -6,6 +6,7 @@
 //   Uploader       the continuous backup, if there is one
 //   Membership     the member's place in its cluster, and the leader's changes of the members
 //   PeerWatch      the other processes: their new addresses, and other clusters among them
+//   SelfRepair     finds and reports damage on the disk
 //   SupersededMember  what runs instead of the replica after the cluster was given up
 //
 // It starts no thread, opens no socket and reads no clock except through Runtime and Network. Start
@@ -29,6 +30,7 @@
 #include "server/node/data_directory.h"
 #include "server/node/membership.h"
 #include "server/node/peer_watch.h"
+#include "server/node/self_repair.h"
 #include "server/node/startup.h"
 #include "server/node/state_check.h"
 #include "server/node/superseded_member.h"
@@ -55,8 +57,9 @@ class Node {
 
   // Once started: calls `done` on the node's loop when the state is one of this cluster, and has
   // all entries that the disk records as committed. A disk that joined begins empty, without the
-  // keys and the users, so it must not answer clients yet. `done` is not called if the node is
-  // stopped before. Any thread.
+  // keys and the users, so it must not answer clients yet. The same holds for a state that cannot
+  // be opened or has diverged. A stalled state is served as it is. `done` is not called if the node
+  // is stopped before. Any thread.
   void AwaitData(absl::AnyInvocable<void() &&> done);
 
   // Uploads the last changes, transfers leadership, waits at most `drain` for requests in flight,
@@ -105,6 +108,7 @@ class Node {
   NodeContext context_;
   DataDirectory disk_;
   Startup startup_;
+  SelfRepair repair_{context_, disk_, [this] { return startup_.node_status(); }};
   BackupSurvey backups_{context_};
   absl::AnyInvocable<void(absl::Status) &&> started_;
   bool halted_ = false;

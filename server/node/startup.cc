@@ -55,7 +55,11 @@ absl::Status Startup::OpenPorts() {
 }
 
 void Startup::BecomeMember() {
-  MakeBootstrap();
+  const bool rejoins = context_.config.discovery && !disk_.history().suspect;
+  if (disk_.log_damaged() && disk_.identity().state == cluster::State::kStale && !rejoins) {
+    return done_(absl::DataLossError("this member has a damaged disk, and must not vote"));
+  }
+  MakeBootstrap(disk_.identity());
   bootstrap_->Start([this](const absl::Status& status) {
     if (!context_.active) return;
     disk_.set_identity(bootstrap_->identity());
@@ -63,7 +67,7 @@ void Startup::BecomeMember() {
   });
 }
 
-void Startup::MakeBootstrap() {
+void Startup::MakeBootstrap(cluster::Identity identity) {
   cluster::BootstrapDriver::Parts parts{
       .runtime = &context_.runtime,
       .network = &context_.network,
@@ -80,7 +84,7 @@ void Startup::MakeBootstrap() {
       .begin_anew = [this] { context_.loop->Post([this] { BeginAnew(); }); },
       .report = std::bind_front(&NodeContext::Report, &context_)};
   bootstrap_ = std::make_unique<cluster::BootstrapDriver>(std::move(parts), MakeBootstrapOptions(),
-                                                          disk_.identity());
+                                                          std::move(identity));
 }
 
 cluster::BootstrapOptions Startup::MakeBootstrapOptions() const {
@@ -149,7 +153,10 @@ void Startup::Halt(std::string reason) {
   if (const absl::Status opened = OpenPorts(); !opened.ok())
     return context_.config.fatal(Message(opened));
   if (bootstrap_) return bootstrap_->Halt(std::move(reason));
-  MakeBootstrap();
+  cluster::Identity identity = disk_.identity();
+  // With a list, the bootstrap of any disk but a member's would try to found or join a cluster.
+  if (!context_.config.discovery) identity.state = cluster::State::kMember;
+  MakeBootstrap(std::move(identity));
   bootstrap_->Halt(std::move(reason));
   bootstrap_->Start([](const absl::Status&) {});
 }

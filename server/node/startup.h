@@ -48,7 +48,7 @@ class Startup {
   void LoadDisk();
   absl::Status OpenPorts();
   void BecomeMember();
-  void MakeBootstrap();
+  void MakeBootstrap(cluster::Identity identity);
   cluster::BootstrapOptions MakeBootstrapOptions() const;
   void BeginAnew();
   void AwaitBackup();

@@ -26,7 +26,8 @@ ARROWS = {
     "server/watch": ["server/kv"],
     "server/backup": ["server/kv", "storage/archive"],
     "server/cluster": ["server/kv"],
-    "server/node": ["server/backup", "server/cluster", "storage/etcd"],
+    "server/repair": ["server/cluster"],
+    "server/node": ["server/backup", "server/repair", "storage/etcd"],
     "server/kube": ["server/cluster"],
     "server/tls": ["server/runtime", "storage"],
     "server/http": ["server/tls"],
@@ -47,7 +48,7 @@ ARROWS = {
 # Rooms that get time, random numbers and threads through constructors, so that tests control
 # them.
 PURE = ("server/raft", "server/replica", "server/kv", "server/watch", "server/cluster", "server/monitor",
-        "server/backup", "storage/archive")
+        "server/backup", "server/repair", "storage/archive")
 POISON = re.compile(
     r"\b(absl::Now|std::random_device|std::mt19937|std::chrono|std::thread|sleep_for|"
     r"std::uniform_\w+_distribution|gettimeofday|clock_gettime)\b"

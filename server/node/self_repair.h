@@ -1,0 +1,50 @@
+// SelfRepair looks for damage on the disk of a node, reports it, and carries out the decisions of
+// server/repair. It works from the moment that the disk is loaded, also while the node is halted.
+// It runs on the node's loop. server/repair/README.md has the whole path of a repair.
+#pragma once
+
+#include <functional>
+#include <memory>
+#include <optional>
+#include <vector>
+
+#include "server/node/context.h"
+#include "server/node/data_directory.h"
+#include "server/repair/decision.h"
+#include "server/repair/scrubber.h"
+
+namespace kv {
+
+class SelfRepair {
+ public:
+  using ReadSelf = std::function<cluster::NodeStatus()>;
+  SelfRepair(NodeContext& context, DataDirectory& disk, ReadSelf read_self)
+      : context_(context), disk_(disk), read_self_(std::move(read_self)) {}
+
+  // Begins to check the files of a running member. The arguments must live until Close.
+  void Watch(Replica& replica, KvMachine& machine, LogStore& log);
+  void OnChange();  // Call it when DataDirectory::history() has changed.
+  void Close();
+
+ private:
+  bool IsRunning() const { return replica_ != nullptr && context_.active; }
+  void StartScrubber();
+  void CheckFiles();
+  void Survey();
+  void Decide(std::vector<cluster::PeerStatus> others);
+  void Publish();
+
+  NodeContext& context_;
+  DataDirectory& disk_;
+  const ReadSelf read_self_;
+  Replica* replica_ = nullptr;  // These three are null until Watch.
+  KvMachine* machine_ = nullptr;
+  LogStore* log_ = nullptr;
+  std::optional<repair::Scrubber> scrubber_;
+  DiskHealth health_;
+  uint64_t changes_ = 0;    // Counts OnChange. A survey from before the last one decides nothing.
+  bool rewritten_ = false;  // Action::kRewrite was carried out for the current finding.
+  bool closed_ = false;
+};
+
+}  // namespace kv

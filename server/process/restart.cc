@@ -1,0 +1,40 @@
+#include "server/process/restart.h"
+
+#include <fcntl.h>
+#include <fmt/format.h>
+#include <spdlog/spdlog.h>
+#include <unistd.h>
+
+#include <cerrno>
+#include <cstring>
+#include <filesystem>
+#include <fstream>
+#include <string>
+#include <vector>
+
+#include "base/text.h"
+#include "server/process/process_log.h"
+
+namespace kv {
+
+void RestartProcess(std::string_view reason) {
+  spdlog::warn("{}", reason);
+  FlushProcessLog();
+  std::vector<std::string> arguments;
+  std::ifstream line("/proc/self/cmdline");
+  for (std::string argument; std::getline(line, argument, '\0');) arguments.push_back(argument);
+  std::vector<char*> pointers;
+  for (std::string& argument : arguments) pointers.push_back(argument.data());
+  pointers.push_back(nullptr);
+  // Libraries may have opened files without this flag.
+  std::error_code ignored;
+  for (const auto& file : std::filesystem::directory_iterator("/proc/self/fd", ignored)) {
+    const int descriptor = ParseNumber<int>(file.path().filename().string()).value_or(0);
+    if (descriptor > STDERR_FILENO) fcntl(descriptor, F_SETFD, FD_CLOEXEC);
+  }
+  // The link itself would name the process "exe".
+  execv(std::filesystem::read_symlink("/proc/self/exe", ignored).c_str(), pointers.data());
+  EndProcess(fmt::format("kvd cannot restart itself: {}; start it again", std::strerror(errno)));
+}
+
+}  // namespace kv

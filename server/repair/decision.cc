@@ -1,0 +1,134 @@
+#include "server/repair/decision.h"
+
+#include <fmt/format.h>
+#include <fmt/ranges.h>
+
+#include <set>
+
+#include <algorithm>
+#include <utility>
+#include "base/mark.h"
+#include "base/quoting.h"
+
+namespace kv::repair {
+namespace {
+
+using Action = Decision::Action;
+
+// What the other members can do for this one.
+struct Help {
+  bool sound_copy = false;
+  bool sound_leader = false;
+  bool quorum = false;      // Without this member, and without other damaged logs.
+  bool all_answer = false;  // Otherwise a sound copy may exist although none was found.
+};
+
+Help FindHelp(const Facts& facts) {
+  Help help;
+  std::set<MemberId> answering = {facts.self.member_id};
+  std::set<MemberId> voting;
+  for (const cluster::NodeStatus* other : DisksAmong(facts.others)) {
+    if (other->cluster_id != facts.self.cluster_id || !answering.insert(other->member_id).second)
+      continue;
+    const bool sound = !other->holds->state_damaged;
+    help.sound_copy |= sound;
+    if (other->state != cluster::State::kMember) continue;
+    if (other->holds->log_damaged && !MUTANT("repair.two_give_up_their_ids")) continue;
+    voting.insert(other->member_id);
+    help.sound_leader |= sound && other->leader == other->member_id;
+  }
+  if (!facts.self.holds || facts.self.holds->members.voters.empty()) return help;
+  const raft::Members& members = facts.self.holds->members;
+  help.quorum = raft::IsQuorum(members, [&](MemberId id) { return voting.contains(id); });
+  help.all_answer =
+      std::ranges::all_of(members.All(), [&](MemberId id) { return answering.contains(id); });
+  return help;
+}
+
+std::string HowToReplace(const Facts& facts) {
+  if (facts.discovers) return "start the member with an empty data directory or volume.";
+  return fmt::format(
+      "stop this member, and move {} away. At another member, run `kvctl member remove {:x}` and "
+      "`kvctl member add {} --peer-urls={}`. Start this member with the settings that the last "
+      "command prints.",
+      facts.data_dir, facts.self.member_id, ShellQuoted(facts.self.name),
+      fmt::join(facts.self.peer_urls, ","));
+}
+
+std::string HowToSaveData(const Facts& facts) {
+  std::string text;
+  if (facts.readable) {
+    text =
+        "Before you restart this member, save its readable keys with `kvctl export "
+        "--skip-unreadable > FILE`. ";
+  }
+  if (facts.backup_url.empty()) {
+    text += "`kvctl snapshot restore FILE --data-dir NEW` restores a snapshot. ";
+  } else {
+    const std::string& key = facts.backup_key_file;
+    text += fmt::format(
+        "`kvctl backup restore {}{} --cluster-id {:x} --data-dir NEW` restores the backup. ",
+        ShellQuoted(facts.backup_url), key.empty() ? "" : " --key-file " + ShellQuoted(key),
+        facts.self.cluster_id);
+  }
+  return text + "`kvctl recover plan` prints all steps.";
+}
+
+Decision Automatic(std::string_view what, Action action = Action::kWait) {
+  return {.action = action, .next_step = fmt::format("{} Check its disk.", what)};
+}
+
+Decision Manual(std::string next_step, Action action = Action::kWait) {
+  return {.action = action, .needs_operator = true, .next_step = std::move(next_step)};
+}
+
+Decision DecideForRunningLog(const Help& help) {
+  if (help.quorum && help.sound_copy) {
+    return Automatic("The member gives up its id as soon as a sound member leads.",
+                     help.sound_leader ? Action::kGiveUpId : Action::kWait);
+  }
+  return Manual(
+      fmt::format("The cluster needs this member, so it goes on, but may fail to start again. {}",
+                  help.all_answer ? "Save its data now with `kvctl snapshot save FILE`."
+                                  : "Start the members that are down."),
+      Action::kRewrite);
+}
+
+}  // namespace
+
+Decision DecideRepair(const Facts& facts) {
+  const Help help = FindHelp(facts);
+  const bool log_damaged = !facts.history.log_damage.empty();
+  if (log_damaged && facts.votes) return DecideForRunningLog(help);
+  if (help.all_answer && !help.sound_copy) {
+    return Manual("No other member has a sound copy, so nothing is deleted. " +
+                  HowToSaveData(facts));
+  }
+  if (facts.history.suspect) {
+    return Manual(
+        fmt::format("This would be the third repair within a day, so the hardware is suspect, and "
+                    "the member stays out. "
+                    "To allow another repair, stop the member, delete {}/repairs, and start it. {}",
+                    facts.data_dir,
+                    help.sound_leader && (help.quorum || !facts.votes)
+                        ? "To replace the disk instead, " + HowToReplace(facts)
+                        : "Do not replace the disk yet, because the others cannot do without it."));
+  }
+  if (!help.sound_leader) {
+    if (help.quorum && help.sound_copy)
+      return Automatic("The member waits until a sound member leads.");
+    return Manual(
+        "A repair needs a sound leader, and nothing is deleted until then. Start the members that "
+        "are down. If that does not help, run `kvctl recover plan`.");
+  }
+  if (!log_damaged) {
+    return Automatic(
+        "The member repairs itself with a snapshot. That needs free space for a second copy of "
+        "the data, and a leader that is newer than 0.1.0.");
+  }
+  if (facts.discovers)
+    return Automatic("The member joins the cluster again by itself, with a new id.");
+  return Manual("The member must not vote again. Check its disk. Then " + HowToReplace(facts));
+}
+
+}  // namespace kv::repair

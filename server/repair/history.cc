@@ -1,0 +1,43 @@
+#include "server/repair/history.h"
+
+#include <utility>
+
+#include "storage/files.h"
+
+namespace kv::repair {
+
+constexpr char kHistoryKind[] = "kvd repairs";
+
+void History::CountRepair(absl::Time now) { repair_before = std::exchange(last_repair, now); }
+
+void History::UpdateSuspect(absl::Time now) {
+  // The clock may have gone back, so the distance counts.
+  const bool is_third = repair_before != absl::UnixEpoch() &&
+                        absl::AbsDuration(now - repair_before) < absl::Hours(24);
+  suspect = damaged() && (suspect || is_third);
+}
+
+History History::Read(rocksdb::Env* env, const std::string& path) {
+  const std::optional<Record> record = ReadRecord(env, path, kHistoryKind).value_or(std::nullopt);
+  if (!record) return {};
+  ByteReader reader(record->body);
+  return {.state_damage = std::string(reader.Bytes()),
+          .log_damage = std::string(reader.Bytes()),
+          .diverged = reader.U8() != 0,
+          .suspect = reader.U8() != 0,
+          .last_repair = absl::FromUnixSeconds(static_cast<int64_t>(reader.U64())),
+          .repair_before = absl::FromUnixSeconds(static_cast<int64_t>(reader.U64()))};
+}
+
+absl::Status History::Write(rocksdb::Env* env, const std::string& path) const {
+  Record record{.kind = kHistoryKind};
+  PutBytes(record.body, state_damage);
+  PutBytes(record.body, log_damage);
+  for (const bool flag : {diverged, suspect}) PutU8(record.body, flag ? 1 : 0);
+  for (const absl::Time time : {last_repair, repair_before}) {
+    PutU64(record.body, static_cast<uint64_t>(absl::ToUnixSeconds(time)));
+  }
+  return WriteRecord(env, path, record);
+}
+
+}  // namespace kv::repair

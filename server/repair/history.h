@@ -1,0 +1,34 @@
+// History is what a disk remembers about its damage across restarts: the open findings, and the
+// times of its last repairs. Safety does not depend on it, so a damaged file counts as empty.
+// Format: storage/README.md.
+#pragma once
+
+#include <absl/status/status.h>
+#include <absl/time/time.h>
+
+#include <string>
+
+namespace rocksdb {
+class Env;
+}
+
+namespace kv::repair {
+
+struct History {
+  std::string state_damage = {};  // Empty: none is known.
+  std::string log_damage = {};    // The same for the log and the identity.
+  bool diverged = false;          // No check of the files can refute `state_damage`.
+  bool suspect = false;           // The damage came after two repairs within a day, so it stays.
+  absl::Time last_repair = absl::UnixEpoch();
+  absl::Time repair_before = absl::UnixEpoch();
+
+  bool damaged() const { return !state_damage.empty() || !log_damage.empty(); }
+  void CountRepair(absl::Time now);
+  void UpdateSuspect(absl::Time now);  // Call it after each change of the findings.
+
+  static History Read(rocksdb::Env* env, const std::string& path);
+  absl::Status Write(rocksdb::Env* env, const std::string& path) const;  // Durable when it returns.
+  friend bool operator==(const History&, const History&) = default;
+};
+
+}  // namespace kv::repair

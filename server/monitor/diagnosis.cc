@@ -125,11 +125,13 @@ void CheckAlarms(Cluster& cluster, const HistoryShare& history) {
                  alarm + ": the store is full, so writes that add data fail",
                  HowToEndSpaceAlarm(cluster, history));
     } else if (type == "CORRUPT") {
-      AddProblem(cluster, Problem::CRITICAL,
-                 alarm + ": the data of the members differs, so writes fail",
-                 "Compare the members with `kvctl endpoint hashkv --cluster`. Replace the one that "
-                 "differs by a member with an empty disk. Its removal ends the alarm. If no "
-                 "majority has the same hash, restore a backup.");
+      AddProblem(
+          cluster, Problem::CRITICAL, alarm + ": the data of the members differs, so writes fail",
+          "Start the members that are down, because a majority repairs the one that differs. "
+          "Compare the members with `kvctl endpoint hashkv --cluster`. If all agree, run `kvctl "
+          "alarm disarm`. If one still "
+          "differs, replace it by a member with an empty disk. Its removal ends the alarm. If no "
+          "majority has the same hash, restore a backup.");
     }
   }
 }

@@ -18,21 +18,27 @@ namespace kv {
 namespace {
 
 constexpr absl::Duration kCallTimeout = absl::Seconds(30);
+constexpr absl::Duration kCatchUpMax = absl::Seconds(1);
 constexpr absl::Duration kRaiseDeadline = absl::Seconds(10);
 // The next check starts after at least this many times the duration of the last one.
 constexpr int kPauseFactor = 20;
 
-absl::StatusOr<StateHash> HashOf(const View& view) {
-  ASSIGN_OR_RETURN(const uint32_t hash, view.Hash());
-  return StateHash{.revision = view.revision(), .compacted = view.head().compacted, .hash = hash};
-}
-
-std::string Encode(const StateHash& hash) {
+kvd::internal::StateHashResponse ToMessage(const StateHash& hash) {
   kvd::internal::StateHashResponse message;
   message.set_revision(hash.revision);
   message.set_compacted(hash.compacted);
   message.set_hash(hash.hash);
-  return message.SerializeAsString();
+  message.set_version(hash.version);
+  return message;
+}
+
+StateHash FromMessage(const kvd::internal::StateHashResponse& message) {
+  return {message.revision(), message.compacted(), message.hash(), message.version()};
+}
+
+bool AreComparable(const StateHash& one, const StateHash& other) {
+  if (MUTANT("state_check.unlike_are_compared")) return true;
+  return one.revision == other.revision && one.compacted == other.compacted;
 }
 
 }  // namespace
@@ -41,12 +47,8 @@ std::vector<MemberId> DivergentMembers(MemberId leader,
                                        const std::map<MemberId, StateHash>& answers) {
   const StateHash& own = answers.at(leader);
   std::map<uint32_t, size_t> votes;
-  const auto comparable = [&own](const StateHash& answer) {
-    if (MUTANT("state_check.unlike_are_compared")) return true;
-    return answer.revision == own.revision && answer.compacted == own.compacted;
-  };
   for (const auto& [member, answer] : answers) {
-    if (comparable(answer)) ++votes[answer.hash];
+    if (AreComparable(answer, own)) ++votes[answer.hash];
   }
   uint32_t right = own.hash;
   for (const auto& [hash, count] : votes) {
@@ -55,9 +57,23 @@ std::vector<MemberId> DivergentMembers(MemberId leader,
   }
   std::vector<MemberId> differing;
   for (const auto& [member, answer] : answers) {
-    if (comparable(answer) && answer.hash != right) differing.push_back(member);
+    if (AreComparable(answer, own) && answer.hash != right) differing.push_back(member);
   }
   return differing;
+}
+
+bool IsOutvoted(MemberId member, const raft::Members& members,
+                const std::map<MemberId, StateHash>& answers) {
+  const StateHash& own = answers.at(member);
+  bool outvoted = false;
+  for (const auto& other : answers) {
+    const StateHash& hash = other.second;
+    if (hash.version != own.version) return false;
+    const auto agrees = [&](MemberId id) { return answers.contains(id) && answers.at(id) == hash; };
+    outvoted |=
+        AreComparable(hash, own) && hash.hash != own.hash && raft::IsQuorum(members, agrees);
+  }
+  return outvoted;
 }
 
 void StateCheck::Start() {
@@ -72,13 +88,40 @@ void StateCheck::Serve(const std::string& request, absl::Duration /*deadline*/, 
     return caller.Answer(
         MakeStatus(absl::StatusCode::kNotFound, "the request is for another member"));
   }
-  absl::StatusOr<View> view = machine_.At(message.revision());
-  if (!view.ok()) return caller.Answer(view.status());
+  if (message.has_outvoted()) {
+    OnOutvoted(FromMessage(message.outvoted()));
+    return caller.Answer(std::string());
+  }
+  auto answer = [caller = std::move(caller)](const absl::StatusOr<StateHash>& hash) mutable {
+    hash.ok() ? caller.Answer(ToMessage(*hash).SerializeAsString()) : caller.Answer(hash.status());
+  };
+  const Revision revision = message.revision();
+  if (revision <= machine_.head().revision) return Hash(revision, std::move(answer));
+  // Under load, a follower is always a moment behind.
+  replica_.Read(kCatchUpMax,
+                OnLoop(context_.handle, [=, this, answer = std::move(answer)](ReadResult) mutable {
+                  Hash(revision, std::move(answer));
+                }));
+}
+
+void StateCheck::Hash(Revision revision,
+                      absl::AnyInvocable<void(absl::StatusOr<StateHash>) &&> done) {
+  const std::weak_ptr<const Database> state = machine_.database();
+  if (machine_.health() != raft::Health::kSound) return std::move(done)(DamagedMemberError());
+  absl::StatusOr<View> view = machine_.At(revision);
+  if (!view.ok()) return std::move(done)(view.status());
+  const StateHash result{view->revision(), view->head().compacted, 0, context_.config.version};
+  auto hashed = [=, this, done = std::move(done)](const absl::StatusOr<uint32_t>& hash) mutable {
+    if (!hash.ok()) return std::move(done)(hash.status());
+    hashed_ = state;
+    own_.emplace(result).hash = *hash;
+    std::move(done)(*own_);
+  };
   // The view keeps its data alive, even if the machine is destroyed meanwhile.
-  context_.work->Post([view = *std::move(view), caller = std::move(caller)]() mutable {
-    absl::StatusOr<StateHash> hash = HashOf(view);
-    caller.Answer(hash.ok() ? absl::StatusOr<std::string>(Encode(*hash)) : hash.status());
-  });
+  context_.work->Post(
+      [view = *std::move(view), then = OnLoop(context_.handle, std::move(hashed))]() mutable {
+        then(view.Hash());
+      });
 }
 
 void StateCheck::BeginLater(absl::Duration at_least) {
@@ -86,80 +129,104 @@ void StateCheck::BeginLater(absl::Duration at_least) {
 }
 
 void StateCheck::Begin() {
-  if (!replica_.leading()) return BeginLater();
-  context_.work->Post(
-      [this, view = machine_.Latest(), runtime = &context_.runtime, handle = context_.handle] {
-        const absl::Duration begun = runtime->Uptime();
-        absl::StatusOr<StateHash> own = HashOf(view);
-        const absl::Duration took = runtime->Uptime() - begun;
-        handle->Post([this, own = std::move(own), took] {
-          if (own.ok()) {
-            AskOthers(*own, took);
-          } else {
-            context_.Warn(fmt::format("cannot compute the hash of all keys: reason={}",
-                                      Message(own.status())));
-          }
-          BeginLater(kPauseFactor * took);
-        });
-      });
-}
-
-void StateCheck::AskOthers(const StateHash& own, absl::Duration took) {
-  const MemberId self = replica_.id();
-  const raft::Members members = machine_.members();
-  auto round = std::make_shared<Round>();
-  round->revision = own.revision;
-  round->timeout = kCallTimeout + 2 * took;
-  round->answers[self] = own;
-  for (const auto& [id, bytes] : members.records) {
-    std::optional<MemberRecord> record = DecodeMemberRecord(bytes);
-    if (id == self || !record || record->node_uuid.empty() || record->peer_urls.empty()) continue;
-    ++round->awaited;
-    Ask(round, id, std::move(record->peer_urls));
+  if (!replica_.leading() || machine_.health() != raft::Health::kSound) {
+    differed_.clear();
+    return BeginLater();
   }
+  Hash(0, [this, begun = context_.runtime.Uptime()](const absl::StatusOr<StateHash>& own) {
+    const absl::Duration took = context_.runtime.Uptime() - begun;
+    if (!own.ok()) {
+      context_.Warn(
+          fmt::format("cannot compute the hash of all keys: reason={}", Message(own.status())));
+      return BeginLater(kPauseFactor * took);
+    }
+    const auto round = std::make_shared<Round>(Round{.revision = own->revision,
+                                                     .timeout = kCallTimeout + 2 * took,
+                                                     .pause = kPauseFactor * took,
+                                                     .members = machine_.members(),
+                                                     .unasked = {},
+                                                     .answers = {{replica_.id(), *own}}});
+    for (const MemberId id : round->members.All()) {
+      const MemberRecord record = RecordOf(round->members, id).value_or(MemberRecord());
+      if (record.node_uuid.empty()) continue;
+      for (const std::string& url : record.peer_urls) round->unasked.emplace_back(id, url);
+    }
+    AskNext(round);
+  });
 }
 
-void StateCheck::Ask(const std::shared_ptr<Round>& round, MemberId member,
-                     std::vector<std::string> urls) {
+void StateCheck::AskNext(const std::shared_ptr<Round>& round) {
+  std::erase_if(round->unasked,
+                [&](const auto& each) { return round->answers.contains(each.first); });
+  if (round->unasked.empty()) return Evaluate(*round);
   kvd::internal::StateHashRequest request;
-  request.set_to_member_id(member);
+  request.set_to_member_id(round->unasked.front().first);
   request.set_revision(round->revision);
-  const std::string url = std::move(urls.front());
-  urls.erase(urls.begin());
-  const auto answered = [this, round, member, urls](const absl::StatusOr<std::string>& answer) {
-    if (!answer.ok() && !urls.empty()) return Ask(round, member, urls);
+  const auto answered = [this, round](const absl::StatusOr<std::string>& answer) {
     kvd::internal::StateHashResponse message;
     if (answer.ok() && ParseFromPeer(*answer, message)) {
-      round->answers[member] = {
-          .revision = message.revision(), .compacted = message.compacted(), .hash = message.hash()};
+      round->answers[round->unasked.front().first] = FromMessage(message);
     }
-    if (--round->awaited == 0) Evaluate(*round);
+    round->unasked.erase(round->unasked.begin());
+    AskNext(round);
   };
-  context_.network.Call(url, kStateHashCall, request.SerializeAsString(), round->timeout,
-                        OnLoop(context_.handle, answered));
+  context_.network.Call(round->unasked.front().second, kStateHashCall, request.SerializeAsString(),
+                        round->timeout, OnLoop(context_.handle, answered));
 }
 
 void StateCheck::Evaluate(const Round& round) {
-  // In a tie the leader's hash wins. But only a majority justifies giving up a member's data.
-  std::map<uint32_t, size_t> votes;
-  size_t most = 0;
-  for (const auto& [member, answer] : round.answers) most = std::max(most, ++votes[answer.hash]);
-  const bool outvoted = 2 * most > round.answers.size();
+  const std::map<MemberId, bool> before = differed_;
+  for (const auto& [member, answer] : round.answers) {
+    if (AreComparable(answer, round.answers.at(replica_.id()))) differed_.erase(member);
+  }
+  bool repeat = false;
   for (const MemberId member : DivergentMembers(replica_.id(), round.answers)) {
     MARK("state_check.member_differs");
-    const std::string next =
-        outvoted ? fmt::format(
-                       "\"kvctl member remove {:x}\", which ends the alarm; then add it again with "
-                       "an empty data directory",
-                       member)
-                 : "compare all members with \"kvctl endpoint hashkv --cluster\", because this one "
-                   "may be right; if no majority has the same hash, restore a backup";
-    context_.Warn(fmt::format(
-        "data corruption: the keys of member {:x} differ from those of the other members at "
-        "revision {}; writes are refused while the alarm CORRUPT is raised. Next: {}",
-        member, round.revision, next));
-    Raise(member);
+    const bool outvoted = IsOutvoted(member, round.members, round.answers);
+    const auto earlier = before.find(member);
+    if (earlier == before.end() || earlier->second != outvoted) {
+      differed_[member] = outvoted;
+      repeat = true;
+    } else if (outvoted) {
+      TellOutvoted(round, member);
+    } else {
+      differed_[member] = false;
+      context_.Warn(fmt::format(
+          "data corruption: the keys of member {:x} differ from those of the other members at "
+          "revision {}; writes are refused while the alarm CORRUPT is raised. Next: compare all "
+          "members with \"kvctl endpoint hashkv --cluster\", because this one may be right; if no "
+          "majority has the same hash, restore a backup",
+          member, round.revision));
+      Raise(member);
+    }
   }
+  repeat ? context_.After(context_.config.tick, [this] { Begin(); }) : BeginLater(round.pause);
+}
+
+// No retry: the next check finds the difference again.
+void StateCheck::TellOutvoted(const Round& round, MemberId member) {
+  context_.Warn(
+      fmt::format("data corruption: the keys of member {:x} differ from those of a majority at "
+                  "revision {}; that member counts as damaged",
+                  member, round.revision));
+  if (member == replica_.id()) return OnOutvoted(round.answers.at(member));
+  kvd::internal::StateHashRequest request;
+  request.set_to_member_id(member);
+  *request.mutable_outvoted() = ToMessage(round.answers.at(member));
+  const MemberRecord record = RecordOf(round.members, member).value_or(MemberRecord());
+  for (const std::string& url : record.peer_urls) {
+    context_.network.Call(url, kStateHashCall, request.SerializeAsString(), kCallTimeout,
+                          [](const absl::StatusOr<std::string>&) {});
+  }
+}
+
+void StateCheck::OnOutvoted(const StateHash& hash) {
+  if (hash != own_ || hashed_.lock() != machine_.database()) return;
+  MARK("repair.member_is_outvoted");
+  machine_.options().damage->Report(
+      StateDamage::Kind::kDiverged,
+      fmt::format("its keys differ from those of a majority of the voters at revision {}",
+                  hash.revision));
 }
 
 void StateCheck::Raise(MemberId member) {

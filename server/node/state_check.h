@@ -1,9 +1,11 @@
-// Detects corrupt members: the leader compares the members' hashes over all keys at one revision,
-// and raises the alarm CORRUPT for a member that differs from the majority.
+// Detects corrupt members: the leader compares the members' hashes over all keys at one revision.
+// After a mismatch it compares them again at once. A member that is outvoted both times counts as
+// damaged, and is repaired. Any other repeated mismatch raises the alarm CORRUPT.
 //
 // A check starts one interval after the last one, or later if reading the whole state takes long:
-// it may use five percent of a thread. A check skips members that lag or have another compaction
-// revision. It runs on the node's loop, and reads the keys on the node's thread pool.
+// it may use five percent of a thread. The members compute their hashes one after the other, so a
+// quorum is always free of that work. A check skips members that lag, are damaged, or have another
+// compaction revision. It runs on the node's loop, and reads the keys on the node's thread pool.
 #pragma once
 
 #include <cstdint>
@@ -12,6 +14,8 @@
 #include <string>
 #include <vector>
 
+#include <optional>
+#include <utility>
 #include "absl/time/time.h"
 #include "base/entry.h"
 #include "server/node/context.h"
@@ -26,6 +30,7 @@ struct StateHash {
   int64_t revision = 0;
   int64_t compacted = 0;
   uint32_t hash = 0;
+  std::string version = {};  // The release of the member.
   friend bool operator==(const StateHash&, const StateHash&) = default;
 };
 
@@ -33,6 +38,11 @@ struct StateHash {
 // counts as correct. Answers with another revision or compaction than the leader's are ignored.
 std::vector<MemberId> DivergentMembers(MemberId leader,
                                        const std::map<MemberId, StateHash>& answers);
+
+// Whether a majority of all configured voters has one hash that differs from that of `member`, and
+// all answers come from one release. Two releases may differ because of a bug in either.
+bool IsOutvoted(MemberId member, const raft::Members& members,
+                const std::map<MemberId, StateHash>& answers);
 
 class StateCheck {
  public:
@@ -44,22 +54,30 @@ class StateCheck {
   struct Round {
     int64_t revision = 0;
     absl::Duration timeout;  // Of each call.
-    size_t awaited = 0;
+    absl::Duration pause;    // Until the next round, at least.
+    raft::Members members;
+    std::vector<std::pair<MemberId, std::string>> unasked;  // Each member with each of its URLs.
     std::map<MemberId, StateHash> answers;
   };
 
   void Serve(const std::string& request, absl::Duration deadline, PeerCaller caller);
+  // Calls `done` on the node's loop.
+  void Hash(Revision revision, absl::AnyInvocable<void(absl::StatusOr<StateHash>) &&> done);
   void BeginLater(absl::Duration at_least = absl::ZeroDuration());
   void Begin();
-  void AskOthers(const StateHash& own, absl::Duration took);
-  // Tries the member's peer URLs in their order, until the member answers at one of them.
-  void Ask(const std::shared_ptr<Round>& round, MemberId member, std::vector<std::string> urls);
+  void AskNext(const std::shared_ptr<Round>& round);
   void Evaluate(const Round& round);
+  void TellOutvoted(const Round& round, MemberId member);
+  void OnOutvoted(const StateHash& hash);
   void Raise(MemberId member);
 
   NodeContext& context_;
   Replica& replica_;
   KvMachine& machine_;
+  std::optional<StateHash> own_;          // The last hash that this member has computed.
+  std::weak_ptr<const Database> hashed_;  // The state that it belongs to.
+  std::map<MemberId, bool>
+      differed_;  // Members that differed in their last comparison; true: outvoted.
 };
 
 }  // namespace kv

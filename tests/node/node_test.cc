@@ -666,6 +666,13 @@ TEST_CASE("most decide who differs, the leader where there is no majority") {
         std::vector<MemberId>{1});
   CHECK(DivergentMembers(1, {{1, hash(7)}, {2, hash(8)}}) == std::vector<MemberId>{2});
   CHECK(DivergentMembers(2, {{1, hash(7)}, {2, hash(8)}}) == std::vector<MemberId>{1});
+  std::map<MemberId, StateHash> answers = {{1, hash(7)}, {2, hash(8)}, {3, hash(7)}};
+  CHECK(IsOutvoted(2, {.voters = {1, 2, 3}}, answers));
+  CHECK_FALSE(IsOutvoted(1, {.voters = {1, 2, 3}}, answers));
+  CHECK_FALSE(IsOutvoted(2, {.voters = {1, 2}, .learners = {3}}, answers));
+  CHECK_FALSE(IsOutvoted(2, {.voters = {1, 2, 3, 4, 5}}, answers));
+  answers[2].version = "another release";
+  CHECK_FALSE(IsOutvoted(2, {.voters = {1, 2, 3}}, answers));
   // Who compacted elsewhere, or stands elsewhere, says nothing.
   CHECK(
       DivergentMembers(1, {{1, hash(7)}, {2, {.revision = 5, .compacted = 2, .hash = 8}}}).empty());

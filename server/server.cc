@@ -161,6 +161,7 @@ Server::Server(Config config, std::function<void(int exit_status)> ended)
       loop_(runtime_.NewSequence("server")) {}
 
 Server::~Server() {
+  metrics_.WatchDisk(nullptr);
   backup_store_.Cancel();
   security_.Stop();
   network_.Stop();
@@ -266,6 +267,9 @@ absl::Status Server::Start() {
   RETURN_IF_ERROR(api::CheckListenUrls(options_.listen_client_urls));
   RETURN_IF_ERROR(api::CheckListenUrls(options_.listen_client_http_urls));
   RETURN_IF_ERROR(admin_.Start());
+  const auto disk_health = [this] { return DiskHealthOf(node_); };
+  api::ServeDamageReports(network_, disk_health);
+  metrics_.WatchDisk(disk_health);
   node_.Start([this](absl::Status status) { OnStarted(std::move(status)); });
   loop_->PostAfter(kWaitingPortDelay, [this] { OpenWaitingPort(); });
   return absl::OkStatus();
@@ -277,7 +281,9 @@ std::string Server::Waits() const {
 
 void Server::ReadClusterJson(api::Done<std::string> done) {
   // During the shutdown, `loop_` is blocked.
-  if (!serving_) return std::move(done)(api::ToJson(api::DiagnoseWaiting(Waits())));
+  if (!serving_)
+    return std::move(done)(
+        api::ToJson(api::DiagnoseWaiting(fmt::format("{}", fmt::join(WaitsOf(node_), "; ")))));
   loop_->Post([this, done = std::move(done)]() mutable {
     if (!serving_) return ReadClusterJson(std::move(done));
     services_->monitor().ClusterStatus(api::Monitor::Encoding::kJson, std::move(done));

@@ -78,6 +78,18 @@ std::string BackupLine(const kvd::v1::ClusterStatusResponse& status) {
                      backup.encrypted() ? "" : "; not encrypted");
 }
 
+// A repair may be over before anybody looks, but its disk deserves attention.
+std::string RepairLines(const kvd::v1::ClusterStatusResponse& status) {
+  std::string lines;
+  for (const kvd::v1::MemberStatus& member : status.members()) {
+    const int64_t time = member.disk_health().last_repair_time();
+    if (absl::Now() - absl::FromUnixSeconds(time) > absl::Hours(7 * 24)) continue;
+    lines += fmt::format("Repair: {} replaced damaged files at {}; check its disk\n", member.name(),
+                         TimeOr(time, ""));
+  }
+  return lines;
+}
+
 // Empty at the first machine version, because no release has a lower one.
 std::string UpgradeLine(const kvd::v1::Upgrade& upgrade) {
   const uint32_t version = upgrade.machine_version();
@@ -186,8 +198,9 @@ kvd::v1::ClusterStatusResponse AskForDiagnosis(const Session& session,
 // copied command could reach another cluster.
 std::string WithSessionFlags(const Session& session, std::string advice) {
   const std::string flags = session.command_line().substr(std::string_view("kvctl").size());
-  for (const char* command : {"`kvctl compaction", "`kvctl alarm disarm", "`kvctl member remove",
-                              "`kvctl tree", "`kvctl endpoint hashkv"}) {
+  for (const char* command :
+       {"`kvctl compaction", "`kvctl alarm disarm", "`kvctl member remove", "`kvctl member add",
+        "`kvctl export", "`kvctl snapshot save", "`kvctl tree", "`kvctl endpoint hashkv"}) {
     const size_t begin = advice.find(command);
     const size_t end = begin == std::string::npos ? begin : advice.find('`', begin + 1);
     if (end != std::string::npos) advice.insert(end, flags);
@@ -243,7 +256,7 @@ Outcome ShowClusterStatus(const Arguments& arguments) {
     default:
       PrintMembers(rows, session.style());
       if (revision > 0) Print(fmt::format("Revision: {}\n", revision));
-      Print(BackupLine(diagnosis) + UpgradeLine(diagnosis.upgrade()));
+      Print(BackupLine(diagnosis) + RepairLines(diagnosis) + UpgradeLine(diagnosis.upgrade()));
   }
   FlushOutput().IgnoreError();
   PrintProblems(session, diagnosis, cluster);

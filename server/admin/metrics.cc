@@ -306,6 +306,16 @@ void AddPeers(const Gauges& g, std::map<MemberId, PeerConnection> peers, Metrics
   }
 }
 
+void AddDiskHealth(MetricsPage& page, const kvd::v1::DiskHealth& disk) {
+  page.AddGauge("kvd_disk_damaged", "1 if the member knows of damage on its disk.",
+                !disk.damage().empty());
+  page.AddGauge("kvd_disk_last_repair_timestamp_seconds",
+                "When the member last repaired its disk; 0: never.", disk.last_repair_time());
+  page.AddGauge("kvd_disk_last_scrub_timestamp_seconds",
+                "When this process last read all its files without an error; 0: not yet.",
+                disk.last_scrub_time());
+}
+
 // A counter or histogram for each peer, made when the peer is first met.
 template <typename Metric>
 class PerPeer {
@@ -445,6 +455,7 @@ struct Metrics::State {
   std::map<MemberId, PeerConnection> connections ABSL_GUARDED_BY(connections_mutex);
   Mutex gauges_mutex;
   std::function<Gauges()> gauges ABSL_GUARDED_BY(gauges_mutex);
+  std::function<kvd::v1::DiskHealth()> disk_health ABSL_GUARDED_BY(gauges_mutex);
 };
 
 class Metrics::CountedRpc final : public RpcMetrics {
@@ -617,6 +628,11 @@ void Metrics::Watch(std::function<Gauges()> gauges) {
   state_->gauges = std::move(gauges);
 }
 
+void Metrics::WatchDisk(std::function<kvd::v1::DiskHealth()> read) {
+  MutexLock lock(state_->gauges_mutex);
+  state_->disk_health = std::move(read);
+}
+
 void Metrics::CountRange() { state_->ranges.Increment(); }
 
 void Metrics::CountPut(size_t bytes) {
@@ -657,6 +673,7 @@ std::string Metrics::Scrape() {
   }
   {
     MutexLock lock(state_->gauges_mutex);
+    if (state_->disk_health) AddDiskHealth(page, state_->disk_health());
     if (state_->gauges) {
       const Gauges gauges = state_->gauges();
       AddGauges(gauges, page);

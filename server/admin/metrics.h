@@ -81,6 +81,8 @@ class Metrics {
   void PeerConnected(MemberId peer, bool connected);  // At each change.
 
   void SetCertificateExpiry(const std::string& port, absl::Duration left);
+  // Like Watch, but also for a process that does not serve clients.
+  void WatchDisk(std::function<kvd::v1::DiskHealth()> read);
 
   // The durations of the calls are recorded only if the method is `timed`.
   RpcMetrics* ForRpc(std::string_view service, std::string_view method, RpcType type, bool timed);

@@ -154,6 +154,13 @@ void AddDown(const raft::Members& members, const MemberStatus& member, Cluster& 
   AddProblem(cluster, Problem::WARNING, fmt::format("member {} is down", member.name()), step);
 }
 
+void AddDamage(const MemberStatus& member, Cluster& cluster) {
+  const kvd::v1::DiskHealth& disk = member.disk_health();
+  AddProblem(cluster, disk.needs_operator() ? Problem::CRITICAL : Problem::WARNING,
+             fmt::format("the disk of member {} is damaged: {}", member.name(), disk.damage()),
+             disk.next_step());
+}
+
 void CheckMember(const MemberStatus& member, Cluster& cluster, const HistoryShare& history) {
   const std::string& name = member.name();
   if (member.leader_id() == 0 && cluster.spare_voters() >= 0 && HasLeader(cluster)) {
@@ -251,7 +258,11 @@ void Diagnose(const raft::Members& members, Cluster& cluster, const HistoryShare
   CheckQuorum(cluster);
   CheckAlarms(cluster, history);
   for (const MemberStatus& member : cluster.members()) {
-    if (!Answers(member)) AddDown(members, member, cluster);
+    if (!member.disk_health().damage().empty()) {
+      AddDamage(member, cluster);
+    } else if (!Answers(member)) {
+      AddDown(members, member, cluster);
+    }
   }
   for (const MemberStatus& member : cluster.members()) {
     if (Answers(member)) CheckMember(member, cluster, history);

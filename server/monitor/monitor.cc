@@ -289,6 +289,19 @@ void Monitor::RecordHistory() {
   loop_->PostAfter(left + kClockStep, [this] { RecordHistory(); });
 }
 
+void ServeDamageReports(Network& network, std::function<kvd::v1::DiskHealth()> read) {
+  network.Handle(kReportCall, [read = std::move(read)](const std::string&, absl::Duration,
+                                                       Network::Answer answer) {
+    kvd::internal::Report report;
+    MemberStatus& status = *report.mutable_status();
+    status.set_role(MemberStatus::DOWN);
+    *status.mutable_disk_health() = read();
+    status.set_error(status.disk_health().damage().empty() ? "it does not serve clients yet"
+                                                           : "its disk is damaged");
+    std::move(answer)(report.SerializeAsString());
+  });
+}
+
 std::string ToJson(const kvd::v1::ClusterStatusResponse& cluster) {
   google::protobuf::util::JsonPrintOptions options;
   options.preserve_proto_field_names = true;

@@ -91,6 +91,10 @@ class Monitor {
   const std::unique_ptr<Executor> reader_;
 };
 
+// Until a Monitor starts, tells the other members of the damage that keeps this process from
+// serving. `read` runs on any thread, until the network stops.
+void ServeDamageReports(Network& network, std::function<kvd::v1::DiskHealth()> read);
+
 std::string ToJson(const kvd::v1::ClusterStatusResponse& cluster);  // As the JSON API prints it.
 
 }  // namespace kv::api

@@ -68,7 +68,7 @@ kvd::v1::NodeStatusResponse Own(const Node& node, const cluster::NodeStatus& nod
   kvd::v1::NodeStatusResponse response = ToWire(node_status);
   const MembershipStatus now = node.membership_status();
   response.set_state(ToWire(now.state));
-  response.mutable_waits()->Assign(now.waits.begin(), now.waits.end());
+  for (const std::string& wait : WaitsOf(node)) response.add_waits(wait);
   response.mutable_warnings()->Assign(now.warnings.begin(), now.warnings.end());
   return response;
 }
@@ -148,6 +148,7 @@ void DescribeProcess(const Node* node, const PortSecurity* security,
   for (const std::string& warning : security->warnings()) status.add_warnings(warning);
   const MembershipStatus membership = node->membership_status();
   for (const std::string& warning : membership.warnings) status.add_warnings(warning);
+  *status.mutable_disk_health() = DiskHealthOf(*node);
   if (const auto hang = FindDiskHang())
     status.add_warnings("slow disk: " + hang->text + "; check the disk");
   for (const tls::Credentials* port : {security->client(), security->peer()}) {
@@ -167,6 +168,25 @@ Caller<absl::StatusOr<Response>> Answered(api::Done<Response> done) {
 }
 
 }  // namespace
+
+kvd::v1::DiskHealth DiskHealthOf(const Node& node) {
+  const DiskHealth disk = node.membership_status().disk;
+  kvd::v1::DiskHealth wire;
+  wire.set_damage(disk.damage);
+  wire.set_next_step(disk.next_step);
+  wire.set_needs_operator(disk.needs_operator);
+  wire.set_last_repair_time(absl::ToUnixSeconds(disk.last_repair));
+  wire.set_last_scrub_time(absl::ToUnixSeconds(disk.last_scrub));
+  return wire;
+}
+
+std::vector<std::string> WaitsOf(const Node& node) {
+  MembershipStatus status = node.membership_status();
+  if (!status.waits.empty() && !status.disk.damage.empty()) {
+    status.waits.push_back(status.disk.damage + ". " + status.disk.next_step);
+  }
+  return std::move(status.waits);
+}
 
 api::AdminHandlers MakeAdminHandlers(Node* node, const PortSecurity* security,
                                      const Config& config) {

@@ -8,6 +8,10 @@
 
 namespace kv {
 
+kvd::v1::DiskHealth DiskHealthOf(const Node& node);  // Any thread.
+// What the node waits for, followed by its damage if that is the reason. Any thread.
+std::vector<std::string> WaitsOf(const Node& node);
+
 // Both pointers must outlive the handlers. Calls that the node drops while it stops are answered
 // with an error.
 api::AdminHandlers MakeAdminHandlers(Node* node, const PortSecurity* security,

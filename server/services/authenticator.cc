@@ -67,6 +67,8 @@ RpcMethod Authenticator::Guard(const Method& rule, RpcMetrics* metrics, RpcMetho
   const Need need = rule.need();
   method.start = [=, this, start = std::move(method.start)](auto call, std::string message) {
     absl::Status status = context_->Admit(call->call(), rule.served_by());
+    const bool uses_keys = need == Need::kRights || need == Need::kRightsForEachMessage;
+    if (uses_keys && !context_->machine().IsTrusted()) status.Update(DamagedMemberError());
     if (status.ok()) return start(std::move(call), std::move(message));
     audit_->Refused(call->call(), rule, status);
     RefuseCall(*call, metrics, std::move(status));

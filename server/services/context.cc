@@ -105,6 +105,8 @@ void ServiceContext::RaiseNoSpace(const Call& call, int64_t bytes, Then then) {
 }
 
 void ServiceContext::Read(const Call& call, Then then) const {
+  if (absl::Status applies = replica().CheckApplies(); !applies.ok())
+    return std::move(then)(applies);
   replica().Read(TimeFor(call),
                  [phases = call.phases, then = std::move(then)](ReadResult result) mutable {
                    if (phases != nullptr) phases->Add(result.phases);
@@ -118,7 +120,16 @@ bool ServiceContext::learner() const {
 }
 
 bool ServiceContext::LeaderLost() const {
+  if (machine().health() == raft::Health::kStalled) return true;
   return replica().leaderless() > kLeaderlessElections * options_.election_timeout;
+}
+
+absl::Status ServiceContext::CheckNotSteppedAside() const {
+  const bool aside =
+      replica().Status().core.repair.value_or(raft::RepairOffer::kNone) != raft::RepairOffer::kNone;
+  return aside || !machine().IsTrusted()
+             ? absl::UnavailableError("the disk of this member is damaged")
+             : absl::OkStatus();
 }
 
 void ServiceContext::Refresh() {

@@ -98,8 +98,11 @@ class ServiceContext {
 
   // By the members that this member has applied. On a voter it reads one atomic.
   bool learner() const;
-  // There has been no leader for so long that streams with `hasleader` must end.
+  // Streams with `hasleader` must end: there has long been no leader, or damage has stalled this
+  // member.
   bool LeaderLost() const;
+  // Fails if clients should use other members, because this one is damaged and they are not.
+  absl::Status CheckNotSteppedAside() const;
   // Call it about once a second. Updates what is too expensive to find out for every request.
   void Refresh();
 

@@ -109,6 +109,7 @@ void MaintenanceService::Status(const Call&, StatusRequest, Done<StatusResponse>
   if (const std::optional<DiskHang> hang = FindDiskHang()) {
     response.add_errors(fmt::format("slow disk: {}", hang->text));
   }
+  if (replica.core.repair) response.add_errors("damaged disk");
   const Maintenance maintenance = context_->machine().maintenance();
   for (const RaisedAlarm& alarm : maintenance.alarms) response.add_errors(AlarmText(alarm));
   response.set_dbsizeinuse(bytes);  // There is nothing that a defragmentation would free.

@@ -185,7 +185,8 @@ void ServiceSet::FollowReplica() {
     hub_.CheckRights();
     if (users_->enabled) auth_.StartKeepingTokens();
   }
-  const bool serving = !draining_ && parts_.replica->leader() != 0;
+  const bool serving =
+      !draining_ && parts_.replica->leader() != 0 && context_.CheckNotSteppedAside().ok();
   if (serving != serving_) health_.SetServing(serving);
   serving_ = serving;
   if (context_.LeaderLost()) context_.waiting().EndWithoutLeader();

@@ -195,7 +195,12 @@ class Services::Running {
                                                           : absl::OkStatus();
       };
     };
-    add_check(ProbeKind::kReady, "data_corruption", no_alarm(CORRUPT, "alarm activated: CORRUPT"));
+    add_check(ProbeKind::kReady, "data_corruption", [this, no_alarm] {
+      RETURN_IF_ERROR(context_.CheckNotSteppedAside());
+      return no_alarm(CORRUPT, "alarm activated: CORRUPT")();
+    });
+    // Not for kHealthSerializable, which is a common liveness probe. A restart repairs nothing.
+    add_check(ProbeKind::kHealth, "DAMAGE", [this] { return context_.CheckNotSteppedAside(); });
     for (const ProbeKind kind : {ProbeKind::kHealth, ProbeKind::kHealthSerializable}) {
       add_check(kind, "NOSPACE", no_alarm(NOSPACE, "ALARM NOSPACE"));
       add_check(kind, "CORRUPT", no_alarm(CORRUPT, "ALARM CORRUPT"));
@@ -220,7 +225,8 @@ class Services::Running {
     etcdserverpb::RangeRequest request;
     request.set_key("a");  // Any key; it need not exist.
     request.set_keys_only(true);
-    return parts_.machine->Range(request).status();
+    const absl::Status read = parts_.machine->Range(request).status();
+    return absl::IsDataLoss(read) ? absl::OkStatus() : read;  // Damage has probes of its own.
   }
 
   void ReadLocally(Probe::Done done) {

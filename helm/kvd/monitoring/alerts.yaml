@@ -259,6 +259,27 @@ groups:
             {{ $labels.instance }} has lost about {{ $value | printf "%.0f" }} audit lines in 15 minutes.
           runbook_url: docs/alerts.md#kvdauditlineslost
 
+      - alert: KvdDiskDamaged
+        expr: |
+          kvd_disk_damaged{job="kvd"} == 1
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: A member of kvd has a damaged disk.
+          description: >-
+            {{ $labels.instance }} has found damage, and has not repaired it within five minutes.
+          runbook_url: docs/alerts.md#kvddiskdamaged
+
+      - alert: KvdDiskRepaired
+        expr: |
+          time() - (kvd_disk_last_repair_timestamp_seconds{job="kvd"} > 0) < 3600
+        labels: {severity: warning}
+        annotations:
+          summary: A member of kvd has repaired its disk.
+          description: >-
+            {{ $labels.instance }} replaced damaged files {{ $value | humanizeDuration }} ago. Its hardware may be failing.
+          runbook_url: docs/alerts.md#kvddiskrepaired
+
       # Only the members that know the newest backup count, because another one may be cut off from the store.
       - alert: KvdBackupBehind
         expr: |

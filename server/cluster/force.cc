@@ -46,6 +46,9 @@ ForceDecision DecideByData(const ForceFacts& facts) {
         fmt::format("the backup {} has cluster {:x}, which has already replaced cluster {:x}",
                     backup->url, backup->cluster_id, facts.given_up));
   }
+  if (facts.self.holds->log_damaged) {
+    return WouldLoseWrites(facts, "the log or the identity on this disk is damaged");
+  }
   const Position own = facts.self.holds->last;
   const auto refuse = [&](const std::string& source, Position last) {
     return WouldLoseWrites(
@@ -76,7 +79,8 @@ ForceDecision DecideForceNewCluster(const ForceFacts& facts) {
   const uint64_t successor = SupersededBy(facts.given_up, facts.others.processes);
   if (successor != 0) return Over(facts, "another process knows its successor,", successor);
   if (facts.given_up != self.cluster_id) return DecideByData(facts);
-  std::set<MemberId> answering = {self.member_id};
+  std::set<MemberId> answering;
+  if (!self.holds->log_damaged) answering.insert(self.member_id);
   for (const PeerStatus& other : facts.others.processes) {
     if (!other.node_status.ok() || other.node_status->state != State::kMember) continue;
     const NodeStatus& node_status = *other.node_status;

@@ -57,6 +57,7 @@ const NodeStatus* NewestDisk(const RecoveryFacts& facts, uint64_t cluster_id) {
   for (const NodeStatus* disk : DisksAmong(facts.processes)) {
     if (disk->cluster_id != cluster_id) continue;
     if (newest == nullptr || IsNewer(disk->holds->last, newest->holds->last)) newest = disk;
+    if (disk->holds->last == newest->holds->last && newest->holds->state_damaged) newest = disk;
   }
   return newest;
 }

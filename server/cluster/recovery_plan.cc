@@ -28,6 +28,8 @@ std::string DescribeAbsent(const PeerStatus& peer) {
     return fmt::format("{} ({})", name, Message(peer.node_status.status()));
   const State state = peer.node_status->state;
   if (!peer.node_status->backup.empty()) return name + " (its disk holds a restored backup)";
+  if (peer.node_status->holds && peer.node_status->holds->log_damaged)
+    return name + " (its disk is damaged)";
   if (state == State::kBlank || state == State::kPromised) return name + " (its disk is blank)";
   if (state != State::kMember) return fmt::format("{} ({}; see its log)", name, ToString(state));
   return name + (peer.node_status->holds ? " (runs with another disk)" : " (is starting)");
@@ -243,6 +245,16 @@ class RecoveryPlanner {
 
   void PlanOneCluster(const NodeStatus& best) {
     const raft::Members& members = best.holds->members;
+    if (std::ranges::all_of(disks_,
+                            [](const NodeStatus* disk) { return disk->holds->state_damaged; })) {
+      plan_.verdict =
+          fmt::format("all members of cluster {:x} that answer have damaged data", best.cluster_id);
+      if (!UnknownDisks().empty()) {
+        Step("if another disk still exists, start its member, and ask for a new plan");
+        AddSwitchOff();
+      }
+      return PlanAroundDamage(best);
+    }
     std::set<MemberId> running;
     for (const NodeStatus* disk : disks_) {
       if (disk->state == State::kMember) running.insert(disk->member_id);
@@ -306,6 +318,7 @@ class RecoveryPlanner {
         "nothing is lost");
     AddSwitchOff();
     AddLaterBackups(best);
+    if (holds.state_damaged) return PlanAroundDamage(best);
     if (backup != nullptr) {
       plan_.loss = fmt::format("writes that were not uploaded, after entry {} (revision {})",
                                backup->last.index, backup->revision);
@@ -328,9 +341,46 @@ class RecoveryPlanner {
                            best.name, holds.last.index, holds.last.term, holds.revision)
                      : fmt::format("nothing: every majority includes {}",
                                    disks_.size() == 1 ? best.name : "a running member");
+    if (holds.log_damaged) {
+      plan_.loss = fmt::format("writes after entry {}, which the damaged disk of {} may have had",
+                               holds.last.index, best.name);
+      Step("copy the data directory of {}, because the next step replaces its files", best.name);
+    }
     Step("create a new cluster from {}, which has the newest data that could be reached:",
          best.name);
-    AddForce(best, best.cluster_id);
+    AddForce(best, best.cluster_id, holds.log_damaged ? kDiscardNewer : "");
+    AddRejoin();
+  }
+
+  // The disk with the newest log has a damaged state, so no cluster can begin with it.
+  void PlanAroundDamage(const NodeStatus& best) {
+    Step(
+        "if {} still serves clients, stop their writes, and save its readable keys: kvctl export "
+        "--skip-unreadable > FILE",
+        best.name);
+    RecoveryFacts sound = facts_;
+    std::erase_if(sound.processes, [](const PeerStatus& peer) {
+      return peer.node_status.ok() && peer.node_status->holds &&
+             peer.node_status->holds->state_damaged;
+    });
+    const NodeStatus* disk = NewestDisk(sound, best.cluster_id);
+    if (disk != nullptr && disk->holds->last == kFoundingPosition) disk = nullptr;
+    NodeStatus empty = best;
+    empty.holds->last = Position();
+    if (const BackupEnd* backup = NewerBackup(facts_, disk == nullptr ? empty : *disk)) {
+      plan_.loss = fmt::format("writes after revision {}, unless FILE has them", backup->revision);
+      return AddRestore(*backup, best.cluster_id);
+    }
+    if (disk == nullptr) {
+      plan_.loss = "the keys that cannot be read, unless a snapshot has them";
+      return Step(
+          "stop all members, and move their data directories away. Then restore a snapshot as "
+          "docs/backups.md says, or start a new cluster and run \"kvctl import FILE\"");
+    }
+    plan_.loss =
+        fmt::format("writes after entry {}, unless FILE has them", disk->holds->last.index);
+    Step("stop {}, and move its data directory away", best.name);
+    AddForce(*disk, best.cluster_id, kDiscardNewer);
     AddRejoin();
   }
 

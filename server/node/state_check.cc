@@ -222,7 +222,7 @@ void StateCheck::TellOutvoted(const Round& round, MemberId member) {
 
 void StateCheck::OnOutvoted(const StateHash& hash) {
   if (hash != own_ || hashed_.lock() != machine_.database()) return;
-  MARK("repair.member_is_outvoted");
+  MARK("state_check.member_is_outvoted");
   machine_.options().damage->Report(
       StateDamage::Kind::kDiverged,
       fmt::format("its keys differ from those of a majority of the voters at revision {}",

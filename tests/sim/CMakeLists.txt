@@ -4,7 +4,7 @@ kv_module(sim SRCS
   swarm.cc run.cc run_faults.cc run_api.cc operators.cc member_port.cc platform.cc pods.cc pods_run.cc
   watchers.cc lockers.cc tenants.cc replayable_rocksdb.cc blocking_sequence.cc
   archive_checker.cc backups.cc
-  ALONE recovery_run.cc
+  ALONE recovery_run.cc repair_run.cc
   DEPS kv_node kv_replay kv_peers kv_watch kv_services kv_fault_disk kv_describe)
 
 add_executable(kvsim)
@@ -23,12 +23,14 @@ if(KVD_SANITIZE MATCHES address)
   kv_add_test(sim_sanitized sim $<TARGET_FILE:kvsim> --seeds 1..40)
   kv_add_test(sim_pods_sanitized sim $<TARGET_FILE:kvsim> --pods --seeds 1..10)
   kv_add_test(sim_recovery_sanitized sim $<TARGET_FILE:kvsim> --recovery --seeds 1..10)
+  kv_add_test(sim_repair_sanitized sim $<TARGET_FILE:kvsim> --repair --seeds 1..10)
 elseif(NOT KVD_SANITIZE)
   add_dependencies(tests kvsim)
   kv_add_test(sim_explore sim python3 tests/sim/sim_test.py)
   kv_add_test(sim_pods_explore sim python3 tests/sim/sim_test.py --pods)
   kv_add_test(sim_backups_explore sim python3 tests/sim/sim_test.py --backups)
   kv_add_test(sim_recovery_explore sim python3 tests/sim/sim_test.py --recovery)
+  kv_add_test(sim_repair_explore sim python3 tests/sim/sim_test.py --repair)
   set_tests_properties(sim_explore PROPERTIES COST 100)  # The longest test must not start last.
   kv_add_test(sim_compilers compilers python3 tests/sim/sim_test.py --compilers)
   kv_add_test(sim_mutants mutants python3 tests/sim/mutants.py)
@@ -36,6 +38,6 @@ endif()
 
 kv_test(checker_test TIER unit SRCS checker_test.cc DEPS kv_sim)
 kv_test(sim_test TIER sim
-  SRCS failover_test.cc lease_reads_test.cc pods_test.cc restore_test.cc scenario_test.cc
+  SRCS failover_test.cc lease_reads_test.cc pods_test.cc repair_test.cc restore_test.cc scenario_test.cc
        slots_test.cc users_test.cc
   DEPS kv_sim)

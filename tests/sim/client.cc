@@ -11,6 +11,7 @@
 #include "proto/etcd/errors.h"
 #include "proto/etcd/rpc.pb.h"
 #include "server/kv/lessor.h"
+#include "storage/disk_error.h"
 
 namespace kv::sim {
 
@@ -305,9 +306,11 @@ void History::Renew(Host& host, const std::vector<int64_t>& leases,
 
 void History::Finish(OperationId id, const absl::Status& status, const std::string& response) {
   Operation& operation = operations_[id - 1];
-  const Outcome outcome = IsNotServed(status)           ? Outcome::kRefused
-                          : absl::IsUnavailable(status) ? Outcome::kUnknown
-                                                        : Outcome::kAnswered;
+  const Outcome outcome =
+      IsNotServed(status) || status == DamagedMemberError() || IsDiskError(status)
+          ? Outcome::kRefused
+      : absl::IsUnavailable(status) ? Outcome::kUnknown
+                                    : Outcome::kAnswered;
   operation.returned = cluster_->scheduler().now();
   operation.outcome = outcome;
   --open_;

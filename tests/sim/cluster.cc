@@ -192,6 +192,8 @@ NodeConfig Cluster::ConfigOf(const Host& host, Process* process) {
       host.machine_version != 0 ? host.machine_version : options_.machine_version;
   if (host.election_ticks != 0) config.raft.election_ticks = host.election_ticks;
   config.state_check_interval = absl::Nanoseconds(options_.state_check_interval);
+  // The steps of a scrub depend on the files, and so on the threads of RocksDB.
+  if (options_.real_rocksdb) config.scrub_interval = absl::ZeroDuration();
   config.acknowledged_interval = absl::Nanoseconds(options_.acknowledged_interval);
   config.inflight_bytes_max = options_.inflight_bytes_max;
   config.flush_log_bytes = options_.flush_log_bytes;
@@ -686,6 +688,12 @@ InvariantChecker& Cluster::InvariantsOf(Node& node) {
 void Cluster::After(SimLoop& loop) {
   auto* const process = static_cast<Process*>(loop.runtime().owner);
   if (options_.pods && loop.kind() == LoopKind::kNode) Recognize(*process);
+  if (loop.kind() == LoopKind::kNode && !process->host->rotten && !process->host->damaged &&
+      process->host->process.get() == process) {
+    const std::string damage = process->node->membership_status().disk.damage;
+    if (!damage.empty())
+      FailRun(fmt::format("{} reports damage on an intact disk: {}", process->host->name, damage));
+  }
   if (!process->serving() || process->host->process.get() != process) return;
   process->port->CheckBudget();
   if (loop.kind() == LoopKind::kRaft) {
@@ -705,7 +713,7 @@ void Cluster::After(SimLoop& loop) {
     if (tracing() && process->life.led && before != raft::Role::kLeader) {
       Note(process->host, fmt::format("becomes leader in term {}", core.term()));
     }
-  } else if (loop.kind() == LoopKind::kApply) {
+  } else if (loop.kind() == LoopKind::kApply && process->node->machine().IsTrusted()) {
     InvariantsOf(*process->node)
         .AfterApply(process->life, process->host->id, process->node->machine(), scheduler_.now());
     if (process->host->dies_adopting) DieIfAdopting(*process);

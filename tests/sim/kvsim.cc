@@ -6,6 +6,7 @@
 //   kvsim --mutant NAME ...  with a known bug put back
 //   kvsim --pods ...         runs of pods that discover each other (pods_run.h)
 //   kvsim --backups ...      runs with a continuous backup (backups.h)
+//   kvsim --repair ...       runs with damaged disks (repair_run.h)
 //   kvsim --recovery ...     runs with disasters and an operator (recovery_run.h)
 //   kvsim --calm --seeds ... the fixed load without faults for measuring speed
 //
@@ -30,6 +31,7 @@
 #include "base/mark.h"
 #include "tests/sim/pods_run.h"
 #include "tests/sim/recovery_run.h"
+#include "tests/sim/repair_run.h"
 #include "tests/sim/run.h"
 
 namespace kv::sim {
@@ -46,6 +48,7 @@ struct Settings {
   bool pods = false;
   bool backups = false;
   bool recovery = false;
+  bool repair = false;
   bool marks = false;  // Count how often the runs reach each MARK.
 };
 
@@ -124,6 +127,10 @@ RunResult RunHere(uint64_t seed, const Settings& settings) {
   if (settings.pods) {
     return RunHere(seed, settings,
                    std::make_unique<PodsRun>(seed, settings.timeline, settings.wire));
+  }
+  if (settings.repair) {
+    return RunHere(seed, settings,
+                   std::make_unique<RepairRun>(seed, settings.timeline, settings.wire));
   }
   if (settings.recovery) {
     return RunHere(seed, settings,
@@ -336,6 +343,7 @@ int Main(int argc, char** argv) {
   app.add_option("--without", without, "Disable this kind of fault (may be repeated)");
   app.add_flag("--pods", settings.pods, "Run pods that discover each other");
   app.add_flag("--backups", settings.backups, "Run members with a continuous backup");
+  app.add_flag("--repair", settings.repair, "Damage disks, and wait for their repair");
   app.add_flag("--recovery", settings.recovery, "Run disasters, and follow the recovery plan");
   app.add_flag("--calm", settings.calm, "Run five members without faults, to measure speed");
   app.add_flag("--marks", settings.marks, "Print how often each mark in the code was reached");

@@ -36,6 +36,8 @@ OF_SCENARIOS = {
     "raft.silent_by_own_setting",
     "raft.vote_right_after_a_restart",
     "raft.window_overflows_the_outbox",
+    "repair.damage_is_forgotten",
+    "repair.two_give_up_their_ids",
     "replica.lease_by_own_timeout",
     "replica.lease_counts_ticks",
     "replica.lease_too_long",
@@ -67,7 +69,7 @@ DIRECTED = {
 }
 
 # A test is a program in BIN, and optionally some of its files.
-SCENARIOS = "sim_test scenario_test lease_reads_test failover_test"
+SCENARIOS = "sim_test scenario_test lease_reads_test failover_test repair_test"
 # kvsim founds its clusters from a list and without faults. So it rarely reaches any bug of these
 # areas, and their own tests are tried first.
 EXPLORED_APART = {
@@ -113,7 +115,7 @@ def kill(name):
 
 
 def by_simulation(name):
-    mode = {"backup": ["--backups"], "recovery": ["--recovery"]}.get(name.partition(".")[0], [])
+    mode = {"backup": ["--backups"], "recovery": ["--recovery"], "repair": ["--repair"]}.get(name.partition(".")[0], [])
     result = subprocess.run(
         [BIN / "kvsim", *mode, "--mutant", name, "--seeds", f"0..{SEEDS}", "--failures", "1"],
         capture_output=True, text=True)

@@ -45,6 +45,8 @@ class ReplayableDatabase final : public Database {
     return real_->Checkpoint(path);
   }
   absl::StatusOr<bool> Reclaim() override { return real_->Reclaim(); }
+  absl::StatusOr<std::unique_ptr<ScrubPass>> Scrub() const override { return real_->Scrub(); }
+  absl::Status CheckFilesExist() const override { return real_->CheckFilesExist(); }
   uint64_t SizeOnDisk() const override { return real_->SizeOnDisk(); }
   DatabaseMemory Memory() const override { return {}; }
   void SetCacheSize(CacheSize size) override { real_->SetCacheSize(size); }

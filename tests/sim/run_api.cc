@@ -380,7 +380,8 @@ void Run::EmptyQuota(Host& bounded, const std::function<bool()>& gone) {
 }
 
 // The last check of a run: changes the value of one key on one member's disk. The next comparison
-// of the members must raise CORRUPT for this member and no other.
+// of the members must lead to its repair. If too few of them vote, it must raise CORRUPT for this
+// member and no other.
 void Run::CheckRottenState() {
   const ClusterOptions& options = swarm_.cluster;
   if (options.real_rocksdb || options.state_check_interval > 10 * kSecond) return;
@@ -401,9 +402,21 @@ void Run::CheckRottenState() {
     std::erase_if(alarms, [](const RaisedAlarm& a) { return a.type != etcdserverpb::CORRUPT; });
     return alarms;
   };
+  rotten.damaged = true;
+  const auto agrees = [&](MemberId id) {
+    return id != rotten.id && std::ranges::count(holders, id, &Host::id) > 0;
+  };
+  const bool outvoted = raft::IsQuorum(leader.core().members(), agrees);
+  const Time limit =
+      100 * kSecond *
+      static_cast<Time>(leader.core().members().All().size());  // A call may time out.
+  const auto repaired = [&] { return rotten.machine().options().damage->finding().repairs > 0; };
   cluster_.Await(
-      "a CORRUPT alarm for a damaged state", [&] { return !corrupt().empty(); },
-      options.state_check_interval + 2 * kSecond);
+      "a repair or an alarm for a damaged state", [&] { return repaired() || !corrupt().empty(); },
+      limit);
+  if (repaired() != outvoted)
+    FailRun(outvoted ? "an outvoted member raises CORRUPT" : "a minority has caused a repair");
+  if (outvoted) return;
   scheduler_.RunFor(2 * options.state_check_interval);
   const std::vector<RaisedAlarm> only = {{.type = etcdserverpb::CORRUPT, .member = rotten.id}};
   if (corrupt() != only) FailRun("the CORRUPT alarm names the wrong member");

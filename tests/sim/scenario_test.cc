@@ -170,8 +170,10 @@ TEST_CASE("a member with a corrupt log entry does not start and can be replaced"
   REQUIRE(follower.disk->RotLog());
   follower.rotten = true;
   story.cluster().Start(follower);
-  story.cluster().Await("the failed start", [&] { return !follower.up(); }, 5 * kSecond);
-  CHECK(follower.refusal.find("checksum of entry") != std::string::npos);
+  const auto disk = [&] { return follower.process->node->membership_status().disk; };
+  story.cluster().Await("the advice", [&] { return disk().needs_operator; }, 5 * kSecond);
+  CHECK(disk().damage.find("checksum of entry") != std::string::npos);
+  CHECK_FALSE(follower.serving());
   Host& fresh = story.Join(kLearner);
   CHECK(story
             .Change(story.Leader(),
@@ -1272,22 +1274,6 @@ TEST_CASE("the alarm of a removed member ends") {
       "the alarm to end", [&] { return story.Leader().machine().maintenance().alarms.empty(); },
       30 * kSecond);
   story.CheckHistory();
-}
-
-TEST_CASE("a member with a damaged state is detected, even if it is the leader") {
-  for (const bool leads : {false, true}) {
-    Story story(3, 7, [](ClusterOptions& options) { options.state_check_interval = 2 * kSecond; });
-    REQUIRE(Story::IsDone(story.Put(story.Leader(), "k", "v")));
-    story.AwaitAllCaughtUp();
-    Host& rotten = leads ? story.Leader() : story.Follower();
-    REQUIRE(rotten.disk->RotKey("k"));
-    story.cluster().Await(
-        "the alarm", [&] { return !story.Leader().machine().maintenance().alarms.empty(); },
-        3 * kSecond);
-    const std::vector<RaisedAlarm> raised = {{.type = 2, .member = rotten.id}};
-    CHECK(story.Leader().machine().maintenance().alarms == raised);
-    CHECK(story.Put(story.Leader(), "k", "w").answer.refusal == Refusal::kCorrupt);
-  }
 }
 
 }  // namespace

@@ -7,9 +7,11 @@
 #include <deque>
 #include <utility>
 
+#include <set>
 #include "base/check.h"
 #include "base/status.h"
 #include "server/raft/members.h"
+#include "storage/disk_error.h"
 #include "storage/files.h"
 #include "storage/keys.h"
 #include "tests/sim/replayable_rocksdb.h"
@@ -90,6 +92,21 @@ class SimStore {
   std::string Encode(Sequence at) const;
   void Decode(std::string_view image);
 
+  // Fails, and tells the owner of the database, if `found` is true.
+  absl::Status Check(bool found) const {
+    if (!found) return absl::OkStatus();
+    absl::Status error = DiskError(absl::DataLossError("a simulated file is damaged"));
+    if (on_damage) on_damage(error);
+    return error;
+  }
+  absl::Status CheckRow(std::string_view key) const {
+    return Check(rot && unreadable.contains(key));
+  }
+
+  std::optional<Rot> rot;
+  std::set<std::string, std::less<>> unreadable;
+  std::function<void(const absl::Status&)> on_damage;
+
  private:
   // A row as it was before a batch changed it.
   struct Before {
@@ -138,6 +155,7 @@ class SimView final : public DatabaseView, public std::enable_shared_from_this<S
     return GetFromMemory(key);
   }
   absl::StatusOr<std::optional<std::string>> GetFromMemory(std::string_view key) const override {
+    RETURN_IF_ERROR(store_->CheckRow(key));
     const std::string* value = store_->Get(key, at_);
     return value == nullptr ? std::nullopt : std::optional(*value);
   }
@@ -167,7 +185,7 @@ class SimCursor final : public Cursor {
   void Seek(std::string_view key) override {
     Settle();
     at_ = rows_->lower_bound(std::max(key, std::string_view(lower_)));
-    valid_ = at_ != rows_->end() && (upper_.empty() || at_->first < upper_);
+    Arrive(at_ != rows_->end() && (upper_.empty() || at_->first < upper_));
   }
   void SeekForPrev(std::string_view key) override {
     Settle();
@@ -178,7 +196,7 @@ class SimCursor final : public Cursor {
   void Next() override {
     Settle();
     ++at_;
-    valid_ = at_ != rows_->end() && (upper_.empty() || at_->first < upper_);
+    Arrive(at_ != rows_->end() && (upper_.empty() || at_->first < upper_));
   }
   void Prev() override {
     Settle();
@@ -187,7 +205,7 @@ class SimCursor final : public Cursor {
   bool Valid() const override { return valid_; }
   std::string_view key() const override { return rows_ == nullptr ? left_.first : at_->first; }
   std::string_view value() const override { return rows_ == nullptr ? left_.second : at_->second; }
-  absl::Status status() const override { return absl::OkStatus(); }
+  absl::Status status() const override { return status_; }
 
   // The store calls this before its rows change.
   void Leave() {
@@ -202,7 +220,11 @@ class SimCursor final : public Cursor {
     rows_ = &copy_;
     at_ = valid_ ? copy_.find(left_.first) : copy_.end();
   }
-  void StepBack() { valid_ = at_ != rows_->begin() && (--at_)->first >= lower_; }
+  void StepBack() { Arrive(at_ != rows_->begin() && (--at_)->first >= lower_); }
+  void Arrive(bool at_row) {
+    status_ = at_row ? view_->store_->CheckRow(at_->first) : absl::OkStatus();
+    valid_ = at_row && status_.ok();
+  }
 
   const std::shared_ptr<const SimView> view_;
   const std::string lower_;
@@ -210,6 +232,7 @@ class SimCursor final : public Cursor {
   const SimStore::Rows* rows_ = nullptr;  // Null: the store has changed since the last move.
   SimStore::Rows::const_iterator at_;
   bool valid_ = false;
+  absl::Status status_;
   std::pair<std::string, std::string> left_;  // The current row, kept when the store changed.
   SimStore::Rows copy_;
 };
@@ -376,6 +399,19 @@ void SimStore::Decode(std::string_view image) {
   MakeDurable();
 }
 
+class SimScrubPass final : public ScrubPass {
+ public:
+  explicit SimScrubPass(std::shared_ptr<SimStore> store) : store_(std::move(store)) {}
+  uint64_t bytes_left() const override { return store_ == nullptr ? 0 : 1 << 20; }
+  absl::Status Step() override {
+    const std::shared_ptr<SimStore> store = std::move(store_);
+    return store->Check(store->rot.has_value());
+  }
+
+ private:
+  std::shared_ptr<SimStore> store_;
+};
+
 class SimDatabase final : public Database {
  public:
   SimDatabase(SimDisk* disk, std::shared_ptr<SimStore> store)
@@ -420,6 +456,7 @@ class SimDatabase final : public Database {
   }
   absl::StatusOr<std::shared_ptr<const DatabaseView>> Checkpoint(const std::string& path) override {
     if (disk_->life_ != life_) return Gone();
+    RETURN_IF_ERROR(store_->Check(store_->rot.has_value()));
     RETURN_IF_ERROR(FromRocks(disk_->env()->CreateDir(path), "checkpoint"));
     const SimStore::Sequence durable = store_->durable();
     RETURN_IF_ERROR(
@@ -431,6 +468,12 @@ class SimDatabase final : public Database {
     return std::make_shared<SimView>(disk_->scheduler_, store_, durable);
   }
   absl::StatusOr<bool> Reclaim() override { return true; }  // There are no files to clean up.
+  absl::StatusOr<std::unique_ptr<ScrubPass>> Scrub() const override {
+    return std::make_unique<SimScrubPass>(store_);
+  }
+  absl::Status CheckFilesExist() const override {
+    return store_->Check(store_->rot == Rot::kMissing);
+  }
   // Includes rows that are only in memory.
   uint64_t SizeOnDisk() const override { return store_->Bytes(); }
   DatabaseMemory Memory() const override { return {}; }
@@ -439,6 +482,7 @@ class SimDatabase final : public Database {
  private:
   absl::StatusOr<std::optional<std::string>> At(std::string_view key, uint64_t at) const {
     disk_->scheduler_->AddWork(kDiskWork);
+    RETURN_IF_ERROR(store_->CheckRow(key));
     const std::string* value = store_->Get(key, at);
     return value == nullptr ? std::nullopt : std::optional(*value);
   }
@@ -480,6 +524,7 @@ absl::StatusOr<std::unique_ptr<Database>> SimDisk::Open(const std::string& path,
     ByteReader reader(*name);
     id = reader.U64();
     store = stores_.at(id);
+    if (store->rot >= Rot::kManifest) return absl::DataLossError(path + " is damaged");
     // What recovery has read must not be lost later (storage/README.md).
     if (options.write_ahead_log) store->MakeDurable();
   } else {
@@ -491,6 +536,7 @@ absl::StatusOr<std::unique_ptr<Database>> SimDisk::Open(const std::string& path,
     PutU64(bytes, id);
     RETURN_IF_ERROR(WriteFileAtomically(env(), path + std::string(kStore), bytes));
   }
+  store->on_damage = options.on_damage;
   (options.write_ahead_log ? log_store_ : state_store_) = id;
   return std::make_unique<SimDatabase>(this, std::move(store));
 }
@@ -598,6 +644,40 @@ bool SimDisk::RotLog() {
   const Index at = first + scheduler_->Below(end - first);
   const uint64_t bit = scheduler_->Draw();
   return store->FlipBit(EntryKey(at), bit % (uint64_t{1} << 32));
+}
+
+void SimDisk::RotDatabase(bool log, Rot rot) {
+  SimStore& store = *stores_.at(log ? log_store_ : state_store_);
+  store.rot = rot;
+  if (rot != Rot::kRows) return;
+  // The history has most rows, but entries read the current keys.
+  auto row = scheduler_->Below(2) == 0
+                 ? store.rows().lower_bound("k")
+                 : std::next(store.rows().begin(),
+                             static_cast<ptrdiff_t>(scheduler_->Below(store.rows().size())));
+  for (uint64_t left = 1 + scheduler_->Below(8); left > 0 && row != store.rows().end(); --left) {
+    store.unreadable.insert(row++->first);
+  }
+}
+
+bool SimDisk::HasRottenDatabase() const {
+  return stores_.at(log_store_)->rot || stores_.at(state_store_)->rot;
+}
+
+void SimDisk::RotFile(const std::string& path) {
+  std::string bytes = ReadFile(env(), path).value().value_or("");
+  const uint64_t how = scheduler_->Below(3);
+  if (how == 0 || bytes.empty()) return RemoveFile(env(), path).IgnoreError();
+  const size_t at = scheduler_->Below(bytes.size());
+  // The machine version in STATE has no checksum. A member refuses a wrong one, and changes
+  // nothing.
+  const bool is_version = path.ends_with("/STATE") && at > bytes.find(' ');
+  if (how == 1 || is_version)
+    return WriteFileAtomically(env(), path, bytes.substr(0, at)).IgnoreError();
+  bytes[at] = static_cast<char>(bytes[at] ^ (1 << scheduler_->Below(8)));
+  std::unique_ptr<rocksdb::RandomRWFile> file;
+  KV_CHECK(env()->NewRandomRWFile(path, &file, {}).ok() && file->Write(0, bytes).ok() &&
+           file->Fsync().ok());
 }
 
 bool SimDisk::RotKey(std::string_view key) {

@@ -32,6 +32,14 @@ enum class SyncFault : uint8_t {
   kUnheard,  // It reports an error, but everything was written.
 };
 
+// Damage of a database that its checksums reveal.
+enum class Rot : uint8_t {
+  kRows,      // Some neighbouring rows cannot be read.
+  kUnused,    // Only the scrubber and checkpoints notice it.
+  kManifest,  // The next start notices it too.
+  kMissing,   // The same, and the check of the files sees it.
+};
+
 class SimDisk {
  public:
   // `scheduler` draws what survives a power loss. `real_rocksdb`: use RocksDB on the FaultDisk.
@@ -63,6 +71,13 @@ class SimDisk {
 
   // Flips a bit in the value of a live key, unnoticed by the database. False: there is no such key.
   bool RotKey(std::string_view key);
+
+  // Damages the database of the log or of the state.
+  void RotDatabase(bool log, Rot rot);
+  bool HasRottenDatabase() const;
+  // Flips a bit of an ordinary file, cuts it or deletes it.
+  void RotFile(const std::string& path);
+  std::vector<std::string> Files() const { return files_->image().Files(); }
 
   // What the durable log holds. Read directly, without the code under test.
   struct Held {

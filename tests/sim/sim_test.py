@@ -4,6 +4,7 @@
     python3 tests/sim/sim_test.py --pods       pods_regressions.txt, 100 seeds of `kvsim --pods`
     python3 tests/sim/sim_test.py --backups    the same for `kvsim --backups`
     python3 tests/sim/sim_test.py --recovery   the same for `kvsim --recovery`
+    python3 tests/sim/sim_test.py --repair     the same for `kvsim --repair`
     python3 tests/sim/sim_test.py --compilers  100 seeds give the same digest with build/gcc/bin/kvsim
 
 The seeds begin at 1, or at KVD_FIRST_SEED. KVD_SIM_SEEDS sets their number; the other modes run a third.
@@ -24,7 +25,7 @@ OTHER_BINARY = pathlib.Path("build/gcc/bin/kvsim")  # Another compiler.
 SEEDS = int(os.environ.get("KVD_SIM_SEEDS", 300))
 HITS_WANTED_FROM = 300  # With fewer seeds, rare marks may be missed by chance.
 # Each mode has marks that only it reaches.
-MODES = {"--pods": "lone_voter.", "--backups": "backup.", "--recovery": "recovery."}
+MODES = {"--pods": "lone_voter.", "--backups": "backup.", "--recovery": "recovery.", "--repair": "repair."}
 
 
 def run(*arguments, binary=BINARY, check=True):

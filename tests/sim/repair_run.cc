@@ -1,0 +1,209 @@
+#include "tests/sim/repair_run.h"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <set>
+#include <string>
+#include <vector>
+
+namespace kv::sim {
+namespace {
+
+constexpr Time kScrubInterval = 8 * kSecond;
+constexpr Time kRepairTimeout = 300 * kSecond;
+
+ClusterOptions DrawRepairCluster(uint64_t seed, bool trace, bool trace_wire) {
+  raft::SplitMix64 chance(seed * 0x9e3779b97f4a7c15 + 13);
+  ClusterOptions options;
+  options.seed = chance.Next();
+  options.voters = chance.Below(3) == 0 ? 5 : 3;
+  options.founders_max = 5;
+  options.join = chance.Below(4) != 0;
+  options.real_links = chance.Below(2) == 0;
+  options.raft.max_log_bytes = chance.Below(2) == 0 ? 6'000 : 1 << 20;
+  options.flush_log_bytes = 1'500;
+  options.wire.delay.spread = chance.Below(2) == 0 ? kMillisecond : 40 * kMillisecond;
+  options.wire.loss_permille = chance.Below(3) == 0 ? 20 : 0;
+  options.wire.snapshot_cut_permille = chance.Below(3) == 0 ? 300 : 0;
+  for (Delay& delay : options.delays)
+    delay.spread = chance.Below(4) == 0 ? 20 * kMillisecond : kMillisecond;
+  options.state_check_interval = chance.Below(3) == 0 ? 3 * kSecond : 600 * kSecond;
+  options.trace = trace;
+  options.trace_wire = trace_wire;
+  return options;
+}
+
+}  // namespace
+
+RepairRun::RepairRun(uint64_t seed, bool trace, bool trace_wire)
+    : cluster_(DrawRepairCluster(seed, trace, trace_wire)),
+      scheduler_(cluster_.scheduler()),
+      history_(&cluster_),
+      workload_(&cluster_, &history_,
+                {.clients = 3, .think = {.spread = 400 * kMillisecond}, .keys = 16}) {
+  if (scheduler_.Below(3) == 0) {
+    BackupsOptions options;
+    options.member.interval = absl::Seconds(2);
+    options.member.retention = absl::Seconds(30);
+    options.member.verify_interval = absl::Seconds(20);
+    options.member.segment_bytes = 1000;
+    backups_ = std::make_unique<Backups>(&cluster_, &history_.operations(), options);
+  }
+  cluster_.configure = [backups = cluster_.configure](const Host& host, NodeConfig& config) {
+    if (backups) backups(host, config);
+    config.scrub_interval = absl::Nanoseconds(kScrubInterval);
+  };
+}
+
+RunResult RepairRun::Execute() {
+  cluster_.Found();
+  workload_.Start();
+  for (uint64_t rounds = 1 + scheduler_.Below(2); rounds > 0; --rounds) {
+    scheduler_.RunFor(scheduler_.Draw({.least = kSecond, .spread = 8 * kSecond}));
+    for (const Host& host : cluster_.hosts()) kept_ids_[host.number] = host.id;
+    for (uint64_t left = 1 + scheduler_.Below(minority()); left > 0; --left) Damage(DrawHost());
+    for (uint64_t left = scheduler_.Below(8); left > 0; --left) Operate();
+    AwaitAllSound();
+  }
+  workload_.Stop();
+  cluster_.Await(
+      "a response to every request", [this] { return history_.open() == 0; }, kRepairTimeout);
+  if (const auto fault = CheckHistory(history_.operations(), cluster_.invariants().Log()))
+    FailRun(*fault);
+  CompareStates();
+  if (backups_) {
+    backups_->AwaitVerified([] {});
+    backups_->checker().RestoreAllEnds();
+    backups_->checker().CompareWithLog();
+  }
+  return ResultOf(cluster_, history_, faults_);
+}
+
+void RepairRun::Damage(Host& host) {
+  ++faults_;
+  host.damaged = true;
+  if (host.up() && scheduler_.Below(3) == 0) cluster_.Crash(host);
+  // With a list, only an operator can replace a member.
+  const bool loses_id = cluster_.options().join && scheduler_.Below(5) < 2;
+  if (loses_id) {
+    kept_ids_.erase(host.number);
+    host.rotten = true;
+  }
+  if (scheduler_.Below(4) != 0) {
+    const auto rot = scheduler_.Below(2) == 0 ? Rot::kRows : static_cast<Rot>(scheduler_.Below(4));
+    cluster_.Note(&host, fmt::format("gets damage {} in its {}", static_cast<int>(rot),
+                                     loses_id ? "log" : "state"));
+    return host.disk->RotDatabase(loses_id, rot);
+  }
+  std::vector<std::string> files = host.disk->Files();
+  std::erase_if(files, [loses_id](const std::string& file) {
+    // RotDatabase stands for the files of the databases.
+    if (file.ends_with("/STORE") || file.find("/state-") != std::string::npos) return true;
+    return loses_id != (file.ends_with("/identity") || file.ends_with("/FLOOR"));
+  });
+  const std::string& file = files[scheduler_.Below(files.size())];
+  cluster_.Note(&host, "gets damage in " + file);
+  host.disk->RotFile(file);
+}
+
+void RepairRun::Operate() {
+  ++faults_;
+  scheduler_.RunFor(
+      scheduler_.Draw({.spread = 500 * kMillisecond, .tail_permille = 400, .tail = 5 * kSecond}));
+  if (scheduler_.Below(3) != 0) StartFallen();
+  Host& host = DrawHost();
+  Host* const leader = cluster_.Leader();
+  switch (scheduler_.Below(6)) {
+    case 0:
+      return cluster_.LosePower(host);
+    case 1:
+      if (leader != nullptr)
+        leader->replica().TransferLeadership(host.id, absl::Seconds(3), [](ReplicaError) {});
+      return;
+    case 2: {  // A quorum of logs must remain, and a sound state that continues them.
+      const auto is_current = [&](const Host& each) {
+        return each.serving() && each.core().log().stable() >= leader->core().commit();
+      };
+      if (!cluster_.options().join || leader == nullptr ||
+          !std::ranges::all_of(cluster_.hosts(), is_current))
+        return;
+      if (cluster_.hosts().size() - kept_ids_.size() >= minority()) return;
+      kept_ids_.erase(host.number);
+      cluster_.Crash(host);
+      return cluster_.ReplaceDisk(host);
+    }
+    case 3:
+      if (backups_) backups_->checker().RestoreSomePoint();
+      return;
+    case 4: {  // The power fails just as a snapshot has replaced a state.
+      const auto is_switching = [](const Host& each) {
+        return each.serving() && each.machine().health() == raft::Health::kSound &&
+               each.core().status().repair &&
+               each.machine().applied().index > each.core().applied();
+      };
+      if (!scheduler_.RunUntil([&] { return std::ranges::any_of(cluster_.hosts(), is_switching); },
+                               3 * kSecond))
+        return;
+      return cluster_.LosePower(*std::ranges::find_if(cluster_.hosts(), is_switching));
+    }
+    default:
+      if (leader != nullptr) cluster_.Crash(*leader);
+  }
+}
+
+void RepairRun::StartFallen() {
+  for (Host& host : cluster_.hosts()) {
+    if (!host.up()) cluster_.Start(host);
+  }
+}
+
+bool RepairRun::IsSound(Host& host) {
+  if (!host.serving() || host.disk->HasRottenDatabase() || host.core().status().repair)
+    return false;
+  const raft::Members& members = cluster_.invariants().committed_members();
+  return members.IsVoter(host.id) && members.All().size() == cluster_.hosts().size() &&
+         host.machine().members() == members &&
+         host.process->node->membership_status().disk.damage.empty();
+}
+
+// Damage of an ordinary file shows only at the next check, so all must stay sound for that long.
+void RepairRun::AwaitAllSound() {
+  const Time deadline = scheduler_.now() + kRepairTimeout;
+  for (Time since = scheduler_.now(); scheduler_.now() < since + 6 * kSecond;) {
+    StartFallen();
+    scheduler_.RunFor(200 * kMillisecond);
+    for (Host& host : cluster_.hosts()) {
+      if (IsSound(host)) continue;
+      since = scheduler_.now();
+      if (since > deadline) cluster_.Await(host.name + " to be sound", [] { return false; }, 0);
+    }
+  }
+  for (Host& host : cluster_.hosts()) {
+    host.damaged = host.rotten = false;
+    if (kept_ids_.contains(host.number) && kept_ids_[host.number] != host.id) {
+      FailRun(host.name + " has a new id although its log was sound");
+    }
+  }
+}
+
+// A restart shows damage that the running members have overlooked.
+void RepairRun::CompareStates() {
+  for (Host& host : cluster_.hosts()) cluster_.LosePower(host);
+  StartFallen();
+  const auto has_all = [this](const Host& host) {
+    return host.serving() &&
+           host.machine().applied().index == cluster_.invariants().last_committed();
+  };
+  cluster_.Await(
+      "all members to catch up",
+      [&] {
+        return cluster_.Leader() != nullptr && std::ranges::all_of(cluster_.hosts(), has_all);
+      },
+      kRepairTimeout);
+  std::set<uint32_t> hashes;
+  for (const Host& host : cluster_.hosts()) hashes.insert(host.machine().Latest().Hash().value());
+  if (hashes.size() > 1) FailRun("the members have different states after the repair");
+}
+
+}  // namespace kv::sim

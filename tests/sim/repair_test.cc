@@ -1,0 +1,149 @@
+// Damage that the random runs of repair_run.h leave out: of a majority, of the only log that can be
+// elected, without a checksum, and again and again.
+#include <catch2/catch_test_macros.hpp>
+#include <catch2/generators/catch_generators.hpp>
+
+#include "tests/sim/archive_checker.h"
+#include "tests/sim/story.h"
+
+namespace kv::sim {
+namespace {
+
+DiskHealth DiskHealthOf(const Host& host) { return host.process->node->membership_status().disk; }
+
+void AwaitFinding(Story& story, const Host& host) {
+  story.cluster().Await(
+      "a finding", [&] { return !DiskHealthOf(host).next_step.empty(); }, 60 * kSecond);
+}
+
+void AwaitRepair(Story& story, Host& host) {
+  const auto repaired = [&] {
+    return host.serving() && !host.disk->HasRottenDatabase() && DiskHealthOf(host).damage.empty();
+  };
+  story.cluster().Await("a repair", repaired, 120 * kSecond);
+  story.AwaitCaughtUp(host);
+}
+
+void Damage(Host& host, bool log, Rot rot) {
+  host.damaged = true;
+  host.disk->RotDatabase(log, rot);
+}
+
+void Reboot(Story& story, Host& host) {
+  story.cluster().LosePower(host);
+  story.cluster().Start(host);
+}
+
+TEST_CASE("a member without its state leads if only its log can be elected") {
+  Story story(3);
+  Host& lost = story.Leader();
+  Host& damaged = story.Follower(0);
+  Host& behind = story.Follower(1);
+  story.cluster().Crash(behind);
+  REQUIRE(Story::IsDone(story.Put(lost, "k", "v")));
+  story.cluster().Crash(lost);
+  Damage(damaged, /*log=*/false, Rot::kManifest);
+  Reboot(story, damaged);
+  story.cluster().Start(behind);
+  AwaitRepair(story, damaged);
+  CHECK(story.Get(damaged, "k") == "v");
+  CHECK(story.Get(behind, "k") == "v");
+}
+
+TEST_CASE("one sound state repairs two damaged ones") {
+  Story story(3);
+  REQUIRE(Story::IsDone(story.Put(story.Leader(), "k", "v")));
+  const std::vector<Host*> damaged = {&story.Leader(), &story.Follower()};
+  for (Host* host : damaged) Damage(*host, /*log=*/false, Rot::kMissing);
+  for (Host* host : damaged) AwaitRepair(story, *host);
+  for (Host* host : damaged) CHECK(story.Get(*host, "k") == "v");
+}
+
+TEST_CASE("if all states are damaged, the members keep them and go on") {
+  Story story(3);
+  for (Host& host : story.cluster().hosts()) Damage(host, /*log=*/false, Rot::kMissing);
+  story.RunFor(30 * kSecond);
+  const Term term = story.Leader().core().term();
+  story.RunFor(60 * kSecond);
+  for (Host& host : story.cluster().hosts()) {
+    CHECK(host.disk->HasRottenDatabase());
+    CHECK(host.core().term() == term);
+    CHECK(DiskHealthOf(host).next_step.starts_with("No other member has a sound copy"));
+    CHECK(Story::IsDone(story.Put(host, "k", "v")));
+  }
+  story.CheckHistory();
+}
+
+TEST_CASE("members with damaged logs do not give up the quorum") {
+  Story story(3, GENERATE(1U, 2U, 3U));
+  const std::vector<Host*> damaged = {&story.Follower(0), &story.Follower(1)};
+  for (Host* host : damaged) Damage(*host, /*log=*/true, Rot::kMissing);
+  story.RunFor(60 * kSecond);
+  CHECK(Story::IsDone(story.Put(story.Leader(), "k", "v")));
+}
+
+TEST_CASE("a single member writes its lost identity again") {
+  Story story(1);
+  Host& host = story.Leader();
+  REQUIRE(Story::IsDone(story.Put(host, "k", "v")));
+  host.damaged = true;
+  host.disk->RotFile("/data/identity");
+  AwaitFinding(story, host);
+  AwaitRepair(story, host);
+  Reboot(story, host);
+  CHECK(story.Get(story.Leader(), "k") == "v");
+}
+
+TEST_CASE("a member stays out at the third repair in a day, also after a restart") {
+  Story story(3);
+  absl::Time now = TimeOfDay(0);
+  story.cluster().configure = [&now](const Host&, NodeConfig& config) {
+    config.now = [&now] { return now; };
+  };
+  Host& host = story.Follower();
+  Reboot(story, host);
+  story.AwaitCaughtUp(host);
+  for (const int hours : {0, 13, 13}) {
+    now += absl::Hours(hours);
+    Damage(host, /*log=*/false, Rot::kMissing);
+    AwaitRepair(story, host);
+  }
+  Damage(host, /*log=*/false, Rot::kMissing);
+  AwaitFinding(story, host);
+  now += absl::Hours(48);
+  Reboot(story, host);
+  story.RunFor(60 * kSecond);
+  CHECK(DiskHealthOf(host).next_step.find("the hardware is suspect") != std::string::npos);
+  CHECK(DiskHealthOf(host).next_step.find("delete /data/repairs") != std::string::npos);
+  REQUIRE(RemoveFile(host.disk->env(), "/data/repairs").ok());
+  Reboot(story, host);
+  AwaitRepair(story, host);
+}
+
+TEST_CASE("a member whose keys differ is repaired, unless no majority contradicts it") {
+  const bool leads = GENERATE(false, true);
+  const bool has_majority = GENERATE(false, true);
+  Story story(3, 7, [](ClusterOptions& options) { options.state_check_interval = 2 * kSecond; });
+  REQUIRE(Story::IsDone(story.Put(story.Leader(), "k", "v")));
+  story.AwaitAllCaughtUp();
+  Host& rotten = leads ? story.Leader() : story.Follower();
+  if (!has_majority) story.cluster().Crash(story.Follower(1));
+  rotten.damaged = has_majority;
+  REQUIRE(rotten.disk->RotKey("k"));
+  if (!has_majority) {
+    story.RunFor(100 * kSecond);
+    CHECK(story.Put(story.Leader(), "k", "w").answer.refusal == Refusal::kCorrupt);
+    return;
+  }
+  AwaitFinding(story, rotten);
+  CHECK_FALSE(Story::IsDone(
+      story.Outcome(story.Ask(rotten, {.kind = Kind::kRange, .key = "k", .serializable = true}))));
+  Reboot(story, rotten);  // No file shows this damage, so the disk must remember it.
+  story.cluster().Await("its start", [&] { return rotten.serving(); }, 5 * kSecond);
+  AwaitRepair(story, rotten);
+  CHECK(story.Get(rotten, "k") == "v");
+  CHECK(story.Leader().machine().maintenance().alarms.empty());
+}
+
+}  // namespace
+}  // namespace kv::sim

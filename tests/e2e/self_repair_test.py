@@ -1,0 +1,220 @@
+"""Damages the files of real members, and checks that they repair themselves or give advice that works.
+
+Run: python3 tests/e2e/self_repair_test.py (see cluster.py). damage_sweep_test.py tries every file.
+"""
+
+import base64
+import json
+import random
+import re
+import shlex
+import shutil
+import unittest
+
+from cluster import Cluster, await_condition, fetch
+from faults_test import Writer, assert_acknowledged
+from join_test import identity, joiners, voters
+
+# The values cannot be compressed, so a test finds them in the files. The last one goes to a blob file.
+VALUES = {f"k{i:03}": random.Random(i).randbytes(4000 if i == 300 else 400) for i in range(301)}
+
+
+def fill(cluster):
+    """Writes VALUES, and gets them into the files of all members."""
+    lines = (json.dumps({"key": base64.b64encode(key.encode()).decode(), "value": base64.b64encode(value).decode()})
+             for key, value in VALUES.items())
+    cluster.kvctl("import", stdin="\n".join(lines) + "\n")
+    cluster.await_caught_up()
+    for member in cluster.members:
+        cluster.kvctl("snapshot", "save", str(member.folder / "saved.db"), endpoints=member.endpoint)
+
+
+def flip(path, offset):
+    with open(path, "r+b") as file:
+        file.seek(offset)
+        byte, = file.read(1)
+        file.seek(offset)
+        file.write(bytes([byte ^ 1]))
+
+
+def flip_value(member, key):
+    """Returns the file that has the value."""
+    part = VALUES[key][100:116]
+    path, = (file for file in member.data_dir.glob("member/state-*/*") if part in file.read_bytes())
+    flip(path, path.read_bytes().index(part))
+    return path
+
+
+def values(member):
+    """The keys of VALUES as the member returns them, or None."""
+    done = member.cluster.kvctl("get", "k", "--prefix", "-w", "json", endpoints=member.endpoint, check=False,
+                                timeout="2s")
+    if done.returncode != 0:
+        return None
+    return {base64.b64decode(kv["key"]).decode(): base64.b64decode(kv["value"]) for kv in json.loads(done.stdout)["kvs"]}
+
+
+def gauge(member, name):
+    found = re.search(rf"^kvd_disk_{name} (\S+)", fetch(member, "/metrics")[1], re.M)
+    return found and float(found[1])
+
+
+def await_sound(cluster):
+    def sound():
+        for member in cluster.members:
+            member.check_no_exit()
+        return (all(gauge(m, "damaged") == 0 and values(m) == VALUES for m in cluster.members)
+                and voters(cluster) == [m.name for m in cluster.members]
+                and cluster.kvctl("status", check=False).returncode == 0)
+
+    await_condition("sound members", sound)
+
+
+def await_advice(cluster, words):
+    """Returns the output of `kvctl status` once it has these words."""
+    def printed():
+        done = cluster.kvctl("status", check=False)
+        return done.returncode != 0 and words in done.stdout + done.stderr and done.stdout + done.stderr
+
+    return await_condition(f"kvctl status to say {words!r}", printed)
+
+
+def advised(text, command):
+    return shlex.split(re.search(f"`kvctl ({command}[^`]*)`", text)[1])
+
+
+def follower_of(cluster):
+    leader = cluster.leader()
+    return next(member for member in cluster.members if member is not leader)
+
+
+class SelfRepairTest(unittest.TestCase):
+    def test_a_leader_repairs_its_state_twice_and_then_stays_out(self):
+        with Cluster(flags=["--scrub-interval=1s"]).start() as cluster:
+            fill(cluster)
+            member = cluster.leader()
+            before = identity(member)
+            writer = Writer(cluster)
+            writer.start()
+            for repairs, key in enumerate(["k150", "k300"], start=1):
+                path = flip_value(member, key)
+                member.await_log("repair: the damaged files are replaced", times=repairs)
+                self.assertRegex(member.log(), f"damaged disk: .*{path.name}")
+                self.assertEqual([kept.name for kept in (member.data_dir / "damaged").iterdir()], [path.parent.name])
+                await_sound(cluster)
+            self.assertEqual(identity(member), before)
+            self.assertIn(f"Repair: {member.name} replaced", cluster.kvctl("status").stdout)
+            self.assertGreater(gauge(member, "last_repair_timestamp_seconds"), 0)
+
+            path = flip_value(member, "k150")
+            self.assertIn(path.name, await_advice(cluster, "the hardware is suspect"))
+            self.assertEqual(gauge(member, "damaged"), 1)
+            await_condition("the member to step aside", lambda: fetch(member, "/readyz")[0] == 503)
+            self.assertEqual(fetch(member, "/livez")[0], 200)
+            member.stop()
+            (member.data_dir / "repairs").unlink()
+            member.start()
+            await_sound(cluster)
+            assert_acknowledged(self, cluster, writer.finish())
+
+    def test_a_state_that_cannot_be_opened_serves_nobody_until_it_is_replaced(self):
+        with Cluster().start() as cluster:
+            fill(cluster)
+            for member in cluster.members:
+                member.stop()
+            damaged, *others = cluster.members
+            before = identity(damaged)
+            next(damaged.data_dir.glob("member/state-*/CURRENT")).unlink()
+            damaged.start()
+            self.assertIn("CURRENT", await_advice(cluster, "Start the members that are down"))
+            read = cluster.kvctl("get", "k000", "--consistency=s", endpoints=damaged.endpoint, check=False, timeout="1s")
+            self.assertNotEqual(read.returncode, 0)
+            self.assertEqual(gauge(damaged, "damaged"), 1)
+            for member in others:
+                member.start()
+            await_sound(cluster)
+            self.assertEqual(identity(damaged), before)
+
+    def test_a_running_member_that_loses_its_log_joins_again(self):
+        with joiners().start() as cluster:
+            fill(cluster)
+            member = cluster.leader()
+            before = identity(member)
+            writer = Writer(cluster)
+            writer.start()
+            max(member.data_dir.glob("member/log/*.log")).unlink()
+            member.await_log("repair: the damaged files are replaced")
+            await_sound(cluster)
+            self.assertNotEqual(identity(member), before)
+            self.assertTrue((member.data_dir / "damaged/log").is_dir())
+            assert_acknowledged(self, cluster, writer.finish())
+
+    def test_a_listed_member_that_loses_its_identity_prints_the_commands(self):
+        with Cluster().start() as cluster:
+            fill(cluster)
+            member = follower_of(cluster)
+            (member.data_dir / "identity").unlink()
+            advice = await_advice(cluster, "must not vote again")
+            self.assertIn("identity is missing", advice)
+            self.assertEqual(member.stop(), 0)
+            shutil.move(member.data_dir, member.folder / "away")
+            for command in "member remove", "member add":
+                await_condition(command, lambda: cluster.kvctl(*advised(advice, command), check=False).returncode == 0)
+            member.start("--initial-cluster-state=existing")
+            await_sound(cluster)
+
+    def test_a_single_member_serves_what_it_can_and_names_its_backup(self):
+        with Cluster(1) as cluster:
+            cluster.flags = [f"--backup-url=file://{cluster.folder}/backup", "--backup-interval=100ms"]
+            member, = cluster.start().members
+            member.await_log("the base is complete")
+            fill(cluster)
+            member.stop()
+            path = flip_value(member, "k150")
+            member.start()
+            advice = await_advice(cluster, "No other member has a sound copy")
+            self.assertIn(path.name, advice)
+            self.assertIn("damaged", cluster.kvctl("put", "k150", "x", check=False, timeout="2s").stderr)
+            cluster.kvctl("put", "later", "x")
+            self.assertEqual(cluster.kvctl("get", "later").stdout, "later\nx\n")
+            self.assertEqual(fetch(member, "/readyz")[0], 200)
+            self.assertIn("kvctl backup restore", cluster.kvctl("recover", "plan", check=False).stdout)
+            member.stop()
+            self.assertTrue(path.exists())
+            shutil.move(member.data_dir, member.folder / "away")
+            cluster.kvctl(*advised(advice.replace("NEW", str(member.data_dir)), "backup restore"))
+            member.start()
+            await_sound(cluster)
+            self.assertEqual(cluster.kvctl("get", "later").stdout, "later\nx\n")
+
+    def test_a_single_member_is_sound_again_when_its_files_are_put_back(self):
+        with Cluster(1).start() as cluster:
+            fill(cluster)
+            member, = cluster.members
+            for name in "identity", "member/STATE", "member/log/FLOOR", "member/state-*/*.blob":
+                member.stop()
+                path = next(member.data_dir.glob(name))
+                path.rename(member.folder / "away")
+                member.start()
+                await_advice(cluster, path.name)
+                member.stop()
+                (member.folder / "away").rename(path)
+                member.start()
+                await_sound(cluster)
+
+    def test_a_single_member_with_a_damaged_log_continues_as_the_plan_says(self):
+        with Cluster(1).start() as cluster:
+            fill(cluster)
+            member, = cluster.members
+            member.stop()
+            flip(max(member.data_dir.glob("member/log/*.log"), key=lambda path: path.stat().st_size), 2000)
+            member.start()
+            await_advice(cluster, "kvctl recover plan")
+            flag = re.search(r"--force-new-cluster=\S+", cluster.kvctl("recover", "plan", check=False).stdout)[0]
+            member.stop()
+            member.start(flag)
+            await_sound(cluster)
+
+
+if __name__ == "__main__":
+    unittest.main()

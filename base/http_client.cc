@@ -112,7 +112,10 @@ absl::StatusOr<HttpClient::Response> HttpClient::Send(const Request& request) co
   }
   set(CURLOPT_OPENSOCKETFUNCTION, &OpenSocket);
   set(CURLOPT_PROTOCOLS_STR, "http,https");
-  set(CURLOPT_PROXY, "");  // Otherwise libcurl takes one from the environment.
+  set(CURLOPT_PATH_AS_IS, 1L);
+  // Even if they are empty, because libcurl would otherwise take them from the environment.
+  set(CURLOPT_PROXY, options_.proxy.url.c_str());
+  set(CURLOPT_NOPROXY, options_.proxy.except.c_str());
   if (!options_.ca_file.empty()) {
     set(CURLOPT_CAINFO, options_.ca_file.c_str());
     set(CURLOPT_CAPATH, static_cast<const char*>(nullptr));  // Its default adds the system's CAs.
@@ -130,7 +133,10 @@ absl::StatusOr<HttpClient::Response> HttpClient::Send(const Request& request) co
                       body.bytes_max);
   }
   if (result != CURLE_OK) {
-    return absl::UnavailableError(error[0] != 0 ? error.data() : curl_easy_strerror(result));
+    const std::string why = error[0] != 0 ? error.data() : curl_easy_strerror(result);
+    // libcurl would quote the URL with its password.
+    const bool bad_proxy = why.starts_with("Unsupported proxy");
+    return absl::UnavailableError(bad_proxy ? "the URL of the proxy is not valid" : why);
   }
   return ResponseOf(transfer.get(), std::move(body.bytes));
 }

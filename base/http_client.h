@@ -1,7 +1,7 @@
 // A blocking client for HTTP and HTTPS, on libcurl.
 //
-// The client follows no redirects, uses no proxy, and verifies the server's certificate.
-// Thread-safe.
+// The client follows no redirects, ignores the proxy variables of the process, and verifies the
+// server's certificate. Thread-safe.
 #pragma once
 
 #include <atomic>
@@ -19,6 +19,10 @@ namespace kv {
 
 class HttpClient {
  public:
+  struct Proxy {
+    std::string url = {};     // It may contain a password. Empty: no proxy.
+    std::string except = {};  // Hosts, domains and networks, with commas between them.
+  };
   struct Options {
     std::string ca_file = {};                   // The only trusted CAs. Empty: those of the system.
     absl::Duration timeout = absl::Seconds(5);  // For a whole request, however slow the server is.
@@ -26,6 +30,7 @@ class HttpClient {
     // When this becomes true, requests fail within a tenth of a second. May be null.
     const std::atomic<bool>* cancelled = nullptr;
     bool reuse_connections = false;
+    Proxy proxy = {};
   };
   struct Request {
     std::string method = "GET";

@@ -7,6 +7,7 @@
 #include <set>
 #include <utility>
 
+#include "absl/strings/str_replace.h"
 #include "base/quoting.h"
 #include "base/status.h"
 #include "server/cluster/force.h"
@@ -477,11 +478,13 @@ class RecoveryPlanner {
       Step("kubectl -n {} exec {} -- kvctl backup verify {} --scratch-dir {}", space,
            deployment_.name, RestoreArguments(backup), ShellQuoted(deployment_.data_dir));
     }
+    // Helm splits the value of --set at commas.
+    const std::string url = absl::StrReplaceAll(backup.url, {{"\\", "\\\\"}, {",", "\\,"}});
     Step(
         "{} --set restore.enabled=true --set {} --set-string restore.source.clusterId={:x} "
         "--set restore.source.revision={} --set restore.source.time= "
         "--set recovery.forceNewCluster.pod= --set recovery.forceNewCluster.cluster=",
-        HelmUpgrade(), ShellQuoted("restore.source.url=" + backup.url), backup.cluster_id,
+        HelmUpgrade(), ShellQuoted("restore.source.url=" + url), backup.cluster_id,
         backup.complete ? 0 : backup.revision);
     for (const NodeStatus* disk : disks_) {
       Step("kubectl -n {} delete pvc data-{} --wait=false", space, disk->name);

@@ -1,15 +1,21 @@
 #include "storage/objects/aws.h"
 
+#include <openssl/evp.h>
+
 #include <algorithm>
 #include <chrono>
+#include <nlohmann/json.hpp>
 #include <pugixml.hpp>
 #include <thread>
 
 #include "absl/strings/ascii.h"
+#include "absl/strings/escaping.h"
+#include "absl/strings/match.h"
 #include "absl/time/clock.h"
 #include "base/file.h"
 #include "base/sha256.h"
 #include "base/status.h"
+#include "base/url.h"
 
 namespace kv::objects {
 namespace {
@@ -19,6 +25,9 @@ using enum absl::StatusCode;
 constexpr int kAttemptsMax = 4;
 constexpr std::chrono::milliseconds kRetryPause(100);
 constexpr std::chrono::seconds kRetryPeriod(5);  // Counted from the first failure.
+
+constexpr char kContainerPath[] = "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI";
+constexpr char kContainerUrl[] = "AWS_CONTAINER_CREDENTIALS_FULL_URI";
 
 struct Refusal {
   std::string_view causes;  // Error codes and HTTP statuses.
@@ -47,8 +56,11 @@ constexpr Refusal kRefusals[] = {
      "set ?region= in the URL, or AWS_REGION"},
     {"QuotaExceeded,XMinioAdminBucketQuotaExceeded,507", kResourceExhausted, "the bucket is full",
      "free some space, or raise its quota"},
+    {"407", kPermissionDenied, "the proxy refused the request", "check the password in its URL"},
+    {"KMS.NotFoundException,KMS.DisabledException", kFailedPrecondition,
+     "the KMS key cannot be used", "check that it exists and is enabled"},
     {"401,403", kPermissionDenied, "access denied", "check the credentials and their permissions"},
-    {"RequestTimeout,200,408,429,500,502,503,504", kUnavailable,
+    {"BadDigest,RequestTimeout,200,408,429,500,502,503,504", kUnavailable,
      "the server has failed or is overloaded", "if this lasts, check its log and its free space"},
 };
 constexpr Refusal kOtherRefusal = {"", kFailedPrecondition, "the server refused the request",
@@ -80,14 +92,22 @@ absl::Status Explain(HttpClient::Response& response, const Credentials& hidden) 
                     refusal->step);
 }
 
+// The host and the port of an HTTP URL with any path. The host is empty if the URL is not valid.
+Url ServerOf(const std::string& url) {
+  const std::string server = url.substr(0, url.find_first_of("/?", url.find("//") + 2));
+  const char* const port = url.starts_with("https://") ? ":443" : ":80";
+  return ParseUrl(server).value_or(ParseUrl(server + port).value_or(Url()));
+}
+
 absl::StatusOr<HttpClient::Response> CallOnce(const HttpClient& http,
                                               const HttpClient::Request& request,
                                               const Credentials& hidden) {
   auto response = http.Send(request);
   if (!response.ok()) {
-    return MakeStatus(kUnavailable,
-                      "no complete response from {} ({}); check the endpoint and the network",
-                      Split(request.url, '/')[2], Message(response.status()));
+    return MakeStatus(
+        kUnavailable,
+        "no complete response from {} ({}); check the endpoint, the network and any proxy",
+        ServerOf(request.url).HostPort(), Message(response.status()));
   }
   // The completion of a multipart upload sends status 200 before it knows its result.
   const bool failed_late =
@@ -97,10 +117,23 @@ absl::StatusOr<HttpClient::Response> CallOnce(const HttpClient& http,
   return Explain(*response, hidden);
 }
 
-absl::StatusOr<std::string> ReadCredentialFile(const std::string& path) {
-  absl::StatusOr<std::string> text = ReadWholeFile(path);
-  if (!text.ok()) return absl::Status(kUnauthenticated, text.status().message());
-  return text;
+// `field` returns a field of the response by its name.
+absl::StatusOr<Credentials> RoleCredentials(const auto& field, const char* token_name) {
+  Credentials role{field("AccessKeyId"), field("SecretAccessKey"), field(token_name)};
+  if (role.key_id.empty() || role.secret.empty() ||
+      !absl::ParseTime(absl::RFC3339_full, field("Expiration"), &role.expires_at, nullptr)) {
+    return absl::UnauthenticatedError("the response has no valid credentials");
+  }
+  return role;
+}
+
+absl::StatusOr<Credentials> JsonCredentials(const absl::StatusOr<std::string>& body) {
+  RETURN_IF_ERROR(body.status());
+  const auto json = nlohmann::json::parse(*body, nullptr, /*allow_exceptions=*/false);
+  const auto field = [&json](const char* name) {
+    return json.contains(name) && json[name].is_string() ? json[name].get<std::string>() : "";
+  };
+  return RoleCredentials(field, "Token");
 }
 
 }  // namespace
@@ -133,13 +166,35 @@ std::string XmlText(const std::string& document, const char* path) {
   return xml.load_string(document.c_str()) ? xml.first_element_by_path(path).child_value() : "";
 }
 
-void SignForS3(HttpClient::Request& request, const Credentials& keys, const std::string& region) {
+HttpClient::Proxy ProxyFor(const std::string& url, const Variables& environment) {
+  const Url server = ServerOf(url);
+  HttpClient::Proxy proxy{server.has_tls()
+                              ? FirstVariable(environment, {"https_proxy", "HTTPS_PROXY"})
+                              : FirstVariable(environment, {"http_proxy", "HTTP_PROXY"})};
+  // libcurl knows neither HOST:PORT nor *.DOMAIN, nor a * in a list.
+  for (std::string item : SplitAtCommas(FirstVariable(environment, {"no_proxy", "NO_PROXY"}))) {
+    if (item == "*") return {};
+    if (const auto at = ParseUrl(item); at.ok() && at->port == server.port) item = at->host;
+    proxy.except += item.substr(item.starts_with("*.") ? 1 : 0) + ",";
+  }
+  return proxy;
+}
+
+void SignForS3(HttpClient::Request& request, const Credentials& keys, const std::string& region,
+               Variables headers) {
   const std::string time = absl::FormatTime("%Y%m%dT%H%M%SZ", absl::Now(), absl::UTCTimeZone());
   const std::string body_sum = HexSha256(request.body);
   const auto url = Split(request.url.substr(request.url.find("//") + 2), '?');
   const size_t path = url[0].find('/');
-  std::map<std::string, std::string> headers = {
-      {"host", url[0].substr(0, path)}, {"x-amz-content-sha256", body_sum}, {"x-amz-date", time}};
+  headers.insert(
+      {{"host", url[0].substr(0, path)}, {"x-amz-content-sha256", body_sum}, {"x-amz-date", time}});
+  // Object Lock demands a checksum, and every server knows this one. OpenSSL may lack MD5.
+  if (std::string md5(16, 0);
+      request.method == "PUT" &&
+      EVP_Q_digest(nullptr, "MD5", "-fips", request.body.data(), request.body.size(),
+                   reinterpret_cast<unsigned char*>(md5.data()), nullptr) == 1) {
+    headers["content-md5"] = absl::Base64Escape(md5);
+  }
   if (!keys.token.empty()) headers["x-amz-security-token"] = keys.token;
   if (request.method == "PUT" || request.method == "POST") {
     headers["content-type"] = "application/octet-stream";  // libcurl would declare a form.
@@ -189,17 +244,31 @@ absl::StatusOr<Credentials> CredentialSource::Get() {
   }
   auto found = FromFile();
   if (found.ok()) return found;
-  if (!Variable("AWS_WEB_IDENTITY_TOKEN_FILE").empty()) return FromWebIdentity();
-  return MakeStatus(
-      kUnauthenticated,
+  if (!Variable("AWS_WEB_IDENTITY_TOKEN_FILE").empty()) {
+    return Cached(&CredentialSource::FromWebIdentity,
+                  "STS gave no credentials for the web identity token and the role " +
+                      Variable("AWS_ROLE_ARN"));
+  }
+  const std::string none = fmt::format(
       "there are no credentials ({}); set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or "
-      "AWS_SHARED_CREDENTIALS_FILE, or AWS_WEB_IDENTITY_TOKEN_FILE and AWS_ROLE_ARN",
+      "AWS_SHARED_CREDENTIALS_FILE",
       Message(found.status()));
+  // A misspelled profile must not lead to the rights of the machine.
+  if (const std::string profile = Variable("AWS_PROFILE");
+      !profile.empty() && profile != "default") {
+    return absl::UnauthenticatedError(none + ", or correct AWS_PROFILE");
+  }
+  if (!FirstVariable(environment_, {kContainerPath, kContainerUrl}).empty()) {
+    return Cached(&CredentialSource::FromContainer,
+                  "the container endpoint gave no credentials for the role of this pod or task");
+  }
+  return Cached(&CredentialSource::FromInstance,
+                none + ", or give the pod or machine a role. Instance metadata");
 }
 
 void CredentialSource::Refused() {
   const MutexLock lock(mutex_);
-  renew_at_ = expires_at_ = absl::InfinitePast();
+  renew_at_ = role_.expires_at = absl::InfinitePast();
 }
 
 absl::StatusOr<Credentials> CredentialSource::FromFile() const {
@@ -207,7 +276,7 @@ absl::StatusOr<Credentials> CredentialSource::FromFile() const {
   if (path.empty()) path = Variable("HOME") + "/.aws/credentials";
   std::string profile = Variable("AWS_PROFILE");
   if (profile.empty()) profile = "default";
-  ASSIGN_OR_RETURN(const std::string text, ReadCredentialFile(path));
+  ASSIGN_OR_RETURN(const std::string text, ReadWholeFile(path));
   Variables values;
   bool in_profile = false;
   for (const std::string& untrimmed : Split(text, '\n')) {
@@ -226,9 +295,8 @@ absl::StatusOr<Credentials> CredentialSource::FromFile() const {
                     profile);
 }
 
-absl::StatusOr<HttpClient::Response> CredentialSource::AssumeRole() const {
-  ASSIGN_OR_RETURN(const std::string text,
-                   ReadCredentialFile(Variable("AWS_WEB_IDENTITY_TOKEN_FILE")));
+absl::StatusOr<Credentials> CredentialSource::FromWebIdentity() const {
+  ASSIGN_OR_RETURN(const std::string text, ReadWholeFile(Variable("AWS_WEB_IDENTITY_TOKEN_FILE")));
   const std::string token(Trim(text));
   const std::string session = Variable("AWS_ROLE_SESSION_NAME");
   const std::string form = fmt::format(
@@ -238,32 +306,82 @@ absl::StatusOr<HttpClient::Response> CredentialSource::AssumeRole() const {
       PercentEncode(token));
   const HttpClient http({.ca_file = Variable("AWS_CA_BUNDLE"),
                          .timeout = absl::Seconds(10),
-                         .cancelled = cancelled_});
-  return CallAws(http, {.method = "POST", .url = sts_url_ + "/", .body = form}, {.token = token},
-                 cancelled_);
-}
-
-absl::StatusOr<Credentials> CredentialSource::FromWebIdentity() {
-  if (const MutexLock lock(mutex_); absl::Now() < renew_at_) return role_;
-  const auto response = AssumeRole();
+                         .cancelled = cancelled_,
+                         .proxy = ProxyFor(sts_url_, environment_)});
+  const HttpClient::Request request{.method = "POST", .url = sts_url_ + "/", .body = form};
+  ASSIGN_OR_RETURN(const auto response, CallAws(http, request, {.token = token}, cancelled_));
   const auto field = [&](const std::string& name) {
     const std::string path =
         "AssumeRoleWithWebIdentityResponse/AssumeRoleWithWebIdentityResult/Credentials/" + name;
-    return response.ok() ? std::string(Trim(XmlText(response->body, path.c_str()))) : "";
+    return std::string(Trim(XmlText(response.body, path.c_str())));
   };
+  return RoleCredentials(field, "SessionToken");
+}
+
+absl::StatusOr<std::string> CredentialSource::AskDirectly(const HttpClient::Request& request,
+                                                          const std::string& token) const {
+  if (token.find_first_of("\r\n") != std::string::npos) {
+    return absl::UnauthenticatedError("the token has more than one line");
+  }
+  const HttpClient http(
+      {.ca_file = Variable("AWS_CA_BUNDLE"), .timeout = absl::Seconds(2), .cancelled = cancelled_});
+  const auto response = CallAws(http, request, {.token = token}, cancelled_);
+  if (response.ok()) return std::string(Trim(response->body));
+  const std::string why(Message(response.status()));
+  return absl::UnauthenticatedError(why.substr(0, why.rfind("; ")));  // Its advice is for S3.
+}
+
+absl::StatusOr<Credentials> CredentialSource::FromContainer() const {
+  const std::string path = Variable(kContainerPath);
+  HttpClient::Request request{.url = path.empty() ? Variable(kContainerUrl)
+                                                  : "http://169.254.170.2" + path};
+  // Without TLS, the token and the credentials must not leave this machine.
+  const Url server = ServerOf(request.url);
+  if (!server.has_tls() && !server.IsLocal() && server.host != "169.254.170.2" &&
+      server.host != "169.254.170.23" && server.host != "fd00:ec2::23") {
+    return MakeStatus(kUnauthenticated,
+                      "{} must use HTTPS, loopback, or the address of the agent of ECS or EKS",
+                      path.empty() ? kContainerUrl : kContainerPath);
+  }
+  std::string token = Variable("AWS_CONTAINER_AUTHORIZATION_TOKEN");
+  if (const std::string file = Variable("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE"); !file.empty()) {
+    ASSIGN_OR_RETURN(const std::string text, ReadWholeFile(file));
+    token = Trim(text);
+  }
+  if (!token.empty()) request.headers = {"Authorization: " + token};
+  return JsonCredentials(AskDirectly(request, token));
+}
+
+absl::StatusOr<Credentials> CredentialSource::FromInstance() const {
+  if (absl::EqualsIgnoreCase(Variable("AWS_EC2_METADATA_DISABLED"), "true")) {
+    return absl::UnauthenticatedError("AWS_EC2_METADATA_DISABLED turns it off");
+  }
+  std::string url(WithoutTrailingSlashes(Variable("AWS_EC2_METADATA_SERVICE_ENDPOINT")));
+  const bool v6 =
+      absl::EqualsIgnoreCase(Variable("AWS_EC2_METADATA_SERVICE_ENDPOINT_MODE"), "IPv6");
+  if (url.empty()) url = v6 ? "http://[fd00:ec2::254]" : "http://169.254.169.254";
+  HttpClient::Request request{.method = "PUT",
+                              .url = url + "/latest/api/token",
+                              .headers = {"X-aws-ec2-metadata-token-ttl-seconds: 300"}};
+  ASSIGN_OR_RETURN(const std::string token, AskDirectly(request, ""));
+  request = {.url = url + "/latest/meta-data/iam/security-credentials/",
+             .headers = {"X-aws-ec2-metadata-token: " + token}};
+  ASSIGN_OR_RETURN(const std::string role, AskDirectly(request, token));
+  request.url += role;
+  return JsonCredentials(AskDirectly(request, token));
+}
+
+absl::StatusOr<Credentials> CredentialSource::Cached(Fetch fetch, const std::string& failure) {
+  if (const MutexLock lock(mutex_); absl::Now() < renew_at_) return role_;
+  const absl::StatusOr<Credentials> fetched = (this->*fetch)();
   const MutexLock lock(mutex_);
   const absl::Time now = absl::Now();
-  if (absl::Time end; absl::ParseTime(absl::RFC3339_full, field("Expiration"), &end, nullptr)) {
-    role_ = {field("AccessKeyId"), field("SecretAccessKey"), field("SessionToken")};
-    expires_at_ = end;
-  } else if (now >= expires_at_) {
-    return MakeStatus(kUnauthenticated,
-                      "STS gave no credentials for the web identity token and the role {}: {}",
-                      Variable("AWS_ROLE_ARN"),
-                      response.ok() ? "the response is not valid; check AWS_ENDPOINT_URL_STS"
-                                    : Message(response.status()));
+  if (fetched.ok()) {
+    role_ = *fetched;
+  } else if (now >= role_.expires_at) {
+    return MakeStatus(kUnauthenticated, "{}: {}", failure, Message(fetched.status()));
   }
-  renew_at_ = now + (expires_at_ - now) / 2;
+  renew_at_ = now + (role_.expires_at - now) / 2;
   return role_;
 }
 

@@ -18,14 +18,20 @@ bool IsPlain(std::string_view text, std::string_view others);
 std::string PercentEncode(std::string_view text);
 std::string XmlText(const std::string& document, const char* path);  // "" if it is missing.
 
+// The proxy for `url` from HTTPS_PROXY or HTTP_PROXY, and NO_PROXY.
+HttpClient::Proxy ProxyFor(const std::string& url, const Variables& environment);
+
 struct Credentials {
   std::string key_id = {}, secret = {}, token = {};
+  absl::Time expires_at = absl::InfinitePast();  // Only the credentials of a role have this time.
 };
 
 // Adds the headers of AWS Signature Version 4. The URL must be canonical: encoded by PercentEncode,
 // with a sorted query and "=" after each name. libcurl can sign too, but version 8.14 gets "%2B"
 // wrong, which occurs in continuation tokens and upload ids.
-void SignForS3(HttpClient::Request& request, const Credentials& keys, const std::string& region);
+// It also adds and signs `headers`, whose names are in lower case, and the checksum of a PUT.
+void SignForS3(HttpClient::Request& request, const Credentials& keys, const std::string& region,
+               Variables headers = {});
 
 // Sends the request, and retries a few times if the server or the connection fails. Returns a
 // response with status 2xx or 416, or an error with the reason and the next step. The error
@@ -40,13 +46,20 @@ class CredentialSource {
  public:
   CredentialSource(Variables environment, std::string sts_url, const std::atomic<bool>* cancelled);
   absl::StatusOr<Credentials> Get();
-  void Refused();  // The next Get asks STS again.
+  void Refused();  // The next Get asks for the credentials of the role again.
 
  private:
   std::string Variable(const char* name) const { return FirstVariable(environment_, {name}); }
   absl::StatusOr<Credentials> FromFile() const;
-  absl::StatusOr<Credentials> FromWebIdentity();
-  absl::StatusOr<HttpClient::Response> AssumeRole() const;
+  // Returns the credentials that `fetch` gave, and calls it again after half their lifetime.
+  using Fetch = absl::StatusOr<Credentials> (CredentialSource::*)() const;
+  absl::StatusOr<Credentials> Cached(Fetch fetch, const std::string& failure);
+  absl::StatusOr<Credentials> FromWebIdentity() const;
+  absl::StatusOr<Credentials> FromContainer() const;
+  absl::StatusOr<Credentials> FromInstance() const;
+  // Returns the trimmed body. Uses no proxy, because that would see the credentials.
+  absl::StatusOr<std::string> AskDirectly(const HttpClient::Request& request,
+                                          const std::string& token) const;
 
   const Variables environment_;
   const std::string sts_url_;
@@ -54,7 +67,6 @@ class CredentialSource {
   Mutex mutex_;
   Credentials role_ ABSL_GUARDED_BY(mutex_);
   absl::Time renew_at_ ABSL_GUARDED_BY(mutex_);
-  absl::Time expires_at_ ABSL_GUARDED_BY(mutex_);
 };
 
 }  // namespace kv::objects

@@ -1,7 +1,9 @@
 // Errors in this file never quote the URL, because a wrong URL may contain a password.
 #include "storage/objects/object_store.h"
 
-#include "absl/strings/str_replace.h"
+#include <algorithm>
+
+#include "absl/strings/ascii.h"
 #include "base/status.h"
 #include "storage/objects/aws.h"
 #include "storage/objects/stores.h"
@@ -15,19 +17,35 @@ using objects::IsPlain;
 constexpr std::string_view kS3Scheme = "s3://";
 constexpr std::string_view kFileScheme = "file://";
 
-// Returns `given` without a slash at its end. If it is empty, returns the endpoint of AWS.
-absl::StatusOr<std::string> ServiceEndpoint(std::string given, const char* service,
+std::string PercentDecode(std::string text) {
+  for (size_t i = 0; i + 2 < text.size(); ++i) {
+    const auto byte = ParseNumber<uint8_t>(text.substr(i + 1, 2), 16);
+    if (text[i] == '%' && byte) text.replace(i, 3, 1, static_cast<char>(*byte));
+  }
+  return text;
+}
+
+// Returns `given` in the form that servers use to check a signature, without a slash at its end. If
+// it is empty, returns the endpoint of AWS.
+absl::StatusOr<std::string> ServiceEndpoint(const std::string& given, const char* service,
                                             const std::string& region) {
   if (given.empty()) {
     return fmt::format("https://{}.{}.amazonaws.com{}", service, region,
                        region.starts_with("cn-") ? ".cn" : "");
   }
-  given = WithoutTrailingSlashes(absl::StrReplaceAll(given, {{"%3A", ":"}, {"%2F", "/"}}));
-  const bool is_http = given.starts_with("http://") || given.starts_with("https://");
-  if (is_http && IsPlain(given, ":/.-_[]")) return given;
+  const std::vector<std::string> steps = Split(WithoutTrailingSlashes(given), '/');
+  if (steps.size() > 2 && steps[1].empty() && IsPlain(steps[2], ":.-_[]") &&
+      given.find_first_of("?#@") == std::string::npos) {
+    std::string url = absl::AsciiStrToLower(steps[0] + "//" + steps[2]);
+    const bool tls = url.starts_with("https://");
+    if (url.ends_with(tls ? ":443" : ":80")) url.erase(url.rfind(':'));
+    for (size_t i = 3; i < steps.size(); ++i)
+      url += "/" + objects::PercentEncode(PercentDecode(steps[i]));
+    if (tls || url.starts_with("http://")) return url;
+  }
   return MakeStatus(absl::StatusCode::kInvalidArgument,
-                    "the {} endpoint is not valid; write https://HOST[:PORT] or "
-                    "http://HOST[:PORT], without credentials",
+                    "the {} endpoint is not valid; write https://HOST[:PORT][/PATH] or "
+                    "http://HOST[:PORT][/PATH], without credentials",
                     service);
 }
 
@@ -36,13 +54,14 @@ absl::StatusOr<Variables> S3Settings(std::string_view query, Variables settings)
   std::erase_if(settings, [](const auto& item) { return !item.first.starts_with("AWS_"); });
   for (const std::string& item : Split(query, '&')) {
     if (item.empty()) continue;
-    if (!item.starts_with("endpoint=") && !item.starts_with("region=") && item != "style=path" &&
-        item != "style=host") {
+    const auto begins = [&item](const char* name) { return item.starts_with(name); };
+    const auto names = {"endpoint=", "region=", "prefix=", "sse=", "sse-kms-key-id="};
+    if (std::ranges::none_of(names, begins) && item != "style=path" && item != "style=host") {
       return absl::InvalidArgumentError(
-          "the URL has an unknown parameter; use endpoint=URL, region=NAME, style=path or "
-          "style=host");
+          "the URL has an unknown parameter; use endpoint=URL, region=NAME, style=path, "
+          "style=host, prefix=PREFIX, sse=METHOD or sse-kms-key-id=KEY");
     }
-    settings[item.substr(0, item.find('='))] = item.substr(item.find('=') + 1);
+    settings[item.substr(0, item.find('='))] = PercentDecode(item.substr(item.find('=') + 1));
   }
   for (const auto& [set, needed] : {std::pair{"AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"},
                                     {"AWS_SECRET_ACCESS_KEY", "AWS_ACCESS_KEY_ID"},
@@ -54,25 +73,40 @@ absl::StatusOr<Variables> S3Settings(std::string_view query, Variables settings)
   return settings;
 }
 
+absl::StatusOr<Variables> EncryptionHeaders(Variables& settings) {
+  const bool has_key = settings.contains("sse-kms-key-id");
+  if (!has_key && !settings.contains("sse")) return Variables();
+  const std::string &method = settings["sse"], &key = settings["sse-kms-key-id"];
+  const bool kms = method == "aws:kms" || method == "aws:kms:dsse";
+  Variables headers = {{"x-amz-server-side-encryption", method}};
+  if (has_key) headers["x-amz-server-side-encryption-aws-kms-key-id"] = key;
+  if (has_key ? kms && IsPlain(key, ":/._-") : kms || method == "AES256") return headers;
+  return absl::InvalidArgumentError(
+      "the encryption in the URL is not valid; write sse=AES256, sse=aws:kms or sse=aws:kms:dsse. "
+      "Only the last two take sse-kms-key-id, with an ID, an alias or an ARN");
+}
+
 absl::StatusOr<objects::S3Location> ParseS3(std::string_view text, const Variables& environment) {
-  if (text.find('@') != std::string::npos) {
+  std::string path(text.substr(0, text.find('?')));
+  objects::S3Location at;
+  at.bucket = path.substr(0, path.find('/'));
+  const bool has_bucket = IsPlain(at.bucket, "._-") && at.bucket != "." && at.bucket != "..";
+  if (text.find('@', has_bucket ? path.size() : 0) != std::string::npos) {
     return absl::InvalidArgumentError(
         "the URL must not contain credentials; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY");
   }
-  std::string path(text.substr(0, text.find('?')));
   ASSIGN_OR_RETURN(Variables settings,
                    S3Settings(path == text ? "" : text.substr(path.size() + 1), environment));
+  path = fmt::format("{}/{}", WithoutTrailingSlashes(path), settings["prefix"]);
   path.erase(path.find_last_not_of('/') + 1);
-  bool valid = !path.empty();
-  for (const auto& step : Split(path, '/'))
-    valid &= IsPlain(step, "._-") && step != "." && step != "..";
-  if (!valid) {
+  // The XML of a list cannot contain control characters.
+  const auto control = [](char c) { return absl::ascii_iscntrl(static_cast<uint8_t>(c)); };
+  if (!has_bucket || Utf8Bytes(path) < path.size() || std::ranges::any_of(path, control)) {
     return absl::InvalidArgumentError(
-        "the bucket or prefix of the URL is not valid; write s3://BUCKET/PREFIX with letters, "
-        "digits and \"/._-\", and name a server with ?endpoint=URL");
+        "the bucket or prefix of the URL is not valid; write s3://BUCKET/PREFIX in UTF-8 without "
+        "control characters, and name a server with ?endpoint=URL");
   }
-  objects::S3Location at;
-  at.bucket = path.substr(0, path.find('/'));
+  ASSIGN_OR_RETURN(at.encryption, EncryptionHeaders(settings));
   at.prefix = (path + "/").substr(at.bucket.size() + 1);
   at.region = FirstVariable(settings, {"region", "AWS_REGION", "AWS_DEFAULT_REGION"});
   if (at.region.empty()) at.region = "us-east-1";
@@ -84,8 +118,9 @@ absl::StatusOr<objects::S3Location> ParseS3(std::string_view text, const Variabl
   ASSIGN_OR_RETURN(at.bucket_url, ServiceEndpoint(s3, "s3", at.region));
   ASSIGN_OR_RETURN(at.sts_url, ServiceEndpoint(sts, "sts", at.region));
   // The certificate of AWS does not cover a bucket with a dot in its name.
+  const bool is_label = IsPlain(at.bucket, "-") && at.bucket == absl::AsciiStrToLower(at.bucket);
   const std::string& style = settings["style"];
-  if (style == "host" || (style.empty() && s3.empty() && IsPlain(at.bucket, "-"))) {
+  if (style == "host" || (style.empty() && s3.empty() && is_label)) {
     at.bucket_url.insert(at.bucket_url.find("//") + 2, at.bucket + ".");
   } else {
     at.bucket_url += "/" + at.bucket;

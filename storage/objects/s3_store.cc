@@ -31,12 +31,14 @@ class S3Store final : public ObjectStore {
   S3Store(S3Location location, const Variables& environment, const std::atomic<bool>* cancelled)
       : location_(std::move(location)),
         ca_file_(FirstVariable(environment, {"AWS_CA_BUNDLE"})),
+        proxy_(ProxyFor(location_.bucket_url, environment)),
         cancelled_(cancelled),
         http_({.ca_file = ca_file_,
                .timeout = absl::Minutes(15),
                .response_bytes_max = kPartBytes,
                .cancelled = cancelled,
-               .reuse_connections = true}),
+               .reuse_connections = true,
+               .proxy = proxy_}),
         credentials_(environment, location_.sts_url, cancelled) {}
 
   absl::Status Put(const std::string& name, const Source& source) override {
@@ -149,7 +151,10 @@ class S3Store final : public ObjectStore {
 
   absl::StatusOr<Credentials> Sign(Request& request) {
     ASSIGN_OR_RETURN(Credentials keys, credentials_.Get());
-    SignForS3(request, keys, location_.region);
+    // S3 refuses the headers of encryption in all other requests.
+    const bool creates = request.url.ends_with("?uploads=") ||
+                         (request.method == "PUT" && request.url.find('?') == std::string::npos);
+    SignForS3(request, keys, location_.region, creates ? location_.encryption : Variables());
     return keys;
   }
 
@@ -194,11 +199,14 @@ class S3Store final : public ObjectStore {
     Request request{.method = "DELETE", .url = HttpUrl(name) + "?uploadId=" + id};
     if (!Sign(request).ok()) return;
     const absl::Duration timeout = absl::Seconds(cancelled_ != nullptr && *cancelled_ ? 0.5 : 2);
-    HttpClient({.ca_file = ca_file_, .timeout = timeout}).Send(request).IgnoreError();
+    HttpClient({.ca_file = ca_file_, .timeout = timeout, .proxy = proxy_})
+        .Send(request)
+        .IgnoreError();
   }
 
   const S3Location location_;
   const std::string ca_file_;
+  const HttpClient::Proxy proxy_;
   const std::atomic<bool>* const cancelled_;
   const HttpClient http_;
   CredentialSource credentials_;

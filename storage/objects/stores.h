@@ -14,6 +14,7 @@ struct S3Location {
   std::string region;
   std::string bucket_url;  // https://bucket.host or https://host/bucket
   std::string sts_url;
+  Variables encryption;  // The headers that ask the server to encrypt a new object.
 };
 std::unique_ptr<ObjectStore> NewS3Store(S3Location location, const Variables& environment,
                                         const std::atomic<bool>* cancelled);

@@ -35,8 +35,11 @@ BIN = pathlib.Path(os.environ.get("KVD_BIN", "build/release/bin")).resolve()
 SANITIZED = "SANITIZED_KVD" in os.environ
 KVD = pathlib.Path(os.environ.get("SANITIZED_KVD", BIN / "kvd")).resolve()
 # Settings of the caller's shell must not change what the tests see.
-for name in [name for name in os.environ if name.startswith(("KVCTL_", "ETCD_", "ETCDCTL_"))]:
+for name in [name for name in os.environ if name.startswith(("KVCTL_", "ETCD_", "ETCDCTL_", "AWS_"))]:
     del os.environ[name]
+# No test may get the role of a machine in a cloud. Nothing listens at this port.
+os.environ["AWS_EC2_METADATA_SERVICE_ENDPOINT"] = "http://127.0.0.1:1"
+os.environ["no_proxy"] = "127.0.0.1,localhost," + os.environ.get("no_proxy", os.environ.get("NO_PROXY", ""))
 PATIENCE = 120.0  # Timeout of a condition, in seconds. Not a measure of speed.
 SERVICE_USER = 65534  # The user id and group id of nobody.
 

@@ -27,7 +27,7 @@ from s3_servers import CREDENTIALS, KEY_ID, PRIVATE, SECRET, FakeS3
 from terminal import Terminal
 
 # The caller's own credentials must not be used.
-for variable in [name for name in os.environ if name.startswith(("AWS_", "KVD_BACKUP_"))]:
+for variable in [name for name in os.environ if name.startswith("KVD_BACKUP_")]:
     del os.environ[variable]
 os.environ.update(CREDENTIALS, AWS_SHARED_CREDENTIALS_FILE="/nonexistent")
 NO_KEYS = dict.fromkeys(CREDENTIALS, "")

@@ -1,5 +1,6 @@
 """S3 servers for tests. Both check signatures, and have one bucket, "backups"."""
 
+import base64
 import hashlib
 import hmac
 import http.server
@@ -9,7 +10,7 @@ import secrets
 import subprocess
 import threading
 import time
-from urllib.parse import parse_qsl, quote
+from urllib.parse import parse_qsl, quote, unquote
 from xml.etree import ElementTree
 from xml.sax.saxutils import escape
 
@@ -64,7 +65,8 @@ class Request(http.server.BaseHTTPRequestHandler):
         self.cut = False  # Whether the connection breaks in the middle of the response.
         try:
             with self.server.lock:
-                status, body, headers = self.assume_role() if self.resource == "/sts/" else self.serve()
+                services = {"sts": self.assume_role, "latest": self.instance_role, "v1": self.container_role}
+                status, body, headers = services.get(self.resource.split("/")[1], self.serve)()
         except Refusal as refusal:  # Like real servers, it repeats credentials.
             (status, code), headers = refusal.args, {}
             body = xml("Error", Code=code, Message=f"{self.headers} {self.body[:300]}")
@@ -83,11 +85,28 @@ class Request(http.server.BaseHTTPRequestHandler):
         form, s3 = dict(parse_qsl(self.body.decode())), self.server
         require(form["Action"] == "AssumeRoleWithWebIdentity" and form["RoleArn"] == s3.role, 403, "AccessDenied")
         require(form["WebIdentityToken"] == s3.web_token, 400, "InvalidIdentityToken")
+        given = xml("Credentials", **self.new_credentials("SessionToken"))
+        return 200, xml("AssumeRoleWithWebIdentityResponse", xml("AssumeRoleWithWebIdentityResult", given)), {}
+
+    def instance_role(self):
+        if (self.command, self.resource) == ("PUT", "/latest/api/token"):
+            require(0 < int(self.headers.get("X-aws-ec2-metadata-token-ttl-seconds", 0)) <= 21600, 400, "")
+            return 200, self.server.web_token, {}
+        require(self.headers["X-aws-ec2-metadata-token"] == self.server.web_token, 401, "")
+        role = self.resource.removeprefix("/latest/meta-data/iam/security-credentials/")
+        require(role in ("", "kvd"), 404, "")
+        return 200, json.dumps(self.new_credentials("Token")) if role else "kvd", {}
+
+    def container_role(self):
+        require(self.headers["Authorization"] == self.server.web_token, 401, "")
+        return 200, json.dumps(self.new_credentials("Token")), {}
+
+    def new_credentials(self, token_field):
+        s3 = self.server
         key_id, token = f"{KEY_ID}{len(s3.accounts)}", f"{secrets.token_hex(600)}/+{PRIVATE}=="
         s3.accounts[key_id] = token
         end = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(time.time() + s3.role_seconds))
-        given = xml("Credentials", AccessKeyId=key_id, SecretAccessKey=SECRET, SessionToken=token, Expiration=end)
-        return 200, xml("AssumeRoleWithWebIdentityResponse", xml("AssumeRoleWithWebIdentityResult", given)), {}
+        return {"AccessKeyId": key_id, "SecretAccessKey": SECRET, token_field: token, "Expiration": end}
 
     def check_signature(self):
         match = re.fullmatch(r"AWS4-HMAC-SHA256 Credential=(\w+)/(\S+), ?SignedHeaders=(\S+), ?Signature=(\w+)",
@@ -101,8 +120,8 @@ class Request(http.server.BaseHTTPRequestHandler):
         require(self.headers["x-amz-content-sha256"] == sha256(self.body), 400, "XAmzContentSHA256Mismatch")
         require(all(n in names for n in map(str.lower, self.headers) if re.match("host|x-amz-", n)), 403, "AccessDenied")
         query = "&".join(f"{name}={quote(value, safe='')}" for name, value in sorted(self.query.items()))
-        canonical = "\n".join([self.command, self.resource, query, *(f"{n}:{self.headers[n]}" for n in names), "",
-                               signed, sha256(self.body)])
+        canonical = "\n".join([self.command, quote(unquote(self.resource)), query,
+                               *(f"{n}:{self.headers[n]}" for n in names), "", signed, sha256(self.body)])
         key = f"AWS4{SECRET}".encode()
         for text in *scope.split("/"), f"AWS4-HMAC-SHA256\n{date}\n{scope}\n{sha256(canonical.encode())}":
             key = hmac.digest(key, text.encode(), "sha256")
@@ -111,9 +130,12 @@ class Request(http.server.BaseHTTPRequestHandler):
     def serve(self):
         self.check_signature()
         s3, host = self.server, re.match(r"(.*)\.localhost", self.headers["Host"])
-        bucket, _, self.key = (host[1] + self.resource if host else self.resource[1:]).partition("/")
+        path = unquote(self.resource).removeprefix(s3.root)
+        bucket, _, self.key = (host[1] + path if host else path[1:]).partition("/")
         require(bucket == "backups", 404, "NoSuchBucket")
         require(self.command in ("GET", "DELETE") or "Content-Length" in self.headers, 411, "MissingContentLength")
+        md5 = base64.b64encode(hashlib.md5(self.body).digest()).decode()
+        require(self.headers.get("Content-MD5", md5) == md5, 400, "BadDigest")
         if fault := s3.fault(self):
             raise Refusal(*fault)
         s3.requests.append(f"{self.command} {self.headers['Host']}{self.path}")
@@ -165,13 +187,14 @@ class Request(http.server.BaseHTTPRequestHandler):
 
 
 class FakeS3(http.server.ThreadingHTTPServer):
-    """S3 in memory, with STS at /sts. A page of a list has two names. The host style works with the
-    endpoint localhost, because libcurl resolves *.localhost by itself."""
+    """S3 in memory, with STS at /sts, instance metadata at /latest and container credentials at /v1. A page of a list
+    has two names. The host style works with the endpoint localhost, because libcurl resolves *.localhost by itself."""
 
     def __init__(self):
         super().__init__(("127.0.0.1", *free_ports(1)), Request)
         self.endpoint = f"http://127.0.0.1:{self.server_port}"
         self.url = f"s3://backups/some/prefix?endpoint={self.endpoint}"
+        self.root = ""  # The path of the endpoint.
         self.lock = threading.Lock()
         self.objects, self.uploads, self.requests = {}, {}, []
         self.accounts = {KEY_ID: None}  # The session token of each key id.

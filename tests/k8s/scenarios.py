@@ -1447,6 +1447,9 @@ def s29(options):
         return said
 
 
+NO_INSTANCE_ROLE = [{"name": "AWS_EC2_METADATA_DISABLED", "value": "true"}]
+
+
 @contextlib.contextmanager
 def s3_server(options):
     """SeaweedFS on this machine, with TLS. Yields the URL for the pods, and the certificate of the CA."""
@@ -1535,7 +1538,8 @@ def s10_backup(options):
         release.k("create", "secret", "generic", "kvd-backup", f"--from-literal=ca.crt={ca}",
                   f"--from-literal=keys={sh(KVCTL, 'backup', 'key').stdout}",
                   f"--from-literal=credentials=[default]\naws_access_key_id = {KEY_ID}\naws_secret_access_key = {SECRET}")
-        nodes = install_apart(release, backup={"url": url, "secretName": "kvd-backup", "privateCa": True})
+        nodes = install_apart(release, extraEnv=NO_INSTANCE_ROLE,
+                              backup={"url": url, "secretName": "kvd-backup", "privateCa": True})
         with trouble(options, "isolate", "heal", nodes["kvd-2"], nodes["kvd-0"], nodes["kvd-1"]):
             put_in(release, "kvd-0", "/late")
             await_said(release, ["kvd-0"], "all writes")
@@ -1553,7 +1557,7 @@ def s30(options):
         release.k("create", "secret", "generic", "kvd-backup", f"--from-literal=ca.crt={ca}",
                   f"--from-literal=keys={sh(KVCTL, 'backup', 'key').stdout}",
                   f"--from-literal=credentials={credentials}wrong")
-        release.install(backup={"url": url, "secretName": "kvd-backup", "privateCa": True})
+        release.install(extraEnv=NO_INSTANCE_ROLE, backup={"url": url, "secretName": "kvd-backup", "privateCa": True})
         pods, lost = sorted(release.pods()), f"{release.cluster_id():x}"
         in_pod(release, "kvd-0", "put", "/app/greeting", "hello")
         await_condition("a warning about the credentials", lambda: "SignatureDoesNotMatch" in in_pod(

@@ -31,7 +31,7 @@ restore-to-revision: {{ quote . }}
 {{/* The environment for S3, and the defaults of `kvctl backup` in the members' pods. */}}
 {{- define "kvd.backupEnv" -}}
 {{- with .Values.backup.url }}
-- {name: KVD_BACKUP_URL, value: {{ quote . }}}
+- {name: KVD_BACKUP_URL, value: {{ replace "$" "$$" . | quote }}}
 {{- end }}
 {{- if include "kvd.backupSecret" . }}
 - {name: KVD_BACKUP_KEY_FILE, value: /run/kvd/backup/keys}

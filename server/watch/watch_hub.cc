@@ -466,11 +466,11 @@ void WatchHub::CatchUp() {
     loop_->AssertCurrent();
     hub_reads_ = false;
     if (!page.status.ok()) {
-      // Each watcher then reads these revisions for its own keys, and fails only if they are
-      // damaged.
-      if (page.through > revision_) SkipCompacted(page.through + 1);
+      // The watchers now read only their keys, and are cancelled with the error if that fails too.
+      if (page.through > revision_) SkipBelow(page.through + 1);
     } else if (page.compacted > revision_ + 1) {
-      SkipCompacted(page.compacted);
+      MARK("watch.hub_meets_compaction");
+      SkipBelow(page.compacted);
     } else if (page.compacted == 0 && page.through > revision_) {
       Advance(std::move(page.revisions), page.through);
     }
@@ -479,19 +479,18 @@ void WatchHub::CatchUp() {
   });
 }
 
-// The revisions below `compacted` are gone, so synced watchers have missed them. Each one is
-// cancelled with an error, unless it starts later.
-void WatchHub::SkipCompacted(Revision compacted) {
-  MARK("watch.hub_meets_compaction");
+// The hub cannot read the revisions below `next`, so synced watchers have missed them. Each one
+// becomes unsynced, unless it starts later.
+void WatchHub::SkipBelow(Revision next) {
   for (const auto& [id, stream] : streams_) {
     for (const auto& [watcher_id, watcher] : stream->watchers) {
       if (watcher->state != Watcher::State::kSynced) continue;
       watcher->next = std::max(watcher->next, revision_ + 1);
       if (MUTANT("watch.hub_skips_in_silence")) continue;
-      if (watcher->next < compacted) Move(*watcher, Watcher::State::kUnsynced);
+      if (watcher->next < next) Move(*watcher, Watcher::State::kUnsynced);
     }
   }
-  SkipTo(compacted - 1);
+  SkipTo(next - 1);
 }
 
 void WatchHub::Advance(std::vector<RevisionEvents> revisions, Revision through) {

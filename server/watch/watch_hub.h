@@ -184,7 +184,7 @@ class WatchHub {
 
   void OnApplied(AppliedRevisions applied) KV_HUB_LOOP;
   void CatchUp() KV_HUB_LOOP;
-  void SkipCompacted(Revision compacted) KV_HUB_LOOP;
+  void SkipBelow(Revision next) KV_HUB_LOOP;
   void Advance(std::vector<RevisionEvents> revisions, Revision through) KV_HUB_LOOP;
   void Gather(const SharedEvent& event) KV_HUB_LOOP;
   void TrimRecent() KV_HUB_LOOP;

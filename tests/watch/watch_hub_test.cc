@@ -7,6 +7,8 @@
 #include <algorithm>
 #include <catch2/catch_test_macros.hpp>
 #include <catch2/generators/catch_generators.hpp>
+#include <filesystem>
+#include <fstream>
 #include <map>
 #include <memory>
 #include <optional>
@@ -114,7 +116,10 @@ class Sink final : public WatchSink {
     watchers.at(id).over = true;
     watchers.at(id).compacted = compacted;
   }
-  void Failed(int64_t, const absl::Status& status) override { FAIL(status.ToString()); }
+  void Failed(int64_t id, const absl::Status& status) override {
+    if (id != damaged || !absl::IsDataLoss(status)) FAIL(status.ToString());
+    watchers.at(id).over = true;
+  }
   void OnEvents(const WatchEvents& news) override {
     said = std::max(said, news.revision);
     Heard& heard = watchers.at(news.id);
@@ -154,7 +159,8 @@ class Sink final : public WatchSink {
     said = revision;
   }
 
-  WatchSpec ordered;  // The one under way.
+  std::optional<int64_t> damaged;  // The only watcher that may fail.
+  WatchSpec ordered;               // The one under way.
   bool full_ = false;
   int takes = 0;  // Answers until it is full; 0: any number.
   Revision said = 0;
@@ -226,6 +232,13 @@ class Member {
     REQUIRE(snapshot.ok());
     REQUIRE(second_.machine().Adopt(*snapshot).ok());
     followed_ = first_.entries().size();
+  }
+
+  void DamageLargeValue() {
+    for (const auto& entry : std::filesystem::recursive_directory_iterator(second_.path())) {
+      if (entry.path().extension() != ".blob") continue;
+      std::fstream(entry.path()).seekp(static_cast<std::streamoff>(entry.file_size() / 2)) << "bad";
+    }
   }
 
   // What is to be done now; without what is to be done later.
@@ -522,6 +535,29 @@ TEST_CASE("a progress request is answered at once if all watchers are synced") {
   member.hub().AskProgress(id);
   member.RunDue();
   CHECK(sink->progress.size() == 2);
+}
+
+TEST_CASE(
+    "damage in the history that the hub reads ends a watcher that needs it, not the process") {
+  Member member;
+  auto sink = std::make_shared<Sink>();
+  const auto id = OpenSink(member, sink);
+  const std::string key = GENERATE("large", "small");
+  Order(member, *sink, id, {.range = KeyRange::FromRequest(key, "")});
+  if (key == "large") sink->damaged = 0;
+  std::string value(4000, 0);
+  Dice dice(1);
+  for (char& byte : value) byte = static_cast<char>(dice.Next());
+  member.Put("large", value);
+  member.Put("small", "1");
+  member.FollowBySnapshot();
+  member.DamageLargeValue();
+  member.runtime().RunFor(absl::Seconds(1));
+  member.Put("small", "2");
+  member.Follow(1);
+  member.runtime().RunFor(absl::Seconds(1));
+  CHECK(sink->watchers.at(0).over == (key == "large"));
+  CHECK(sink->watchers.at(0).events.size() == (key == "large" ? 0U : 2U));
 }
 
 TEST_CASE("invalid watch requests are refused") {

@@ -7,6 +7,7 @@
 #include "base/check.h"
 #include "base/mark.h"
 #include "base/status.h"
+#include "storage/disk_error.h"
 #include "storage/files.h"
 #include "storage/live_bytes.h"
 #include "storage/past.h"
@@ -26,9 +27,9 @@ bool IsLive(const KeyRecordPtr& record) { return record != nullptr && !record->t
 }  // namespace
 
 absl::Status DamagedStateError(std::string_view what) {
-  return MakeStatus(absl::StatusCode::kDataLoss,
-                    "the state database (member/state-* in the data directory) is damaged: it {}",
-                    what);
+  return DiskError(MakeStatus(
+      absl::StatusCode::kDataLoss,
+      "the state database (member/state-* in the data directory) is damaged: it {}", what));
 }
 
 absl::Status CompactedError() {

@@ -22,8 +22,10 @@
 #include "absl/status/statusor.h"
 
 namespace rocksdb {
+class DB;
 class Env;
-}
+struct ReadOptions;
+}  // namespace rocksdb
 
 namespace kv {
 
@@ -124,6 +126,11 @@ class DatabaseView {
     std::unique_ptr<Cursor> rows = NewCursor(lower, upper);
     rows->Seek(lower);
     return rows;
+  }
+  // Calls `read` with the RocksDB below this view, for a search in damaged files (key_search.h).
+  using ReadRocks = std::function<absl::Status(rocksdb::DB&, const rocksdb::ReadOptions&)>;
+  virtual absl::Status WithRocks(const ReadRocks&) const {
+    return absl::UnimplementedError("this view has no files");
   }
 };
 

@@ -13,6 +13,8 @@
 namespace kv {
 
 inline constexpr StatusTag kDiskErrorTag{"kvd/disk-error"};
+// The message that a client gets instead begins with these words.
+inline constexpr char kDiskErrorText[] = "this member has an error of its disk";
 
 inline absl::Status DiskError(absl::Status status) {
   return kDiskErrorTag.AddTo(std::move(status));

@@ -139,6 +139,8 @@ struct RevisionEvents {
   std::vector<KeyEvent> events;
 };
 
+struct KeySearch;
+
 // A consistent read of the map at one revision. Cheap to copy. May be used by any thread. It keeps
 // old files on the disk, so do not hold one for long.
 class View {
@@ -157,6 +159,8 @@ class View {
   Walk NewWalk(const KeyRange& range, Direction direction) const;
   ValueReader NewValueReader(ValueReader::Visit visit) const;  // Likewise.
   absl::StatusOr<int64_t> Count(const KeyRange& range) const;
+  // Finds the names of the first keys in `range`, even if files are damaged (key_search.h).
+  absl::StatusOr<KeySearch> SearchKeys(const KeyRange& range) const;
 
   // Calls `visit` for the live keys that were attached to a lease when the view was made, in order.
   // Stops at its first error, and returns that.

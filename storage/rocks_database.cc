@@ -408,6 +408,9 @@ class RocksView : public DatabaseView {
   std::unique_ptr<Cursor> NewCursor(std::string_view lower, std::string_view upper) const override {
     return std::make_unique<RocksCursor>(pinned_, lower, upper);
   }
+  absl::Status WithRocks(const ReadRocks& read) const override {
+    return read(*pinned_->database->db, pinned_->ReadOptions());
+  }
 
  private:
   const std::shared_ptr<const PinnedSnapshot> pinned_;

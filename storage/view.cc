@@ -1,9 +1,12 @@
 #include <atomic>
+#include <functional>
 #include <utility>
 
 #include "base/check.h"
 #include "base/status.h"
+#include "storage/disk_error.h"
 #include "storage/files.h"
+#include "storage/key_search.h"
 #include "storage/mvcc.h"
 #include "storage/past.h"
 #include "storage/users.h"
@@ -63,6 +66,7 @@ class CancellableView final : public DatabaseView {
   std::unique_ptr<Cursor> NewCursor(std::string_view lower, std::string_view upper) const override {
     return std::make_unique<CancellableCursor>(data_->NewCursor(lower, upper), check_);
   }
+  absl::Status WithRocks(const ReadRocks& read) const override { return data_->WithRocks(read); }
 
  private:
   class CancellableCursor final : public Cursor {
@@ -227,6 +231,23 @@ absl::StatusOr<int64_t> View::CountAnew(const KeyRange& range) const {
   };
   RETURN_IF_ERROR(VisitHistory(*data_, revision_ + 1, head_.revision, undo));
   return count;
+}
+
+absl::StatusOr<KeySearch> View::SearchKeys(const KeyRange& range) const {
+  KeySearch search{.range = range};
+  if (range.empty()) return search;
+  const auto rows = data_->Scan(CurrentLower(range), CurrentUpper(range));
+  while (rows->Valid() && search.Add(KeyOfCurrent(rows->key()))) rows->Next();
+  RETURN_IF_ERROR(IsDiskError(rows->status())
+                      ? data_->WithRocks(std::bind_front(&KeySearch::AddFiles, &search))
+                      : rows->status());
+  if (revision_ == head_.revision) return search;
+  // The history has the keys that were deleted after the view's revision.
+  const auto add = [&search](ChangeId, const HistoryRow& row) { search.Add(row.key); };
+  const absl::Status history = VisitHistory(*data_, revision_ + 1, head_.revision, add);
+  if (!IsDiskError(history)) RETURN_IF_ERROR(history);
+  if (!history.ok()) search.gaps.push_back(range);
+  return search;
 }
 
 absl::Status View::VisitAttached(

@@ -36,6 +36,7 @@ enum Exit : int {
   kNotHealthy = 5,
   kInterrupted = 5,  // By a signal, or by the server if it ends a stream.
   kInputOutput = 6,
+  kPartial = 7,  // An export has skipped keys. etcdctl does not have this code.
   kBadArguments = 128,
 };
 

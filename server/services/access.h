@@ -65,6 +65,7 @@ inline constexpr auto kAccessRules = std::to_array<AccessRule>({
     {"Browse/Value", Need::kRights, {}, ServedBy::kMembers},
     {"Browse/Leases", Need::kRights, {}, ServedBy::kMembers},
     {"Browse/Locks", Need::kRights, {}, ServedBy::kMembers},
+    {"Browse/Salvage", Need::kRights, {}, ServedBy::kMembers},
 
     {"Cluster/MemberList", Need::kLogin},
     {"Cluster/MemberAdd", Need::kRoot, "add a member at {peerURLs} (learner: {isLearner})"},
@@ -128,6 +129,7 @@ inline constexpr auto kUntimedMethods = std::to_array<std::string_view>({
     "Browse/Children",
     "Browse/Leases",
     "Browse/Locks",
+    "Browse/Salvage",
 });
 
 // A method with its row, which the compiler looks up.

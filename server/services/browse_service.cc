@@ -14,9 +14,12 @@
 #include "base/status.h"
 #include "proto/value_text.h"
 #include "server/http/client_memory.h"
+#include "server/kv/range.h"
 #include "server/services/context.h"
 #include "server/services/inner_calls.h"
 #include "server/services/rpc_service.h"
+#include "storage/disk_error.h"
+#include "storage/key_search.h"
 
 namespace kv::api {
 namespace {
@@ -29,6 +32,7 @@ constexpr size_t kChildrenBytesMax = size_t{256} << 10;
 constexpr int kLeasesOrLocksMax = 50;
 constexpr int kShownKeysMax = 10;
 constexpr size_t kShownBytesMax = 1024;
+constexpr size_t kSalvagedBytesMax = size_t{1} << 20;
 // The limits of the work.
 constexpr size_t kScannedLeasesMax = 10'000;
 constexpr int64_t kScannedKeysMax = 100'000;
@@ -79,12 +83,11 @@ class Browser {
 
   absl::StatusOr<ValueResponse> Read(const ValueRequest& request) const {
     RETURN_IF_ERROR(rights_.CheckKeys(Rights::Access::kRead, request.key(), {}));
-    const Revision revision = request.revision() > 0 ? request.revision() : view_.revision();
-    if (revision > view_.revision()) return FutureRevisionError();
-    if (revision < view_.head().compacted) return CompactedError();
-    ASSIGN_OR_RETURN(const KeyRecordPtr record, view_.AtRevision(revision).Get(request.key()));
+    ASSIGN_OR_RETURN(const View view, ViewAt(request.revision()));
+    ASSIGN_OR_RETURN(const KeyRecordPtr record, view.Get(request.key()));
     if (record == nullptr) {
-      return MakeStatus(absl::StatusCode::kNotFound, "key not found at revision {}", revision);
+      return MakeStatus(absl::StatusCode::kNotFound, "key not found at revision {}",
+                        view.revision());
     }
     DecodedValue decoded = DecodeValue(record->value);
     ValueResponse response;
@@ -148,7 +151,46 @@ class Browser {
     return response;
   }
 
+  absl::StatusOr<SalvageResponse> Read(const SalvageRequest& request) const {
+    RETURN_IF_ERROR(rights_.CheckKeys(Rights::Access::kRead, request.key(), request.range_end()));
+    ASSIGN_OR_RETURN(const View view, ViewAt(request.revision()));
+    const KeyRange range = KeyRange::FromRequest(request.key(), request.range_end());
+    ASSIGN_OR_RETURN(KeySearch found, view.SearchKeys(range));
+    SalvageResponse response;
+    response.set_revision(view.revision());
+    size_t bytes = 0;
+    for (const std::string& key : found.keys) {
+      if (bytes >= kSalvagedBytesMax) found.range = Intersection(found.range, {"", key});
+      if (!found.range.Contains(key)) break;
+      const absl::StatusOr<KeyRecordPtr> record = view.Get(key);
+      if (!record.ok()) {
+        if (!IsDiskError(record.status())) return record.status();
+        response.add_unreadable_keys(key);
+        bytes += kSalvagedBytesMax / 100;  // A failing disk is slow.
+      } else if (*record != nullptr) {
+        FillKeyValue(key, ViewOf(**record), *response.add_kvs());
+        bytes += (*record)->value.size();
+      }
+    }
+    std::ranges::sort(found.gaps, {}, &KeyRange::first);
+    for (const KeyRange& gap : found.gaps) {
+      if (!found.range.Contains(gap.first)) break;
+      SalvageResponse::Gap& wire = *response.add_gaps();
+      wire.set_first(gap.first);
+      wire.set_end(Intersection(gap, found.range).end);
+    }
+    if (found.range != range) response.set_next(found.range.end);
+    return response;
+  }
+
  private:
+  absl::StatusOr<View> ViewAt(Revision revision) const {
+    if (revision <= 0) return view_;
+    if (revision > view_.revision()) return FutureRevisionError();
+    if (revision < view_.head().compacted) return CompactedError();
+    return view_.AtRevision(revision);
+  }
+
   // Seeks past each directory, so the work does not depend on the keys in it.
   absl::Status AddChildren(size_t prefix_bytes, KeyRange range, ChildrenResponse& response) const {
     auto& children = *response.mutable_children();
@@ -306,6 +348,7 @@ void BrowseService::AddTo(RpcService& rpcs) {
   rpcs.AddUnary("Browse/Value", this, &BrowseService::Value);
   rpcs.AddUnary("Browse/Leases", this, &BrowseService::Leases);
   rpcs.AddUnary("Browse/Locks", this, &BrowseService::Locks);
+  rpcs.AddUnary("Browse/Salvage", this, &BrowseService::Salvage);
 }
 
 void BrowseService::Children(const Call& call, ChildrenRequest request,
@@ -314,6 +357,10 @@ void BrowseService::Children(const Call& call, ChildrenRequest request,
 }
 
 void BrowseService::Value(const Call& call, ValueRequest request, Done<ValueResponse> done) {
+  Browse(context_, call, std::move(request), std::move(done));
+}
+
+void BrowseService::Salvage(const Call& call, SalvageRequest request, Done<SalvageResponse> done) {
   Browse(context_, call, std::move(request), std::move(done));
 }
 

@@ -22,6 +22,8 @@ class BrowseService {
   void Value(const Call& call, kvd::v1::ValueRequest request, Done<kvd::v1::ValueResponse> done);
   void Leases(const Call& call, kvd::v1::LeasesRequest request, Done<kvd::v1::LeasesResponse> done);
   void Locks(const Call& call, kvd::v1::LocksRequest request, Done<kvd::v1::LocksResponse> done);
+  void Salvage(const Call& call, kvd::v1::SalvageRequest request,
+               Done<kvd::v1::SalvageResponse> done);
 
   ServiceContext* const context_;
 };

@@ -40,6 +40,7 @@ Operation Of(const kvd::v1::ChildrenRequest& r) { return Below(kRead, r.prefix()
 Operation Of(const kvd::v1::ValueRequest& r) { return {kRead, r.key()}; }
 Operation Of(const kvd::v1::LeasesRequest&) { return Below(kRead, ""); }
 Operation Of(const kvd::v1::LocksRequest&) { return Below(kRead, ""); }
+Operation Of(const kvd::v1::SalvageRequest& r) { return {kRead, r.key(), r.range_end()}; }
 Operation Of(const kvd::v1::GetRequest& r) { return {kRead, r.key()}; }
 Operation Of(const kvd::v1::PutRequest& r) { return {kPut, r.key()}; }
 Operation Of(const kvd::v1::DeleteRequest& r) { return {kDelete, r.key()}; }
@@ -100,7 +101,7 @@ ListOperations OperationsOf(const google::protobuf::Descriptor* type) {
       v3electionpb::CampaignRequest, v3electionpb::ProclaimRequest, v3electionpb::ResignRequest,
       v3electionpb::LeaderRequest, kvd::v1::GetRequest, kvd::v1::PutRequest, kvd::v1::DeleteRequest,
       kvd::v1::ScanRequest, kvd::v1::ChildrenRequest, kvd::v1::ValueRequest, kvd::v1::LeasesRequest,
-      kvd::v1::LocksRequest>(type);
+      kvd::v1::LocksRequest, kvd::v1::SalvageRequest>(type);
 }
 
 }  // namespace kv::api

@@ -140,6 +140,7 @@ class AuditTest(unittest.TestCase):
                    ("KV/Txn", message(f3="/other/a")), ("Watch/Watch", message("/s", "/t")),
                    ("/kvd.v1.KV/Get", "/secret/a"), ("/kvd.v1.KV/Scan", "/sec"),
                    ("/v3electionpb.Election/Leader", "/secret"), ("/kvd.v1.Browse/Value", "/secret/a"),
+                   ("/kvd.v1.Browse/Salvage", "/", "0"),
                    ("/kvd.v1.Browse/Children", ""), ("/kvd.v1.Browse/Locks",), ("Lease/LeaseTimeToLive", 1, 1)]
         for call in [("KV/Range", "/secret"), ("KV/Range", "/p", "/secret/"), ("Watch/Watch", message("x")), *audited]:
             client.ask(*call)

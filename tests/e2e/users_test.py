@@ -31,7 +31,7 @@ FOR_ANY_USER = {"LeaseGrant", "MemberList", "Status", "NodeStatus", "ClusterStat
 LEADER = message("k", "k/1", 1, 7)
 BY_KEYS = {
     **dict.fromkeys(("Range", "RangeStream", "Put", "DeleteRange", "Get", "Delete", "Scan", "Unlock", "Leader",
-                     "Observe", "Value"), message("k")),
+                     "Observe", "Value", "Salvage"), message("k")),
     **dict.fromkeys(("Lock", "Campaign"), message("k", 7)),
     **dict.fromkeys(("Proclaim", "Resign"), message(LEADER)),
     **dict.fromkeys(("LeaseRevoke", "LeaseKeepAlive"), message(7)),

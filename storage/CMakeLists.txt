@@ -3,7 +3,7 @@ kv_module(prepared_logs SRCS prepared_logs.cc DEPS RocksDB::rocksdb)
 # a tenth of every write and read.
 kv_module(storage
   SRCS disk_space.cc disk_watch.cc files.cc rocks_database.cc log_store.cc floor.cc snapshot.cc
-       snapshot_reader.cc backup.cc restore.cc
+       snapshot_reader.cc backup.cc restore.cc checked_file.cc file_ledger.cc
   DEPS kv_base kv_entry kv_prepared_logs RocksDB::rocksdb OpenSSL::Crypto absl::status absl::statusor absl::strings fmt::fmt)
 # The versioned map over a Database.
 kv_module(mvcc

@@ -228,9 +228,12 @@ struct DatabaseOptions {
 // shows is durable, even if an earlier process died before its sync. Views keep the files open
 // after the Database is destroyed.
 //
-// Errors name the directory, the problem and the next step. NotFound: there is no database, and
-// none may be created. DataLoss: the database is damaged. FailedPrecondition: a newer release wrote
-// it. Unavailable: another process has it open. ResourceExhausted: the disk is full.
+// Damage can make it open an older state. So it deletes no old file until the owner has accepted
+// the content, by a flush, a synced write or a successful CheckFilesExist.
+//
+// Errors name the directory and the problem. NotFound: there is no database, and none may be
+// created. DataLoss: the database is damaged. FailedPrecondition: a newer release wrote it.
+// Unavailable: another process has it open. ResourceExhausted: the disk is full.
 absl::StatusOr<std::unique_ptr<Database>> OpenRocksDatabase(rocksdb::Env* env,
                                                             const std::string& path,
                                                             const DatabaseOptions& options);

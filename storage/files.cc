@@ -4,6 +4,8 @@
 
 #include <algorithm>
 #include <array>
+#include <cerrno>
+#include <cstring>
 #include <memory>
 #include <utility>
 
@@ -57,13 +59,29 @@ absl::Status RemoveTree(rocksdb::Env* env, const std::string& path) {
 
 }  // namespace
 
+// RocksDB keeps errno only as text, and reports some failed system calls as corruption.
+bool ShowsDamage(const rocksdb::Status& status) {
+  if (status.ok()) return false;
+  const std::string text = status.ToString();
+  const auto says = [&text](const char* words) { return text.find(words) != text.npos; };
+  const auto has = [&says](int error) { return says(std::strerror(error)); };
+  if (std::ranges::any_of(std::array{EMFILE, ENFILE, ENOMEM, EACCES, EPERM, ENOSPC}, has)) {
+    return false;
+  }
+  if (status.IsCorruption() || status.IsPathNotFound() || status.IsNotFound()) return true;
+  constexpr std::array kReads = {"While pread",     "While reading",        "Req failed",
+                                 "for random read", "sequentially reading", "while stat"};
+  // File systems report their own wrong checksums with EBADMSG or EUCLEAN.
+  return std::ranges::any_of(kReads, says) && (has(EIO) || has(EBADMSG) || has(EUCLEAN));
+}
+
 absl::Status FromRocks(const rocksdb::Status& status, std::string_view what) {
   if (status.ok()) return absl::OkStatus();
   const std::string text = status.ToString();
   absl::StatusCode code = absl::StatusCode::kUnavailable;
   if (status.IsNotFound() || status.IsPathNotFound()) {
     code = absl::StatusCode::kNotFound;
-  } else if (status.IsCorruption()) {
+  } else if (ShowsDamage(status)) {
     code = absl::StatusCode::kDataLoss;
   } else if (status.IsNoSpace()) {
     return DiskError(MakeStatus(absl::StatusCode::kResourceExhausted,

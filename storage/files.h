@@ -35,6 +35,9 @@ inline constexpr std::string_view kReplaceMemberStep =
 // Converts a RocksDB status to a disk error (disk_error.h). The message is "<what>: <RocksDB's
 // text>", so `what` must name the file and the failed action.
 absl::Status FromRocks(const rocksdb::Status& status, std::string_view what);
+// Whether an error of a file that must exist shows damage: the file is corrupt, missing or
+// unreadable. A lack of permissions, descriptors, memory or space is no damage.
+bool ShowsDamage(const rocksdb::Status& status);
 
 // Reads a file from its beginning. Errors name the file.
 class InputFile {

@@ -3,6 +3,7 @@
 #include <rocksdb/db.h>
 #include <rocksdb/env.h>
 #include <rocksdb/experimental.h>
+#include <rocksdb/file_checksum.h>
 #include <rocksdb/filter_policy.h>
 #include <rocksdb/listener.h>
 #include <rocksdb/options.h>
@@ -19,43 +20,21 @@
 #include <algorithm>
 #include <atomic>
 #include <cstdarg>
+#include <future>
+#include <map>
 
 #include "base/check.h"
 #include "base/descriptors.h"
+#include "base/mutex.h"
 #include "base/status.h"
+#include "storage/checked_file.h"
 #include "storage/database.h"
 #include "storage/disk_error.h"
+#include "storage/file_ledger.h"
 #include "storage/files.h"
 
 namespace kv {
 namespace {
-
-// Reports the first failed background write. RocksDB's own retries are off: after a failed sync a
-// successful retry proves nothing, so the process must end.
-class FirstError : public rocksdb::EventListener {
- public:
-  explicit FirstError(std::function<void(const absl::Status&)> report)
-      : report_(std::move(report)) {}
-
-  void OnBackgroundError(rocksdb::BackgroundErrorReason reason, rocksdb::Status* error) override {
-    // A close interrupted a flush. Nothing failed, and the Raft log still has the data.
-    if (error->IsShutdownInProgress()) return;
-    if (reported_.exchange(true) || !report_) return;
-    report_(FromRocks(*error, fmt::format("a background write of the database failed (reason {})",
-                                          static_cast<int>(reason))));
-  }
-
-  // RocksDB would try a flush as soon as there is space again, even if max_bgerror_resume_count is
-  // 0. A close during this recovery would never return.
-  void OnErrorRecoveryBegin(rocksdb::BackgroundErrorReason, rocksdb::Status,
-                            bool* auto_recovery) override {
-    *auto_recovery = false;
-  }
-
- private:
-  const std::function<void(const absl::Status&)> report_;
-  std::atomic<bool> reported_ = false;
-};
 
 // Turns RocksDB's own log file off. On a full disk it is harmful: the distributions' builds abort
 // when they write to a file that has failed once, and they go on writing to this one. Errors that
@@ -138,7 +117,6 @@ rocksdb::Options RocksOptions(rocksdb::Env* env, const DatabaseOptions& options,
                               const rocksdb::BlockBasedTableOptions& table) {
   rocksdb::Options rocks;
   rocks.env = env;
-  rocks.create_if_missing = true;
   rocks.create_missing_column_families = true;
 
   // Stop at the first error, and verify everything that can be verified.
@@ -146,7 +124,7 @@ rocksdb::Options RocksOptions(rocksdb::Env* env, const DatabaseOptions& options,
   rocks.force_consistency_checks = true;
   rocks.verify_sst_unique_id_in_manifest = true;
   rocks.max_bgerror_resume_count = 0;
-  rocks.listeners.push_back(std::make_shared<FirstError>(options.on_background_error));
+  rocks.file_checksum_gen_factory = rocksdb::GetFileChecksumGenCrc32cFactory();
   // Recovery succeeds after every crash and leaves no gap. The log floor detects lost records.
   rocks.wal_recovery_mode = rocksdb::WALRecoveryMode::kPointInTimeRecovery;
   rocks.recycle_log_file_num = 0;
@@ -211,17 +189,47 @@ rocksdb::ColumnFamilyOptions HistoryOptions(const rocksdb::Options& options,
   return history;
 }
 
+// An Env with the clock of `disk` and another file system.
+struct EnvWithFiles : rocksdb::EnvWrapper {
+  EnvWithFiles(rocksdb::Env* disk, const std::shared_ptr<rocksdb::FileSystem>& files)
+      : EnvWrapper(rocksdb::NewCompositeEnv(files)) {
+    file_system_ = files;
+    system_clock_ = disk->GetSystemClock();
+  }
+};
+
+// RocksDB stores the checksum in big-endian order.
+LiveFile DataFile(const std::string& path, uint64_t bytes, const std::string& checksum) {
+  LiveFile file{{.name = path.substr(path.rfind('/') + 1), .bytes = bytes}};
+  if (checksum.size() == 4) file.crc32c = __builtin_bswap32(ByteReader(checksum).U32());
+  return file;
+}
+
 // An open database. Views and cursors keep it alive.
 struct OpenDatabase {
-  std::string path;
+  const std::string path;
+  const DatabaseOptions configured;
+  const std::shared_ptr<FileLedger> ledger;
+  EnvWithFiles env;
+  std::atomic<bool> compaction_failed = false;
+  // The Database is destroyed. Its owner may remove the files, although views are left.
+  std::atomic<bool> closed = false;
+  Mutex mutex;
+  bool running ABSL_GUARDED_BY(mutex) = false;  // `db` and `families` are set, and not closed.
+  std::map<size_t, std::future<void>> stops ABSL_GUARDED_BY(mutex);  // By family.
   std::unique_ptr<rocksdb::DB> db;
   std::vector<rocksdb::ColumnFamilyHandle*> families;  // The second one, if any, is the history.
   std::shared_ptr<rocksdb::Cache> cache;
-  size_t cache_bytes = 0;  // As configured.
 
   static inline std::atomic<int> count = 0;  // In this process.
 
-  OpenDatabase() { ++count; }
+  OpenDatabase(rocksdb::Env* disk, std::string directory, DatabaseOptions options)
+      : path(std::move(directory)),
+        configured(std::move(options)),
+        ledger(std::make_shared<FileLedger>(disk, path)),
+        env(disk, ledger) {
+    ++count;
+  }
   ~OpenDatabase() {
     --count;
     for (rocksdb::ColumnFamilyHandle* family : families) db->DestroyColumnFamilyHandle(family);
@@ -234,12 +242,67 @@ struct OpenDatabase {
     return key.starts_with(kHistoryTable) ? families.back() : families.front();
   }
 
+  // RocksDB would repeat a failed compaction every second, and in the end stop all writes for it.
+  // This needs a thread, because SetOptions waits for a writer that may wait for the caller.
+  void StopCompactions(size_t family) {
+    const MutexLock lock(mutex);
+    if (!running || stops.contains(family)) return;
+    stops[family] = std::async(std::launch::async, [this, family] {
+      db->SetOptions(families[family], {{"disable_auto_compactions", "true"}})
+          .PermitUncheckedError();
+    });
+  }
+  void Close() {
+    closed = true;
+    std::map<size_t, std::future<void>> awaited;  // Its destructor waits, without the mutex.
+    const MutexLock lock(mutex);
+    running = false;
+    awaited.swap(stops);
+  }
+
+  std::vector<LiveFile> LiveFiles() const {
+    std::vector<LiveFile> files = ledger->Files();
+    std::erase_if(files, [this](const LiveFile& file) {  // Nothing depends on these.
+      return file.name == "IDENTITY" ||
+             (file.name.ends_with(".log") && !configured.write_ahead_log);
+    });
+    for (rocksdb::ColumnFamilyHandle* handle : families) {
+      rocksdb::ColumnFamilyMetaData family;
+      db->GetColumnFamilyMetaData(handle, &family);
+      for (const rocksdb::LevelMetaData& level : family.levels) {
+        for (const rocksdb::SstFileMetaData& table : level.files) {
+          files.push_back(DataFile(table.relative_filename, table.size, table.file_checksum));
+        }
+      }
+      for (const rocksdb::BlobMetaData& blob : family.blob_files) {
+        files.push_back(DataFile(blob.blob_file_name, blob.blob_file_size, blob.checksum_value));
+      }
+    }
+    return files;
+  }
+
+  // Reports and returns the result of a check of `file`, unless the database has dropped the file.
+  // A dropped file never returns. So a file that is live now was live during the whole check.
+  absl::Status Confirm(const LiveFile& file, const absl::Status& result) const {
+    const auto is_same = [&file](const LiveFile& live) {
+      return live.name == file.name && live.serial == file.serial;
+    };
+    if (result.ok() || closed || std::ranges::none_of(LiveFiles(), is_same))
+      return absl::OkStatus();
+    return Report(result);
+  }
+  absl::Status Report(const absl::Status& error) const {
+    if (absl::IsDataLoss(error) && configured.on_damage && !closed) configured.on_damage(error);
+    return error;
+  }
+
   absl::Status Failed(const rocksdb::Status& status, std::string_view action) const {
     if (status.ok()) return absl::OkStatus();  // Fast path: this is called for every row.
-    if (status.IsCorruption()) {
-      return DiskError(MakeStatus(absl::StatusCode::kDataLoss,
-                                  "cannot {} the database {}: it is damaged; {} ({})", action, path,
-                                  kReplaceMemberStep, status.ToString()));
+    if (ShowsDamage(status)) {
+      std::string text = status.ToString();
+      if (text.find(path) == text.npos)
+        text += "; the last file read was " + FileLedger::LastRead();
+      return Report(DamagedFile("the database " + path, text));
     }
     return FromRocks(status, fmt::format("cannot {} the database {}", action, path));
   }
@@ -252,6 +315,44 @@ struct OpenDatabase {
     RETURN_IF_ERROR(Failed(status, "read"));
     return value;
   }
+};
+
+// Reports the first failed background write. RocksDB's own retries are off: after a failed sync a
+// successful retry proves nothing, so the process must end.
+class BackgroundErrors : public rocksdb::EventListener {
+ public:
+  BackgroundErrors(OpenDatabase& open, std::function<void(const absl::Status&)> report)
+      : open_(open), report_(std::move(report)) {}
+
+  void OnCompactionCompleted(rocksdb::DB*, const rocksdb::CompactionJobInfo& job) override {
+    if (ShowsDamage(job.status)) open_.StopCompactions(job.cf_name == kHistoryFamily ? 1 : 0);
+  }
+
+  void OnBackgroundError(rocksdb::BackgroundErrorReason reason, rocksdb::Status* error) override {
+    // A close interrupted a flush. Nothing failed, and the Raft log still has the data.
+    if (error->IsShutdownInProgress()) return;
+    if (reason == rocksdb::BackgroundErrorReason::kCompaction && ShowsDamage(*error)) {
+      open_.compaction_failed = true;
+      open_.Failed(*error, "compact").IgnoreError();
+      *error = rocksdb::Status::OK();  // The compaction has changed nothing, so writes may go on.
+      return;
+    }
+    if (reported_.exchange(true) || !report_) return;
+    report_(FromRocks(*error, fmt::format("a background write of the database failed (reason {})",
+                                          static_cast<int>(reason))));
+  }
+
+  // RocksDB would try a flush as soon as there is space again, even if max_bgerror_resume_count is
+  // 0. A close during this recovery would never return.
+  void OnErrorRecoveryBegin(rocksdb::BackgroundErrorReason, rocksdb::Status,
+                            bool* auto_recovery) override {
+    *auto_recovery = false;
+  }
+
+ private:
+  OpenDatabase& open_;
+  const std::function<void(const absl::Status&)> report_;
+  std::atomic<bool> reported_ = false;
 };
 
 // All databases of a process share the threads of their Env. Each database gets threads of its own,
@@ -267,11 +368,13 @@ void AddBackgroundThreads(rocksdb::Env* env, const DatabaseOptions& options) {
 enum class Access { kAll, kReadOnly };
 
 // Opens the database at `open.path` with its column families.
-rocksdb::Status Open(rocksdb::Env* env, const DatabaseOptions& options, Access access,
-                     OpenDatabase& open) {
-  if (access == Access::kAll) AddBackgroundThreads(env, options);
+rocksdb::Status Open(Access access, OpenDatabase& open) {
+  const DatabaseOptions& options = open.configured;
+  if (access == Access::kAll) AddBackgroundThreads(&open.env, options);
   const rocksdb::BlockBasedTableOptions table = TableOptions(options);
-  const rocksdb::Options rocks = RocksOptions(env, options, table);
+  rocksdb::Options rocks = RocksOptions(&open.env, options, table);
+  rocks.create_if_missing = access == Access::kAll;
+  rocks.listeners.push_back(std::make_shared<BackgroundErrors>(open, options.on_background_error));
   std::vector<rocksdb::ColumnFamilyDescriptor> families = {
       {rocksdb::kDefaultColumnFamilyName, rocks}};
   if (!options.write_ahead_log) families.emplace_back(kHistoryFamily, HistoryOptions(rocks, table));
@@ -282,7 +385,8 @@ rocksdb::Status Open(rocksdb::Env* env, const DatabaseOptions& options, Access a
           : rocksdb::DB::Open(rocks, open.path, families, &open.families, &opened);
   open.db.reset(opened);
   open.cache = table.block_cache;
-  open.cache_bytes = options.block_cache_bytes;
+  const MutexLock lock(open.mutex);
+  open.running = status.ok();
   return status;
 }
 
@@ -355,6 +459,9 @@ class RocksCursor : public Cursor {
     if (!upper_.empty()) options.iterate_upper_bound = &upper_bound_;
     options.fill_cache = keep;
     const OpenDatabase& database = *pinned_->database;
+    // Hazard: with range deletions, RocksDB 7.8 drops the error of a cursor that enters a damaged
+    // file, and skips the rest of the level. The state has none, and the log notices a gap.
+    options.ignore_range_deletions = !database.configured.write_ahead_log;
     iterator_.reset(database.db->NewIterator(options, database.FamilyOf(lower_)));
   }
   // False: an error ends the walk.
@@ -392,6 +499,8 @@ class RocksView : public DatabaseView {
                           slices.data(), values.data(), statuses.data());
     for (size_t i = 0; i < keys.size(); ++i) {
       const bool found = !statuses[i].IsNotFound();
+      // Only a single read tells which file is damaged.
+      if (statuses[i].IsCorruption()) RETURN_IF_ERROR(Get(keys[i]).status());
       if (found) RETURN_IF_ERROR(database.Failed(statuses[i], "read"));
       RETURN_IF_ERROR(visit(found ? std::optional(values[i].ToStringView()) : std::nullopt));
     }
@@ -416,10 +525,47 @@ class RocksView : public DatabaseView {
   const std::shared_ptr<const PinnedSnapshot> pinned_;
 };
 
+class RocksScrubPass : public ScrubPass {
+ public:
+  RocksScrubPass(const std::shared_ptr<OpenDatabase>& open, rocksdb::Env* env)
+      : open_(open), env_(env), path_(open->path), files_(open->LiveFiles()) {
+    std::erase_if(files_, [](const LiveFile& file) { return file.bytes == 0; });
+    std::ranges::reverse(files_);
+    for (const LiveFile& file : files_) bytes_ += file.bytes;
+  }
+
+  uint64_t bytes_left() const override {
+    const std::shared_ptr<OpenDatabase> open = open_.lock();
+    return open == nullptr || open->closed ? 0 : bytes_ - (reader_ ? reader_->offset() : 0);
+  }
+
+  absl::Status Step() override {
+    if (bytes_left() == 0) return absl::OkStatus();
+    const LiveFile file = files_.back();
+    if (!reader_) reader_.emplace(env_, path_, file, ReadFrom::kDisk);
+    const absl::Status status = reader_->Next().status();
+    if (status.ok() && reader_->offset() < file.bytes) return absl::OkStatus();
+    reader_.reset();
+    files_.pop_back();
+    bytes_ -= file.bytes;
+    const std::shared_ptr<OpenDatabase> open = open_.lock();
+    return open == nullptr ? absl::OkStatus() : open->Confirm(file, status);
+  }
+
+ private:
+  const std::weak_ptr<OpenDatabase> open_;
+  rocksdb::Env* const env_;
+  const std::string path_;
+  std::vector<LiveFile> files_;  // The last one is read next.
+  uint64_t bytes_ = 0;           // The size of `files_`.
+  std::optional<CheckedFile> reader_;
+};
+
 class RocksDatabase : public Database {
  public:
   RocksDatabase(std::shared_ptr<OpenDatabase> open, rocksdb::Env* env, bool write_ahead_log)
       : open_(std::move(open)), env_(env), write_ahead_log_(write_ahead_log) {}
+  ~RocksDatabase() override { open_->Close(); }
 
   absl::StatusOr<std::optional<std::string>> Get(std::string_view key) const override {
     // The writer is about to replace the row. If its reads filled the cache, a load of writes alone
@@ -446,6 +592,7 @@ class RocksDatabase : public Database {
 
   absl::Status Write(const WriteSet& writes, Sync sync) override {
     KV_CHECK(sync == Sync::kNo || write_ahead_log_, "a synced write needs a write-ahead log");
+    if (sync == Sync::kYes) open_->ledger->DeletePostponed();
     rocksdb::WriteBatch& batch = batch_;
     batch.Clear();
     for (const WriteSet::Change& change : writes.changes()) {
@@ -469,6 +616,7 @@ class RocksDatabase : public Database {
   }
 
   absl::Status Flush() override {
+    open_->ledger->DeletePostponed();
     if (write_ahead_log_) return open_->Failed(open_->db->SyncWAL(), "sync");
     return open_->Failed(open_->db->Flush(rocksdb::FlushOptions(), open_->families), "flush");
   }
@@ -488,19 +636,22 @@ class RocksDatabase : public Database {
     const std::unique_ptr<rocksdb::Checkpoint> checkpoint(created);
     // The size of the write-ahead log at which it would flush first. A flush is too expensive here.
     constexpr uint64_t kNeverFlush = UINT64_MAX;
-    RETURN_IF_ERROR(open_->Failed(checkpoint->CreateCheckpoint(path, kNeverFlush),
-                                  fmt::format("make the copy {} of", path)));
+    const rocksdb::Status copied = checkpoint->CreateCheckpoint(path, kNeverFlush);
+    // The error does not tell whether the original or the copy has failed.
+    if (!copied.ok()) RETURN_IF_ERROR(CheckFilesExist());
+    RETURN_IF_ERROR(FromRocks(
+        copied, fmt::format("cannot make the copy {} of the database {}", path, open_->path)));
     RETURN_IF_ERROR(SyncDirectory(env_, ParentDirectory(path)));
     // The copy contains what was flushed when it was made. Open it to see how much that is.
     DatabaseOptions options;
     options.write_ahead_log = false;
-    auto copy = std::make_shared<OpenDatabase>();
-    copy->path = path;
-    RETURN_IF_ERROR(copy->Failed(Open(env_, options, Access::kReadOnly, *copy), "open"));
+    auto copy = std::make_shared<OpenDatabase>(env_, path, options);
+    RETURN_IF_ERROR(copy->Failed(Open(Access::kReadOnly, *copy), "open"));
     return std::make_shared<RocksView>(std::make_shared<const PinnedSnapshot>(std::move(copy)));
   }
 
   absl::StatusOr<bool> Reclaim() override {
+    if (open_->compaction_failed) return false;
     if (Property(rocksdb::DB::Properties::kNumRunningCompactions) > 0) return false;
     RETURN_IF_ERROR(Flush());  // A deletion in memory frees nothing.
     // Not CompactRange: with atomic_flush and without a write-ahead log, it can lose rows of one
@@ -512,6 +663,18 @@ class RocksDatabase : public Database {
           "compact"));
     }
     return true;
+  }
+
+  absl::StatusOr<std::unique_ptr<ScrubPass>> Scrub() const override {
+    return std::make_unique<RocksScrubPass>(open_, env_);
+  }
+
+  absl::Status CheckFilesExist() const override {
+    for (const LiveFile& file : open_->LiveFiles()) {
+      RETURN_IF_ERROR(open_->Confirm(file, CheckEnd(file)));
+    }
+    open_->ledger->DeletePostponed();
+    return absl::OkStatus();
   }
 
   uint64_t SizeOnDisk() const override {
@@ -546,10 +709,20 @@ class RocksDatabase : public Database {
   }
 
   void SetCacheSize(CacheSize size) override {
-    open_->cache->SetCapacity(CacheBytes(open_->cache_bytes, size));
+    open_->cache->SetCapacity(CacheBytes(open_->configured.block_cache_bytes, size));
   }
 
  private:
+  absl::Status CheckEnd(const LiveFile& file) const {
+    RETURN_IF_ERROR(CheckFileSize(env_, open_->path, file));
+    if (file.tail.empty()) return absl::OkStatus();
+    CheckedFile reader(env_, open_->path, file);
+    ASSIGN_OR_RETURN(const std::string tail,
+                     reader.ReadUnchecked(file.bytes - file.tail.size(), file.tail.size()));
+    if (tail == file.tail && !file.was_cut) return absl::OkStatus();
+    return DamagedFile(open_->path + "/" + file.name, "it was cut, changed or replaced");
+  }
+
   // SuggestCompactRange leaves out the lowest level that has files. So if all files are in level 0,
   // this compacts the oldest one into the last level.
   absl::Status BeginLastLevel(rocksdb::ColumnFamilyHandle* family) {
@@ -563,6 +736,7 @@ class RocksDatabase : public Database {
         options, family, {newest_first.back().name}, files.levels.back().level);
     // In these two cases, a compaction of RocksDB's own has taken the file meanwhile.
     if (status.IsAborted() || status.IsInvalidArgument()) return absl::OkStatus();
+    if (ShowsDamage(status) && open_->compaction_failed) return absl::OkStatus();  // Reported.
     return open_->Failed(status, "compact");
   }
 
@@ -577,7 +751,21 @@ class RocksDatabase : public Database {
   rocksdb::WriteBatch batch_;  // Of the only writer. It keeps its memory from write to write.
 };
 
-absl::Status DescribeOpenFailure(const std::string& path, const rocksdb::Status& status) {
+// From table format 6 on, the footer has a second magic number. One flipped byte cannot make it.
+bool HasNewerTable(rocksdb::Env* env, const std::string& path) {
+  constexpr uint64_t kMagicFromEnd = 52;
+  const auto is_newer = [&](const std::string& name) {
+    const uint64_t bytes = FileBytes(env, path + "/" + name).value_or(0);
+    if (!name.ends_with(".sst") || bytes < kMagicFromEnd) return false;
+    const auto magic = CheckedFile(env, path, {name}).ReadUnchecked(bytes - kMagicFromEnd, 4);
+    return magic.ok() && ByteReader(*magic).U32() == 0x7a003e;
+  };
+  const absl::StatusOr<std::vector<std::string>> names = ListDirectory(env, path);
+  return names.ok() && std::ranges::any_of(*names, is_newer);
+}
+
+absl::Status DescribeOpenFailure(rocksdb::Env* env, const std::string& path,
+                                 const rocksdb::Status& status) {
   const std::string text = status.ToString();
   const auto says = [&text](std::string_view words) { return text.find(words) != text.npos; };
   if (status.IsNoSpace()) {
@@ -591,15 +779,15 @@ absl::Status DescribeOpenFailure(const std::string& path, const rocksdb::Status&
                       "the database {} is open in another process; stop that process first ({})",
                       path, text);
   }
-  if (says("format_version") || says("nknown format")) {
+  const bool unknown_format = says("format_version") || says("nknown format");
+  if (unknown_format && HasNewerTable(env, path)) {
     return MakeStatus(
         absl::StatusCode::kFailedPrecondition,
         "the database {} was written by a newer release; start that release, or a newer one ({})",
         path, text);
   }
-  if (status.IsCorruption()) {
-    return MakeStatus(absl::StatusCode::kDataLoss, "the database {} is damaged; {} ({})", path,
-                      kReplaceMemberStep, text);
+  if (ShowsDamage(status) || unknown_format || says("Column family not found")) {
+    return DamagedFile("the database " + path, text);
   }
   return FromRocks(
       status,
@@ -611,8 +799,9 @@ absl::Status DescribeOpenFailure(const std::string& path, const rocksdb::Status&
 // one.
 absl::Status CheckPresence(rocksdb::Env* env, const std::string& path, bool create_if_missing) {
   ASSIGN_OR_RETURN(const bool directory, FileExists(env, path));
-  ASSIGN_OR_RETURN(const bool current, FileExists(env, path + "/CURRENT"));
-  if (current) return absl::OkStatus();
+  // FileExists would take a lack of permissions for a missing file.
+  absl::Status current = FileBytes(env, path + "/CURRENT").status();
+  if (!absl::IsNotFound(current)) return current;
   if (directory) {
     ASSIGN_OR_RETURN(const std::vector<std::string> names, ListDirectory(env, path));
     for (const std::string& name : names) {
@@ -621,8 +810,8 @@ absl::Status CheckPresence(rocksdb::Env* env, const std::string& path, bool crea
       if (!env->GetFileSize(fmt::format("{}/{}", path, name), &size).ok() || size == 0) continue;
       return MakeStatus(
           absl::StatusCode::kDataLoss,
-          "the database {} is damaged: it has the file {}, but the file CURRENT is missing; {}",
-          path, name, kReplaceMemberStep);
+          "the database {} is damaged: it has the file {}, but the file CURRENT is missing", path,
+          name);
     }
   }
   if (create_if_missing) return absl::OkStatus();
@@ -663,10 +852,10 @@ absl::StatusOr<std::unique_ptr<Database>> OpenRocksDatabase(rocksdb::Env* env,
   RETURN_IF_ERROR(CheckPresence(env, path, options.create_if_missing));
   RETURN_IF_ERROR(CreateDirectory(env, path));
   RETURN_IF_ERROR(SyncWhatRecoveryReads(env, path));
-  auto open = std::make_shared<OpenDatabase>();
-  open->path = path;
-  const rocksdb::Status status = Open(env, options, Access::kAll, *open);
-  if (!status.ok()) return DescribeOpenFailure(path, status);
+  auto open = std::make_shared<OpenDatabase>(env, path, options);
+  RETURN_IF_ERROR(open->ledger->Inherit());
+  const rocksdb::Status status = Open(Access::kAll, *open);
+  if (!status.ok()) return DescribeOpenFailure(env, path, status);
   return std::make_unique<RocksDatabase>(std::move(open), env, options.write_ahead_log);
 }
 

@@ -1,8 +1,10 @@
 #include "storage/backup.h"
 
 #include <rocksdb/env.h>
+#include <rocksdb/file_system.h>
 
 #include <algorithm>
+#include <map>
 #include <optional>
 #include <utility>
 
@@ -110,6 +112,86 @@ absl::Status TakeFile(InputFile& input, const SnapshotFile& file, rocksdb::Env* 
                                    file.name, own, file.crc32c));
 }
 
+// Shows a backup file as a directory. So RocksDB can check its files without space for a copy.
+class BackupAsDirectory final : public rocksdb::FileSystemWrapper {
+ public:
+  using Result = rocksdb::IOStatus;
+  using Options = const rocksdb::IOOptions&;
+  using Debug = rocksdb::IODebugContext*;
+
+  BackupAsDirectory(rocksdb::Env* env, const std::string& path, const SnapshotManifest& manifest,
+                    uint64_t offset)
+      : FileSystemWrapper(env->GetFileSystem()), path_(path) {
+    for (const SnapshotFile& file : manifest.files) {
+      extents_[file.name] = {std::exchange(offset, offset + file.bytes), file.bytes};
+    }
+  }
+  const char* Name() const override { return "kvd.BackupAsDirectory"; }
+
+  Result NewSequentialFile(const std::string& path, const rocksdb::FileOptions&,
+                           std::unique_ptr<rocksdb::FSSequentialFile>* file, Debug) override {
+    return OpenPart(path, file);
+  }
+  Result NewRandomAccessFile(const std::string& path, const rocksdb::FileOptions&,
+                             std::unique_ptr<rocksdb::FSRandomAccessFile>* file, Debug) override {
+    return OpenPart(path, file);
+  }
+  Result FileExists(const std::string& path, Options, Debug) override {
+    return Find(path) ? Result::OK() : Result::NotFound();
+  }
+  Result GetFileSize(const std::string& path, Options, uint64_t* bytes, Debug) override {
+    if (!Find(path)) return Result::PathNotFound(path);
+    *bytes = Find(path)->bytes;
+    return Result::OK();
+  }
+  Result GetChildren(const std::string&, Options, std::vector<std::string>* names, Debug) override {
+    names->clear();
+    for (const auto& [name, extent] : extents_) names->push_back(name);
+    return Result::OK();
+  }
+
+ private:
+  struct Extent {
+    uint64_t offset = 0;
+    uint64_t bytes = 0;
+  };
+  struct Part final : rocksdb::FSSequentialFile, rocksdb::FSRandomAccessFile {
+    Result Read(uint64_t at, size_t bytes, Options options, rocksdb::Slice* read, char* scratch,
+                Debug debug) const override {
+      bytes = std::min<uint64_t>(bytes, extent.bytes - std::min(at, extent.bytes));
+      *read = {};
+      if (bytes == 0) return Result::OK();  // RocksDB reports an error for an empty read.
+      return whole->Read(extent.offset + at, bytes, options, read, scratch, debug);
+    }
+    Result Read(size_t bytes, Options options, rocksdb::Slice* read, char* scratch,
+                Debug debug) override {
+      return Read(std::exchange(next, next + bytes), bytes, options, read, scratch, debug);
+    }
+    Result Skip(uint64_t) override { return Result::NotSupported(); }
+
+    std::unique_ptr<rocksdb::FSRandomAccessFile> whole;
+    Extent extent;
+    uint64_t next = 0;
+  };
+
+  const Extent* Find(const std::string& path) const {
+    const auto found = extents_.find(path.substr(path.rfind('/') + 1));
+    return found == extents_.end() ? nullptr : &found->second;
+  }
+  template <typename File>
+  Result OpenPart(const std::string& path, std::unique_ptr<File>* file) {
+    if (!Find(path)) return Result::PathNotFound(path);
+    auto part = std::make_unique<Part>();
+    part->extent = *Find(path);
+    Result opened = target()->NewRandomAccessFile(path_, {}, &part->whole, nullptr);
+    if (opened.ok()) *file = std::move(part);
+    return opened;
+  }
+
+  const std::string path_;
+  std::map<std::string, Extent> extents_;
+};
+
 }  // namespace
 
 std::string OriginOf(uint64_t cluster_id) {
@@ -206,6 +288,16 @@ absl::StatusOr<Backup> ReadBackup(rocksdb::Env* env, const std::string& path, Su
     RETURN_IF_ERROR(
         progress(target.empty() ? "verifying the files" : "extracting", done, content_bytes));
   }
+  const std::unique_ptr<rocksdb::Env> inside = rocksdb::NewCompositeEnv(
+      std::make_shared<BackupAsDirectory>(env, path, backup.header.manifest, header_bytes.size()));
+  const absl::Status sound = VerifyAsWritten(inside.get(), path, backup.header.manifest);
+  if (absl::IsDataLoss(sound)) {
+    return MakeStatus(sound.code(),
+                      "{}; the member had this damage when it made the backup, so use an older "
+                      "backup, or one of another member",
+                      Message(sound));
+  }
+  RETURN_IF_ERROR(sound);
   if (target.empty()) return backup;
   RETURN_IF_ERROR(WriteFileAtomically(env, fmt::format("{}/{}", target, kManifestName),
                                       EncodeManifest(backup.header.manifest)));

@@ -35,6 +35,12 @@ absl::Status CheckFileSize(rocksdb::Env* env, const std::string& directory,
 absl::StatusOr<WrittenFile> MeasureFile(rocksdb::Env* env, const std::string& directory,
                                         const std::string& name);
 
+// Describes the files `names` of a checkpoint or another closed copy of a state, in the same order.
+// Checks CURRENT and MANIFEST, which has the checksums of the files with data. A directory without
+// CURRENT is not RocksDB's, so its files are described as they are.
+absl::StatusOr<std::vector<WrittenFile>> DescribeCopy(rocksdb::Env* env, const std::string& path,
+                                                      const std::vector<std::string>& names);
+
 // kDisk uses direct I/O if the file system has it, and closes the file after each piece.
 enum class ReadFrom { kPageCache, kDisk };
 

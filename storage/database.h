@@ -189,6 +189,9 @@ class Database {
   // databases without a write-ahead log.
   virtual absl::StatusOr<std::shared_ptr<const DatabaseView>> Checkpoint(
       const std::string& path) = 0;
+  // Takes the error from a read of a checkpoint. If it is DataLoss, checks the originals of the
+  // files, and calls on_damage if one is damaged too. Blocks on the disk. Any thread.
+  virtual void CheckOriginals(const absl::Status& /*error*/) const {}
   // Frees disk space that deleted rows still take: flushes, then compacts them in the background,
   // one level further down at each call. May wait for the compaction of one file per family. False:
   // a compaction is running, so nothing was begun. Only for databases without a write-ahead log.

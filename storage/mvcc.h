@@ -394,6 +394,7 @@ class Mvcc : public std::enable_shared_from_this<Mvcc> {
   // Copies the database to the new directory `path` and returns a view of the copy. It includes at
   // least everything committed before. Commits continue meanwhile.
   absl::StatusOr<View> Checkpoint(const std::string& path);
+  void CheckOriginals(const absl::Status& error) const { database_->CheckOriginals(error); }
   // Bytes of all keys, with their values, old versions and leases. Members that are equally far
   // with their compaction have the same number. The overhead of the database does not count.
   uint64_t data_bytes() const;

@@ -291,6 +291,22 @@ struct OpenDatabase {
       return absl::OkStatus();
     return Report(result);
   }
+  // Reads the small files, and the files with data that are `wanted`.
+  absl::Status CheckFiles(absl::FunctionRef<bool(const std::string& name)> wanted) {
+    for (const LiveFile& file : LiveFiles()) {
+      if (IsDataFile(file.name) && !wanted(file.name)) continue;
+      RETURN_IF_ERROR(Confirm(file, CheckedFile(&env, path, file).ReadAll().status()));
+    }
+    return absl::OkStatus();
+  }
+  void CheckOriginals(const absl::Status& error) {
+    if (!absl::IsDataLoss(error)) return;
+    const auto says = [text = Message(error)](std::string_view name) {
+      return text.find(name) != text.npos;
+    };
+    const bool all = !says(".sst") && !says(".blob");
+    CheckFiles([&](const std::string& name) { return all || says(name); }).IgnoreError();
+  }
   absl::Status Report(const absl::Status& error) const {
     if (absl::IsDataLoss(error) && configured.on_damage && !closed) configured.on_damage(error);
     return error;
@@ -639,16 +655,22 @@ class RocksDatabase : public Database {
     const rocksdb::Status copied = checkpoint->CreateCheckpoint(path, kNeverFlush);
     // The error does not tell whether the original or the copy has failed.
     if (!copied.ok()) RETURN_IF_ERROR(CheckFilesExist());
+    RETURN_IF_ERROR(open_->CheckFiles([](const std::string&) { return false; }));
     RETURN_IF_ERROR(FromRocks(
         copied, fmt::format("cannot make the copy {} of the database {}", path, open_->path)));
     RETURN_IF_ERROR(SyncDirectory(env_, ParentDirectory(path)));
     // The copy contains what was flushed when it was made. Open it to see how much that is.
     DatabaseOptions options;
     options.write_ahead_log = false;
+    options.on_damage = [weak = std::weak_ptr(open_)](const absl::Status& error) {
+      if (const auto original = weak.lock()) original->CheckOriginals(error);
+    };
     auto copy = std::make_shared<OpenDatabase>(env_, path, options);
     RETURN_IF_ERROR(copy->Failed(Open(Access::kReadOnly, *copy), "open"));
     return std::make_shared<RocksView>(std::make_shared<const PinnedSnapshot>(std::move(copy)));
   }
+
+  void CheckOriginals(const absl::Status& error) const override { open_->CheckOriginals(error); }
 
   absl::StatusOr<bool> Reclaim() override {
     if (open_->compaction_failed) return false;
@@ -844,6 +866,39 @@ std::vector<WriteSet::Change> WriteSet::changes() const {
     rest.remove_prefix(row.key_bytes + row.rest_bytes);
   }
   return changes;
+}
+
+absl::StatusOr<std::vector<WrittenFile>> DescribeCopy(rocksdb::Env* env, const std::string& path,
+                                                      const std::vector<std::string>& names) {
+  const auto has = [&names](std::string_view name) { return std::ranges::count(names, name) > 0; };
+  const bool is_database = has("CURRENT");
+  // The small files are measured before RocksDB checks them, so no change in between is missed.
+  std::map<std::string, WrittenFile> known;
+  for (const std::string& name : names) {
+    if (is_database && IsDataFile(name)) continue;
+    ASSIGN_OR_RETURN(known[name], MeasureFile(env, path, name));
+  }
+  if (is_database) {
+    DatabaseOptions options;
+    options.write_ahead_log = false;
+    OpenDatabase copy(env, path, options);
+    const rocksdb::Status status = Open(Access::kReadOnly, copy);
+    if (!status.ok()) return DescribeOpenFailure(env, path, status);
+    for (const WrittenFile& file : copy.LiveFiles()) {
+      RETURN_IF_ERROR(CheckFileSize(env, path, file));
+      known[file.name] = file;
+    }
+  }
+  std::vector<WrittenFile> files;
+  for (const std::string& name : names) {
+    if (!known.contains(name)) {
+      // A database that was closed may have unused files. A checkpoint has none, and no IDENTITY.
+      if (!has("IDENTITY")) return DamagedFile("the MANIFEST of " + path, "it lacks " + name);
+      ASSIGN_OR_RETURN(known[name], MeasureFile(env, path, name));
+    }
+    files.push_back(known[name]);
+  }
+  return files;
 }
 
 absl::StatusOr<std::unique_ptr<Database>> OpenRocksDatabase(rocksdb::Env* env,

@@ -7,6 +7,7 @@
 
 #include "absl/strings/ascii.h"
 #include "base/status.h"
+#include "storage/checked_file.h"
 #include "storage/database.h"
 
 namespace kv {
@@ -24,19 +25,26 @@ bool IsFileName(std::string_view name) {
 }
 
 absl::StatusOr<SnapshotFile> Describe(rocksdb::Env* env, const std::string& directory,
-                                      const std::string& name, Checksums checksums) {
-  InputFile file(env, directory + "/" + name);
-  SnapshotFile described{.name = name, .bytes = 0, .crc32c = 0};
-  if (checksums == Checksums::kSmallFiles && IsDataFile(name)) {
-    ASSIGN_OR_RETURN(described.bytes, FileBytes(env, file.path()));
-    return described;
+                                      const WrittenFile& file, Checksums checksums) {
+  SnapshotFile described{.name = file.name, .bytes = file.bytes, .crc32c = 0};
+  if (checksums == Checksums::kSmallFiles && IsDataFile(file.name)) return described;
+  ASSIGN_OR_RETURN(described.crc32c, CheckedFile(env, directory, file).ReadAll());
+  return described;
+}
+
+absl::Status CompareFiles(rocksdb::Env* env, const Snapshot& snapshot,
+                          const std::vector<std::string>& names, Checksums checksums) {
+  ASSIGN_OR_RETURN(const auto written, DescribeCopy(env, snapshot.path, names));
+  for (size_t i = 0; i < names.size(); ++i) {
+    const SnapshotFile& expected = snapshot.manifest.files[i];
+    ASSIGN_OR_RETURN(const SnapshotFile found, Describe(env, snapshot.path, written[i], checksums));
+    if (found.bytes == expected.bytes && found.crc32c == expected.crc32c) continue;
+    return DamagedFile(
+        snapshot.path + "/" + names[i],
+        fmt::format("it has {} bytes with checksum {:08x} instead of {} bytes with checksum {:08x}",
+                    found.bytes, found.crc32c, expected.bytes, expected.crc32c));
   }
-  while (true) {
-    ASSIGN_OR_RETURN(const std::string piece, file.Next());
-    if (piece.empty()) return described;
-    described.bytes += piece.size();
-    described.crc32c = Crc32c(piece, described.crc32c);
-  }
+  return absl::OkStatus();
 }
 
 absl::StatusOr<std::vector<std::string>> DatabaseFiles(rocksdb::Env* env, const std::string& path) {
@@ -106,9 +114,10 @@ absl::StatusOr<Snapshot> WriteManifest(rocksdb::Env* env, const std::string& pat
   snapshot.manifest.position = position;
   snapshot.manifest.members = std::move(members);
   ASSIGN_OR_RETURN(const std::vector<std::string> names, DatabaseFiles(env, path));
-  for (const std::string& name : names) {
-    RETURN_IF_ERROR(SyncFile(env, fmt::format("{}/{}", path, name)));
-    ASSIGN_OR_RETURN(SnapshotFile file, Describe(env, path, name, checksums));
+  ASSIGN_OR_RETURN(const std::vector<WrittenFile> files, DescribeCopy(env, path, names));
+  for (const WrittenFile& written : files) {
+    RETURN_IF_ERROR(SyncFile(env, path + "/" + written.name));
+    ASSIGN_OR_RETURN(SnapshotFile file, Describe(env, path, written, checksums));
     snapshot.manifest.files.push_back(std::move(file));
   }
   RETURN_IF_ERROR(WriteFileAtomically(env, fmt::format("{}/{}", path, kManifestName),
@@ -138,16 +147,23 @@ absl::StatusOr<Snapshot> VerifySnapshot(rocksdb::Env* env, const std::string& pa
                       "manifest; take a new snapshot, or run the restore again",
                       path, names.size(), files.size());
   }
-  for (const SnapshotFile& expected : files) {
-    ASSIGN_OR_RETURN(const SnapshotFile found, Describe(env, path, expected.name, checksums));
-    if (found.bytes == expected.bytes && found.crc32c == expected.crc32c) continue;
-    return MakeStatus(absl::StatusCode::kDataLoss,
-                      "{}/{} is damaged: it has {} bytes with checksum {:08x} instead of {} bytes "
-                      "with checksum {:08x}; take a new snapshot, or run the restore again",
-                      path, expected.name, found.bytes, found.crc32c, expected.bytes,
-                      expected.crc32c);
+  const absl::Status compared = CompareFiles(env, snapshot, names, checksums);
+  if (compared.ok()) return snapshot;
+  if (!absl::IsDataLoss(compared)) return compared;
+  return MakeStatus(compared.code(), "{}; take a new snapshot, or run the restore again",
+                    Message(compared));
+}
+
+absl::Status VerifyAsWritten(rocksdb::Env* env, const std::string& path,
+                             const SnapshotManifest& manifest) {
+  std::vector<std::string> names;
+  for (const SnapshotFile& file : manifest.files) names.push_back(file.name);
+  ASSIGN_OR_RETURN(const std::vector<WrittenFile> written, DescribeCopy(env, path, names));
+  for (size_t i = 0; i < names.size(); ++i) {
+    if (written[i].crc32c == manifest.files[i].crc32c) continue;
+    RETURN_IF_ERROR(CheckedFile(env, path, written[i]).ReadAll().status());
   }
-  return snapshot;
+  return absl::OkStatus();
 }
 
 absl::Status PlaceSnapshot(rocksdb::Env* env, const Snapshot& snapshot, const std::string& target) {

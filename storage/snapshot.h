@@ -7,6 +7,7 @@
 #pragma once
 
 #include <cstdint>
+#include <functional>
 #include <string>
 #include <string_view>
 #include <vector>
@@ -40,6 +41,8 @@ struct SnapshotManifest {
 struct Snapshot {
   std::string path;
   SnapshotManifest manifest;
+  // SnapshotReader tells the source of the snapshot about errors, because they share their files.
+  std::function<void(const absl::Status&)> on_read_error = {};
 };
 
 std::string EncodeManifest(const SnapshotManifest& manifest);
@@ -50,15 +53,19 @@ absl::StatusOr<SnapshotManifest> DecodeManifest(std::string_view bytes);
 // disk that has written it. RocksDB still verifies each block that it reads.
 enum class Checksums { kAllFiles, kSmallFiles };
 
-// Completes the snapshot in the directory `path`: reads every file once, syncs everything and
-// writes `path`/MANIFEST.kvd.
+// Completes the snapshot in the directory `path`: compares every file with the checksums from the
+// time of writing, syncs everything and writes `path`/MANIFEST.kvd.
 absl::StatusOr<Snapshot> WriteManifest(rocksdb::Env* env, const std::string& path,
                                        Position position, std::string members,
                                        Checksums checksums = Checksums::kAllFiles);
-// Reads the manifest in `path` and verifies the size and checksum of every file. If a file is
-// missing, damaged or not in the manifest, the error says which one.
+// Reads the manifest in `path` and compares every file with it, and with the checksums from the
+// time of writing. If a file is missing, damaged or not in the manifest, the error says which one.
 absl::StatusOr<Snapshot> VerifySnapshot(rocksdb::Env* env, const std::string& path,
                                         Checksums checksums = Checksums::kAllFiles);
+// For files in `path` that are known to match `manifest`: checks that they were sound when the
+// manifest was made. Release 0.1.0 made manifests of damaged files.
+absl::Status VerifyAsWritten(rocksdb::Env* env, const std::string& path,
+                             const SnapshotManifest& manifest);
 // Moves the snapshot's files to the new directory `target` on the same disk, durably. The
 // snapshot's directory is gone when it returns. After a crash either the snapshot or the target is
 // complete.

@@ -9,7 +9,7 @@
 #include <utility>
 
 #include "absl/status/statusor.h"
-#include "storage/files.h"
+#include "storage/checked_file.h"
 #include "storage/snapshot.h"
 
 namespace kv {
@@ -22,15 +22,14 @@ class SnapshotReader {
       : env_(env), snapshot_(std::move(snapshot)) {}
 
   // Returns the next bytes, in the order of the manifest: at most kSnapshotPieceBytes, from one
-  // file. Empty at the end.
+  // file. Empty at the end. DataLoss: a file no longer matches the manifest.
   absl::StatusOr<std::string> Next();
 
  private:
   rocksdb::Env* const env_;
   const Snapshot snapshot_;
   size_t file_ = 0;
-  uint64_t offset_ = 0;
-  std::optional<InputFile> open_;
+  std::optional<CheckedFile> open_;
 };
 
 }  // namespace kv

@@ -119,6 +119,13 @@ absl::Status Replay::OpenBase() {
   const Snapshot snapshot{.path = options_.directory + "/base",
                           .manifest = plan_.manifest.snapshot};
   RETURN_IF_ERROR(Download(snapshot.path));
+  const absl::Status sound = VerifyAsWritten(options_.env, snapshot.path, snapshot.manifest);
+  if (absl::IsDataLoss(sound)) {
+    return archive::DamagedObject(
+        planner_.archive().UrlOf(plan_.base.Name()),
+        fmt::format("was made from a damaged state ({})", Message(sound)));
+  }
+  RETURN_IF_ERROR(sound);
   KvMachineOptions machine;
   machine.env = options_.env;
   machine.data_dir = options_.directory;

@@ -784,10 +784,16 @@ absl::StatusOr<Snapshot> KvMachine::Take(const std::string& path) {
 absl::StatusOr<KvMachine::Copied> KvMachine::Copy(const std::string& path) {
   ASSIGN_OR_RETURN(const View view, Checkpoint(path));
   ASSIGN_OR_RETURN(const Metadata metadata, ReadMetadata(view, options_.machine_version));
-  Copied copied{.snapshot = {}, .head = view.head(), .cluster_version = metadata.cluster_version};
-  ASSIGN_OR_RETURN(copied.snapshot, WriteManifest(options_.env, path, copied.head.applied,
-                                                  raft::Encode(metadata.members)));
-  return copied;
+  absl::StatusOr<Snapshot> snapshot =
+      WriteManifest(options_.env, path, view.head().applied, raft::Encode(metadata.members));
+  CheckOriginals(snapshot.status());
+  RETURN_IF_ERROR(snapshot.status());
+  snapshot->on_read_error = [weak = std::weak_ptr(store())](const absl::Status& error) {
+    if (const auto original = weak.lock()) original->CheckOriginals(error);
+  };
+  return Copied{.snapshot = *std::move(snapshot),
+                .head = view.head(),
+                .cluster_version = metadata.cluster_version};
 }
 
 absl::StatusOr<KvMachine::Copied> KvMachine::CopyWith(std::span<const EntryPtr> entries,

@@ -129,6 +129,8 @@ class KvMachine : public Machine {
   // Only the files of such a copy, which takes a short time at any size. See Mvcc. No copy is made
   // of a state that is known to be damaged.
   absl::StatusOr<View> Checkpoint(const std::string& path);
+  // Takes an error from reading such files. See Database.
+  void CheckOriginals(const absl::Status& error) const { store()->CheckOriginals(error); }
   // A copy with further entries applied, which must follow applied(). The machine itself does not
   // change. Uses the temporary directories `path`.base and `path`.state.
   absl::StatusOr<Copied> CopyWith(std::span<const EntryPtr> entries, const std::string& path);

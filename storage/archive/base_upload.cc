@@ -12,7 +12,8 @@ namespace kv::archive {
 absl::StatusOr<BaseUpload> BaseUpload::Begin(const Archive& archive, const Checkpoint& checkpoint,
                                              Reuse reuse) {
   BaseUpload upload(archive, checkpoint);
-  ASSIGN_OR_RETURN(upload.names_, ListDirectory(checkpoint.env, checkpoint.path));
+  ASSIGN_OR_RETURN(const auto names, ListDirectory(checkpoint.env, checkpoint.path));
+  ASSIGN_OR_RETURN(upload.files_, DescribeCopy(checkpoint.env, checkpoint.path, names));
   ASSIGN_OR_RETURN(const std::vector<Base> bases, archive.ListBases());
   ASSIGN_OR_RETURN(upload.stored_, archive.ListFiles());
   upload.base_ = {.serial = bases.empty() ? 1 : bases.back().serial + 1,
@@ -32,8 +33,8 @@ absl::StatusOr<BaseUpload> BaseUpload::Begin(const Archive& archive, const Check
 }
 
 absl::StatusOr<bool> BaseUpload::Step() {
-  if (const size_t done = manifest_.objects.size(); done < names_.size()) {
-    RETURN_IF_ERROR(AddFile(names_[done]));
+  if (const size_t done = manifest_.objects.size(); done < files_.size()) {
+    RETURN_IF_ERROR(AddFile(files_[done]));
     return false;
   }
   ASSIGN_OR_RETURN(const std::vector<Base> bases, archive_.ListBases());
@@ -44,11 +45,12 @@ absl::StatusOr<bool> BaseUpload::Step() {
   return true;
 }
 
-absl::Status BaseUpload::AddFile(const std::string& name) {
+absl::Status BaseUpload::AddFile(const WrittenFile& written) {
+  const std::string& name = written.name;
   const std::string path = checkpoint_.path + "/" + name;
   SnapshotFile file{.name = name};
   Sha256 sum;
-  for (InputFile input(checkpoint_.env, path);;) {
+  for (CheckedFile input(checkpoint_.env, checkpoint_.path, written);;) {
     ASSIGN_OR_RETURN(const std::string piece, input.Next());
     if (piece.empty()) break;
     sum.Append(MUTANT("backup.files_named_by_name") ? name : piece);
@@ -62,7 +64,7 @@ absl::Status BaseUpload::AddFile(const std::string& name) {
   std::string object = reusable_[content];
   if (!is_stored(object)) object = fmt::format("{}_{}", NumberName(base_.serial), content);
   if (!is_stored(object)) {
-    InputFile input(checkpoint_.env, path);
+    CheckedFile input(checkpoint_.env, checkpoint_.path, {name, file.bytes, file.crc32c});
     RETURN_IF_ERROR(archive_.Put(kFilesFolder + object, [&input] { return input.Next(); }));
     uploaded_bytes_ += file.bytes;
   }

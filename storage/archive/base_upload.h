@@ -8,6 +8,7 @@
 #include <vector>
 
 #include "storage/archive/archive.h"
+#include "storage/checked_file.h"
 
 namespace kv::archive {
 
@@ -37,11 +38,11 @@ class BaseUpload {
  private:
   BaseUpload(const Archive& archive, const Checkpoint& checkpoint)
       : archive_(archive), checkpoint_(checkpoint) {}
-  absl::Status AddFile(const std::string& name);
+  absl::Status AddFile(const WrittenFile& written);
 
   Archive archive_;
   Checkpoint checkpoint_;
-  std::vector<std::string> names_;               // Of the checkpoint's files.
+  std::vector<WrittenFile> files_;               // The files of the checkpoint.
   std::map<std::string, std::string> reusable_;  // Names of objects by the hash of their content.
   Archive::Files stored_;
   Base base_;

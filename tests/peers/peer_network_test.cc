@@ -690,8 +690,9 @@ TEST_CASE("a snapshot that is corrupt on the sender's disk is refused and leaves
   rotten[2'000'000] = 'c';
   REQUIRE(WriteFileAtomically(rocksdb::Env::Default(), snapshot.path + "/big", rotten).ok());
   CHECK(!SendAndWait(a, snapshot));
-  CHECK(NothingIn(b.scratch.path("incoming")));
-  // One that is shorter than its manifest says breaks off at the sender.
+  // The sender breaks off, and the receiver learns of it later.
+  while (!NothingIn(b.scratch.path("incoming"))) std::this_thread::yield();
+  // The same happens if a file is shorter than the manifest says.
   REQUIRE(WriteFileAtomically(rocksdb::Env::Default(), snapshot.path + "/big", "short").ok());
   CHECK(!SendAndWait(a, snapshot));
   CHECK(b.snapshots.Now().empty());

@@ -13,6 +13,8 @@
 #include <fstream>
 #include <thread>
 
+#include "storage/backup.h"
+#include "storage/checked_file.h"
 #include "storage/database.h"
 #include "storage/disk_watch.h"
 #include "storage/files.h"
@@ -274,6 +276,11 @@ TEST_CASE("flushes, compactions and new write-ahead logs are not taken for damag
       while (!stop.stop_requested()) {
         status.Update(victim.Scrub());
         status.Update(victim.database->CheckFilesExist());
+        if (victim.kind == Kind::kLog) continue;
+        const std::string copy = victim.directory.path("copy");
+        status.Update(victim.database->Checkpoint(copy).status());
+        status.Update(WriteManifest(WatchedDisk(), copy, {}, "").status());
+        fs::remove_all(copy);
       }
     });
     for (size_t i = 0; i < 600; ++i) {
@@ -288,6 +295,72 @@ TEST_CASE("flushes, compactions and new write-ahead logs are not taken for damag
   const auto late = *victim.database->Scrub();
   Must(victim.Reopen());
   CHECK(late->bytes_left() == 0);
+}
+
+absl::Status Save(const Snapshot& snapshot, const std::string& path) {
+  BackupSource source(WatchedDisk(), snapshot, {.manifest = snapshot.manifest});
+  ASSIGN_OR_RETURN(BackupFile file, BackupFile::Create(WatchedDisk(), path));
+  while (true) {
+    ASSIGN_OR_RETURN(const BackupSource::Piece piece, source.Next());
+    if (piece.bytes.empty()) return file.Finish();
+    RETURN_IF_ERROR(file.Append(piece.bytes));
+  }
+}
+
+TEST_CASE("damage does not leave a database, whenever it happens") {
+  const Kind kind = GENERATE(Kind::kState, Kind::kOldState);
+  const int step = GENERATE(0, 1, 2);
+  for (const std::string part : {"CURRENT", "MANIFEST-", ".sst", ".blob"}) {
+    CAPTURE(kind, step, part);
+    const Victim victim(kind);
+    const std::string name = victim.Names(part).back();
+    const fs::path copy = victim.directory.path("copy");
+    const absl::Status status = [&] {
+      if (step == 0) Inflict(Harm::kFlip, victim.Newest(part));
+      RETURN_IF_ERROR(victim.database->Checkpoint(copy).status());
+      if (step == 1) Inflict(Harm::kFlip, copy / name);
+      ASSIGN_OR_RETURN(const Snapshot snapshot, WriteManifest(WatchedDisk(), copy, {}, ""));
+      if (step == 2) Inflict(Harm::kFlip, copy / name);
+      return Save(snapshot, victim.directory.path("backup"));
+    }();
+    CheckNames(status, name);
+    victim.database->CheckOriginals(status);
+    CHECK((victim.reports > 0) == (step == 0 || IsDataFile(name)));  // These are hard links.
+  }
+}
+
+TEST_CASE("damage is found in a snapshot and a backup whose manifest was made after it") {
+  const Kind kind = GENERATE(Kind::kState, Kind::kOldState);
+  const Harm harm = GENERATE(Harm::kFlip, Harm::kCut);
+  rocksdb::Env* const env = WatchedDisk();
+  for (const std::string part : {"", "end", "CURRENT", "MANIFEST-", ".sst", ".blob"}) {
+    const Victim victim(kind);
+    victim.Put("d", "");
+    Must(victim.database->Flush());
+    const fs::path copy = victim.directory.path("copy");
+    Must(victim.database->Checkpoint(copy).status());
+    if (part == "end") {
+      const fs::path manifest = copy / victim.Names("MANIFEST").back();
+      fs::resize_file(manifest, fs::file_size(manifest) - 60);
+    } else if (!part.empty()) {
+      Inflict(harm,
+              copy / (part == ".sst" ? victim.Names(part).front() : victim.Names(part).back()));
+    }
+    Snapshot snapshot{.path = copy, .manifest = {}};
+    const std::vector<std::string> names = *ListDirectory(env, copy);
+    for (const std::string& name : names) {
+      const WrittenFile file = *MeasureFile(env, copy, name);
+      snapshot.manifest.files.push_back({name, file.bytes, *file.crc32c});
+    }
+    Must(WriteFileAtomically(env, copy / kManifestName, EncodeManifest(snapshot.manifest)));
+    const absl::Status received = VerifySnapshot(env, copy).status();
+    const std::string backup = victim.directory.path("backup");
+    Must(Save(snapshot, backup));
+    const absl::Status read = ReadBackup(env, backup, SumCheck::kYes).status();
+    CAPTURE(kind, harm, part, Describe(received), Describe(read));
+    CHECK(received.code() == (part.empty() ? absl::StatusCode::kOk : absl::StatusCode::kDataLoss));
+    CHECK(read.code() == received.code());
+  }
 }
 
 TEST_CASE("an unreadable sector is damage, but a lack of resources is not") {

@@ -196,12 +196,10 @@ class Database {
   // one level further down at each call. May wait for the compaction of one file per family. False:
   // a compaction is running, so nothing was begun. Only for databases without a write-ahead log.
   virtual absl::StatusOr<bool> Reclaim() = 0;
-  virtual absl::StatusOr<std::unique_ptr<ScrubPass>> Scrub() const {
-    return nullptr;
-  }  // Any thread.
+  virtual absl::StatusOr<std::unique_ptr<ScrubPass>> Scrub() const = 0;  // Any thread.
   // DataLoss if a file that the next start needs is missing, replaced or too short. Reads no rows,
   // so it is quick. Any thread.
-  virtual absl::Status CheckFilesExist() const { return absl::OkStatus(); }
+  virtual absl::Status CheckFilesExist() const = 0;
   virtual uint64_t SizeOnDisk() const = 0;  // Size of the live files, in bytes.
   // An estimate of the bytes that the database must still rewrite to merge its files.
   virtual uint64_t CompactionDebt() const { return 0; }

@@ -55,6 +55,10 @@ class MemoryDatabase final : public Database {
     return absl::UnimplementedError("no files here");
   }
   absl::StatusOr<bool> Reclaim() override { return true; }
+  absl::StatusOr<std::unique_ptr<ScrubPass>> Scrub() const override {
+    return absl::UnimplementedError("there are no files");
+  }
+  absl::Status CheckFilesExist() const override { return absl::OkStatus(); }
   uint64_t SizeOnDisk() const override { return 0; }
   DatabaseMemory Memory() const override { return {}; }
   absl::Status ReleaseBuffers() override { return absl::OkStatus(); }

@@ -23,7 +23,7 @@ def fill(cluster):
     """Writes VALUES, and gets them into the files of all members."""
     lines = (json.dumps({"key": base64.b64encode(key.encode()).decode(), "value": base64.b64encode(value).decode()})
              for key, value in VALUES.items())
-    cluster.kvctl("import", stdin="\n".join(lines) + "\n")
+    cluster.kvctl("import", "-", stdin="\n".join(lines) + "\n")
     cluster.await_caught_up()
     for member in cluster.members:
         cluster.kvctl("snapshot", "save", str(member.folder / "saved.db"), endpoints=member.endpoint)

@@ -518,6 +518,30 @@ def s08(options):
         return [*said, load.report()]
 
 
+def s08_damage(options):
+    """the state of a pod is damaged, and then its log"""
+    said = []
+    with Release(options, "kvd-s08-damage") as release:
+        release.install()
+        cluster, ids = release.cluster_id(), release.ids()
+        with release.load() as load:
+            for files, keeps_id in ("state-*/*.sst", True), ("log/*.log", False):
+                settle(load)
+                release.hold_down("kvd-1")
+                release.in_volume("kvd-1", f"for file in /volume/data/member/{files}; do echo x > $file; done")
+                began = time.monotonic()
+                release.k("delete", "pod", "kvd-1", "--grace-period=0", "--force")
+                await_condition("a repair", lambda: "the damaged files are replaced" in release.log("kvd-1") or "none")
+                release.await_members(3)
+                release.ready(3)
+                if (release.ids() == ids) != keeps_id:
+                    raise Failed(f"after damage in {files}, the members are {release.ids()}; they were {ids}")
+                said.append(f"{files.partition('/')[0].rstrip('-*')} repaired in {time.monotonic() - began:.0f} s")
+            settle(load)
+        judge(release, load, cluster, 3)
+        return [*said, load.report()]
+
+
 def chaos(options, command, node, *others):
     """Does something to a machine. Skipped: there is no driver for it."""
     if not options.chaos:
@@ -1603,7 +1627,7 @@ ALL = {
     "S02": s02,
     "S03": s03,
     "S04": s04, "S05": s05, "S06": s06, "S06b": s06b, "S07": s07, "S08": s08,
-    "S08-machine": s08_machine,
+    "S08-machine": s08_machine, "S08-damage": s08_damage,
     "S09": s09,
     "S10": s10, "S10-fork": s10_fork, "S10-backup": s10_backup, "S11": s11,
     "S12": s12, "S13": s13, "S14": s14,

@@ -71,12 +71,16 @@ absl::StatusOr<Backlog::Part> Backlog::Read(Index after, uint64_t bytes_max) con
   Part part{.prev = begin.before, .entries = {}};
   uint64_t taken = 0;
   ByteReader reader(read.ToStringView());
-  for (Index index = begin.before.index + 1; !reader.AtEnd(); ++index) {
+  for (Index index = begin.before.index + 1;; ++index) {
+    if (reader.AtEnd() && read.size() == size) return part;
     const Term term = reader.U64();
     const auto kind = static_cast<EntryKind>(reader.U8());
     const uint32_t checksum = reader.U32();
     const std::string_view data = reader.Bytes();
     if (!reader.ok()) break;
+    // A wrong term in `prev` would look to the follower like a fork of the committed log.
+    if (index == after && MakeEntry(index, term, kind, std::string(data))->checksum != checksum)
+      break;
     if (index <= after) {
       part.prev = {.index = index, .term = term};
       continue;
@@ -87,7 +91,6 @@ absl::StatusOr<Backlog::Part> Backlog::Read(Index after, uint64_t bytes_max) con
     if (entry->checksum != checksum) break;
     part.entries.push_back(std::move(entry));
   }
-  if (reader.AtEnd()) return part;
   return MakeStatus(absl::StatusCode::kDataLoss, "{} is corrupt after entry {}", path_, after);
 }
 

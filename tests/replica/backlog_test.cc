@@ -83,6 +83,9 @@ TEST_CASE("a backlog refuses gaps, can be cleared, and reports corruption") {
       .seekp(30)
       .put('y');
   CHECK(backlog.Read(30, 1'000'000).status().code() == absl::StatusCode::kDataLoss);
+  CHECK(absl::IsDataLoss(backlog.Read(31, 0).status()));
+  std::filesystem::resize_file(place.path("backlog"), 0);
+  CHECK(absl::IsDataLoss(backlog.Read(30, 1'000'000).status()));
 }
 
 }  // namespace kv

@@ -229,8 +229,13 @@ absl::StatusOr<uint64_t> FileBytes(rocksdb::Env* env, const std::string& path) {
 }
 
 absl::StatusOr<bool> FileExists(rocksdb::Env* env, const std::string& path) {
-  const rocksdb::Status status = env->FileExists(path);
-  if (status.IsNotFound()) return false;
+  rocksdb::Status status = env->FileExists(path);
+  if (status.IsNotFound()) {
+    // RocksDB says the same if permission is denied, and a missing file may count as damage.
+    uint64_t unused = 0;
+    status = env->GetFileSize(path, &unused);
+    if (status.ToString().find(std::strerror(EACCES)) == std::string::npos) return false;
+  }
   RETURN_IF_ERROR(FromRocks(status, fmt::format("cannot access {}", path)));
   return true;
 }

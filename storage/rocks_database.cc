@@ -821,9 +821,8 @@ absl::Status DescribeOpenFailure(rocksdb::Env* env, const std::string& path,
 // one.
 absl::Status CheckPresence(rocksdb::Env* env, const std::string& path, bool create_if_missing) {
   ASSIGN_OR_RETURN(const bool directory, FileExists(env, path));
-  // FileExists would take a lack of permissions for a missing file.
-  absl::Status current = FileBytes(env, path + "/CURRENT").status();
-  if (!absl::IsNotFound(current)) return current;
+  ASSIGN_OR_RETURN(const bool current, FileExists(env, path + "/CURRENT"));
+  if (current) return absl::OkStatus();
   if (directory) {
     ASSIGN_OR_RETURN(const std::vector<std::string> names, ListDirectory(env, path));
     for (const std::string& name : names) {

@@ -16,6 +16,9 @@ inline constexpr StatusTag kDiskErrorTag{"kvd/disk-error"};
 // The message that a client gets instead begins with these words.
 inline constexpr char kDiskErrorText[] = "this member has an error of its disk";
 
+// In Maintenance.Status, the error of a member that serves an old state because of damage.
+inline constexpr char kStalledText[] = "damaged disk; the member cannot apply its log";
+
 inline absl::Status DiskError(absl::Status status) {
   return kDiskErrorTag.AddTo(std::move(status));
 }

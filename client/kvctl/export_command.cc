@@ -3,6 +3,7 @@
 #include <cstdio>
 #include <optional>
 
+#include <algorithm>
 #include "client/kvctl/commands.h"
 #include "client/kvctl/go_text.h"
 #include "client/kvctl/json_lines.h"
@@ -17,6 +18,18 @@ namespace {
 
 constexpr client::Method<kvd::v1::SalvageRequest, kvd::v1::SalvageResponse> kSalvage{
     "/kvd.v1.Browse/Salvage", client::Kind::kRead};
+
+// A stalled member has all its keys, but at a revision before writes that it has acknowledged.
+absl::StatusOr<bool> WarnOfSkippedWrites(const Session& session, client::Client& client,
+                                         int64_t revision) {
+  const auto status =
+      client.CallAndWait(client::kStatus, pb::StatusRequest(), session.call_options());
+  RETURN_IF_ERROR(status.status);
+  if (std::ranges::count(status.response.errors(), kStalledText) == 0) return false;
+  Warn(
+      fmt::format("skipped the writes after revision {}, which the member cannot apply", revision));
+  return true;
+}
 
 // Exports the readable keys of `rest`, and names the others. `saved` keys are exported already.
 Outcome ExportReadable(const Session& session, client::Client& client, const pb::RangeRequest& rest,
@@ -57,7 +70,8 @@ Outcome ExportReadable(const Session& session, client::Client& client, const pb:
     request.set_revision(page.response.revision());
   }
   if (gap) report_gap();
-  if (keys + ranges == 0) return kOk;
+  ASSIGN_OR_RETURN(const bool stalled, WarnOfSkippedWrites(session, client, request.revision()));
+  if (keys + ranges == 0 && !stalled) return kOk;
   return Fail(kPartial, fmt::format("the export of revision {} is partial (keys saved: {}, keys "
                                     "skipped: {}, ranges skipped: {})",
                                     request.revision(), saved, keys, ranges));
@@ -92,7 +106,12 @@ Outcome RunExport(const Arguments& arguments) {
               ". Export from another member, or add --skip-unreadable to save the readable keys");
     }
     RETURN_IF_ERROR(AsGeneralError(pair.status()));
-    if (*pair == nullptr) return kOk;
+    if (*pair == nullptr) {
+      if (!skips) return kOk;
+      ASSIGN_OR_RETURN(const bool stalled,
+                       WarnOfSkippedWrites(session, *client, pages->revision()));
+      return stalled ? kPartial : kOk;
+    }
     Print(FormatLine(**pair));
     if (std::ferror(stdout) != 0) return kInputOutput;  // main() reports the error.
     if (pages->ends_page()) request.set_key((*pair)->key() + '\0');

@@ -15,6 +15,7 @@
 #include "server/services/answers.h"
 #include "server/services/validate.h"
 #include "storage/backup.h"
+#include "storage/disk_error.h"
 #include "storage/disk_watch.h"
 #include "storage/files.h"
 
@@ -109,7 +110,8 @@ void MaintenanceService::Status(const Call&, StatusRequest, Done<StatusResponse>
   if (const std::optional<DiskHang> hang = FindDiskHang()) {
     response.add_errors(fmt::format("slow disk: {}", hang->text));
   }
-  if (replica.core.repair) response.add_errors("damaged disk");
+  const bool is_stalled = context_->machine().health() == raft::Health::kStalled;
+  if (replica.core.repair) response.add_errors(is_stalled ? kStalledText : "damaged disk");
   const Maintenance maintenance = context_->machine().maintenance();
   for (const RaisedAlarm& alarm : maintenance.alarms) response.add_errors(AlarmText(alarm));
   response.set_dbsizeinuse(bytes);  // There is nothing that a defragmentation would free.

@@ -187,6 +187,21 @@ class SelfRepairTest(unittest.TestCase):
             await_sound(cluster)
             self.assertEqual(cluster.kvctl("get", "later").stdout, "later\nx\n")
 
+    def test_a_single_member_that_cannot_replay_its_log_says_what_is_missing(self):
+        with Cluster(1).start() as cluster:
+            fill(cluster)
+            member, = cluster.members
+            for key in "before", "k150", "after":
+                cluster.kvctl("put", key, "x")
+            member.stop()
+            flip_value(member, "k150")
+            member.start()
+            await_advice(cluster, "cannot apply any write after revision")
+            self.assertIn("damaged", cluster.kvctl("get", "after", check=False, timeout="2s").stderr)
+            export = cluster.kvctl("export", "a", "c", "--skip-unreadable", check=False)
+            self.assertEqual((export.returncode, len(export.stdout.splitlines())), (7, 1))
+            self.assertIn("skipped the writes after revision", export.stderr)
+
     def test_a_single_member_is_sound_again_when_its_files_are_put_back(self):
         with Cluster(1).start() as cluster:
             fill(cluster)

@@ -8,7 +8,7 @@ kv_module(storage
 # The versioned map over a Database.
 kv_module(mvcc
   SRCS keys.cc key_record.cc record_cache.cc counts.cc past.cc values.cc walk.cc batch.cc view.cc live_bytes.cc mvcc.cc
-       compactor.cc reclaim.cc new_cluster.cc users.cc key_search.cc
+       compactor.cc reclaim.cc new_cluster.cc users.cc key_search.cc lineage.cc
   DEPS kv_storage absl::status absl::statusor fmt::fmt)
 add_subdirectory(archive)
 add_subdirectory(etcd)

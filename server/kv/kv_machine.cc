@@ -346,6 +346,7 @@ absl::StatusOr<KvMachine::Metadata> KvMachine::ReadMetadata(const View& view,
   ASSIGN_OR_RETURN(const std::optional<std::string> version, view.GetMetadata(kClusterVersionRow));
   if (version) metadata.cluster_version = ByteReader(*version).U32();
   RETURN_IF_ERROR(CheckMachineVersion("the state", metadata.cluster_version, machine_version));
+  ASSIGN_OR_RETURN(metadata.lineage, Lineage::Read(view));
   ASSIGN_OR_RETURN(Users users, UsersOf(view));
   ASSIGN_OR_RETURN(const std::optional<std::string> tokens_row, view.GetMetadata(kTokensRow));
   std::optional<TokenEnds> token_ends = DecodeTokenEnds(tokens_row.value_or(""));
@@ -500,6 +501,13 @@ void KvMachine::UndoPending(std::shared_ptr<const Users> users,
   pending_.token_ends = std::move(token_ends);
 }
 
+// It raises the cluster version to at least 1, which every cluster has.
+const std::string& LandmarkCommand() {
+  static const auto* command =
+      new std::string(EncodeCommand(kvd::internal::CLUSTER_VERSION, "\x08\x01"));
+  return *command;
+}
+
 std::vector<Reply> KvMachine::Apply(std::span<const Committed> run) {
   if (health() == raft::Health::kStalled) return {};
   const std::shared_ptr<Mvcc> store = this->store();
@@ -538,6 +546,9 @@ std::vector<Reply> KvMachine::Apply(std::span<const Committed> run) {
     batch.AddCost(replies.back().body.size());
     applied = entry.position();
     digest = FoldEntry(digest, entry, batch);
+    if (pending_.lineage.Advance(entry, digest, entry.data.starts_with(LandmarkCommand()))) {
+      batch.SetMetadata(kLineageRow, pending_.lineage.Encode());
+    }
     if (record_) recorded.push_back({&entry, batch.revision(), digest, batch.head().time_ms});
   }
   if (record_) record_(head, recorded);

@@ -30,6 +30,7 @@
 #include "server/kv/state_directory.h"
 #include "server/raft/members.h"
 #include "server/replica/machine.h"
+#include "storage/lineage.h"
 #include "storage/mvcc.h"
 
 namespace etcdserverpb {
@@ -49,6 +50,9 @@ struct AppliedEntry {
   uint64_t digest = 0;
   int64_t time_ms = 0;
 };
+
+// A command that changes nothing, but is always a landmark of the Lineage.
+const std::string& LandmarkCommand();
 
 struct KvMachineOptions {
   rocksdb::Env* env = nullptr;
@@ -215,6 +219,7 @@ class KvMachine : public Machine {
     Maintenance maintenance;
     std::shared_ptr<const Users> users;
     std::shared_ptr<const TokenEnds> token_ends;
+    Lineage lineage;
   };
 
   KvMachine(KvMachineOptions options, StateDirectory directory, std::shared_ptr<Mvcc> store,

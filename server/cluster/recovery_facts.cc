@@ -5,6 +5,7 @@
 
 #include "base/mark.h"
 #include "server/cluster/slots.h"
+#include "storage/lineage.h"
 
 namespace kv::cluster {
 namespace {
@@ -62,11 +63,18 @@ const NodeStatus* NewestDisk(const RecoveryFacts& facts, uint64_t cluster_id) {
   return newest;
 }
 
+bool HasForked(const RecoveryFacts& facts, const BackupEnd& backup) {
+  return backup.error.empty() && std::ranges::any_of(facts.backups, [&](const BackupEnd& other) {
+           return other.error.empty() && other.cluster_id != backup.cluster_id &&
+                  IsSameCluster(other.cluster_id, backup.cluster_id);
+         });
+}
+
 const BackupEnd* NewerBackup(const RecoveryFacts& facts, const NodeStatus& disk) {
   if (MUTANT("recovery.backup_overlooked")) return nullptr;
   const BackupEnd* newest = nullptr;
   for (const BackupEnd& backup : facts.backups) {
-    if (backup.cluster_id != disk.cluster_id) continue;
+    if (!IsSameCluster(backup.cluster_id, disk.cluster_id) || HasForked(facts, backup)) continue;
     const Position last = newest == nullptr ? disk.holds->last : newest->last;
     // A deposed leader may have a longer log, of entries that were never committed.
     bool has_later_term = backup.last.term > last.term;

@@ -32,6 +32,9 @@ struct RecoveryFacts {
 // Keeps one entry for each process and each backup, and their order. An answer replaces a failure.
 RecoveryFacts WithoutDuplicates(const RecoveryFacts& facts);
 
+// Whether the cluster has further timelines. Its backups then cannot be compared with a disk.
+bool HasForked(const RecoveryFacts& facts, const BackupEnd& backup);
+
 // The disk of this cluster that has the newest log, or null.
 const NodeStatus* NewestDisk(const RecoveryFacts& facts, uint64_t cluster_id);
 

@@ -13,6 +13,7 @@
 #include "server/cluster/force.h"
 #include "server/cluster/fork.h"
 #include "server/replica/forward.h"
+#include "storage/lineage.h"
 
 namespace kv::cluster {
 namespace {
@@ -50,6 +51,13 @@ class RecoveryPlanner {
       : facts_(facts), deployment_(deployment) {}
 
   RecoveryPlan Plan() && {
+    for (const BackupEnd& backup : facts_.backups) {
+      if (!HasForked(facts_, backup)) continue;
+      Step(
+          "the backup has forked: timeline {0:x} (revision {1}) may have your newest data, or that "
+          "of a copy. Check it with \"kvctl backup history\" and --cluster-id {0:x}",
+          backup.cluster_id, backup.revision);
+    }
     std::set<uint64_t> clusters;
     for (const NodeStatus* disk : disks_) clusters.insert(disk->cluster_id);
     const auto superseded = std::ranges::find_if(disks_, &NodeStatus::superseded_by);
@@ -414,7 +422,7 @@ class RecoveryPlanner {
   void AddHigherBackups(uint64_t cluster_id, int64_t revision,
                         const std::vector<Ancestor>& ancestors) {
     for (const BackupEnd& backup : facts_.backups) {
-      if (backup.cluster_id == cluster_id || revision >= backup.revision) continue;
+      if (IsSameCluster(backup.cluster_id, cluster_id) || revision >= backup.revision) continue;
       if (std::ranges::count(ancestors, backup.cluster_id, &Ancestor::cluster_id) > 0) continue;
       Step(
           "check the backup of cluster {0:x}, which has the higher revision {1}. If that is your "

@@ -22,6 +22,7 @@
 #include "server/cluster/force.h"
 #include "server/cluster/recovery_plan.h"
 #include "server/replica/forward.h"
+#include "storage/lineage.h"
 #include "tests/script.h"
 
 namespace kv::cluster {
@@ -104,7 +105,8 @@ class RecoveryVocabulary {
   std::string AddBackup(const ScriptLine& line) {
     BackupEnd end{.url = "s3://b/p?region=r",
                   .key_file = "/key",
-                  .cluster_id = IdOf(line.Get("cluster", "1")),
+                  .cluster_id = TimelineId(IdOf(line.Get("cluster", "1")),
+                                           std::stoull(line.Get("timeline", "0"))),
                   .error = line.Get("error", "")};
     if (end.error.empty()) {
       end.last = LastOf(line);

@@ -90,19 +90,32 @@ Outcome RestoreArchive(ReplayJob& job) {
 
 // Adds a row for each chain of the archive.
 absl::Status AddChains(const archive::Archive& archive, std::vector<Row>& rows) {
-  ASSIGN_OR_RETURN(const Planner planner, Planner::Open(archive));
-  ASSIGN_OR_RETURN(const auto verifications, archive.ListVerifications());
+  ASSIGN_OR_RETURN(Planner planner, Planner::Open(archive));
+  ASSIGN_OR_RETURN(const archive::Inventory inventory, planner.Inspect(UINT64_MAX));
+  for (const std::string& damage : inventory.damage) Warn(damage);
   if (const absl::Status complete = planner.CheckComplete(); !complete.ok()) Warn(Text(complete));
-  for (const archive::Chain& chain : planner.Chains()) {
-    std::string verified;
-    for (const archive::Verification& one : verifications) {
-      if (one.base < chain.begin.index || one.through > chain.end.index) continue;
-      verified = std::max(verified, archive::TimeText(one.time));
-    }
+  const archive::ArchiveHead head = planner.head().value_or(archive::ArchiveHead());
+  std::vector<archive::Chain> chains = planner.Chains();
+  if (!planner.has_key() && !chains.empty()) {
+    Warn(fmt::format(
+        "the backup of {:x} is listed by names and sizes only; add its --key-file to check it",
+        archive.cluster_id()));
+    // Only the cluster could tell that a base lacks files.
+    archive::Chain& last = chains.back();
+    if (head.HasHole() && last.begin.index < head.first.index && head.first.index <= last.end.index)
+      last.begin = head.first;
+  }
+  if (head.promised != 0 && !chains.empty() && chains.back().begin.index > head.promised) {
+    Warn(fmt::format("the backup of {:x} has a hole before {}", archive.cluster_id(),
+                     PointText(chains.back().begin)));
+  }
+  for (const archive::Chain& chain : chains) {
+    const absl::Time verified = LastVerified(chain, inventory.verifications);
     rows.push_back({fmt::format("{:x}", archive.cluster_id()), archive::TimeText(chain.begin.time),
                     archive::TimeText(chain.end.time), std::to_string(chain.begin.revision),
                     std::to_string(chain.end.revision), std::to_string(chain.bases.size()),
-                    verified});
+                    verified == absl::UnixEpoch() ? "" : archive::TimeText(verified),
+                    planner.has_key() ? "yes" : "no"});
   }
   return absl::OkStatus();
 }
@@ -113,9 +126,12 @@ Outcome ListArchives(const Arguments& arguments) {
   ASSIGN_OR_RETURN(const auto store, StoreOf(arguments));
   const absl::StatusOr<std::vector<uint64_t>> clusters = archive::ListClusters(*store);
   if (!clusters.ok()) return ExitWith(clusters.status());
+  ASSIGN_OR_RETURN(const archive::Keyring keys, BackupKeysOf(arguments));
   std::vector<Row> rows;
   for (const uint64_t id : *clusters) {
-    const absl::Status added = AddChains({store.get(), id, archive::Keyring(), Warn}, rows);
+    const uint64_t first = *std::ranges::find_if(*clusters, std::bind_front(IsSameCluster, id));
+    if (first != id) Warn(archive::DescribeFork({first, id}));
+    const absl::Status added = AddChains({store.get(), id, keys, Warn}, rows);
     if (!added.ok()) return ExitWith(added);
   }
   std::ranges::sort(rows, {}, [](const Row& row) { return row[1]; });
@@ -123,12 +139,12 @@ Outcome ListArchives(const Arguments& arguments) {
   for (Row& row : rows) {
     objects.push_back(
         fmt::format(R"({{"cluster_id":"{}","from_time":"{}","to_time":"{}","from_revision":{},)"
-                    R"("to_revision":{},"bases":{},"verified":"{}"}})",
-                    row[0], row[1], row[2], row[3], row[4], row[5], row[6]));
-    if (row.back().empty()) row.back() = "never";
+                    R"("to_revision":{},"bases":{},"verified":"{}","checked":{}}})",
+                    row[0], row[1], row[2], row[3], row[4], row[5], row[6], row[7] == "yes"));
+    if (row[6].empty()) row[6] = "never";
   }
-  const Row head = {"cluster id",  "from",  "to",      "from revision",
-                    "to revision", "bases", "verified"};
+  const Row head = {"cluster id",  "from",  "to",       "from revision",
+                    "to revision", "bases", "verified", "checked"};
   const Format format = session.style().format;
   Print(format == Format::kJson    ? fmt::format("[{}]\n", fmt::join(objects, ","))
         : format == Format::kTable ? Table(head, rows)
@@ -209,11 +225,14 @@ Command BackupCommand() {
       {.name = "list",
        .summary = "Shows from when to when a continuous backup can restore",
        .arguments = "<url>",
-       .text = "Prints a line for each cluster, and a further one after each gap. It reads the "
-               "names of the objects,\nnot their content, and needs no key.\n\n"
+       .text = "Prints a line for each cluster or timeline, and a further one after each gap. It "
+               "leaves out objects\nthat it finds incomplete or forged. Without the key, it sees "
+               "only names and sizes, and prints \"no\"\nunder CHECKED. Only `kvctl backup verify` "
+               "reads all that a restore needs.\n\n"
                "Examples:\n"
-               "  kvctl backup list s3://bucket/prefix",
-       .flags = {TextFlag("key-file", "not needed")},
+               "  kvctl backup list s3://bucket/prefix --key-file backup.key",
+       .flags = {TextFlag("key-file",
+                          "the --backup-key-file of kvd (default: $KVD_BACKUP_KEY_FILE)")},
        .run = ListArchives,
        .offline = true});
   std::ranges::sort(children, {}, &Command::name);

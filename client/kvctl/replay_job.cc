@@ -51,6 +51,12 @@ absl::StatusOr<std::unique_ptr<ObjectStore>> StoreOf(const Arguments& arguments)
   return OpenObjectStore(url, ProcessVariables(), &InterruptFlag());
 }
 
+absl::StatusOr<archive::Keyring> BackupKeysOf(const Arguments& arguments) {
+  const std::string path = arguments.Given("key-file") ? arguments.String("key-file")
+                                                       : EnvironmentVariable("KVD_BACKUP_KEY_FILE");
+  return archive::Keyring::Read(rocksdb::Env::Default(), path);
+}
+
 absl::StatusOr<archive::Target> TargetOf(const Arguments& arguments, const std::string& side) {
   const std::string time = side + "-time";
   const std::string revision = side + "-revision";
@@ -72,20 +78,12 @@ Outcome RunReplayJob(std::string_view verb, const std::function<Outcome(ReplayJo
   rocksdb::Env* const env = OwnerEnv();
   ASSIGN_OR_RETURN(const auto store, StoreOf(arguments));
   ASSIGN_OR_RETURN(const archive::Target target, TargetOf(arguments, "to"));
-  const std::string key_file = arguments.Given("key-file")
-                                   ? arguments.String("key-file")
-                                   : EnvironmentVariable("KVD_BACKUP_KEY_FILE");
-  ASSIGN_OR_RETURN(const archive::Keyring keys,
-                   archive::Keyring::Read(rocksdb::Env::Default(), key_file));
+  ASSIGN_OR_RETURN(const archive::Keyring keys, BackupKeysOf(arguments));
   const uint64_t cluster_id = ParseNumber<uint64_t>(arguments.String("cluster-id"), 16).value_or(0);
   if (cluster_id == 0 && arguments.Given("cluster-id")) {
     return Refused("--cluster-id must be an id that \"kvctl backup list\" prints");
   }
-  const auto find = [&](uint64_t id) {
-    return archive::Archive::Find(store.get(), id, keys, Warn);
-  };
-  auto found = find(cluster_id != 0 ? cluster_id : usual_cluster);
-  if (absl::IsNotFound(found.status()) && usual_cluster != 0) found = find(cluster_id);
+  const auto found = archive::Archive::Find(store.get(), cluster_id, keys, Warn, usual_cluster);
   absl::StatusOr<archive::Planner> planner =
       found.ok() ? archive::Planner::Open(*found) : found.status();
   if (!planner.ok()) return AsGeneralError(planner.status());

@@ -21,6 +21,7 @@ Flag ScratchFlag();
 
 // Opens the URL that is the only argument, or else $KVD_BACKUP_URL.
 absl::StatusOr<std::unique_ptr<ObjectStore>> StoreOf(const Arguments& arguments);
+absl::StatusOr<archive::Keyring> BackupKeysOf(const Arguments& arguments);
 // Reads the flags --SIDE-time and --SIDE-revision.
 absl::StatusOr<archive::Target> TargetOf(const Arguments& arguments, const std::string& side);
 

@@ -86,7 +86,7 @@ class Revert {
     const auto run = [&](ReplayJob& job) -> Outcome {
       if (arguments_.Given("rev")) job.options.target.revision = range_.revision();
       const uint64_t origin = job.planner.archive().cluster_id();
-      if (origin != cluster && !arguments_.Given("cluster-id")) {
+      if (!IsSameCluster(origin, cluster) && !arguments_.Given("cluster-id")) {
         other_cluster_ = origin;
         Warn(fmt::format("the backup is of cluster {:x}, but kvctl is connected to cluster {:x}",
                          origin, cluster));
@@ -96,7 +96,7 @@ class Revert {
         range_.set_revision(replay.plan().end.revision);
         return Run();
       });
-      if (origin != cluster ||
+      if (!IsSameCluster(origin, cluster) ||
           !absl::StrContains(outcome.status().message(), "cannot be restored;")) {
         return outcome;
       }

@@ -71,10 +71,13 @@ std::string BackupLine(const kvd::v1::ClusterStatusResponse& status) {
   if (!status.has_backup()) return "";
   const kvd::v1::ContinuousBackup& backup = status.backup();
   if (backup.restorable_time() == 0) return "Backup: nothing is known to be restorable yet\n";
-  return fmt::format("Backup: restorable up to {} (revision {}{}); last verified: {}{}\n",
+  const std::string first =
+      fmt::format(", back to {} (revision {}{})", TimeOr(backup.first_time(), ""),
+                  backup.first_revision(), backup.has_hole() ? ", after a hole" : "");
+  return fmt::format("Backup: restorable up to {} (revision {}{}){}; last verified: {}{}\n",
                      TimeOr(backup.restorable_time(), ""), backup.restorable_revision(),
-                     backup.lag_seconds() == 0 ? ", all writes" : "",
-                     TimeOr(backup.verified_time(), "never"),
+                     backup.lag_seconds() == 0 && !backup.has_hole() ? ", all writes" : "",
+                     backup.first_time() != 0 ? first : "", TimeOr(backup.verified_time(), "never"),
                      backup.encrypted() ? "" : "; not encrypted");
 }
 
@@ -154,10 +157,13 @@ std::string ClusterJson(const std::string& context, const ClusterSurvey& cluster
   if (!status.has_backup()) return out + "}\n";
   const kvd::v1::ContinuousBackup& backup = status.backup();
   return out + fmt::format(R"(,"backup":{{"restorable_time":"{}","restorable_revision":{},)"
-                           R"("lag_seconds":{},"verified_time":"{}"}}}})"
+                           R"("lag_seconds":{},"verified_time":"{}","first_time":"{}",)"
+                           R"("first_revision":{},"has_hole":{},"timeline":"{:x}"}}}})"
                            "\n",
                            TimeOr(backup.restorable_time(), ""), backup.restorable_revision(),
-                           backup.lag_seconds(), TimeOr(backup.verified_time(), ""));
+                           backup.lag_seconds(), TimeOr(backup.verified_time(), ""),
+                           TimeOr(backup.first_time(), ""), backup.first_revision(),
+                           backup.has_hole(), backup.timeline());
 }
 
 std::string ClusterFields(const std::vector<Row>& rows) {

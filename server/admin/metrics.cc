@@ -251,6 +251,13 @@ void AddBackup(const kvd::v1::ContinuousBackup& backup, MetricsPage& page) {
                 backup.restorable_time());
   page.AddGauge("kvd_backup_restorable_revision", "Newest revision that the backup can restore.",
                 backup.restorable_revision());
+  page.AddGauge("kvd_backup_first_timestamp_seconds",
+                "Time from which the backup can restore every state. 0: not known.",
+                backup.first_time());
+  page.AddGauge("kvd_backup_has_hole", "1 if the backup lacks states within its retention.",
+                backup.has_hole());
+  page.AddGauge("kvd_backup_other_timelines", "Other histories of this cluster in the backup.",
+                backup.other_timelines_size());
   page.AddGauge("kvd_backup_lag_seconds",
                 "Approximate age of the oldest write that the backup cannot restore yet.",
                 backup.lag_seconds());

@@ -34,6 +34,16 @@ absl::Status Failed(std::string_view what, const absl::Status& status) {
   return status.ok() ? status : MakeStatus(status.code(), "{}: {}", what, Message(status));
 }
 
+// A verification runs in another process, so only the text of its error names the damaged object.
+// If it names none, RocksDB has refused the files of the base.
+std::string Culprit(const archive::Archive& archive, const absl::Status& error,
+                    const archive::Base& base) {
+  const std::string folder = archive.UrlOf("");
+  const size_t at = Message(error).find("the object " + folder);
+  if (at == std::string::npos) return base.Name();
+  return Split(Message(error).substr(Message(error).find(folder, at) + folder.size()), ' ').front();
+}
+
 absl::Status NoSpaceError() {
   return absl::ResourceExhaustedError("the disk of this member is short of space; enlarge it");
 }
@@ -53,7 +63,7 @@ void Bases::Close() {
   loop_->Stop();
 }
 
-void Bases::Follow(const std::optional<archive::ArchiveHead>& head) {
+void Bases::Follow(const std::optional<archive::ArchiveHead>& head, uint64_t timeline) {
   const MutexLock lock(mutex_);
   head_ = head;
   if (!head) {
@@ -61,6 +71,7 @@ void Bases::Follow(const std::optional<archive::ArchiveHead>& head) {
     interrupted_ = true;
   } else if (!working_ && !closed_) {
     working_ = true;
+    timeline_ = timeline;
     interrupted_ = false;
     loop_->Post([this] { Work(); });
   }
@@ -131,22 +142,23 @@ absl::Status Bases::TryWork() {
     return absl::FailedPreconditionError(
         "this member makes no base while it has the alarm CORRUPT");
   }
-  ASSIGN_OR_RETURN(const archive::Archive archive, parts_.OpenArchive());
+  ASSIGN_OR_RETURN(const archive::Archive archive, OpenArchive());
   const absl::Duration now = parts_.runtime.Uptime();
   if (now >= next_check_ || NeedsCheck() || archive.keys().id() != checked_key_) {
     checked_key_ = archive.keys().id();
     next_check_ = now + std::min(kCheckIntervals * options.interval,
                                  archive::BaseInterval(options.retention) / 2);
-    ASSIGN_OR_RETURN(const archive::Inventory inventory, archive::ListInventory(archive));
-    ASSIGN_OR_RETURN(const std::string reason, WhyNewBase(archive, inventory));
-    changed_();
+    ASSIGN_OR_RETURN(const archive::Inventory inventory,
+                     Check(archive, !NeedsCheck() && backoff_ == absl::ZeroDuration()));
+    const std::string reason = WhyNewBase(archive, inventory);
     expired_ = Failed("cannot delete expired objects",
                       archive::DeleteExpired(archive, inventory, options.retention, parts_.Now(),
-                                             now - std::min(now, newest_since_)));
+                                             now - std::min(now, newest_since_),
+                                             options.verify_interval != absl::ZeroDuration()));
     if (!reason.empty()) {
       if (backoff_ == absl::ZeroDuration())
         spdlog::info("backup: making a base, because {}", reason);
-      return Failed("cannot make a base", BeginBase(archive));
+      return Failed("cannot make a base", BeginBase(archive, inventory.bases));
     }
   }
   if (now >= next_hash_) RETURN_IF_ERROR(RecordHash());
@@ -154,71 +166,102 @@ absl::Status Bases::TryWork() {
       absl::AbsDuration(parts_.Now() - findings().verified) < options.verify_interval) {
     verification_ = absl::OkStatus();
   } else if (now >= next_verification_) {
-    verification_ = Failed("the verification has failed", Verify());
+    verification_ = Failed("the verification has failed", Verify(archive));
   }
   return absl::OkStatus();
 }
 
-absl::StatusOr<std::string> Bases::WhyNewBase(const archive::Archive& archive,
-                                              const archive::Inventory& inventory) {
-  archive::Point last;
+absl::StatusOr<archive::Archive> Bases::OpenArchive() const {
+  return parts_.OpenArchive([this] {
+    const MutexLock lock(mutex_);
+    return timeline_;
+  }());
+}
+
+absl::StatusOr<archive::Inventory> Bases::Check(const archive::Archive& archive, bool scrubs) {
+  archive::ArchiveHead head;
   {
     const MutexLock lock(mutex_);
-    if (head_) last = head_->last;
+    if (interrupted_) return absl::AbortedError("the turn has ended");
+    head = *head_;
+    head.promised = std::max(head.promised, findings_.promised);
+    if (findings_.chain_end) head.damaged = findings_.damaged;
   }
-  const std::vector<archive::Base>& bases = inventory.bases;
-  std::vector<archive::Verification> verifications = inventory.verifications;
-  std::erase_if(verifications, [&bases](const archive::Verification& one) {
-    return std::ranges::none_of(bases, std::bind_front(&archive::Verification::IsOf, one));
-  });
-  const auto report = [&](const archive::Point& end) {
-    Report([&](Findings& found) {
-      found.chain_end = end;
-      found.complete = end.index != 0 && end.index >= last.index;
-      found.verified = verifications.empty() ? absl::UnixEpoch() : verifications.back().time;
-    });
+  ASSIGN_OR_RETURN(const Lineage lineage, Lineage::Read(parts_.machine.Latest()));
+  EntryClaim suspect;
+  bool diverged = false;
+  const auto visit = [&](const EntryClaim& claim) {
+    if (diverged) return;
+    diverged = lineage.Compare(claim) == Lineage::Match::kDiverged;
+    if (diverged || claim.index > suspect.index) suspect = claim;
   };
-  if (bases.empty()) {
-    report({});
-    return "the backup has none";
+  ASSIGN_OR_RETURN(
+      archive::Inventory inventory,
+      archive::TakeInventory(
+          archive, {.head = head, .scrub_from = scrubs ? scrub_from_ : 0, .visit = visit}));
+  if (scrubs) scrub_from_ = inventory.scrub_next;
+  if (std::exchange(logged_damage_, inventory.damage) != inventory.damage) {
+    for (const std::string& damage : inventory.damage) spdlog::warn("backup: {}", damage);
   }
+  const auto chains = archive::FindChains(inventory.bases, inventory.segments, head.last);
+  const archive::Chain chain = chains.empty() ? archive::Chain() : chains.back();
+  if (head.promised == 0 && !chains.empty()) head.promised = chains.front().begin.index;
+  // The states before an expired base may be deleted at any time, so they do not count.
+  archive::Point first = chain.begin;
+  for (const archive::Base& base : inventory.bases) {
+    if (parts_.Now() - base.created < parts_.options.retention) continue;
+    head.promised = std::max(head.promised, base.at.index);
+    if (base.at.index > first.index) first = base.at;
+  }
+  Report([&](Findings& found) {
+    found.chain_end = chain.end;
+    found.complete = chain.end.index != 0 && chain.end.index >= head.last.index;
+    found.suspect = suspect;
+    found.first = first;
+    found.promised = head.promised;
+    found.damaged = inventory.damaged;
+    found.verified = archive::LastVerified(chain, inventory.verifications);
+  });
+  changed_();
+  if (diverged) return absl::AbortedError("the archive has objects of another history");
+  return inventory;
+}
+
+std::string Bases::WhyNewBase(const archive::Archive& archive,
+                              const archive::Inventory& inventory) {
+  const std::vector<archive::Base>& bases = inventory.bases;
+  const std::vector<archive::Verification>& verifications = inventory.verifications;
+  if (damaged_) return "the verification has found damage";
+  if (bases.empty()) return "the backup has none that is usable";
   const archive::Base& newest = bases.back();
-  if (std::exchange(newest_serial_, newest.serial) != newest.serial) {
+  if (std::exchange(newest_, newest).serial != newest.serial)
     newest_since_ = parts_.runtime.Uptime();
-  }
-  const absl::StatusOr<archive::BaseManifest> manifest = archive.ReadManifest(newest);
-  const absl::Status usable =
-      manifest.ok() ? archive.CheckFiles(*manifest, inventory.files) : manifest.status();
-  if (archive::IsUnreadable(usable) || damaged_) {
-    report({});
-    if (archive::NeedsOtherKey(usable)) {
-      spdlog::warn("backup: the key file cannot decrypt the existing backup: {}", Message(usable));
-      return "the key has changed";
-    }
-    return usable.ok() ? "the verification has found damage" : std::string(Message(usable));
-  }
-  RETURN_IF_ERROR(usable);
-  ASSIGN_OR_RETURN(const auto segments, archive.ListSegments(newest.at.index));
-  const archive::Chain chain = archive::FindChains({newest}, segments, last).front();
-  report(chain.end);
+  if (newest.serial != inventory.listed_bases.back().serial) return "the newest one is not usable";
+  const archive::Chain chain = archive::FindChains({newest}, inventory.segments, {}).front();
   const Index applied = parts_.machine.applied().index;
-  if (chain.end.index < last.index) {
+  if (const Findings found = findings();
+      !found.complete || chain.end.index < found.chain_end->index) {
     return fmt::format("log entry {} is not in the backup", chain.end.index + 1);
   }
   if (newest.at.index > applied) return "";
-  if (manifest->key_id != archive.keys().id()) return "the key has changed";
-  if (ReplayTakesTooLong(chain, *manifest)) return "a restore would replay too many changes";
-  // An idle cluster makes bases only until the older states have expired.
-  const bool is_old = absl::AbsDuration(parts_.Now() - newest.created) >=
-                      archive::BaseInterval(parts_.options.retention);
+  if (inventory.newest.key_id != archive.keys().id()) return "the key has changed";
+  if (ReplayTakesTooLong(chain, inventory.newest)) return "a restore would replay too many changes";
+  const absl::Duration age = absl::AbsDuration(parts_.Now() - newest.created);
+  // The store may move old objects to cold storage.
+  if (age >= parts_.options.retention) return "the newest one is older than the retention";
+  // Otherwise an idle cluster makes bases only until the older states have expired.
+  const bool is_old = age >= archive::BaseInterval(parts_.options.retention);
   const bool is_only_state = std::ranges::all_of(bases, [&](const archive::Base& base) {
-    return base.at.index == applied ||
-           (&base != &newest && !verifications.empty() && verifications.back().IsOf(base));
+    const bool stays =
+        verifications.empty()
+            ? &base == &bases.front() && parts_.options.verify_interval != absl::ZeroDuration()
+            : verifications.back().IsOf(base);
+    return base.at.index == applied || (&base != &newest && stays);
   });
   return is_old && !is_only_state ? "the newest one is old" : "";
 }
 
-absl::Status Bases::BeginBase(const archive::Archive& archive) {
+absl::Status Bases::BeginBase(const archive::Archive& archive, std::vector<archive::Base> usable) {
   using archive::BaseUpload;
   const std::string path = CheckpointPath(parts_);
   upload_wanted_ = WhileHarmless();
@@ -231,11 +274,15 @@ absl::Status Bases::BeginBase(const archive::Archive& archive) {
   if (MUTANT("backup.base_has_time_of_upload")) at.time = parts_.Now();
   ASSIGN_OR_RETURN(const uint32_t hash,
                    view.WithCancel([this] { return IsOurTurn(); }).HashState());
-  ASSIGN_OR_RETURN(upload_,
-                   BaseUpload::Begin(archive,
-                                     {parts_.env, path, at, hash, parts_.Now(),
-                                      view.head().applied.term, parts_.machine.Ancestors()},
-                                     damaged_ ? BaseUpload::Reuse::kNo : BaseUpload::Reuse::kYes));
+  ASSIGN_OR_RETURN(const Lineage lineage, Lineage::Read(view));
+  std::erase_if(usable, [this](const archive::Base& base) {
+    return damaged_ || absl::AbsDuration(parts_.Now() - base.created) >= parts_.options.retention;
+  });
+  ASSIGN_OR_RETURN(upload_, BaseUpload::Begin(
+                                archive,
+                                {parts_.env, path, at, hash, parts_.Now(), view.head().applied.term,
+                                 parts_.machine.Ancestors(), lineage.LandmarkAt(at.index)},
+                                usable));
   return absl::OkStatus();
 }
 
@@ -247,18 +294,19 @@ absl::Status Bases::ContinueBase() {
   spdlog::info("backup: the base is complete: revision={} bytes={} uploaded_bytes={} took={}ms",
                upload_->base().at.revision, upload_->bytes(), upload_->uploaded_bytes(),
                absl::ToInt64Milliseconds(parts_.runtime.Uptime() - upload_begun_));
-  Report([this](Findings& found) {
-    found.chain_end = upload_->base().at;
-    found.complete = true;
-  });
-  changed_();
   if (std::exchange(damaged_, false)) {
     verification_ = absl::DataLossError(
         "a verification has found damage, so older states may be lost; a new base was made, and "
         "\"kvctl backup verify\" checks it");
   }
+  if (verification_.ok()) next_verification_ = {};  // The base may begin a new chain.
+  newest_ = upload_->base();
+  newest_since_ = parts_.runtime.Uptime();
+  // The next round is for the verification, even if another base is due by then.
+  next_check_ = std::max(next_check_, newest_since_ + parts_.options.interval);
   upload_.reset();
-  return absl::OkStatus();
+  ASSIGN_OR_RETURN(const archive::Archive archive, OpenArchive());
+  return Check(archive, /*scrubs=*/false).status();
 }
 
 absl::Status Bases::RecordHash() {
@@ -273,7 +321,7 @@ absl::Status Bases::RecordHash() {
   return absl::OkStatus();
 }
 
-absl::Status Bases::Verify() {
+absl::Status Bases::Verify(const archive::Archive& archive) {
   const absl::Duration begun = parts_.runtime.Uptime();
   const absl::Duration interval = parts_.options.verify_interval;
   next_verification_ = begun + interval / kVerificationTries;
@@ -287,7 +335,7 @@ absl::Status Bases::Verify() {
     return harmless() && !NeedsCheck() && parts_.runtime.Uptime() - begun < kVerificationMax;
   };
   const std::string path = parts_.directory + "/verification";
-  absl::Status status = parts_.options.verify(parts_.replica.cluster_id(), path, wanted);
+  absl::Status status = parts_.options.verify(archive.cluster_id(), path, wanted);
   RemoveDirectory(parts_.env, path).IgnoreError();
   next_check_ = begun;
   if (!status.ok() && NeedsCheck()) {  // A gap or the end of the turn may be the cause.
@@ -295,6 +343,9 @@ absl::Status Bases::Verify() {
     return absl::OkStatus();
   }
   damaged_ = absl::IsDataLoss(status);
+  if (damaged_) {
+    Report([&](Findings& found) { found.damaged.push_back(Culprit(archive, status, newest_)); });
+  }
   RETURN_IF_ERROR(status);
   Report([this](Findings& found) { found.verified = parts_.Now(); });
   changed_();

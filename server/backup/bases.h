@@ -1,4 +1,4 @@
-// The slow work of the member that uploads: it checks the newest chain, makes bases, deletes
+// The slow work of the member that uploads: it checks the chains, makes bases, deletes
 // expired objects, records hashes of the state, and verifies the archive.
 //
 // It has a sequence of its own, so that log entries are uploaded meanwhile. It decides by what the
@@ -9,6 +9,7 @@
 #include <memory>
 #include <optional>
 #include <string>
+#include <vector>
 
 #include "base/log_limit.h"
 #include "base/mutex.h"
@@ -26,11 +27,16 @@ class Bases {
 
   // Call it after each round of the Uploader, with the head if it is this member's turn. Begins the
   // work that is due. Without a head, it stops its work and forgets its findings.
-  void Follow(const std::optional<archive::ArchiveHead>& head);
+  void Follow(const std::optional<archive::ArchiveHead>& head, uint64_t timeline = 0);
 
   struct Findings {
     std::optional<archive::Point> chain_end;  // Of the newest base. Nothing: not checked yet.
     bool complete = false;                    // That chain reached the head.
+    EntryClaim suspect;  // An entry of another history in the archive, or else its last entry.
+    // The next five are for the fields of ArchiveHead.
+    archive::Point first;
+    Index promised = 0;
+    std::vector<std::string> damaged;
     archive::RecordedHash hash;
     absl::Time verified = absl::UnixEpoch();
     std::string error;
@@ -48,12 +54,14 @@ class Bases {
   void Work();
   absl::Status TryWork();
   void Finish(const absl::Status& status);
-  absl::StatusOr<std::string> WhyNewBase(const archive::Archive& archive,
-                                         const archive::Inventory& inventory);  // Empty: no reason.
-  absl::Status BeginBase(const archive::Archive& archive);
+  absl::StatusOr<archive::Archive> OpenArchive() const;
+  absl::StatusOr<archive::Inventory> Check(const archive::Archive& archive, bool scrubs);
+  std::string WhyNewBase(const archive::Archive& archive,
+                         const archive::Inventory& inventory);  // Empty: no reason.
+  absl::Status BeginBase(const archive::Archive& archive, std::vector<archive::Base> usable);
   absl::Status ContinueBase();
   absl::Status RecordHash();
-  absl::Status Verify();
+  absl::Status Verify(const archive::Archive& archive);
 
   const Parts& parts_;
   const std::function<void()> changed_;
@@ -64,7 +72,9 @@ class Bases {
   absl::Duration next_verification_;
   absl::Duration next_try_;
   absl::Duration backoff_;
-  uint64_t newest_serial_ = 0;  // Of the newest base, and since when this member knows it.
+  Index scrub_from_ = UINT64_MAX;
+  std::vector<std::string> logged_damage_;
+  archive::Base newest_;  // The newest usable base, and since when this member knows it.
   absl::Duration newest_since_;
   std::string checked_key_;    // The id of the key at the last check.
   absl::Status expired_;       // The result of the last retention,
@@ -77,6 +87,7 @@ class Bases {
 
   mutable Mutex mutex_;
   std::optional<archive::ArchiveHead> head_ ABSL_GUARDED_BY(mutex_);
+  uint64_t timeline_ ABSL_GUARDED_BY(mutex_) = 0;
   Findings findings_ ABSL_GUARDED_BY(mutex_);
   bool closed_ ABSL_GUARDED_BY(mutex_) = false;
   bool working_ ABSL_GUARDED_BY(mutex_) = false;

@@ -58,9 +58,9 @@ struct Parts {
   archive::Point PointOf(const Head& state) const {
     return {state.applied.index, state.revision, TimeOrNow(state.time_ms)};
   }
-  absl::StatusOr<archive::Archive> OpenArchive() const {
+  absl::StatusOr<archive::Archive> OpenArchive(uint64_t timeline) const {
     ASSIGN_OR_RETURN(archive::Keyring keys, options.read_keys());
-    return archive::Archive(options.store, replica.cluster_id(), std::move(keys));
+    return archive::Archive(options.store, timeline, std::move(keys));
   }
 };
 

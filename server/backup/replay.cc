@@ -60,6 +60,7 @@ absl::StatusOr<std::unique_ptr<Replay>> Replay::Run(archive::Planner& planner,
     std::unique_ptr<Replay> replay(new Replay(planner, options, *std::move(plan)));
     absl::Status made = replay->Make();
     if (made.ok()) return replay;
+    if (options.verify && archive::NeedsOtherKey(made)) return made;  // The key may have changed.
     if (planner.damage().size() == damaged) return made;
   }
 }
@@ -74,6 +75,12 @@ absl::Status Replay::Make() {
   RETURN_IF_ERROR(planner_.Avoid(plan_.base.Name(), OpenBase()));
   for (const archive::Segment& segment : plan_.segments) {
     RETURN_IF_ERROR(planner_.Avoid(segment.Name(), ApplySegment(segment)));
+  }
+  if (machine_->head().revision != plan_.end.revision) {
+    return MakeStatus(
+        absl::StatusCode::kDataLoss,
+        "a forged name under {} claims revision {}; \"kvctl backup list\" with the key finds it",
+        planner_.archive().UrlOf(""), plan_.end.revision);
   }
   return options_.verify ? ReadValues() : absl::OkStatus();
 }

@@ -31,6 +31,7 @@ absl::Status BeginAboveClusters(ObjectStore& store, RestoreOrder& order) {
   for (const uint64_t id : clusters.value_or(std::vector<uint64_t>())) {
     status.Update(RaiseToEndOf({&store, id, archive::Keyring()}, order.above));
   }
+  order.above = std::min(order.above, kRevisionMax / 2);  // A forged name must not stop a restore.
   if (status.ok()) return status;
   return MakeStatus(status.code(),
                     "the restored cluster may repeat the revisions of another one under {}: {}",

@@ -8,6 +8,7 @@
 #include "base/mark.h"
 #include "proto/internal/command.pb.h"
 #include "proto/kvd/v1/admin.pb.h"
+#include "server/backup/timelines.h"
 #include "server/kv/command.h"
 
 namespace kv::backup {
@@ -15,6 +16,7 @@ namespace {
 
 // A follower takes over when the head has not changed for so many intervals, although it should.
 constexpr int kTakeOverIntervals = 3;
+constexpr int kListTimelinesIntervals = 6;
 constexpr absl::Duration kQuorumDeadline = absl::Seconds(5);
 
 // The rest of the interval is for the upload.
@@ -29,13 +31,6 @@ void SetLastPoint(archive::ArchiveHead& head, archive::Point to, uint64_t digest
   if (to.revision == head.last.revision) to.time = std::max(to.time, head.last.time);
   head.last = to;
   head.digest = digest;
-}
-
-absl::Status OtherHistoryError(const archive::Archive& archive, Index index) {
-  return MakeStatus(absl::StatusCode::kFailedPrecondition,
-                    "{} describes another history of this cluster than this member has, at log "
-                    "entry {}; if the cluster runs on copies of disks, give it a new --backup-url",
-                    archive.UrlOf(archive::kHeadObject), index);
 }
 
 }  // namespace
@@ -80,12 +75,13 @@ void Uploader::Round() {
       spdlog::warn("backup: {}", Message(status));
   }
   // Bases works even after a failed upload, because its retention frees space in a full store.
-  bases_.Follow(uploads_ ? std::optional(head_) : std::nullopt);
+  bases_.Follow(uploads_ ? std::optional(head_) : std::nullopt, TimelineId());
   const bool complete = IsRestorable(parts_.machine.head(), stored_);
   const MutexLock lock(mutex_);
   const std::string error(Message(status.ok() ? authentic_ : status));
   if (error.empty() && !published_.error.empty()) spdlog::info("backup: the store works again");
-  published_ = {stored_, complete ? parts_.Now() : published_.complete_at, error};
+  published_ = {stored_, complete ? parts_.Now() : published_.complete_at, error, TimelineId(),
+                other_timelines_};
 }
 
 // An idle cluster may have no command with a time. The leader then proposes one without an effect:
@@ -98,10 +94,28 @@ void Uploader::GiveStateATime() {
                          });
 }
 
+// Without a sound leader, a damaged member goes on. Its entries do not come from its files, and
+// the backup may soon be the only copy.
+bool Uploader::StepsAside() const {
+  const std::optional<raft::RepairOffer> offer = parts_.replica.Status().core.repair;
+  return !parts_.machine.IsTrusted() || (offer && offer != raft::RepairOffer::kNone);
+}
+
 absl::Status Uploader::TryRound() {
-  ASSIGN_OR_RETURN(const archive::Archive archive, parts_.OpenArchive());
+  if (StepsAside()) {
+    uploads_ = false;
+    waiting_since_ = parts_.runtime.Uptime();
+    return absl::OkStatus();
+  }
+  if (head_.last.index == 0 || parts_.runtime.Uptime() >= next_choice_) {
+    // A member that knows its timeline uploads even if it cannot read the others.
+    if (absl::Status chosen = ChooseTimeline(); !chosen.ok() && head_.last.index == 0)
+      return chosen;
+  }
+  ASSIGN_OR_RETURN(const archive::Archive archive, parts_.OpenArchive(TimelineId()));
   encrypts_ = archive.keys().encrypts();
-  RETURN_IF_ERROR(LearnHead(archive));
+  ASSIGN_OR_RETURN(TimelineEnd end, ReadTimelineEnd(parts_, archive));
+  authentic_ = end.found.head ? end.found.authentic : absl::OkStatus();
   if (!encrypts_ && !authentic_.ok()) {
     uploads_ = false;
     return MakeStatus(absl::StatusCode::kFailedPrecondition,
@@ -109,51 +123,127 @@ absl::Status Uploader::TryRound() {
                       "--backup-key-file, or use a new --backup-url",
                       archive.UrlOf(""));
   }
-  if (StepsAside()) {
+  // The member's own head may be ahead of its machine, because the journal gets the entries first.
+  const bool is_known = end.claim.index == head_.last.index && end.claim.digest == head_.digest;
+  if (is_known || (end.last.index == 0 && head_.last.index != 0)) end.match = Lineage::Match::kSame;
+  // After a fork, a member joins a timeline only with a proof.
+  if (end.match == Lineage::Match::kUnknown && head_.last.index == 0 && !other_timelines_.empty()) {
+    return LeaveTimeline(archive, std::nullopt);
+  }
+  ASSIGN_OR_RETURN(const bool is_own, IsOwnHistory(archive, end.claim, end.match));
+  if (!is_own) {
     uploads_ = false;
-    journal_.DropThrough(head_.last.index);
+    waiting_since_ = parts_.runtime.Uptime();
     return absl::OkStatus();
   }
+  // Another history may have written objects at the same time as this one.
+  ASSIGN_OR_RETURN(const Lineage lineage, Lineage::Read(parts_.machine.Latest()));
+  const EntryClaim suspect = bases_.findings().suspect;
+  RETURN_IF_ERROR(IsOwnHistory(archive, suspect, lineage.Compare(suspect)).status());
+  LearnHead(end);
   RETURN_IF_ERROR(FillGap(archive));
   journal_.DropThrough(head_.last.index);
-  uploads_ = IsOurTurn();
-  if (uploads_) return Upload(archive);
-  if (parts_.replica.leading() && head_.last.index > parts_.replica.Status().last.index) {
-    return OtherHistoryError(archive, head_.last.index);
+  // A follower does not replace a head that it cannot authenticate. It may only lack a new key.
+  uploads_ = IsOurTurn() && (authentic_.ok() || parts_.replica.leading());
+  return uploads_ ? Upload(archive) : absl::OkStatus();
+}
+
+absl::Status Uploader::ChooseTimeline() {
+  const bool forks = fork_ == Fork::kConfirmed;
+  if (forks) fork_ = Fork::kNone;
+  ASSIGN_OR_RETURN(const Timelines found, ListTimelines(parts_, timeline_));
+  next_choice_ = parts_.runtime.Uptime() + kListTimelinesIntervals * parts_.options.interval;
+  const uint64_t before = timeline_;
+  if (!found.own.empty() && found.own.back() >= lowest_timeline_) {
+    lowest_timeline_ = timeline_ = found.own.back();
+  } else if (forks) {
+    lowest_timeline_ = timeline_ = found.unused;
+    spdlog::warn("backup: the history has forked; this cluster begins timeline {:x}", TimelineId());
+  } else if (head_.last.index == 0 && !found.all.empty()) {
+    timeline_ = std::max(timeline_, found.all.back());
   }
+  other_timelines_.clear();
+  for (const uint64_t number : found.all) {
+    if (number != timeline_)
+      other_timelines_.push_back(kv::TimelineId(parts_.replica.cluster_id(), number));
+  }
+  if (timeline_ == before) return absl::OkStatus();
+  head_ = stored_ = {};
+  uploads_ = false;
+  bases_.Follow(std::nullopt);
   return absl::OkStatus();
 }
 
-absl::Status Uploader::LearnHead(const archive::Archive& archive) {
-  ASSIGN_OR_RETURN(const archive::Archive::FoundHead found, archive.ReadHead());
-  authentic_ = found.head ? found.authentic : absl::OkStatus();
-  const archive::ArchiveHead read = found.head.value_or(archive::ArchiveHead());
-  if (read == stored_) return absl::OkStatus();
+absl::StatusOr<bool> Uploader::IsOwnHistory(const archive::Archive& archive,
+                                            const EntryClaim& claim, Lineage::Match match) {
+  const bool exceeds_log =
+      parts_.replica.leading() && claim.index > parts_.replica.Status().last.index;
+  if (match == Lineage::Match::kDiverged ||
+      (match == Lineage::Match::kNotAppliedYet && exceeds_log)) {
+    return LeaveTimeline(archive, claim);
+  }
+  return match != Lineage::Match::kNotAppliedYet;
+}
+
+// The leader first commits a landmark. After it, even a deposed leader has all entries that its own
+// cluster had uploaded. And the new timeline cannot end in the past of the other history.
+absl::Status Uploader::LeaveTimeline(const archive::Archive& archive,
+                                     std::optional<EntryClaim> claim) {
+  uploads_ = false;
+  next_choice_ = {};
+  const auto confirm = [this, claim, timeline = timeline_](const ProposalResult& result) {
+    fork_ = Fork::kNone;
+    const absl::StatusOr<Lineage> lineage = Lineage::Read(parts_.machine.Latest());
+    if (!lineage.ok() || timeline != timeline_) return;
+    if (result.error != ReplicaError::kNone || !parts_.replica.leading()) return;
+    const auto match = claim ? lineage->Compare(*claim) : Lineage::Match::kDiverged;
+    if (match == Lineage::Match::kSame || match == Lineage::Match::kUnknown) return;
+    if (head_.last.index != 0) lowest_timeline_ = timeline_ + 1;
+    fork_ = Fork::kConfirmed;
+    next_choice_ = {};
+    Round();
+  };
+  if (parts_.replica.leading() && fork_ == Fork::kNone) {
+    fork_ = Fork::kProposed;
+    parts_.replica.Propose(LandmarkCommand(), kQuorumDeadline,
+                           [this, confirm](ProposalResult result) {
+                             loop_->Post(std::bind_front(confirm, std::move(result)));
+                           });
+  }
+  return MakeStatus(absl::StatusCode::kFailedPrecondition,
+                    "{} has log entries that this member does not have; if they come from a copy "
+                    "of the cluster, the leader begins a new timeline",
+                    archive.UrlOf(""));
+}
+
+void Uploader::LearnHead(const TimelineEnd& end) {
+  const archive::Archive::FoundHead& found = end.found;
+  const bool believes =
+      found.authentic.ok() || (found.head && MUTANT("backup.forged_head_believed"));
+  const archive::ArchiveHead read = believes ? *found.head : archive::ArchiveHead();
+  if (!believes && head_.last.index == 0 && end.digest != 0) {
+    SetLastPoint(head_, end.last, end.digest);
+    head_.gap_through = end.last.index;
+  }
+  if (read == stored_) return;
   stored_ = read;
   stored_since_ = waiting_since_ = parts_.runtime.Uptime();
-  if (read.last.index >= head_.last.index || head_.last.index > parts_.machine.applied().index) {
+  if (read.last.index >= head_.last.index) {
     head_ = read;
-    return absl::OkStatus();
+    return;
   }
   // The stored head went back: a write arrived late, or the store lost objects. Check the chain.
-  if (!found.head) {
+  if (!believes) {
     spdlog::warn("backup: {}; check that the store is intact and mounted",
                  Message(found.authentic));
   }
   bases_.Follow(std::nullopt);
   head_.restorable = read.restorable;
-  return absl::OkStatus();
+  head_.first = read.first;
 }
 
 bool Uploader::SignOfLifeIsDue() const {
   return parts_.runtime.Uptime() - stored_since_ >= parts_.options.sign_of_life_interval;
-}
-
-// Without a sound leader, a damaged member goes on. Its entries do not come from its files, and
-// the backup may soon be the only copy.
-bool Uploader::StepsAside() const {
-  const std::optional<raft::RepairOffer> offer = parts_.replica.Status().core.repair;
-  return !parts_.machine.IsTrusted() || (offer && offer != raft::RepairOffer::kNone);
 }
 
 bool Uploader::IsOurTurn() {
@@ -226,9 +316,7 @@ absl::Status Uploader::Upload(const archive::Archive& archive) {
 absl::Status Uploader::MoveHead(const archive::Archive& archive, const archive::Point& to,
                                 uint64_t digest) {
   if (to.index == head_.last.index) {
-    if (digest == head_.digest) return absl::OkStatus();
-    uploads_ = false;
-    return OtherHistoryError(archive, to.index);
+    return digest == head_.digest ? absl::OkStatus() : LeaveTimeline(archive, std::nullopt);
   }
   if (head_.last.index != 0) {
     MARK("backup.gap");
@@ -248,14 +336,20 @@ absl::Status Uploader::WriteHead(const archive::Archive& archive) {
   if (found.chain_end) {
     const bool continues = found.complete && found.chain_end->index >= head_.gap_through;
     // A new base may be ahead of the head.
-    if (continues && found.chain_end->index <= head_.last.index) head_.restorable = head_.last;
-    if (!found.complete) head_.restorable = *found.chain_end;
+    if (!found.complete || (continues && found.chain_end->index <= head_.last.index)) {
+      head_.restorable = found.complete ? head_.last : *found.chain_end;
+      head_.first = found.first;
+      head_.promised = found.promised;
+    }
+    head_.damaged = found.damaged;
     head_.verified = found.verified;
   }
   if (found.hash.index > head_.hash.index && found.hash.index <= head_.last.index) {
     head_.hash = found.hash;
   }
   head_.uploader = parts_.replica.id();
+  ASSIGN_OR_RETURN(const Lineage lineage, Lineage::Read(parts_.machine.Latest()));
+  head_.landmark = lineage.LandmarkAt(head_.last.index);
   if (head_ == stored_ && authentic_.ok()) return absl::OkStatus();
   RETURN_IF_ERROR(archive.WriteHead(head_));
   if (stored_.uploader != head_.uploader) {
@@ -275,6 +369,11 @@ void Uploader::Describe(kvd::v1::ContinuousBackup& status) const {
   status.set_uploads(uploads_ && published_.head.uploader == parts_.replica.id());
   status.set_restorable_time(absl::ToUnixSeconds(restorable.time));
   status.set_restorable_revision(restorable.revision);
+  status.set_first_time(absl::ToUnixSeconds(published_.head.first.time));
+  status.set_first_revision(published_.head.first.revision);
+  status.set_has_hole(published_.head.HasHole());
+  status.set_timeline(published_.timeline);
+  for (const uint64_t id : published_.other_timelines) status.add_other_timelines(id);
   if (!IsRestorable(state, published_.head)) {
     const absl::Time now = parts_.Now();
     const absl::Time since = std::max(restorable.time, published_.complete_at);

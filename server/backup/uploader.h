@@ -7,7 +7,9 @@
 
 #include <atomic>
 #include <memory>
+#include <optional>
 #include <string>
+#include <vector>
 
 #include "base/log_limit.h"
 #include "server/backup/bases.h"
@@ -18,6 +20,8 @@ class ContinuousBackup;
 }
 
 namespace kv::backup {
+
+struct TimelineEnd;
 
 class Uploader {
  public:
@@ -37,9 +41,15 @@ class Uploader {
   void Tick();
   void Round();
   void GiveStateATime();
-  absl::Status TryRound();
-  absl::Status LearnHead(const archive::Archive& archive);
   bool StepsAside() const;
+  absl::Status TryRound();
+  uint64_t TimelineId() const { return kv::TimelineId(parts_.replica.cluster_id(), timeline_); }
+  absl::Status ChooseTimeline();
+  // Returns false if this member must apply more entries to tell, and fails if it has diverged.
+  absl::StatusOr<bool> IsOwnHistory(const archive::Archive& archive, const EntryClaim& claim,
+                                    Lineage::Match match);
+  absl::Status LeaveTimeline(const archive::Archive& archive, std::optional<EntryClaim> claim);
+  void LearnHead(const TimelineEnd& end);
   bool IsOurTurn();
   absl::Status FillGap(const archive::Archive& archive);
   absl::Status Upload(const archive::Archive& archive);
@@ -53,6 +63,11 @@ class Uploader {
   std::atomic<bool> encrypts_ = true;
 
   // Owned by the loop. Durations are uptimes.
+  uint64_t timeline_ = 0;                  // This is its number.
+  uint64_t lowest_timeline_ = 0;           // A member never returns to a timeline that it has left.
+  std::vector<uint64_t> other_timelines_;  // These are ids.
+  absl::Duration next_choice_;
+  enum class Fork { kNone, kProposed, kConfirmed } fork_ = Fork::kNone;
   archive::ArchiveHead head_;    // The newest that this member knows to be true.
   archive::ArchiveHead stored_;  // What it has last read or written.
   absl::Status authentic_;       // Whether that has a known key.
@@ -65,6 +80,8 @@ class Uploader {
     archive::ArchiveHead head = {};
     absl::Time complete_at;  // The last round in which all applied entries were restorable.
     std::string error = {};
+    uint64_t timeline = 0;
+    std::vector<uint64_t> other_timelines = {};
   };
   mutable Mutex mutex_;
   Published published_ ABSL_GUARDED_BY(mutex_);

@@ -222,6 +222,25 @@ void CheckBackup(Cluster& cluster) {
                "That is normal while a first or new base is uploaded. Otherwise check the object "
                "store, and look for `backup:` in the log of the leader.");
   }
+  if (backup.has_hole()) {
+    AddProblem(cluster, Problem::WARNING,
+               fmt::format("the backup has a hole: some states before revision {} cannot be "
+                           "restored, although their retention has not ended",
+                           backup.first_revision()),
+               "`kvctl backup list` with the key shows what is left. Look for `backup:` in the log "
+               "of the leader, and check what else changes objects in the store.");
+  }
+  if (!backup.other_timelines().empty()) {
+    AddProblem(
+        cluster, Problem::WARNING,
+        fmt::format("the backup has forked: this cluster uploads to timeline {:016x}, and another "
+                    "history of it is in {:016x}",
+                    backup.timeline(), fmt::join(backup.other_timelines(), ", ")),
+        fmt::format("A copy of a disk was started. Stop the cluster that you do not want, or give "
+                    "it another `--backup-url`. Then move the folder of its timeline out of the "
+                    "backup. To restore this cluster, use `--cluster-id={:x}`.",
+                    backup.timeline()));
+  }
   std::map<std::string, std::vector<std::string>> errors;
   for (const MemberStatus& member : cluster.members()) {
     if (!member.backup().error().empty()) errors[member.backup().error()].push_back(member.name());

@@ -72,11 +72,15 @@ void BackupSurvey::ReadStore(const std::shared_ptr<Request>& request, uint64_t f
   if (!ids.ok()) {
     add(ToBackupEnd(options, 0, ids.status()));
   } else {
-    std::erase(*ids, first);
-    if (first != 0) ids->insert(ids->begin(), first);
+    const auto is_first = [first](uint64_t id) { return IsSameCluster(id, first); };
+    if (first != 0 && std::ranges::none_of(*ids, is_first)) ids->push_back(first);
+    std::ranges::sort(*ids, {}, [&](uint64_t id) { return std::pair(!is_first(id), id); });
     for (const uint64_t id : *ids) {
       if (is_late()) return;
-      add(ToBackupEnd(options, id, archive::FindRestorableEnd({options.store, id, *keys})));
+      const auto end = archive::FindRestorableEnd({options.store, id, *keys});
+      add(ToBackupEnd(options, id, end));
+      // Either the head is forged, or the newest objects need a key that this member lacks.
+      if (end.ok() && archive::NeedsOtherKey(end->head)) add(ToBackupEnd(options, 0, end->head));
     }
   }
   RestoreOrder order;

@@ -52,6 +52,8 @@ absl::Status VerifyNewest(char** argv) {
   ASSIGN_OR_RETURN(
       archive::Planner planner,
       OpenPlanner(store.get(), argv[2], ParseNumber<uint64_t>(argv[3], 16).value_or(0)));
+  // The member reports what an inventory finds. A forged object must not fail each verification.
+  RETURN_IF_ERROR(planner.Inspect().status());
   const backup::ReplayOptions options{
       .env = rocksdb::Env::Default(), .directory = argv[4], .verify = true};
   ASSIGN_OR_RETURN(const auto replay, backup::Replay::Run(planner, options));

@@ -51,6 +51,11 @@ absl::StatusOr<std::vector<uint64_t>> ListClusters(ObjectStore& store) {
                     store.UrlOf(""));
 }
 
+std::string DescribeFork(const std::vector<uint64_t>& timelines) {
+  return fmt::format("the backup has forked: {:x} are different histories of one cluster",
+                     fmt::join(timelines, " and "));
+}
+
 Archive::Archive(ObjectStore* store, uint64_t cluster_id, Keyring keys, Warn warn)
     : store_(store),
       cluster_id_(cluster_id),
@@ -59,8 +64,13 @@ Archive::Archive(ObjectStore* store, uint64_t cluster_id, Keyring keys, Warn war
       warn_(std::move(warn)) {}
 
 absl::StatusOr<Archive> Archive::Find(ObjectStore* store, uint64_t cluster_id, Keyring keys,
-                                      Warn warn) {
+                                      Warn warn, uint64_t usual) {
   ASSIGN_OR_RETURN(const std::vector<uint64_t> ids, ListClusters(*store));
+  const uint64_t wanted = cluster_id != 0 ? cluster_id : usual != 0 ? usual : ids.front();
+  std::vector<uint64_t> timelines = ids;
+  std::erase_if(timelines, [wanted](uint64_t id) { return !IsSameCluster(id, wanted); });
+  if (timelines.size() > 1 && warn) warn(DescribeFork(timelines));
+  if (cluster_id == 0 && usual != 0 && timelines.size() == 1) cluster_id = timelines.front();
   if (cluster_id == 0 && ids.size() == 1) cluster_id = ids.front();
   if (std::ranges::count(ids, cluster_id) > 0) {
     return Archive(store, cluster_id, std::move(keys), std::move(warn));
@@ -85,6 +95,10 @@ absl::Status Archive::Put(const std::string& name, std::string content) const {
 
 absl::Status Archive::GetStored(const std::string& name, const ObjectStore::Sink& sink) const {
   const absl::Status status = store_->Get(folder_ + name, sink);
+  if (Message(status).find("InvalidObjectState") != std::string::npos) {
+    return DamagedObject(UrlOf(name),
+                         "is in cold storage; check the lifecycle rules of the bucket");
+  }
   return absl::IsNotFound(status) ? DamagedObject(UrlOf(name), "is missing") : status;
 }
 absl::Status Archive::Get(const std::string& name, const ObjectStore::Sink& content) const {
@@ -182,7 +196,19 @@ absl::StatusOr<std::vector<Object>> Archive::ListAs(const std::string& folder,
 }
 
 absl::StatusOr<std::vector<Base>> Archive::ListBases() const {
-  return ListAs<Base>(kBasesFolder, "");
+  ASSIGN_OR_RETURN(const std::vector<Base> listed, ListAs<Base>(kBasesFolder, ""));
+  // A forged name must not use up the serials, so only an authentic base may skip many.
+  constexpr uint64_t kSerialStepMax = 10'000'000;
+  std::vector<Base> bases;
+  for (const Base& base : listed) {
+    const bool skips = base.serial > (bases.empty() ? 0 : bases.back().serial) + kSerialStepMax;
+    const absl::Status read =
+        skips && keys_.encrypts() ? ReadManifest(base).status() : absl::OkStatus();
+    if (IsUnreadable(read)) continue;
+    RETURN_IF_ERROR(read);
+    bases.push_back(base);
+  }
+  return bases;
 }
 absl::StatusOr<std::vector<Segment>> Archive::ListSegments(Index ending_after) const {
   return ListAs<Segment>(kLogFolder, NumberName(ending_after + 1));

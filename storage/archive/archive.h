@@ -19,17 +19,19 @@
 
 namespace kv::archive {
 
-// The ids of the clusters that have an archive in the store.
+// The ids of the archives in the store. A cluster that has forked has one for each timeline.
 absl::StatusOr<std::vector<uint64_t>> ListClusters(ObjectStore& store);
+std::string DescribeFork(const std::vector<uint64_t>& timelines);
 
 class Archive {
  public:
   using Warn = std::function<void(const std::string&)>;
   // `store` must outlive this object. `warn` is told about foreign objects, and may be empty.
   Archive(ObjectStore* store, uint64_t cluster_id, Keyring keys, Warn warn = {});
-  // An existing archive. `cluster_id` may be 0 if the store has only one.
+  // An existing archive. `cluster_id` may be 0 if the store has only one, or if the cluster
+  // `usual` has exactly one.
   static absl::StatusOr<Archive> Find(ObjectStore* store, uint64_t cluster_id, Keyring keys,
-                                      Warn warn);
+                                      Warn warn, uint64_t usual = 0);
 
   uint64_t cluster_id() const { return cluster_id_; }
   const Keyring& keys() const { return keys_; }
@@ -48,7 +50,7 @@ class Archive {
   absl::StatusOr<std::string> ReadSegment(const Segment& segment) const;
   absl::StatusOr<BaseManifest> ReadManifest(const Base& base) const;
 
-  // The lists are in the order of the names.
+  // The lists are in the order of the names. Anybody may have made those names (inventory.h).
   absl::StatusOr<std::vector<Base>> ListBases() const;
   absl::StatusOr<std::vector<Segment>> ListSegments(Index ending_after) const;
   absl::StatusOr<std::vector<Verification>> ListVerifications() const;
@@ -61,6 +63,9 @@ class Archive {
   absl::Status Put(const std::string& name, ObjectStore::Source content) const;
   absl::Status Put(const std::string& name, std::string content) const;
   absl::Status Get(const std::string& name, const ObjectStore::Sink& content) const;
+  absl::Status Authenticate(const std::string& name) const {
+    return Get(name, [](std::string_view) { return absl::OkStatus(); });
+  }
   absl::Status Delete(const std::string& name) const { return store_->Delete(folder_ + name); }
   absl::Status List(const std::string& folder, const std::string& after,
                     const ObjectStore::Visit& visit) const {

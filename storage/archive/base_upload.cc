@@ -1,5 +1,7 @@
 #include "storage/archive/base_upload.h"
 
+#include <algorithm>
+
 #include "base/mark.h"
 #include "base/sha256.h"
 #include "base/status.h"
@@ -10,12 +12,11 @@ namespace kv::archive {
 // Only the files of the newest base and of unfinished uploads are used again. Another member may be
 // about to delete older ones.
 absl::StatusOr<BaseUpload> BaseUpload::Begin(const Archive& archive, const Checkpoint& checkpoint,
-                                             Reuse reuse) {
+                                             const std::vector<Base>& recent) {
   BaseUpload upload(archive, checkpoint);
   ASSIGN_OR_RETURN(const auto names, ListDirectory(checkpoint.env, checkpoint.path));
   ASSIGN_OR_RETURN(upload.files_, DescribeCopy(checkpoint.env, checkpoint.path, names));
   ASSIGN_OR_RETURN(const std::vector<Base> bases, archive.ListBases());
-  ASSIGN_OR_RETURN(upload.stored_, archive.ListFiles());
   upload.base_ = {.serial = bases.empty() ? 1 : bases.back().serial + 1,
                   .at = checkpoint.at,
                   .created = checkpoint.created};
@@ -23,9 +24,16 @@ absl::StatusOr<BaseUpload> BaseUpload::Begin(const Archive& archive, const Check
   upload.manifest_.hash = checkpoint.hash;
   upload.manifest_.ancestors = checkpoint.ancestors;
   upload.manifest_.key_id = archive.keys().id();
-  if (bases.empty() || reuse == Reuse::kNo) return upload;
+  upload.manifest_.landmark = checkpoint.landmark;
+  const auto is_recent = [&recent](uint64_t serial) {
+    return std::ranges::count(recent, serial, &Base::serial) > 0;
+  };
+  if (!bases.empty() && !is_recent(bases.back().serial)) return upload;
+  ASSIGN_OR_RETURN(upload.stored_, archive.ListFiles());
+  if (bases.empty()) return upload;
   if (const auto newest = archive.ReadManifest(bases.back()); newest.ok()) {
     for (const std::string& object : newest->objects) {
+      if (!is_recent(LeadingNumber(object).value_or(0))) continue;
       upload.reusable_[object.substr(object.find('_') + 1)] = object;
     }
   }
@@ -62,8 +70,10 @@ absl::Status BaseUpload::AddFile(const WrittenFile& written) {
     return stored_[object] == Keyring::SealedBytes(file.bytes);
   };
   std::string object = reusable_[content];
-  if (!is_stored(object)) object = fmt::format("{}_{}", NumberName(base_.serial), content);
-  if (!is_stored(object)) {
+  const bool reuses = is_stored(object);
+  if (!reuses) object = fmt::format("{}_{}", NumberName(base_.serial), content);
+  // No manifest vouches for the file of an unfinished upload, and anybody can guess its name.
+  if (!reuses && !(is_stored(object) && archive_.Authenticate(kFilesFolder + object).ok())) {
     CheckedFile input(checkpoint_.env, checkpoint_.path, {name, file.bytes, file.crc32c});
     RETURN_IF_ERROR(archive_.Put(kFilesFolder + object, [&input] { return input.Next(); }));
     uploaded_bytes_ += file.bytes;

@@ -22,10 +22,12 @@ class BaseUpload {
     absl::Time created = at.time;
     Term term = 0;  // The term of the entry `at`.
     std::string ancestors = {};
+    uint64_t landmark = 0;
   };
-  enum class Reuse { kYes, kNo };  // kNo: the files of earlier bases may be damaged.
+  // Reuses only files that were first uploaded for one of the `recent` bases, or since the newest
+  // base if that is one of them.
   static absl::StatusOr<BaseUpload> Begin(const Archive& archive, const Checkpoint& checkpoint,
-                                          Reuse reuse);
+                                          const std::vector<Base>& recent);
 
   // Uploads one file, or the manifest. Returns whether the base is complete. After an error, a new
   // upload finds the files of this one. Aborted: another member has made a base meanwhile.

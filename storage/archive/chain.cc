@@ -37,4 +37,12 @@ std::vector<Chain> FindChains(std::vector<Base> bases, const std::vector<Segment
   return chains;
 }
 
+absl::Time LastVerified(const Chain& chain, const std::vector<Verification>& verifications) {
+  absl::Time time = absl::UnixEpoch();
+  for (const Verification& one : verifications) {
+    if (one.base >= chain.begin.index && one.through <= chain.end.index) time = one.time;
+  }
+  return time;
+}
+
 }  // namespace kv::archive

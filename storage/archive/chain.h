@@ -21,4 +21,7 @@ struct Chain {
 std::vector<Chain> FindChains(std::vector<Base> bases, const std::vector<Segment>& segments,
                               const Point& head);
 
+// The time of the newest verification that lies within the chain, or 1970 if there is none.
+absl::Time LastVerified(const Chain& chain, const std::vector<Verification>& verifications);
+
 }  // namespace kv::archive

@@ -1,6 +1,7 @@
 #include "storage/archive/format.h"
 
 #include <fmt/format.h>
+#include <fmt/ranges.h>
 
 #include <array>
 #include <bit>
@@ -116,18 +117,27 @@ std::string ArchiveHead::Encode() const {
   PutU64(bytes, hash.index);
   PutU32(bytes, hash.value);
   PutU64(bytes, MillisOf(verified));
+  PutU64(bytes, landmark);
+  PutPoint(bytes, first);
+  PutU64(bytes, promised);
+  PutBytes(bytes, fmt::format("{}", fmt::join(damaged, " ")));
   return bytes;
 }
 std::optional<ArchiveHead> ArchiveHead::Decode(std::string_view bytes) {
   ByteReader reader(bytes);
-  const ArchiveHead head{.uploader = reader.U64(),
-                         .last = ReadPoint(reader),
-                         .digest = reader.U64(),
-                         .gap_after = reader.U64(),
-                         .gap_through = reader.U64(),
-                         .restorable = ReadPoint(reader),
-                         .hash = {reader.U64(), reader.U32()},
-                         .verified = ReadTime(reader)};
+  ArchiveHead head{.uploader = reader.U64(),
+                   .last = ReadPoint(reader),
+                   .digest = reader.U64(),
+                   .gap_after = reader.U64(),
+                   .gap_through = reader.U64(),
+                   .restorable = ReadPoint(reader),
+                   .hash = {reader.U64(), reader.U32()},
+                   .verified = ReadTime(reader)};
+  if (reader.AtEnd()) return head;
+  head.landmark = reader.U64();
+  head.first = ReadPoint(reader);
+  head.promised = reader.U64();
+  if (const auto names = reader.Bytes(); !names.empty()) head.damaged = Split(names, ' ');
   return reader.ok() ? std::optional(head) : std::nullopt;
 }
 
@@ -137,7 +147,8 @@ std::string BaseManifest::Encode() const {
   for (const std::string& object : objects) PutBytes(bytes, object);
   PutU32(bytes, hash);
   PutBytes(bytes, key_id);
-  if (!ancestors.empty()) PutBytes(bytes, ancestors);
+  PutBytes(bytes, ancestors);
+  PutU64(bytes, landmark);
   return bytes;
 }
 std::optional<BaseManifest> BaseManifest::Decode(std::string_view bytes) {
@@ -153,6 +164,7 @@ std::optional<BaseManifest> BaseManifest::Decode(std::string_view bytes) {
   manifest.hash = reader.U32();
   manifest.key_id = reader.Bytes();
   if (!reader.AtEnd()) manifest.ancestors = reader.Bytes();
+  if (!reader.AtEnd()) manifest.landmark = reader.U64();
   return reader.ok() ? std::optional(std::move(manifest)) : std::nullopt;
 }
 

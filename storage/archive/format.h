@@ -11,6 +11,7 @@
 #include "absl/time/time.h"
 #include "base/entry.h"
 #include "storage/keys.h"
+#include "storage/lineage.h"
 #include "storage/snapshot.h"
 
 namespace kv::archive {
@@ -89,7 +90,14 @@ struct ArchiveHead {
   Point restorable;  // Equal to `last`, except while a new base is needed. Index 0: none.
   RecordedHash hash;
   absl::Time verified = absl::UnixEpoch();
+  // 0.1.0 neither reads nor writes the remaining fields.
+  uint64_t landmark = 0;  // Lineage::LandmarkAt for `last`.
+  Point first = {};       // All states from here through `restorable` can be restored.
+  Index promised = 0;     // The retention promises all states from this entry on.
+  // The names of some objects whose damage a listing does not show.
+  std::vector<std::string> damaged = {};
 
+  bool HasHole() const { return first.index > promised; }
   std::string Encode() const;
   static std::optional<ArchiveHead> Decode(std::string_view bytes);
   friend bool operator==(const ArchiveHead&, const ArchiveHead&) = default;
@@ -101,6 +109,7 @@ struct BaseManifest {
   uint32_t hash = 0;                 // View::HashState.
   std::string key_id;                // Of the key that encrypts it and its files.
   std::string ancestors = {};        // KvMachine::Ancestors. It is empty in a base of 0.1.0.
+  uint64_t landmark = 0;             // Lineage::LandmarkAt. It is 0 in a base of 0.1.0.
 
   std::string Encode() const;
   static std::optional<BaseManifest> Decode(std::string_view bytes);

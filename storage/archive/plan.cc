@@ -4,6 +4,7 @@
 
 #include <algorithm>
 #include <ranges>
+#include <set>
 #include <utility>
 
 #include "base/status.h"
@@ -83,7 +84,21 @@ absl::StatusOr<Planner> Planner::Open(const Archive& archive) {
   ASSIGN_OR_RETURN(planner.found_, archive.ReadHead());
   ASSIGN_OR_RETURN(planner.bases_, archive.ListBases());
   ASSIGN_OR_RETURN(planner.segments_, archive.ListSegments(0));
+  // If the keys open a base but not the head, the head may be forged. It then counts as damaged.
+  const auto opens = [&archive](const Base& base) { return archive.ReadManifest(base).ok(); };
+  planner.has_key_ = planner.found_.authentic.ok() || std::ranges::any_of(planner.bases_, opens);
+  if (planner.has_key_ && !planner.found_.authentic.ok()) planner.found_.head.reset();
   return planner;
+}
+
+absl::StatusOr<Inventory> Planner::Inspect(Index scrub_from) {
+  ASSIGN_OR_RETURN(Inventory inventory,
+                   TakeInventory(archive_, {.head = found_.head.value_or(ArchiveHead()),
+                                            .scrub_from = has_key_ ? scrub_from : 0,
+                                            .without_key = !has_key_}));
+  bases_ = inventory.bases;
+  segments_ = inventory.segments;
+  return inventory;
 }
 
 std::vector<Chain> Planner::Chains() const {
@@ -91,7 +106,7 @@ std::vector<Chain> Planner::Chains() const {
 }
 
 absl::Status Planner::Avoid(const std::string& name, absl::Status error) {
-  if (!absl::IsDataLoss(error)) return error;
+  if (!absl::IsDataLoss(error) && !(has_key_ && NeedsOtherKey(error))) return error;
   const auto has_name = [&name](const auto& object) { return object.Name() == name; };
   std::erase_if(bases_, has_name);
   std::erase_if(segments_, has_name);
@@ -103,6 +118,10 @@ absl::Status Planner::Refuse(const std::string& why) const {
   std::vector<std::string> parts = damage_;
   parts.erase(std::unique(parts.begin(), parts.end()), parts.end());  // Bases share files.
   if (!why.empty()) parts.push_back(why);
+  if (!found_.head) {
+    parts.push_back(
+        fmt::format("{}, so the end of the backup is unknown", Message(found_.authentic)));
+  }
   const std::vector<Chain> chains = Chains();
   std::vector<std::string> ranges;
   for (size_t i = chains.size() - std::min(chains.size(), kChainsNamed); i < chains.size(); ++i) {
@@ -123,11 +142,7 @@ absl::Status Planner::Refuse(const std::string& why) const {
 
 absl::Status Planner::CheckComplete() const {
   const std::vector<Chain> chains = Chains();
-  if (chains.empty()) return Refuse("");
-  if (!found_.head) {
-    return Refuse(
-        fmt::format("{}, so the end of the backup is unknown", Message(found_.authentic)));
-  }
+  if (chains.empty() || !found_.head) return Refuse("");
   const Index end = chains.back().end.index;
   Index missing = found_.head->last.index;
   if (end >= missing) return absl::OkStatus();
@@ -231,7 +246,20 @@ absl::StatusOr<Plan> Planner::Choose(const Target& target) {
   while (true) {
     const size_t damaged = damage_.size();
     absl::StatusOr<Plan> plan = TryToChoose(target);
-    if (damage_.size() == damaged) return plan;
+    if (damage_.size() != damaged) continue;
+    if (!absl::IsOutOfRange(plan.status()) || !has_key_) return plan;
+    // A forged name may hide the target.
+    Planner inspected = *this;
+    if (!inspected.Inspect().ok()) return plan;
+    const auto is_avoided = [](const auto& usable) {
+      std::set<std::string> names;
+      for (const auto& object : usable) names.insert(object.Name());
+      return [names](const auto& object) { return !names.contains(object.Name()); };
+    };
+    std::erase_if(inspected.bases_, is_avoided(bases_));
+    std::erase_if(inspected.segments_, is_avoided(segments_));
+    const absl::StatusOr<Plan> second = inspected.TryToChoose(target);
+    return second.ok() ? second : plan;
   }
 }
 

@@ -7,6 +7,7 @@
 
 #include "storage/archive/archive.h"
 #include "storage/archive/chain.h"
+#include "storage/archive/inventory.h"
 
 namespace kv::archive {
 
@@ -34,6 +35,12 @@ class Planner {
  public:
   static absl::StatusOr<Planner> Open(const Archive& archive);  // Lists the objects.
 
+  // Leaves out the objects that an inventory finds unusable. They do not count as
+  // damage(). Without the key, it goes by names and sizes.
+  absl::StatusOr<Inventory> Inspect(Index scrub_from = 0);
+
+  const std::optional<ArchiveHead>& head() const { return found_.head; }
+  bool has_key() const { return has_key_; }
   const Archive& archive() const { return archive_; }
   std::vector<Chain> Chains() const;
   // Fails if the chains end before the newest upload. The error names the missing objects.
@@ -60,6 +67,7 @@ class Planner {
 
   Archive archive_;
   Archive::FoundHead found_;
+  bool has_key_ = false;  // The keys open the head or a base.
   std::vector<Base> bases_;
   std::vector<Segment> segments_;
   std::vector<std::string> damage_;

@@ -14,36 +14,17 @@ namespace {
 //
 // A long time without a base counts only in part, because a clock may have jumped or the cluster
 // may have been down. Neither is a reason to delete its history.
-absl::StatusOr<uint64_t> FindOldestNeeded(const Archive& archive, const std::vector<Base>& bases,
-                                          const Archive::Files& files, absl::Duration retention,
-                                          absl::Time now, absl::Duration watched) {
+uint64_t FindOldestNeeded(const std::vector<Base>& bases, absl::Duration retention, absl::Time now,
+                          absl::Duration watched) {
   absl::Duration age;
   absl::Time later = now;
   for (const Base& base : bases | std::views::reverse) {
     age += std::clamp(later - base.created, absl::ZeroDuration(),
                       2 * BaseInterval(retention) + std::exchange(watched, {}));
     later = std::min(later, base.created);
-    if (age < retention) continue;
-    const absl::StatusOr<BaseManifest> manifest = archive.ReadManifest(base);
-    if (!IsUnreadable(manifest.status())) RETURN_IF_ERROR(manifest.status());
-    if (manifest.ok() && archive.CheckFiles(*manifest, files).ok()) return base.serial;
+    if (age >= retention) return base.serial;
   }
   return 0;
-}
-
-// Returns the newest verification of a base that still exists, and deletes the older ones.
-absl::StatusOr<Verification> KeepNewest(const Archive& archive,
-                                        const std::vector<Verification>& verifications,
-                                        const std::vector<Base>& bases) {
-  Verification newest;
-  for (const Verification& verification : verifications | std::views::reverse) {
-    if (newest.serial != 0) {
-      RETURN_IF_ERROR(archive.Delete(verification.Name()));
-    } else if (std::ranges::any_of(bases, std::bind_front(&Verification::IsOf, verification))) {
-      newest = verification;
-    }
-  }
-  return newest;
 }
 
 absl::Status DeleteSegments(const Archive& archive, Index through, const Verification& verified) {
@@ -84,27 +65,26 @@ absl::Duration BaseInterval(absl::Duration retention) {
   return std::min(absl::Hours(24), retention / 4);
 }
 
-// Objects are written in the opposite order, so each list has what the one before refers to.
-absl::StatusOr<Inventory> ListInventory(const Archive& archive) {
-  Inventory inventory;
-  ASSIGN_OR_RETURN(inventory.verifications, archive.ListVerifications());
-  ASSIGN_OR_RETURN(inventory.bases, archive.ListBases());
-  ASSIGN_OR_RETURN(inventory.files, archive.ListFiles());
-  return inventory;
-}
-
 absl::Status DeleteExpired(const Archive& archive, const Inventory& inventory,
-                           absl::Duration retention, absl::Time now, absl::Duration watched) {
-  const auto& [verifications, bases, files] = inventory;
-  ASSIGN_OR_RETURN(Verification verified, KeepNewest(archive, verifications, bases));
+                           absl::Duration retention, absl::Time now, absl::Duration watched,
+                           bool verifies) {
+  Verification verified;
+  if (verifies && !inventory.bases.empty()) {
+    verified = {inventory.bases.front().serial, inventory.bases.front().at.index};
+  }
+  for (const Verification& one : inventory.verifications) {
+    if (&one != &inventory.verifications.back()) RETURN_IF_ERROR(archive.Delete(one.Name()));
+    verified = one;
+  }
+  if (verifies && !MUTANT("backup.entries_after_verification_deleted"))
+    verified.through = UINT64_MAX;
   if (MUTANT("backup.verified_chain_deleted")) verified = {};
-  ASSIGN_OR_RETURN(const uint64_t oldest,
-                   FindOldestNeeded(archive, bases, files, retention, now, watched));
+  const uint64_t oldest = FindOldestNeeded(inventory.bases, retention, now, watched);
   if (oldest == 0) return absl::OkStatus();
   std::vector<Base> kept;
   Index first_needed = UINT64_MAX;
   // The manifests go first, so that each listed base stays complete.
-  for (const Base& base : bases) {
+  for (const Base& base : inventory.listed_bases) {
     if (base.serial >= oldest) first_needed = std::min(first_needed, base.at.index);
     if (base.serial >= oldest || verified.IsOf(base)) {
       kept.push_back(base);
@@ -114,7 +94,7 @@ absl::Status DeleteExpired(const Archive& archive, const Inventory& inventory,
     }
   }
   RETURN_IF_ERROR(DeleteSegments(archive, first_needed, verified));
-  return DeleteFiles(archive, files, kept, oldest);
+  return DeleteFiles(archive, inventory.files, kept, oldest);
 }
 
 }  // namespace kv::archive

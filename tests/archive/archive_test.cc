@@ -34,15 +34,16 @@ struct Objects {
     return kFolder + segment.Name();
   }
   // Each letter of `files` is the content of one file.
-  BaseUpload Begin(int64_t n, std::string files,
-                   BaseUpload::Reuse reuse = BaseUpload::Reuse::kYes) {
+  BaseUpload Begin(int64_t n, std::string files, uint64_t oldest_recent = 0) {
     const std::string path = fmt::format("/{}", n);
     REQUIRE(CreateDirectory(disk.env(), path).ok());
     for (size_t i = 0; i < files.size(); ++i) {
       const std::string name = fmt::format("{}/{}.sst", path, i);
       REQUIRE(WriteFileAtomically(disk.env(), name, files.substr(i, 1)).ok());
     }
-    return BaseUpload::Begin(archive, {disk.env(), path, At(n)}, reuse).value();
+    std::vector<Base> recent = archive.ListBases().value();
+    std::erase_if(recent, [&](const Base& base) { return base.serial < oldest_recent; });
+    return BaseUpload::Begin(archive, {disk.env(), path, At(n)}, recent).value();
   }
   static BaseUpload Finish(BaseUpload upload) {
     while (!upload.Step().value()) continue;
@@ -200,13 +201,15 @@ TEST_CASE_METHOD(Objects, "a base uploads only the files that it cannot safely s
   CHECK(Finish(Begin(1, "abc")).uploaded_bytes() == 3);
   CHECK(Finish(Begin(2, "cbd")).uploaded_bytes() == 1);
   CHECK(Finish(Begin(3, "abd")).uploaded_bytes() == 1);  // The old "a" may expire.
-  CHECK(Finish(Begin(4, "abd", BaseUpload::Reuse::kNo)).uploaded_bytes() == 3);
+  CHECK(Finish(Begin(4, "abd", 4)).uploaded_bytes() == 3);
   BaseUpload overtaken = Begin(5, "e");
   CHECK_FALSE(overtaken.Step().value());
   CHECK(Finish(Begin(6, "e")).uploaded_bytes() == 0);
   CHECK(absl::IsAborted(overtaken.Step().status()));
   archive = Archive(&store, 7, {});
   CHECK(Finish(Begin(7, "e")).uploaded_bytes() == 1);
+  CHECK(Finish(Begin(8, "ef")).uploaded_bytes() == 1);
+  CHECK(Finish(Begin(9, "ef", 7)).uploaded_bytes() == 1);  // "e" is too old.
 }
 
 TEST_CASE_METHOD(Objects, "the retention deletes only what no restore needs") {
@@ -215,8 +218,9 @@ TEST_CASE_METHOD(Objects, "the retention deletes only what no restore needs") {
     bases[n] = AddBase(n, fmt::format("a{}", n / 10));
     AddLog(n, n + 10);
   }
-  const auto expire = [this](int64_t now, absl::Duration watched = {}) {
-    REQUIRE(DeleteExpired(archive, *ListInventory(archive), absl::Seconds(40), Second(now), watched)
+  const auto expire = [this](int64_t now, absl::Duration watched = {}, bool verifies = false) {
+    REQUIRE(DeleteExpired(archive, *TakeInventory(archive, {}), absl::Seconds(40), Second(now),
+                          watched, verifies)
                 .ok());
     return Chains();
   };
@@ -238,7 +242,19 @@ TEST_CASE_METHOD(Objects, "the retention deletes only what no restore needs") {
   SECTION("the newest verified chain stays") {
     REQUIRE(archive.Put(Verification{1, 10, 15}.Name(), std::string()).ok());
     REQUIRE(archive.Put(Verification{2, 20, 25}.Name(), std::string()).ok());
+    CHECK(expire(100, {}, true) == "20..100");
     CHECK(expire(100) == "20..30 60..100");
+  }
+  SECTION("the oldest base stays until an authentic verification exists") {
+    store.objects[kFolder + Verification{9, 90, 100}.Name()];
+    CHECK(expire(100, {}, true) == "10..100");
+  }
+  SECTION("forged bases neither age the others nor use up the serials") {
+    store.objects[kFolder + Base{10, At(60)}.Name()];
+    store.objects[kFolder + Base{11, At(80)}.Name()];
+    store.objects[kFolder + Base{9'999'999'999'999'999, At(80)}.Name()];
+    CHECK(expire(100) == "60..100");
+    CHECK(Begin(100, "z").base().serial == 12);
   }
   SECTION("a damaged base does not replace an older one") {
     store.objects[bases[60]].pop_back();

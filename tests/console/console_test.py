@@ -104,7 +104,7 @@ class ConsoleTest(unittest.TestCase):
         page, member, client = self.start(f"--backup-url=file://{folder}", "--backup-interval=100ms")
         revision = client.put("greeting")
         page.open(member)
-        page.see(".backup", "Not encrypted", f"Z, revision {revision}", "in the backup All Uploader m1",
+        page.see(".backup", "Not encrypted", f"Z, revision {revision} Back to 2", "in the backup All Uploader m1",
                  "Last verification 2")
 
     def test_alarm(self):

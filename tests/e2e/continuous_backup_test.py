@@ -157,6 +157,20 @@ def status_text(cluster):
     return " ".join((done.stdout + done.stderr).split())
 
 
+def with_future_time_and_other_key(head):
+    """Forges a head. storage/README.md describes its two records."""
+    def changed(record, at, value):
+        record, crc = record[:at] + value + record[at + len(value):-4], 0xffffffff
+        for byte in record:
+            crc ^= byte
+            for _ in range(8):
+                crc = crc >> 1 ^ 0x82f63b78 * (crc & 1)
+        return record + (crc ^ 0xffffffff).to_bytes(4, "little")
+
+    seal, year_2200 = head.index(b"kvd object"), (7_260_000_000_000).to_bytes(8, "little")
+    return changed(head[:seal], 60, year_2200) + changed(head[seal:seal + 48], 28, b"f" * 16) + head[seal + 48:]
+
+
 class RestoreTest(unittest.TestCase):
     """Each test has a copy of one backup. Its cluster has deleted app/ after the state `good`."""
 
@@ -451,6 +465,14 @@ class UploadTest(unittest.TestCase):
         with single(flags(self.s3.url)) as cluster:
             self.await_problem(cluster.start(), "cannot make a base.*ended the multipart upload")
 
+    def test_a_base_in_cold_storage_is_replaced(self):
+        with single(flags(self.s3.url)) as cluster:
+            write(cluster.start(), "put", "k", "v")
+            self.s3.fault = lambda r: r.command == "GET" and f"/bases/{1:016}" in r.path and (403, "InvalidObjectState")
+            cluster.members[0].await_log("is in cold storage")
+            await_condition("a new base", lambda: chains(self.s3.url))
+            self.assertEqual(exported(self.s3.url), {"k": b"v"})
+
     def test_each_refusal_says_its_reason(self):
         url = self.s3.url
         self.assertIn("there is no backup", refusal("list", "s3://backups", AWS_ENDPOINT_URL=self.s3.endpoint))
@@ -476,6 +498,150 @@ class UploadTest(unittest.TestCase):
                     self.assertNotIn(PRIVATE, member.log())
 
 
+class TruthTest(unittest.TestCase):
+    """The store loses objects, somebody forges some, or a copy of the cluster uses it too."""
+
+    def start(self, *more, verify="0s"):
+        self.cluster = self.enterContext(single())
+        self.key, self.store = new_key(self.cluster.folder / "key"), self.cluster.folder / "store"
+        self.source = f"file://{self.store}", f"--key-file={self.key}"
+        self.cluster.flags += [*flags(self.source[0], self.key, verify), *more]
+        (self.member,) = self.cluster.members
+        return self.put(self.cluster.start(), "first")
+
+    def put(self, cluster, key):
+        return write(cluster, "put", key, "v")
+
+    def objects(self, folder):
+        return sorted(path for path in self.store.glob(f"*/{folder}/*") if path.suffix != ".tmp")
+
+    def await_status(self, pattern, cluster=None):
+        await_condition(f"the status to say {pattern!r}", lambda: re.search(pattern, status_text(cluster or self.cluster)))
+
+    def test_a_damaged_segment_is_a_hole_until_it_is_put_back(self):
+        self.start()
+        _, lost, last = (self.put(self.cluster, key) for key in "abc")
+        segment = next(path for path in self.objects("log") if path.name.split("_")[1] == str(lost))
+        good = segment.read_bytes()
+        for bad in b"", good[:-1]:
+            segment.write_bytes(bad)
+            self.await_status(rf"back to \S+ \(revision {last}, after a hole.*the backup has a hole")
+            await_metric(self.member, "has_hole", 1)
+            self.assertEqual([chain["to_revision"] for chain in chains(self.source[0])], [lost - 1, last])
+            self.assertIn("b", exported(*self.source))
+            segment.write_bytes(good)
+            await_metric(self.member, "has_hole", 0)
+
+    def test_a_range_that_shrinks_early_is_a_problem_also_after_a_restart(self):
+        self.start()
+        last = self.put(self.cluster, "a")
+        backup("verify", *self.source)
+        self.member.stop()
+        for path in self.objects("files"):
+            path.unlink()
+        self.assertEqual(json.loads(backup("list", *self.source, "-w", "json")), [])
+        self.cluster.start()
+        self.await_status(f"last verified: never.*some states before revision {last} cannot be restored")
+        self.assertEqual([(c["from_revision"], c["verified"]) for c in chains(self.source[0])], [(last, "")])
+
+    def test_forged_objects_are_not_believed(self):
+        self.start()
+        last = self.put(self.cluster, "a")
+        self.member.stop()
+        (head,), (serial, index, *_) = self.store.glob("*/head"), self.objects("bases")[-1].name.split("_")
+        (head.parent / "verified").mkdir()
+        (head.parent / f"verified/{serial}_{index}_{index}_{time.strftime('%Y-%m-%dT%H-%M-%S.000Z', time.gmtime())}").touch()
+        self.assertFalse(chains(self.source[0])[0]["verified"])
+        for number in 2, 10 ** 16 - 1:
+            (head.parent / f"bases/{number:016}_{999:016}_{2 ** 63 - 1}_2200-01-01T00-00-00.000Z").touch()
+        head.write_bytes(with_future_time_and_other_key(head.read_bytes()))
+        self.assertNotIn("2200-", backup("list", *self.source))
+        self.cluster.flags.append("--backup-verify-interval=24h")
+        self.cluster.start()
+        self.member.await_log("verified by a restore")
+        self.await_status(rf"up to 20\S+ \(revision {last}, all writes")
+        self.assertEqual(len(restored_state(*self.source)["keys"]), 2)
+
+    def test_the_objects_of_an_idle_cluster_are_renewed(self):
+        self.start("--backup-retention=1s")
+        await_condition("a base of the last state", lambda: self.objects("bases")[-1].name.split("_")[2] == "2")
+        old = self.objects("files")
+        await_condition("all files to be replaced", lambda: not any(path.exists() for path in old))
+        self.member.stop()
+        self.assertEqual(list(exported(*self.source)), ["first"])
+
+    def test_the_verified_base_restores_everything_if_later_ones_are_damaged(self):
+        self.start("--backup-retention=1s", verify="24h")
+        self.member.await_log("verified by a restore")
+        verified = self.objects("verified")[-1].name[:16]
+        last = str([self.put(self.cluster, key) for key in "ab"][-1])
+        await_condition("a base of that state", lambda: self.objects("bases")[-1].name.split("_")[2] == last)
+        expiring = self.objects("bases")[-1]
+        self.put(self.cluster, "c")
+        await_condition("that base to expire", lambda: not expiring.exists())
+        self.member.stop()
+        for path in self.objects("files"):
+            if path.name[:16] > verified:
+                path.write_bytes(path.read_bytes()[::-1])
+        self.assertEqual(list(exported(*self.source)), ["a", "b", "c", "first"])
+
+    def test_a_base_that_has_failed_a_verification_is_not_offered(self):
+        self.start(verify="1s")
+        last = self.put(self.cluster, "a")
+        file = self.objects("files")[0]
+        with file.open("r+b") as content:
+            content.write(b"damage")
+        self.await_status(f"some states before revision {last} cannot be restored")
+        self.assertEqual([c["from_revision"] for c in json.loads(backup("list", *self.source, "-w", "json"))], [last])
+
+    def copy(self):
+        copy = self.enterContext(single())
+        self.member.stop()
+        shutil.copytree(self.member.data_dir, copy.members[0].data_dir)
+        return copy
+
+    def check_timeline(self, cluster, keys):
+        self.await_status("all writes.*the backup has forked", cluster)
+        self.assertEqual(list(exported(*self.source, re.search(r"--cluster-id=\w+", status_text(cluster))[0])), keys)
+
+    def test_an_idle_original_keeps_a_backup_beside_a_copy(self):
+        self.start()
+        copy = self.copy()
+        self.cluster.start()
+        copy.flags = self.cluster.flags
+        self.put(copy.start(), "copy")
+        self.check_timeline(self.cluster, ["first"])
+        self.check_timeline(copy, ["copy", "first"])
+        self.assertRegex(refusal("export", *self.source), "(?s)has forked.*--cluster-id")
+        revert = "revert", "first", "--rev=2", "--from-backup", *self.source
+        self.assertIn("--cluster-id", self.cluster.kvctl(*revert, check=False).stderr)
+        copy.members[0].stop()
+        for timeline in re.search(r"history of it is in ((\w{16},? ?)+)", status_text(self.cluster))[1].split(","):
+            (self.store / timeline.strip()).rename(self.cluster.folder / timeline.strip())
+        await_metric(self.member, "other_timelines", 0)
+        self.member.stop()
+        self.put(self.cluster.start(), "original")
+        self.assertEqual(list(exported(*self.source)), ["first", "original"])
+        self.cluster.kvctl(*revert)
+
+    def test_a_copy_that_is_ahead_does_not_continue_the_backup_after_a_gap(self):
+        self.start()
+        copy = self.copy()
+        self.put(self.cluster.start(), "original")
+        own = f"--cluster-id={identity(self.member)[0]}"
+        self.member.stop()
+        copy.start()
+        for _ in range(10):
+            copy.kvctl("put", "copy", "v")
+        copy.kvctl("snapshot", "save", copy.folder / "file")  # This flushes the state, so no entry is applied again.
+        copy.members[0].stop()
+        copy.flags = self.cluster.flags
+        self.put(copy.start(), "copy")
+        self.assertEqual(list(exported(*self.source, own)), ["first", "original"])
+        self.check_timeline(copy, ["copy", "first"])
+        self.check_timeline(self.cluster.start(), ["first", "original"])
+
+
 class UndoTest(unittest.TestCase):
     def setUp(self):
         self.s3, self.cluster = self.enterContext(FakeS3()), self.enterContext(single())
@@ -499,8 +665,10 @@ class UndoTest(unittest.TestCase):
             expected += [(revision, *change) for change in changes]
             times[revision] = between_writes()
         write(self.cluster, "put", "other", "2")
+        self.cluster.members[0].stop()  # It reads segments too.
+        reads = self.s3.count(r"^GET [^?]*/log/\d")
         changes, _ = history(*self.source, "--prefix=/app/")
-        self.assertLessEqual(self.s3.count(r"^GET [^?]*/log/\d"), self.s3.count("^PUT .*/log/") + 2)  # To find the start.
+        self.assertLessEqual(self.s3.count(r"^GET [^?]*/log/\d") - reads, self.s3.count("^PUT .*/log/") + 2)  # To find the start.
         self.assertEqual([(c["revision"], c["change"], c["key"]) for c in changes], expected)
         self.assertEqual((changes[1]["value"], changes[1]["lease"]), (b64("x" * 50000), self.lease))
         for change in changes:

@@ -40,4 +40,5 @@ kv_test(checker_test TIER unit SRCS checker_test.cc DEPS kv_sim)
 kv_test(sim_test TIER sim
   SRCS failover_test.cc lease_reads_test.cc pods_test.cc repair_test.cc restore_test.cc scenario_test.cc
        slots_test.cc users_test.cc
+       copied_disk_test.cc
   DEPS kv_sim)

@@ -5,6 +5,8 @@
 #include <algorithm>
 
 #include "base/check.h"
+#include "proto/kvd/v1/admin.pb.h"
+#include "server/backup/uploader.h"
 
 namespace kv::sim {
 namespace {
@@ -36,6 +38,14 @@ void ArchiveChecker::Change(const std::string& object, std::optional<std::string
   folder_ = fmt::format("{:016x}/", cluster_.id());
   if (!object.starts_with(folder_)) FailRun("a member changed the foreign object " + object);
   const std::string name = object.substr(folder_.size());
+  if (tampered_) {
+    if (bytes) store_.objects[object] = *std::move(bytes);
+    if (name != archive::kHeadObject) return;
+    const archive::ArchiveHead head = OrFailRun(Open().ReadHead()).head.value();
+    const absl::Time latest = TimeOfDay(cluster_.scheduler().now() + kSecond) + clock_error_;
+    if (std::max(head.verified, head.last.time) > latest) FailRun("a member sealed a forged time");
+    return;
+  }
   if (!bytes) {
     if (store_.objects.erase(object) > 0) OnDeleted(name);
     return;
@@ -43,7 +53,6 @@ void ArchiveChecker::Change(const std::string& object, std::optional<std::string
   store_.objects[object] = *std::move(bytes);
   if (name == archive::kHeadObject) return OnHead();
   if (name.starts_with(archive::kVerifiedFolder)) return OnVerification(name);
-  last_upload_ = cluster_.scheduler().now();
   if (name.starts_with(archive::kLogFolder)) OnSegment(name);
   if (name.starts_with(archive::kBasesFolder)) OnBase(name);
 }
@@ -87,6 +96,7 @@ void ArchiveChecker::OnSegment(const std::string& name) {
   const archive::Segment& segment = segments_[name] = archive::Segment::Parse(name).value();
   const absl::StatusOr<std::string> bytes = Open().ReadSegment(segment);
   if (!bytes.ok()) FailRun("a member uploaded an invalid segment: " + kv::Describe(bytes.status()));
+  last_upload_ = cluster_.scheduler().now();
   CheckPoint(segment.from);
   absl::Time time = segment.from.time;
   std::string_view rest = *bytes;
@@ -112,6 +122,10 @@ void ArchiveChecker::OnBase(const std::string& name) {
   const archive::Base base = archive::Base::Parse(name).value();
   CheckPoint(base.at);
   CheckComplete(base.at.index, base.at.time, "the time of a base");
+  // An idle cluster renews its base once in each retention.
+  if (bases_.empty() || base.created - bases_.rbegin()->second.base.created < retention_) {
+    last_upload_ = cluster_.scheduler().now();
+  }
   const bool overdue = std::ranges::any_of(bases_, [&](const auto& other) {
     return other.second.base.serial >= base.serial && IsExpired(other.second.since);
   });
@@ -181,6 +195,9 @@ void ArchiveChecker::OnDeleted(const std::string& name) {
     return;
   }
   if (verified_in_time_ && name == verified_.Name()) refuse("the newest verification");
+  if (verified_in_time_ && segments_.contains(name) && segments_[name].to.index > verified_.base) {
+    refuse("entries after the verified base");
+  }
   const Indexes before = Restorable();
   bases_.erase(name);
   segments_.erase(name);
@@ -194,6 +211,61 @@ void ArchiveChecker::OnDeleted(const std::string& name) {
     if (verified_in_time_ && verified_.base <= at && at <= verified_.through) {
       refuse("the newest verified chain");
     }
+  }
+}
+
+void ArchiveChecker::Tamper() {
+  tampered_ = true;
+  Scheduler& chance = cluster_.scheduler();
+  const archive::Archive forger(&store_, cluster_.id(),
+                                archive::Keyring::Parse(NewSecretKey()).value());
+  const archive::Point last = head_.last;
+  const archive::Point future{last.index + chance.Below(2), last.revision + 1000,
+                              last.time + absl::Hours(9000)};
+  for (uint64_t count = 1 + chance.Below(4); count > 0 && !store_.objects.empty(); --count) {
+    const auto some = std::next(store_.objects.begin(),
+                                static_cast<ptrdiff_t>(chance.Below(store_.objects.size())));
+    const archive::Base& newest = bases_.rbegin()->second.base;
+    const std::vector<std::string> forged = {
+        archive::Verification{newest.serial, newest.at.index, newest.at.index, future.time}.Name(),
+        archive::Base{newest.serial + 1, future}.Name(), archive::Segment{last, future}.Name(),
+        some->first.substr(folder_.size())};
+    switch (chance.Below(6)) {
+      case 0:
+        store_.objects.erase(some);
+        break;
+      case 1:
+        some->second.clear();
+        break;
+      case 2:
+        store_.objects[folder_ + forged[chance.Below(3)]];
+        break;
+      default:
+        if (!keys_.encrypts()) break;
+        forger.Put(forged[chance.Below(4)], std::string()).IgnoreError();
+        if (chance.Below(2) == 0) break;
+        archive::ArchiveHead head = OrFailRun(Open().ReadHead()).head.value_or(head_);
+        head.last.time = future.time;
+        forger.WriteHead(head).IgnoreError();
+    }
+  }
+}
+
+void ArchiveChecker::CheckStatus(const Host& host) {
+  kvd::v1::ContinuousBackup status;
+  host.process->node->uploader()->Describe(status);
+  if (status.first_revision() == 0) FailRun("the status has no range: " + status.error());
+  const Revision first = status.first_revision();
+  const Revision last = status.restorable_revision();
+  for (const Revision revision : {first, (first + last) / 2, last}) {
+    archive::Planner planner = OrFailRun(archive::Planner::Open(Open()));
+    ScratchDisk scratch;
+    backup::ReplayOptions options = scratch.ForReplay(cluster_);
+    options.target.revision = revision;
+    const absl::Status restored = backup::Replay::Run(planner, options).status();
+    if (restored.ok() || Message(restored).find("several leases") != std::string::npos) continue;
+    FailRun(
+        fmt::format("the status calls revision {} restorable: {}", revision, Message(restored)));
   }
 }
 

@@ -42,6 +42,12 @@ class ArchiveChecker {
   // A clock is wrong by so much. From now on, the properties about times allow for that.
   void AllowClockError(absl::Duration error);
 
+  // Deletes, empties or forges some objects. From now on, the changes of members are not checked,
+  // and their deletions have no effect.
+  void Tamper();
+  bool tampered() const { return tampered_; }
+  void CheckStatus(const Host& host);  // What its status calls restorable must restore.
+
   void RestoreSomePoint();
   void RestoreAllEnds();  // Only when the backup has caught up.
   // Compares all uploaded entries and restored states with those that the committed log produces.
@@ -49,7 +55,7 @@ class ArchiveChecker {
 
   const archive::ArchiveHead& head() const { return head_; }
   Index verified_through() const { return verified_.through; }
-  Time last_upload() const { return last_upload_; }  // Of a segment, a file or a manifest.
+  Time last_upload() const { return last_upload_; }  // Of a segment or an early base.
 
  private:
   using Indexes = std::vector<bool>;  // A set of log indexes.
@@ -86,6 +92,7 @@ class ArchiveChecker {
   test::MemoryStore store_;
   std::string folder_;
   Time last_upload_ = 0;
+  bool tampered_ = false;
 
   // The objects that exist.
   archive::ArchiveHead head_;

@@ -138,7 +138,8 @@ void Backups::Configure(const Host& host, NodeConfig& config) {
   config.backup.verify = [this, &access](uint64_t, const std::string&, const auto& wanted) {
     absl::Status status = Verify(access, wanted);
     // Another member may delete expired objects during a slow verification.
-    if (absl::IsDataLoss(status) && Message(status).find("is missing") == std::string::npos) {
+    if (absl::IsDataLoss(status) && !checker_.tampered() &&
+        Message(status).find("is missing") == std::string::npos) {
       FailRun(fmt::format("a verification found damage: {}", Message(status)));
     }
     return status;
@@ -147,6 +148,7 @@ void Backups::Configure(const Host& host, NodeConfig& config) {
 
 absl::Status Backups::Verify(Access& access, const std::function<bool()>& wanted) {
   ASSIGN_OR_RETURN(auto planner, archive::Planner::Open({&access, cluster_.id(), keys_}));
+  RETURN_IF_ERROR(planner.Inspect().status());
   ScratchDisk scratch;
   backup::ReplayOptions options = scratch.ForReplay(cluster_);
   options.verify = true;
@@ -253,6 +255,15 @@ void Backups::AwaitVerified(const std::function<void()>& meanwhile) {
         return HasCaughtUp() && checker_.verified_through() >= wanted;
       },
       60 * kSecond);
+}
+
+void Backups::CheckTampering() {
+  checker_.Tamper();
+  // That is the time for two checks of the objects, a new base, and the rounds that publish it.
+  scheduler_.RunFor(
+      absl::ToInt64Nanoseconds(options_.member.retention / 4 + 8 * options_.member.interval) +
+      kSecond);
+  checker_.CheckStatus(cluster_.AwaitLeader());
 }
 
 // Bases are made until the older states have expired.

@@ -24,6 +24,7 @@ class Backups {
   // After Heal. `meanwhile` is called after each event.
   void AwaitVerified(const std::function<void()>& meanwhile);
   void CheckIdle(const std::function<void()>& meanwhile);  // The cluster must be idle.
+  void CheckTampering();  // It must be the last check of the backup.
   ArchiveChecker& checker() { return checker_; }
 
  private:

@@ -96,6 +96,7 @@ RunResult Run::ExecuteWithBackups() {
   backups_->checker().RestoreSomePoint();
   backups_->checker().CompareWithLog();
   CheckContents();
+  backups_->CheckTampering();
   return ResultOf(cluster_, history_, faults_);
 }
 

@@ -86,10 +86,12 @@ function backupCard({backup, members}) {
   const {restorable_time: restorable, lag_seconds: lag, verified_time: verified} = backup;
   const uploaders = members.filter(member => member.backup?.uploads).map(member => visible(member.name));
   return h('section.card.backup',
-    h('h2', 'Backup', !backup.encrypted && badge('Not encrypted', 'warning')),
+    h('h2', 'Backup', !backup.encrypted && badge('Not encrypted', 'warning'),
+      backup.has_hole && badge('Has a hole', 'warning'), backup.other_timelines?.length > 0 && badge('Forked', 'warning')),
     facts('', [
       ['Restorable up to', restorable
         ? [utcTime(restorable), muted(`, revision ${count(backup.restorable_revision)}`)] : 'No backup yet'],
+      backup.first_time && ['Back to', [utcTime(backup.first_time), muted(`, revision ${count(backup.first_revision)}`)]],
       restorable && ['Writes in the backup', lag ? `All but the last ${duration(lag)}` : 'All'],
       ['Uploader', uploaders.join(', ') || 'None'],
       ['Last verification', verified ? utcTime(verified) : 'Never'],

@@ -1,0 +1,30 @@
+// Finds the timeline of the backup that has this member's history (README.md, "Timelines").
+// The functions block.
+#pragma once
+
+#include <cstdint>
+#include <vector>
+
+#include "server/backup/options.h"
+
+namespace kv::backup {
+
+// Where a timeline ends: at its head if that is authentic, otherwise at its last authentic object.
+struct TimelineEnd {
+  archive::Archive::FoundHead found;
+  archive::Point last = {};  // The index is 0 if nothing is authentic.
+  uint64_t digest = 0;       // It is known only if the last object is a segment.
+  EntryClaim claim = {};
+  Lineage::Match match = Lineage::Match::kUnknown;
+};
+absl::StatusOr<TimelineEnd> ReadTimelineEnd(const Parts& parts, const archive::Archive& archive);
+
+// The timelines of this cluster, by their numbers.
+struct Timelines {
+  std::vector<uint64_t> all;  // These have an authentic object. Both lists are sorted.
+  std::vector<uint64_t> own;  // These end in this member's history.
+  uint64_t unused = 0;        // It is higher than all of them, and than `current`.
+};
+absl::StatusOr<Timelines> ListTimelines(const Parts& parts, uint64_t current);
+
+}  // namespace kv::backup

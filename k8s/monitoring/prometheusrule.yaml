@@ -292,3 +292,24 @@ spec:
           for: 1h
           labels:
             severity: warning
+        - alert: KvdBackupHasHole
+          annotations:
+            description: Some states cannot be restored, although their retention has not
+              ended.
+            runbook_url: docs/alerts.md#kvdbackuphashole
+            summary: The backup of kvd has a hole.
+          expr: max by (job, namespace) (kvd_backup_has_hole{job="kvd-peer", namespace="kvd"})
+            > 0
+          for: 15m
+          labels:
+            severity: warning
+        - alert: KvdBackupForked
+          annotations:
+            description: A copy of this cluster has uploaded another history to the same URL.
+            runbook_url: docs/alerts.md#kvdbackupforked
+            summary: The backup of kvd has forked.
+          expr: max by (job, namespace) (kvd_backup_other_timelines{job="kvd-peer", namespace="kvd"})
+            > 0
+          for: 15m
+          labels:
+            severity: warning

@@ -320,3 +320,23 @@ groups:
           description: >-
             The backup has never passed a verification, or not within twice --backup-verify-interval.
           runbook_url: docs/alerts.md#kvdbackupnotverified
+
+      - alert: KvdBackupHasHole
+        expr: max by (job, namespace) (kvd_backup_has_hole{job="kvd"}) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: The backup of kvd has a hole.
+          description: >-
+            Some states cannot be restored, although their retention has not ended.
+          runbook_url: docs/alerts.md#kvdbackuphashole
+
+      - alert: KvdBackupForked
+        expr: max by (job, namespace) (kvd_backup_other_timelines{job="kvd"}) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: The backup of kvd has forked.
+          description: >-
+            A copy of this cluster has uploaded another history to the same URL.
+          runbook_url: docs/alerts.md#kvdbackupforked

@@ -204,9 +204,9 @@ kvd::v1::ClusterStatusResponse AskForDiagnosis(const Session& session,
 // copied command could reach another cluster.
 std::string WithSessionFlags(const Session& session, std::string advice) {
   const std::string flags = session.command_line().substr(std::string_view("kvctl").size());
-  for (const char* command :
-       {"`kvctl compaction", "`kvctl alarm disarm", "`kvctl member remove", "`kvctl member add",
-        "`kvctl export", "`kvctl snapshot save", "`kvctl tree", "`kvctl endpoint hashkv"}) {
+  for (const char* command : {"`kvctl compaction", "`kvctl alarm disarm", "`kvctl member remove",
+                              "`kvctl member add", "`kvctl member promote", "`kvctl export",
+                              "`kvctl snapshot save", "`kvctl tree", "`kvctl endpoint hashkv"}) {
     const size_t begin = advice.find(command);
     const size_t end = begin == std::string::npos ? begin : advice.find('`', begin + 1);
     if (end != std::string::npos) advice.insert(end, flags);

@@ -86,6 +86,7 @@ struct BootstrapOptions {
   uint32_t machine_version = 1;
   bool cluster_exists = false;  // With a list: --initial-cluster-state=existing.
   std::string backup{};         // As Founder::backup. With a backup, `cluster_exists` is ignored.
+  bool log_damaged = false;     // The disk is stale, but may have writes that no other cluster has.
 };
 
 // What a process says about itself, as far as its settings and its disk tell.

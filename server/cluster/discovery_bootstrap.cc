@@ -223,6 +223,11 @@ std::string DiscoveryBootstrap::ContradictionAmong(
 }
 
 std::string DiscoveryBootstrap::WhyNotJoin(const NodeStatus& member) const {
+  const bool is_damaged = identity_.state == State::kStale && options_.log_damaged;
+  if (is_damaged && identity_.superseded_by == 0 && member.cluster_id != identity_.cluster_id) {
+    return fmt::format("an operator, because \"{}\" is a member of another cluster, {:x}",
+                       member.name, member.cluster_id);
+  }
   if (discovery_.counts_slots() && waits_.desired.empty() && !IsRequired(options_.name)) {
     return fmt::format("\"{}\" is not wanted: the {} wanted members are \"{}\" to \"{}\"",
                        options_.name, required_.size(), required_.front().name,

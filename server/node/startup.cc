@@ -99,7 +99,8 @@ cluster::BootstrapOptions Startup::MakeBootstrapOptions() const {
                                     .version = config.version,
                                     .machine_version = config.machine_version,
                                     .cluster_exists = config.initial_cluster_exists,
-                                    .backup = disk_.backup()};
+                                    .backup = disk_.backup(),
+                                    .log_damaged = disk_.log_damaged()};
   if (options.discovery) options.discovery->has_marker = config.marker != nullptr;
   if (!config.discovery) {
     options.config_hash =

@@ -18,9 +18,12 @@ using Action = Decision::Action;
 // What the other members can do for this one.
 struct Help {
   bool sound_copy = false;
+  bool sound_voter = false;  // It runs.
   bool sound_leader = false;
-  bool quorum = false;      // Without this member, and without other damaged logs.
-  bool all_answer = false;  // Otherwise a sound copy may exist although none was found.
+  bool quorum = false;         // Without this member, and without other damaged logs.
+  bool all_answer = false;     // Otherwise a sound copy may exist although none was found.
+  uint64_t other_cluster = 0;  // It answers at the address of a member.
+  MemberId sound_learner = 0;
 };
 
 Help FindHelp(const Facts& facts) {
@@ -28,12 +31,17 @@ Help FindHelp(const Facts& facts) {
   std::set<MemberId> answering = {facts.self.member_id};
   std::set<MemberId> voting;
   for (const cluster::NodeStatus* other : DisksAmong(facts.others)) {
+    if (other->cluster_id != facts.self.cluster_id) help.other_cluster = other->cluster_id;
     if (other->cluster_id != facts.self.cluster_id || !answering.insert(other->member_id).second)
       continue;
     const bool sound = !other->holds->state_damaged;
     help.sound_copy |= sound;
     if (other->state != cluster::State::kMember) continue;
     if (other->holds->log_damaged && !MUTANT("repair.two_give_up_their_ids")) continue;
+    if (sound && other->leader != 0 && other->holds->members.IsLearner(other->member_id)) {
+      help.sound_learner = other->member_id;
+    }
+    help.sound_voter |= sound && other->holds->members.IsVoter(other->member_id);
     voting.insert(other->member_id);
     help.sound_leader |= sound && other->leader == other->member_id;
   }
@@ -55,21 +63,22 @@ std::string HowToReplace(const Facts& facts) {
       fmt::join(facts.self.peer_urls, ","));
 }
 
+// The command has no --cluster-id, so that kvctl asks if the URL has several histories.
 std::string HowToSaveData(const Facts& facts) {
   std::string text;
   if (facts.readable) {
     text =
         "Before you restart this member, save its readable keys with `kvctl export "
-        "--skip-unreadable > FILE`. ";
+        "--skip-unreadable > keys.jsonl`. ";
   }
   if (facts.backup_url.empty()) {
-    text += "`kvctl snapshot restore FILE --data-dir NEW` restores a snapshot. ";
+    text +=
+        "If you have a snapshot, `kvctl snapshot restore SNAPSHOT --data-dir NEW` restores it. ";
   } else {
     const std::string& key = facts.backup_key_file;
-    text += fmt::format(
-        "`kvctl backup restore {}{} --cluster-id {:x} --data-dir NEW` restores the backup. ",
-        ShellQuoted(facts.backup_url), key.empty() ? "" : " --key-file " + ShellQuoted(key),
-        facts.self.cluster_id);
+    text += fmt::format("`kvctl backup restore {}{} --data-dir NEW` restores the backup. ",
+                        ShellQuoted(facts.backup_url),
+                        key.empty() ? "" : " --key-file " + ShellQuoted(key));
   }
   return text + "`kvctl recover plan` prints all steps.";
 }
@@ -83,7 +92,7 @@ Decision Manual(std::string next_step, Action action = Action::kWait) {
 }
 
 Decision DecideForRunningLog(const Help& help) {
-  if (help.quorum && help.sound_copy) {
+  if (help.quorum && help.sound_voter) {
     return Automatic("The member gives up its id as soon as a sound member leads.",
                      help.sound_leader ? Action::kGiveUpId : Action::kWait);
   }
@@ -100,6 +109,19 @@ Decision DecideRepair(const Facts& facts) {
   const Help help = FindHelp(facts);
   const bool log_damaged = !facts.history.log_damage.empty();
   if (log_damaged && facts.votes) return DecideForRunningLog(help);
+  if (log_damaged && help.other_cluster != 0 && !help.sound_leader) {
+    return Manual(
+        fmt::format("The history may have forked: other members belong to cluster {:x}, which may "
+                    "lack writes of this disk. "
+                    "Keep a copy of {}. `kvctl recover plan` prints the choices.",
+                    help.other_cluster, facts.data_dir));
+  }
+  if (help.sound_learner != 0 && !help.sound_voter && facts.votes) {
+    return Manual(
+        fmt::format("Only a learner has a sound copy. Run `kvctl member promote {:x}`, so that it "
+                    "can lead and repair this member.",
+                    help.sound_learner));
+  }
   if (help.all_answer && !help.sound_copy) {
     return Manual("No other member has a sound copy, so nothing is deleted. " +
                   HowToSaveData(facts));
@@ -115,7 +137,7 @@ Decision DecideRepair(const Facts& facts) {
                         : "Do not replace the disk yet, because the others cannot do without it."));
   }
   if (!help.sound_leader) {
-    if (help.quorum && help.sound_copy)
+    if (help.quorum && help.sound_voter)
       return Automatic("The member waits until a sound member leads.");
     return Manual(
         "A repair needs a sound leader, and nothing is deleted until then. Start the members that "

@@ -149,6 +149,22 @@ class SelfRepairTest(unittest.TestCase):
             self.assertTrue((member.data_dir / "damaged/log").is_dir())
             assert_acknowledged(self, cluster, writer.finish())
 
+    def test_a_damaged_disk_does_not_join_the_successor_of_its_cluster(self):
+        with joiners().start() as cluster:
+            damaged, lost, forced = cluster.members
+            forced.stop()
+            await_condition("a write", lambda: cluster.kvctl("put", "ack", "x", check=False).returncode == 0)
+            damaged.kill()
+            lost.kill()
+            flip(damaged.data_dir / "identity", 40)
+            forced.start(f"--force-new-cluster={forced.name}={identity(forced)[0]}")
+            cluster.await_healthy([forced])
+            damaged.start()
+            await_advice(cluster, "The history may have forked")
+            await_advice(cluster, "is a member of another cluster")
+            self.assertEqual(voters(cluster), [forced.name])
+            self.assertIn("different clusters", cluster.kvctl("recover", "plan", check=False).stdout)
+
     def test_a_listed_member_that_loses_its_identity_prints_the_commands(self):
         with Cluster().start() as cluster:
             fill(cluster)

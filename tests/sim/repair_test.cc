@@ -74,6 +74,18 @@ TEST_CASE("if all states are damaged, the members keep them and go on") {
   story.CheckHistory();
 }
 
+TEST_CASE("a sound learner repairs the only voter after its promotion") {
+  Story story(1);
+  Host& voter = story.Leader();
+  Host& learner = story.Join(raft::MemberFate::kLearner);
+  Damage(voter, /*log=*/false, Rot::kMissing);
+  AwaitFinding(story, voter);
+  CHECK(DiskHealthOf(voter).next_step.find(fmt::format("member promote {:x}", learner.id)) !=
+        std::string::npos);
+  story.Change(voter, {{.id = learner.id, .fate = raft::MemberFate::kVoter, .record = {}}});
+  AwaitRepair(story, voter);
+}
+
 TEST_CASE("members with damaged logs do not give up the quorum") {
   Story story(3, GENERATE(1U, 2U, 3U));
   const std::vector<Host*> damaged = {&story.Follower(0), &story.Follower(1)};

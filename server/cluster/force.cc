@@ -8,6 +8,7 @@
 
 #include "base/mark.h"
 #include "server/cluster/fork.h"
+#include "storage/lineage.h"
 
 namespace kv::cluster {
 namespace {
@@ -59,6 +60,13 @@ ForceDecision DecideByData(const ForceFacts& facts) {
   };
   if (const BackupEnd* backup = NewerBackup(facts.others, facts.self)) {
     return refuse("the backup " + backup->url, backup->last);
+  }
+  // After a fork of the backup, any timeline may be that of this disk.
+  for (const BackupEnd& backup : facts.others.backups) {
+    if (IsSameCluster(backup.cluster_id, facts.self.cluster_id) &&
+        HasForked(facts.others, backup) && backup.last.index > own.index) {
+      return refuse(fmt::format("timeline {:x} of the backup", backup.cluster_id), backup.last);
+    }
   }
   const NodeStatus* other = NewestDisk(facts.others, facts.self.cluster_id);
   if (other == nullptr || !IsNewer(other->holds->last, own)) return {};

@@ -315,11 +315,19 @@ class RecoveryPlanner {
   void PlanLostQuorum(const NodeStatus& best) {
     const Holding& holds = *best.holds;
     const BackupEnd* backup = NewerBackup(facts_, best);
+    if (backup == nullptr && holds.last == kFoundingPosition && holds.log_damaged) {
+      plan_.loss = "all writes that no snapshot has";
+      Step("keep the data directory of {}: its writes are in a log that kvd cannot read",
+           best.name);
+      return Step(
+          "start the missing members if their disks still exist; otherwise restore a snapshot into "
+          "a new directory");
+    }
     if (backup == nullptr && holds.last == kFoundingPosition) {
       Step(
           "start the missing members if their disks still exist: no running member has received "
           "any data yet");
-      Step("otherwise empty all data directories, and restore a backup");
+      Step("otherwise move all data directories away, and restore a backup");
       return;
     }
     Step(
@@ -358,15 +366,29 @@ class RecoveryPlanner {
     Step("create a new cluster from {}, which has the newest data that could be reached:",
          best.name);
     AddForce(best, best.cluster_id, holds.log_damaged ? kDiscardNewer : "");
+    for (const NodeStatus* disk : disks_) {
+      if (disk == &best || !disk->holds->log_damaged) continue;
+      Step("when {} serves, give {} an empty data directory or volume", best.name, disk->name);
+    }
     AddRejoin();
   }
 
   // The disk with the newest log has a damaged state, so no cluster can begin with it.
   void PlanAroundDamage(const NodeStatus& best) {
+    std::vector<const NodeStatus*> damaged = disks_;
+    std::erase_if(damaged, [](const NodeStatus* disk) { return !disk->holds->state_damaged; });
+    std::ranges::sort(damaged, {}, [](const NodeStatus* disk) { return disk->holds->revision; });
     Step(
-        "if {} still serves clients, stop their writes, and save its readable keys: kvctl export "
-        "--skip-unreadable > FILE",
-        best.name);
+        "stop the writes of the clients, and save the readable keys of each member that still "
+        "serves:");
+    for (const NodeStatus* disk : damaged) {
+      Step("kvctl --endpoints {} export --skip-unreadable > {}",
+           ShellQuoted(fmt::format("{}", fmt::join(disk->client_urls, ","))),
+           ShellQuoted(disk->name + ".jsonl"));
+    }
+    Step(
+        "then restart one of them, because a start rewrites some small files; if \"kvctl status\" "
+        "soon shows no damage, stop here");
     RecoveryFacts sound = facts_;
     std::erase_if(sound.processes, [](const PeerStatus& peer) {
       return peer.node_status.ok() && peer.node_status->holds &&
@@ -377,17 +399,25 @@ class RecoveryPlanner {
     NodeStatus empty = best;
     empty.holds->last = Position();
     if (const BackupEnd* backup = NewerBackup(facts_, disk == nullptr ? empty : *disk)) {
-      plan_.loss = fmt::format("writes after revision {}, unless FILE has them", backup->revision);
+      plan_.loss =
+          fmt::format("writes after revision {}, unless an export has them", backup->revision);
       return AddRestore(*backup, best.cluster_id);
     }
     if (disk == nullptr) {
-      plan_.loss = "the keys that cannot be read, unless a snapshot has them";
-      return Step(
-          "stop all members, and move their data directories away. Then restore a snapshot as "
-          "docs/backups.md says, or start a new cluster and run \"kvctl import FILE\"");
+      plan_.loss =
+          "without a snapshot: the unreadable keys, and all users, roles, leases and history";
+      Step("stop all members, and move their data directories away");
+      Step(
+          "if you have a snapshot that is new enough, restore it as docs/backups.md says, and stop "
+          "here");
+      Step("otherwise start a new cluster; if the old one had users, create and enable them first");
+      Step(
+          "run \"kvctl import FILE\" for each export, in the order above; an older export may "
+          "bring back deleted keys");
+      return Step("restart all clients, because the revisions begin again at 1");
     }
     plan_.loss =
-        fmt::format("writes after entry {}, unless FILE has them", disk->holds->last.index);
+        fmt::format("writes after entry {}, unless an export has them", disk->holds->last.index);
     Step("stop {}, and move its data directory away", best.name);
     AddForce(*disk, best.cluster_id, kDiscardNewer);
     AddRejoin();

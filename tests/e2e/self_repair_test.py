@@ -203,6 +203,27 @@ class SelfRepairTest(unittest.TestCase):
             await_sound(cluster)
             self.assertEqual(cluster.kvctl("get", "later").stdout, "later\nx\n")
 
+    def test_the_plan_collects_the_keys_of_members_that_are_all_damaged(self):
+        with Cluster(flags=["--scrub-interval=1s"]).start() as cluster:
+            fill(cluster)
+            for member in cluster.members:
+                member.stop()
+            for member, key in zip(cluster.members, ["k050", "k150", "k300"]):
+                flip_value(member, key)
+                member.start()
+            await_advice(cluster, "No other member has a sound copy")
+            plan = cluster.kvctl("recover", "plan", check=False).stdout
+            exports = [cluster.kvctl("export", "--skip-unreadable", endpoints=endpoint, check=False)
+                       for endpoint in re.findall(r"kvctl --endpoints (\S+) export --skip-unreadable", plan)]
+            self.assertEqual([export.returncode for export in exports], [7, 7, 7])
+            for member in cluster.members:
+                member.stop()
+                shutil.move(member.data_dir, member.folder / "away")
+            cluster.start()
+            for export in exports:
+                cluster.kvctl("import", "-", stdin=export.stdout)
+            await_sound(cluster)
+
     def test_a_single_member_that_cannot_replay_its_log_says_what_is_missing(self):
         with Cluster(1).start() as cluster:
             fill(cluster)

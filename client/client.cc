@@ -244,7 +244,8 @@ Verdict Judge(Kind kind, Code code, std::string_view text) {
       // Refused before anything was appended to the log.
       if (text == api::Error::kNoLeader.text) return {.fate = Fate::kNotDone, .retry = true};
       if (text.starts_with(kNoMemberHere)) return {.fate = Fate::kNotDone, .retry = true};
-      if (text == api::Error::kNotSupportedForLearner.text) {
+      if (text == api::Error::kNotSupportedForLearner.text ||
+          text == api::Error::kDamagedMember.text) {
         return {.fate = Fate::kNotDone, .retry = true};
       }
       // gRPC found no connection to send it on: the server closed the last one a moment before.

@@ -188,6 +188,10 @@ kvd::v1::ClusterStatusResponse AskForDiagnosis(const Session& session,
     if (line.status && line.memory && (asked == nullptr || line.id == cluster.leader))
       asked = &line;
   }
+  // The leader may run 0.1.0, which knows nothing of damage.
+  for (const MemberSurvey& line : cluster.members) {
+    if (line.status && Errors(line).find("damaged disk") != std::string::npos) asked = &line;
+  }
   kvd::v1::ClusterStatusResponse status;
   if (asked != nullptr) {
     if (const auto member = session.Connect(asked->endpoint); member.ok()) {

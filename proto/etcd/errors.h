@@ -112,6 +112,11 @@ struct Error {
                                                "etcdserver: permission denied"};
   static constexpr EtcdError kInvalidAuthToken{Code::kUnauthenticated,
                                                "etcdserver: invalid auth token"};
+  // Only kvd has this one.
+  static constexpr EtcdError kDamagedMember{
+      Code::kUnavailable,
+      "the data of this member is damaged, and the request had no effect; use another member, and "
+      "see \"kvctl status\""};
 };
 
 }  // namespace kv::api

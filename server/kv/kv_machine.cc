@@ -490,7 +490,7 @@ absl::Status KvMachine::DryRun(std::string_view bytes) {
   Execute(batch, *command,
           {.entry = MakeEntry(at.index + 1, at.term, EntryKind::kCommand, ""), .wants_reply = true},
           unused);
-  return batch.status().ok() ? absl::OkStatus() : DamagedMemberError();
+  return batch.status();
 }
 
 void KvMachine::UndoPending(std::shared_ptr<const Users> users,

@@ -203,7 +203,7 @@ void Node::LookForData(absl::AnyInvocable<void() &&> done) {
     return std::move(done)();
   }
   context_.Report(cluster::State::kMember,
-                  {!trusted  ? "a sound copy of its damaged state"
+                  {!trusted  ? "its state is damaged, and it waits for a sound copy"
                    : replays ? "the replay of its log"
                              : "the data of the cluster, from its leader"});
   context_.After(kDataPoll,

@@ -14,6 +14,7 @@
 #include "absl/status/status.h"
 #include "absl/status/statusor.h"
 #include "base/entry.h"
+#include "proto/etcd/errors.h"
 #include "server/raft/members.h"
 #include "server/raft/message.h"
 #include "storage/snapshot.h"
@@ -41,11 +42,7 @@ inline absl::Status AppliedWithoutResponse(std::string_view why) {
 }
 
 // The error for a request that a damaged member cannot serve. Clients may try another member.
-inline absl::Status DamagedMemberError() {
-  return absl::UnavailableError(
-      "the data of this member is damaged, and the request had no effect; use another member, and "
-      "see \"kvctl status\"");
-}
+inline absl::Status DamagedMemberError() { return ToStatus(api::Error::kDamagedMember); }
 
 struct Committed {
   EntryPtr entry;

@@ -231,8 +231,9 @@ void Replica::Propose(std::string command, absl::Duration deadline, ProposalDone
 absl::Status Replica::CheckApplies() const {
   const raft::Health health = parts_.machine->health();
   if (health == raft::Health::kSound) return absl::OkStatus();
-  const bool pauses = board_->Get().core.repair == raft::RepairOffer::kNow;
-  return pauses || health == raft::Health::kStalled ? DamagedMemberError() : absl::OkStatus();
+  const bool is_needed =
+      board_->Get().core.repair.value_or(raft::RepairOffer::kNone) == raft::RepairOffer::kNone;
+  return is_needed && health != raft::Health::kStalled ? absl::OkStatus() : DamagedMemberError();
 }
 
 void Replica::Read(absl::Duration deadline, ReadDone done) {

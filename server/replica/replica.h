@@ -104,7 +104,8 @@ class Replica {
   void AllowRepair(bool allowed) { repair_allowed_ = allowed; }
   // While the files of the log are damaged, the member avoids the leadership.
   void SetLogDamaged(bool damaged) { log_damaged_ = damaged; }
-  // Fails while damage keeps this member from applying entries, so that requests would only wait.
+  // Fails if damage has stalled this member, or if a sound leader exists and may pause it for a
+  // repair.
   absl::Status CheckApplies() const;
 
   MemberId id() const { return self_.member_id; }

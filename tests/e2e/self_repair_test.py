@@ -111,6 +111,8 @@ class SelfRepairTest(unittest.TestCase):
             self.assertEqual(gauge(member, "damaged"), 1)
             await_condition("the member to step aside", lambda: fetch(member, "/readyz")[0] == 503)
             self.assertEqual(fetch(member, "/livez")[0], 200)
+            self.assertNotEqual(cluster.kvctl("endpoint", "health", check=False, timeout="2s").returncode, 0)
+            cluster.kvctl("put", "a", "b", endpoints=f"{member.endpoint},{cluster.endpoints}")
             member.stop()
             (member.data_dir / "repairs").unlink()
             member.start()

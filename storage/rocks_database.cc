@@ -23,6 +23,7 @@
 #include <future>
 #include <map>
 
+#include "absl/strings/str_replace.h"
 #include "base/check.h"
 #include "base/descriptors.h"
 #include "base/mutex.h"
@@ -788,7 +789,8 @@ bool HasNewerTable(rocksdb::Env* env, const std::string& path) {
 
 absl::Status DescribeOpenFailure(rocksdb::Env* env, const std::string& path,
                                  const rocksdb::Status& status) {
-  const std::string text = status.ToString();
+  // If a table is missing, RocksDB names it with the suffix of LevelDB.
+  const std::string text = absl::StrReplaceAll(status.ToString(), {{".ldb", ".sst"}});
   const auto says = [&text](std::string_view words) { return text.find(words) != text.npos; };
   if (status.IsNoSpace()) {
     return MakeStatus(

@@ -77,7 +77,8 @@ const google::protobuf::Descriptor& BodyTypeOf(uint32_t kind) {
 // Returns whether the error is damage or may follow from known damage, and reports it if so.
 bool ReportDamage(StateDamage* damage, StateDamage::Kind kind, const absl::Status& error) {
   if (damage == nullptr || absl::IsResourceExhausted(error)) return false;
-  if (!absl::IsDataLoss(error) && damage->kind() == StateDamage::Kind::kNone) return false;
+  const bool is_gone = absl::IsDataLoss(error) || absl::IsNotFound(error);
+  if (!is_gone && damage->kind() == StateDamage::Kind::kNone) return false;
   damage->Report(kind, Message(error));
   return true;
 }

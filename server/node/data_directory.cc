@@ -409,7 +409,7 @@ absl::StatusOr<MemberData> DataDirectory::OpenLogAndState() {
     OnLogDamage(stored.status());
     stored = Salvage(std::move(contents), *data.machine);
   } else if (stored.ok() && identity_.state == cluster::State::kMember) {
-    WithdrawLogDamage();
+    WithdrawLogDamage(/*repaired=*/false);
   }
   ASSIGN_OR_RETURN(data.stored, std::move(stored));
   Remember(data);
@@ -642,9 +642,7 @@ void DataDirectory::UpdateHistory(repair::History next) {
     if (!finding.empty() && finding != history_.*part) context_.Warn("damaged disk: " + finding);
   }
   if (next.last_repair != history_.last_repair) {
-    context_.Info(
-        fmt::format("repair: the damaged files are replaced; {} keeps them while there is room",
-                    Path(kDamagedFiles)));
+    context_.Warn("repair: the damaged files are replaced; check the disk");
   } else if (!next.damaged()) {
     context_.Info("repair: the files of this member are sound again");
   }
@@ -669,9 +667,10 @@ void DataDirectory::OnLogDamage(const absl::Status& damage) {
   UpdateHistory(std::move(next));
 }
 
-void DataDirectory::WithdrawLogDamage() {
+void DataDirectory::WithdrawLogDamage(bool repaired) {
   repair::History next = history_;
   next.log_damage.clear();
+  if (repaired) next.CountRepair(config_.now());
   UpdateHistory(std::move(next));
 }
 

@@ -84,7 +84,7 @@ class DataDirectory {
   // Checks the files outside of the databases, and records damage. False: the identity or the floor
   // is not known to be sound.
   bool CheckSmallFiles();
-  void WithdrawLogDamage();
+  void WithdrawLogDamage(bool repaired);
   void RemoveDamagedFilesIfShort();  // Deletes damaged/ before it can cause the alarm NOSPACE.
 
   // These record that the disk's member must never run again, and end the process.

@@ -7,6 +7,7 @@
 #include "base/mark.h"
 #include "base/status.h"
 #include "server/node/peer_watch.h"
+#include "storage/files.h"
 
 namespace kv {
 namespace {
@@ -49,7 +50,7 @@ void SelfRepair::StartScrubber() {
     disk_.state_damage().OnFilesVerified();
     const bool log_is_sound = after_rewrite && rewritten_ && disk_.CheckSmallFiles() &&
                               log_->database().CheckFilesExist().ok();
-    if (log_is_sound) disk_.WithdrawLogDamage();
+    if (log_is_sound) disk_.WithdrawLogDamage(/*repaired=*/true);
   };
   scrubber_->Start(OnLoop(context_.handle, ended));
 }
@@ -77,7 +78,9 @@ void SelfRepair::OnChange() {
     replica_->SetLogDamaged(log_damaged);
     // The memory is intact, but the next start may be unable to replay the log.
     if (history.damaged()) machine_->Flush().IgnoreError();
-    if (log_damaged) log_->ReleaseBuffers().IgnoreError();
+    // Without its directory, the write would fail and end the process.
+    if (log_damaged && FileExists(context_.env, disk_.Path("member/log")).value_or(false))
+      log_->ReleaseBuffers().IgnoreError();
   }
   ++changes_;
   if (!history.damaged()) health_ = {.last_scrub = health_.last_scrub};

@@ -108,7 +108,9 @@ Decision DecideForRunningLog(const Help& help) {
 Decision DecideRepair(const Facts& facts) {
   const Help help = FindHelp(facts);
   const bool log_damaged = !facts.history.log_damage.empty();
-  if (log_damaged && facts.votes) return DecideForRunningLog(help);
+  const bool is_last = help.all_answer && !help.sound_copy;
+  const bool can_copy_state = facts.history.state_damage.empty();
+  if (log_damaged && facts.votes && (can_copy_state || !is_last)) return DecideForRunningLog(help);
   if (log_damaged && help.other_cluster != 0 && !help.sound_leader) {
     return Manual(
         fmt::format("The history may have forked: other members belong to cluster {:x}, which may "
@@ -122,7 +124,7 @@ Decision DecideRepair(const Facts& facts) {
                     "can lead and repair this member.",
                     help.sound_learner));
   }
-  if (help.all_answer && !help.sound_copy) {
+  if (is_last) {
     return Manual("No other member has a sound copy, so nothing is deleted. " +
                   HowToSaveData(facts));
   }

@@ -3,8 +3,8 @@
 // Format: storage/README.md.
 #pragma once
 
-#include <absl/status/status.h>
-#include <absl/time/time.h>
+#include "absl/status/status.h"
+#include "absl/time/time.h"
 
 #include <string>
 

@@ -6,7 +6,7 @@
 // restarts often would never finish it otherwise. Thread-safe; it runs on a sequence of its own.
 #pragma once
 
-#include <absl/time/time.h>
+#include "absl/time/time.h"
 
 #include <cstdint>
 #include <functional>

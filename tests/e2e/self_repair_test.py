@@ -226,6 +226,15 @@ class SelfRepairTest(unittest.TestCase):
                 cluster.kvctl("import", "-", stdin=export.stdout)
             await_sound(cluster)
 
+    def test_a_single_member_without_its_directory_still_exports(self):
+        with Cluster(1, flags=["--scrub-interval=1s"]).start() as cluster:
+            fill(cluster)
+            cluster.kvctl("put", "later", "x")
+            shutil.rmtree(cluster.members[0].data_dir)
+            await_advice(cluster, "kvctl export --skip-unreadable")
+            export = cluster.kvctl("export", "--skip-unreadable", check=False)
+            self.assertGreaterEqual(len(export.stdout.splitlines()), len(VALUES))
+
     def test_a_single_member_that_cannot_replay_its_log_says_what_is_missing(self):
         with Cluster(1).start() as cluster:
             fill(cluster)

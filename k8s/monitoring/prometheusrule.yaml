@@ -253,6 +253,27 @@ spec:
             increase(kvd_audit_lines_lost_total{job="kvd-peer", namespace="kvd"}[15m]) > 0
           labels:
             severity: warning
+        - alert: KvdDiskDamaged
+          annotations:
+            description: '{{ $labels.instance }} has found damage, and has not repaired it
+              within five minutes.'
+            runbook_url: docs/alerts.md#kvddiskdamaged
+            summary: A member of kvd has a damaged disk.
+          expr: |
+            kvd_disk_damaged{job="kvd-peer", namespace="kvd"} == 1
+          for: 5m
+          labels:
+            severity: critical
+        - alert: KvdDiskRepaired
+          annotations:
+            description: '{{ $labels.instance }} replaced damaged files {{ $value | humanizeDuration
+              }} ago. Its hardware may be failing.'
+            runbook_url: docs/alerts.md#kvddiskrepaired
+            summary: A member of kvd has repaired its disk.
+          expr: |
+            time() - (kvd_disk_last_repair_timestamp_seconds{job="kvd-peer", namespace="kvd"} > 0) < 3600
+          labels:
+            severity: warning
         - alert: KvdBackupBehind
           annotations:
             description: The writes of the last {{ $value | humanizeDuration }} are not in

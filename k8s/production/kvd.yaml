@@ -93,7 +93,6 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     helm.sh/chart: kvd-0.1.0
 type: Opaque
-
 ---
 # Source: kvd/templates/secrets-generated.yaml
 # The members fill this Secret with a random value. It has no data here, so that helm and kubectl
@@ -182,7 +181,6 @@ data:
     shutdown-leave-timeout: 45s
     standby-learners: false
     termination-grace-period: 660s
-
 ---
 # Source: kvd/templates/configmap.yaml
 # Settings that members read again while they run. Changes reach them within two minutes, without a

@@ -78,7 +78,7 @@ runtime-config-file: ""
 
 {{/* Flags of kvd that `config` can set. */}}
 {{- define "kvd.freeSettings" -}}
-[max-request-bytes, max-txn-ops, compact-hash-check-time, max-learners, max-concurrent-streams,
+[max-request-bytes, max-txn-ops, compact-hash-check-time, scrub-interval, max-learners, max-concurrent-streams,
  grpc-keepalive-min-time, grpc-keepalive-interval, grpc-keepalive-timeout,
  watch-progress-notify-interval, memory-bytes, lease-reads, log-outputs,
  enable-log-rotation, log-rotation-config-json, client-cert-allowed-cn,

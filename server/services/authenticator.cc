@@ -65,8 +65,9 @@ std::function<bool()> Authenticator::TokenEnded(const Call& call) const {
 
 RpcMethod Authenticator::Guard(const Method& rule, RpcMetrics* metrics, RpcMethod method) const {
   const Need need = rule.need();
+  const bool takes_stream = method.takes_stream;
   method.start = [=, this, start = std::move(method.start)](auto call, std::string message) {
-    absl::Status status = context_->Admit(call->call(), rule.served_by());
+    absl::Status status = context_->Admit(call->call(), rule.served_by(), takes_stream);
     const bool uses_keys = need == Need::kRights || need == Need::kRightsForEachMessage;
     if (uses_keys && !context_->machine().IsTrusted()) status.Update(DamagedMemberError());
     if (status.ok()) return start(std::move(call), std::move(message));

@@ -32,11 +32,15 @@ ServiceContext::ServiceContext(const Options& options, const Services::Parts& pa
              options.quota_bytes),
       was_learner_(machine().members().IsLearner(replica().id())) {}
 
-absl::Status ServiceContext::Admit(const Call& call, ServedBy served_by) const {
+absl::Status ServiceContext::Admit(const Call& call, ServedBy served_by, bool takes_stream) const {
   if (served_by == ServedBy::kProcess) return absl::OkStatus();
   if (served_by == ServedBy::kVoters && learner()) return ToStatus(Error::kNotSupportedForLearner);
   if (!call.api_version_ok) return ToStatus(Error::kInvalidClientApiVersion);
-  if (call.require_leader && replica().leader() == 0) return ToStatus(Error::kNoLeader);
+  // The watchers of a killed leader arrive here during the election, and etcd's client would not
+  // try again. So a new stream waits as long as an open one.
+  if (call.require_leader && (takes_stream ? LeaderLost() : replica().leader() == 0)) {
+    return ToStatus(Error::kNoLeader);
+  }
   return absl::OkStatus();
 }
 

@@ -48,8 +48,9 @@ class ServiceContext {
   WaitingCalls& waiting() { return waiting_; }
   const auth::Sources& sources() const { return parts_.sources; }
 
-  // The checks that etcd makes on every call before it looks at the request.
-  absl::Status Admit(const Call& call, ServedBy served_by) const;
+  // The checks that etcd makes on every call before it looks at the request. `takes_stream` is
+  // that of the RpcMethod.
+  absl::Status Admit(const Call& call, ServedBy served_by, bool takes_stream) const;
 
   // By the users that this member has applied. The keys of leases are not checked.
   Rights RightsOf(const Login& login) const;

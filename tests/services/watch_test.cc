@@ -326,6 +326,12 @@ TEST_CASE("without a leader, streams with hasleader end and others stay") {
   CHECK(waits.Ask("create_request { key: 'k' }").created());
 }
 
+TEST_CASE("a stream with hasleader can begin during an election") {
+  LoneMember member({.election_timeout = absl::Hours(1)}, Cluster::kWithAbsentVoter);
+  Stream stream(member.channel(), /*requires_leader=*/true);
+  CHECK(stream.Ask("create_request { key: 'k' }").created());
+}
+
 TEST_CASE("a shutdown ends all watch streams") {
   LoneMember member;
   Stream stream(member.channel());

@@ -2,11 +2,13 @@
 
 #include <fmt/format.h>
 
+#include <algorithm>
 #include <utility>
 
 #include "base/mark.h"
 #include "base/status.h"
 #include "server/node/peer_watch.h"
+#include "server/replica/snapshot_transfer.h"
 #include "storage/files.h"
 
 namespace kv {
@@ -83,6 +85,7 @@ void SelfRepair::OnChange() {
       log_->ReleaseBuffers().IgnoreError();
   }
   ++changes_;
+  most_free_bytes_ = 0;
   if (!history.damaged()) health_ = {.last_scrub = health_.last_scrub};
   Publish();
   if (history.damaged()) Survey();
@@ -109,6 +112,7 @@ void SelfRepair::Decide(std::vector<cluster::PeerStatus> others) {
                             .votes = IsRunning(),
                             .readable = IsRunning() && machine_->IsTrusted(),
                             .discovers = config.discovery.has_value(),
+                            .missing_bytes = MissingBytes(),
                             .data_dir = config.data_dir,
                             .backup_url = config.backup.url,
                             .backup_key_file = config.backup.key_file});
@@ -120,6 +124,16 @@ void SelfRepair::Decide(std::vector<cluster::PeerStatus> others) {
   if (decision.action != Action::kRewrite || std::exchange(rewritten_, true)) return;
   disk_.Write(disk_.identity()).IgnoreError();  // OnChange has rewritten the log.
   StartScrubber();
+}
+
+// A snapshot has about the size of the damaged state.
+uint64_t SelfRepair::MissingBytes() {
+  if (!IsRunning() || !context_.config.measure_disk) return 0;
+  const std::optional<DiskSpace> disk = context_.config.measure_disk();
+  if (!disk) return 0;
+  most_free_bytes_ = std::max(most_free_bytes_, disk->free);
+  const uint64_t needed = machine_->SizeOnDisk() + SnapshotReceiver::kReservedBytes;
+  return needed - std::min(needed, most_free_bytes_);
 }
 
 void SelfRepair::Publish() {

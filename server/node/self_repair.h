@@ -32,6 +32,7 @@ class SelfRepair {
   void CheckFiles();
   void Survey();
   void Decide(std::vector<cluster::PeerStatus> others);
+  uint64_t MissingBytes();
   void Publish();
 
   NodeContext& context_;
@@ -42,7 +43,9 @@ class SelfRepair {
   LogStore* log_ = nullptr;
   std::optional<repair::Scrubber> scrubber_;
   DiskHealth health_;
-  uint64_t changes_ = 0;    // Counts OnChange. A survey from before the last one decides nothing.
+  uint64_t changes_ = 0;  // Counts OnChange. A survey from before the last one decides nothing.
+  // The maximum since OnChange, because an arriving snapshot uses up the space that it needed.
+  uint64_t most_free_bytes_ = 0;
   bool rewritten_ = false;  // Action::kRewrite was carried out for the current finding.
   bool closed_ = false;
 };

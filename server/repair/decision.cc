@@ -91,6 +91,10 @@ Decision Manual(std::string next_step, Action action = Action::kWait) {
   return {.action = action, .needs_operator = true, .next_step = std::move(next_step)};
 }
 
+Decision Rejoin() {
+  return Automatic("The member joins the cluster again by itself, with a new id.");
+}
+
 Decision DecideForRunningLog(const Help& help) {
   if (help.quorum && help.sound_voter) {
     return Automatic("The member gives up its id as soon as a sound member leads.",
@@ -106,6 +110,7 @@ Decision DecideForRunningLog(const Help& help) {
 }  // namespace
 
 Decision DecideRepair(const Facts& facts) {
+  if (facts.self.cluster_id == 0) return Rejoin();  // A leader has admitted it as a blank disk.
   const Help help = FindHelp(facts);
   const bool log_damaged = !facts.history.log_damage.empty();
   const bool is_last = help.all_answer && !help.sound_copy;
@@ -145,13 +150,17 @@ Decision DecideRepair(const Facts& facts) {
         "A repair needs a sound leader, and nothing is deleted until then. Start the members that "
         "are down. If that does not help, run `kvctl recover plan`.");
   }
+  if (!log_damaged && facts.missing_bytes > 0) {
+    return Manual(
+        fmt::format("The disk is too full for a repair. Enlarge it, or free {} MiB on it.",
+                    ((facts.missing_bytes >> 20) / 100 + 1) * 100));
+  }
   if (!log_damaged) {
     return Automatic(
         "The member repairs itself with a snapshot. That needs free space for a second copy of "
         "the data, and a leader that is newer than 0.1.0.");
   }
-  if (facts.discovers)
-    return Automatic("The member joins the cluster again by itself, with a new id.");
+  if (facts.discovers) return Rejoin();
   return Manual("The member must not vote again. Check its disk. Then " + HowToReplace(facts));
 }
 

@@ -7,6 +7,7 @@
 #include <string>
 #include <vector>
 
+#include <cstdint>
 #include "server/cluster/node_status.h"
 #include "server/cluster/peer_survey.h"
 #include "server/repair/history.h"
@@ -17,9 +18,10 @@ struct Facts {
   cluster::NodeStatus self;
   std::vector<cluster::PeerStatus> others;  // Asked after this member began to report its damage.
   History history;
-  bool votes = false;      // Its replica runs.
-  bool readable = false;   // Its state answers serializable reads.
-  bool discovers = false;  // --join, or Kubernetes.
+  bool votes = false;          // Its replica runs.
+  bool readable = false;       // Its state answers serializable reads.
+  bool discovers = false;      // --join, or Kubernetes.
+  uint64_t missing_bytes = 0;  // The disk lacks about this much space for a snapshot.
   std::string data_dir;
   std::string backup_url;  // May be empty.
   std::string backup_key_file;

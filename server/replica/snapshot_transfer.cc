@@ -7,12 +7,6 @@
 #include "base/status.h"
 
 namespace kv {
-namespace {
-
-// Free space that remains for the member's other writes.
-constexpr uint64_t kReservedBytes = uint64_t{64} << 20;
-
-}  // namespace
 
 SnapshotReceiver::SnapshotReceiver(rocksdb::Env* env, std::string path)
     : env_(env), path_(std::move(path)) {}
@@ -30,9 +24,8 @@ absl::Status SnapshotReceiver::Begin(std::string_view manifest) {
   if (env_->GetFreeSpace(parent, &free).ok() && free < manifest_.TotalBytes() + kReservedBytes) {
     return MakeStatus(absl::StatusCode::kResourceExhausted,
                       "disk full: the snapshot has {} bytes, the disk has {} free; a member needs "
-                      "space for two copies of the data while it receives a snapshot: use a larger "
-                      "volume",
-                      manifest_.TotalBytes(), free);
+                      "free space for the snapshot and {} MiB more: use a larger volume",
+                      manifest_.TotalBytes(), free, kReservedBytes >> 20);
   }
   RETURN_IF_ERROR(CreateDirectory(env_, path_));
   owns_directory_ = true;

@@ -8,6 +8,7 @@
 #include <string>
 #include <string_view>
 
+#include <cstdint>
 #include "absl/status/status.h"
 #include "absl/status/statusor.h"
 #include "storage/files.h"
@@ -18,6 +19,9 @@ namespace kv {
 
 class SnapshotReceiver {
  public:
+  // Begin refuses a snapshot that would leave less free space for the member's other writes.
+  static constexpr uint64_t kReservedBytes = uint64_t{64} << 20;
+
   // Creates the directory `path` in Begin. The destructor deletes it unless Finish succeeded.
   SnapshotReceiver(rocksdb::Env* env, std::string path);
   ~SnapshotReceiver();

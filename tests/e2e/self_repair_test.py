@@ -9,6 +9,7 @@ import random
 import re
 import shlex
 import shutil
+import subprocess
 import unittest
 
 from cluster import Cluster, await_condition, fetch
@@ -137,6 +138,20 @@ class SelfRepairTest(unittest.TestCase):
             await_sound(cluster)
             self.assertEqual(identity(damaged), before)
 
+    def test_a_member_asks_for_the_space_that_its_repair_needs(self):
+        cluster = self.enterContext(Cluster(flags=["--scrub-interval=1s"]))
+        member = cluster.members[0]
+        member.data_dir.mkdir()
+        if subprocess.run(["mount", "-t", "tmpfs", "-o", "size=60m", "tmpfs", member.data_dir]).returncode != 0:
+            self.skipTest("cannot mount a small file system (needs root)")
+        self.addCleanup(subprocess.run, ["umount", "-l", member.data_dir])
+        self.addCleanup(lambda: member.process and member.kill())
+        fill(cluster.start())
+        flip_value(member, "k150")
+        more = int(re.search(r"free (\d+) MiB", await_advice(cluster, "too full for a repair"))[1])
+        subprocess.run(["mount", "-o", f"remount,size={60 + more}m", member.data_dir], check=True)
+        await_sound(cluster)
+
     def test_a_running_member_that_loses_its_log_joins_again(self):
         with joiners().start() as cluster:
             fill(cluster)
@@ -149,6 +164,7 @@ class SelfRepairTest(unittest.TestCase):
             await_sound(cluster)
             self.assertNotEqual(identity(member), before)
             self.assertTrue((member.data_dir / "damaged/log").is_dir())
+            self.assertNotIn("forked", member.log())
             assert_acknowledged(self, cluster, writer.finish())
 
     def test_a_damaged_disk_does_not_join_the_successor_of_its_cluster(self):

@@ -127,8 +127,7 @@ TEST_CASE("a stale disk asks to join as another one, and begins anew only once i
       CHECK(bootstrap.OnHelloResponse(blank.name, round, blank).requests.empty());
     }
   }
-  CHECK(
-      Contains(bootstrap.Missing().front(), "older than what member 3 of cluster 7 acknowledged"));
+  CHECK(Contains(bootstrap.Missing().front(), "may lack what member 3 of cluster 7 acknowledged"));
   bootstrap.OnHelloResponse("a", 3, MemberAt("a", 7, 0xa));
   CHECK(AsksToJoin(bootstrap.Tick()));
   CHECK(bootstrap.MakeJoinRequest().node_uuid == stale.next_uuid);

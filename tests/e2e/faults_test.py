@@ -88,7 +88,7 @@ class FaultsTest(unittest.TestCase):
             disk.end("hang")
             self.assertEqual(slow.await_exit(), 0)
 
-    def test_a_disk_that_cannot_be_read_ends_the_member_but_clients_see_no_paths(self):
+    def test_a_disk_that_cannot_be_read_fails_requests_but_clients_see_no_paths(self):
         with Cluster(1) as cluster:
             member = cluster.members[0]
             disk = DiskFaults(member)
@@ -107,15 +107,16 @@ class FaultsTest(unittest.TestCase):
                             ["get", "k10", "--rev=12"]):
                 result = cluster.kvctl(*command, check=False, timeout="2s")
                 self.assertNotEqual(result.returncode, 0, command)
-                self.assertIn("this member has an error of its disk", result.stderr + result.stdout)
+                self.assertRegex(result.stderr + result.stdout, "data (of this member )?is damaged")
                 self.assertNotIn(str(member.data_dir), result.stderr + result.stdout)
             self.assertRegex(member.log(), "disk error 1 in requests of clients: .*Input/output error")
             self.assertIsNone(member.process.poll())
             # The member cannot apply a write that needs the value.
             put = cluster.kvctl("put", "k19", "--ignore-value", check=False, timeout="2s")
             self.assertNotIn(str(member.data_dir), put.stderr)
-            self.assertEqual(member.await_exit(), 1)
-            self.assertRegex(member.log().splitlines()[-1], "critical disk error: .*Input/output error")
+            self.assertNotEqual(put.returncode, 0)
+            self.assertRegex(member.log(), "damaged disk: .*Input/output error")
+            member.kill()
             disk.end("eio")
             disk.start_member()
             cluster.await_healthy()
@@ -202,8 +203,8 @@ class FaultsTest(unittest.TestCase):
             data[len(data) // 3] ^= 0x40
             logs[-1].write_bytes(data)
             victim.start()
-            self.assertNotEqual(victim.await_exit(), 0)
-            self.assertRegex(victim.log(), r"cannot start: .*/log.* (remove this member|check)")
+            victim.await_log("kvctl member remove")
+            self.assertRegex(victim.log(), r"damaged disk: .*/log")
             cluster.await_healthy([m for m in cluster.members if m is not victim])
 
     def test_a_member_stops_on_a_full_disk_and_restarts_with_free_space(self):

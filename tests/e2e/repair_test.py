@@ -176,7 +176,11 @@ class RepairTest(unittest.TestCase):
                 member.stop()
                 self.shell(f"cd {member.folder}; {fault}; : > log")
                 member.start()
-                self.assertEqual(member.await_exit(), 1, fault)
+                if "damage" in fault:
+                    await_problem(cluster, "must not vote again")
+                    member.stop()
+                else:
+                    self.assertEqual(member.await_exit(), 1, fault)
                 if fault == "rm -r data":
                     self.assertIn("member remove", member.log())
                 self.replace(member)
@@ -195,7 +199,7 @@ class RepairTest(unittest.TestCase):
             self.assertEqual(voters(cluster), ["m1", "m2", "m3"])
 
     def with_values(self, *values):
-        """A cluster whose members have these values under one key, and have noticed it."""
+        """A cluster whose members have these values under one key. Only the first two run, and have noticed it."""
         cluster = self.enterContext(Cluster(len(values), ["--compact-hash-check-time=1s"])).start()
         cluster.kvctl("put", "k", "good")
         cluster.await_caught_up()
@@ -204,22 +208,22 @@ class RepairTest(unittest.TestCase):
         for member, value in zip(cluster.members, values):
             member.stop()
             falsify(member, b"k", value)
-        for member in cluster.members:
+        for member in cluster.members[:2]:
             member.start()
         await_problem(cluster, "alarm CORRUPT")
         self.assertIn("corrupt cluster", cluster.kvctl("put", "k", "v", check=False).stderr)
         return cluster
 
     def test_a_member_with_different_data(self):
-        cluster = self.with_values(b"good", b"good", b"evil")
-        odd = cluster.members[2]
-        self.assertIn(f"the keys of member {odd.status()['header']['member_id']:x} differ",
-                      "".join(member.log() for member in cluster.members))
+        cluster = self.with_values(b"good", b"evil", b"good")
+        _, odd, down = cluster.members
+        down.start()
+        odd.await_log("repair: the damaged files are replaced")
+        self.assert_has_data(odd)
+        cluster.await_caught_up()
         shown = self.shell(blocks(PAGE, "Members have different data")[0], cluster.endpoints)
-        first, second, third = (re.search(rf"{m.endpoint}, (\d+)", shown)[1] for m in cluster.members)
-        self.assertTrue(first == second != third, shown)
-        odd.stop()
-        self.replace(odd)
+        self.assertEqual(len({re.search(rf"{m.endpoint}, (\d+)", shown)[1] for m in cluster.members}), 1, shown)
+        cluster.kvctl("alarm", "disarm")
         await_condition("the end of the alarm", lambda: writable(cluster))
 
     def test_without_a_majority_of_equal_hashes_no_removal_is_advised(self):

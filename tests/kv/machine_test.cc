@@ -242,7 +242,7 @@ TEST_CASE("a missing or invalid state directory is refused") {
   const StateDirectory directory(fixture.options().env, fixture.options().data_dir, {}, {});
   CHECK(directory.Exists().status().code() == absl::StatusCode::kDataLoss);
   std::filesystem::remove(state);
-  CHECK(refusal().find("there is no state database") != std::string::npos);
+  CHECK(refusal().find("STATE is missing") != std::string::npos);
   CHECK_FALSE(*directory.Exists());
 }
 

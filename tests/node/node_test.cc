@@ -124,6 +124,14 @@ class Nodes {
     return std::string(Message(*processes_.at(name).started));
   }
 
+  // The damage that a member reports. It must serve no keys.
+  std::string Damage(const std::string& name) {
+    const bool started = AwaitStarted(name, absl::Seconds(3));
+    if (started && !process(name).started->ok()) return Refusal(name);
+    CHECK_FALSE((started && node(name).machine().IsTrusted()));
+    return node(name).membership_status().disk.damage;
+  }
+
   void Stop(const std::string& name) {
     Process& process = processes_.at(name);
     process.node->Stop(absl::Seconds(5), [&process] { process.stopped = true; });
@@ -326,7 +334,7 @@ TEST_CASE("starts are refused with a sentence where the disk does not fit") {
   SECTION("the identity is gone") {
     fs::remove(data + "/identity");
     nodes.Start("a");
-    CHECK(Contains(nodes.Refusal("a"), "identity is missing beside"));
+    CHECK(Contains(nodes.Damage("a"), "identity is missing"));
     CHECK_FALSE(fs::exists(data + "/identity"));
   }
   SECTION("it is the data directory of an etcd member") {
@@ -342,23 +350,23 @@ TEST_CASE("starts are refused with a sentence where the disk does not fit") {
   SECTION("the log is gone") {
     fs::remove_all(data + "/member/log");
     nodes.Start("a");
-    CHECK(Contains(nodes.Refusal("a"), "member/log is missing"));
+    CHECK(Contains(nodes.Damage("a"), "no database in " + data + "/member/log"));
     CHECK_FALSE(fs::exists(data + "/member/log"));
   }
   SECTION("the state is gone") {
     fs::remove(data + "/member/STATE");
     nodes.Start("a");
-    CHECK(Contains(nodes.Refusal("a"), "member/STATE is missing"));
+    CHECK(Contains(nodes.Damage("a"), "member/STATE is missing"));
   }
   SECTION("all data is gone but the identity") {
     fs::remove_all(data + "/member");
     nodes.Start("a");
-    CHECK(Contains(nodes.Refusal("a"), "a member that forgot must not vote"));
+    CHECK(Contains(nodes.Damage("a"), "no database in " + data + "/member/log"));
   }
   SECTION("the floor is gone") {
     fs::remove(data + "/member/log/FLOOR");
     nodes.Start("a");
-    CHECK(Contains(nodes.Refusal("a"), "FLOOR is missing"));
+    CHECK(Contains(nodes.Damage("a"), "FLOOR is missing"));
   }
   SECTION("the identity is blank, the data is not") {
     cluster::Identity blank;
@@ -372,14 +380,14 @@ TEST_CASE("starts are refused with a sentence where the disk does not fit") {
     ++identity.member_id;
     SetIdentity(data, identity);
     nodes.Start("a");
-    CHECK_FALSE(nodes.Refusal("a").empty());
+    CHECK_FALSE(nodes.Damage("a").empty());
   }
   SECTION("the identity is of another cluster") {
     cluster::Identity identity = IdentityAt(data);
     ++identity.cluster_id;
     SetIdentity(data, identity);
     nodes.Start("a");
-    CHECK_FALSE(nodes.Refusal("a").empty());
+    CHECK_FALSE(nodes.Damage("a").empty());
   }
   SECTION("the member was removed") {
     cluster::Identity identity = IdentityAt(data);
@@ -404,7 +412,7 @@ TEST_CASE("starts are refused with a sentence where the disk does not fit") {
       damaged[i] = static_cast<char>(damaged[i] ^ 0x10);
       std::ofstream(data + "/identity", std::ios::binary) << damaged;
       nodes.Start("a");
-      CHECK(Contains(nodes.Refusal("a"), "identity"));
+      CHECK(Contains(nodes.Damage("a"), "identity"));
       nodes.Crash("a");
     }
     std::ofstream(data + "/identity", std::ios::binary) << bytes;
@@ -620,7 +628,7 @@ void RotOneValue(const std::string& member_dir) {
   REQUIRE((*database)->Flush().ok());
 }
 
-TEST_CASE("members that hold different keys raise CORRUPT for the one that is alone") {
+TEST_CASE("the member whose keys differ from those of the others counts as damaged") {
   const bool dead_url = GENERATE(false, true);
   CAPTURE(dead_url);
   Nodes nodes({"a", "b", "c"}, dead_url);
@@ -629,19 +637,14 @@ TEST_CASE("members that hold different keys raise CORRUPT for the one that is al
   nodes.Put("a", "k", "v");
   REQUIRE(nodes.Get("b", "k") == "v");
   REQUIRE(nodes.node("b").machine().Flush().ok());
-  const MemberId rotten = nodes.node("b").identity().member_id;
   nodes.Crash("b");
   RotOneValue(nodes.DataDir("b") + "/member");
   nodes.Start("b");
-  const auto alarms = [&] { return nodes.node("a").machine().maintenance().alarms; };
-  REQUIRE(nodes.runtime().RunUntil([&] { return !alarms().empty(); }, absl::Minutes(5)));
-  REQUIRE(alarms().size() == 1);
-  CHECK(alarms()[0] == RaisedAlarm{.type = etcdserverpb::CORRUPT, .member = rotten});
-  std::optional<ProposalResult> refused;
-  nodes.node("a").replica().Propose(PutCommand("k", "w"), absl::Seconds(10),
-                                    [&](ProposalResult result) { refused = std::move(result); });
-  REQUIRE(nodes.runtime().RunUntil([&] { return refused.has_value(); }));
-  CHECK(Message(refused->reply.status) == "etcdserver: corrupt cluster");
+  const auto damaged = [&] { return !nodes.node("b").membership_status().disk.damage.empty(); };
+  REQUIRE(nodes.runtime().RunUntil(damaged, absl::Minutes(5)));
+  CHECK_FALSE(nodes.node("b").machine().IsTrusted());
+  nodes.Put("a", "k", "w");
+  CHECK(nodes.node("a").machine().maintenance().alarms.empty());
 }
 
 TEST_CASE("members that hold the same raise nothing") {

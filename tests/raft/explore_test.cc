@@ -961,6 +961,8 @@ std::set<std::string> MarksInSources() {
   marks.erase("raft.read_by_lease");
   marks.erase("raft.commit_told_later");
   marks.erase("raft.round_goes_to_the_other_voters");
+  // They have no damage either. `kvsim --repair` reaches these marks.
+  std::erase_if(marks, [](const std::string& mark) { return mark.starts_with("repair."); });
   return marks;
 }
 

@@ -109,7 +109,6 @@ TEST_CASE("a log that ends before the state is an error with both positions") {
   std::string sentence(kv::Message(found.status()));
   CHECK(sentence.find("index 9, term 1") != std::string::npos);
   CHECK(sentence.find("(1, 3]") != std::string::npos);
-  CHECK(sentence.find("add it again") != std::string::npos);
 }
 
 TEST_CASE("a log with another term at the applied index does not match") {

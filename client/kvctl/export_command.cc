@@ -1,9 +1,9 @@
 #include <fmt/format.h>
 
+#include <algorithm>
 #include <cstdio>
 #include <optional>
 
-#include <algorithm>
 #include "client/kvctl/commands.h"
 #include "client/kvctl/go_text.h"
 #include "client/kvctl/json_lines.h"

@@ -1,13 +1,13 @@
 #include "server/kv/kv_machine.h"
 
 #include <algorithm>
+#include <array>
 #include <atomic>
 #include <map>
 #include <optional>
 #include <string_view>
 #include <utility>
 
-#include <array>
 #include "base/check.h"
 #include "base/mark.h"
 #include "base/status.h"

@@ -1,5 +1,6 @@
 #include "server/kv/state_directory.h"
 
+#include <algorithm>
 #include <charconv>
 #include <cstdint>
 #include <optional>
@@ -7,7 +8,6 @@
 #include <utility>
 #include <vector>
 
-#include <algorithm>
 #include "base/check.h"
 #include "base/mark.h"
 #include "base/status.h"

@@ -8,13 +8,13 @@
 // removes them. STATE is replaced by rename. Not thread-safe.
 #pragma once
 
+#include <atomic>
 #include <cstdint>
 #include <functional>
 #include <memory>
 #include <optional>
 #include <string>
 
-#include <atomic>
 #include "absl/status/status.h"
 #include "absl/status/statusor.h"
 #include "storage/database.h"

@@ -11,11 +11,11 @@
 #include <cstdint>
 #include <map>
 #include <memory>
+#include <optional>
 #include <string>
+#include <utility>
 #include <vector>
 
-#include <optional>
-#include <utility>
 #include "absl/time/time.h"
 #include "base/entry.h"
 #include "server/node/context.h"

@@ -3,10 +3,10 @@
 #include <fmt/format.h>
 #include <fmt/ranges.h>
 
-#include <set>
-
 #include <algorithm>
+#include <set>
 #include <utility>
+
 #include "base/mark.h"
 #include "base/quoting.h"
 

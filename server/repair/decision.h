@@ -4,10 +4,10 @@
 // damaged log or identity leads to an action here.
 #pragma once
 
+#include <cstdint>
 #include <string>
 #include <vector>
 
-#include <cstdint>
 #include "server/cluster/node_status.h"
 #include "server/cluster/peer_survey.h"
 #include "server/repair/history.h"

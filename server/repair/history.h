@@ -3,10 +3,10 @@
 // Format: storage/README.md.
 #pragma once
 
+#include <string>
+
 #include "absl/status/status.h"
 #include "absl/time/time.h"
-
-#include <string>
 
 namespace rocksdb {
 class Env;

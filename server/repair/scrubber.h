@@ -6,13 +6,12 @@
 // restarts often would never finish it otherwise. Thread-safe; it runs on a sequence of its own.
 #pragma once
 
-#include "absl/time/time.h"
-
 #include <cstdint>
 #include <functional>
 #include <memory>
 #include <vector>
 
+#include "absl/time/time.h"
 #include "server/runtime/runtime.h"
 #include "storage/database.h"
 

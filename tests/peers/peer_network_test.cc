@@ -2,9 +2,9 @@
 
 #include <spdlog/sinks/ostream_sink.h>
 #include <spdlog/spdlog.h>
-#include <catch2/catch_test_macros.hpp>
 
 #include <algorithm>
+#include <catch2/catch_test_macros.hpp>
 #include <condition_variable>
 #include <filesystem>
 #include <functional>

@@ -11,6 +11,7 @@
 //   kvsim --calm --seeds ... the fixed load without faults for measuring speed
 //
 // The last line is `seed N ok digest H` or `seed N FAILED ...` (with --seeds, a summary).
+#include <fmt/format.h>
 #include <sys/mman.h>
 #include <sys/wait.h>
 #include <unistd.h>
@@ -24,8 +25,6 @@
 #include <string>
 #include <thread>
 #include <vector>
-
-#include <fmt/format.h>
 
 #include "base/check.h"
 #include "base/mark.h"

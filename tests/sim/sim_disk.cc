@@ -5,9 +5,9 @@
 #include <algorithm>
 #include <array>
 #include <deque>
+#include <set>
 #include <utility>
 
-#include <set>
 #include "base/check.h"
 #include "base/status.h"
 #include "server/raft/members.h"

@@ -2,11 +2,11 @@
 #include <fmt/format.h>
 #include <rocksdb/db.h>
 #include <rocksdb/table.h>
-#include <catch2/catch_test_macros.hpp>
-#include <catch2/generators/catch_generators.hpp>
 
 #include <algorithm>
 #include <atomic>
+#include <catch2/catch_test_macros.hpp>
+#include <catch2/generators/catch_generators.hpp>
 #include <cerrno>
 #include <cstring>
 #include <filesystem>

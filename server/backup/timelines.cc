@@ -1,19 +1,47 @@
 #include "server/backup/timelines.h"
 
 #include <algorithm>
+#include <ranges>
 #include <set>
+#include <string>
+#include <utility>
 
 #include "storage/archive/restorable_end.h"
 
 namespace kv::backup {
+namespace {
+
+// The end of an object after `end.last` that is sealed with an unknown key, or 0.
+absl::StatusOr<Index> FindLockedEntry(const archive::Archive& archive, const TimelineEnd& end) {
+  ASSIGN_OR_RETURN(const auto segments, archive.ListSegments(end.last.index));
+  ASSIGN_OR_RETURN(const auto bases, archive.ListBases());
+  std::set<std::pair<Index, std::string>> later;
+  for (const archive::Segment& one : segments) {
+    if (one.stored_bytes > archive::Keyring::SealedBytes(0))
+      later.emplace(one.to.index, one.Name());
+  }
+  for (const archive::Base& one : bases) {
+    if (end.found.head && one.at.index > end.last.index) later.emplace(one.at.index, one.Name());
+  }
+  for (const auto& [index, name] : later | std::views::reverse) {
+    const absl::Status read = archive.Authenticate(name);
+    if (archive::NeedsOtherKey(read)) return index;
+    if (read.ok()) break;
+    if (!absl::IsDataLoss(read)) return read;
+  }
+  return Index{0};
+}
+
+}  // namespace
 
 absl::StatusOr<TimelineEnd> ReadTimelineEnd(const Parts& parts, const archive::Archive& archive) {
   TimelineEnd end;
   ASSIGN_OR_RETURN(end.found, archive.ReadHead());
   const archive::ArchiveHead head = end.found.head.value_or(archive::ArchiveHead());
-  // If nothing is authentic, a copy with another key may use the folder. The head's claim is then
-  // good enough to stay away.
-  end.claim = {head.last.index, 0, head.digest, head.landmark};
+  // If nothing is authentic, or the newest objects are locked, a copy with another key may use the
+  // folder. The head's claim is then good enough to stay away.
+  const EntryClaim of_head{head.last.index, 0, head.digest, head.landmark};
+  end.claim = of_head;
   EntryClaim base;
   if (end.found.authentic.ok()) {
     end.last = head.last;
@@ -27,6 +55,12 @@ absl::StatusOr<TimelineEnd> ReadTimelineEnd(const Parts& parts, const archive::A
   }
   ASSIGN_OR_RETURN(const Lineage lineage, Lineage::Read(parts.machine.Latest()));
   if (base.index != 0 && lineage.Compare(end.claim) == Lineage::Match::kUnknown) end.claim = base;
+  if (!end.found.authentic.ok()) {
+    ASSIGN_OR_RETURN(const Index locked, FindLockedEntry(archive, end));
+    end.locked = locked != 0;
+    if (end.locked && lineage.Compare(end.claim) != Lineage::Match::kDiverged)
+      end.claim = end.found.head ? of_head : EntryClaim{.index = locked};
+  }
   end.match = lineage.Compare(end.claim);
   return end;
 }
@@ -43,6 +77,7 @@ absl::StatusOr<Timelines> ListTimelines(const Parts& parts, uint64_t current) {
   for (const uint64_t number : numbers) {
     ASSIGN_OR_RETURN(const auto archive, parts.OpenArchive(TimelineId(cluster, number)));
     ASSIGN_OR_RETURN(const TimelineEnd end, ReadTimelineEnd(parts, archive));
+    if (end.last.index == 0 && end.locked) timelines.locked.push_back(number);
     if (end.last.index == 0) continue;
     current = std::max(current, timelines.all.emplace_back(number));
     if (end.match == Lineage::Match::kSame) timelines.own.push_back(number);

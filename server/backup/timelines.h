@@ -14,6 +14,7 @@ struct TimelineEnd {
   archive::Archive::FoundHead found;
   archive::Point last = {};  // The index is 0 if nothing is authentic.
   uint64_t digest = 0;       // It is known only if the last object is a segment.
+  bool locked = false;       // Later objects need a key that this member lacks.
   EntryClaim claim = {};
   Lineage::Match match = Lineage::Match::kUnknown;
 };
@@ -21,9 +22,10 @@ absl::StatusOr<TimelineEnd> ReadTimelineEnd(const Parts& parts, const archive::A
 
 // The timelines of this cluster, by their numbers.
 struct Timelines {
-  std::vector<uint64_t> all;  // These have an authentic object. Both lists are sorted.
-  std::vector<uint64_t> own;  // These end in this member's history.
-  uint64_t unused = 0;        // It is higher than all of them, and than `current`.
+  std::vector<uint64_t> all;     // These have an authentic object. The lists are sorted.
+  std::vector<uint64_t> own;     // These end in this member's history.
+  std::vector<uint64_t> locked;  // These have only objects with an unknown key.
+  uint64_t unused = 0;           // It is higher than all of them, and than `current`.
 };
 absl::StatusOr<Timelines> ListTimelines(const Parts& parts, uint64_t current);
 

@@ -3,6 +3,7 @@
 #include <spdlog/spdlog.h>
 
 #include <algorithm>
+#include <iterator>
 #include <utility>
 
 #include "base/mark.h"
@@ -125,9 +126,13 @@ absl::Status Uploader::TryRound() {
   }
   // The member's own head may be ahead of its machine, because the journal gets the entries first.
   const bool is_known = end.claim.index == head_.last.index && end.claim.digest == head_.digest;
-  if (is_known || (end.last.index == 0 && head_.last.index != 0)) end.match = Lineage::Match::kSame;
-  // After a fork, a member joins a timeline only with a proof.
-  if (end.match == Lineage::Match::kUnknown && head_.last.index == 0 && !other_timelines_.empty()) {
+  if (is_known || (end.last.index == 0 && head_.last.index != 0 && !end.locked))
+    end.match = Lineage::Match::kSame;
+  // After a fork, a member joins a timeline only with a proof. Locked objects may hide a fork. But
+  // a head of 0.1.0 has no proof, and all objects are locked when a cluster gets its first key.
+  const bool may_be_foreign =
+      !other_timelines_.empty() || (end.locked && (end.last.index != 0 || !end.found.head));
+  if (end.match == Lineage::Match::kUnknown && head_.last.index == 0 && may_be_foreign) {
     return LeaveTimeline(archive, std::nullopt);
   }
   ASSIGN_OR_RETURN(const bool is_own, IsOwnHistory(archive, end.claim, end.match));
@@ -151,7 +156,7 @@ absl::Status Uploader::TryRound() {
 absl::Status Uploader::ChooseTimeline() {
   const bool forks = fork_ == Fork::kConfirmed;
   if (forks) fork_ = Fork::kNone;
-  ASSIGN_OR_RETURN(const Timelines found, ListTimelines(parts_, timeline_));
+  ASSIGN_OR_RETURN(Timelines found, ListTimelines(parts_, timeline_));
   next_choice_ = parts_.runtime.Uptime() + kListTimelinesIntervals * parts_.options.interval;
   const uint64_t before = timeline_;
   if (!found.own.empty() && found.own.back() >= lowest_timeline_) {
@@ -163,6 +168,9 @@ absl::Status Uploader::ChooseTimeline() {
     timeline_ = std::max(timeline_, found.all.back());
   }
   other_timelines_.clear();
+  // Anybody can forge a locked timeline, so only those count that this cluster has passed over.
+  std::ranges::copy_if(found.locked, std::back_inserter(found.all),
+                       [this](uint64_t number) { return number < timeline_; });
   for (const uint64_t number : found.all) {
     if (number != timeline_)
       other_timelines_.push_back(kv::TimelineId(parts_.replica.cluster_id(), number));

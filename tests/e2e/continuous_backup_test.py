@@ -624,6 +624,31 @@ class TruthTest(unittest.TestCase):
         self.assertEqual(list(exported(*self.source)), ["first", "original"])
         self.cluster.kvctl(*revert)
 
+    def test_a_copy_that_lacks_a_key_leaves_the_folder_alone(self):
+        for how in "old key", "ahead", "no head", "ahead, no head", "other key":
+            with self.subTest(how):
+                self.start()
+                copy, (folder,) = self.copy(), self.store.iterdir()
+                key = new_key(copy.folder / "key") if how == "other key" else shutil.copy(self.key, copy.folder)
+                replace(self.key, backup("key") + self.key.read_text())
+                self.put(self.cluster.start(), "original")
+                self.member.stop()
+                if "no head" in how:
+                    (folder / "head").unlink()
+                if "ahead" in how:
+                    copy.start()
+                    for _ in range(5):
+                        copy.kvctl("put", "copy", "v")
+                    copy.members[0].stop()
+                before = {path: path.stat().st_mtime_ns for path in folder.rglob("*")}
+                copy.flags += flags(self.source[0], key)
+                self.put(copy.start(), "copy")
+                self.assertEqual({path: path.stat().st_mtime_ns for path in folder.rglob("*")}, before)
+                self.assertEqual(metric(copy.members[0], "other_timelines"), 1)
+                self.source = self.source[0], f"--key-file={key}"
+                self.check_timeline(copy, ["copy", "first"])
+                copy.members[0].stop()
+
     def test_a_copy_that_is_ahead_does_not_continue_the_backup_after_a_gap(self):
         self.start()
         copy = self.copy()

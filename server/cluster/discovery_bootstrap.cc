@@ -9,6 +9,7 @@
 #include "base/status.h"
 #include "server/cluster/fork.h"
 #include "server/cluster/hello.h"
+#include "storage/lineage.h"
 
 namespace kv::cluster {
 namespace {
@@ -359,7 +360,8 @@ std::string DiscoveryBootstrap::Forget(uint64_t cluster_id, Output& output) {
         "answered and none has data",
         marker_->cluster_id);
   }
-  if (marker_->cluster_id != cluster_id) {
+  // Without a disk, the recovery plan knows only the id of a timeline.
+  if (!IsSameCluster(marker_->cluster_id, cluster_id)) {
     return fmt::format("the cluster that is lost is {:x}, not {:x}", marker_->cluster_id,
                        cluster_id);
   }

@@ -30,6 +30,7 @@
 #include <catch2/catch_test_macros.hpp>
 #include <set>
 
+#include "storage/lineage.h"
 #include "tests/cluster/founding_cluster.h"
 #include "tests/script.h"
 
@@ -70,7 +71,7 @@ class FoundingVocabulary {
       cluster_.PutBack(line.args.at(0));
       return "";
     }
-    if (line.command == "forget") return Forget(line.args.at(0), line.args.at(1));
+    if (line.command == "forget") return Forget(line);
     if (line.command == "cut") {
       cluster_.Cut(line.args.at(0), line.args.at(1));
       return "";
@@ -177,8 +178,10 @@ class FoundingVocabulary {
     return "";
   }
 
-  std::string Forget(const std::string& name, const std::string& cluster) {
-    const std::string refusal = cluster_.Forget(name, cluster_.IdOf(cluster));
+  std::string Forget(const ScriptLine& line) {
+    const uint64_t id =
+        TimelineId(cluster_.IdOf(line.args.at(1)), std::stoull(line.Get("timeline", "0")));
+    const std::string refusal = cluster_.Forget(line.args.at(0), id);
     return refusal.empty() ? "" : "refused: " + Shorten(refusal) + "\n";
   }
 

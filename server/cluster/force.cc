@@ -8,7 +8,6 @@
 
 #include "base/mark.h"
 #include "server/cluster/fork.h"
-#include "storage/lineage.h"
 
 namespace kv::cluster {
 namespace {
@@ -63,8 +62,7 @@ ForceDecision DecideByData(const ForceFacts& facts) {
   }
   // After a fork of the backup, any timeline may be that of this disk.
   for (const BackupEnd& backup : facts.others.backups) {
-    if (IsSameCluster(backup.cluster_id, facts.self.cluster_id) &&
-        HasForked(facts.others, backup) && backup.last.index > own.index) {
+    if (IsNewerTimeline(facts.others, backup, facts.self)) {
       return refuse(fmt::format("timeline {:x} of the backup", backup.cluster_id), backup.last);
     }
   }

@@ -46,8 +46,10 @@ RecoveryFacts WithoutDuplicates(const RecoveryFacts& facts) {
     });
     if (known == unique.backups.end()) {
       unique.backups.push_back(backup);
-    } else if (rank(*known) < rank(backup)) {
-      *known = backup;
+    } else {
+      const bool foreign = known->foreign || backup.foreign;
+      if (rank(*known) < rank(backup)) *known = backup;
+      known->foreign = foreign;
     }
   }
   return unique;
@@ -66,8 +68,14 @@ const NodeStatus* NewestDisk(const RecoveryFacts& facts, uint64_t cluster_id) {
 bool HasForked(const RecoveryFacts& facts, const BackupEnd& backup) {
   return backup.error.empty() && std::ranges::any_of(facts.backups, [&](const BackupEnd& other) {
            return other.error.empty() && other.cluster_id != backup.cluster_id &&
-                  IsSameCluster(other.cluster_id, backup.cluster_id);
+                  IsSameCluster(other.cluster_id, backup.cluster_id) &&
+                  (backup.foreign || !other.foreign);
          });
+}
+
+bool IsNewerTimeline(const RecoveryFacts& facts, const BackupEnd& backup, const NodeStatus& disk) {
+  return IsSameCluster(backup.cluster_id, disk.cluster_id) && HasForked(facts, backup) &&
+         (backup.last.index > disk.holds->last.index || backup.last.term > disk.holds->last.term);
 }
 
 const BackupEnd* NewerBackup(const RecoveryFacts& facts, const NodeStatus& disk) {

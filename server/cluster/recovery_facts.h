@@ -22,6 +22,7 @@ struct BackupEnd {
   int64_t time_ms = 0;
   bool complete = false;  // False: a restore must name the revision, because objects are missing.
   std::vector<Ancestor> ancestors{};
+  bool foreign = false;  // This timeline has another history than the member that read it.
 };
 
 struct RecoveryFacts {
@@ -32,8 +33,10 @@ struct RecoveryFacts {
 // Keeps one entry for each process and each backup, and their order. An answer replaces a failure.
 RecoveryFacts WithoutDuplicates(const RecoveryFacts& facts);
 
-// Whether the cluster has further timelines. Its backups then cannot be compared with a disk.
+// Whether the cluster has further timelines, and this one is not known to be that of the disks.
 bool HasForked(const RecoveryFacts& facts, const BackupEnd& backup);
+// Whether `backup` is such a timeline of the disk's cluster, and reaches beyond the disk's log.
+bool IsNewerTimeline(const RecoveryFacts& facts, const BackupEnd& backup, const NodeStatus& disk);
 
 // The disk of this cluster that has the newest log, or null.
 const NodeStatus* NewestDisk(const RecoveryFacts& facts, uint64_t cluster_id);

@@ -54,9 +54,11 @@ class RecoveryPlanner {
     for (const BackupEnd& backup : facts_.backups) {
       if (!HasForked(facts_, backup)) continue;
       Step(
-          "the backup has forked: timeline {0:x} (revision {1}) may have your newest data, or that "
-          "of a copy. Check it with \"kvctl backup history\" and --cluster-id {0:x}",
-          backup.cluster_id, backup.revision);
+          "the backup has forked: timeline {0:x} (revision {1}) {2}. Check it with \"kvctl backup "
+          "history\" and --cluster-id {0:x}",
+          backup.cluster_id, backup.revision,
+          backup.foreign ? "has another history than these disks"
+                         : "may have your newest data, or that of a copy");
     }
     std::set<uint64_t> clusters;
     for (const NodeStatus* disk : disks_) clusters.insert(disk->cluster_id);
@@ -335,6 +337,13 @@ class RecoveryPlanner {
         "nothing is lost");
     AddSwitchOff();
     AddLaterBackups(best);
+    for (const BackupEnd& timeline : facts_.backups) {
+      if (timeline.foreign || !IsNewerTimeline(facts_, timeline, best)) continue;
+      Choice(fmt::format("if timeline {:x} has your writes, restore it, and stop there:",
+                         timeline.cluster_id));
+      AddRestore(timeline, best.cluster_id);
+    }
+    if (!indent_.empty()) Choice("otherwise:");
     if (holds.state_damaged) return PlanAroundDamage(best);
     if (backup != nullptr) {
       plan_.loss = fmt::format("writes that were not uploaded, after entry {} (revision {})",
@@ -462,6 +471,9 @@ class RecoveryPlanner {
   }
 
   void AddForce(const NodeStatus& disk, uint64_t given_up, std::string_view suffix = "") {
+    for (const BackupEnd& backup : facts_.backups) {
+      if (IsNewerTimeline(facts_, backup, disk)) suffix = kDiscardNewer;
+    }
     if (!on_kubernetes()) {
       return Step("restart {0} with its usual flags and --force-new-cluster={0}={1:x}{2}",
                   disk.name, given_up, suffix);

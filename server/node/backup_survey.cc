@@ -29,11 +29,33 @@ cluster::BackupEnd ToBackupEnd(const backup::Options& options, uint64_t cluster_
   return end;
 }
 
+// Compares the head, the newest base, and the last segment that begins within the state of `own`.
+bool IsForeign(const archive::Archive& archive, const archive::RestorableEnd& end,
+               const Lineage& own) {
+  const auto differs = [&own](const EntryClaim& claim) {
+    return own.Compare(claim) == Lineage::Match::kDiverged;
+  };
+  const auto found = archive.ReadHead();
+  const auto head = found.ok() && found->authentic.ok() ? *found->head : archive::ArchiveHead();
+  if (differs(end.base) || differs({head.last.index, 0, head.digest, head.landmark})) return true;
+  auto segments = archive.ListSegments(0).value_or(std::vector<archive::Segment>());
+  std::erase_if(segments, [&own](const archive::Segment& one) {
+    return own.LandmarkAt(one.from.index + 1) == 0;
+  });
+  const std::string bytes =
+      segments.empty() ? "" : archive.ReadSegment(segments.back()).value_or("");
+  for (std::string_view rest = bytes; const auto entry = archive::TakeEntry(rest);) {
+    if (differs({entry->at.index, entry->term, entry->digest})) return true;
+  }
+  return false;
+}
+
 }  // namespace
 
-// The reader uses only `deadline`.
+// The reader uses only `deadline` and `own`.
 struct BackupSurvey::Request {
   const absl::Duration deadline;
+  const Lineage own;
   Done done;
   std::vector<cluster::BackupEnd> ends{};
   Revision highest = 0;
@@ -44,12 +66,12 @@ struct BackupSurvey::Request {
   }
 };
 
-void BackupSurvey::Read(uint64_t cluster_id, absl::Duration timeout, Done done) {
+void BackupSurvey::Read(uint64_t cluster_id, absl::Duration timeout, Done done, Lineage own) {
   const backup::Options& options = context_.config.backup;
   if (options.store == nullptr) return std::move(done)({}, 0);
   if (reader_ == nullptr) reader_ = context_.runtime.NewSequence("backup-survey");
-  const auto request =
-      std::make_shared<Request>(Request{context_.runtime.Uptime() + timeout, std::move(done)});
+  const auto request = std::make_shared<Request>(
+      Request{context_.runtime.Uptime() + timeout, std::move(own), std::move(done)});
   reader_->Post([this, request, cluster_id] { ReadStore(request, cluster_id); });
   context_.loop->PostAfter(timeout, [&options, request, timeout] {
     request->ends.push_back(ToBackupEnd(
@@ -78,7 +100,10 @@ void BackupSurvey::ReadStore(const std::shared_ptr<Request>& request, uint64_t f
     for (const uint64_t id : *ids) {
       if (is_late()) return;
       const auto end = archive::FindRestorableEnd({options.store, id, *keys});
-      add(ToBackupEnd(options, id, end));
+      cluster::BackupEnd backup = ToBackupEnd(options, id, end);
+      backup.foreign = end.ok() && is_first(id) && std::ranges::count_if(*ids, is_first) > 1 &&
+                       IsForeign({options.store, id, *keys}, *end, request->own);
+      add(std::move(backup));
       // Either the head is forged, or the newest objects need a key that this member lacks.
       if (end.ok() && archive::NeedsOtherKey(end->head)) add(ToBackupEnd(options, 0, end->head));
     }

@@ -11,6 +11,7 @@
 #include "absl/functional/any_invocable.h"
 #include "server/cluster/recovery_facts.h"
 #include "server/node/context.h"
+#include "storage/lineage.h"
 
 namespace kv {
 
@@ -23,9 +24,9 @@ class BackupSurvey {
   // Calls `done` once, within `timeout`, unless the node is destroyed first. It gets an entry for
   // each cluster under the URL, or one with an error. Without --backup-url it gets none. The backup
   // of `cluster_id` is read first; that may be 0. `highest` is the highest revision that was found,
-  // also in backups that cannot be restored.
+  // also in backups that cannot be restored. `own` tells which timelines are foreign.
   using Done = absl::AnyInvocable<void(std::vector<cluster::BackupEnd>, Revision highest) &&>;
-  void Read(uint64_t cluster_id, absl::Duration timeout, Done done);
+  void Read(uint64_t cluster_id, absl::Duration timeout, Done done, Lineage own = {});
 
  private:
   struct Request;

@@ -272,7 +272,8 @@ void Node::GatherFacts(absl::Duration backup_timeout, FactsGathered done) {
                     [seen = std::move(seen), done = std::move(done)](
                         std::vector<cluster::BackupEnd> ends, Revision) mutable {
                       std::move(done)(cluster::WithoutDuplicates({seen, std::move(ends)}));
-                    });
+                    },
+                    machine_ ? Lineage::Read(machine_->Latest()).value_or(Lineage()) : Lineage());
               });
   });
 }

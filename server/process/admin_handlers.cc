@@ -80,6 +80,7 @@ kvd::v1::RecoverPlanResponse::Backup ToWire(const cluster::BackupEnd& end) {
   backup.set_cluster_id(end.cluster_id);
   backup.set_error(end.error);
   backup.set_complete(end.complete);
+  backup.set_foreign(end.foreign);
   backup.set_ancestors(cluster::EncodeAncestors(end.ancestors));
   if (!end.error.empty()) return backup;
   *backup.mutable_log() = ToWire(cluster::Holding{.last = end.last,
@@ -110,7 +111,8 @@ cluster::RecoveryFacts FromWire(const kvd::v1::RecoverPlanRequest& request) {
                              .revision = log.revision(),
                              .time_ms = log.time_ms(),
                              .complete = backup.complete(),
-                             .ancestors = cluster::DecodeAncestors(backup.ancestors())});
+                             .ancestors = cluster::DecodeAncestors(backup.ancestors()),
+                             .foreign = backup.foreign()});
   }
   return cluster::WithoutDuplicates(facts);
 }

@@ -5,7 +5,7 @@
 //                                  runs as a member of cluster C (1) with those voters (the last
 //                                  ones that were named)
 //       [superseded-by=C]          has halted, because cluster C has replaced its own
-//   backup last=INDEX/TERM [cluster=C] [revision=R] [incomplete] | backup error=TEXT
+//   backup last=INDEX/TERM [cluster=C] [revision=R] [incomplete] [foreign] | backup error=TEXT
 //       [kept=INDEX/TERM]          its cluster has replaced cluster 1, with the log up to there
 //   blank NAME… | halted NAME… | stale NAME…
 //   silent NAME…                   nobody answers there
@@ -112,6 +112,7 @@ class RecoveryVocabulary {
       end.last = LastOf(line);
       end.revision = std::stoll(line.Get("revision", "1"));
       end.complete = !HasWord(line, "incomplete");
+      end.foreign = HasWord(line, "foreign");
     }
     if (!line.Get("kept", "").empty())
       end.ancestors = {{.cluster_id = 1, .kept = LastOf(line, "kept")}};

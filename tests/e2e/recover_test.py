@@ -205,6 +205,32 @@ class BackupTest(unittest.TestCase):
             self.restore(last, said)
             self.assertEqual(keys(last), ["early", "late"])
 
+    def test_after_a_fork_the_plan_restores_the_timeline_of_the_disk(self):
+        with joiners() as cluster:
+            url = f"file://{cluster.folder}/backup"
+            cluster.flags += backup_flags(url)
+            a, b, c = cluster.start().members
+            await_backup(a, url, put(a, "both"))
+            for member in cluster.members:
+                member.kill()
+                shutil.copytree(member.data_dir, member.folder / "copy")
+            cluster.start()
+            await_backup(a, url, [put(a, "foreign") for _ in range(20)][-1])
+            for member in cluster.members:
+                move_away(member)
+                shutil.copytree(member.folder / "copy", member.data_dir)
+            cluster.start()
+            await_backup(c, url, put(c, "early"))
+            c.stop()
+            await_backup(a, url, put(a, "late"))
+            move_away(a)
+            move_away(b)
+            c.start()
+            said = await_plan([c], "lost its quorum")
+            self.assertNotIn("--force-new-cluster", said)
+            self.restore(c, said)
+            self.assertEqual(keys(c), ["both", "early", "late"])
+
     def test_an_operator_may_discard_the_newer_backup(self):
         with Cluster(3) as cluster:
             last = self.lose_two_disks(cluster)

@@ -5,6 +5,7 @@
 
 #include "base/mark.h"
 #include "base/status.h"
+#include "storage/files.h"
 
 namespace kv::archive {
 namespace {
@@ -29,6 +30,15 @@ struct Inspector {
     if (std::ranges::count(found.damaged, name) == 0) found.damaged.push_back(name);
     return DamagedObject(archive.UrlOf(name), "has failed a verification");
   }
+  bool WasPutBack(const std::string& name, const SnapshotFile& file) const {
+    if (!IsKnownDamaged(name) || std::ranges::count(found.damaged, name) > 0) return false;
+    uint32_t crc32c = 0;
+    const auto add = [&crc32c](std::string_view piece) {
+      crc32c = Crc32c(piece, crc32c);
+      return absl::OkStatus();
+    };
+    return archive.Get(name, add).ok() && crc32c == file.crc32c;
+  }
 
   absl::Status CheckBase(const Base& base) {
     RETURN_IF_ERROR(CheckNotDamaged(base.Name()));
@@ -36,7 +46,10 @@ struct Inspector {
     options.visit({base.at.index, manifest.snapshot.position.term, 0, manifest.landmark});
     if (!MUTANT("backup.lost_file_overlooked"))
       RETURN_IF_ERROR(archive.CheckFiles(manifest, found.files));
-    for (const auto& file : manifest.objects) RETURN_IF_ERROR(CheckNotDamaged(kFilesFolder + file));
+    for (size_t i = 0; i < manifest.objects.size(); ++i) {
+      const std::string name = kFilesFolder + manifest.objects[i];
+      if (!WasPutBack(name, manifest.snapshot.files[i])) RETURN_IF_ERROR(CheckNotDamaged(name));
+    }
     found.newest = std::move(manifest);
     return absl::OkStatus();
   }

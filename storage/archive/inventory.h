@@ -2,7 +2,7 @@
 //
 // Anybody with access to the store can create a name. So it authenticates each manifest and each
 // verification, and each segment that does not exactly join its neighbours. Of other segments and
-// of files it checks the size. It does not use the objects that the head calls damaged.
+// of files it checks the size. It reads those again that the head calls damaged.
 #pragma once
 
 #include <functional>

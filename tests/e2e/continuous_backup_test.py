@@ -585,14 +585,17 @@ class TruthTest(unittest.TestCase):
                 path.write_bytes(path.read_bytes()[::-1])
         self.assertEqual(list(exported(*self.source)), ["a", "b", "c", "first"])
 
-    def test_a_base_that_has_failed_a_verification_is_not_offered(self):
+    def test_a_base_that_has_failed_a_verification_is_not_offered_until_it_is_put_back(self):
         self.start(verify="1s")
         last = self.put(self.cluster, "a")
         file = self.objects("files")[0]
+        good = file.read_bytes()
         with file.open("r+b") as content:
             content.write(b"damage")
         self.await_status(f"some states before revision {last} cannot be restored")
         self.assertEqual([c["from_revision"] for c in json.loads(backup("list", *self.source, "-w", "json"))], [last])
+        file.write_bytes(good)
+        await_metric(self.member, "has_hole", 0)
 
     def copy(self):
         copy = self.enterContext(single())

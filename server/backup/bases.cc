@@ -144,6 +144,7 @@ absl::Status Bases::TryWork() {
   }
   ASSIGN_OR_RETURN(const archive::Archive archive, OpenArchive());
   const absl::Duration now = parts_.runtime.Uptime();
+  absl::Status made;
   if (now >= next_check_ || NeedsCheck() || archive.keys().id() != checked_key_) {
     checked_key_ = archive.keys().id();
     next_check_ = now + std::min(kCheckIntervals * options.interval,
@@ -158,17 +159,19 @@ absl::Status Bases::TryWork() {
     if (!reason.empty()) {
       if (backoff_ == absl::ZeroDuration())
         spdlog::info("backup: making a base, because {}", reason);
-      return Failed("cannot make a base", BeginBase(archive, inventory.bases));
+      made = Failed("cannot make a base", BeginBase(archive, inventory.bases));
+      if (made.ok() || damaged_ || NeedsCheck()) return made;
     }
   }
-  if (now >= next_hash_) RETURN_IF_ERROR(RecordHash());
+  // A damaged state gives no base and no hash, but a verification does not need the state.
+  if (made.ok() && now >= next_hash_) made = RecordHash();
   if (options.verify_interval == absl::ZeroDuration() ||
       absl::AbsDuration(parts_.Now() - findings().verified) < options.verify_interval) {
     verification_ = absl::OkStatus();
   } else if (now >= next_verification_) {
     verification_ = Failed("the verification has failed", Verify(archive));
   }
-  return absl::OkStatus();
+  return made;
 }
 
 absl::StatusOr<archive::Archive> Bases::OpenArchive() const {

@@ -41,10 +41,10 @@ def flip(member):
     return path.name
 
 
-def damage_during_backup(cluster):
+def damage_during_backup(cluster, verify="0s"):
     """Returns the name of the damaged file, once the member has found the damage or made a base with it."""
     member, = cluster.members
-    member.start(*flags(f"file://{member.folder}/backup"), "--backup-retention=12s")
+    member.start(*flags(f"file://{member.folder}/backup", verify=verify), "--backup-retention=12s")
     member.await_log("the base is complete")
     write(cluster, "put", "k", LARGE)
     name = flip(member)
@@ -105,6 +105,13 @@ class DamageSpreadTest(unittest.TestCase):
             url = f"file://{member.folder}/backup"
             backup("verify", url)
             self.assertEqual(exported(url)["k"], LARGE.encode())
+
+    def test_a_member_that_can_make_no_base_still_verifies(self):
+        with single() as cluster:
+            member, = cluster.members
+            damage_during_backup(cluster, verify="1s")
+            await_condition("a verification", lambda: "verified by a restore" in
+                            member.log().partition("making a base, because the newest")[2])
 
     def unpack(self):
         member, = self.enterContext(single()).members

@@ -92,6 +92,7 @@ Outcome RestoreArchive(ReplayJob& job) {
 absl::Status AddChains(const archive::Archive& archive, std::vector<Row>& rows) {
   ASSIGN_OR_RETURN(Planner planner, Planner::Open(archive));
   ASSIGN_OR_RETURN(const archive::Inventory inventory, planner.Inspect(UINT64_MAX));
+  for (const std::string& ignored : planner.ignored()) Warn(ignored);
   for (const std::string& damage : inventory.damage) Warn(damage);
   if (const absl::Status complete = planner.CheckComplete(); !complete.ok()) Warn(Text(complete));
   const archive::ArchiveHead head = planner.head().value_or(archive::ArchiveHead());
@@ -124,9 +125,10 @@ Outcome ListArchives(const Arguments& arguments) {
   ASSIGN_OR_RETURN(const Session session, Session::OpenOffline(arguments));
   RETURN_IF_ERROR(session.RequireFormat({Format::kSimple, Format::kJson, Format::kTable}));
   ASSIGN_OR_RETURN(const auto store, StoreOf(arguments));
-  const absl::StatusOr<std::vector<uint64_t>> clusters = archive::ListClusters(*store);
+  absl::StatusOr<std::vector<uint64_t>> clusters = archive::ListClusters(*store);
   if (!clusters.ok()) return ExitWith(clusters.status());
   ASSIGN_OR_RETURN(const archive::Keyring keys, BackupKeysOf(arguments));
+  archive::DropForgedClusters(*store, keys, Warn, *clusters);
   std::vector<Row> rows;
   for (const uint64_t id : *clusters) {
     const uint64_t first = *std::ranges::find_if(*clusters, std::bind_front(IsSameCluster, id));

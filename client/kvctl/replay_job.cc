@@ -112,6 +112,7 @@ Outcome RunReplayJob(std::string_view verb, const std::function<Outcome(ReplayJo
 }
 
 Outcome WithScratchDirectory(ReplayJob& job, const std::function<Outcome()>& use) {
+  for (const std::string& ignored : job.planner.ignored()) Warn(ignored);
   std::string parent = job.arguments.String("scratch-dir");
   if (parent.empty()) parent = EnvironmentVariable("TMPDIR", "/tmp");
   std::random_device random;

@@ -56,6 +56,7 @@ BackupReader ReadArchive(archive::Planner& planner, ReplayOptions options) {
     backup.header.keys = copied.head.keys;
     backup.sha256 = HexSha256(fmt::format("{} {} {}", backup.header.cluster_id,
                                           copied.head.applied.index, copied.head.digest));
+    backup.warnings = planner.ignored();
     for (const std::string& damage : planner.damage()) {
       backup.warnings.push_back(damage + "; the restore did not need it");
     }

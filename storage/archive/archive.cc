@@ -4,6 +4,7 @@
 #include <zstd.h>
 
 #include <algorithm>
+#include <ranges>
 #include <type_traits>
 #include <utility>
 
@@ -36,7 +37,31 @@ bool AgreeWithName(std::string_view entries, const Segment& segment) {
   return entries.empty() && at == segment.to;
 }
 
+bool IsForged(const Archive& archive) {
+  const auto are_damaged = [&archive](const auto& listed) {
+    constexpr int kObjectsRead = 64;
+    return listed.ok() &&
+           std::ranges::all_of(
+               *listed | std::views::reverse | std::views::take(kObjectsRead),
+               [&](const auto& one) { return absl::IsDataLoss(archive.Authenticate(one.Name())); });
+  };
+  const absl::StatusOr<Archive::FoundHead> found = archive.ReadHead();
+  return found.ok() && !found->head && are_damaged(archive.ListBases()) &&
+         are_damaged(archive.ListSegments(0));
+}
+
 }  // namespace
+
+void DropForgedClusters(ObjectStore& store, const Keyring& keys, const Archive::Warn& warn,
+                        std::vector<uint64_t>& ids, uint64_t wanted) {
+  const auto is_forged = [&](uint64_t id) { return id != wanted && IsForged({&store, id, keys}); };
+  if (!warn || !keys.encrypts() || ids.size() == 1) return;
+  const auto forged = std::ranges::stable_partition(ids, std::not_fn(is_forged));
+  if (forged.size() == ids.size()) return;
+  for (const uint64_t id : forged)
+    warn(fmt::format("ignoring {}: it is forged, renamed or destroyed", store.UrlOf(FolderOf(id))));
+  ids.erase(forged.begin(), forged.end());
+}
 
 absl::StatusOr<std::vector<uint64_t>> ListClusters(ObjectStore& store) {
   std::vector<uint64_t> ids;
@@ -65,7 +90,8 @@ Archive::Archive(ObjectStore* store, uint64_t cluster_id, Keyring keys, Warn war
 
 absl::StatusOr<Archive> Archive::Find(ObjectStore* store, uint64_t cluster_id, Keyring keys,
                                       Warn warn, uint64_t usual) {
-  ASSIGN_OR_RETURN(const std::vector<uint64_t> ids, ListClusters(*store));
+  ASSIGN_OR_RETURN(std::vector<uint64_t> ids, ListClusters(*store));
+  DropForgedClusters(*store, keys, warn, ids, cluster_id != 0 ? cluster_id : usual);
   const uint64_t wanted = cluster_id != 0 ? cluster_id : usual != 0 ? usual : ids.front();
   std::vector<uint64_t> timelines = ids;
   std::erase_if(timelines, [wanted](uint64_t id) { return !IsSameCluster(id, wanted); });

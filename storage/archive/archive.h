@@ -86,4 +86,9 @@ class Archive {
   Warn warn_;
 };
 
+// Removes the ids whose head and newest objects no key can open, each with a warning. It keeps
+// `wanted`. It removes nothing without a key, or if nothing would be left.
+void DropForgedClusters(ObjectStore& store, const Keyring& keys, const Archive::Warn& warn,
+                        std::vector<uint64_t>& ids, uint64_t wanted = 0);
+
 }  // namespace kv::archive

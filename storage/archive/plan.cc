@@ -16,6 +16,7 @@ namespace {
 // clock.
 constexpr absl::Duration kClockJump = absl::Hours(24);
 constexpr size_t kChainsNamed = 5;
+constexpr size_t kIgnoredNamed = 16;
 
 // A place at which the times of a chain pass the target.
 struct Crossing {
@@ -85,10 +86,35 @@ absl::StatusOr<Planner> Planner::Open(const Archive& archive) {
   ASSIGN_OR_RETURN(planner.bases_, archive.ListBases());
   ASSIGN_OR_RETURN(planner.segments_, archive.ListSegments(0));
   // If the keys open a base but not the head, the head may be forged. It then counts as damaged.
-  const auto opens = [&archive](const Base& base) { return archive.ReadManifest(base).ok(); };
-  planner.has_key_ = planner.found_.authentic.ok() || std::ranges::any_of(planner.bases_, opens);
+  Index vouched = planner.found_.authentic.ok() ? planner.found_.head->last.index : 0;
+  const auto opens = [&](const Base& base) {
+    vouched = base.at.index;
+    return archive.ReadManifest(base).ok();
+  };
+  planner.has_key_ = planner.found_.authentic.ok() ||
+                     std::ranges::any_of(planner.bases_ | std::views::reverse, opens);
   if (planner.has_key_ && !planner.found_.authentic.ok()) planner.found_.head.reset();
+  if (planner.has_key_) planner.IgnoreForged(vouched);
   return planner;
+}
+
+// Reads the objects after `vouched`, and each segment that the next one can replace. If another
+// object is unreadable, that is damage.
+void Planner::IgnoreForged(Index vouched) {
+  const auto ignores = [this](const auto& object) {
+    const absl::Status read = archive_.Authenticate(object.Name());
+    if (IsUnreadable(read) && ignored_.size() < kIgnoredNamed)
+      ignored_.push_back(
+          fmt::format("{}; it is ignored, with any writes that only it has", Message(read)));
+    return IsUnreadable(read);
+  };
+  std::erase_if(segments_,
+                [&](const Segment& one) { return one.to.index > vouched && ignores(one); });
+  std::erase_if(bases_, [&](const Base& one) { return one.at.index > vouched && ignores(one); });
+  for (auto one = segments_.begin(); segments_.end() - one > 1;) {
+    const Index from = std::max(one->from.index, one == segments_.begin() ? 0 : one[-1].to.index);
+    one = one[1].from.index <= from && ignores(*one) ? segments_.erase(one) : one + 1;
+  }
 }
 
 absl::StatusOr<Inventory> Planner::Inspect(Index scrub_from) {
@@ -117,6 +143,7 @@ absl::Status Planner::Avoid(const std::string& name, absl::Status error) {
 absl::Status Planner::Refuse(const std::string& why) const {
   std::vector<std::string> parts = damage_;
   parts.erase(std::unique(parts.begin(), parts.end()), parts.end());  // Bases share files.
+  if (!ignored_.empty()) parts.push_back(ignored_.front());
   if (!why.empty()) parts.push_back(why);
   if (!found_.head) {
     parts.push_back(

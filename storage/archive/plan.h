@@ -53,10 +53,13 @@ class Planner {
   // plans do without it. Returns `error`.
   absl::Status Avoid(const std::string& name, absl::Status error);
   const std::vector<std::string>& damage() const { return damage_; }  // A sentence for each.
+  // The same for the first unreadable objects that no state of an authentic head needs.
+  const std::vector<std::string>& ignored() const { return ignored_; }
 
  private:
   explicit Planner(const Archive& archive) : archive_(archive) {}
 
+  void IgnoreForged(Index vouched);
   absl::StatusOr<Plan> TryToChoose(const Target& target);
   absl::StatusOr<Point> FindTime(const std::vector<Chain>& chains, absl::Time time);
   absl::StatusOr<Point> FindRevision(const std::vector<Chain>& chains, Revision revision);
@@ -71,6 +74,7 @@ class Planner {
   std::vector<Base> bases_;
   std::vector<Segment> segments_;
   std::vector<std::string> damage_;
+  std::vector<std::string> ignored_;
 };
 
 }  // namespace kv::archive

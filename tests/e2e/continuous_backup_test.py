@@ -304,6 +304,37 @@ class RestoreTest(unittest.TestCase):
                                          ["app/a", "app/b", "leased/alice"])
             path.write_bytes(good)
 
+    def test_a_forged_segment_is_ignored_with_a_warning(self):
+        last, when = max(self.store.glob("*/log/*Z")), "2200-01-01T00-00-00.000Z"
+        for end in f"{999:016}_99", f"{last.name[:16]}_1":
+            forged = last.with_name(f"{end}_{when}_{last.name.split('_', 3)[3]}")
+            forged.write_text("x")
+            backup("verify", *self.source)
+            self.assertRegex(history(*self.source)[1], f"(?s){forged} .*ignored.*ends at revision {self.last_revision} ")
+            forged.unlink()
+
+    def test_a_forged_folder_is_ignored_but_not_one_with_another_key(self):
+        (folder,) = self.store.iterdir()
+        copy = shutil.copytree(folder, self.store / f"{int(folder.name, 16) ^ 1 << 48:016x}")
+        junk = self.store / f"{1:016}/bases/{min(folder.glob('bases/*')).name}"
+        junk.parent.mkdir(parents=True)
+        junk.write_text("x")
+        warnings = history(*self.source)[1]
+        self.assertIn(f"ignoring file://{copy}", warnings)
+        self.assertNotIn("forked", warnings)
+        self.assertEqual(restored_state(*self.source), self.last)
+        with single(flags(self.url, new_key(self.folder / "other"))) as cluster:
+            write(cluster.start(), "put", "k", "v")
+        for head in self.store.glob("*/head"):
+            head.unlink()
+        self.assertIn("several clusters", refusal("export", *self.source))
+
+    def test_without_a_head_the_advice_names_a_readable_state(self):
+        next(self.store.glob("*/head")).unlink()
+        deletion = min(path for path in self.store.glob("*/log/*") if int(path.name.split("_")[1]) > self.revision)
+        deletion.write_bytes(deletion.read_bytes()[:-1])
+        self.assertRegex(refusal("export", *self.source), rf"{deletion}.*--to-revision={self.revision}\b")
+
     def test_objects_with_foreign_names_are_ignored(self):
         for folder in [self.store, *filter(pathlib.Path.is_dir, self.store.rglob("*"))]:
             (folder / "notes.txt").write_text("hello")

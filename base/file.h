@@ -1,4 +1,5 @@
-// Reads small files that a user or the platform provides. storage/files.h is for a member's data.
+// Reads small files that a user or the platform provides. storage/disk/files.h is for a member's
+// data.
 #pragma once
 
 #include <string>

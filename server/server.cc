@@ -28,7 +28,7 @@
 #include "server/process/admin_handlers.h"
 #include "server/process/process_log.h"
 #include "server/process/restart.h"
-#include "storage/disk_watch.h"
+#include "storage/disk/disk_watch.h"
 
 namespace kv {
 namespace {

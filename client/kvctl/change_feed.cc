@@ -10,7 +10,7 @@
 #include "base/status.h"
 #include "client/kvctl/owner_env.h"
 #include "client/kvctl/requests.h"
-#include "storage/files.h"
+#include "storage/disk/files.h"
 
 namespace kv::kvctl {
 namespace {

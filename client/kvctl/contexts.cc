@@ -21,7 +21,7 @@
 #include "base/quoting.h"
 #include "client/kvctl/owner_env.h"
 #include "client/kvctl/session.h"
-#include "storage/files.h"
+#include "storage/disk/files.h"
 
 namespace kv::kvctl {
 namespace {

@@ -3,7 +3,7 @@
 #include "base/status.h"
 #include "client/kvctl/owner_env.h"
 #include "client/kvctl/session.h"
-#include "storage/disk_error.h"
+#include "storage/disk/disk_error.h"
 
 namespace kv::kvctl {
 namespace {

@@ -5,7 +5,7 @@
 
 #include "absl/status/statusor.h"
 #include "client/client.h"
-#include "storage/backup.h"
+#include "storage/snapshot/snapshot_file.h"
 
 namespace kv::kvctl {
 

@@ -11,7 +11,7 @@
 #include "client/kvctl/requests.h"
 #include "client/kvctl/session.h"
 #include "proto/kvd/v1/browse.pb.h"
-#include "storage/disk_error.h"
+#include "storage/disk/disk_error.h"
 
 namespace kv::kvctl {
 namespace {

@@ -17,11 +17,11 @@
 #include "client/kvctl/restoring.h"
 #include "client/kvctl/store_queries.h"
 #include "server/backup/restore.h"
-#include "storage/disk_error.h"
+#include "storage/disk/disk_error.h"
 #include "storage/etcd/etcd_file.h"
 #include "storage/etcd/import.h"
 #include "storage/etcd/state_builder.h"
-#include "storage/restore.h"
+#include "storage/snapshot/restore.h"
 
 namespace kv::kvctl {
 namespace {

@@ -12,7 +12,7 @@
 
 #include "absl/status/statusor.h"
 #include "client/kvctl/session.h"
-#include "storage/backup.h"
+#include "storage/snapshot/snapshot_file.h"
 
 namespace kv::kvctl {
 

@@ -4,7 +4,7 @@
 #include <string>
 
 #include "base/descriptor.h"
-#include "storage/files.h"
+#include "storage/disk/files.h"
 
 namespace kv::kvctl {
 

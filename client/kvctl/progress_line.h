@@ -7,7 +7,7 @@
 #include <string>
 #include <string_view>
 
-#include "storage/backup.h"
+#include "storage/snapshot/snapshot_file.h"
 
 namespace kv::kvctl {
 

@@ -10,7 +10,7 @@
 #include "client/kvctl/session.h"
 #include "client/kvctl/survey.h"
 #include "client/kvctl/table.h"
-#include "storage/archive/format.h"
+#include "storage/backup/format.h"
 
 namespace kv::kvctl {
 namespace {

@@ -17,7 +17,7 @@
 #include "client/kvctl/restoring.h"
 #include "client/kvctl/session.h"
 #include "server/backup/restore.h"
-#include "storage/disk_error.h"
+#include "storage/disk/disk_error.h"
 
 namespace kv::kvctl {
 

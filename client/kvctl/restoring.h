@@ -6,7 +6,7 @@
 #include <vector>
 
 #include "client/kvctl/arguments.h"
-#include "storage/restore.h"
+#include "storage/snapshot/restore.h"
 
 namespace kv::kvctl {
 

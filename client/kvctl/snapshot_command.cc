@@ -22,10 +22,10 @@
 #include "client/kvctl/restoring.h"
 #include "client/kvctl/session.h"
 #include "server/backup/restore.h"
-#include "storage/backup.h"
 #include "storage/etcd/export.h"
 #include "storage/etcd/import.h"
-#include "storage/restore.h"
+#include "storage/snapshot/restore.h"
+#include "storage/snapshot/snapshot_file.h"
 
 namespace kv::kvctl {
 namespace {

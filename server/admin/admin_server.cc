@@ -13,7 +13,7 @@
 #include "base/status.h"
 #include "base/version.h"
 #include "server/http/plain_http.h"
-#include "storage/disk_watch.h"
+#include "storage/disk/disk_watch.h"
 
 namespace kv::api {
 namespace {

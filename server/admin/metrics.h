@@ -22,8 +22,8 @@
 #include "server/replica/replica.h"
 #include "server/rpc/call.h"
 #include "server/watch/watch_hub.h"
-#include "storage/database.h"
-#include "storage/disk_space.h"
+#include "storage/db/database.h"
+#include "storage/disk/disk_space.h"
 
 namespace kv::api {
 

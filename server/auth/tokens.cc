@@ -10,7 +10,7 @@
 #include "proto/internal/command.pb.h"
 #include "server/auth/secrets.h"
 #include "server/kv/kv_machine.h"
-#include "storage/files.h"
+#include "storage/disk/files.h"
 
 namespace kv::auth {
 namespace {

@@ -7,7 +7,7 @@
 
 #include "base/mark.h"
 #include "proto/etcd/rpc.pb.h"
-#include "storage/archive/chain.h"
+#include "storage/backup/chain.h"
 
 namespace kv::backup {
 namespace {

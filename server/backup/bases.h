@@ -14,8 +14,8 @@
 #include "base/log_limit.h"
 #include "base/mutex.h"
 #include "server/backup/options.h"
-#include "storage/archive/base_upload.h"
-#include "storage/archive/retention.h"
+#include "storage/backup/base_upload.h"
+#include "storage/backup/retention.h"
 
 namespace kv::backup {
 

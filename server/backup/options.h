@@ -9,7 +9,7 @@
 #include "base/status.h"
 #include "server/kv/kv_machine.h"
 #include "server/replica/replica.h"
-#include "storage/archive/archive.h"
+#include "storage/backup/archive.h"
 
 namespace kv::backup {
 

@@ -6,7 +6,7 @@
 
 #include "base/status.h"
 #include "proto/internal/command.pb.h"
-#include "storage/disk_error.h"
+#include "storage/disk/disk_error.h"
 
 namespace kv::backup {
 namespace {

@@ -12,8 +12,8 @@
 #include <vector>
 
 #include "server/kv/kv_machine.h"
-#include "storage/archive/plan.h"
-#include "storage/backup.h"
+#include "storage/backup/plan.h"
+#include "storage/snapshot/snapshot_file.h"
 
 namespace kv::backup {
 

@@ -1,10 +1,10 @@
-// Readers of backups for a restore (storage/restore.h).
+// Readers of backups for a restore (storage/snapshot/restore.h).
 #pragma once
 
 #include <string>
 
 #include "server/backup/replay.h"
-#include "storage/restore.h"
+#include "storage/snapshot/restore.h"
 
 namespace kv::backup {
 

@@ -6,7 +6,7 @@
 #include <string>
 #include <utility>
 
-#include "storage/archive/restorable_end.h"
+#include "storage/backup/restorable_end.h"
 
 namespace kv::backup {
 namespace {

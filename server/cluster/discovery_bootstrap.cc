@@ -9,7 +9,7 @@
 #include "base/status.h"
 #include "server/cluster/fork.h"
 #include "server/cluster/hello.h"
-#include "storage/lineage.h"
+#include "storage/mvcc/lineage.h"
 
 namespace kv::cluster {
 namespace {

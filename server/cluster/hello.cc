@@ -10,7 +10,7 @@
 #include "base/status.h"
 #include "proto/internal/parse.h"
 #include "proto/internal/peer.pb.h"
-#include "storage/files.h"
+#include "storage/disk/files.h"
 
 namespace kv::cluster {
 namespace {

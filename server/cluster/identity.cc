@@ -5,7 +5,7 @@
 
 #include "base/status.h"
 #include "server/cluster/hello.h"
-#include "storage/files.h"
+#include "storage/disk/files.h"
 
 namespace kv::cluster {
 namespace {

@@ -5,7 +5,7 @@
 
 #include "base/mark.h"
 #include "server/cluster/slots.h"
-#include "storage/lineage.h"
+#include "storage/mvcc/lineage.h"
 
 namespace kv::cluster {
 namespace {

@@ -13,7 +13,7 @@
 #include "server/cluster/force.h"
 #include "server/cluster/fork.h"
 #include "server/replica/forward.h"
-#include "storage/lineage.h"
+#include "storage/mvcc/lineage.h"
 
 namespace kv::cluster {
 namespace {

@@ -19,7 +19,7 @@
 #include "server/config/sources.h"
 #include "server/config/values.h"
 #include "server/node/move_from_etcd.h"
-#include "storage/restore.h"
+#include "storage/snapshot/restore.h"
 
 namespace kv {
 namespace {

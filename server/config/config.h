@@ -27,7 +27,7 @@
 #include "server/node/node.h"
 #include "server/services/services.h"
 #include "server/tls/settings.h"
-#include "storage/archive/plan.h"
+#include "storage/backup/plan.h"
 
 namespace kv {
 

@@ -12,7 +12,7 @@
 
 #include "base/status.h"
 #include "base/text.h"
-#include "storage/disk_error.h"
+#include "storage/disk/disk_error.h"
 
 namespace kv::api {
 namespace {

@@ -24,8 +24,8 @@ std::optional<absl::Duration> ParseTimeout(std::string_view text);
 // Whether the content-type stands for gRPC with protobuf messages.
 bool IsGrpc(std::string_view content_type);
 
-// The message of `status`. The message of a disk error (storage/disk_error.h) names files of this
-// machine, so it goes to the log instead. The result is valid as long as `status`.
+// The message of `status`. The message of a disk error (storage/disk/disk_error.h) names files of
+// this machine, so it goes to the log instead. The result is valid as long as `status`.
 std::string_view TextForClients(const absl::Status& status);
 
 // The header `grpc-message`: all but printable ASCII, and '%' itself, becomes %XX.

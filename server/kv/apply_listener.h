@@ -3,7 +3,7 @@
 
 #include <vector>
 
-#include "storage/mvcc.h"
+#include "storage/mvcc/mvcc.h"
 
 namespace kv {
 

@@ -5,7 +5,7 @@
 #include <cstdint>
 
 #include "proto/etcd/rpc.pb.h"
-#include "storage/files.h"
+#include "storage/disk/files.h"
 
 namespace kv {
 namespace {

@@ -7,7 +7,7 @@
 #include <string>
 #include <string_view>
 
-#include "storage/key_record.h"
+#include "storage/mvcc/key_record.h"
 
 namespace kv {
 

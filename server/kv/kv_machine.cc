@@ -17,8 +17,8 @@
 #include "server/kv/errors.h"
 #include "server/kv/txn.h"
 #include "server/runtime/caller.h"
-#include "storage/disk_error.h"
-#include "storage/files.h"
+#include "storage/disk/disk_error.h"
+#include "storage/disk/files.h"
 
 namespace kv {
 namespace {

@@ -30,8 +30,8 @@
 #include "server/kv/state_directory.h"
 #include "server/raft/members.h"
 #include "server/replica/machine.h"
-#include "storage/lineage.h"
-#include "storage/mvcc.h"
+#include "storage/mvcc/lineage.h"
+#include "storage/mvcc/mvcc.h"
 
 namespace etcdserverpb {
 class HashKVResponse;

@@ -11,7 +11,7 @@
 
 #include "server/kv/command.h"
 #include "server/replica/machine.h"
-#include "storage/mvcc.h"
+#include "storage/mvcc/mvcc.h"
 
 namespace kv {
 

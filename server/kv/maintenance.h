@@ -13,7 +13,7 @@
 #include "base/entry.h"
 #include "server/kv/command.h"
 #include "server/replica/machine.h"
-#include "storage/mvcc.h"
+#include "storage/mvcc/mvcc.h"
 
 namespace etcdserverpb {
 class AlarmRequest;

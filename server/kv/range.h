@@ -8,7 +8,7 @@
 #include "absl/status/status.h"
 #include "absl/status/statusor.h"
 #include "server/kv/errors.h"
-#include "storage/mvcc.h"
+#include "storage/mvcc/mvcc.h"
 
 namespace mvccpb {
 class KeyValue;

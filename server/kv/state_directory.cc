@@ -12,7 +12,7 @@
 #include "base/mark.h"
 #include "base/status.h"
 #include "base/text.h"
-#include "storage/files.h"
+#include "storage/disk/files.h"
 
 namespace kv {
 namespace {

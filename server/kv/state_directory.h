@@ -17,8 +17,8 @@
 
 #include "absl/status/status.h"
 #include "absl/status/statusor.h"
-#include "storage/database.h"
-#include "storage/snapshot.h"
+#include "storage/db/database.h"
+#include "storage/snapshot/snapshot.h"
 
 namespace rocksdb {
 class Env;

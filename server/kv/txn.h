@@ -17,7 +17,7 @@
 #include "server/kv/command.h"
 #include "server/kv/range.h"
 #include "server/replica/machine.h"
-#include "storage/mvcc.h"
+#include "storage/mvcc/mvcc.h"
 
 namespace etcdserverpb {
 class Compare;

@@ -1,5 +1,5 @@
-// The commands that change users, roles (storage/users.h) and the record of tokens. They have the
-// rules and errors of etcd.
+// The commands that change users, roles (storage/mvcc/users.h) and the record of tokens. They have
+// the rules and errors of etcd.
 #pragma once
 
 #include <cstddef>
@@ -12,7 +12,7 @@
 
 #include "absl/status/status.h"
 #include "server/kv/command.h"
-#include "storage/users.h"
+#include "storage/mvcc/users.h"
 
 namespace kv {
 

@@ -11,7 +11,7 @@ namespace {
 
 // Memory per deleted key during apply, besides copies of its bytes: a pending change, rows of two
 // tables, and an event. Values that are stored apart do not count: they are not copied, and
-// the events of a revision hold few of them (storage/values.h).
+// the events of a revision hold few of them (storage/mvcc/values.h).
 constexpr uint64_t kDeletedKeyBytes = 1300;
 constexpr uint64_t kDeletedCopies = 5;
 

@@ -6,7 +6,7 @@
 
 #include "absl/status/status.h"
 #include "proto/etcd/rpc.pb.h"
-#include "storage/mvcc.h"
+#include "storage/mvcc/mvcc.h"
 
 namespace kv::api {
 

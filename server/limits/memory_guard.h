@@ -5,7 +5,7 @@
 // from the start.
 #pragma once
 
-#include "storage/database.h"
+#include "storage/db/database.h"
 
 namespace kv {
 class KvMachine;

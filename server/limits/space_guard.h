@@ -22,7 +22,7 @@
 
 #include "absl/functional/any_invocable.h"
 #include "absl/time/time.h"
-#include "storage/disk_space.h"
+#include "storage/disk/disk_space.h"
 
 namespace kv {
 class KvMachine;

@@ -15,7 +15,7 @@
 #include "server/replica/forward.h"
 #include "server/replica/serve_on_loop.h"
 #include "server/rpc/errors.h"
-#include "storage/live_bytes.h"
+#include "storage/mvcc/live_bytes.h"
 
 namespace kv::api {
 namespace {

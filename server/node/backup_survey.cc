@@ -8,7 +8,7 @@
 #include "base/status.h"
 #include "server/backup/restore.h"
 #include "server/cluster/hello.h"
-#include "storage/archive/restorable_end.h"
+#include "storage/backup/restorable_end.h"
 
 namespace kv {
 namespace {

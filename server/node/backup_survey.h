@@ -11,7 +11,7 @@
 #include "absl/functional/any_invocable.h"
 #include "server/cluster/recovery_facts.h"
 #include "server/node/context.h"
-#include "storage/lineage.h"
+#include "storage/mvcc/lineage.h"
 
 namespace kv {
 

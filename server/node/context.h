@@ -21,8 +21,8 @@
 #include "server/replica/replica.h"
 #include "server/runtime/loop_handle.h"
 #include "server/runtime/runtime.h"
-#include "storage/disk_space.h"
-#include "storage/restore.h"
+#include "storage/disk/disk_space.h"
+#include "storage/snapshot/restore.h"
 
 namespace kv {
 

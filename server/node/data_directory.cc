@@ -19,9 +19,9 @@
 #include "server/node/refusal.h"
 #include "server/replica/forward.h"
 #include "server/replica/recovery.h"
-#include "storage/disk_error.h"
+#include "storage/disk/disk_error.h"
+#include "storage/disk/files.h"
 #include "storage/etcd/import.h"
-#include "storage/files.h"
 
 namespace kv {
 namespace {

@@ -5,7 +5,7 @@
 //   <data>/LOCK        held while the process lives
 //   <data>/identity    who this disk is (server/cluster/identity.h)
 //   <data>/member/     log/ (with log/FLOOR), STATE, state-N/, incoming/, outgoing/
-//   <data>/restore/    a backup with which this disk founds a cluster (storage/restore.h)
+//   <data>/restore/    a backup with which this disk founds a cluster (storage/snapshot/restore.h)
 //   <data>/removed-*/  data of the disk's former member, until the new one votes
 //   <data>/superseded-*/  the same if that member's cluster was given up: an operator deletes it
 //   <data>/repairs     its damage and its last repairs (server/repair/history.h)

@@ -9,7 +9,7 @@
 #include "base/status.h"
 #include "server/node/peer_watch.h"
 #include "server/replica/snapshot_transfer.h"
-#include "storage/files.h"
+#include "storage/disk/files.h"
 
 namespace kv {
 namespace {

@@ -10,7 +10,7 @@
 #include "base/status.h"
 #include "server/cluster/hello.h"
 #include "server/runtime/caller.h"
-#include "storage/disk_watch.h"
+#include "storage/disk/disk_watch.h"
 
 namespace kv {
 namespace {

@@ -21,8 +21,8 @@
 #include "base/descriptor.h"
 #include "base/log_limit.h"
 #include "server/backup/restore.h"
-#include "storage/disk_error.h"
-#include "storage/disk_space.h"
+#include "storage/disk/disk_error.h"
+#include "storage/disk/disk_space.h"
 
 namespace kv {
 namespace {

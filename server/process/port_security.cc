@@ -7,8 +7,8 @@
 
 #include "absl/time/clock.h"
 #include "base/status.h"
-#include "storage/disk_watch.h"
-#include "storage/files.h"
+#include "storage/disk/disk_watch.h"
+#include "storage/disk/files.h"
 
 namespace kv {
 namespace {

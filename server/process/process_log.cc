@@ -31,7 +31,7 @@
 #include "server/http/plain_http.h"
 #include "server/process/crash_report.h"
 #include "server/runtime/thread_runtime.h"
-#include "storage/disk_error.h"
+#include "storage/disk/disk_error.h"
 
 namespace kv {
 namespace {

@@ -2,7 +2,7 @@
 
 #include <utility>
 
-#include "storage/files.h"
+#include "storage/disk/files.h"
 
 namespace kv::repair {
 

@@ -13,7 +13,7 @@
 
 #include "absl/time/time.h"
 #include "server/runtime/runtime.h"
-#include "storage/database.h"
+#include "storage/db/database.h"
 
 namespace kv::repair {
 

@@ -14,7 +14,7 @@
 #include "absl/status/statusor.h"
 #include "base/entry.h"
 #include "server/raft/core.h"
-#include "storage/files.h"
+#include "storage/disk/files.h"
 
 namespace kv {
 

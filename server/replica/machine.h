@@ -17,7 +17,7 @@
 #include "proto/etcd/errors.h"
 #include "server/raft/members.h"
 #include "server/raft/message.h"
-#include "storage/snapshot.h"
+#include "storage/snapshot/snapshot.h"
 
 namespace kv {
 

@@ -16,7 +16,7 @@
 #include "absl/time/time.h"
 #include "server/raft/message.h"
 #include "server/runtime/caller.h"
-#include "storage/snapshot.h"
+#include "storage/snapshot/snapshot.h"
 
 namespace kv {
 

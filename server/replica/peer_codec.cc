@@ -6,7 +6,7 @@
 #include <variant>
 
 #include "proto/internal/peer.pb.h"
-#include "storage/files.h"
+#include "storage/disk/files.h"
 
 namespace kv {
 namespace {

@@ -8,8 +8,8 @@
 #include "absl/status/statusor.h"
 #include "server/raft/core.h"
 #include "server/replica/machine.h"
-#include "storage/floor.h"
-#include "storage/log_store.h"
+#include "storage/log/floor.h"
+#include "storage/log/log_store.h"
 
 namespace kv {
 

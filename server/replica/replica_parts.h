@@ -13,8 +13,8 @@
 #include "server/replica/machine.h"
 #include "server/replica/network.h"
 #include "server/runtime/runtime.h"
-#include "storage/floor.h"
-#include "storage/log_store.h"
+#include "storage/log/floor.h"
+#include "storage/log/log_store.h"
 
 namespace kv {
 

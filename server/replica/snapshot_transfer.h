@@ -1,6 +1,6 @@
-// Receives a snapshot: writes the pieces that a SnapshotReader (storage/snapshot_reader.h) of
-// another member has read, and verifies the result. Blocks on the disk. Not thread-safe, but may be
-// used from different threads one after the other.
+// Receives a snapshot: writes the pieces that a SnapshotReader (storage/snapshot/snapshot_reader.h)
+// of another member has read, and verifies the result. Blocks on the disk. Not thread-safe, but may
+// be used from different threads one after the other.
 #pragma once
 
 #include <cstddef>
@@ -11,9 +11,9 @@
 
 #include "absl/status/status.h"
 #include "absl/status/statusor.h"
-#include "storage/files.h"
-#include "storage/snapshot.h"
-#include "storage/snapshot_reader.h"
+#include "storage/disk/files.h"
+#include "storage/snapshot/snapshot.h"
+#include "storage/snapshot/snapshot_reader.h"
 
 namespace kv {
 

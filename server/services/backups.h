@@ -18,7 +18,7 @@
 #include "proto/etcd/rpc.pb.h"
 #include "server/rpc/call.h"
 #include "server/runtime/runtime.h"
-#include "storage/backup.h"
+#include "storage/snapshot/snapshot_file.h"
 
 namespace kv::api {
 

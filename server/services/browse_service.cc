@@ -18,8 +18,8 @@
 #include "server/services/context.h"
 #include "server/services/inner_calls.h"
 #include "server/services/rpc_service.h"
-#include "storage/disk_error.h"
-#include "storage/key_search.h"
+#include "storage/disk/disk_error.h"
+#include "storage/mvcc/key_search.h"
 
 namespace kv::api {
 namespace {

@@ -14,7 +14,7 @@
 #include "server/rpc/call.h"
 #include "server/services/kv_service.h"
 #include "server/services/lease_service.h"
-#include "storage/mvcc.h"
+#include "storage/mvcc/mvcc.h"
 
 namespace kv::api {
 

@@ -14,10 +14,10 @@
 #include "server/rpc/errors.h"
 #include "server/services/answers.h"
 #include "server/services/validate.h"
-#include "storage/backup.h"
-#include "storage/disk_error.h"
-#include "storage/disk_watch.h"
-#include "storage/files.h"
+#include "storage/disk/disk_error.h"
+#include "storage/disk/disk_watch.h"
+#include "storage/disk/files.h"
+#include "storage/snapshot/snapshot_file.h"
 
 namespace kv::api {
 

@@ -28,7 +28,8 @@ class MaintenanceService {
   void Defragment(const Call& call, etcdserverpb::DefragmentRequest request,
                   Done<etcdserverpb::DefragmentResponse> done);
   // Streams a backup of this member's state. Needs no leader and works on learners too. The content
-  // is kvd's own format (storage/backup.h); the framing and the checksum at the end are etcd's.
+  // is kvd's own format (storage/snapshot/snapshot_file.h); the framing and the checksum at the end
+  // are etcd's.
   void Snapshot(const Call& call, etcdserverpb::SnapshotRequest request,
                 Writer<etcdserverpb::SnapshotResponse>* writer);
   // Only on the leader. Responds when the other member has become leader.

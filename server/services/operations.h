@@ -5,7 +5,7 @@
 #include <string_view>
 #include <vector>
 
-#include "storage/keys.h"
+#include "storage/mvcc/keys.h"
 
 namespace google::protobuf {
 class Descriptor;

@@ -25,7 +25,7 @@
 #include "server/services/admin_service.h"
 #include "server/services/audit_log.h"
 #include "server/services/auto_compactor.h"
-#include "storage/disk_space.h"
+#include "storage/disk/disk_space.h"
 
 namespace kv {
 class KvMachine;

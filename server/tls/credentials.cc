@@ -15,8 +15,8 @@
 #include "base/descriptor.h"
 #include "base/status.h"
 #include "base/x509/names.h"
-#include "storage/disk_watch.h"
-#include "storage/files.h"
+#include "storage/disk/disk_watch.h"
+#include "storage/disk/files.h"
 
 namespace kv::tls {
 namespace {

@@ -4,7 +4,7 @@
 #include <cstddef>
 #include <string>
 
-#include "storage/mvcc.h"
+#include "storage/mvcc/mvcc.h"
 
 namespace kv {
 

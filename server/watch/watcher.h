@@ -8,8 +8,8 @@
 #include <memory>
 #include <string_view>
 
-#include "storage/key_record.h"
-#include "storage/keys.h"
+#include "storage/mvcc/key_record.h"
+#include "storage/mvcc/keys.h"
 
 namespace kv {
 

@@ -12,9 +12,9 @@
 #include "proto/etcd/kv.pb.h"
 #include "proto/etcd/lease.pb.h"
 #include "proto/etcd/rpc.pb.h"
-#include "storage/files.h"
-#include "storage/keys.h"
-#include "storage/restore.h"
+#include "storage/disk/files.h"
+#include "storage/mvcc/keys.h"
+#include "storage/snapshot/restore.h"
 
 namespace kv {
 namespace {

@@ -14,8 +14,8 @@
 #include "absl/status/status.h"
 #include "absl/status/statusor.h"
 #include "storage/etcd/bolt.h"
-#include "storage/key_record.h"
-#include "storage/users.h"
+#include "storage/mvcc/key_record.h"
+#include "storage/mvcc/users.h"
 
 namespace kv {
 

@@ -4,9 +4,9 @@
 #include <utility>
 
 #include "base/status.h"
+#include "storage/disk/files.h"
 #include "storage/etcd/etcd_file.h"
 #include "storage/etcd/state_builder.h"
-#include "storage/files.h"
 
 namespace kv {
 namespace {

@@ -10,10 +10,10 @@
 
 #include "base/descriptor.h"
 #include "base/status.h"
+#include "storage/disk/files.h"
 #include "storage/etcd/etcd_file.h"
 #include "storage/etcd/state_builder.h"
 #include "storage/etcd/v2_keys.h"
-#include "storage/files.h"
 
 namespace kv {
 namespace {

@@ -6,8 +6,8 @@
 #include <string>
 
 #include "absl/status/statusor.h"
-#include "storage/backup.h"
-#include "storage/restore.h"
+#include "storage/snapshot/restore.h"
+#include "storage/snapshot/snapshot_file.h"
 
 namespace kv {
 

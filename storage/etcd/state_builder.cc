@@ -4,7 +4,7 @@
 #include <utility>
 
 #include "base/status.h"
-#include "storage/files.h"
+#include "storage/disk/files.h"
 
 namespace kv {
 namespace {

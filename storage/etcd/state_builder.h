@@ -15,9 +15,9 @@
 
 #include "absl/status/status.h"
 #include "absl/status/statusor.h"
-#include "storage/backup.h"
-#include "storage/mvcc.h"
-#include "storage/users.h"
+#include "storage/mvcc/mvcc.h"
+#include "storage/mvcc/users.h"
+#include "storage/snapshot/snapshot_file.h"
 
 namespace kv {
 

@@ -7,7 +7,7 @@
 #include <vector>
 
 #include "base/status.h"
-#include "storage/files.h"
+#include "storage/disk/files.h"
 
 namespace kv {
 namespace {

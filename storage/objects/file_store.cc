@@ -1,4 +1,4 @@
-// This store does not use storage/files.h, because a shared disk that is slow or full must not
+// This store does not use storage/disk/files.h, because a shared disk that is slow or full must not
 // count as a failure of the member's own disk.
 #include <fcntl.h>
 #include <sys/stat.h>

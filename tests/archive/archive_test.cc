@@ -4,11 +4,11 @@
 #include <catch2/catch_test_macros.hpp>
 #include <catch2/matchers/catch_matchers_string.hpp>
 
-#include "storage/archive/base_upload.h"
-#include "storage/archive/plan.h"
-#include "storage/archive/restorable_end.h"
-#include "storage/archive/retention.h"
-#include "storage/files.h"
+#include "storage/backup/base_upload.h"
+#include "storage/backup/plan.h"
+#include "storage/backup/restorable_end.h"
+#include "storage/backup/retention.h"
+#include "storage/disk/files.h"
 #include "tests/archive/memory_store.h"
 #include "tests/storage/fault_disk.h"
 

@@ -1,4 +1,4 @@
-#include "storage/archive/sealing.h"
+#include "storage/backup/sealing.h"
 
 #include <catch2/catch_test_macros.hpp>
 

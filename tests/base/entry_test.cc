@@ -13,7 +13,7 @@
 #include <span>
 #include <string>
 
-#include "storage/database.h"
+#include "storage/db/database.h"
 #include "tests/temporary_directory.h"
 
 // The linker sends all calls of ISA-L's checksum through this counter (CMakeLists.txt).

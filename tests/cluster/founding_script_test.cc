@@ -30,7 +30,7 @@
 #include <catch2/catch_test_macros.hpp>
 #include <set>
 
-#include "storage/lineage.h"
+#include "storage/mvcc/lineage.h"
 #include "tests/cluster/founding_cluster.h"
 #include "tests/script.h"
 

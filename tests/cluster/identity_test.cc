@@ -8,7 +8,7 @@
 #include <vector>
 
 #include "base/status.h"
-#include "storage/files.h"
+#include "storage/disk/files.h"
 
 namespace kv::cluster {
 namespace {

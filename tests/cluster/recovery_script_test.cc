@@ -22,7 +22,7 @@
 #include "server/cluster/force.h"
 #include "server/cluster/recovery_plan.h"
 #include "server/replica/forward.h"
-#include "storage/lineage.h"
+#include "storage/mvcc/lineage.h"
 #include "tests/script.h"
 
 namespace kv::cluster {

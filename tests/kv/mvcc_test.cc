@@ -1,4 +1,4 @@
-#include "storage/mvcc.h"
+#include "storage/mvcc/mvcc.h"
 
 #include <rocksdb/env.h>
 
@@ -12,8 +12,8 @@
 #include <thread>
 
 #include "base/status.h"
-#include "storage/files.h"
-#include "storage/past.h"
+#include "storage/disk/files.h"
+#include "storage/mvcc/past.h"
 #include "tests/kv/machine_fixture.h"
 #include "tests/rounds.h"
 #include "tests/seed.h"

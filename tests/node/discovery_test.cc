@@ -12,7 +12,7 @@
 #include "base/status.h"
 #include "server/cluster/hello.h"
 #include "server/node/node.h"
-#include "storage/files.h"
+#include "storage/disk/files.h"
 #include "tests/node/fake_platform.h"
 #include "tests/node/hub_network.h"
 #include "tests/storage/fault_disk.h"

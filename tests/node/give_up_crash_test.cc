@@ -12,7 +12,7 @@
 
 #include "base/status.h"
 #include "server/node/node.h"
-#include "storage/files.h"
+#include "storage/disk/files.h"
 #include "tests/node/hub_network.h"
 #include "tests/seed.h"
 #include "tests/storage/crash.h"

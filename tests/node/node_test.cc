@@ -18,8 +18,8 @@
 #include "proto/etcd/rpc.pb.h"
 #include "proto/internal/command.pb.h"
 #include "server/replica/forward.h"
-#include "storage/database.h"
-#include "storage/keys.h"
+#include "storage/db/database.h"
+#include "storage/mvcc/keys.h"
 #include "tests/node/hub_network.h"
 #include "tests/temporary_directory.h"
 

@@ -11,7 +11,7 @@
 
 #include "server/replica/network.h"
 #include "server/replica/snapshot_transfer.h"
-#include "storage/files.h"
+#include "storage/disk/files.h"
 #include "tests/runtime/fake_runtime.h"
 
 namespace kv::test {

@@ -10,7 +10,7 @@
 #include "base/check.h"
 #include "base/mutex.h"
 #include "server/replica/machine.h"
-#include "storage/files.h"
+#include "storage/disk/files.h"
 
 namespace kv::test {
 

@@ -6,7 +6,7 @@
 #include <memory>
 #include <string>
 
-#include "storage/database.h"
+#include "storage/db/database.h"
 
 namespace kv::test {
 

@@ -9,7 +9,7 @@
 
 #include "base/status.h"
 #include "server/kv/errors.h"
-#include "storage/mvcc.h"
+#include "storage/mvcc/mvcc.h"
 
 namespace kv::api {
 namespace {

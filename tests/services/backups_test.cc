@@ -12,7 +12,7 @@
 #include <thread>
 
 #include "base/status.h"
-#include "storage/files.h"
+#include "storage/disk/files.h"
 #include "tests/allocated_bytes.h"
 #include "tests/runtime/fake_runtime.h"
 #include "tests/services/lone_member.h"

@@ -13,7 +13,7 @@
 #include "server/node/node.h"
 #include "server/replica/forward.h"
 #include "server/replica/recovery.h"
-#include "storage/database.h"
+#include "storage/db/database.h"
 #include "tests/replica/no_network.h"
 
 namespace kv::api {

@@ -11,7 +11,7 @@
 #include "proto/etcd/errors.h"
 #include "proto/etcd/rpc.pb.h"
 #include "server/kv/lessor.h"
-#include "storage/disk_error.h"
+#include "storage/disk/disk_error.h"
 
 namespace kv::sim {
 

@@ -18,9 +18,9 @@
 #include "server/peers/peer_network.h"
 #include "server/replica/forward.h"
 #include "server/services/service_set.h"
-#include "storage/disk_error.h"
+#include "storage/disk/disk_error.h"
+#include "storage/disk/files.h"
 #include "storage/etcd/import.h"
-#include "storage/files.h"
 #include "tests/raft/describe.h"
 #include "tests/sim/sim_transport.h"
 

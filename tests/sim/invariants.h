@@ -19,7 +19,7 @@
 #include "server/cluster/identity.h"
 #include "server/kv/kv_machine.h"
 #include "server/raft/core.h"
-#include "storage/mvcc.h"
+#include "storage/mvcc/mvcc.h"
 #include "tests/sim/history.h"
 #include "tests/sim/sim_disk.h"
 

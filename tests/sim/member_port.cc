@@ -5,7 +5,7 @@
 #include "base/check.h"
 #include "server/node/node.h"
 #include "server/services/service_set.h"
-#include "storage/files.h"
+#include "storage/disk/files.h"
 
 namespace kv::sim {
 namespace {

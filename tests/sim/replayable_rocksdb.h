@@ -16,7 +16,7 @@
 #include <memory>
 #include <string>
 
-#include "storage/database.h"
+#include "storage/db/database.h"
 
 namespace kv::sim {
 

@@ -11,9 +11,9 @@
 #include "base/check.h"
 #include "base/status.h"
 #include "server/raft/members.h"
-#include "storage/disk_error.h"
-#include "storage/files.h"
-#include "storage/keys.h"
+#include "storage/disk/disk_error.h"
+#include "storage/disk/files.h"
+#include "storage/mvcc/keys.h"
 #include "tests/sim/replayable_rocksdb.h"
 
 namespace kv::sim {

@@ -17,7 +17,7 @@
 
 #include "base/entry.h"
 #include "server/kv/state_directory.h"
-#include "storage/database.h"
+#include "storage/db/database.h"
 #include "tests/sim/scheduler.h"
 #include "tests/storage/fault_disk.h"
 

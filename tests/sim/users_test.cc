@@ -8,7 +8,7 @@
 
 #include "server/kv/errors.h"
 #include "server/services/service_set.h"
-#include "storage/files.h"
+#include "storage/disk/files.h"
 #include "tests/kv/rights_oracle.h"
 #include "tests/seed.h"
 #include "tests/sim/story.h"

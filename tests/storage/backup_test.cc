@@ -1,4 +1,4 @@
-#include "storage/backup.h"
+#include "storage/snapshot/snapshot_file.h"
 
 #include <rocksdb/env.h>
 
@@ -6,10 +6,10 @@
 #include <iostream>
 
 #include "base/status.h"
-#include "storage/database.h"
+#include "storage/db/database.h"
+#include "storage/disk/files.h"
 #include "storage/etcd/import.h"
-#include "storage/files.h"
-#include "storage/restore.h"
+#include "storage/snapshot/restore.h"
 #include "tests/seed.h"
 #include "tests/storage/crash.h"
 #include "tests/storage/fault_disk.h"

@@ -13,11 +13,11 @@
 #include <fstream>
 #include <thread>
 
-#include "storage/backup.h"
-#include "storage/checked_file.h"
-#include "storage/database.h"
-#include "storage/disk_watch.h"
-#include "storage/files.h"
+#include "storage/db/database.h"
+#include "storage/disk/checked_file.h"
+#include "storage/disk/disk_watch.h"
+#include "storage/disk/files.h"
+#include "storage/snapshot/snapshot_file.h"
 #include "tests/storage/fault_disk.h"
 #include "tests/storage/says.h"
 #include "tests/temporary_directory.h"

@@ -6,11 +6,11 @@
 #include <map>
 #include <random>
 
+#include "storage/disk/files.h"
 #include "storage/etcd/bolt.h"
 #include "storage/etcd/etcd_file.h"
 #include "storage/etcd/import.h"
 #include "storage/etcd/state_builder.h"
-#include "storage/files.h"
 #include "tests/seed.h"
 #include "tests/storage/says.h"
 #include "tests/temporary_directory.h"

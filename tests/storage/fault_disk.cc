@@ -10,7 +10,7 @@
 #include <utility>
 
 #include "base/check.h"
-#include "storage/prepared_logs.h"
+#include "storage/disk/prepared_logs.h"
 
 namespace kv::test {
 namespace {

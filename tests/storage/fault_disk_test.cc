@@ -3,7 +3,7 @@
 #include <catch2/catch_test_macros.hpp>
 
 #include "base/status.h"
-#include "storage/files.h"
+#include "storage/disk/files.h"
 
 namespace kv::test {
 namespace {

@@ -1,4 +1,4 @@
-#include "storage/files.h"
+#include "storage/disk/files.h"
 
 #include <unistd.h>
 #include <catch2/catch_test_macros.hpp>
@@ -7,8 +7,8 @@
 
 #include "base/entry.h"
 #include "base/status.h"
-#include "storage/disk_watch.h"
-#include "storage/prepared_logs.h"
+#include "storage/disk/disk_watch.h"
+#include "storage/disk/prepared_logs.h"
 #include "tests/storage/fault_disk.h"
 #include "tests/storage/says.h"
 #include "tests/temporary_directory.h"

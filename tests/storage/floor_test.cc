@@ -1,9 +1,9 @@
-#include "storage/floor.h"
+#include "storage/log/floor.h"
 
 #include <catch2/catch_test_macros.hpp>
 
 #include "base/status.h"
-#include "storage/files.h"
+#include "storage/disk/files.h"
 #include "tests/storage/fault_disk.h"
 #include "tests/storage/says.h"
 

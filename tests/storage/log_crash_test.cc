@@ -8,8 +8,8 @@
 #include <iostream>
 
 #include "base/status.h"
-#include "storage/floor.h"
-#include "storage/log_store.h"
+#include "storage/log/floor.h"
+#include "storage/log/log_store.h"
 #include "tests/seed.h"
 #include "tests/storage/crash.h"
 #include "tests/storage/fault_disk.h"
@@ -328,7 +328,7 @@ struct DropsAndBatch {
   DiskImage unsynced;           // Just before the sync of entry 4.
 };
 
-// The safety rule of storage/prepared_logs.h.
+// The safety rule of storage/disk/prepared_logs.h.
 TEST_CASE("the log is valid if a power loss takes a drop, but not the writes after it") {
   const bool second_drop = GENERATE(false, true);
   constexpr size_t kGuess = 30'000;

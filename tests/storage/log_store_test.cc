@@ -1,4 +1,4 @@
-#include "storage/log_store.h"
+#include "storage/log/log_store.h"
 
 #include <sys/wait.h>
 #include <unistd.h>
@@ -8,7 +8,7 @@
 
 #include "base/check.h"
 #include "base/status.h"
-#include "storage/files.h"
+#include "storage/disk/files.h"
 #include "tests/storage/fault_disk.h"
 #include "tests/storage/says.h"
 

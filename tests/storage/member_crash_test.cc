@@ -18,7 +18,7 @@
 #include "proto/internal/command.pb.h"
 #include "server/kv/kv_machine.h"
 #include "server/replica/recovery.h"
-#include "storage/files.h"
+#include "storage/disk/files.h"
 #include "tests/seed.h"
 #include "tests/storage/crash.h"
 #include "tests/storage/fault_disk.h"

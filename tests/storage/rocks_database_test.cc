@@ -7,8 +7,8 @@
 #include <thread>
 
 #include "base/status.h"
-#include "storage/database.h"
-#include "storage/files.h"
+#include "storage/db/database.h"
+#include "storage/disk/files.h"
 #include "tests/storage/fault_disk.h"
 #include "tests/storage/says.h"
 

@@ -1,9 +1,9 @@
-#include "storage/snapshot.h"
+#include "storage/snapshot/snapshot.h"
 
 #include <catch2/catch_test_macros.hpp>
 
 #include "base/status.h"
-#include "storage/database.h"
+#include "storage/db/database.h"
 #include "tests/storage/fault_disk.h"
 #include "tests/storage/says.h"
 

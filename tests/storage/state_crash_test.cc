@@ -10,9 +10,9 @@
 #include <utility>
 
 #include "base/status.h"
-#include "storage/database.h"
-#include "storage/files.h"
-#include "storage/snapshot.h"
+#include "storage/db/database.h"
+#include "storage/disk/files.h"
+#include "storage/snapshot/snapshot.h"
 #include "tests/seed.h"
 #include "tests/storage/crash.h"
 #include "tests/storage/fault_disk.h"

@@ -16,7 +16,7 @@ ARROWS = {
     "storage": [],
     "storage/etcd": ["proto", "storage"],
     "storage/objects": ["storage"],
-    "storage/archive": ["storage/objects"],
+    "storage/backup": ["storage/objects"],
     "client": ["proto"],
     "client/kvctl": ["client", "storage/etcd", "server/backup"],  # A restore applies log entries.
     "server/runtime": [],
@@ -24,7 +24,7 @@ ARROWS = {
     "server/replica": ["server/raft", "server/runtime", "storage", "proto"],
     "server/kv": ["server/replica"],
     "server/watch": ["server/kv"],
-    "server/backup": ["server/kv", "storage/archive"],
+    "server/backup": ["server/kv", "storage/backup"],
     "server/cluster": ["server/kv"],
     "server/repair": ["server/cluster"],
     "server/node": ["server/backup", "server/repair", "storage/etcd"],
@@ -48,7 +48,7 @@ ARROWS = {
 # Rooms that get time, random numbers and threads through constructors, so that tests control
 # them.
 PURE = ("server/raft", "server/replica", "server/kv", "server/watch", "server/cluster", "server/monitor",
-        "server/backup", "server/repair", "storage/archive")
+        "server/backup", "server/repair", "storage/backup")
 POISON = re.compile(
     r"\b(absl::Now|std::random_device|std::mt19937|std::chrono|std::thread|sleep_for|"
     r"std::uniform_\w+_distribution|gettimeofday|clock_gettime)\b"
@@ -89,7 +89,7 @@ def check(files):
 def self_check():
     """Checks the rules themselves: every bad line must be found, and no good one."""
     bad = [
-        ("server/raft/x.cc", '#include "storage/database.h"'),
+        ("server/raft/x.cc", '#include "storage/db/database.h"'),
         ("storage/x.h", '#include "server/raft/core.h"'),
         ("server/tls/x.cc", '#include "server/replica/replica.h"'),
         ("client/x.cc", '#include "server/config/config.h"'),

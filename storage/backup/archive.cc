@@ -1,0 +1,268 @@
+#include "storage/backup/archive.h"
+
+#include <fmt/ranges.h>
+#include <zstd.h>
+
+#include <algorithm>
+#include <ranges>
+#include <type_traits>
+#include <utility>
+
+#include "base/check.h"
+#include "base/log_limit.h"
+#include "base/status.h"
+#include "storage/disk/files.h"
+
+namespace kv::archive {
+namespace {
+
+constexpr std::string_view kHeadKind = "kvd archive";
+constexpr size_t kHeadBytesMax = 4096;
+constexpr size_t kManifestBytesMax = size_t{16} << 20;
+constexpr size_t kSegmentBytesMax = size_t{128} << 20;  // A few MiB, and the largest request.
+constexpr int kCompressionLevel = 1;
+
+std::string FolderOf(uint64_t cluster_id) { return fmt::format("{:016x}/", cluster_id); }
+
+ObjectStore::Source SourceOf(std::string bytes) {
+  return [bytes = std::move(bytes)]() mutable { return std::exchange(bytes, {}); };
+}
+
+bool AgreeWithName(std::string_view entries, const Segment& segment) {
+  Point at = segment.from;
+  while (const std::optional<LoggedEntry> entry = TakeEntry(entries)) {
+    if (entry->at.index != at.index + 1) return false;
+    at = entry->at;
+  }
+  return entries.empty() && at == segment.to;
+}
+
+bool IsForged(const Archive& archive) {
+  const auto are_damaged = [&archive](const auto& listed) {
+    constexpr int kObjectsRead = 64;
+    return listed.ok() &&
+           std::ranges::all_of(
+               *listed | std::views::reverse | std::views::take(kObjectsRead),
+               [&](const auto& one) { return absl::IsDataLoss(archive.Authenticate(one.Name())); });
+  };
+  const absl::StatusOr<Archive::FoundHead> found = archive.ReadHead();
+  return found.ok() && !found->head && are_damaged(archive.ListBases()) &&
+         are_damaged(archive.ListSegments(0));
+}
+
+}  // namespace
+
+void DropForgedClusters(ObjectStore& store, const Keyring& keys, const Archive::Warn& warn,
+                        std::vector<uint64_t>& ids, uint64_t wanted) {
+  const auto is_forged = [&](uint64_t id) { return id != wanted && IsForged({&store, id, keys}); };
+  if (!warn || !keys.encrypts() || ids.size() == 1) return;
+  const auto forged = std::ranges::stable_partition(ids, std::not_fn(is_forged));
+  if (forged.size() == ids.size()) return;
+  for (const uint64_t id : forged)
+    warn(fmt::format("ignoring {}: it is forged, renamed or destroyed", store.UrlOf(FolderOf(id))));
+  ids.erase(forged.begin(), forged.end());
+}
+
+absl::StatusOr<std::vector<uint64_t>> ListClusters(ObjectStore& store) {
+  std::vector<uint64_t> ids;
+  RETURN_IF_ERROR(store.List("", "", [&ids](std::string_view name, uint64_t) {
+    const std::optional<uint64_t> id = ParseNumber<uint64_t>(name.substr(0, name.size() - 1), 16);
+    if (id && FolderOf(*id) == name) ids.push_back(*id);
+    return true;
+  }));
+  if (!ids.empty()) return ids;
+  return MakeStatus(absl::StatusCode::kNotFound,
+                    "there is no backup under {}; use the URL that the cluster has as --backup-url",
+                    store.UrlOf(""));
+}
+
+std::string DescribeFork(const std::vector<uint64_t>& timelines) {
+  return fmt::format("the backup has forked: {:x} are different histories of one cluster",
+                     fmt::join(timelines, " and "));
+}
+
+Archive::Archive(ObjectStore* store, uint64_t cluster_id, Keyring keys, Warn warn)
+    : store_(store),
+      cluster_id_(cluster_id),
+      folder_(FolderOf(cluster_id)),
+      keys_(std::move(keys)),
+      warn_(std::move(warn)) {}
+
+absl::StatusOr<Archive> Archive::Find(ObjectStore* store, uint64_t cluster_id, Keyring keys,
+                                      Warn warn, uint64_t usual) {
+  ASSIGN_OR_RETURN(std::vector<uint64_t> ids, ListClusters(*store));
+  DropForgedClusters(*store, keys, warn, ids, cluster_id != 0 ? cluster_id : usual);
+  const uint64_t wanted = cluster_id != 0 ? cluster_id : usual != 0 ? usual : ids.front();
+  std::vector<uint64_t> timelines = ids;
+  std::erase_if(timelines, [wanted](uint64_t id) { return !IsSameCluster(id, wanted); });
+  if (timelines.size() > 1 && warn) warn(DescribeFork(timelines));
+  if (cluster_id == 0 && usual != 0 && timelines.size() == 1) cluster_id = timelines.front();
+  if (cluster_id == 0 && ids.size() == 1) cluster_id = ids.front();
+  if (std::ranges::count(ids, cluster_id) > 0) {
+    return Archive(store, cluster_id, std::move(keys), std::move(warn));
+  }
+  if (cluster_id != 0) {
+    return MakeStatus(absl::StatusCode::kNotFound, "{} has no backup of cluster {:x}, only of {:x}",
+                      store->UrlOf(""), cluster_id, fmt::join(ids, ", "));
+  }
+  // The newest is no safe choice: it may be an empty cluster that was created by accident.
+  return MakeStatus(absl::StatusCode::kFailedPrecondition,
+                    "{} has backups of several clusters: {:x}; compare them with \"kvctl backup "
+                    "list\", and name one with --cluster-id (kvd: --restore-cluster-id)",
+                    store->UrlOf(""), fmt::join(ids, ", "));
+}
+
+absl::Status Archive::Put(const std::string& name, ObjectStore::Source content) const {
+  return store_->Put(folder_ + name, keys_.Seal(folder_ + name, std::move(content)));
+}
+absl::Status Archive::Put(const std::string& name, std::string content) const {
+  return Put(name, SourceOf(std::move(content)));
+}
+
+absl::Status Archive::GetStored(const std::string& name, const ObjectStore::Sink& sink) const {
+  const absl::Status status = store_->Get(folder_ + name, sink);
+  if (Message(status).find("InvalidObjectState") != std::string::npos) {
+    return DamagedObject(UrlOf(name),
+                         "is in cold storage; check the lifecycle rules of the bucket");
+  }
+  return absl::IsNotFound(status) ? DamagedObject(UrlOf(name), "is missing") : status;
+}
+absl::Status Archive::Get(const std::string& name, const ObjectStore::Sink& content) const {
+  return keys_.Open(folder_ + name, UrlOf(name), std::bind_front(&Archive::GetStored, this, name),
+                    content);
+}
+
+ObjectStore::Sink Archive::Into(std::string& bytes, size_t bytes_max,
+                                const std::string& name) const {
+  return [this, &bytes, bytes_max, name](std::string_view piece) {
+    if (bytes.size() + piece.size() > bytes_max) return DamagedObject(UrlOf(name), "is too large");
+    bytes += piece;
+    return absl::OkStatus();
+  };
+}
+
+// An empty sealed object follows the head. It is bound to the head's bytes instead of a name.
+absl::Status Archive::WriteHead(const ArchiveHead& head) const {
+  std::string bytes = EncodeRecord(
+      {.kind = std::string(kHeadKind), .body = EncodeU64(cluster_id_) + head.Encode()});
+  const ObjectStore::Source seal = keys_.Seal(folder_ + bytes, SourceOf(""));
+  return store_->Put(folder_ + kHeadObject, [&]() -> absl::StatusOr<std::string> {
+    if (bytes.empty()) return seal();
+    return std::exchange(bytes, {});
+  });
+}
+
+absl::StatusOr<Archive::FoundHead> Archive::ReadHead() const {
+  std::string bytes;
+  const absl::Status read = GetStored(kHeadObject, Into(bytes, kHeadBytesMax, kHeadObject));
+  if (absl::IsDataLoss(read)) return FoundHead{std::nullopt, read};
+  RETURN_IF_ERROR(read);
+  const std::string url = UrlOf(kHeadObject);
+  const std::string plain =
+      bytes.substr(0, bytes.size() < kRecordHeadBytes ? 0 : RecordBytes(bytes));
+  const absl::StatusOr<Record> record = DecodeRecord(plain, kHeadKind, url);
+  ByteReader body(record.ok() ? std::string_view(record->body) : "");
+  const auto head = body.U64() == cluster_id_ ? ArchiveHead::Decode(body.rest()) : std::nullopt;
+  if (!head)
+    return FoundHead{std::nullopt, DamagedObject(url, "is damaged, foreign, or of a newer kvd")};
+  const absl::Status authentic = keys_.Open(
+      folder_ + plain, url,
+      [&](const ObjectStore::Sink& sink) { return sink(bytes.substr(plain.size())); },
+      [](std::string_view) { return absl::OkStatus(); });
+  return FoundHead{absl::IsDataLoss(authentic) ? std::nullopt : head, authentic};
+}
+
+absl::Status Archive::WriteSegment(const Segment& segment, std::string_view entries) const {
+  std::string packed(ZSTD_compressBound(entries.size()), '\0');
+  const size_t bytes = ZSTD_compress(packed.data(), packed.size(), entries.data(), entries.size(),
+                                     kCompressionLevel);
+  KV_CHECK(!ZSTD_isError(bytes), ZSTD_getErrorName(bytes));
+  packed.resize(bytes);
+  return Put(segment.Name(), std::move(packed));
+}
+
+absl::StatusOr<std::string> Archive::ReadSegment(const Segment& segment) const {
+  const std::string name = segment.Name();
+  std::string packed;
+  RETURN_IF_ERROR(Get(name, Into(packed, kSegmentBytesMax, name)));
+  // zstd reports an error as a size far above the limit.
+  const uint64_t bytes = ZSTD_getFrameContentSize(packed.data(), packed.size());
+  std::string entries(bytes <= kSegmentBytesMax ? bytes : 0, '\0');
+  if (ZSTD_decompress(entries.data(), entries.size(), packed.data(), packed.size()) != bytes ||
+      !AgreeWithName(entries, segment)) {
+    return DamagedObject(UrlOf(name), "does not have the log entries that its name promises");
+  }
+  return entries;
+}
+
+absl::StatusOr<BaseManifest> Archive::ReadManifest(const Base& base) const {
+  const std::string name = base.Name();
+  std::string bytes;
+  RETURN_IF_ERROR(Get(name, Into(bytes, kManifestBytesMax, name)));
+  std::optional<BaseManifest> manifest = BaseManifest::Decode(bytes);
+  if (!manifest) return DamagedObject(UrlOf(name), "is not a valid manifest");
+  return *std::move(manifest);
+}
+
+template <typename Object>
+absl::StatusOr<std::vector<Object>> Archive::ListAs(const std::string& folder,
+                                                    const std::string& after) const {
+  std::vector<Object> objects;
+  const auto add = [&](std::string_view name, [[maybe_unused]] uint64_t bytes) {
+    if (std::optional<Object> object = Object::Parse(folder + std::string(name))) {
+      if constexpr (std::is_same_v<Object, Segment>) object->stored_bytes = bytes;
+      objects.push_back(*object);
+    } else if (warn_ && !name.ends_with(".tmp")) {
+      warn_(fmt::format("ignoring the foreign object {} in {}", QuoteForLog(name), UrlOf(folder)));
+    }
+    return true;
+  };
+  RETURN_IF_ERROR(List(folder, after, add));
+  return objects;
+}
+
+absl::StatusOr<std::vector<Base>> Archive::ListBases() const {
+  ASSIGN_OR_RETURN(const std::vector<Base> listed, ListAs<Base>(kBasesFolder, ""));
+  // A forged name must not use up the serials, so only an authentic base may skip many.
+  constexpr uint64_t kSerialStepMax = 10'000'000;
+  std::vector<Base> bases;
+  for (const Base& base : listed) {
+    const bool skips = base.serial > (bases.empty() ? 0 : bases.back().serial) + kSerialStepMax;
+    const absl::Status read =
+        skips && keys_.encrypts() ? ReadManifest(base).status() : absl::OkStatus();
+    if (IsUnreadable(read)) continue;
+    RETURN_IF_ERROR(read);
+    bases.push_back(base);
+  }
+  return bases;
+}
+absl::StatusOr<std::vector<Segment>> Archive::ListSegments(Index ending_after) const {
+  return ListAs<Segment>(kLogFolder, NumberName(ending_after + 1));
+}
+absl::StatusOr<std::vector<Verification>> Archive::ListVerifications() const {
+  return ListAs<Verification>(kVerifiedFolder, "");
+}
+
+absl::StatusOr<Archive::Files> Archive::ListFiles() const {
+  Files files;
+  RETURN_IF_ERROR(List(kFilesFolder, "", [&files](std::string_view name, uint64_t bytes) {
+    if (LeadingNumber(name)) files.emplace(name, bytes);
+    return true;
+  }));
+  return files;
+}
+
+absl::Status Archive::CheckFiles(const BaseManifest& manifest, const Files& files) const {
+  for (size_t i = 0; i < manifest.objects.size(); ++i) {
+    const auto file = files.find(manifest.objects[i]);
+    const uint64_t bytes = Keyring::SealedBytes(manifest.snapshot.files[i].bytes);
+    if (file != files.end() && file->second == bytes) continue;
+    return DamagedObject(UrlOf(kFilesFolder + manifest.objects[i]),
+                         file == files.end()
+                             ? "is missing"
+                             : fmt::format("has {} bytes instead of {}", file->second, bytes));
+  }
+  return absl::OkStatus();
+}
+
+}  // namespace kv::archive

@@ -1,0 +1,94 @@
+// The continuous backup of one cluster in an object store: reads, writes and lists its objects.
+//
+// It touches nothing outside the folder of its cluster. Cheap to copy, stateless and thread-safe.
+// All functions block. DataLoss means that the object which the error names is missing or damaged.
+// Other errors are those of ObjectStore and Keyring.
+#pragma once
+
+#include <cstdint>
+#include <functional>
+#include <map>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "storage/backup/format.h"
+#include "storage/backup/sealing.h"
+#include "storage/objects/object_store.h"
+
+namespace kv::archive {
+
+// The ids of the archives in the store. A cluster that has forked has one for each timeline.
+absl::StatusOr<std::vector<uint64_t>> ListClusters(ObjectStore& store);
+std::string DescribeFork(const std::vector<uint64_t>& timelines);
+
+class Archive {
+ public:
+  using Warn = std::function<void(const std::string&)>;
+  // `store` must outlive this object. `warn` is told about foreign objects, and may be empty.
+  Archive(ObjectStore* store, uint64_t cluster_id, Keyring keys, Warn warn = {});
+  // An existing archive. `cluster_id` may be 0 if the store has only one, or if the cluster
+  // `usual` has exactly one.
+  static absl::StatusOr<Archive> Find(ObjectStore* store, uint64_t cluster_id, Keyring keys,
+                                      Warn warn, uint64_t usual = 0);
+
+  uint64_t cluster_id() const { return cluster_id_; }
+  const Keyring& keys() const { return keys_; }
+  std::string UrlOf(const std::string& name) const { return store_->UrlOf(folder_ + name); }
+
+  // The head is not encrypted, so it can be read without the key.
+  struct FoundHead {
+    std::optional<ArchiveHead> head;  // Nothing: it is missing or damaged.
+    absl::Status authentic;           // OK if a key of this archive has sealed it.
+  };
+  absl::StatusOr<FoundHead> ReadHead() const;
+  absl::Status WriteHead(const ArchiveHead& head) const;
+
+  // `entries` are those of AppendEntry. ReadSegment checks that they agree with the name.
+  absl::Status WriteSegment(const Segment& segment, std::string_view entries) const;
+  absl::StatusOr<std::string> ReadSegment(const Segment& segment) const;
+  absl::StatusOr<BaseManifest> ReadManifest(const Base& base) const;
+
+  // The lists are in the order of the names. Anybody may have made those names (inventory.h).
+  absl::StatusOr<std::vector<Base>> ListBases() const;
+  absl::StatusOr<std::vector<Segment>> ListSegments(Index ending_after) const;
+  absl::StatusOr<std::vector<Verification>> ListVerifications() const;
+  using Files = std::map<std::string, uint64_t, std::less<>>;  // Stored size by name.
+  absl::StatusOr<Files> ListFiles() const;
+  // Fails if a file of the base is not among `files`, or has another size.
+  absl::Status CheckFiles(const BaseManifest& manifest, const Files& files) const;
+
+  // As in ObjectStore, with sealed objects in the folder of the cluster.
+  absl::Status Put(const std::string& name, ObjectStore::Source content) const;
+  absl::Status Put(const std::string& name, std::string content) const;
+  absl::Status Get(const std::string& name, const ObjectStore::Sink& content) const;
+  absl::Status Authenticate(const std::string& name) const {
+    return Get(name, [](std::string_view) { return absl::OkStatus(); });
+  }
+  absl::Status Delete(const std::string& name) const { return store_->Delete(folder_ + name); }
+  absl::Status List(const std::string& folder, const std::string& after,
+                    const ObjectStore::Visit& visit) const {
+    return store_->List(folder_ + folder, after, visit);
+  }
+
+ private:
+  absl::Status GetStored(const std::string& name, const ObjectStore::Sink& sink) const;
+  ObjectStore::Sink Into(std::string& bytes, size_t bytes_max, const std::string& name) const;
+  template <typename Object>
+  absl::StatusOr<std::vector<Object>> ListAs(const std::string& folder,
+                                             const std::string& after) const;
+
+  ObjectStore* store_;
+  uint64_t cluster_id_;
+  std::string folder_;
+  Keyring keys_;
+  Warn warn_;
+};
+
+// Removes the ids whose head and newest objects no key can open, each with a warning. It keeps
+// `wanted`. It removes nothing without a key, or if nothing would be left.
+void DropForgedClusters(ObjectStore& store, const Keyring& keys, const Archive::Warn& warn,
+                        std::vector<uint64_t>& ids, uint64_t wanted = 0);
+
+}  // namespace kv::archive

@@ -1,0 +1,130 @@
+// The values that an archive stores, with their names and encodings. README.md describes the
+// format. A name says what an object covers, so a listing shows what can be restored.
+#pragma once
+
+#include <cstdint>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "absl/time/time.h"
+#include "base/entry.h"
+#include "storage/mvcc/keys.h"
+#include "storage/mvcc/lineage.h"
+#include "storage/snapshot/snapshot.h"
+
+namespace kv::archive {
+
+inline constexpr char kHeadObject[] = "head";
+inline constexpr char kBasesFolder[] = "bases/";
+inline constexpr char kFilesFolder[] = "files/";
+inline constexpr char kLogFolder[] = "log/";
+inline constexpr char kVerifiedFolder[] = "verified/";
+
+// The state of the cluster after one log entry.
+struct Point {
+  Index index = 0;
+  Revision revision = 0;
+  // When the leader appended the last command up to this entry. Stored in milliseconds.
+  absl::Time time = absl::UnixEpoch();
+  friend bool operator==(const Point&, const Point&) = default;
+};
+std::string TimeText(absl::Time time);      // RFC 3339, in UTC.
+std::string PointText(const Point& point);  // "revision 7 (2026-01-31T12:00:00.5Z)"
+
+std::string NumberName(uint64_t number);  // Has 16 digits, so that names sort as numbers.
+std::optional<uint64_t> LeadingNumber(std::string_view name);
+
+// The next three types stand for objects. Name() includes the folder, and Parse takes it likewise.
+
+// A copy of the state. Its object is a BaseManifest.
+struct Base {
+  uint64_t serial = 0;  // Higher than that of all bases that its uploader knew.
+  Point at;
+  absl::Time created = at.time;  // Its age counts from here. The state may be much older.
+
+  std::string Name() const;
+  static std::optional<Base> Parse(std::string_view name);
+};
+
+// The log entries after `from` through `to`. Segments may overlap. Times do not decrease
+// within a segment, so `from` may have the time of the first entry.
+struct Segment {
+  Point from;
+  Point to;
+  uint64_t stored_bytes = 0;
+
+  std::string Name() const;
+  static std::optional<Segment> Parse(std::string_view name);
+};
+
+// Records that a base and the entries up to `through` were restored and found correct.
+struct Verification {
+  uint64_t serial = 0;  // Of the base,
+  Index base = 0;       // and its index.
+  Index through = 0;
+  absl::Time time = absl::UnixEpoch();
+
+  bool IsOf(const Base& other) const { return serial == other.serial && base == other.at.index; }
+  std::string Name() const;
+  static std::optional<Verification> Parse(std::string_view name);
+};
+
+// View::HashState of the cluster after the entry `index`. Index 0: there is none.
+struct RecordedHash {
+  Index index = 0;
+  uint32_t value = 0;
+  friend bool operator==(const RecordedHash&, const RecordedHash&) = default;
+};
+
+// The newest facts about an archive. An uploader writes it after the objects that it describes. So
+// it is always true, but a late write may replace it by an older one.
+struct ArchiveHead {
+  MemberId uploader = 0;
+  Point last;           // The end of the segments. A sign of life advances its time.
+  uint64_t digest = 0;  // Of the state at `last`.
+  // The newest gap: the uploader did not have the entries in (gap_after, gap_through].
+  Index gap_after = 0;
+  Index gap_through = 0;
+  Point restorable;  // Equal to `last`, except while a new base is needed. Index 0: none.
+  RecordedHash hash;
+  absl::Time verified = absl::UnixEpoch();
+  // 0.1.0 neither reads nor writes the remaining fields.
+  uint64_t landmark = 0;  // Lineage::LandmarkAt for `last`.
+  Point first = {};       // All states from here through `restorable` can be restored.
+  Index promised = 0;     // The retention promises all states from this entry on.
+  // The names of some objects whose damage a listing does not show.
+  std::vector<std::string> damaged = {};
+
+  bool HasHole() const { return first.index > promised; }
+  std::string Encode() const;
+  static std::optional<ArchiveHead> Decode(std::string_view bytes);
+  friend bool operator==(const ArchiveHead&, const ArchiveHead&) = default;
+};
+
+struct BaseManifest {
+  SnapshotManifest snapshot;
+  std::vector<std::string> objects;  // For each file of `snapshot`, its name in kFilesFolder.
+  uint32_t hash = 0;                 // View::HashState.
+  std::string key_id;                // Of the key that encrypts it and its files.
+  std::string ancestors = {};        // KvMachine::Ancestors. It is empty in a base of 0.1.0.
+  uint64_t landmark = 0;             // Lineage::LandmarkAt. It is 0 in a base of 0.1.0.
+
+  std::string Encode() const;
+  static std::optional<BaseManifest> Decode(std::string_view bytes);
+};
+
+// A log entry in a segment, with the result of applying it. It does not own `data`.
+struct LoggedEntry {
+  Point at;
+  uint64_t digest = 0;
+  Term term = 0;
+  EntryKind kind = EntryKind::kEmpty;
+  std::string_view data;
+};
+void AppendEntry(const LoggedEntry& entry, std::string& bytes);
+// Removes the first entry from `bytes`. Returns nothing at the end, or if the entry is malformed.
+std::optional<LoggedEntry> TakeEntry(std::string_view& bytes);
+
+}  // namespace kv::archive

@@ -1,0 +1,126 @@
+#include "storage/backup/inventory.h"
+
+#include <algorithm>
+#include <utility>
+
+#include "base/mark.h"
+#include "base/status.h"
+#include "storage/disk/files.h"
+
+namespace kv::archive {
+namespace {
+
+constexpr size_t kDamagedNamesMax = 16;  // They must fit into the head.
+constexpr uint64_t kScrubBytes = uint64_t{32} << 20;
+constexpr uint64_t kScrubSegments = 128;
+
+struct Inspector {
+  // Fails only if another try may be able to read the object.
+  absl::StatusOr<bool> IsUsable(const absl::Status& read) {
+    if (read.ok() || (options.without_key && NeedsOtherKey(read))) return true;
+    if (!IsUnreadable(read)) return read;
+    if (found.damage.size() < kDamagedNamesMax) found.damage.emplace_back(Message(read));
+    return false;
+  }
+  bool IsKnownDamaged(const std::string& name) const {
+    return std::ranges::count(options.head.damaged, name) > 0;
+  }
+  absl::Status CheckNotDamaged(const std::string& name) {
+    if (!IsKnownDamaged(name)) return absl::OkStatus();
+    if (std::ranges::count(found.damaged, name) == 0) found.damaged.push_back(name);
+    return DamagedObject(archive.UrlOf(name), "has failed a verification");
+  }
+  bool WasPutBack(const std::string& name, const SnapshotFile& file) const {
+    if (!IsKnownDamaged(name) || std::ranges::count(found.damaged, name) > 0) return false;
+    uint32_t crc32c = 0;
+    const auto add = [&crc32c](std::string_view piece) {
+      crc32c = Crc32c(piece, crc32c);
+      return absl::OkStatus();
+    };
+    return archive.Get(name, add).ok() && crc32c == file.crc32c;
+  }
+
+  absl::Status CheckBase(const Base& base) {
+    RETURN_IF_ERROR(CheckNotDamaged(base.Name()));
+    ASSIGN_OR_RETURN(BaseManifest manifest, archive.ReadManifest(base));
+    options.visit({base.at.index, manifest.snapshot.position.term, 0, manifest.landmark});
+    if (!MUTANT("backup.lost_file_overlooked"))
+      RETURN_IF_ERROR(archive.CheckFiles(manifest, found.files));
+    for (size_t i = 0; i < manifest.objects.size(); ++i) {
+      const std::string name = kFilesFolder + manifest.objects[i];
+      if (!WasPutBack(name, manifest.snapshot.files[i])) RETURN_IF_ERROR(CheckNotDamaged(name));
+    }
+    found.newest = std::move(manifest);
+    return absl::OkStatus();
+  }
+
+  absl::Status CheckSegment(const Segment& segment) {
+    if (options.without_key) RETURN_IF_ERROR(CheckNotDamaged(segment.Name()));
+    ASSIGN_OR_RETURN(const std::string bytes, archive.ReadSegment(segment));
+    std::string_view rest = bytes;
+    while (const auto entry = TakeEntry(rest))
+      options.visit({entry->at.index, entry->term, entry->digest});
+    return absl::OkStatus();
+  }
+
+  // Goes backwards from the head, so that forged segments cannot vouch for each other.
+  absl::Status AddSegments(Index after) {
+    ASSIGN_OR_RETURN(const std::vector<Segment> listed, archive.ListSegments(after));
+    uint64_t scrubbed = 0;
+    Index next = options.head.last.index;
+    for (size_t i = listed.size(); i-- > 0;) {
+      const Segment& one = listed[i];
+      const bool looks_sound = one.to.index == next && next != options.head.gap_through &&
+                               one.from.index == (i > 0 ? listed[i - 1].to.index : after) &&
+                               one.stored_bytes > Keyring::SealedBytes(0);
+      const bool scrubs = one.to.index <= options.scrub_from && scrubbed < kScrubBytes;
+      if (scrubs) {
+        scrubbed += std::max(one.stored_bytes, kScrubBytes / kScrubSegments);
+        found.scrub_next = i > 0 ? one.to.index - 1 : UINT64_MAX;
+      }
+      if (!looks_sound || scrubs || IsKnownDamaged(one.Name())) {
+        ASSIGN_OR_RETURN(const bool usable, IsUsable(CheckSegment(one)));
+        if (!usable && looks_sound) found.damaged.push_back(one.Name());
+        if (!usable && !MUTANT("backup.name_of_segment_believed")) continue;
+      }
+      found.segments.push_back(one);
+      next = one.from.index;
+    }
+    std::ranges::reverse(found.segments);
+    return absl::OkStatus();
+  }
+
+  // Objects are written in the opposite order, so each list has what the one before refers to.
+  absl::StatusOr<Inventory> Run() && {
+    ASSIGN_OR_RETURN(const auto verifications, archive.ListVerifications());
+    ASSIGN_OR_RETURN(found.listed_bases, archive.ListBases());
+    ASSIGN_OR_RETURN(found.files, archive.ListFiles());
+    Index oldest = UINT64_MAX;
+    for (const Base& base : found.listed_bases) {
+      ASSIGN_OR_RETURN(const bool usable, IsUsable(CheckBase(base)));
+      if (usable) oldest = std::min(oldest, found.bases.emplace_back(base).at.index);
+    }
+    std::ranges::reverse(found.damaged);  // The newest ones matter most.
+    for (const Verification& one : verifications) {
+      if (std::ranges::none_of(found.bases, std::bind_front(&Verification::IsOf, one))) continue;
+      ASSIGN_OR_RETURN(const bool usable, IsUsable(archive.Authenticate(one.Name())));
+      if (usable || MUTANT("backup.forged_verification_believed"))
+        found.verifications.push_back(one);
+    }
+    if (!found.bases.empty()) RETURN_IF_ERROR(AddSegments(oldest));
+    found.damaged.resize(std::min(found.damaged.size(), kDamagedNamesMax));
+    return std::move(found);
+  }
+
+  const Archive& archive;
+  const InventoryOptions& options;
+  Inventory found = {};
+};
+
+}  // namespace
+
+absl::StatusOr<Inventory> TakeInventory(const Archive& archive, const InventoryOptions& options) {
+  return Inspector{archive, options}.Run();
+}
+
+}  // namespace kv::archive

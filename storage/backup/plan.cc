@@ -1,0 +1,293 @@
+#include "storage/backup/plan.h"
+
+#include <fmt/ranges.h>
+
+#include <algorithm>
+#include <ranges>
+#include <set>
+#include <utility>
+
+#include "base/status.h"
+
+namespace kv::archive {
+namespace {
+
+// If a time occurs twice, a pause of this length between two writes is taken for a jump of the
+// clock.
+constexpr absl::Duration kClockJump = absl::Hours(24);
+constexpr size_t kChainsNamed = 5;
+constexpr size_t kIgnoredNamed = 16;
+
+// A place at which the times of a chain pass the target.
+struct Crossing {
+  Point start;
+  const Segment* segment = nullptr;  // That follows `start`. Null: the chain ends.
+
+  bool Jumps() const { return segment != nullptr && segment->to.time - start.time > kClockJump; }
+};
+
+std::vector<Crossing> FindCrossings(const std::vector<Chain>& chains, absl::Time time) {
+  std::vector<Crossing> crossings;
+  for (const Chain& chain : chains) {
+    Point at = chain.begin;
+    // If a gap begins and ends in the same millisecond, that time belongs to the later chain.
+    if (at.time == time && !crossings.empty() && crossings.back().segment == nullptr) {
+      crossings.pop_back();
+    }
+    for (const Segment& segment : chain.segments) {
+      // The clock may have gone back between two segments.
+      const absl::Time since =
+          segment.from.index == at.index ? std::min(at.time, segment.from.time) : at.time;
+      if (since <= time && time < segment.to.time) crossings.push_back({at, &segment});
+      at = segment.to;
+    }
+    if (at.time <= time && time <= chain.end.time) crossings.push_back({at});
+  }
+  if (!crossings.empty()) {
+    const auto newest = crossings.end() - 1;
+    crossings.erase(std::remove_if(crossings.begin(), newest, std::mem_fn(&Crossing::Jumps)),
+                    newest);
+  }
+  return crossings;
+}
+
+// Whether an entry after `point` is not later than `time`.
+bool GoesBackTo(absl::Time time, const Point& point, const std::vector<Chain>& chains) {
+  const auto is_back = [&](const Point& at) { return at.index > point.index && at.time <= time; };
+  return std::ranges::any_of(chains, [&](const Chain& chain) {
+    return is_back(chain.begin) || std::ranges::any_of(chain.segments, is_back, &Segment::to);
+  });
+}
+
+}  // namespace
+
+std::optional<absl::Time> ParseTargetTime(const std::string& text, absl::Time now) {
+  constexpr std::string_view kAgo = " ago";
+  if (text.ends_with(kAgo)) {
+    const auto ago = ParseDurationOrDays(text.substr(0, text.size() - kAgo.size()));
+    return ago ? std::optional(now - *ago) : std::nullopt;
+  }
+  absl::Time time;
+  if (!absl::ParseTime(absl::RFC3339_full, text, &time, nullptr)) return std::nullopt;
+  if (time == absl::InfiniteFuture() || time == absl::InfinitePast()) return std::nullopt;
+  return time;
+}
+
+uint64_t Plan::stored_bytes() const {
+  uint64_t bytes = manifest.snapshot.TotalBytes();
+  for (const Segment& segment : segments) bytes += segment.stored_bytes;
+  return bytes;
+}
+
+absl::StatusOr<Planner> Planner::Open(const Archive& archive) {
+  Planner planner(archive);
+  // The head comes first, so that the lists have all that it describes.
+  ASSIGN_OR_RETURN(planner.found_, archive.ReadHead());
+  ASSIGN_OR_RETURN(planner.bases_, archive.ListBases());
+  ASSIGN_OR_RETURN(planner.segments_, archive.ListSegments(0));
+  // If the keys open a base but not the head, the head may be forged. It then counts as damaged.
+  Index vouched = planner.found_.authentic.ok() ? planner.found_.head->last.index : 0;
+  const auto opens = [&](const Base& base) {
+    vouched = base.at.index;
+    return archive.ReadManifest(base).ok();
+  };
+  planner.has_key_ = planner.found_.authentic.ok() ||
+                     std::ranges::any_of(planner.bases_ | std::views::reverse, opens);
+  if (planner.has_key_ && !planner.found_.authentic.ok()) planner.found_.head.reset();
+  if (planner.has_key_) planner.IgnoreForged(vouched);
+  return planner;
+}
+
+// Reads the objects after `vouched`, and each segment that the next one can replace. If another
+// object is unreadable, that is damage.
+void Planner::IgnoreForged(Index vouched) {
+  const auto ignores = [this](const auto& object) {
+    const absl::Status read = archive_.Authenticate(object.Name());
+    if (IsUnreadable(read) && ignored_.size() < kIgnoredNamed)
+      ignored_.push_back(
+          fmt::format("{}; it is ignored, with any writes that only it has", Message(read)));
+    return IsUnreadable(read);
+  };
+  std::erase_if(segments_,
+                [&](const Segment& one) { return one.to.index > vouched && ignores(one); });
+  std::erase_if(bases_, [&](const Base& one) { return one.at.index > vouched && ignores(one); });
+  for (auto one = segments_.begin(); segments_.end() - one > 1;) {
+    const Index from = std::max(one->from.index, one == segments_.begin() ? 0 : one[-1].to.index);
+    one = one[1].from.index <= from && ignores(*one) ? segments_.erase(one) : one + 1;
+  }
+}
+
+absl::StatusOr<Inventory> Planner::Inspect(Index scrub_from) {
+  ASSIGN_OR_RETURN(Inventory inventory,
+                   TakeInventory(archive_, {.head = found_.head.value_or(ArchiveHead()),
+                                            .scrub_from = has_key_ ? scrub_from : 0,
+                                            .without_key = !has_key_}));
+  bases_ = inventory.bases;
+  segments_ = inventory.segments;
+  return inventory;
+}
+
+std::vector<Chain> Planner::Chains() const {
+  return FindChains(bases_, segments_, found_.head ? found_.head->last : Point());
+}
+
+absl::Status Planner::Avoid(const std::string& name, absl::Status error) {
+  if (!absl::IsDataLoss(error) && !(has_key_ && NeedsOtherKey(error))) return error;
+  const auto has_name = [&name](const auto& object) { return object.Name() == name; };
+  std::erase_if(bases_, has_name);
+  std::erase_if(segments_, has_name);
+  damage_.emplace_back(Message(error));
+  return error;
+}
+
+absl::Status Planner::Refuse(const std::string& why) const {
+  std::vector<std::string> parts = damage_;
+  parts.erase(std::unique(parts.begin(), parts.end()), parts.end());  // Bases share files.
+  if (!ignored_.empty()) parts.push_back(ignored_.front());
+  if (!why.empty()) parts.push_back(why);
+  if (!found_.head) {
+    parts.push_back(
+        fmt::format("{}, so the end of the backup is unknown", Message(found_.authentic)));
+  }
+  const std::vector<Chain> chains = Chains();
+  std::vector<std::string> ranges;
+  for (size_t i = chains.size() - std::min(chains.size(), kChainsNamed); i < chains.size(); ++i) {
+    ranges.push_back(
+        fmt::format("from {} to {}", PointText(chains[i].begin), PointText(chains[i].end)));
+  }
+  if (chains.size() > kChainsNamed) ranges.emplace_back("in older ranges");
+  parts.push_back(chains.empty()
+                      ? fmt::format("{} has no usable base, so nothing can be restored",
+                                    archive_.UrlOf(kBasesFolder))
+                      : fmt::format("the backup is good {}", fmt::join(ranges, ", and ")));
+  if (!chains.empty() && (!found_.head || chains.back().end.index < found_.head->last.index)) {
+    parts.push_back(fmt::format("to restore its newest good state, use --to-revision={}",
+                                chains.back().end.revision));
+  }
+  return MakeStatus(absl::StatusCode::kOutOfRange, "{}", fmt::join(parts, "; "));
+}
+
+absl::Status Planner::CheckComplete() const {
+  const std::vector<Chain> chains = Chains();
+  if (chains.empty() || !found_.head) return Refuse("");
+  const Index end = chains.back().end.index;
+  Index missing = found_.head->last.index;
+  if (end >= missing) return absl::OkStatus();
+  if (!damage_.empty()) return Refuse("");
+  for (const Segment& segment : segments_) {
+    if (segment.to.index > end) missing = std::min(missing, segment.from.index);
+  }
+  return Refuse(fmt::format("the object {}_* is missing: no object has the log entries {} to {}",
+                            archive_.UrlOf(kLogFolder + NumberName(missing)), end + 1, missing));
+}
+
+absl::StatusOr<Point> Planner::Search(const Segment& segment, Point start,
+                                      const std::function<bool(const Point&)>& is_before) {
+  const absl::StatusOr<std::string> bytes = archive_.ReadSegment(segment);
+  RETURN_IF_ERROR(Avoid(segment.Name(), bytes.status()));
+  std::string_view rest = *bytes;
+  while (const std::optional<LoggedEntry> entry = TakeEntry(rest)) {
+    if (entry->at.index <= start.index) continue;
+    if (!is_before(entry->at)) break;
+    start = entry->at;
+  }
+  return start;
+}
+
+absl::StatusOr<Point> Planner::FindTime(const std::vector<Chain>& chains, absl::Time time) {
+  std::vector<Point> points;
+  std::vector<std::string> places;
+  for (const auto& [start, segment] : FindCrossings(chains, time)) {
+    Point& point = points.emplace_back(start);
+    if (segment != nullptr) {
+      ASSIGN_OR_RETURN(
+          point, Search(*segment, start, [time](const Point& at) { return at.time <= time; }));
+    } else if (time > start.time) {
+      RETURN_IF_ERROR(found_.authentic);  // Only the head says that nothing has happened since.
+    }
+    // A time that occurs twice is not ambiguous if the keys are the same.
+    if (places.size() == 1 && points.front().revision == point.revision) continue;
+    places.push_back(fmt::format("revision {} (object {})", point.revision,
+                                 archive_.UrlOf(segment ? segment->Name() : kHeadObject)));
+  }
+  if (points.empty()) return Refuse(fmt::format("{} cannot be restored", TimeText(time)));
+  if (GoesBackTo(time, points.back(), chains)) {
+    places.emplace_back("a later moment, which the backup does not cover");
+  }
+  if (places.size() == 1) return points.back();
+  return MakeStatus(absl::StatusCode::kOutOfRange,
+                    "the time {} is ambiguous, because a clock of the cluster went back: it "
+                    "belongs to {}; use --to-revision",
+                    TimeText(time), fmt::join(places, " and to "));
+}
+
+absl::StatusOr<Point> Planner::FindRevision(const std::vector<Chain>& chains, Revision revision) {
+  const auto is_before = [revision](const Point& at) { return at.revision <= revision; };
+  for (const Chain& chain : chains | std::views::reverse) {
+    if (revision < chain.begin.revision || revision > chain.end.revision) continue;
+    if (revision == chain.end.revision) return chain.end;
+    const auto segment = std::ranges::find_if_not(chain.segments, is_before, &Segment::to);
+    const Point start = segment == chain.segments.begin() ? chain.begin : (segment - 1)->to;
+    ASSIGN_OR_RETURN(const Point point, Search(*segment, start, is_before));
+    if (point.revision == revision) return point;
+    return MakeStatus(absl::StatusCode::kOutOfRange,
+                      "revision {} cannot be restored, because it is in the middle of a log entry "
+                      "that expired several leases; use --to-revision={}",
+                      revision, point.revision);
+  }
+  return Refuse(fmt::format("revision {} cannot be restored", revision));
+}
+
+absl::StatusOr<Plan> Planner::TryToChoose(const Target& target) {
+  const std::vector<Chain> chains = Chains();
+  Plan plan;
+  if (target.time) {
+    ASSIGN_OR_RETURN(plan.end, FindTime(chains, *target.time));
+  } else if (target.revision) {
+    ASSIGN_OR_RETURN(plan.end, FindRevision(chains, *target.revision));
+  } else {
+    RETURN_IF_ERROR(CheckComplete());
+    RETURN_IF_ERROR(found_.authentic);
+    plan.end = chains.back().end;
+  }
+  const Chain& chain = *std::ranges::find_if(
+      chains, [&plan](const Chain& other) { return other.end.index >= plan.end.index; });
+  for (const Base& base : chain.bases) {
+    if (base.at.index <= plan.end.index) plan.base = base;
+  }
+  absl::StatusOr<BaseManifest> manifest = archive_.ReadManifest(plan.base);
+  RETURN_IF_ERROR(Avoid(plan.base.Name(), manifest.status()));
+  plan.manifest = *std::move(manifest);
+  Index at = plan.base.at.index;
+  for (const Segment& segment : chain.segments) {
+    if (segment.to.index <= at || at >= plan.end.index) continue;
+    plan.segments.push_back(segment);
+    at = segment.to.index;
+  }
+  const RecordedHash hash = found_.authentic.ok() ? found_.head->hash : RecordedHash();
+  if (hash.index > plan.base.at.index && hash.index <= plan.end.index) plan.hash = hash;
+  return plan;
+}
+
+absl::StatusOr<Plan> Planner::Choose(const Target& target) {
+  while (true) {
+    const size_t damaged = damage_.size();
+    absl::StatusOr<Plan> plan = TryToChoose(target);
+    if (damage_.size() != damaged) continue;
+    if (!absl::IsOutOfRange(plan.status()) || !has_key_) return plan;
+    // A forged name may hide the target.
+    Planner inspected = *this;
+    if (!inspected.Inspect().ok()) return plan;
+    const auto is_avoided = [](const auto& usable) {
+      std::set<std::string> names;
+      for (const auto& object : usable) names.insert(object.Name());
+      return [names](const auto& object) { return !names.contains(object.Name()); };
+    };
+    std::erase_if(inspected.bases_, is_avoided(bases_));
+    std::erase_if(inspected.segments_, is_avoided(segments_));
+    const absl::StatusOr<Plan> second = inspected.TryToChoose(target);
+    return second.ok() ? second : plan;
+  }
+}
+
+}  // namespace kv::archive

@@ -1,0 +1,71 @@
+#include "storage/backup/restorable_end.h"
+
+#include <algorithm>
+#include <functional>
+#include <utility>
+
+#include "base/status.h"
+#include "storage/backup/chain.h"
+
+namespace kv::archive {
+namespace {
+
+absl::StatusOr<RestorableEnd> FindEndAfter(const Archive& archive, const Base& base,
+                                           const Archive::Files& files,
+                                           const std::vector<std::string>& damaged) {
+  if (std::ranges::count(damaged, base.Name()) > 0) {
+    return DamagedObject(archive.UrlOf(base.Name()), "has failed a verification");
+  }
+  ASSIGN_OR_RETURN(const BaseManifest manifest, archive.ReadManifest(base));
+  RETURN_IF_ERROR(archive.CheckFiles(manifest, files));
+  ASSIGN_OR_RETURN(std::vector<Segment> segments, archive.ListSegments(base.at.index));
+  RestorableEnd end{
+      .at = base.at, .term = manifest.snapshot.position.term, .ancestors = manifest.ancestors};
+  end.base = {base.at.index, end.term, 0, manifest.landmark};
+  std::erase_if(segments, [&damaged](const Segment& one) {
+    return one.stored_bytes <= Keyring::SealedBytes(0) ||
+           std::ranges::count(damaged, one.Name()) > 0;
+  });
+  while (true) {
+    const Chain chain = FindChains({base}, segments, Point()).front();
+    if (chain.segments.empty()) return end;
+    const Segment& last = chain.segments.back();
+    const absl::StatusOr<std::string> bytes = archive.ReadSegment(last);
+    if (IsUnreadable(bytes.status())) {
+      segments.erase(std::ranges::find(segments, last.Name(), &Segment::Name));
+      continue;
+    }
+    RETURN_IF_ERROR(bytes.status());
+    std::string_view rest = *bytes;
+    while (const auto entry = TakeEntry(rest)) {
+      end.at = entry->at;
+      end.term = entry->term;
+      end.digest = entry->digest;
+    }
+    return end;
+  }
+}
+
+}  // namespace
+
+absl::StatusOr<RestorableEnd> FindRestorableEnd(const Archive& archive) {
+  // The head comes first, so that the lists have all that it describes.
+  ASSIGN_OR_RETURN(const Archive::FoundHead found, archive.ReadHead());
+  ASSIGN_OR_RETURN(std::vector<Base> bases, archive.ListBases());
+  ASSIGN_OR_RETURN(const Archive::Files files, archive.ListFiles());
+  std::ranges::sort(bases, std::greater(),
+                    [](const Base& base) { return std::pair(base.at.index, base.serial); });
+  absl::StatusOr<RestorableEnd> end = DamagedObject(archive.UrlOf(kBasesFolder), "has no base");
+  for (const Base& base : bases) {
+    end = FindEndAfter(archive, base, files,
+                       found.authentic.ok() ? found.head->damaged : std::vector<std::string>());
+    if (!IsUnreadable(end.status())) break;
+  }
+  if (end.ok()) {
+    end->head = found.authentic;
+    end->complete = found.head && found.authentic.ok() && found.head->last.index <= end->at.index;
+  }
+  return end;
+}
+
+}  // namespace kv::archive

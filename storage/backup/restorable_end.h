@@ -1,0 +1,26 @@
+// Finds the newest state that an archive can restore, to compare it with the log of a member.
+//
+// It reads only the newest usable base's manifest and the last segment. Of the other objects it
+// checks the size. So a restore may still find damage.
+#pragma once
+
+#include <string>
+
+#include "storage/backup/archive.h"
+
+namespace kv::archive {
+
+struct RestorableEnd {
+  Point at;
+  Term term = 0;          // The term of that entry. It is 0 if only a base of 0.1.0 has the entry.
+  bool complete = false;  // The head confirms that nothing later was uploaded.
+  std::string ancestors = {};  // As in BaseManifest.
+  uint64_t digest = 0;         // It is 0 if only a base has the entry.
+  EntryClaim base = {};
+  absl::Status head = {};  // Archive::FoundHead::authentic.
+};
+
+// Blocks. DataLoss: no state can be restored. Other errors are those of Archive.
+absl::StatusOr<RestorableEnd> FindRestorableEnd(const Archive& archive);
+
+}  // namespace kv::archive

@@ -1,0 +1,100 @@
+#include "storage/backup/retention.h"
+
+#include <algorithm>
+#include <ranges>
+#include <utility>
+
+#include "base/mark.h"
+#include "base/status.h"
+
+namespace kv::archive {
+namespace {
+
+// The serial of the oldest base that the retention needs. 0: it needs all.
+//
+// A long time without a base counts only in part, because a clock may have jumped or the cluster
+// may have been down. Neither is a reason to delete its history.
+uint64_t FindOldestNeeded(const std::vector<Base>& bases, absl::Duration retention, absl::Time now,
+                          absl::Duration watched) {
+  absl::Duration age;
+  absl::Time later = now;
+  for (const Base& base : bases | std::views::reverse) {
+    age += std::clamp(later - base.created, absl::ZeroDuration(),
+                      2 * BaseInterval(retention) + std::exchange(watched, {}));
+    later = std::min(later, base.created);
+    if (age >= retention) return base.serial;
+  }
+  return 0;
+}
+
+absl::Status DeleteSegments(const Archive& archive, Index through, const Verification& verified) {
+  const auto visit = [&](std::string_view listed, uint64_t) -> absl::StatusOr<bool> {
+    if (LeadingNumber(listed) > through) return false;
+    const std::string name = kLogFolder + std::string(listed);
+    const std::optional<Segment> segment = Segment::Parse(name);
+    const bool expired =
+        segment ? segment->to.index <= verified.base || segment->from.index >= verified.through
+                : LeadingNumber(listed) && name.ends_with(".tmp");
+    if (expired) RETURN_IF_ERROR(archive.Delete(name));
+    return true;
+  };
+  return archive.List(kLogFolder, "", visit);
+}
+
+absl::Status DeleteFiles(const Archive& archive, Archive::Files files,
+                         const std::vector<Base>& kept, uint64_t oldest_serial) {
+  // A base that is being uploaded has no manifest yet. Its files have a higher serial.
+  if (!MUTANT("backup.unfinished_base_deleted")) {
+    files.erase(files.lower_bound(NumberName(oldest_serial)), files.end());
+  }
+  for (const Base& base : kept) {
+    if (files.empty() || MUTANT("backup.shared_files_deleted")) break;
+    const absl::StatusOr<BaseManifest> manifest = archive.ReadManifest(base);
+    // An unreadable base may use any file. So no file is deleted until that base has expired.
+    if (IsUnreadable(manifest.status())) return absl::OkStatus();
+    RETURN_IF_ERROR(manifest.status());
+    for (const std::string& object : manifest->objects) files.erase(object);
+  }
+  for (const auto& [name, bytes] : files) RETURN_IF_ERROR(archive.Delete(kFilesFolder + name));
+  return absl::OkStatus();
+}
+
+}  // namespace
+
+absl::Duration BaseInterval(absl::Duration retention) {
+  return std::min(absl::Hours(24), retention / 4);
+}
+
+absl::Status DeleteExpired(const Archive& archive, const Inventory& inventory,
+                           absl::Duration retention, absl::Time now, absl::Duration watched,
+                           bool verifies) {
+  Verification verified;
+  if (verifies && !inventory.bases.empty()) {
+    verified = {inventory.bases.front().serial, inventory.bases.front().at.index};
+  }
+  for (const Verification& one : inventory.verifications) {
+    if (&one != &inventory.verifications.back()) RETURN_IF_ERROR(archive.Delete(one.Name()));
+    verified = one;
+  }
+  if (verifies && !MUTANT("backup.entries_after_verification_deleted"))
+    verified.through = UINT64_MAX;
+  if (MUTANT("backup.verified_chain_deleted")) verified = {};
+  const uint64_t oldest = FindOldestNeeded(inventory.bases, retention, now, watched);
+  if (oldest == 0) return absl::OkStatus();
+  std::vector<Base> kept;
+  Index first_needed = UINT64_MAX;
+  // The manifests go first, so that each listed base stays complete.
+  for (const Base& base : inventory.listed_bases) {
+    if (base.serial >= oldest) first_needed = std::min(first_needed, base.at.index);
+    if (base.serial >= oldest || verified.IsOf(base)) {
+      kept.push_back(base);
+    } else {
+      MARK("backup.base_expires");
+      RETURN_IF_ERROR(archive.Delete(base.Name()));
+    }
+  }
+  RETURN_IF_ERROR(DeleteSegments(archive, first_needed, verified));
+  return DeleteFiles(archive, inventory.files, kept, oldest);
+}
+
+}  // namespace kv::archive

@@ -1,0 +1,24 @@
+// Deletes the objects of an archive that no restore within the retention needs.
+#pragma once
+
+#include "absl/time/time.h"
+#include "storage/backup/inventory.h"
+
+namespace kv::archive {
+
+// The longest time between two bases of a cluster that changes. Data expires base by base.
+absl::Duration BaseInterval(absl::Duration retention);
+
+// Keeps the newest usable base that is older than `retention`, and everything after it. Also keeps
+// the newest verified base with the entries that were verified. If the cluster `verifies`, all
+// later entries stay too, because the later bases may be damaged. Until a verification succeeds,
+// the oldest usable base then counts as the verified one.
+//
+// It may be interrupted at any point, and several members may run it at once (README.md,
+// "Retention"). The caller has known the newest base for `watched`, by a clock that does not jump.
+// Blocks.
+absl::Status DeleteExpired(const Archive& archive, const Inventory& inventory,
+                           absl::Duration retention, absl::Time now, absl::Duration watched = {},
+                           bool verifies = false);
+
+}  // namespace kv::archive

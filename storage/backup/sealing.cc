@@ -1,0 +1,176 @@
+#include "storage/backup/sealing.h"
+
+#include <sodium.h>
+
+#include <algorithm>
+#include <optional>
+#include <utility>
+
+#include "base/check.h"
+#include "base/sha256.h"
+#include "base/status.h"
+#include "base/status_tag.h"
+#include "storage/disk/files.h"
+
+namespace kv::archive {
+namespace {
+
+using StreamState = crypto_secretstream_xchacha20poly1305_state;
+
+constexpr SecretKind kBackupSecret{.name = "backup", .command = "kvctl backup key", .keys_max = 64};
+constexpr std::string_view kNoKey = "not-encrypted---";  // As long as the id of a key.
+constexpr std::string_view kSealKind = "kvd object";
+constexpr size_t kNonceBytes = crypto_secretstream_xchacha20poly1305_HEADERBYTES;
+constexpr size_t kSealHeaderBytes = kRecordHeadBytes + kNoKey.size() + 4 + kNonceBytes;
+constexpr size_t kTagBytes = crypto_secretstream_xchacha20poly1305_ABYTES;
+constexpr unsigned char kLastBlock = crypto_secretstream_xchacha20poly1305_TAG_FINAL;
+constexpr size_t kBlockBytes = size_t{1} << 20;  // The last block is always shorter.
+
+const unsigned char* In(std::string_view bytes) {
+  return reinterpret_cast<const unsigned char*>(bytes.data());
+}
+unsigned char* Out(std::string& bytes) { return reinterpret_cast<unsigned char*>(bytes.data()); }
+
+// Each use of a key gets a key of its own.
+enum class KeyUse : uint64_t { kStream = 1, kNames = 2 };
+std::string SubKey(const SecretKey& key, KeyUse use) {
+  std::string derived(crypto_kdf_KEYBYTES, '\0');
+  crypto_kdf_derive_from_key(Out(derived), derived.size(), static_cast<uint64_t>(use), "kvdbackp",
+                             In(key.bytes));
+  return derived;
+}
+
+constexpr StatusTag kOtherKeyTag{"kvd/other-key"};
+absl::Status OtherKeyError(std::string_view url, std::string_view how) {
+  return kOtherKeyTag.AddTo(
+      MakeStatus(absl::StatusCode::kUnauthenticated, "the object {} {}", url, how));
+}
+
+}  // namespace
+
+bool NeedsOtherKey(const absl::Status& status) { return kOtherKeyTag.IsOn(status); }
+
+absl::Status DamagedObject(std::string_view url, std::string_view how) {
+  return MakeStatus(absl::StatusCode::kDataLoss, "the object {} {}", url, how);
+}
+
+Keyring::Keyring() : keys_{{std::string(kNoKey), std::string(crypto_kdf_KEYBYTES, '\0')}} {
+  KV_CHECK(sodium_init() >= 0, "libsodium cannot start");
+}
+
+absl::StatusOr<Keyring> Keyring::Parse(std::string_view text) {
+  Keyring ring;
+  ASSIGN_OR_RETURN(ring.keys_, ParseSecret(kBackupSecret, text));
+  return ring;
+}
+
+absl::StatusOr<Keyring> Keyring::Read(rocksdb::Env* env, const std::string& path) {
+  if (path.empty()) return Keyring();
+  if (!FileExists(env, path).value_or(false) && path.find('/') == std::string::npos &&
+      Parse(path).ok()) {
+    return absl::InvalidArgumentError(
+        "the key file must be the name of a file, not the key itself");
+  }
+  constexpr size_t kFileBytesMax = 64 << 10;
+  const absl::StatusOr<std::string> text = InputFile(env, path).Take(kFileBytesMax);
+  absl::StatusOr<Keyring> ring = text.ok() ? Parse(*text) : text.status();
+  if (ring.ok()) return ring;
+  return MakeStatus(absl::StatusCode::kInvalidArgument, "cannot use the key file {}: {}", path,
+                    Message(ring.status()));
+}
+
+bool Keyring::encrypts() const { return id() != kNoKey; }
+
+std::string Keyring::NameFor(std::string_view sha256) const {
+  const std::string key = SubKey(keys_.front(), KeyUse::kNames);
+  std::string name(crypto_generichash_BYTES_MIN, '\0');
+  crypto_generichash(Out(name), name.size(), In(sha256), sha256.size(), In(key), key.size());
+  return HexOf(name);
+}
+
+uint64_t Keyring::SealedBytes(uint64_t content_bytes) {
+  return kSealHeaderBytes + content_bytes + (content_bytes / kBlockBytes + 1) * kTagBytes;
+}
+
+ObjectStore::Source Keyring::Seal(std::string name, ObjectStore::Source content) const {
+  StreamState state;
+  std::string nonce(kNonceBytes, '\0');
+  crypto_secretstream_xchacha20poly1305_init_push(&state, Out(nonce),
+                                                  In(SubKey(keys_.front(), KeyUse::kStream)));
+  return [state, header = EncodeRecord({.kind = std::string(kSealKind), .body = id()}) + nonce,
+          name = std::move(name), content = std::move(content), waiting = std::string(),
+          ended = false]() mutable -> absl::StatusOr<std::string> {
+    if (!header.empty() || ended) return std::exchange(header, {});
+    while (waiting.size() < kBlockBytes && !ended) {
+      ASSIGN_OR_RETURN(const std::string piece, content());
+      waiting += piece;
+      ended = piece.empty();
+    }
+    const size_t bytes = std::min(waiting.size(), kBlockBytes);
+    std::string block(bytes + kTagBytes, '\0');
+    crypto_secretstream_xchacha20poly1305_push(&state, Out(block), nullptr, In(waiting), bytes,
+                                               In(name), name.size(), ended ? kLastBlock : 0);
+    waiting.erase(0, bytes);
+    return block;
+  };
+}
+
+absl::StatusOr<const SecretKey*> Keyring::Find(std::string_view header,
+                                               std::string_view url) const {
+  const absl::StatusOr<Record> record = DecodeRecord(header, kSealKind, url);
+  if (!record.ok()) {
+    return DamagedObject(url, "has an unknown header: it is damaged, foreign, or of a newer kvd");
+  }
+  const auto key = std::ranges::find(keys_, record->body, &SecretKey::id);
+  if (key != keys_.end()) return &*key;
+  // With a key, only encrypted objects count. Anybody can forge the others.
+  if (record->body == kNoKey) {
+    return OtherKeyError(url,
+                         "is not encrypted, so the key cannot authenticate it; if the cluster had "
+                         "no key then, leave out the key file");
+  }
+  return OtherKeyError(
+      url,
+      fmt::format("is encrypted with the key {:016x}; {}",
+                  ParseNumber<uint64_t>(record->body, 16).value_or(0),
+                  encrypts() ? "the key file does not have that key, so add it as a further line"
+                             : "name the key file that the cluster had"));
+}
+
+absl::Status Keyring::Open(std::string_view name, std::string_view url, const Reader& read,
+                           const ObjectStore::Sink& content) const {
+  std::optional<StreamState> state;
+  std::string block;
+  const auto open_block = [&](unsigned char expected_tag) {
+    std::string plain(block.size() - kTagBytes, '\0');
+    unsigned char tag = 0;
+    if (crypto_secretstream_xchacha20poly1305_pull(&*state, Out(plain), nullptr, &tag, In(block),
+                                                   block.size(), In(name), name.size()) != 0 ||
+        tag != expected_tag) {
+      return DamagedObject(url, "is damaged: it was changed, cut off, or copied from another name");
+    }
+    return content(plain);
+  };
+  const auto open_header = [&]() -> absl::Status {
+    constexpr size_t kNonceAt = kSealHeaderBytes - kNonceBytes;
+    ASSIGN_OR_RETURN(const SecretKey* key, Find(block.substr(0, kNonceAt), url));
+    crypto_secretstream_xchacha20poly1305_init_pull(&state.emplace(), In(block) + kNonceAt,
+                                                    In(SubKey(*key, KeyUse::kStream)));
+    return absl::OkStatus();
+  };
+  const auto take = [&](std::string_view piece) {
+    while (true) {
+      const size_t lacking = (state ? kBlockBytes + kTagBytes : kSealHeaderBytes) - block.size();
+      block += piece.substr(0, lacking);
+      if (piece.size() < lacking) return absl::OkStatus();
+      piece.remove_prefix(lacking);
+      RETURN_IF_ERROR(state ? open_block(0) : open_header());
+      block.clear();
+    }
+  };
+  RETURN_IF_ERROR(read(take));
+  if (!state || block.size() < kTagBytes) return DamagedObject(url, "is cut off");
+  return open_block(kLastBlock);
+}
+
+}  // namespace kv::archive

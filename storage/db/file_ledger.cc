@@ -1,0 +1,200 @@
+#include "storage/db/file_ledger.h"
+
+#include <algorithm>
+#include <atomic>
+#include <filesystem>
+#include <utility>
+
+#include "base/entry.h"
+#include "base/status.h"
+#include "storage/db/database.h"
+
+namespace kv {
+namespace {
+
+using rocksdb::IODebugContext;
+using rocksdb::IOOptions;
+using rocksdb::IOStatus;
+using rocksdb::Slice;
+
+constexpr size_t kLedgerTailBytes = 32;
+
+class NamedReader final : public rocksdb::FSRandomAccessFileOwnerWrapper {
+ public:
+  NamedReader(std::unique_ptr<rocksdb::FSRandomAccessFile> file, std::string name)
+      : FSRandomAccessFileOwnerWrapper(std::move(file)), name_(std::move(name)) {}
+
+  IOStatus Read(uint64_t offset, size_t bytes, const IOOptions& options, Slice* result,
+                char* scratch, IODebugContext* debug) const override {
+    FileLedger::LastRead() = name_;
+    return target()->Read(offset, bytes, options, result, scratch, debug);
+  }
+
+ private:
+  const std::string name_;
+};
+
+}  // namespace
+
+class FileLedger::Writer final : public rocksdb::FSWritableFileOwnerWrapper {
+ public:
+  Writer(std::unique_ptr<rocksdb::FSWritableFile> file, FileLedger& ledger, LiveFile empty)
+      : FSWritableFileOwnerWrapper(std::move(file)),
+        ledger_(ledger),
+        path_(ledger.directory_ + "/" + empty.name),
+        written_(std::move(empty)) {}
+
+  IOStatus Append(const Slice& data, const IOOptions& options, IODebugContext* debug) override {
+    uint64_t bytes = 0;
+    const bool cut = ledger_.env_->GetFileSize(path_, &bytes).ok() && bytes < synced_;
+    IOStatus status = target()->Append(data, options, debug);
+    if (!status.ok()) return status;
+    const std::string_view added = data.ToStringView();
+    const uint32_t crc32c = Crc32c(added, *written_.crc32c);
+    const MutexLock lock(ledger_.mutex_);
+    written_.was_cut |= cut;
+    written_.bytes += added.size();
+    written_.crc32c = crc32c;
+    written_.tail = added.substr(added.size() - std::min(added.size(), kLedgerTailBytes));
+    return status;
+  }
+  IOStatus Append(const Slice& data, const IOOptions& options, const rocksdb::DataVerificationInfo&,
+                  IODebugContext* debug) override {
+    return Append(data, options, debug);
+  }
+  IOStatus Sync(const IOOptions& options, IODebugContext* debug) override {
+    return RecordAfter([&] { return target()->Sync(options, debug); });
+  }
+  IOStatus Fsync(const IOOptions& options, IODebugContext* debug) override {
+    return RecordAfter([&] { return target()->Fsync(options, debug); });
+  }
+
+ private:
+  // Another thread may append during the sync.
+  IOStatus RecordAfter(absl::FunctionRef<IOStatus()> sync) {
+    LiveFile covered = [this] {
+      const MutexLock lock(ledger_.mutex_);
+      return written_;
+    }();
+    IOStatus status = sync();
+    const MutexLock lock(ledger_.mutex_);
+    const auto entry = ledger_.files_.find(covered.name);
+    if (!status.ok() || entry == ledger_.files_.end()) return status;
+    synced_ = covered.bytes;
+    entry->second = std::move(covered);
+    return status;
+  }
+
+  FileLedger& ledger_;
+  const std::string path_;
+  LiveFile written_;  // Changes only under the ledger's mutex.
+  std::atomic<uint64_t> synced_ = 0;
+};
+
+std::string& FileLedger::LastRead() {
+  thread_local std::string name;
+  return name;
+}
+
+std::string FileLedger::NameOf(const std::string& path) const {
+  const std::filesystem::path file = std::filesystem::path(path).lexically_normal();
+  return (directory_ / file.filename()).lexically_normal() == file ? file.filename() : "";
+}
+
+absl::Status FileLedger::Inherit() {
+  ASSIGN_OR_RETURN(const std::vector<std::string> names, ListDirectory(env_, directory_));
+  const MutexLock lock(mutex_);
+  for (const std::string& name : names) {
+    if (IsDataFile(name) || name.starts_with("MANIFEST-")) inherited_.insert(name);
+    if (!name.ends_with(".log")) continue;
+    ASSIGN_OR_RETURN(const WrittenFile log, MeasureFile(env_, directory_, name));
+    if (log.bytes == 0) continue;
+    inherited_.insert(name);
+    files_[name] = {log};
+  }
+  return absl::OkStatus();
+}
+
+void FileLedger::DeletePostponed() {
+  std::set<std::string> names;
+  {
+    const MutexLock lock(mutex_);
+    inherited_.clear();
+    names.swap(postponed_);
+  }
+  // If this fails, the next start deletes the file.
+  for (const auto& name : names) env_->DeleteFile(directory_ + "/" + name).PermitUncheckedError();
+}
+
+std::vector<LiveFile> FileLedger::Files() const {
+  const MutexLock lock(mutex_);
+  std::vector<LiveFile> files;
+  for (const auto& [name, file] : files_) files.push_back(file);
+  return files;
+}
+
+IOStatus FileLedger::NewWritableFile(const std::string& path, const rocksdb::FileOptions& options,
+                                     std::unique_ptr<rocksdb::FSWritableFile>* file,
+                                     IODebugContext* debug) {
+  const std::string name = NameOf(path);
+  {
+    const MutexLock lock(mutex_);  // After a crash, RocksDB may use a name again.
+    files_.erase(name);
+    inherited_.erase(name);
+    postponed_.erase(name);
+  }
+  IOStatus status = target()->NewWritableFile(path, options, file, debug);
+  if (!status.ok() || name.empty() || IsDataFile(name)) return status;
+  const MutexLock lock(mutex_);
+  files_[name] = {{.name = name, .crc32c = 0, .grows = true}, ++serial_};
+  *file = std::make_unique<Writer>(std::move(*file), *this, files_[name]);
+  return status;
+}
+
+IOStatus FileLedger::NewRandomAccessFile(const std::string& path,
+                                         const rocksdb::FileOptions& options,
+                                         std::unique_ptr<rocksdb::FSRandomAccessFile>* file,
+                                         IODebugContext* debug) {
+  IOStatus status = target()->NewRandomAccessFile(path, options, file, debug);
+  if (status.ok()) *file = std::make_unique<NamedReader>(std::move(*file), NameOf(path));
+  return status;
+}
+
+IOStatus FileLedger::GetFileSize(const std::string& path, const IOOptions& options, uint64_t* bytes,
+                                 IODebugContext* debug) {
+  if (IsDataFile(path)) LastRead() = NameOf(path);  // RocksDB does not read a file that is tiny.
+  return target()->GetFileSize(path, options, bytes, debug);
+}
+
+IOStatus FileLedger::RenameFile(const std::string& from, const std::string& to,
+                                const IOOptions& options, IODebugContext* debug) {
+  const std::string name = NameOf(to);
+  auto entry = [&] {
+    const MutexLock lock(mutex_);
+    files_.erase(name);
+    return files_.extract(NameOf(from));
+  }();
+  IOStatus status = target()->RenameFile(from, to, options, debug);
+  if (!status.ok() || entry.empty() || name.empty()) return status;
+  entry.key() = entry.mapped().name = name;
+  entry.mapped().grows = name != "CURRENT";
+  const MutexLock lock(mutex_);
+  files_.insert(std::move(entry));
+  return status;
+}
+
+IOStatus FileLedger::DeleteFile(const std::string& path, const IOOptions& options,
+                                IODebugContext* debug) {
+  const std::string name = NameOf(path);
+  {
+    const MutexLock lock(mutex_);
+    files_.erase(name);
+    if (inherited_.contains(name)) {
+      postponed_.insert(name);
+      return IOStatus::OK();
+    }
+  }
+  return target()->DeleteFile(path, options, debug);
+}
+
+}  // namespace kv

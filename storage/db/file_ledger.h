@@ -1,0 +1,71 @@
+// The file system of one open database. It records the size and checksum of what RocksDB has synced
+// to the files without such a record of their own: the write-ahead log, MANIFEST, CURRENT and
+// OPTIONS. A file leaves the ledger before RocksDB deletes or replaces it. Thread-safe.
+#pragma once
+
+#include <rocksdb/file_system.h>
+
+#include <cstdint>
+#include <map>
+#include <memory>
+#include <set>
+#include <string>
+#include <vector>
+
+#include "base/mutex.h"
+#include "storage/disk/checked_file.h"
+
+namespace kv {
+
+// A file that an open database needs.
+struct LiveFile : WrittenFile {
+  uint64_t serial = 0;    // Distinguishes files that have had the same name.
+  std::string tail = {};  // The last bytes. They show whether another file has taken the name.
+  bool was_cut = false;   // The file was too short before a write, which made it long again.
+};
+
+class FileLedger final : public rocksdb::FileSystemWrapper {
+ public:
+  FileLedger(rocksdb::Env* env, const std::string& directory)
+      : FileSystemWrapper(env->GetFileSystem()), env_(env), directory_(directory) {}
+  const char* Name() const override { return "kvd.FileLedger"; }
+
+  // Takes over the files of an earlier process, and postpones their deletion until DeletePostponed.
+  // RocksDB takes damage at the end of MANIFEST or in the write-ahead log for a power loss. It then
+  // opens an older state and deletes the newer data, before the owner can refuse that state.
+  absl::Status Inherit();
+  void DeletePostponed();
+
+  std::vector<LiveFile> Files() const;
+  // The table or blob file that this thread has read last. Some errors of RocksDB name no file.
+  static std::string& LastRead();
+
+  rocksdb::IOStatus NewWritableFile(const std::string& path, const rocksdb::FileOptions& options,
+                                    std::unique_ptr<rocksdb::FSWritableFile>* file,
+                                    rocksdb::IODebugContext* debug) override;
+  rocksdb::IOStatus NewRandomAccessFile(const std::string& path,
+                                        const rocksdb::FileOptions& options,
+                                        std::unique_ptr<rocksdb::FSRandomAccessFile>* file,
+                                        rocksdb::IODebugContext* debug) override;
+  rocksdb::IOStatus GetFileSize(const std::string& path, const rocksdb::IOOptions& options,
+                                uint64_t* bytes, rocksdb::IODebugContext* debug) override;
+  rocksdb::IOStatus RenameFile(const std::string& from, const std::string& to,
+                               const rocksdb::IOOptions& options,
+                               rocksdb::IODebugContext* debug) override;
+  rocksdb::IOStatus DeleteFile(const std::string& path, const rocksdb::IOOptions& options,
+                               rocksdb::IODebugContext* debug) override;
+
+ private:
+  class Writer;
+  std::string NameOf(const std::string& path) const;  // Empty for a file of another directory.
+
+  rocksdb::Env* const env_;
+  const std::string directory_;
+  mutable Mutex mutex_;
+  std::map<std::string, LiveFile> files_ ABSL_GUARDED_BY(mutex_);
+  uint64_t serial_ ABSL_GUARDED_BY(mutex_) = 0;
+  std::set<std::string> inherited_ ABSL_GUARDED_BY(mutex_);
+  std::set<std::string> postponed_ ABSL_GUARDED_BY(mutex_);
+};
+
+}  // namespace kv

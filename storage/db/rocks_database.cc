@@ -1,0 +1,918 @@
+#include <rocksdb/cache.h>
+#include <rocksdb/convenience.h>
+#include <rocksdb/db.h>
+#include <rocksdb/env.h>
+#include <rocksdb/experimental.h>
+#include <rocksdb/file_checksum.h>
+#include <rocksdb/filter_policy.h>
+#include <rocksdb/listener.h>
+#include <rocksdb/options.h>
+#include <rocksdb/perf_context.h>
+#include <rocksdb/slice_transform.h>
+#include <rocksdb/table.h>
+#include <rocksdb/utilities/checkpoint.h>
+#include <rocksdb/utilities/table_properties_collectors.h>
+#include <rocksdb/write_batch.h>
+#if __has_include(<rocksdb/advanced_cache.h>)  // Since RocksDB 8, it has the methods of Cache.
+#include <rocksdb/advanced_cache.h>
+#endif
+
+#include <algorithm>
+#include <atomic>
+#include <cstdarg>
+#include <future>
+#include <map>
+
+#include "absl/strings/str_replace.h"
+#include "base/check.h"
+#include "base/descriptors.h"
+#include "base/mutex.h"
+#include "base/status.h"
+#include "storage/db/database.h"
+#include "storage/db/file_ledger.h"
+#include "storage/disk/checked_file.h"
+#include "storage/disk/disk_error.h"
+#include "storage/disk/files.h"
+
+namespace kv {
+namespace {
+
+// Turns RocksDB's own log file off. On a full disk it is harmful: the distributions' builds abort
+// when they write to a file that has failed once, and they go on writing to this one. Errors that
+// matter are returned to the caller.
+class NoLog : public rocksdb::Logger {
+ public:
+  NoLog() : Logger(rocksdb::InfoLogLevel::FATAL_LEVEL) {}
+  void Logv(const char*, va_list) override {}
+};
+
+// The state (a database without a write-ahead log) has a second column family for its history
+// (table `h`, keys.h). Most writes go there, and their keys always ascend. The files of this family
+// therefore do not overlap, and are never merged. RocksDB rewrites each of them once, to clear its
+// sequence numbers.
+constexpr char kHistoryTable = 'h';
+const std::string kHistoryFamily = "history";
+
+// A value that is stored apart (key_record.h) may go to a file for large values, but no record of
+// table `k` may: one such record would keep a file whose other values are deleted. So this is more
+// than kApartBytesMin and the rest of a record.
+constexpr uint64_t kBlobBytesMin = 1024 + 64;
+constexpr int kOpenFilesMax = 512;
+// A larger batch gives its memory back.
+constexpr size_t kBatchBytesKept = size_t{8} << 20;
+// This many files in level 0 of the state start a compaction.
+constexpr int kNewFilesMerged = 24;
+// A file is merged soon if half of so many neighbouring rows are deletions.
+constexpr size_t kDeletionWindow = 8192;
+
+rocksdb::BlockBasedTableOptions TableOptions(const DatabaseOptions& options) {
+  rocksdb::BlockBasedTableOptions table;
+  // The newest format that RocksDB 7.8 can read. 9.x would write format 6 by default.
+  table.format_version = 5;
+  table.checksum = rocksdb::kXXH3;
+  table.block_size = 8 << 10;
+  table.filter_policy.reset(rocksdb::NewBloomFilterPolicy(10));
+  table.whole_key_filtering = true;
+  table.partition_filters = false;
+  table.index_type = rocksdb::BlockBasedTableOptions::kBinarySearch;
+  // Hazard: by default RocksDB would split this cache into dozens of shards, each smaller than the
+  // filter of one file. Such a filter is never cached, so every Get would read and check it again.
+  table.block_cache = rocksdb::NewLRUCache(options.block_cache_bytes, 2 /* bits: four shards */);
+  table.cache_index_and_filter_blocks = true;
+  table.cache_index_and_filter_blocks_with_high_priority = true;
+  table.pin_l0_filter_and_index_blocks_in_cache = true;
+  return table;
+}
+
+void SetOptionsOfState(const DatabaseOptions& options, rocksdb::Options& rocks) {
+  // For both families and both memtables of each.
+  rocks.db_write_buffer_size = 2 * options.memtable_bytes;
+  // The replica flushes after about `memtable_bytes` of log entries, and the rows of new keys
+  // take a little more. If RocksDB flushed just before that, every other file would be tiny.
+  rocks.write_buffer_size = options.memtable_bytes / 2 * 3;
+  rocks.memtable_prefix_bloom_size_ratio = 0.07;
+  rocks.memtable_whole_key_filtering = true;
+  // A batch is sorted within each table. The insert position of the previous row of the same table
+  // is therefore a good hint for the next one.
+  rocks.memtable_insert_with_hint_prefix_extractor.reset(rocksdb::NewFixedPrefixTransform(1));
+
+  // Large values go to files of their own. Compactions of the tables do not copy them. Such a file
+  // is removed when the tables refer to none of its values any more; Mvcc::Reclaim sees to that.
+  rocks.enable_blob_files = true;
+  rocks.min_blob_size = kBlobBytesMin;
+  rocks.blob_compression_type = rocksdb::kLZ4Compression;
+
+  // A merge of new files also writes the old rows between them again. So it waits until there are
+  // many new files. The next level is about as large as they are together.
+  rocks.level0_file_num_compaction_trigger = kNewFilesMerged;
+  rocks.max_bytes_for_level_base =
+      std::max<uint64_t>(rocks.max_bytes_for_level_base, kNewFilesMerged * options.memtable_bytes);
+  rocks.level0_slowdown_writes_trigger = 48;
+  rocks.level0_stop_writes_trigger = 72;
+  // After the deletion of a large range, reads there are slow until its files are merged.
+  rocks.table_properties_collector_factories.push_back(
+      rocksdb::NewCompactOnDeletionCollectorFactory(kDeletionWindow, kDeletionWindow / 2));
+}
+
+rocksdb::Options RocksOptions(rocksdb::Env* env, const DatabaseOptions& options,
+                              const rocksdb::BlockBasedTableOptions& table) {
+  rocksdb::Options rocks;
+  rocks.env = env;
+  rocks.create_missing_column_families = true;
+
+  // Stop at the first error, and verify everything that can be verified.
+  rocks.paranoid_checks = true;
+  rocks.force_consistency_checks = true;
+  rocks.verify_sst_unique_id_in_manifest = true;
+  rocks.max_bgerror_resume_count = 0;
+  rocks.file_checksum_gen_factory = rocksdb::GetFileChecksumGenCrc32cFactory();
+  // Recovery succeeds after every crash and leaves no gap. The log floor detects lost records.
+  rocks.wal_recovery_mode = rocksdb::WALRecoveryMode::kPointInTimeRecovery;
+  rocks.recycle_log_file_num = 0;
+  rocks.manual_wal_flush = false;
+  rocks.unordered_write = false;
+  rocks.two_write_queues = false;
+  rocks.enable_pipelined_write = false;
+  rocks.allow_2pc = false;
+  rocks.track_and_verify_wals_in_manifest = false;  // Reports false losses before 7.10.
+  rocks.avoid_flush_during_shutdown = true;
+  rocks.avoid_flush_during_recovery = true;  // Open() has synced what recovery reads.
+
+  // One writer and one flush at a time. With three memtables and two flushes, RocksDB 7.8 can apply
+  // the updates of a retried flush in the wrong order.
+  rocks.allow_concurrent_memtable_write = false;
+  rocks.write_buffer_size = options.memtable_bytes;
+  // Both families of the state are flushed together, so that they survive a crash at the same
+  // point.
+  rocks.atomic_flush = !options.write_ahead_log;
+  rocks.max_write_buffer_number = 2;
+  rocks.max_background_jobs = options.background_jobs;
+  rocks.max_subcompactions = 1;
+  // Flushes and compactions take what the disk gives. They wait for the disk after each MiB,
+  // because a sync of the log also waits for what they have written and not synced.
+  rocks.bytes_per_sync = 1 << 20;
+  rocks.strict_bytes_per_sync = true;
+  rocks.wal_bytes_per_sync = 0;
+  rocks.max_open_files = std::min(kOpenFilesMax, ShareDescriptors().database);
+  rocks.skip_stats_update_on_db_open = true;
+  rocks.avoid_unnecessary_blocking_io = true;
+
+  // Every kvd release must be able to read these files.
+  rocks.level_compaction_dynamic_level_bytes = true;
+  rocks.compression = options.write_ahead_log ? rocksdb::kNoCompression : rocksdb::kLZ4Compression;
+  rocks.bottommost_compression = rocksdb::kDisableCompressionOption;
+  rocks.table_factory.reset(rocksdb::NewBlockBasedTableFactory(table));
+  if (options.write_ahead_log) {
+    // Most of what the log writes to files is dropped soon.
+    rocks.level0_file_num_compaction_trigger = 2;
+  } else {
+    SetOptionsOfState(options, rocks);
+  }
+
+  rocks.allow_data_in_errors = false;
+  rocks.info_log = std::make_shared<NoLog>();
+  rocks.stats_dump_period_sec = 0;
+  rocks.stats_persist_period_sec = 0;
+  return rocks;
+}
+
+// A history row can only be in the one file whose range contains it, so filters would not save
+// reads.
+rocksdb::ColumnFamilyOptions HistoryOptions(const rocksdb::Options& options,
+                                            rocksdb::BlockBasedTableOptions table) {
+  rocksdb::ColumnFamilyOptions history(options);
+  table.filter_policy = nullptr;
+  history.table_factory.reset(rocksdb::NewBlockBasedTableFactory(table));
+  history.memtable_prefix_bloom_size_ratio = 0;
+  history.memtable_whole_key_filtering = false;
+  history.memtable_insert_with_hint_prefix_extractor = nullptr;
+  history.enable_blob_files = false;
+  return history;
+}
+
+// An Env with the clock of `disk` and another file system.
+struct EnvWithFiles : rocksdb::EnvWrapper {
+  EnvWithFiles(rocksdb::Env* disk, const std::shared_ptr<rocksdb::FileSystem>& files)
+      : EnvWrapper(rocksdb::NewCompositeEnv(files)) {
+    file_system_ = files;
+    system_clock_ = disk->GetSystemClock();
+  }
+};
+
+// RocksDB stores the checksum in big-endian order.
+LiveFile DataFile(const std::string& path, uint64_t bytes, const std::string& checksum) {
+  LiveFile file{{.name = path.substr(path.rfind('/') + 1), .bytes = bytes}};
+  if (checksum.size() == 4) file.crc32c = __builtin_bswap32(ByteReader(checksum).U32());
+  return file;
+}
+
+// An open database. Views and cursors keep it alive.
+struct OpenDatabase {
+  const std::string path;
+  const DatabaseOptions configured;
+  const std::shared_ptr<FileLedger> ledger;
+  EnvWithFiles env;
+  std::atomic<bool> compaction_failed = false;
+  // The Database is destroyed. Its owner may remove the files, although views are left.
+  std::atomic<bool> closed = false;
+  Mutex mutex;
+  bool running ABSL_GUARDED_BY(mutex) = false;  // `db` and `families` are set, and not closed.
+  std::map<size_t, std::future<void>> stops ABSL_GUARDED_BY(mutex);  // By family.
+  std::unique_ptr<rocksdb::DB> db;
+  std::vector<rocksdb::ColumnFamilyHandle*> families;  // The second one, if any, is the history.
+  std::shared_ptr<rocksdb::Cache> cache;
+
+  static inline std::atomic<int> count = 0;  // In this process.
+
+  OpenDatabase(rocksdb::Env* disk, std::string directory, DatabaseOptions options)
+      : path(std::move(directory)),
+        configured(std::move(options)),
+        ledger(std::make_shared<FileLedger>(disk, path)),
+        env(disk, ledger) {
+    ++count;
+  }
+  ~OpenDatabase() {
+    --count;
+    for (rocksdb::ColumnFamilyHandle* family : families) db->DestroyColumnFamilyHandle(family);
+  }
+  OpenDatabase(const OpenDatabase&) = delete;
+  OpenDatabase& operator=(const OpenDatabase&) = delete;
+
+  // For a cursor, `key` is its lower bound: a cursor never leaves its table.
+  rocksdb::ColumnFamilyHandle* FamilyOf(std::string_view key) const {
+    return key.starts_with(kHistoryTable) ? families.back() : families.front();
+  }
+
+  // RocksDB would repeat a failed compaction every second, and in the end stop all writes for it.
+  // This needs a thread, because SetOptions waits for a writer that may wait for the caller.
+  void StopCompactions(size_t family) {
+    const MutexLock lock(mutex);
+    if (!running || stops.contains(family)) return;
+    stops[family] = std::async(std::launch::async, [this, family] {
+      db->SetOptions(families[family], {{"disable_auto_compactions", "true"}})
+          .PermitUncheckedError();
+    });
+  }
+  void Close() {
+    closed = true;
+    std::map<size_t, std::future<void>> awaited;  // Its destructor waits, without the mutex.
+    const MutexLock lock(mutex);
+    running = false;
+    awaited.swap(stops);
+  }
+
+  std::vector<LiveFile> LiveFiles() const {
+    std::vector<LiveFile> files = ledger->Files();
+    std::erase_if(files, [this](const LiveFile& file) {  // Nothing depends on these.
+      return file.name == "IDENTITY" ||
+             (file.name.ends_with(".log") && !configured.write_ahead_log);
+    });
+    for (rocksdb::ColumnFamilyHandle* handle : families) {
+      rocksdb::ColumnFamilyMetaData family;
+      db->GetColumnFamilyMetaData(handle, &family);
+      for (const rocksdb::LevelMetaData& level : family.levels) {
+        for (const rocksdb::SstFileMetaData& table : level.files) {
+          files.push_back(DataFile(table.relative_filename, table.size, table.file_checksum));
+        }
+      }
+      for (const rocksdb::BlobMetaData& blob : family.blob_files) {
+        files.push_back(DataFile(blob.blob_file_name, blob.blob_file_size, blob.checksum_value));
+      }
+    }
+    return files;
+  }
+
+  // Reports and returns the result of a check of `file`, unless the database has dropped the file.
+  // A dropped file never returns. So a file that is live now was live during the whole check.
+  absl::Status Confirm(const LiveFile& file, const absl::Status& result) const {
+    const auto is_same = [&file](const LiveFile& live) {
+      return live.name == file.name && live.serial == file.serial;
+    };
+    if (result.ok() || closed || std::ranges::none_of(LiveFiles(), is_same))
+      return absl::OkStatus();
+    return Report(result);
+  }
+  // Reads the small files, and the files with data that are `wanted`.
+  absl::Status CheckFiles(absl::FunctionRef<bool(const std::string& name)> wanted) {
+    for (const LiveFile& file : LiveFiles()) {
+      if (IsDataFile(file.name) && !wanted(file.name)) continue;
+      RETURN_IF_ERROR(Confirm(file, CheckedFile(&env, path, file).ReadAll().status()));
+    }
+    return absl::OkStatus();
+  }
+  void CheckOriginals(const absl::Status& error) {
+    if (!absl::IsDataLoss(error)) return;
+    const auto says = [text = Message(error)](std::string_view name) {
+      return text.find(name) != text.npos;
+    };
+    const bool all = !says(".sst") && !says(".blob");
+    CheckFiles([&](const std::string& name) { return all || says(name); }).IgnoreError();
+  }
+  absl::Status Report(const absl::Status& error) const {
+    if (absl::IsDataLoss(error) && configured.on_damage && !closed) configured.on_damage(error);
+    return error;
+  }
+
+  absl::Status Failed(const rocksdb::Status& status, std::string_view action) const {
+    if (status.ok()) return absl::OkStatus();  // Fast path: this is called for every row.
+    if (ShowsDamage(status)) {
+      std::string text = status.ToString();
+      if (text.find(path) == text.npos)
+        text += "; the last file read was " + FileLedger::LastRead();
+      return Report(DamagedFile("the database " + path, text));
+    }
+    return FromRocks(status, fmt::format("cannot {} the database {}", action, path));
+  }
+  absl::StatusOr<std::optional<std::string>> Get(const rocksdb::ReadOptions& options,
+                                                 std::string_view key) const {
+    std::string value;
+    const rocksdb::Status status = db->Get(options, FamilyOf(key), key, &value);
+    if (status.IsNotFound()) return std::nullopt;
+    if (status.IsIncomplete()) return absl::UnavailableError("not in memory");
+    RETURN_IF_ERROR(Failed(status, "read"));
+    return value;
+  }
+};
+
+// Reports the first failed background write. RocksDB's own retries are off: after a failed sync a
+// successful retry proves nothing, so the process must end.
+class BackgroundErrors : public rocksdb::EventListener {
+ public:
+  BackgroundErrors(OpenDatabase& open, std::function<void(const absl::Status&)> report)
+      : open_(open), report_(std::move(report)) {}
+
+  void OnCompactionCompleted(rocksdb::DB*, const rocksdb::CompactionJobInfo& job) override {
+    if (ShowsDamage(job.status)) open_.StopCompactions(job.cf_name == kHistoryFamily ? 1 : 0);
+  }
+
+  void OnBackgroundError(rocksdb::BackgroundErrorReason reason, rocksdb::Status* error) override {
+    // A close interrupted a flush. Nothing failed, and the Raft log still has the data.
+    if (error->IsShutdownInProgress()) return;
+    if (reason == rocksdb::BackgroundErrorReason::kCompaction && ShowsDamage(*error)) {
+      open_.compaction_failed = true;
+      open_.Failed(*error, "compact").IgnoreError();
+      *error = rocksdb::Status::OK();  // The compaction has changed nothing, so writes may go on.
+      return;
+    }
+    if (reported_.exchange(true) || !report_) return;
+    report_(FromRocks(*error, fmt::format("a background write of the database failed (reason {})",
+                                          static_cast<int>(reason))));
+  }
+
+  // RocksDB would try a flush as soon as there is space again, even if max_bgerror_resume_count is
+  // 0. A close during this recovery would never return.
+  void OnErrorRecoveryBegin(rocksdb::BackgroundErrorReason, rocksdb::Status,
+                            bool* auto_recovery) override {
+    *auto_recovery = false;
+  }
+
+ private:
+  OpenDatabase& open_;
+  const std::function<void(const absl::Status&)> report_;
+  std::atomic<bool> reported_ = false;
+};
+
+// All databases of a process share the threads of their Env. Each database gets threads of its own,
+// so that none waits for another one. The log and the state are always open. A state that replaces
+// the current one, and a copy for a backup, are open only at times.
+void AddBackgroundThreads(rocksdb::Env* env, const DatabaseOptions& options) {
+  const int databases = std::clamp(OpenDatabase::count.load(), 2, 4);
+  env->IncBackgroundThreadsIfNeeded(databases, rocksdb::Env::Priority::HIGH);
+  env->IncBackgroundThreadsIfNeeded(databases * (options.background_jobs - 1),
+                                    rocksdb::Env::Priority::LOW);
+}
+
+enum class Access { kAll, kReadOnly };
+
+// Opens the database at `open.path` with its column families.
+rocksdb::Status Open(Access access, OpenDatabase& open) {
+  const DatabaseOptions& options = open.configured;
+  if (access == Access::kAll) AddBackgroundThreads(&open.env, options);
+  const rocksdb::BlockBasedTableOptions table = TableOptions(options);
+  rocksdb::Options rocks = RocksOptions(&open.env, options, table);
+  rocks.create_if_missing = access == Access::kAll;
+  rocks.listeners.push_back(std::make_shared<BackgroundErrors>(open, options.on_background_error));
+  std::vector<rocksdb::ColumnFamilyDescriptor> families = {
+      {rocksdb::kDefaultColumnFamilyName, rocks}};
+  if (!options.write_ahead_log) families.emplace_back(kHistoryFamily, HistoryOptions(rocks, table));
+  rocksdb::DB* opened = nullptr;
+  const rocksdb::Status status =
+      access == Access::kReadOnly
+          ? rocksdb::DB::OpenForReadOnly(rocks, open.path, families, &open.families, &opened)
+          : rocksdb::DB::Open(rocks, open.path, families, &open.families, &opened);
+  open.db.reset(opened);
+  open.cache = table.block_cache;
+  const MutexLock lock(open.mutex);
+  open.running = status.ok();
+  return status;
+}
+
+rocksdb::ReadOptions VerifiedRead() {
+  rocksdb::ReadOptions options;
+  options.verify_checksums = true;
+  return options;
+}
+
+// The filters and indexes that this thread has read from files.
+uint64_t MetadataReads() {
+  const rocksdb::PerfContext& counts = *rocksdb::get_perf_context();
+  return counts.filter_block_read_count + counts.index_block_read_count;
+}
+
+// A RocksDB snapshot. Compactions keep its data until the last reader has released it.
+struct PinnedSnapshot {
+  explicit PinnedSnapshot(std::shared_ptr<OpenDatabase> open)
+      : database(std::move(open)), snapshot(database->db->GetSnapshot()) {}
+  ~PinnedSnapshot() { database->db->ReleaseSnapshot(snapshot); }
+  PinnedSnapshot(const PinnedSnapshot&) = delete;
+  PinnedSnapshot& operator=(const PinnedSnapshot&) = delete;
+
+  rocksdb::ReadOptions ReadOptions() const {
+    rocksdb::ReadOptions options = VerifiedRead();
+    options.snapshot = snapshot;
+    return options;
+  }
+
+  const std::shared_ptr<OpenDatabase> database;
+  const rocksdb::Snapshot* const snapshot;
+};
+
+class RocksCursor : public Cursor {
+ public:
+  RocksCursor(std::shared_ptr<const PinnedSnapshot> moment, std::string_view lower,
+              std::string_view upper)
+      : pinned_(std::move(moment)),
+        lower_(lower),
+        upper_(upper),
+        lower_bound_(lower_),
+        upper_bound_(upper_) {
+    Open(true);
+  }
+
+  void Seek(std::string_view key) override { iterator_->Seek(key); }
+  void SeekForPrev(std::string_view key) override { iterator_->SeekForPrev(key); }
+  void Next() override {
+    if (Step()) iterator_->Next();
+  }
+  void Prev() override {
+    if (Step()) iterator_->Prev();
+  }
+  bool Valid() const override { return iterator_->Valid(); }
+  std::string_view key() const override { return iterator_->key().ToStringView(); }
+  std::string_view value() const override { return iterator_->value().ToStringView(); }
+  absl::Status status() const override {
+    return pinned_->database->Failed(iterator_->status(), "walk");
+  }
+
+ private:
+  // A longer walk covers the whole database: a hash, a compaction, an export. From here on it does
+  // not fill the block cache, because nobody reads these blocks again soon, and clients need the
+  // space.
+  static constexpr size_t kStepsKept = 10'000;
+
+  void Open(bool keep) {
+    rocksdb::ReadOptions options = pinned_->ReadOptions();
+    if (!lower_.empty()) options.iterate_lower_bound = &lower_bound_;
+    if (!upper_.empty()) options.iterate_upper_bound = &upper_bound_;
+    options.fill_cache = keep;
+    const OpenDatabase& database = *pinned_->database;
+    // Hazard: with range deletions, RocksDB 7.8 drops the error of a cursor that enters a damaged
+    // file, and skips the rest of the level. The state has none, and the log notices a gap.
+    options.ignore_range_deletions = !database.configured.write_ahead_log;
+    iterator_.reset(database.db->NewIterator(options, database.FamilyOf(lower_)));
+  }
+  // False: an error ends the walk.
+  bool Step() {
+    if (++steps_ != kStepsKept) return true;
+    const std::string here(key());
+    Open(false);
+    iterator_->Seek(here);
+    return iterator_->Valid();
+  }
+
+  const std::shared_ptr<const PinnedSnapshot> pinned_;
+  const std::string lower_;
+  const std::string upper_;
+  const rocksdb::Slice lower_bound_;
+  const rocksdb::Slice upper_bound_;
+  size_t steps_ = 0;
+  std::unique_ptr<rocksdb::Iterator> iterator_;  // Last member, so that it is destroyed first.
+};
+
+class RocksView : public DatabaseView {
+ public:
+  explicit RocksView(std::shared_ptr<const PinnedSnapshot> moment) : pinned_(std::move(moment)) {}
+
+  absl::StatusOr<std::optional<std::string>> Get(std::string_view key) const override {
+    return pinned_->database->Get(pinned_->ReadOptions(), key);
+  }
+  absl::Status GetMany(std::span<const std::string> keys, VisitRow visit) const override {
+    if (keys.empty()) return absl::OkStatus();
+    const OpenDatabase& database = *pinned_->database;
+    const std::vector<rocksdb::Slice> slices(keys.begin(), keys.end());
+    std::vector<rocksdb::PinnableSlice> values(keys.size());
+    std::vector<rocksdb::Status> statuses(keys.size());
+    database.db->MultiGet(pinned_->ReadOptions(), database.FamilyOf(keys.front()), keys.size(),
+                          slices.data(), values.data(), statuses.data());
+    for (size_t i = 0; i < keys.size(); ++i) {
+      const bool found = !statuses[i].IsNotFound();
+      // Only a single read tells which file is damaged.
+      if (statuses[i].IsCorruption()) RETURN_IF_ERROR(Get(keys[i]).status());
+      if (found) RETURN_IF_ERROR(database.Failed(statuses[i], "read"));
+      RETURN_IF_ERROR(visit(found ? std::optional(values[i].ToStringView()) : std::nullopt));
+    }
+    return absl::OkStatus();
+  }
+  absl::StatusOr<std::optional<std::string>> GetFromMemory(std::string_view key) const override {
+    rocksdb::ReadOptions options = pinned_->ReadOptions();
+    options.read_tier = rocksdb::kBlockCacheTier;
+    absl::StatusOr<std::optional<std::string>> value = pinned_->database->Get(options, key);
+    // If the file is not open, RocksDB 7.8 returns an empty value and no error.
+    if (value.ok() && *value && (*value)->empty()) return absl::UnavailableError("not in memory");
+    return value;
+  }
+  std::unique_ptr<Cursor> NewCursor(std::string_view lower, std::string_view upper) const override {
+    return std::make_unique<RocksCursor>(pinned_, lower, upper);
+  }
+  absl::Status WithRocks(const ReadRocks& read) const override {
+    return read(*pinned_->database->db, pinned_->ReadOptions());
+  }
+
+ private:
+  const std::shared_ptr<const PinnedSnapshot> pinned_;
+};
+
+class RocksScrubPass : public ScrubPass {
+ public:
+  RocksScrubPass(const std::shared_ptr<OpenDatabase>& open, rocksdb::Env* env)
+      : open_(open), env_(env), path_(open->path), files_(open->LiveFiles()) {
+    std::erase_if(files_, [](const LiveFile& file) { return file.bytes == 0; });
+    std::ranges::reverse(files_);
+    for (const LiveFile& file : files_) bytes_ += file.bytes;
+  }
+
+  uint64_t bytes_left() const override {
+    const std::shared_ptr<OpenDatabase> open = open_.lock();
+    return open == nullptr || open->closed ? 0 : bytes_ - (reader_ ? reader_->offset() : 0);
+  }
+
+  absl::Status Step() override {
+    if (bytes_left() == 0) return absl::OkStatus();
+    const LiveFile file = files_.back();
+    if (!reader_) reader_.emplace(env_, path_, file, ReadFrom::kDisk);
+    const absl::Status status = reader_->Next().status();
+    if (status.ok() && reader_->offset() < file.bytes) return absl::OkStatus();
+    reader_.reset();
+    files_.pop_back();
+    bytes_ -= file.bytes;
+    const std::shared_ptr<OpenDatabase> open = open_.lock();
+    return open == nullptr ? absl::OkStatus() : open->Confirm(file, status);
+  }
+
+ private:
+  const std::weak_ptr<OpenDatabase> open_;
+  rocksdb::Env* const env_;
+  const std::string path_;
+  std::vector<LiveFile> files_;  // The last one is read next.
+  uint64_t bytes_ = 0;           // The size of `files_`.
+  std::optional<CheckedFile> reader_;
+};
+
+class RocksDatabase : public Database {
+ public:
+  RocksDatabase(std::shared_ptr<OpenDatabase> open, rocksdb::Env* env, bool write_ahead_log)
+      : open_(std::move(open)), env_(env), write_ahead_log_(write_ahead_log) {}
+  ~RocksDatabase() override { open_->Close(); }
+
+  absl::StatusOr<std::optional<std::string>> Get(std::string_view key) const override {
+    // The writer is about to replace the row. If its reads filled the cache, a load of writes alone
+    // would make the process take all the memory that it may.
+    rocksdb::ReadOptions options = VerifiedRead();
+    options.fill_cache = false;
+    const uint64_t before = MetadataReads();
+    absl::StatusOr<std::optional<std::string>> value = open_->Get(options, key);
+    // Hazard: newer releases of RocksDB then do not cache filters and indexes either. Each later
+    // call would read them again.
+    if (MetadataReads() != before) return open_->Get(VerifiedRead(), key);
+    return value;
+  }
+
+  absl::StatusOr<std::optional<std::string>> GetPersisted(std::string_view key) const override {
+    rocksdb::ReadOptions options = VerifiedRead();
+    options.read_tier = rocksdb::kPersistedTier;
+    return open_->Get(options, key);
+  }
+
+  std::shared_ptr<const DatabaseView> View() const override {
+    return std::make_shared<RocksView>(std::make_shared<const PinnedSnapshot>(open_));
+  }
+
+  absl::Status Write(const WriteSet& writes, Sync sync) override {
+    KV_CHECK(sync == Sync::kNo || write_ahead_log_, "a synced write needs a write-ahead log");
+    if (sync == Sync::kYes) open_->ledger->DeletePostponed();
+    rocksdb::WriteBatch& batch = batch_;
+    batch.Clear();
+    for (const WriteSet::Change& change : writes.changes()) {
+      rocksdb::Status added;
+      rocksdb::ColumnFamilyHandle* const family = open_->FamilyOf(change.key);
+      if (change.value) {
+        added = batch.Put(family, change.key, *change.value);
+      } else if (change.upper.empty()) {
+        added = batch.Delete(family, change.key);
+      } else {
+        added = batch.DeleteRange(family, change.key, change.upper);
+      }
+      RETURN_IF_ERROR(open_->Failed(added, "write to"));
+    }
+    rocksdb::WriteOptions options;
+    options.disableWAL = !write_ahead_log_;
+    options.sync = sync == Sync::kYes;
+    const rocksdb::Status written = open_->db->Write(options, &batch);
+    if (batch.GetDataSize() > kBatchBytesKept) batch_ = rocksdb::WriteBatch();
+    return open_->Failed(written, "write to");
+  }
+
+  absl::Status Flush() override {
+    open_->ledger->DeletePostponed();
+    if (write_ahead_log_) return open_->Failed(open_->db->SyncWAL(), "sync");
+    return open_->Failed(open_->db->Flush(rocksdb::FlushOptions(), open_->families), "flush");
+  }
+
+  absl::Status ReleaseBuffers() override {
+    // Flush would wait for the running flush, in spite of `wait`.
+    if (Property(rocksdb::DB::Properties::kNumImmutableMemTable) > 0) return absl::OkStatus();
+    rocksdb::FlushOptions options;
+    options.wait = false;
+    return open_->Failed(open_->db->Flush(options, open_->families), "flush");
+  }
+
+  absl::StatusOr<std::shared_ptr<const DatabaseView>> Checkpoint(const std::string& path) override {
+    KV_CHECK(!write_ahead_log_, "a checkpoint does not contain the write-ahead log");
+    rocksdb::Checkpoint* created = nullptr;
+    RETURN_IF_ERROR(open_->Failed(rocksdb::Checkpoint::Create(open_->db.get(), &created), "copy"));
+    const std::unique_ptr<rocksdb::Checkpoint> checkpoint(created);
+    // The size of the write-ahead log at which it would flush first. A flush is too expensive here.
+    constexpr uint64_t kNeverFlush = UINT64_MAX;
+    const rocksdb::Status copied = checkpoint->CreateCheckpoint(path, kNeverFlush);
+    // The error does not tell whether the original or the copy has failed.
+    if (!copied.ok()) RETURN_IF_ERROR(CheckFilesExist());
+    RETURN_IF_ERROR(open_->CheckFiles([](const std::string&) { return false; }));
+    RETURN_IF_ERROR(FromRocks(
+        copied, fmt::format("cannot make the copy {} of the database {}", path, open_->path)));
+    RETURN_IF_ERROR(SyncDirectory(env_, ParentDirectory(path)));
+    // The copy contains what was flushed when it was made. Open it to see how much that is.
+    DatabaseOptions options;
+    options.write_ahead_log = false;
+    options.on_damage = [weak = std::weak_ptr(open_)](const absl::Status& error) {
+      if (const auto original = weak.lock()) original->CheckOriginals(error);
+    };
+    auto copy = std::make_shared<OpenDatabase>(env_, path, options);
+    RETURN_IF_ERROR(copy->Failed(Open(Access::kReadOnly, *copy), "open"));
+    return std::make_shared<RocksView>(std::make_shared<const PinnedSnapshot>(std::move(copy)));
+  }
+
+  void CheckOriginals(const absl::Status& error) const override { open_->CheckOriginals(error); }
+
+  absl::StatusOr<bool> Reclaim() override {
+    if (open_->compaction_failed) return false;
+    if (Property(rocksdb::DB::Properties::kNumRunningCompactions) > 0) return false;
+    RETURN_IF_ERROR(Flush());  // A deletion in memory frees nothing.
+    // Not CompactRange: with atomic_flush and without a write-ahead log, it can lose rows of one
+    // family after a power loss (before RocksDB 8.1). It also holds one thread until all is done.
+    for (rocksdb::ColumnFamilyHandle* family : open_->families) {
+      RETURN_IF_ERROR(BeginLastLevel(family));
+      RETURN_IF_ERROR(open_->Failed(
+          rocksdb::experimental::SuggestCompactRange(open_->db.get(), family, nullptr, nullptr),
+          "compact"));
+    }
+    return true;
+  }
+
+  absl::StatusOr<std::unique_ptr<ScrubPass>> Scrub() const override {
+    return std::make_unique<RocksScrubPass>(open_, env_);
+  }
+
+  absl::Status CheckFilesExist() const override {
+    for (const LiveFile& file : open_->LiveFiles()) {
+      RETURN_IF_ERROR(open_->Confirm(file, CheckEnd(file)));
+    }
+    open_->ledger->DeletePostponed();
+    return absl::OkStatus();
+  }
+
+  uint64_t SizeOnDisk() const override {
+    uint64_t bytes = Property(rocksdb::DB::Properties::kLiveSstFilesSize) +
+                     Property(rocksdb::DB::Properties::kLiveBlobFileSize);
+    const absl::StatusOr<std::vector<std::string>> names = ListDirectory(env_, open_->path);
+    if (!names.ok()) return bytes;
+    for (const std::string& name : *names) {
+      uint64_t size = 0;
+      if (name.ends_with(".log") && env_->GetFileSize(open_->path + "/" + name, &size).ok()) {
+        bytes += size;
+      }
+    }
+    return bytes;
+  }
+
+  uint64_t CompactionDebt() const override {
+    return Property(rocksdb::DB::Properties::kEstimatePendingCompactionBytes);
+  }
+
+  DatabaseMemory Memory() const override {
+    DatabaseMemory memory;
+    // All families share one cache.
+    open_->db->GetIntProperty(rocksdb::DB::Properties::kBlockCacheUsage, &memory.caches);
+    // An empty memtable still counts its filter and first block.
+    if (Property(rocksdb::DB::Properties::kNumEntriesActiveMemTable) +
+            Property(rocksdb::DB::Properties::kNumEntriesImmMemTables) >
+        0) {
+      memory.write_buffers = Property(rocksdb::DB::Properties::kCurSizeAllMemTables);
+    }
+    return memory;
+  }
+
+  void SetCacheSize(CacheSize size) override {
+    open_->cache->SetCapacity(CacheBytes(open_->configured.block_cache_bytes, size));
+  }
+
+ private:
+  absl::Status CheckEnd(const LiveFile& file) const {
+    RETURN_IF_ERROR(CheckFileSize(env_, open_->path, file));
+    if (file.tail.empty()) return absl::OkStatus();
+    CheckedFile reader(env_, open_->path, file);
+    ASSIGN_OR_RETURN(const std::string tail,
+                     reader.ReadUnchecked(file.bytes - file.tail.size(), file.tail.size()));
+    if (tail == file.tail && !file.was_cut) return absl::OkStatus();
+    return DamagedFile(open_->path + "/" + file.name, "it was cut, changed or replaced");
+  }
+
+  // SuggestCompactRange leaves out the lowest level that has files. So if all files are in level 0,
+  // this compacts the oldest one into the last level.
+  absl::Status BeginLastLevel(rocksdb::ColumnFamilyHandle* family) {
+    rocksdb::ColumnFamilyMetaData files;
+    open_->db->GetColumnFamilyMetaData(family, &files);
+    const std::vector<rocksdb::SstFileMetaData>& newest_first = files.levels.front().files;
+    if (newest_first.empty() || newest_first.size() < files.file_count) return absl::OkStatus();
+    rocksdb::CompactionOptions options;
+    options.compression = rocksdb::kDisableCompressionOption;  // Means: that of the family.
+    const rocksdb::Status status = open_->db->CompactFiles(
+        options, family, {newest_first.back().name}, files.levels.back().level);
+    // In these two cases, a compaction of RocksDB's own has taken the file meanwhile.
+    if (status.IsAborted() || status.IsInvalidArgument()) return absl::OkStatus();
+    if (ShowsDamage(status) && open_->compaction_failed) return absl::OkStatus();  // Reported.
+    return open_->Failed(status, "compact");
+  }
+
+  uint64_t Property(const std::string& name) const {
+    uint64_t value = 0;
+    return open_->db->GetAggregatedIntProperty(name, &value) ? value : 0;
+  }
+
+  const std::shared_ptr<OpenDatabase> open_;
+  rocksdb::Env* const env_;
+  const bool write_ahead_log_;
+  rocksdb::WriteBatch batch_;  // Of the only writer. It keeps its memory from write to write.
+};
+
+// From table format 6 on, the footer has a second magic number. One flipped byte cannot make it.
+bool HasNewerTable(rocksdb::Env* env, const std::string& path) {
+  constexpr uint64_t kMagicFromEnd = 52;
+  const auto is_newer = [&](const std::string& name) {
+    const uint64_t bytes = FileBytes(env, path + "/" + name).value_or(0);
+    if (!name.ends_with(".sst") || bytes < kMagicFromEnd) return false;
+    const auto magic = CheckedFile(env, path, {name}).ReadUnchecked(bytes - kMagicFromEnd, 4);
+    return magic.ok() && ByteReader(*magic).U32() == 0x7a003e;
+  };
+  const absl::StatusOr<std::vector<std::string>> names = ListDirectory(env, path);
+  return names.ok() && std::ranges::any_of(*names, is_newer);
+}
+
+absl::Status DescribeOpenFailure(rocksdb::Env* env, const std::string& path,
+                                 const rocksdb::Status& status) {
+  // If a table is missing, RocksDB names it with the suffix of LevelDB.
+  const std::string text = absl::StrReplaceAll(status.ToString(), {{".ldb", ".sst"}});
+  const auto says = [&text](std::string_view words) { return text.find(words) != text.npos; };
+  if (status.IsNoSpace()) {
+    return MakeStatus(
+        absl::StatusCode::kResourceExhausted,
+        "cannot open the database {}: the disk is full; free some space and start kvd again ({})",
+        path, text);
+  }
+  if (status.IsIOError() && (says("lock hold by") || says("While lock file"))) {
+    return MakeStatus(absl::StatusCode::kUnavailable,
+                      "the database {} is open in another process; stop that process first ({})",
+                      path, text);
+  }
+  const bool unknown_format = says("format_version") || says("nknown format");
+  if (unknown_format && HasNewerTable(env, path)) {
+    return MakeStatus(
+        absl::StatusCode::kFailedPrecondition,
+        "the database {} was written by a newer release; start that release, or a newer one ({})",
+        path, text);
+  }
+  if (ShowsDamage(status) || unknown_format || says("Column family not found")) {
+    return DamagedFile("the database " + path, text);
+  }
+  return FromRocks(
+      status,
+      fmt::format("cannot open the database {} (check the directory, its permissions and the disk)",
+                  path));
+}
+
+// If the file CURRENT is missing, RocksDB would create a new database over the files of the old
+// one.
+absl::Status CheckPresence(rocksdb::Env* env, const std::string& path, bool create_if_missing) {
+  ASSIGN_OR_RETURN(const bool directory, FileExists(env, path));
+  ASSIGN_OR_RETURN(const bool current, FileExists(env, path + "/CURRENT"));
+  if (current) return absl::OkStatus();
+  if (directory) {
+    ASSIGN_OR_RETURN(const std::vector<std::string> names, ListDirectory(env, path));
+    for (const std::string& name : names) {
+      if (!IsDataFile(name) && !name.ends_with(".log")) continue;
+      uint64_t size = 0;
+      if (!env->GetFileSize(fmt::format("{}/{}", path, name), &size).ok() || size == 0) continue;
+      return MakeStatus(
+          absl::StatusCode::kDataLoss,
+          "the database {} is damaged: it has the file {}, but the file CURRENT is missing", path,
+          name);
+    }
+  }
+  if (create_if_missing) return absl::OkStatus();
+  return MakeStatus(absl::StatusCode::kNotFound, "there is no database in {}", path);
+}
+
+// Syncs the write-ahead log before RocksDB reads it. If the last process died before its sync, the
+// newest records are visible, but a power loss could still take them after recovery has used them.
+absl::Status SyncWhatRecoveryReads(rocksdb::Env* env, const std::string& path) {
+  ASSIGN_OR_RETURN(const std::vector<std::string> names, ListDirectory(env, path));
+  for (const std::string& name : names) {
+    if (!name.ends_with(".log")) continue;
+    RETURN_IF_ERROR(SyncFile(env, fmt::format("{}/{}", path, name)));
+  }
+  return SyncDirectory(env, path);
+}
+
+}  // namespace
+
+std::vector<WriteSet::Change> WriteSet::changes() const {
+  std::vector<Change> changes;
+  changes.reserve(rows_.size());
+  std::string_view rest = bytes_;
+  for (const Row& row : rows_) {
+    Change change{.key = rest.substr(0, row.key_bytes), .value = std::nullopt};
+    const std::string_view second = rest.substr(row.key_bytes, row.rest_bytes);
+    if (row.kind == Kind::kPut) change.value = second;
+    if (row.kind == Kind::kDeleteRange) change.upper = second;
+    changes.push_back(change);
+    rest.remove_prefix(row.key_bytes + row.rest_bytes);
+  }
+  return changes;
+}
+
+absl::StatusOr<std::vector<WrittenFile>> DescribeCopy(rocksdb::Env* env, const std::string& path,
+                                                      const std::vector<std::string>& names) {
+  const auto has = [&names](std::string_view name) { return std::ranges::count(names, name) > 0; };
+  const bool is_database = has("CURRENT");
+  // The small files are measured before RocksDB checks them, so no change in between is missed.
+  std::map<std::string, WrittenFile> known;
+  for (const std::string& name : names) {
+    if (is_database && IsDataFile(name)) continue;
+    ASSIGN_OR_RETURN(known[name], MeasureFile(env, path, name));
+  }
+  if (is_database) {
+    DatabaseOptions options;
+    options.write_ahead_log = false;
+    OpenDatabase copy(env, path, options);
+    const rocksdb::Status status = Open(Access::kReadOnly, copy);
+    if (!status.ok()) return DescribeOpenFailure(env, path, status);
+    for (const WrittenFile& file : copy.LiveFiles()) {
+      RETURN_IF_ERROR(CheckFileSize(env, path, file));
+      known[file.name] = file;
+    }
+  }
+  std::vector<WrittenFile> files;
+  for (const std::string& name : names) {
+    if (!known.contains(name)) {
+      // A database that was closed may have unused files. A checkpoint has none, and no IDENTITY.
+      if (!has("IDENTITY")) return DamagedFile("the MANIFEST of " + path, "it lacks " + name);
+      ASSIGN_OR_RETURN(known[name], MeasureFile(env, path, name));
+    }
+    files.push_back(known[name]);
+  }
+  return files;
+}
+
+absl::StatusOr<std::unique_ptr<Database>> OpenRocksDatabase(rocksdb::Env* env,
+                                                            const std::string& path,
+                                                            const DatabaseOptions& options) {
+  RETURN_IF_ERROR(CheckPresence(env, path, options.create_if_missing));
+  RETURN_IF_ERROR(CreateDirectory(env, path));
+  RETURN_IF_ERROR(SyncWhatRecoveryReads(env, path));
+  auto open = std::make_shared<OpenDatabase>(env, path, options);
+  RETURN_IF_ERROR(open->ledger->Inherit());
+  const rocksdb::Status status = Open(Access::kAll, *open);
+  if (!status.ok()) return DescribeOpenFailure(env, path, status);
+  return std::make_unique<RocksDatabase>(std::move(open), env, options.write_ahead_log);
+}
+
+}  // namespace kv

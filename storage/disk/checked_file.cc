@@ -1,0 +1,156 @@
+#include "storage/disk/checked_file.h"
+
+#include <rocksdb/convenience.h>
+#include <rocksdb/file_system.h>
+
+#include <algorithm>
+#include <bit>
+#include <utility>
+
+#include "base/entry.h"
+#include "base/status.h"
+#include "storage/disk/disk_error.h"
+
+namespace kv {
+namespace {
+
+constexpr size_t kCheckedPieceBytes = size_t{1} << 20;
+
+// RocksDB has no function that checks a blob file; its db/blob/blob_log_format.h has the format.
+// The header has no checksum, but ours are all equal: magic, version 1, family 0, LZ4, no expiry.
+constexpr char kBlobHeader[30] = "\x37\x8f\x24\0\1\0\0\0\0\0\0\0\0\4";
+constexpr size_t kBlobFrameBytes = 32;  // The size of a record's header, and of the footer.
+
+bool HasBlobChecksum(std::string_view bytes, std::string_view stored) {
+  return std::rotr(Crc32c(bytes), 15) + 0xa282ead8 == ByteReader(stored).U32();
+}
+
+absl::Status ReadFailed(const std::string& path, const rocksdb::Status& status) {
+  if (status.IsPathNotFound() || status.IsNotFound()) return DamagedFile(path, "it is missing");
+  if (ShowsDamage(status)) return DamagedFile(path, status.ToString());
+  return FromRocks(status, "cannot read " + path);
+}
+
+}  // namespace
+
+absl::Status DamagedFile(const std::string& path, std::string_view how) {
+  return DiskError(MakeStatus(absl::StatusCode::kDataLoss, "{} is damaged: {}", path, how));
+}
+
+absl::Status CheckFileSize(rocksdb::Env* env, const std::string& directory,
+                           const WrittenFile& file) {
+  const std::string path = directory + "/" + file.name;
+  uint64_t bytes = 0;
+  RETURN_IF_ERROR(ReadFailed(path, env->GetFileSize(path, &bytes)));
+  if (bytes == file.bytes || (file.grows && bytes > file.bytes)) return absl::OkStatus();
+  return DamagedFile(path, fmt::format("it has {} bytes instead of {}", bytes, file.bytes));
+}
+
+absl::StatusOr<WrittenFile> MeasureFile(rocksdb::Env* env, const std::string& directory,
+                                        const std::string& name) {
+  WrittenFile file{.name = name, .crc32c = 0};
+  for (InputFile input(env, directory + "/" + name);;) {
+    ASSIGN_OR_RETURN(const std::string piece, input.Next(size_t{64} << 10));
+    if (piece.empty()) return file;
+    file.bytes += piece.size();
+    file.crc32c = Crc32c(piece, *file.crc32c);
+  }
+}
+
+CheckedFile::CheckedFile(rocksdb::Env* env, std::string directory, WrittenFile file, ReadFrom from)
+    : env_(env),
+      directory_(std::move(directory)),
+      file_(std::move(file)),
+      path_(directory_ + "/" + file_.name),
+      from_(from),
+      direct_(from == ReadFrom::kDisk) {}
+
+absl::StatusOr<std::string> CheckedFile::Next() {
+  if (offset_ == 0) RETURN_IF_ERROR(CheckFileSize(env_, directory_, file_));
+  const size_t bytes = std::min<uint64_t>(kCheckedPieceBytes, file_.bytes - offset_);
+  if (bytes == 0) return std::string();
+  absl::StatusOr<std::string> piece = ReadUnchecked(offset_, bytes);
+  if (!piece.ok() && !absl::IsDataLoss(piece.status()) && std::exchange(direct_, false)) {
+    open_.reset();
+    piece = ReadUnchecked(offset_, bytes);
+  }
+  if (from_ == ReadFrom::kDisk) open_.reset();
+  RETURN_IF_ERROR(piece.status());
+  offset_ += bytes;
+  crc32c_ = Crc32c(*piece, crc32c_);
+  if (!file_.crc32c && path_.ends_with(".blob")) RETURN_IF_ERROR(CheckBlobRecords(*piece));
+  if (offset_ < file_.bytes) return piece;
+  if (!file_.crc32c && path_.ends_with(".sst")) RETURN_IF_ERROR(CheckTableBlocks());
+  if (crc32c_ == file_.crc32c.value_or(crc32c_)) return piece;
+  return DamagedFile(
+      path_, fmt::format("it has the checksum {:08x} instead of {:08x}", crc32c_, *file_.crc32c));
+}
+
+absl::StatusOr<uint32_t> CheckedFile::ReadAll() {
+  do {
+    RETURN_IF_ERROR(Next().status());
+  } while (offset_ < file_.bytes);
+  return crc32c_;
+}
+
+absl::StatusOr<std::string> CheckedFile::ReadUnchecked(uint64_t offset, size_t bytes) {
+  if (open_ == nullptr) {
+    rocksdb::FileOptions options;
+    options.use_direct_reads = direct_;
+    std::unique_ptr<rocksdb::FSRandomAccessFile> file;
+    RETURN_IF_ERROR(ReadFailed(
+        path_, env_->GetFileSystem()->NewRandomAccessFile(path_, options, &file, nullptr)));
+    open_ = std::move(file);
+  }
+  // Direct I/O needs an address and a length that are multiples of the sector size.
+  const size_t unit = direct_ ? open_->GetRequiredBufferAlignment() : 1;
+  std::string buffer(bytes + 2 * unit, '\0');
+  char* const start = buffer.data() + -reinterpret_cast<uintptr_t>(buffer.data()) % unit;
+  rocksdb::Slice read;
+  RETURN_IF_ERROR(ReadFailed(
+      path_, open_->Read(offset, (bytes + unit - 1) / unit * unit, {}, &read, start, nullptr)));
+  if (read.size() < bytes) {
+    return DamagedFile(path_, fmt::format("it has fewer than {} bytes", offset + bytes));
+  }
+  if (read.data() != buffer.data()) buffer.assign(read.data(), bytes);
+  buffer.resize(bytes);
+  return buffer;
+}
+
+absl::Status CheckedFile::CheckBlobRecords(std::string_view piece) {
+  std::string_view rest = record_.append(piece);
+  const auto damaged = [&] {
+    return DamagedFile(path_, fmt::format("its record at byte {} is wrong", offset_ - rest.size()));
+  };
+  if (offset_ == piece.size()) {
+    if (!rest.starts_with(std::string_view(kBlobHeader, sizeof(kBlobHeader)))) return damaged();
+    rest.remove_prefix(sizeof(kBlobHeader));
+  }
+  while (rest.size() > kBlobFrameBytes) {
+    if (!HasBlobChecksum(rest.substr(0, 24), rest.substr(24))) return damaged();
+    const uint64_t bytes = ByteReader(rest).U64() + ByteReader(rest.substr(8)).U64();
+    if (bytes > rest.size() - kBlobFrameBytes) break;
+    if (!HasBlobChecksum(rest.substr(kBlobFrameBytes, bytes), rest.substr(28))) return damaged();
+    rest.remove_prefix(kBlobFrameBytes + bytes);
+  }
+  const bool is_footer =
+      rest.size() == kBlobFrameBytes && HasBlobChecksum(rest.substr(0, 28), rest.substr(28));
+  if (offset_ == file_.bytes && !is_footer) return damaged();
+  record_.erase(0, record_.size() - rest.size());
+  return absl::OkStatus();
+}
+
+absl::Status CheckedFile::CheckTableBlocks() const {
+  rocksdb::Options options;
+  options.env = env_;
+  options.use_direct_reads = direct_;
+  rocksdb::ReadOptions reads;
+  reads.readahead_size = kCheckedPieceBytes;
+  const rocksdb::Status status =
+      rocksdb::VerifySstFileChecksum(options, rocksdb::EnvOptions(options), reads, path_);
+  // The footer has no checksum, so its damage can look like an unknown feature.
+  if (status.IsNotSupported()) return DamagedFile(path_, status.ToString());
+  return ReadFailed(path_, status);
+}
+
+}  // namespace kv

@@ -1,0 +1,75 @@
+// Reads the files of a database, and compares them with the checksums from the time of writing.
+// All functions block. DataLoss: a file is damaged, missing or unreadable, and the error names it.
+#pragma once
+
+#include <cstdint>
+#include <memory>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "absl/status/status.h"
+#include "absl/status/statusor.h"
+#include "storage/disk/files.h"
+
+namespace rocksdb {
+class FSRandomAccessFile;
+}
+
+namespace kv {
+
+// What a file contained when it was written.
+struct WrittenFile {
+  std::string name;
+  uint64_t bytes = 0;
+  // Release 0.1.0 recorded none. The checksums of its blocks and blob records are used instead.
+  std::optional<uint32_t> crc32c = {};
+  bool grows = false;  // More bytes may follow, which are not checked.
+};
+
+absl::Status DamagedFile(const std::string& path, std::string_view how);
+absl::Status CheckFileSize(rocksdb::Env* env, const std::string& directory,
+                           const WrittenFile& file);
+// Reads a file that has no known checksum, so that later changes can be found.
+absl::StatusOr<WrittenFile> MeasureFile(rocksdb::Env* env, const std::string& directory,
+                                        const std::string& name);
+
+// Describes the files `names` of a checkpoint or another closed copy of a state, in the same order.
+// Checks CURRENT and MANIFEST, which has the checksums of the files with data. A directory without
+// CURRENT is not RocksDB's, so its files are described as they are.
+absl::StatusOr<std::vector<WrittenFile>> DescribeCopy(rocksdb::Env* env, const std::string& path,
+                                                      const std::vector<std::string>& names);
+
+// kDisk uses direct I/O if the file system has it, and closes the file after each piece.
+enum class ReadFrom { kPageCache, kDisk };
+
+class CheckedFile {
+ public:
+  CheckedFile(rocksdb::Env* env, std::string directory, WrittenFile file,
+              ReadFrom from = ReadFrom::kPageCache);
+
+  // Returns the next MiB at most; empty at the end. It never returns the last piece of a damaged
+  // file.
+  absl::StatusOr<std::string> Next();
+  absl::StatusOr<uint32_t> ReadAll();  // Returns the checksum of the file.
+  absl::StatusOr<std::string> ReadUnchecked(uint64_t offset, size_t bytes);
+  uint64_t offset() const { return offset_; }
+
+ private:
+  absl::Status CheckBlobRecords(std::string_view piece);
+  absl::Status CheckTableBlocks() const;
+
+  rocksdb::Env* const env_;
+  const std::string directory_;
+  const WrittenFile file_;
+  const std::string path_;
+  const ReadFrom from_;
+  bool direct_;
+  std::shared_ptr<rocksdb::FSRandomAccessFile> open_;
+  uint64_t offset_ = 0;
+  uint32_t crc32c_ = 0;
+  std::string record_;  // The beginning of a blob record that continues in the next piece.
+};
+
+}  // namespace kv

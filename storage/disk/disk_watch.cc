@@ -1,0 +1,319 @@
+#include "storage/disk/disk_watch.h"
+
+#include <fcntl.h>
+#include <fmt/format.h>
+#include <rocksdb/env.h>
+#include <rocksdb/file_system.h>
+#include <sys/stat.h>
+#include <unistd.h>
+
+#include <atomic>
+#include <cerrno>
+#include <cstring>
+#include <memory>
+#include <set>
+#include <utility>
+#include <vector>
+
+#include "base/descriptors.h"
+#include "base/mutex.h"
+#include "storage/disk/prepared_logs.h"
+
+namespace kv {
+namespace {
+
+using rocksdb::IODebugContext;
+using rocksdb::IOOptions;
+using rocksdb::IOStatus;
+using rocksdb::Slice;
+
+using WatchClock = std::chrono::steady_clock;
+
+constexpr std::chrono::seconds kHangs{5};
+
+// The disk operation that a thread is in. A reader may see parts of two operations; that is
+// harmless, because the texts are constants.
+struct CurrentOperation {
+  std::atomic<WatchClock::rep> since = 0;  // 0: none.
+  std::atomic<const char*> action = "";
+  std::atomic<const char*> object = "";
+};
+
+// Of all threads that have used the disk.
+struct Operations {
+  Mutex mutex;
+  std::set<const CurrentOperation*> all ABSL_GUARDED_BY(mutex);
+};
+
+Operations& AllOperations() {
+  static Operations* const operations = new Operations;  // Threads may outlive static objects.
+  return *operations;
+}
+
+struct OwnOperation : CurrentOperation {
+  OwnOperation() {
+    const MutexLock lock(AllOperations().mutex);
+    AllOperations().all.insert(this);
+  }
+  ~OwnOperation() {
+    const MutexLock lock(AllOperations().mutex);
+    AllOperations().all.erase(this);
+  }
+  OwnOperation(const OwnOperation&) = delete;
+  OwnOperation& operator=(const OwnOperation&) = delete;
+};
+thread_local OwnOperation own_operation;
+
+class Watched {
+ public:
+  Watched(const char* action, const char* object) {
+    own_operation.action.store(action, std::memory_order_relaxed);
+    own_operation.object.store(object, std::memory_order_relaxed);
+    own_operation.since.store(WatchClock::now().time_since_epoch().count(),
+                              std::memory_order_release);
+  }
+  ~Watched() { own_operation.since.store(0, std::memory_order_relaxed); }
+  Watched(const Watched&) = delete;
+  Watched& operator=(const Watched&) = delete;
+};
+
+const char* ObjectOf(const std::string& path) {
+  if (path.find("/member/log") != std::string::npos) return "the log";
+  if (path.find("/member/state-") != std::string::npos) return "the state";
+  return "a file of the data directory";
+}
+
+// Descriptors of /dev/null, which only take up room.
+struct KeptDescriptors {
+  Mutex mutex;
+  std::vector<int> all ABSL_GUARDED_BY(mutex);
+};
+
+KeptDescriptors& Kept() {
+  static KeptDescriptors* const kept = new KeptDescriptors;
+  return *kept;
+}
+
+// Calls `open`, which opens a file. Another thread may take the descriptor that becomes free, so
+// this repeats it while there are more.
+template <typename Open>
+IOStatus OpenWithKept(const Open& open) {
+  while (true) {
+    IOStatus status = open();
+    if (status.ok() || status.ToString().find(std::strerror(EMFILE)) == std::string::npos) {
+      return status;
+    }
+    KeptDescriptors& kept = Kept();
+    const MutexLock lock(kept.mutex);
+    if (kept.all.empty()) return status;
+    close(kept.all.back());
+    kept.all.pop_back();
+  }
+}
+
+class WatchedWritableFile final : public rocksdb::FSWritableFileOwnerWrapper {
+ public:
+  using Base = rocksdb::FSWritableFileOwnerWrapper;
+  WatchedWritableFile(std::unique_ptr<rocksdb::FSWritableFile> file, const char* object)
+      : Base(std::move(file)), object_(object) {}
+
+  IOStatus Append(const Slice& data, const IOOptions& options, IODebugContext* debug) override {
+    const Watched watched("writing", object_);
+    return Base::Append(data, options, debug);
+  }
+  IOStatus Append(const Slice& data, const IOOptions& options,
+                  const rocksdb::DataVerificationInfo& info, IODebugContext* debug) override {
+    const Watched watched("writing", object_);
+    return Base::Append(data, options, info, debug);
+  }
+  IOStatus PositionedAppend(const Slice& data, uint64_t offset, const IOOptions& options,
+                            IODebugContext* debug) override {
+    const Watched watched("writing", object_);
+    return Base::PositionedAppend(data, offset, options, debug);
+  }
+  IOStatus Sync(const IOOptions& options, IODebugContext* debug) override {
+    const Watched watched("syncing", object_);
+    return Base::Sync(options, debug);
+  }
+  IOStatus Fsync(const IOOptions& options, IODebugContext* debug) override {
+    const Watched watched("syncing", object_);
+    return Base::Fsync(options, debug);
+  }
+  IOStatus RangeSync(uint64_t offset, uint64_t bytes, const IOOptions& options,
+                     IODebugContext* debug) override {
+    const Watched watched("syncing", object_);
+    return Base::RangeSync(offset, bytes, options, debug);
+  }
+  IOStatus Close(const IOOptions& options, IODebugContext* debug) override {
+    const Watched watched("closing", object_);
+    return Base::Close(options, debug);
+  }
+
+ private:
+  const char* const object_;
+};
+
+class WatchedRandomRWFile final : public rocksdb::FSRandomRWFileOwnerWrapper {
+ public:
+  using Base = rocksdb::FSRandomRWFileOwnerWrapper;
+  WatchedRandomRWFile(std::unique_ptr<rocksdb::FSRandomRWFile> file, const char* object)
+      : Base(std::move(file)), object_(object) {}
+
+  IOStatus Write(uint64_t offset, const Slice& data, const IOOptions& options,
+                 IODebugContext* debug) override {
+    const Watched watched("writing", object_);
+    return Base::Write(offset, data, options, debug);
+  }
+  IOStatus Fsync(const IOOptions& options, IODebugContext* debug) override {
+    const Watched watched("syncing", object_);
+    return Base::Fsync(options, debug);
+  }
+
+ private:
+  const char* const object_;
+};
+
+class WatchedDirectory final : public rocksdb::FSDirectoryWrapper {
+ public:
+  using Base = rocksdb::FSDirectoryWrapper;
+  WatchedDirectory(std::unique_ptr<rocksdb::FSDirectory> directory, const char* object)
+      : Base(std::move(directory)), object_(object) {}
+
+  IOStatus Fsync(const IOOptions& options, IODebugContext* debug) override {
+    const Watched watched("syncing", object_);
+    return Base::Fsync(options, debug);
+  }
+  IOStatus FsyncWithDirOptions(const IOOptions& options, IODebugContext* debug,
+                               const rocksdb::DirFsyncOptions& how) override {
+    const Watched watched("syncing", object_);
+    return Base::FsyncWithDirOptions(options, debug, how);
+  }
+
+ private:
+  const char* const object_;
+};
+
+class WatchedRandomAccessFile final : public rocksdb::FSRandomAccessFileOwnerWrapper {
+ public:
+  using Base = rocksdb::FSRandomAccessFileOwnerWrapper;
+  WatchedRandomAccessFile(std::unique_ptr<rocksdb::FSRandomAccessFile> file, const char* object)
+      : Base(std::move(file)), object_(object) {}
+
+  IOStatus Read(uint64_t offset, size_t bytes, const IOOptions& options, Slice* result,
+                char* scratch, IODebugContext* debug) const override {
+    const Watched watched("reading", object_);
+    return Base::Read(offset, bytes, options, result, scratch, debug);
+  }
+
+ private:
+  const char* const object_;
+};
+
+class WatchedFileSystem final : public rocksdb::FileSystemWrapper {
+ public:
+  using rocksdb::FileSystemWrapper::FileSystemWrapper;
+  const char* Name() const override { return "kvd.WatchedFileSystem"; }
+
+  IOStatus NewWritableFile(const std::string& path, const rocksdb::FileOptions& options,
+                           std::unique_ptr<rocksdb::FSWritableFile>* file,
+                           IODebugContext* debug) override {
+    return Wrap<WatchedWritableFile>(
+        path, file, [&] { return target()->NewWritableFile(path, options, file, debug); });
+  }
+  IOStatus ReopenWritableFile(const std::string& path, const rocksdb::FileOptions& options,
+                              std::unique_ptr<rocksdb::FSWritableFile>* file,
+                              IODebugContext* debug) override {
+    return Wrap<WatchedWritableFile>(
+        path, file, [&] { return target()->ReopenWritableFile(path, options, file, debug); });
+  }
+  IOStatus NewRandomRWFile(const std::string& path, const rocksdb::FileOptions& options,
+                           std::unique_ptr<rocksdb::FSRandomRWFile>* file,
+                           IODebugContext* debug) override {
+    return Wrap<WatchedRandomRWFile>(
+        path, file, [&] { return target()->NewRandomRWFile(path, options, file, debug); });
+  }
+  IOStatus NewRandomAccessFile(const std::string& path, const rocksdb::FileOptions& options,
+                               std::unique_ptr<rocksdb::FSRandomAccessFile>* file,
+                               IODebugContext* debug) override {
+    return Wrap<WatchedRandomAccessFile>(
+        path, file, [&] { return target()->NewRandomAccessFile(path, options, file, debug); });
+  }
+  IOStatus NewSequentialFile(const std::string& path, const rocksdb::FileOptions& options,
+                             std::unique_ptr<rocksdb::FSSequentialFile>* file,
+                             IODebugContext* debug) override {
+    return OpenWithKept([&] { return target()->NewSequentialFile(path, options, file, debug); });
+  }
+  IOStatus NewDirectory(const std::string& path, const IOOptions& options,
+                        std::unique_ptr<rocksdb::FSDirectory>* directory,
+                        IODebugContext* debug) override {
+    return Wrap<WatchedDirectory>(
+        path, directory, [&] { return target()->NewDirectory(path, options, directory, debug); });
+  }
+  // Only the owner may enter. RocksDB would let the group in; it still reports the errors.
+  IOStatus CreateDirIfMissing(const std::string& path, const IOOptions& options,
+                              IODebugContext* debug) override {
+    mkdir(path.c_str(), S_IRWXU);
+    return target()->CreateDirIfMissing(path, options, debug);
+  }
+  IOStatus RenameFile(const std::string& from, const std::string& to, const IOOptions& options,
+                      IODebugContext* debug) override {
+    const Watched watched("renaming", ObjectOf(from));
+    return target()->RenameFile(from, to, options, debug);
+  }
+  IOStatus DeleteFile(const std::string& path, const IOOptions& options,
+                      IODebugContext* debug) override {
+    const Watched watched("deleting", ObjectOf(path));
+    return target()->DeleteFile(path, options, debug);
+  }
+
+ private:
+  template <typename Wrapper, typename File, typename Open>
+  static IOStatus Wrap(const std::string& path, std::unique_ptr<File>* file, const Open& open) {
+    const IOStatus status = OpenWithKept(open);
+    if (status.ok()) *file = std::make_unique<Wrapper>(std::move(*file), ObjectOf(path));
+    return status;
+  }
+};
+
+}  // namespace
+
+rocksdb::Env* WatchedDisk() {
+  static rocksdb::Env* const disk =
+      rocksdb::NewCompositeEnv(std::make_shared<PreparedLogs>(std::make_shared<WatchedFileSystem>(
+                                   rocksdb::FileSystem::Default())))
+          .release();
+  return disk;
+}
+
+void KeepDescriptors() {
+  const auto wanted = static_cast<size_t>(ShareDescriptors().kept);
+  KeptDescriptors& kept = Kept();
+  const MutexLock lock(kept.mutex);
+  while (kept.all.size() < wanted) {
+    const int descriptor = open("/dev/null", O_RDONLY | O_CLOEXEC);
+    if (descriptor < 0) return;
+    kept.all.push_back(descriptor);
+  }
+}
+
+std::optional<DiskHang> FindDiskHang() {
+  const WatchClock::rep now = WatchClock::now().time_since_epoch().count();
+  const CurrentOperation* longest = nullptr;
+  WatchClock::rep since = now;
+  Operations& operations = AllOperations();
+  const MutexLock lock(operations.mutex);
+  for (const CurrentOperation* operation : operations.all) {
+    const WatchClock::rep began = operation->since.load(std::memory_order_acquire);
+    if (began == 0 || began >= since) continue;
+    since = began;
+    longest = operation;
+  }
+  const auto took =
+      std::chrono::duration_cast<std::chrono::seconds>(WatchClock::duration(now - since));
+  if (longest == nullptr || took < kHangs) return std::nullopt;
+  return DiskHang{.took = took,
+                  .text = fmt::format("{} {} has taken {} s so far", longest->action.load(),
+                                      longest->object.load(), took.count())};
+}
+
+}  // namespace kv

@@ -1,0 +1,384 @@
+#include "storage/disk/files.h"
+
+#include <rocksdb/env.h>
+
+#include <algorithm>
+#include <array>
+#include <cerrno>
+#include <cstring>
+#include <memory>
+#include <utility>
+
+#include "base/check.h"
+#include "base/entry.h"
+#include "base/mark.h"
+#include "base/status.h"
+#include "storage/disk/disk_error.h"
+
+namespace kv {
+namespace {
+
+// The frame of a record: kind, magic, format, minimum reader and body length before the body, and a
+// checksum after it.
+constexpr size_t kKindBytes = 12;
+constexpr std::string_view kMagic = ".kvd";  // Development builds wrote zeros here.
+static_assert(kRecordHeadBytes == kKindBytes + kMagic.size() + 3 * sizeof(uint32_t));
+constexpr size_t kFrameBytes = kRecordHeadBytes + sizeof(uint32_t);
+constexpr uint64_t kPieceBytes = size_t{1} << 20;
+
+uint64_t Integer(std::string_view bytes) {
+  uint64_t value = 0;
+  for (size_t i = bytes.size(); i-- > 0;) {
+    value = (value << 8) | static_cast<unsigned char>(bytes[i]);
+  }
+  return value;
+}
+
+template <typename T>
+void PutInteger(std::string& bytes, T value) {
+  std::array<char, sizeof(T)> little{};
+  for (size_t i = 0; i < sizeof(T); ++i) little[i] = static_cast<char>(value >> (8 * i));
+  bytes.append(little.data(), little.size());
+}
+
+absl::Status RemoveTree(rocksdb::Env* env, const std::string& path) {
+  ASSIGN_OR_RETURN(const std::vector<std::string> names, ListDirectory(env, path));
+  for (const std::string& name : names) {
+    const std::string child = fmt::format("{}/{}", path, name);
+    bool is_directory = false;
+    RETURN_IF_ERROR(
+        FromRocks(env->IsDirectory(child, &is_directory), fmt::format("cannot access {}", child)));
+    if (is_directory) {
+      RETURN_IF_ERROR(RemoveTree(env, child));
+    } else {
+      RETURN_IF_ERROR(FromRocks(env->DeleteFile(child), fmt::format("cannot remove {}", child)));
+    }
+  }
+  return FromRocks(env->DeleteDir(path), fmt::format("cannot remove {}", path));
+}
+
+}  // namespace
+
+// RocksDB keeps errno only as text, and reports some failed system calls as corruption.
+bool ShowsDamage(const rocksdb::Status& status) {
+  if (status.ok()) return false;
+  const std::string text = status.ToString();
+  const auto says = [&text](const char* words) { return text.find(words) != text.npos; };
+  const auto has = [&says](int error) { return says(std::strerror(error)); };
+  if (std::ranges::any_of(std::array{EMFILE, ENFILE, ENOMEM, EACCES, EPERM, ENOSPC}, has)) {
+    return false;
+  }
+  if (status.IsCorruption() || status.IsPathNotFound() || status.IsNotFound()) return true;
+  constexpr std::array kReads = {"While pread",     "While reading",        "Req failed",
+                                 "for random read", "sequentially reading", "while stat"};
+  // File systems report their own wrong checksums with EBADMSG or EUCLEAN.
+  return std::ranges::any_of(kReads, says) && (has(EIO) || has(EBADMSG) || has(EUCLEAN));
+}
+
+absl::Status FromRocks(const rocksdb::Status& status, std::string_view what) {
+  if (status.ok()) return absl::OkStatus();
+  const std::string text = status.ToString();
+  absl::StatusCode code = absl::StatusCode::kUnavailable;
+  if (status.IsNotFound() || status.IsPathNotFound()) {
+    code = absl::StatusCode::kNotFound;
+  } else if (ShowsDamage(status)) {
+    code = absl::StatusCode::kDataLoss;
+  } else if (status.IsNoSpace()) {
+    return DiskError(MakeStatus(absl::StatusCode::kResourceExhausted,
+                                "{}: the disk is full; free some space and try again ({})", what,
+                                text));
+  } else if (status.IsInvalidArgument() || status.IsNotSupported()) {
+    code = absl::StatusCode::kFailedPrecondition;
+  }
+  return DiskError(MakeStatus(code, "{}: {}", what, text));
+}
+
+InputFile::InputFile(rocksdb::Env* env, std::string path) : env_(env), path_(std::move(path)) {}
+InputFile::~InputFile() = default;
+
+absl::StatusOr<std::string> InputFile::Next(uint64_t bytes_max) {
+  const std::string what = "cannot read " + path_;
+  if (file_ == nullptr) {
+    RETURN_IF_ERROR(FromRocks(env_->NewSequentialFile(path_, &file_, rocksdb::EnvOptions()), what));
+  }
+  std::string piece(std::min(bytes_max, kPieceBytes), '\0');
+  rocksdb::Slice read;
+  RETURN_IF_ERROR(FromRocks(file_->Read(piece.size(), &read, piece.data()), what));
+  if (read.data() != piece.data()) return read.ToString();
+  piece.resize(read.size());
+  return piece;
+}
+
+absl::StatusOr<std::string> InputFile::Take(uint64_t bytes) {
+  std::string taken;
+  while (taken.size() < bytes) {
+    ASSIGN_OR_RETURN(const std::string piece, Next(bytes - taken.size()));
+    if (piece.empty()) break;
+    taken += piece;
+  }
+  return taken;
+}
+
+absl::StatusOr<OutputFile> OutputFile::Create(rocksdb::Env* env, const std::string& path) {
+  std::unique_ptr<rocksdb::WritableFile> file;
+  RETURN_IF_ERROR(
+      FromRocks(env->NewWritableFile(path, &file, rocksdb::EnvOptions()), "cannot create " + path));
+  OutputFile writer;
+  writer.path_ = path;
+  writer.file_ = std::move(file);
+  return writer;
+}
+
+absl::Status OutputFile::Append(std::string_view bytes) {
+  return FromRocks(file_->Append(bytes), "cannot write " + path_);
+}
+
+absl::Status OutputFile::Finish() {
+  RETURN_IF_ERROR(FromRocks(file_->Fsync(), "cannot sync " + path_));
+  return FromRocks(file_->Close(), "cannot close " + path_);
+}
+
+absl::StatusOr<std::optional<std::string>> ReadFile(rocksdb::Env* env, const std::string& path,
+                                                    size_t bytes_max) {
+  ASSIGN_OR_RETURN(const bool exists, FileExists(env, path));
+  if (!exists) return std::nullopt;
+  const std::string what = fmt::format("cannot read {}", path);
+  uint64_t size = 0;
+  RETURN_IF_ERROR(FromRocks(env->GetFileSize(path, &size), what));
+  if (size > bytes_max) {
+    return MakeStatus(absl::StatusCode::kDataLoss,
+                      "{} is damaged: it has {} bytes, but the limit is {}", path, size, bytes_max);
+  }
+  return InputFile(env, path).Take(size);
+}
+
+absl::Status WriteFileAtomically(rocksdb::Env* env, const std::string& path,
+                                 std::string_view bytes) {
+  const std::string temporary = path + ".tmp";
+  ASSIGN_OR_RETURN(OutputFile file, OutputFile::Create(env, temporary));
+  RETURN_IF_ERROR(file.Append(bytes));
+  if (MUTANT("storage.small_file_not_synced")) return Rename(env, temporary, path);
+  RETURN_IF_ERROR(file.Finish());
+  return Rename(env, temporary, path);
+}
+
+absl::Status Rename(rocksdb::Env* env, const std::string& from, const std::string& to) {
+  RETURN_IF_ERROR(
+      FromRocks(env->RenameFile(from, to), fmt::format("cannot rename {} to {}", from, to)));
+  if (MUTANT("storage.rename_not_synced")) return absl::OkStatus();
+  return SyncDirectory(env, ParentDirectory(to));
+}
+
+absl::Status RemoveFile(rocksdb::Env* env, const std::string& path) {
+  ASSIGN_OR_RETURN(const bool exists, FileExists(env, path));
+  if (!exists) return absl::OkStatus();
+  RETURN_IF_ERROR(FromRocks(env->DeleteFile(path), fmt::format("cannot remove {}", path)));
+  return SyncDirectory(env, ParentDirectory(path));
+}
+
+absl::Status SyncFile(rocksdb::Env* env, const std::string& path) {
+  const std::string what = fmt::format("cannot sync {}", path);
+  std::unique_ptr<rocksdb::RandomRWFile> file;
+  RETURN_IF_ERROR(FromRocks(env->NewRandomRWFile(path, &file, rocksdb::EnvOptions()), what));
+  RETURN_IF_ERROR(FromRocks(file->Fsync(), what));
+  return FromRocks(file->Close(), what);
+}
+
+absl::Status SyncDirectory(rocksdb::Env* env, const std::string& path) {
+  const std::string what = fmt::format("cannot sync the directory {}", path);
+  std::unique_ptr<rocksdb::Directory> directory;
+  RETURN_IF_ERROR(FromRocks(env->NewDirectory(path, &directory), what));
+  RETURN_IF_ERROR(FromRocks(directory->Fsync(), what));
+  return FromRocks(directory->Close(), what);
+}
+
+absl::Status CreateDirectory(rocksdb::Env* env, const std::string& path) {
+  RETURN_IF_ERROR(FromRocks(env->CreateDirIfMissing(path),
+                            fmt::format("cannot create the directory {}", path)));
+  return SyncDirectory(env, ParentDirectory(path));
+}
+
+absl::Status CreateDirectories(rocksdb::Env* env, const std::string& path) {
+  ASSIGN_OR_RETURN(const bool exists, FileExists(env, path));
+  if (exists) return absl::OkStatus();
+  const std::string parent = ParentDirectory(path);
+  if (parent != path && parent != ".") RETURN_IF_ERROR(CreateDirectories(env, parent));
+  return CreateDirectory(env, path);
+}
+
+absl::Status RemoveDirectory(rocksdb::Env* env, const std::string& path) {
+  ASSIGN_OR_RETURN(const bool exists, FileExists(env, path));
+  if (!exists) return absl::OkStatus();
+  RETURN_IF_ERROR(RemoveTree(env, path));
+  return SyncDirectory(env, ParentDirectory(path));
+}
+
+absl::StatusOr<std::vector<std::string>> ListDirectory(rocksdb::Env* env, const std::string& path) {
+  std::vector<std::string> names;
+  RETURN_IF_ERROR(
+      FromRocks(env->GetChildren(path, &names), fmt::format("cannot list the directory {}", path)));
+  std::erase_if(names, [](const std::string& name) { return name == "." || name == ".."; });
+  std::sort(names.begin(), names.end());
+  return names;
+}
+
+absl::StatusOr<uint64_t> FileBytes(rocksdb::Env* env, const std::string& path) {
+  uint64_t bytes = 0;
+  RETURN_IF_ERROR(FromRocks(env->GetFileSize(path, &bytes), fmt::format("cannot read {}", path)));
+  return bytes;
+}
+
+absl::StatusOr<bool> FileExists(rocksdb::Env* env, const std::string& path) {
+  rocksdb::Status status = env->FileExists(path);
+  if (status.IsNotFound()) {
+    // RocksDB says the same if permission is denied, and a missing file may count as damage.
+    uint64_t unused = 0;
+    status = env->GetFileSize(path, &unused);
+    if (status.ToString().find(std::strerror(EACCES)) == std::string::npos) return false;
+  }
+  RETURN_IF_ERROR(FromRocks(status, fmt::format("cannot access {}", path)));
+  return true;
+}
+
+absl::Status CopyFile(rocksdb::Env* env, const std::string& from, const std::string& to) {
+  InputFile source(env, from);
+  ASSIGN_OR_RETURN(OutputFile copy, OutputFile::Create(env, to));
+  while (true) {
+    ASSIGN_OR_RETURN(const std::string piece, source.Next());
+    if (piece.empty()) return copy.Finish();
+    RETURN_IF_ERROR(copy.Append(piece));
+  }
+}
+
+std::string ParentDirectory(const std::string& path) {
+  const size_t slash = path.rfind('/');
+  if (slash == std::string::npos) return ".";
+  return slash == 0 ? "/" : path.substr(0, slash);
+}
+
+bool Record::WasReadBy(const ByteReader& reader) const {
+  return format > kDiskFormat ? reader.ok() : reader.AtEnd();
+}
+
+std::string EncodeRecord(const Record& record) {
+  KV_CHECK(record.kind.size() <= kKindBytes, record.kind);
+  std::string bytes = record.kind;
+  bytes.resize(kKindBytes, '\0');
+  bytes += kMagic;
+  PutU32(bytes, record.format);
+  PutU32(bytes, record.minimum_reader);
+  PutBytes(bytes, record.body);
+  PutU32(bytes, Crc32c(bytes));
+  return bytes;
+}
+
+uint64_t RecordBytes(std::string_view head) {
+  ByteReader length(head.substr(0, kRecordHeadBytes).substr(kRecordHeadBytes - sizeof(uint32_t)));
+  return kFrameBytes + uint64_t{length.U32()};
+}
+
+absl::StatusOr<Record> DecodeRecord(std::string_view bytes, std::string_view kind,
+                                    std::string_view origin, uint32_t known_format) {
+  if (bytes.size() < kFrameBytes) {
+    return MakeStatus(absl::StatusCode::kDataLoss,
+                      "{} is damaged: it has only {} bytes, too few for a file of kind \"{}\"; "
+                      "replace it with an intact copy",
+                      origin, bytes.size(), kind);
+  }
+  ByteReader tail(bytes.substr(bytes.size() - sizeof(uint32_t)));
+  const uint32_t stored = tail.U32();
+  const uint32_t computed = Crc32c(bytes.substr(0, bytes.size() - sizeof(uint32_t)));
+  if (stored != computed) {
+    return MakeStatus(absl::StatusCode::kDataLoss,
+                      "{} is damaged: it has the checksum {:08x} instead of {:08x}; replace it "
+                      "with an intact copy",
+                      origin, computed, stored);
+  }
+  ByteReader reader(bytes.substr(0, bytes.size() - sizeof(uint32_t)));
+  std::string found(reader.Take(kKindBytes));
+  while (!found.empty() && found.back() == '\0') found.pop_back();
+  if (reader.Take(kMagic.size()) != kMagic) {
+    return MakeStatus(absl::StatusCode::kFailedPrecondition,
+                      "{} was written by a development build of kvd, whose data this kvd cannot "
+                      "read; run \"kvctl export\" on a cluster of that build, and \"kvctl import\" "
+                      "on a new cluster with empty data directories",
+                      origin);
+  }
+  Record record{.kind = found};
+  record.format = reader.U32();
+  record.minimum_reader = reader.U32();
+  record.body = std::string(reader.Bytes());
+  if (!reader.AtEnd()) {
+    return MakeStatus(
+        absl::StatusCode::kDataLoss,
+        "{} is damaged: its length does not match its content; replace it with an intact copy",
+        origin);
+  }
+  if (found != kind) {
+    return MakeStatus(absl::StatusCode::kFailedPrecondition,
+                      "{} is a file of kind \"{}\" instead of \"{}\"; put the right file there",
+                      origin, found, kind);
+  }
+  if (record.minimum_reader > known_format) {
+    return MakeStatus(
+        absl::StatusCode::kFailedPrecondition,
+        "{} was written by a newer release: it needs a reader of format {}, but this release reads "
+        "formats up to {}; start the release that wrote it, or a newer one",
+        origin, record.minimum_reader, known_format);
+  }
+  return record;
+}
+
+absl::StatusOr<std::optional<Record>> ReadRecord(rocksdb::Env* env, const std::string& path,
+                                                 std::string_view kind) {
+  // A process may have died between its rename and its sync. The file is then visible, but a power
+  // loss could still take it back. The caller will depend on what it reads, so sync it first.
+  ASSIGN_OR_RETURN(const bool exists, FileExists(env, path));
+  if (!exists) return std::nullopt;
+  RETURN_IF_ERROR(SyncDirectory(env, ParentDirectory(path)));
+  ASSIGN_OR_RETURN(const std::optional<std::string> bytes, ReadFile(env, path));
+  if (!bytes) return std::nullopt;
+  ASSIGN_OR_RETURN(Record record, DecodeRecord(*bytes, kind, path));
+  return record;
+}
+
+absl::Status WriteRecord(rocksdb::Env* env, const std::string& path, const Record& record) {
+  return WriteFileAtomically(env, path, EncodeRecord(record));
+}
+
+void PutU8(std::string& bytes, uint8_t value) { bytes.push_back(static_cast<char>(value)); }
+void PutU32(std::string& bytes, uint32_t value) { PutInteger(bytes, value); }
+void PutU64(std::string& bytes, uint64_t value) { PutInteger(bytes, value); }
+
+void PutBytes(std::string& bytes, std::string_view value) {
+  PutU32(bytes, static_cast<uint32_t>(value.size()));
+  bytes.append(value);
+}
+
+std::string EncodeU64(uint64_t value) {
+  std::string bytes;
+  PutU64(bytes, value);
+  return bytes;
+}
+
+uint8_t ByteReader::U8() { return static_cast<uint8_t>(Integer(Take(1))); }
+uint32_t ByteReader::U32() { return static_cast<uint32_t>(Integer(Take(4))); }
+uint64_t ByteReader::U64() { return Integer(Take(8)); }
+
+std::string_view ByteReader::Bytes() {
+  const uint32_t length = U32();
+  return Take(length);
+}
+
+std::string_view ByteReader::Take(size_t length) {
+  if (!ok_ || length > rest_.size()) {
+    ok_ = false;
+    rest_ = {};
+    return {};
+  }
+  const std::string_view taken = rest_.substr(0, length);
+  rest_.remove_prefix(length);
+  return taken;
+}
+
+}  // namespace kv

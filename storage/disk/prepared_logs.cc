@@ -1,0 +1,104 @@
+#include "storage/disk/prepared_logs.h"
+
+#include <algorithm>
+#include <utility>
+
+namespace kv {
+namespace {
+
+using rocksdb::IODebugContext;
+using rocksdb::IOOptions;
+using rocksdb::IOStatus;
+using rocksdb::Slice;
+
+// Zeros double the bytes that are written. For larger syncs, they cost more than the file system's
+// own records.
+constexpr uint64_t kSmallSync = 8 << 10;
+// The mean size covers roughly this many recent syncs.
+constexpr uint64_t kSyncsInMean = 32;
+// The page cache has units of up to this size, and evicts only whole ones.
+constexpr uint64_t kEvictBytes = 2 << 20;
+// Disk space that a log reserves at a time.
+constexpr size_t kReservedBytes = 8 << 20;
+
+class PreparedLog final : public rocksdb::FSWritableFileOwnerWrapper {
+ public:
+  using Base = rocksdb::FSWritableFileOwnerWrapper;
+  PreparedLog(std::unique_ptr<rocksdb::FSWritableFile> file, uint64_t step_bytes)
+      : Base(std::move(file)), zeros_(step_bytes, '\0') {}
+
+  IOStatus Append(const Slice& data, const IOOptions& options, IODebugContext* debug) override {
+    IOStatus status = Base::PositionedAppend(data, size_, options, debug);
+    if (status.ok()) size_ += data.size();
+    return status;
+  }
+  IOStatus Append(const Slice& data, const IOOptions& options, const rocksdb::DataVerificationInfo&,
+                  IODebugContext* debug) override {
+    return Append(data, options, debug);
+  }
+  IOStatus Sync(const IOOptions& options, IODebugContext* debug) override {
+    IOStatus status = Prepare(options, debug);
+    if (status.ok()) status = Base::Sync(options, debug);
+    if (!status.ok()) return status;
+    synced_ = size_;
+    Evict();
+    return status;
+  }
+  IOStatus Fsync(const IOOptions& options, IODebugContext* debug) override {
+    return Sync(options, debug);
+  }
+  IOStatus Close(const IOOptions& options, IODebugContext* debug) override {
+    if (prepared_ > size_) {
+      IOStatus status = Base::Truncate(size_, options, debug);
+      if (!status.ok()) return status;
+    }
+    return Base::Close(options, debug);
+  }
+  // RocksDB would reserve the size of a full memtable at once.
+  void SetPreallocationBlockSize(size_t bytes) override {
+    Base::SetPreallocationBlockSize(std::min(bytes, kReservedBytes));
+  }
+  uint64_t GetFileSize(const IOOptions&, IODebugContext*) override { return size_; }
+
+ private:
+  // Adds zeros if this sync makes the file longer, and if the next syncs will probably be small.
+  IOStatus Prepare(const IOOptions& options, IODebugContext* debug) {
+    // One huge sync must not count for long.
+    const uint64_t bytes = std::min(size_ - synced_, 4 * kSmallSync);
+    mean_sync_ = (mean_sync_ * (kSyncsInMean - 1) + bytes) / kSyncsInMean;
+    if (size_ <= prepared_ || mean_sync_ > kSmallSync) return IOStatus::OK();
+    IOStatus status = Base::PositionedAppend(zeros_, size_, options, debug);
+    if (status.ok()) prepared_ = size_ + zeros_.size();
+    return status;
+  }
+
+  // Only a restart reads a log. So the page cache can use its pages for the next writes, and keeps
+  // what clients read. This is advice to the kernel; a failure does no harm.
+  void Evict() {
+    const uint64_t end = synced_ / kEvictBytes * kEvictBytes;
+    if (end == evicted_) return;
+    Base::InvalidateCache(evicted_, end - evicted_).PermitUncheckedError();
+    evicted_ = end;
+  }
+
+  const std::string zeros_;
+  uint64_t size_ = 0;  // Without the zeros at the end.
+  uint64_t synced_ = 0;
+  uint64_t mean_sync_ = 0;  // Bytes.
+  uint64_t evicted_ = 0;
+  uint64_t prepared_ = 0;  // The file has zeros up to here.
+};
+
+}  // namespace
+
+IOStatus PreparedLogs::NewWritableFile(const std::string& path, const rocksdb::FileOptions& options,
+                                       std::unique_ptr<rocksdb::FSWritableFile>* file,
+                                       IODebugContext* debug) {
+  IOStatus status = target()->NewWritableFile(path, options, file, debug);
+  if (status.ok() && path.ends_with(".log")) {
+    *file = std::make_unique<PreparedLog>(std::move(*file), step_bytes_);
+  }
+  return status;
+}
+
+}  // namespace kv

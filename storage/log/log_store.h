@@ -1,0 +1,89 @@
+// The durable Raft log: hard state, entries, and two positions for recovery.
+//
+// Not thread-safe: construct it and call Load before the loops start, then use it on the log loop
+// only. After an error of Commit the caller must end the process, because a failed sync leaves the
+// content of the files unknown. An update that would leave a gap, lower the term or change a vote
+// is a bug in kvd: it ends the process before anything is written. Format: storage/README.md.
+#pragma once
+
+#include <memory>
+#include <optional>
+#include <span>
+#include <string>
+#include <vector>
+
+#include "absl/status/status.h"
+#include "absl/status/statusor.h"
+#include "base/entry.h"
+#include "storage/db/database.h"
+
+namespace kv {
+
+class LogStore {
+ public:
+  // The verified content of the disk: entries without a gap, terms that never decrease, correct
+  // checksums. `adopting` is the position of the newest snapshot whose adoption had begun. Recovery
+  // uses it only if the state is at exactly that position (storage/README.md, "Recovery").
+  struct Contents {
+    HardState hard_state;
+    Position base;  // The log begins after this position.
+    std::vector<EntryPtr> entries;
+    std::optional<Position> adopting;
+    std::string base_members = {};  // From SetBaseMembers. Empty: they are not known for `base`.
+
+    Position last() const { return entries.empty() ? base : entries.back()->position(); }
+    // Whether the log has an entry, or its base, at exactly this position.
+    bool Holds(Position position) const;
+    bool empty() const { return hard_state == HardState{} && last() == Position{} && !adopting; }
+  };
+
+  // `database` must have a write-ahead log.
+  explicit LogStore(std::unique_ptr<Database> database);
+  ~LogStore();
+
+  // Reads and verifies the log. Call it once, before anything else. An error names the damaged
+  // record and the problem.
+  absl::StatusOr<Contents> Load();
+
+  // Applies the updates in order, as one atomic batch with one sync.
+  absl::Status Commit(std::span<const LogUpdate> updates);
+
+  // Deletes the entries up to and including `position`, which becomes the base. Not synced: after a
+  // power loss the log may still have them, which is harmless.
+  absl::Status DropThrough(Position position);
+
+  // Records durably that the snapshot at `position` is about to replace the state.
+  absl::Status BeginAdopting(Position position);
+
+  // Records the encoded configuration at `base`, so that a member that loses its state can still
+  // campaign. Not synced. Load ignores the record if the log has another base.
+  absl::Status SetBaseMembers(Position base, std::string_view members);
+
+  const Database& database() const { return *database_; }  // For checks of its files. Any thread.
+
+  // Gives the memory of the database's buffers back. For an idle log. Any thread.
+  absl::Status ReleaseBuffers() { return database_->ReleaseBuffers(); }
+
+  // The durable content, as of Load or the last Commit.
+  const HardState& hard_state() const { return hard_state_; }
+  Position base() const { return base_; }
+  Position last() const { return last_; }
+  DatabaseMemory Memory() const { return database_->Memory(); }  // Any thread.
+
+ private:
+  // A batch under construction: its writes, and the log as it will be after them.
+  struct Draft;
+  void Reset(Draft& draft, Position position) const;
+  void Append(Draft& draft, std::span<const EntryPtr> entries) const;
+  absl::Status Write(Draft draft, Sync sync);
+
+  const std::unique_ptr<Database> database_;
+  WriteSet spare_;  // Empty. Its memory is for the next Commit.
+  bool loaded_ = false;
+  bool formatted_ = false;  // Whether the format record is on disk.
+  HardState hard_state_;
+  Position base_;
+  Position last_;
+};
+
+}  // namespace kv

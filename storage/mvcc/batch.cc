@@ -1,0 +1,384 @@
+#include <algorithm>
+#include <utility>
+
+#include "base/check.h"
+#include "base/mark.h"
+#include "base/status.h"
+#include "storage/mvcc/mvcc.h"
+#include "storage/mvcc/values.h"
+
+namespace kv {
+namespace {
+
+// Memory for each change besides its bytes, in all the forms that it takes until it is written.
+constexpr uint64_t kChangeCost = 1024;
+// About the size of the rows of a change, without its value.
+constexpr size_t kRowsBytes = 256;
+
+KeyRecordPtr NewestOf(const PendingKey& pending) {
+  if (pending.versions.empty()) return pending.base;
+  return pending.versions.back()->tombstone ? nullptr : pending.versions.back();
+}
+
+KeyRecordPtr VersionAt(const PendingKey& pending, Revision at) {
+  for (auto version = pending.versions.rbegin(); version != pending.versions.rend(); ++version) {
+    if ((*version)->mod <= at) return (*version)->tombstone ? nullptr : *version;
+  }
+  return pending.base;
+}
+
+void WriteLeases(const std::map<int64_t, std::optional<Lease>>& leases, WriteSet& writes) {
+  for (const auto& [id, lease] : leases) {
+    if (lease) {
+      writes.Put(LeaseKey(id), EncodeLease(*lease));
+    } else {
+      writes.Delete(LeaseKey(id));
+    }
+  }
+}
+
+template <typename Change>
+void ReserveLargeValues(const std::vector<Change>& changes, WriteSet& writes) {
+  size_t large = 0;
+  for (const Change& change : changes) large += change.record->apart.bytes;
+  if (large > 0) writes.Reserve(large + changes.size() * kRowsBytes);
+}
+
+}  // namespace
+
+Batch::Batch(Mvcc& store) : store_(store) {
+  const MutexLock lock(store.state_mutex_);
+  base_ = store.data_;
+  head_ = store.head_;
+  base_revision_ = head_.revision;
+  lease_count_ = store.leases_.size();
+}
+
+KeyRecordPtr Batch::ReadBase(std::string_view key) const {
+  absl::StatusOr<std::optional<std::string>> bytes = store_.database_->Get(CurrentKey(key));
+  if (!Require(bytes.status()) || !*bytes) return nullptr;
+  if (RecordView record; DecodeKeyRecord(**bytes, record)) return CopyKeyRecord(record);
+  Require(DamagedStateError("has a malformed record"));
+  return nullptr;
+}
+
+void Batch::Prefetch(std::span<const std::string_view> keys) const { store_.cache_.Prefetch(keys); }
+
+KeyRecordPtr Batch::Get(std::string_view key) {
+  if (const auto at = pending_.find(key); at != pending_.end()) return NewestOf(at->second);
+  if (auto found = store_.cache_.Find(key)) return std::move(found->record);
+  KeyRecordPtr record = ReadBase(key);
+  if (record != nullptr && record->has_value()) {
+    store_.cache_.Offer(key, record, base_revision_, RecordCache::By::kWriter);
+  } else {
+    // A put usually follows a comparison. It must not read the database again.
+    pending_.emplace(std::string(key), PendingKey{.base = record, .versions = {}});
+    cost_ += kRowsBytes + key.size();
+  }
+  return record;
+}
+
+KeyRecordPtr Batch::WithValue(KeyRecordPtr record) const {
+  absl::StatusOr<KeyRecordPtr> complete = kv::WithValue(*base_, record);
+  return Require(complete.status()) ? *std::move(complete) : std::move(record);
+}
+
+PendingKeys::value_type& Batch::PendingFor(std::string_view key) {
+  const auto at = pending_.lower_bound(key);
+  if (at != pending_.end() && at->first == key) return *at;
+  std::optional<RecordCache::Found> found = store_.cache_.Find(key);
+  KeyRecordPtr base = found ? std::move(found->record) : ReadBase(key);
+  return *pending_.emplace_hint(at, std::string(key),
+                                PendingKey{.base = std::move(base), .versions = {}});
+}
+
+Walk Batch::NewWalk(const KeyRange& range, Direction direction, Revision at) const {
+  Walk walk(base_, range, direction, at, base_revision_, &pending_);
+  walk.rows_left_ = rows_left_;
+  return walk;
+}
+
+int64_t Batch::Count(const KeyRange& range, Revision at) const {
+  int64_t count = 0;
+  if (range.empty()) return count;
+  if (at < base_revision_) {
+    Walk walk = NewWalk(range, Direction::kAscending, at);
+    while (walk.Next()) ++count;
+    const bool limited = rows_left_ != nullptr && *rows_left_ == 0;
+    if (!limited) Require(walk.status());
+    return count;
+  }
+  Counts::Sum sum;
+  {
+    const MutexLock lock(store_.state_mutex_);
+    sum = store_.counts_.SumOf(range);
+  }
+  count = sum.whole;
+  for (const Counts::Part& end : sum.ends) {
+    const absl::StatusOr<int64_t> counted = CountPart(*base_, end);
+    if (Require(counted.status())) count += *counted;
+  }
+  const auto last = range.unbounded() ? pending_.end() : pending_.lower_bound(range.end);
+  for (auto key = pending_.lower_bound(range.first); key != last; ++key) {
+    count +=
+        (VersionAt(key->second, at) != nullptr ? 1 : 0) - (key->second.base != nullptr ? 1 : 0);
+  }
+  return count;
+}
+
+void Batch::Put(std::string_view key, std::string value, int64_t lease) {
+  PendingKeys::value_type& pending = PendingFor(key);
+  const KeyRecordPtr old = NewestOf(pending.second);
+  const Revision revision = head_.revision + 1;
+  auto record = std::make_shared<KeyRecord>();
+  record->create = old == nullptr ? revision : old->create;
+  record->mod = revision;
+  record->version = old == nullptr ? 1 : old->version + 1;
+  record->lease = lease;
+  record->sub = sub_++;
+  record->value = std::move(value);
+  Write(pending, std::move(record));
+}
+
+void Batch::Import(std::string_view key, KeyRecord record, bool is_new) {
+  RaiseRevision(record.mod);
+  Write(is_new ? *pending_.try_emplace(std::string(key)).first : PendingFor(key),
+        std::make_shared<KeyRecord>(std::move(record)));
+  changes_.back().in_history = head_.revision >= head_.compacted;
+}
+
+void Batch::RaiseRevision(Revision revision) {
+  KV_CHECK(revision >= head_.revision, "the revision would decrease");
+  head_.revision = revision;
+}
+
+std::vector<Batch::Deleted> Batch::DeleteRange(const KeyRange& range) {
+  std::vector<Deleted> deleted;
+  // The most common deletion is of a single key, which needs no iteration.
+  if (range == KeyRange::FromRequest(range.first, {})) {
+    PendingKeys::value_type& pending = PendingFor(range.first);
+    KeyRecordPtr old = NewestOf(pending.second);
+    if (old == nullptr) return deleted;
+    deleted.push_back({.key = range.first, .record = std::move(old)});
+    Delete(pending);
+    return deleted;
+  }
+  {
+    Walk walk = NewWalk(range, Direction::kAscending, read_revision());
+    while (walk.Next()) {
+      deleted.push_back({.key = std::string(walk.key()), .record = CopyKeyRecord(walk.record())});
+    }
+    Require(walk.status());
+  }
+  for (const Deleted& each : deleted) {
+    // For a key that is not pending, the walk returned the record in the database.
+    const auto at = pending_.try_emplace(each.key, PendingKey{.base = each.record, .versions = {}});
+    Delete(*at.first);
+  }
+  return deleted;
+}
+
+void Batch::Delete(PendingKeys::value_type& key) {
+  auto record = std::make_shared<KeyRecord>();
+  record->mod = head_.revision + 1;
+  record->sub = sub_++;
+  record->tombstone = true;
+  Write(key, std::move(record));
+}
+
+void Batch::Write(PendingKeys::value_type& key, std::shared_ptr<KeyRecord> record) {
+  std::vector<KeyRecordPtr>& versions = key.second.versions;
+  const KeyRecordPtr old = NewestOf(key.second);
+  if (record->lease != 0) attached_[record->lease].push_back(&key);
+  head_.keys += (record->tombstone ? 0 : 1) - (old == nullptr ? 0 : 1);
+  cost_ += kChangeCost + key.first.size() + record->value.size() +
+           (old == nullptr ? 0 : old->value_bytes());
+  if (const std::string& value = record->value; value.size() >= kApartBytesMin) {
+    record->apart = {.bytes = static_cast<uint32_t>(value.size()), .checksum = Crc32c(value)};
+  }
+  changes_.push_back({.key = &key, .record = record, .previous = old});
+  versions.push_back(std::move(record));
+}
+
+std::optional<Lease> Batch::FindLease(int64_t id) const {
+  const auto at = leases_.find(id);
+  return at != leases_.end() ? at->second : store_.FindLease(id);
+}
+
+void Batch::SetLease(const Lease& lease) {
+  if (!FindLease(lease.id)) ++lease_count_;
+  leases_.insert_or_assign(lease.id, lease);
+}
+
+void Batch::EraseLease(int64_t id) {
+  if (FindLease(id)) --lease_count_;
+  leases_.insert_or_assign(id, std::nullopt);
+}
+
+std::vector<std::string> Batch::Attached(int64_t lease, size_t max, std::string_view from) const {
+  std::vector<std::string> keys;
+  const auto add_pending = [&keys, lease, from](const PendingKeys::value_type& key) {
+    if (key.first < from) return;
+    const KeyRecordPtr newest = NewestOf(key.second);
+    if (newest != nullptr && newest->lease == lease) keys.push_back(key.first);
+  };
+  // The upper bound keeps the cursor away from recently deleted rows of other leases.
+  const auto rows = base_->Scan(AttachedKey(lease, from), AttachedUpper(lease));
+  for (; rows->Valid() && keys.size() < max; rows->Next()) {
+    const std::string_view key = KeyOfAttached(rows->key());
+    if (const auto at = pending_.find(key); at != pending_.end()) {
+      add_pending(*at);
+    } else {
+      keys.emplace_back(key);
+    }
+  }
+  Require(rows->status());
+  if (const auto at = attached_.find(lease); at != attached_.end()) {
+    for (const PendingKeys::value_type* key : at->second) {
+      // Checks of rights ask for one key at each put, so they must not copy all keys.
+      if (max > 1 || keys.empty() || key->first < keys.back()) add_pending(*key);
+    }
+  }
+  std::ranges::sort(keys);
+  keys.erase(std::ranges::unique(keys).begin(), keys.end());
+  if (keys.size() > max) keys.resize(max);
+  return keys;
+}
+
+void Batch::SetMetadata(std::string_view name, std::string value) {
+  metadata_.insert_or_assign(std::string(name), std::move(value));
+}
+
+void Batch::Finish() {
+  if (sub_ > 0) ++head_.revision;
+  sub_ = 0;
+}
+
+absl::StatusOr<std::vector<RevisionEvents>> Batch::Events() const {
+  std::vector<RevisionEvents> revisions;
+  uint64_t previous_bytes = 0;
+  for (const Change& change : changes_) {
+    if (revisions.empty() || revisions.back().revision != change.record->mod) {
+      revisions.push_back({.revision = change.record->mod, .events = {}});
+      previous_bytes = 0;
+    }
+    KeyRecordPtr previous = change.previous;
+    if (previous != nullptr && previous->mod == change.record->mod) {
+      previous = VersionAt(change.key->second, change.record->mod - 1);
+    }
+    if (MUTANT("mvcc.event_previous_of_another")) previous = change.key->second.base;
+    ASSIGN_OR_RETURN(previous, WithPreviousValue(*base_, std::move(previous), previous_bytes));
+    revisions.back().events.push_back(
+        {.key = change.key->first, .record = change.record, .previous = std::move(previous)});
+  }
+  return revisions;
+}
+
+// A revision has one milestone of each key: the first one. From there a read finds the version
+// before the revision.
+bool Batch::HasMilestone(const Change& change) const {
+  if (!IsMilestone(*change.record)) return false;
+  if (MUTANT("mvcc.milestone_of_the_last_change")) return true;
+  // An import may continue the revision of the last batch.
+  if (change.record->mod == base_revision_) {
+    const auto earlier = base_->Get(MilestoneKey(change.key->first, base_revision_));
+    if (!Require(earlier.status()) || earlier->has_value()) return false;
+  }
+  const std::vector<KeyRecordPtr>& versions = change.key->second.versions;
+  return std::none_of(versions.rbegin(), versions.rend(), [&change](const KeyRecordPtr& version) {
+    return version->mod == change.record->mod && version->sub < change.record->sub &&
+           IsMilestone(*version);
+  });
+}
+
+void Batch::Rows::Put(std::string_view key, std::string_view value) {
+  writes.Put(key, value);
+  grown += static_cast<int64_t>(key.size() + value.size());
+}
+
+void Batch::Rows::Replace(size_t bytes) {
+  grown -= static_cast<int64_t>(bytes);
+  replaced += bytes;
+}
+
+// The rows are sorted within each table, because a memtable uses the position of the previous row
+// of the same table as a hint for the next one.
+Batch::Rows Batch::EncodeRows() const {
+  Rows rows;
+  WriteSet& writes = rows.writes;
+  ReserveLargeValues(changes_, writes);
+  std::string row;
+  std::string bytes;
+  for (const auto& [key, pending] : pending_) {
+    if (pending.versions.empty()) continue;
+    row.clear();
+    AppendCurrentKey(row, key);
+    if (pending.base != nullptr) rows.Replace(row.size() + EncodedBytes(ViewOf(*pending.base)));
+    if (!pending.versions.back()->tombstone) {
+      bytes.clear();
+      AppendKeyRecord(bytes, ViewOf(*pending.versions.back()));
+      rows.Put(row, bytes);
+    } else if (pending.base != nullptr) {
+      writes.Delete(row);
+    }
+  }
+  for (const auto& [key, pending] : pending_) {
+    if (pending.versions.empty()) continue;
+    const int64_t before = pending.base != nullptr ? pending.base->lease : 0;
+    const int64_t after = pending.versions.back()->lease;  // A tombstone has none.
+    if (before == after) continue;
+    bool detaches = before != 0;
+    if (MUTANT("mvcc.detachment_forgotten") && after == 0) detaches = false;
+    if (MUTANT("mvcc.attachment_not_moved") && after != 0) detaches = false;
+    if (detaches) {
+      const std::string detached = AttachedKey(before, key);
+      writes.Delete(detached);
+      rows.Replace(detached.size());
+    }
+    if (after != 0) rows.Put(AttachedKey(after, key), {});
+  }
+  WriteLeases(leases_, writes);
+  EncodeChanges(rows);
+  for (const auto& [name, value] : metadata_) writes.Put(MetadataKey(name), value);
+  return rows;
+}
+
+// The tables that are keyed by the change: history, milestones and large values.
+void Batch::EncodeChanges(Rows& rows) const {
+  std::string row;
+  std::string bytes;
+  for (const Change& change : changes_) {
+    if (!change.in_history) continue;
+    const KeyRecord& record = *change.record;
+    row.clear();
+    bytes.clear();
+    AppendHistoryKey(row, record.mod, record.sub);
+    AppendHistoryRow(bytes,
+                     {.was_live = change.previous != nullptr,
+                      .is_live = !record.tombstone,
+                      .milestone = HasMilestone(change),
+                      .value_bytes = record.value_bytes(),
+                      .key = change.key->first,
+                      .previous = change.previous ? ViewOf(*change.previous) : RecordView{}});
+    rows.Put(row, bytes);
+  }
+  for (const Change& change : changes_) {
+    const KeyRecord& record = *change.record;
+    if (MUTANT("mvcc.milestone_not_written")) continue;
+    if (!change.in_history || !HasMilestone(change)) continue;
+    rows.Put(MilestoneKey(change.key->first, record.mod), EncodeMilestone(record.sub));
+  }
+  for (const Change& change : changes_) {
+    const KeyRecord& record = *change.record;
+    if (record.apart) rows.Put(ValueKey(record.mod, record.sub), record.value);
+  }
+  for (const Change& change : changes_) {
+    // Without a row in the history, no compaction would find the value that the change replaced.
+    if (change.in_history || change.previous == nullptr || !change.previous->apart) continue;
+    row = ValueKey(change.previous->mod, change.previous->sub);
+    rows.writes.Delete(row);
+    rows.Replace(row.size() + change.previous->apart.bytes);
+  }
+}
+
+}  // namespace kv

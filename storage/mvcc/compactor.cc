@@ -1,0 +1,104 @@
+// Deletes the history that no allowed read can see: all rows below the compacted revision. The rows
+// of the compacted revision itself stay, because a watch may still start there, but without the
+// versions of earlier revisions that they replaced. After the deletion of a large range, those are
+// most of the store.
+#include <algorithm>
+#include <utility>
+
+#include "base/mark.h"
+#include "base/status.h"
+#include "storage/disk/files.h"
+#include "storage/mvcc/mvcc.h"
+
+namespace kv {
+namespace {
+
+// The rows that a step deletes, and how many bytes that frees.
+struct Deletions {
+  WriteSet writes;
+  uint64_t freed = 0;
+
+  void Delete(std::string_view key, uint64_t value_bytes) {
+    writes.Delete(key);
+    freed += key.size() + value_bytes;
+  }
+  // Only the row of the change that replaced a version refers to its value.
+  void DeleteValueOf(const RecordView& replaced) {
+    if (!replaced.apart) return;
+    if (MUTANT("mvcc.compaction_leaves_values")) return;
+    Delete(ValueKey(replaced.mod, replaced.sub), replaced.apart.bytes);
+  }
+  // Keeps the row `history` without the value of the version that the change replaced.
+  void StripValue(const Cursor& history, HistoryRow row) {
+    DeleteValueOf(row.previous);
+    row.previous.value = {};
+    row.previous.apart = {};
+    std::string bytes;
+    AppendHistoryRow(bytes, row);
+    writes.Put(history.key(), bytes);
+    freed += history.value().size() - bytes.size();
+  }
+};
+
+}  // namespace
+
+absl::StatusOr<bool> Mvcc::CompactStep(size_t rows_max) {
+  const MutexLock cleaning(cleaning_mutex_);
+  Compaction compaction;
+  std::shared_ptr<const DatabaseView> data;
+  Revision compacted = -1;
+  {
+    const MutexLock lock(state_mutex_);
+    compaction = compaction_;
+    data = data_;
+    compacted = head_.compacted;
+  }
+  if (compaction.target <= compaction.finished) {
+    if (compacted <= compaction.finished) return false;
+    // The last compaction kept the history of its target revision. Delete it now.
+    compaction.next = {.revision = std::max(compaction.finished, Revision{0}), .sub = 0};
+    compaction.target = compacted;
+    if (MUTANT("mvcc.compaction_goes_too_far")) compaction.target = compacted + 2;
+  }
+
+  Deletions step;
+  size_t rows = 0;
+  const auto history = data->Scan(HistoryKey(compaction.next.revision, compaction.next.sub),
+                                  HistoryUpper(compaction.target));
+  for (; history->Valid() && rows < rows_max; history->Next(), ++rows) {
+    const std::optional<ChangeId> at = ParseHistoryKey(history->key());
+    const std::optional<HistoryRow> row = DecodeHistoryRow(history->value());
+    if (!at || !row) {
+      return DamagedStateError("has a malformed row in the history table");
+    }
+    if (at->revision < compaction.target) {
+      if (row->milestone) {
+        step.Delete(MilestoneKey(row->key, at->revision), EncodeMilestone(at->sub).size());
+      }
+      step.Delete(history->key(), history->value().size());
+      step.DeleteValueOf(row->previous);
+    } else if (row->was_live && row->previous.mod < compaction.target &&
+               row->previous.value_bytes() > 0) {
+      step.StripValue(*history, *row);
+    }
+    compaction.next = {.revision = at->revision, .sub = at->sub + 1};
+  }
+  RETURN_IF_ERROR(history->status());
+  if (!history->Valid()) compaction.finished = compaction.target;
+  step.writes.Put(MetadataKey(kCompactionRow), EncodeCompaction(compaction));
+
+  const MutexLock lock(write_mutex_);
+  const uint64_t row_bytes = row_bytes_ - step.freed;
+  step.writes.Put(MetadataKey(kSizeRow), EncodeU64(row_bytes));
+  RETURN_IF_ERROR(database_->Write(step.writes, Sync::kNo));
+  row_bytes_ = row_bytes;
+  deleted_bytes_ += step.freed;
+  // The old view would keep the deleted rows on disk.
+  std::shared_ptr<const DatabaseView> after = database_->View();
+  const MutexLock state_lock(state_mutex_);
+  data_.swap(after);
+  compaction_ = compaction;
+  return compaction.finished < head_.compacted;
+}
+
+}  // namespace kv

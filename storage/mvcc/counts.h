@@ -1,0 +1,112 @@
+// Counts live keys without scanning them all. The key space is divided into buckets of neighbouring
+// keys, and each bucket knows its number of keys. A count of a range adds up whole buckets, and
+// CountPart scans the at most two buckets that the range covers in part. The result is exact.
+//
+// Not thread-safe. Memory: one small map node for a few hundred keys.
+#pragma once
+
+#include <cstdint>
+#include <deque>
+#include <map>
+#include <optional>
+#include <set>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "base/mutex.h"
+#include "storage/db/database.h"
+#include "storage/mvcc/keys.h"
+
+namespace kv {
+
+class Counts {
+ public:
+  static constexpr int64_t kBucketKeysMax = 512;
+
+  // One empty bucket that covers all keys.
+  Counts();
+
+  int64_t keys() const { return keys_; }
+
+  // Returns false if a bucket would have fewer than zero keys: then these counts do not belong to
+  // these keys.
+  bool Add(std::string_view key, int64_t delta);
+
+  // A part of a bucket.
+  struct Part {
+    KeyRange range;
+    std::optional<KeyRange> rest;  // The rest of the bucket, if that is one range.
+    int64_t bucket_keys = 0;       // In the whole bucket.
+  };
+  struct Sum {
+    int64_t whole = 0;       // Keys in the buckets that lie within the range.
+    std::vector<Part> ends;  // At most two. See CountPart.
+  };
+  Sum SumOf(const KeyRange& range) const;
+
+  // Divides a range into at most `most` + 1 strata of similar size, for a stratified sample of its
+  // keys. A stratum ends where the next one begins.
+  struct Stratum {
+    std::string first;
+    int64_t keys = 0;  // A bucket that the range covers in part counts half.
+  };
+  std::vector<Stratum> Strata(const KeyRange& range, int64_t most) const;
+
+  // A bucket with more than kBucketKeysMax keys. Split moves its last `right` keys, which begin at
+  // `middle`, to a new bucket.
+  struct Oversized {
+    KeyRange range;
+    int64_t keys = 0;
+  };
+  std::optional<Oversized> FindOversized() const;
+  void Split(const std::string& first, std::string middle, int64_t right);
+
+  // Writes the buckets that changed since the last call, as rows of the bucket table.
+  void Persist(WriteSet& writes);
+  size_t dirty() const { return dirty_.size(); }
+  // Loads a row of the bucket table. Call it in the order of the rows. Returns false if the row is
+  // malformed.
+  bool Load(std::string_view row_key, std::string_view row_value);
+  // For a rebuild: first Forget every row of the old table, then Append all keys in ascending
+  // order.
+  void Forget(std::string_view row_key);
+  void Append(std::string_view key);
+
+ private:
+  using Buckets = std::map<std::string, int64_t, std::less<>>;
+  Buckets::iterator BucketOf(std::string_view key);
+  void MergeAround(Buckets::iterator bucket);
+
+  // First key of a bucket → its number of live keys. A bucket ends where the next one begins. The
+  // first bucket begins before every key, so the map is never empty.
+  Buckets buckets_;
+  int64_t keys_ = 0;
+  std::set<std::string> oversized_;
+  std::set<std::string> dirty_;  // First keys of buckets to write, or to delete if they are gone.
+};
+
+// The number of live keys in a part of a bucket. `data` must be as old as the counts. Scans the
+// part or the rest of the bucket, whichever has fewer keys.
+absl::StatusOr<int64_t> CountPart(const DatabaseView& data, const Counts::Part& part);
+
+// The latest counts at old revisions. Each page of a list asks for the number of keys in the rest
+// of its range, always at the same revision. From the count of an earlier page, that costs as much
+// as the keys in between, and not as much as all changes since the list began. Thread-safe.
+class PastCounts {
+ public:
+  struct Count {
+    Revision revision = 0;
+    KeyRange range;
+    int64_t keys = 0;
+  };
+  // Returns the count of the smallest range that contains `range` and has the same end.
+  std::optional<Count> Find(Revision revision, const KeyRange& range) const;
+  void Add(Count count);  // Forgets the oldest one, if there are many.
+
+ private:
+  mutable Mutex mutex_;
+  std::deque<Count> counts_ ABSL_GUARDED_BY(mutex_);
+};
+
+}  // namespace kv

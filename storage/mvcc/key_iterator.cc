@@ -1,0 +1,180 @@
+#include <algorithm>
+#include <iterator>
+#include <utility>
+
+#include "base/status.h"
+#include "storage/mvcc/mvcc.h"
+#include "storage/mvcc/past.h"
+#include "storage/mvcc/values.h"
+
+namespace kv {
+namespace {
+
+// To find an old version takes about as long as to pass this many rows.
+constexpr uint64_t kPastRows = 25;
+
+}  // namespace
+
+Walk::Walk(std::shared_ptr<const DatabaseView> view, KeyRange range, Direction direction,
+           Revision at, Revision head, const PendingKeys* pending)
+    : view_(std::move(view)), range_(std::move(range)), direction_(direction), at_(at) {
+  if (range_.empty()) return;
+  current_ = view_->NewCursor(CurrentLower(range_), CurrentUpper(range_));
+  if (at_ < head) {
+    milestones_ = view_->NewCursor(MilestoneLower(range_), MilestoneUpper(range_));
+  } else if (pending != nullptr) {
+    pending_begin_ = pending->lower_bound(range_.first);
+    pending_end_ = range_.unbounded() ? pending->end() : pending->lower_bound(range_.end);
+  }
+}
+
+bool Walk::Ahead(std::string_view a, std::string_view b) const {
+  return direction_ == Direction::kAscending ? a < b : a > b;
+}
+
+void Walk::Start() {
+  if (direction_ == Direction::kAscending) {
+    current_->Seek(CurrentLower(range_));
+    if (milestones_ != nullptr) milestones_->Seek(MilestoneLower(range_));
+  } else {
+    current_->SeekForPrev(CurrentUpper(range_));
+    if (milestones_ != nullptr) milestones_->SeekForPrev(MilestoneUpper(range_));
+  }
+  CheckError(*current_);
+  ReadMilestone();
+}
+
+// After an error a cursor looks as if it were at its end. Without this check the walk would go on
+// with the rows of the other cursor only.
+void Walk::CheckError(const Cursor& cursor) {
+  if (status_.ok() && !cursor.Valid()) status_ = cursor.status();
+}
+
+const PendingKeys::value_type* Walk::PendingKeyHere() const {
+  if (pending_begin_ == pending_end_) return nullptr;
+  return direction_ == Direction::kAscending ? &*pending_begin_ : &*std::prev(pending_end_);
+}
+
+void Walk::ReadMilestone() {
+  if (milestones_ == nullptr) return;
+  CheckError(*milestones_);
+  if (!milestones_->Valid()) return;
+  std::optional<MilestoneId> milestone = ParseMilestoneKey(milestones_->key());
+  if (!milestone) {
+    status_ = DamagedStateError("has a malformed key in the milestone table");
+    return;
+  }
+  milestone_ = *std::move(milestone);
+}
+
+bool Walk::Next() {
+  if (current_ == nullptr || !status_.ok()) return false;
+  if (started_) {
+    SkipKey();
+  } else {
+    started_ = true;
+    Start();
+  }
+  while (TakeRows(1)) {
+    const bool has_current = current_->Valid();
+    const bool has_milestone = milestones_ != nullptr && milestones_->Valid();
+    const PendingKeys::value_type* const pending = PendingKeyHere();
+    std::optional<std::string_view> next;
+    if (has_current) next = KeyOfCurrent(current_->key());
+    if (has_milestone && (!next || Ahead(milestone_.key, *next))) next = milestone_.key;
+    if (pending != nullptr && (!next || Ahead(pending->first, *next))) next = pending->first;
+    if (!next) return false;
+    key_.assign(*next);
+    const bool in_current = has_current && KeyOfCurrent(current_->key()) == key_;
+    const bool in_pending = pending != nullptr && pending->first == key_;
+    if (Resolve(in_current, in_pending ? &pending->second : nullptr)) return true;
+    SkipKey();
+  }
+  return false;
+}
+
+bool Walk::ReadValue() {
+  if (record_.has_value()) return true;
+  constexpr uint64_t kBytesPerRow = 256;
+  if (!TakeRows(record_.apart.bytes / kBytesPerRow)) return false;
+  absl::StatusOr<std::string> value = kv::ReadValue(*view_, record_);
+  if (!value.ok()) {
+    status_ = value.status();
+    return false;
+  }
+  value_ = *std::move(value);
+  record_.value = value_;
+  return true;
+}
+
+// Returns false after an error, too.
+bool Walk::TakeRows(uint64_t rows) {
+  if (rows_left_ == nullptr || !status_.ok()) return status_.ok();
+  *rows_left_ -= std::min(*rows_left_, rows);
+  if (*rows_left_ > 0) return true;
+  status_ = MakeStatus(absl::StatusCode::kResourceExhausted, "the read passes too many rows");
+  return false;
+}
+
+void Walk::SkipKey() {
+  const bool ascending = direction_ == Direction::kAscending;
+  if (current_->Valid() && KeyOfCurrent(current_->key()) == key_) {
+    ascending ? current_->Next() : current_->Prev();
+    CheckError(*current_);
+  }
+  if (milestones_ != nullptr && milestones_->Valid() && milestone_.key == key_) {
+    ascending ? milestones_->Next() : milestones_->Prev();
+    ReadMilestone();
+    // One step is cheap, but a key may have many milestones. A seek skips all of them.
+    if (milestones_->Valid() && milestone_.key == key_) {
+      if (ascending) {
+        milestones_->Seek(MilestonesEnd(key_));
+      } else {
+        milestones_->SeekForPrev(MilestoneLower({.first = key_, .end = {}}));
+      }
+      ReadMilestone();
+    }
+  }
+  if (const PendingKeys::value_type* const pending = PendingKeyHere();
+      pending != nullptr && pending->first == key_) {
+    ascending ? ++pending_begin_ : --pending_end_;
+  }
+}
+
+bool Walk::Resolve(bool in_current, const PendingKey* pending) {
+  if (pending != nullptr) {
+    for (auto at = pending->versions.rbegin(); at != pending->versions.rend(); ++at) {
+      const KeyRecord& version = **at;
+      if (version.mod > at_) continue;
+      record_ = ViewOf(version);
+      return !version.tombstone;
+    }
+  }
+  if (in_current) {
+    if (!DecodeKeyRecord(current_->value(), record_)) {
+      status_ = DamagedStateError("has a malformed row in the key table");
+      return false;
+    }
+    if (record_.mod <= at_) return true;
+    return ResolvePast(ChangeId{.revision = record_.mod, .sub = record_.sub});
+  }
+  if (milestones_ == nullptr) return false;
+  // The newest milestone of a key without a current record is its deletion. It comes first.
+  const bool gone = direction_ == Direction::kAscending && milestone_.revision <= at_;
+  return !gone && ResolvePast(std::nullopt);
+}
+
+bool Walk::ResolvePast(std::optional<ChangeId> latest) {
+  if (!TakeRows(kPastRows)) return false;
+  absl::StatusOr<KeyRecordPtr> found = ReadPast(*view_, key_, latest, at_);
+  if (!found.ok()) {
+    status_ = found.status();
+    return false;
+  }
+  past_ = *std::move(found);
+  if (past_ == nullptr) return false;
+  record_ = ViewOf(*past_);
+  return true;
+}
+
+}  // namespace kv

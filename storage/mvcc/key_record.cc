@@ -1,0 +1,164 @@
+#include "storage/mvcc/key_record.h"
+
+#include <bit>
+
+#include "storage/disk/files.h"
+
+namespace kv {
+namespace {
+
+constexpr uint8_t kWasLive = 1;
+constexpr uint8_t kIsLive = 2;
+constexpr uint8_t kMilestone = 4;
+
+size_t VarintBytes(uint64_t value) {
+  return (static_cast<size_t>(std::bit_width(value | 1)) + 6) / 7;
+}
+
+bool TakeVarint(std::string_view& bytes, uint64_t& value) {
+  value = 0;
+  for (int shift = 0; shift < 64; shift += 7) {
+    if (bytes.empty()) return false;
+    const auto byte = static_cast<unsigned char>(bytes.front());
+    bytes.remove_prefix(1);
+    value |= static_cast<uint64_t>(byte & 0x7f) << shift;
+    if ((byte & 0x80) == 0) return true;
+  }
+  return false;
+}
+
+bool TakeVarint(std::string_view& bytes, int64_t& value) {
+  uint64_t raw = 0;
+  if (!TakeVarint(bytes, raw)) return false;
+  value = static_cast<int64_t>(raw);
+  return true;
+}
+
+bool TakeVarint(std::string_view& bytes, uint32_t& value) {
+  uint64_t raw = 0;
+  if (!TakeVarint(bytes, raw) || raw > UINT32_MAX) return false;
+  value = static_cast<uint32_t>(raw);
+  return true;
+}
+
+template <typename To, typename From>
+VersionOf<To> Convert(const VersionOf<From>& from) {
+  return {.create = from.create,
+          .mod = from.mod,
+          .sub = from.sub,
+          .version = from.version,
+          .lease = from.lease,
+          .tombstone = from.tombstone,
+          .apart = from.apart,
+          .value = To(from.value)};
+}
+
+}  // namespace
+
+RecordView ViewOf(const KeyRecord& record) { return Convert<std::string_view>(record); }
+
+KeyRecordPtr CopyKeyRecord(const RecordView& view) {
+  return std::make_shared<const KeyRecord>(Convert<std::string>(view));
+}
+
+// A live version has at least the number 1. So a 0 in its place says that the value is apart.
+void AppendKeyRecord(std::string& out, const RecordView& record) {
+  PutVarint(out, static_cast<uint64_t>(record.mod));
+  PutVarint(out, record.sub);
+  PutVarint(out, static_cast<uint64_t>(record.create));
+  if (record.apart) PutVarint(out, 0);
+  PutVarint(out, static_cast<uint64_t>(record.version));
+  PutVarint(out, static_cast<uint64_t>(record.lease));
+  if (record.apart) {
+    PutVarint(out, record.apart.bytes);
+    PutVarint(out, record.apart.checksum);
+  } else {
+    out.append(record.value);
+  }
+}
+
+size_t EncodedBytes(const RecordView& record) {
+  const size_t value =
+      record.apart ? 1 + VarintBytes(record.apart.bytes) + VarintBytes(record.apart.checksum)
+                   : record.value.size();
+  return VarintBytes(static_cast<uint64_t>(record.mod)) + VarintBytes(record.sub) +
+         VarintBytes(static_cast<uint64_t>(record.create)) +
+         VarintBytes(static_cast<uint64_t>(record.version)) +
+         VarintBytes(static_cast<uint64_t>(record.lease)) + value;
+}
+
+bool DecodeKeyRecord(std::string_view bytes, RecordView& record) {
+  record = {};
+  if (!TakeVarint(bytes, record.mod) || !TakeVarint(bytes, record.sub) ||
+      !TakeVarint(bytes, record.create) || !TakeVarint(bytes, record.version)) {
+    return false;
+  }
+  const bool apart = record.version == 0;
+  if (apart && !TakeVarint(bytes, record.version)) return false;
+  if (!TakeVarint(bytes, record.lease)) return false;
+  if (!apart) {
+    record.value = bytes;
+    return true;
+  }
+  return TakeVarint(bytes, record.apart.bytes) && TakeVarint(bytes, record.apart.checksum) &&
+         bytes.empty() && record.apart.bytes > 0;
+}
+
+std::string EncodeLease(const Lease& lease) {
+  std::string out;
+  PutVarint(out, static_cast<uint64_t>(lease.ttl));
+  PutVarint(out, static_cast<uint64_t>(lease.remaining));
+  PutVarint(out, lease.granted);
+  return out;
+}
+
+std::optional<Lease> DecodeLease(int64_t id, std::string_view bytes) {
+  Lease lease{.id = id};
+  if (!TakeVarint(bytes, lease.ttl) || !TakeVarint(bytes, lease.remaining) ||
+      !TakeVarint(bytes, lease.granted)) {
+    return std::nullopt;
+  }
+  return lease;
+}
+
+void AppendHistoryRow(std::string& out, const HistoryRow& row) {
+  out.push_back(static_cast<char>((row.was_live ? kWasLive : 0) | (row.is_live ? kIsLive : 0) |
+                                  (row.milestone ? kMilestone : 0)));
+  PutVarint(out, row.value_bytes);
+  PutVarint(out, row.key.size());
+  out.append(row.key);
+  if (row.was_live) AppendKeyRecord(out, row.previous);
+}
+
+std::optional<HistoryRow> DecodeHistoryRow(std::string_view bytes) {
+  if (bytes.empty()) return std::nullopt;
+  const auto flags = static_cast<uint8_t>(bytes.front());
+  bytes.remove_prefix(1);
+  HistoryRow row;
+  row.was_live = (flags & kWasLive) != 0;
+  row.is_live = (flags & kIsLive) != 0;
+  row.milestone = (flags & kMilestone) != 0;
+  uint64_t key_bytes = 0;
+  if ((flags & ~(kWasLive | kIsLive | kMilestone)) != 0 || !TakeVarint(bytes, row.value_bytes) ||
+      !TakeVarint(bytes, key_bytes) || key_bytes > bytes.size()) {
+    return std::nullopt;
+  }
+  row.key = bytes.substr(0, key_bytes);
+  bytes.remove_prefix(key_bytes);
+  if (row.was_live ? !DecodeKeyRecord(bytes, row.previous) : !bytes.empty()) return std::nullopt;
+  return row;
+}
+
+std::string EncodeMilestone(uint32_t sub) {
+  std::string out;
+  PutVarint(out, sub);
+  return out;
+}
+
+std::optional<uint32_t> DecodeMilestone(std::string_view bytes) {
+  uint32_t sub = 0;
+  if (!TakeVarint(bytes, sub) || !bytes.empty()) return std::nullopt;
+  return sub;
+}
+
+}  // namespace kv

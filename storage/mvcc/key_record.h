@@ -1,0 +1,91 @@
+// One version of a key, and its encoding in the database. Value types. Format: storage/README.md,
+// "State machine tables".
+#pragma once
+
+#include <cstdint>
+#include <memory>
+#include <optional>
+#include <string>
+#include <string_view>
+
+#include "storage/mvcc/keys.h"
+
+namespace kv {
+
+// A value of at least this size is stored apart from the key: it has a row of its own in the table
+// `w`, and the record refers to it. So the value is not copied when its key changes, or when the
+// database merges its files.
+inline constexpr size_t kApartBytesMin = 1024;
+
+// Describes a record's value if that is stored apart; else all zero.
+struct ApartValue {
+  uint32_t bytes = 0;
+  uint32_t checksum = 0;  // CRC-32C.
+  explicit operator bool() const { return bytes > 0; }
+};
+
+// One version of a key: the result of a put or a delete.
+template <typename Value>
+struct VersionOf {
+  Revision create = 0;  // Revision of the put that created the key.
+  Revision mod = 0;     // Revision that wrote this version.
+  uint32_t sub = 0;     // Number of the change within that revision.
+  int64_t version = 0;  // Number of puts since the key was created; 0 in a tombstone.
+  int64_t lease = 0;    // Attached lease; 0: none.
+  bool tombstone = false;
+  ApartValue apart = {};
+  Value value = {};  // Empty if the value is stored apart and was not read.
+
+  uint64_t value_bytes() const { return apart ? apart.bytes : value.size(); }
+  bool has_value() const { return value.size() == value_bytes(); }
+};
+using KeyRecord = VersionOf<std::string>;
+using KeyRecordPtr = std::shared_ptr<const KeyRecord>;
+// The same without a copy of the value. Valid as long as the bytes that it was decoded from.
+using RecordView = VersionOf<std::string_view>;
+
+RecordView ViewOf(const KeyRecord& record);
+// Only for live versions. If the value is stored apart, the record has its size and checksum.
+void AppendKeyRecord(std::string& out, const RecordView& record);
+bool DecodeKeyRecord(std::string_view bytes, RecordView& record);  // False if malformed.
+KeyRecordPtr CopyKeyRecord(const RecordView& view);
+size_t EncodedBytes(const RecordView& record);  // As AppendKeyRecord writes it.
+
+// A row of the history: one change of one key, with the version that it replaced. No other row has
+// that version. The version that the change wrote is the `previous` of the key's next change, or
+// the key's current record. Valid as long as the bytes that it was decoded from.
+struct HistoryRow {
+  bool was_live = false;
+  bool is_live = false;
+  bool milestone = false;    // The change has a row in the milestone table.
+  uint64_t value_bytes = 0;  // Size of the new value; 0 unless is_live.
+  std::string_view key;
+  RecordView previous;  // Meaningful only if was_live.
+};
+// Tells which changes have a milestone (keys.h). It bounds the number of steps between two of them.
+inline constexpr int64_t kMilestoneVersions = 32;
+inline bool IsMilestone(const KeyRecord& record) {
+  return record.tombstone || record.version % kMilestoneVersions == 0;
+}
+std::string EncodeMilestone(uint32_t sub);
+std::optional<uint32_t> DecodeMilestone(std::string_view bytes);
+
+inline constexpr int64_t kLeaseTtlMax = 9'000'000'000;  // Seconds, as in etcd.
+// All leases are kept in memory, so their number is limited.
+inline constexpr size_t kLeasesMax = size_t{1} << 20;
+
+// A lease. When it ends, the keys that are attached to it are deleted.
+struct Lease {
+  int64_t id = 0;
+  int64_t ttl = 0;        // Granted time to live, in seconds.
+  int64_t remaining = 0;  // Seconds left at the latest checkpoint; 0: the whole TTL.
+  uint64_t granted = 0;   // Index of the log entry that granted it; unique among leases of one id.
+  friend bool operator==(const Lease&, const Lease&) = default;
+};
+std::string EncodeLease(const Lease& lease);  // Without the id.
+std::optional<Lease> DecodeLease(int64_t id, std::string_view bytes);
+
+void AppendHistoryRow(std::string& out, const HistoryRow& row);
+std::optional<HistoryRow> DecodeHistoryRow(std::string_view bytes);
+
+}  // namespace kv

@@ -1,0 +1,34 @@
+// Finds the first keys of a range in a database that may be damaged.
+//
+// A cursor merges all files, so one damaged block also hides the keys that other files have in its
+// range. This search reads each file by itself. It finds only names, also some of deleted keys. A
+// Get then returns the true value, or fails if that may be in the damaged block.
+#pragma once
+
+#include <cstddef>
+#include <set>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "absl/status/status.h"
+#include "storage/db/database.h"
+#include "storage/mvcc/keys.h"
+
+namespace kv {
+
+struct KeySearch {
+  // Adds a key. Returns false if the key is not in the range.
+  bool Add(std::string_view key);
+  // Adds the keys and gaps of the memtables and of all files. Unavailable: try again.
+  absl::Status AddFiles(rocksdb::DB& db, const rocksdb::ReadOptions& view);
+
+  // The search shortens the range to limit its work and memory. It never makes it empty.
+  KeyRange range;
+  std::set<std::string> keys = {};
+  // Further keys may exist in these ranges. Keys and gaps may lie beyond the shortened range.
+  std::vector<KeyRange> gaps = {};
+  size_t bytes = 0;  // The estimated memory of `keys`.
+};
+
+}  // namespace kv

@@ -1,0 +1,189 @@
+#include "storage/mvcc/keys.h"
+
+namespace kv {
+namespace {
+
+constexpr char kCurrentTable = 'k';
+constexpr char kMilestoneTable = 'v';
+constexpr char kHistoryTable = 'h';
+constexpr char kValueTable = 'w';
+constexpr char kMetadataTable = 'm';
+constexpr char kBucketTable = 'n';
+constexpr char kLeaseTable = 'l';
+constexpr char kAttachedTable = 'a';
+constexpr size_t kChangeKeyBytes = 13;  // Of the history and of the values.
+
+// In the milestone table a revision follows the key, so the key needs an end mark that keeps the
+// order. A zero byte is written as 00 ff, and 00 01 ends the key.
+constexpr char kZero = '\0';
+constexpr char kZeroEscaped = '\xff';
+constexpr char kEnd = '\x01';
+constexpr char kBehindEnd = '\x02';
+
+void AppendEscaped(std::string& out, std::string_view key) {
+  size_t at = 0;
+  for (size_t zero; (zero = key.find(kZero, at)) != std::string_view::npos; at = zero + 1) {
+    out.append(key.substr(at, zero + 1 - at));
+    out.push_back(kZeroEscaped);
+  }
+  out.append(key.substr(at));
+}
+
+// `more` is the number of bytes that the caller will append.
+std::string RowKey(char table, std::string_view key, size_t more = 0) {
+  std::string out;
+  out.reserve(1 + key.size() + more);
+  out.push_back(table);
+  out.append(key);
+  return out;
+}
+
+// The common prefix of the milestones of `key`, and of all keys that begin with it.
+std::string MilestonePrefix(std::string_view key) {
+  std::string out = RowKey(kMilestoneTable, {}, key.size() + 10);
+  AppendEscaped(out, key);
+  return out;
+}
+
+std::string AfterTable(char table) { return std::string(1, static_cast<char>(table + 1)); }
+
+std::optional<ChangeId> ParseChangeKey(char table, std::string_view bytes) {
+  if (bytes.size() != kChangeKeyBytes || bytes.front() != table) return std::nullopt;
+  return ChangeId{.revision = static_cast<Revision>(ReadBigEndian(bytes.substr(1, 8))),
+                  .sub = static_cast<uint32_t>(ReadBigEndian(bytes.substr(9, 4)))};
+}
+
+}  // namespace
+
+void AppendBigEndian(std::string& out, uint64_t value, int bytes) {
+  for (int shift = 8 * (bytes - 1); shift >= 0; shift -= 8) {
+    out.push_back(static_cast<char>((value >> shift) & 0xff));
+  }
+}
+
+uint64_t ReadBigEndian(std::string_view bytes) {
+  uint64_t value = 0;
+  for (const char byte : bytes) value = value << 8 | static_cast<unsigned char>(byte);
+  return value;
+}
+
+KeyRange KeyRange::FromRequest(std::string_view key, std::string_view range_end) {
+  KeyRange range{.first = std::string(key), .end = std::string(range_end)};
+  if (range_end.empty()) {
+    range.end.reserve(key.size() + 1);
+    range.end.assign(key);
+    range.end.push_back('\0');
+  } else if (range_end == std::string_view("\0", 1)) {
+    range.end.clear();
+  }
+  return range;
+}
+
+void AppendCurrentKey(std::string& out, std::string_view key) {
+  out.push_back(kCurrentTable);
+  out.append(key);
+}
+
+void AppendHistoryKey(std::string& out, Revision revision, uint32_t sub) {
+  out.push_back(kHistoryTable);
+  AppendBigEndian(out, static_cast<uint64_t>(revision), 8);
+  AppendBigEndian(out, sub, 4);
+}
+
+std::string ValueKey(Revision revision, uint32_t sub) {
+  std::string out = HistoryKey(revision, sub);  // The same change, in another table.
+  out.front() = kValueTable;
+  return out;
+}
+
+std::string CurrentKey(std::string_view key) { return RowKey(kCurrentTable, key); }
+
+std::string MilestoneKey(std::string_view key, Revision revision) {
+  std::string out = MilestonePrefix(key) + kZero + kEnd;
+  AppendBigEndian(out, ~static_cast<uint64_t>(revision), 8);
+  return out;
+}
+
+std::string HistoryKey(Revision revision, uint32_t sub) {
+  std::string out;
+  AppendHistoryKey(out, revision, sub);
+  return out;
+}
+
+std::string MetadataKey(std::string_view name) { return RowKey(kMetadataTable, name); }
+std::string BucketKey(std::string_view first) { return RowKey(kBucketTable, first); }
+
+std::string LeaseKey(int64_t lease) {
+  std::string out = RowKey(kLeaseTable, {}, 8);
+  AppendBigEndian(out, static_cast<uint64_t>(lease), 8);
+  return out;
+}
+
+std::string AttachedKey(int64_t lease, std::string_view key) {
+  std::string out = RowKey(kAttachedTable, {}, 8 + key.size());
+  AppendBigEndian(out, static_cast<uint64_t>(lease), 8);
+  out.append(key);
+  return out;
+}
+
+std::string CurrentLower(const KeyRange& range) { return CurrentKey(range.first); }
+std::string CurrentUpper(const KeyRange& range) {
+  return range.unbounded() ? AfterTable(kCurrentTable) : CurrentKey(range.end);
+}
+
+std::string MilestoneLower(const KeyRange& range) { return MilestonePrefix(range.first); }
+std::string MilestoneUpper(const KeyRange& range) {
+  return range.unbounded() ? AfterTable(kMilestoneTable) : MilestonePrefix(range.end);
+}
+std::string MilestonesEnd(std::string_view key) {
+  return MilestonePrefix(key) + kZero + kBehindEnd;
+}
+
+std::string HistoryLower(Revision first) { return HistoryKey(first, 0); }
+std::string HistoryUpper(Revision last) { return HistoryKey(last + 1, 0); }
+std::string ValueUpper() { return AfterTable(kValueTable); }
+std::string BucketLower() { return BucketKey({}); }
+std::string BucketUpper() { return AfterTable(kBucketTable); }
+
+std::string LeaseLower() { return std::string(1, kLeaseTable); }
+std::string LeaseUpper() { return AfterTable(kLeaseTable); }
+std::string AttachedUpper(int64_t lease) {
+  // -1 is the highest id in the order of the table.
+  return lease == -1 ? AfterTable(kAttachedTable)
+                     : AttachedKey(static_cast<int64_t>(static_cast<uint64_t>(lease) + 1), {});
+}
+
+std::string_view KeyOfCurrent(std::string_view bytes) { return bytes.substr(1); }
+
+std::optional<MilestoneId> ParseMilestoneKey(std::string_view bytes) {
+  if (bytes.size() < 11 || bytes.front() != kMilestoneTable) return std::nullopt;
+  MilestoneId version;
+  version.key.reserve(bytes.size());
+  const std::string_view tail = bytes.substr(bytes.size() - 8);
+  std::string_view escaped = bytes.substr(1, bytes.size() - 11);
+  if (bytes[bytes.size() - 10] != kZero || bytes[bytes.size() - 9] != kEnd) return std::nullopt;
+  for (size_t zero; (zero = escaped.find(kZero)) != std::string_view::npos;) {
+    if (zero + 1 >= escaped.size() || escaped[zero + 1] != kZeroEscaped) return std::nullopt;
+    version.key.append(escaped.substr(0, zero + 1));
+    escaped.remove_prefix(zero + 2);
+  }
+  version.key.append(escaped);
+  version.revision = static_cast<Revision>(~ReadBigEndian(tail));
+  return version;
+}
+
+std::optional<ChangeId> ParseHistoryKey(std::string_view bytes) {
+  return ParseChangeKey(kHistoryTable, bytes);
+}
+std::optional<ChangeId> ParseValueKey(std::string_view bytes) {
+  return ParseChangeKey(kValueTable, bytes);
+}
+
+std::optional<int64_t> ParseLeaseKey(std::string_view bytes) {
+  if (bytes.size() != 9 || bytes.front() != kLeaseTable) return std::nullopt;
+  return static_cast<int64_t>(ReadBigEndian(bytes.substr(1)));
+}
+
+std::string_view KeyOfAttached(std::string_view bytes) { return bytes.substr(9); }
+
+}  // namespace kv

@@ -1,0 +1,69 @@
+#include "storage/mvcc/lineage.h"
+
+#include <algorithm>
+
+#include "base/status.h"
+#include "storage/disk/files.h"
+#include "storage/mvcc/mvcc.h"
+
+namespace kv {
+
+absl::StatusOr<Lineage> Lineage::Read(const View& view) {
+  ASSIGN_OR_RETURN(const auto row, view.GetMetadata(kLineageRow));
+  Lineage lineage;
+  lineage.applied_ = view.head().applied;
+  lineage.digest_ = view.head().digest;
+  ByteReader reader(row ? std::string_view(*row) : "");
+  Landmark last;
+  while (reader.ok() && !reader.AtEnd()) {
+    last = {{.index = reader.U64(), .term = reader.U64()}, reader.U64(), reader.U8() != 0};
+    lineage.landmarks_.push_back(last);
+  }
+  const bool is_current =
+      last.is_command ? last.at.term == lineage.applied_.term : last.at == lineage.applied_;
+  if (!is_current) lineage.landmarks_.clear();
+  return lineage;
+}
+
+std::string Lineage::Encode() const {
+  std::string bytes;
+  for (const Landmark& one : landmarks_) {
+    for (const uint64_t number : {one.at.index, one.at.term, one.digest}) PutU64(bytes, number);
+    PutU8(bytes, one.is_command);
+  }
+  return bytes;
+}
+
+bool Lineage::Advance(const Entry& entry, uint64_t digest, bool force) {
+  constexpr size_t kLandmarksMax = 1024;
+  const bool is_landmark = force || entry.term != applied_.term ||
+                           (!landmarks_.empty() && !landmarks_.back().is_command);
+  applied_ = entry.position();
+  digest_ = digest;
+  if (!is_landmark) return false;
+  if (landmarks_.size() >= kLandmarksMax) landmarks_.erase(landmarks_.begin());
+  landmarks_.push_back({applied_, digest, entry.kind == EntryKind::kCommand});
+  return true;
+}
+
+const Lineage::Landmark* Lineage::Find(Index index) const {
+  const auto next = std::ranges::partition_point(
+      landmarks_, [index](const Landmark& one) { return one.at.index <= index; });
+  return next == landmarks_.begin() || index > applied_.index ? nullptr : &next[-1];
+}
+
+uint64_t Lineage::LandmarkAt(Index index) const { return Find(index) ? Find(index)->digest : 0; }
+
+Lineage::Match Lineage::Compare(const EntryClaim& claim) const {
+  const auto same_if = [](bool same) { return same ? Match::kSame : Match::kDiverged; };
+  if (claim.index > applied_.index) return Match::kNotAppliedYet;
+  if (claim.digest != 0 && claim.index == applied_.index) return same_if(claim.digest == digest_);
+  const Landmark* own = Find(claim.index);
+  if (own == nullptr) return Match::kUnknown;
+  if (claim.digest != 0 && claim.index == own->at.index)
+    return same_if(claim.digest == own->digest);
+  if (claim.term != 0 && claim.term != own->at.term) return Match::kDiverged;
+  return claim.landmark == 0 ? Match::kUnknown : same_if(claim.landmark == own->digest);
+}
+
+}  // namespace kv

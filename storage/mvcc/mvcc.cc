@@ -1,0 +1,478 @@
+#include "storage/mvcc/mvcc.h"
+
+#include <array>
+#include <cmath>
+#include <utility>
+
+#include "base/check.h"
+#include "base/mark.h"
+#include "base/status.h"
+#include "storage/disk/disk_error.h"
+#include "storage/disk/files.h"
+#include "storage/mvcc/live_bytes.h"
+#include "storage/mvcc/past.h"
+
+namespace kv {
+namespace {
+
+constexpr char kStateKind[] = "kvd state";
+constexpr std::string_view kFormatRow = "format";
+
+// After a crash, opening replays the history since the counts were last persisted. This limits its
+// length. A larger limit applies if persisting the counts would write many rows.
+constexpr size_t kChangesUnpersistedMin = 16384;
+
+bool IsLive(const KeyRecordPtr& record) { return record != nullptr && !record->tombstone; }
+
+}  // namespace
+
+absl::Status DamagedStateError(std::string_view what) {
+  return DiskError(MakeStatus(
+      absl::StatusCode::kDataLoss,
+      "the state database (member/state-* in the data directory) is damaged: it {}", what));
+}
+
+absl::Status CompactedError() {
+  return MakeStatus(absl::StatusCode::kOutOfRange,
+                    "etcdserver: mvcc: required revision has been compacted");
+}
+absl::Status FutureRevisionError() {
+  return MakeStatus(absl::StatusCode::kOutOfRange,
+                    "etcdserver: mvcc: required revision is a future revision");
+}
+
+std::string EncodeHead(const Head& head) {
+  std::string out;
+  out.reserve(7 * sizeof(uint64_t));
+  PutU64(out, head.applied.index);
+  PutU64(out, head.applied.term);
+  PutU64(out, static_cast<uint64_t>(head.revision));
+  PutU64(out, static_cast<uint64_t>(head.compacted));
+  PutU64(out, static_cast<uint64_t>(head.keys));
+  PutU64(out, head.digest);
+  if (head.time_ms != 0) PutU64(out, static_cast<uint64_t>(head.time_ms));
+  return out;
+}
+
+absl::StatusOr<Head> DecodeHead(std::string_view bytes) {
+  ByteReader reader(bytes);
+  Head head;
+  head.applied.index = reader.U64();
+  head.applied.term = reader.U64();
+  head.revision = static_cast<Revision>(reader.U64());
+  head.compacted = static_cast<Revision>(reader.U64());
+  head.keys = static_cast<int64_t>(reader.U64());
+  head.digest = reader.U64();
+  if (!reader.AtEnd()) head.time_ms = static_cast<int64_t>(reader.U64());
+  if (!reader.AtEnd() || head.revision < 1 || head.compacted > head.revision || head.keys < 0) {
+    return DamagedStateError("has a malformed head");
+  }
+  return head;
+}
+
+absl::StatusOr<Head> ReadHead(const DatabaseView& data) {
+  ASSIGN_OR_RETURN(const std::optional<std::string> head, data.Get(MetadataKey(kHeadRow)));
+  if (!head) return DamagedStateError("does not contain its applied position");
+  return DecodeHead(*head);
+}
+
+std::string Mvcc::EncodeCompaction(const Compaction& compaction) {
+  std::string out;
+  PutU64(out, static_cast<uint64_t>(compaction.finished));
+  PutU64(out, static_cast<uint64_t>(compaction.target));
+  PutU64(out, static_cast<uint64_t>(compaction.next.revision));
+  PutU32(out, compaction.next.sub);
+  return out;
+}
+
+absl::StatusOr<Mvcc::Compaction> Mvcc::DecodeCompaction(std::string_view bytes) {
+  ByteReader reader(bytes);
+  Compaction compaction;
+  compaction.finished = static_cast<Revision>(reader.U64());
+  compaction.target = static_cast<Revision>(reader.U64());
+  compaction.next.revision = static_cast<Revision>(reader.U64());
+  compaction.next.sub = reader.U32();
+  if (!reader.AtEnd()) return DamagedStateError("has a malformed compaction row");
+  return compaction;
+}
+
+absl::Status Mvcc::Create(Database& database, Position applied,
+                          const std::map<std::string, std::string, std::less<>>& metadata) {
+  WriteSet writes;
+  writes.Put(MetadataKey(kFormatRow), EncodeRecord({.kind = kStateKind}));
+  writes.Put(MetadataKey(kSizeRow), EncodeU64(0));
+  Head head;
+  head.applied = applied;
+  writes.Put(MetadataKey(kHeadRow), EncodeHead(head));
+  writes.Put(MetadataKey(kCompactionRow), EncodeCompaction({}));
+  for (const auto& [name, value] : metadata) writes.Put(MetadataKey(name), value);
+  RETURN_IF_ERROR(database.Write(writes, Sync::kNo));
+  return database.Flush();
+}
+
+absl::StatusOr<std::shared_ptr<Mvcc>> Mvcc::Open(std::shared_ptr<Database> database,
+                                                 const MvccOptions& options) {
+  Found found;
+  found.data = database->View();
+  ASSIGN_OR_RETURN(const std::optional<std::string> format,
+                   found.data->Get(MetadataKey(kFormatRow)));
+  if (!format) return DamagedStateError("is empty, or kvd did not write it");
+  RETURN_IF_ERROR(DecodeRecord(*format, kStateKind, "the state database").status());
+  ASSIGN_OR_RETURN(found.head, ReadHead(*found.data));
+  ASSIGN_OR_RETURN(const std::optional<std::string> compaction,
+                   found.data->Get(MetadataKey(kCompactionRow)));
+  if (!compaction) return DamagedStateError("does not contain its compacted position");
+  ASSIGN_OR_RETURN(found.compaction, DecodeCompaction(*compaction));
+  ASSIGN_OR_RETURN(const bool loaded, LoadCounts(found));
+  if (!loaded) RETURN_IF_ERROR(RebuildCounts(found));
+  ASSIGN_OR_RETURN(found.leases, ReadLeases(*found.data));
+  ASSIGN_OR_RETURN(const std::optional<std::string> size, found.data->Get(MetadataKey(kSizeRow)));
+  if (!size) return DamagedStateError("does not contain its size");
+  found.row_bytes = ByteReader(*size).U64();
+
+  // No make_shared: the constructor is private.
+  std::shared_ptr<Mvcc> store(new Mvcc(std::move(database), options, std::move(found)));
+  const MutexLock lock(store->write_mutex_);
+  RETURN_IF_ERROR(store->SplitOversized());
+  RETURN_IF_ERROR(store->PersistCounts());
+  return store;
+}
+
+Mvcc::Mvcc(std::shared_ptr<Database> database, const MvccOptions& options, Found found)
+    : database_(std::move(database)),
+      cache_bytes_(options.cache_bytes),
+      cache_(options.cache_bytes, options.cache_hash),
+      data_(std::move(found.data)),
+      head_(found.head),
+      counts_(std::move(found.counts)),
+      leases_(std::move(found.leases)),
+      compaction_(found.compaction),
+      revision_(found.head.revision),
+      row_bytes_(found.row_bytes),
+      lease_bytes_(kLeaseBytes * leases_.size()) {}
+
+// The persisted key counts may be older than the head, if the database flushed by itself before a
+// crash. The history between the two tells how each revision changed the counts.
+absl::StatusOr<bool> Mvcc::LoadCounts(Found& found) {
+  ASSIGN_OR_RETURN(const std::optional<std::string> row, found.data->Get(MetadataKey(kCountsRow)));
+  if (!row) return false;
+  ByteReader reader(*row);
+  const auto revision = static_cast<Revision>(reader.U64());
+  if (!reader.AtEnd() || revision > found.head.revision || revision < found.head.compacted) {
+    return false;
+  }
+  const auto rows = found.data->Scan(BucketLower(), BucketUpper());
+  for (; rows->Valid(); rows->Next()) {
+    if (!found.counts.Load(rows->key(), rows->value())) return false;
+  }
+  RETURN_IF_ERROR(rows->status());
+  bool fits = true;
+  const auto replay = [&](ChangeId, const HistoryRow& change) {
+    const int64_t delta = (change.is_live ? 1 : 0) - (change.was_live ? 1 : 0);
+    if (fits && delta != 0) fits = found.counts.Add(change.key, delta);
+  };
+  RETURN_IF_ERROR(VisitHistory(*found.data, revision + 1, found.head.revision, replay));
+  return fits && found.counts.keys() == found.head.keys;
+}
+
+absl::Status Mvcc::RebuildCounts(Found& found) {
+  Counts counts;
+  const auto rows = found.data->Scan(BucketLower(), BucketUpper());
+  for (; rows->Valid(); rows->Next()) counts.Forget(rows->key());
+  RETURN_IF_ERROR(rows->status());
+  const KeyRange all = KeyRange::Everything();
+  const auto keys = found.data->Scan(CurrentLower(all), CurrentUpper(all));
+  for (; keys->Valid(); keys->Next()) {
+    counts.Append(KeyOfCurrent(keys->key()));
+  }
+  RETURN_IF_ERROR(keys->status());
+  if (counts.keys() != found.head.keys) {
+    return DamagedStateError(
+        fmt::format("has {} keys, but its head says {}", counts.keys(), found.head.keys));
+  }
+  found.counts = std::move(counts);
+  return absl::OkStatus();
+}
+
+absl::StatusOr<std::map<int64_t, Lease>> Mvcc::ReadLeases(const DatabaseView& data) {
+  std::map<int64_t, Lease> leases;
+  const auto rows = data.Scan(LeaseLower(), LeaseUpper());
+  for (; rows->Valid(); rows->Next()) {
+    const std::optional<int64_t> id = ParseLeaseKey(rows->key());
+    std::optional<Lease> lease;
+    if (id) lease = DecodeLease(*id, rows->value());
+    if (!lease) return DamagedStateError("has a malformed lease");
+    leases.emplace(*id, *lease);
+  }
+  RETURN_IF_ERROR(rows->status());
+  return leases;
+}
+
+std::optional<Lease> Mvcc::FindLease(int64_t id) const {
+  const MutexLock lock(state_mutex_);
+  const auto at = leases_.find(id);
+  if (at == leases_.end()) return std::nullopt;
+  return at->second;
+}
+
+std::vector<Lease> Mvcc::Leases(int64_t from, size_t most) const {
+  std::vector<Lease> leases;
+  const MutexLock lock(state_mutex_);
+  leases.reserve(std::min(most, leases_.size()));
+  for (auto at = leases_.lower_bound(from); at != leases_.end() && leases.size() < most; ++at) {
+    leases.push_back(at->second);
+  }
+  return leases;
+}
+
+int64_t Mvcc::CountAtLeast(const KeyRange& range) const {
+  const MutexLock lock(state_mutex_);
+  return counts_.SumOf(range).whole;
+}
+
+absl::StatusOr<Footprint> Mvcc::Measure(const KeyRange& range) const {
+  constexpr int64_t kRowsMax = 1024;
+  constexpr int64_t kStrataMax = 64;
+  const View view = Latest(&range);
+  Footprint size;
+  ASSIGN_OR_RETURN(size.keys, view.Count(range));
+  size.estimated = size.keys > kRowsMax;
+  std::vector<Counts::Stratum> strata = {{range.first, size.keys}};
+  if (size.estimated) {
+    const MutexLock lock(state_mutex_);
+    strata = counts_.Strata(range, kStrataMax);
+  }
+  double keys = 0;
+  double bytes = 0;
+  for (size_t i = 0; i < strata.size(); ++i) {
+    const KeyRange part{strata[i].first, i + 1 < strata.size() ? strata[i + 1].first : range.end};
+    Walk walk = view.NewWalk(part, Direction::kAscending);
+    int64_t rows = 0;
+    uint64_t row_bytes = 0;
+    for (; rows < kRowsMax / std::ssize(strata) && walk.Next(); ++rows) {
+      row_bytes += walk.key().size() + walk.record().value_bytes();
+    }
+    RETURN_IF_ERROR(walk.status());
+    if (rows == 0) continue;
+    const auto weight = static_cast<double>(strata[i].keys);
+    keys += weight;
+    bytes += weight * static_cast<double>(row_bytes) / static_cast<double>(rows);
+  }
+  if (keys > 0)
+    size.bytes = static_cast<uint64_t>(std::round(bytes / keys * static_cast<double>(size.keys)));
+  return size;
+}
+
+size_t Mvcc::lease_count() const {
+  const MutexLock lock(state_mutex_);
+  return leases_.size();
+}
+
+Head Mvcc::head() const {
+  const MutexLock lock(state_mutex_);
+  return head_;
+}
+
+View Mvcc::Latest(const KeyRange* counted) const {
+  const MutexLock lock(state_mutex_);
+  View view(shared_from_this(), data_, head_, head_.revision);
+  if (counted != nullptr) {
+    view.prepared_ = View::PreparedCount{.range = *counted, .sum = counts_.SumOf(*counted)};
+  }
+  return view;
+}
+
+absl::StatusOr<View> Mvcc::At(Revision revision, const KeyRange* counted) const {
+  View view = Latest(counted);
+  if (revision <= 0 || revision == view.head_.revision) return view;
+  if (revision > view.head_.revision) return FutureRevisionError();
+  bool compacted = revision < view.head_.compacted;
+  if (MUTANT("mvcc.compacted_revision_is_read")) compacted = false;
+  if (compacted) {
+    MARK("mvcc.read_of_compacted_revision");
+    return CompactedError();
+  }
+  view.revision_ = revision;
+  return view;
+}
+
+std::optional<Mvcc::Current> Mvcc::FindCached(std::string_view key) const {
+  const Revision revision = revision_.load(std::memory_order_acquire);
+  // Commit updates the cache first and revision_ last. So an entry that is valid since `revision`
+  // or earlier is the state at `revision`. A newer entry belongs to a commit that is still being
+  // published; until then reads must use a view.
+  auto found = cache_.Find(key);
+  if (!found || found->since > revision) return std::nullopt;
+  return Current{.record = std::move(found->record), .revision = revision};
+}
+
+std::optional<Mvcc::Current> Mvcc::FindCurrent(std::string_view key) const {
+  if (std::optional<Current> known = FindCached(key)) return known;
+  const View view = Latest();
+  const absl::StatusOr<std::optional<std::string>> bytes =
+      MUTANT("work.raft_loop_reads_the_disk") ? view.data_->Get(CurrentKey(key))
+                                              : view.data_->GetFromMemory(CurrentKey(key));
+  if (!bytes.ok()) return std::nullopt;
+  Current current{.record = nullptr, .revision = view.revision()};
+  if (*bytes) {
+    RecordView record;
+    if (!DecodeKeyRecord(**bytes, record) || !record.has_value()) return std::nullopt;
+    current.record = CopyKeyRecord(record);
+  }
+  cache_.Offer(key, current.record, current.revision);
+  return current;
+}
+
+absl::StatusOr<Mvcc::Current> Mvcc::GetCurrent(std::string_view key) const {
+  if (std::optional<Current> known = FindCached(key)) return *std::move(known);
+  const View view = Latest();
+  ASSIGN_OR_RETURN(KeyRecordPtr record, view.Get(key));
+  return Current{.record = std::move(record), .revision = view.revision()};
+}
+
+absl::StatusOr<Head> Mvcc::DurableHead() const {
+  ASSIGN_OR_RETURN(const std::optional<std::string> head,
+                   database_->GetPersisted(MetadataKey(kHeadRow)));
+  if (!head) return DamagedStateError("has no durable head");
+  return DecodeHead(*head);
+}
+
+Revision Mvcc::compaction_finished() const {
+  const MutexLock lock(state_mutex_);
+  return compaction_.finished;
+}
+
+absl::Status Mvcc::Commit(Batch batch, Position applied, uint64_t digest) {
+  KV_CHECK(batch.sub_ == 0, "a command of the batch has no Finish");
+  batch.head_.applied = applied;
+  batch.head_.digest = digest;
+  auto [writes, grown, replaced] = batch.EncodeRows();
+  RETURN_IF_ERROR(batch.status());
+  bool with_head = true;
+  if (MUTANT("mvcc.head_written_late")) with_head = applied.index % 2 == 0;
+  if (with_head) writes.Put(MetadataKey(kHeadRow), EncodeHead(batch.head_));
+
+  const MutexLock lock(write_mutex_);
+  if (MUTANT("mvcc.head_written_apart")) {
+    WriteSet early;
+    early.Put(MetadataKey(kHeadRow), EncodeHead(batch.head_));
+    RETURN_IF_ERROR(database_->Write(early, Sync::kNo));
+  }
+  const uint64_t row_bytes = row_bytes_ + static_cast<uint64_t>(grown);
+  deleted_bytes_ += replaced;
+  writes.Put(MetadataKey(kSizeRow), EncodeU64(row_bytes));
+  RETURN_IF_ERROR(database_->Write(writes, Sync::kNo));
+  row_bytes_ = row_bytes;
+  const bool compacts = head().compacted != batch.head_.compacted;
+  Publish(batch);
+  changes_since_persisted_ += batch.changes_.size();
+  RETURN_IF_ERROR(SplitOversized());
+  // Invariant: the counts are persisted before the compactor deletes history that is needed to
+  // update older ones.
+  if (compacts) return PersistCounts();
+  if (changes_since_persisted_ < kChangesUnpersistedMin) return absl::OkStatus();
+  size_t rows = 0;
+  {
+    const MutexLock state_lock(state_mutex_);
+    rows = counts_.dirty();
+  }
+  return changes_since_persisted_ < 8 * rows ? absl::OkStatus() : PersistCounts();
+}
+
+void Mvcc::Publish(const Batch& batch) {
+  for (const auto& [key, pending] : batch.pending_) {
+    if (pending.versions.empty()) continue;
+    const KeyRecordPtr& last = pending.versions.back();
+    if (MUTANT("mvcc.cache_keeps_deleted") && last->tombstone) continue;
+    cache_.Set(key, last->tombstone ? nullptr : last, last->mod);
+  }
+  // The old view is released after the unlock, because that locks a mutex of the database.
+  std::shared_ptr<const DatabaseView> data = database_->View();
+  const MutexLock lock(state_mutex_);
+  data_.swap(data);
+  head_ = batch.head_;
+  for (const auto& [key, pending] : batch.pending_) {
+    if (pending.versions.empty()) continue;
+    const int64_t delta =
+        (IsLive(pending.versions.back()) ? 1 : 0) - (pending.base != nullptr ? 1 : 0);
+    if (delta != 0) KV_CHECK(counts_.Add(key, delta), "a bucket has a negative number of keys");
+  }
+  KV_CHECK(counts_.keys() == head_.keys, "the key counts do not match the head");
+  for (const auto& [id, lease] : batch.leases_) {
+    if (lease) {
+      leases_.insert_or_assign(id, *lease);
+    } else {
+      leases_.erase(id);
+    }
+  }
+  lease_bytes_ = kLeaseBytes * leases_.size();
+  revision_.store(head_.revision, std::memory_order_release);
+}
+
+// write_mutex_ is held, so the database does not change between the counts and the iteration.
+absl::Status Mvcc::SplitOversized() {
+  while (can_split_) {
+    std::optional<Counts::Oversized> bucket;
+    std::shared_ptr<const DatabaseView> data;
+    {
+      const MutexLock lock(state_mutex_);
+      bucket = counts_.FindOversized();
+      data = data_;
+    }
+    if (!bucket) return absl::OkStatus();
+    const int64_t left = bucket->keys / 2;
+    const auto keys = data->Scan(CurrentLower(bucket->range), CurrentUpper(bucket->range));
+    for (int64_t passed = 0; passed < left && keys->Valid(); ++passed) keys->Next();
+    // A large bucket only makes counting slow, so damage here need not stop the writes.
+    can_split_ = !absl::IsDataLoss(keys->status());
+    if (!can_split_) break;
+    RETURN_IF_ERROR(keys->status());
+    KV_CHECK(keys->Valid(), "a bucket has fewer keys than its count");
+    std::string middle(KeyOfCurrent(keys->key()));
+    const MutexLock lock(state_mutex_);
+    counts_.Split(bucket->range.first, std::move(middle), bucket->keys - left);
+  }
+  return absl::OkStatus();
+}
+
+absl::Status Mvcc::PersistCounts() {
+  changes_since_persisted_ = 0;
+  WriteSet writes;
+  {
+    const MutexLock lock(state_mutex_);
+    counts_.Persist(writes);
+    writes.Put(MetadataKey(kCountsRow), EncodeU64(static_cast<uint64_t>(head_.revision)));
+  }
+  return database_->Write(writes, Sync::kNo);
+}
+
+uint64_t Mvcc::data_bytes() const { return row_bytes_ + lease_bytes_; }
+
+DatabaseMemory Mvcc::Memory() const {
+  DatabaseMemory memory = database_->Memory();
+  memory.caches += cache_.bytes();
+  return memory;
+}
+
+void Mvcc::SetCacheSize(CacheSize size) {
+  database_->SetCacheSize(size);
+  cache_.SetLimit(CacheBytes(cache_bytes_, size));
+}
+
+absl::Status Mvcc::Flush() {
+  {
+    const MutexLock lock(write_mutex_);
+    if (changes_since_persisted_ > 0) RETURN_IF_ERROR(PersistCounts());
+  }
+  return database_->Flush();
+}
+
+absl::StatusOr<View> Mvcc::Checkpoint(const std::string& path) {
+  RETURN_IF_ERROR(Flush());
+  ASSIGN_OR_RETURN(std::shared_ptr<const DatabaseView> copy, database_->Checkpoint(path));
+  // The database may have flushed more by itself meanwhile, so read the position from the copy.
+  ASSIGN_OR_RETURN(const Head head, ReadHead(*copy));
+  return View(shared_from_this(), std::move(copy), head, head.revision);
+}
+
+}  // namespace kv

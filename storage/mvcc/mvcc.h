@@ -1,0 +1,495 @@
+// The versioned key-value map: every key at every revision that is not compacted, in one Database.
+//
+// Mvcc owns the database, the record cache and the key counts. Only one thread at a time, the apply
+// loop, writes commands with Batch and Commit. Any thread may read through a View, a consistent
+// read at one revision. Compaction and flushes may run on other threads, because Mvcc serializes
+// the writes to the database. Tables: storage/mvcc/keys.h. Format: storage/README.md, "State
+// machine tables".
+#pragma once
+
+#include <atomic>
+#include <cstdint>
+#include <functional>
+#include <map>
+#include <memory>
+#include <optional>
+#include <span>
+#include <string>
+#include <string_view>
+#include <utility>
+#include <vector>
+
+#include "absl/base/thread_annotations.h"
+#include "absl/status/status.h"
+#include "absl/status/statusor.h"
+#include "base/entry.h"
+#include "base/mutex.h"
+#include "storage/db/database.h"
+#include "storage/mvcc/counts.h"
+#include "storage/mvcc/key_record.h"
+#include "storage/mvcc/keys.h"
+#include "storage/mvcc/record_cache.h"
+#include "storage/mvcc/values.h"
+
+namespace kv {
+
+class Mvcc;
+
+// Errors for reads at a revision that is compacted or not reached yet.
+absl::Status CompactedError();
+absl::Status FutureRevisionError();
+
+// For damage of the state database. `what` continues the sentence "it …".
+absl::Status DamagedStateError(std::string_view what);
+
+// The position of the map. It is written in the same batch as the changes that led to it.
+struct Head {
+  Position applied;
+  Revision revision = 1;    // Of the last command that changed a key.
+  Revision compacted = -1;  // Reads below it are refused. -1: never compacted.
+  int64_t keys = 0;         // Number of live keys at `revision`.
+  uint64_t digest = 0;      // Checksum chain over all applied entries, computed by KvMachine.
+  int64_t time_ms = 0;      // Command.time_ms of the last command. 0: unknown.
+
+  friend bool operator==(const Head&, const Head&) = default;
+};
+// The metadata rows (keys.h) of Mvcc itself.
+inline constexpr std::string_view kHeadRow = "head";
+inline constexpr std::string_view kCountsRow = "counts";  // The revision of the persisted counts.
+inline constexpr std::string_view kCompactionRow = "compaction";
+inline constexpr std::string_view kSizeRow = "size";
+std::string EncodeHead(const Head& head);
+absl::StatusOr<Head> DecodeHead(std::string_view bytes);
+absl::StatusOr<Head> ReadHead(const DatabaseView& data);
+
+enum class Direction { kAscending, kDescending };
+
+// The changes of one key in the current batch. It has none if the key was only read.
+struct PendingKey {
+  KeyRecordPtr base;                   // The record in the database. Null: the key does not exist.
+  std::vector<KeyRecordPtr> versions;  // Versions written since, oldest first, with tombstones.
+};
+using PendingKeys = std::map<std::string, PendingKey, std::less<>>;
+
+// Iterates over the live keys of a range, in order. The cost depends on the keys passed, not on the
+// size of the range.
+class Walk {
+ public:
+  // Moves to the first or next key. Returns false at the end and after an error.
+  bool Next();
+  std::string_view key() const { return key_; }
+  const RecordView& record() const { return record_; }  // May lack a value that is stored apart.
+  bool ReadValue();  // Completes record() with its value. Returns false after an error.
+  const absl::Status& status() const { return status_; }
+
+ private:
+  friend class View;
+  friend class Batch;
+  // `view` shows the database at revision `head`; the walk returns the keys that were live at `at`.
+  // If `pending` is given, its changes are applied on top. It must outlive the walk.
+  Walk(std::shared_ptr<const DatabaseView> view, KeyRange range, Direction direction, Revision at,
+       Revision head, const PendingKeys* pending);
+
+  bool Ahead(std::string_view a, std::string_view b) const;  // Whether the walk meets a before b.
+  void CheckError(const Cursor& cursor);
+  void SkipKey();
+  void Start();
+  const PendingKeys::value_type* PendingKeyHere() const;
+  void ReadMilestone();
+  bool TakeRows(uint64_t rows);
+  bool Resolve(bool in_current, const PendingKey* pending);
+  bool ResolvePast(std::optional<ChangeId> latest);
+
+  std::shared_ptr<const DatabaseView> view_;
+  KeyRange range_;
+  Direction direction_;
+  Revision at_;
+
+  std::unique_ptr<Cursor> current_;
+  // Only for a revision below the head: finds the keys that were deleted since.
+  std::unique_ptr<Cursor> milestones_;
+  MilestoneId milestone_;          // The position of milestones_.
+  uint64_t* rows_left_ = nullptr;  // See Batch::LimitRows.
+  // The pending keys that are left. The walk takes them from the front, or from the back if
+  // descending.
+  PendingKeys::const_iterator pending_begin_;
+  PendingKeys::const_iterator pending_end_;
+
+  bool started_ = false;
+  std::string key_;
+  RecordView record_;
+  KeyRecordPtr past_;  // Owner of the data of record_, if that is an old version.
+  std::string value_;  // The value of record_, if ReadValue had to read it.
+  absl::Status status_;
+};
+
+// One change of a key, as watchers see it.
+struct KeyEvent {
+  std::string key;
+  KeyRecordPtr record;  // The new version; a tombstone for a deletion.
+  // The version before this revision. Null: the key did not exist, or that version is compacted.
+  // It may lack a large value if the revision replaced very many (kPreviousBytesMax in values.h).
+  KeyRecordPtr previous;
+};
+size_t BytesOf(const KeyEvent& event);  // Size of keys and values.
+
+// All changes of one revision, in order.
+struct RevisionEvents {
+  Revision revision = 0;
+  std::vector<KeyEvent> events;
+};
+
+struct KeySearch;
+
+// A consistent read of the map at one revision. Cheap to copy. May be used by any thread. It keeps
+// old files on the disk, so do not hold one for long.
+class View {
+ public:
+  Revision revision() const { return revision_; }  // The revision that it reads at.
+  const Head& head() const { return head_; }       // The newest state when the view was made.
+
+  // A view of the same moment at an earlier revision, which must not be compacted.
+  View AtRevision(Revision revision) const;
+  // The same view with a way to cancel long reads: `wanted` is called every few thousand rows. When
+  // it returns false, the read fails with Cancelled. An empty function never cancels.
+  View WithCancel(std::function<bool()> wanted) const;
+
+  absl::StatusOr<KeyRecordPtr> Get(std::string_view key) const;  // Null: the key does not exist.
+  // The view must outlive the walk.
+  Walk NewWalk(const KeyRange& range, Direction direction) const;
+  ValueReader NewValueReader(ValueReader::Visit visit) const;  // Likewise.
+  absl::StatusOr<int64_t> Count(const KeyRange& range) const;
+  // Finds the names of the first keys in `range`, even if files are damaged (key_search.h).
+  absl::StatusOr<KeySearch> SearchKeys(const KeyRange& range) const;
+
+  // Calls `visit` for the live keys that were attached to a lease when the view was made, in order.
+  // Stops at its first error, and returns that.
+  absl::Status VisitAttached(int64_t lease,
+                             const std::function<absl::Status(std::string_view key)>& visit) const;
+  // The first of them from `from` on, if there is one.
+  absl::StatusOr<std::optional<std::string>> FindAttached(int64_t lease,
+                                                          std::string_view from) const;
+
+  // The metadata row that a command wrote under this name (Batch::SetMetadata), when the view was
+  // made.
+  absl::StatusOr<std::optional<std::string>> GetMetadata(std::string_view name) const;
+
+  // The changes from revision `first` to the view's revision. Stops after whole revisions as soon
+  // as they have `events_max` events or `bytes_max` bytes; the last revision may go beyond the
+  // limits. Empty if there are no changes. Events outside `keys` count for `events_max`, but are
+  // left out, and their values are not read. So a revision in the result may have no events.
+  absl::StatusOr<std::vector<RevisionEvents>> History(
+      Revision first, size_t events_max, size_t bytes_max = SIZE_MAX,
+      const KeyRange& keys = KeyRange::Everything()) const;
+
+  // A hash of the keys at the view's revision. A compaction up to this revision does not change it.
+  // Reads the whole map.
+  absl::StatusOr<uint32_t> HashKeys() const;
+  // The same with all versions that can be read between the compacted revision and the view's. It
+  // is the same on every member, even if their compactions have deleted different amounts.
+  absl::StatusOr<uint32_t> Hash() const;
+  // The same with the leases, users and roles. Only for a view of the newest revision. Backups
+  // store this hash, so its definition must not change.
+  absl::StatusOr<uint32_t> HashState() const;
+
+ private:
+  friend class Mvcc;
+  View(std::shared_ptr<const Mvcc> store, std::shared_ptr<const DatabaseView> data, Head head,
+       Revision revision)
+      : store_(std::move(store)), data_(std::move(data)), head_(head), revision_(revision) {}
+
+  // Adds the new versions to events from the history. The last revision must be complete.
+  absl::Status FillNewRecords(std::vector<RevisionEvents>& revisions) const;
+  absl::StatusOr<int64_t> CountByIteration(const KeyRange& range, int64_t most = INT64_MAX) const;
+  absl::StatusOr<int64_t> CountAnew(const KeyRange& range) const;
+
+  // The part of a count that was taken from the key counts when the view was made.
+  struct PreparedCount {
+    KeyRange range;
+    Counts::Sum sum;
+  };
+
+  std::shared_ptr<const Mvcc> store_;
+  std::shared_ptr<const DatabaseView> data_;
+  Head head_;
+  Revision revision_;
+  std::optional<PreparedCount> prepared_;
+};
+
+// A run of commands. Each command reads the changes of those before it. Commit writes them all at
+// once. After a failed read, its results are wrong: status() has the error, and Commit refuses it.
+class Batch {
+ public:
+  explicit Batch(Mvcc& store);
+
+  const absl::Status& status() const { return status_; }
+  // Returns whether a read that the current command needs has succeeded. Otherwise the batch fails.
+  bool Require(const absl::Status& read) const {
+    status_.Update(read);
+    return read.ok();
+  }
+
+  Revision revision() const { return head_.revision; }  // Of the last command that changed a key.
+  Revision compacted() const { return head_.compacted; }
+  const Head& head() const { return head_; }
+  size_t changes() const { return changes_.size(); }  // Of keys, by all commands so far.
+  bool changed() const { return sub_ > 0; }  // Whether the current command has changed a key.
+  // Loads the records of these keys into the processor's cache, because the next commands use them.
+  void Prefetch(std::span<const std::string_view> keys) const;
+  // The revision at which the current command reads.
+  Revision read_revision() const { return head_.revision + (changed() ? 1 : 0); }
+  // The cost of the commands so far, in bytes: for each change its key, the new and the replaced
+  // value, and one KiB. The batch needs a few times as much memory until it is written. AddCost
+  // counts work that changes nothing.
+  uint64_t cost() const { return cost_; }
+  void AddCost(uint64_t bytes) { cost_ += bytes; }
+
+  // At read_revision(). Null: the key does not exist. The record may lack a value that is stored
+  // apart.
+  KeyRecordPtr Get(std::string_view key);
+  KeyRecordPtr WithValue(KeyRecordPtr record) const;  // Returns the record with its value.
+  Walk NewWalk(const KeyRange& range, Direction direction, Revision at) const;
+  int64_t Count(const KeyRange& range, Revision at) const;
+  // Limits the rows of the database that reads may pass from now on, also those of keys that are
+  // not live. A large value that a walk reads counts as many rows. When `*left` is 0, walks fail
+  // with ResourceExhausted, and counts are too small. Null: no limit.
+  void LimitRows(uint64_t* left) { rows_left_ = left; }
+
+  // A command that changes a key twice makes two events, as in etcd.
+  void Put(std::string_view key, std::string value, int64_t lease);
+  struct Deleted {
+    std::string key;
+    KeyRecordPtr record;  // The last version before the deletion. See Get.
+  };
+  // Returns the deleted keys in order. Their events have the same order.
+  std::vector<Deleted> DeleteRange(const KeyRange& range);
+  // Leases. Put and DeleteRange attach and detach keys themselves.
+  std::optional<Lease> FindLease(int64_t id) const;
+  size_t leases() const { return lease_count_; }
+  void SetLease(const Lease& lease);
+  void EraseLease(int64_t id);
+  // The first `max` live keys of a lease from `from` on, in order, at read_revision().
+  std::vector<std::string> Attached(int64_t lease, size_t max, std::string_view from = {}) const;
+
+  void SetCompacted(Revision revision) { head_.compacted = revision; }
+  void SetTime(int64_t time_ms) { head_.time_ms = time_ms; }
+  void SetMetadata(std::string_view name, std::string value);
+  bool changes_metadata() const { return !metadata_.empty(); }
+  // Ends the current command. If it changed a key, it gets one revision.
+  void Finish();
+
+  // For a state that is made from another store, instead of commands. Import writes a version as
+  // that store has recorded it: the record has its own revisions, `sub` and version number. The
+  // versions must come in their order, and a batch may end between any two. Those below compacted()
+  // leave no history. RaiseRevision passes over revisions without a change.
+  // `is_new` promises that the store never had the key, which saves a read.
+  void Import(std::string_view key, KeyRecord record, bool is_new);
+  void RaiseRevision(Revision revision);
+
+  // The changes of the finished commands. View::History returns the same after the commit.
+  absl::StatusOr<std::vector<RevisionEvents>> Events() const;
+
+ private:
+  friend class Mvcc;
+  struct Change {
+    const PendingKeys::value_type* key = nullptr;
+    KeyRecordPtr record;    // The new version; may be a tombstone.
+    KeyRecordPtr previous;  // The replaced version. Null: the key did not exist.
+    bool in_history = true;
+  };
+  bool HasMilestone(const Change& change) const;
+
+  struct Rows {
+    WriteSet writes;
+    int64_t grown = 0;      // The change of Mvcc::data_bytes.
+    uint64_t replaced = 0;  // Bytes of the rows that this batch overwrites or deletes.
+
+    void Put(std::string_view key, std::string_view value);
+    void Replace(size_t bytes);  // Counts a row of this size as gone.
+  };
+
+  KeyRecordPtr ReadBase(std::string_view key) const;
+  PendingKeys::value_type& PendingFor(std::string_view key);
+  void Delete(PendingKeys::value_type& key);
+  void Write(PendingKeys::value_type& key, std::shared_ptr<KeyRecord> record);
+  Rows EncodeRows() const;
+  void EncodeChanges(Rows& rows) const;
+
+  Mvcc& store_;
+  mutable absl::Status status_;
+  std::shared_ptr<const DatabaseView> base_;
+  Revision base_revision_ = 0;
+  Head head_;
+  uint32_t sub_ = 0;
+  uint64_t cost_ = 0;
+  uint64_t* rows_left_ = nullptr;
+  PendingKeys pending_;
+  std::vector<Change> changes_;
+  std::map<std::string, std::string, std::less<>> metadata_;
+  std::map<int64_t, std::optional<Lease>> leases_;  // Changed in this batch; nothing: erased.
+  size_t lease_count_ = 0;
+  // Keys that this batch attached to a lease. Later commands may have detached them again.
+  std::map<int64_t, std::vector<const PendingKeys::value_type*>> attached_;
+};
+
+// The size of a range of keys.
+struct Footprint {
+  int64_t keys = 0;        // Live keys. Exact.
+  uint64_t bytes = 0;      // Of these keys and their current values.
+  bool estimated = false;  // `bytes` comes from a sample.
+};
+
+struct MvccOptions {
+  size_t cache_bytes = size_t{32} << 20;
+  KeyedHash cache_hash = KeyedHash();  // With a random secret, because clients choose the keys.
+};
+
+class Mvcc : public std::enable_shared_from_this<Mvcc> {
+ public:
+  // Initializes an empty database with an empty map at position `applied`. Durable when it returns.
+  static absl::Status Create(Database& database, Position applied,
+                             const std::map<std::string, std::string, std::less<>>& metadata);
+  // Makes the state of one cluster the initial state of another one, whose log begins at `applied`.
+  // Keys and leases stay, `metadata` replaces the old rows, and the revision grows by `bump`. With
+  // `mark_compacted`, all older revisions read as compacted. Durable when it returns. After an
+  // error or a crash the database is unusable.
+  struct NewCluster {
+    Position applied;
+    uint64_t bump = 0;
+    bool mark_compacted = false;
+    std::map<std::string, std::string, std::less<>> metadata;
+  };
+  static absl::Status ConvertForNewCluster(Database& database, const NewCluster& cluster);
+  // Opens the map in `database`. Refuses a database that Create or Commit did not write, and a
+  // newer format.
+  static absl::StatusOr<std::shared_ptr<Mvcc>> Open(std::shared_ptr<Database> database,
+                                                    const MvccOptions& options);
+
+  // These functions may be called from any thread.
+  Head head() const;
+  // The newest state. If `counted` is given, the view can count that range without iterating over
+  // it.
+  View Latest(const KeyRange* counted = nullptr) const;
+  // A view at `revision`; 0 means the newest. Fails with CompactedError or FutureRevisionError.
+  absl::StatusOr<View> At(Revision revision, const KeyRange* counted = nullptr) const;
+  struct Current {
+    KeyRecordPtr record;    // Null: the key does not exist.
+    Revision revision = 0;  // The record is current at this revision.
+  };
+  absl::StatusOr<Current> GetCurrent(std::string_view key) const;
+  // The same from memory only: nothing if it is not there. Never waits for the disk.
+  std::optional<Current> FindCurrent(std::string_view key) const;
+  // The number of live keys in the range, or less by up to two buckets (Counts). Never waits for
+  // the disk.
+  int64_t CountAtLeast(const KeyRange& range) const;
+  // Reads a few thousand rows at most, however large the range is.
+  absl::StatusOr<Footprint> Measure(const KeyRange& range) const;
+  std::optional<Lease> FindLease(int64_t id) const;
+  // Ordered by id: the first `most`, from the id `from` on.
+  std::vector<Lease> Leases(int64_t from = INT64_MIN, size_t most = SIZE_MAX) const;
+  size_t lease_count() const;
+
+  absl::StatusOr<Head> DurableHead() const;  // The head that would remain after a power loss now.
+  absl::Status Flush();                      // Makes everything committed before durable.
+  // Copies the database to the new directory `path` and returns a view of the copy. It includes at
+  // least everything committed before. Commits continue meanwhile.
+  absl::StatusOr<View> Checkpoint(const std::string& path);
+  void CheckOriginals(const absl::Status& error) const { database_->CheckOriginals(error); }
+  // Bytes of all keys, with their values, old versions and leases. Members that are equally far
+  // with their compaction have the same number. The overhead of the database does not count.
+  uint64_t data_bytes() const;
+  const Database& database() const { return *database_; }  // For checks of its files.
+  uint64_t SizeOnDisk() const { return database_->SizeOnDisk(); }
+  uint64_t CompactionDebt() const { return database_->CompactionDebt(); }
+  DatabaseMemory Memory() const;      // With the record cache.
+  void SetCacheSize(CacheSize size);  // Of both caches.
+
+  // Deletes versions that no allowed read can see: a step of at most `rows_max` rows. Returns true
+  // if there is more to delete.
+  absl::StatusOr<bool> CompactStep(size_t rows_max);
+  Revision compaction_finished() const;  // Everything below it is deleted.
+  // Begins to free disk space if deleted data takes much of it. Call it about once a second. It may
+  // wait for a flush and for the compaction of one file per family. If the disk is short of space,
+  // it begins earlier and does more work to free the same.
+  enum class Space { kEnough, kShort };
+  absl::Status Reclaim(Space space);
+
+  // Only for the apply loop. Writes the batch together with `applied` and `digest`.
+  absl::Status Commit(Batch batch, Position applied, uint64_t digest);
+
+ private:
+  friend class Batch;
+  friend class View;
+  // The progress of compaction.
+  struct Compaction {
+    Revision finished = -1;
+    Revision target = -1;  // Of the current compaction; equal to `finished` if there is none.
+    ChangeId next;         // The first row of the history that is not processed yet.
+  };
+  static std::string EncodeCompaction(const Compaction& compaction);
+  static absl::StatusOr<Compaction> DecodeCompaction(std::string_view bytes);
+
+  // The content of the database when it was opened.
+  struct Found {
+    std::shared_ptr<const DatabaseView> data;
+    Head head;
+    Compaction compaction;
+    Counts counts;
+    std::map<int64_t, Lease> leases;
+    uint64_t row_bytes = 0;
+  };
+  Mvcc(std::shared_ptr<Database> database, const MvccOptions& options, Found found);
+  static absl::StatusOr<bool> LoadCounts(Found& found);
+  static absl::Status RebuildCounts(Found& found);
+  static absl::StatusOr<std::map<int64_t, Lease>> ReadLeases(const DatabaseView& data);
+  // Returns the number of bytes that it wrote; 0 if there is no value that is stored apart.
+  absl::StatusOr<uint64_t> MoveValues() ABSL_EXCLUSIVE_LOCKS_REQUIRED(cleaning_mutex_);
+  std::optional<Current> FindCached(std::string_view key) const;  // In the record cache.
+  void Publish(const Batch& batch);
+  absl::Status SplitOversized() ABSL_EXCLUSIVE_LOCKS_REQUIRED(write_mutex_);
+  absl::Status PersistCounts() ABSL_EXCLUSIVE_LOCKS_REQUIRED(write_mutex_);
+
+  // Constant after construction.
+  const std::shared_ptr<Database> database_;
+  const size_t cache_bytes_;
+  mutable RecordCache cache_;
+  mutable PastCounts past_counts_;
+
+  // Held during a step of a compaction or of Reclaim, also while it reads. Lock it before
+  // write_mutex_.
+  Mutex cleaning_mutex_;
+  // The levels of files that deletions pass on their way to what they delete. After a start there
+  // may be something left to do.
+  static constexpr int kReclaimLevels = 6;
+  int reclaims_left_ ABSL_GUARDED_BY(cleaning_mutex_) = kReclaimLevels;
+  bool merged_ ABSL_GUARDED_BY(cleaning_mutex_) = false;  // A round of merges has just ended.
+  // Whether Reclaim writes large values again: until enough space is free, or all were written.
+  bool moving_ ABSL_GUARDED_BY(cleaning_mutex_) = false;
+  bool may_move_ ABSL_GUARDED_BY(cleaning_mutex_) = true;  // Since then, more data was deleted.
+  ChangeId next_moved_ ABSL_GUARDED_BY(cleaning_mutex_);   // The next value to write again.
+  uint64_t moved_bytes_ ABSL_GUARDED_BY(cleaning_mutex_) =
+      0;  // Since the last merge was asked for.
+
+  // Held while the database and the values that must agree with it are written. Lock it before
+  // state_mutex_.
+  Mutex write_mutex_;
+  bool can_split_ ABSL_GUARDED_BY(write_mutex_) = true;  // False: SplitOversized has met damage.
+  size_t changes_since_persisted_ ABSL_GUARDED_BY(write_mutex_) = 0;
+  uint64_t deleted_bytes_ ABSL_GUARDED_BY(write_mutex_) = 0;  // Since Reclaim last looked.
+
+  // The values that readers copy. Invariant: data_, head_, counts_ and leases_ have the same
+  // position.
+  mutable Mutex state_mutex_;
+  std::shared_ptr<const DatabaseView> data_ ABSL_GUARDED_BY(state_mutex_);
+  Head head_ ABSL_GUARDED_BY(state_mutex_);
+  Counts counts_ ABSL_GUARDED_BY(state_mutex_);
+  std::map<int64_t, Lease> leases_ ABSL_GUARDED_BY(state_mutex_);
+  Compaction compaction_ ABSL_GUARDED_BY(state_mutex_);
+  std::atomic<Revision> revision_{0};  // Equal to head_.revision, for reads that need nothing else.
+  // data_bytes(): the rows of the tables k, h, v, w and a, written under write_mutex_; and the
+  // leases.
+  std::atomic<uint64_t> row_bytes_{0};
+  std::atomic<uint64_t> lease_bytes_{0};
+};
+
+}  // namespace kv

@@ -1,0 +1,43 @@
+// Turns the state of one cluster into the initial state of another one.
+#include "base/status.h"
+#include "storage/disk/files.h"
+#include "storage/mvcc/mvcc.h"
+
+namespace kv {
+
+absl::Status Mvcc::ConvertForNewCluster(Database& database, const NewCluster& cluster) {
+  const std::shared_ptr<const DatabaseView> data = database.View();
+  ASSIGN_OR_RETURN(Head head, ReadHead(*data));
+  const Revision before = head.revision;
+  head.applied = cluster.applied;
+  head.digest = 0;
+  head.time_ms = 0;  // The backup of the new cluster must not cover times of the old one.
+  head.revision += static_cast<Revision>(cluster.bump);
+  if (cluster.mark_compacted) head.compacted = head.revision;
+
+  constexpr size_t kWriteBytes = size_t{1} << 20;
+  WriteSet writes;
+  writes.Put(MetadataKey(kHeadRow), EncodeHead(head));
+  for (const auto& [name, value] : cluster.metadata) writes.Put(MetadataKey(name), value);
+  // The key counts belong to the last revision, whose number has changed. If they were older,
+  // opening the state would rebuild them.
+  ASSIGN_OR_RETURN(const std::optional<std::string> counts, data->Get(MetadataKey(kCountsRow)));
+  if (counts == EncodeU64(static_cast<uint64_t>(before))) {
+    writes.Put(MetadataKey(kCountsRow), EncodeU64(static_cast<uint64_t>(head.revision)));
+  }
+  // A lease is distinguished from an older one with the same id by the index of the entry that
+  // granted it. The new log starts with new indexes, so all leases get its first one, which never
+  // grants a lease.
+  ASSIGN_OR_RETURN(auto leases, ReadLeases(*data));
+  for (auto& [id, lease] : leases) {
+    lease.granted = cluster.applied.index;
+    writes.Put(LeaseKey(id), EncodeLease(lease));
+    if (writes.bytes() < kWriteBytes) continue;
+    RETURN_IF_ERROR(database.Write(writes, Sync::kNo));
+    writes.Clear();
+  }
+  if (!writes.empty()) RETURN_IF_ERROR(database.Write(writes, Sync::kNo));
+  return database.Flush();
+}
+
+}  // namespace kv

@@ -1,0 +1,229 @@
+#include "storage/mvcc/record_cache.h"
+
+#include <algorithm>
+#include <new>
+#include <string>
+#include <utility>
+
+#include "base/check.h"
+
+namespace kv {
+namespace {
+
+constexpr size_t kShards = 16;
+constexpr size_t kSlotsMin = 16;
+
+}  // namespace
+
+// The key and the encoded record follow the entry in memory.
+class RecordCache::Entry {
+ public:
+  static std::unique_ptr<Entry> Make(std::string_view key, KeyRecordPtr record, Revision since) {
+    thread_local std::string encoded;  // Keeps its memory from call to call.
+    encoded.clear();
+    if (record != nullptr && record->value_bytes() < kApartBytesMin) {
+      AppendKeyRecord(encoded, ViewOf(*record));
+      record = nullptr;
+    }
+    auto* const entry = ::new (::operator new(sizeof(Entry) + key.size() + encoded.size())) Entry;
+    entry->since_ = since;
+    entry->large_ = std::move(record);
+    entry->key_bytes_ = static_cast<uint32_t>(key.size());
+    entry->record_bytes_ = static_cast<uint32_t>(encoded.size());
+    std::ranges::copy(encoded, std::ranges::copy(key, reinterpret_cast<char*>(entry + 1)).out);
+    return std::unique_ptr<Entry>(entry);
+  }
+  // The default operator delete would pass sizeof(Entry) to the allocator, but the block is larger.
+  static void operator delete(void* entry) { ::operator delete(entry); }
+
+  std::string_view key() const { return {reinterpret_cast<const char*>(this + 1), key_bytes_}; }
+
+  Found Read() const {
+    if (record_bytes_ == 0) return {.record = large_, .since = since_};
+    RecordView record;
+    const std::string_view encoded(key().data() + key_bytes_, record_bytes_);
+    KV_CHECK(DecodeKeyRecord(encoded, record), "a cached record is malformed");
+    return {.record = CopyKeyRecord(record), .since = since_};
+  }
+
+  // The memory that the entry takes. On average, the table has three slots for each entry, and the
+  // allocator rounds a block up by an eighth.
+  size_t cost() const {
+    const size_t large = large_ == nullptr ? 0 : sizeof(KeyRecord) + large_->value.capacity();
+    return 3 * sizeof(Slot) + (sizeof(Entry) + key_bytes_ + record_bytes_ + large) * 9 / 8;
+  }
+
+ private:
+  Revision since_ = 0;
+  KeyRecordPtr large_;  // A record that is not copied into the entry.
+  uint32_t key_bytes_ = 0;
+  uint32_t record_bytes_ = 0;  // 0: the record is large, or the key does not exist.
+};
+
+RecordCache::RecordCache(size_t bytes_max, KeyedHash hash) : hash_(hash), shards_(kShards) {
+  for (Shard& shard : shards_) {
+    const MutexLock lock(shard.mutex);
+    shard.slots.resize(kSlotsMin);
+  }
+  SetLimit(bytes_max);
+}
+
+RecordCache::~RecordCache() = default;
+
+// The table within a shard uses the low bits of the hash.
+RecordCache::Shard& RecordCache::ShardOf(uint64_t hash) { return shards_[(hash >> 48) % kShards]; }
+const RecordCache::Shard& RecordCache::ShardOf(uint64_t hash) const {
+  return shards_[(hash >> 48) % kShards];
+}
+
+size_t RecordCache::PlaceOf(const Shard& shard, uint64_t hash, std::string_view key) {
+  const size_t mask = shard.slots.size() - 1;
+  for (size_t at = hash & mask;; at = (at + 1) & mask) {
+    const Slot& slot = shard.slots[at];
+    if (slot.entry == nullptr) return at;
+    if (slot.hash == static_cast<uint32_t>(hash) && slot.entry->key() == key) return at;
+  }
+}
+
+void RecordCache::Resize(Shard& shard, size_t slots) {
+  std::vector<Slot> before(slots);
+  before.swap(shard.slots);
+  const size_t mask = shard.slots.size() - 1;
+  for (Slot& slot : before) {
+    if (slot.entry == nullptr) continue;
+    size_t at = slot.hash & mask;
+    while (shard.slots[at].entry != nullptr) at = (at + 1) & mask;
+    shard.slots[at] = std::move(slot);
+  }
+}
+
+std::optional<RecordCache::Found> RecordCache::Find(std::string_view key) {
+  const uint64_t hash = hash_(key);
+  Shard& shard = ShardOf(hash);
+  const MutexLock lock(shard.mutex);
+  Slot& slot = shard.slots[PlaceOf(shard, hash, key)];
+  if (slot.entry == nullptr) return std::nullopt;
+  slot.used = true;
+  return slot.entry->Read();
+}
+
+// First the slots of all keys, then their entries, so that the memory accesses overlap.
+void RecordCache::Prefetch(std::span<const std::string_view> keys) const {
+  constexpr size_t kLine = 64;
+  constexpr size_t kEntryBytes = 6 * kLine;  // An estimate: the real size is in the entry.
+  std::vector<uint64_t> hashes(keys.size());
+  std::ranges::transform(keys, hashes.begin(), hash_);
+  for (const bool entries : {false, true}) {
+    for (const uint64_t hash : hashes) {
+      const Shard& shard = ShardOf(hash);
+      const MutexLock lock(shard.mutex);
+      const Slot& slot = shard.slots[hash & (shard.slots.size() - 1)];
+      if (!entries) {
+        __builtin_prefetch(&slot);
+      } else if (slot.entry != nullptr && slot.hash == static_cast<uint32_t>(hash)) {
+        const auto* const entry = reinterpret_cast<const char*>(slot.entry.get());
+        for (size_t at = 0; at < kEntryBytes; at += kLine) __builtin_prefetch(entry + at);
+      }
+    }
+  }
+}
+
+void RecordCache::Set(std::string_view key, KeyRecordPtr record, Revision since) {
+  const uint64_t hash = hash_(key);
+  Shard& shard = ShardOf(hash);
+  const MutexLock lock(shard.mutex);
+  shard.changed = since;
+  const size_t place = PlaceOf(shard, hash, key);
+  // A stream of large values or new keys that nobody reads would evict all other keys.
+  const bool on_demand = record != nullptr && (record->apart || record->version == 1);
+  if (on_demand && shard.slots[place].entry == nullptr) return;
+  Keep(shard, hash, place, Entry::Make(key, std::move(record), since), By::kWriter);
+}
+
+void RecordCache::Offer(std::string_view key, KeyRecordPtr record, Revision as_of, By by) {
+  const uint64_t hash = hash_(key);
+  const Revision since = record == nullptr ? as_of : record->mod;
+  std::unique_ptr<Entry> entry = Entry::Make(key, std::move(record), since);
+  Shard& shard = ShardOf(hash);
+  const MutexLock lock(shard.mutex);
+  // Hazard: the key may have been set and evicted since the view was made. Without this check the
+  // old record would come back.
+  if (shard.changed > as_of) return;
+  const size_t place = PlaceOf(shard, hash, key);
+  if (shard.slots[place].entry == nullptr) Keep(shard, hash, place, std::move(entry), by);
+}
+
+void RecordCache::Keep(Shard& shard, uint64_t hash, size_t place, std::unique_ptr<Entry> entry,
+                       By by) {
+  const size_t limit =
+      by == By::kReader ? shard.bytes_max : std::max(shard.bytes, shard.bytes_max / 2);
+  if (Slot& old = shard.slots[place]; old.entry != nullptr) {
+    const size_t bytes = shard.bytes - old.entry->cost() + entry->cost();
+    if (bytes <= limit) {
+      shard.bytes = bytes;
+      old.used = true;
+      old.entry = std::move(entry);
+      return;
+    }
+    Erase(shard, place);  // So that the evictions below cannot hit the new entry.
+  }
+  if (entry->cost() > limit) return;
+  while (shard.bytes + entry->cost() > limit) EvictOne(shard);
+  if (2 * ++shard.entries > shard.slots.size()) Resize(shard, 2 * shard.slots.size());
+  shard.bytes += entry->cost();
+  Slot& slot = shard.slots[PlaceOf(shard, hash, entry->key())];
+  slot = {.hash = static_cast<uint32_t>(hash), .used = true, .entry = std::move(entry)};
+}
+
+void RecordCache::EvictOne(Shard& shard) {
+  // The hand visits a few neighbours, and then jumps. If it moved along the table, the part ahead
+  // of it would become crowded, and lookups there slow. An odd factor reaches every group of slots.
+  constexpr size_t kNeighbours = 8;
+  constexpr size_t kJump = 0x9e3779b1;
+  while (true) {
+    const size_t step = shard.hand++;
+    const size_t at =
+        (step / kNeighbours * kJump * kNeighbours + step % kNeighbours) & (shard.slots.size() - 1);
+    Slot& slot = shard.slots[at];
+    if (slot.entry != nullptr && !std::exchange(slot.used, false)) return Erase(shard, at);
+  }
+}
+
+void RecordCache::Erase(Shard& shard, size_t place) {
+  shard.bytes -= shard.slots[place].entry->cost();
+  --shard.entries;
+  // Linear probing: close the gap. An entry moves into it, unless it would end up before its home
+  // slot.
+  const size_t mask = shard.slots.size() - 1;
+  size_t hole = place;
+  for (size_t at = (hole + 1) & mask; shard.slots[at].entry != nullptr; at = (at + 1) & mask) {
+    const size_t home = shard.slots[at].hash & mask;
+    if (((at - home) & mask) < ((at - hole) & mask)) continue;
+    shard.slots[hole] = std::move(shard.slots[at]);
+    hole = at;
+  }
+  shard.slots[hole] = {};
+  // Free slots take memory, and the hand has to pass them.
+  if (8 * shard.entries < shard.slots.size() && shard.slots.size() > kSlotsMin) {
+    Resize(shard, shard.slots.size() / 2);
+  }
+}
+
+void RecordCache::SetLimit(size_t bytes_max) {
+  for (Shard& shard : shards_) {
+    const MutexLock lock(shard.mutex);
+    shard.bytes_max = bytes_max / kShards;
+    while (shard.bytes > shard.bytes_max) EvictOne(shard);
+  }
+}
+
+size_t RecordCache::bytes() const {
+  size_t sum = 0;
+  for (const Shard& shard : shards_) {
+    const MutexLock lock(shard.mutex);
+    sum += shard.bytes;
+  }
+  return sum;
+}
+
+}  // namespace kv

@@ -1,0 +1,392 @@
+#include <atomic>
+#include <functional>
+#include <utility>
+
+#include "base/check.h"
+#include "base/status.h"
+#include "storage/disk/disk_error.h"
+#include "storage/disk/files.h"
+#include "storage/mvcc/key_search.h"
+#include "storage/mvcc/mvcc.h"
+#include "storage/mvcc/past.h"
+#include "storage/mvcc/users.h"
+#include "storage/mvcc/values.h"
+
+namespace kv {
+namespace {
+
+constexpr size_t kMovesBetweenChecks = 4096;
+constexpr size_t kBytesPerMove = 1024;  // To read these takes as long as a move.
+
+absl::Status MalformedRow(std::string_view table) {
+  return DamagedStateError(fmt::format("has a malformed row in the {} table", table));
+}
+
+// Asks now and then whether somebody still wants the result of a long read.
+class CancelCheck {
+ public:
+  explicit CancelCheck(std::function<bool()> wanted) : wanted_(std::move(wanted)) {}
+
+  void CountMoves(size_t moves) {
+    const size_t passed = moves_ += moves;
+    if (passed < kMovesBetweenChecks) return;
+    moves_ = 0;
+    if (!wanted_()) cancelled_ = true;
+  }
+  void CountBytes(size_t bytes) { moves_ += bytes / kBytesPerMove; }
+  bool cancelled() const { return cancelled_; }
+  static absl::Status Error() { return absl::CancelledError("the read was cancelled"); }
+
+ private:
+  const std::function<bool()> wanted_;
+  std::atomic<size_t> moves_ = 0;  // Since the last check.
+  std::atomic<bool> cancelled_ = false;
+};
+
+// A view that stops to answer after a cancellation.
+class CancellableView final : public DatabaseView {
+ public:
+  CancellableView(std::shared_ptr<const DatabaseView> data, std::function<bool()> wanted)
+      : data_(std::move(data)), check_(std::make_shared<CancelCheck>(std::move(wanted))) {}
+
+  absl::StatusOr<std::optional<std::string>> Get(std::string_view key) const override {
+    absl::StatusOr<std::optional<std::string>> value = data_->Get(key);
+    if (value.ok() && *value) check_->CountBytes((*value)->size());
+    check_->CountMoves(1);
+    if (check_->cancelled()) return CancelCheck::Error();
+    return value;
+  }
+  absl::Status GetMany(std::span<const std::string> keys, VisitRow visit) const override {
+    return data_->GetMany(keys, [&](std::optional<std::string_view> value) {
+      if (value) check_->CountBytes(value->size());
+      check_->CountMoves(1);
+      return check_->cancelled() ? CancelCheck::Error() : visit(value);
+    });
+  }
+  std::unique_ptr<Cursor> NewCursor(std::string_view lower, std::string_view upper) const override {
+    return std::make_unique<CancellableCursor>(data_->NewCursor(lower, upper), check_);
+  }
+  absl::Status WithRocks(const ReadRocks& read) const override { return data_->WithRocks(read); }
+
+ private:
+  class CancellableCursor final : public Cursor {
+   public:
+    CancellableCursor(std::unique_ptr<Cursor> rows, std::shared_ptr<CancelCheck> check)
+        : rows_(std::move(rows)), check_(std::move(check)) {}
+
+    void Seek(std::string_view key) override {
+      rows_->Seek(key);
+      check_->CountMoves(1);
+    }
+    void SeekForPrev(std::string_view key) override {
+      rows_->SeekForPrev(key);
+      check_->CountMoves(1);
+    }
+    void Next() override {
+      rows_->Next();
+      check_->CountMoves(1);
+    }
+    void Prev() override {
+      rows_->Prev();
+      check_->CountMoves(1);
+    }
+    bool Valid() const override { return !check_->cancelled() && rows_->Valid(); }
+    std::string_view key() const override { return rows_->key(); }
+    std::string_view value() const override {
+      const std::string_view value = rows_->value();
+      check_->CountBytes(value.size());
+      return value;
+    }
+    absl::Status status() const override {
+      return check_->cancelled() ? CancelCheck::Error() : rows_->status();
+    }
+
+   private:
+    const std::unique_ptr<Cursor> rows_;
+    const std::shared_ptr<CancelCheck> check_;
+  };
+
+  const std::shared_ptr<const DatabaseView> data_;
+  const std::shared_ptr<CancelCheck> check_;
+};
+
+// A checksum over versions of keys, in the order that they are added.
+class VersionHash {
+ public:
+  explicit VersionHash(uint32_t begin = 0) : value_(begin) {}
+  void Add(std::string_view key, const RecordView& record) {
+    frame_.clear();
+    PutBytes(frame_, key);
+    AppendKeyRecord(frame_, record);
+    value_ = Crc32c(frame_, value_);
+  }
+  uint32_t value() const { return value_; }
+
+ private:
+  uint32_t value_;
+  std::string frame_;
+};
+
+absl::StatusOr<KeyRecordPtr> ReadRecord(const DatabaseView& data, const std::string& row) {
+  ASSIGN_OR_RETURN(const std::optional<std::string> bytes, data.Get(row));
+  if (!bytes) return nullptr;
+  RecordView record;
+  if (!DecodeKeyRecord(*bytes, record)) return MalformedRow("key");
+  return CopyKeyRecord(record);
+}
+
+}  // namespace
+
+View View::AtRevision(Revision revision) const {
+  KV_CHECK(revision <= revision_ && revision >= head_.compacted,
+           "the view cannot read the revision");
+  if (revision == revision_) return *this;
+  return View(store_, data_, head_, revision);
+}
+
+View View::WithCancel(std::function<bool()> wanted) const {
+  View view = *this;
+  if (wanted) view.data_ = std::make_shared<CancellableView>(data_, std::move(wanted));
+  return view;
+}
+
+absl::StatusOr<KeyRecordPtr> View::Get(std::string_view key) const {
+  // A cached record is valid for every revision since `since`.
+  if (auto found = store_->cache_.Find(key); found && found->since <= revision_) {
+    return std::move(found->record);
+  }
+  ASSIGN_OR_RETURN(KeyRecordPtr record, ReadRecord(*data_, CurrentKey(key)));
+  if (revision_ < head_.revision && (record == nullptr || record->mod > revision_)) {
+    std::optional<ChangeId> latest;
+    if (record != nullptr) latest = {.revision = record->mod, .sub = record->sub};
+    ASSIGN_OR_RETURN(record, ReadPast(*data_, key, latest, revision_));
+  }
+  ASSIGN_OR_RETURN(record, WithValue(*data_, std::move(record)));
+  if (revision_ == head_.revision) store_->cache_.Offer(key, record, revision_);
+  return record;
+}
+
+absl::StatusOr<std::optional<std::string>> View::GetMetadata(std::string_view name) const {
+  return data_->Get(MetadataKey(name));
+}
+
+Walk View::NewWalk(const KeyRange& range, Direction direction) const {
+  return Walk(data_, range, direction, revision_, head_.revision, nullptr);
+}
+
+ValueReader View::NewValueReader(ValueReader::Visit visit) const {
+  return ValueReader(*data_, std::move(visit));
+}
+
+// Stops counting at `most`.
+absl::StatusOr<int64_t> View::CountByIteration(const KeyRange& range, int64_t most) const {
+  int64_t count = 0;
+  if (range.empty()) return count;
+  if (revision_ == head_.revision) {
+    // Every row of this table is a live key, so there is no need to decode them.
+    const auto keys = data_->Scan(CurrentLower(range), CurrentUpper(range));
+    for (; count < most && keys->Valid(); keys->Next()) ++count;
+    RETURN_IF_ERROR(keys->status());
+    return count;
+  }
+  Walk walk = NewWalk(range, Direction::kAscending);
+  while (count < most && walk.Next()) ++count;
+  RETURN_IF_ERROR(walk.status());
+  return count;
+}
+
+absl::StatusOr<int64_t> View::Count(const KeyRange& range) const {
+  const int64_t changes = head_.revision - revision_;
+  if (changes == 0 || range.empty()) return CountAnew(range);
+  std::optional<int64_t> keys;
+  if (const std::optional<PastCounts::Count> known = store_->past_counts_.Find(revision_, range)) {
+    if (known->range == range) return known->keys;
+    ASSIGN_OR_RETURN(const int64_t passed,
+                     CountByIteration({known->range.first, range.first}, /*most=*/changes));
+    if (passed < changes) keys = known->keys - passed;
+  }
+  if (!keys) {
+    ASSIGN_OR_RETURN(keys, CountAnew(range));
+  }
+  store_->past_counts_.Add({.revision = revision_, .range = range, .keys = *keys});
+  return *keys;
+}
+
+absl::StatusOr<int64_t> View::CountAnew(const KeyRange& range) const {
+  // Iterate if there are no key counts for the range, or if there are more changes since the view's
+  // revision than keys in the range.
+  if (!prepared_ || prepared_->range != range ||
+      head_.revision - revision_ > prepared_->sum.whole) {
+    return CountByIteration(range);
+  }
+  int64_t count = prepared_->sum.whole;
+  for (const Counts::Part& end : prepared_->sum.ends) {
+    ASSIGN_OR_RETURN(const int64_t counted, CountPart(*data_, end));
+    count += counted;
+  }
+  if (revision_ == head_.revision) return count;
+  // Start from the current count and undo the changes since the view's revision.
+  const auto undo = [&](ChangeId, const HistoryRow& row) {
+    if (row.is_live != row.was_live && range.Contains(row.key)) count -= row.is_live ? 1 : -1;
+  };
+  RETURN_IF_ERROR(VisitHistory(*data_, revision_ + 1, head_.revision, undo));
+  return count;
+}
+
+absl::StatusOr<KeySearch> View::SearchKeys(const KeyRange& range) const {
+  KeySearch search{.range = range};
+  if (range.empty()) return search;
+  const auto rows = data_->Scan(CurrentLower(range), CurrentUpper(range));
+  while (rows->Valid() && search.Add(KeyOfCurrent(rows->key()))) rows->Next();
+  RETURN_IF_ERROR(IsDiskError(rows->status())
+                      ? data_->WithRocks(std::bind_front(&KeySearch::AddFiles, &search))
+                      : rows->status());
+  if (revision_ == head_.revision) return search;
+  // The history has the keys that were deleted after the view's revision.
+  const auto add = [&search](ChangeId, const HistoryRow& row) { search.Add(row.key); };
+  const absl::Status history = VisitHistory(*data_, revision_ + 1, head_.revision, add);
+  if (!IsDiskError(history)) RETURN_IF_ERROR(history);
+  if (!history.ok()) search.gaps.push_back(range);
+  return search;
+}
+
+absl::Status View::VisitAttached(
+    int64_t lease, const std::function<absl::Status(std::string_view key)>& visit) const {
+  const auto rows = data_->Scan(AttachedKey(lease, {}), AttachedUpper(lease));
+  for (; rows->Valid(); rows->Next()) {
+    RETURN_IF_ERROR(visit(KeyOfAttached(rows->key())));
+  }
+  return rows->status();
+}
+
+absl::StatusOr<std::optional<std::string>> View::FindAttached(int64_t lease,
+                                                              std::string_view from) const {
+  const auto rows = data_->Scan(AttachedKey(lease, from), AttachedUpper(lease));
+  if (rows->Valid()) return std::string(KeyOfAttached(rows->key()));
+  RETURN_IF_ERROR(rows->status());
+  return std::nullopt;
+}
+
+size_t BytesOf(const KeyEvent& event) {
+  size_t bytes = event.key.size();
+  if (event.record != nullptr) bytes += event.record->value.size();
+  if (event.previous != nullptr) bytes += event.previous->value.size();
+  return bytes;
+}
+
+absl::StatusOr<std::vector<RevisionEvents>> View::History(Revision first, size_t events_max,
+                                                          size_t bytes_max,
+                                                          const KeyRange& keys) const {
+  if (first < head_.compacted) return CompactedError();
+  std::vector<RevisionEvents> revisions;
+  size_t events = 0;
+  size_t bytes = 0;
+  uint64_t previous_bytes = 0;
+  const auto cursor = data_->Scan(HistoryLower(first), HistoryUpper(revision_));
+  for (; cursor->Valid(); cursor->Next()) {
+    const std::optional<ChangeId> at = ParseHistoryKey(cursor->key());
+    const std::optional<HistoryRow> row = DecodeHistoryRow(cursor->value());
+    if (!at || !row) return MalformedRow("history");
+    if (revisions.empty() || revisions.back().revision != at->revision) {
+      if ((events >= events_max || bytes >= bytes_max) && !revisions.empty()) break;
+      revisions.push_back({.revision = at->revision, .events = {}});
+      previous_bytes = 0;
+    }
+    ++events;
+    if (!keys.Contains(row->key)) {
+      bytes += row->key.size();
+      continue;
+    }
+    KeyEvent event{.key = std::string(row->key), .record = nullptr, .previous = nullptr};
+    if (!row->is_live) {
+      auto tombstone = std::make_shared<KeyRecord>();
+      tombstone->mod = at->revision;
+      tombstone->sub = at->sub;
+      tombstone->tombstone = true;
+      event.record = std::move(tombstone);
+    }
+    if (row->was_live && at->revision > head_.compacted) {
+      ASSIGN_OR_RETURN(event.previous,
+                       WithPreviousValue(*data_, CopyKeyRecord(row->previous), previous_bytes));
+    }
+    bytes += BytesOf(event) + row->value_bytes;
+    revisions.back().events.push_back(std::move(event));
+  }
+  RETURN_IF_ERROR(cursor->status());
+  if (!revisions.empty()) RETURN_IF_ERROR(FillNewRecords(revisions));
+  return revisions;
+}
+
+// The version that a change wrote is the one that the key's next change replaced, or else the key's
+// last one. So go through the events backwards.
+absl::Status View::FillNewRecords(std::vector<RevisionEvents>& revisions) const {
+  const View end = AtRevision(revisions.back().revision);
+  struct Later {
+    KeyRecordPtr replaced;      // By the key's change after the current one.
+    KeyEvent* event = nullptr;  // The last change of the key in the latest revision seen.
+  };
+  std::map<std::string_view, Later> keys;
+  for (auto revision = revisions.rbegin(); revision != revisions.rend(); ++revision) {
+    for (auto event = revision->events.rbegin(); event != revision->events.rend(); ++event) {
+      const auto [key, last] = keys.try_emplace(event->key);
+      Later& later = key->second;
+      const bool again = !last && later.event->record->mod == revision->revision;
+      if (again && revision->revision == head_.compacted) {
+        event->record = nullptr;  // Compacted, as in etcd.
+        continue;
+      }
+      if (event->record == nullptr) {
+        if (last) {
+          ASSIGN_OR_RETURN(event->record, end.Get(event->key));
+        } else {
+          ASSIGN_OR_RETURN(event->record, WithValue(*data_, later.replaced));
+        }
+        if (event->record == nullptr || event->record->mod != revision->revision) {
+          return MalformedRow("history");
+        }
+      }
+      later.replaced = event->previous;
+      if (!again) {
+        later.event = &*event;
+      } else if (later.event->record->tombstone) {
+        // It replaced a version of its own revision.
+        later.event->previous = event->previous;
+      }
+    }
+  }
+  std::erase_if(revisions.front().events,
+                [](const KeyEvent& event) { return event.record == nullptr; });
+  return absl::OkStatus();
+}
+
+absl::StatusOr<uint32_t> View::HashKeys() const {
+  VersionHash hash;
+  Walk walk = NewWalk(KeyRange::Everything(), Direction::kAscending);
+  while (walk.Next()) hash.Add(walk.key(), walk.record());
+  RETURN_IF_ERROR(walk.status());
+  return hash.value();
+}
+
+// Adds the versions that were replaced since the compacted revision, and deletions.
+absl::StatusOr<uint32_t> View::Hash() const {
+  ASSIGN_OR_RETURN(const uint32_t keys, HashKeys());
+  VersionHash hash(keys);
+  const auto add = [&hash](ChangeId at, const HistoryRow& row) {
+    if (row.was_live) hash.Add(row.key, row.previous);
+    if (!row.is_live) hash.Add(row.key, {.mod = at.revision, .sub = at.sub, .value = {}});
+  };
+  RETURN_IF_ERROR(VisitHistory(*data_, head_.compacted + 1, revision_, add));
+  return hash.value();
+}
+
+absl::StatusOr<uint32_t> View::HashState() const {
+  ASSIGN_OR_RETURN(uint32_t hash, Hash());
+  const auto leases = data_->Scan(LeaseLower(), LeaseUpper());
+  for (; leases->Valid(); leases->Next())
+    hash = Crc32c(leases->value(), Crc32c(leases->key(), hash));
+  RETURN_IF_ERROR(leases->status());
+  ASSIGN_OR_RETURN(const std::optional<std::string> users, GetMetadata(kUsersRow));
+  return Crc32c(users.value_or(""), hash);
+}
+
+}  // namespace kv

@@ -1,0 +1,194 @@
+#include "storage/snapshot/snapshot.h"
+
+#include <rocksdb/env.h>
+
+#include <algorithm>
+#include <utility>
+
+#include "absl/strings/ascii.h"
+#include "base/status.h"
+#include "storage/db/database.h"
+#include "storage/disk/checked_file.h"
+
+namespace kv {
+namespace {
+
+constexpr std::string_view kSnapshotKind = "kvd snapshot";
+constexpr size_t kNameBytesMax = 128;
+constexpr size_t kFileBytesMin = 4 + 1 + 8 + 4;  // Size of one file's description in a manifest.
+
+bool IsFileName(std::string_view name) {
+  if (name.empty() || name.size() > kNameBytesMax || name.front() == '.') return false;
+  return std::all_of(name.begin(), name.end(), [](char c) {
+    return absl::ascii_isalnum(static_cast<unsigned char>(c)) || c == '.' || c == '-' || c == '_';
+  });
+}
+
+absl::StatusOr<SnapshotFile> Describe(rocksdb::Env* env, const std::string& directory,
+                                      const WrittenFile& file, Checksums checksums) {
+  SnapshotFile described{.name = file.name, .bytes = file.bytes, .crc32c = 0};
+  if (checksums == Checksums::kSmallFiles && IsDataFile(file.name)) return described;
+  ASSIGN_OR_RETURN(described.crc32c, CheckedFile(env, directory, file).ReadAll());
+  return described;
+}
+
+absl::Status CompareFiles(rocksdb::Env* env, const Snapshot& snapshot,
+                          const std::vector<std::string>& names, Checksums checksums) {
+  ASSIGN_OR_RETURN(const auto written, DescribeCopy(env, snapshot.path, names));
+  for (size_t i = 0; i < names.size(); ++i) {
+    const SnapshotFile& expected = snapshot.manifest.files[i];
+    ASSIGN_OR_RETURN(const SnapshotFile found, Describe(env, snapshot.path, written[i], checksums));
+    if (found.bytes == expected.bytes && found.crc32c == expected.crc32c) continue;
+    return DamagedFile(
+        snapshot.path + "/" + names[i],
+        fmt::format("it has {} bytes with checksum {:08x} instead of {} bytes with checksum {:08x}",
+                    found.bytes, found.crc32c, expected.bytes, expected.crc32c));
+  }
+  return absl::OkStatus();
+}
+
+absl::StatusOr<std::vector<std::string>> DatabaseFiles(rocksdb::Env* env, const std::string& path) {
+  ASSIGN_OR_RETURN(std::vector<std::string> names, ListDirectory(env, path));
+  std::erase_if(names, [](const std::string& name) { return name == kManifestName; });
+  return names;
+}
+
+}  // namespace
+
+uint64_t SnapshotManifest::TotalBytes() const {
+  uint64_t total = 0;
+  for (const SnapshotFile& file : files) total += file.bytes;
+  return total;
+}
+
+std::string EncodeManifest(const SnapshotManifest& manifest) {
+  Record record{.kind = std::string(kSnapshotKind)};
+  PutU64(record.body, manifest.position.index);
+  PutU64(record.body, manifest.position.term);
+  PutBytes(record.body, manifest.members);
+  PutU32(record.body, static_cast<uint32_t>(manifest.files.size()));
+  for (const SnapshotFile& file : manifest.files) {
+    PutBytes(record.body, file.name);
+    PutU64(record.body, file.bytes);
+    PutU32(record.body, file.crc32c);
+  }
+  return EncodeRecord(record);
+}
+
+absl::StatusOr<SnapshotManifest> DecodeManifest(std::string_view bytes) {
+  ASSIGN_OR_RETURN(const Record record,
+                   DecodeRecord(bytes, kSnapshotKind, "the snapshot's manifest"));
+  SnapshotManifest manifest;
+  ByteReader reader(record.body);
+  manifest.position.index = reader.U64();
+  manifest.position.term = reader.U64();
+  manifest.members = std::string(reader.Bytes());
+  const uint32_t count = reader.U32();
+  manifest.files.reserve(std::min<size_t>(count, reader.rest().size() / kFileBytesMin));
+  for (uint32_t i = 0; i < count && reader.ok(); ++i) {
+    SnapshotFile file;
+    file.name = std::string(reader.Bytes());
+    file.bytes = reader.U64();
+    file.crc32c = reader.U32();
+    const bool in_order = manifest.files.empty() || manifest.files.back().name < file.name;
+    if (reader.ok() && (!IsFileName(file.name) || file.name == kManifestName || !in_order)) {
+      return MakeStatus(absl::StatusCode::kInvalidArgument,
+                        "the snapshot is invalid: its manifest has the invalid file name \"{}\"; "
+                        "take a new snapshot",
+                        file.name);
+    }
+    manifest.files.push_back(std::move(file));
+  }
+  if (!record.WasReadBy(reader)) {
+    return MakeStatus(absl::StatusCode::kInvalidArgument,
+                      "the snapshot is invalid: its manifest {}; take a new snapshot",
+                      reader.ok() ? "has unknown extra fields" : "is cut off");
+  }
+  return manifest;
+}
+
+absl::StatusOr<Snapshot> WriteManifest(rocksdb::Env* env, const std::string& path,
+                                       Position position, std::string members,
+                                       Checksums checksums) {
+  Snapshot snapshot{.path = path, .manifest = {}};
+  snapshot.manifest.position = position;
+  snapshot.manifest.members = std::move(members);
+  ASSIGN_OR_RETURN(const std::vector<std::string> names, DatabaseFiles(env, path));
+  ASSIGN_OR_RETURN(const std::vector<WrittenFile> files, DescribeCopy(env, path, names));
+  for (const WrittenFile& written : files) {
+    RETURN_IF_ERROR(SyncFile(env, path + "/" + written.name));
+    ASSIGN_OR_RETURN(SnapshotFile file, Describe(env, path, written, checksums));
+    snapshot.manifest.files.push_back(std::move(file));
+  }
+  RETURN_IF_ERROR(WriteFileAtomically(env, fmt::format("{}/{}", path, kManifestName),
+                                      EncodeManifest(snapshot.manifest)));
+  return snapshot;
+}
+
+absl::StatusOr<Snapshot> VerifySnapshot(rocksdb::Env* env, const std::string& path,
+                                        Checksums checksums) {
+  const std::string manifest_path = fmt::format("{}/{}", path, kManifestName);
+  ASSIGN_OR_RETURN(const std::optional<std::string> bytes, ReadFile(env, manifest_path));
+  if (!bytes) {
+    return MakeStatus(absl::StatusCode::kNotFound,
+                      "the snapshot {} is incomplete: {} is missing; take a new snapshot", path,
+                      kManifestName);
+  }
+  Snapshot snapshot{.path = path, .manifest = {}};
+  ASSIGN_OR_RETURN(snapshot.manifest, DecodeManifest(*bytes));
+  ASSIGN_OR_RETURN(const std::vector<std::string> names, DatabaseFiles(env, path));
+  const std::vector<SnapshotFile>& files = snapshot.manifest.files;
+  const bool same_names = std::equal(
+      files.begin(), files.end(), names.begin(), names.end(),
+      [](const SnapshotFile& file, const std::string& name) { return file.name == name; });
+  if (!same_names) {
+    return MakeStatus(absl::StatusCode::kDataLoss,
+                      "the snapshot {} is damaged: its {} files do not match the {} files in its "
+                      "manifest; take a new snapshot, or run the restore again",
+                      path, names.size(), files.size());
+  }
+  const absl::Status compared = CompareFiles(env, snapshot, names, checksums);
+  if (compared.ok()) return snapshot;
+  if (!absl::IsDataLoss(compared)) return compared;
+  return MakeStatus(compared.code(), "{}; take a new snapshot, or run the restore again",
+                    Message(compared));
+}
+
+absl::Status VerifyAsWritten(rocksdb::Env* env, const std::string& path,
+                             const SnapshotManifest& manifest) {
+  std::vector<std::string> names;
+  for (const SnapshotFile& file : manifest.files) names.push_back(file.name);
+  ASSIGN_OR_RETURN(const std::vector<WrittenFile> written, DescribeCopy(env, path, names));
+  for (size_t i = 0; i < names.size(); ++i) {
+    if (written[i].crc32c == manifest.files[i].crc32c) continue;
+    RETURN_IF_ERROR(CheckedFile(env, path, written[i]).ReadAll().status());
+  }
+  return absl::OkStatus();
+}
+
+absl::Status PlaceSnapshot(rocksdb::Env* env, const Snapshot& snapshot, const std::string& target) {
+  for (const SnapshotFile& file : snapshot.manifest.files) {
+    RETURN_IF_ERROR(SyncFile(env, snapshot.path + "/" + file.name));
+  }
+  RETURN_IF_ERROR(SyncDirectory(env, snapshot.path));
+  RETURN_IF_ERROR(Rename(env, snapshot.path, target));
+  RETURN_IF_ERROR(SyncDirectory(env, ParentDirectory(snapshot.path)));
+  return RemoveFile(env, fmt::format("{}/{}", target, kManifestName));
+}
+
+absl::Status LinkSnapshot(rocksdb::Env* env, const Snapshot& snapshot, const std::string& target) {
+  RETURN_IF_ERROR(CreateDirectory(env, target));
+  for (const SnapshotFile& file : snapshot.manifest.files) {
+    const std::string from = snapshot.path + "/" + file.name;
+    const std::string to = target + "/" + file.name;
+    // Files with data never change. The database may write to its other files.
+    if (IsDataFile(file.name) && env->LinkFile(from, to).ok()) {
+      RETURN_IF_ERROR(SyncFile(env, from));
+    } else {
+      RETURN_IF_ERROR(CopyFile(env, from, to));
+    }
+  }
+  return SyncDirectory(env, target);
+}
+
+}  // namespace kv

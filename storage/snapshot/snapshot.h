@@ -1,0 +1,80 @@
+// Snapshot directories: a copy of the state machine's database at a log position, and a manifest
+// with the name, size and checksum of every file.
+//
+// A checkpoint of hard links makes a snapshot. It is transferred file by file, verified against its
+// manifest, and adopted by renaming its directory to a new state directory. The functions are
+// stateless; the caller owns the directory. Format: storage/README.md.
+#pragma once
+
+#include <cstdint>
+#include <functional>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "absl/status/status.h"
+#include "absl/status/statusor.h"
+#include "base/entry.h"
+#include "storage/disk/files.h"
+
+namespace rocksdb {
+class Env;
+}
+
+namespace kv {
+
+struct SnapshotFile {
+  std::string name;  // In the snapshot's directory. Letters, digits, '.', '-' and '_' only.
+  uint64_t bytes = 0;
+  uint32_t crc32c = 0;
+};
+
+struct SnapshotManifest {
+  Position position;    // The last log entry that the state includes.
+  std::string members;  // The configuration at `position` (raft::Members, encoded).
+  std::vector<SnapshotFile> files;
+
+  uint64_t TotalBytes() const;
+};
+
+// A snapshot on the local disk. Its holder owns the directory and must remove it after use.
+struct Snapshot {
+  std::string path;
+  SnapshotManifest manifest;
+  // SnapshotReader tells the source of the snapshot about errors, because they share their files.
+  std::function<void(const absl::Status&)> on_read_error = {};
+};
+
+std::string EncodeManifest(const SnapshotManifest& manifest);
+absl::StatusOr<SnapshotManifest> DecodeManifest(std::string_view bytes);
+
+// Which files of a snapshot have their checksum in its manifest. kSmallFiles leaves out the files
+// with data, so the time does not grow with the state. It is only for a snapshot that stays on the
+// disk that has written it. RocksDB still verifies each block that it reads.
+enum class Checksums { kAllFiles, kSmallFiles };
+
+// Completes the snapshot in the directory `path`: compares every file with the checksums from the
+// time of writing, syncs everything and writes `path`/MANIFEST.kvd.
+absl::StatusOr<Snapshot> WriteManifest(rocksdb::Env* env, const std::string& path,
+                                       Position position, std::string members,
+                                       Checksums checksums = Checksums::kAllFiles);
+// Reads the manifest in `path` and compares every file with it, and with the checksums from the
+// time of writing. If a file is missing, damaged or not in the manifest, the error says which one.
+absl::StatusOr<Snapshot> VerifySnapshot(rocksdb::Env* env, const std::string& path,
+                                        Checksums checksums = Checksums::kAllFiles);
+// For files in `path` that are known to match `manifest`: checks that they were sound when the
+// manifest was made. Release 0.1.0 made manifests of damaged files.
+absl::Status VerifyAsWritten(rocksdb::Env* env, const std::string& path,
+                             const SnapshotManifest& manifest);
+// Moves the snapshot's files to the new directory `target` on the same disk, durably. The
+// snapshot's directory is gone when it returns. After a crash either the snapshot or the target is
+// complete.
+absl::Status PlaceSnapshot(rocksdb::Env* env, const Snapshot& snapshot, const std::string& target);
+
+// Copies the snapshot's database to the new directory `target`, durably. Uses hard links for files
+// that never change, if the file system supports them. The snapshot stays unchanged.
+absl::Status LinkSnapshot(rocksdb::Env* env, const Snapshot& snapshot, const std::string& target);
+
+inline constexpr std::string_view kManifestName = "MANIFEST.kvd";
+
+}  // namespace kv

@@ -1,0 +1,359 @@
+#include "storage/snapshot/snapshot_file.h"
+
+#include <rocksdb/env.h>
+#include <rocksdb/file_system.h>
+
+#include <algorithm>
+#include <map>
+#include <optional>
+#include <utility>
+
+#include "base/entry.h"
+#include "base/status.h"
+#include "storage/disk/files.h"
+
+namespace kv {
+namespace {
+
+constexpr std::string_view kBackupKind = "kvd backup";
+constexpr uint64_t kHeaderBytesMax = uint64_t{16} << 20;
+
+absl::Status DamagedBackup(const std::string& path, std::string_view how) {
+  return MakeStatus(absl::StatusCode::kDataLoss,
+                    "the backup {} is damaged: {}; use another copy of it, or another backup", path,
+                    how);
+}
+
+absl::Status NotABackup(const std::string& path, std::string_view why) {
+  return MakeStatus(absl::StatusCode::kFailedPrecondition,
+                    "{} is not a backup of kvd or etcd, or is incomplete: {}; use a file that "
+                    "\"snapshot save\" made",
+                    path, why);
+}
+
+// Reads at least one and at most `bytes` bytes of a backup.
+absl::StatusOr<std::string> NextPiece(InputFile& input, uint64_t bytes) {
+  ASSIGN_OR_RETURN(std::string piece, input.Next(bytes));
+  if (piece.empty()) return DamagedBackup(input.path(), "it became shorter during the read");
+  return piece;
+}
+
+// The size of the backup without its checksum.
+absl::StatusOr<uint64_t> ContentBytes(rocksdb::Env* env, const std::string& path) {
+  ASSIGN_OR_RETURN(const uint64_t size, FileBytes(env, path));
+  if (size == 0) return NotABackup(path, "it is empty");
+  if (size % kBackupBlockBytes != Sha256::kBytes) {
+    return NotABackup(path, fmt::format("its size of {} bytes is impossible for a backup", size));
+  }
+  return size - Sha256::kBytes;
+}
+
+absl::StatusOr<BackupHeader> DecodeBackupHeader(std::string_view bytes, const std::string& path) {
+  ASSIGN_OR_RETURN(const Record record, DecodeRecord(bytes, kBackupKind, path));
+  ByteReader reader(record.body);
+  BackupHeader header;
+  header.cluster_id = reader.U64();
+  header.machine_version = reader.U32();
+  header.revision = static_cast<Revision>(reader.U64());
+  header.compacted = static_cast<Revision>(reader.U64());
+  header.keys = static_cast<int64_t>(reader.U64());
+  const std::string_view manifest = reader.Bytes();
+  if (!record.WasReadBy(reader) || header.revision < 1 || header.keys < 0) {
+    return DamagedBackup(path, "its header contains impossible values");
+  }
+  ASSIGN_OR_RETURN(header.manifest, DecodeManifest(manifest));
+  return header;
+}
+
+// Returns the decoded header. Sets `bytes` to its encoding.
+absl::StatusOr<BackupHeader> TakeHeader(InputFile& input, const std::string& path,
+                                        uint64_t content_bytes, std::string& bytes) {
+  ASSIGN_OR_RETURN(bytes, input.Take(std::min<uint64_t>(content_bytes, kRecordHeadBytes)));
+  if (!bytes.starts_with(kBackupKind)) {
+    return NotABackup(path, "it does not start with the header of a backup");
+  }
+  const uint64_t length = bytes.size() < kRecordHeadBytes ? UINT64_MAX : RecordBytes(bytes);
+  if (length > std::min(content_bytes, kHeaderBytesMax)) {
+    return DamagedBackup(path, "its header has an impossible length");
+  }
+  ASSIGN_OR_RETURN(const std::string rest, input.Take(length - bytes.size()));
+  bytes += rest;
+  ASSIGN_OR_RETURN(BackupHeader header, DecodeBackupHeader(bytes, path));
+  uint64_t expected = bytes.size();
+  for (const SnapshotFile& file : header.manifest.files) {
+    if (file.bytes > content_bytes) return DamagedBackup(path, "files are missing at its end");
+    expected += file.bytes;
+  }
+  if (expected + BackupPadding(expected) != content_bytes) {
+    return DamagedBackup(
+        path, fmt::format("it has {} bytes, but its header announces {}", content_bytes, expected));
+  }
+  return header;
+}
+
+// Reads one file of the backup and verifies it. Copies it into the directory `target`, if given.
+absl::Status TakeFile(InputFile& input, const SnapshotFile& file, rocksdb::Env* env,
+                      const std::string& target, uint32_t& crc32c) {
+  std::optional<OutputFile> copy;
+  if (!target.empty()) {
+    ASSIGN_OR_RETURN(copy, OutputFile::Create(env, target + "/" + file.name));
+  }
+  uint32_t own = 0;
+  for (uint64_t left = file.bytes; left > 0;) {
+    ASSIGN_OR_RETURN(const std::string part, NextPiece(input, left));
+    own = Crc32c(part, own);
+    crc32c = Crc32c(part, crc32c);
+    if (copy) RETURN_IF_ERROR(copy->Append(part));
+    left -= part.size();
+  }
+  if (own == file.crc32c) return copy ? copy->Finish() : absl::OkStatus();
+  return DamagedBackup(input.path(),
+                       fmt::format("the file {} in it has the checksum {:08x} instead of {:08x}",
+                                   file.name, own, file.crc32c));
+}
+
+// Shows a backup file as a directory. So RocksDB can check its files without space for a copy.
+class BackupAsDirectory final : public rocksdb::FileSystemWrapper {
+ public:
+  using Result = rocksdb::IOStatus;
+  using Options = const rocksdb::IOOptions&;
+  using Debug = rocksdb::IODebugContext*;
+
+  BackupAsDirectory(rocksdb::Env* env, const std::string& path, const SnapshotManifest& manifest,
+                    uint64_t offset)
+      : FileSystemWrapper(env->GetFileSystem()), path_(path) {
+    for (const SnapshotFile& file : manifest.files) {
+      extents_[file.name] = {std::exchange(offset, offset + file.bytes), file.bytes};
+    }
+  }
+  const char* Name() const override { return "kvd.BackupAsDirectory"; }
+
+  Result NewSequentialFile(const std::string& path, const rocksdb::FileOptions&,
+                           std::unique_ptr<rocksdb::FSSequentialFile>* file, Debug) override {
+    return OpenPart(path, file);
+  }
+  Result NewRandomAccessFile(const std::string& path, const rocksdb::FileOptions&,
+                             std::unique_ptr<rocksdb::FSRandomAccessFile>* file, Debug) override {
+    return OpenPart(path, file);
+  }
+  Result FileExists(const std::string& path, Options, Debug) override {
+    return Find(path) ? Result::OK() : Result::NotFound();
+  }
+  Result GetFileSize(const std::string& path, Options, uint64_t* bytes, Debug) override {
+    if (!Find(path)) return Result::PathNotFound(path);
+    *bytes = Find(path)->bytes;
+    return Result::OK();
+  }
+  Result GetChildren(const std::string&, Options, std::vector<std::string>* names, Debug) override {
+    names->clear();
+    for (const auto& [name, extent] : extents_) names->push_back(name);
+    return Result::OK();
+  }
+
+ private:
+  struct Extent {
+    uint64_t offset = 0;
+    uint64_t bytes = 0;
+  };
+  struct Part final : rocksdb::FSSequentialFile, rocksdb::FSRandomAccessFile {
+    Result Read(uint64_t at, size_t bytes, Options options, rocksdb::Slice* read, char* scratch,
+                Debug debug) const override {
+      bytes = std::min<uint64_t>(bytes, extent.bytes - std::min(at, extent.bytes));
+      *read = {};
+      if (bytes == 0) return Result::OK();  // RocksDB reports an error for an empty read.
+      return whole->Read(extent.offset + at, bytes, options, read, scratch, debug);
+    }
+    Result Read(size_t bytes, Options options, rocksdb::Slice* read, char* scratch,
+                Debug debug) override {
+      return Read(std::exchange(next, next + bytes), bytes, options, read, scratch, debug);
+    }
+    Result Skip(uint64_t) override { return Result::NotSupported(); }
+
+    std::unique_ptr<rocksdb::FSRandomAccessFile> whole;
+    Extent extent;
+    uint64_t next = 0;
+  };
+
+  const Extent* Find(const std::string& path) const {
+    const auto found = extents_.find(path.substr(path.rfind('/') + 1));
+    return found == extents_.end() ? nullptr : &found->second;
+  }
+  template <typename File>
+  Result OpenPart(const std::string& path, std::unique_ptr<File>* file) {
+    if (!Find(path)) return Result::PathNotFound(path);
+    auto part = std::make_unique<Part>();
+    part->extent = *Find(path);
+    Result opened = target()->NewRandomAccessFile(path_, {}, &part->whole, nullptr);
+    if (opened.ok()) *file = std::move(part);
+    return opened;
+  }
+
+  const std::string path_;
+  std::map<std::string, Extent> extents_;
+};
+
+}  // namespace
+
+std::string OriginOf(uint64_t cluster_id) {
+  return cluster_id == 0 ? "etcd" : fmt::format("cluster {:x}", cluster_id);
+}
+
+std::string EncodeBackupHeader(const BackupHeader& header) {
+  Record record{.kind = std::string(kBackupKind)};
+  PutU64(record.body, header.cluster_id);
+  PutU32(record.body, header.machine_version);
+  PutU64(record.body, static_cast<uint64_t>(header.revision));
+  PutU64(record.body, static_cast<uint64_t>(header.compacted));
+  PutU64(record.body, static_cast<uint64_t>(header.keys));
+  PutBytes(record.body, EncodeManifest(header.manifest));
+  return EncodeRecord(record);
+}
+
+bool HasBackupHeader(rocksdb::Env* env, const std::string& path) {
+  return InputFile(env, path).Take(kBackupKind.size()).value_or("") == kBackupKind;
+}
+
+size_t BackupPadding(uint64_t bytes) {
+  return static_cast<size_t>((kBackupBlockBytes - bytes % kBackupBlockBytes) % kBackupBlockBytes);
+}
+
+BackupSource::BackupSource(rocksdb::Env* env, Snapshot snapshot, BackupHeader header)
+    : env_(env),
+      path_(snapshot.path),
+      header_(EncodeBackupHeader(header)),
+      left_(header_.size() + snapshot.manifest.TotalBytes()),
+      files_(env, std::move(snapshot)) {
+  left_ += BackupPadding(left_);
+}
+
+BackupSource::~BackupSource() {
+  // If this fails, the next start removes it.
+  RemoveDirectory(env_, path_).IgnoreError();
+}
+
+absl::StatusOr<BackupSource::Piece> BackupSource::Next() {
+  if (left_ == 0) return Piece{.bytes = std::exchange(ended_, true) ? "" : sum_.Finish()};
+  std::string bytes = std::exchange(header_, {});
+  if (bytes.empty()) {
+    ASSIGN_OR_RETURN(bytes, files_.Next());
+  }
+  if (bytes.empty()) bytes.assign(left_, '\0');  // Only the padding is left.
+  sum_.Append(bytes);
+  left_ -= bytes.size();
+  return Piece{.bytes = std::move(bytes), .left = left_};
+}
+
+absl::StatusOr<std::string> ComputeSum(rocksdb::Env* env, const std::string& path,
+                                       uint64_t content_bytes, SumCheck check,
+                                       const OnProgress& progress) {
+  InputFile input(env, path);
+  Sha256 sum;
+  for (uint64_t left = content_bytes; left > 0;) {
+    ASSIGN_OR_RETURN(const std::string part, NextPiece(input, left));
+    sum.Append(part);
+    left -= part.size();
+    RETURN_IF_ERROR(progress("verifying the checksum", content_bytes - left, content_bytes));
+  }
+  ASSIGN_OR_RETURN(const std::string stored, input.Take(Sha256::kBytes));
+  const std::string computed = sum.Finish();
+  if (stored == computed || check == SumCheck::kNo) return HexOf(computed);
+  return DamagedBackup(
+      path, fmt::format("its SHA-256 is {} instead of {}", HexOf(computed), HexOf(stored)));
+}
+
+absl::StatusOr<Backup> ReadBackup(rocksdb::Env* env, const std::string& path, SumCheck check,
+                                  const std::string& target, const OnProgress& progress) {
+  ASSIGN_OR_RETURN(const uint64_t content_bytes, ContentBytes(env, path));
+  InputFile input(env, path);
+  // Report a foreign file as such, not as a damaged backup.
+  std::string header_bytes;
+  absl::StatusOr<BackupHeader> header = TakeHeader(input, path, content_bytes, header_bytes);
+  if (absl::IsFailedPrecondition(header.status())) return header.status();
+  std::string sha256;
+  if (check == SumCheck::kYes || target.empty()) {
+    ASSIGN_OR_RETURN(sha256, ComputeSum(env, path, content_bytes, check, progress));
+  }
+  if (!header.ok()) return header.status();
+
+  Backup backup{.header = *std::move(header),
+                .bytes = content_bytes,
+                .crc32c = Crc32c(header_bytes),
+                .sha256 = std::move(sha256),
+                .extracted_bytes = content_bytes};
+  if (!target.empty()) RETURN_IF_ERROR(CreateDirectory(env, target));
+  uint64_t done = 0;
+  for (const SnapshotFile& file : backup.header.manifest.files) {
+    RETURN_IF_ERROR(TakeFile(input, file, env, target, backup.crc32c));
+    done += file.bytes;
+    RETURN_IF_ERROR(
+        progress(target.empty() ? "verifying the files" : "extracting", done, content_bytes));
+  }
+  const std::unique_ptr<rocksdb::Env> inside = rocksdb::NewCompositeEnv(
+      std::make_shared<BackupAsDirectory>(env, path, backup.header.manifest, header_bytes.size()));
+  const absl::Status sound = VerifyAsWritten(inside.get(), path, backup.header.manifest);
+  if (absl::IsDataLoss(sound)) {
+    return MakeStatus(sound.code(),
+                      "{}; the member had this damage when it made the backup, so use an older "
+                      "backup, or one of another member",
+                      Message(sound));
+  }
+  RETURN_IF_ERROR(sound);
+  if (target.empty()) return backup;
+  RETURN_IF_ERROR(WriteFileAtomically(env, fmt::format("{}/{}", target, kManifestName),
+                                      EncodeManifest(backup.header.manifest)));
+  return backup;
+}
+
+void BackupChecker::Append(std::string_view bytes) {
+  bytes_ += bytes.size();
+  last_.append(bytes);
+  const size_t settled = last_.size() - std::min(last_.size(), Sha256::kBytes);
+  sum_.Append(std::string_view(last_).substr(0, settled));
+  last_.erase(0, settled);
+}
+
+absl::Status BackupChecker::Finish() {
+  if (bytes_ % kBackupBlockBytes != Sha256::kBytes) {
+    return MakeStatus(
+        absl::StatusCode::kDataLoss,
+        "the download of the backup was cut off after {} bytes; save the backup again", bytes_);
+  }
+  const std::string computed = sum_.Finish();
+  if (computed != last_) {
+    return MakeStatus(
+        absl::StatusCode::kDataLoss,
+        "the backup was damaged on its way: its SHA-256 is {} instead of {}; save the backup again",
+        HexOf(computed), HexOf(last_));
+  }
+  return absl::OkStatus();
+}
+
+absl::StatusOr<BackupFile> BackupFile::Create(rocksdb::Env* env, const std::string& path) {
+  ASSIGN_OR_RETURN(OutputFile file, OutputFile::Create(env, path + ".part"));
+  return BackupFile(env, path, std::move(file));
+}
+
+BackupFile::BackupFile(rocksdb::Env* env, std::string path, OutputFile file)
+    : env_(env), path_(std::move(path)), file_(std::make_unique<OutputFile>(std::move(file))) {}
+
+BackupFile::~BackupFile() {
+  if (file_ == nullptr) return;
+  file_.reset();
+  RemoveFile(env_, PartPath()).IgnoreError();
+}
+
+absl::Status BackupFile::Append(std::string_view bytes) {
+  RETURN_IF_ERROR(file_->Append(bytes));
+  checker_.Append(bytes);
+  return absl::OkStatus();
+}
+
+absl::Status BackupFile::Finish() {
+  RETURN_IF_ERROR(checker_.Finish());
+  RETURN_IF_ERROR(file_->Finish());
+  RETURN_IF_ERROR(Rename(env_, PartPath(), path_));
+  file_.reset();
+  return absl::OkStatus();
+}
+
+}  // namespace kv

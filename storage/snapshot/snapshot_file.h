@@ -1,0 +1,148 @@
+// A backup: one member's state at one revision, as a single stream of bytes. It holds a header, the
+// files of a snapshot directory and a SHA-256 checksum. `kvctl snapshot save` writes it to a file,
+// and `kvctl snapshot restore` starts a new cluster from that file.
+//
+// The functions are stateless and block. Format: storage/README.md.
+#pragma once
+
+#include <cstdint>
+#include <functional>
+#include <memory>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "absl/status/status.h"
+#include "absl/status/statusor.h"
+#include "base/sha256.h"
+#include "storage/disk/files.h"
+#include "storage/mvcc/keys.h"
+#include "storage/snapshot/snapshot.h"
+#include "storage/snapshot/snapshot_reader.h"
+
+namespace kv {
+
+// Describes the state that a backup contains.
+struct BackupHeader {
+  uint64_t cluster_id = 0;       // That the backup was taken from. 0: etcd, whose files do not say.
+  uint32_t machine_version = 1;  // The lowest machine version that can read the state.
+  Revision revision = 1;
+  Revision compacted = -1;
+  int64_t keys = 0;  // Number of live keys at `revision`.
+  SnapshotManifest manifest;
+};
+
+// For messages: "cluster 1f2e3d", or "etcd".
+std::string OriginOf(uint64_t cluster_id);
+
+// The first bytes of the stream. The files follow, in the order of the manifest.
+std::string EncodeBackupHeader(const BackupHeader& header);
+// Whether the file begins like a backup of kvd. It may still be damaged.
+bool HasBackupHeader(rocksdb::Env* env, const std::string& path);
+// A backup consists of whole blocks and the checksum. By this size etcd's tools recognise that a
+// file ends with its checksum.
+inline constexpr uint64_t kBackupBlockBytes = 512;
+// The number of zero bytes between the files and the checksum; `bytes` is the size of header and
+// files.
+size_t BackupPadding(uint64_t bytes);
+// Names the format of the stream where etcd's API reports a storage version.
+inline constexpr std::string_view kBackupVersion = "kvd-1";
+
+// Produces the bytes of one backup. Owns the snapshot's directory and removes it when destroyed.
+class BackupSource {
+ public:
+  BackupSource(rocksdb::Env* env, Snapshot snapshot, BackupHeader header);
+  ~BackupSource();
+  BackupSource(const BackupSource&) = delete;
+  BackupSource& operator=(const BackupSource&) = delete;
+
+  struct Piece {
+    std::string bytes;  // Empty: the end of the stream.
+    uint64_t left = 0;  // Bytes that follow before the checksum.
+  };
+  // The checksum comes alone, as the last piece.
+  absl::StatusOr<Piece> Next();
+
+ private:
+  rocksdb::Env* const env_;
+  const std::string path_;
+  std::string header_;  // Empty once it is returned.
+  uint64_t left_;       // Of header, files and padding.
+  SnapshotReader files_;
+  Sha256 sum_;
+  bool ended_ = false;  // The checksum is returned.
+};
+
+struct Backup {
+  BackupHeader header;
+  uint64_t bytes = 0;   // Size without the checksum.
+  uint32_t crc32c = 0;  // Over header and files.
+  // Computed over header, files and padding; 64 hexadecimal digits. Empty after an extraction with
+  // SumCheck::kNo, which saves that pass over the file.
+  std::string sha256;
+  Checksums checksums = Checksums::kAllFiles;  // Of the extracted snapshot.
+  uint64_t extracted_bytes = 0;                // The disk space that the snapshot needs, roughly.
+  std::vector<std::string> warnings = {};      // For the operator.
+};
+
+// Gets the progress of a long task: its current step, such as "verifying", and how many of `total`
+// units that has done. An error cancels the task.
+using OnProgress =
+    std::function<absl::Status(std::string_view step, uint64_t done, uint64_t total)>;
+inline absl::Status IgnoreProgress(std::string_view, uint64_t, uint64_t) {
+  return absl::OkStatus();
+}
+
+// Whether the SHA-256 at the end of the file must match its content.
+enum class SumCheck { kYes, kNo };
+
+// Returns the SHA-256 of the first `content_bytes` bytes of the file, as text. With SumCheck::kYes
+// it fails unless the same checksum follows them.
+absl::StatusOr<std::string> ComputeSum(rocksdb::Env* env, const std::string& path,
+                                       uint64_t content_bytes, SumCheck check,
+                                       const OnProgress& progress);
+
+// Reads and verifies the backup file `path`: first its SHA-256, then the header and the checksum of
+// every file in it. If `target` is given, also extracts the files there as a complete, durable
+// snapshot; that directory must not exist yet. An error says what is wrong with the file and what
+// to do.
+absl::StatusOr<Backup> ReadBackup(rocksdb::Env* env, const std::string& path, SumCheck check,
+                                  const std::string& target = {},
+                                  const OnProgress& progress = IgnoreProgress);
+
+// Verifies the checksum at the end of a backup, kvd's or etcd's, while it is downloaded.
+class BackupChecker {
+ public:
+  void Append(std::string_view bytes);
+  absl::Status Finish();
+
+ private:
+  Sha256 sum_;
+  uint64_t bytes_ = 0;
+  std::string last_;  // The latest bytes, not in sum_ yet: they may be the checksum.
+};
+
+// Writes a backup, kvd's or etcd's, to the file `path`. The bytes go to `path`.part. Finish
+// verifies the checksum, makes the file durable and renames it. Without a successful Finish no file
+// remains.
+class BackupFile {
+ public:
+  static absl::StatusOr<BackupFile> Create(rocksdb::Env* env, const std::string& path);
+  BackupFile(BackupFile&&) = default;
+  BackupFile& operator=(BackupFile&&) = delete;
+  ~BackupFile();
+
+  absl::Status Append(std::string_view bytes);
+  absl::Status Finish();
+
+ private:
+  BackupFile(rocksdb::Env* env, std::string path, OutputFile file);
+  std::string PartPath() const { return path_ + ".part"; }
+
+  rocksdb::Env* const env_;
+  const std::string path_;
+  std::unique_ptr<OutputFile> file_;  // Null after Finish or a move.
+  BackupChecker checker_;
+};
+
+}  // namespace kv

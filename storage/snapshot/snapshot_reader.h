@@ -1,0 +1,35 @@
+// Reads the files of a snapshot as a stream of pieces. Blocks on the disk. Not thread-safe, but it
+// may move between threads.
+#pragma once
+
+#include <cstddef>
+#include <cstdint>
+#include <optional>
+#include <string>
+#include <utility>
+
+#include "absl/status/statusor.h"
+#include "storage/disk/checked_file.h"
+#include "storage/snapshot/snapshot.h"
+
+namespace kv {
+
+inline constexpr size_t kSnapshotPieceBytes = size_t{1} << 20;
+
+class SnapshotReader {
+ public:
+  SnapshotReader(rocksdb::Env* env, Snapshot snapshot)
+      : env_(env), snapshot_(std::move(snapshot)) {}
+
+  // Returns the next bytes, in the order of the manifest: at most kSnapshotPieceBytes, from one
+  // file. Empty at the end. DataLoss: a file no longer matches the manifest.
+  absl::StatusOr<std::string> Next();
+
+ private:
+  rocksdb::Env* const env_;
+  const Snapshot snapshot_;
+  size_t file_ = 0;
+  std::optional<CheckedFile> open_;
+};
+
+}  // namespace kv

@@ -47,14 +47,14 @@ struct Call {
   ClientName client() const { return {address, port, login.user}; }
 
   absl::Duration deadline = absl::InfiniteDuration();  // Time left when the call arrived.
-  std::string token;             // Metadata `token`, or else `authorization` without "Bearer ".
-  std::string address;           // Of the client, for the log.
-  std::string common_name;       // Of the verified client certificate. Empty: there is none.
-  uint16_t port = 0;             // Of the client. 0: a Unix socket.
-  bool require_leader = false;   // Metadata `hasleader: true`.
-  bool local = false;            // From this machine, over its loopback interface.
-  bool api_version_ok = true;    // Metadata `client-api-version` is absent or UTF-8.
-  Login login;                   // Set before the service starts (server/services/authenticator.h).
+  std::string token;            // Metadata `token`, or else `authorization` without "Bearer ".
+  std::string address;          // Of the client, for the log.
+  std::string common_name;      // Of the verified client certificate. Empty: there is none.
+  uint16_t port = 0;            // Of the client. 0: a Unix socket.
+  bool require_leader = false;  // Metadata `hasleader: true`.
+  bool local = false;           // From this machine, over its loopback interface.
+  bool api_version_ok = true;   // Metadata `client-api-version` is absent or UTF-8.
+  Login login;  // Set before the service starts (server/services/middleware/authenticator.h).
   size_t fields_max = SIZE_MAX;  // Of one protobuf message from the client, with all nested ones.
   size_t response_bytes_max = SIZE_MAX;  // Of one encoded response that the transport can send.
   ClientWaits client_waits;

@@ -4,7 +4,7 @@
 #include "server/cluster/recovery_plan.h"
 #include "server/node/node.h"
 #include "server/process/port_security.h"
-#include "server/services/admin_service.h"
+#include "server/services/cluster/admin_service.h"
 
 namespace kv {
 

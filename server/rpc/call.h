@@ -68,8 +68,8 @@ class RpcMetrics {
   virtual void Sent(size_t bytes) = 0;
 };
 
-// Follows one call from its request to its response; server/services/request_tracer.h implements
-// it.
+// Follows one call from its request to its response; server/services/middleware/request_tracer.h
+// implements it.
 class CallTrace {
  public:
   virtual ~CallTrace() = default;

@@ -5,8 +5,8 @@
 #include <utility>
 
 #include "proto/grpc/reflection_v1alpha.pb.h"
-#include "server/services/answers.h"
-#include "server/services/new_voter.h"
+#include "server/services/common/answers.h"
+#include "server/services/middleware/new_voter.h"
 
 namespace kv::api {
 namespace {

@@ -8,18 +8,18 @@
 #include <string>
 
 #include "server/runtime/loop_handle.h"
-#include "server/services/auth_service.h"
-#include "server/services/authenticator.h"
-#include "server/services/browse_service.h"
-#include "server/services/cluster_service.h"
-#include "server/services/election_service.h"
-#include "server/services/health_service.h"
-#include "server/services/lock_service.h"
-#include "server/services/maintenance_service.h"
-#include "server/services/reflection_service.h"
-#include "server/services/rpc_service.h"
-#include "server/services/small_kv_service.h"
-#include "server/services/watch_service.h"
+#include "server/services/auth/auth_service.h"
+#include "server/services/cluster/cluster_service.h"
+#include "server/services/grpc/health_service.h"
+#include "server/services/grpc/reflection_service.h"
+#include "server/services/kv/browse_service.h"
+#include "server/services/kv/small_kv_service.h"
+#include "server/services/lock/election_service.h"
+#include "server/services/lock/lock_service.h"
+#include "server/services/maintenance/maintenance_service.h"
+#include "server/services/middleware/authenticator.h"
+#include "server/services/middleware/rpc_service.h"
+#include "server/services/watch/watch_service.h"
 
 namespace kv::api {
 

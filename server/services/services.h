@@ -22,9 +22,9 @@
 #include "server/http/server.h"
 #include "server/replica/replica.h"
 #include "server/runtime/runtime.h"
-#include "server/services/admin_service.h"
-#include "server/services/audit_log.h"
-#include "server/services/auto_compactor.h"
+#include "server/services/cluster/admin_service.h"
+#include "server/services/maintenance/auto_compactor.h"
+#include "server/services/middleware/audit_log.h"
 #include "storage/disk/disk_space.h"
 
 namespace kv {

@@ -11,7 +11,7 @@
 #include "server/auth/secrets.h"
 #include "server/kv/users.h"
 #include "server/rpc/errors.h"
-#include "server/services/rpc_service.h"
+#include "server/services/middleware/rpc_service.h"
 
 namespace kv::api {
 

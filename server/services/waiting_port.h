@@ -21,9 +21,9 @@
 #include "server/auth/settings.h"
 #include "server/http/server.h"
 #include "server/runtime/runtime.h"
-#include "server/services/admin_service.h"
-#include "server/services/audit_log.h"
-#include "server/services/request_tracer.h"
+#include "server/services/cluster/admin_service.h"
+#include "server/services/middleware/audit_log.h"
+#include "server/services/middleware/request_tracer.h"
 
 namespace kv::api {
 

@@ -1,4 +1,4 @@
-#include "server/services/auto_compactor.h"
+#include "server/services/maintenance/auto_compactor.h"
 
 #include <catch2/catch_test_macros.hpp>
 #include <utility>

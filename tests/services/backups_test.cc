@@ -1,5 +1,5 @@
 // Backup streams: with a fake client in virtual time, and from a member over a real gRPC channel.
-#include "server/services/backups.h"
+#include "server/services/maintenance/snapshot_streams.h"
 
 #include <rocksdb/env.h>
 

@@ -1,5 +1,5 @@
 // etcd's rules for changes of the members.
-#include "server/services/member_changes.h"
+#include "server/services/cluster/member_changes.h"
 
 #include <catch2/catch_test_macros.hpp>
 

@@ -20,7 +20,7 @@
 #include "base/status.h"
 #include "proto/etcd/rpc.grpc.pb.h"
 #include "server/rpc/errors.h"
-#include "server/services/validate.h"
+#include "server/services/common/validate.h"
 #include "tests/allocated_bytes.h"
 #include "tests/http/http2_client.h"
 #include "tests/services/contract_rows.h"

@@ -1,5 +1,5 @@
 // Validation of requests: limits, and which error wins if there are several.
-#include "server/services/validate.h"
+#include "server/services/common/validate.h"
 
 #include <google/protobuf/text_format.h>
 

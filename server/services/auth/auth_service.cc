@@ -1,0 +1,329 @@
+#include "server/services/auth/auth_service.h"
+
+#include <spdlog/spdlog.h>
+
+#include <algorithm>
+#include <functional>
+#include <utility>
+
+#include "absl/strings/escaping.h"
+#include "base/status.h"
+#include "server/kv/kv_machine.h"
+#include "server/services/common/answers.h"
+#include "server/services/common/validate.h"
+#include "server/services/middleware/audit_log.h"
+#include "server/services/middleware/rpc_service.h"
+
+namespace kv::api {
+namespace {
+
+namespace pb = etcdserverpb;
+using kvd::internal::Kind;
+
+constexpr absl::Duration kKeepTokensEvery = absl::Milliseconds(250);
+// Each command that records tokens writes all of them again. So the pause after it grows with them.
+constexpr absl::Duration kRecordPausePerToken = absl::Microseconds(2);
+constexpr absl::Duration kRootPasswordPoll = absl::Milliseconds(500);
+
+absl::Status ManagedByFlag(std::string_view rule) {
+  return MakeStatus(absl::StatusCode::kFailedPrecondition,
+                    "this member runs with --auth-root-password-file: {}", rule);
+}
+
+// The answers to the methods that only read.
+struct Asker {
+  const Users& state;
+  const Login& login;
+  const Rights& rights;
+
+  absl::Status Fill(const pb::AuthStatusRequest&, pb::AuthStatusResponse& response) const {
+    response.set_enabled(state.enabled);
+    response.set_authrevision(state.revision);
+    return absl::OkStatus();
+  }
+  absl::Status Fill(const pb::AuthUserListRequest&, pb::AuthUserListResponse& response) const {
+    for (const auto& [name, user] : state.users) response.add_users(name);
+    return rights.CheckRoot();
+  }
+  absl::Status Fill(const pb::AuthRoleListRequest&, pb::AuthRoleListResponse& response) const {
+    for (const auto& [name, role] : state.roles) response.add_roles(name);
+    return rights.CheckRoot();
+  }
+  absl::Status Fill(const pb::AuthUserGetRequest& request,
+                    pb::AuthUserGetResponse& response) const {
+    RETURN_IF_ERROR(request.name() == login.user ? rights.CheckLogin() : rights.CheckRoot());
+    const User* user = state.Find(request.name());
+    if (user == nullptr) return ToStatus(Error::kUserNotFound);
+    for (const std::string& role : user->roles) response.add_roles(role);
+    return absl::OkStatus();
+  }
+  absl::Status Fill(const pb::AuthRoleGetRequest& request,
+                    pb::AuthRoleGetResponse& response) const {
+    if (!rights.HasRole(request.role())) RETURN_IF_ERROR(rights.CheckRoot());
+    const auto role = state.roles.find(request.role());
+    if (role == state.roles.end()) return ToStatus(Error::kRoleNotFound);
+    const std::vector<Permission> all = {{authpb::Permission::READWRITE, "", std::string(1, '\0')}};
+    for (const Permission& each : request.role() == kRoot ? all : role->second.permissions) {
+      authpb::Permission* added = response.add_perm();
+      added->set_permtype(static_cast<authpb::Permission::Type>(each.type));
+      added->set_key(each.key);
+      added->set_range_end(each.range_end);
+    }
+    return absl::OkStatus();
+  }
+};
+
+}  // namespace
+
+AuthService::AuthService(ServiceContext* context, auth::Tokens* tokens, AuditLog* audit)
+    : context_(context),
+      tokens_(tokens),
+      audit_(audit),
+      loop_(context->runtime().NewSequence("auth")),
+      passwords_(&context->runtime(), context->options().auth.bcrypt_cost,
+                 static_cast<int>(std::clamp<uint64_t>(context->options().processors / 4, 1, 8)),
+                 context->sources()) {
+  handle_->Open(loop_.get());
+}
+
+void AuthService::Start(RpcService& rpcs) {
+  using Self = AuthService;
+  rpcs.AddUnary("Auth/Authenticate", this, &Self::Authenticate);
+  rpcs.AddUnary("Auth/UserAdd", this, &Self::UserAdd);
+  rpcs.AddUnary("Auth/UserChangePassword", this, &Self::ChangePassword);
+  rpcs.AddUnary("Auth/AuthEnable", this, &Self::Pass<Kind::AUTH_ENABLE, pb::AuthEnableRequest>);
+  rpcs.AddUnary("Auth/AuthDisable", this, &Self::Pass<Kind::AUTH_DISABLE, pb::AuthDisableRequest>);
+  rpcs.AddUnary("Auth/UserDelete", this, &Self::Pass<Kind::USER_DELETE, pb::AuthUserDeleteRequest>);
+  rpcs.AddUnary("Auth/UserGrantRole", this,
+                &Self::Pass<Kind::USER_GRANT_ROLE, pb::AuthUserGrantRoleRequest>);
+  rpcs.AddUnary("Auth/UserRevokeRole", this,
+                &Self::Pass<Kind::USER_REVOKE_ROLE, pb::AuthUserRevokeRoleRequest>);
+  rpcs.AddUnary("Auth/RoleAdd", this, &Self::Pass<Kind::ROLE_ADD, pb::AuthRoleAddRequest>);
+  rpcs.AddUnary("Auth/RoleDelete", this, &Self::Pass<Kind::ROLE_DELETE, pb::AuthRoleDeleteRequest>);
+  rpcs.AddUnary("Auth/RoleGrantPermission", this,
+                &Self::Pass<Kind::ROLE_GRANT_PERMISSION, pb::AuthRoleGrantPermissionRequest>);
+  rpcs.AddUnary("Auth/RoleRevokePermission", this,
+                &Self::Pass<Kind::ROLE_REVOKE_PERMISSION, pb::AuthRoleRevokePermissionRequest>);
+  rpcs.AddUnary("Auth/AuthStatus", this,
+                &Self::Describe<pb::AuthStatusRequest, pb::AuthStatusResponse>);
+  rpcs.AddUnary("Auth/UserGet", this,
+                &Self::Describe<pb::AuthUserGetRequest, pb::AuthUserGetResponse>);
+  rpcs.AddUnary("Auth/UserList", this,
+                &Self::Describe<pb::AuthUserListRequest, pb::AuthUserListResponse>);
+  rpcs.AddUnary("Auth/RoleGet", this,
+                &Self::Describe<pb::AuthRoleGetRequest, pb::AuthRoleGetResponse>);
+  rpcs.AddUnary("Auth/RoleList", this,
+                &Self::Describe<pb::AuthRoleListRequest, pb::AuthRoleListResponse>);
+  if (context_->users_required()) After(absl::ZeroDuration(), &Self::KeepRootPassword);
+}
+
+void AuthService::Stop() {
+  handle_->Close();
+  loop_->Stop();
+}
+
+// A learner answers too, or no user could ask it for its status.
+void AuthService::Authenticate(const Call& call, pb::AuthenticateRequest request, LoggedIn done) {
+  context_->CatchUp(
+      OnLoop(handle_, [this, call, request = std::move(request),
+                       done = std::move(done)](const absl::Status& caught_up) mutable {
+        VerifyPassword(call, std::move(request), caught_up.ok(), std::move(done));
+      }));
+}
+
+void AuthService::VerifyPassword(const Call& call, pb::AuthenticateRequest request, bool has_quorum,
+                                 LoggedIn done) {
+  if (absl::Status ready = context_->CheckUsersReady(); !ready.ok()) return std::move(done)(ready);
+  const std::shared_ptr<const Users> state = context_->machine().users();
+  if (!state->enabled) return std::move(done)(ToStatus(Error::kAuthNotEnabled));
+  const User* user = state->Find(request.name());
+  if (user != nullptr && user->no_password) {
+    audit_->LoginFailed(call, request.name(), "the user has no password");
+    return std::move(done)(
+        absl::UnknownError("auth: authentication failed, password was given for no password user"));
+  }
+  auto verified = [this, call, has_quorum, exists = user != nullptr,
+                   login = Login{request.name(), state->revision},
+                   done = std::move(done)](const absl::StatusOr<std::string>& hash) mutable {
+    if (hash.ok()) return IssueToken(login, has_quorum, std::move(done));
+    if (!absl::IsUnauthenticated(hash.status())) return std::move(done)(hash.status());
+    audit_->LoginFailed(call, login.user, exists ? "wrong password" : "the user does not exist");
+    std::move(done)(ToStatus(Error::kAuthFailed));
+  };
+  passwords_.Verify(call, request.name(), std::move(*request.mutable_password()),
+                    user == nullptr ? "" : user->password_hash, std::move(verified));
+}
+
+void AuthService::IssueToken(const Login& login, bool has_quorum, LoggedIn done) {
+  absl::StatusOr<std::string> token = tokens_->Issue(login, context_->sources().now());
+  if (!token.ok()) return std::move(done)(token.status());
+  // Without its record, the other members would refuse the token after the next change of the key.
+  const bool waits = has_quorum && tokens_->NeedsRecord(*token);
+  pb::AuthenticateResponse response;
+  context_->FillCurrentHeader(response.mutable_header());
+  response.set_token(*std::move(token));
+  if (!waits) return std::move(done)(std::move(response));
+  handle_->Post([this, respond = std::bind_front(std::move(done), std::move(response))]() mutable {
+    unrecorded_.emplace_back(std::move(respond));
+    RecordTokens();
+  });
+}
+
+template <Kind kKind, typename Request>
+void AuthService::Pass(const Call& call, Request request, Changed done) {
+  if (kKind == Kind::AUTH_DISABLE && context_->users_required()) {
+    return std::move(done)(ManagedByFlag("users cannot be disabled"));
+  }
+  Change(call, kKind, request.SerializeAsString(), std::move(done));
+}
+
+void AuthService::UserAdd(const Call& call, pb::AuthUserAddRequest request, Changed done) {
+  if (!request.options().no_password()) {
+    return ChangeWithHash(call, Kind::USER_ADD, std::move(request), std::move(done));
+  }
+  kvd::internal::Password body;
+  body.set_user(request.name());
+  body.set_no_password(true);
+  Change(call, Kind::USER_ADD, body.SerializeAsString(), std::move(done));
+}
+
+void AuthService::ChangePassword(const Call& call, pb::AuthUserChangePasswordRequest request,
+                                 Changed done) {
+  if (request.name() == kRoot && context_->users_required()) {
+    return std::move(done)(
+        ManagedByFlag("change the password of root in that file, or its Secret"));
+  }
+  ChangeWithHash(call, Kind::USER_CHANGE_PASSWORD, std::move(request), std::move(done));
+}
+
+template <typename Request>
+void AuthService::ChangeWithHash(const Call& call, Kind kind, Request request, Changed done) {
+  auto change = [this, call, kind, name = request.name(),
+                 done = std::move(done)](const absl::StatusOr<std::string>& hash) mutable {
+    if (!hash.ok()) return std::move(done)(hash.status());
+    kvd::internal::Password body;
+    body.set_user(name);
+    body.set_hash(*hash);
+    Change(call, kind, body.SerializeAsString(), std::move(done));
+  };
+  if (request.password().empty() && !request.hashedpassword().empty()) {
+    std::string hash;
+    absl::Base64Unescape(request.hashedpassword(), &hash);
+    const absl::Status valid = passwords_.CheckHash(hash);
+    return valid.ok() ? change(hash) : change(valid);
+  }
+  // As in etcd, a change to the empty password locks the user out.
+  if (request.password().empty() && kind != Kind::USER_ADD) return change(std::string());
+  passwords_.Hash(call, std::move(*request.mutable_password()), std::move(change));
+}
+
+// One change at a time, because each writes all users and roles again.
+void AuthService::Change(const Call& call, Kind kind, std::string body, Changed done) {
+  absl::Status status = CheckEntryBytes(body.size(), context_->options().request_bytes_max);
+  if (!status.ok()) return std::move(done)(std::move(status));
+  ProposeThrottled(context_, throttle_, call, kUsersBytesMax, EncodeCommand(kind, std::move(body)),
+                   std::move(done));
+}
+
+template <typename Request, typename Response>
+void AuthService::Describe(const Call& call, Request request, Done<Response> done) {
+  context_->Read(call, OnLoop(handle_, [this, login = call.login, request = std::move(request),
+                                        done = std::move(done)](absl::Status status) mutable {
+                   const std::shared_ptr<const Users> state = context_->machine().users();
+                   Response response;
+                   if (status.ok())
+                     status = Asker{*state, login, Rights(state, login)}.Fill(request, response);
+                   if (!status.ok()) return std::move(done)(std::move(status));
+                   context_->FillCurrentHeader(response.mutable_header());
+                   std::move(done)(std::move(response));
+                 }));
+}
+
+void AuthService::After(absl::Duration delay, void (AuthService::*step)()) {
+  loop_->PostAfter(delay, [this, step] { (this->*step)(); });
+}
+
+void AuthService::StartKeepingTokens() {
+  handle_->Post([this] {
+    if (!keeping_tokens_) KeepTokens();
+  });
+}
+
+void AuthService::KeepTokens() {
+  keeping_tokens_ = context_->machine().users()->enabled;
+  if (!keeping_tokens_) return;
+  RecordTokens();
+  std::optional<std::string> command;
+  if (context_->replica().leading()) command = tokens_->KeyCommand(context_->sources().now());
+  if (!command) return After(kKeepTokensEvery, &AuthService::KeepTokens);
+  const auto proposed = [this](const ProposalResult& result) {
+    if (result.error == ReplicaError::kNone && result.reply.status.ok()) {
+      spdlog::info("the cluster has a new key for signing tokens");
+    }
+    After(kKeepTokensEvery, &AuthService::KeepTokens);
+  };
+  context_->replica().Propose(*std::move(command), RequestTimeout(context_->options()),
+                              OnLoop(handle_, proposed));
+}
+
+// The logins get their tokens also if the command fails. KeepTokens then repeats it.
+void AuthService::RecordTokens() {
+  if (std::exchange(recording_, true)) return;
+  auto proposed = [this, logins = std::exchange(unrecorded_, {})](const ProposalResult&) mutable {
+    for (Loop::Task& respond : logins) std::move(respond)();
+    loop_->PostAfter(kRecordPausePerToken * context_->machine().token_ends()->size(), [this] {
+      recording_ = false;
+      if (!unrecorded_.empty()) RecordTokens();
+    });
+  };
+  std::optional<std::string> command = tokens_->RecordCommand(context_->sources().now());
+  if (!command) return proposed({});
+  context_->replica().Propose(
+      *std::move(command), context_->options().election_timeout,
+      [handle = handle_, proposed = std::move(proposed)](ProposalResult result) mutable {
+        handle->Post(std::bind_front(std::move(proposed), std::move(result)));
+      });
+}
+
+// Any member enables users. After that only the leader sets the password, because the files of the
+// members differ while it is being changed.
+void AuthService::KeepRootPassword() {
+  const std::shared_ptr<const Users> state = context_->machine().users();
+  const absl::StatusOr<std::string> password =
+      auth::ReadRootPassword(context_->options().auth.root_password_file);
+  if (std::exchange(root_file_error_, password.status()) != password.status() && !password.ok()) {
+    spdlog::warn("--auth-root-password-file: {}", Message(password.status()));
+  }
+  if (!password.ok() || (state->enabled && !context_->replica().leading())) {
+    return After(kRootPasswordPoll, &AuthService::KeepRootPassword);
+  }
+  const User* root = state->Find(kRoot);
+  const std::string hash = root == nullptr ? "" : root->password_hash;
+  if (!state->enabled) return SetRootPassword(*password, hash);
+  passwords_.Verify({}, kRoot, *password, hash, OnLoop(handle_, [=, this](const auto& verified) {
+                      if (absl::IsUnauthenticated(verified.status()))
+                        return SetRootPassword(*password, hash);
+                      After(kRootPasswordPoll, &AuthService::KeepRootPassword);
+                    }));
+}
+
+void AuthService::SetRootPassword(std::string password, std::string replaced_hash) {
+  const auto proposed = [this](const ProposalResult& result) {
+    if (result.error == ReplicaError::kNone && result.reply.status.ok()) {
+      spdlog::info("users are enabled, and root has the password in {}",
+                   context_->options().auth.root_password_file);
+    }
+    After(kRootPasswordPoll, &AuthService::KeepRootPassword);
+  };
+  const auto hashed = [=, this](const absl::StatusOr<std::string>& hash) {
+    if (!hash.ok()) return After(kRootPasswordPoll, &AuthService::KeepRootPassword);
+    kvd::internal::Password body;
+    body.set_hash(*hash);
+    body.set_replaced_hash(replaced_hash);
+    context_->replica().Propose(EncodeCommand(Kind::ROOT_PASSWORD, body.SerializeAsString()),
+                                RequestTimeout(context_->options()), OnLoop(handle_, proposed));
+  };
+  passwords_.Hash({}, std::move(password), OnLoop(handle_, hashed));
+}
+
+}  // namespace kv::api

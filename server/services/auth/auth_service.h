@@ -1,0 +1,84 @@
+// The service etcdserverpb.Auth: logins, users and roles. Thread-safe.
+//
+// A password is hashed before its command is proposed, so it never reaches the log. A login waits
+// until its token is recorded in the log. But it also works without a quorum, because an operator
+// needs it most then.
+#pragma once
+
+#include <atomic>
+#include <memory>
+#include <string>
+#include <vector>
+
+#include "proto/etcd/rpc.pb.h"
+#include "proto/internal/command.pb.h"
+#include "server/auth/passwords.h"
+#include "server/auth/tokens.h"
+#include "server/limits/throttle.h"
+#include "server/rpc/call.h"
+#include "server/runtime/loop_handle.h"
+#include "server/services/common/context.h"
+
+namespace kv::api {
+
+class AuditLog;
+class RpcService;
+
+class AuthService {
+ public:
+  // All outlive the service.
+  AuthService(ServiceContext* context, auth::Tokens* tokens, AuditLog* audit);
+  ~AuthService() { Stop(); }
+
+  // Registers the methods. From now on the service keeps the password of root as
+  // --auth-root-password-file says.
+  void Start(RpcService& rpcs);
+  // Until users are disabled, records the use of tokens, and as the leader replaces the signing
+  // key. Any thread.
+  void StartKeepingTokens();
+  void Stop();  // After the last call.
+
+ private:
+  // The responses to all changes have only a header, so they are the same bytes.
+  using Changed = Done<Encoded<etcdserverpb::AuthEnableResponse>>;
+  using LoggedIn = Done<etcdserverpb::AuthenticateResponse>;
+
+  void Authenticate(const Call& call, etcdserverpb::AuthenticateRequest request, LoggedIn done);
+  void VerifyPassword(const Call& call, etcdserverpb::AuthenticateRequest request, bool has_quorum,
+                      LoggedIn done);
+  void IssueToken(const Login& login, bool has_quorum, LoggedIn done);
+
+  template <kvd::internal::Kind kKind, typename Request>
+  void Pass(const Call& call, Request request, Changed done);
+  void UserAdd(const Call& call, etcdserverpb::AuthUserAddRequest request, Changed done);
+  void ChangePassword(const Call& call, etcdserverpb::AuthUserChangePasswordRequest request,
+                      Changed done);
+  template <typename Request>
+  void ChangeWithHash(const Call& call, kvd::internal::Kind kind, Request request, Changed done);
+  void Change(const Call& call, kvd::internal::Kind kind, std::string body, Changed done);
+  template <typename Request, typename Response>
+  void Describe(const Call& call, Request request, Done<Response> done);
+
+  void KeepTokens();
+  void RecordTokens();
+  void KeepRootPassword();
+  void SetRootPassword(std::string password, std::string replaced_hash);
+  void After(absl::Duration delay, void (AuthService::*step)());
+
+  ServiceContext* const context_;
+  auth::Tokens* const tokens_;
+  AuditLog* const audit_;
+  Throttle throttle_;
+
+  // Of the loop.
+  bool keeping_tokens_ = false;  // KeepTokens will run again.
+  bool recording_ = false;       // A command of RecordTokens is under way, or the pause after it.
+  std::vector<Loop::Task> unrecorded_;  // Each responds to a login after the next such command.
+  absl::Status root_file_error_;        // The last one that was logged.
+
+  const std::shared_ptr<LoopHandle> handle_ = std::make_shared<LoopHandle>();
+  const std::unique_ptr<Loop> loop_;
+  auth::Passwords passwords_;
+};
+
+}  // namespace kv::api

@@ -1,0 +1,79 @@
+#include "server/services/cluster/admin_service.h"
+
+#include <utility>
+
+#include "base/status.h"
+#include "server/monitor/monitor.h"
+#include "server/services/common/answers.h"
+#include "server/services/middleware/rpc_service.h"
+
+namespace kv::api {
+namespace {
+
+template <typename Response>
+Done<std::string> AsEncoded(Done<Encoded<Response>> done) {
+  return Mapped<std::string>(std::move(done),
+                             [](std::string bytes) { return Encoded<Response>{std::move(bytes)}; });
+}
+
+}  // namespace
+
+void AdminService::AddTo(RpcService& rpcs) {
+  rpcs.AddUnary("Admin/NodeStatus", this, &AdminService::NodeStatus);
+  rpcs.AddUnary("Admin/RecoverPlan", this, &AdminService::RecoverPlan);
+  rpcs.AddUnary("Admin/ForgetCluster", this, &AdminService::ForgetCluster);
+  if (handlers_.monitor == nullptr) return;
+  rpcs.AddUnary("Admin/ClusterStatus", this, &AdminService::ClusterStatus);
+  rpcs.AddUnary("Admin/Activity", this, &AdminService::ClusterActivity);
+}
+
+void AdminService::NodeStatus(const Call&, kvd::v1::NodeStatusRequest,
+                              Done<kvd::v1::NodeStatusResponse> done) {
+  if (!handlers_.memory) return handlers_.node_status(std::move(done));
+  handlers_.node_status([memory = handlers_.memory(), done = std::move(done)](
+                            absl::StatusOr<kvd::v1::NodeStatusResponse> response) mutable {
+    if (response.ok()) *response->mutable_memory() = std::move(memory);
+    std::move(done)(std::move(response));
+  });
+}
+
+void AdminService::RecoverPlan(const Call& call, kvd::v1::RecoverPlanRequest request,
+                               Done<kvd::v1::RecoverPlanResponse> done) {
+  // Rows are compared in pairs, and this loop serves other clients too.
+  constexpr int kRowsMax = 512;
+  constexpr size_t kRowBytesMax = size_t{1} << 20;
+  if (request.processes_size() + request.backups_size() > kRowsMax ||
+      request.ByteSizeLong() > kRowBytesMax) {
+    return std::move(done)(MakeStatus(
+        absl::StatusCode::kInvalidArgument,
+        "a plan takes at most {} rows and {} bytes; name fewer endpoints", kRowsMax, kRowBytesMax));
+  }
+  handlers_.plan(call, std::move(request), std::move(done));
+}
+
+void AdminService::ForgetCluster(const Call& call, kvd::v1::ForgetClusterRequest request,
+                                 Done<kvd::v1::ForgetClusterResponse> done) {
+  if (!call.local) {
+    return std::move(done)(
+        MakeStatus(absl::StatusCode::kPermissionDenied,
+                   "permission denied: this command only works on the machine where kvd runs, "
+                   "with an endpoint on 127.0.0.1"));
+  }
+  if (request.cluster_id() == 0) {
+    return std::move(done)(
+        MakeStatus(absl::StatusCode::kInvalidArgument, "cluster_id is not provided"));
+  }
+  handlers_.forget(request.cluster_id(), std::move(done));
+}
+
+void AdminService::ClusterStatus(const Call&, const kvd::v1::ClusterStatusRequest&,
+                                 Done<Encoded<kvd::v1::ClusterStatusResponse>> done) {
+  handlers_.monitor->ClusterStatus(Monitor::Encoding::kProtobuf, AsEncoded(std::move(done)));
+}
+
+void AdminService::ClusterActivity(const Call&, const kvd::v1::ActivityRequest&,
+                                   Done<Encoded<kvd::v1::ActivityResponse>> done) {
+  handlers_.monitor->ClusterActivity(AsEncoded(std::move(done)));
+}
+
+}  // namespace kv::api

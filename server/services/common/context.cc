@@ -1,0 +1,145 @@
+#include "server/services/common/context.h"
+
+#include <algorithm>
+
+#include "base/check.h"
+#include "base/mark.h"
+#include "base/status.h"
+#include "proto/etcd/rpc.pb.h"
+#include "server/kv/kv_machine.h"
+#include "server/rpc/errors.h"
+
+namespace kv::api {
+namespace {
+
+constexpr int kLeaderlessElections = 3;  // Election timeouts until LeaderLost.
+
+}  // namespace
+
+absl::Duration RequestTimeout(const Options& options) {
+  return absl::Seconds(5) + 2 * options.election_timeout;
+}
+
+ServiceContext::ServiceContext(const Options& options, const Services::Parts& parts, Executor* pool,
+                               ReadScheduler* reads)
+    : options_(options),
+      parts_(parts),
+      pool_(pool),
+      reads_(reads),
+      space_({.replica = parts.replica,
+              .machine = parts.machine,
+              .measure_disk = options.measure_disk},
+             options.quota_bytes),
+      was_learner_(machine().members().IsLearner(replica().id())) {}
+
+absl::Status ServiceContext::Admit(const Call& call, ServedBy served_by, bool takes_stream) const {
+  if (served_by == ServedBy::kProcess) return absl::OkStatus();
+  if (served_by == ServedBy::kVoters && learner()) return ToStatus(Error::kNotSupportedForLearner);
+  if (!call.api_version_ok) return ToStatus(Error::kInvalidClientApiVersion);
+  // The watchers of a killed leader arrive here during the election, and etcd's client would not
+  // try again. So a new stream waits as long as an open one.
+  if (call.require_leader && (takes_stream ? LeaderLost() : replica().leader() == 0)) {
+    return ToStatus(Error::kNoLeader);
+  }
+  return absl::OkStatus();
+}
+
+Rights ServiceContext::RightsOf(const Login& login) const { return {machine().users(), login}; }
+
+absl::Status ServiceContext::CheckUsersReady() const {
+  if (!users_required() || machine().users()->enabled) return absl::OkStatus();
+  return absl::UnavailableError(
+      "users are not enabled yet on this member, as --auth-root-password-file demands; it needs a "
+      "leader for that; try again");
+}
+
+void ServiceContext::CatchUp(Then then) const {
+  if (LeaderLost()) return std::move(then)(ToStatus(Error::kNoLeader));
+  Call call;
+  call.deadline = options_.election_timeout;
+  Read(call, std::move(then));
+}
+
+absl::Duration ServiceContext::TimeFor(const Call& call) const {
+  return std::min(call.deadline, RequestTimeout(options_));
+}
+
+void ServiceContext::FillHeader(etcdserverpb::ResponseHeader* header) const {
+  header->set_cluster_id(replica().cluster_id());
+  header->set_member_id(replica().id());
+  header->set_raft_term(replica().term());
+}
+
+void ServiceContext::FillCurrentHeader(etcdserverpb::ResponseHeader* header) const {
+  FillHeader(header);
+  header->set_revision(machine().head().revision);
+}
+
+std::string ServiceContext::WithHeader(std::string response) const {
+  // Field 1. Its length fits into one byte, because a revision takes at most 11 bytes.
+  constexpr char kHeaderTag = 0x0a;
+  etcdserverpb::ResponseHeader header;
+  size_t header_bytes = 0;
+  if (response.size() >= 2 && response[0] == kHeaderTag) {
+    header_bytes = 2 + static_cast<unsigned char>(response[1]);
+    KV_CHECK(header_bytes < 2 + 128 && header_bytes <= response.size(),
+             "a reply of the machine has an invalid header");
+    header.ParseFromArray(response.data() + 2, static_cast<int>(header_bytes - 2));
+  }
+  FillHeader(&header);
+  std::string filled{kHeaderTag, static_cast<char>(header.ByteSizeLong())};
+  header.AppendToString(&filled);
+  response.replace(0, header_bytes, filled);
+  return response;
+}
+
+size_t ServiceContext::ExpectedBytes(const etcdserverpb::RangeRequest& request) const {
+  if (request.range_end().empty() || request.count_only()) return 0;
+  const int64_t keys =
+      machine().CountAtLeast(KeyRange::FromRequest(request.key(), request.range_end()));
+  const auto all = static_cast<uint64_t>(std::max<int64_t>(machine().head().keys, 1));
+  return std::min<uint64_t>(UnpagedBytesMax(),
+                            static_cast<uint64_t>(keys) * (machine().data_bytes() / all));
+}
+
+void ServiceContext::RaiseNoSpace(const Call& call, int64_t bytes, Then then) {
+  space_.RaiseAlarm(bytes, TimeFor(call), [then = std::move(then)]() mutable {
+    std::move(then)(ToStatus(Error::kNoSpace));
+  });
+}
+
+void ServiceContext::Read(const Call& call, Then then) const {
+  if (absl::Status applies = replica().CheckApplies(); !applies.ok())
+    return std::move(then)(applies);
+  replica().Read(TimeFor(call),
+                 [phases = call.phases, then = std::move(then)](ReadResult result) mutable {
+                   if (phases != nullptr) phases->Add(result.phases);
+                   std::move(then)(ToStatus(result.error));
+                 });
+}
+
+bool ServiceContext::learner() const {
+  return was_learner_.load(std::memory_order_relaxed) &&
+         machine().members().IsLearner(replica().id());
+}
+
+bool ServiceContext::LeaderLost() const {
+  if (machine().health() == raft::Health::kStalled) return true;
+  return replica().leaderless() > kLeaderlessElections * options_.election_timeout;
+}
+
+absl::Status ServiceContext::CheckNotSteppedAside() const {
+  const bool aside =
+      replica().Status().core.repair.value_or(raft::RepairOffer::kNone) != raft::RepairOffer::kNone;
+  return aside || !machine().IsTrusted()
+             ? absl::UnavailableError("the disk of this member is damaged")
+             : absl::OkStatus();
+}
+
+void ServiceContext::Refresh() {
+  was_learner_ = machine().members().IsLearner(replica().id());
+  activity_.Tick(runtime().Uptime());
+  space_.Measure();
+}
+
+}  // namespace kv::api

@@ -1,0 +1,56 @@
+// Requests that the lock and election services make to the KV and lease services of this member.
+// Clients could send the same requests.
+//
+// If such a request fails, the client gets its text with the code Unknown, as from etcd.
+// Thread-safe; never blocks.
+#pragma once
+
+#include <cstdint>
+#include <string>
+#include <string_view>
+
+#include "absl/status/status.h"
+#include "proto/etcd/rpc.pb.h"
+#include "server/rpc/call.h"
+#include "server/services/kv/kv_service.h"
+#include "server/services/lease/lease_service.h"
+#include "storage/mvcc/mvcc.h"
+
+namespace kv::api {
+
+class InnerCalls {
+ public:
+  InnerCalls(KvService* kv, LeaseService* lease) : kv_(kv), lease_(lease) {}
+
+  void Range(const Call& call, etcdserverpb::RangeRequest request,
+             Done<etcdserverpb::RangeResponse> done);
+  void Txn(const Call& call, etcdserverpb::TxnRequest request,
+           Done<etcdserverpb::TxnResponse> done);
+  void Delete(const Call& call, etcdserverpb::DeleteRangeRequest request,
+              Done<etcdserverpb::DeleteRangeResponse> done);
+  // Passes on `lease`. If it is 0, grants a new lease of 60 seconds, which is never renewed.
+  void WithLease(const Call& call, int64_t lease, Done<int64_t> done);
+
+ private:
+  KvService* const kv_;
+  LeaseService* const lease_;
+};
+
+// The error with its text for clients, and the code Unknown.
+absl::Status AsUnknown(const absl::Status& status);
+
+// The keys of a lock or an election have the prefix NAME/.
+std::string PrefixOf(const std::string& name);
+// The range end that selects all keys with the prefix.
+std::string EndOfPrefix(std::string prefix);
+// The oldest key under the prefix.
+etcdserverpb::RangeRequest OldestUnder(const std::string& prefix);
+// The newest key under the prefix that is older than `revision`.
+etcdserverpb::RangeRequest NewestBefore(const std::string& prefix, Revision revision);
+// A transaction with the condition that the key was created at `revision`; 0: that it does not
+// exist.
+etcdserverpb::TxnRequest IfCreatedAt(const std::string& key, Revision revision);
+// The same for the revision of the key's last put.
+etcdserverpb::TxnRequest IfPutAt(const std::string& key, Revision revision);
+
+}  // namespace kv::api

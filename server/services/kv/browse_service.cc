@@ -1,0 +1,377 @@
+#include "server/services/kv/browse_service.h"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <map>
+#include <memory>
+#include <set>
+#include <string>
+#include <string_view>
+#include <utility>
+#include <vector>
+
+#include "base/status.h"
+#include "proto/value_text.h"
+#include "server/http/client_memory.h"
+#include "server/kv/range.h"
+#include "server/services/common/context.h"
+#include "server/services/common/inner_calls.h"
+#include "server/services/middleware/rpc_service.h"
+#include "storage/disk/disk_error.h"
+#include "storage/mvcc/key_search.h"
+
+namespace kv::api {
+namespace {
+
+using namespace kvd::v1;  // NOLINT(google-build-using-namespace): most of its names are used.
+
+// The limits of a response; see browse.proto.
+constexpr int kChildrenMax = 100;
+constexpr size_t kChildrenBytesMax = size_t{256} << 10;
+constexpr int kLeasesOrLocksMax = 50;
+constexpr int kShownKeysMax = 10;
+constexpr size_t kShownBytesMax = 1024;
+constexpr size_t kSalvagedBytesMax = size_t{1} << 20;
+// The limits of the work.
+constexpr size_t kScannedLeasesMax = 10'000;
+constexpr int64_t kScannedKeysMax = 100'000;
+constexpr int64_t kKeysOfLeaseMax = 1000;
+constexpr int64_t kCandidatesMax = 10'000;
+constexpr absl::Duration kTimeLeftTimeout = absl::Seconds(1);
+
+KeyRange RangeBelow(const std::string& prefix) {
+  return KeyRange::FromRequest(prefix, EndOfPrefix(prefix));
+}
+
+KeyRange Intersection(const KeyRange& a, const KeyRange& b) {
+  return {std::max(a.first, b.first),
+          a.unbounded() || b.unbounded() ? std::max(a.end, b.end) : std::min(a.end, b.end)};
+}
+
+// One request on a reading thread.
+class Browser {
+ public:
+  Browser(const ServiceContext& context, const Login& login, const Wanted& wanted)
+      : machine_(context.machine()),
+        login_(login),
+        wanted_(wanted),
+        view_(machine_.Latest().WithCancel(wanted)),
+        rights_(machine_.RightsWithLeases(login)) {}
+
+  absl::StatusOr<ChildrenResponse> Read(const ChildrenRequest& request) const {
+    RETURN_IF_ERROR(rights_.CheckLogin());
+    ChildrenResponse response;
+    response.set_revision(view_.revision());
+    const std::vector<KeyRange> readable = rights_.Readable(RangeBelow(request.prefix()));
+    for (const KeyRange& range : readable) {
+      if (!response.next().empty()) break;
+      RETURN_IF_ERROR(AddChildren(request.prefix().size(),
+                                  Intersection(range, {request.from(), ""}), response));
+    }
+    const Rights rights(machine_.users(), login_);  // Measure has read newer data than the view's.
+    const std::string least(1, '\0');
+    for (const KeyRange& range : readable) {
+      RETURN_IF_ERROR(rights.CheckRead(range));
+      if (response.readable_size() == kChildrenMax) continue;
+      ChildrenResponse::Range& wire = *response.add_readable();
+      wire.set_key(std::max(range.first, least));
+      wire.set_range_end(std::max(range.end, least));
+    }
+    return response;
+  }
+
+  absl::StatusOr<ValueResponse> Read(const ValueRequest& request) const {
+    RETURN_IF_ERROR(rights_.CheckKeys(Rights::Access::kRead, request.key(), {}));
+    ASSIGN_OR_RETURN(const View view, ViewAt(request.revision()));
+    ASSIGN_OR_RETURN(const KeyRecordPtr record, view.Get(request.key()));
+    if (record == nullptr) {
+      return MakeStatus(absl::StatusCode::kNotFound, "key not found at revision {}",
+                        view.revision());
+    }
+    DecodedValue decoded = DecodeValue(record->value);
+    ValueResponse response;
+    response.set_value(record->value);
+    response.set_create_revision(record->create);
+    response.set_mod_revision(record->mod);
+    response.set_version(record->version);
+    response.set_lease(record->lease);
+    response.set_format(decoded.format);
+    response.set_decoded(std::move(decoded.text));
+    return response;
+  }
+
+  absl::StatusOr<LeasesResponse> Read(const LeasesRequest& request) const {
+    RETURN_IF_ERROR(rights_.CheckLogin());
+    LeasesResponse response;
+    size_t scanned = 0;
+    for (const Lease& lease :
+         machine_.Leases(request.has_from() ? request.from() : INT64_MIN, kScannedLeasesMax + 1)) {
+      if (response.leases_size() == kLeasesOrLocksMax || scanned++ == kScannedLeasesMax) {
+        response.set_next(lease.id);
+        break;
+      }
+      if (!wanted_()) return CanceledError();
+      if (!rights_.CheckLease(Rights::Access::kRead, lease.id).ok()) continue;
+      LeaseInfo info = Describe(lease.id);
+      ASSIGN_OR_RETURN(const int64_t keys, VisitKeys(lease.id, [&info](std::string_view key) {
+                         info.set_key_count(info.key_count() + 1);
+                         if (info.keys_size() < kShownKeysMax)
+                           info.add_keys(std::string(key.substr(0, kShownBytesMax)));
+                       }));
+      // Any user who knows the ID of a lease without keys could revoke it.
+      if (keys > 0 || rights_.unlimited()) *response.add_leases() = std::move(info);
+    }
+    return response;
+  }
+
+  absl::StatusOr<LocksResponse> Read(const LocksRequest&) const {
+    RETURN_IF_ERROR(rights_.CheckLogin());
+    LocksResponse response;
+    response.set_incomplete(machine_.lease_count() > kScannedLeasesMax);
+    std::set<std::string> names;
+    int64_t scanned = 0;
+    for (const Lease& lease : machine_.Leases(INT64_MIN, kScannedLeasesMax)) {
+      const std::string suffix = fmt::format("/{:x}", lease.id);
+      ASSIGN_OR_RETURN(const int64_t keys, VisitKeys(lease.id, [&](std::string_view key) {
+                         if (!key.ends_with(suffix)) return;
+                         if (key.size() > kShownBytesMax) return response.set_incomplete(true);
+                         std::string name(key.substr(0, key.size() - suffix.size()));
+                         if (rights_.CheckRead(RangeBelow(PrefixOf(name))).ok())
+                           names.insert(std::move(name));
+                         if (names.size() <= kLeasesOrLocksMax) return;
+                         names.erase(std::prev(names.end()));
+                         response.set_incomplete(true);
+                       }));
+      scanned += keys;
+      if (keys == kKeysOfLeaseMax || scanned >= kScannedKeysMax) response.set_incomplete(true);
+      if (scanned >= kScannedKeysMax) break;
+    }
+    for (const std::string& name : names) RETURN_IF_ERROR(AddLock(name, response));
+    return response;
+  }
+
+  absl::StatusOr<SalvageResponse> Read(const SalvageRequest& request) const {
+    RETURN_IF_ERROR(rights_.CheckKeys(Rights::Access::kRead, request.key(), request.range_end()));
+    ASSIGN_OR_RETURN(const View view, ViewAt(request.revision()));
+    const KeyRange range = KeyRange::FromRequest(request.key(), request.range_end());
+    ASSIGN_OR_RETURN(KeySearch found, view.SearchKeys(range));
+    SalvageResponse response;
+    response.set_revision(view.revision());
+    size_t bytes = 0;
+    for (const std::string& key : found.keys) {
+      if (bytes >= kSalvagedBytesMax) found.range = Intersection(found.range, {"", key});
+      if (!found.range.Contains(key)) break;
+      const absl::StatusOr<KeyRecordPtr> record = view.Get(key);
+      if (!record.ok()) {
+        if (!IsDiskError(record.status())) return record.status();
+        response.add_unreadable_keys(key);
+        bytes += kSalvagedBytesMax / 100;  // A failing disk is slow.
+      } else if (*record != nullptr) {
+        FillKeyValue(key, ViewOf(**record), *response.add_kvs());
+        bytes += (*record)->value.size();
+      }
+    }
+    std::ranges::sort(found.gaps, {}, &KeyRange::first);
+    for (const KeyRange& gap : found.gaps) {
+      if (!found.range.Contains(gap.first)) break;
+      SalvageResponse::Gap& wire = *response.add_gaps();
+      wire.set_first(gap.first);
+      wire.set_end(Intersection(gap, found.range).end);
+    }
+    if (found.range != range) response.set_next(found.range.end);
+    return response;
+  }
+
+ private:
+  absl::StatusOr<View> ViewAt(Revision revision) const {
+    if (revision <= 0) return view_;
+    if (revision > view_.revision()) return FutureRevisionError();
+    if (revision < view_.head().compacted) return CompactedError();
+    return view_.AtRevision(revision);
+  }
+
+  // Seeks past each directory, so the work does not depend on the keys in it.
+  absl::Status AddChildren(size_t prefix_bytes, KeyRange range, ChildrenResponse& response) const {
+    auto& children = *response.mutable_children();
+    while (!range.empty()) {
+      if (!wanted_()) return CanceledError();
+      Walk walk = view_.NewWalk(range, Direction::kAscending);
+      if (!walk.Next()) return walk.status();
+      const size_t slash = walk.key().find('/', prefix_bytes);
+      const bool directory = slash != std::string_view::npos;
+      const std::string key(directory ? walk.key().substr(0, slash + 1) : walk.key());
+      // Several readable ranges may lie in one directory.
+      if (children.empty() || children.rbegin()->key() != key) {
+        if (children.size() == kChildrenMax || response.ByteSizeLong() > kChildrenBytesMax) {
+          response.set_next(key);
+          break;
+        }
+        children.Add()->set_key(key);
+      }
+      Footprint size{.keys = 1, .bytes = key.size() + walk.record().value_bytes()};
+      if (directory) {
+        ASSIGN_OR_RETURN(size, machine_.Measure(Intersection(range, RangeBelow(key))));
+      }
+      ChildrenResponse::Child& child = *children.rbegin();
+      child.set_directory(directory);
+      child.set_keys(child.keys() + size.keys);
+      child.set_bytes(child.bytes() + size.bytes);
+      child.set_estimated(child.estimated() || size.estimated);
+      range.first = directory ? EndOfPrefix(key) : key + '\0';
+    }
+    return absl::OkStatus();
+  }
+
+  // Looks at the first kKeysOfLeaseMax keys of the lease, and returns their number. Visits the
+  // readable ones.
+  template <typename Visit>
+  absl::StatusOr<int64_t> VisitKeys(int64_t lease, Visit visit) const {
+    int64_t keys = 0;
+    const absl::Status status = view_.VisitAttached(lease, [&](std::string_view key) {
+      if (rights_.CheckKeys(Rights::Access::kRead, key, {}).ok()) visit(key);
+      return ++keys < kKeysOfLeaseMax ? absl::OkStatus() : absl::AbortedError("enough");
+    });
+    if (keys < kKeysOfLeaseMax) RETURN_IF_ERROR(status);
+    return keys;
+  }
+
+  // As for the clients of the lock, the oldest key below its name holds it.
+  absl::Status AddLock(const std::string& name, LocksResponse& response) const {
+    const KeyRange range = RangeBelow(PrefixOf(name));
+    if (machine_.CountAtLeast(range) > kCandidatesMax) {
+      response.set_incomplete(true);
+      return absl::OkStatus();
+    }
+    LocksResponse::Lock& lock = *response.add_locks();
+    lock.set_name(name);
+    std::multimap<Revision, std::string> oldest;
+    Walk walk = view_.NewWalk(range, Direction::kAscending);
+    while (walk.Next()) {
+      lock.set_candidate_count(lock.candidate_count() + 1);
+      oldest.emplace(walk.record().create, walk.key());
+      if (oldest.size() > kShownKeysMax) oldest.erase(std::prev(oldest.end()));
+    }
+    for (const auto& [created, key] : oldest) {
+      ASSIGN_OR_RETURN(const KeyRecordPtr record, view_.Get(key));
+      LocksResponse::Candidate& candidate = *lock.add_candidates();
+      candidate.set_key(key.substr(0, kShownBytesMax));
+      candidate.set_value(record->value.substr(0, kShownBytesMax));
+      candidate.set_create_revision(created);
+      *candidate.mutable_lease() = Describe(record->lease);
+    }
+    return walk.status();
+  }
+
+  LeaseInfo Describe(int64_t lease) const {
+    LeaseInfo info;
+    info.set_id(lease);
+    info.set_ttl_seconds(machine_.FindLease(lease).value_or(Lease()).ttl);
+    return info;
+  }
+
+  const KvMachine& machine_;
+  const Login& login_;
+  const Wanted& wanted_;
+  const View view_;
+  const Rights rights_;  // Taken after the view (KvMachine::users).
+};
+
+template <typename Request, typename Response>
+void Browse(const ServiceContext* context, const Call& call, Request request, Done<Response> done) {
+  auto read = [context, login = call.login,
+               request = std::move(request)](const Wanted& wanted) -> absl::StatusOr<Response> {
+    absl::StatusOr<Response> response = Browser(*context, login, wanted).Read(request);
+    RETURN_IF_ERROR(OfRead(response.status()));
+    return response;
+  };
+  context->reads().Run(ReadScheduler::Long(call), std::move(read), std::move(done));
+}
+
+std::vector<LeaseInfo*> LeasesIn(LeasesResponse& response) {
+  return {response.mutable_leases()->pointer_begin(), response.mutable_leases()->pointer_end()};
+}
+
+std::vector<LeaseInfo*> LeasesIn(LocksResponse& response) {
+  std::vector<LeaseInfo*> leases;
+  for (LocksResponse::Lock& lock : *response.mutable_locks()) {
+    for (auto& candidate : *lock.mutable_candidates()) leases.push_back(candidate.mutable_lease());
+  }
+  return leases;
+}
+
+// Only the leader knows the time that a lease has left. It may answer for only some leases at a
+// time.
+template <typename Response>
+struct TimesLeft {
+  static Done<Response> Before(Done<Response> done, const ServiceContext* context,
+                               const Call& call) {
+    return [context, memory = call.memory,
+            done = std::move(done)](absl::StatusOr<Response> read) mutable {
+      if (!read.ok()) return std::move(done)(read.status());
+      AskNext(std::unique_ptr<TimesLeft>(new TimesLeft{
+          context, HeldMemory(memory, read->SpaceUsedLong()), *std::move(read), std::move(done)}));
+    };
+  }
+
+  static void AskNext(std::unique_ptr<TimesLeft> self) {
+    const absl::Duration time = self->deadline - self->context->runtime().Uptime();
+    if (self->asked == self->leases.size() || time <= absl::ZeroDuration()) {
+      return std::move(self->done)(std::move(self->response));
+    }
+    std::vector<int64_t> ids;
+    for (size_t i = self->asked; i < self->leases.size(); ++i) ids.push_back(self->leases[i]->id());
+    LeaseManager& manager = self->context->leases();
+    manager.TimeLeft(std::move(ids), time, [self = std::move(self)](LeaseAnswer left) mutable {
+      for (const auto& seconds : left.seconds) {
+        LeaseInfo* lease = self->leases[self->asked++];
+        if (seconds) lease->set_seconds_left(*seconds);
+      }
+      if (left.error != ReplicaError::kNone) self->asked = self->leases.size();
+      AskNext(std::move(self));
+    });
+  }
+
+  const ServiceContext* context;
+  HeldMemory held;
+  Response response;
+  Done<Response> done;
+  std::vector<LeaseInfo*> leases = LeasesIn(response);
+  size_t asked = 0;
+  absl::Duration deadline = context->runtime().Uptime() + kTimeLeftTimeout;
+};
+
+}  // namespace
+
+void BrowseService::AddTo(RpcService& rpcs) {
+  rpcs.AddUnary("Browse/Children", this, &BrowseService::Children);
+  rpcs.AddUnary("Browse/Value", this, &BrowseService::Value);
+  rpcs.AddUnary("Browse/Leases", this, &BrowseService::Leases);
+  rpcs.AddUnary("Browse/Locks", this, &BrowseService::Locks);
+  rpcs.AddUnary("Browse/Salvage", this, &BrowseService::Salvage);
+}
+
+void BrowseService::Children(const Call& call, ChildrenRequest request,
+                             Done<ChildrenResponse> done) {
+  Browse(context_, call, std::move(request), std::move(done));
+}
+
+void BrowseService::Value(const Call& call, ValueRequest request, Done<ValueResponse> done) {
+  Browse(context_, call, std::move(request), std::move(done));
+}
+
+void BrowseService::Salvage(const Call& call, SalvageRequest request, Done<SalvageResponse> done) {
+  Browse(context_, call, std::move(request), std::move(done));
+}
+
+void BrowseService::Leases(const Call& call, LeasesRequest request, Done<LeasesResponse> done) {
+  Browse(context_, call, std::move(request),
+         TimesLeft<LeasesResponse>::Before(std::move(done), context_, call));
+}
+
+void BrowseService::Locks(const Call& call, LocksRequest request, Done<LocksResponse> done) {
+  Browse(context_, call, std::move(request),
+         TimesLeft<LocksResponse>::Before(std::move(done), context_, call));
+}
+
+}  // namespace kv::api

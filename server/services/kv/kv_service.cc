@@ -1,0 +1,427 @@
+#include "server/services/kv/kv_service.h"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <atomic>
+#include <functional>
+#include <memory>
+#include <optional>
+#include <string>
+#include <type_traits>
+#include <utility>
+
+#include "base/status.h"
+#include "server/http/client_memory.h"
+#include "server/kv/errors.h"
+#include "server/kv/kv_machine.h"
+#include "server/kv/range.h"
+#include "server/kv/txn.h"
+#include "server/limits/deletions.h"
+#include "server/rpc/errors.h"
+#include "server/services/common/answers.h"
+#include "server/services/common/validate.h"
+#include "server/services/kv/page_stream.h"
+
+namespace kv::api {
+namespace {
+
+using etcdserverpb::CompactionRequest;
+using etcdserverpb::CompactionResponse;
+using etcdserverpb::DeleteRangeRequest;
+using etcdserverpb::DeleteRangeResponse;
+using etcdserverpb::PutRequest;
+using etcdserverpb::PutResponse;
+using etcdserverpb::RangeRequest;
+using etcdserverpb::RangeResponse;
+using etcdserverpb::RangeStreamResponse;
+using etcdserverpb::RequestOp;
+using etcdserverpb::TxnRequest;
+using etcdserverpb::TxnResponse;
+
+constexpr int kPointOpsMax = 8;  // Per transaction, comparisons included.
+constexpr uint64_t kAtOnceBytesMax = uint64_t{64} << 10;
+constexpr uint64_t kBurstAtOnceBytesMax = uint64_t{4} << 10;  // See Answer.
+constexpr uint64_t kPageBytes = uint64_t{1} << 20;
+
+bool IsPointRead(const RangeRequest& range) { return ReadsOneCurrentKey(range); }
+
+bool IsPointRead(const TxnRequest& txn) {
+  auto one_key = [](const RequestOp& op) { return ReadsOneCurrentKey(op.request_range()); };
+  return txn.compare_size() + txn.success_size() + txn.failure_size() <= kPointOpsMax &&
+         std::all_of(txn.compare().begin(), txn.compare().end(),
+                     [](const auto& compare) { return compare.range_end().empty(); }) &&
+         std::all_of(txn.success().begin(), txn.success().end(), one_key) &&
+         std::all_of(txn.failure().begin(), txn.failure().end(), one_key);
+}
+
+RangeStreamResponse ToStreamed(const ServiceContext& context, RangeResponse page, Revision,
+                               bool last) {
+  if (last) context.FillHeader(page.mutable_header());
+  RangeStreamResponse response;
+  *response.mutable_range_response() = std::move(page);
+  return response;
+}
+
+// The parts of a Call that limit the memory of its read.
+struct ReadBudget {
+  std::weak_ptr<CallMemory> memory;
+  size_t response_bytes_max;
+};
+
+// Encodes one page after the other, so that a long list is in memory only once.
+absl::StatusOr<Encoded<RangeResponse>> ReadPages(const ServiceContext& context,
+                                                 const RangeRequest& request,
+                                                 const ReadBudget& budget, const Wanted& wanted) {
+  const size_t bytes_max = context.options().range_bytes_max;
+  HeldMemory held(budget.memory);
+  ASSIGN_OR_RETURN(const std::unique_ptr<RangePages> pages,
+                   context.machine().OpenRange(request, kPageBytes, wanted));
+  Encoded<RangeResponse> response;
+  for (bool last = false; !last;) {
+    RangeResponse page;
+    ASSIGN_OR_RETURN(last, pages->Next(page, &response.bytes));
+    if (last) context.FillHeader(page.mutable_header());
+    page.AppendToString(&response.bytes);
+    if (response.bytes.size() > bytes_max) return TooLargeError(bytes_max);
+    held.Resize(response.bytes.size());
+    if (!wanted()) return CanceledError();
+  }
+  return response;
+}
+
+absl::StatusOr<Encoded<RangeResponse>> ReadFromDisk(const ServiceContext& context,
+                                                    const RangeRequest& request,
+                                                    const ReadBudget& budget,
+                                                    const Wanted& wanted) {
+  // Pages have the order of the keys and no filters.
+  const bool in_pages = !request.range_end().empty() && !request.count_only() &&
+                        request.sort_target() == RangeRequest::KEY &&
+                        CheckRangeStream(request).ok();
+  if (in_pages) return ReadPages(context, request, budget, wanted);
+  const HeldMemory held(budget.memory, context.ExpectedBytes(request));
+  return EncodeAnswer(context, context.machine().Range(request, context.UnpagedBytesMax(), wanted));
+}
+
+absl::StatusOr<Encoded<TxnResponse>> ReadFromDisk(const ServiceContext& context,
+                                                  const TxnRequest& request,
+                                                  const ReadBudget& budget, const Wanted& wanted) {
+  const size_t bytes_max = std::min(context.UnpagedBytesMax(), budget.response_bytes_max);
+  size_t bytes = 0;
+  for (const auto* ops : {&request.success(), &request.failure()}) {
+    for (const RequestOp& op : *ops) bytes += context.ExpectedBytes(op.request_range());
+  }
+  const HeldMemory held(budget.memory, std::min(bytes, bytes_max));
+  return EncodeAnswer(context, context.machine().ReadTxn(request, bytes_max, wanted));
+}
+
+bool ClientIsBusy(const std::weak_ptr<CallMemory>& memory) {
+  const std::shared_ptr<CallMemory> call = memory.lock();
+  return call != nullptr && call->connection->busy_reading();
+}
+
+// Responds to a read, once this member has applied what the read must see. The thread that reports
+// this may be the raft loop, so it only responds from memory; other reads go to a reading thread.
+// The rights are checked after the data was read (KvMachine::users), and also before a long read.
+//
+// In a burst, neither the raft loop nor the clients' memory can take all responses at once. So the
+// reading threads make the large ones, and only as fast as each client reads them.
+template <typename Request, typename Response>
+void Answer(ServiceContext* context, const Call& call, bool serializable, Request request,
+            Done<Encoded<Response>> done) {
+  using Kind = ReadScheduler::Kind;
+  auto answer = [=, connection = call.connection, client_waits = call.client_waits,
+                 phases = call.phases, login = call.login,
+                 budget = ReadBudget{call.memory, call.response_bytes_max},
+                 request = std::move(request),
+                 done = std::move(done)](absl::Status status) mutable {
+    if (!status.ok()) return std::move(done)(std::move(status));
+    // Many reads were released together, and some still wait for the raft loop or a thread.
+    const bool burst = !serializable &&
+                       (context->replica().answers_delayed() || context->reads().has_paced_reads());
+    std::optional<absl::StatusOr<Response>> known;
+    if constexpr (std::is_same_v<Request, RangeRequest>) {
+      known =
+          context->machine().RangeAtOnce(request, burst ? kBurstAtOnceBytesMax : kAtOnceBytesMax);
+    }
+    status = context->RightsOf(login).Check(request);
+    if (!status.ok()) return std::move(done)(std::move(status));
+    if (known && known->ok()) return std::move(done)(EncodeAnswer(*context, *std::move(known)));
+    ReadScheduler::Request from{IsPointRead(request) ? Kind::kPoint : Kind::kLong, connection,
+                                std::move(client_waits), phases};
+    if (burst) from.must_wait = std::bind_front(ClientIsBusy, budget.memory);
+    auto read = [context, budget, login = std::move(login), request = std::move(request)](
+                    const Wanted& wanted) -> absl::StatusOr<Encoded<Response>> {
+      auto response = ReadFromDisk(*context, request, budget, wanted);
+      RETURN_IF_ERROR(context->RightsOf(login).Check(request));
+      RETURN_IF_ERROR(OfRead(response.status()));
+      return response;
+    };
+    context->reads().Run(std::move(from), std::move(read), std::move(done));
+  };
+  context->Read(call, serializable, std::move(answer));
+}
+
+// The costs of a command that its length does not show.
+struct Cost {
+  uint64_t bytes = 0;     // See Throttle.
+  int64_t deletions = 0;  // Of single keys.
+  bool deletes_range = false;
+  uint64_t read_keys = 0;  // At least so many are in the ranges that it reads.
+  uint64_t returned = 0;   // At most so many key-values are in its response.
+};
+
+// The cost of a stored value that is compared or written again. To look up its size could take a
+// read from the disk.
+constexpr uint64_t kValueCost = uint64_t{256} << 10;
+// The cost of a range and of each key that CountAtLeast knows of. That of the range is high because
+// of keys that were deleted lately: a read passes them until the database has removed them, and
+// nothing counts them.
+struct RangeCost {
+  uint64_t range = 0;
+  uint64_t key = 0;
+};
+constexpr RangeCost kReadCost = {.range = uint64_t{256} << 10, .key = 64};
+constexpr RangeCost kDeletionCost = {.range = uint64_t{1} << 20, .key = 1024};
+// The ranges of a transaction that costs this much already are not counted any more.
+constexpr uint64_t kCountedMax = uint64_t{100} << 20;
+
+// Returns the keys that it has counted.
+uint64_t AddRange(const KvMachine& machine, const std::string& key, const std::string& range_end,
+                  const RangeCost& rate, Cost& cost) {
+  if (range_end.empty() || cost.bytes >= kCountedMax) return 0;
+  const auto keys =
+      static_cast<uint64_t>(machine.CountAtLeast(KeyRange::FromRequest(key, range_end)));
+  cost.bytes += rate.range + keys * rate.key;
+  return keys;
+}
+
+// The most key-values that a range returns. No response has more than kReadRowsMax.
+uint64_t MostReturned(const std::string& range_end, int64_t limit) {
+  if (range_end.empty()) return 1;
+  return limit > 0 ? std::min(static_cast<uint64_t>(limit), kReadRowsMax) : kReadRowsMax;
+}
+
+void AddCost(const KvMachine& machine, const DeleteRangeRequest& request, Cost& cost) {
+  if (request.range_end().empty()) {
+    ++cost.deletions;
+  } else {
+    cost.deletes_range = true;
+  }
+  if (request.prev_kv()) cost.returned += MostReturned(request.range_end(), /*limit=*/0);
+  AddRange(machine, request.key(), request.range_end(), kDeletionCost, cost);
+}
+
+void AddCost(const KvMachine& machine, const TxnRequest& request, Cost& cost) {
+  for (const etcdserverpb::Compare& compare : request.compare()) {
+    AddRange(machine, compare.key(), compare.range_end(), kReadCost, cost);
+    if (OrdersValues(compare)) cost.bytes += kValueCost;
+  }
+  for (const auto* ops : {&request.success(), &request.failure()}) {
+    for (const RequestOp& op : *ops) {
+      if (op.has_request_put() && op.request_put().ignore_value()) cost.bytes += kValueCost;
+      if (op.has_request_put() && op.request_put().prev_kv()) ++cost.returned;
+      if (op.has_request_delete_range()) AddCost(machine, op.request_delete_range(), cost);
+      if (op.has_request_txn()) AddCost(machine, op.request_txn(), cost);
+      if (op.has_request_range()) {
+        const RangeRequest& range = op.request_range();
+        if (!range.count_only()) cost.returned += MostReturned(range.range_end(), range.limit());
+        cost.read_keys += AddRange(machine, range.key(), range.range_end(), kReadCost, cost);
+      }
+    }
+  }
+}
+
+// Proposes a DELETE_RANGE or a TXN, unless it deletes too much or its response would be too large.
+template <typename Request, typename Response>
+void ProposeChecked(ServiceContext* context, Throttle& throttle, const Call& call,
+                    kvd::internal::Kind kind, Received<Request> request,
+                    Done<Encoded<Response>> done) {
+  Cost cost;
+  AddCost(context->machine(), request.message, cost);
+  std::string command = EncodeCommand(kind, std::move(request.bytes));
+  // The checks take a round of heartbeats and a reading thread, so common commands skip them.
+  const uint64_t reply_max = std::min<uint64_t>(kReplyBytesMax, call.response_bytes_max);
+  const uint64_t fitting = reply_max / (context->options().request_bytes_max + kKeyValueFrameBytes);
+  const bool returns_much =
+      cost.returned > std::max<uint64_t>(fitting, 1) || cost.read_keys > kReadRowsMax / 2;
+  if (!returns_much && !cost.deletes_range && cost.deletions <= kPointOpsMax) {
+    return ProposeThrottled(context, throttle, call, cost.bytes, std::move(command),
+                            std::move(done));
+  }
+  auto check = [=, message = std::move(request.message)](const Wanted& wanted) -> absl::Status {
+    const View view = context->machine().Latest().WithCancel(wanted);
+    RETURN_IF_ERROR(CheckDeletions(view, message, context->options().deletion_bytes_max));
+    return returns_much ? OfRead(CheckReply(view, message, reply_max)) : absl::OkStatus();
+  };
+  const absl::Duration deadline = context->runtime().Uptime() + context->TimeFor(call);
+  auto propose = [=, &throttle, call = call, command = std::move(command),
+                  done = std::move(done)](absl::Status checked) mutable {
+    if (!checked.ok()) return std::move(done)(std::move(checked));
+    call.deadline = deadline - context->runtime().Uptime();
+    if (call.deadline <= absl::ZeroDuration())
+      return std::move(done)(ToStatus(Error::kTooManyRequests));
+    ProposeThrottled(context, throttle, call, cost.bytes, std::move(command), std::move(done));
+  };
+  // A member that is behind would see too few keys.
+  context->Read(call, [context, from = ReadScheduler::Long(call), check = std::move(check),
+                       propose = std::move(propose)](absl::Status status) mutable {
+    if (!status.ok()) return propose(std::move(status));
+    context->reads().Run(std::move(from), std::move(check), std::move(propose));
+  });
+}
+
+// As in etcd, the error about space comes before the others. But only a valid request raises the
+// alarm, which stops the writes of all clients.
+template <typename Response>
+void RefuseForSpace(ServiceContext* context, const Call& call, int64_t bytes,
+                    const absl::Status& valid, Done<Encoded<Response>> done) {
+  if (!valid.ok()) return std::move(done)(ToStatus(Error::kNoSpace));
+  context->RaiseNoSpace(call, bytes, std::move(done));
+}
+
+void CountOps(Metrics& metrics, const TxnRequest& request) {
+  for (const auto* ops : {&request.success(), &request.failure()}) {
+    for (const RequestOp& op : *ops) {
+      const PutRequest& put = op.request_put();
+      if (op.has_request_range()) metrics.CountRange();
+      if (op.has_request_delete_range()) metrics.CountDelete();
+      if (op.has_request_put()) metrics.CountPut(put.key().size() + put.value().size());
+      if (op.has_request_txn()) CountOps(metrics, op.request_txn());
+    }
+  }
+}
+
+// Responds to a physical compaction once the compacted revisions are deleted. That can take long,
+// so a shutdown ends the wait.
+class CompactionWait final : public WaitingCall,
+                             public std::enable_shared_from_this<CompactionWait> {
+ public:
+  CompactionWait(ServiceContext* context, Encoded<CompactionResponse> response,
+                 Done<Encoded<CompactionResponse>> done)
+      : WaitingCall(/*needs_leader=*/false),
+        context_(context),
+        response_(std::move(response)),
+        done_(std::move(done)) {}
+
+  void End(absl::Status status) override {
+    if (answered_.exchange(true)) return;
+    context_->waiting().Remove(shared_from_this());
+    if (status.ok()) return std::move(done_)(std::move(response_));
+    std::move(done_)(AppliedWithoutResponse(fmt::format(
+        "this member has not deleted the compacted revisions yet: {}", Message(status))));
+  }
+
+ private:
+  ServiceContext* const context_;
+  std::atomic<bool> answered_ = false;
+  Encoded<CompactionResponse> response_;
+  Done<Encoded<CompactionResponse>> done_;
+};
+
+}  // namespace
+
+void KvService::Range(const Call& call, RangeRequest request, Done<Encoded<RangeResponse>> done) {
+  const bool refused = !request.serializable() && context_->learner();
+  absl::Status status = refused ? ToStatus(Error::kNotSupportedForLearner) : CheckRange(request);
+  if (!status.ok()) return std::move(done)(std::move(status));
+  context_->metrics().CountRange();
+  const bool serializable = request.serializable();
+  Answer(context_, call, serializable, std::move(request), std::move(done));
+}
+
+template <typename Request, typename Response>
+void KvService::RefuseOrRepeat(void (KvService::*method)(const Call&, Received<Request>,
+                                                         Done<Response>),
+                               const Call& call, Received<Request> request, Done<Response> done) {
+  context_->CatchUp([=, this, request = std::move(request),
+                     done = std::move(done)](const absl::Status&) mutable {
+    // Not on the raft loop, because the request may be large.
+    context_->After(absl::ZeroDuration(),
+                    [=, this, request = std::move(request), done = std::move(done)]() mutable {
+                      absl::Status status = context_->RightsOf(call.login).Check(request.message);
+                      if (!status.ok()) return std::move(done)(std::move(status));
+                      (this->*method)(call, std::move(request), std::move(done));
+                    });
+  });
+}
+
+void KvService::Put(const Call& call, Received<PutRequest> request,
+                    Done<Encoded<PutResponse>> done) {
+  absl::Status status = CheckPut(request.message);
+  if (status.ok() && !context_->RightsOf(call.login).Check(request.message).ok()) {
+    return RefuseOrRepeat(&KvService::Put, call, std::move(request), std::move(done));
+  }
+  status.Update(CheckEntryBytes(request.bytes.size(), context_->options().request_bytes_max));
+  if (const int64_t bytes = QuotaCost(request.message); !context_->space().HasRoom(bytes)) {
+    return RefuseForSpace(context_, call, bytes, status, std::move(done));
+  }
+  if (!status.ok()) return std::move(done)(std::move(status));
+  context_->metrics().CountPut(request.message.key().size() + request.message.value().size());
+  ProposeThrottled(context_, throttle_, call, request.message.ignore_value() ? kValueCost : 0,
+                   EncodeCommand(kvd::internal::PUT, std::move(request.bytes)), std::move(done));
+}
+
+void KvService::DeleteRange(const Call& call, Received<DeleteRangeRequest> request,
+                            Done<Encoded<DeleteRangeResponse>> done) {
+  absl::Status status = CheckDeleteRange(request.message);
+  if (status.ok() && !context_->RightsOf(call.login).Check(request.message).ok()) {
+    return RefuseOrRepeat(&KvService::DeleteRange, call, std::move(request), std::move(done));
+  }
+  status.Update(CheckEntryBytes(request.bytes.size(), context_->options().request_bytes_max));
+  if (!status.ok()) return std::move(done)(std::move(status));
+  context_->metrics().CountDelete();
+  ProposeChecked(context_, throttle_, call, kvd::internal::DELETE_RANGE, std::move(request),
+                 std::move(done));
+}
+
+void KvService::Txn(const Call& call, Received<TxnRequest> request,
+                    Done<Encoded<TxnResponse>> done) {
+  absl::Status status = CheckTxn(request.message, context_->options().txn_ops_max);
+  if (status.ok() && !context_->RightsOf(call.login).Check(request.message).ok()) {
+    return RefuseOrRepeat(&KvService::Txn, call, std::move(request), std::move(done));
+  }
+  const bool only_reads = OnlyReads(request.message);
+  if (!only_reads) {
+    status.Update(CheckEntryBytes(request.bytes.size(), context_->options().request_bytes_max));
+  }
+  if (const int64_t bytes = QuotaCost(request.message); !context_->space().HasRoom(bytes)) {
+    return RefuseForSpace(context_, call, bytes, status, std::move(done));
+  }
+  if (!status.ok()) return std::move(done)(std::move(status));
+  context_->metrics().CountTxn();
+  CountOps(context_->metrics(), request.message);
+  if (only_reads) {
+    const bool serializable = OnlySerializable(request.message);
+    return Answer(context_, call, serializable, std::move(request.message), std::move(done));
+  }
+  ProposeChecked(context_, throttle_, call, kvd::internal::TXN, std::move(request),
+                 std::move(done));
+}
+
+void KvService::Compact(const Call& call, Received<CompactionRequest> request,
+                        Done<Encoded<CompactionResponse>> done) {
+  if (request.message.physical()) {
+    done = [context = context_, revision = request.message.revision(),
+            done = std::move(done)](absl::StatusOr<Encoded<CompactionResponse>> response) mutable {
+      if (!response.ok()) return std::move(done)(std::move(response));
+      KvMachine& machine = context->machine();  // At shutdown, the context may be gone after Add.
+      const auto wait =
+          std::make_shared<CompactionWait>(context, *std::move(response), std::move(done));
+      context->waiting().Add(wait);
+      machine.AwaitCompacted(revision, std::bind_front(&CompactionWait::End, wait));
+    };
+  }
+  Propose(context_, call, EncodeCommand(kvd::internal::COMPACT, std::move(request.bytes)),
+          std::move(done));
+}
+
+void KvService::RangeStream(const Call& call, RangeRequest request,
+                            Writer<RangeStreamResponse>* writer) {
+  absl::Status status = CheckRangeStream(request);
+  if (!status.ok()) return writer->Finish(std::move(status));
+  context_->metrics().CountRange();
+  PageStream<RangeStreamResponse>::Begin(context_, call, std::move(request), ToStreamed, writer);
+}
+
+}  // namespace kv::api

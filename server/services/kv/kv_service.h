@@ -1,0 +1,43 @@
+// The service etcdserverpb.KV: reads and writes keys.
+//
+// A write is checked and then proposed to the log with the client's own bytes; the machine's reply
+// is the response. A read first waits until this member has applied what it must see. If the result
+// is in memory, the current thread responds; otherwise a reading thread does.
+#pragma once
+
+#include "proto/etcd/rpc.pb.h"
+#include "server/limits/throttle.h"
+#include "server/rpc/call.h"
+#include "server/services/common/context.h"
+
+namespace kv::api {
+
+class KvService {
+ public:
+  explicit KvService(ServiceContext* context) : context_(context) {}
+
+  void Range(const Call& call, etcdserverpb::RangeRequest request,
+             Done<Encoded<etcdserverpb::RangeResponse>> done);
+  void Put(const Call& call, Received<etcdserverpb::PutRequest> request,
+           Done<Encoded<etcdserverpb::PutResponse>> done);
+  void DeleteRange(const Call& call, Received<etcdserverpb::DeleteRangeRequest> request,
+                   Done<Encoded<etcdserverpb::DeleteRangeResponse>> done);
+  void Txn(const Call& call, Received<etcdserverpb::TxnRequest> request,
+           Done<Encoded<etcdserverpb::TxnResponse>> done);
+  void Compact(const Call& call, Received<etcdserverpb::CompactionRequest> request,
+               Done<Encoded<etcdserverpb::CompactionResponse>> done);
+  void RangeStream(const Call& call, etcdserverpb::RangeRequest request,
+                   Writer<etcdserverpb::RangeStreamResponse>* writer);
+
+ private:
+  // For a write that the client has no right to, as far as this member knows: catches up, and then
+  // refuses it or calls `method` again. So a forbidden write never reaches the log.
+  template <typename Request, typename Response>
+  void RefuseOrRepeat(void (KvService::*method)(const Call&, Received<Request>, Done<Response>),
+                      const Call& call, Received<Request> request, Done<Response> done);
+
+  ServiceContext* const context_;
+  Throttle throttle_;
+};
+
+}  // namespace kv::api

@@ -1,0 +1,54 @@
+// The service etcdserverpb.Lease.
+//
+// Grant and revoke are commands of the log. Only the leader knows the remaining TTL of a lease;
+// LeaseManager asks it.
+#pragma once
+
+#include <atomic>
+#include <cstdint>
+
+#include "proto/etcd/rpc.pb.h"
+#include "server/limits/throttle.h"
+#include "server/rpc/call.h"
+#include "server/services/common/context.h"
+
+namespace kv::api {
+
+class Authenticator;
+
+class LeaseService {
+ public:
+  // All outlive every call.
+  LeaseService(ServiceContext* context, const Authenticator* authenticator);
+
+  void Grant(const Call& call, const etcdserverpb::LeaseGrantRequest& request,
+             Done<Encoded<etcdserverpb::LeaseGrantResponse>> done);
+  // Repeats its command until all keys of the lease are deleted.
+  void Revoke(const Call& call, etcdserverpb::LeaseRevokeRequest request,
+              Done<Encoded<etcdserverpb::LeaseRevokeResponse>> done);
+  // Renews leases, one request at a time, until the client closes its side.
+  void KeepAlive(const Call& call, Reader<etcdserverpb::LeaseKeepAliveRequest>* reader,
+                 Writer<etcdserverpb::LeaseKeepAliveResponse>* writer);
+  void TimeToLive(const Call& call, const etcdserverpb::LeaseTimeToLiveRequest& request,
+                  Done<Encoded<etcdserverpb::LeaseTimeToLiveResponse>> done);
+  void Leases(const Call& call, const etcdserverpb::LeaseLeasesRequest& request,
+              Done<Encoded<etcdserverpb::LeaseLeasesResponse>> done);
+
+ private:
+  // Grants the lease under an id that this member chooses.
+  void GrantAny(Call call, etcdserverpb::LeaseGrantRequest request,
+                Done<Encoded<etcdserverpb::LeaseGrantResponse>> done);
+
+  void SortAndList(const Call& call, Done<Encoded<etcdserverpb::LeaseLeasesResponse>> done,
+                   Throttle::Ticket ticket);
+
+  ServiceContext* const context_;
+  const Authenticator* const authenticator_;
+  const int64_t ttl_min_;
+  Throttle sorts_;  // Of all leases.
+  // Starts at random, so that two members choose different ids. Ascends, so that tables sorted by
+  // id grow in one place.
+  std::atomic<uint64_t> next_id_;
+};
+
+}  // namespace kv::api

@@ -1,0 +1,283 @@
+#include "server/services/lock/election_service.h"
+
+#include <atomic>
+#include <deque>
+#include <memory>
+#include <string>
+#include <string_view>
+#include <utility>
+
+#include "base/check.h"
+#include "base/mark.h"
+#include "base/mutex.h"
+#include "server/http/client_memory.h"
+#include "server/kv/range.h"
+#include "server/services/common/answers.h"
+#include "server/services/lock/key_watch.h"
+
+namespace kv::api {
+
+using etcdserverpb::RangeResponse;
+using etcdserverpb::ResponseHeader;
+using etcdserverpb::TxnRequest;
+using etcdserverpb::TxnResponse;
+using v3electionpb::CampaignRequest;
+using v3electionpb::CampaignResponse;
+using v3electionpb::LeaderKey;
+using v3electionpb::LeaderRequest;
+using v3electionpb::LeaderResponse;
+using v3electionpb::ProclaimRequest;
+using v3electionpb::ProclaimResponse;
+using v3electionpb::ResignRequest;
+using v3electionpb::ResignResponse;
+
+namespace {
+
+absl::Status NoLeaderKey() { return absl::UnknownError("\"leader\" field must be provided"); }
+absl::Status NotLeader() { return absl::UnknownError("election: not leader"); }
+
+TxnRequest IfStillLeader(const LeaderKey& leader) {
+  return IfCreatedAt(leader.key(), leader.rev());
+}
+
+}  // namespace
+
+// One Observe stream. It finds the leader, or waits for one, then watches the leader's key until it
+// is deleted, and starts again. These steps run one after the other; only End and OnTaken may run
+// at any time. At most one page of the hub's events waits for the client.
+class ElectionService::Observer final : public WaitingCall,
+                                        public KeyListener,
+                                        public std::enable_shared_from_this<Observer> {
+ public:
+  Observer(const ElectionService* service, Call call, const std::string& name,
+           Writer<LeaderResponse>* writer)
+      : WaitingCall(call.require_leader),
+        service_(service),
+        call_(std::move(call)),
+        prefix_(PrefixOf(name)),
+        writer_(writer) {}
+
+  // Must be called first, after the constructor.
+  void AwaitGone() {
+    const MutexLock lock(mutex_);
+    writer_->OnGone([weak = weak_from_this()] {
+      if (const auto self = weak.lock()) self->End(absl::CancelledError());
+    });
+  }
+
+  void LookUp() {
+    if (over()) return;
+    service_->inner_->Range(call_, OldestUnder(prefix_),
+                            [self = shared_from_this()](absl::StatusOr<RangeResponse> response) {
+                              if (!response.ok()) return self->EndEarly();
+                              self->OnLookedUp(*std::move(response));
+                            });
+  }
+
+  void End(absl::Status status) override {
+    WatchHub::StreamId watch = 0;
+    {
+      const MutexLock lock(mutex_);
+      if (writer_ == nullptr) return;
+      untaken_.clear();
+      CountUntaken(0);
+      watch = watch_;
+      std::exchange(writer_, nullptr)->Finish(std::move(status));
+    }
+    if (watch != 0) service_->hub_->Close(watch);
+    service_->context_->waiting().Remove(shared_from_this());
+  }
+
+  bool full() const override { return full_.load(); }
+
+  bool OnEvent(Revision store, const SharedEvent& event) override {
+    if (event.deletion()) {
+      LookUp();
+      return false;
+    }
+    mvccpb::KeyValue kv;
+    FillKeyValue(event.key(), ViewOf(event.record()), kv);
+    if (has_leader_) {
+      Tell(store, std::move(kv));
+      return true;
+    }
+    const std::string key = kv.key();
+    Tell(event.revision(), std::move(kv));
+    WatchLeader(key, event.revision());
+    return false;
+  }
+  void OnLost(absl::Status why) override {
+    if (!why.ok()) return EndEarly();
+    LookUp();
+  }
+
+ private:
+  bool over() {
+    const MutexLock lock(mutex_);
+    return writer_ == nullptr;
+  }
+
+  void EndEarly() { End(absl::UnknownError("election: observe closed early")); }
+
+  void OnLookedUp(RangeResponse response) {
+    const auto seen = response.header().revision();
+    if (response.kvs().empty()) {
+      has_leader_ = false;
+      WatchSpec order;
+      order.range = KeyRange::FromRequest(prefix_, EndOfPrefix(prefix_));
+      order.start = seen + 1;
+      order.deletions = false;
+      return Watch(std::move(order));
+    }
+    const std::string key = response.kvs(0).key();
+    Tell(seen, std::move(*response.mutable_kvs(0)));
+    WatchLeader(key, seen);
+  }
+
+  void WatchLeader(const std::string& key, Revision seen) {
+    has_leader_ = true;
+    WatchSpec order;
+    order.range = KeyRange::FromRequest(key, {});
+    order.start = seen + 1;
+    Watch(std::move(order));
+  }
+
+  void Watch(WatchSpec order) {
+    const MutexLock lock(mutex_);
+    if (writer_ == nullptr) return;
+    watch_ = WatchKeys(service_->hub_, call_.login, std::move(order), shared_from_this());
+  }
+
+  void Tell(Revision revision, mvccpb::KeyValue kv) {
+    LeaderResponse response;
+    service_->context_->FillHeader(response.mutable_header());
+    response.mutable_header()->set_revision(revision);
+    *response.mutable_kv() = std::move(kv);
+    const MutexLock lock(mutex_);
+    if (writer_ == nullptr) return;
+    if (!writing_) return Write(std::move(response));
+    CountUntaken(untaken_bytes_ + response.ByteSizeLong());
+    untaken_.push_back(std::move(response));
+    full_ = true;
+  }
+
+  void CountUntaken(size_t bytes) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_) {
+    untaken_bytes_ = bytes;
+    if (!MUTANT("memory.observer_queue_not_counted")) held_.Resize(bytes);
+  }
+
+  void Write(LeaderResponse response) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_) {
+    writing_ = true;
+    writer_->Write(std::move(response), [self = shared_from_this()](bool taken) {
+      if (taken) self->OnTaken();  // Otherwise OnGone ends it.
+    });
+  }
+
+  void OnTaken() {
+    WatchHub::StreamId watch = 0;
+    {
+      const MutexLock lock(mutex_);
+      writing_ = false;
+      if (writer_ == nullptr || untaken_.empty()) return;
+      LeaderResponse next = std::move(untaken_.front());
+      untaken_.pop_front();
+      CountUntaken(untaken_bytes_ - next.ByteSizeLong());
+      Write(std::move(next));
+      if (!untaken_.empty()) return;
+      full_ = false;
+      watch = watch_;
+    }
+    service_->hub_->Resume(watch);
+  }
+
+  const ElectionService* const service_;
+  const Call call_;
+  const std::string prefix_;
+  bool has_leader_ = false;  // Used by one step at a time.
+
+  std::atomic<bool> full_ = false;  // Written under the mutex.
+
+  Mutex mutex_;
+  Writer<LeaderResponse>* writer_ ABSL_GUARDED_BY(mutex_);  // Null once the stream is over.
+  bool writing_ ABSL_GUARDED_BY(mutex_) = false;
+  std::deque<LeaderResponse> untaken_ ABSL_GUARDED_BY(mutex_);
+  size_t untaken_bytes_ ABSL_GUARDED_BY(mutex_) = 0;
+  HeldMemory held_ ABSL_GUARDED_BY(mutex_){call_.memory};
+  WatchHub::StreamId watch_ ABSL_GUARDED_BY(mutex_) = 0;
+};
+
+void ElectionService::Campaign(const Call& call, CampaignRequest request,
+                               Writer<CampaignResponse>* writer) {
+  const std::string name = request.name();
+  queue_->Acquire(
+      call,
+      {.kind = PlaceRequest::Kind::kElection,
+       .name = name,
+       .lease = request.lease(),
+       .value = std::move(*request.mutable_value())},
+      [writer](auto gone) { writer->OnGone(std::move(gone)); },
+      [writer, name](absl::StatusOr<Place> place) {
+        if (!place.ok()) return writer->Finish(place.status());
+        CampaignResponse response;
+        *response.mutable_header() = std::move(place->header);
+        LeaderKey& leader = *response.mutable_leader();
+        leader.set_name(name);
+        leader.set_key(std::move(place->key));
+        leader.set_rev(place->revision);
+        leader.set_lease(place->lease);
+        WriteLast(writer, std::move(response));
+      });
+}
+
+void ElectionService::Proclaim(const Call& call, ProclaimRequest request,
+                               Done<ProclaimResponse> done) {
+  if (!request.has_leader()) return std::move(done)(NoLeaderKey());
+  Done<TxnResponse> proclaimed = Mapped<TxnResponse>(
+      std::move(done), [](const TxnResponse& response) -> absl::StatusOr<ProclaimResponse> {
+        if (!response.succeeded()) return NotLeader();
+        return WithHeaderOf<ProclaimResponse>(response);
+      });
+  const int64_t lease = request.leader().lease();
+  inner_->WithLease(call, lease,
+                    [this, call, request = std::move(request),
+                     done = std::move(proclaimed)](const absl::StatusOr<int64_t>& own) mutable {
+                      if (!own.ok()) return std::move(done)(own.status());
+                      TxnRequest txn = IfStillLeader(request.leader());
+                      auto& put = *txn.add_success()->mutable_request_put();
+                      put.set_key(request.leader().key());
+                      put.set_value(std::move(*request.mutable_value()));
+                      put.set_lease(*own);
+                      inner_->Txn(call, std::move(txn), std::move(done));
+                    });
+}
+
+void ElectionService::Leader(const Call& call, const LeaderRequest& request,
+                             Done<LeaderResponse> done) {
+  const auto respond = [](const RangeResponse& oldest) -> absl::StatusOr<LeaderResponse> {
+    if (oldest.kvs().empty()) return absl::UnknownError("election: no leader");
+    auto response = WithHeaderOf<LeaderResponse>(oldest);
+    *response.mutable_kv() = oldest.kvs(0);
+    return response;
+  };
+  inner_->Range(call, OldestUnder(PrefixOf(request.name())),
+                Mapped<RangeResponse>(std::move(done), respond));
+}
+
+void ElectionService::Observe(const Call& call, LeaderRequest request,
+                              Writer<LeaderResponse>* writer) {
+  const auto observer = std::make_shared<Observer>(this, call, request.name(), writer);
+  observer->AwaitGone();
+  context_->waiting().Add(observer);
+  observer->LookUp();
+}
+
+void ElectionService::Resign(const Call& call, const ResignRequest& request,
+                             Done<ResignResponse> done) {
+  if (!request.has_leader()) return std::move(done)(NoLeaderKey());
+  TxnRequest txn = IfStillLeader(request.leader());
+  txn.add_success()->mutable_request_delete_range()->set_key(request.leader().key());
+  inner_->Txn(call, std::move(txn),
+              Mapped<TxnResponse>(std::move(done), WithHeaderOf<ResignResponse, TxnResponse>));
+}
+
+}  // namespace kv::api

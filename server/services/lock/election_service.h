@@ -1,0 +1,41 @@
+// The service v3electionpb.Election. The first in the election's queue (lock_queue.h) is the
+// leader. The value of its key is what it proclaims.
+#pragma once
+
+#include "proto/etcd/election.pb.h"
+#include "server/rpc/call.h"
+#include "server/services/common/context.h"
+#include "server/services/common/inner_calls.h"
+#include "server/services/lock/lock_queue.h"
+#include "server/watch/watch_hub.h"
+
+namespace kv::api {
+
+// Thread-safe.
+class ElectionService {
+ public:
+  // All outlive every call.
+  ElectionService(ServiceContext* context, InnerCalls* inner, WatchHub* hub, LockQueue* queue)
+      : context_(context), inner_(inner), hub_(hub), queue_(queue) {}
+
+  void Campaign(const Call& call, v3electionpb::CampaignRequest request,
+                Writer<v3electionpb::CampaignResponse>* writer);
+  void Proclaim(const Call& call, v3electionpb::ProclaimRequest request,
+                Done<v3electionpb::ProclaimResponse> done);
+  void Leader(const Call& call, const v3electionpb::LeaderRequest& request,
+              Done<v3electionpb::LeaderResponse> done);
+  void Observe(const Call& call, v3electionpb::LeaderRequest request,
+               Writer<v3electionpb::LeaderResponse>* writer);
+  void Resign(const Call& call, const v3electionpb::ResignRequest& request,
+              Done<v3electionpb::ResignResponse> done);
+
+ private:
+  class Observer;
+
+  ServiceContext* const context_;
+  InnerCalls* const inner_;
+  WatchHub* const hub_;
+  LockQueue* const queue_;
+};
+
+}  // namespace kv::api

@@ -1,0 +1,56 @@
+// Queues for locks and elections. Each waiting client has a key under the queue's name, attached to
+// a lease. The client with the oldest key is the first in the queue: it holds the lock or is the
+// leader. Every other client watches the next older key only, so that a deleted key wakes one
+// client, not all.
+#pragma once
+
+#include <cstdint>
+#include <functional>
+#include <string>
+
+#include "absl/functional/any_invocable.h"
+#include "proto/etcd/rpc.pb.h"
+#include "server/rpc/call.h"
+#include "server/services/common/context.h"
+#include "server/services/common/inner_calls.h"
+#include "server/watch/watch_hub.h"
+
+namespace kv::api {
+
+struct PlaceRequest {
+  enum class Kind : uint8_t { kLock, kElection };
+  Kind kind = Kind::kLock;
+  std::string name;
+  int64_t lease = 0;  // 0: grant a new one.
+  std::string value;  // Of the key. Only for elections.
+};
+
+struct Place {
+  std::string key;
+  Revision revision = 0;  // The key's create_revision.
+  int64_t lease = 0;
+  etcdserverpb::ResponseHeader header;
+};
+
+// Thread-safe.
+class LockQueue {
+ public:
+  // All outlive every call.
+  LockQueue(ServiceContext* context, InnerCalls* inner, WatchHub* hub)
+      : context_(context), inner_(inner), hub_(hub) {}
+
+  // Responds when the client is first in the queue. A lease has at most one place per queue. If the
+  // client disconnects while it waits, its key is deleted. If this member shuts down, the key
+  // stays, so that the client can keep its place and wait on another member.
+  using OnGone = std::function<void(absl::AnyInvocable<void() &&> gone)>;  // Writer's.
+  void Acquire(const Call& call, PlaceRequest request, const OnGone& on_gone, Done<Place> done);
+
+ private:
+  class Waiter;
+
+  ServiceContext* const context_;
+  InnerCalls* const inner_;
+  WatchHub* const hub_;
+};
+
+}  // namespace kv::api

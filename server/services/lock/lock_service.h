@@ -1,0 +1,27 @@
+// The service v3lockpb.Lock. The first in the lock's queue (lock_queue.h) holds the lock, and
+// releases it by deleting its key.
+#pragma once
+
+#include "proto/etcd/lock.pb.h"
+#include "server/rpc/call.h"
+#include "server/services/common/inner_calls.h"
+#include "server/services/lock/lock_queue.h"
+
+namespace kv::api {
+
+// Thread-safe.
+class LockService {
+ public:
+  LockService(InnerCalls* inner, LockQueue* queue) : inner_(inner), queue_(queue) {}
+
+  void Lock(const Call& call, v3lockpb::LockRequest request,
+            Writer<v3lockpb::LockResponse>* writer);
+  void Unlock(const Call& call, const v3lockpb::UnlockRequest& request,
+              Done<v3lockpb::UnlockResponse> done);
+
+ private:
+  InnerCalls* const inner_;
+  LockQueue* const queue_;
+};
+
+}  // namespace kv::api

@@ -1,0 +1,234 @@
+#include "server/services/maintenance/maintenance_service.h"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <memory>
+#include <optional>
+#include <string>
+#include <utility>
+
+#include "base/status.h"
+#include "base/version.h"
+#include "server/kv/kv_machine.h"
+#include "server/rpc/errors.h"
+#include "server/services/common/answers.h"
+#include "server/services/common/validate.h"
+#include "storage/disk/disk_error.h"
+#include "storage/disk/disk_watch.h"
+#include "storage/disk/files.h"
+#include "storage/snapshot/snapshot_file.h"
+
+namespace kv::api {
+
+using etcdserverpb::AlarmRequest;
+using etcdserverpb::AlarmResponse;
+using etcdserverpb::DefragmentRequest;
+using etcdserverpb::DefragmentResponse;
+using etcdserverpb::DowngradeRequest;
+using etcdserverpb::DowngradeResponse;
+using etcdserverpb::HashKVRequest;
+using etcdserverpb::HashKVResponse;
+using etcdserverpb::HashRequest;
+using etcdserverpb::HashResponse;
+using etcdserverpb::MoveLeaderRequest;
+using etcdserverpb::MoveLeaderResponse;
+using etcdserverpb::SnapshotRequest;
+using etcdserverpb::SnapshotResponse;
+using etcdserverpb::StatusRequest;
+using etcdserverpb::StatusResponse;
+
+namespace {
+
+// Formats an alarm as etcd does in Status.errors: Go's text form of the protobuf message.
+std::string AlarmText(const RaisedAlarm& alarm) {
+  std::string text = alarm.member == 0 ? "" : fmt::format("memberID:{} ", alarm.member);
+  const auto type = static_cast<etcdserverpb::AlarmType>(alarm.type);
+  return text + "alarm:" +
+         (etcdserverpb::AlarmType_IsValid(type) ? etcdserverpb::AlarmType_Name(type)
+                                                : std::to_string(alarm.type));
+}
+
+absl::Status CheckAlarmAction(const AlarmRequest& request) {
+  if (AlarmRequest::AlarmAction_IsValid(request.action())) return absl::OkStatus();
+  return MakeStatus(absl::StatusCode::kInvalidArgument,
+                    "unknown alarm action {}; use GET (0), ACTIVATE (1) or DEACTIVATE (2)",
+                    static_cast<int>(request.action()));
+}
+
+absl::StatusOr<std::unique_ptr<BackupSource>> OpenBackup(const ServiceContext& context,
+                                                         uint64_t number) {
+  const KvMachineOptions& machine = context.machine().options();
+  // In the directory of snapshots for other members, which is emptied at every start.
+  const std::string path = fmt::format("{}/outgoing/backup-{}", machine.data_dir, number);
+  absl::StatusOr<KvMachine::Copied> copied = context.machine().Copy(path);
+  if (!copied.ok()) {
+    RemoveDirectory(machine.env, path).IgnoreError();
+    return copied.status();
+  }
+  BackupHeader header{.cluster_id = context.replica().cluster_id(),
+                      .machine_version = copied->cluster_version,
+                      .revision = copied->head.revision,
+                      .compacted = copied->head.compacted,
+                      .keys = copied->head.keys,
+                      .manifest = copied->snapshot.manifest};
+  return std::make_unique<BackupSource>(machine.env, std::move(copied->snapshot),
+                                        std::move(header));
+}
+
+DowngradeResponse DowngradeAnswer(const ServiceContext& context) {
+  DowngradeResponse response;
+  context.FillCurrentHeader(response.mutable_header());
+  response.set_version(std::string(kApiMinorVersion));
+  return response;
+}
+
+}  // namespace
+
+MaintenanceService::MaintenanceService(ServiceContext* context)
+    : context_(context), backups_(&context->runtime(), [context, number = uint64_t{0}]() mutable {
+        return OpenBackup(*context, ++number);
+      }) {}
+
+void MaintenanceService::Status(const Call&, StatusRequest, Done<StatusResponse> done) {
+  const ReplicaStatus replica = context_->replica().Status();
+  const Head head = context_->machine().head();
+  // The size is never 0, because etcdctl divides by it.
+  const auto bytes = std::max<int64_t>(static_cast<int64_t>(context_->machine().data_bytes()), 1);
+  StatusResponse response;
+  response.mutable_header()->set_revision(head.revision);
+  context_->FillHeader(response.mutable_header());
+  response.set_version(std::string(kApiVersion));
+  response.set_dbsize(bytes);
+  response.set_leader(context_->replica().leader());
+  response.set_raftindex(replica.commit);
+  response.set_raftterm(context_->replica().term());
+  response.set_raftappliedindex(head.applied.index);
+  if (response.leader() == 0) {
+    response.add_errors(std::string(Message(ToStatus(Error::kNoLeader))));
+  }
+  if (const std::optional<DiskHang> hang = FindDiskHang()) {
+    response.add_errors(fmt::format("slow disk: {}", hang->text));
+  }
+  const bool is_stalled = context_->machine().health() == raft::Health::kStalled;
+  if (replica.core.repair) response.add_errors(is_stalled ? kStalledText : "damaged disk");
+  const Maintenance maintenance = context_->machine().maintenance();
+  for (const RaisedAlarm& alarm : maintenance.alarms) response.add_errors(AlarmText(alarm));
+  response.set_dbsizeinuse(bytes);  // There is nothing that a defragmentation would free.
+  response.set_islearner(context_->learner());
+  response.set_storageversion(std::string(kClusterVersion));
+  response.set_dbsizequota(context_->space().limit());
+  response.mutable_downgradeinfo()->set_enabled(!maintenance.downgrade_target.empty());
+  response.mutable_downgradeinfo()->set_targetversion(maintenance.downgrade_target);
+  std::move(done)(std::move(response));
+}
+
+void MaintenanceService::Alarm(const Call& call, Received<AlarmRequest> request,
+                               Done<Encoded<AlarmResponse>> done) {
+  absl::Status status = CheckAlarmAction(request.message);
+  if (!status.ok()) return std::move(done)(std::move(status));
+  if (request.message.action() == AlarmRequest::GET) {
+    return ListAlarms(call, request.message.alarm(), std::move(done));
+  }
+  status = context_->RightsOf(call.login).CheckRoot();
+  if (!status.ok()) return std::move(done)(std::move(status));
+  Propose(context_, call, EncodeCommand(kvd::internal::ALARM, std::move(request.bytes)),
+          std::move(done));
+}
+
+// In etcd this is a command of the log, so it only succeeds while there is a quorum. The
+// linearizable read has the same effect.
+void MaintenanceService::ListAlarms(const Call& call, int32_t type,
+                                    Done<Encoded<AlarmResponse>> done) {
+  context_->Read(call,
+                 [context = context_, type, done = std::move(done)](absl::Status read) mutable {
+                   if (!read.ok()) return std::move(done)(std::move(read));
+                   AlarmResponse response;
+                   context->FillCurrentHeader(response.mutable_header());
+                   for (const RaisedAlarm& alarm : context->machine().maintenance().alarms) {
+                     if (type != etcdserverpb::NONE && type != alarm.type) continue;
+                     etcdserverpb::AlarmMember* member = response.add_alarms();
+                     member->set_memberid(alarm.member);
+                     member->set_alarm(static_cast<etcdserverpb::AlarmType>(alarm.type));
+                   }
+                   std::move(done)(Encoded<AlarmResponse>{response.SerializeAsString()});
+                 });
+}
+
+void MaintenanceService::HashKv(const Call& call, HashKVRequest request,
+                                Done<HashKVResponse> done) {
+  auto hash = [context = context_, revision = request.revision()](
+                  const Wanted& wanted) -> absl::StatusOr<HashKVResponse> {
+    absl::StatusOr<HashKVResponse> response =
+        context->machine().HashKv(revision, [&] { return !context->stopping() && wanted(); });
+    if (!response.ok())
+      return context->stopping() ? ToStatus(Error::kStopped) : OfRead(response.status());
+    context->FillHeader(response->mutable_header());
+    return response;
+  };
+  context_->reads().Run(ReadScheduler::Long(call), hash, std::move(done));
+}
+
+void MaintenanceService::Hash(const Call& call, HashRequest, Done<HashResponse> done) {
+  HashKv(call, {}, Mapped<HashKVResponse>(std::move(done), [](const HashKVResponse& keys) {
+           auto response = WithHeaderOf<HashResponse>(keys);
+           response.set_hash(keys.hash());
+           return response;
+         }));
+}
+
+void MaintenanceService::Defragment(const Call&, DefragmentRequest, Done<DefragmentResponse> done) {
+  std::move(done)(DefragmentResponse());
+}
+
+void MaintenanceService::Snapshot(const Call& call, SnapshotRequest,
+                                  Writer<SnapshotResponse>* writer) {
+  backups_.Send(writer, [context = context_, login = call.login] {
+    return context->RightsOf(login).CheckRoot();
+  });
+}
+
+void MaintenanceService::MoveLeader(const Call& call, MoveLeaderRequest request,
+                                    Done<MoveLeaderResponse> done) {
+  if (!context_->replica().leading()) return std::move(done)(ToStatus(Error::kNotLeader));
+  const MemberId target = request.targetid();
+  if (!context_->machine().members().IsVoter(target)) {
+    return std::move(done)(ToStatus(Error::kBadLeaderTransferee));
+  }
+  context_->replica().TransferLeadership(
+      target, context_->TimeFor(call), [done = std::move(done)](ReplicaError error) mutable {
+        if (error == ReplicaError::kNone) return std::move(done)(MoveLeaderResponse());
+        if (error != ReplicaError::kNotAccepted) return std::move(done)(ToStatus(error));
+        std::move(done)(MakeStatus(absl::StatusCode::kUnknown,
+                                   "etcdserver: request timed out, leader transfer took too long"));
+      });
+}
+
+void MaintenanceService::Downgrade(const Call& call, DowngradeRequest request,
+                                   Done<DowngradeResponse> done) {
+  const auto action = request.action();
+  if (!DowngradeRequest::DowngradeAction_IsValid(action)) {
+    return std::move(done)(absl::UnknownError("etcdserver: unknown method"));
+  }
+  const absl::StatusOr<std::string> target =
+      action == DowngradeRequest::CANCEL ? std::string() : DowngradeTarget(request.version());
+  if (!target.ok()) return std::move(done)(target.status());
+  if (action == DowngradeRequest::VALIDATE) {
+    return context_->Read(
+        call, [context = context_, done = std::move(done)](absl::Status read) mutable {
+          if (read.ok() && !context->machine().maintenance().downgrade_target.empty()) {
+            read = ToStatus(Error::kDowngradeInProcess);
+          }
+          if (!read.ok()) return std::move(done)(std::move(read));
+          std::move(done)(DowngradeAnswer(*context));
+        });
+  }
+  request.set_version(*target);
+  Propose<DowngradeResponse>(
+      context_, call, EncodeCommand(kvd::internal::DOWNGRADE, request.SerializeAsString()),
+      Mapped<Encoded<DowngradeResponse>>(std::move(done), [context = context_](const auto&) {
+        return DowngradeAnswer(*context);
+      }));
+}
+
+}  // namespace kv::api

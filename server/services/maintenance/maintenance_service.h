@@ -1,0 +1,49 @@
+// The service etcdserverpb.Maintenance: status, alarms, hashes, backups and leadership of one
+// member.
+#pragma once
+
+#include "proto/etcd/rpc.pb.h"
+#include "server/rpc/call.h"
+#include "server/services/common/context.h"
+#include "server/services/maintenance/snapshot_streams.h"
+
+namespace kv::api {
+
+class MaintenanceService {
+ public:
+  explicit MaintenanceService(ServiceContext* context);
+  void Stop() { backups_.Stop(); }  // Ends all Snapshot streams.
+
+  void Status(const Call& call, etcdserverpb::StatusRequest request,
+              Done<etcdserverpb::StatusResponse> done);
+  void Alarm(const Call& call, Received<etcdserverpb::AlarmRequest> request,
+             Done<Encoded<etcdserverpb::AlarmResponse>> done);
+  void HashKv(const Call& call, etcdserverpb::HashKVRequest request,
+              Done<etcdserverpb::HashKVResponse> done);
+  // The same hash as HashKv, over all keys. A hash over the files would differ between members that
+  // hold the same keys.
+  void Hash(const Call& call, etcdserverpb::HashRequest request,
+            Done<etcdserverpb::HashResponse> done);
+  // Does nothing: the store reclaims space automatically.
+  void Defragment(const Call& call, etcdserverpb::DefragmentRequest request,
+                  Done<etcdserverpb::DefragmentResponse> done);
+  // Streams a backup of this member's state. Needs no leader and works on learners too. The content
+  // is kvd's own format (storage/snapshot/snapshot_file.h); the framing and the checksum at the end
+  // are etcd's.
+  void Snapshot(const Call& call, etcdserverpb::SnapshotRequest request,
+                Writer<etcdserverpb::SnapshotResponse>* writer);
+  // Only on the leader. Responds when the other member has become leader.
+  void MoveLeader(const Call& call, etcdserverpb::MoveLeaderRequest request,
+                  Done<etcdserverpb::MoveLeaderResponse> done);
+  // Checks and records a downgrade as etcd does. It has no other effect in kvd.
+  void Downgrade(const Call& call, etcdserverpb::DowngradeRequest request,
+                 Done<etcdserverpb::DowngradeResponse> done);
+
+ private:
+  void ListAlarms(const Call& call, int32_t type, Done<Encoded<etcdserverpb::AlarmResponse>> done);
+
+  ServiceContext* const context_;
+  Backups backups_;
+};
+
+}  // namespace kv::api

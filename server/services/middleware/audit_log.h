@@ -1,0 +1,96 @@
+// Records who did what, in two places. Thread-safe, and never waits for a disk.
+//
+//  - The process's log gets a line that begins with "audit:" for each administrative change and
+//    each failed login.
+//  - The file of --audit-log gets a JSON line for these, for every other call that needs root, for
+//    each write, and for each read below an --audit-prefix.
+//
+// A call that has changed something, or may have, always gets its lines. Any client can cause a
+// refusal, so the lines of refusals are short and have a rate limit. Texts from clients are escaped
+// and shortened.
+#pragma once
+
+#include <cstdint>
+#include <functional>
+#include <memory>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "absl/status/status.h"
+#include "absl/time/time.h"
+#include "base/log_limit.h"
+#include "base/mutex.h"
+#include "server/http/call_context.h"
+#include "server/runtime/runtime.h"
+#include "server/services/middleware/access.h"
+#include "server/services/middleware/operations.h"
+
+namespace kv::api {
+
+// The file of --audit-log. Its functions are thread-safe and do not block.
+struct AuditFile {
+  // Writes a line with the time and these fields (log_json.h). Empty: there is no such file.
+  std::function<void(std::string_view fields)> write = {};
+  std::function<uint64_t()> lost_lines = [] { return uint64_t{0}; };  // Since the start.
+  std::vector<std::string> read_prefixes = {};
+};
+
+class AuditLog {
+ public:
+  AuditLog(Runtime* runtime, AuditFile file);  // `runtime` outlives it.
+
+  // The beginnings of the two lines of a call. Empty: the call does not get that line.
+  struct Entry {
+    std::string text;
+    std::string fields;
+    std::string keys;
+    std::string first_keys;  // For a refusal, if there are many keys.
+  };
+  // Null: the call gets neither line.
+  std::unique_ptr<Entry> Begin(const ClientName& client, const Method& method,
+                               const google::protobuf::Message& request,
+                               const Operations& operations) const;
+  // Writes the lines. For a stream, `response` is its first message.
+  struct Response {
+    const google::protobuf::Descriptor* type = nullptr;  // Null: there is no message.
+    std::string_view bytes = {};
+    bool streams = false;
+  };
+  void Finish(const Entry& entry, const absl::Status& status, const Response& response);
+
+  // The call was refused before its request was read, for example because it lacks a login.
+  void Refused(const Call& call, const Method& method, const absl::Status& status);
+  void LoginFailed(const Call& call, std::string_view user, std::string_view reason);
+
+  // Logs how many lines the rate limits have dropped and the file has lost, at most every ten
+  // seconds.
+  void ReportDropped();
+  // For the operator, if the file has lost lines in the last ten minutes. Otherwise empty.
+  std::string warning() const;
+
+ private:
+  struct Limit {
+    std::string_view events;
+    LogLimit rate{.interval = absl::Seconds(1), .burst = 10};
+    absl::Duration next_report = absl::ZeroDuration();
+    uint64_t dropped = 0;
+  };
+  bool Admit(Limit& limit);
+  bool IsAudited(const Operation& operation) const;
+  void WriteRefusal(const ClientName& client, std::string_view method, const absl::Status& status);
+
+  Runtime* const runtime_;
+  const AuditFile file_;
+  std::vector<KeyRange> read_ranges_;  // Constant after construction.
+
+  mutable Mutex mutex_;  // Guards the rest.
+  Limit logins_{.events = "failed logins"};
+  Limit calls_{.events = "failed calls"};
+  Limit refusals_{.events = "refusals for --audit-log",
+                  .rate = {.interval = absl::Milliseconds(10), .burst = 1000}};
+  uint64_t lost_lines_ = 0;                             // At their last report,
+  absl::Duration lost_at_ = -absl::InfiniteDuration();  // and the time of that.
+};
+
+}  // namespace kv::api

@@ -1,0 +1,97 @@
+#include "server/services/middleware/authenticator.h"
+
+#include <memory>
+#include <utility>
+
+#include "server/kv/kv_machine.h"
+#include "server/services/middleware/rpc_service.h"
+
+namespace kv::api {
+namespace {
+
+// The last token that this thread has accepted. The calls of a connection arrive together, so most
+// calls have the token of the one before.
+struct AcceptedToken {
+  std::shared_ptr<const Users> users;  // By which it was accepted.
+  absl::Time time;          // Coarse, so a token may outlast its end by a few milliseconds.
+  ConnectionId connection;  // So that the time of a comparison tells nothing about the token of
+                            // another client.
+  std::string token;
+  Login login;
+};
+thread_local AcceptedToken last_accepted;
+
+}  // namespace
+
+Authenticator::Verdict Authenticator::Identify(Call& call, Need need) const {
+  std::shared_ptr<const Users> users = context_->machine().users();
+  bool behind = false;
+  absl::Time time;
+  if (!call.token.empty()) {
+    time = context_->sources().now();
+    if (need != Need::kRoot && last_accepted.users == users && last_accepted.time == time &&
+        last_accepted.connection == call.connection && last_accepted.token == call.token) {
+      call.login = last_accepted.login;
+      return {};
+    }
+    call.login = tokens_->Use(call.token, time);
+    const uint64_t named =
+        call.login.user.empty() ? auth::Tokens::RevisionOf(call.token) : call.login.revision;
+    // AuthEnable does not count as a revision, but tokens exist only after it.
+    behind = named != Login::kByServiceAccount &&
+             (users->enabled ? named > users->revision : named >= users->revision);
+  } else if (context_->options().certificates_name_users && !call.common_name.empty()) {
+    call.login = {call.common_name, Login::kByCertificate};
+  }
+  if (!users->enabled) return {context_->CheckUsersReady(), behind};
+  const Rights rights(users, call.login);
+  if (!call.token.empty() && !behind && rights.CheckLogin().ok()) {
+    last_accepted.users = std::move(users);
+    last_accepted.time = time;
+    last_accepted.connection = call.connection;
+    last_accepted.token = call.token;
+    last_accepted.login = call.login;
+  }
+  return {need == Need::kRoot ? rights.CheckRoot() : rights.CheckLogin(), behind};
+}
+
+std::function<bool()> Authenticator::TokenEnded(const Call& call) const {
+  if (!call.login.ends_with_token) return [] { return false; };
+  return [this, token = call.token] {
+    return tokens_->Use(token, context_->sources().now()).user.empty() &&
+           context_->machine().users()->enabled;
+  };
+}
+
+RpcMethod Authenticator::Guard(const Method& rule, RpcMetrics* metrics, RpcMethod method) const {
+  const Need need = rule.need();
+  const bool takes_stream = method.takes_stream;
+  method.start = [=, this, start = std::move(method.start)](auto call, std::string message) {
+    absl::Status status = context_->Admit(call->call(), rule.served_by(), takes_stream);
+    const bool uses_keys = need == Need::kRights || need == Need::kRightsForEachMessage;
+    if (uses_keys && !context_->machine().IsTrusted()) status.Update(DamagedMemberError());
+    if (status.ok()) return start(std::move(call), std::move(message));
+    audit_->Refused(call->call(), rule, status);
+    RefuseCall(*call, metrics, std::move(status));
+  };
+  if (need == Need::kNothing) return method;
+  auto start = std::make_shared<decltype(method.start)>(std::move(method.start));
+  method.start = [this, rule, need, metrics, start](auto call, std::string message) {
+    const Verdict first = Identify(call->call(), need);
+    if (first.status.ok() && !first.behind) return (*start)(std::move(call), std::move(message));
+    auto decide = [=, this, message = std::move(message)](const absl::Status& caught_up) mutable {
+      auto [status, behind] = Identify(call->call(), need);
+      if (need == Need::kRightsForEachMessage) status = context_->CheckUsersReady();
+      if (behind && !caught_up.ok()) status = caught_up;
+      if (status.ok()) return (*start)(std::move(call), std::move(message));
+      audit_->Refused(call->call(), rule, status);
+      RefuseCall(*call, metrics, std::move(status));
+    };
+    context_->CatchUp([call, decide = std::move(decide)](absl::Status caught_up) mutable {
+      call->Post(std::bind_front(std::move(decide), std::move(caught_up)));
+    });
+  };
+  return method;
+}
+
+}  // namespace kv::api

@@ -1,0 +1,46 @@
+// Finds out who has sent a call, before its service sees it, and enforces the table of access.h.
+// Thread-safe.
+//
+// This member may not have applied a change of the users that the client already knows of. So it
+// catches up before it refuses a call, and before it accepts a token that is newer than its state.
+#pragma once
+
+#include <functional>
+
+#include "absl/status/status.h"
+#include "server/auth/tokens.h"
+#include "server/http/call.h"
+#include "server/rpc/call.h"
+#include "server/services/common/context.h"
+#include "server/services/middleware/access.h"
+#include "server/services/middleware/audit_log.h"
+
+namespace kv::api {
+
+class Authenticator {
+ public:
+  // All outlive every call.
+  Authenticator(ServiceContext* context, auth::Tokens* tokens, AuditLog* audit)
+      : context_(context), tokens_(tokens), audit_(audit) {}
+
+  // Returns a method that sets Call::login, and starts `method` if the caller has what it needs
+  // and ServiceContext::Admit accepts the call.
+  RpcMethod Guard(const Method& rule, RpcMetrics* metrics, RpcMethod method) const;
+
+  // For a stream with many requests. Returns a function that tells whether the login has ended with
+  // its token. A recorded token of kvd lasts as long as the stream.
+  std::function<bool()> TokenEnded(const Call& call) const;
+
+ private:
+  struct Verdict {
+    absl::Status status;
+    bool behind = false;  // The token is newer than the users of this member.
+  };
+  Verdict Identify(Call& call, Need need) const;
+
+  ServiceContext* const context_;
+  auth::Tokens* const tokens_;
+  AuditLog* const audit_;
+};
+
+}  // namespace kv::api

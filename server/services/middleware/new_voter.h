@@ -1,0 +1,17 @@
+// Serves requests on a member that has just become a voter, and does not know it yet.
+//
+// A learner refuses most requests. But `member promote` returns before the promoted member has
+// applied the change. So a member catches up with the leader before it sends that refusal. If it
+// is a voter then, it serves the request. A member that was added as a voter starts as a learner,
+// too. Once it has caught up, its requests wait a few seconds for its vote.
+#pragma once
+
+#include "server/http/call.h"
+#include "server/services/common/context.h"
+
+namespace kv::api {
+
+// Returns `method` with this behaviour. Requests that a learner serves are not delayed.
+RpcMethod ServeAsNewVoter(ServiceContext* context, RpcMethod method);
+
+}  // namespace kv::api

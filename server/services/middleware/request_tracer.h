@@ -1,0 +1,60 @@
+// Follows each request to its response, for the audit log, the log of slow requests and the sample
+// of the load. Thread-safe. RpcService connects it to all methods that take one request.
+#pragma once
+
+#include <cstddef>
+#include <cstdint>
+#include <deque>
+#include <functional>
+#include <memory>
+#include <utility>
+
+#include "absl/time/time.h"
+#include "base/log_limit.h"
+#include "base/mutex.h"
+#include "server/admin/metrics.h"
+#include "server/monitor/activity.h"
+#include "server/rpc/call.h"
+#include "server/services/middleware/audit_log.h"
+
+namespace kv::api {
+
+// The facts about a method that its traces need.
+struct TracedMethod {
+  Method method;
+  ListOperations list_operations;
+  const google::protobuf::Descriptor* response_type;
+  bool streams;
+};
+
+class RequestTracer {
+ public:
+  struct Parts {  // All outlive every call.
+    Runtime* runtime = nullptr;
+    Metrics* metrics = nullptr;
+    AuditLog* audit = nullptr;
+    // Both are unset at a process that is not a member.
+    Activity* activity = nullptr;
+    std::function<absl::Time()> now = {};
+  };
+  // A request is slow if it takes longer than `slow`, unless its method is not timed (access.h).
+  RequestTracer(Parts parts, absl::Duration slow) : parts_(std::move(parts)), slow_(slow) {}
+
+  // Only before the first call.
+  const TracedMethod& Add(const TracedMethod& method) { return methods_.emplace_back(method); }
+  // `method` is a result of Add. `call` must be valid until the call has ended.
+  std::unique_ptr<CallTrace> Begin(const TracedMethod& method, const Call& call,
+                                   const google::protobuf::Message& request, size_t bytes);
+
+ private:
+  class Trace;
+
+  const Parts parts_;
+  const absl::Duration slow_;
+  std::deque<TracedMethod> methods_;
+  Mutex mutex_;
+  LogLimit slow_lines_ ABSL_GUARDED_BY(mutex_) = {.interval = absl::Seconds(1), .burst = 10};
+  uint64_t unlogged_ ABSL_GUARDED_BY(mutex_) = 0;  // Slow requests since the last line.
+};
+
+}  // namespace kv::api

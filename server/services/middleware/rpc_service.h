@@ -1,0 +1,97 @@
+// Registers the gRPC methods of a service in the table of the client port, by name. It replaces the
+// service classes that gRPC would generate.
+#pragma once
+
+#include <google/protobuf/descriptor.h>
+#include <google/protobuf/message.h>
+
+#include <functional>
+#include <string>
+#include <string_view>
+#include <type_traits>
+#include <utility>
+
+#include "server/admin/metrics.h"
+#include "server/http/call.h"
+#include "server/rpc/adapters.h"
+#include "server/runtime/runtime.h"
+#include "server/services/middleware/access.h"
+#include "server/services/middleware/request_tracer.h"
+
+namespace kv::api {
+
+// Returns a method that starts the given one only for callers with the rights that it needs.
+using AccessGuard = std::function<RpcMethod(const Method&, RpcMetrics*, RpcMethod)>;
+// For a guard: ends a call whose method has not started.
+void RefuseCall(RpcCall& call, RpcMetrics* metrics, absl::Status status);
+
+// One protobuf service. Adds its methods to `methods`.
+class RpcService {
+ public:
+  // `tracer` must outlive the methods.
+  RpcService(const google::protobuf::ServiceDescriptor* descriptor, Runtime* runtime,
+             Metrics* metrics, RpcMethods* methods, AccessGuard guard, RequestTracer* tracer);
+
+  // Each of these adds a member function of `service`, which must outlive the methods. `method`
+  // must exist in the .proto file and have this type.
+  template <typename Service, typename Request, typename Response>
+  void AddUnary(const Method& method, Service* service,
+                void (Service::*function)(const Call&, Request, Done<Response>)) {
+    using Value = std::remove_cvref_t<Request>;
+    Add(method, RpcType::kUnary,
+        Unary<Value, Response>(runtime_, MetricsOf(method), std::bind_front(function, service),
+                               TraceOf<Value>(method)));
+  }
+  // A unary method that may wait without a time limit. Its service writes one message to a stream,
+  // so that it is notified when the client disconnects.
+  template <typename Service, typename Request, typename Response>
+  void AddWaiting(const Method& method, Service* service,
+                  void (Service::*function)(const Call&, Request, Writer<Response>*)) {
+    Add(method, RpcType::kUnary,
+        ServerStream<Request, Response>(runtime_, MetricsOf(method),
+                                        std::bind_front(function, service),
+                                        TraceOf<Request>(method)));
+  }
+  template <typename Service, typename Request, typename Response>
+  void AddServerStream(const Method& method, Service* service,
+                       void (Service::*function)(const Call&, Request, Writer<Response>*)) {
+    using Value = std::remove_cvref_t<Request>;
+    Add(method, RpcType::kServerStream,
+        ServerStream<Value, Response>(runtime_, MetricsOf(method),
+                                      std::bind_front(function, service), TraceOf<Value>(method)));
+  }
+  template <typename Service, typename Request, typename Response>
+  void AddBidiStream(const Method& method, Service* service,
+                     void (Service::*function)(const Call&, Reader<Request>*, Writer<Response>*)) {
+    Add(method, RpcType::kBidiStream,
+        BidiStream<Request, Response>(runtime_, MetricsOf(method),
+                                      std::bind_front(function, service)));
+  }
+
+ private:
+  template <typename Request>
+  BeginTrace<Request> TraceOf(const Method& method) const {
+    return [tracer = tracer_, traced = &Describe(method)](const Call& call, const Request& request,
+                                                          size_t bytes) {
+      if constexpr (std::is_base_of_v<google::protobuf::Message, Request>) {
+        return tracer->Begin(*traced, call, request, bytes);
+      } else {
+        return tracer->Begin(*traced, call, request.message, bytes);
+      }
+    };
+  }
+
+  const TracedMethod& Describe(const Method& method) const;
+  const google::protobuf::MethodDescriptor& Find(const Method& method) const;
+  RpcMetrics* MetricsOf(const Method& method) const;
+  void Add(const Method& method, RpcType type, RpcMethod rpc);
+
+  const google::protobuf::ServiceDescriptor* const descriptor_;
+  Runtime* const runtime_;
+  Metrics* const metrics_;
+  RpcMethods* const methods_;
+  const AccessGuard guard_;
+  RequestTracer* const tracer_;
+};
+
+}  // namespace kv::api

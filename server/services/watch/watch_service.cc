@@ -1,0 +1,378 @@
+#include "server/services/watch/watch_service.h"
+
+#include <fmt/format.h>
+
+#include <atomic>
+#include <deque>
+#include <functional>
+#include <memory>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <utility>
+
+#include "base/mutex.h"
+#include "base/status.h"
+#include "server/http/client_memory.h"
+#include "server/http/grpc_wire.h"
+#include "server/rpc/errors.h"
+#include "server/services/middleware/authenticator.h"
+
+namespace kv::api {
+namespace {
+
+using etcdserverpb::WatchCreateRequest;
+using etcdserverpb::WatchResponse;
+
+// A stream is full when this many bytes are queued, and has room again when they fall to the second
+// number. The queue may exceed the limit by one message.
+constexpr size_t kFullBytes = size_t{64} << 10;
+constexpr size_t kRoomBytes = size_t{16} << 10;
+// The size of the queue is counted in these steps, because that costs more than to queue an event.
+constexpr size_t kCountedBytes = size_t{4} << 10;
+// Memory of a watcher in the hub, besides two copies of its range.
+constexpr size_t kWatcherBytes = 512;
+// A fragment may exceed the maximum request size by this much, as in etcd.
+constexpr size_t kFragmentOverhead = size_t{512} << 10;
+constexpr int64_t kNoId = -1;
+constexpr double kReportJitter = 0.1;
+
+// An error as Go's gRPC library prints it. Clients of etcd compare these texts.
+std::string GoErrorText(std::string_view code, EtcdError error) {
+  return fmt::format("rpc error: code = {} desc = {}", code, error.text);
+}
+
+std::string TextOf(WatchRefusal refusal) {
+  switch (refusal) {
+    case WatchRefusal::kCompacted:
+      return std::string(Error::kCompacted.text);
+    case WatchRefusal::kEmptyRange:
+      return "mvcc: watcher range is empty";
+    case WatchRefusal::kDuplicateId:
+      return "mvcc: duplicate watch ID provided on the WatchStream";
+    case WatchRefusal::kTooMany:
+      return std::string(Error::kTooManyRequests.text);
+    case WatchRefusal::kNoLogin:
+      return GoErrorText("InvalidArgument", Error::kUserEmpty);
+    case WatchRefusal::kInvalidToken:
+      return GoErrorText("Unauthenticated", Error::kInvalidAuthToken);
+    case WatchRefusal::kPermissionDenied:
+      return GoErrorText("PermissionDenied", Error::kPermissionDenied);
+  }
+  return {};
+}
+
+WatchResponse Cancellation(int64_t id, std::string_view reason = {}) {
+  WatchResponse response;
+  response.set_watch_id(id);
+  response.set_canceled(true);
+  response.set_cancel_reason(std::string(reason));
+  return response;
+}
+
+WatchSpec SpecOf(const WatchCreateRequest& request) {
+  // An empty key means the smallest possible one. Without a range end no event ever matches it.
+  const std::string key = request.key().empty() ? std::string(1, '\0') : request.key();
+  WatchSpec spec;
+  spec.range = KeyRange::FromRequest(key, request.range_end());
+  spec.start = request.start_revision();
+  spec.id = request.watch_id();
+  spec.previous = request.prev_kv();
+  spec.fragments = request.fragment();
+  spec.reports = request.progress_notify();
+  for (const int filter : request.filters()) {
+    if (filter == WatchCreateRequest::NOPUT) spec.puts = false;
+    if (filter == WatchCreateRequest::NODELETE) spec.deletions = false;
+  }
+  return spec;
+}
+
+}  // namespace
+
+class WatchService::Stream final : public WaitingCall,
+                                   public WatchSink,
+                                   public std::enable_shared_from_this<Stream> {
+ public:
+  Stream(WatchService* service, const Call& call, Reader<Request>* reader, Writer<Response>* writer)
+      : WaitingCall(call.require_leader),
+        service_(service),
+        login_(call.login),
+        address_(call.address),
+        port_(call.port),
+        token_ended_(service->authenticator_->TokenEnded(call)),
+        memory_(call.memory),
+        queued_(call.memory),
+        request_bytes_max_(service->context_->options().request_bytes_max),
+        reader_(reader),
+        writer_(writer) {}
+
+  // Must be called first, after the constructor.
+  void Open() {
+    id_ = service_->hub_->Open(shared_from_this(), service_->ProgressInterval(), login_);
+  }
+
+  void Begin() {
+    {
+      const MutexLock lock(mutex_);
+      if (ended_) return;
+      writer_->OnGone([self = shared_from_this()] { self->End(absl::CancelledError()); });
+    }
+    ReadNext();
+  }
+
+  // Ends the stream, unless it has ended. Nothing is written or read afterwards.
+  void End(absl::Status status) override {
+    {
+      const MutexLock lock(mutex_);
+      if (std::exchange(ended_, true)) return;
+      waiting_.clear();
+      CountWaiting(0);
+      writer_->Finish(std::move(status));
+    }
+    service_->hub_->Close(id_);
+    service_->context_->waiting().Remove(shared_from_this());
+  }
+
+  bool full() const override {
+    if (full_) return true;
+    if (!queued_.crowded()) return false;
+    held_back_ = true;
+    // OnTaken clears writing_ and then reads held_back_; this function does the reverse. So at
+    // least one of them sees the change of the other, and the hub is always resumed.
+    if (writing_) return true;
+    held_back_ = false;
+    return false;
+  }
+
+  void Created(int64_t id, Revision revision) override {
+    WatchResponse response;
+    response.set_watch_id(id);
+    response.set_created(true);
+    Send(std::move(response), revision);
+  }
+  void Refused(WatchRefusal refusal, Revision revision) override {
+    WatchResponse response = Cancellation(kNoId, TextOf(refusal));
+    response.set_created(true);
+    Send(std::move(response), revision);
+  }
+  void Canceled(int64_t id, Revision revision) override { Send(Cancellation(id), revision); }
+  // Without a revision and without a reason, as etcd says it.
+  void Compacted(int64_t id, Revision compacted) override {
+    WatchResponse response = Cancellation(id);
+    response.set_compact_revision(compacted);
+    Send(std::move(response), 0);
+  }
+  void Failed(int64_t id, const absl::Status& status) override {
+    Send(Cancellation(id, TextForClients(status)), 0);
+  }
+  void Progress(std::optional<int64_t> id, Revision revision) override {
+    WatchResponse response;
+    response.set_watch_id(id.value_or(kNoId));
+    Send(std::move(response), revision);
+  }
+
+  // Splits the events of one revision only if the client asked for fragments, at the same size as
+  // etcd.
+  void OnEvents(const WatchEvents& news) override {
+    WatchResponse response;
+    response.set_watch_id(news.id);
+    const size_t bytes_max = request_bytes_max_ + kFragmentOverhead;
+    for (size_t begin = 0; begin < news.events.size();) {
+      response.set_fragment(false);
+      std::string bytes = EncodeHead(response, news.revision);
+      const size_t bare = bytes.size();
+      size_t room = bare;
+      for (const SharedEvent* event : news.events.subspan(begin)) {
+        if (news.fragments && room >= bytes_max) break;
+        room += event->EncodedBytesMax(news.previous);
+      }
+      bytes.reserve(room);
+      size_t end = begin;
+      for (; end < news.events.size(); ++end) {
+        const size_t before = bytes.size();
+        news.events[end]->AppendTo(bytes, news.previous);
+        if (news.fragments && end > begin && bytes.size() >= bytes_max) {
+          bytes.resize(before);
+          break;
+        }
+      }
+      if (end < news.events.size()) {
+        response.set_fragment(true);
+        // The header must not pass the events of the next fragment.
+        bytes.replace(0, bare, EncodeHead(response, news.events[end - 1]->revision()));
+      }
+      // One of the events stands for all in this message.
+      const size_t sampled = begin + static_cast<size_t>(news.revision) % (end - begin);
+      service_->context_->activity().Count(Activity::Kind::kEvent, client(),
+                                           news.events[sampled]->key(), end - begin, bytes.size());
+      begin = end;
+      Put(std::move(bytes));
+    }
+  }
+
+  void NameClient(LaggingWatcher& watcher) const override {
+    watcher.address = address_;
+    watcher.port = port_;
+    watcher.user = login_.user;
+  }
+
+  void Handled() override {
+    {
+      const MutexLock lock(mutex_);
+      if (full_) {
+        reads_when_room_ = true;
+        return;
+      }
+    }
+    ReadNext();
+  }
+
+ private:
+  ClientName client() const { return {address_, port_, login_.user}; }
+
+  void CreateWatcher(WatchSpec spec, const AuditLog::Entry* entry) {
+    const absl::Status allowed = spec.token_ended
+                                     ? ToStatus(Error::kInvalidAuthToken)
+                                     : service_->context_->RightsOf(login_).CheckRead(spec.range);
+    if (entry != nullptr) service_->audit_->Finish(*entry, allowed, {});
+    service_->hub_->CreateWatcher(id_, std::move(spec));
+  }
+
+  void ReadNext() {
+    const MutexLock lock(mutex_);
+    if (ended_) return;
+    reader_->Read([self = shared_from_this()](std::optional<Request> request) {
+      // A client may close its side and still receive events. OnGone reports a disconnect.
+      if (request) self->OnRequest(*request);
+    });
+  }
+
+  void OnRequest(const Request& request) {
+    WatchHub* const hub = service_->hub_;
+    switch (request.request_union_case()) {
+      case Request::kCreateRequest: {
+        const WatchCreateRequest& create = request.create_request();
+        const size_t range_bytes = create.key().size() + create.range_end().size();
+        WatchSpec spec = SpecOf(create);
+        spec.token_ended = token_ended_();
+        spec.hold = std::make_shared<HeldMemory>(memory_, kWatcherBytes + 2 * range_bytes);
+        auto entry = service_->audit_->Begin(
+            client(), "Watch/Watch", create,
+            {Operation{.key = create.key(), .range_end = create.range_end()}});
+        if (service_->context_->RightsOf(login_).CheckRead(spec.range).ok()) {
+          return CreateWatcher(std::move(spec), entry.get());
+        }
+        return service_->context_->CatchUp([self = shared_from_this(), entry = std::move(entry),
+                                            spec = std::move(spec)](const absl::Status&) mutable {
+          const MutexLock lock(self->mutex_);  // The hub outlives the end of the stream.
+          if (!self->ended_) self->CreateWatcher(std::move(spec), entry.get());
+        });
+      }
+      case Request::kCancelRequest:
+        return hub->Cancel(id_, request.cancel_request().watch_id());
+      case Request::kProgressRequest:
+        return hub->AskProgress(id_);
+      case Request::REQUEST_UNION_NOT_SET:
+        return ReadNext();
+    }
+  }
+
+  // Encodes the message without its events. They are its last field, so they can be appended.
+  std::string EncodeHead(WatchResponse& response, Revision revision) const {
+    service_->context_->FillHeader(response.mutable_header());
+    response.mutable_header()->set_revision(revision);
+    return response.SerializeAsString();
+  }
+  void Send(WatchResponse response, Revision revision) { Put(EncodeHead(response, revision)); }
+
+  void Put(std::string bytes) {
+    const MutexLock lock(mutex_);
+    if (ended_) return;
+    Response response{.bytes = std::move(bytes)};
+    if (writing_) {
+      CountWaiting(waiting_bytes_ + response.bytes.size());
+      waiting_.push_back(std::move(response));
+      if (waiting_bytes_ >= kFullBytes) full_ = true;
+    } else {
+      Write(std::move(response));
+    }
+  }
+
+  void CountWaiting(size_t bytes) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_) {
+    waiting_bytes_ = bytes;
+    queued_.Resize(bytes / kCountedBytes * kCountedBytes);
+  }
+
+  void Write(Response response) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_) {
+    writing_ = true;
+    writer_->Write(std::move(response), [self = shared_from_this()](bool taken) {
+      if (taken) self->OnTaken();  // Otherwise OnGone ends it.
+    });
+  }
+
+  void OnTaken() {
+    bool room = false;
+    bool reads = false;
+    {
+      const MutexLock lock(mutex_);
+      writing_ = false;
+      if (!ended_ && !waiting_.empty()) {
+        Response next = std::move(waiting_.front());
+        waiting_.pop_front();
+        CountWaiting(waiting_bytes_ - next.bytes.size());
+        Write(std::move(next));
+        if (full_ && waiting_bytes_ <= kRoomBytes) {
+          room = true;
+          full_ = false;
+          reads = std::exchange(reads_when_room_, false);
+        }
+      }
+    }
+    if (!writing_ && held_back_.exchange(false)) room = true;
+    if (room) service_->hub_->Resume(id_);
+    if (reads) ReadNext();
+  }
+
+  WatchService* const service_;
+  const Login login_;
+  const std::string address_;
+  const uint16_t port_;
+  const std::function<bool()> token_ended_;
+  const std::weak_ptr<CallMemory> memory_;
+  HeldMemory queued_;  // Resized under the mutex.
+  const size_t request_bytes_max_;
+  WatchHub::StreamId id_ = 0;  // Constant once it is open.
+
+  // Written under the mutex.
+  std::atomic<bool> full_ = false;
+  std::atomic<bool> writing_ = false;
+  mutable std::atomic<bool> held_back_ = false;  // Clients held much of the server's memory.
+
+  Mutex mutex_;
+  // Both live until Finish.
+  Reader<Request>* const reader_ ABSL_PT_GUARDED_BY(mutex_);
+  Writer<Response>* const writer_ ABSL_PT_GUARDED_BY(mutex_);
+  bool ended_ ABSL_GUARDED_BY(mutex_) = false;
+  bool reads_when_room_ ABSL_GUARDED_BY(mutex_) = false;
+  std::deque<Response> waiting_ ABSL_GUARDED_BY(mutex_);
+  size_t waiting_bytes_ ABSL_GUARDED_BY(mutex_) = 0;
+};
+
+WatchService::WatchService(ServiceContext* context, WatchHub* hub,
+                           const Authenticator* authenticator, AuditLog* audit)
+    : context_(context), hub_(hub), authenticator_(authenticator), audit_(audit) {}
+
+void WatchService::Watch(const Call& call, Reader<Request>* reader, Writer<Response>* writer) {
+  const auto stream = std::make_shared<Stream>(this, call, reader, writer);
+  stream->Open();
+  context_->waiting().Add(stream);
+  stream->Begin();
+}
+
+absl::Duration WatchService::ProgressInterval() const {
+  const absl::Duration interval = context_->options().watch_progress_interval;
+  const double part = static_cast<double>(context_->runtime().Random() >> 11) * 0x1.0p-53;
+  return interval + interval * kReportJitter * part;
+}
+
+}  // namespace kv::api

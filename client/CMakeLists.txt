@@ -6,20 +6,20 @@ kv_module(client
 # All of kvctl except main(), so that tests can link it.
 kv_module(kvctl SELDOM
   SRCS
-    kvctl/arguments.cc kvctl/completion.cc kvctl/completion_names.cc kvctl/discovery.cc kvctl/go_text.cc kvctl/table.cc kvctl/output.cc
-    kvctl/password.cc kvctl/contexts.cc kvctl/context_command.cc kvctl/terminal.cc kvctl/requests.cc kvctl/session.cc
-    kvctl/txn_syntax.cc kvctl/json_lines.cc kvctl/progress.cc
-    kvctl/kv_commands.cc kvctl/txn_command.cc kvctl/watch_command.cc kvctl/lease_commands.cc
-    kvctl/lock_commands.cc kvctl/program.cc
-    kvctl/endpoint_commands.cc kvctl/maintenance_commands.cc kvctl/member_commands.cc
-    kvctl/snapshot_command.cc kvctl/survey.cc kvctl/status_command.cc kvctl/top_command.cc
-    kvctl/pages.cc kvctl/recover_commands.cc kvctl/tree.cc kvctl/browse_commands.cc kvctl/edit.cc kvctl/history_command.cc kvctl/find_command.cc kvctl/delete_command.cc kvctl/revert.cc kvctl/key_changes.cc kvctl/readable.cc
-    kvctl/load.cc kvctl/admin_port.cc kvctl/check_cluster.cc kvctl/check_command.cc kvctl/mirror_command.cc
-    kvctl/import_command.cc kvctl/export_command.cc
-    kvctl/progress_line.cc kvctl/store_queries.cc kvctl/compare_command.cc kvctl/download.cc
-    kvctl/change_feed.cc kvctl/follow.cc kvctl/restoring.cc kvctl/backup_command.cc kvctl/owner_env.cc
-    kvctl/replay_job.cc kvctl/backup_history.cc
-    kvctl/user_commands.cc kvctl/utility_commands.cc
+    kvctl/cli/arguments.cc kvctl/cli/completion.cc kvctl/cli/completion_names.cc kvctl/cli/discovery.cc kvctl/output/go_text.cc kvctl/output/table.cc kvctl/output/output.cc
+    kvctl/cli/password.cc kvctl/cli/contexts.cc kvctl/commands/context_command.cc kvctl/cli/terminal.cc kvctl/cli/requests.cc kvctl/cli/session.cc
+    kvctl/cli/txn_syntax.cc kvctl/output/json_lines.cc kvctl/commands/progress.cc
+    kvctl/commands/kv_commands.cc kvctl/commands/txn_command.cc kvctl/commands/watch_command.cc kvctl/commands/lease_commands.cc
+    kvctl/commands/lock_commands.cc kvctl/cli/program.cc
+    kvctl/commands/endpoint_commands.cc kvctl/commands/maintenance_commands.cc kvctl/commands/member_commands.cc
+    kvctl/offline/snapshot_command.cc kvctl/remote/survey.cc kvctl/commands/status_command.cc kvctl/commands/top_command.cc
+    kvctl/remote/pages.cc kvctl/commands/recover_commands.cc kvctl/output/tree.cc kvctl/commands/browse_commands.cc kvctl/commands/edit.cc kvctl/commands/history_command.cc kvctl/commands/find_command.cc kvctl/commands/delete_command.cc kvctl/commands/revert.cc kvctl/remote/key_changes.cc kvctl/output/readable.cc
+    kvctl/remote/load.cc kvctl/remote/admin_port.cc kvctl/commands/check_cluster.cc kvctl/commands/check_command.cc kvctl/commands/mirror_command.cc
+    kvctl/commands/import_command.cc kvctl/commands/export_command.cc
+    kvctl/output/progress_line.cc kvctl/remote/store_queries.cc kvctl/commands/compare_command.cc kvctl/offline/download.cc
+    kvctl/offline/change_feed.cc kvctl/offline/live_import.cc kvctl/offline/restoring.cc kvctl/offline/backup_command.cc kvctl/offline/owner_env.cc
+    kvctl/offline/replay_job.cc kvctl/offline/backup_history.cc
+    kvctl/commands/user_commands.cc kvctl/commands/utility_commands.cc
   DEPS kv_client kv_command_line kv_etcd_files fmt::fmt nlohmann_json::nlohmann_json kv_http_client Threads::Threads
        kv_replay kv_value_text resolv yaml-cpp)
 

@@ -7,10 +7,10 @@
 #include <vector>
 
 #include "base/standard_files.h"
-#include "client/kvctl/arguments.h"
-#include "client/kvctl/commands.h"
-#include "client/kvctl/completion.h"
-#include "client/kvctl/session.h"
+#include "client/kvctl/cli/arguments.h"
+#include "client/kvctl/cli/completion.h"
+#include "client/kvctl/cli/session.h"
+#include "client/kvctl/commands/commands.h"
 
 namespace kv::kvctl {
 namespace {

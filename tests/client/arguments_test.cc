@@ -1,12 +1,12 @@
-#include "client/kvctl/arguments.h"
+#include "client/kvctl/cli/arguments.h"
 
 #include <catch2/catch_test_macros.hpp>
 #include <set>
 
-#include "client/kvctl/commands.h"
-#include "client/kvctl/completion.h"
-#include "client/kvctl/requests.h"
-#include "client/kvctl/session.h"
+#include "client/kvctl/cli/completion.h"
+#include "client/kvctl/cli/requests.h"
+#include "client/kvctl/cli/session.h"
+#include "client/kvctl/commands/commands.h"
 
 namespace kv::kvctl {
 namespace {

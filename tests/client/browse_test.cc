@@ -3,9 +3,9 @@
 #include <cmath>
 #include <string>
 
-#include "client/kvctl/load.h"
-#include "client/kvctl/table.h"
-#include "client/kvctl/tree.h"
+#include "client/kvctl/output/table.h"
+#include "client/kvctl/output/tree.h"
+#include "client/kvctl/remote/load.h"
 
 namespace kv::kvctl {
 namespace {

@@ -4,8 +4,8 @@
 #include <filesystem>
 #include <fstream>
 
-#include "client/kvctl/json_lines.h"
-#include "client/kvctl/progress.h"
+#include "client/kvctl/commands/progress.h"
+#include "client/kvctl/output/json_lines.h"
 #include "tests/temporary_directory.h"
 
 namespace kv::kvctl {

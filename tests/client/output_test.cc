@@ -1,5 +1,5 @@
 // Compares the output with that of etcdctl 3.7.3 for the same responses.
-#include "client/kvctl/output.h"
+#include "client/kvctl/output/output.h"
 
 #include <google/protobuf/text_format.h>
 

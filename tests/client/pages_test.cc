@@ -1,5 +1,5 @@
 // Tests reading page by page from a server that refuses to send large responses.
-#include "client/kvctl/pages.h"
+#include "client/kvctl/remote/pages.h"
 
 #include <fmt/format.h>
 #include <grpcpp/server.h>

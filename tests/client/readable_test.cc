@@ -1,5 +1,5 @@
 // Tests of values and their differences as text for people.
-#include "client/kvctl/readable.h"
+#include "client/kvctl/output/readable.h"
 
 #include <fmt/format.h>
 

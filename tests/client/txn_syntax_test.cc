@@ -1,4 +1,4 @@
-#include "client/kvctl/txn_syntax.h"
+#include "client/kvctl/cli/txn_syntax.h"
 
 #include <catch2/catch_test_macros.hpp>
 

@@ -1,0 +1,366 @@
+#include "client/kvctl/cli/contexts.h"
+
+#include <fcntl.h>
+#include <fmt/format.h>
+#include <fmt/ranges.h>
+#include <rocksdb/env.h>
+#include <sys/stat.h>
+#include <unistd.h>
+#include <yaml-cpp/yaml.h>
+
+#include <algorithm>
+#include <filesystem>
+#include <system_error>
+#include <utility>
+#include <vector>
+
+#include "absl/strings/str_replace.h"
+#include "base/descriptor.h"
+#include "base/file.h"
+#include "base/owned_path.h"
+#include "base/quoting.h"
+#include "client/kvctl/cli/session.h"
+#include "client/kvctl/offline/owner_env.h"
+#include "storage/disk/files.h"
+
+namespace kv::kvctl {
+namespace {
+
+namespace fs = std::filesystem;
+
+constexpr std::string_view kContextFlags[] = {"endpoints",
+                                              "discovery-srv",
+                                              "discovery-srv-name",
+                                              "cacert",
+                                              "cert",
+                                              "key",
+                                              "user",
+                                              "password-file",
+                                              "password-command",
+                                              "insecure-transport",
+                                              "insecure-skip-tls-verify",
+                                              "insecure-discovery",
+                                              "insecure-credentials",
+                                              "dial-timeout",
+                                              "command-timeout"};
+constexpr std::string_view kFileFlags[] = {"cacert", "cert", "key", "password-file"};
+constexpr std::string_view kNoSecretInContext =
+    "a context holds no password or token; use password-file or password-command";
+
+const Flag& GlobalFlag(std::string_view name) {
+  return *std::ranges::find(GlobalFlags(), name, &Flag::name);
+}
+
+absl::Status CheckSetting(const std::string& name, const std::string& value) {
+  if (name == "password" || name == "auth-jwt-token" ||
+      (name == "user" && value.find(':') != std::string::npos)) {
+    return Refused(std::string(kNoSecretInContext));
+  }
+  if (std::ranges::count(kContextFlags, name) == 0) {
+    return Refused(fmt::format("a context has no setting {}; it may have: {}", name,
+                               fmt::join(kContextFlags, ", ")));
+  }
+  if (const auto why = WhyInvalid(GlobalFlag(name).type, value)) {
+    return Refused(fmt::format("invalid value \"{}\" for {}: {}", value, name, *why));
+  }
+  return absl::OkStatus();
+}
+
+// Makes the name of a file absolute. A relative name begins at `directory`.
+std::string Resolved(const std::string& flag, const std::string& value, const fs::path& directory) {
+  if (value.empty() || std::ranges::count(kFileFlags, flag) == 0) return value;
+  if (value.starts_with("~/")) return EnvironmentVariable("HOME") + value.substr(1);
+  return (directory / value).lexically_normal();
+}
+
+// The functions that take a YAML::Node throw YAML::Exception if it has another shape.
+absl::StatusOr<Context> ParseContext(const YAML::Node& settings) {
+  if (!settings.IsMap() && !settings.IsNull()) return Refused("a context must be a map");
+  Context context;
+  for (const auto& setting : settings) {
+    const auto name = setting.first.as<std::string>();
+    if (setting.second.IsNull()) continue;
+    context[name] =
+        setting.second.IsSequence()
+            ? fmt::format("{}", fmt::join(setting.second.as<std::vector<std::string>>(), ","))
+            : setting.second.as<std::string>();
+    RETURN_IF_ERROR(CheckSetting(name, context[name]));
+  }
+  return context;
+}
+
+absl::Status ParseContexts(const YAML::Node& file, Contexts& contexts) {
+  if (!file.IsMap() && !file.IsNull())
+    return Refused("expected the keys current-context and contexts");
+  for (const auto& entry : file) {
+    const auto key = entry.first.as<std::string>();
+    if (key == "current-context") {
+      contexts.current = entry.second.IsNull() ? "" : entry.second.as<std::string>();
+    } else if (key != "contexts") {
+      return Refused(fmt::format("unknown key {}; expected current-context or contexts", key));
+    } else if (!entry.second.IsMap() && !entry.second.IsNull()) {
+      return Refused("contexts must be a map from names to settings");
+    } else {
+      for (const auto& context : entry.second) {
+        ASSIGN_OR_RETURN(contexts.by_name[context.first.as<std::string>()],
+                         ParseContext(context.second));
+      }
+    }
+  }
+  return absl::OkStatus();
+}
+
+std::string ValueIn(const Context& context, const std::string& flag) {
+  return context.contains(flag) ? context.at(flag) : std::string(GlobalFlag(flag).fallback);
+}
+
+bool NamesServers(const Context& settings) {
+  return settings.contains("endpoints") || settings.contains("discovery-srv");
+}
+
+std::string ServersOf(const Context& settings) {
+  return ValueIn(settings, settings.contains("discovery-srv") ? "discovery-srv" : "endpoints");
+}
+
+// Whether `context` lists all servers of `settings`. The scheme counts, because it decides about
+// TLS.
+bool ListsServersOf(const Context& context, const Context& settings) {
+  if (settings.contains("discovery-srv"))
+    return ServersOf(settings) == ValueIn(context, "discovery-srv");
+  if (!context.contains("endpoints") && context.contains("discovery-srv")) return false;
+  const std::vector<std::string> listed = SplitAtCommas(ValueIn(context, "endpoints"));
+  return std::ranges::all_of(
+      SplitAtCommas(ServersOf(settings)),
+      [&listed](const std::string& given) { return std::ranges::count(listed, given) > 0; });
+}
+
+bool NamesOtherServers(const Context& settings, const Context& context) {
+  return NamesServers(settings) && !ListsServersOf(context, settings);
+}
+
+Context ServersIn(const Arguments& arguments) {
+  if (const std::string& domain = arguments.String("discovery-srv"); !domain.empty()) {
+    return {{"discovery-srv", domain}};
+  }
+  if (!arguments.Given("endpoints")) return {};
+  return {{"endpoints", arguments.String("endpoints")}};
+}
+
+bool ServersOnCommandLine(const Arguments& arguments) {
+  return arguments.OnCommandLine("endpoints") || arguments.OnCommandLine("discovery-srv");
+}
+
+// The variables for the connection that begin with `prefix`, with absolute paths.
+Context ConnectionIn(const Variables& environment, std::string_view prefix) {
+  Context settings;
+  std::error_code ignored;
+  for (const Flag& flag : GlobalFlags()) {
+    const std::string name(flag.name);
+    const auto found = environment.find(VariableOf(prefix, name));
+    if (!IsConnectionFlag(name) || found == environment.end() || found->second.empty()) continue;
+    settings[name] = Resolved(name, found->second, fs::current_path(ignored));
+  }
+  return settings;
+}
+
+// The context that --context or KVCTL_CONTEXT names, or else the current one.
+absl::StatusOr<NamedContext> FindContext(const Arguments& arguments) {
+  const bool named = arguments.Given("context");
+  if (named && arguments.String("context").empty()) return NamedContext();
+  const absl::StatusOr<Contexts> contexts = Contexts::Load();
+  const std::string name =
+      named || !contexts.ok() ? arguments.String("context") : contexts->current;
+  if (contexts.ok() && name.empty()) return NamedContext();
+  if (absl::Status status = contexts.ok() ? contexts->RequireKnown(name) : contexts.status();
+      !status.ok()) {
+    if (named || !arguments.Given("endpoints")) return status;
+    Warn(Text(status));  // A script with its own endpoints must go on working.
+    return NamedContext();
+  }
+  NamedContext context{name, contexts->by_name.at(name), contexts->foreign};
+  for (auto& [flag, value] : context.settings) {
+    value = Resolved(flag, value, fs::path(Contexts::Path()).parent_path());
+  }
+  return context;
+}
+
+// If the KVCTL_… variables name another cluster, their login and certificates belong to it.
+void DropVariablesOfOtherCluster(const Variables& environment, const NamedContext& context,
+                                 Arguments& arguments) {
+  const auto named = environment.find("KVCTL_CONTEXT");
+  const bool other_context =
+      named != environment.end() && !named->second.empty() && named->second != context.name;
+  if (!other_context && !NamesOtherServers(ConnectionIn(environment, "KVCTL"), context.settings))
+    return;
+  for (const Flag& flag : GlobalFlags()) {
+    if (IsConnectionFlag(flag.name) && !arguments.OnCommandLine(flag.name)) arguments.Unset(flag);
+  }
+}
+
+absl::Status Contradiction(const NamedContext& context, std::string_view variables,
+                           std::string_view theirs, std::string_view ours) {
+  return Refused(
+      fmt::format("{} names {}, but the context {} has {}; add --context={} to use the context, or "
+                  "--context= to use the environment",
+                  variables, theirs, context.name, ours, ShellQuoted(context.name)));
+}
+
+// Fails if the variables of etcdctl name other servers, files or another user than the context.
+absl::Status CheckAgreement(const Context& etcdctl, const NamedContext& context,
+                            const Arguments& arguments) {
+  if (!ServersOnCommandLine(arguments) && !ListsServersOf(context.settings, etcdctl)) {
+    std::string source =
+        etcdctl.contains("discovery-srv") ? "ETCDCTL_DISCOVERY_SRV" : "ETCDCTL_ENDPOINTS";
+    if (!NamesServers(etcdctl)) {
+      source = VariableOf("ETCDCTL", etcdctl.begin()->first) + " without ETCDCTL_ENDPOINTS";
+    }
+    return Contradiction(context, source, ServersOf(etcdctl), ServersOf(context.settings));
+  }
+  for (const std::string flag : {"discovery-srv-name", "cacert", "cert", "key", "user"}) {
+    if (arguments.Given(flag) || !etcdctl.contains(flag) || !context.settings.contains(flag))
+      continue;
+    const std::string value = flag == "user" ? Split(etcdctl.at(flag), ':')[0] : etcdctl.at(flag);
+    if (value == context.settings.at(flag)) continue;
+    return Contradiction(context, VariableOf("ETCDCTL", flag), value, context.settings.at(flag));
+  }
+  return absl::OkStatus();
+}
+
+// The variables of etcdctl for the connection are used like a context without a name.
+absl::Status AddEtcdctlConnection(const Context& etcdctl, const NamedContext& context,
+                                  Arguments& arguments) {
+  if (etcdctl.empty()) return absl::OkStatus();
+  if (NamesServers(etcdctl) && NamesOtherServers(ServersIn(arguments), etcdctl)) {
+    if (etcdctl.size() > 1) {
+      Warn(fmt::format(
+          "the ETCDCTL_ variables for TLS and the login are not used, because they are for {}",
+          ServersOf(etcdctl)));
+    }
+    return absl::OkStatus();
+  }
+  for (const auto& [flag, value] : etcdctl) {
+    if (const auto why = WhyInvalid(GlobalFlag(flag).type, value)) {
+      return Refused(
+          fmt::format("invalid value \"{}\" for {}: {}", value, VariableOf("ETCDCTL", flag), *why));
+    }
+  }
+  if (!context.name.empty()) RETURN_IF_ERROR(CheckAgreement(etcdctl, context, arguments));
+  ApplyContext(etcdctl, arguments);
+  return absl::OkStatus();
+}
+
+}  // namespace
+
+std::string Contexts::Path() {
+  const std::string home = EnvironmentVariable("HOME");
+  const std::string base =
+      EnvironmentVariable("XDG_CONFIG_HOME", home.empty() ? "" : home + "/.config");
+  return base.empty() ? "" : base + "/kvd/config.yaml";
+}
+
+absl::StatusOr<Contexts> Contexts::Load() {
+  const std::string path = Path();
+  Contexts contexts;
+  // After sudo, HOME may name a directory that this user cannot enter.
+  if (std::error_code ignored; !fs::exists(path, ignored)) return contexts;
+  // The file is held, so that nobody can replace it between the check and the read.
+  const Descriptor file(open(path.c_str(), O_PATH | O_CLOEXEC));
+  struct stat about{};
+  contexts.foreign = fstat(file.get(), &about) != 0 || (about.st_mode & (S_IWGRP | S_IWOTH)) != 0 ||
+                     (about.st_uid != 0 && about.st_uid != geteuid());
+  const std::string name = StableName(file, path);
+  const absl::StatusOr<std::string> text = ReadWholeFile(name);
+  if (!text.ok()) return Refused(absl::StrReplaceAll(Text(text.status()), {{name, path}}));
+  absl::Status status;
+  try {
+    status = ParseContexts(YAML::Load(*text), contexts);
+  } catch (const YAML::Exception& error) {
+    status = Refused(fmt::format("line {}: {}", error.mark.line + 1, error.msg));
+  }
+  if (!status.ok()) return Refused(fmt::format("{}: {}", path, Message(status)));
+  return contexts;
+}
+
+absl::Status Contexts::Save() const {
+  if (Path().empty()) return Refused("there is no place for contexts; set HOME or XDG_CONFIG_HOME");
+  YAML::Node file;
+  if (!current.empty()) file["current-context"] = current;
+  file["contexts"] = by_name;
+  std::error_code error;
+  const std::string target = fs::weakly_canonical(Path(), error);  // Keeps a symbolic link.
+  // The link of another user must not lead root to a file that is not that user's.
+  const uid_t user = OwnedPath(Path(), OwnedPath::Use::kOpen).user();
+  const bool leaves_user = user != 0 && user != OwnedPath(target).user();
+  const std::string& path = error || leaves_user ? Path() : target;
+  rocksdb::Env* const env = OwnerEnv();
+  absl::Status status = CreateDirectories(env, ParentDirectory(path));
+  if (status.ok()) status = WriteFileAtomically(env, path, YAML::Dump(file) + "\n");
+  return status.ok() ? status : absl::UnknownError(status.message());
+}
+
+absl::Status Contexts::RequireKnown(const std::string& name) const {
+  if (by_name.contains(name)) return absl::OkStatus();
+  std::vector<std::string> names;
+  for (const auto& [known, context] : by_name) names.push_back(known);
+  return Refused(fmt::format("there is no context \"{}\"; {}", name,
+                             names.empty()
+                                 ? "`kvctl context set` creates one"
+                                 : fmt::format("the contexts are: {}", fmt::join(names, ", "))));
+}
+
+absl::StatusOr<Context> ContextFrom(const Arguments& arguments) {
+  Context context;
+  std::error_code ignored;
+  for (const Flag& flag : GlobalFlags()) {
+    const std::string name(flag.name);
+    if (!arguments.OnCommandLine(name) || name == "write-out" || name == "yes") continue;
+    RETURN_IF_ERROR(CheckSetting(name, arguments.String(name)));
+    context[name] = Resolved(name, arguments.String(name), fs::current_path(ignored));
+  }
+  return context;
+}
+
+bool IsConnectionFlag(std::string_view name) {
+  return name == "password" || name == "auth-jwt-token" ||
+         (std::ranges::count(kContextFlags, name) > 0 && !name.ends_with("-timeout"));
+}
+
+absl::StatusOr<NamedContext> ChooseCluster(const Variables& environment, Arguments& arguments) {
+  ASSIGN_OR_RETURN(NamedContext context, FindContext(arguments));
+  if (!context.name.empty() && arguments.OnCommandLine("context")) {
+    DropVariablesOfOtherCluster(environment, context, arguments);
+    return context;
+  }
+  const Context servers = ServersIn(arguments);
+  if (!context.name.empty() && NamesOtherServers(servers, context.settings)) {
+    if (arguments.Given("context") && !ServersOnCommandLine(arguments)) {
+      return Contradiction(context, VariableOf("KVCTL", servers.begin()->first), ServersOf(servers),
+                           ServersOf(context.settings));
+    }
+    context = {};
+  }
+  if (!NamesServers(ConnectionIn(environment, "KVCTL"))) {
+    RETURN_IF_ERROR(AddEtcdctlConnection(ConnectionIn(environment, "ETCDCTL"), context, arguments));
+  }
+  return context;
+}
+
+void ApplyContext(const Context& context, Arguments& arguments) {
+  const Arguments given = arguments;
+  const bool other_user =
+      given.Given("user") && context.contains("user") && given.String("user") != context.at("user");
+  const bool has_password = given.String("user").find(':') != std::string::npos ||
+                            !given.String("password").empty() || given.Given("password-file") ||
+                            given.Given("password-command");
+  for (const auto& [setting, value] : context) {
+    const Flag& flag = GlobalFlag(setting);
+    const bool overridden = std::ranges::any_of(
+        flag.overridden_by, [&given](std::string_view other) { return given.Given(other); });
+    if (overridden || given.Given(setting)) continue;
+    if ((other_user || has_password) && setting.starts_with("password")) continue;
+    arguments.Set(flag,
+                  has_password && setting == "user" ? value.substr(0, value.find(':')) : value);
+  }
+}
+
+}  // namespace kv::kvctl

@@ -1,0 +1,107 @@
+#include "client/kvctl/cli/password.h"
+
+#include <sys/prctl.h>
+#include <termios.h>
+
+#include <cerrno>
+#include <csignal>
+#include <cstdio>
+#include <map>
+
+namespace kv::kvctl {
+namespace {
+
+// Turns the echo of a terminal off while it exists. A signal that ends or suspends the process
+// turns the echo on first. Only one object may exist at a time.
+class EchoOff {
+ public:
+  explicit EchoOff(int descriptor) {
+    terminal = descriptor;
+    tcgetattr(terminal, &normal);
+    sigset_t handled;
+    sigemptyset(&handled);
+    struct sigaction action{};
+    action.sa_handler = OnSignal;
+    action.sa_flags = SA_NODEFER | SA_RESTART;
+    for (const int number : {SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGTSTP}) {
+      sigaction(number, nullptr, &actions_[number]);
+      if (actions_[number].sa_handler != SIG_IGN) sigaction(number, &action, nullptr);
+      sigaddset(&handled, number);
+    }
+    pthread_sigmask(SIG_UNBLOCK, &handled, &mask_);  // See BlockInterrupts.
+    Silence();
+  }
+  ~EchoOff() {
+    tcsetattr(terminal, TCSAFLUSH, &normal);
+    pthread_sigmask(SIG_SETMASK, &mask_, nullptr);
+    for (const auto& [number, action] : actions_) sigaction(number, &action, nullptr);
+  }
+  EchoOff(const EchoOff&) = delete;
+  EchoOff& operator=(const EchoOff&) = delete;
+
+ private:
+  static void Silence() {
+    termios silent = normal;
+    silent.c_lflag &= ~static_cast<tcflag_t>(ECHO);
+    tcsetattr(terminal, TCSAFLUSH, &silent);
+  }
+
+  static void OnSignal(int number) {
+    tcsetattr(terminal, TCSAFLUSH, &normal);
+    struct sigaction standard{};
+    struct sigaction own{};
+    standard.sa_handler = SIG_DFL;
+    sigaction(number, &standard, &own);
+    raise(number);  // Returns if the process was suspended and continues.
+    sigaction(number, &own, nullptr);
+    Silence();
+  }
+
+  static inline int terminal = -1;
+  static inline termios normal{};
+  std::map<int, struct sigaction> actions_;
+  sigset_t mask_{};
+};
+
+}  // namespace
+
+void DisableCoreFiles() { prctl(PR_SET_DUMPABLE, 0); }
+
+std::optional<std::string> AskPassword(const std::string& prompt) {
+  FILE* terminal = std::fopen("/dev/tty", "r+");
+  if (terminal == nullptr) return std::nullopt;
+  std::string password;
+  {
+    const EchoOff hidden(fileno(terminal));
+    std::fputs(prompt.c_str(), terminal);
+    std::fflush(terminal);
+    for (int c = std::fgetc(terminal); c != EOF && c != '\n'; c = std::fgetc(terminal)) {
+      password += static_cast<char>(c);
+    }
+  }
+  std::fputs("\n", terminal);
+  std::fclose(terminal);
+  return password;
+}
+
+absl::StatusOr<std::string> RunPasswordCommand(const std::string& command) {
+  constexpr size_t kBytesMax = 64 << 10;
+  // Standard input may hold the value of a put. NOLINTNEXTLINE(cert-env33-c): the user's own
+  // command.
+  FILE* const output = popen(("exec </dev/null; " + command).c_str(), "r");
+  if (output == nullptr) return absl::ErrnoToStatus(errno, "cannot run the --password-command");
+  std::string text(kBytesMax, '\0');
+  text.resize(std::fread(text.data(), 1, text.size(), output));
+  const bool failed = pclose(output) != 0;
+  std::string password = WithoutLineEnd(text.substr(0, text.find('\n')));
+  if (!failed && !password.empty()) return password;
+  return absl::UnknownError(std::string("the --password-command ") +
+                            (failed ? "has failed: " : "has printed no password: ") + command);
+}
+
+std::string WithoutLineEnd(std::string text) {
+  text.erase(text.find_last_not_of("\r\n") + 1);
+  return text;
+}
+
+}  // namespace kv::kvctl

@@ -1,0 +1,54 @@
+// Converts command lines of put, get, del and watch into requests. `kvctl txn` uses the same rules
+// for the lines that it reads.
+#pragma once
+
+#include <string>
+#include <vector>
+
+#include "absl/status/statusor.h"
+#include "client/kvctl/cli/arguments.h"
+#include "proto/etcd/rpc.pb.h"
+
+namespace kv::kvctl {
+
+std::vector<Flag> PutFlags();
+std::vector<Flag> GetFlags();
+std::vector<Flag> DeleteFlags();
+std::vector<Flag> WatchFlags();
+// Flags that several commands have.
+Flag ConsistencyFlag();
+Flag RevisionFlag();
+// Adds --prefix and --from-key at the front.
+std::vector<Flag> WithRangeFlags(std::vector<Flag> flags);
+
+// Sets `*value_missing` if the command line has neither a value nor --ignore-value. The value is
+// then read from standard input.
+absl::StatusOr<etcdserverpb::PutRequest> PutRequestFrom(const Arguments& arguments,
+                                                        bool* value_missing);
+absl::StatusOr<etcdserverpb::RangeRequest> RangeRequestFrom(const Arguments& arguments);
+// Sets only the key and the range end. There must be at least one argument.
+absl::StatusOr<etcdserverpb::RangeRequest> KeysFrom(const Arguments& arguments);
+absl::StatusOr<etcdserverpb::DeleteRangeRequest> DeleteRequestFrom(const Arguments& arguments);
+absl::StatusOr<etcdserverpb::WatchCreateRequest> WatchRequestFrom(const Arguments& arguments);
+
+// The keys that the arguments select, in words for a sentence: "under /app/".
+std::string RangeInWords(const Arguments& arguments);
+// The same as words for a shell, to end a command line with: "/app/ --prefix".
+std::string RangeAsArguments(const Arguments& arguments);
+
+// Parses --consistency: true for "s" (serializable), false for "l" (linearizable).
+absl::StatusOr<bool> Serializable(const std::string& consistency);
+
+// The range end of all keys that begin with `prefix`.
+std::string PrefixEnd(std::string prefix);
+
+// A request for all keys that begin with `prefix`. An empty prefix means every key.
+template <typename Request = etcdserverpb::RangeRequest>
+Request KeysBelow(const std::string& prefix) {
+  Request request;
+  request.set_key(prefix.empty() ? std::string(1, '\0') : prefix);
+  request.set_range_end(PrefixEnd(prefix));
+  return request;
+}
+
+}  // namespace kv::kvctl

@@ -1,0 +1,641 @@
+#include "client/kvctl/cli/session.h"
+
+#include <fmt/format.h>
+#include <fmt/ranges.h>
+#include <unistd.h>
+
+#include <algorithm>
+#include <cerrno>
+#include <condition_variable>
+#include <csignal>
+#include <cstdio>
+#include <cstdlib>
+#include <iostream>
+#include <mutex>
+#include <thread>
+
+#include "absl/strings/ascii.h"
+#include "absl/strings/match.h"
+#include "base/file.h"
+#include "base/quoting.h"
+#include "client/kvctl/cli/contexts.h"
+#include "client/kvctl/cli/discovery.h"
+#include "client/kvctl/cli/password.h"
+#include "client/kvctl/output/progress_line.h"
+#include "client/kvctl/remote/survey.h"
+#include "proto/etcd/errors.h"
+
+namespace kv::kvctl {
+namespace {
+
+constexpr std::string_view kNoSecrets =
+    "kvctl sends no password or token to a URL without TLS that is not in --endpoints; add the URL "
+    "there, or set --insecure-credentials";
+
+absl::StatusOr<std::string> ReadFlagFile(const Arguments& arguments, std::string_view flag) {
+  if (!arguments.Given(flag)) return std::string();
+  const std::string& path = arguments.String(flag);
+  if (path.empty()) return Refused(fmt::format("empty string is passed to --{} option", flag));
+  absl::StatusOr<std::string> content = ReadWholeFile(path);
+  if (!content.ok()) return Refused(fmt::format("--{}: {}", flag, Message(content.status())));
+  return content;
+}
+
+// `prefix` is put before the names of the flags, for example "dest-".
+absl::Status AddUser(const Arguments& arguments, const std::string& prefix,
+                     client::Options& options) {
+  options.token = arguments.String(prefix + "auth-jwt-token");
+  const std::string& user = arguments.String(prefix + "user");
+  if (!options.token.empty() || !user.empty() || arguments.Given(prefix + "password")) {
+    DisableCoreFiles();
+  }
+  if (!options.token.empty()) return client::Client::Check(options);
+  if (user.empty()) return absl::OkStatus();
+  const auto is_flag = [&](const char* name) { return arguments.OnCommandLine(prefix + name); };
+  const size_t colon = user.find(':');
+  options.user = user.substr(0, colon);
+  options.password = arguments.String(prefix + "password");
+  if (!options.password.empty() && is_flag("user") == is_flag("password")) {
+    options.user = user;  // As in etcdctl, this allows a name with a colon.
+    return absl::OkStatus();
+  }
+  const bool has_password_flag =
+      is_flag("password") || is_flag("password-file") || is_flag("password-command");
+  if (colon != std::string::npos && (is_flag("user") || !has_password_flag)) {
+    options.password = user.substr(colon + 1);
+    return absl::OkStatus();
+  }
+  if (!options.password.empty()) return absl::OkStatus();
+  if (arguments.Given(prefix + "password-file")) {
+    absl::StatusOr<std::string> content = ReadFlagFile(arguments, prefix + "password-file");
+    if (content.ok()) options.password = WithoutLineEnd(*content);
+    return content.status();
+  }
+  if (arguments.Given(prefix + "password-command")) {
+    ASSIGN_OR_RETURN(options.password,
+                     RunPasswordCommand(arguments.String(prefix + "password-command")));
+    return absl::OkStatus();
+  }
+  std::optional<std::string> password = AskPassword("Password: ");
+  if (!password) {
+    return Refused(fmt::format(
+        "cannot prompt for the password without a terminal; use --{0}user name:password or "
+        "--{0}password",
+        prefix));
+  }
+  options.password = *std::move(password);
+  return absl::OkStatus();
+}
+
+absl::Status AddTls(const Arguments& arguments, const std::string& prefix,
+                    client::Options& options) {
+  for (auto [flag, content] : {std::pair<std::string_view, std::string*>{"cacert", &options.ca_pem},
+                               {"cert", &options.cert_pem},
+                               {"key", &options.key_pem}}) {
+    ASSIGN_OR_RETURN(*content, ReadFlagFile(arguments, fmt::format("{}{}", prefix, flag)));
+    // Otherwise the password would be sent without TLS.
+    if (content->empty() && arguments.Given(prefix + std::string(flag))) {
+      return Refused(fmt::format("--{}{}: the file is empty", prefix, flag));
+    }
+  }
+  if (options.cert_pem.empty() != options.key_pem.empty()) {
+    return Refused(fmt::format("--{0}cert and --{0}key must be used together", prefix));
+  }
+  options.skip_verify = arguments.Bool(prefix + "insecure-skip-tls-verify");
+  options.tls = !arguments.Bool(prefix + "insecure-transport") || options.skip_verify ||
+                !options.ca_pem.empty() || !options.cert_pem.empty();
+  return absl::OkStatus();
+}
+
+// `protect`: the endpoints will get a secret.
+absl::StatusOr<std::vector<std::string>> EndpointsFrom(const Arguments& arguments, bool protect) {
+  const std::string& domain = arguments.String("discovery-srv");
+  if (domain.empty()) return arguments.Strings("endpoints");
+  absl::StatusOr<std::vector<std::string>> found =
+      DiscoverEndpoints(domain, arguments.String("discovery-srv-name"));
+  const bool plain_ok = arguments.Bool("insecure-discovery");
+  if (!found.ok() || (plain_ok && !protect)) return found;
+  std::vector<std::string> secure;
+  for (const std::string& endpoint : *found) {
+    if (endpoint.starts_with("http://")) {
+      Warn(fmt::format("ignoring discovered insecure endpoint {}{}", GoQuoted(endpoint),
+                       plain_ok ? fmt::format(": {}", kNoSecrets) : ""));
+    } else {
+      secure.push_back(endpoint);
+    }
+  }
+  return secure;
+}
+
+absl::StatusOr<int> ByteLimit(const Arguments& arguments, std::string_view flag, int fallback) {
+  int64_t bytes = arguments.Int(flag);
+  if (bytes < 0 || bytes > INT32_MAX) {
+    return Refused(fmt::format("--{} is {}; it must be between 0 and {}", flag, bytes, INT32_MAX));
+  }
+  return bytes == 0 ? fallback : static_cast<int>(bytes);
+}
+
+// Empty if no flag and no variable names them.
+std::string ServersNamedIn(const Arguments& arguments) {
+  if (!arguments.String("discovery-srv").empty()) return arguments.String("discovery-srv");
+  return arguments.Given("endpoints") ? arguments.String("endpoints") : "";
+}
+
+std::string CommandLineFor(const Arguments& arguments, const std::string& context) {
+  constexpr std::string_view kLeftOut[] = {
+      "context",        "write-out",      "hex", "yes", "debug", "password",
+      "auth-jwt-token", "command-timeout"};
+  std::string line = "kvctl";
+  // The current context and the environment may differ by the time that somebody runs the command.
+  if (!context.empty()) line += " --context=" + ShellQuoted(context);
+  for (const Flag& flag : GlobalFlags()) {
+    const bool names_servers = flag.name == "endpoints" || flag.name.starts_with("discovery-srv");
+    const bool wanted =
+        names_servers ? arguments.Given(flag.name) : arguments.OnCommandLine(flag.name);
+    if (!wanted || std::ranges::count(kLeftOut, flag.name) > 0) continue;
+    const std::string& value = arguments.String(flag.name);
+    const size_t end = flag.name == "user" ? value.find(':') : std::string::npos;
+    line += fmt::format(" --{}={}", flag.name, ShellQuoted(value.substr(0, end)));
+  }
+  return line;
+}
+
+bool MayLackLeader(const absl::Status& error) {
+  const auto says = [&error](const char* words) {
+    return absl::StrContains(error.message(), words);
+  };
+  return absl::IsDeadlineExceeded(error) ||
+         (absl::IsUnavailable(error) &&
+          (says("timed out") || says("timeout") || says("no leader")));
+}
+
+std::string Painted(std::string_view text, Colour colour) {
+  const size_t end = text.find_last_not_of('\n') + 1;
+  return fmt::format("\033[{}m{}\033[0m{}", static_cast<int>(colour), text.substr(0, end),
+                     text.substr(end));
+}
+
+void PrintLabelled(std::string_view label, Colour colour, std::string_view text) {
+  FlushOutput().IgnoreError();
+  ProgressLine::Clear();
+  fmt::print(stderr, "{} {}\n", Fancy(STDERR_FILENO) ? Painted(label, colour) : label,
+             isatty(STDERR_FILENO) != 0 ? Visible(text) : text);
+}
+
+std::atomic<bool> interrupted = false;
+std::atomic<int> output_error = EIO;  // The errno of the last failed write to stdout.
+
+void WriteOutput(std::string_view text) {
+  static const bool shares_screen = isatty(STDOUT_FILENO) != 0;
+  if (shares_screen) ProgressLine::Clear();
+  if (std::fwrite(text.data(), 1, text.size(), stdout) < text.size()) output_error = errno;
+}
+
+}  // namespace
+
+// NOLINTNEXTLINE(readability-function-size): a table.
+const std::vector<Flag>& GlobalFlags() {
+  static const std::vector<Flag> flags = {
+      {.name = "context",
+       .type = FlagType::kString,
+       .help = "use this context instead of the current one"},
+      {.name = "endpoints",
+       .type = FlagType::kStrings,
+       .fallback = "127.0.0.1:2379",
+       .help = "client endpoints of the members, separated by commas"},
+      {.name = "write-out",
+       .letter = 'w',
+       .type = FlagType::kString,
+       .fallback = "simple",
+       .help = "output format: fields, json, protobuf, simple or table",
+       .choices = {"fields", "json", "protobuf", "simple", "table"}},
+      {.name = "yes",
+       .letter = 'y',
+       .help = "answer yes to all questions; without a terminal there are none"},
+      {.name = "hex", .help = "print byte strings and IDs in hexadecimal"},
+      {.name = "dial-timeout",
+       .type = FlagType::kDuration,
+       .fallback = "2s",
+       .help = "how long to try to connect to an endpoint"},
+      {.name = "command-timeout",
+       .type = FlagType::kDuration,
+       .fallback = "5s",
+       .help = "timeout of a request, including retries"},
+      {.name = "keepalive-time",
+       .type = FlagType::kDuration,
+       .fallback = "2s",
+       .help = "interval of keepalive pings (at least 10s is used)"},
+      {.name = "keepalive-timeout",
+       .type = FlagType::kDuration,
+       .fallback = "6s",
+       .help = "close a connection if a ping is not answered for this long"},
+      {.name = "insecure-transport",
+       .fallback = "true",
+       .help = "disable TLS for endpoints without a scheme"},
+      {.name = "insecure-skip-tls-verify",
+       .help = "accept any server certificate (insecure, for tests only)"},
+      {.name = "cert", .type = FlagType::kString, .help = "client certificate for TLS (PEM file)"},
+      {.name = "key", .type = FlagType::kString, .help = "client key for TLS (PEM file)"},
+      {.name = "cacert",
+       .type = FlagType::kString,
+       .help = "CA certificates to verify servers (PEM file)"},
+      {.name = "user",
+       .type = FlagType::kString,
+       .help = "name[:password]; prompts if the password is missing"},
+      {.name = "password",
+       .type = FlagType::kString,
+       .help = "password of --user",
+       .overridden_by = {"password-file", "password-command"}},
+      {.name = "password-file",
+       .type = FlagType::kString,
+       .help = "file that contains the password of --user",
+       .overridden_by = {"password-command"}},
+      {.name = "password-command",
+       .type = FlagType::kString,
+       .help = "shell command whose first line of output is the password of --user"},
+      {.name = "auth-jwt-token",
+       .type = FlagType::kString,
+       .help = "authentication token, instead of --user",
+       .overridden_by = {"user"}},
+      {.name = "discovery-srv",
+       .letter = 'd',
+       .type = FlagType::kString,
+       .help = "domain to find the endpoints by DNS SRV records",
+       .overridden_by = {"endpoints"}},
+      {.name = "discovery-srv-name",
+       .type = FlagType::kString,
+       .help = "suffix of the service name for --discovery-srv"},
+      {.name = "insecure-discovery",
+       .fallback = "true",
+       .help = "accept endpoints without TLS from --discovery-srv"},
+      {.name = "insecure-credentials",
+       .help = "send passwords and tokens also to URLs without TLS that are not in --endpoints"},
+      {.name = "max-request-bytes",
+       .type = FlagType::kInt,
+       .help = "maximum size of a request in bytes (0: 2 MiB)"},
+      {.name = "max-recv-bytes",
+       .type = FlagType::kInt,
+       .help = "maximum size of a response in bytes (0: no limit)"},
+      {.name = "debug", .help = "log connection details to stderr"},
+  };
+  return flags;
+}
+
+const std::vector<Flag>& DestinationFlags() {
+  static const std::vector<Flag> flags = {
+      {.name = "dest-insecure-transport",
+       .fallback = "true",
+       .help = "disable TLS for a destination without a scheme"},
+      {.name = "dest-cacert",
+       .type = FlagType::kString,
+       .help = "CA certificates to verify the destination (PEM file)"},
+      {.name = "dest-cert",
+       .type = FlagType::kString,
+       .help = "client certificate for the destination (PEM file)"},
+      {.name = "dest-key",
+       .type = FlagType::kString,
+       .help = "client key for the destination (PEM file)"},
+      {.name = "dest-user",
+       .type = FlagType::kString,
+       .help = "name[:password] at the destination; prompts if the password is missing"},
+      {.name = "dest-password", .type = FlagType::kString, .help = "password of --dest-user"}};
+  return flags;
+}
+
+void Print(std::string_view text, Colour colour) {
+  if (!Interactive()) return WriteOutput(text);
+  const bool painted = colour != Colour::kNone && Fancy(STDOUT_FILENO);
+  WriteOutput(painted ? Painted(Visible(text), colour) : Visible(text));
+}
+
+void ClearScreen() { WriteOutput("\033[H\033[2J"); }
+
+bool WantsJson(const Arguments& arguments) { return arguments.String("write-out") == "json"; }
+
+void PrintResult(const Arguments& arguments, std::string_view text, const JsonFields& fields) {
+  if (!WantsJson(arguments)) return Print(text);
+  if (!fields.empty()) Print(JsonLine(fields));
+}
+
+absl::Status FlushOutput() {
+  if (std::fflush(stdout) != 0) output_error = errno;
+  if (std::ferror(stdout) == 0) return absl::OkStatus();
+  return absl::ErrnoToStatus(output_error, "cannot write to standard output");
+}
+
+bool Fancy(int descriptor) {
+  return isatty(descriptor) != 0 && EnvironmentVariable("NO_COLOR").empty() &&
+         EnvironmentVariable("TERM") != "dumb";
+}
+
+int Fail(Exit code, std::string_view text) {
+  PrintLabelled("Error:", Colour::kRed, text);
+  return code;
+}
+
+int Fail(const absl::Status& status) {
+  const std::string text = Text(status);
+  switch (status.code()) {
+    case absl::StatusCode::kInvalidArgument:
+      return Fail(kBadArguments, text);
+    case absl::StatusCode::kOutOfRange:
+      return Fail(kInvalidInput, text);
+    case absl::StatusCode::kUnimplemented:
+      return Fail(kBadFeature, text);
+    case absl::StatusCode::kUnavailable:
+      return Fail(kBadConnection, text);
+    default:
+      return Fail(kError, text);
+  }
+}
+
+void Warn(std::string_view text) { PrintLabelled("Warning:", Colour::kYellow, text); }
+
+sigset_t BlockInterrupts() {
+  sigset_t ends;
+  sigemptyset(&ends);
+  sigaddset(&ends, SIGINT);
+  sigaddset(&ends, SIGTERM);
+  pthread_sigmask(SIG_BLOCK, &ends, nullptr);
+  return ends;
+}
+
+void OnInterrupt(std::function<void()> then) {
+  std::thread([ends = BlockInterrupts(), then = std::move(then)] {
+    int signal = 0;
+    while (sigwait(&ends, &signal) != 0) {
+    }
+    then();
+  }).detach();
+}
+
+bool IsCompactedError(const absl::Status& status) {
+  return Message(status).starts_with(api::Error::kCompacted.text);
+}
+
+std::string ErrorText(const absl::Status& status, client::Fate fate, const std::string& endpoint) {
+  std::string text = Text(status);
+  if (fate == client::Fate::kUnknown) {
+    text += " (" + endpoint + "; the write may have been carried out: check before you repeat it)";
+  } else if (text.starts_with("no endpoint can be reached") &&
+             text.find("certificate") == std::string::npos) {
+    text += ". Check --endpoints, and that the members are running";
+  }
+  return text;
+}
+
+void CatchInterrupts() {
+  struct sigaction action{};
+  action.sa_handler = [](int) { interrupted = true; };
+  sigaction(SIGINT, &action, nullptr);
+  sigaction(SIGTERM, &action, nullptr);
+}
+
+bool Interrupted() { return interrupted; }
+const std::atomic<bool>& InterruptFlag() { return interrupted; }
+
+std::jthread RunEvery(absl::Duration period, std::function<void()> task) {
+  return std::jthread([period, task = std::move(task)](const std::stop_token& stop) {
+    std::mutex mutex;
+    std::unique_lock lock(mutex);
+    std::condition_variable_any timer;
+    const auto stopped = [&stop] { return stop.stop_requested(); };
+    while (!timer.wait_for(lock, stop, absl::ToChronoNanoseconds(period), stopped)) task();
+  });
+}
+
+std::string EnvironmentVariable(const char* name, const std::string& otherwise) {
+  const char* value = std::getenv(name);
+  return value == nullptr || *value == 0 ? otherwise : value;
+}
+
+absl::StatusOr<Session> Session::OpenAt(Arguments arguments, const std::string& endpoints) {
+  arguments.Override("endpoints", endpoints);
+  arguments.Override("discovery-srv", "");
+  return Open(arguments);
+}
+
+absl::StatusOr<Session> Session::OpenOffline(const Arguments& arguments) {
+  const std::optional<Format> format = ParseFormat(arguments.String("write-out"));
+  if (!format) {
+    return Refused(fmt::format("unsupported output format \"{}\"; use fields, json, protobuf, "
+                               "simple or table",
+                               arguments.String("write-out")),
+                   absl::StatusCode::kUnimplemented);
+  }
+  Session session;
+  session.style_ = {.format = *format, .hex = arguments.Bool("hex"), .width = TerminalWidth()};
+  return session;
+}
+
+absl::StatusOr<Session> Session::Open(Arguments arguments, bool sends_password) {
+  ASSIGN_OR_RETURN(Session session, OpenOffline(arguments));
+  ASSIGN_OR_RETURN(const NamedContext context, ChooseCluster(ProcessVariables(), arguments));
+  const Arguments given = arguments;
+  ApplyContext(context.settings, arguments);
+  // The author of the context could run any command, or have any file sent to its endpoints.
+  for (const char* flag : {"password-command", "password-file"}) {
+    if (!context.foreign || given.Given(flag) || !arguments.Given(flag)) continue;
+    return Refused(fmt::format(
+        "the {0} of the context {1} is refused, because another user owns or can write {2}; use a "
+        "file of your own with the mode 0644, or put --{0} on the command line",
+        flag, context.name, Contexts::Path()));
+  }
+  session.context_ = context.name;
+  session.command_line_ = CommandLineFor(given, session.context_);
+  if (const std::string servers = ServersNamedIn(given);
+      !servers.empty() && !session.context_.empty()) {
+    session.context_ += " at " + servers;
+  }
+  session.asks_ = Interactive() && !arguments.Bool("yes");
+  session.command_timeout_ = arguments.Duration("command-timeout");
+
+  client::Options& options = session.options_;
+  RETURN_IF_ERROR(AddTls(arguments, "", options));
+  const bool logs_in =
+      !arguments.String("user").empty() || !arguments.String("auth-jwt-token").empty();
+  session.protects_secrets_ =
+      (logs_in || sends_password) && !arguments.Bool("insecure-credentials");
+  ASSIGN_OR_RETURN(options.endpoints, EndpointsFrom(arguments, session.protects_secrets_));
+  // DNS may be forged, so a certificate for the host that it names proves nothing.
+  if (!arguments.Bool("insecure-discovery")) {
+    options.server_name = arguments.String("discovery-srv");
+  }
+  if (options.endpoints.empty()) {
+    return Refused("no endpoint is given; set --endpoints", absl::StatusCode::kUnavailable);
+  }
+  RETURN_IF_ERROR(client::Client::Check(options));
+  ASSIGN_OR_RETURN(options.send_bytes_max,
+                   ByteLimit(arguments, "max-request-bytes", options.send_bytes_max));
+  ASSIGN_OR_RETURN(options.receive_bytes_max, ByteLimit(arguments, "max-recv-bytes", 0));
+  options.dial_timeout = arguments.Duration("dial-timeout");
+  options.keepalive_time = arguments.Duration("keepalive-time");
+  options.keepalive_timeout = arguments.Duration("keepalive-timeout");
+  RETURN_IF_ERROR(AddUser(arguments, "", options));
+  // The message begins with etcd's text, because scripts search for that text.
+  if (!logs_in) {
+    options.why_no_login = fmt::format("{}; log in with --user", api::Error::kUserEmpty.text);
+  }
+  return session;
+}
+
+client::CallOptions Session::call_options() const {
+  // If a server does not answer a read, there must be time left for the other endpoints.
+  auto shares = static_cast<int64_t>(options_.endpoints.size());
+  return {.timeout = command_timeout_,
+          .attempt_timeout =
+              std::max(command_timeout_ / shares, std::min(command_timeout_, absl::Seconds(1)))};
+}
+
+std::unique_ptr<client::Client> Session::Connect() const {
+  client::Options options = options_;
+  options.diagnose = [session = *this](const absl::Status& error) {
+    return MayLackLeader(error) ? session.WhyNoLeader() : std::nullopt;
+  };
+  return std::make_unique<client::Client>(std::move(options));
+}
+
+absl::StatusOr<std::unique_ptr<client::Client>> Session::Connect(
+    const std::string& endpoint) const {
+  client::Options options = options_;
+  options.endpoints = {endpoint};
+  RETURN_IF_ERROR(client::Client::Check(options));
+  if (!MayLogInAt(endpoint)) {
+    options.user = options.password = options.token = "";
+    options.why_no_login = fmt::format("{} requires a login, but {}", endpoint, kNoSecrets);
+  }
+  return std::make_unique<client::Client>(std::move(options));
+}
+
+std::function<void(const absl::Status&)> Session::OutageWarning() const {
+  return [session = *this](const absl::Status& failure) {
+    Warn(fmt::format("{}. The watch keeps trying, and will continue where it stopped",
+                     session.WhyNoLeader().value_or(Text(failure))));
+  };
+}
+
+absl::Status Session::Confirm(std::string_view question) const {
+  if (!asks_) return absl::OkStatus();
+  std::string where;
+  if (!context_.empty()) {
+    where = fmt::format(" (context {})", context_);
+  } else if (const auto contexts = Contexts::Load(); contexts.ok() && !contexts->by_name.empty()) {
+    // The user may believe that a context applies.
+    where = fmt::format(" (at {}, without a context)", fmt::join(options_.endpoints, ","));
+  }
+  Print(fmt::format("{}{}? [y/N] ", question, where));
+  RETURN_IF_ERROR(FlushOutput());
+  std::string line;
+  if (!std::getline(std::cin, line)) Print("\n");
+  const std::string answer = absl::AsciiStrToLower(std::string(Trim(line)));
+  if (answer == "y" || answer == "yes") return absl::OkStatus();
+  return absl::CancelledError("not confirmed, so nothing was changed");
+}
+
+absl::Status Session::ConfirmForCluster(std::string_view question) const {
+  if (!asks_) return absl::OkStatus();
+  const auto status = Call(client::kStatus, pb::StatusRequest());
+  RETURN_IF_ERROR(StatusOf(status));
+  return Confirm(fmt::format("This cannot be undone.\n{} cluster {:x} at {}", question,
+                             status.response.header().cluster_id(), status.endpoint));
+}
+
+absl::Status Session::RequireFormat(std::initializer_list<Format> supported) const {
+  if (std::ranges::count(supported, style_.format) > 0) return absl::OkStatus();
+  return absl::UnimplementedError(
+      fmt::format("{} not supported as output format", Name(style_.format)));
+}
+
+std::optional<std::string> Session::WhyNoLeader() const {
+  Session quick = *this;
+  quick.command_timeout_ = absl::Seconds(1);
+  quick.options_.dial_timeout = absl::Milliseconds(500);
+  const absl::StatusOr<ClusterSurvey> cluster = SurveyCluster(quick);
+  if (!cluster.ok() || cluster->leader != 0 || cluster->voters == 0) return std::nullopt;
+  const auto answering = std::ranges::count_if(cluster->members, [](const MemberSurvey& member) {
+    return member.status && member.error.empty() && !member.status->islearner();
+  });
+  const bool is_kvd =
+      std::ranges::any_of(cluster->members, [](auto& member) { return member.memory.has_value(); });
+  return fmt::format("no leader: {} of {} members answer{}; see `kvctl {}`", answering,
+                     cluster->voters, answering == 1 ? "s" : "",
+                     is_kvd && 2 * answering <= cluster->voters ? "recover plan" : "status");
+}
+
+bool Session::MayLogInAt(const std::string& endpoint) const {
+  return !protects_secrets_ || client::Client::IsEncryptedOrListed(options_, endpoint);
+}
+
+std::vector<std::string> Session::EndpointsOf(const pb::Member& member) const {
+  std::vector<std::string> urls(member.clienturls().begin(), member.clienturls().end());
+  const auto without_login = [this](const std::string& url) { return !MayLogInAt(url); };
+  if (!std::ranges::all_of(urls, without_login)) std::erase_if(urls, without_login);
+  return urls;
+}
+
+absl::StatusOr<std::unique_ptr<client::Client>> Session::ConnectElsewhere(
+    const Arguments& arguments, const std::string& endpoints, std::string_view prefix) const {
+  client::Options options;
+  options.endpoints = SplitAtCommas(endpoints);
+  RETURN_IF_ERROR(AddTls(arguments, std::string(prefix), options));
+  RETURN_IF_ERROR(client::Client::Check(options));
+  options.dial_timeout = options_.dial_timeout;
+  options.keepalive_time = options_.keepalive_time;
+  options.keepalive_timeout = options_.keepalive_timeout;
+  options.send_bytes_max = options_.send_bytes_max;
+  RETURN_IF_ERROR(AddUser(arguments, std::string(prefix), options));
+  return std::make_unique<client::Client>(std::move(options));
+}
+
+absl::StatusOr<std::unique_ptr<client::Client>> Session::ConnectAlike(
+    const std::string& endpoints) const {
+  client::Options options = options_;
+  options.endpoints = SplitAtCommas(endpoints);
+  RETURN_IF_ERROR(client::Client::Check(options));
+  return std::make_unique<client::Client>(std::move(options));
+}
+
+absl::StatusOr<uint64_t> Session::MemberIdFrom(const Arguments& arguments) const {
+  if (arguments.rest.size() != 1 || arguments.rest[0].empty()) {
+    return Refused(
+        fmt::format("{} needs one argument: the name or ID of a member", arguments.path));
+  }
+  const std::string& text = arguments.rest[0];
+  // A name such as db1 is also a number.
+  const std::optional<uint64_t> id = ParseNumber<uint64_t>(text, 16);
+  const auto list = Call(client::kMemberList, pb::MemberListRequest());
+  if (!list.ok()) return absl::UnknownError(ErrorTextWithEndpoint(list));
+  std::vector<std::string> names;
+  std::vector<uint64_t> named;
+  for (const pb::Member& member : list.response.members()) {
+    if (member.id() == id) return *id;
+    if (member.name() == text) named.push_back(member.id());
+    names.push_back(member.name().empty() ? fmt::format("{:x}", member.id()) : member.name());
+  }
+  if (named.size() == 1) return named[0];
+  if (!named.empty()) {
+    return Refused(fmt::format("several members have the name {}; use one of their IDs: {:x}",
+                               GoQuoted(text), fmt::join(named, ", ")));
+  }
+  if (id) return *id;  // The list may be old, so the leader decides.
+  std::ranges::sort(names);
+  return Refused(fmt::format("no member has the name {}; the members are: {}", GoQuoted(text),
+                             fmt::join(names, ", ")));
+}
+
+absl::StatusOr<std::vector<std::string>> Session::MemberEndpoints() const {
+  pb::MemberListRequest request;
+  request.set_linearizable(true);
+  auto answer = Call(client::kMemberList, request);
+  if (!answer.ok()) {
+    return Refused("failed to fetch endpoints from the member list: " + ErrorText(answer),
+                   absl::StatusCode::kUnknown);
+  }
+  std::vector<std::string> endpoints;
+  for (const pb::Member& member : answer.response.members()) {
+    for (const std::string& url : EndpointsOf(member)) endpoints.push_back(url);
+  }
+  return endpoints;
+}
+
+}  // namespace kv::kvctl

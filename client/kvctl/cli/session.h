@@ -1,0 +1,233 @@
+// The parts that all commands share: exit codes, printing, and the connection settings from the
+// global flags.
+#pragma once
+
+#include <atomic>
+#include <csignal>
+#include <functional>
+#include <future>
+#include <initializer_list>
+#include <memory>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <thread>
+#include <type_traits>
+#include <utility>
+#include <vector>
+
+#include "absl/status/status.h"
+#include "absl/status/statusor.h"
+#include "base/quoting.h"
+#include "client/client.h"
+#include "client/kvctl/cli/arguments.h"
+#include "client/kvctl/cli/terminal.h"
+#include "client/kvctl/output/output.h"
+
+namespace kv::kvctl {
+
+// The exit codes of etcdctl.
+enum Exit : int {
+  kOk = 0,
+  kError = 1,
+  kBadConnection = 2,
+  kInvalidInput = 3,
+  kBadFeature = 4,
+  kNotHealthy = 5,
+  kInterrupted = 5,  // By a signal, or by the server if it ends a stream.
+  kInputOutput = 6,
+  kPartial = 7,  // An export has skipped keys. etcdctl does not have this code.
+  kBadArguments = 128,
+};
+
+const std::vector<Flag>& GlobalFlags();
+const std::vector<Flag>& DestinationFlags();  // dest-…, for Session::ConnectElsewhere.
+
+// The values are those of the terminal's escape sequences.
+enum class Colour { kNone = 0, kRed = 31, kGreen = 32, kYellow = 33 };
+
+// Writes to stdout. main() flushes and reports write errors. If Interactive(), it writes
+// Visible(text), because keys and values come from strangers. The colour shows only then.
+void Print(std::string_view text, Colour colour = Colour::kNone);
+void ClearScreen();
+bool WantsJson(const Arguments& arguments);  // -w json
+// Prints `text`, or with -w json one line with the fields. Without fields there is no such line.
+void PrintResult(const Arguments& arguments, std::string_view text, const JsonFields& fields);
+absl::Status FlushOutput();  // Fails if any write to stdout has failed.
+// Prints "Error: …" to stderr and returns `code`.
+int Fail(Exit code, std::string_view text);
+// The message of a status.
+inline std::string Text(const absl::Status& status) { return std::string(Message(status)); }
+// Prints the message and chooses the exit code: 128 for InvalidArgument (wrong command line), 3 for
+// OutOfRange (wrong input), 4 for Unimplemented, 2 for Unavailable, 1 for everything else.
+int Fail(const absl::Status& status);
+void Warn(std::string_view text);
+// Calls `then` on a thread of its own at the first SIGINT or SIGTERM and ignores later ones. Call
+// it before any other thread starts, because threads inherit the signal mask.
+void OnInterrupt(std::function<void()> then);
+// Sets and returns that mask. OnInterrupt may then follow the start of other threads.
+sigset_t BlockInterrupts();
+// From now on SIGINT and SIGTERM do not end the process; they make Interrupted() return true.
+void CatchInterrupts();
+bool Interrupted();
+const std::atomic<bool>& InterruptFlag();  // Its value.
+// Calls `task` after each `period`, until the returned thread is destroyed.
+std::jthread RunEvery(absl::Duration period, std::function<void()> task);
+// Whether to print colours and progress bars to this file descriptor: it is a terminal, and
+// NO_COLOR is not set.
+bool Fancy(int descriptor);
+
+// Returns `otherwise` if the variable is not set or is empty.
+std::string EnvironmentVariable(const char* name, const std::string& otherwise = "");
+
+// The settings of the global flags and the context: output style, endpoints, TLS, user and
+// timeouts.
+class Session {
+ public:
+  // Does not connect yet. `sends_password`: a request will contain one.
+  static absl::StatusOr<Session> Open(Arguments arguments, bool sends_password = false);
+  // Only the output style, for a command that connects to nothing.
+  static absl::StatusOr<Session> OpenOffline(const Arguments& arguments);
+  // As Open, with these endpoints ("host:port,host:port") instead of those of the flags.
+  static absl::StatusOr<Session> OpenAt(Arguments arguments, const std::string& endpoints);
+
+  const Style& style() const { return style_; }
+  Style& style() { return style_; }
+  // The context in use, for a person: its name, and the endpoints if they are overridden. Empty:
+  // none.
+  const std::string& context() const { return context_; }
+  // How a command line for the same cluster and user begins. It has no password.
+  const std::string& command_line() const { return command_line_; }
+  const client::Options& options() const { return options_; }
+  client::CallOptions call_options() const;
+  // A client for all endpoints. If a call times out and the cluster has no leader, the error says
+  // WhyNoLeader instead.
+  std::unique_ptr<client::Client> Connect() const;
+  // A client for one endpoint, which may be invalid if it is from the member list. It does not log
+  // in at an endpoint without TLS that the user has not named.
+  absl::StatusOr<std::unique_ptr<client::Client>> Connect(const std::string& endpoint) const;
+  // Sends one request to any of the endpoints, and waits for the answer. All these calls share one
+  // connection and one login. One thread.
+  template <typename Method>
+  auto Call(const Method& method, const typename Method::Request& request) const {
+    if (client_ == nullptr) client_ = Connect();
+    return client_->CallAndWait(method, request, call_options());
+  }
+  // As Call for one endpoint, which gets the whole timeout.
+  template <typename Method>
+  client::Answer<typename Method::Response> CallAt(const std::string& endpoint,
+                                                   const Method& method,
+                                                   const typename Method::Request& request) const {
+    const auto to = Connect(endpoint);
+    if (!to.ok()) return {.status = to.status(), .fate = client::Fate::kNotDone};
+    return (*to)->CallAndWait(method, request, {.timeout = command_timeout_});
+  }
+  // A client for another cluster ("host:port,host:port"). Its TLS and user flags begin with
+  // `prefix`; all other settings are those of this session.
+  absl::StatusOr<std::unique_ptr<client::Client>> ConnectElsewhere(const Arguments& arguments,
+                                                                   const std::string& endpoints,
+                                                                   std::string_view prefix) const;
+  // A client for another cluster, with all settings of this session.
+  absl::StatusOr<std::unique_ptr<client::Client>> ConnectAlike(const std::string& endpoints) const;
+  // Asks the members whether they have a leader, which takes about a second. If they have none,
+  // returns that and the next step, for the user.
+  std::optional<std::string> WhyNoLeader() const;
+  // For Watcher::OnOutage: prints a warning.
+  std::function<void(const absl::Status&)> OutageWarning() const;
+  // The client URLs of a member. If Connect logs in at some of them, only those.
+  std::vector<std::string> EndpointsOf(const pb::Member& member) const;
+  absl::StatusOr<std::vector<std::string>> MemberEndpoints() const;  // The same for all members.
+
+  // The ID of the member that the only argument names: by its ID in hexadecimal, or by its name.
+  absl::StatusOr<uint64_t> MemberIdFrom(const Arguments& arguments) const;
+
+  // Whether Confirm would ask: Interactive(), and without --yes.
+  bool asks() const { return asks_; }
+  // Asks `question`, which has no question mark yet, and names the context. Fails unless the answer
+  // is yes. Succeeds at once unless asks().
+  absl::Status Confirm(std::string_view question) const;
+  // The same for a change that cannot be undone. It appends "cluster ID at ENDPOINT" to `question`.
+  absl::Status ConfirmForCluster(std::string_view question) const;
+
+  // Fails if the output format is not supported for the type of `shape`. Call it before a request
+  // is sent; the value does not matter.
+  template <typename Shown>
+  absl::Status CanShow(const Shown& shape) const {
+    return Show(shape, style_) ? absl::OkStatus() : RequireFormat({});
+  }
+  absl::Status RequireFormat(std::initializer_list<Format> supported) const;
+
+ private:
+  bool MayLogInAt(const std::string& endpoint) const;
+
+  Style style_;
+  std::string context_;
+  std::string command_line_;
+  client::Options options_;
+  absl::Duration command_timeout_;
+  bool protects_secrets_ = false;
+  bool asks_ = false;
+  // For Call. Open does not create it, because OnInterrupt must come before the threads of gRPC.
+  mutable std::shared_ptr<client::Client> client_;
+};
+
+// Whether a read has failed because its revision is compacted. The message may have been extended.
+bool IsCompactedError(const absl::Status& status);
+
+// Why a call failed, and what the user can do about it.
+std::string ErrorText(const absl::Status& status, client::Fate fate, const std::string& endpoint);
+template <typename Response>
+std::string ErrorText(const client::Answer<Response>& answer) {
+  return ErrorText(answer.status, answer.fate, answer.endpoint);
+}
+
+// Gives an error the exit code 1, whatever code the server has sent.
+inline absl::Status AsGeneralError(const absl::Status& status) {
+  return status.ok() ? status : absl::UnknownError(Text(status));
+}
+
+// OK, or the ErrorText as an error with the exit code 1.
+template <typename Response>
+absl::Status StatusOf(const client::Answer<Response>& answer) {
+  return answer.ok() ? absl::OkStatus() : absl::UnknownError(ErrorText(answer));
+}
+
+// The ErrorText, and the endpoint unless that text names it.
+template <typename Response>
+std::string ErrorTextWithEndpoint(const client::Answer<Response>& answer) {
+  std::string text = ErrorText(answer);
+  if (text.find(answer.endpoint) == std::string::npos) text += " (from " + answer.endpoint + ")";
+  return text;
+}
+
+// Prints why a call failed, and at which endpoint.
+template <typename Response>
+int Fail(const client::Answer<Response>& answer) {
+  return Fail(kError, ErrorTextWithEndpoint(answer));
+}
+
+// Calls `ask` for all endpoints in parallel. The results are in the order of the endpoints.
+template <typename Ask, typename Result = std::invoke_result_t<Ask, const std::string&>>
+std::vector<Result> AskAll(const std::vector<std::string>& endpoints, Ask ask) {
+  std::vector<std::future<Result>> asked;
+  for (const std::string& endpoint : endpoints) {
+    asked.push_back(std::async(std::launch::async, ask, endpoint));
+  }
+  std::vector<Result> results;
+  for (auto& result : asked) results.push_back(result.get());
+  return results;
+}
+
+// Sends the request, prints what `shown` makes of the response.
+template <typename Method, typename Shown = std::identity>
+Outcome CallAndShow(const absl::StatusOr<Session>& session, const Method& method,
+                    const typename Method::Request& request, Shown shown = {}) {
+  RETURN_IF_ERROR(session.status());
+  RETURN_IF_ERROR(session->CanShow(shown(typename Method::Response())));
+  auto answer = session->Call(method, request);
+  if (!answer.ok()) return Fail(answer);
+  Print(*Show(shown(answer.response), session->style()));
+  return kOk;
+}
+
+}  // namespace kv::kvctl

@@ -1,0 +1,193 @@
+#include "client/kvctl/cli/txn_syntax.h"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <map>
+
+#include "absl/strings/ascii.h"
+#include "absl/strings/escaping.h"
+#include "client/kvctl/cli/requests.h"
+#include "client/kvctl/cli/session.h"
+
+namespace kv::kvctl {
+namespace {
+
+bool IsSpace(char c) { return absl::ascii_isspace(static_cast<unsigned char>(c)); }
+
+void SkipSpace(std::string_view& text) {
+  while (!text.empty() && IsSpace(text[0])) text.remove_prefix(1);
+}
+
+// Removes the text up to the next white space.
+std::string_view TakeWord(std::string_view& text) {
+  const std::string_view word(text.begin(), std::ranges::find_if(text, IsSpace));
+  text.remove_prefix(word.size());
+  return word;
+}
+
+// Reads an escape sequence of Go, without its backslash. Unlike in C, numbers have a fixed length.
+bool TakeEscape(std::string_view& text, std::string& out) {
+  if (text.empty()) return false;
+  const char c = text[0];
+  const size_t length = (c >= '0' && c <= '7') || c == 'x' ? 3 : c == 'u' ? 5 : c == 'U' ? 9 : 1;
+  if (text.size() < length || c == '?' || c == '\'') return false;
+  const std::string sequence(text.substr(0, length));
+  if (length > 1 && !ParseNumber<uint32_t>(sequence.substr(1), c <= '7' ? 8 : 16)) return false;
+  std::string bytes;
+  if (!absl::CUnescape("\\" + sequence, &bytes)) return false;
+  out += bytes;
+  text.remove_prefix(length);
+  return true;
+}
+
+// OutOfRange, because the line cannot be parsed.
+absl::Status Malformed(std::string_view line, std::string_view why) {
+  return Refused(fmt::format("malformed comparison: {}: {}; write for example mod(\"key\") > \"0\"",
+                             line, why),
+                 absl::StatusCode::kOutOfRange);
+}
+
+absl::Status SetTarget(std::string_view line, std::string_view target, const std::string& value,
+                       pb::Compare& compare) {
+  if (target == "val" || target == "value") {
+    compare.set_target(pb::Compare::VALUE);
+    compare.set_value(value);
+    return absl::OkStatus();
+  }
+  bool lease = target == "lease";
+  const auto parsed = ParseNumber<int64_t>(value, lease ? 16 : 10);
+  const int64_t number = parsed.value_or(0);
+  if (target == "ver" || target == "version") {
+    compare.set_target(pb::Compare::VERSION);
+    compare.set_version(number);
+  } else if (target == "c" || target == "create") {
+    compare.set_target(pb::Compare::CREATE);
+    compare.set_create_revision(number);
+  } else if (target == "m" || target == "mod") {
+    compare.set_target(pb::Compare::MOD);
+    compare.set_mod_revision(number);
+  } else if (lease) {
+    compare.set_target(pb::Compare::LEASE);
+    compare.set_lease(number);
+  } else {
+    return Malformed(line, fmt::format("unknown target {}; use version, create, mod, value "
+                                       "or lease",
+                                       target));
+  }
+  if (!parsed) {
+    return Malformed(line, fmt::format("\"{}\" is not a {}", value,
+                                       lease ? "lease ID in hexadecimal" : "whole number"));
+  }
+  return absl::OkStatus();
+}
+
+absl::StatusOr<pb::RequestOp> OperationFrom(const Arguments& arguments) {
+  pb::RequestOp op;
+  if (arguments.path == "put") {
+    bool value_missing = false;
+    ASSIGN_OR_RETURN(*op.mutable_request_put(), PutRequestFrom(arguments, &value_missing));
+    if (value_missing) return Refused("the value is missing");
+  } else if (arguments.path == "get") {
+    ASSIGN_OR_RETURN(*op.mutable_request_range(), RangeRequestFrom(arguments));
+  } else if (arguments.path == "del") {
+    ASSIGN_OR_RETURN(*op.mutable_request_delete_range(), DeleteRequestFrom(arguments));
+  } else {
+    return absl::OutOfRangeError("a request begins with put, get or del");
+  }
+  return op;
+}
+
+}  // namespace
+
+std::optional<std::string> TakeQuoted(std::string_view& text) {
+  if (text.empty()) return std::nullopt;
+  std::string_view rest = text.substr(1);
+  std::string out;
+  if (text[0] == '`') {
+    size_t end = rest.find('`');
+    if (end == std::string_view::npos) return std::nullopt;
+    out = rest.substr(0, end);
+    text = rest.substr(end + 1);
+    return out;
+  }
+  if (text[0] != '"') return std::nullopt;
+  while (!rest.empty() && rest[0] != '"') {
+    char c = rest[0];
+    rest.remove_prefix(1);
+    if (c != '\\') {
+      out += c;
+    } else if (!TakeEscape(rest, out)) {
+      return std::nullopt;
+    }
+  }
+  if (rest.empty()) return std::nullopt;
+  text = rest.substr(1);
+  return out;
+}
+
+absl::StatusOr<std::vector<std::string>> SplitWords(std::string_view line) {
+  std::vector<std::string> words;
+  for (SkipSpace(line); !line.empty(); SkipSpace(line)) {
+    if (line[0] == '\'') {
+      size_t end = line.find('\'', 1);
+      if (end == std::string_view::npos) return Refused("a single quote is not closed");
+      words.emplace_back(line.substr(1, end - 1));
+      line.remove_prefix(end + 1);
+    } else if (line[0] == '"') {
+      std::string_view at = line;
+      std::optional<std::string> word = TakeQuoted(line);
+      if (!word) return Refused(fmt::format("not a valid quoted string: {}", at));
+      words.push_back(*std::move(word));
+    } else {
+      words.emplace_back(TakeWord(line));
+    }
+  }
+  return words;
+}
+
+absl::StatusOr<pb::Compare> ParseCompare(std::string_view line) {
+  size_t parenthesis = line.find('(');
+  if (parenthesis == std::string_view::npos) return Malformed(line, "\"(\" is missing");
+  std::string_view target = line.substr(0, parenthesis);
+  std::string_view rest = line.substr(parenthesis + 1);
+  SkipSpace(rest);
+  std::optional<std::string> key = TakeQuoted(rest);
+  if (!key) return Malformed(line, "the key is not a quoted string");
+  if (!rest.starts_with(')')) return Malformed(line, "\")\" is missing after the key");
+  rest.remove_prefix(1);
+  SkipSpace(rest);
+  const std::string_view op = TakeWord(rest);
+  SkipSpace(rest);
+  std::optional<std::string> value = TakeQuoted(rest);
+  if (!value) return Malformed(line, "the value is not a quoted string");
+
+  static const std::map<std::string_view, pb::Compare::CompareResult> operators = {
+      {"=", pb::Compare::EQUAL},
+      {"!=", pb::Compare::NOT_EQUAL},
+      {">", pb::Compare::GREATER},
+      {"<", pb::Compare::LESS}};
+  if (!operators.contains(op)) {
+    return Malformed(line, fmt::format("unknown operator \"{}\"; use =, !=, > or <", op));
+  }
+  pb::Compare compare;
+  compare.set_key(*key);
+  compare.set_result(operators.at(op));
+  RETURN_IF_ERROR(SetTarget(line, target, *value, compare));
+  return compare;
+}
+
+absl::StatusOr<pb::RequestOp> ParseOperation(std::string_view line) {
+  static const Command commands = {.name = "txn",
+                                   .children = {{.name = "put", .flags = PutFlags()},
+                                                {.name = "get", .flags = GetFlags()},
+                                                {.name = "del", .flags = DeleteFlags()}}};
+  const auto words = SplitWords(line);
+  const auto arguments = words.ok() ? Parse(commands, {}, *words) : words.status();
+  auto op = arguments.ok() ? OperationFrom(*arguments)
+                           : absl::OutOfRangeError(arguments.status().message());
+  if (op.ok()) return op;
+  return MakeStatus(op.status().code(), "invalid txn request: {}: {}", line, Message(op.status()));
+}
+
+}  // namespace kv::kvctl

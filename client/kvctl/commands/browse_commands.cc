@@ -1,0 +1,175 @@
+#include <fmt/format.h>
+
+#include <cstdio>
+#include <string>
+#include <utility>
+
+#include "client/kvctl/cli/requests.h"
+#include "client/kvctl/cli/session.h"
+#include "client/kvctl/commands/commands.h"
+#include "client/kvctl/output/readable.h"
+#include "client/kvctl/output/tree.h"
+#include "client/kvctl/remote/key_changes.h"
+#include "client/kvctl/remote/pages.h"
+
+namespace kv::kvctl {
+namespace {
+
+constexpr size_t kTreeLinesMax = 10'000;
+
+Outcome ShowTree(const Arguments& arguments) {
+  if (arguments.rest.size() > 1) return Refused("tree command needs at most a prefix");
+  if (arguments.Int("depth") < 0) return Refused("--depth must not be negative");
+  const bool sizes = arguments.Bool("sizes");
+  ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
+  RETURN_IF_ERROR(session.RequireFormat({Format::kSimple, Format::kJson}));
+
+  const std::string prefix = arguments.rest.empty() ? "" : arguments.rest[0];
+  pb::RangeRequest request = KeysBelow(prefix);
+  request.set_keys_only(!sizes);
+  request.set_revision(arguments.Int("rev"));
+  const auto client = session.Connect();
+  Pages pages(client.get(), request, session.call_options());
+  pages.ShowProgress();
+  Tree tree(static_cast<size_t>(arguments.Int("depth")), kTreeLinesMax);
+  for (;;) {
+    absl::StatusOr<const mvccpb::KeyValue*> pair = pages.Next();
+    RETURN_IF_ERROR(AsGeneralError(pair.status()));
+    if (*pair == nullptr) break;
+    const std::string_view key = (*pair)->key();
+    tree.Add(key.substr(prefix.size()), key.size() + (*pair)->value().size());
+  }
+  const std::string root = tree.RemoveLeadingSlash() ? prefix + '/' : prefix;
+  Print(WantsJson(arguments) ? TreeJson(tree, root, sizes) : TreeText(tree, root, sizes));
+  if (tree.cut()) {
+    Warn(fmt::format(
+        "the tree has more than {} lines, so only depth {} is shown; use a longer prefix "
+        "or --depth",
+        kTreeLinesMax, tree.depth()));
+  }
+  return kOk;
+}
+
+std::string ChangeJson(const KeyChange& change, bool keys_only) {
+  const bool added = change.before == nullptr;
+  const bool removed = change.after == nullptr;
+  std::string line = fmt::format("{{\"change\":\"{}\",\"key\":\"{}\"",
+                                 added     ? "added"
+                                 : removed ? "removed"
+                                           : "changed",
+                                 Base64(change.key()));
+  if (!added && !keys_only)
+    line += fmt::format(",\"before\":\"{}\"", Base64(change.before->value()));
+  if (!removed && !keys_only)
+    line += fmt::format(",\"after\":\"{}\"", Base64(change.after->value()));
+  return line + "}\n";
+}
+
+// A short value in quotes, or else its size.
+std::string ValueOrSize(const std::string& value) {
+  return FitsInLine(value) ? GoQuoted(value) : fmt::format("({})", HumanBytes(value.size()));
+}
+
+void PrintChange(const KeyChange& change, bool keys_only) {
+  const auto& [before, after] = change;
+  const auto [sign, colour] = before == nullptr  ? std::pair{'+', Colour::kGreen}
+                              : after == nullptr ? std::pair{'-', Colour::kRed}
+                                                 : std::pair{'~', Colour::kYellow};
+  const std::string line = fmt::format("{} {}", sign, GoQuoted(change.key()));
+  if (keys_only) return Print(line + "\n", colour);
+  if (before == nullptr || after == nullptr) {
+    const std::string& value = (before != nullptr ? before : after)->value();
+    return Print(fmt::format("{} {}\n", line, ValueOrSize(value)), colour);
+  }
+  if (ChangeFitsInLine(before->value(), after->value())) {
+    return Print(
+        fmt::format("{} {} -> {}\n", line, GoQuoted(before->value()), GoQuoted(after->value())),
+        colour);
+  }
+  Print(line + "\n", colour);
+  PrintDiff(before->value(), after->value(), /*margin=*/4);
+}
+
+Outcome ShowDiff(const Arguments& arguments) {
+  if (arguments.rest.size() > 1)
+    return Refused("diff takes only a prefix; --rev and --rev2 name the revisions");
+  if (arguments.Int("rev") <= 0 || arguments.Int("rev2") < 0) {
+    return Refused(
+        "diff needs --rev with a revision of 1 or more, and --rev2 must not be negative; "
+        "`kvctl history KEY` shows revisions");
+  }
+  ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
+  RETURN_IF_ERROR(session.RequireFormat({Format::kSimple, Format::kJson}));
+  const bool keys_only = arguments.Bool("keys-only");
+  pb::RangeRequest range = KeysBelow(arguments.rest.empty() ? "" : arguments.rest[0]);
+  range.set_keys_only(keys_only);
+  const auto print = [&](const KeyChange& change) {
+    const bool both = change.before != nullptr && change.after != nullptr;
+    if (both && !keys_only && change.before->value() == change.after->value())
+      return absl::OkStatus();
+    if (WantsJson(arguments)) {
+      Print(ChangeJson(change, keys_only));
+    } else {
+      PrintChange(change, keys_only);
+    }
+    return std::ferror(stdout) == 0 ? absl::OkStatus() : absl::CancelledError();
+  };
+  const absl::Status status = VisitChanges(session.Connect().get(), session.call_options(), range,
+                                           arguments.Int("rev"), arguments.Int("rev2"), print);
+  if (std::ferror(stdout) != 0) return kInputOutput;  // main() says so.
+  RETURN_IF_ERROR(AsGeneralError(status));
+  return kOk;
+}
+
+}  // namespace
+
+std::vector<Command> BrowseCommands() {
+  constexpr std::string_view kGroup = "Keys and values";
+  return {
+      {.name = "tree",
+       .group = kGroup,
+       .summary = "Shows keys as a tree, split at each /, with counts",
+       .arguments = "[prefix]",
+       .text =
+           "Reads all keys at one revision. If the tree has more than 10000 lines, only its upper "
+           "levels are\nshown. Use -w json for scripts.\n\n"
+           "Examples:\n"
+           "  kvctl tree /registry/ --depth 1\n"
+           "  kvctl tree --sizes",
+       .flags = {{.name = "depth",
+                  .type = FlagType::kInt,
+                  .help = "maximum number of levels (0: all)"},
+                 {.name = "sizes", .help = "show sizes as well (reads all values)"},
+                 RevisionFlag()},
+       .run = ShowTree,
+       .suggested_for = {"ls", "list"}},
+      {.name = "diff",
+       .group = kGroup,
+       .summary = "Shows what changed between two revisions",
+       .arguments = "[prefix]",
+       .text = "Prints a line for each key that was added (+), removed (-) or changed (~). For a\n"
+               "long value, the changed lines follow, as `kvctl get --decode` shows them. With\n"
+               "--keys-only, ~ also marks keys that were put again with the same value. Neither\n"
+               "revision may be compacted.\n\n"
+               "Examples:\n"
+               "  kvctl diff /config/ --rev 1000\n"
+               "  kvctl diff --rev 1000 --rev2 1200 --keys-only",
+       .flags = {{.name = "rev", .type = FlagType::kInt, .help = "the older revision (required)"},
+                 {.name = "rev2", .type = FlagType::kInt, .help = "the newer revision (0: latest)"},
+                 {.name = "keys-only", .help = "print and compare no values"}},
+       .run = ShowDiff},
+      {.name = "edit",
+       .group = kGroup,
+       .summary = "Edits the value of a key in a text editor",
+       .arguments = "<key>",
+       .text = "The editor is $VISUAL, $EDITOR or vi. The value is written only if the key has not "
+               "changed in the\nmeantime; otherwise your text is kept in a file and its name is "
+               "printed. The key keeps its lease. If\nthe value did not end with a newline, a "
+               "newline added by the editor is removed.\n\n"
+               "Examples:\n"
+               "  EDITOR=nano kvctl edit /config/app",
+       .run = Edit},
+  };
+}
+
+}  // namespace kv::kvctl

@@ -1,0 +1,196 @@
+// The command `kvctl check cluster`: an end-to-end test of a running cluster.
+#include <fmt/format.h>
+#include <unistd.h>
+
+#include <chrono>
+#include <map>
+#include <set>
+#include <thread>
+
+#include "client/kvctl/cli/requests.h"
+#include "client/kvctl/cli/session.h"
+#include "client/kvctl/commands/commands.h"
+#include "client/kvctl/remote/survey.h"
+#include "client/watcher.h"
+
+namespace kv::kvctl {
+namespace {
+
+class ClusterCheck {
+ public:
+  ClusterCheck(const Arguments& arguments, const Session& session)
+      : arguments_(arguments),
+        session_(session),
+        wanted_(arguments.Int("members")),
+        client_(session.Connect()),
+        key_(fmt::format("/kvctl-check-cluster/{}-{}", getpid(),
+                         std::chrono::system_clock::now().time_since_epoch().count())) {}
+
+  bool Run() {
+    CheckMembers();
+    if (Write()) {
+      ReadEverywhere();
+      Delete();
+      Watch();
+    }
+    PrintResult(arguments_, well_ ? "PASS\n" : "FAIL\n", {{"passed", well_}});
+    return well_;
+  }
+
+ private:
+  void Tell(bool good, const std::string& text) {
+    well_ = well_ && good;
+    PrintResult(arguments_, fmt::format("{}: {}\n", good ? "PASS" : "FAIL", text),
+                {{"passed", good}, {"test", text}});
+  }
+
+  void CheckMembers() {
+    pb::MemberListRequest request;
+    request.set_linearizable(true);
+    auto list = client_->CallAndWait(client::kMemberList, request, session_.call_options());
+    if (!list.ok()) return Tell(false, "cannot list the members: " + ErrorText(list));
+    int64_t voters = 0;
+    for (const pb::Member& member : list.response.members()) {
+      if (member.name().empty()) {
+        Tell(false, fmt::format("member {:x} was added but has not started", member.id()));
+      } else if (member.islearner()) {
+        PrintResult(arguments_, fmt::format("NOTE: {} is a learner\n", member.name()),
+                    {{"learner", member.name()}});
+      } else {
+        ++voters;
+      }
+      for (const std::string& url : session_.EndpointsOf(member)) {
+        is_learner_[url] = member.islearner();
+      }
+    }
+    if (wanted_ == 0) {
+      Tell(voters > 0, fmt::format("the cluster has {} voting members", voters));
+    } else {
+      Tell(voters == wanted_,
+           fmt::format("the cluster has {} voting members, expected {}", voters, wanted_));
+    }
+    CheckLeader();
+  }
+
+  void CheckLeader() {
+    const absl::StatusOr<ClusterSurvey> cluster = SurveyCluster(session_);
+    if (!cluster.ok()) return Tell(false, Text(cluster.status()));
+    std::set<uint64_t> leaders;
+    for (const MemberSurvey& line : cluster->members) {
+      if (!line.status) {
+        Tell(false, fmt::format("no status from member {} at {}: {}", line.name, line.endpoint,
+                                line.error));
+        continue;
+      }
+      leaders.insert(line.status->leader());
+      if (const std::string errors = Errors(line); !errors.empty()) {
+        Tell(false, fmt::format("member {} reports: {}", line.name, errors));
+      }
+    }
+    const bool one = leaders.size() == 1 && !leaders.contains(0);
+    Tell(one, one ? fmt::format("all members agree on the leader {:x}", *leaders.begin())
+                  : "the members do not agree on a leader");
+  }
+
+  bool Write() {
+    pb::PutRequest request;
+    request.set_key(key_);
+    request.set_value(key_);
+    auto put = client_->CallAndWait(client::kPut, request, session_.call_options());
+    revision_ = put.response.header().revision();
+    Tell(put.ok(), put.ok() ? fmt::format("wrote {} at revision {}", key_, revision_)
+                            : "the write failed: " + ErrorText(put));
+    return put.ok();
+  }
+
+  // A voter must return the write at once. A learner serves only serializable reads, so it gets the
+  // time of a request to catch up.
+  client::Answer<pb::RangeResponse> ReadAt(const std::string& endpoint, bool learner) const {
+    constexpr std::chrono::milliseconds kLearnerPause(50);
+    pb::RangeRequest request;
+    request.set_key(key_);
+    request.set_serializable(learner);
+    const auto began = std::chrono::steady_clock::now();
+    for (;;) {
+      auto read = session_.CallAt(endpoint, client::kRange, request);
+      const bool behind = learner && read.ok() && read.response.header().revision() < revision_;
+      const absl::Duration waited = absl::FromChrono(std::chrono::steady_clock::now() - began);
+      if (!behind || waited >= session_.call_options().timeout) return read;
+      std::this_thread::sleep_for(kLearnerPause);
+    }
+  }
+
+  void ReadEverywhere() {
+    for (const auto& [endpoint, learner] : is_learner_) {
+      const auto read = ReadAt(endpoint, learner);
+      const bool found = read.ok() && read.response.kvs_size() == 1 &&
+                         read.response.kvs(0).value() == key_ &&
+                         read.response.kvs(0).mod_revision() == revision_;
+      Tell(found, found       ? fmt::format("read it at {}", endpoint)
+                  : read.ok() ? fmt::format("the read at {} does not return the write", endpoint)
+                              : fmt::format("the read failed: {}", ErrorText(read)));
+    }
+  }
+
+  void Delete() {
+    pb::DeleteRangeRequest request;
+    request.set_key(key_);
+    auto gone = client_->CallAndWait(client::kDeleteRange, request, session_.call_options());
+    Tell(gone.ok() && gone.response.deleted() == 1,
+         gone.ok() ? "deleted the key" : "the deletion failed: " + ErrorText(gone));
+  }
+
+  void Watch() {
+    pb::WatchCreateRequest request;
+    request.set_key(key_);
+    request.set_start_revision(revision_);
+    client::Watcher watcher(client_.get(), request);
+    const std::jthread timeout =
+        RunEvery(session_.call_options().timeout, [&] { watcher.Cancel(); });
+    std::string seen;
+    while (seen.size() < 2) {
+      const auto news = watcher.Next();
+      if (!news || news->canceled()) break;
+      for (const auto& event : news->events()) {
+        seen += event.type() == mvccpb::Event::PUT ? 'p' : 'd';
+      }
+    }
+    Tell(seen == "pd", seen == "pd" ? "a watch reported the write and the deletion"
+                                    : "a watch did not report the write and the deletion in time");
+  }
+
+  const Arguments& arguments_;
+  const Session& session_;
+  const int64_t wanted_;  // 0: any number.
+  const std::unique_ptr<client::Client> client_;
+  const std::string key_;
+  std::map<std::string, bool> is_learner_;  // It has the endpoints of all members.
+  int64_t revision_ = 0;
+  bool well_ = true;
+};
+
+Outcome CheckCluster(const Arguments& arguments) {
+  if (arguments.Int("members") < 0) return Refused("--members must not be negative");
+  ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
+  return ClusterCheck(arguments, session).Run() ? kOk : kError;
+}
+
+}  // namespace
+
+Command CheckClusterCommand() {
+  return {.name = "cluster",
+          .summary =
+              "Tests that all members respond and agree, and that reads, writes and watches work",
+          .text =
+              "Writes a key, reads it at every member, deletes it, and checks that a watch reports "
+              "both changes.\nThe exit code is 1 if any test fails.\n\n"
+              "Examples:\n"
+              "  kvctl check cluster --members 3",
+          .flags = {{.name = "members",
+                     .type = FlagType::kInt,
+                     .fallback = "0",
+                     .help = "expected number of voting members (0: any)"}},
+          .run = CheckCluster};
+}
+
+}  // namespace kv::kvctl

@@ -1,0 +1,49 @@
+// The tables of all commands. Root() in utility_commands.cc collects them.
+#pragma once
+
+#include <string_view>
+#include <vector>
+
+#include "absl/functional/function_ref.h"
+#include "client/kvctl/cli/arguments.h"
+
+namespace kv::kvctl {
+
+std::vector<Command> KvCommands();           // put get del compaction
+Command DeleteCommand();                     // del
+Command FindCommand();                       // find
+Command HistoryCommand();                    // history
+Command RevertCommand();                     // revert
+Command TxnCommand();                        // txn
+Command WatchCommand();                      // watch
+Command LeaseCommand();                      // lease grant|revoke|timetolive|list|keep-alive
+std::vector<Command> LockCommands();         // lock elect
+Command EndpointCommand();                   // endpoint health|status|hashkv
+Command MemberCommand();                     // member add|list|promote|remove|update
+std::vector<Command> MaintenanceCommands();  // alarm defrag downgrade move-leader
+std::vector<Command> BrowseCommands();       // tree diff edit
+Outcome Edit(const Arguments& arguments);    // Runs edit.
+std::vector<Command> RecoveryCommands();     // recover cluster
+Command SnapshotCommand();                   // snapshot save|status|restore|convert
+Command BackupCommand();
+Command BackupHistoryCommand();          // backup key|list|verify|restore|export
+Command ContextCommand();                // context set|use|unset|list|show|delete
+Command StatusCommand();                 // status
+Command TopCommand();                    // top
+Command CheckCommand();                  // check perf|datascale|cluster
+Command CheckClusterCommand();           // check cluster
+Command MirrorCommand();                 // make-mirror
+Command CompareCommand();                // compare
+Command ImportCommand();                 // import
+Command ExportCommand();                 // export
+std::vector<Command> UserCommands();     // auth user role
+std::vector<Command> UtilityCommands();  // version peer-key completion options help
+
+// The root of the command tree: kvctl itself.
+const Command& Root();
+// AddEnvironment (arguments.h) for kvctl's commands and the KVCTL_… and ETCDCTL_… variables of this
+// process.
+absl::Status AddKvctlVariables(Arguments& arguments,
+                               absl::FunctionRef<void(std::string_view)> warn);
+
+}  // namespace kv::kvctl

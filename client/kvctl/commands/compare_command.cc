@@ -1,0 +1,264 @@
+// The command `kvctl compare`.
+#include <fmt/format.h>
+#include <fmt/ranges.h>
+
+#include <algorithm>
+#include <array>
+#include <memory>
+#include <utility>
+
+#include "client/kvctl/cli/requests.h"
+#include "client/kvctl/cli/session.h"
+#include "client/kvctl/commands/commands.h"
+#include "client/kvctl/output/go_text.h"
+#include "client/kvctl/remote/key_changes.h"
+#include "client/kvctl/remote/pages.h"
+#include "client/kvctl/remote/store_queries.h"
+
+namespace kv::kvctl {
+namespace {
+
+constexpr std::array<std::string_view, 2> kOnlyIn = {"only in the first store",
+                                                     "only in the second store"};
+
+// The fields in which two versions of a key differ. Values are not printed: they may be secret.
+std::vector<std::string> DifferentFields(const mvccpb::KeyValue& a, const mvccpb::KeyValue& b) {
+  std::vector<std::string> fields;
+  const auto compare = [&fields](std::string_view name, const auto& first, const auto& second) {
+    if (first != second) fields.push_back(fmt::format("{} {} and {}", name, first, second));
+  };
+  if (a.value() != b.value()) {
+    fields.push_back(
+        fmt::format("different values of {} and {} bytes", a.value().size(), b.value().size()));
+  }
+  compare("create revision", a.create_revision(), b.create_revision());
+  compare("mod revision", a.mod_revision(), b.mod_revision());
+  compare("version", a.version(), b.version());
+  if (a.lease() != b.lease())
+    fields.push_back(fmt::format("lease {:x} and {:x}", a.lease(), b.lease()));
+  return fields;
+}
+
+class Comparison {
+ public:
+  Comparison(client::Client* first, client::Client* second, const client::CallOptions& call,
+             const Arguments& arguments)
+      : arguments_(arguments),
+        clients_{first, second},
+        stores_{StoreQueries(first, call), StoreQueries(second, call)},
+        call_(call),
+        shown_max_(arguments.Int("limit")) {}
+
+  // `revision` 0: the newest one that both stores have.
+  absl::Status CompareKeys(const std::string& prefix, int64_t revision) {
+    pb::RangeRequest request = KeysBelow(prefix);
+    std::array<int64_t, 2> at = {revision, revision};
+    if (revision == 0) {
+      ASSIGN_OR_RETURN(at, ChooseRevisions(request.key()));
+    }
+    request.set_revision(at[0]);
+    Pages first(clients_[0], request, call_);
+    first.ShowProgress();
+    request.set_revision(at[1]);
+    Pages second(clients_[1], request, call_);
+    int64_t keys = 0;
+    const auto compare = [&](const KeyChange& key) {
+      ++keys;
+      const auto& [a, b] = key;
+      const std::vector<std::string> fields =
+          a != nullptr && b != nullptr ? DifferentFields(*a, *b)
+                                       : std::vector{std::string(kOnlyIn[a != nullptr ? 0 : 1])};
+      if (!fields.empty()) {
+        Report("key " + GoQuoted(key.key()), fmt::format("{}", fmt::join(fields, "; ")));
+      }
+      return absl::OkStatus();
+    };
+    RETURN_IF_ERROR(VisitBothSides([&] { return Of(0, first.Next()); },
+                                   [&] { return Of(1, second.Next()); }, compare));
+    compared_.push_back(
+        at[0] == at[1] ? fmt::format("{} keys at revision {}", keys, at[0])
+                       : fmt::format("{} keys at the revisions {} and {}", keys, at[0], at[1]));
+    return absl::OkStatus();
+  }
+
+  absl::Status CompareLeases() {
+    return CompareEach("leases", [](const StoreQueries& store) -> absl::StatusOr<Described> {
+      ASSIGN_OR_RETURN(const StoreQueries::Ttls ttls, store.Leases());
+      Described leases;
+      for (const auto& [id, ttl] : ttls) {
+        leases[fmt::format("lease {:016x}", id)] = fmt::format("TTL {} s", ttl);
+      }
+      return leases;
+    });
+  }
+
+  absl::Status CompareUsers() {
+    RETURN_IF_ERROR(CompareEach("users and roles", &StoreQueries::UsersAndRoles));
+    const auto first = stores_[0].AuthStatus();
+    const auto second = stores_[1].AuthStatus();
+    if (!first.ok() || !second.ok() || !*first || !*second) {
+      Warn("it is unknown whether authentication is on in both stores; one of them does not tell");
+    } else if ((*first)->enabled() != (*second)->enabled()) {
+      Report("authentication", fmt::format("on {}", kOnlyIn[(*first)->enabled() ? 0 : 1]));
+    }
+    return absl::OkStatus();
+  }
+
+  int Conclude() {
+    const std::string compared = fmt::format("Compared: {}.", fmt::join(compared_, ", "));
+    const JsonFields fields = {{"equal", differences_ == 0}, {"differences", differences_}};
+    if (differences_ == 0) {
+      PrintResult(arguments_, fmt::format("The stores are equal. {}\n", compared), fields);
+      return kOk;
+    }
+    const bool all_shown = shown_max_ == 0 || differences_ <= shown_max_;
+    PrintResult(arguments_,
+                fmt::format("The stores have {} difference{}{}. {}\n", differences_,
+                            differences_ == 1 ? "" : "s", all_shown ? "" : "; --limit=0 shows all",
+                            compared),
+                fields);
+    return kError;
+  }
+
+ private:
+  using Described = std::map<std::string, std::string>;  // By the name of the thing.
+
+  // Says in an error which store it is from.
+  template <typename Value>
+  static absl::StatusOr<Value> Of(size_t store, absl::StatusOr<Value> value) {
+    if (value.ok()) return value;
+    return MakeStatus(absl::StatusCode::kUnknown, "the {} store: {}",
+                      store == 0 ? "first" : "second", Message(value.status()));
+  }
+
+  absl::StatusOr<std::array<int64_t, 2>> ChooseRevisions(const std::string& key) {
+    ASSIGN_OR_RETURN(const int64_t first, Of(0, stores_[0].LatestRevision(key)));
+    ASSIGN_OR_RETURN(const int64_t second, Of(1, stores_[1].LatestRevision(key)));
+    const int64_t common = std::min(first, second);
+    if (first == second) return std::array{common, common};
+    const size_t ahead = first > second ? 0 : 1;
+    ASSIGN_OR_RETURN(const bool compacted, Of(ahead, stores_[ahead].IsCompacted(common, key)));
+    if (compacted) {
+      Warn(fmt::format("the stores have no revision in common; they are read at {} and {}", first,
+                       second));
+    } else if (first > second) {
+      // After a move, these are writes that the copy has missed.
+      Report(fmt::format("revisions {} to {}", second + 1, first), kOnlyIn[0]);
+    } else {
+      Warn(
+          fmt::format("the second store has gone on to revision {}; its changes after revision {} "
+                      "are not compared",
+                      second, first));
+    }
+    return compacted ? std::array{first, second} : std::array{common, common};
+  }
+
+  // For things that have no revision, and may need rights that the keys do not need.
+  template <typename Read>
+  absl::Status CompareEach(std::string_view what, Read read) {
+    std::array<Described, 2> found;
+    for (const size_t store : {0U, 1U}) {
+      absl::StatusOr<Described> described = std::invoke(read, stores_[store]);
+      if (absl::IsPermissionDenied(described.status())) {
+        Warn(fmt::format("{} are not compared, because this user may not read them", what));
+        return absl::OkStatus();
+      }
+      ASSIGN_OR_RETURN(found[store], Of(store, std::move(described)));
+    }
+    size_t count = found[0].size();
+    for (const auto& [name, first] : found[0]) {
+      const auto second = found[1].extract(name);
+      if (!second) {
+        Report(name, kOnlyIn[0]);
+      } else if (first != second.mapped()) {
+        Report(name, fmt::format("{} and {}", first, second.mapped()));
+      }
+    }
+    for (const auto& [name, second] : found[1]) Report(name, kOnlyIn[1]);
+    count += found[1].size();
+    compared_.push_back(fmt::format("{} {}", count, what));
+    return absl::OkStatus();
+  }
+
+  void Report(std::string_view thing, std::string_view difference) {
+    if (++differences_ > shown_max_ && shown_max_ != 0) return;
+    PrintResult(arguments_, fmt::format("{}: {}\n", thing, difference),
+                {{"subject", std::string(thing)}, {"difference", std::string(difference)}});
+  }
+
+  const Arguments& arguments_;
+  const std::array<client::Client*, 2> clients_;
+  const std::array<StoreQueries, 2> stores_;
+  const client::CallOptions call_;
+  const int64_t shown_max_;
+  int64_t differences_ = 0;
+  std::vector<std::string> compared_;
+};
+
+absl::StatusOr<std::unique_ptr<client::Client>> ConnectToSecond(const Arguments& arguments,
+                                                                const Session& first) {
+  const bool own_settings = std::ranges::any_of(
+      DestinationFlags(), [&arguments](const Flag& flag) { return arguments.Given(flag.name); });
+  if (own_settings) return first.ConnectElsewhere(arguments, arguments.rest[1], "dest-");
+  if (first.context().empty()) return first.ConnectAlike(arguments.rest[1]);
+  // The context of the first store, with its password, may not apply to the second.
+  ASSIGN_OR_RETURN(const Session second, Session::OpenAt(arguments, arguments.rest[1]));
+  return second.Connect();
+}
+
+Outcome CompareStores(const Arguments& arguments) {
+  if (arguments.rest.size() != 2) {
+    return Refused("compare expects two arguments: the endpoints of each store");
+  }
+  if (arguments.Int("rev") < 0 || arguments.Int("limit") < 0) {
+    return Refused("--rev and --limit must not be negative");
+  }
+  ASSIGN_OR_RETURN(const Session session, Session::OpenAt(arguments, arguments.rest[0]));
+  RETURN_IF_ERROR(session.RequireFormat({Format::kSimple, Format::kJson}));
+  const std::unique_ptr<client::Client> first = session.Connect();
+  ASSIGN_OR_RETURN(const std::unique_ptr<client::Client> second,
+                   ConnectToSecond(arguments, session));
+  Comparison comparison(first.get(), second.get(), session.call_options(), arguments);
+  RETURN_IF_ERROR(comparison.CompareKeys(arguments.String("prefix"), arguments.Int("rev")));
+  if (!arguments.Given("prefix") && !arguments.Given("rev")) {
+    RETURN_IF_ERROR(comparison.CompareLeases());
+    RETURN_IF_ERROR(comparison.CompareUsers());
+  }
+  return comparison.Conclude();
+}
+
+}  // namespace
+
+Command CompareCommand() {
+  Command command{
+      .name = "compare",
+      .group = "Other",
+      .summary = "Compares two stores, etcd or kvd, and names what differs",
+      .arguments = "<endpoints> <endpoints>",
+      .text =
+          "Compares each key with its value, revisions, version and lease, at the newest revision "
+          "that both stores\nhave. Without --prefix and --rev, it also compares leases, users and "
+          "roles as they are now, except for\npasswords. Later revisions of the first store count "
+          "as a difference; those of the second do not.\nThe exit code is 0 if the stores are "
+          "equal.\n\n"
+          "Both stores get the same TLS and user flags. If a --dest-... flag is given, the second "
+          "store gets only\nthose.\n\n"
+          "Examples:\n"
+          "  kvctl compare etcd:2379 kvd:2379\n"
+          "  kvctl compare etcd:2379 kvd:2379 --prefix /registry/pods/ --rev 1234",
+      .flags = {{.name = "prefix",
+                 .type = FlagType::kString,
+                 .help = "compare only keys that begin with this prefix"},
+                {.name = "rev",
+                 .type = FlagType::kInt,
+                 .help = "compare the keys at this revision"},
+                {.name = "limit",
+                 .type = FlagType::kInt,
+                 .fallback = "100",
+                 .help = "maximum number of differences to print (0: no limit)"}},
+      .run = CompareStores};
+  std::ranges::copy(DestinationFlags(), std::back_inserter(command.flags));
+  return command;
+}
+
+}  // namespace kv::kvctl

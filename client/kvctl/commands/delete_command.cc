@@ -1,0 +1,163 @@
+// The command `kvctl del`.
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <chrono>
+#include <thread>
+#include <utility>
+#include <vector>
+
+#include "client/kvctl/cli/requests.h"
+#include "client/kvctl/cli/session.h"
+#include "client/kvctl/commands/commands.h"
+#include "client/kvctl/commands/revert.h"
+#include "client/kvctl/remote/pages.h"
+#include "client/kvctl/remote/store_queries.h"
+
+namespace kv::kvctl {
+namespace {
+
+constexpr size_t kGroupsMax = 20;
+
+// Counts keys in groups. The keys of a group are equal up to the first slash after the prefix. Of
+// more than kGroupsMax groups, it lists the first ones and the last one: if a range is too wide,
+// the wrong keys are at its ends.
+class KeyGroups {
+ public:
+  explicit KeyGroups(size_t prefix_bytes) : prefix_bytes_(std::max<size_t>(prefix_bytes, 1)) {}
+
+  void Add(std::string_view key) {  // In key order.
+    const size_t slash = key.find('/', prefix_bytes_);
+    const std::string_view name = slash == std::string_view::npos ? key : key.substr(0, slash + 1);
+    if (groups_.empty() || groups_.back().first != name) {
+      if (groups_.size() == kGroupsMax) {
+        unlisted_ += groups_.back().second;
+        groups_.pop_back();
+      }
+      groups_.emplace_back(name, 0);
+    }
+    ++groups_.back().second;
+  }
+
+  void PrintAll(const Arguments& arguments) const {
+    for (const auto& [name, keys] : groups_) {
+      if (unlisted_ > 0 && name == groups_.back().first) {
+        PrintResult(arguments, fmt::format("{:9}  ...\n", unlisted_), {{"other_keys", unlisted_}});
+      }
+      PrintResult(arguments, fmt::format("{:9}  {}\n", keys, PrintableName(name)),
+                  {{"prefix", Base64(name)}, {"keys", keys}});
+    }
+  }
+
+ private:
+  const size_t prefix_bytes_;
+  std::vector<std::pair<std::string, int64_t>> groups_;
+  int64_t unlisted_ = 0;
+};
+
+// Returns the number of keys that the request would delete. If they are more than `unlisted_max`,
+// prints them by prefix.
+absl::StatusOr<int64_t> PreviewDeletion(const Arguments& arguments, const Session& session,
+                                        client::Client* client,
+                                        const pb::DeleteRangeRequest& request,
+                                        int64_t unlisted_max) {
+  pb::RangeRequest range;
+  range.set_key(request.key());
+  range.set_range_end(request.range_end());
+  range.set_keys_only(true);
+  Pages pages(client, range, session.call_options());
+  pages.ShowProgress();
+  ASSIGN_OR_RETURN(const mvccpb::KeyValue* pair, pages.Next());
+  if (pages.total() <= unlisted_max) return pages.total();
+  KeyGroups groups(arguments.Bool("prefix") ? arguments.rest[0].size() : 0);
+  while (pair != nullptr) {
+    groups.Add(pair->key());
+    ASSIGN_OR_RETURN(pair, pages.Next());
+  }
+  groups.PrintAll(arguments);
+  return pages.total();
+}
+
+// Returns whether it had to ask.
+absl::StatusOr<bool> ConfirmDeletion(const Arguments& arguments, const Session& session,
+                                     client::Client* client,
+                                     const pb::DeleteRangeRequest& request) {
+  if (!session.asks() || request.range_end().empty()) return false;
+  const absl::StatusOr<int64_t> keys =
+      PreviewDeletion(arguments, session, client, request, kKeysWithoutQuestion);
+  if (absl::IsPermissionDenied(keys.status())) {
+    Print("This user may not read the keys, so their number is unknown.\n");
+  } else {
+    RETURN_IF_ERROR(AsGeneralError(keys.status()));
+    if (*keys <= kKeysWithoutQuestion) return false;
+  }
+  RETURN_IF_ERROR(session.Confirm(fmt::format(
+      "Delete {} {}", keys.ok() ? CountOfKeys(*keys) : "all keys", RangeInWords(arguments))));
+  return true;
+}
+
+Outcome DeleteKeys(const Arguments& arguments) {
+  ASSIGN_OR_RETURN(const pb::DeleteRangeRequest request, DeleteRequestFrom(arguments));
+  ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
+  RETURN_IF_ERROR(session.CanShow(pb::DeleteRangeResponse()));
+  const auto client = session.Connect();
+  const client::CallOptions call = session.call_options();
+  if (arguments.Bool("dry-run")) {
+    RETURN_IF_ERROR(session.RequireFormat({Format::kSimple, Format::kJson}));
+    const absl::StatusOr<int64_t> keys =
+        PreviewDeletion(arguments, session, client.get(), request, 0);
+    RETURN_IF_ERROR(AsGeneralError(keys.status()));
+    PrintResult(arguments,
+                fmt::format("Would delete {} {}.\n", CountOfKeys(*keys), RangeInWords(arguments)),
+                {{"would_delete", *keys}});
+    return kOk;
+  }
+  ASSIGN_OR_RETURN(const bool asked, ConfirmDeletion(arguments, session, client.get(), request));
+  if (arguments.rest.size() > 1 && !arguments.Bool("range") && !asked) {
+    Warn(
+        fmt::format("Keys between {} and {} will be deleted. Please interrupt the command within "
+                    "next 2 seconds to cancel. You can provide `--range` flag to avoid the delay.",
+                    GoQuoted(arguments.rest[0]), GoQuoted(arguments.rest[1])));
+    std::this_thread::sleep_for(std::chrono::seconds(2));
+  }
+  const bool in_parts = arguments.Bool("in-parts");
+  int64_t before = 0;  // The last revision with all the keys. 0: unknown.
+  if (in_parts && Interactive())
+    before = StoreQueries(client.get(), call).LatestRevision(request.key()).value_or(0);
+  const auto answer = in_parts ? DeleteInParts(client.get(), request, call)
+                               : client->CallAndWait(client::kDeleteRange, request, call);
+  if (!in_parts) before = answer.response.header().revision() - 1;
+  if (answer.ok()) Print(*Show(answer.response, session.style()));
+  const int code = answer.ok() ? kOk : Fail(answer);
+  if (answer.response.deleted() > 0 && before > 0) PrintUndo(session, arguments, before);
+  return code;
+}
+
+}  // namespace
+
+Command DeleteCommand() {
+  std::vector<Flag> flags = DeleteFlags();
+  flags.push_back({.name = "dry-run", .help = "only show what would be deleted, by prefix"});
+  flags.push_back(
+      {.name = "in-parts",
+       .help = "split a large range into several requests, each with its own revision"});
+  return {.name = "del",
+          .group = "Keys and values",
+          .summary = "Deletes a key or a range of keys",
+          .arguments = "<key> [range_end]",
+          .text =
+              "Prints the number of deleted keys. A prefix is not a folder: /app also selects\n"
+              "/apple, and \"\" selects all keys. If standard input and output are terminals,\n"
+              "more than 100 keys need a yes (or --yes), and the last line says how to undo the\n"
+              "deletion with `kvctl revert`.\n\n"
+              "Examples:\n"
+              "  kvctl del greeting\n"
+              "  kvctl del /tmp/ --prefix --dry-run\n"
+              "  kvctl del /tmp/ --prefix --prev-kv\n"
+              "  kvctl del a b --range",
+          .flags = flags,
+          .run = DeleteKeys,
+          .suggested_for = {"delete", "rm", "remove"}};
+}
+
+}  // namespace kv::kvctl

@@ -1,0 +1,117 @@
+// The command `kvctl edit`: opens a value in an editor and writes it back with compare-and-swap.
+#include <fmt/format.h>
+#include <unistd.h>
+
+#include <cerrno>
+#include <cstdio>
+#include <cstring>
+#include <optional>
+#include <string>
+
+#include "base/file.h"
+#include "base/quoting.h"
+#include "client/kvctl/cli/program.h"
+#include "client/kvctl/cli/session.h"
+#include "client/kvctl/commands/commands.h"
+
+namespace kv::kvctl {
+namespace {
+
+// Writes a new temporary file that only this user can read. Returns its path.
+absl::StatusOr<std::string> WriteTemporaryFile(const std::string& content) {
+  std::string path = EnvironmentVariable("TMPDIR", "/tmp") + "/kvctl-edit-XXXXXX";
+  const int file = mkstemp(path.data());
+  const std::string why = file < 0 ? std::strerror(errno) : "";
+  if (file < 0) return Refused(fmt::format("cannot create the temporary file {}: {}", path, why));
+  std::FILE* const stream = fdopen(file, "w");
+  const bool written = std::fwrite(content.data(), 1, content.size(), stream) == content.size();
+  if (std::fclose(stream) == 0 && written) return path;
+  std::remove(path.c_str());
+  return Refused("cannot write the value to " + path + "; is the disk full?");
+}
+
+pb::TxnRequest PutIfUntouched(const std::string& key, const mvccpb::KeyValue* before,
+                              const std::string& value) {
+  pb::TxnRequest request;
+  pb::Compare* compare = request.add_compare();
+  compare->set_key(key);
+  compare->set_target(pb::Compare::MOD);
+  compare->set_result(pb::Compare::EQUAL);
+  compare->set_mod_revision(before == nullptr ? 0 : before->mod_revision());
+  pb::PutRequest* put = request.add_success()->mutable_request_put();
+  put->set_key(key);
+  put->set_value(value);
+  put->set_ignore_lease(before != nullptr && before->lease() != 0);
+  pb::RangeRequest* now = request.add_failure()->mutable_request_range();
+  now->set_key(key);
+  now->set_keys_only(true);
+  return request;
+}
+
+// Why the key was not written.
+std::string Meanwhile(const pb::TxnResponse& response) {
+  if (response.responses_size() > 0 && response.responses(0).response_range().kvs_size() > 0) {
+    return fmt::format("the key was changed meanwhile, at revision {}",
+                       response.responses(0).response_range().kvs(0).mod_revision());
+  }
+  return "the key was deleted meanwhile";
+}
+
+int KeepFile(std::string_view what, const std::string& key, const std::string& path) {
+  return Fail(
+      kError,
+      fmt::format("{}. Your text is kept in {}. Check the current value with `kvctl get {}`, "
+                  "then write yours with `kvctl put {} < {}`, or edit again",
+                  what, path, ShellQuoted(key), ShellQuoted(key), ShellQuoted(path)));
+}
+
+}  // namespace
+
+Outcome Edit(const Arguments& arguments) {
+  if (arguments.rest.size() != 1) return Refused("edit command needs 1 argument: a key");
+  ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
+  const std::string& key = arguments.rest[0];
+  const auto client = session.Connect();
+  pb::RangeRequest range;
+  range.set_key(key);
+  auto found = client->CallAndWait(client::kRange, range, session.call_options());
+  if (!found.ok()) return Fail(found);
+  const mvccpb::KeyValue* before =
+      found.response.kvs_size() == 0 ? nullptr : &found.response.kvs(0);
+  const std::string old = before == nullptr ? "" : before->value();
+
+  absl::StatusOr<std::string> path = WriteTemporaryFile(old);
+  if (!path.ok()) return Fail(kInputOutput, Text(path.status()));
+  const std::string editor = EnvironmentVariable("VISUAL", EnvironmentVariable("EDITOR", "vi"));
+  // $EDITOR may be a command line ("code --wait"), so a shell runs it.
+  if (RunProgram({"/bin/sh", "-c", editor + " \"$1\"", "sh", *path}, {}).code != 0) {
+    return Fail(kError,
+                fmt::format("the editor ({}) failed, so the key is unchanged. Your text is in {}. "
+                            "Set $VISUAL or $EDITOR to choose another editor",
+                            editor, *path));
+  }
+  absl::StatusOr<std::string> value = ReadWholeFile(*path);
+  if (!value.ok()) return Fail(kInputOutput, Text(value.status()));
+  // Editors add a newline at the end of the last line.
+  if (!old.ends_with('\n') && value->ends_with('\n')) value->pop_back();
+  if (*value == old) {
+    std::remove(path->c_str());
+    PrintResult(arguments,
+                before == nullptr ? "empty text; the key is not created\n" : "not changed\n",
+                {{"changed", false}});
+    return kOk;
+  }
+  auto answer = client->CallAndWait(client::kTxn, PutIfUntouched(key, before, *value),
+                                    session.call_options());
+  if (!answer.ok()) return KeepFile(ErrorText(answer), key, *path);
+  if (!answer.response.succeeded()) {
+    return KeepFile(fmt::format("{} is not written: {}", GoQuoted(key), Meanwhile(answer.response)),
+                    key, *path);
+  }
+  std::remove(path->c_str());
+  PrintResult(arguments, "OK\n",
+              {{"changed", true}, {"revision", answer.response.header().revision()}});
+  return kOk;
+}
+
+}  // namespace kv::kvctl

@@ -1,0 +1,157 @@
+#include <fmt/format.h>
+
+#include <chrono>
+#include <cstdio>
+
+#include "client/kvctl/cli/session.h"
+#include "client/kvctl/commands/commands.h"
+
+namespace kv::kvctl {
+namespace {
+
+absl::StatusOr<std::vector<std::string>> EndpointsOf(const Arguments& arguments,
+                                                     const Session& session) {
+  if (!arguments.Bool("cluster")) return session.options().endpoints;
+  absl::StatusOr<std::vector<std::string>> endpoints = session.MemberEndpoints();
+  if (endpoints.ok() && endpoints->empty()) {
+    return Refused(
+        "no member has published a client URL; start the members with "
+        "--advertise-client-urls, or list them in --endpoints",
+        absl::StatusCode::kUnknown);
+  }
+  return endpoints;
+}
+
+std::string AlarmNames(const pb::AlarmResponse& response) {
+  std::string names = "Active Alarm(s): ";
+  for (const pb::AlarmMember& alarm : response.alarms()) {
+    names += alarm.alarm() == pb::NOSPACE   ? "NOSPACE "
+             : alarm.alarm() == pb::CORRUPT ? "CORRUPT "
+                                            : "UNKNOWN ";
+  }
+  return names;
+}
+
+EndpointHealth AskHealth(const Session& session, const std::string& endpoint) {
+  EndpointHealth health{.endpoint = endpoint, .took = {}, .error = {}};
+  auto begin = std::chrono::steady_clock::now();
+  pb::RangeRequest request;
+  request.set_key("health");
+  auto answer = session.CallAt(endpoint, client::kRange, request);
+  health.took = absl::FromChrono(std::chrono::steady_clock::now() - begin);
+  // "Permission denied" also proves that a quorum answered.
+  bool served = answer.ok() || answer.status.code() == absl::StatusCode::kPermissionDenied;
+  if (!served) {
+    health.error = ErrorText(answer);
+    return health;
+  }
+  auto alarms = session.CallAt(endpoint, client::kAlarmGet, pb::AlarmRequest());
+  if (!alarms.ok()) {
+    health.error = "Unable to fetch the alarm list";
+  } else if (alarms.response.alarms_size() > 0) {
+    health.error = AlarmNames(alarms.response);
+  }
+  health.healthy = health.error.empty();
+  return health;
+}
+
+Outcome ShowHealth(const Arguments& arguments) {
+  ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
+  RETURN_IF_ERROR(session.CanShow(std::vector<EndpointHealth>()));
+  ASSIGN_OR_RETURN(std::vector<std::string> endpoints, EndpointsOf(arguments, session));
+  std::vector<EndpointHealth> list =
+      AskAll(endpoints, [&](const std::string& endpoint) { return AskHealth(session, endpoint); });
+  bool all_well = true;
+  for (const EndpointHealth& health : list) {
+    if (health.healthy) continue;
+    all_well = false;
+    if (session.style().format == Format::kSimple) {
+      fmt::print(stderr, "{} is unhealthy: failed to commit proposal: {}\n", health.endpoint,
+                 health.error);
+    }
+  }
+  Print(*Show(list, session.style()));
+  return all_well ? kOk : Fail(kError, "unhealthy cluster");
+}
+
+// Prints the responses of all endpoints. Failed endpoints are reported on stderr.
+template <typename Item, typename Method>
+Outcome ShowAnswers(const Arguments& arguments, const Method& method,
+                    const typename Method::Request& request, std::string_view what,
+                    std::string* error) {
+  ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
+  RETURN_IF_ERROR(session.CanShow(std::vector<Item>()));
+  ASSIGN_OR_RETURN(std::vector<std::string> endpoints, EndpointsOf(arguments, session));
+  const auto answers = AskAll(endpoints, [&](const std::string& endpoint) {
+    return session.CallAt(endpoint, method, request);
+  });
+  std::vector<Item> list;
+  for (size_t i = 0; i < answers.size(); ++i) {
+    if (answers[i].ok()) {
+      list.push_back({endpoints[i], answers[i].response});
+      continue;
+    }
+    *error = ErrorText(answers[i]);
+    fmt::print(stderr, "Failed to get the {} of endpoint {} ({})\n", what, endpoints[i], *error);
+  }
+  Print(*Show(list, session.style()));
+  return error->empty() ? kOk : kError;
+}
+
+Outcome ShowEndpointStatus(const Arguments& arguments) {
+  std::string error;
+  return ShowAnswers<EndpointStatus>(arguments, client::kStatus, pb::StatusRequest(), "status",
+                                     &error);
+}
+
+Outcome ShowHashes(const Arguments& arguments) {
+  pb::HashKVRequest request;
+  request.set_revision(arguments.Int("rev"));
+  std::string error;
+  Outcome code = ShowAnswers<EndpointHash>(arguments, client::kHashKV, request, "hash", &error);
+  if (!error.empty()) return Fail(kError, error);
+  return code;
+}
+
+}  // namespace
+
+Command EndpointCommand() {
+  return {
+      .name = "endpoint",
+      .group = "Cluster",
+      .summary = "Shows health, status and key hash of each endpoint",
+      .flags = {{.name = "cluster", .help = "use all endpoints of the member list"}},
+      .children = {
+          {.name = "health",
+           .summary = "Checks the health of each endpoint",
+           .text = "An endpoint is healthy if it answers a linearizable read, which needs a "
+                   "quorum, and no "
+                   "alarm is\nactive. The exit code is 1 if an endpoint is unhealthy.\n\n"
+                   "Examples:\n"
+                   "  kvctl endpoint health --cluster\n"
+                   "  kvctl --endpoints db1:2379,db2:2379 endpoint health -w table",
+           .run = ShowHealth},
+          {.name = "status",
+           .summary = "Shows version, size, leader and Raft state of each endpoint",
+           .text = "Columns of the simple format: endpoint, ID, version, storage version, db size, "
+                   "in use, "
+                   "percentage not in use,\nquota, is leader, is learner, raft term, raft index, "
+                   "raft applied index, errors, downgrade\ntarget version, downgrade enabled. "
+                   "`kvctl status` is shorter and shows member names.\n\n"
+                   "Examples:\n"
+                   "  kvctl endpoint status --cluster -w table",
+           .run = ShowEndpointStatus},
+          {.name = "hashkv",
+           .summary = "Shows a hash of all keys of each endpoint",
+           .text = "Members with the same data have the same hash at the same revision.\n\n"
+                   "Examples:\n"
+                   "  kvctl endpoint hashkv --cluster\n"
+                   "  kvctl endpoint hashkv --cluster --rev 1000",
+           .flags = {{.name = "rev",
+                      .type = FlagType::kInt,
+                      .help = "compute the hash up to this revision (0: latest)"}},
+           .run = ShowHashes},
+      }};
+}
+
+}  // namespace kv::kvctl

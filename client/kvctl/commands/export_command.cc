@@ -1,0 +1,149 @@
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <cstdio>
+#include <optional>
+
+#include "client/kvctl/cli/requests.h"
+#include "client/kvctl/cli/session.h"
+#include "client/kvctl/commands/commands.h"
+#include "client/kvctl/output/go_text.h"
+#include "client/kvctl/output/json_lines.h"
+#include "client/kvctl/remote/pages.h"
+#include "proto/kvd/v1/browse.pb.h"
+#include "storage/disk/disk_error.h"
+
+namespace kv::kvctl {
+namespace {
+
+constexpr client::Method<kvd::v1::SalvageRequest, kvd::v1::SalvageResponse> kSalvage{
+    "/kvd.v1.Browse/Salvage", client::Kind::kRead};
+
+// A stalled member has all its keys, but at a revision before writes that it has acknowledged.
+absl::StatusOr<bool> WarnOfSkippedWrites(const Session& session, client::Client& client,
+                                         int64_t revision) {
+  const auto status =
+      client.CallAndWait(client::kStatus, pb::StatusRequest(), session.call_options());
+  RETURN_IF_ERROR(status.status);
+  if (std::ranges::count(status.response.errors(), kStalledText) == 0) return false;
+  Warn(
+      fmt::format("skipped the writes after revision {}, which the member cannot apply", revision));
+  return true;
+}
+
+// Exports the readable keys of `rest`, and names the others. `saved` keys are exported already.
+Outcome ExportReadable(const Session& session, client::Client& client, const pb::RangeRequest& rest,
+                       int64_t saved) {
+  kvd::v1::SalvageRequest request;
+  request.set_key(rest.key());
+  request.set_range_end(rest.range_end());
+  request.set_revision(rest.revision());
+  const int64_t limit = rest.limit() > 0 ? rest.limit() : INT64_MAX;
+  int64_t keys = 0, ranges = 0;
+  std::optional<kvd::v1::SalvageResponse::Gap> gap;  // The next one may continue it.
+  const auto report_gap = [&] {
+    Warn(fmt::format("skipped unknown keys from {} to {}", GoQuoted(gap->first()),
+                     gap->end().empty() ? "the end" : "before " + GoQuoted(gap->end())));
+    gap.reset();
+    ++ranges;
+  };
+  while (!request.key().empty() && saved < limit) {
+    const auto page = client.CallAndWait(kSalvage, request, session.call_options());
+    if (absl::IsUnimplemented(page.status)) {
+      return Fail(kError, "the member is too old for --skip-unreadable; upgrade its kvd");
+    }
+    if (!page.ok()) return Fail(page);
+    for (int i = 0; i < page.response.kvs_size() && saved < limit; ++i, ++saved) {
+      Print(FormatLine(page.response.kvs(i)));
+    }
+    if (std::ferror(stdout) != 0) return kInputOutput;
+    for (const auto& key : page.response.unreadable_keys())
+      Warn("skipped the key " + GoQuoted(key));
+    keys += page.response.unreadable_keys_size();
+    for (const auto& next : page.response.gaps()) {
+      if (gap && gap->end().empty()) break;
+      if (gap && next.first() > gap->end()) report_gap();
+      if (!gap) gap = next;
+      if (next.end().empty() || next.end() > gap->end()) gap->set_end(next.end());
+    }
+    request.set_key(page.response.next());
+    request.set_revision(page.response.revision());
+  }
+  if (gap) report_gap();
+  ASSIGN_OR_RETURN(const bool stalled, WarnOfSkippedWrites(session, client, request.revision()));
+  if (keys + ranges == 0 && !stalled) return kOk;
+  return Fail(kPartial, fmt::format("the export of revision {} is partial (keys saved: {}, keys "
+                                    "skipped: {}, ranges skipped: {})",
+                                    request.revision(), saved, keys, ranges));
+}
+
+Outcome RunExport(const Arguments& arguments) {
+  Arguments ranged = arguments;
+  bool everything = ranged.rest.empty();
+  if (everything) ranged.rest.emplace_back();
+  if (ranged.rest.size() > 2) return Refused("export command needs at most a key and a range_end");
+  ASSIGN_OR_RETURN(pb::RangeRequest request, RangeRequestFrom(ranged));
+  if (everything) {
+    request.set_key(std::string(1, '\0'));
+    request.set_range_end(std::string(1, '\0'));
+  }
+  const bool skips = arguments.Bool("skip-unreadable");
+  if (skips) request.set_serializable(true);
+  ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
+
+  auto client = session.Connect();
+  std::optional<Pages> pages(std::in_place, client.get(), request, session.call_options());
+  pages->ShowProgress();
+  for (int64_t saved = 0;; ++saved) {
+    absl::StatusOr<const mvccpb::KeyValue*> pair = pages->Next();
+    if (Message(pair.status()).starts_with(kDiskErrorText)) {
+      request.set_revision(pages->revision());
+      pages.reset();  // Removes the progress bar.
+      if (skips) return ExportReadable(session, *client, request, saved);
+      return Fail(
+          kError,
+          Text(pair.status()) +
+              ". Export from another member, or add --skip-unreadable to save the readable keys");
+    }
+    RETURN_IF_ERROR(AsGeneralError(pair.status()));
+    if (*pair == nullptr) {
+      if (!skips) return kOk;
+      ASSIGN_OR_RETURN(const bool stalled,
+                       WarnOfSkippedWrites(session, *client, pages->revision()));
+      return stalled ? kPartial : kOk;
+    }
+    Print(FormatLine(**pair));
+    if (std::ferror(stdout) != 0) return kInputOutput;  // main() reports the error.
+    if (pages->ends_page()) request.set_key((*pair)->key() + '\0');
+  }
+}
+
+}  // namespace
+
+Command ExportCommand() {
+  return {.name = "export",
+          .group = "Keys and values",
+          .summary = "Exports key-value pairs as JSON lines",
+          .arguments = "[key] [range_end]",
+          .text =
+              "Prints one JSON object per line, in key order, with keys and values in base64. All "
+              "pairs are read at\nthe same revision. Without a key, exports everything. `kvctl "
+              "import` reads this format.\n\n"
+              "With --skip-unreadable, it names each skipped key or range on standard error. The "
+              "exit code is\nthen 7.\n\n"
+              "Examples:\n"
+              "  kvctl export > backup.jsonl\n"
+              "  kvctl export /debian/ --prefix | gzip > debian.jsonl.gz\n"
+              "  kvctl export a b --rev 1000",
+          .flags = WithRangeFlags(
+              {{.name = "limit",
+                .type = FlagType::kInt,
+                .help = "maximum number of pairs (0: no limit)"},
+               {.name = "skip-unreadable",
+                .help = "save what a damaged member can read; implies --consistency=s"},
+               RevisionFlag(),
+               ConsistencyFlag()}),
+          .run = RunExport};
+}
+
+}  // namespace kv::kvctl

@@ -1,0 +1,197 @@
+// The command `kvctl find`.
+#include <fmt/format.h>
+#include <fnmatch.h>
+#include <unistd.h>
+
+#include <algorithm>
+#include <cstdio>
+#include <optional>
+#include <string>
+
+#include "client/kvctl/cli/requests.h"
+#include "client/kvctl/cli/session.h"
+#include "client/kvctl/commands/commands.h"
+#include "client/kvctl/remote/pages.h"
+
+namespace kv::kvctl {
+namespace {
+
+constexpr std::string_view kWildcards = "*?[";
+
+// The numbers from `min` to `max`, both included.
+struct Bounds {
+  int64_t min = 0;
+  int64_t max = INT64_MAX;
+
+  bool Contains(int64_t value) const { return min <= value && value <= max; }
+};
+
+struct KeyFilter {
+  std::string prefix;
+  std::optional<std::string> pattern;
+  // A key matches if the pattern matches all of it, or the rest after this many bytes. So a pattern
+  // that follows a prefix on the command line need not repeat the prefix.
+  size_t skippable_bytes = 0;
+  Bounds size;
+  Bounds mod_revision;
+  Bounds create_revision;
+  std::optional<bool> has_lease;
+  std::optional<int64_t> lease;
+
+  bool Passes(const mvccpb::KeyValue& pair) const {
+    return size.Contains(std::ssize(pair.value())) && mod_revision.Contains(pair.mod_revision()) &&
+           create_revision.Contains(pair.create_revision()) &&
+           (!has_lease || *has_lease == (pair.lease() != 0)) &&
+           (!lease || *lease == pair.lease()) && Matches(pair.key());
+  }
+
+  bool Matches(std::string key) const {
+    if (!pattern) return true;
+    std::ranges::replace(key, '\0', '\1');  // fnmatch would stop there. A pattern cannot name it.
+    return fnmatch(pattern->c_str(), key.c_str(), 0) == 0 ||
+           fnmatch(pattern->c_str(), key.c_str() + skippable_bytes, 0) == 0;
+  }
+};
+
+// Bytes, or a number with k or M, as HumanBytes prints it.
+absl::StatusOr<int64_t> SizeFrom(const Arguments& arguments, std::string_view flag,
+                                 int64_t fallback) {
+  if (!arguments.Given(flag)) return fallback;
+  std::string_view text = arguments.String(flag);
+  if (text.ends_with('B')) text.remove_suffix(1);
+  const int64_t unit = text.ends_with('M')                          ? 1'000'000
+                       : text.ends_with('k') || text.ends_with('K') ? 1000
+                                                                    : 1;
+  if (unit > 1) text.remove_suffix(1);
+  if (const auto number = ParseNumber<uint32_t>(text)) return *number * unit;
+  return Refused(fmt::format("--{}={} is not a size; write a whole number, such as 500, 10k or 1M",
+                             flag, arguments.String(flag)));
+}
+
+absl::StatusOr<KeyFilter> FilterFrom(const Arguments& arguments) {
+  const std::vector<std::string>& rest = arguments.rest;
+  if (rest.size() > 2) {
+    return Refused(
+        "find takes a prefix and a pattern; put the pattern in quotes, or the shell expands it");
+  }
+  KeyFilter filter;
+  if (!rest.empty()) filter.prefix = rest[0];
+  if (rest.size() == 2) {
+    filter.pattern = rest[1];
+    filter.skippable_bytes = filter.prefix.size();
+  } else if (const size_t wildcard = filter.prefix.find_first_of(kWildcards);
+             wildcard != std::string::npos) {
+    filter.pattern = rest[0];
+    filter.prefix.resize(std::min(wildcard, filter.prefix.find('\\')));
+  }
+  ASSIGN_OR_RETURN(filter.size.min, SizeFrom(arguments, "min-size", 0));
+  ASSIGN_OR_RETURN(filter.size.max, SizeFrom(arguments, "max-size", INT64_MAX));
+  const auto revisions = [&arguments](std::string_view min, std::string_view max) {
+    return Bounds{arguments.Int(min), arguments.Int(max) > 0 ? arguments.Int(max) : INT64_MAX};
+  };
+  filter.mod_revision = revisions("min-mod-rev", "max-mod-rev");
+  filter.create_revision = revisions("min-create-rev", "max-create-rev");
+  const std::string& lease = arguments.String("lease");
+  if (lease == "any" || lease == "none") {
+    filter.has_lease = lease == "any";
+  } else if (arguments.Given("lease")) {
+    filter.lease = ParseNumber<int64_t>(lease, 16);
+    if (!filter.lease)
+      return Refused("--lease must be the ID of a lease in hexadecimal, any or none");
+  }
+  return filter;
+}
+
+std::string FoundLine(const mvccpb::KeyValue& pair, const Arguments& arguments) {
+  const std::string lease = pair.lease() == 0 ? "" : fmt::format("{:016x}", pair.lease());
+  if (WantsJson(arguments)) {
+    return JsonLine({{"key", Base64(pair.key())},
+                     {"size", pair.value().size()},
+                     {"create_revision", pair.create_revision()},
+                     {"mod_revision", pair.mod_revision()},
+                     {"version", pair.version()},
+                     {"lease", lease}});
+  }
+  static const bool to_terminal = isatty(STDOUT_FILENO) != 0;
+  const std::string key = to_terminal ? PrintableName(pair.key()) : pair.key();
+  if (!arguments.Bool("long")) return key + "\n";
+  return fmt::format("{:10}  {:>7}  {:16}  {}\n", pair.mod_revision(),
+                     HumanBytes(pair.value().size()), lease.empty() ? "-" : lease, key);
+}
+
+void ExplainNoMatch(const KeyFilter& filter, int64_t keys) {
+  const bool has_prefix = !filter.prefix.empty();
+  Print(keys == 0 && has_prefix ? fmt::format("No key begins with {}.\n", GoQuoted(filter.prefix))
+                                : fmt::format("No match among {}.\n", CountOfKeys(keys)));
+  if (filter.pattern || (keys == 0 && has_prefix))
+    Print("To find a word anywhere in a key, use the pattern '*word*'.\n");
+}
+
+Outcome FindKeys(const Arguments& arguments) {
+  ASSIGN_OR_RETURN(const KeyFilter filter, FilterFrom(arguments));
+  const int64_t limit = arguments.Int("limit");
+  if (limit < 0) return Refused("--limit must not be negative");
+  ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
+  RETURN_IF_ERROR(session.RequireFormat({Format::kSimple, Format::kJson}));
+  const bool json = WantsJson(arguments);
+  pb::RangeRequest request = KeysBelow(filter.prefix);
+  request.set_revision(arguments.Int("rev"));
+  // Without the values, a server leaves out the leases too.
+  request.set_keys_only(!json && !arguments.Bool("long") && !arguments.Given("lease") &&
+                        !arguments.Given("min-size") && !arguments.Given("max-size"));
+  const auto client = session.Connect();
+  Pages pages(client.get(), request, session.call_options());
+  if (!OutputIsPiped()) pages.ShowProgress();
+  int64_t found = 0;
+  while (limit == 0 || found < limit) {
+    // The next match may be far away, so the reader gets the last ones now.
+    if (pages.ends_page() && !FlushOutput().ok()) return kInputOutput;  // main() says so.
+    const absl::StatusOr<const mvccpb::KeyValue*> pair = pages.Next();
+    RETURN_IF_ERROR(AsGeneralError(pair.status()));
+    if (*pair == nullptr) break;
+    if (!filter.Passes(**pair)) continue;
+    if (found++ == 0 && arguments.Bool("long") && !json) {
+      Print(fmt::format("{:>10}  {:>7}  {:16}  KEY\n", "REVISION", "SIZE", "LEASE"));
+    }
+    Print(FoundLine(**pair, arguments));
+  }
+  if (found == 0 && Interactive() && !json) ExplainNoMatch(filter, pages.total());
+  return kOk;
+}
+
+}  // namespace
+
+Command FindCommand() {
+  std::vector<Flag> flags = {
+      {.name = "min-size",
+       .type = FlagType::kString,
+       .help = "minimum size of the value, such as 500, 10k or 1M"},
+      {.name = "max-size", .type = FlagType::kString, .help = "maximum size of the value"},
+      {.name = "lease",
+       .type = FlagType::kString,
+       .help = "only keys with this lease (hexadecimal), with any, or with none",
+       .choices = {"any", "none"}},
+      {.name = "long", .letter = 'l', .help = "also print revision, size and lease"}};
+  for (const Flag& flag : GetFlags()) {
+    if (flag.name.ends_with("rev") || flag.name == "limit") flags.push_back(flag);
+  }
+  return {.name = "find",
+          .group = "Keys and values",
+          .summary = "Finds keys by pattern, size, revision or lease",
+          .arguments = "[prefix] [pattern]",
+          .text =
+              "Reads all keys with the prefix at one revision, and prints those that pass. The\n"
+              "pattern must match the whole key, or its part after the prefix: * is any text,\n"
+              "also with slashes, ? is one byte, and [a-c] is one of these bytes. A single\n"
+              "argument that contains *, ? or [ is a pattern.\n\n"
+              "Examples:\n"
+              "  kvctl find /registry/ '*widget-7'\n"
+              "  kvctl find '*.json'\n"
+              "  kvctl find /registry/ --min-size 100k --long\n"
+              "  kvctl find --lease any --min-mod-rev 1000",
+          .flags = flags,
+          .run = FindKeys,
+          .suggested_for = {"keys", "scan", "search", "grep"}};
+}
+
+}  // namespace kv::kvctl

@@ -1,0 +1,218 @@
+// The command `kvctl history`.
+//
+// It uses a watch, because reads cannot find the versions before a deletion.
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <atomic>
+#include <cstdio>
+#include <deque>
+#include <optional>
+#include <string>
+#include <utility>
+
+#include "client/kvctl/cli/session.h"
+#include "client/kvctl/commands/commands.h"
+#include "client/kvctl/output/readable.h"
+#include "client/kvctl/remote/key_changes.h"
+#include "client/kvctl/remote/store_queries.h"
+#include "client/watcher.h"
+
+namespace kv::kvctl {
+namespace {
+
+constexpr size_t kHistoryMargin = 10;
+constexpr size_t kHistoryDiffLinesMax = 30;
+// etcd brings its watchers up to date every 100 ms.
+constexpr absl::Duration kAskProgressEvery = absl::Milliseconds(250);
+// The server may search a long history without finding the key.
+constexpr absl::Duration kHistoryPatience = absl::Minutes(1);
+
+// Prints versions of a key, the oldest first. A deletion has the version number 0.
+class HistoryPrinter {
+ public:
+  explicit HistoryPrinter(const Arguments& arguments)
+      : json_(WantsJson(arguments)), limit_(static_cast<size_t>(arguments.Int("limit"))) {}
+
+  void Add(const mvccpb::KeyValue& version) {
+    waiting_.push_back(version);
+    if (waiting_.size() <= limit_) return;
+    if (limit_ == 0) return Flush();
+    previous_ = std::move(waiting_.front());
+    waiting_.pop_front();
+  }
+
+  void Flush() {
+    for (; !waiting_.empty(); waiting_.pop_front()) {
+      json_ ? PrintJson(waiting_.front()) : PrintText(waiting_.front());
+      previous_ = std::move(waiting_.front());
+      printed_ = true;
+    }
+  }
+
+  bool printed() const { return printed_; }
+
+ private:
+  void PrintJson(const mvccpb::KeyValue& now) const {
+    Print(JsonLine({{"revision", now.mod_revision()},
+                    {"version", now.version()},
+                    {"change", now.version() == 0   ? "deleted"
+                               : now.version() == 1 ? "created"
+                                                    : "changed"},
+                    {"size", now.value().size()},
+                    {"value", Base64(now.value())},
+                    {"lease", now.lease() == 0 ? "" : fmt::format("{:016x}", now.lease())}}));
+  }
+
+  void PrintText(const mvccpb::KeyValue& now) const {
+    if (!printed_)
+      Print(fmt::format("{:>8}  {:>7}  {:>7}  CHANGE\n", "REVISION", "VERSION", "SIZE"));
+    if (now.version() == 0) {
+      return Print(fmt::format("{:8}  {:>7}  {:>7}  deleted\n", now.mod_revision(), "-", "-"));
+    }
+    const bool follows = previous_ && now.version() > 1;
+    const bool differs = follows && previous_->value() != now.value();
+    const bool fits =
+        follows ? ChangeFitsInLine(previous_->value(), now.value()) : FitsInLine(now.value());
+    std::string change = now.version() == 1 ? "created"
+                         : !follows         ? "oldest version left"
+                         : differs          ? "changed"
+                                            : "same value";
+    if (fits && differs)
+      change = fmt::format("{} -> {}", GoQuoted(previous_->value()), GoQuoted(now.value()));
+    if (fits && !follows) change += ": " + GoQuoted(now.value());
+    if (now.lease() != (follows ? previous_->lease() : 0)) {
+      change += now.lease() == 0 ? ", no lease" : fmt::format(", lease {:016x}", now.lease());
+    }
+    Print(fmt::format("{:8}  {:7}  {:>7}  {}\n", now.mod_revision(), now.version(),
+                      HumanBytes(now.value().size()), change));
+    if (differs && !fits)
+      PrintDiff(previous_->value(), now.value(), kHistoryMargin, kHistoryDiffLinesMax);
+  }
+
+  const bool json_;
+  const size_t limit_;
+  std::deque<mvccpb::KeyValue> waiting_;  // The newest `limit_` versions.
+  std::optional<mvccpb::KeyValue> previous_;
+  bool printed_ = false;
+};
+
+absl::StatusOr<pb::RangeResponse> ReadKeyAt(client::Client* client, const Session& session,
+                                            const std::string& key, int64_t revision) {
+  pb::RangeRequest request;
+  request.set_key(key);
+  request.set_revision(revision);
+  auto answer = client->CallAndWait(client::kRange, request, session.call_options());
+  RETURN_IF_ERROR(StatusOf(answer));
+  return std::move(answer.response);
+}
+
+// Older releases of etcd answer a request for progress before they have sent all events.
+void WarnOfEarlyProgress(client::Client* client, const Session& session) {
+  const std::string version =
+      client->CallAndWait(client::kStatus, {}, session.call_options()).response.version();
+  const auto is_before = [&version](std::string_view series, int patch) {
+    return version.starts_with(series) && ParseNumber<int>(version.substr(series.size())) < patch;
+  };
+  if (is_before("3.4.", 31) || is_before("3.5.", 13)) {
+    Warn(fmt::format("etcd {} cannot tell whether the history of a deleted key is complete",
+                     version));
+  }
+}
+
+// Adds the changes of the key after the revision `after`, up to the state `now`.
+absl::Status AddChanges(client::Client* client, const Session& session, const std::string& key,
+                        int64_t after, const pb::RangeResponse& now, HistoryPrinter& history) {
+  const bool exists = !now.kvs().empty();
+  const int64_t last = exists ? now.kvs(0).mod_revision() : now.header().revision();
+  if (after >= last) return absl::OkStatus();
+  pb::WatchCreateRequest request;
+  request.set_key(key);
+  request.set_start_revision(after + 1);
+  client::Watcher watcher(client, request, client::Watcher::Reconnect::kNo);
+  // If the key does not exist, only a progress notification tells that no more events will come.
+  if (!exists) WarnOfEarlyProgress(client, session);
+  const absl::Duration patience = std::max(kHistoryPatience, session.call_options().timeout);
+  // Only the time in Next counts, because a pager may block the output for any time.
+  std::atomic<bool> waiting = false;
+  std::atomic<int64_t> silent_periods = 0;
+  const std::jthread asking = RunEvery(kAskProgressEvery, [&] {
+    if (!waiting) return;
+    if (!exists) watcher.AskProgress();
+    if (++silent_periods * kAskProgressEvery > patience) watcher.Cancel();
+  });
+  for (waiting = true; const auto response = watcher.Next(); waiting = true) {
+    waiting = false;
+    if (response->compact_revision() > 0) {
+      return absl::UnknownError(
+          "a compaction has removed versions meanwhile; run the command again");
+    }
+    if (response->canceled()) break;
+    int64_t seen = response->events().empty() && !exists ? response->header().revision() : 0;
+    for (const mvccpb::Event& event : response->events()) {
+      seen = event.kv().mod_revision();
+      if (seen <= last) history.Add(event.kv());
+    }
+    if (seen >= last || std::ferror(stdout) != 0) return absl::OkStatus();
+    silent_periods = 0;
+  }
+  if (silent_periods.load() * kAskProgressEvery > patience) {
+    return absl::UnknownError(fmt::format(
+        "the history is incomplete: nothing arrived for {}; a longer --command-timeout may help",
+        GoDuration(patience)));
+  }
+  return absl::UnknownError("the history is incomplete: " + Text(watcher.status()));
+}
+
+Outcome ShowHistory(const Arguments& arguments) {
+  if (arguments.rest.size() != 1) return Refused("history needs one argument: a key");
+  if (arguments.Int("limit") < 0) return Refused("--limit must not be negative");
+  ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
+  RETURN_IF_ERROR(session.RequireFormat({Format::kSimple, Format::kJson}));
+  const std::string& key = arguments.rest[0];
+  const auto client = session.Connect();
+  ASSIGN_OR_RETURN(const pb::RangeResponse now, ReadKeyAt(client.get(), session, key, 0));
+  const StoreQueries store(client.get(), session.call_options());
+  const absl::StatusOr<bool> compacted = store.IsCompacted(1, key);
+  const absl::StatusOr<int64_t> oldest = !compacted.ok() ? compacted.status()
+                                         : *compacted    ? store.CompactedRevision(key)
+                                                         : 1;
+  RETURN_IF_ERROR(AsGeneralError(oldest.status()));
+  ASSIGN_OR_RETURN(const pb::RangeResponse first, ReadKeyAt(client.get(), session, key, *oldest));
+  if (*compacted) {
+    PrintResult(arguments,
+                fmt::format("(Compaction has removed the history before revision {}.)\n", *oldest),
+                {});
+  }
+  HistoryPrinter history(arguments);
+  if (!first.kvs().empty()) history.Add(first.kvs(0));
+  const absl::Status status = AddChanges(client.get(), session, key, *oldest, now, history);
+  history.Flush();
+  RETURN_IF_ERROR(status);
+  if (!history.printed())
+    PrintResult(arguments, fmt::format("The key {} has no history.\n", GoQuoted(key)), {});
+  return kOk;
+}
+
+}  // namespace
+
+Command HistoryCommand() {
+  return {.name = "history",
+          .group = "Keys and values",
+          .summary = "Shows the old versions of a key, and what changed",
+          .arguments = "<key>",
+          .text =
+              "Prints each version that compaction has left, the oldest first. It also works for\n"
+              "a deleted key. `kvctl get KEY --rev N` prints the whole value of a revision, and\n"
+              "`kvctl revert KEY --rev N` brings it back.\n\n"
+              "Examples:\n"
+              "  kvctl history greeting\n"
+              "  kvctl history /registry/pods/default/web --limit 10",
+          .flags = {{.name = "limit",
+                     .type = FlagType::kInt,
+                     .help = "print only the newest versions (0: all)"}},
+          .run = ShowHistory,
+          .suggested_for = {"log", "versions"}};
+}
+
+}  // namespace kv::kvctl

@@ -1,0 +1,478 @@
+#include <fmt/format.h>
+#include <sys/stat.h>
+#include <unistd.h>
+
+#include <algorithm>
+#include <cerrno>
+#include <chrono>
+#include <condition_variable>
+#include <cstdio>
+#include <cstring>
+#include <deque>
+#include <functional>
+#include <map>
+#include <memory>
+#include <mutex>
+#include <set>
+
+#include "base/owned_path.h"
+#include "client/kvctl/cli/session.h"
+#include "client/kvctl/commands/commands.h"
+#include "client/kvctl/commands/progress.h"
+#include "client/kvctl/output/json_lines.h"
+#include "client/kvctl/output/progress_line.h"
+#include "proto/etcd/errors.h"
+
+namespace kv::kvctl {
+namespace {
+
+using Clock = std::chrono::steady_clock;
+
+// Puts in flight are bounded in bytes as well as in number.
+constexpr size_t kInflightBytesMax = 32 << 20;
+constexpr auto kRetryPause = std::chrono::milliseconds(100);
+constexpr auto kTick = std::chrono::milliseconds(200);  // Redraws the bar and checks for signals.
+constexpr auto kSavePause = std::chrono::seconds(1);
+
+double Seconds(Clock::duration duration) { return std::chrono::duration<double>(duration).count(); }
+
+struct ImportOptions {
+  std::string file;           // For messages.
+  std::string progress_path;  // Empty: standard input, which cannot be resumed.
+  size_t inflight = 0;
+  Clock::duration timeout{};  // Gives up after this time without an acknowledged put.
+  client::CallOptions call;
+  uint64_t bytes_total = 0;  // 0: not known.
+};
+
+// Sends the pairs of a file with many puts in flight.
+//
+// Two puts of the same key are never in flight together, so the last line of a key wins even if an
+// earlier put has to be repeated. But a put without an answer may still arrive later. That gets a
+// warning, because a comparison in each put would need the right to read.
+class Import {
+ public:
+  Import(const ImportOptions& options, const Session& session, client::Client& client,
+         std::FILE* file, Progress start)
+      : options_(options),
+        session_(session),
+        client_(client),
+        reader_(file),
+        start_(start),
+        lines_(start),
+        began_(Clock::now()),
+        moved_(began_),
+        saved_(began_),
+        saved_line_(start.line) {}
+
+  int Run(Format format) {
+    if (int code = SkipImported(); code != kOk) return code;
+    std::unique_lock lock(mutex_);
+    while (!Stopped() && (!at_end_ || !puts_.empty())) {
+      SendDue(lock);
+      if (at_end_ || !HasRoom()) {
+        Wait(lock);
+      } else {
+        ReadOne(lock);
+      }
+      DoPeriodicWork(lock);
+    }
+    // Puts that are acknowledged now need not be repeated when the import is resumed.
+    changed_.wait_for(lock, std::chrono::seconds(5), [this] { return calls_ == 0; });
+    return Conclude(lock, format);
+  }
+
+ private:
+  struct Put {
+    uint64_t line = 0;
+    std::string key;
+    std::string value;
+  };
+  struct Retry {
+    Clock::time_point due;
+    std::shared_ptr<Put> put;
+  };
+
+  int SkipImported() {
+    ImportedLines again(Progress{.line = 0, .cluster_id = start_.cluster_id});
+    while (reader_.lines() < start_.line) {
+      absl::StatusOr<std::string> line = reader_.Next();
+      if (!line.ok()) break;
+      again.Read(*line);
+      again.Acknowledge(reader_.lines());
+    }
+    moved_ = Clock::now();
+    if (again.progress() == start_) return kOk;
+    return Fail(kInvalidInput,
+                fmt::format("{} records an import of {} lines, but {} has other lines; remove the "
+                            "progress file to import from the first line",
+                            options_.progress_path, start_.line, options_.file));
+  }
+
+  bool Stopped() const { return !failure_.empty() || Interrupted(); }
+
+  bool HasRoom() const {
+    return retries_.empty() && puts_.size() < options_.inflight &&
+           (puts_.empty() || bytes_ < kInflightBytesMax);
+  }
+
+  void Wait(std::unique_lock<std::mutex>& lock) {
+    auto until = Clock::now() + kTick;
+    if (!retries_.empty()) until = std::min(until, retries_.front().due);
+    changed_.wait_until(lock, until);
+  }
+
+  void ReadOne(std::unique_lock<std::mutex>& lock) {
+    lock.unlock();
+    absl::StatusOr<std::string> line = reader_.Next();
+    bool blank = line.ok() && line->find_first_not_of(" \t\r") == std::string::npos;
+    absl::StatusOr<ImportedPair> pair = ImportedPair();
+    if (!line.ok()) {
+      pair = line.status();
+    } else if (!blank) {
+      pair = ParseLine(*line);
+    }
+    lock.lock();
+    if (line.ok()) lines_.Read(*line);
+    if (blank) return Acknowledge(reader_.lines());
+    if (!pair.ok()) {
+      if (pair.status().code() == absl::StatusCode::kOutOfRange) {
+        at_end_ = true;
+        return;
+      }
+      bool malformed = pair.status().code() == absl::StatusCode::kInvalidArgument;
+      return Stop(
+          malformed ? kInvalidInput : kInputOutput,
+          malformed ? fmt::format("{}:{}: {}", options_.file, reader_.lines(), Text(pair.status()))
+                    : fmt::format("{} {}", options_.file, Text(pair.status())));
+    }
+    if (pair->has_lease) ++leases_;
+    auto put = std::make_shared<Put>();
+    put->line = reader_.lines();
+    put->key = std::move(pair->key);
+    put->value = std::move(pair->value);
+    while (puts_.contains(put->key) && !Stopped()) {
+      SendDue(lock);
+      Wait(lock);
+      DoPeriodicWork(lock);
+    }
+    if (Stopped()) return;
+    if (const auto earlier = unanswered_.extract(std::hash<std::string>()(put->key))) {
+      Warn(
+          fmt::format("line {} has the key {} of line {}, whose first put got no answer and may "
+                      "still arrive; check that key when all members answer again",
+                      put->line, GoQuoted(put->key), earlier.mapped()));
+    }
+    if (puts_.empty()) moved_ = Clock::now();  // The timeout starts with the first put in flight.
+    puts_.insert(put->key);
+    bytes_ += put->key.size() + put->value.size();
+    Send(lock, std::move(put));
+  }
+
+  void SendDue(std::unique_lock<std::mutex>& lock) {
+    while (!retries_.empty() && retries_.front().due <= Clock::now() && !Stopped()) {
+      std::shared_ptr<Put> put = std::move(retries_.front().put);
+      retries_.pop_front();
+      ++repeated_;
+      Send(lock, std::move(put));
+    }
+  }
+
+  void Send(std::unique_lock<std::mutex>& lock, std::shared_ptr<Put> put) {
+    ++calls_;
+    lock.unlock();
+    pb::PutRequest request;
+    request.set_key(put->key);
+    request.set_value(put->value);
+    client_.Call(client::kPut, request, options_.call,
+                 [this, put](client::Answer<pb::PutResponse> answer) mutable {
+                   Answered(std::move(put), answer);
+                 });
+    lock.lock();
+  }
+
+  // Runs on a thread of the client.
+  void Answered(std::shared_ptr<Put> put, const client::Answer<pb::PutResponse>& answer) {
+    std::lock_guard lock(mutex_);
+    --calls_;
+    changed_.notify_all();
+    if (answer.ok()) {
+      puts_.erase(put->key);
+      bytes_ -= put->key.size() + put->value.size();
+      ++imported_;
+      return Acknowledge(put->line);
+    }
+    std::string text = Text(answer.status);
+    if (answer.fate == client::Fate::kUnknown) {
+      unanswered_[std::hash<std::string>()(put->key)] = put->line;
+    }
+    // A put with an unknown outcome can be repeated, because it writes the same value.
+    bool again = answer.fate == client::Fate::kUnknown ||
+                 answer.status.code() == absl::StatusCode::kUnavailable ||
+                 answer.status.code() == absl::StatusCode::kDeadlineExceeded ||
+                 text == api::Error::kTooManyRequests.text;
+    if (again) {
+      last_error_ = answer.endpoint + ": " + text;
+      retries_.push_back({.due = Clock::now() + kRetryPause, .put = std::move(put)});
+      return;
+    }
+    Stop(kError, fmt::format("{}:{}: {} (key {}, value of {} bytes)", options_.file, put->line,
+                             text, GoQuoted(put->key.substr(0, 64)), put->value.size()));
+  }
+
+  void Acknowledge(uint64_t line) {
+    lines_.Acknowledge(line);
+    moved_ = Clock::now();
+  }
+
+  void Stop(Exit code, std::string text) {
+    if (!failure_.empty()) return;
+    code_ = code;
+    failure_ = std::move(text);
+  }
+
+  void GiveUp(std::unique_lock<std::mutex>& lock) {
+    const std::string last = "last error: " + (last_error_.empty() ? "no answer" : last_error_);
+    lock.unlock();  // WhyNoLeader needs the threads of gRPC, which may be waiting in Answered.
+    const std::string why = session_.WhyNoLeader().value_or(last);
+    lock.lock();
+    Stop(kBadConnection, fmt::format("no put was acknowledged for {}; {}",
+                                     GoDuration(absl::FromChrono(options_.timeout)), why));
+  }
+
+  void DoPeriodicWork(std::unique_lock<std::mutex>& lock) {
+    auto now = Clock::now();
+    if (!Stopped() && !puts_.empty() && now - moved_ >= options_.timeout) GiveUp(lock);
+    if (now - saved_ >= kSavePause) {
+      saved_ = now;
+      Save(lock);
+    }
+    if (now - drawn_ >= kTick) {
+      drawn_ = now;
+      Draw();
+    }
+  }
+
+  void Save(std::unique_lock<std::mutex>& lock) {
+    const Progress now = lines_.progress();
+    if (options_.progress_path.empty() || now.line == saved_line_) return;
+    lock.unlock();
+    const absl::Status status = SaveProgress(options_.progress_path, now);
+    lock.lock();
+    if (status.ok()) {
+      saved_line_ = now.line;
+    } else if (!std::exchange(unsaved_, true)) {
+      Warn(Text(status) + "; the import continues, but it cannot be resumed from here if it stops");
+    }
+  }
+
+  void Draw() {
+    double rate = static_cast<double>(imported_) / std::max(0.001, Seconds(Clock::now() - began_));
+    if (options_.bytes_total == 0) {
+      progress_line_.Show(fmt::format("{} keys, {:.0f}/s", imported_, rate));
+      return;
+    }
+    const double part =
+        static_cast<double>(reader_.bytes()) / static_cast<double>(options_.bytes_total);
+    progress_line_.Show(fmt::format("{} {} keys, {:.0f}/s", ProgressBar(part), imported_, rate));
+  }
+
+  int Conclude(std::unique_lock<std::mutex>& lock, Format format) {
+    if (leases_ > 0) {
+      Warn(fmt::format(
+          "{} pairs have a lease; leases are not imported, so these keys do not expire", leases_));
+    }
+    if (Interrupted()) Stop(kNotHealthy, "interrupted");
+    if (failure_.empty()) {
+      if (!options_.progress_path.empty()) OwnedPath(options_.progress_path).Call(unlink);
+      Report(format);
+      return kOk;
+    }
+    Exit code = code_;
+    std::string text = failure_;
+    Save(lock);
+    const uint64_t line = lines_.progress().line;
+    if (line > 0) {
+      text += fmt::format(". Lines 1 to {} of {} are imported", line, options_.file);
+    } else if (imported_ + repeated_ + calls_ + retries_.size() == 0) {
+      text += "; nothing was imported";
+    } else {
+      text += "; the first line is not known to be imported, but later ones may be";
+    }
+    if (line > 0 && !options_.progress_path.empty()) {
+      text += fmt::format("; run the same command again to continue from line {}", saved_line_ + 1);
+    }
+    return Fail(code, text);
+  }
+
+  void Report(Format format) const {
+    double seconds = Seconds(Clock::now() - began_);
+    double rate = static_cast<double>(imported_) / std::max(0.001, seconds);
+    if (format == Format::kJson) {
+      Print(
+          fmt::format("{{\"imported\":{},\"skipped_lines\":{},\"repeated\":{},\"seconds\":{:.3f},"
+                      "\"rate\":{:.1f}}}\n",
+                      imported_, start_.line, repeated_, seconds, rate));
+      return;
+    }
+    std::string skipped =
+        start_.line == 0 ? "" : fmt::format("; lines 1 to {} were imported before", start_.line);
+    std::string repeated = repeated_ == 0 ? "" : fmt::format("; {} puts sent again", repeated_);
+    Print(fmt::format("imported {} keys in {:.1f} s, {:.0f} per second{}{}\n", imported_, seconds,
+                      rate, repeated, skipped));
+  }
+
+  // Constant after construction.
+  const ImportOptions options_;
+  const Session& session_;
+  client::Client& client_;
+
+  // Main thread only.
+  LineReader reader_;
+  const Progress start_;
+
+  std::mutex mutex_;  // Guards what follows.
+  std::condition_variable changed_;
+  ImportedLines lines_;
+  std::set<std::string> puts_;  // Keys that are read but not yet acknowledged.
+  size_t bytes_ = 0;            // Size of these puts.
+  std::deque<Retry> retries_;   // In the order of `due`.
+  size_t calls_ = 0;            // In flight in the client.
+  bool at_end_ = false;
+  uint64_t imported_ = 0;
+  uint64_t repeated_ = 0;
+  uint64_t leases_ = 0;
+  bool unsaved_ = false;  // The warning about the progress file was printed.
+  // The lines whose put had an unknown outcome, by the hash of their key.
+  std::map<size_t, uint64_t> unanswered_;
+  std::string last_error_;
+  std::string failure_;
+  Exit code_ = kOk;
+  ProgressLine progress_line_;
+  const Clock::time_point began_;
+  Clock::time_point moved_;
+  Clock::time_point saved_;
+  uint64_t saved_line_;
+  Clock::time_point drawn_{};
+};
+
+absl::StatusOr<Progress> ResumePoint(const Arguments& arguments, const ImportOptions& options,
+                                     client::Client& client) {
+  client::CallOptions call = options.call;
+  call.timeout = arguments.Duration("timeout");
+  client::Answer<pb::StatusResponse> status;
+  // Wait for a cluster that is just starting.
+  auto until = Clock::now() + options.timeout;
+  do {
+    status = client.CallAndWait(client::kStatus, pb::StatusRequest(), call);
+  } while (!status.ok() && status.status.code() == absl::StatusCode::kUnavailable &&
+           Clock::now() < until && !Interrupted());
+  if (!status.ok()) return Refused(ErrorText(status), absl::StatusCode::kUnavailable);
+  Progress fresh{.line = 0, .cluster_id = status.response.header().cluster_id()};
+  if (options.progress_path.empty()) return fresh;
+  ASSIGN_OR_RETURN(std::optional<Progress> found, LoadProgress(options.progress_path));
+  if (!found) return fresh;
+  if (found->cluster_id != fresh.cluster_id) {
+    return Refused(
+        fmt::format("{} records an import into cluster {:x}, but this is cluster {:x}; "
+                    "remove the progress file to import from the first line",
+                    options.progress_path, found->cluster_id, fresh.cluster_id));
+  }
+  return *found;
+}
+
+Outcome RunImport(const Arguments& arguments) {
+  if (arguments.rest.size() != 1) {
+    return Refused("import command needs 1 argument: a file, or - for standard input");
+  }
+  ImportOptions options;
+  options.file = arguments.rest[0];
+  int64_t inflight = arguments.Int("inflight");
+  if (inflight < 1 || inflight > 100'000) {
+    return Refused(fmt::format("--inflight is {}; it must be between 1 and 100000", inflight));
+  }
+  options.inflight = static_cast<size_t>(inflight);
+  absl::Duration timeout = arguments.Duration("timeout");
+  if (timeout < absl::Seconds(1) || timeout > absl::Hours(24 * 30)) {
+    return Refused(
+        fmt::format("--timeout is {}; it must be between 1s and 720h", GoDuration(timeout)));
+  }
+  options.timeout = absl::ToChronoNanoseconds(timeout);
+  ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
+  RETURN_IF_ERROR(session.RequireFormat({Format::kSimple, Format::kJson}));
+  options.call = session.call_options();
+
+  bool from_stdin = options.file == "-";
+  std::FILE* file = from_stdin ? stdin : std::fopen(options.file.c_str(), "rb");
+  if (file == nullptr) {
+    return Fail(kInputOutput,
+                fmt::format("cannot open {}: {}", options.file, std::strerror(errno)));
+  }
+  if (from_stdin) {
+    options.file = "standard input";
+  } else {
+    options.progress_path = options.file + ".progress";
+    struct stat facts{};
+    if (fstat(fileno(file), &facts) == 0 && S_ISREG(facts.st_mode)) {
+      options.bytes_total = static_cast<uint64_t>(facts.st_size);
+    }
+  }
+  CatchInterrupts();
+
+  std::unique_ptr<client::Client> client = session.Connect();
+  absl::StatusOr<Progress> start = ResumePoint(arguments, options, *client);
+  int code = kOk;
+  if (!start.ok()) {
+    code = start.status().code() == absl::StatusCode::kInvalidArgument
+               ? Fail(kInvalidInput, Text(start.status()))
+               : Fail(start.status());
+  } else {
+    Import import(options, session, *client, file, *start);
+    code = import.Run(session.style().format);
+    client.reset();  // Its callbacks refer to `import`.
+  }
+  if (!from_stdin) std::fclose(file);
+  return code;
+}
+
+}  // namespace
+
+Command ImportCommand() {
+  return {
+      .name = "import",
+      .group = "Keys and values",
+      .summary = "Imports key-value pairs from a file",
+      .arguments = "<file>",
+      .text =
+          "The file contains one JSON object per line, as `kvctl export` prints them: key and "
+          "value "
+          "in base64.\nOther fields are ignored; leases are not imported. `-` reads standard "
+          "input.\n\n"
+          "The file <file>.progress records how far the import has come. If the import stops "
+          "early, "
+          "the same\ncommand continues where it stopped. The progress file is removed at the end. "
+          "An import from\nstandard input cannot be resumed.\n\n"
+          "The import continues when the leader changes or an endpoint fails. It repeats a put "
+          "whose "
+          "outcome is\nunknown, so the version of a new key may be greater than 1. If a key occurs "
+          "more than once, the last\nline wins; kvctl warns if the put of an earlier line may "
+          "still arrive.\n\n"
+          "Exit codes: 2 if the cluster is unreachable, 3 if a line is malformed, 5 if "
+          "interrupted, "
+          "6 if the\nfile cannot be read.\n\n"
+          "Examples:\n"
+          "  kvctl import pairs.jsonl\n"
+          "  kvctl --endpoints db1:2379,db2:2379,db3:2379 import pairs.jsonl --inflight 2000\n"
+          "  kvctl --endpoints old:2379 export | kvctl --endpoints new:2379 import -",
+      .flags = {{.name = "inflight",
+                 .type = FlagType::kInt,
+                 .fallback = "512",
+                 .help = "maximum number of puts in flight"},
+                {.name = "timeout",
+                 .type = FlagType::kDuration,
+                 .fallback = "1m",
+                 .help = "give up if no put is acknowledged for this long"}},
+      .run = RunImport};
+}
+
+}  // namespace kv::kvctl

@@ -1,0 +1,161 @@
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <cstdio>
+
+#include "base/quoting.h"
+#include "client/kvctl/cli/requests.h"
+#include "client/kvctl/cli/session.h"
+#include "client/kvctl/commands/commands.h"
+
+namespace kv::kvctl {
+namespace {
+
+std::string ReadStdin() {
+  std::string all;
+  char buffer[1 << 16];
+  while (size_t got = std::fread(buffer, 1, sizeof(buffer), stdin)) all.append(buffer, got);
+  return all;
+}
+
+Outcome PutKey(const Arguments& arguments) {
+  bool value_missing = false;
+  ASSIGN_OR_RETURN(pb::PutRequest request, PutRequestFrom(arguments, &value_missing));
+  if (value_missing) {
+    request.set_value(ReadStdin());
+    if (request.value().empty()) {
+      return Refused("put command needs 1 argument and input from stdin or 2 arguments");
+    }
+  }
+  return CallAndShow(Session::Open(arguments), client::kPut, request);
+}
+
+client::Answer<pb::RangeResponse> RangeAsStream(const Session& session,
+                                                const pb::RangeRequest& request) {
+  pb::RangeResponse whole;
+  const auto answer =
+      session.Connect()->StreamAndWait(client::kRangeStream, request, session.call_options(),
+                                       // Merging appends the pairs and keeps the last count.
+                                       [&whole](const pb::RangeStreamResponse& part) {
+                                         whole.MergeFrom(part.range_response());
+                                         return absl::OkStatus();
+                                       });
+  return {answer.status, answer.fate, std::move(whole), answer.endpoint};
+}
+
+void SuggestDecode(const pb::RangeResponse& response, const Style& style) {
+  if (!Interactive() || style.format != Format::kSimple || style.decode || style.hex) return;
+  if (std::ranges::any_of(response.kvs(),
+                          [](const auto& pair) { return Visible(pair.value()) != pair.value(); })) {
+    Print("(Control characters are shown as \\xNN. --decode makes values readable.)\n");
+  }
+}
+
+std::vector<Flag> GetCommandFlags() {
+  std::vector<Flag> flags = GetFlags();
+  flags.push_back(
+      {.name = "decode",
+       .help = "indent JSON, name the metadata of Kubernetes objects, dump other bytes in hex"});
+  return flags;
+}
+
+Outcome GetKeys(const Arguments& arguments) {
+  ASSIGN_OR_RETURN(pb::RangeRequest request, RangeRequestFrom(arguments));
+  ASSIGN_OR_RETURN(Session session, Session::Open(arguments));
+  if (request.count_only() && session.style().format != Format::kFields) {
+    return Refused("--count-only is only for `--write-out=fields`");
+  }
+  if (arguments.Bool("print-value-only")) {
+    if (session.style().format != Format::kSimple) {
+      return Refused("print-value-only is only for `--write-out=simple`");
+    }
+    session.style().values_only = true;
+  }
+  if (arguments.Int("rev") < 0 && Interactive()) {
+    Warn("a negative --rev means the latest revision; `kvctl history KEY` shows the older ones");
+  }
+  session.style().decode = arguments.Bool("decode");
+  if (session.style().decode &&
+      (session.style().format != Format::kSimple || session.style().hex)) {
+    return Refused("--decode is only for `--write-out=simple`, without --hex");
+  }
+  RETURN_IF_ERROR(session.CanShow(pb::RangeResponse()));
+  const auto answer = arguments.Bool("stream") ? RangeAsStream(session, request)
+                                               : session.Call(client::kRange, request);
+  if (!answer.ok()) return Fail(answer);
+  Print(*Show(answer.response, session.style()));
+  SuggestDecode(answer.response, session.style());
+  return kOk;
+}
+
+Outcome CompactHistory(const Arguments& arguments) {
+  if (arguments.rest.size() != 1) return Refused("compaction command needs 1 argument");
+  const std::string& text = arguments.rest[0];
+  const auto revision = ParseNumber<int64_t>(text);
+  if (!revision) {
+    return Fail(kError, fmt::format("bad revision \"{}\"; write a whole number", text));
+  }
+  ASSIGN_OR_RETURN(Session session, Session::Open(arguments));
+  RETURN_IF_ERROR(session.ConfirmForCluster(
+      fmt::format("Discard the history before revision {} in", *revision)));
+  pb::CompactionRequest request;
+  request.set_revision(*revision);
+  request.set_physical(arguments.Bool("physical"));
+  auto answer = session.Call(client::kCompact, request);
+  if (!answer.ok()) return Fail(answer);
+  PrintResult(arguments, fmt::format("compacted revision {}\n", *revision),
+              {{"compacted_revision", *revision}});
+  return kOk;
+}
+
+}  // namespace
+
+std::vector<Command> KvCommands() {
+  constexpr std::string_view kGroup = "Keys and values";
+  return {
+      {.name = "put",
+       .group = kGroup,
+       .summary = "Sets the value of a key",
+       .arguments = "<key> [value]",
+       .text = "Reads the value from standard input if it is not given. Put `--` before a key or "
+               "value that\nbegins with a dash.\n\n"
+               "Examples:\n"
+               "  kvctl put greeting hello\n"
+               "  kvctl put config < config.json\n"
+               "  kvctl put offset -- -5\n"
+               "  kvctl put greeting hi --prev-kv -w json",
+       .flags = PutFlags(),
+       .run = PutKey,
+       .suggested_for = {"set"}},
+      {.name = "get",
+       .group = kGroup,
+       .summary = "Prints a key or a range of keys with their values",
+       .arguments = "<key> [range_end]",
+       .text =
+           "With [range_end], prints all keys from <key> (included) to [range_end] (excluded).\n\n"
+           "Examples:\n"
+           "  kvctl get greeting\n"
+           "  kvctl get greeting --print-value-only\n"
+           "  kvctl get greeting --rev 1000   # `kvctl history` shows the revisions of a key\n"
+           "  kvctl get /registry/pods/default/web --decode\n"
+           "  kvctl get /debian/ --prefix --keys-only --limit 10\n"
+           "  kvctl get a z --sort-by MODIFY --order DESCEND\n"
+           "  kvctl get \"\" --prefix --count-only -w fields",
+       .flags = GetCommandFlags(),
+       .run = GetKeys},
+      DeleteCommand(),
+      {.name = "compaction",
+       .group = kGroup,
+       .summary = "Discards old versions of keys up to a revision",
+       .arguments = "<revision>",
+       .text = "Afterwards, reads at older revisions fail. The latest version of each key stays.\n"
+               "That cannot be undone, so on a terminal it needs a yes (or --yes).\n\n"
+               "Examples:\n"
+               "  kvctl compaction 1000\n"
+               "  kvctl compaction 1000 --physical",
+       .flags = {{.name = "physical", .help = "wait until the old versions are removed from disk"}},
+       .run = CompactHistory},
+  };
+}
+
+}  // namespace kv::kvctl

@@ -1,0 +1,172 @@
+#include <fmt/format.h>
+#include <fmt/ranges.h>
+
+#include <chrono>
+
+#include "client/admin_methods.h"
+#include "client/kvctl/cli/session.h"
+#include "client/kvctl/commands/commands.h"
+
+namespace kv::kvctl {
+namespace {
+
+Outcome ListAlarms(const Arguments& arguments) {
+  if (!arguments.rest.empty()) return Refused("alarm list command accepts no arguments");
+  return CallAndShow(Session::Open(arguments), client::kAlarmGet, pb::AlarmRequest());
+}
+
+Outcome DisarmAlarms(const Arguments& arguments) {
+  if (!arguments.rest.empty()) return Refused("alarm disarm command accepts no arguments");
+  ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
+  RETURN_IF_ERROR(session.CanShow(pb::AlarmResponse()));
+  auto raised = session.Call(client::kAlarmGet, pb::AlarmRequest());
+  if (!raised.ok()) return Fail(raised);
+  pb::AlarmResponse disarmed;
+  for (const pb::AlarmMember& alarm : raised.response.alarms()) {
+    pb::AlarmRequest request;
+    request.set_action(pb::AlarmRequest::DEACTIVATE);
+    request.set_memberid(alarm.memberid());
+    request.set_alarm(alarm.alarm());
+    auto answer = session.Call(client::kAlarmChange, request);
+    if (!answer.ok()) return Fail(answer);
+    disarmed.mutable_alarms()->MergeFrom(answer.response.alarms());
+  }
+  Print(*Show(disarmed, session.style()));
+  return kOk;
+}
+
+// People defragment to get space back. With kvd they need something else.
+void ExplainSpace(const Session& session, const std::string& endpoint) {
+  if (!session.CallAt(endpoint, client::kNodeStatus, {}).ok()) return;  // The server is not kvd.
+  const auto answer = session.CallAt(endpoint, client::kStatus, {});
+  if (!answer.ok()) return;
+  const pb::StatusResponse& status = answer.response;
+  const auto size = [](int64_t bytes) { return HumanBytes(static_cast<uint64_t>(bytes)); };
+  Print(fmt::format(
+      "\nkvd frees space by itself, so it needs no defragmentation.\n"
+      "In use: {1}{2}, for keys, values and their old versions.\n"
+      "To get out of NOSPACE, delete keys. This shows what is large:\n"
+      "  {0} tree --sizes --depth 2\n"
+      "Then discard the old versions. That cannot be undone. The newest revision is {3}.\n"
+      "  {0} compaction REVISION --physical\n"
+      "The alarm ends by itself. With --quota-backend-bytes, it needs `alarm disarm`.\n",
+      session.command_line(), size(status.dbsizeinuse()),
+      status.dbsizequota() > 0 ? " of " + size(status.dbsizequota()) : "",
+      status.header().revision()));
+}
+
+Outcome Defragment(const Arguments& arguments) {
+  ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
+  std::vector<std::string> endpoints = session.options().endpoints;
+  if (arguments.Bool("cluster")) {
+    ASSIGN_OR_RETURN(endpoints, session.MemberEndpoints());
+  }
+  int code = kOk;
+  for (const std::string& endpoint : endpoints) {
+    const auto begin = std::chrono::steady_clock::now();
+    auto answer = session.CallAt(endpoint, client::kDefragment, pb::DefragmentRequest());
+    const std::string took = GoDuration(absl::FromChrono(std::chrono::steady_clock::now() - begin));
+    if (answer.ok()) {
+      PrintResult(arguments,
+                  fmt::format("Finished defragmenting etcd member[{}]. took {}\n", endpoint, took),
+                  {{"endpoint", endpoint}, {"took", took}});
+    } else {
+      fmt::print(stderr, "Failed to defragment etcd member[{}]. took {}. ({})\n", endpoint, took,
+                 ErrorText(answer));
+      code = kError;
+    }
+  }
+  if (code == kOk && !endpoints.empty() && Interactive() && !WantsJson(arguments))
+    ExplainSpace(session, endpoints.front());
+  return code;
+}
+
+Outcome ChangeVersion(const Arguments& arguments, pb::DowngradeRequest::DowngradeAction action,
+                      std::string_view verb) {
+  pb::DowngradeRequest request;
+  request.set_action(action);
+  if (action != pb::DowngradeRequest::CANCEL) {
+    if (arguments.rest.empty()) return Refused("TARGET_VERSION not provided");
+    if (arguments.rest.size() > 1) return Refused("too many arguments");
+    request.set_version(arguments.rest[0]);
+  }
+  return CallAndShow(Session::Open(arguments), client::kDowngrade, request,
+                     [verb](const pb::DowngradeResponse& response) {
+                       return Change{
+                           .response = response,
+                           .text = fmt::format("Downgrade {} success, cluster version {}\n", verb,
+                                               response.version())};
+                     });
+}
+
+Outcome MoveLeader(const Arguments& arguments) {
+  if (arguments.rest.size() != 1) return Refused("move-leader command needs 1 argument");
+  ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
+  ASSIGN_OR_RETURN(const uint64_t target, session.MemberIdFrom(arguments));
+  // Only the leader accepts the request.
+  for (const std::string& endpoint : session.options().endpoints) {
+    auto status = session.CallAt(endpoint, client::kStatus, pb::StatusRequest());
+    if (!status.ok()) return Fail(status);
+    const uint64_t leader = status.response.leader();
+    if (status.response.header().member_id() != leader) continue;
+    pb::MoveLeaderRequest request;
+    request.set_targetid(target);
+    auto answer = session.CallAt(endpoint, client::kMoveLeader, request);
+    if (!answer.ok()) return Fail(answer);
+    PrintResult(arguments,
+                fmt::format("Leadership transferred from {:x} to {:x}\n", leader, target),
+                {{"from", fmt::format("{:x}", leader)}, {"to", fmt::format("{:x}", target)}});
+    return kOk;
+  }
+  return Refused(
+      fmt::format("no leader endpoint given at [{}]", fmt::join(session.options().endpoints, " ")));
+}
+
+}  // namespace
+
+std::vector<Command> MaintenanceCommands() {
+  constexpr std::string_view kGroup = "Cluster";
+  const auto downgrade = [](std::string_view name, std::string_view summary, std::string_view rest,
+                            pb::DowngradeRequest::DowngradeAction action) {
+    return Command{.name = name,
+                   .summary = summary,
+                   .arguments = rest,
+                   .run = [action, name](const Arguments& arguments) {
+                     return ChangeVersion(arguments, action, name);
+                   }};
+  };
+  return {
+      {.name = "alarm",
+       .group = kGroup,
+       .summary = "Lists or clears alarms: NOSPACE (quota exceeded), CORRUPT (members have "
+                  "different data)",
+       .children = {{.name = "disarm", .summary = "Clears all alarms", .run = DisarmAlarms},
+                    {.name = "list", .summary = "Lists all active alarms", .run = ListAlarms}}},
+      {.name = "defrag",
+       .group = kGroup,
+       .summary = "No-op, for compatibility: kvd reclaims space automatically",
+       .text = "Scripts written for etcd keep working.",
+       .flags = {{.name = "cluster", .help = "use all endpoints of the member list"}},
+       .run = Defragment},
+      {.name = "downgrade",
+       .group = kGroup,
+       .summary = "Validates, enables or cancels a downgrade, for compatibility",
+       .text =
+           "kvd stores the downgrade and shows it in `endpoint status`. It has no other effect.",
+       .children = {downgrade("cancel", "Cancels the downgrade", "", pb::DowngradeRequest::CANCEL),
+                    downgrade("enable", "Enables a downgrade to a version", "<version>",
+                              pb::DowngradeRequest::ENABLE),
+                    downgrade("validate", "Checks whether a downgrade to a version is allowed",
+                              "<version>", pb::DowngradeRequest::VALIDATE)}},
+      {.name = "move-leader",
+       .group = kGroup,
+       .summary = "Transfers leadership to another member",
+       .arguments = "<member>",
+       .text = "--endpoints must include the current leader. <member> is a name or an ID.\n\n"
+               "Examples:\n"
+               "  kvctl move-leader m2\n"
+               "  kvctl move-leader 8e9e05c52164694d",
+       .run = MoveLeader}};
+}
+
+}  // namespace kv::kvctl

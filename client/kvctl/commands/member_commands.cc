@@ -1,0 +1,169 @@
+#include <fmt/format.h>
+
+#include <type_traits>
+
+#include "client/admin_methods.h"
+#include "client/kvctl/cli/requests.h"
+#include "client/kvctl/cli/session.h"
+#include "client/kvctl/commands/commands.h"
+
+namespace kv::kvctl {
+namespace {
+
+Outcome ListMembers(const Arguments& arguments) {
+  ASSIGN_OR_RETURN(const bool serializable, Serializable(arguments.String("consistency")));
+  pb::MemberListRequest request;
+  request.set_linearizable(!serializable);
+  return CallAndShow(Session::Open(arguments), client::kMemberList, request);
+}
+
+absl::StatusOr<std::vector<std::string>> PeerUrls(const Arguments& arguments) {
+  std::vector<std::string> urls = arguments.Strings("peer-urls");
+  if (urls.empty()) return Refused("member peer urls not provided");
+  return urls;
+}
+
+absl::Status ConfirmRemoval(const Session& session, uint64_t id) {
+  if (!session.asks()) return absl::OkStatus();
+  std::string label = fmt::format("{:x}", id);
+  const auto list = session.Call(client::kMemberList, pb::MemberListRequest());
+  for (const pb::Member& member : list.response.members()) {
+    if (member.id() != id || member.name().empty()) continue;
+    label = fmt::format("{} ({:x})", member.name(), id);
+  }
+  return session.ConfirmForCluster(fmt::format("Remove member {} from", label));
+}
+
+// Sends a change of the member that the argument names. `change` completes "Member … cluster".
+template <typename Method>
+Outcome ChangeMember(const Arguments& arguments, const Session& session, const Method& method,
+                     typename Method::Request request, std::string_view change) {
+  ASSIGN_OR_RETURN(const uint64_t id, session.MemberIdFrom(arguments));
+  request.set_id(id);
+  if constexpr (std::is_same_v<typename Method::Request, pb::MemberRemoveRequest>) {
+    RETURN_IF_ERROR(ConfirmRemoval(session, id));
+  }
+  return CallAndShow(session, method, request, [&](const auto& response) {
+    return Change{.response = response,
+                  .text = fmt::format("Member {:16x} {} cluster {:16x}\n", id, change,
+                                      response.header().cluster_id())};
+  });
+}
+
+// The settings for the new member, as environment variables of kvd.
+std::string AddedText(const std::string& name, const pb::MemberAddResponse& response) {
+  const pb::Member& added = response.member();
+  std::string cluster;
+  std::string advertised;
+  for (const std::string& url : added.peerurls()) {
+    cluster += fmt::format("{}{}={}", cluster.empty() ? "" : ",", name, url);
+    advertised += (advertised.empty() ? "" : ",") + url;
+  }
+  for (const pb::Member& member : response.members()) {
+    if (member.id() == added.id() || member.name().empty())
+      continue;  // A member without a name has not started yet.
+    for (const std::string& url : member.peerurls()) {
+      cluster += fmt::format(",{}={}", member.name(), url);
+    }
+  }
+  return fmt::format(
+      "Member {:16x} added{} to cluster {:16x}\n\nKVD_NAME=\"{}\"\nKVD_INITIAL_CLUSTER=\"{}\"\n"
+      "KVD_INITIAL_ADVERTISE_PEER_URLS=\"{}\"\nKVD_INITIAL_CLUSTER_STATE=\"existing\"\n",
+      added.id(), added.islearner() ? " as learner" : "", response.header().cluster_id(), name,
+      cluster, advertised);
+}
+
+Outcome AddMember(const Arguments& arguments) {
+  if (arguments.rest.empty()) return Refused("member name not provided");
+  if (arguments.rest.size() > 1) return Refused("too many arguments");
+  ASSIGN_OR_RETURN(std::vector<std::string> urls, PeerUrls(arguments));
+  pb::MemberAddRequest request;
+  for (const std::string& url : urls) request.add_peerurls(url);
+  request.set_islearner(arguments.Bool("learner"));
+  return CallAndShow(Session::Open(arguments), client::kMemberAdd, request, [&](const auto& added) {
+    return Change{.response = added, .text = AddedText(arguments.rest[0], added)};
+  });
+}
+
+Outcome RemoveMember(const Arguments& arguments) {
+  ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
+  // Asked first, because the endpoint may be the removed member.
+  const bool has_secret =
+      arguments.rest.size() == 1 &&
+      session.Call(client::kNodeStatus, kvd::v1::NodeStatusRequest()).response.has_peer_secret();
+  Outcome result = ChangeMember(arguments, session, client::kMemberRemove, {}, "removed from");
+  if (result.value_or(kError) == kOk && has_secret) {
+    fmt::print(stderr,
+               "The removed member still knows the peer secret. If you no longer trust its "
+               "machine, change the key: see \"kvctl help peer-key\".\n");
+  }
+  return result;
+}
+
+Outcome UpdateMember(const Arguments& arguments) {
+  ASSIGN_OR_RETURN(std::vector<std::string> urls, PeerUrls(arguments));
+  pb::MemberUpdateRequest request;
+  for (const std::string& url : urls) request.add_peerurls(url);
+  ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
+  return ChangeMember(arguments, session, client::kMemberUpdate, request, "updated in");
+}
+
+Outcome PromoteMember(const Arguments& arguments) {
+  ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
+  return ChangeMember(arguments, session, client::kMemberPromote, {}, "promoted in");
+}
+
+}  // namespace
+
+Command MemberCommand() {
+  constexpr std::string_view kMemberText =
+      "<member> is a name or an ID, as `kvctl member list` shows them.";
+  const Flag peer_urls{.name = "peer-urls",
+                       .type = FlagType::kString,
+                       .help = "URLs where other members reach this member, separated by commas"};
+  return {
+      .name = "member",
+      .group = "Cluster",
+      .summary = "Lists and changes the members of the cluster",
+      .children = {
+          {.name = "add",
+           .summary = "Adds a member and prints the settings to start it with",
+           .arguments = "<name>",
+           .text = "Start the new member afterwards; its peer URLs must be those given here. It "
+                   "becomes a voting member\nonce it has caught up. A learner has no vote "
+                   "until it is promoted.\n\n"
+                   "Examples:\n"
+                   "  kvctl member add d --peer-urls=http://10.0.0.4:2380\n"
+                   "  kvctl member add d --peer-urls=http://10.0.0.4:2380 --learner",
+           .flags = {peer_urls,
+                     {.name = "learner", .help = "add a learner: a member without a vote"}},
+           .run = AddMember},
+          {.name = "list",
+           .summary = "Lists the members",
+           .text = "Columns of the simple format: ID, status, name, peer URLs, client URLs, "
+                   "is learner.\n\n"
+                   "Examples:\n"
+                   "  kvctl member list -w table\n"
+                   "  kvctl member list --consistency s   # works without a quorum",
+           .flags = {ConsistencyFlag()},
+           .run = ListMembers},
+          {.name = "promote",
+           .summary = "Promotes a learner that has caught up to a voting member",
+           .arguments = "<member>",
+           .text = kMemberText,
+           .run = PromoteMember},
+          {.name = "remove",
+           .summary =
+               "Removes a member from the cluster; its process exits and does not start again",
+           .arguments = "<member>",
+           .text = kMemberText,
+           .run = RemoveMember},
+          {.name = "update",
+           .summary = "Changes the peer URLs of a member; restart it with the new URLs afterwards",
+           .arguments = "<member>",
+           .text = kMemberText,
+           .flags = {peer_urls},
+           .run = UpdateMember}}};
+}
+
+}  // namespace kv::kvctl

@@ -1,0 +1,406 @@
+// The command `kvctl revert`.
+//
+// It goes twice through the changes between the old revision and the latest one at its start: for
+// the plan, and to write. So its memory does not depend on the number of keys. With
+// --from-backup, the old keys come from a state that it restores into a scratch directory.
+#include "client/kvctl/commands/revert.h"
+
+#include <fmt/format.h>
+#include <fmt/ranges.h>
+
+#include <array>
+#include <map>
+#include <span>
+#include <utility>
+#include <vector>
+
+#include "absl/strings/match.h"
+#include "base/quoting.h"
+#include "client/kvctl/cli/requests.h"
+#include "client/kvctl/commands/commands.h"
+#include "client/kvctl/offline/replay_job.h"
+#include "client/kvctl/remote/key_changes.h"
+#include "client/kvctl/remote/pages.h"
+#include "client/kvctl/remote/store_queries.h"
+
+namespace kv::kvctl {
+namespace {
+
+constexpr int64_t kPlanLinesMax = 20;  // Without --dry-run.
+// Below the default limits of a transaction. etcd counts nested operations twice.
+constexpr size_t kRevertKeysAtOnce = 64;
+constexpr size_t kRevertBytesAtOnce = 512 << 10;
+
+// What revert does with a key. With the last two, it leaves the key alone.
+enum Action : size_t { kRestore, kReset, kDelete, kLeaseGone, kChangedMeanwhile, kActions };
+constexpr std::array<const char*, kActions> kActionNames = {"restore", "reset", "delete",
+                                                            "lease_gone", "changed_meanwhile"};
+
+class Tally {
+ public:
+  int64_t& operator[](Action action) { return keys_[action]; }
+  int64_t written() const { return keys_[kRestore] + keys_[kReset] + keys_[kDelete]; }
+  int64_t left_alone() const { return keys_[kLeaseGone] + keys_[kChangedMeanwhile]; }
+
+  JsonFields Fields() const {
+    JsonFields fields;
+    for (size_t action = 0; action < kActions; ++action)
+      fields.emplace_back(kActionNames[action], keys_[action]);
+    return fields;
+  }
+
+ private:
+  std::array<int64_t, kActions> keys_ = {};
+};
+
+// Reverts one key, unless it has changed since the plan.
+struct GuardedWrite {
+  Action action;
+  pb::TxnRequest txn;
+
+  const std::string& key() const { return txn.compare(0).key(); }
+};
+
+class Revert {
+ public:
+  Revert(const Arguments& arguments, const Session& session, pb::RangeRequest range)
+      : arguments_(arguments),
+        session_(session),
+        range_(std::move(range)),
+        client_(session.Connect()),
+        store_(client_.get(), session.call_options()) {}
+
+  Outcome Run() {
+    RETURN_IF_ERROR(AsGeneralError(Plan()));
+    return Write();
+  }
+
+  Outcome RunFromBackup() {
+    // This also finds a wrong address or login before the long download.
+    pb::RangeRequest probe;
+    probe.set_key(range_.key());
+    probe.set_count_only(true);
+    const auto answer = client_->CallAndWait(client::kRange, probe, session_.call_options());
+    RETURN_IF_ERROR(StatusOf(answer));
+    const uint64_t cluster = answer.response.header().cluster_id();
+    const auto run = [&](ReplayJob& job) -> Outcome {
+      if (arguments_.Given("rev")) job.options.target.revision = range_.revision();
+      const uint64_t origin = job.planner.archive().cluster_id();
+      if (!IsSameCluster(origin, cluster) && !arguments_.Given("cluster-id")) {
+        other_cluster_ = origin;
+        Warn(fmt::format("the backup is of cluster {:x}, but kvctl is connected to cluster {:x}",
+                         origin, cluster));
+      }
+      Outcome outcome = WithScratchState(job, [this](backup::Replay& replay) {
+        backup_ = &replay.machine();
+        range_.set_revision(replay.plan().end.revision);
+        return Run();
+      });
+      if (!IsSameCluster(origin, cluster) ||
+          !absl::StrContains(outcome.status().message(), "cannot be restored;")) {
+        return outcome;
+      }
+      return MakeStatus(
+          outcome.status().code(),
+          "{}. This is the backup of cluster {:x}; for a state from before a restore, set "
+          "--cluster-id to the earlier cluster, which `kvctl backup list` shows",
+          Text(outcome.status()), origin);
+    };
+    Arguments with_url = arguments_;
+    with_url.rest = {arguments_.String("from-backup")};
+    std::erase(with_url.rest, "");
+    with_url.path = "--from-backup";
+    return RunReplayJob("Reading", run, with_url, cluster);
+  }
+
+ private:
+  absl::Status Plan() {
+    ASSIGN_OR_RETURN(latest_, store_.LatestRevision(range_.key()));
+    if (backup_ == nullptr && range_.revision() > latest_) {
+      return Refused(fmt::format("revision {} does not exist yet; the latest one is {}",
+                                 range_.revision(), latest_));
+    }
+    RETURN_IF_ERROR(Visit([this](Action action, const KeyChange& change) {
+      ++planned_[action];
+      if (dry_run() || planned_.written() + planned_.left_alone() <= kPlanLinesMax)
+        PrintStep(action, change);
+      return absl::OkStatus();
+    }));
+    const int64_t unlisted =
+        dry_run() ? 0 : planned_.written() + planned_.left_alone() - kPlanLinesMax;
+    std::string text =
+        unlisted > 0 ? fmt::format("... and {} more; --dry-run lists all\n", unlisted) : "";
+    if (planned_.written() + planned_.left_alone() == 0) {
+      text += fmt::format("Nothing {} {} revision {}.\n", RangeInWords(arguments_),
+                          only_missing() ? "is missing since" : "differs from", range_.revision());
+      if (range_.range_end().empty()) text += "For all keys that begin with it, add --prefix.\n";
+    } else {
+      text += fmt::format("Plan: restore {}, reset {}, delete {}.\n",
+                          CountOfKeys(planned_[kRestore]), planned_[kReset], planned_[kDelete]);
+    }
+    PrintResult(arguments_, text,
+                dry_run() || planned_.written() == 0 ? planned_.Fields() : JsonFields());
+    if (planned_[kLeaseGone] > 0) {
+      Warn(
+          fmt::format("{} cannot be reverted, because the lease is gone; --without-lease writes "
+                      "such keys without one",
+                      CountOfKeys(planned_[kLeaseGone])));
+    }
+    return absl::OkStatus();
+  }
+
+  Outcome Write() {
+    if (dry_run()) return kOk;
+    if (planned_.written() == 0) return planned_.left_alone() == 0 ? kOk : kError;
+    if (other_cluster_ != 0 && planned_[kReset] + planned_[kDelete] > 0) {
+      return Fail(
+          kError,
+          fmt::format("the backup of another cluster would overwrite or delete keys, so nothing "
+                      "was changed; if that is what you want, add --cluster-id={:x}",
+                      other_cluster_));
+    }
+    // The user may not know all newer writes in a range.
+    const bool discards = !range_.range_end().empty() && planned_[kReset] + planned_[kDelete] > 0;
+    if (discards || other_cluster_ != 0 || planned_.written() > kKeysWithoutQuestion) {
+      RETURN_IF_ERROR(session_.Confirm(fmt::format("Revert {} {} to revision {}",
+                                                   CountOfKeys(planned_.written()),
+                                                   RangeInWords(arguments_), range_.revision())));
+    }
+    absl::Status status = Visit(std::bind_front(&Revert::Add, this));
+    if (status.ok()) status = Send(waiting_);
+    std::string text =
+        fmt::format("Reverted {} to revision {}", CountOfKeys(done_.written()), range_.revision());
+    if (done_.left_alone() > 0)
+      text += fmt::format(", and left {} alone", CountOfKeys(done_.left_alone()));
+    PrintResult(arguments_, text + ".\n", done_.Fields());
+    if (done_.written() > 0) PrintUndo(session_, arguments_, latest_);
+    if (!status.ok()) return Fail(kError, Text(status) + "; the revert is incomplete");
+    return done_.left_alone() == 0 ? kOk : kError;
+  }
+
+  bool only_missing() const { return arguments_.Bool("only-missing"); }
+  bool dry_run() const { return arguments_.Bool("dry-run"); }
+
+  // Passes at least the keys that differ. A backup may be of another cluster, so equal revisions
+  // prove nothing there.
+  absl::Status VisitKeys(absl::FunctionRef<absl::Status(const KeyChange&)> visit) {
+    if (backup_ == nullptr) {
+      const absl::Status status = VisitChanges(client_.get(), session_.call_options(), range_,
+                                               range_.revision(), latest_, visit);
+      return IsCompactedError(status) ? CompactedAway() : status;
+    }
+    const View view = backup_->Latest();
+    Walk walk = view.NewWalk(KeyRange::FromRequest(range_.key(), range_.range_end()),
+                             Direction::kAscending);
+    mvccpb::KeyValue pair;
+    const auto next_old = [&]() -> absl::StatusOr<const mvccpb::KeyValue*> {
+      const bool found = walk.Next() && walk.ReadValue();
+      RETURN_IF_ERROR(walk.status());
+      if (found) FillKeyValue(walk.key(), walk.record(), pair);
+      return found ? &pair : nullptr;
+    };
+    pb::RangeRequest now = range_;
+    now.set_revision(latest_);
+    now.set_keys_only(only_missing());
+    Pages pages(client_.get(), now, session_.call_options());
+    const absl::Status status = VisitBothSides(next_old, [&pages] { return pages.Next(); }, visit);
+    return IsCompactedError(status)
+               ? Refused("the cluster was compacted meanwhile; run the command again")
+               : status;
+  }
+
+  absl::Status Visit(absl::FunctionRef<absl::Status(Action, const KeyChange&)> visit) {
+    return VisitKeys([&](const KeyChange& change) -> absl::Status {
+      if (Interrupted()) return absl::CancelledError("interrupted");
+      const auto& [old, now] = change;
+      if (now != nullptr && only_missing()) return absl::OkStatus();
+      if (old == nullptr) return visit(kDelete, change);
+      if (now != nullptr && now->value() == old->value() && now->lease() == old->lease())
+        return absl::OkStatus();
+      ASSIGN_OR_RETURN(const bool lives, LeaseLives(old->lease()));
+      if (!lives && !arguments_.Bool("without-lease")) return visit(kLeaseGone, change);
+      if (!lives && now != nullptr && now->value() == old->value() && now->lease() == 0)
+        return absl::OkStatus();
+      return visit(now == nullptr ? kRestore : kReset, change);
+    });
+  }
+
+  absl::StatusOr<bool> LeaseLives(int64_t lease) {
+    if (!leases_.contains(lease)) {
+      ASSIGN_OR_RETURN(const StoreQueries::Ttls found, store_.Leases({lease}));
+      leases_[lease] = !found.empty();
+    }
+    return leases_[lease];
+  }
+
+  absl::Status CompactedAway() const {
+    const absl::StatusOr<int64_t> oldest = store_.CompactedRevision(range_.key());
+    std::string flags;
+    for (const char* flag : {"only-missing", "without-lease", "dry-run"}) {
+      if (arguments_.Bool(flag)) flags += fmt::format(" --{}", flag);
+    }
+    return Refused(fmt::format(
+        "compaction has removed revision {0}{1}. A continuous backup may still have it:\n"
+        "  {2} revert --from-backup URL --key-file FILE --rev {0}{3} {4}",
+        range_.revision(), oldest.ok() ? fmt::format("; the oldest one left is {}", *oldest) : "",
+        session_.command_line(), flags, RangeAsArguments(arguments_)));
+  }
+
+  void PrintStep(Action action, const KeyChange& change) const {
+    const std::string key = GoQuoted(change.key());
+    PrintResult(
+        arguments_,
+        action == kLeaseGone
+            ? fmt::format("skip    {}: its lease {:016x} is gone\n", key, change.before->lease())
+            : fmt::format("{:7} {}\n", kActionNames[action], key),
+        dry_run() ? JsonFields{{"action", kActionNames[action]}, {"key", Base64(change.key())}}
+                  : JsonFields());
+  }
+
+  absl::Status Add(Action action, const KeyChange& change) {
+    if (action == kLeaseGone) {
+      ++done_[action];
+      return absl::OkStatus();
+    }
+    GuardedWrite& write = waiting_.emplace_back(GuardedWrite{.action = action, .txn = {}});
+    pb::Compare& unchanged = *write.txn.add_compare();
+    unchanged.set_key(change.key());
+    unchanged.set_target(pb::Compare::MOD);
+    unchanged.set_mod_revision(change.after == nullptr ? 0 : change.after->mod_revision());
+    if (action == kDelete) {
+      write.txn.add_success()->mutable_request_delete_range()->set_key(change.key());
+    } else {
+      pb::PutRequest& put = *write.txn.add_success()->mutable_request_put();
+      put.set_key(change.key());
+      put.set_value(change.before->value());
+      if (leases_.at(change.before->lease())) put.set_lease(change.before->lease());
+    }
+    waiting_bytes_ += write.txn.ByteSizeLong();
+    if (waiting_.size() < kRevertKeysAtOnce && waiting_bytes_ < kRevertBytesAtOnce)
+      return absl::OkStatus();
+    waiting_bytes_ = 0;
+    return Send(std::exchange(waiting_, {}));
+  }
+
+  // Each write is a nested transaction, so that a changed key does not stop the others.
+  absl::Status Send(std::span<const GuardedWrite> writes) {
+    if (writes.empty()) return absl::OkStatus();
+    pb::TxnRequest request;
+    for (const GuardedWrite& write : writes)
+      *request.add_success()->mutable_request_txn() = write.txn;
+    const auto answer = client_->CallAndWait(client::kTxn, request, session_.call_options());
+    const absl::Status& status = answer.status;
+    // The transaction exceeds a limit, or one of its leases has just expired.
+    if (writes.size() > 1 && answer.fate == client::Fate::kNotDone &&
+        (absl::IsInvalidArgument(status) || absl::IsResourceExhausted(status) ||
+         absl::IsNotFound(status))) {
+      RETURN_IF_ERROR(Send(writes.first(writes.size() / 2)));
+      return Send(writes.subspan(writes.size() / 2));
+    }
+    if (absl::IsNotFound(status)) {
+      LeaveAlone(writes[0], kLeaseGone, "its lease is gone");
+      return absl::OkStatus();
+    }
+    RETURN_IF_ERROR(StatusOf(answer));
+    if (answer.response.responses_size() != std::ssize(writes)) {
+      return absl::UnknownError("the server's response to a transaction is incomplete");
+    }
+    int i = 0;
+    for (const GuardedWrite& write : writes) {
+      if (answer.response.responses(i++).response_txn().succeeded()) {
+        ++done_[write.action];
+      } else {
+        LeaveAlone(write, kChangedMeanwhile, "it has changed meanwhile");
+      }
+    }
+    return absl::OkStatus();
+  }
+
+  void LeaveAlone(const GuardedWrite& write, Action action, std::string_view why) {
+    ++done_[action];
+    Warn(fmt::format("left {} alone, because {}", GoQuoted(write.key()), why));
+  }
+
+  const Arguments& arguments_;
+  const Session& session_;
+  pb::RangeRequest range_;  // With the old revision.
+  const std::unique_ptr<client::Client> client_;
+  const StoreQueries store_;
+  const KvMachine* backup_ = nullptr;  // The old state. Null: the cluster still has it.
+  uint64_t other_cluster_ = 0;  // The backup's cluster, if it is neither this one nor was named.
+  int64_t latest_ = 0;
+  std::map<int64_t, bool> leases_ = {{0, true}};  // Whether each exists. 0 means "no lease".
+  Tally planned_;
+  Tally done_;
+  std::vector<GuardedWrite> waiting_;
+  size_t waiting_bytes_ = 0;
+};
+
+Outcome RevertKeys(const Arguments& arguments) {
+  if (arguments.rest.empty() || arguments.rest.size() > 2) {
+    return Refused("revert needs a key, and optionally a range_end");
+  }
+  const bool from_backup = arguments.Given("from-backup");
+  for (const Flag& flag : WithBackupFlags({ScratchFlag()})) {
+    if (from_backup || !arguments.Given(flag.name)) continue;
+    return Refused(fmt::format("--{} needs --from-backup", flag.name));
+  }
+  const bool has_target = arguments.Given("to-time") || arguments.Given("to-revision");
+  if (from_backup && has_target == arguments.Given("rev")) {
+    return Refused(
+        "--from-backup needs exactly one of --rev, --to-revision and --to-time; `kvctl backup "
+        "history` shows revisions and times");
+  }
+  if (!has_target && arguments.Int("rev") <= 0) {
+    return Refused(
+        "revert needs --rev with a revision of 1 or more; `kvctl history KEY` shows revisions");
+  }
+  ASSIGN_OR_RETURN(pb::RangeRequest range, KeysFrom(arguments));
+  range.set_revision(arguments.Int("rev"));
+  ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
+  RETURN_IF_ERROR(session.RequireFormat({Format::kSimple, Format::kJson}));
+  Revert revert(arguments, session, std::move(range));
+  return from_backup ? revert.RunFromBackup() : revert.Run();
+}
+
+}  // namespace
+
+void PrintUndo(const Session& session, const Arguments& arguments, int64_t revision) {
+  if (!Interactive() || session.style().format != Format::kSimple) return;
+  Print(fmt::format("To undo: {} revert --rev {} {}\n", session.command_line(), revision,
+                    RangeAsArguments(arguments)));
+}
+
+Command RevertCommand() {
+  return {
+      .name = "revert",
+      .group = "Keys and values",
+      .summary = "Undoes deletions and changes: makes keys what they were at a revision",
+      .arguments = "<key> [range_end]",
+      .text =
+          "Restores deleted keys, resets changed ones, and deletes newer ones. These are new\n"
+          "writes, in several transactions. A key that changes meanwhile is left alone, and\n"
+          "so is a key whose lease is gone. Then the exit code is 1.\n\n"
+          "If standard input and output are terminals, the plan needs a yes when it has more\n"
+          "than 100 keys, or resets or deletes keys of a range. To read the whole plan\n"
+          "first, use --dry-run.\n\n"
+          "To undo a deletion, find its revision with `kvctl history KEY`, and revert to the\n"
+          "revision before it. --only-missing then keeps all that was written since.\n\n"
+          "After a compaction, --from-backup reads the old keys from a continuous backup.\n"
+          "`kvctl backup history` shows its revisions. --to-time can then replace --rev.\n\n"
+          "Examples:\n"
+          "  kvctl revert greeting --rev 1000\n"
+          "  kvctl revert /config/ --prefix --rev 1000 --dry-run\n"
+          "  kvctl revert /config/ --prefix --rev 1000 --only-missing --from-backup s3://b/p",
+      .flags = WithRangeFlags(WithBackupFlags(
+          {{.name = "rev", .type = FlagType::kInt, .help = "the revision to go back to"},
+           {.name = "dry-run", .help = "only show the plan, with all keys"},
+           {.name = "without-lease", .help = "if a key's lease is gone, write the key without one"},
+           {.name = "only-missing", .help = "only restore deleted keys; leave existing ones alone"},
+           TextFlag("from-backup", "URL of a continuous backup ('' for $KVD_BACKUP_URL)"),
+           ScratchFlag()})),
+      .run = RevertKeys,
+      .suggested_for = {"undo", "undelete", "rollback"}};
+}
+
+}  // namespace kv::kvctl

@@ -1,0 +1,17 @@
+// What the commands that change many keys share with `kvctl revert`, which undoes them.
+#pragma once
+
+#include <cstdint>
+
+#include "client/kvctl/cli/arguments.h"
+#include "client/kvctl/cli/session.h"
+
+namespace kv::kvctl {
+
+// On a terminal, a change of more keys needs a yes.
+inline constexpr int64_t kKeysWithoutQuestion = 100;
+
+// If Interactive(), prints the command that reverts the keys of `arguments` to `revision`.
+void PrintUndo(const Session& session, const Arguments& arguments, int64_t revision);
+
+}  // namespace kv::kvctl

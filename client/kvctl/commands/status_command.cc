@@ -1,0 +1,301 @@
+#include <fmt/format.h>
+#include <fmt/ranges.h>
+
+#include <algorithm>
+#include <cstdio>
+#include <set>
+
+#include "client/admin_methods.h"
+#include "client/kvctl/cli/session.h"
+#include "client/kvctl/commands/commands.h"
+#include "client/kvctl/remote/survey.h"
+
+namespace kv::kvctl {
+namespace {
+
+Row ClusterRow(const ClusterSurvey& cluster, const MemberSurvey& line) {
+  Row row = {line.endpoint.empty() ? "-" : Address(line.endpoint),
+             line.name.empty() ? "-" : line.name,
+             line.id == 0 ? "-" : fmt::format("{:x}", line.id)};
+  if (line.status) {
+    const pb::StatusResponse& s = *line.status;
+    row.insert(row.end(),
+               {std::string(Role(s)), std::to_string(s.raftterm()), std::to_string(s.raftindex()),
+                std::to_string(s.raftappliedindex()), std::to_string(Lag(cluster, s)),
+                HumanBytes(static_cast<uint64_t>(s.dbsize())),
+                line.memory ? HumanBytes(line.memory->resident()) : "-", line.version});
+  } else {
+    row.insert(row.end(), {line.node_status ? StateOf(*line.node_status) : "down", "-", "-", "-",
+                           "-", "-", "-", line.node_status ? line.version : "-"});
+  }
+  row.push_back(Errors(line));
+  return row;
+}
+
+const Row kClusterHead = {"endpoint", "name", "id",      "role",   "term",    "index",
+                          "applied",  "lag",  "db size", "memory", "version", "errors"};
+
+constexpr size_t kClusterLeft = 4;  // The first columns are text, the others numbers.
+
+void PrintMembers(const std::vector<Row>& rows, const Style& style) {
+  const Fit fit{style.width,
+                {"endpoint", "version", "db size", "id", "memory", "applied", "term", "index"}};
+  if (style.format == Format::kTable) return Print(Table(kClusterHead, rows, fit));
+  const std::vector<std::string> lines =
+      Split(Columns(kClusterHead, rows, kClusterLeft, fit), '\n');
+  for (size_t i = 0; i + 1 < lines.size(); ++i) {
+    const std::string role = i >= 1 && i <= rows.size() ? rows[i - 1][3] : "";
+    Print(lines[i] + "\n", role == "down"     ? Colour::kRed
+                           : role == "leader" ? Colour::kGreen
+                                              : Colour::kNone);
+  }
+}
+
+// The newest revision among the members that answer, or 0 if none serves.
+int64_t NewestRevision(const ClusterSurvey& cluster) {
+  int64_t revision = 0;
+  for (const MemberSurvey& line : cluster.members) {
+    if (!line.status || !line.error.empty()) continue;
+    revision = std::max(revision, line.status->header().revision());
+  }
+  return revision;
+}
+
+std::string TimeOr(int64_t seconds, const char* none) {
+  if (seconds == 0) return none;
+  return absl::FormatTime("%Y-%m-%dT%H:%M:%SZ", absl::FromUnixSeconds(seconds),
+                          absl::UTCTimeZone());
+}
+
+std::string BackupLine(const kvd::v1::ClusterStatusResponse& status) {
+  if (!status.has_backup()) return "";
+  const kvd::v1::ContinuousBackup& backup = status.backup();
+  if (backup.restorable_time() == 0) return "Backup: nothing is known to be restorable yet\n";
+  const std::string first =
+      fmt::format(", back to {} (revision {}{})", TimeOr(backup.first_time(), ""),
+                  backup.first_revision(), backup.has_hole() ? ", after a hole" : "");
+  return fmt::format("Backup: restorable up to {} (revision {}{}){}; last verified: {}{}\n",
+                     TimeOr(backup.restorable_time(), ""), backup.restorable_revision(),
+                     backup.lag_seconds() == 0 && !backup.has_hole() ? ", all writes" : "",
+                     backup.first_time() != 0 ? first : "", TimeOr(backup.verified_time(), "never"),
+                     backup.encrypted() ? "" : "; not encrypted");
+}
+
+// A repair may be over before anybody looks, but its disk deserves attention.
+std::string RepairLines(const kvd::v1::ClusterStatusResponse& status) {
+  std::string lines;
+  for (const kvd::v1::MemberStatus& member : status.members()) {
+    const int64_t time = member.disk_health().last_repair_time();
+    if (absl::Now() - absl::FromUnixSeconds(time) > absl::Hours(7 * 24)) continue;
+    lines += fmt::format("Repair: {} replaced damaged files at {}; check its disk\n", member.name(),
+                         TimeOr(time, ""));
+  }
+  return lines;
+}
+
+// Empty at the first machine version, because no release has a lower one.
+std::string UpgradeLine(const kvd::v1::Upgrade& upgrade) {
+  const uint32_t version = upgrade.machine_version();
+  if (!upgrade.in_progress()) {
+    if (version <= 1) return "";
+    return fmt::format(
+        "Upgrade: complete; the cluster has machine version {}, and there is no way back to a "
+        "release with a lower one\n",
+        version);
+  }
+  const std::string waits =
+      upgrade.waits_for().empty()
+          ? ""
+          : fmt::format(", waiting for {}", fmt::join(upgrade.waits_for(), ", "));
+  return fmt::format("Upgrade: in progress from machine version {}{}; {}\n", version, waits,
+                     upgrade.rollback_possible() ? "a rollback is still possible"
+                                                 : "it may be too late for a rollback");
+}
+
+std::string UpgradeJson(const kvd::v1::Upgrade& upgrade) {
+  std::vector<std::string> names;
+  for (const std::string& name : upgrade.waits_for()) names.push_back(GoJsonString(name));
+  return fmt::format(
+      R"({{"machine_version":{},"in_progress":{},"waits_for":[{}],"rollback_possible":{}}})",
+      upgrade.machine_version(), upgrade.in_progress(), fmt::join(names, ","),
+      upgrade.rollback_possible());
+}
+
+std::string ClusterJson(const std::string& context, const ClusterSurvey& cluster,
+                        const kvd::v1::ClusterStatusResponse& status) {
+  std::string out = context.empty() ? "{" : fmt::format("{{\"context\":{},", GoJsonString(context));
+  out += fmt::format("\"leader\":\"{:x}\",\"members\":[", cluster.leader);
+  for (size_t i = 0; i < cluster.members.size(); ++i) {
+    const MemberSurvey& line = cluster.members[i];
+    out += fmt::format("{}{{\"endpoint\":{},\"name\":{},\"id\":\"{:x}\",\"role\":{}",
+                       i == 0 ? "" : ",", GoJsonString(line.endpoint), GoJsonString(line.name),
+                       line.id,
+                       GoJsonString(line.status        ? std::string(Role(*line.status))
+                                    : line.node_status ? StateOf(*line.node_status)
+                                                       : "down"));
+    if (line.status) {
+      const pb::StatusResponse& s = *line.status;
+      out += fmt::format(
+          ",\"term\":{},\"index\":{},\"applied\":{},\"lag\":{},\"db_size\":{},\"version\":{}",
+          s.raftterm(), s.raftindex(), s.raftappliedindex(), Lag(cluster, s), s.dbsize(),
+          GoJsonString(line.version));
+    }
+    if (line.memory) {
+      out += fmt::format(
+          ",\"memory\":{{\"resident\":{},\"log\":{},\"write_buffers\":{},\"caches\":{},\"clients\":"
+          "{}}}",
+          line.memory->resident(), line.memory->log(), line.memory->write_buffers(),
+          line.memory->caches(), line.memory->clients());
+    }
+    out += fmt::format(",\"errors\":{}}}", GoJsonString(Errors(line)));
+  }
+  out += "]";
+  if (const int64_t revision = NewestRevision(cluster)) {
+    out += fmt::format(",\"revision\":{}", revision);
+  }
+  if (status.has_upgrade()) out += ",\"upgrade\":" + UpgradeJson(status.upgrade());
+  if (!status.has_backup()) return out + "}\n";
+  const kvd::v1::ContinuousBackup& backup = status.backup();
+  return out + fmt::format(R"(,"backup":{{"restorable_time":"{}","restorable_revision":{},)"
+                           R"("lag_seconds":{},"verified_time":"{}","first_time":"{}",)"
+                           R"("first_revision":{},"has_hole":{},"timeline":"{:x}"}}}})"
+                           "\n",
+                           TimeOr(backup.restorable_time(), ""), backup.restorable_revision(),
+                           backup.lag_seconds(), TimeOr(backup.verified_time(), ""),
+                           TimeOr(backup.first_time(), ""), backup.first_revision(),
+                           backup.has_hole(), backup.timeline());
+}
+
+std::string ClusterFields(const std::vector<Row>& rows) {
+  static const std::vector<std::string_view> names = {"Endpoint", "Name",   "ID",      "Role",
+                                                      "Term",     "Index",  "Applied", "Lag",
+                                                      "DBSize",   "Memory", "Version", "Errors"};
+  std::string out;
+  for (const Row& row : rows) {
+    for (size_t i = 0; i < row.size(); ++i) {
+      out += fmt::format("\"{}\" : {}\n", names[i], GoQuoted(row[i]));
+    }
+    out += "\n";
+  }
+  return out;
+}
+
+// What a member finds, as in its console. Empty for servers other than kvd.
+kvd::v1::ClusterStatusResponse AskForDiagnosis(const Session& session,
+                                               const ClusterSurvey& cluster) {
+  const MemberSurvey* asked = nullptr;
+  for (const MemberSurvey& line : cluster.members) {
+    if (line.status && line.memory && (asked == nullptr || line.id == cluster.leader))
+      asked = &line;
+  }
+  // The leader may run 0.1.0, which knows nothing of damage.
+  for (const MemberSurvey& line : cluster.members) {
+    if (line.status && Errors(line).find("damaged disk") != std::string::npos) asked = &line;
+  }
+  kvd::v1::ClusterStatusResponse status;
+  if (asked != nullptr) {
+    if (const auto member = session.Connect(asked->endpoint); member.ok()) {
+      status = (*member)
+                   ->CallAndWait(client::kClusterStatus, kvd::v1::ClusterStatusRequest(),
+                                 session.call_options())
+                   .response;
+    }
+  }
+  return status;
+}
+
+// Adds the flags of this session to the advised commands for a repair. Without them, a
+// copied command could reach another cluster.
+std::string WithSessionFlags(const Session& session, std::string advice) {
+  const std::string flags = session.command_line().substr(std::string_view("kvctl").size());
+  for (const char* command : {"`kvctl compaction", "`kvctl alarm disarm", "`kvctl member remove",
+                              "`kvctl member add", "`kvctl member promote", "`kvctl export",
+                              "`kvctl snapshot save", "`kvctl tree", "`kvctl endpoint hashkv"}) {
+    const size_t begin = advice.find(command);
+    const size_t end = begin == std::string::npos ? begin : advice.find('`', begin + 1);
+    if (end != std::string::npos) advice.insert(end, flags);
+  }
+  return advice;
+}
+
+void PrintProblems(const Session& session, const kvd::v1::ClusterStatusResponse& status,
+                   const ClusterSurvey& cluster) {
+  std::set<std::string> printed;
+  for (const kvd::v1::Problem& problem : status.problems()) {
+    const bool critical = problem.severity() == kvd::v1::Problem::CRITICAL;
+    fmt::print(stderr, "{}: {}\n", critical ? "Critical" : "Warning", problem.summary());
+    if (!problem.next_step().empty()) {
+      fmt::print(stderr, "  {}\n", WithSessionFlags(session, problem.next_step()));
+    }
+    printed.insert(problem.summary());
+  }
+  // That member does not know the warnings of processes that it cannot reach.
+  for (const MemberSurvey& line : cluster.members) {
+    for (const std::string& warning : line.warnings) {
+      const std::string summary = fmt::format("{}: {}", line.name, warning);
+      if (!printed.contains(summary)) fmt::print(stderr, "Warning: {}\n", summary);
+    }
+  }
+}
+
+Outcome ShowClusterStatus(const Arguments& arguments) {
+  ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
+  RETURN_IF_ERROR(session.CanShow(std::vector<EndpointStatus>()));
+  if (!session.context().empty() && !WantsJson(arguments)) {
+    const bool fields = session.style().format == Format::kFields;
+    Print(fields ? fmt::format("\"Context\" : {}\n\n", GoQuoted(session.context()))
+                 : fmt::format("Context: {}\n", session.context()));
+  }
+  ASSIGN_OR_RETURN(ClusterSurvey cluster, SurveyCluster(session));
+  std::vector<Row> rows;
+  bool all_well = true;
+  for (const MemberSurvey& line : cluster.members) {
+    rows.push_back(ClusterRow(cluster, line));
+    if (!line.status || !Errors(line).empty()) all_well = false;
+  }
+  const kvd::v1::ClusterStatusResponse diagnosis = AskForDiagnosis(session, cluster);
+  const int64_t revision = NewestRevision(cluster);
+  switch (session.style().format) {
+    case Format::kJson:
+      Print(ClusterJson(session.context(), cluster, diagnosis));
+      break;
+    case Format::kFields:
+      Print(ClusterFields(rows));
+      if (revision > 0) Print(fmt::format("\"Revision\" : {}\n", revision));
+      break;
+    default:
+      PrintMembers(rows, session.style());
+      if (revision > 0) Print(fmt::format("Revision: {}\n", revision));
+      Print(BackupLine(diagnosis) + RepairLines(diagnosis) + UpgradeLine(diagnosis.upgrade()));
+  }
+  FlushOutput().IgnoreError();
+  PrintProblems(session, diagnosis, cluster);
+  if (cluster.leader == 0) return Fail(kNotHealthy, "the cluster has no leader");
+  if (all_well) return kOk;
+  return Fail(kNotHealthy, Interactive() ? "the cluster has errors; see below the table"
+                                         : "the cluster has errors; see the last column");
+}
+
+}  // namespace
+
+Command StatusCommand() {
+  return {.name = "status",
+          .group = "Cluster",
+          .summary = "Shows the state of all members in one table",
+          .text =
+              "Asks the endpoints and all other members of the cluster. Lag is the number of log "
+              "entries of the\nleader that the member has not applied yet. A process that does not "
+              "serve "
+              "yet says what it waits\nfor; if it waits forever, see `kvctl recover "
+              "plan`.\nThe line \"Upgrade\" says whether a rollback is still possible.\nProblems "
+              "and their next steps follow on standard error.\n\n"
+              "Exit codes: 5 if a member is down or has errors, or if there is no leader; 2 if no "
+              "member "
+              "answers.\n\n"
+              "Examples:\n"
+              "  kvctl status\n"
+              "  kvctl --endpoints db1:2379 status -w json",
+          .run = ShowClusterStatus};
+}
+
+}  // namespace kv::kvctl

@@ -1,0 +1,256 @@
+#include <fmt/format.h>
+#include <unistd.h>
+
+#include <algorithm>
+#include <chrono>
+#include <cstdio>
+#include <cstdlib>
+#include <map>
+#include <optional>
+#include <thread>
+#include <utility>
+
+#include "client/admin_methods.h"
+#include "client/kvctl/commands/commands.h"
+#include "client/kvctl/remote/survey.h"
+#include "proto/etcd/errors.h"
+
+namespace kv::kvctl {
+namespace {
+
+using Clock = std::chrono::steady_clock;
+
+constexpr size_t kActivityRowsMax = 20;  // They fit on a small terminal.
+
+const Row kTopHead = {"name", "role",    "revision", "writes/s", "entries/s",
+                      "lag",  "db size", "in use",   "growth/s", "errors"};
+
+std::string SignedBytes(int64_t bytes) {
+  return (bytes < 0 ? "-" : "") + HumanBytes(static_cast<uint64_t>(std::abs(bytes)));
+}
+
+// Per second, since the last update.
+struct MemberRates {
+  double writes = 0;
+  double entries = 0;
+  double growth = 0;
+};
+
+MemberRates RatesBetween(const pb::StatusResponse& before, const pb::StatusResponse& now,
+                         double seconds) {
+  const auto rate = [seconds](auto from, auto to) {
+    return (static_cast<double>(to) - static_cast<double>(from)) / seconds;
+  };
+  return {.writes = rate(before.header().revision(), now.header().revision()),
+          .entries = rate(before.raftappliedindex(), now.raftappliedindex()),
+          .growth = rate(before.dbsize(), now.dbsize())};
+}
+
+Row TopRow(const ClusterSurvey& cluster, const MemberSurvey& line,
+           const std::optional<MemberRates>& rates) {
+  const std::string name = line.name.empty() ? Address(line.endpoint) : line.name;
+  if (!line.status) return {name, "down", "-", "-", "-", "-", "-", "-", "-", Errors(line)};
+  const pb::StatusResponse& now = *line.status;
+  return {name,
+          std::string(Role(now)),
+          std::to_string(now.header().revision()),
+          rates ? fmt::format("{:.1f}", rates->writes) : "-",
+          rates ? fmt::format("{:.1f}", rates->entries) : "-",
+          std::to_string(Lag(cluster, now)),
+          SignedBytes(now.dbsize()),
+          SignedBytes(now.dbsizeinuse()),
+          rates ? SignedBytes(static_cast<int64_t>(rates->growth)) : "-",
+          Errors(line)};
+}
+
+std::string TopJson(const ClusterSurvey& cluster, const MemberSurvey& line,
+                    const std::optional<MemberRates>& rates) {
+  JsonFields fields = {{"name", line.name},
+                       {"role", std::string(line.status ? Role(*line.status) : "down")},
+                       {"errors", Errors(line)}};
+  if (line.status) {
+    fields.insert(fields.end(), {{"revision", line.status->header().revision()},
+                                 {"lag", Lag(cluster, *line.status)},
+                                 {"db_size", line.status->dbsize()},
+                                 {"db_size_in_use", line.status->dbsizeinuse()}});
+  }
+  if (rates) {
+    fields.insert(fields.end(), {{"writes_per_second", rates->writes},
+                                 {"entries_per_second", rates->entries},
+                                 {"growth_per_second", rates->growth}});
+  }
+  return JsonLine(fields);
+}
+
+class Top {
+ public:
+  // Returns the table. Rates are since the last call; the first table has none.
+  absl::StatusOr<std::string> Refresh(const Session& session) {
+    const Clock::time_point now = Clock::now();
+    ASSIGN_OR_RETURN(const ClusterSurvey cluster, SurveyCluster(session));
+    const std::chrono::duration<double> passed = now - std::exchange(refreshed_, now);
+    const auto before = std::exchange(last_, {});
+    const bool wants_json = session.style().format == Format::kJson;
+    std::vector<Row> rows;
+    std::string json;
+    for (const MemberSurvey& line : cluster.members) {
+      std::optional<MemberRates> rates;
+      if (line.status && before.contains(line.id)) {
+        rates = RatesBetween(before.at(line.id), *line.status, passed.count());
+      }
+      if (wants_json) {
+        json += TopJson(cluster, line, rates);
+      } else {
+        rows.push_back(TopRow(cluster, line, rates));
+      }
+      if (line.status) last_[line.id] = *line.status;
+    }
+    if (wants_json) return json;
+    return Columns(
+        kTopHead, rows, 2,
+        {session.style().width, {"lag", "db size", "revision", "growth/s", "entries/s", "in use"}});
+  }
+
+ private:
+  Clock::time_point refreshed_;
+  std::map<uint64_t, pb::StatusResponse> last_;  // By member ID.
+};
+
+// Keys and user names are untrusted, and must not control the terminal.
+std::string NameCell(std::string_view name, std::string_view if_empty) {
+  constexpr size_t kBytesMax = 60;
+  if (name.empty()) return std::string(if_empty);
+  return GoEscaped(name.substr(0, kBytesMax)) + (name.size() > kBytesMax ? "..." : "");
+}
+
+Row WithRates(Row row, const kvd::v1::Rates& rates, const Row& after) {
+  for (const double rate : {rates.reads(), rates.writes(), rates.events()}) {
+    row.push_back(fmt::format("{:.{}f}", rate, rate > 0 && rate < 10 ? 1 : 0));
+  }
+  row.push_back(HumanBytes(static_cast<uint64_t>(rates.bytes())));
+  row.insert(row.end(), after.begin(), after.end());
+  return row;
+}
+
+std::string PrefixTable(const kvd::v1::ActivityResponse& activity) {
+  std::vector<Row> rows;
+  for (const kvd::v1::PrefixActivity& prefix : activity.prefixes()) {
+    std::string client = prefix.busiest_client().address();
+    if (!prefix.busiest_client().user().empty())
+      client += " " + NameCell(prefix.busiest_client().user(), "");
+    rows.push_back(
+        WithRates({NameCell(prefix.prefix(), "(other keys)")}, prefix.rates(), {client}));
+  }
+  rows.resize(std::min(rows.size(), kActivityRowsMax));
+  return Columns({"prefix", "reads/s", "writes/s", "events/s", "bytes/s", "busiest client"}, rows,
+                 1);
+}
+
+std::string ClientTable(const kvd::v1::ActivityResponse& activity) {
+  std::vector<Row> rows;
+  for (const kvd::v1::ClientActivity& client : activity.clients()) {
+    const std::string port =
+        fmt::format("{} ({:.0f}%)", client.busiest_port(), 100 * client.busiest_port_share());
+    rows.push_back(WithRates(
+        {client.client().address(), NameCell(client.client().user(), "-")}, client.rates(),
+        {client.busiest_port() == 0 ? "-" : port, NameCell(client.busiest_prefix(), "-")}));
+  }
+  rows.resize(std::min(rows.size(), kActivityRowsMax));
+  return Columns({"address", "user", "reads/s", "writes/s", "events/s", "bytes/s", "busiest port",
+                  "busiest prefix"},
+                 rows, 2);
+}
+
+absl::StatusOr<std::string> ActivityTable(const Session& session, client::Client& cluster,
+                                          std::string_view by) {
+  const auto activity =
+      cluster.CallAndWait(client::kActivity, kvd::v1::ActivityRequest(), session.call_options());
+  if (absl::IsUnimplemented(activity.status)) {
+    return Refused(
+        fmt::format("--by {} needs kvd; this server does not record who causes its load", by));
+  }
+  if (absl::IsPermissionDenied(activity.status) ||
+      Message(activity.status).starts_with(api::Error::kUserEmpty.text)) {
+    return Refused(
+        fmt::format("permission denied: --by {} needs a user with the role root; set --user", by));
+  }
+  if (!activity.ok()) return Refused(ErrorText(activity), activity.status.code());
+  if (session.style().format == Format::kJson) return JsonLineOf(activity.response);
+  std::string text =
+      by == "prefix" ? PrefixTable(activity.response) : ClientTable(activity.response);
+  for (const std::string& member : activity.response.missing_members()) {
+    text += fmt::format("The load of member {} is missing, because it is down.\n", member);
+  }
+  return text;
+}
+
+Outcome RunTop(const Arguments& arguments) {
+  if (!arguments.rest.empty()) return Refused("top command accepts no arguments");
+  const absl::Duration interval = arguments.Duration("interval");
+  if (interval < absl::Milliseconds(100)) return Refused("--interval must be at least 100ms");
+  const int64_t count = arguments.Int("count");
+  if (count < 0) return Refused("--count must not be negative");
+  const std::string& by = arguments.String("by");
+  if (by != "member" && by != "prefix" && by != "client") {
+    return Refused("--by must be member, prefix or client");
+  }
+  ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
+  RETURN_IF_ERROR(session.RequireFormat({Format::kSimple, Format::kJson}));
+  const bool json = WantsJson(arguments);
+  Top top;
+  const auto cluster = session.Connect();
+  const auto refresh = [&] {
+    return by == "member" ? top.Refresh(session) : ActivityTable(session, *cluster, by);
+  };
+  absl::StatusOr<std::string> table = refresh();
+  RETURN_IF_ERROR(table.status());
+  const bool redraw = Fancy(STDOUT_FILENO) && !json;
+  if (redraw) {
+    ClearScreen();
+    Print(*table);
+  }
+  for (int64_t shown = 0; count == 0 || shown < count; ++shown) {
+    FlushOutput().IgnoreError();
+    std::this_thread::sleep_for(absl::ToChronoNanoseconds(interval));
+    table = refresh();
+    const std::string error = Text(table.status());
+    const std::string text = table.value_or(json ? JsonLine({{"error", error}}) : error + "\n");
+    if (redraw) ClearScreen();
+    Print(redraw || json || shown == 0 ? text : "\n" + text);
+    if (std::ferror(stdout) != 0) return kInputOutput;  // main() reports the error.
+  }
+  return table.ok() ? kOk : Fail(table.status());
+}
+
+}  // namespace
+
+Command TopCommand() {
+  return {.name = "top",
+          .group = "Cluster",
+          .summary = "Shows the load by member, prefix or client, updated continuously",
+          .text =
+              "writes/s counts new revisions, entries/s applied log entries, both since the last "
+              "update. On a\nterminal the table is redrawn in place; otherwise each update is "
+              "appended.\n\n"
+              "With --by prefix or --by client, the table has the 20 busiest ones of the whole "
+              "cluster. Their rates\nare estimates from a sample of the last ten seconds. This "
+              "needs the role root.\n\n"
+              "Examples:\n"
+              "  kvctl top\n"
+              "  kvctl top --by prefix\n"
+              "  kvctl top --interval 10s --count 6 > rates.txt",
+          .flags = {{.name = "by",
+                     .type = FlagType::kString,
+                     .fallback = "member",
+                     .help = "one row for each member, prefix or client"},
+                    {.name = "interval",
+                     .type = FlagType::kDuration,
+                     .fallback = "2s",
+                     .help = "time between updates"},
+                    {.name = "count",
+                     .type = FlagType::kInt,
+                     .help = "exit after this number of updates (0: never)"}},
+          .run = RunTop};
+}
+
+}  // namespace kv::kvctl

@@ -1,0 +1,74 @@
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <cstdio>
+#include <iostream>
+
+#include "client/kvctl/cli/session.h"
+#include "client/kvctl/cli/txn_syntax.h"
+#include "client/kvctl/commands/commands.h"
+
+namespace kv::kvctl {
+namespace {
+
+// Parses each line into a new element of `list`, until an empty line.
+template <typename List, typename Parser>
+absl::Status ReadSection(std::string_view section, bool prompt, Parser parse, List* list) {
+  if (prompt) {
+    Print(fmt::format("{}{}:\n", section, section == "compares" ? "" : " (get, put, del)"));
+    FlushOutput().IgnoreError();
+  }
+  // If the last line has no newline, the input was cut off.
+  for (std::string line; std::getline(std::cin, line) && !std::cin.eof();) {
+    if (Trim(line).empty()) return absl::OkStatus();
+    ASSIGN_OR_RETURN(*list->Add(), parse(Trim(line)));
+  }
+  return absl::OutOfRangeError(fmt::format("EOF: the {} must end with an empty line", section));
+}
+
+bool ReadOnly(const pb::TxnRequest& txn) {
+  return std::ranges::all_of(txn.success(), &pb::RequestOp::has_request_range) &&
+         std::ranges::all_of(txn.failure(), &pb::RequestOp::has_request_range);
+}
+
+Outcome Txn(const Arguments& arguments) {
+  if (!arguments.rest.empty()) return Refused("txn command does not accept argument");
+  ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
+  RETURN_IF_ERROR(session.CanShow(pb::TxnResponse()));
+  const bool prompt = arguments.Bool("interactive");
+  pb::TxnRequest request;
+  RETURN_IF_ERROR(ReadSection("compares", prompt, ParseCompare, request.mutable_compare()));
+  RETURN_IF_ERROR(
+      ReadSection("success requests", prompt, ParseOperation, request.mutable_success()));
+  RETURN_IF_ERROR(
+      ReadSection("failure requests", prompt, ParseOperation, request.mutable_failure()));
+  return CallAndShow(session, ReadOnly(request) ? client::kReadOnlyTxn : client::kTxn, request);
+}
+
+}  // namespace
+
+Command TxnCommand() {
+  return {
+      .name = "txn",
+      .group = "Keys and values",
+      .summary = "Runs a transaction that is read from standard input",
+      .text =
+          "The input has three sections, each followed by an empty line: the compares, the "
+          "requests to run if\nall compares are true, and the requests to run otherwise. "
+          "Requests are put, get and del with their\nflags. A compare is target(\"key\") "
+          "operator \"value\". Targets: version, create, mod, value, lease.\nOperators: =, "
+          "!=, >, <.\n\n"
+          "Example:\n"
+          "  $ kvctl txn -i\n"
+          "  compares:\n"
+          "  mod(\"key1\") > \"0\"\n\n"
+          "  success requests (get, put, del):\n"
+          "  put key1 \"overwritten\"\n\n"
+          "  failure requests (get, put, del):\n"
+          "  put key1 \"created\"\n"
+          "  put key2 \"created too\"\n",
+      .flags = {{.name = "interactive", .letter = 'i', .help = "print a prompt for each section"}},
+      .run = Txn};
+}
+
+}  // namespace kv::kvctl

@@ -1,0 +1,366 @@
+// The commands auth, user and role.
+#include <fmt/format.h>
+
+#include <iostream>
+
+#include "absl/strings/ascii.h"
+#include "client/auth_methods.h"
+#include "client/kvctl/cli/password.h"
+#include "client/kvctl/cli/requests.h"
+#include "client/kvctl/cli/session.h"
+#include "client/kvctl/commands/commands.h"
+#include "proto/etcd/errors.h"
+
+namespace kv::kvctl {
+namespace {
+
+constexpr std::string_view kUsersGroup = "Users";
+
+// Sends a request that changes users or roles. `text` is the line of the simple format.
+template <typename Method>
+Outcome ChangeUsers(const Arguments& arguments, const Method& method,
+                    const typename Method::Request& request, const std::string& text) {
+  bool has_password = false;
+  if constexpr (requires { request.password(); }) has_password = !request.password().empty();
+  return CallAndShow(Session::Open(arguments, has_password), method, request,
+                     [&](const auto& response) {
+                       return Change{.response = response, .text = text + "\n", .has_fields = true};
+                     });
+}
+
+Outcome EnableAuth(const Arguments& arguments) {
+  ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
+  auto enabled = session.Call(client::kAuthEnable, {});
+  if (Message(enabled.status) == api::Error::kRootRoleNotExist.text) {
+    pb::AuthRoleAddRequest role;
+    role.set_name("root");
+    const auto added = session.Call(client::kRoleAdd, role);
+    if (!added.ok()) return Fail(added);
+    pb::AuthUserGrantRoleRequest grant;
+    grant.set_user("root");
+    grant.set_role("root");
+    const auto granted = session.Call(client::kUserGrantRole, grant);
+    if (!granted.ok()) return Fail(granted);
+    enabled = session.Call(client::kAuthEnable, {});
+  }
+  if (!enabled.ok()) return Fail(enabled);
+  PrintResult(arguments, "Authentication Enabled\n", {{"enabled", true}});
+  return kOk;
+}
+
+Outcome DisableAuth(const Arguments& arguments) {
+  ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
+  const auto disabled = session.Call(client::kAuthDisable, {});
+  if (!disabled.ok()) return Fail(disabled);
+  PrintResult(arguments, "Authentication Disabled\n", {{"enabled", false}});
+  return kOk;
+}
+
+Outcome ShowAuthStatus(const Arguments& arguments) {
+  return CallAndShow(Session::Open(arguments), client::kAuthStatus, {}, [](const auto& response) {
+    return Change{.response = response,
+                  .text = fmt::format("Authentication Status: {}\nAuthRevision: {}\n",
+                                      response.enabled(), response.authrevision())};
+  });
+}
+
+absl::StatusOr<std::string> ReadNewPassword(const Arguments& arguments) {
+  if (!arguments.Bool("interactive")) {
+    std::string line;
+    std::getline(std::cin, line);
+    line = WithoutLineEnd(std::move(line));
+    if (line.empty()) return Refused("standard input contains no password");
+    return line;
+  }
+  const std::string& name = arguments.rest[0];
+  const std::optional<std::string> password = AskPassword(fmt::format("Password of {}: ", name));
+  if (!password) {
+    return Refused(
+        "cannot prompt for the password without a terminal; use --interactive=false to read it "
+        "from standard input");
+  }
+  if (password->empty()) return Refused("the password is empty");
+  if (password != AskPassword(fmt::format("Type password of {} again for confirmation: ", name))) {
+    return Refused("the two passwords are different");
+  }
+  return *password;
+}
+
+Outcome CreateUser(const Arguments& arguments) {
+  DisableCoreFiles();
+  const std::string& word = arguments.rest[0];
+  pb::AuthUserAddRequest request;
+  request.set_name(word);
+  if (arguments.Bool("no-password")) {
+    request.mutable_options()->set_no_password(true);
+  } else if (!arguments.String("new-user-password").empty()) {
+    request.set_password(arguments.String("new-user-password"));
+  } else if (word.starts_with("system:serviceaccount:")) {
+    // Read as name:password, this would create the user "system" with a password that is no secret.
+    return Refused("a ServiceAccount has no password; add --no-password");
+  } else if (const size_t colon = word.find(':'); colon != std::string::npos) {
+    if (colon == 0) return Refused("the user name is empty");
+    request.set_name(word.substr(0, colon));
+    request.set_password(word.substr(colon + 1));
+  } else {
+    ASSIGN_OR_RETURN(const std::string password, ReadNewPassword(arguments));
+    request.set_password(password);
+  }
+  return ChangeUsers(arguments, client::kUserAdd, request, "User " + request.name() + " created");
+}
+
+Outcome DeleteUser(const Arguments& arguments) {
+  pb::AuthUserDeleteRequest request;
+  request.set_name(arguments.rest[0]);
+  return ChangeUsers(arguments, client::kUserDelete, request,
+                     "User " + request.name() + " deleted");
+}
+
+Outcome ChangePassword(const Arguments& arguments) {
+  DisableCoreFiles();
+  ASSIGN_OR_RETURN(const std::string password, ReadNewPassword(arguments));
+  pb::AuthUserChangePasswordRequest request;
+  request.set_name(arguments.rest[0]);
+  request.set_password(password);
+  return ChangeUsers(arguments, client::kUserChangePassword, request, "Password updated");
+}
+
+Outcome ShowRole(const absl::StatusOr<Session>& session, const std::string& name) {
+  pb::AuthRoleGetRequest request;
+  request.set_role(name);
+  return CallAndShow(session, client::kRoleGet, request, [&](const auto& response) {
+    return NamedRole{.name = name, .response = response};
+  });
+}
+
+Outcome GetUser(const Arguments& arguments) {
+  ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
+  pb::AuthUserGetRequest request;
+  request.set_name(arguments.rest[0]);
+  const std::string title = "User: " + request.name() + "\n";
+  if (!arguments.Bool("detail")) {
+    return CallAndShow(session, client::kUserGet, request, [&](const auto& response) {
+      std::string text = title + "Roles:";
+      for (const std::string& role : response.roles()) text += " " + role;
+      return Change{.response = response, .text = text + "\n"};
+    });
+  }
+  const auto user = session.Call(client::kUserGet, request);
+  if (!user.ok()) return Fail(user);
+  Print(title);
+  for (const std::string& role : user.response.roles()) {
+    Print("\n");
+    ASSIGN_OR_RETURN(const int code, ShowRole(session, role));
+    if (code != kOk) return code;
+  }
+  return kOk;
+}
+
+Outcome ListUsers(const Arguments& arguments) {
+  return CallAndShow(Session::Open(arguments), client::kUserList, {}, [](const auto& response) {
+    std::string text;
+    for (const std::string& user : response.users()) text += user + "\n";
+    return Change{.response = response, .text = text};
+  });
+}
+
+Outcome GrantRole(const Arguments& arguments) {
+  pb::AuthUserGrantRoleRequest request;
+  request.set_user(arguments.rest[0]);
+  request.set_role(arguments.rest[1]);
+  return ChangeUsers(arguments, client::kUserGrantRole, request,
+                     "Role " + request.role() + " is granted to user " + request.user());
+}
+
+Outcome RevokeRole(const Arguments& arguments) {
+  pb::AuthUserRevokeRoleRequest request;
+  request.set_name(arguments.rest[0]);
+  request.set_role(arguments.rest[1]);
+  return ChangeUsers(arguments, client::kUserRevokeRole, request,
+                     "Role " + request.role() + " is revoked from user " + request.name());
+}
+
+Outcome CreateRole(const Arguments& arguments) {
+  pb::AuthRoleAddRequest request;
+  request.set_name(arguments.rest[0]);
+  return ChangeUsers(arguments, client::kRoleAdd, request, "Role " + request.name() + " created");
+}
+
+Outcome DeleteRole(const Arguments& arguments) {
+  pb::AuthRoleDeleteRequest request;
+  request.set_role(arguments.rest[0]);
+  return ChangeUsers(arguments, client::kRoleDelete, request,
+                     "Role " + request.role() + " deleted");
+}
+
+Outcome GetRole(const Arguments& arguments) {
+  return ShowRole(Session::Open(arguments), arguments.rest[0]);
+}
+
+Outcome ListRoles(const Arguments& arguments) {
+  return CallAndShow(Session::Open(arguments), client::kRoleList, {});
+}
+
+// The keys of a permission. `at` is the position of the key among the arguments.
+absl::StatusOr<authpb::Permission> PermittedKeys(const Arguments& arguments, size_t at) {
+  const bool prefix = arguments.Bool("prefix");
+  const bool from_key = arguments.Bool("from-key");
+  const bool has_end = arguments.rest.size() > at + 1;
+  if (prefix + from_key + has_end > 1) {
+    return Refused("use only one of --prefix, --from-key and a range end");
+  }
+  auto keys = KeysBelow<authpb::Permission>(arguments.rest[at]);
+  if (from_key) {
+    keys.set_range_end(std::string(1, '\0'));
+  } else if (!prefix) {
+    keys.set_range_end(has_end ? arguments.rest[at + 1] : "");
+  }
+  return keys;
+}
+
+Outcome GrantPermission(const Arguments& arguments) {
+  authpb::Permission::Type type{};
+  if (!authpb::Permission::Type_Parse(absl::AsciiStrToUpper(arguments.rest[1]), &type)) {
+    return Refused(fmt::format("invalid permission type {}; use read, write or readwrite",
+                               GoQuoted(arguments.rest[1])));
+  }
+  ASSIGN_OR_RETURN(const authpb::Permission keys, PermittedKeys(arguments, 2));
+  pb::AuthRoleGrantPermissionRequest request;
+  request.set_name(arguments.rest[0]);
+  *request.mutable_perm() = keys;
+  request.mutable_perm()->set_permtype(type);
+  return ChangeUsers(arguments, client::kRoleGrantPermission, request,
+                     "Role " + request.name() + " updated");
+}
+
+Outcome RevokePermission(const Arguments& arguments) {
+  ASSIGN_OR_RETURN(const authpb::Permission keys, PermittedKeys(arguments, 1));
+  pb::AuthRoleRevokePermissionRequest request;
+  request.set_role(arguments.rest[0]);
+  request.set_key(keys.key());
+  request.set_range_end(keys.range_end());
+  return ChangeUsers(
+      arguments, client::kRoleRevokePermission, request,
+      fmt::format("Permission of {} {} is revoked from role {}",
+                  keys.range_end().empty() ? "key" : "range",
+                  KeyRangeText(arguments.rest[1], keys.range_end()), request.role()));
+}
+
+// Calls `run` only with `required` arguments and at most `optional` more.
+std::function<Outcome(const Arguments&)> WithArguments(Outcome (*run)(const Arguments&),
+                                                       size_t required, size_t optional = 0) {
+  return [=](const Arguments& arguments) -> Outcome {
+    const size_t given = arguments.rest.size();
+    if (given >= required && given <= required + optional) return run(arguments);
+    return Refused(fmt::format("{} expects {}", arguments.path,
+                               required == 0 ? "no arguments" : arguments.command->arguments));
+  };
+}
+
+Command AuthCommand() {
+  return {.name = "auth",
+          .group = kUsersGroup,
+          .summary = "Enables or disables authentication",
+          .children = {{.name = "enable",
+                        .summary = "Makes all clients log in",
+                        .text = "The user root must exist. This command gives it the role root.\n\n"
+                                "Example:\n"
+                                "  kvctl user add root\n"
+                                "  kvctl auth enable",
+                        .run = WithArguments(EnableAuth, 0)},
+                       {.name = "disable",
+                        .summary = "Gives all clients all permissions; keeps users and roles",
+                        .run = WithArguments(DisableAuth, 0)},
+                       {.name = "status",
+                        .summary = "Shows whether authentication is enabled",
+                        .run = WithArguments(ShowAuthStatus, 0)}}};
+}
+
+Command UserCommand() {
+  const Flag interactive{.name = "interactive",
+                         .fallback = "true",
+                         .help = "prompt for the password; false: read it from standard input"};
+  return {.name = "user",
+          .group = kUsersGroup,
+          .summary = "Manages users and their roles",
+          .children = {
+              {.name = "add",
+               .summary = "Creates a user",
+               .arguments = "<name[:password]>",
+               .text = "A new user has no permissions until it gets a role.\n\n"
+                       "Examples:\n"
+                       "  kvctl user add ann\n"
+                       "  kvctl user add ann --interactive=false < password.txt",
+               .flags = {interactive,
+                         {.name = "new-user-password",
+                          .type = FlagType::kString,
+                          .help = "password of the new user"},
+                         {.name = "no-password",
+                          .help = "the user logs in with a certificate or a ServiceAccount"}},
+               .run = WithArguments(CreateUser, 1)},
+              {.name = "delete",
+               .summary = "Deletes a user",
+               .arguments = "<name>",
+               .run = WithArguments(DeleteUser, 1)},
+              {.name = "get",
+               .summary = "Shows the roles of a user",
+               .arguments = "<name>",
+               .flags = {{.name = "detail", .help = "also show the permissions of the roles"}},
+               .run = WithArguments(GetUser, 1)},
+              {.name = "list", .summary = "Lists all users", .run = WithArguments(ListUsers, 0)},
+              {.name = "passwd",
+               .summary = "Changes the password of a user",
+               .arguments = "<name>",
+               .flags = {interactive},
+               .run = WithArguments(ChangePassword, 1)},
+              {.name = "grant-role",
+               .summary = "Grants a role to a user",
+               .arguments = "<user> <role>",
+               .run = WithArguments(GrantRole, 2)},
+              {.name = "revoke-role",
+               .summary = "Revokes a role from a user",
+               .arguments = "<user> <role>",
+               .run = WithArguments(RevokeRole, 2)}}};
+}
+
+Command RoleCommand() {
+  const std::vector<Flag> range = {
+      {.name = "prefix", .help = "all keys that begin with the key"},
+      {.name = "from-key", .help = "all keys that are equal to or greater than the key"}};
+  return {.name = "role",
+          .group = kUsersGroup,
+          .summary = "Manages roles and their permissions",
+          .children = {
+              {.name = "add",
+               .summary = "Creates a role",
+               .arguments = "<role>",
+               .run = WithArguments(CreateRole, 1)},
+              {.name = "delete",
+               .summary = "Deletes a role and revokes it from all users",
+               .arguments = "<role>",
+               .run = WithArguments(DeleteRole, 1)},
+              {.name = "get",
+               .summary = "Shows the permissions of a role",
+               .arguments = "<role>",
+               .run = WithArguments(GetRole, 1)},
+              {.name = "list", .summary = "Lists all roles", .run = WithArguments(ListRoles, 0)},
+              {.name = "grant-permission",
+               .summary = "Lets a role read or write a key or a range of keys",
+               .arguments = "<role> <read|write|readwrite> <key> [range_end]",
+               .text = "Example:\n"
+                       "  kvctl role grant-permission shop readwrite /shop/ --prefix",
+               .flags = range,
+               .run = WithArguments(GrantPermission, 3, 1)},
+              {.name = "revoke-permission",
+               .summary = "Revokes a permission from a role",
+               .arguments = "<role> <key> [range_end]",
+               .text = "The key or range must be exactly the one that was granted.",
+               .flags = range,
+               .run = WithArguments(RevokePermission, 2, 1)}}};
+}
+
+}  // namespace
+
+std::vector<Command> UserCommands() { return {AuthCommand(), UserCommand(), RoleCommand()}; }
+
+}  // namespace kv::kvctl

@@ -1,0 +1,158 @@
+#include <fmt/format.h>
+
+#include "base/secret_key.h"
+#include "base/version.h"
+#include "client/kvctl/cli/completion.h"
+#include "client/kvctl/cli/contexts.h"
+#include "client/kvctl/cli/session.h"
+#include "client/kvctl/commands/commands.h"
+
+namespace kv::kvctl {
+namespace {
+
+Outcome PrintVersion(const Arguments& arguments) {
+  PrintResult(
+      arguments,
+      fmt::format("kvctl version: {}\nAPI version: {}\ncommit: {}\narchitecture: {}\n",
+                  api::kKvdVersion, api::kApiMinorVersion, api::kCommit, api::kArchitecture),
+      {{"version", std::string(api::kKvdVersion)},
+       {"api_version", std::string(api::kApiMinorVersion)},
+       {"commit", std::string(api::kCommit)},
+       {"architecture", std::string(api::kArchitecture)}});
+  return kOk;
+}
+
+Outcome PrintPeerKey(const Arguments& arguments) {
+  const std::string key = NewSecretKey();
+  PrintResult(arguments, key, {{"key", std::string(Trim(key))}});
+  return kOk;
+}
+
+Outcome PrintOptions(const Arguments&) {
+  Print(
+      "All commands accept these flags. They can also be set as environment variables\n"
+      "KVCTL_<NAME>, for example KVCTL_ENDPOINTS or KVCTL_WRITE_OUT. A flag overrides its\n"
+      "variable, and both override the context (`kvctl context --help`).\n"
+      "kvctl also reads ETCDCTL_<NAME>. Those for endpoints, TLS and the login count\n"
+      "only without KVCTL_ENDPOINTS and --context.\n" +
+      FlagTable(GlobalFlags()));
+  return kOk;
+}
+
+Outcome PrintCompletion(const Arguments& arguments) {
+  if (arguments.rest.size() != 1) {
+    return Fail(kError, fmt::format("accepts 1 arg(s), received {}; use bash, zsh or fish",
+                                    arguments.rest.size()));
+  }
+  std::string_view script = CompletionScript(arguments.rest[0]);
+  if (script.empty()) {
+    return Fail(kError, fmt::format("invalid argument \"{}\" for \"kvctl completion\"; use "
+                                    "bash, zsh or fish",
+                                    arguments.rest[0]));
+  }
+  Print(std::string(script));
+  return kOk;
+}
+
+Outcome ShowHelp(const Arguments& arguments) {
+  absl::StatusOr<Arguments> named = Parse(Root(), GlobalFlags(), arguments.rest);
+  if (!named.ok()) {
+    return Fail(kError, Text(named.status()));
+  }
+  Print(Help(*named));
+  return kOk;
+}
+
+}  // namespace
+
+std::vector<Command> UtilityCommands() {
+  constexpr std::string_view kGroup = "Other";
+  return {
+      {.name = "completion",
+       .group = kGroup,
+       .summary = "Prints a completion script for bash, zsh or fish",
+       .arguments = "<shell>",
+       .text = "Examples:\n"
+               "  source <(kvctl completion bash)\n"
+               "  kvctl completion bash > /etc/bash_completion.d/kvctl\n"
+               "  kvctl completion zsh > \"${fpath[1]}/_kvctl\"\n"
+               "  kvctl completion fish > ~/.config/fish/completions/kvctl.fish",
+       .run = PrintCompletion,
+       .offline = true},
+      {.name = "help",
+       .group = kGroup,
+       .summary = "Shows help for a command",
+       .arguments = "[command]",
+       .run = ShowHelp,
+       .offline = true},
+      {.name = "options",
+       .group = kGroup,
+       .summary = "Lists the flags that all commands accept",
+       .run = PrintOptions,
+       .offline = true},
+      {.name = "peer-key",
+       .group = kGroup,
+       .summary = "Prints a new random key for kvd's --peer-secret-file",
+       .text =
+           "All members of a cluster need the same key. Anybody who has it can act as a member.\n\n"
+           "To change the key, put the new one in the first line of the file on every member, and "
+           "keep\n"
+           "the old one in the second line. When all members have logged the new key, delete the "
+           "old\n"
+           "one. No member needs a restart.\n\n"
+           "Example:\n"
+           "  (umask 077; kvctl peer-key > peer.secret)",
+       .run = PrintPeerKey,
+       .offline = true},
+      {.name = "version",
+       .group = kGroup,
+       .summary = "Prints the version, commit and architecture, as --version does",
+       .run = PrintVersion,
+       .offline = true},
+  };
+}
+
+const Command& Root() {
+  static const Command root = [] {
+    Command made{.name = "kvctl",
+                 .summary = "Command-line client for kvd and other servers with the etcd v3 API."};
+    for (const std::vector<Command>& commands : std::vector<std::vector<Command>>{
+             KvCommands(),
+             {TxnCommand(), WatchCommand(), LeaseCommand()},
+             LockCommands(),
+             {FindCommand(), HistoryCommand(), RevertCommand(), ImportCommand(), ExportCommand()},
+             BrowseCommands(),
+             {StatusCommand(), TopCommand(), ContextCommand(), EndpointCommand(), MemberCommand()},
+             {BackupCommand(), SnapshotCommand()},
+             RecoveryCommands(),
+             MaintenanceCommands(),
+             {CheckCommand(), CompareCommand(), MirrorCommand()},
+             UserCommands(),
+             UtilityCommands()}) {
+      made.children.insert(made.children.end(), commands.begin(), commands.end());
+    }
+    return made;
+  }();
+  return root;
+}
+
+absl::Status AddKvctlVariables(Arguments& arguments,
+                               absl::FunctionRef<void(std::string_view)> warn) {
+  std::vector<std::string> warnings;
+  Variables environment = ProcessVariables();
+  environment.erase("ETCDCTL_API");
+  for (const Flag& flag : GlobalFlags()) {
+    // ChooseCluster decides about the connection. etcdctl has no contexts and asks no questions.
+    if (IsConnectionFlag(flag.name) || flag.name == "context" || flag.name == "yes") {
+      environment.erase(VariableOf("ETCDCTL", flag.name));
+    }
+  }
+  absl::Status status;
+  for (const std::string_view prefix : {"ETCDCTL", "KVCTL"}) {  // The later one wins.
+    status.Update(AddEnvironment(Root(), GlobalFlags(), environment, prefix, arguments, warnings));
+  }
+  for (const std::string& warning : warnings) warn(warning);
+  return status;
+}
+
+}  // namespace kv::kvctl

@@ -1,0 +1,191 @@
+#include <fmt/format.h>
+#include <fmt/ranges.h>
+
+#include <cstdio>
+#include <cstdlib>
+#include <iostream>
+#include <list>
+#include <mutex>
+#include <thread>
+
+#include "client/kvctl/cli/program.h"
+#include "client/kvctl/cli/requests.h"
+#include "client/kvctl/cli/session.h"
+#include "client/kvctl/cli/txn_syntax.h"
+#include "client/kvctl/commands/commands.h"
+#include "client/watcher.h"
+
+namespace kv::kvctl {
+namespace {
+
+// The keys to watch, and the program to run for each event.
+struct WatchOrder {
+  pb::WatchCreateRequest request;
+  std::vector<std::string> program;  // Empty: none.
+};
+
+absl::StatusOr<WatchOrder> OrderFrom(Arguments arguments) {
+  const bool own =
+      !EnvironmentVariable("KVCTL_WATCH_KEY", EnvironmentVariable("KVCTL_WATCH_RANGE_END")).empty();
+  const std::string prefix = own ? "KVCTL" : "ETCDCTL";
+  const std::string key = EnvironmentVariable((prefix + "_WATCH_KEY").c_str());
+  const std::string range_end = EnvironmentVariable((prefix + "_WATCH_RANGE_END").c_str());
+  if (key.empty() && !range_end.empty()) {
+    return Refused(fmt::format("{0}_WATCH_KEY is empty but got {0}_WATCH_RANGE_END={1}", prefix,
+                               GoQuoted(range_end)));
+  }
+  WatchOrder order;
+  std::vector<std::string>& rest = arguments.rest;
+  const size_t keys = arguments.separator.value_or(rest.size());
+  order.program.assign(rest.begin() + static_cast<std::ptrdiff_t>(keys), rest.end());
+  rest.resize(keys);
+  if (arguments.separator && order.program.empty()) {
+    return Refused("bad number of arguments (found separator --, but no commands)");
+  }
+  if (!key.empty()) {
+    if (!rest.empty()) {
+      return Refused("bad number of arguments (found conflicting environment key)");
+    }
+    rest = {key};
+    if (!range_end.empty()) rest.push_back(range_end);
+  }
+  ASSIGN_OR_RETURN(order.request, WatchRequestFrom(arguments));
+  return order;
+}
+
+// The environment variables that etcdctl sets for the program.
+std::vector<std::string> VariablesOf(const mvccpb::Event& event, int64_t revision) {
+  return {fmt::format("ETCD_WATCH_REVISION={}", revision),
+          "ETCD_WATCH_EVENT_TYPE=" + GoQuoted(mvccpb::Event::EventType_Name(event.type())),
+          "ETCD_WATCH_KEY=" + GoQuoted(event.kv().key()),
+          "ETCD_WATCH_VALUE=" + GoQuoted(event.kv().value())};
+}
+
+// The output that several watches share.
+struct WatchOutput {
+  const Session& session;
+  std::mutex mutex;  // Held while a response is printed.
+};
+
+void PrintLine(const std::string& line) {
+  FlushOutput().IgnoreError();
+  std::fputs((line + "\n").c_str(), stderr);
+}
+
+// Prints a response and runs the program for each event. Returns false if the program fails.
+bool PrintResponse(const pb::WatchResponse& news, const WatchOrder& order, const absl::Status& why,
+                   WatchOutput& output) {
+  const std::lock_guard lock(output.mutex);
+  const int64_t revision = news.header().revision();
+  if (news.canceled()) {
+    PrintLine(fmt::format("watch was canceled ({})", Text(why)));
+  } else if (news.events().empty()) {
+    Print(fmt::format("progress notify: {}\n", revision));
+  }
+  Print(*Show(news, output.session.style()));
+  FlushOutput().IgnoreError();  // A script may wait for this output.
+  if (order.program.empty()) return true;
+  for (const mvccpb::Event& event : news.events()) {
+    const std::string failure = RunProgram(order.program, VariablesOf(event, revision)).failure;
+    if (failure.empty()) continue;
+    PrintLine(fmt::format("command [{}] error ({})", fmt::join(order.program, " "), failure));
+    return false;
+  }
+  return true;
+}
+
+bool PrintEvents(client::Watcher& watcher, const WatchOrder& order, WatchOutput& output) {
+  watcher.OnOutage(output.session.OutageWarning());
+  while (const auto news = watcher.Next()) {
+    if (!PrintResponse(*news, order, watcher.status(), output)) return false;
+  }
+  return true;
+}
+
+// One of the watches that `watch -i` reads from standard input.
+struct RunningWatch {
+  RunningWatch(client::Client* client, WatchOrder entered, WatchOutput* output)
+      : order(std::move(entered)), watcher(client, order.request), thread([this, output] {
+          if (PrintEvents(watcher, order, *output)) return;
+          FlushOutput().IgnoreError();
+          std::_Exit(kError);  // The main thread is blocked on standard input.
+        }) {}
+  ~RunningWatch() {
+    watcher.Cancel();
+    thread.join();
+  }
+
+  const WatchOrder order;
+  client::Watcher watcher;
+  std::thread thread;
+};
+
+Outcome WatchLines(client::Client* client, WatchOutput* output) {
+  static const Command commands = {
+      .name = "", .children = {{.name = "watch", .flags = WatchFlags()}, {.name = "progress"}}};
+  std::list<RunningWatch> watches;
+  std::string line;
+  while (std::getline(std::cin, line) && !std::cin.eof()) {
+    ASSIGN_OR_RETURN(std::vector<std::string> words, SplitWords(line));
+    if (words.empty() || (words[0] != "watch" && words[0] != "progress")) {
+      PrintLine(fmt::format("Invalid command: {} (watch and progress supported)", line));
+      continue;
+    }
+    if (words[0] == "progress") {
+      for (RunningWatch& each : watches) each.watcher.AskProgress();
+      continue;
+    }
+    ASSIGN_OR_RETURN(Arguments arguments, Parse(commands, {}, words));
+    ASSIGN_OR_RETURN(WatchOrder order, OrderFrom(std::move(arguments)));
+    watches.emplace_back(client, std::move(order), output);
+  }
+  return Fail(kInvalidInput, "error reading watch request line: EOF");
+}
+
+Outcome RunWatch(const Arguments& arguments) {
+  ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
+  RETURN_IF_ERROR(session.CanShow(pb::WatchResponse()));
+  WatchOutput output{.session = session, .mutex = {}};
+  const bool lines = arguments.Bool("interactive");
+  ASSIGN_OR_RETURN(WatchOrder order,
+                   lines ? absl::StatusOr<WatchOrder>(WatchOrder()) : OrderFrom(arguments));
+
+  // A watcher retries forever, so check first that the cluster can be reached.
+  const std::unique_ptr<client::Client> client = session.Connect();
+  auto found = client->CallAndWait(client::kStatus, pb::StatusRequest(), session.call_options());
+  if (!found.ok()) return Fail(found);
+  if (lines) return WatchLines(client.get(), &output);
+  client::Watcher watcher(client.get(), order.request);
+  if (!PrintEvents(watcher, order, output)) return kError;
+  return Fail(kNotHealthy, "watch is canceled by the server");
+}
+
+}  // namespace
+
+Command WatchCommand() {
+  std::vector<Flag> flags = WatchFlags();
+  flags.push_back(
+      {.name = "interactive", .letter = 'i', .help = "read watch commands from standard input"});
+  return {
+      .name = "watch",
+      .group = "Keys and values",
+      .summary = "Prints changes of a key or a range of keys as they happen",
+      .arguments = "[key] [range_end] [-- program arguments...]",
+      .text =
+          "Runs until it is interrupted. If an endpoint fails, the watch continues at another one "
+          "without losing\nor repeating events. While no member can serve it, it warns once and "
+          "keeps trying.\n\n"
+          "With a program, runs it for each event. Its environment contains ETCD_WATCH_REVISION,"
+          "\nETCD_WATCH_EVENT_TYPE, ETCD_WATCH_KEY and ETCD_WATCH_VALUE. With -i, reads lines "
+          "`watch ...` and\n`progress` from standard input. The environment variables "
+          "KVCTL_WATCH_KEY and KVCTL_WATCH_RANGE_END\nreplace the arguments.\n\n"
+          "Examples:\n"
+          "  kvctl watch greeting\n"
+          "  kvctl watch /debian/ --prefix --rev 1000 -w json\n"
+          "  kvctl watch config -- sh -c 'echo changed at $ETCD_WATCH_REVISION'",
+      .flags = std::move(flags),
+      .run = RunWatch,
+      .variables = {"WATCH_KEY", "WATCH_RANGE_END"}};
+}
+
+}  // namespace kv::kvctl

@@ -1,0 +1,250 @@
+// The commands `kvctl backup key|list|verify|restore|export`. They need no running cluster.
+#include <fmt/format.h>
+#include <fmt/ranges.h>
+#include <sys/stat.h>
+
+#include "absl/time/clock.h"
+#include "client/kvctl/cli/requests.h"
+#include "client/kvctl/cli/session.h"
+#include "client/kvctl/commands/commands.h"
+#include "client/kvctl/offline/owner_env.h"
+#include "client/kvctl/offline/replay_job.h"
+#include "client/kvctl/offline/restoring.h"
+#include "client/kvctl/output/json_lines.h"
+#include "server/backup/restore.h"
+
+namespace kv::kvctl {
+namespace {
+
+using archive::Planner;
+
+Outcome ExitWith(const absl::Status& status) { return Fail(kError, Message(status)); }
+
+Outcome VerifyArchive(ReplayJob& job) {
+  job.options.verify = true;
+  const bool newest = !job.options.target.time && !job.options.target.revision;
+  Outcome outcome = WithScratchState(job, [&job, newest](backup::Replay& replay) {
+    const KvMachine& state = replay.machine();
+    PrintResult(
+        job.arguments,
+        fmt::format("Verified: {} keys, {} leases and {} users at {}.\nThe digest matches the "
+                    "cluster's. The hash of keys, leases and users matches at revision {}.\n",
+                    state.head().keys, state.lease_count(), state.users()->users.size(),
+                    PointText(replay.plan().end), replay.hashed_revision()),
+        {{"keys", state.head().keys},
+         {"leases", state.lease_count()},
+         {"users", state.users()->users.size()},
+         {"revision", replay.plan().end.revision},
+         {"time", archive::TimeText(replay.plan().end.time)}});
+    if (!newest) return kOk;
+    umask(S_IRWXO);  // The members may have access to the backup only through its group.
+    if (const absl::Status recorded = replay.RecordVerification(absl::Now()); !recorded.ok()) {
+      Warn("the cluster will not know of this verification: " + Text(recorded));
+    }
+    return kOk;
+  });
+  if (newest && !job.planner.damage().empty()) {
+    fmt::print(stderr,
+               "Next: move a damaged object out of the backup. A running cluster then makes a new "
+               "base, by default within ten minutes.\n");
+  }
+  return outcome;
+}
+
+Outcome ExportArchive(ReplayJob& job) {
+  const std::string& prefix = job.arguments.String("prefix");
+  const KeyRange range = KeyRange::FromRequest(prefix, PrefixEnd(prefix));
+  return WithScratchState(job, [&range](backup::Replay& replay) -> Outcome {
+    const View view = replay.machine().Latest();
+    Walk walk = view.NewWalk(range, Direction::kAscending);
+    int64_t keys = 0;
+    for (; walk.Next() && walk.ReadValue(); ++keys) {
+      mvccpb::KeyValue pair;
+      FillKeyValue(walk.key(), walk.record(), pair);
+      Print(FormatLine(pair));
+      if (std::ferror(stdout) != 0) return kInputOutput;  // main() reports the error.
+      if (Interrupted()) return Fail(kInterrupted, "interrupted; the export is incomplete");
+    }
+    if (!walk.status().ok()) return ExitWith(walk.status());
+    if (FlushOutput().ok()) fmt::print(stderr, "Exported {} keys.\n", keys);
+    return kOk;
+  });
+}
+
+Outcome RestoreArchive(ReplayJob& job) {
+  const auto restore = [&job](const std::string& data_dir,
+                              RestoreOrder& order) -> absl::StatusOr<Backup> {
+    if (const absl::Status read = backup::BeginAboveClusters(job.store, order); !read.ok()) {
+      if (!job.arguments.Given("bump-revision")) {
+        return Refused(
+            Text(read) +
+            ". To restore anyway, set --bump-revision above the revisions of that cluster");
+      }
+      Warn(Text(read));
+    }
+    return PrepareRestore(OwnerEnv(), backup::ReadArchive(job.planner, job.options), data_dir,
+                          order, job.arguments.String("initial-cluster"));
+  };
+  return RunRestore(job.arguments, RestoreSource::kArchive, restore);
+}
+
+// Adds a row for each chain of the archive.
+absl::Status AddChains(const archive::Archive& archive, std::vector<Row>& rows) {
+  ASSIGN_OR_RETURN(Planner planner, Planner::Open(archive));
+  ASSIGN_OR_RETURN(const archive::Inventory inventory, planner.Inspect(UINT64_MAX));
+  for (const std::string& ignored : planner.ignored()) Warn(ignored);
+  for (const std::string& damage : inventory.damage) Warn(damage);
+  if (const absl::Status complete = planner.CheckComplete(); !complete.ok()) Warn(Text(complete));
+  const archive::ArchiveHead head = planner.head().value_or(archive::ArchiveHead());
+  std::vector<archive::Chain> chains = planner.Chains();
+  if (!planner.has_key() && !chains.empty()) {
+    Warn(fmt::format(
+        "the backup of {:x} is listed by names and sizes only; add its --key-file to check it",
+        archive.cluster_id()));
+    // Only the cluster could tell that a base lacks files.
+    archive::Chain& last = chains.back();
+    if (head.HasHole() && last.begin.index < head.first.index && head.first.index <= last.end.index)
+      last.begin = head.first;
+  }
+  if (head.promised != 0 && !chains.empty() && chains.back().begin.index > head.promised) {
+    Warn(fmt::format("the backup of {:x} has a hole before {}", archive.cluster_id(),
+                     PointText(chains.back().begin)));
+  }
+  for (const archive::Chain& chain : chains) {
+    const absl::Time verified = LastVerified(chain, inventory.verifications);
+    rows.push_back({fmt::format("{:x}", archive.cluster_id()), archive::TimeText(chain.begin.time),
+                    archive::TimeText(chain.end.time), std::to_string(chain.begin.revision),
+                    std::to_string(chain.end.revision), std::to_string(chain.bases.size()),
+                    verified == absl::UnixEpoch() ? "" : archive::TimeText(verified),
+                    planner.has_key() ? "yes" : "no"});
+  }
+  return absl::OkStatus();
+}
+
+Outcome ListArchives(const Arguments& arguments) {
+  ASSIGN_OR_RETURN(const Session session, Session::OpenOffline(arguments));
+  RETURN_IF_ERROR(session.RequireFormat({Format::kSimple, Format::kJson, Format::kTable}));
+  ASSIGN_OR_RETURN(const auto store, StoreOf(arguments));
+  absl::StatusOr<std::vector<uint64_t>> clusters = archive::ListClusters(*store);
+  if (!clusters.ok()) return ExitWith(clusters.status());
+  ASSIGN_OR_RETURN(const archive::Keyring keys, BackupKeysOf(arguments));
+  archive::DropForgedClusters(*store, keys, Warn, *clusters);
+  std::vector<Row> rows;
+  for (const uint64_t id : *clusters) {
+    const uint64_t first = *std::ranges::find_if(*clusters, std::bind_front(IsSameCluster, id));
+    if (first != id) Warn(archive::DescribeFork({first, id}));
+    const absl::Status added = AddChains({store.get(), id, keys, Warn}, rows);
+    if (!added.ok()) return ExitWith(added);
+  }
+  std::ranges::sort(rows, {}, [](const Row& row) { return row[1]; });
+  std::vector<std::string> objects;
+  for (Row& row : rows) {
+    objects.push_back(
+        fmt::format(R"({{"cluster_id":"{}","from_time":"{}","to_time":"{}","from_revision":{},)"
+                    R"("to_revision":{},"bases":{},"verified":"{}","checked":{}}})",
+                    row[0], row[1], row[2], row[3], row[4], row[5], row[6], row[7] == "yes"));
+    if (row[6].empty()) row[6] = "never";
+  }
+  const Row head = {"cluster id",  "from",  "to",       "from revision",
+                    "to revision", "bases", "verified", "checked"};
+  const Format format = session.style().format;
+  Print(format == Format::kJson    ? fmt::format("[{}]\n", fmt::join(objects, ","))
+        : format == Format::kTable ? Table(head, rows)
+                                   : Columns(head, rows, /*left=*/3));
+  return kOk;
+}
+
+Outcome PrintBackupKey(const Arguments& arguments) {
+  if (!arguments.rest.empty()) return Refused("backup key takes no argument; redirect its output");
+  const std::string key = NewSecretKey();
+  PrintResult(arguments, key, {{"key", std::string(Trim(key))}});
+  return kOk;
+}
+
+Command WithReplay(std::string_view verb, Outcome (*run)(ReplayJob&), Command command) {
+  command.arguments = "<url>";
+  command.flags = WithBackupFlags(std::move(command.flags));
+  command.run = [verb, run](const Arguments& arguments) {
+    return RunReplayJob(verb, run, arguments);
+  };
+  command.offline = true;
+  return command;
+}
+
+std::vector<Command> ReplayCommands() {
+  const Command verify{
+      .name = "verify",
+      .summary = "Restores a continuous backup into a scratch directory and checks it",
+      .text =
+          "Compares the digest and the hash that the cluster has recorded, and reads all "
+          "values. It checks the\nobjects that a restore with the same flags would use. A "
+          "success for the newest state is recorded in the backup.\n\n"
+          "Examples:\n"
+          "  kvctl backup verify s3://bucket/prefix --key-file backup.key",
+      .flags = {ScratchFlag()}};
+  const Command restore{
+      .name = "restore",
+      .summary = "Restores a continuous backup into a new data directory",
+      .text =
+          "Restores the newest state, or that of --to-time or --to-revision. If that is not "
+          "possible, it says\nwhich states can be restored. Restore on one member, leave the "
+          "data directories of the others empty,\nand start all members. --bump-revision is "
+          "added until the revision is far above those of all clusters\nunder the URL.\n\n"
+          "Examples:\n"
+          "  kvctl backup restore s3://bucket/prefix --key-file backup.key --data-dir "
+          "/var/lib/kvd\n"
+          "  kvctl backup restore file:///mnt/backups --data-dir /var/lib/kvd --to-time '10m ago'",
+      .flags = RestoreFlags({})};
+  const Command part{
+      .name = "export",
+      .summary = "Exports keys from a continuous backup as JSON lines",
+      .text =
+          "`kvctl import` reads this format. It overwrites newer values and drops leases, so use\n"
+          "`kvctl revert --from-backup` to bring back deleted keys.\n\n"
+          "Examples:\n"
+          "  kvctl backup export file:///mnt/backups --to-time '10m ago' --prefix /app/ > "
+          "app.jsonl",
+      .flags = {ScratchFlag(),
+                TextFlag("prefix", "export only the keys that begin with this text")}};
+  return {WithReplay("Verifying", VerifyArchive, verify),
+          WithReplay("Restoring", RestoreArchive, restore),
+          WithReplay("Reading", ExportArchive, part), BackupHistoryCommand()};
+}
+
+}  // namespace
+
+Command BackupCommand() {
+  std::vector<Command> children = ReplayCommands();
+  children.push_back(
+      {.name = "key",
+       .summary = "Prints a new random key for kvd's --backup-key-file",
+       .text = "Keep a copy outside the cluster: nobody can restore the backup without the key.\n\n"
+               "Examples:\n"
+               "  (umask 077; set -C; kvctl backup key > backup.key)",
+       .run = PrintBackupKey,
+       .offline = true});
+  children.push_back(
+      {.name = "list",
+       .summary = "Shows from when to when a continuous backup can restore",
+       .arguments = "<url>",
+       .text = "Prints a line for each cluster or timeline, and a further one after each gap. It "
+               "leaves out objects\nthat it finds incomplete or forged. Without the key, it sees "
+               "only names and sizes, and prints \"no\"\nunder CHECKED. Only `kvctl backup verify` "
+               "reads all that a restore needs.\n\n"
+               "Examples:\n"
+               "  kvctl backup list s3://bucket/prefix --key-file backup.key",
+       .flags = {TextFlag("key-file",
+                          "the --backup-key-file of kvd (default: $KVD_BACKUP_KEY_FILE)")},
+       .run = ListArchives,
+       .offline = true});
+  std::ranges::sort(children, {}, &Command::name);
+  return {.name = "backup",
+          .group = "Cluster",
+          .summary = "Lists, verifies and restores continuous backups",
+          .text =
+              "The URL is the --backup-url of kvd; its default is $KVD_BACKUP_URL. Endpoint and "
+              "credentials of S3 come\nfrom the usual AWS_ variables.",
+          .children = children};
+}
+
+}  // namespace kv::kvctl

@@ -1,0 +1,167 @@
+// The command `kvctl backup history`.
+//
+// It replays the log, because an entry does not say which keys it changes: that depends on the
+// state for a transaction, a deleted range and the end of a lease.
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <cstdio>
+#include <functional>
+#include <string>
+#include <vector>
+
+#include "client/kvctl/cli/session.h"
+#include "client/kvctl/commands/commands.h"
+#include "client/kvctl/offline/replay_job.h"
+#include "client/kvctl/output/go_text.h"
+#include "client/kvctl/output/progress_line.h"
+
+namespace kv::kvctl {
+namespace {
+
+class BackupHistory {
+ public:
+  BackupHistory(ReplayJob& job, const archive::Target& from)
+      : job_(job), prefix_(job.arguments.String("prefix")), from_(from), to_(job.options.target) {}
+
+  Outcome Run() {
+    const std::vector<archive::Chain> chains = job_.planner.Chains();
+    const absl::Status complete = job_.planner.CheckComplete();
+    if (chains.empty()) return AsGeneralError(complete);
+    for (size_t i = 0; i < chains.size(); ++i) {
+      if (i > 0 && IsWanted(chains[i - 1].end, chains[i].begin)) {
+        ReportOmission(fmt::format("the backup has a gap between {} and {}",
+                                   PointText(chains[i - 1].end), PointText(chains[i].begin)));
+      }
+      const absl::Status listed = List(chains[i]);
+      if (!FlushOutput().ok()) return kInputOutput;  // main() reports the error.
+      RETURN_IF_ERROR(AsGeneralError(listed));
+    }
+    if (!complete.ok() && IsWanted(chains.back().end, {0, INT64_MAX, absl::InfiniteFuture()})) {
+      ReportOmission(Text(complete));
+    }
+    ProgressLine::Clear();
+    fmt::print(stderr, "Listed {} change{}. The backup begins after {} and ends at {}.\n", changes_,
+               changes_ == 1 ? "" : "s", PointText(chains.front().begin),
+               PointText(chains.back().end));
+    return complete_ ? kOk : Fail(kError, "the list is incomplete; see the warnings above");
+  }
+
+ private:
+  // Whether the flags may select a change after `start` and up to `end`.
+  bool IsWanted(const archive::Point& start, const archive::Point& end) const {
+    return start.revision < std::min(end.revision, to_.revision.value_or(INT64_MAX)) &&
+           end.revision >= from_.revision.value_or(0) &&
+           start.time <= to_.time.value_or(absl::InfiniteFuture()) &&
+           end.time >= from_.time.value_or(absl::InfinitePast());
+  }
+
+  // Begins at the last base before the wanted changes. If an object is unreadable, for example
+  // because its key is gone, it continues at the next base.
+  absl::Status List(archive::Chain chain) {
+    const auto is_wanted = [this](const archive::Segment& one) {
+      return IsWanted(one.from, one.to);
+    };
+    std::vector<archive::Segment>& segments = chain.segments;
+    while (!segments.empty() && !is_wanted(segments.back())) segments.pop_back();
+    if (segments.empty()) return absl::OkStatus();
+    const Index first = std::ranges::find_if(segments, is_wanted)->from.index;
+    for (const archive::Base& base : chain.bases) {
+      if (base.at.index <= first) reached_ = base.at.revision;
+    }
+    for (const archive::Base& base : chain.bases) {
+      if (base.at.revision < reached_ || base.at.revision >= segments.back().to.revision) continue;
+      reached_ = base.at.revision;
+      job_.options.target = {.revision = reached_};
+      const auto replay = backup::Replay::Run(job_.planner, job_.options);
+      absl::Status status = replay.status();
+      if (status.ok())
+        status = (*replay)->Continue(segments, std::bind_front(&BackupHistory::Add, this));
+      if (!archive::IsUnreadable(status) && !absl::IsOutOfRange(status)) return status;
+      ReportOmission(
+          fmt::format("the changes after revision {} are left out, up to the next base: {}",
+                      reached_, Text(status)));
+    }
+    return absl::OkStatus();
+  }
+
+  absl::Status Add(const RevisionEvents& changes, absl::Time time) {
+    reached_ = changes.revision;
+    if (!IsWanted({0, reached_ - 1, time}, {0, reached_, time})) return absl::OkStatus();
+    for (const KeyEvent& event : changes.events) {
+      if (event.key.starts_with(prefix_)) PrintChange(event, archive::TimeText(time));
+    }
+    return std::ferror(stdout) != 0 ? FlushOutput() : absl::OkStatus();
+  }
+
+  void PrintChange(const KeyEvent& event, const std::string& time) {
+    const KeyRecord& now = *event.record;
+    const std::string change = now.tombstone ? "deleted" : now.version == 1 ? "created" : "changed";
+    const std::string lease = now.lease == 0 ? "" : fmt::format("{:016x}", now.lease);
+    ++changes_;
+    if (WantsJson(job_.arguments)) {
+      return Print(JsonLine({{"time", time},
+                             {"revision", reached_},
+                             {"change", change},
+                             {"key", Base64(event.key)},
+                             {"version", now.version},
+                             {"size", now.value.size()},
+                             {"value", Base64(now.value)},
+                             {"lease", lease}}));
+    }
+    if (changes_ == 1)
+      Print(fmt::format("{:24}  {:>10}  CHANGE   {:>7}  KEY\n", "TIME", "REVISION", "SIZE"));
+    Print(fmt::format("{}  {:10}  {}  {:>7}  {}{}\n", time, reached_, change,
+                      now.tombstone ? "-" : HumanBytes(now.value.size()), GoQuoted(event.key),
+                      lease.empty() ? "" : ", lease " + lease));
+  }
+
+  void ReportOmission(const std::string& text) {
+    complete_ = false;
+    Warn(text);
+  }
+
+  ReplayJob& job_;
+  const std::string prefix_;
+  const archive::Target from_;
+  const archive::Target to_;
+  Revision reached_ = 0;  // The revision of the replayed state.
+  int64_t changes_ = 0;
+  bool complete_ = true;
+};
+
+Outcome ShowBackupHistory(const Arguments& arguments) {
+  ASSIGN_OR_RETURN(const Session session, Session::OpenOffline(arguments));
+  RETURN_IF_ERROR(session.RequireFormat({Format::kSimple, Format::kJson}));
+  ASSIGN_OR_RETURN(const archive::Target from, TargetOf(arguments, "from"));
+  const auto list = [&from](ReplayJob& job) {
+    job.options.on_plan = [](const archive::Plan&) {};  // Its plans only lead to the first change.
+    return WithScratchDirectory(job, [&] { return BackupHistory(job, from).Run(); });
+  };
+  return RunReplayJob("", list, arguments);
+}
+
+}  // namespace
+
+Command BackupHistoryCommand() {
+  return {
+      .name = "history",
+      .summary = "Lists the changes of keys in a continuous backup, with times and revisions",
+      .arguments = "<url>",
+      .text =
+          "Prints a line for each change of a key, the oldest first; with -w json also its value.\n"
+          "It replays the backup once. --from-time makes that faster. If the backup has a gap or\n"
+          "an unreadable object, it lists the rest, and the exit code is 1.\n\n"
+          "To undo a change, give the revision before it to `kvctl revert --from-backup`.\n\n"
+          "Examples:\n"
+          "  kvctl backup history file:///mnt/backups --prefix /app/ --from-time '2h ago'",
+      .flags = WithBackupFlags(
+          {ScratchFlag(),
+           TextFlag("prefix", "list only the keys that begin with this text"),
+           TextFlag("from-time", "begin at this time: RFC 3339, or for example \"2h ago\""),
+           {.name = "from-revision", .type = FlagType::kInt, .help = "begin at this revision"}}),
+      .run = ShowBackupHistory,
+      .offline = true};
+}
+
+}  // namespace kv::kvctl

@@ -1,0 +1,50 @@
+#include "client/kvctl/offline/download.h"
+
+#include "base/status.h"
+#include "client/kvctl/cli/session.h"
+#include "client/kvctl/offline/owner_env.h"
+#include "storage/disk/disk_error.h"
+
+namespace kv::kvctl {
+namespace {
+
+class BackupOutput {
+ public:
+  absl::Status Append(std::string_view bytes) {
+    checker_.Append(bytes);
+    Print(bytes);
+    return FlushOutput();
+  }
+  absl::Status Finish() { return checker_.Finish(); }
+
+ private:
+  BackupChecker checker_;
+};
+
+absl::StatusOr<std::string> DownloadInto(auto file, client::Client& client, absl::Duration timeout,
+                                         const OnProgress& progress) {
+  std::string version;
+  uint64_t done = 0;
+  const auto take = [&](const pb::SnapshotResponse& response) {
+    if (version.empty()) version = response.version();
+    done += response.blob().size();
+    RETURN_IF_ERROR(progress("downloading", done, done + response.remaining_bytes()));
+    return file.Append(response.blob());
+  };
+  const auto answer = client.StreamAndWait(client::kSnapshot, {}, {.timeout = timeout}, take);
+  if (IsDiskError(answer.status)) return answer.status;
+  if (!answer.ok()) return absl::Status(answer.status.code(), ErrorText(answer));
+  RETURN_IF_ERROR(file.Finish());
+  return version;
+}
+
+}  // namespace
+
+absl::StatusOr<std::string> DownloadBackup(client::Client& client, const std::string& path,
+                                           absl::Duration timeout, const OnProgress& progress) {
+  if (path == "-") return DownloadInto(BackupOutput(), client, timeout, progress);
+  ASSIGN_OR_RETURN(BackupFile file, BackupFile::Create(OwnerEnv(), path));
+  return DownloadInto(std::move(file), client, timeout, progress);
+}
+
+}  // namespace kv::kvctl

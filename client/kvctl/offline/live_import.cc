@@ -1,0 +1,345 @@
+#include "client/kvctl/offline/live_import.h"
+
+#include <fmt/format.h>
+
+#include <chrono>
+#include <functional>
+#include <set>
+#include <thread>
+#include <utility>
+
+#include "absl/time/clock.h"
+#include "base/sha256.h"
+#include "client/kvctl/offline/change_feed.h"
+#include "client/kvctl/offline/download.h"
+#include "client/kvctl/offline/owner_env.h"
+#include "client/kvctl/offline/restoring.h"
+#include "client/kvctl/output/progress_line.h"
+#include "client/kvctl/remote/store_queries.h"
+#include "server/backup/restore.h"
+#include "storage/disk/disk_error.h"
+#include "storage/etcd/etcd_file.h"
+#include "storage/etcd/import.h"
+#include "storage/etcd/state_builder.h"
+#include "storage/snapshot/restore.h"
+
+namespace kv::kvctl {
+namespace {
+
+using Clock = std::chrono::steady_clock;
+
+constexpr absl::Duration kInterruptPoll = absl::Milliseconds(100);
+constexpr auto kLagInterval = std::chrono::seconds(1);
+constexpr auto kCheckInterval = std::chrono::seconds(10);
+constexpr auto kStallMax = std::chrono::seconds(30);  // Of the source, after the interrupt.
+constexpr int kAttemptsMax = 10;                      // Each may cost the source a backup.
+
+absl::Status UsersChangedError() {
+  return absl::FailedPreconditionError(
+      "users or roles have changed at the source since its backup was taken, and the API cannot "
+      "copy passwords; leave them as they are during the restore");
+}
+
+// Whether the source may answer later.
+bool IsTransient(const absl::Status& status) {
+  if (IsDiskError(status)) return false;
+  return absl::IsUnavailable(status) || absl::IsDeadlineExceeded(status);
+}
+
+absl::Status NothingRestored(const absl::Status& why) {
+  return MakeStatus(why.code(), "{}. Nothing is restored; run the command again{}", Message(why),
+                    absl::IsPermissionDenied(why) ? " with --user=root" : "");
+}
+
+// One attempt. It fails with Aborted if it has missed changes; another attempt may then succeed.
+class Follower {
+ public:
+  Follower(const Session& session, client::Client* client, const std::string& data_dir)
+      : client_(client),
+        source_(client, session.call_options()),
+        download_(fmt::format("{}/{}", data_dir, kRestoreDownloadFile)) {}
+  ~Follower() { RemoveFile(env_, download_).IgnoreError(); }
+  Follower(const Follower&) = delete;
+  Follower& operator=(const Follower&) = delete;
+
+  absl::StatusOr<Backup> Read(const std::string& target) {  // A BackupReader.
+    return target.empty() ? Download() : Follow(target);
+  }
+
+ private:
+  absl::StatusOr<Backup> Download() {
+    ASSIGN_OR_RETURN(const Revision revision, source_.LatestRevision());
+    RETURN_IF_ERROR(BeginRestore(env_, ParentDirectory(download_)).status());
+    ASSIGN_OR_RETURN(feed_, ChangeFeed::Open(client_, revision + 1, download_));
+    Say("Downloading a backup.");
+    RETURN_IF_ERROR(DownloadTo(download_));
+    backup_ = backup::WithVersionCheck(
+        OpenBackup(env_, download_, {.checksums = Checksums::kSmallFiles, .progress = Reporter()}));
+    ASSIGN_OR_RETURN(Backup verified, backup_({}));
+    if (verified.header.revision >= revision) return verified;
+    return absl::AbortedError("the backup came from a member that is behind");
+  }
+
+  // Also cancels the task if the watch has ended, because the result would be useless.
+  OnProgress Reporter() {
+    return [this, show = line_.Reporter()](std::string_view step, uint64_t done, uint64_t total) {
+      RETURN_IF_ERROR(feed_->status());
+      return show(step, done, total);
+    };
+  }
+
+  absl::Status DownloadTo(const std::string& path) {
+    const OnProgress progress = ending_ ? IgnoreProgress : Reporter();
+    return DownloadBackup(*client_, path, absl::InfiniteDuration(), progress).status();
+  }
+
+  absl::StatusOr<Backup> Follow(const std::string& target) {
+    Say("Importing the backup.");
+    ASSIGN_OR_RETURN(Backup backup, std::exchange(backup_, nullptr)(target));
+    RETURN_IF_ERROR(RemoveFile(env_, download_));
+    ASSIGN_OR_RETURN(state_, StateBuilder::Open(env_, target));
+    ASSIGN_OR_RETURN(const Mvcc* store, state_->Read());
+    ASSIGN_OR_RETURN(users_, UsersOf(store->Latest()));
+    for (const std::string& warning : std::exchange(backup.warnings, {})) Say(warning + ".");
+    RETURN_IF_ERROR(feed_->status());
+    Say("Following the changes. To finish, stop all clients that write, and then press Ctrl-C.");
+    RETURN_IF_ERROR(AppendUntilInterrupt());
+
+    ending_ = true;
+    Say("Finishing.");
+    RETURN_IF_ERROR(Patiently(&Follower::CatchUpWithLeases));
+    RETURN_IF_ERROR(Patiently(&Follower::CheckUsers));
+    RETURN_IF_ERROR(Patiently(&Follower::RepeatCompaction));
+    Revision latest = 0;
+    RETURN_IF_ERROR(Patiently([&latest](Follower& self) {
+      ASSIGN_OR_RETURN(latest, self.source_.LatestRevision());
+      return absl::OkStatus();
+    }));
+    const uint64_t cluster_id = backup.header.cluster_id;
+    backup.checksums = Checksums::kSmallFiles;
+    ASSIGN_OR_RETURN(backup.header, state_->Finish(backup.checksums));
+    backup.header.cluster_id = cluster_id;
+    // Two runs may end with different leases at one revision, so they must not count as the same
+    // backup. The manifest covers the random id of the database.
+    backup.sha256 = HexSha256(EncodeManifest(backup.header.manifest));
+    if (latest > backup.header.revision) {
+      backup.warnings.push_back(fmt::format(
+          "the source has gone on to revision {}, and those changes are not restored. That does no "
+          "harm if leases have expired. If a client still writes, its writes would be lost: then "
+          "stop it, empty the data directory, and run the command again",
+          latest));
+    }
+    return backup;
+  }
+
+  // Repeats a step of the end while the source is slow, because a failure discards all the work.
+  absl::Status Patiently(const std::function<absl::Status(Follower&)>& step) {
+    const Clock::time_point until = Clock::now() + kStallMax;
+    for (;;) {
+      absl::Status status = step(*this);
+      RETURN_IF_ERROR(feed_->status());  // Otherwise another store may have answered.
+      if (!IsTransient(status) || Clock::now() >= until) return status;
+      Say(Text(status) + "; trying again.");
+      std::this_thread::sleep_for(kLagInterval);
+    }
+  }
+
+  absl::Status AppendUntilInterrupt() {
+    Clock::time_point next_lag;
+    Clock::time_point next_check;
+    while (!Interrupted()) {
+      RETURN_IF_ERROR(AppendNext());
+      const Clock::time_point now = Clock::now();
+      if (now < next_lag) continue;
+      const std::string lag = DescribeLag();
+      next_lag = Clock::now() + kLagInterval;
+      line_.Show(lag);
+      if (now < next_check) continue;
+      if (!line_.visible()) Say(lag);
+      // The source may be slow for a while. The end asks again.
+      for (const absl::Status& status : {CheckUsers(), RepeatCompaction()}) {
+        if (!IsTransient(status)) RETURN_IF_ERROR(status);
+      }
+      next_check = Clock::now() + kCheckInterval;
+    }
+    return absl::OkStatus();
+  }
+
+  std::string DescribeLag() const {
+    const absl::StatusOr<Revision> latest = source_.LatestRevision();
+    const Revision own = state_->revision();
+    if (!latest.ok()) return fmt::format("At revision {}; the source does not answer.", own);
+    return fmt::format("At revision {}, {} behind.", own, *latest - own);
+  }
+
+  // Appends the changes of one response of the watch, if there is one soon.
+  absl::Status AppendNext() {
+    ASSIGN_OR_RETURN(pb::WatchResponse response, feed_->Next(kInterruptPoll));
+    const Revision known = state_->revision();  // The backup may have some of the changes.
+    uint32_t sub = 0;
+    for (mvccpb::Event& event : *response.mutable_events()) {
+      mvccpb::KeyValue& pair = *event.mutable_kv();
+      const Revision revision = pair.mod_revision();
+      if (revision <= known) continue;
+      if (revision != state_->revision()) {
+        if (revision != state_->revision() + 1) {
+          return MakeStatus(absl::StatusCode::kAborted, "the source has sent revision {} after {}",
+                            revision, state_->revision());
+        }
+        sub = 0;
+      }
+      KeyRecord record{.mod = revision, .sub = sub++, .tombstone = true};
+      if (event.type() == mvccpb::Event::PUT) {
+        record = {.create = pair.create_revision(),
+                  .mod = revision,
+                  .sub = record.sub,
+                  .version = pair.version(),
+                  .lease = pair.lease(),
+                  .value = std::move(*pair.mutable_value())};
+      }
+      if (ending_ && record.lease != 0) used_leases_.insert(record.lease);
+      RETURN_IF_ERROR(state_->Add(pair.key(), std::move(record)));
+    }
+    return absl::OkStatus();
+  }
+
+  // Leases have no revisions. So they are listed first: the keys of a lease that had ended by then
+  // are deleted by the changes up to the revision after it. A lease that was granted since matters
+  // only if one of those changes uses it.
+  absl::Status CatchUpWithLeases() {
+    // The member lists the leases that it knows. After a linearizable read it is up to date.
+    RETURN_IF_ERROR(source_.LatestRevision().status());
+    ASSIGN_OR_RETURN(StoreQueries::Ttls ttls, source_.Leases());
+    ASSIGN_OR_RETURN(const Revision last, source_.LatestRevision());
+    RETURN_IF_ERROR(CatchUpTo(last));
+
+    std::vector<int64_t> unknown;
+    ASSIGN_OR_RETURN(const Mvcc* store, state_->Read());
+    for (const int64_t id : used_leases_) {
+      if (ttls.contains(id)) continue;
+      ASSIGN_OR_RETURN(const std::optional<std::string> key, store->Latest().FindAttached(id, {}));
+      if (key) unknown.push_back(id);
+    }
+    ASSIGN_OR_RETURN(StoreQueries::Ttls granted_since, source_.Leases(unknown));
+    ttls.merge(granted_since);
+    // These have ended after the last change. They end in the new cluster as soon as they can.
+    for (const int64_t id : unknown) ttls.try_emplace(id, 1);
+
+    // Each lease gets its whole TTL, because its holder cannot renew it during the move.
+    std::vector<Lease> leases;
+    for (const auto& [id, ttl] : ttls) leases.push_back({.id = id, .ttl = ttl});
+    return state_->ReplaceLeases(leases);
+  }
+
+  absl::Status CatchUpTo(Revision last) {
+    if (last < state_->revision()) {
+      return absl::AbortedError("the revision of the source has gone back");
+    }
+    Clock::time_point advanced = Clock::now();
+    while (state_->revision() < last) {
+      const Revision before = state_->revision();
+      line_.Show(fmt::format("At revision {}, {} behind.", before, last - before));
+      RETURN_IF_ERROR(AppendNext());
+      if (state_->revision() > before) advanced = Clock::now();
+      if (Clock::now() - advanced < kStallMax) continue;
+      return MakeStatus(absl::StatusCode::kUnavailable,
+                        "the source is at revision {}, but has sent nothing after revision {} for "
+                        "{} s",
+                        last, before, kStallMax.count());
+    }
+    return absl::OkStatus();
+  }
+
+  absl::Status RepeatCompaction() {
+    ASSIGN_OR_RETURN(const bool compacted,
+                     source_.IsCompacted(std::max<Revision>(state_->compacted(), 1)));
+    if (!compacted) return absl::OkStatus();
+    ASSIGN_OR_RETURN(const Revision revision, source_.CompactedRevision());
+    state_->SetCompacted(std::min(revision, state_->revision()));
+    // After the interrupt, the new cluster deletes the history, so that the pause stays short.
+    for (bool more = true; more && !Interrupted();) {
+      ASSIGN_OR_RETURN(more, state_->CompactStep());
+    }
+    return absl::OkStatus();
+  }
+
+  absl::Status CheckUsers() {
+    ASSIGN_OR_RETURN(const std::optional<pb::AuthStatusResponse> status, source_.AuthStatus());
+    if (status) return CheckUsersAre(status->enabled(), status->authrevision());
+    // In etcd 3.4, only a backup shows that a password has changed. That is needed only if there
+    // are users.
+    if (users_.users.empty() && users_.roles.empty()) {
+      ASSIGN_OR_RETURN(const auto now, source_.UsersAndRoles());
+      return now.empty() ? absl::OkStatus() : UsersChangedError();
+    }
+    if (!ending_) return absl::OkStatus();
+    Say("Downloading another backup, because etcd 3.4 cannot tell whether its users have changed.");
+    RETURN_IF_ERROR(DownloadTo(download_));
+    ASSIGN_OR_RETURN(std::optional<EtcdReader> file, EtcdReader::Open(env_, download_));
+    if (!file) return UsersChangedError();
+    ASSIGN_OR_RETURN(const EtcdMetadata now, file->ReadMetadata());
+    return CheckUsersAre(now.users.enabled, now.users.revision);
+  }
+
+  absl::Status CheckUsersAre(bool enabled, uint64_t revision) const {
+    const bool same = enabled == users_.enabled && revision == users_.revision;
+    return same ? absl::OkStatus() : UsersChangedError();
+  }
+
+  void Say(std::string_view text) {
+    ProgressLine::Clear();
+    fmt::print(stderr, "{}\n", text);
+  }
+
+  rocksdb::Env* const env_ = OwnerEnv();
+  client::Client* const client_;
+  const StoreQueries source_;
+  const std::string download_;
+  ProgressLine line_;
+  std::unique_ptr<ChangeFeed> feed_;
+  BackupReader backup_;
+  std::optional<StateBuilder> state_;
+  Users users_;  // Of the backup.
+  bool ending_ = false;
+  std::set<int64_t> used_leases_;  // By the changes that were appended after the interrupt.
+};
+
+// A client for the first endpoint that serves. An attempt uses no other one, so that the backup,
+// the changes and the leases come from the same store.
+absl::StatusOr<std::unique_ptr<client::Client>> ConnectToOne(const Session& session) {
+  pb::RangeRequest request;
+  request.set_key(std::string(1, '\0'));
+  const auto answer = session.Call(client::kRange, request);
+  RETURN_IF_ERROR(answer.status);
+  return session.Connect(answer.endpoint);
+}
+
+}  // namespace
+
+absl::StatusOr<Backup> FollowIntoRestore(const Session& session, const std::string& data_dir,
+                                         std::string_view initial_cluster) {
+  for (int attempt = 1;; ++attempt) {
+    const absl::StatusOr<std::unique_ptr<client::Client>> client = ConnectToOne(session);
+    absl::Status why = client.status();
+    if (client.ok()) {
+      Follower follower(session, client->get(), data_dir);
+      absl::StatusOr<Backup> backup = PrepareRestore(
+          OwnerEnv(), std::bind_front(&Follower::Read, &follower), data_dir, {}, initial_cluster);
+      if (backup.ok()) return backup;
+      why = backup.status();
+    } else if (attempt == 1) {
+      return NothingRestored(why);  // The address or the login is probably wrong.
+    }
+    const bool may_succeed = absl::IsAborted(why) || IsTransient(why);
+    if (!may_succeed || attempt == kAttemptsMax || Interrupted()) return NothingRestored(why);
+    Warn(
+        fmt::format("{}; starting again in {} s. Do not stop the clients yet", Text(why), attempt));
+    const Clock::time_point until = Clock::now() + std::chrono::seconds(attempt);
+    while (Clock::now() < until) {
+      if (Interrupted()) return NothingRestored(why);
+      absl::SleepFor(kInterruptPoll);
+    }
+  }
+}
+
+}  // namespace kv::kvctl

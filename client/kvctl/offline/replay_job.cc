@@ -1,0 +1,140 @@
+#include "client/kvctl/offline/replay_job.h"
+
+#include <fmt/format.h>
+#include <rocksdb/env.h>
+#include <sys/stat.h>
+
+#include <csignal>
+#include <cstdlib>
+#include <cstring>
+#include <random>
+
+#include "absl/cleanup/cleanup.h"
+#include "absl/time/clock.h"
+#include "base/owned_path.h"
+#include "client/kvctl/cli/session.h"
+#include "client/kvctl/offline/owner_env.h"
+#include "client/kvctl/offline/restoring.h"
+#include "client/kvctl/output/progress_line.h"
+#include "server/backup/restore.h"
+#include "storage/disk/disk_error.h"
+
+namespace kv::kvctl {
+
+Flag TextFlag(std::string_view name, std::string_view help) {
+  return {.name = name, .type = FlagType::kString, .help = help};
+}
+
+std::vector<Flag> WithBackupFlags(std::vector<Flag> flags) {
+  flags.insert(
+      flags.end(),
+      {TextFlag("key-file", "the --backup-key-file of kvd (default: $KVD_BACKUP_KEY_FILE)"),
+       TextFlag("cluster-id", "the cluster, if the URL has backups of several"),
+       TextFlag("to-time", "read the backup up to this time: RFC 3339, or \"10m ago\""),
+       {.name = "to-revision",
+        .type = FlagType::kInt,
+        .help = "read the backup up to this revision"}});
+  return flags;
+}
+
+Flag ScratchFlag() {
+  return TextFlag("scratch-dir", "directory with room for all data (default: $TMPDIR, or /tmp)");
+}
+
+absl::StatusOr<std::unique_ptr<ObjectStore>> StoreOf(const Arguments& arguments) {
+  const std::string url =
+      arguments.rest.empty() ? EnvironmentVariable("KVD_BACKUP_URL") : arguments.rest.front();
+  if (url.empty() || arguments.rest.size() > 1) {
+    return Refused(
+        fmt::format("{} expects one argument: s3://BUCKET/PREFIX or file:///PATH", arguments.path));
+  }
+  return OpenObjectStore(url, ProcessVariables(), &InterruptFlag());
+}
+
+absl::StatusOr<archive::Keyring> BackupKeysOf(const Arguments& arguments) {
+  const std::string path = arguments.Given("key-file") ? arguments.String("key-file")
+                                                       : EnvironmentVariable("KVD_BACKUP_KEY_FILE");
+  return archive::Keyring::Read(rocksdb::Env::Default(), path);
+}
+
+absl::StatusOr<archive::Target> TargetOf(const Arguments& arguments, const std::string& side) {
+  const std::string time = side + "-time";
+  const std::string revision = side + "-revision";
+  archive::Target target;
+  if (arguments.Given(revision)) target.revision = arguments.Int(revision);
+  if (!arguments.Given(time)) return target;
+  if (target.revision) {
+    return Refused(fmt::format("--{} and --{} both choose a state; remove one", time, revision));
+  }
+  target.time = archive::ParseTargetTime(arguments.String(time), absl::Now());
+  if (target.time) return target;
+  return Refused(fmt::format(
+      R"(--{}="{}" must be a time such as 2026-01-31T12:00:00Z (RFC 3339), or "10m ago")", time,
+      arguments.String(time)));
+}
+
+Outcome RunReplayJob(std::string_view verb, const std::function<Outcome(ReplayJob&)>& run,
+                     const Arguments& arguments, uint64_t usual_cluster) {
+  rocksdb::Env* const env = OwnerEnv();
+  ASSIGN_OR_RETURN(const auto store, StoreOf(arguments));
+  ASSIGN_OR_RETURN(const archive::Target target, TargetOf(arguments, "to"));
+  ASSIGN_OR_RETURN(const archive::Keyring keys, BackupKeysOf(arguments));
+  const uint64_t cluster_id = ParseNumber<uint64_t>(arguments.String("cluster-id"), 16).value_or(0);
+  if (cluster_id == 0 && arguments.Given("cluster-id")) {
+    return Refused("--cluster-id must be an id that \"kvctl backup list\" prints");
+  }
+  const auto found = archive::Archive::Find(store.get(), cluster_id, keys, Warn, usual_cluster);
+  absl::StatusOr<archive::Planner> planner =
+      found.ok() ? archive::Planner::Open(*found) : found.status();
+  if (!planner.ok()) return AsGeneralError(planner.status());
+
+  CreatePrivateFiles();
+  CatchInterrupts();  // So that the temporary files are removed.
+  std::signal(SIGPIPE, SIG_IGN);
+  // A hangup counts as an interrupt, except under nohup.
+  if (std::signal(SIGHUP, SIG_IGN) != SIG_IGN)
+    std::signal(SIGHUP, [](int) { std::raise(SIGTERM); });
+  ProgressLine line;
+  const auto announce = [&](const archive::Plan& plan) {
+    ProgressLine::Clear();
+    fmt::print(stderr, "{} {}.\n", verb, backup::DescribePlan(*found, plan));
+  };
+  ReplayJob job{arguments,
+                *store,
+                *std::move(planner),
+                {.env = env, .target = target, .on_plan = announce, .progress = line.Reporter()}};
+  TheDiskErrorHook() = [&job](const absl::Status& error) {
+    const std::string& scratch = job.options.directory;
+    if (!scratch.empty()) RemoveDirectory(job.options.env, ParentDirectory(scratch)).IgnoreError();
+    std::_Exit(Fail(kError, Message(error)));
+  };
+  return run(job);
+}
+
+Outcome WithScratchDirectory(ReplayJob& job, const std::function<Outcome()>& use) {
+  for (const std::string& ignored : job.planner.ignored()) Warn(ignored);
+  std::string parent = job.arguments.String("scratch-dir");
+  if (parent.empty()) parent = EnvironmentVariable("TMPDIR", "/tmp");
+  std::random_device random;
+  const std::string scratch =
+      fmt::format("{}/kvctl-backup-{:08x}{:08x}", parent, random(), random());
+  if (OwnedPath(scratch).Call([](const char* name) { return mkdir(name, S_IRWXU); }) != 0) {
+    return Fail(kError, fmt::format("cannot create a directory in {}: {}; set --scratch-dir",
+                                    parent, std::strerror(errno)));
+  }
+  const absl::Cleanup remove = [&] { RemoveDirectory(job.options.env, scratch).IgnoreError(); };
+  job.options.directory = scratch + "/state";
+  return use();
+}
+
+Outcome WithScratchState(ReplayJob& job, const std::function<Outcome(backup::Replay&)>& use) {
+  return WithScratchDirectory(job, [&]() -> Outcome {
+    const auto replay = backup::Replay::Run(job.planner, job.options);
+    ProgressLine::Clear();  // `use` may write to standard error directly.
+    if (!replay.ok()) return AsGeneralError(replay.status());
+    for (const std::string& damage : job.planner.damage()) Warn(damage + "; it was not needed");
+    return use(**replay);
+  });
+}
+
+}  // namespace kv::kvctl

@@ -1,0 +1,43 @@
+// What the commands that read the data of a continuous backup have in common: their flags, their
+// progress line, and a scratch directory that is removed also after an interrupt.
+#pragma once
+
+#include <cstdint>
+#include <functional>
+#include <memory>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "client/kvctl/cli/arguments.h"
+#include "server/backup/replay.h"
+
+namespace kv::kvctl {
+
+Flag TextFlag(std::string_view name, std::string_view help);
+// Adds --key-file, --cluster-id, --to-time and --to-revision.
+std::vector<Flag> WithBackupFlags(std::vector<Flag> flags);
+Flag ScratchFlag();
+
+// Opens the URL that is the only argument, or else $KVD_BACKUP_URL.
+absl::StatusOr<std::unique_ptr<ObjectStore>> StoreOf(const Arguments& arguments);
+absl::StatusOr<archive::Keyring> BackupKeysOf(const Arguments& arguments);
+// Reads the flags --SIDE-time and --SIDE-revision.
+absl::StatusOr<archive::Target> TargetOf(const Arguments& arguments, const std::string& side);
+
+struct ReplayJob {
+  const Arguments& arguments;
+  ObjectStore& store;
+  archive::Planner planner;
+  backup::ReplayOptions options;
+};
+// Opens the backup that the arguments name, and calls `run`. `verb` begins the line that announces
+// a replay. Without --cluster-id, it takes `usual_cluster` if the store has that.
+Outcome RunReplayJob(std::string_view verb, const std::function<Outcome(ReplayJob&)>& run,
+                     const Arguments& arguments, uint64_t usual_cluster = 0);
+// Sets the directory in the job's options, calls `use`, and removes the directory.
+Outcome WithScratchDirectory(ReplayJob& job, const std::function<Outcome()>& use);
+// The same, and passes the state of the job's target to `use`.
+Outcome WithScratchState(ReplayJob& job, const std::function<Outcome(backup::Replay&)>& use);
+
+}  // namespace kv::kvctl

@@ -1,0 +1,150 @@
+#include "client/kvctl/offline/restoring.h"
+
+#include <fcntl.h>
+#include <sys/file.h>
+#include <sys/stat.h>
+#include <unistd.h>
+
+#include <cerrno>
+#include <filesystem>
+
+#include "base/descriptor.h"
+#include "base/member_list.h"
+#include "base/owned_path.h"
+#include "base/text.h"
+#include "client/kvctl/cli/session.h"
+#include "client/kvctl/offline/owner_env.h"
+
+namespace kv::kvctl {
+namespace {
+
+constexpr std::string_view kBumpDefault = "1000000000";
+
+absl::StatusOr<RestoreOrder> OrderOf(const Arguments& arguments, bool follows) {
+  const int64_t bump =
+      follows && !arguments.Given("bump-revision") ? 0 : arguments.Int("bump-revision");
+  const bool mark = arguments.Given("mark-compacted") ? arguments.Bool("mark-compacted") : bump > 0;
+  if (bump < 0) return Refused("--bump-revision must not be negative");
+  if (follows && (bump > 0 || mark)) {
+    return Refused("--follow keeps the revisions; remove --bump-revision and --mark-compacted");
+  }
+  if (mark != (bump > 0)) {
+    return Refused(
+        "--mark-compacted and --bump-revision must be used together; to keep the revisions, "
+        "use only --bump-revision=0");
+  }
+  return RestoreOrder{.bump = static_cast<uint64_t>(bump), .mark_compacted = mark};
+}
+
+// The default is the directory that kvd would use.
+std::string DataDirOf(const Arguments& arguments) {
+  std::string data_dir = arguments.String("data-dir");
+  if (data_dir.empty() && !arguments.Given("name")) data_dir = EnvironmentVariable("KVD_DATA_DIR");
+  if (data_dir.empty()) data_dir = arguments.String("name") + ".kvd";
+  return std::string(WithoutTrailingSlashes(data_dir));
+}
+
+// Keeps other restores out of the directory. A file is verified before the directory is created, so
+// only a stream creates it here.
+absl::StatusOr<Descriptor> LockForRestore(const std::string& data_dir, bool from_stream) {
+  if (from_stream) RETURN_IF_ERROR(CreateDirectories(OwnerEnv(), data_dir));
+  Descriptor lock(open(data_dir.c_str(), O_RDONLY | O_DIRECTORY | O_CLOEXEC));
+  if (flock(lock.get(), LOCK_EX | LOCK_NB) == 0 || errno != EWOULDBLOCK) return lock;
+  return MakeStatus(absl::StatusCode::kAborted,
+                    "another restore into {} is running; wait until it has ended, or stop it",
+                    data_dir);
+}
+
+// Empties the directory of an interrupted restore. Unlike RemoveDirectory, this follows no links,
+// so the other files of the directory's owner are safe too. The restore reports what is in its way.
+void ClearUnfinishedRestore(const std::string& data_dir) {
+  const OwnedPath unfinished(fmt::format("{}/{}", data_dir, kUnfinishedRestore));
+  if (unfinished.user() == 0 || !CheckRestoreTarget(OwnerEnv(), data_dir).ok()) return;
+  unfinished.Call([](const char* name) {
+    std::error_code ignored;
+    return std::filesystem::remove_all(name, ignored) == 0 ? 0 : mkdir(name, S_IRWXU);
+  });
+}
+
+}  // namespace
+
+void CreatePrivateFiles() { umask(077); }
+
+std::vector<Flag> RestoreFlags(std::vector<Flag> further) {
+  further.insert(further.begin(),
+                 {{.name = "data-dir",
+                   .type = FlagType::kString,
+                   .help = "directory to create (default: $KVD_DATA_DIR, or NAME.kvd)"},
+                  {.name = "name",
+                   .type = FlagType::kString,
+                   .fallback = "default",
+                   .help = "the --name of kvd, for the default of --data-dir"},
+                  {.name = "bump-revision",
+                   .type = FlagType::kInt,
+                   .fallback = kBumpDefault,
+                   .help = "add this number to the revision"},
+                  {.name = "mark-compacted",
+                   .fallback = "true",
+                   .help = "mark old revisions as compacted; required by --bump-revision"},
+                  {.name = "initial-cluster",
+                   .type = FlagType::kString,
+                   .help = "the members, if kvd is started without --initial-cluster and --join"}});
+  return further;
+}
+
+Outcome RunRestore(const Arguments& arguments, RestoreSource source, const Restore& restore) {
+  const bool follows = source == RestoreSource::kRunningEtcd;
+  ASSIGN_OR_RETURN(RestoreOrder order, OrderOf(arguments, follows));
+  const std::string& list = arguments.String("initial-cluster");
+  std::vector<ListedMember> members;
+  if (const absl::Status read = ReadMemberList(list, members); !list.empty() && !read.ok()) {
+    return Refused(fmt::format("--initial-cluster=\"{}\": {}", list, Message(read)));
+  }
+  const std::string data_dir = DataDirOf(arguments);
+
+  CreatePrivateFiles();
+  const absl::StatusOr<Descriptor> lock =
+      LockForRestore(data_dir, follows || source == RestoreSource::kStandardInput);
+  if (!lock.ok()) return Fail(kError, Message(lock.status()));
+  ClearUnfinishedRestore(data_dir);
+  const bool awaited = IsRestoreRequested(OwnerEnv(), data_dir).value_or(false);
+  const absl::StatusOr<Backup> backup = restore(data_dir, order);
+  if (!backup.ok()) return Fail(kError, Message(backup.status()));
+  for (const std::string& warning : backup->warnings) Warn(warning);
+  const BackupHeader& header = backup->header;
+  const Revision next = header.revision + static_cast<Revision>(order.BumpFor(header.revision)) + 1;
+  if (next <= order.above) {
+    Warn(
+        fmt::format("a cluster under this URL has reached revision {}, so its clients will miss "
+                    "changes; restart them, or restore again without --bump-revision=0",
+                    order.above));
+  }
+  std::string text =
+      fmt::format("Restored {} keys at revision {} of {} into {}; the next revision will be {}.\n",
+                  header.keys, header.revision, OriginOf(header.cluster_id), data_dir, next);
+  JsonFields fields = {{"data_dir", data_dir},
+                       {"keys", header.keys},
+                       {"revision", header.revision},
+                       {"next_revision", next}};
+  if (!follows && source != RestoreSource::kArchive) {
+    text += fmt::format("The backup has the SHA-256 {}.\n", backup->sha256);
+    fields.emplace_back("sha256", backup->sha256);
+    if (!arguments.Given("bump-revision")) {
+      text += fmt::format(
+          "If an earlier restore or recovery has served clients since this backup, these clients "
+          "would miss changes. In that case, empty the directory, and restore again with "
+          "--bump-revision={}; add {} for each further one.\n",
+          2 * kRevisionBump, kRevisionBump);
+    }
+  }
+  text += awaited ? "The kvd that waits for it now creates the cluster.\n"
+                  : fmt::format(
+                        "Next: start kvd with --data-dir={}. It creates a new cluster once all "
+                        "members of its "
+                        "--initial-cluster or --join are up. Each of {} an empty data directory.\n",
+                        data_dir, follows ? "the others needs" : "them needs this backup or");
+  PrintResult(arguments, text, fields);
+  return kOk;
+}
+
+}  // namespace kv::kvctl

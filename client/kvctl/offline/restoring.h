@@ -1,0 +1,25 @@
+// What `snapshot restore` and `backup restore` have in common: flags, checks and the report.
+#pragma once
+
+#include <functional>
+#include <string>
+#include <vector>
+
+#include "client/kvctl/cli/arguments.h"
+#include "storage/snapshot/restore.h"
+
+namespace kv::kvctl {
+
+// A backup contains all data. After this call, only this user may read new files.
+void CreatePrivateFiles();
+
+std::vector<Flag> RestoreFlags(std::vector<Flag> further);
+
+enum class RestoreSource { kFile, kStandardInput, kRunningEtcd, kArchive };
+// It may set RestoreOrder::above.
+using Restore =
+    std::function<absl::StatusOr<Backup>(const std::string& data_dir, RestoreOrder& order)>;
+// Checks the flags, locks the data directory, calls `restore`, and prints the result.
+Outcome RunRestore(const Arguments& arguments, RestoreSource source, const Restore& restore);
+
+}  // namespace kv::kvctl

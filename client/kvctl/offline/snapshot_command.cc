@@ -1,0 +1,310 @@
+// The commands `kvctl snapshot save|status|restore|convert`.
+#include <fmt/format.h>
+#include <rocksdb/env.h>
+#include <unistd.h>
+
+#include <algorithm>
+#include <cerrno>
+#include <csignal>
+#include <cstring>
+#include <memory>
+#include <string>
+#include <string_view>
+
+#include "base/quoting.h"
+#include "base/status.h"
+#include "client/admin_methods.h"
+#include "client/kvctl/cli/session.h"
+#include "client/kvctl/commands/commands.h"
+#include "client/kvctl/offline/download.h"
+#include "client/kvctl/offline/live_import.h"
+#include "client/kvctl/offline/owner_env.h"
+#include "client/kvctl/offline/restoring.h"
+#include "client/kvctl/output/progress_line.h"
+#include "server/backup/restore.h"
+#include "storage/etcd/export.h"
+#include "storage/etcd/import.h"
+#include "storage/snapshot/restore.h"
+#include "storage/snapshot/snapshot_file.h"
+
+namespace kv::kvctl {
+namespace {
+
+// A member that can send a snapshot.
+struct SnapshotSource {
+  std::unique_ptr<client::Client> client;
+  std::string warning = {};  // Empty if a quorum has confirmed that its state is the newest.
+};
+
+// A member sends its own state, however old that is. After a linearizable read, that state has all
+// acknowledged writes. If no member can do such a read, the one that has applied most is chosen.
+SnapshotSource ChooseSnapshotSource(const Session& session) {
+  constexpr absl::Duration kQuorumTimeout = absl::Seconds(3);  // Outlasts an election.
+  const client::CallOptions call{
+      .timeout = std::min(session.call_options().timeout, kQuorumTimeout), .diagnose = false};
+  pb::RangeRequest read;
+  read.set_key("a");  // The key need not exist.
+  read.set_count_only(true);
+  SnapshotSource best{.client = session.Connect(),
+                      .warning =
+                          "no member has confirmed in time that its state is the newest, so "
+                          "the snapshot may lack acknowledged writes"};
+  uint64_t best_index = 0;
+  for (const std::string& endpoint : session.options().endpoints) {
+    auto member = session.Connect(endpoint);
+    if (!member.ok()) continue;
+    const absl::Status confirmed = (*member)->CallAndWait(client::kRange, read, call).status;
+    if (confirmed.ok()) return {.client = *std::move(member)};
+    const auto status = (*member)->CallAndWait(client::kStatus, {}, call).response;
+    if (status.islearner() || status.raftappliedindex() <= best_index) continue;
+    best_index = status.raftappliedindex();
+    const int64_t time_ms =
+        (*member)->CallAndWait(client::kNodeStatus, {}, call).response.log().time_ms();
+    best.warning = fmt::format(
+        "{} {}, so the snapshot may lack acknowledged writes. It has revision {}, the state of {}. "
+        "\"kvctl recover plan\" shows where the newest state is",
+        endpoint,
+        status.leader() == 0 ? "has no leader"
+                             : fmt::format("could not confirm its state ({})", Message(confirmed)),
+        status.header().revision(),
+        time_ms == 0 ? "an unknown time" : archive::TimeText(absl::FromUnixMillis(time_ms)));
+    best.client = *std::move(member);
+  }
+  return best;
+}
+
+Outcome SaveSnapshot(const Arguments& arguments) {
+  if (arguments.rest.size() != 1) return Refused("snapshot save expects one argument");
+  const std::string& path = arguments.rest.front();
+  if (path == "-" && isatty(STDOUT_FILENO) != 0) {
+    return Refused("standard output is a terminal; redirect it into a file or a program");
+  }
+  ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
+  if (path != "-" && access(path.c_str(), F_OK) == 0) {
+    RETURN_IF_ERROR(session.Confirm(fmt::format("Overwrite {}", ShellQuoted(path))));
+  }
+  CreatePrivateFiles();
+  // The time depends on the size of the store, so there is no default timeout.
+  const absl::Duration timeout = arguments.Given("command-timeout") ? session.call_options().timeout
+                                                                    : absl::InfiniteDuration();
+  const SnapshotSource source = ChooseSnapshotSource(session);
+  const auto version = DownloadBackup(*source.client, path, timeout, ProgressLine().Reporter());
+  if (!FlushOutput().ok()) return kInputOutput;  // main() reports the error.
+  if (!version.ok()) return Fail(kInterrupted, Message(version.status()));
+  if (!source.warning.empty()) Warn(source.warning);
+  if (path == "-") return kOk;
+  std::string text = fmt::format("Snapshot saved at {}\n", path);
+  if (!version->empty()) text += fmt::format("Server version {}\n", *version);
+  PrintResult(arguments, text, {{"file", path}, {"version", *version}});
+  return kOk;
+}
+
+Outcome ShowBackupStatus(const Arguments& arguments) {
+  if (arguments.rest.size() != 1) return Refused("snapshot status requires exactly one argument");
+  ASSIGN_OR_RETURN(const Session session, Session::OpenOffline(arguments));
+  RETURN_IF_ERROR(session.CanShow(BackupStatus()));
+  const std::string& path = arguments.rest.front();
+  if (IsEtcdFile(rocksdb::Env::Default(), path)) {
+    return Fail(kError, fmt::format("{} is a file of etcd; \"etcdutl snapshot status\" describes "
+                                    "it, and \"kvctl snapshot restore\" takes it",
+                                    path));
+  }
+  absl::StatusOr<Backup> backup = ReadBackup(rocksdb::Env::Default(), path, SumCheck::kYes);
+  if (!backup.ok()) return Fail(kError, Message(backup.status()));
+  const BackupStatus status{.hash = backup->crc32c,
+                            .revision = backup->header.revision,
+                            .keys = backup->header.keys,
+                            .bytes = backup->bytes,
+                            .version = std::string(kBackupVersion)};
+  Print(*Show(status, session.style()));
+  return kOk;
+}
+
+absl::Status SpoolStandardInput(const std::string& path, ProgressLine& line) {
+  ASSIGN_OR_RETURN(OutputFile file, OutputFile::Create(OwnerEnv(), path));
+  std::string buffer(size_t{1} << 20, '\0');
+  for (uint64_t bytes = 0;;) {
+    const ssize_t count = read(STDIN_FILENO, buffer.data(), buffer.size());
+    if (count < 0) {
+      return MakeStatus(absl::StatusCode::kUnknown, "cannot read standard input: {}",
+                        std::strerror(errno));
+    }
+    if (count == 0 && bytes == 0) {
+      return Refused(
+          "standard input is empty; redirect the backup into it, and give \"kubectl exec\" the "
+          "flag -i");
+    }
+    if (count == 0) return file.Finish();
+    RETURN_IF_ERROR(file.Append({buffer.data(), static_cast<size_t>(count)}));
+    bytes += static_cast<uint64_t>(count);
+    line.Show(fmt::format("{} MiB received", bytes >> 20));
+  }
+}
+
+absl::StatusOr<Backup> RestoreFile(const Arguments& arguments, const std::string& data_dir,
+                                   const RestoreOrder& order) {
+  rocksdb::Env* const env = OwnerEnv();
+  ProgressLine line;
+  const auto restore = [&](const std::string& path) {
+    const ImportOptions options{
+        .check = arguments.Bool("skip-hash-check") ? SumCheck::kNo : SumCheck::kYes,
+        .history = !order.mark_compacted,
+        .progress = line.Reporter()};
+    return PrepareRestore(env, backup::WithVersionCheck(OpenBackup(env, path, options)), data_dir,
+                          order, arguments.String("initial-cluster"));
+  };
+  if (arguments.rest.front() != "-") return restore(arguments.rest.front());
+
+  // A backup is read several times and in any order, so a stream goes to the disk first.
+  RETURN_IF_ERROR(CheckRestoreTarget(env, data_dir));
+  RETURN_IF_ERROR(BeginRestore(env, data_dir).status());
+  const std::string spooled = fmt::format("{}/{}", data_dir, kRestoreDownloadFile);
+  const absl::Status received = SpoolStandardInput(spooled, line);
+  absl::StatusOr<Backup> backup = received.ok() ? restore(spooled) : received;
+  RemoveFile(env, spooled).IgnoreError();
+  return backup;
+}
+
+absl::StatusOr<Backup> RestoreFollowing(Arguments arguments, const std::string& data_dir) {
+  // Only this form of the command connects.
+  RETURN_IF_ERROR(AddKvctlVariables(arguments, Warn));
+  ASSIGN_OR_RETURN(const Session session, Session::OpenAt(arguments, arguments.rest.front()));
+  CatchInterrupts();
+  // Only a person says that the writers are stopped. A timeout or a shutdown must not finish it.
+  std::signal(SIGTERM, SIG_DFL);
+  return FollowIntoRestore(session, data_dir, arguments.String("initial-cluster"));
+}
+
+Outcome RestoreSnapshot(const Arguments& arguments) {
+  if (arguments.rest.size() != 1) return Refused("snapshot restore requires exactly one argument");
+  if (arguments.Given("wal-dir")) {
+    return Refused("--wal-dir is not supported: kvd keeps its log in the data directory");
+  }
+  const std::string& source = arguments.rest.front();
+  const bool follows = arguments.Bool("follow");
+  if (!follows && (source.starts_with("http://") || source.starts_with("https://"))) {
+    return Refused(fmt::format(
+        "{} is no file; add --follow to restore from a running store, or save a backup first",
+        source));
+  }
+  if (source == "-" && isatty(STDIN_FILENO) != 0) {
+    return Refused("standard input is a terminal; redirect the backup into it");
+  }
+  if (follows) {
+    return RunRestore(arguments, RestoreSource::kRunningEtcd,
+                      [&](const std::string& data_dir, const RestoreOrder&) {
+                        return RestoreFollowing(arguments, data_dir);
+                      });
+  }
+  return RunRestore(arguments, source == "-" ? RestoreSource::kStandardInput : RestoreSource::kFile,
+                    std::bind_front(RestoreFile, arguments));
+}
+
+Outcome ConvertSnapshot(const Arguments& arguments) {
+  if (arguments.rest.size() != 2) {
+    return Refused("snapshot convert expects two arguments: the backup, and the file to write");
+  }
+  if (arguments.String("to") != "etcd") return Refused("snapshot convert needs --to=etcd");
+  const std::string& path = arguments.rest[0];
+  const std::string& target = arguments.rest[1];
+  if (path == "-" || target == "-") {
+    return Refused("snapshot convert cannot use standard input or output; name two files");
+  }
+  if (IsEtcdFile(OwnerEnv(), path)) {
+    return Fail(kError, fmt::format("{} is a file of etcd already; use it as it is", path));
+  }
+  CreatePrivateFiles();
+  CatchInterrupts();  // So that the temporary files are removed.
+  ProgressLine line;
+  const auto backup = ConvertToEtcd(OwnerEnv(), path, target, line.Reporter());
+  if (!backup.ok()) return Fail(kError, Message(backup.status()));
+  for (const std::string& warning : backup->warnings) Warn(warning);
+  PrintResult(
+      arguments,
+      fmt::format("Converted {} keys at revision {} into {}.\n"
+                  "Next: run \"etcdutl snapshot restore {}\" for each member of etcd.\n",
+                  backup->header.keys, backup->header.revision, target, target),
+      {{"file", target}, {"keys", backup->header.keys}, {"revision", backup->header.revision}});
+  return kOk;
+}
+
+Command RestoreCommand() {
+  return {
+      .name = "restore",
+      .summary = "Restores a backup of kvd or etcd into a new data directory",
+      .arguments = "<filename | - | endpoints>",
+      .text =
+          "The file is a backup of kvd or of etcd 3.4 to 3.7, or the data directory of a stopped "
+          "etcd. With -, the\nbackup is read from standard input.\n\n"
+          "Restore the same backup on one member or on several, and leave the data directories of "
+          "the others empty.\nThen start all members. They create a new cluster with the keys, "
+          "leases and users of the backup.\n\n"
+          "By default the revision is raised and older revisions are marked as compacted, so that "
+          "clients of the old\ncluster notice the restore and read everything again. (etcdutl does "
+          "this only if --bump-revision is set.)\nUse --bump-revision=0 for a move, if all clients "
+          "stopped writing before the backup was taken.\n\n"
+          "With --follow, the argument names a running etcd. Its data is imported while it serves, "
+          "and each change\nis appended with its revision. Stop the clients that write, then press "
+          "Ctrl-C: the restore ends at\netcd's revision. Follow on one member only.\n\n"
+          "Examples:\n"
+          "  kvctl snapshot restore backup.db --data-dir=/var/lib/kvd\n"
+          "  kvctl snapshot restore https://etcd:2379 --follow --cacert=ca.crt "
+          "--data-dir=/var/lib/kvd",
+      .flags = RestoreFlags(
+          {{.name = "follow", .help = "restore from a running etcd, until an interrupt"},
+           {.name = "skip-hash-check", .help = "do not verify the SHA-256 of the file"},
+           {.name = "initial-cluster-token",
+            .type = FlagType::kString,
+            .help = "not needed: a new cluster has random IDs"},
+           {.name = "initial-advertise-peer-urls",
+            .type = FlagType::kString,
+            .help = "not needed: --initial-cluster has the URLs"},
+           {.name = "wal-dir", .type = FlagType::kString, .help = "not supported"}}),
+      .run = RestoreSnapshot,
+      .offline = true};
+}
+
+}  // namespace
+
+Command SnapshotCommand() {
+  const Command save{
+      .name = "save",
+      .summary = "Saves a backup of the cluster's data to a file",
+      .arguments = "<filename | ->",
+      .text =
+          "Copies the data of one member at one revision. The file is created only after the whole "
+          "backup was\nreceived and its SHA-256 is correct. There is no time limit unless "
+          "--command-timeout is given.\nWith -, the backup goes to standard output, and only the "
+          "exit code says whether it is complete.\n\n"
+          "Examples:\n"
+          "  kvctl snapshot save backup.db",
+      .run = SaveSnapshot};
+  const Command status{.name = "status",
+                       .summary = "Verifies a backup file and shows its contents",
+                       .arguments = "<filename>",
+                       .text =
+                           "Columns: hash, revision, total keys, total size, version, as in "
+                           "etcdutl.",
+                       .run = ShowBackupStatus};
+  const Command convert{
+      .name = "convert",
+      .summary = "Converts a backup of kvd to a backup of etcd",
+      .arguments = "<filename> <new filename>",
+      .text =
+          "The new file has the same keys, revisions, leases and users. etcdutl 3.6 and 3.7 "
+          "restore it.\nTemporary files beside it need about twice the size of the backup.\n\n"
+          "Examples:\n"
+          "  kvctl snapshot convert backup.db --to etcd etcd.db",
+      .flags = {{.name = "to",
+                 .type = FlagType::kString,
+                 .help = "format of the new file: etcd",
+                 .choices = {"etcd"}}},
+      .run = ConvertSnapshot,
+      .offline = true};
+  return {.name = "snapshot",
+          .group = "Cluster",
+          .summary = "Saves, verifies, restores and converts backups",
+          .children = {convert, RestoreCommand(), save, status}};
+}
+
+}  // namespace kv::kvctl

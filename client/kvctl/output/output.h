@@ -1,0 +1,124 @@
+// The output formats of kvctl: the same bytes as etcdctl prints.
+//
+//   simple    text for people and scripts
+//   table     rows and columns
+//   fields    one line `"Name" : value` for each field
+//   json      the response as Go encodes it: IDs as numbers, bytes in base64, no zero fields
+//   protobuf  the encoded response
+//
+// Most commands support only some of the formats.
+#pragma once
+
+#include <optional>
+#include <string>
+#include <string_view>
+#include <utility>
+#include <variant>
+#include <vector>
+
+#include "absl/time/time.h"
+#include "client/kvctl/output/go_text.h"
+#include "client/kvctl/output/table.h"
+#include "proto/etcd/rpc.pb.h"
+
+namespace kv::kvctl {
+
+namespace pb = etcdserverpb;
+
+enum class Format { kSimple, kTable, kJson, kFields, kProtobuf };
+std::optional<Format> ParseFormat(std::string_view name);
+std::string_view Name(Format format);
+
+struct Style {
+  Format format = Format::kSimple;
+  bool hex = false;          // simple: bytes as \x..; fields and json: IDs in hexadecimal.
+  bool values_only = false;  // simple: omits the keys.
+  bool decode = false;       // simple: prints ReadableValue (readable.h).
+  size_t width = 0;          // Tables leave columns out to fit it. 0: no limit.
+};
+
+struct EndpointHealth {
+  std::string endpoint;
+  bool healthy = false;
+  absl::Duration took;
+  std::string error;
+};
+
+struct EndpointStatus {
+  std::string endpoint;
+  pb::StatusResponse status;
+};
+
+struct EndpointHash {
+  std::string endpoint;
+  pb::HashKVResponse hash;
+};
+
+// The contents of a backup file, with the columns of `etcdutl snapshot status`.
+struct BackupStatus {
+  uint32_t hash = 0;
+  int64_t revision = 0;
+  int64_t keys = 0;
+  uint64_t bytes = 0;
+  std::string version;
+};
+
+struct RevokedLease {
+  int64_t id = 0;
+  pb::LeaseRevokeResponse response;
+};
+
+struct LeaseTimeLeft {
+  bool with_keys = false;  // The request asked for the keys.
+  pb::LeaseTimeToLiveResponse response;
+};
+
+// The response to a command about members, versions or users.
+struct Change {
+  const google::protobuf::Message& response;  // Must outlive this struct.
+  std::string text;                           // The simple format.
+  bool has_fields = false;                    // Whether the format "fields" is supported.
+};
+
+struct NamedRole {
+  std::string name;
+  pb::AuthRoleGetResponse response;
+};
+
+// An object of JSON on one line, with its newline.
+using JsonFields = std::vector<
+    std::pair<std::string_view, std::variant<std::string, int64_t, uint64_t, double, bool>>>;
+std::string JsonLine(const JsonFields& fields);
+
+// The same for a message of kvd's own API, in the JSON form of Protocol Buffers.
+std::string JsonLineOf(const google::protobuf::Message& message);
+
+// Quotes the name only if it has characters that a terminal would not print within a line.
+std::string PrintableName(std::string_view name);
+std::string CountOfKeys(int64_t keys);  // "1 key" or "2 keys".
+
+// The keys of a permission: "a", "[a, b)" or "[a, <open ended>".
+std::string KeyRangeText(const std::string& key, const std::string& range_end);
+
+// Formats a response. nullopt if the response does not support the format of `style`.
+std::optional<std::string> Show(const pb::PutResponse& response, const Style& style);
+std::optional<std::string> Show(const pb::RangeResponse& response, const Style& style);
+std::optional<std::string> Show(const pb::DeleteRangeResponse& response, const Style& style);
+std::optional<std::string> Show(const pb::TxnResponse& response, const Style& style);
+std::optional<std::string> Show(const pb::WatchResponse& response, const Style& style);
+std::optional<std::string> Show(const pb::LeaseGrantResponse& response, const Style& style);
+std::optional<std::string> Show(const RevokedLease& lease, const Style& style);
+std::optional<std::string> Show(const LeaseTimeLeft& lease, const Style& style);
+std::optional<std::string> Show(const pb::LeaseKeepAliveResponse& response, const Style& style);
+std::optional<std::string> Show(const pb::LeaseLeasesResponse& response, const Style& style);
+std::optional<std::string> Show(const pb::MemberListResponse& response, const Style& style);
+std::optional<std::string> Show(const pb::AlarmResponse& response, const Style& style);
+std::optional<std::string> Show(const NamedRole& role, const Style& style);
+std::optional<std::string> Show(const pb::AuthRoleListResponse& response, const Style& style);
+std::optional<std::string> Show(const Change& change, const Style& style);
+std::optional<std::string> Show(const std::vector<EndpointHealth>& list, const Style& style);
+std::optional<std::string> Show(const std::vector<EndpointStatus>& list, const Style& style);
+std::optional<std::string> Show(const std::vector<EndpointHash>& list, const Style& style);
+std::optional<std::string> Show(const BackupStatus& status, const Style& style);
+
+}  // namespace kv::kvctl

@@ -1,0 +1,50 @@
+#include "client/kvctl/output/progress_line.h"
+
+#include <fmt/format.h>
+#include <unistd.h>
+
+#include <algorithm>
+#include <atomic>
+
+#include "client/kvctl/cli/session.h"
+
+namespace kv::kvctl {
+namespace {
+
+std::atomic<bool> line_is_drawn = false;  // All objects share one line.
+
+}  // namespace
+
+std::string ProgressBar(double part) {
+  constexpr size_t kCells = 30;
+  part = std::min(part, 1.0);
+  const auto full = static_cast<size_t>(part * kCells);
+  return fmt::format("{:3.0f}% [{}{}]", part * 100, std::string(full, '='),
+                     std::string(kCells - full, ' '));
+}
+
+ProgressLine::ProgressLine() : visible_(Fancy(STDERR_FILENO)) {}
+
+void ProgressLine::Show(std::string_view text) {
+  const auto now = std::chrono::steady_clock::now();
+  if (!visible_ || now - drawn_at_ < std::chrono::milliseconds(100)) return;
+  line_is_drawn = true;
+  drawn_at_ = now;
+  fmt::print(stderr, "\r\033[K{}", text);
+}
+
+void ProgressLine::Clear() {
+  if (line_is_drawn.exchange(false)) fmt::print(stderr, "\r\033[K");
+}
+
+OnProgress ProgressLine::Reporter() {
+  return [this](std::string_view step, uint64_t done, uint64_t total) {
+    if (Interrupted()) return absl::CancelledError(fmt::format("interrupted while {}", step));
+    const double part =
+        static_cast<double>(done) / static_cast<double>(std::max<uint64_t>(total, 1));
+    Show(fmt::format("{} {}", ProgressBar(part), step));
+    return absl::OkStatus();
+  };
+}
+
+}  // namespace kv::kvctl

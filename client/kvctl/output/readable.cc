@@ -1,0 +1,203 @@
+#include "client/kvctl/output/readable.h"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <cstdint>
+#include <span>
+
+#include "absl/strings/ascii.h"
+#include "base/quoting.h"
+#include "base/text.h"
+#include "client/kvctl/output/go_text.h"
+#include "proto/value_text.h"
+
+namespace kv::kvctl {
+namespace {
+
+constexpr size_t kInlineBytesMax = 60;
+constexpr size_t kLineBytesMax = 120;
+constexpr size_t kKeptAroundChange = 24;      // Bytes, in a line that is cut.
+constexpr size_t kComparisonsMax = 16 << 20;  // Pairs of lines. Each takes two bytes of memory.
+
+std::string HexDump(std::string_view bytes) {
+  constexpr size_t kRowBytes = 16;
+  std::string dump;
+  for (size_t offset = 0; offset < bytes.size(); offset += kRowBytes) {
+    std::string digits;
+    std::string letters;
+    for (const char byte : bytes.substr(offset, kRowBytes)) {
+      digits += fmt::format("{:02x} ", static_cast<uint8_t>(byte));
+      letters += absl::ascii_isprint(static_cast<unsigned char>(byte)) ? byte : '.';
+    }
+    dump += fmt::format("{}{:06x}  {:48} {}", offset == 0 ? "" : "\n", offset, digits, letters);
+  }
+  return dump;
+}
+
+struct DiffLine {
+  char sign;  // '-', '+' or ' '.
+  std::string_view text;
+};
+using TextLines = std::span<const std::string>;
+
+// Appends all lines of both texts, with the longest common subsequence as the unchanged ones. If
+// the texts are too long for that search, all lines count as changed.
+void AlignMiddle(TextLines a, TextLines b, std::vector<DiffLine>& lines) {
+  size_t i = 0;
+  size_t j = 0;
+  if (a.size() * b.size() <= kComparisonsMax) {
+    // The length of the common subsequence of a[x..] and b[y..].
+    std::vector<uint16_t> table((a.size() + 1) * (b.size() + 1));
+    const auto common = [&](size_t x, size_t y) -> uint16_t& {
+      return table[x * (b.size() + 1) + y];
+    };
+    for (size_t x = a.size(); x-- > 0;) {
+      for (size_t y = b.size(); y-- > 0;) {
+        common(x, y) = a[x] == b[y] ? static_cast<uint16_t>(common(x + 1, y + 1) + 1)
+                                    : std::max(common(x + 1, y), common(x, y + 1));
+      }
+    }
+    while (i < a.size() && j < b.size()) {
+      if (a[i] == b[j]) {
+        lines.push_back({' ', a[i++]});
+        ++j;
+      } else if (common(i + 1, j) >= common(i, j + 1)) {
+        lines.push_back({'-', a[i++]});
+      } else {
+        lines.push_back({'+', b[j++]});
+      }
+    }
+  }
+  while (i < a.size()) lines.push_back({'-', a[i++]});
+  while (j < b.size()) lines.push_back({'+', b[j++]});
+}
+
+template <typename Sequence>
+size_t CommonBeginning(const Sequence& a, const Sequence& b) {
+  return static_cast<size_t>(std::mismatch(a.begin(), a.end(), b.begin(), b.end()).first -
+                             a.begin());
+}
+
+// Does not overlap with the common beginning.
+template <typename Sequence>
+size_t CommonEnd(const Sequence& a, const Sequence& b) {
+  const auto same = std::mismatch(a.rbegin(), a.rend(), b.rbegin(), b.rend()).first - a.rbegin();
+  return std::min(static_cast<size_t>(same), std::min(a.size(), b.size()) - CommonBeginning(a, b));
+}
+
+std::vector<DiffLine> AlignLines(TextLines a, TextLines b) {
+  const size_t head = CommonBeginning(a, b);
+  const size_t tail = CommonEnd(a, b);
+  std::vector<DiffLine> lines;
+  for (const std::string& line : a.first(head)) lines.push_back({' ', line});
+  AlignMiddle(a.subspan(head, a.size() - head - tail), b.subspan(head, b.size() - head - tail),
+              lines);
+  for (const std::string& line : a.last(tail)) lines.push_back({' ', line});
+  return lines;
+}
+
+size_t IndentOf(std::string_view line) {
+  return std::min(line.find_first_not_of(' '), line.size());
+}
+
+std::vector<bool> LinesToShow(const std::vector<DiffLine>& lines) {
+  std::vector<bool> shown(lines.size());
+  size_t indent = 0;  // A line with less encloses a later line that is shown.
+  for (size_t i = lines.size(); i-- > 0;) {
+    const auto changed = [&lines](size_t at) { return at < lines.size() && lines[at].sign != ' '; };
+    const size_t own = IndentOf(lines[i].text);
+    shown[i] = changed(i - 1) || changed(i) || changed(i + 1) || own < indent;
+    if (changed(i) || own < indent) indent = own;
+  }
+  return shown;
+}
+
+// The bytes from `begin` to `end` of a line, without parts of characters at its ends.
+std::string Excerpt(std::string_view line, size_t begin, size_t end) {
+  const auto within_character = [line](size_t at) {
+    return at < line.size() && (line[at] & 0xC0) == 0x80;
+  };
+  while (begin > 0 && within_character(begin)) --begin;
+  while (within_character(end)) ++end;
+  return fmt::format("{}{}{}", begin > 0 ? "..." : "", line.substr(begin, end - begin),
+                     end < line.size() ? "..." : "");
+}
+
+// The line that replaces line `at`, or that it replaces: the one at the same place in the adjacent
+// run of lines with the other sign. Empty if there is none.
+std::string_view CounterpartOf(const std::vector<DiffLine>& lines, size_t at) {
+  const auto run_begin = [&lines](size_t end, char sign) {
+    while (end > 0 && lines[end - 1].sign == sign) --end;
+    return end;
+  };
+  const char sign = lines[at].sign;
+  const size_t begin = run_begin(at, sign);
+  size_t other = at;
+  if (sign == '+') {
+    other = run_begin(begin, '-');
+  } else {
+    while (other < lines.size() && lines[other].sign == '-') ++other;
+  }
+  other += at - begin;
+  return other < lines.size() && lines[other].sign == (sign == '+' ? '-' : '+') ? lines[other].text
+                                                                                : "";
+}
+
+std::string ShortenedLine(const std::vector<DiffLine>& lines, size_t at) {
+  const std::string_view line = lines[at].text;
+  if (line.size() <= kLineBytesMax) return std::string(line);
+  if (lines[at].sign == ' ') return Excerpt(line, 0, kLineBytesMax / 2);
+  const std::string_view other = CounterpartOf(lines, at);
+  const size_t head = CommonBeginning(line, other);
+  const size_t end = line.size() - CommonEnd(line, other) + kKeptAroundChange;
+  // The beginning of the line has the name of the field.
+  const size_t name = IndentOf(line) + kKeptAroundChange;
+  const size_t begin = head <= name + 2 * kKeptAroundChange ? 0 : head - kKeptAroundChange;
+  const std::string change = Excerpt(line, begin, std::min(end, head + 2 * kLineBytesMax));
+  return begin == 0 ? change : Excerpt(line, 0, name) + change.substr(3);
+}
+
+}  // namespace
+
+std::string ReadableValue(std::string_view value) {
+  using Formats = kvd::v1::ValueResponse;
+  DecodedValue decoded = DecodeValue(value);
+  if (decoded.format == Formats::BINARY) return HexDump(value);
+  if (decoded.format == Formats::TEXT) return Visible(value);
+  if (decoded.text.ends_with('\n')) decoded.text.pop_back();
+  return Visible(decoded.text);
+}
+
+bool FitsInLine(std::string_view value) {
+  return value.size() <= kInlineBytesMax && GoQuoted(value).size() <= kInlineBytesMax;
+}
+
+bool ChangeFitsInLine(std::string_view before, std::string_view after) {
+  const auto fits = [](std::string_view value) {
+    return FitsInLine(value) && DecodeValue(value).format != kvd::v1::ValueResponse::JSON;
+  };
+  return fits(before) && fits(after);
+}
+
+std::vector<std::string> DiffLines(std::string_view before, std::string_view after) {
+  const std::vector<std::string> a = Split(ReadableValue(before), '\n');
+  const std::vector<std::string> b = Split(ReadableValue(after), '\n');
+  if (a == b && before != after)
+    return {"  (the values differ in bytes that this view does not show)"};
+  const std::vector<DiffLine> lines = AlignLines(a, b);
+  const std::vector<bool> shown = LinesToShow(lines);
+  std::vector<std::string> diff;
+  for (size_t i = 0; i < lines.size(); ++i) {
+    if (!shown[i]) continue;
+    // After a line that encloses this one, a reader expects that lines are left out.
+    if (!diff.empty() && !shown[i - 1] &&
+        IndentOf(lines[i].text) <= IndentOf(diff.back().substr(2))) {
+      diff.emplace_back("  ...");
+    }
+    diff.push_back(fmt::format("{} {}", lines[i].sign, ShortenedLine(lines, i)));
+  }
+  return diff;
+}
+
+}  // namespace kv::kvctl

@@ -1,0 +1,133 @@
+#include "client/kvctl/output/tree.h"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <utility>
+
+#include "client/kvctl/output/go_text.h"
+#include "client/kvctl/output/output.h"
+
+namespace kv::kvctl {
+namespace {
+
+using Node = Tree::Node;
+
+size_t DepthOf(const Node& node) {
+  size_t deepest = 0;
+  for (const auto& [name, child] : node.children) deepest = std::max(deepest, 1 + DepthOf(child));
+  return deepest;
+}
+
+// Removes all nodes below `depth`. Returns how many are left.
+size_t Prune(Node& node, size_t depth) {
+  if (depth == 0) node.children.clear();
+  size_t lines = node.children.size();
+  for (auto& [name, child] : node.children) lines += Prune(child, depth - 1);
+  return lines;
+}
+
+// Keys below a node that none of its children counts.
+int64_t KeysNotShown(const Node& node) {
+  int64_t told = node.itself ? 1 : 0;
+  for (const auto& [name, child] : node.children) told += child.keys;
+  return node.children.empty() ? 0 : node.keys - told;
+}
+
+std::string TreeLine(std::string_view name, const Node& node, bool sizes) {
+  std::string line = PrintableName(name);
+  if (!node.itself || node.keys > 1) line += "  " + CountOfKeys(node.keys);
+  if (node.itself && node.keys > 1) line += " with itself";
+  if (sizes) line += "  " + HumanBytes(node.bytes);
+  return line + "\n";
+}
+
+void AppendChildren(const Node& node, const std::string& margin, bool sizes, std::string& out) {
+  const int64_t not_shown = KeysNotShown(node);
+  size_t left = node.children.size();
+  for (const auto& [name, child] : node.children) {
+    const bool last = --left == 0 && not_shown == 0;
+    out += margin + (last ? "└── " : "├── ") + TreeLine(name, child, sizes);
+    AppendChildren(child, margin + (last ? "    " : "│   "), sizes, out);
+  }
+  if (not_shown > 0) out += margin + "└── … " + CountOfKeys(not_shown) + " more\n";
+}
+
+void AppendTreeJson(std::string_view name, const Node& node, bool sizes, std::string& out) {
+  out += fmt::format("{{\"name\":{}{},\"keys\":{}", GoJsonString(name),
+                     node.itself ? ",\"key\":true" : "", node.keys);
+  if (sizes) out += fmt::format(",\"bytes\":{}", node.bytes);
+  if (!node.children.empty()) {
+    out += ",\"children\":[";
+    for (const auto& [piece, child] : node.children) {
+      if (out.back() == '}') out += ',';
+      AppendTreeJson(piece, child, sizes, out);
+    }
+    out += ']';
+  }
+  out += '}';
+}
+
+}  // namespace
+
+void Tree::Add(std::string_view key, uint64_t bytes) {
+  Node* at = &root_;
+  ++at->keys;
+  at->bytes += bytes;
+  for (size_t depth = 0; depth < depth_ && !key.empty(); ++depth) {
+    const size_t slash = key.find('/', depth == 0 ? 1 : 0);
+    const std::string piece(key.substr(0, slash == key.npos ? key.npos : slash + 1));
+    key.remove_prefix(piece.size());
+    auto child = at->children.find(piece);
+    if (child == at->children.end()) {
+      if (lines_ >= max_) {
+        cut_ = true;
+        // The dropped level may contain `at`.
+        if (DepthOf(root_) > 1) DropDeepestLevel();
+        if (lines_ >= max_ || depth >= depth_) return;
+      }
+      child = at->children.emplace(piece, Node()).first;
+      ++lines_;
+    }
+    at = &child->second;
+    ++at->keys;
+    at->bytes += bytes;
+  }
+  if (key.empty()) at->itself = true;
+}
+
+bool Tree::RemoveLeadingSlash() {
+  std::map<std::string, Node>& children = root_.children;
+  const auto has_slash = [](const auto& child) {
+    return child.first.size() > 1 && child.first[0] == '/';
+  };
+  if (root_.itself || children.empty() || KeysNotShown(root_) > 0 ||
+      !std::ranges::all_of(children, has_slash)) {
+    return false;
+  }
+  for (auto& [name, child] : std::exchange(children, {}))
+    children[name.substr(1)] = std::move(child);
+  return true;
+}
+
+void Tree::DropDeepestLevel() {
+  depth_ = DepthOf(root_) - 1;
+  lines_ = Prune(root_, depth_);
+}
+
+std::string TreeText(const Tree& tree, std::string_view name, bool sizes) {
+  std::string out = name.empty() ? "" : PrintableName(name) + "  ";
+  out += CountOfKeys(tree.root().keys);
+  if (tree.root().itself && !name.empty()) out += " with itself";
+  out += sizes ? "  " + HumanBytes(tree.root().bytes) + "\n" : "\n";
+  AppendChildren(tree.root(), "", sizes, out);
+  return out;
+}
+
+std::string TreeJson(const Tree& tree, std::string_view name, bool sizes) {
+  std::string out;
+  AppendTreeJson(name, tree.root(), sizes, out);
+  return out + "\n";
+}
+
+}  // namespace kv::kvctl

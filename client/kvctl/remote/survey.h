@@ -1,0 +1,54 @@
+// Asks every member of a cluster for its status; used by status, top and check.
+#pragma once
+
+#include <optional>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "absl/status/statusor.h"
+#include "client/kvctl/cli/session.h"
+#include "proto/etcd/rpc.pb.h"
+#include "proto/kvd/v1/admin.pb.h"
+
+namespace kv::kvctl {
+
+struct MemberSurvey {
+  std::string endpoint = {};  // Empty if the member has published none.
+  std::string name = {};
+  uint64_t id = 0;
+  std::optional<pb::StatusResponse> status = {};
+  // Set instead of `status` if the process does not serve client requests.
+  std::optional<kvd::v1::NodeStatusResponse> node_status = {};
+  std::string version = {};  // Of kvd itself, or of another server. Empty: unknown.
+  std::optional<kvd::v1::Memory> memory = {};  // Only kvd says it.
+  std::vector<std::string> warnings = {};      // Likewise.
+  std::string error = {};  // Why both are missing, or what is wrong with the member.
+};
+
+struct ClusterSurvey {
+  std::vector<MemberSurvey> members;
+  int64_t voters = 0;         // In the member list. 0: no member has told it.
+  uint64_t leader = 0;        // 0: none.
+  uint64_t leader_index = 0;  // Last log index of the leader.
+};
+
+// Asks the endpoints of the session, then all other members at the addresses that they published.
+// Unavailable if no member answers.
+absl::StatusOr<ClusterSurvey> SurveyCluster(const Session& session);
+
+std::string_view Role(const pb::StatusResponse& status);
+// The state of a process that does not serve (such as BLANK or HALTED), and what it waits for.
+std::string StateOf(const kvd::v1::NodeStatusResponse& node_status);
+std::string WaitsOf(const kvd::v1::NodeStatusResponse& node_status);
+// How many log entries of the leader the member has not applied yet.
+uint64_t Lag(const ClusterSurvey& cluster, const pb::StatusResponse& status);
+// Why the member has no status, and the errors that it reports.
+std::string Errors(const MemberSurvey& line);
+// Shortens "no endpoint can be reached: HOST: reason" to the reason, for a table that shows the
+// endpoint.
+std::string WithoutEndpoint(const std::string& endpoint, const absl::Status& status);
+// The endpoint without its scheme.
+std::string Address(std::string endpoint);
+
+}  // namespace kv::kvctl

@@ -62,7 +62,7 @@ function(kv_test NAME)
   endforeach()
 endfunction()
 
-kv_test_library(script SRCS script.cc)
+kv_test_library(script SRCS support/script.cc)
 
 # Adds the test NAME, a Python script of the current folder with its arguments. It uses the programs
 # of the release build. In a build with sanitizers, it uses the kvd of that build.
@@ -95,8 +95,11 @@ cmake_host_system_information(RESULT cores QUERY NUMBER_OF_LOGICAL_CORES)
 add_test(NAME build COMMAND nice -n 5 ${CMAKE_COMMAND} --build ${PROJECT_BINARY_DIR} --target tests -j ${cores} -- -k 0)
 set_tests_properties(build PROPERTIES LABELS build)
 
-foreach(folder base storage archive runtime raft replica kv watch cluster node kube auth http peers rpc limits
-               admin monitor services config process client sim fuzz e2e console move hostile compat chart monitoring docs bench
+foreach(folder base storage backup runtime raft replica kv watch cluster node kube auth http peers rpc limits
+               admin monitor services config process client)
+  add_subdirectory(unit/${folder})
+endforeach()
+foreach(folder sim fuzz e2e console move hostile compat chart monitoring docs bench
                tidy upgrade package)
   add_subdirectory(${folder})
 endforeach()

@@ -7,7 +7,7 @@
 #include <string>
 #include <vector>
 
-#include "tests/seed.h"
+#include "tests/support/seed.h"
 
 namespace kv::bench {
 namespace {

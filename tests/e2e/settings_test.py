@@ -1,5 +1,5 @@
 """Tests settings that users of etcd bring along, with real processes. The tables of values
-are in tests/config/config_test.cc.
+are in tests/unit/config/config_test.cc.
 
 Run: python3 tests/e2e/settings_test.py (see cluster.py).
 """

@@ -35,9 +35,9 @@
 #include "storage/etcd/bolt.h"
 #include "storage/etcd/import.h"
 #include "storage/snapshot/snapshot_file.h"
-#include "tests/archive/memory_store.h"
-#include "tests/replica/no_network.h"
-#include "tests/temporary_directory.h"
+#include "tests/support/memory_store.h"
+#include "tests/support/temporary_directory.h"
+#include "tests/unit/replica/no_network.h"
 
 namespace kv::test {
 namespace {

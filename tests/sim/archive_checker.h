@@ -11,8 +11,8 @@
 #include <vector>
 
 #include "server/backup/replay.h"
-#include "tests/archive/memory_store.h"
 #include "tests/sim/cluster.h"
+#include "tests/support/memory_store.h"
 
 namespace kv::sim {
 

@@ -21,8 +21,8 @@
 #include "storage/disk/disk_error.h"
 #include "storage/disk/files.h"
 #include "storage/etcd/import.h"
-#include "tests/raft/describe.h"
 #include "tests/sim/sim_transport.h"
+#include "tests/unit/raft/describe.h"
 
 namespace kv::sim {
 

@@ -12,8 +12,8 @@
 #include "proto/internal/command.pb.h"
 #include "proto/kvd/v1/admin.pb.h"
 #include "server/backup/uploader.h"
-#include "tests/seed.h"
 #include "tests/sim/archive_checker.h"
+#include "tests/support/seed.h"
 
 namespace kv::sim {
 namespace {

@@ -9,7 +9,7 @@
 #include "proto/etcd/rpc.pb.h"
 #include "proto/internal/command.pb.h"
 #include "server/kv/command.h"
-#include "tests/raft/describe.h"
+#include "tests/unit/raft/describe.h"
 
 namespace kv::sim {
 namespace {

@@ -17,8 +17,8 @@
 #include <string_view>
 
 #include "server/cluster/recovery_plan.h"
-#include "tests/archive/memory_store.h"
 #include "tests/sim/run.h"
+#include "tests/support/memory_store.h"
 
 namespace kv::sim {
 

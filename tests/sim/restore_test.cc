@@ -11,8 +11,8 @@
 #include <vector>
 
 #include "proto/etcd/rpc.pb.h"
-#include "tests/seed.h"
 #include "tests/sim/story.h"
+#include "tests/support/seed.h"
 
 namespace kv::sim {
 namespace {

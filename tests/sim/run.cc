@@ -48,7 +48,7 @@ RunResult ResultOf(Cluster& cluster, const History& history, uint64_t faults) {
 }
 
 RunResult Run::Execute() {
-  // No network faults while the cluster is founded: slots_test.cc and tests/cluster test that.
+  // No network faults while the cluster is founded: slots_test.cc and tests/unit/cluster test that.
   const WireOptions wild = cluster_.wire().options();
   cluster_.wire().Calm();
   cluster_.Found();

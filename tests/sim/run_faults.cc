@@ -5,8 +5,8 @@
 #include <set>
 #include <utility>
 
-#include "tests/raft/describe.h"
 #include "tests/sim/run.h"
+#include "tests/unit/raft/describe.h"
 
 namespace kv::sim {
 

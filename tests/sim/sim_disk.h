@@ -19,7 +19,7 @@
 #include "server/kv/state_directory.h"
 #include "storage/db/database.h"
 #include "tests/sim/scheduler.h"
-#include "tests/storage/fault_disk.h"
+#include "tests/support/fault_disk.h"
 
 namespace kv::sim {
 

@@ -24,11 +24,11 @@
 #include "proto/etcd/rpc.pb.h"
 #include "proto/internal/command.pb.h"
 #include "server/node/node.h"
-#include "tests/seed.h"
 #include "tests/sim/platform.h"
 #include "tests/sim/scheduler.h"
 #include "tests/sim/sim_disk.h"
 #include "tests/sim/sim_network.h"
+#include "tests/support/seed.h"
 
 namespace kv::sim {
 namespace {

@@ -9,9 +9,9 @@
 #include "server/kv/errors.h"
 #include "server/services/service_set.h"
 #include "storage/disk/files.h"
-#include "tests/kv/rights_oracle.h"
-#include "tests/seed.h"
 #include "tests/sim/story.h"
+#include "tests/support/seed.h"
+#include "tests/unit/kv/rights_oracle.h"
 
 namespace kv::sim {
 namespace {

@@ -95,11 +95,11 @@ def self_check():
         ("client/x.cc", '#include "server/config/config.h"'),
         ("server/raft/x.cc", "auto t = absl::Now();"),
         ("storage/x.cc", '#include "rocksdb/db.h"'),
-        ("tests/kv/x.cc", 'TEST_CASE("never run") {'),
+        ("tests/unit/kv/x.cc", 'TEST_CASE("never run") {'),
     ]
     good = [
         ("server/raft/x.cc", '#include "base/entry.h"'),
-        ("tests/kv/x.cc", '#include "server/kv/kv_machine.h"'),
+        ("tests/unit/kv/x.cc", '#include "server/kv/kv_machine.h"'),
         ("server/kv/x.cc", "// std::thread is not used here"),
         ("storage/x.cc", '#include "absl/status/status.h"'),
     ]

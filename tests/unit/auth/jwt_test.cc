@@ -1,0 +1,59 @@
+#include "server/auth/jwt.h"
+
+#include <openssl/evp.h>
+#include <openssl/pem.h>
+
+#include <catch2/catch_test_macros.hpp>
+#include <cstdio>
+#include <fstream>
+#include <memory>
+#include <string>
+
+#include "absl/strings/escaping.h"
+#include "server/auth/secrets.h"
+#include "tests/support/temporary_directory.h"
+
+namespace kv::auth {
+namespace {
+
+void WriteKeyFor(const std::string& method, const std::string& path) {
+  if (method.starts_with("HS")) {
+    std::ofstream(path) << std::string(64, 'k');
+    return;
+  }
+  const std::string curve = "P-" + (method == "ES512" ? "521" : method.substr(2));
+  const std::unique_ptr<EVP_PKEY, decltype(&EVP_PKEY_free)> key(
+      method.starts_with("ES") ? EVP_PKEY_Q_keygen(nullptr, nullptr, "EC", curve.c_str())
+                               : EVP_PKEY_Q_keygen(nullptr, nullptr, "RSA", size_t{2048}),
+      EVP_PKEY_free);
+  std::FILE* file = std::fopen(path.c_str(), "w");
+  REQUIRE(file != nullptr);
+  CHECK(PEM_write_PrivateKey(file, key.get(), nullptr, nullptr, 0, nullptr, nullptr) == 1);
+  CHECK(std::fclose(file) == 0);
+}
+
+TEST_CASE("the signature of a JWT must have the exact length of its algorithm") {
+  const test::TemporaryDirectory directory;
+  const std::string path = directory.path() + "/key";
+  for (const std::string method : {"HS256", "HS384", "HS512", "ES256", "ES384", "ES512", "RS256",
+                                   "RS384", "RS512", "PS256", "PS384", "PS512"}) {
+    INFO(method);
+    WriteKeyFor(method, path);
+    const JwtKeys keys = JwtKeys::Load({.sign_method = method, .private_key_file = path}).value();
+    const std::string token = keys.Sign({.username = "ann"}).value();
+    const std::string head = token.substr(0, token.rfind('.') + 1);
+    const std::string right = DecodeBase64Url(token.substr(head.size())).value();
+    const auto accepts = [&](const std::string& signature) {
+      return keys.Verify(head + absl::WebSafeBase64Escape(signature));
+    };
+    CHECK(accepts(right));
+    for (size_t size = 0; size < right.size(); ++size) CHECK_FALSE(accepts(right.substr(0, size)));
+    const size_t half = right.size() / 2;
+    CHECK_FALSE(accepts(right + '\0'));
+    CHECK_FALSE(accepts('\0' + right));
+    CHECK_FALSE(accepts('\0' + right.substr(0, half) + '\0' + right.substr(half)));
+  }
+}
+
+}  // namespace
+}  // namespace kv::auth

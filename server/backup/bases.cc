@@ -22,9 +22,9 @@ constexpr absl::Duration kVerificationMax = absl::Hours(4);
 
 // A cautious estimate of a restore over a network.
 absl::Duration DownloadTime(uint64_t bytes) { return absl::Nanoseconds(20) * bytes; }
-bool ReplayTakesTooLong(const archive::Chain& chain, const archive::BaseManifest& base) {
+bool ReplayTakesTooLong(const Chain& chain, const BaseManifest& base) {
   absl::Duration replay = absl::Microseconds(20) * (chain.end.index - chain.begin.index);
-  for (const archive::Segment& segment : chain.segments) {
+  for (const Segment& segment : chain.segments) {
     replay += absl::Milliseconds(20) + DownloadTime(segment.stored_bytes);
   }
   return replay > std::max(absl::Minutes(3), 2 * DownloadTime(base.snapshot.TotalBytes()));
@@ -36,9 +36,8 @@ absl::Status Failed(std::string_view what, const absl::Status& status) {
 
 // A verification runs in another process, so only the text of its error names the damaged object.
 // If it names none, RocksDB has refused the files of the base.
-std::string Culprit(const archive::Archive& archive, const absl::Status& error,
-                    const archive::Base& base) {
-  const std::string folder = archive.UrlOf("");
+std::string Culprit(const Repository& repository, const absl::Status& error, const Base& base) {
+  const std::string folder = repository.UrlOf("");
   const size_t at = Message(error).find("the object " + folder);
   if (at == std::string::npos) return base.Name();
   return Split(Message(error).substr(Message(error).find(folder, at) + folder.size()), ' ').front();
@@ -63,7 +62,7 @@ void Bases::Close() {
   loop_->Stop();
 }
 
-void Bases::Follow(const std::optional<archive::ArchiveHead>& head, uint64_t timeline) {
+void Bases::Follow(const std::optional<BackupHead>& head, uint64_t timeline) {
   const MutexLock lock(mutex_);
   head_ = head;
   if (!head) {
@@ -142,24 +141,24 @@ absl::Status Bases::TryWork() {
     return absl::FailedPreconditionError(
         "this member makes no base while it has the alarm CORRUPT");
   }
-  ASSIGN_OR_RETURN(const archive::Archive archive, OpenArchive());
+  ASSIGN_OR_RETURN(const Repository repository, OpenRepository());
   const absl::Duration now = parts_.runtime.Uptime();
   absl::Status made;
-  if (now >= next_check_ || NeedsCheck() || archive.keys().id() != checked_key_) {
-    checked_key_ = archive.keys().id();
-    next_check_ = now + std::min(kCheckIntervals * options.interval,
-                                 archive::BaseInterval(options.retention) / 2);
-    ASSIGN_OR_RETURN(const archive::Inventory inventory,
-                     Check(archive, !NeedsCheck() && backoff_ == absl::ZeroDuration()));
-    const std::string reason = WhyNewBase(archive, inventory);
+  if (now >= next_check_ || NeedsCheck() || repository.keys().id() != checked_key_) {
+    checked_key_ = repository.keys().id();
+    next_check_ =
+        now + std::min(kCheckIntervals * options.interval, BaseInterval(options.retention) / 2);
+    ASSIGN_OR_RETURN(const Inventory inventory,
+                     Check(repository, !NeedsCheck() && backoff_ == absl::ZeroDuration()));
+    const std::string reason = WhyNewBase(repository, inventory);
     expired_ = Failed("cannot delete expired objects",
-                      archive::DeleteExpired(archive, inventory, options.retention, parts_.Now(),
-                                             now - std::min(now, newest_since_),
-                                             options.verify_interval != absl::ZeroDuration()));
+                      DeleteExpired(repository, inventory, options.retention, parts_.Now(),
+                                    now - std::min(now, newest_since_),
+                                    options.verify_interval != absl::ZeroDuration()));
     if (!reason.empty()) {
       if (backoff_ == absl::ZeroDuration())
         spdlog::info("backup: making a base, because {}", reason);
-      made = Failed("cannot make a base", BeginBase(archive, inventory.bases));
+      made = Failed("cannot make a base", BeginBase(repository, inventory.bases));
       if (made.ok() || damaged_ || NeedsCheck()) return made;
     }
   }
@@ -169,20 +168,20 @@ absl::Status Bases::TryWork() {
       absl::AbsDuration(parts_.Now() - findings().verified) < options.verify_interval) {
     verification_ = absl::OkStatus();
   } else if (now >= next_verification_) {
-    verification_ = Failed("the verification has failed", Verify(archive));
+    verification_ = Failed("the verification has failed", Verify(repository));
   }
   return made;
 }
 
-absl::StatusOr<archive::Archive> Bases::OpenArchive() const {
-  return parts_.OpenArchive([this] {
+absl::StatusOr<Repository> Bases::OpenRepository() const {
+  return parts_.OpenRepository([this] {
     const MutexLock lock(mutex_);
     return timeline_;
   }());
 }
 
-absl::StatusOr<archive::Inventory> Bases::Check(const archive::Archive& archive, bool scrubs) {
-  archive::ArchiveHead head;
+absl::StatusOr<Inventory> Bases::Check(const Repository& repository, bool scrubs) {
+  BackupHead head;
   {
     const MutexLock lock(mutex_);
     if (interrupted_) return absl::AbortedError("the turn has ended");
@@ -199,19 +198,19 @@ absl::StatusOr<archive::Inventory> Bases::Check(const archive::Archive& archive,
     if (diverged || claim.index > suspect.index) suspect = claim;
   };
   ASSIGN_OR_RETURN(
-      archive::Inventory inventory,
-      archive::TakeInventory(
-          archive, {.head = head, .scrub_from = scrubs ? scrub_from_ : 0, .visit = visit}));
+      Inventory inventory,
+      TakeInventory(repository,
+                    {.head = head, .scrub_from = scrubs ? scrub_from_ : 0, .visit = visit}));
   if (scrubs) scrub_from_ = inventory.scrub_next;
   if (std::exchange(logged_damage_, inventory.damage) != inventory.damage) {
     for (const std::string& damage : inventory.damage) spdlog::warn("backup: {}", damage);
   }
-  const auto chains = archive::FindChains(inventory.bases, inventory.segments, head.last);
-  const archive::Chain chain = chains.empty() ? archive::Chain() : chains.back();
+  const auto chains = FindChains(inventory.bases, inventory.segments, head.last);
+  const Chain chain = chains.empty() ? Chain() : chains.back();
   if (head.promised == 0 && !chains.empty()) head.promised = chains.front().begin.index;
   // The states before an expired base may be deleted at any time, so they do not count.
-  archive::Point first = chain.begin;
-  for (const archive::Base& base : inventory.bases) {
+  Point first = chain.begin;
+  for (const Base& base : inventory.bases) {
     if (parts_.Now() - base.created < parts_.options.retention) continue;
     head.promised = std::max(head.promised, base.at.index);
     if (base.at.index > first.index) first = base.at;
@@ -223,38 +222,37 @@ absl::StatusOr<archive::Inventory> Bases::Check(const archive::Archive& archive,
     found.first = first;
     found.promised = head.promised;
     found.damaged = inventory.damaged;
-    found.verified = archive::LastVerified(chain, inventory.verifications);
+    found.verified = LastVerified(chain, inventory.verifications);
   });
   changed_();
   if (diverged) return absl::AbortedError("the archive has objects of another history");
   return inventory;
 }
 
-std::string Bases::WhyNewBase(const archive::Archive& archive,
-                              const archive::Inventory& inventory) {
-  const std::vector<archive::Base>& bases = inventory.bases;
-  const std::vector<archive::Verification>& verifications = inventory.verifications;
+std::string Bases::WhyNewBase(const Repository& repository, const Inventory& inventory) {
+  const std::vector<Base>& bases = inventory.bases;
+  const std::vector<Verification>& verifications = inventory.verifications;
   if (damaged_) return "the verification has found damage";
   if (bases.empty()) return "the backup has none that is usable";
-  const archive::Base& newest = bases.back();
+  const Base& newest = bases.back();
   if (std::exchange(newest_, newest).serial != newest.serial)
     newest_since_ = parts_.runtime.Uptime();
   if (newest.serial != inventory.listed_bases.back().serial) return "the newest one is not usable";
-  const archive::Chain chain = archive::FindChains({newest}, inventory.segments, {}).front();
+  const Chain chain = FindChains({newest}, inventory.segments, {}).front();
   const Index applied = parts_.machine.applied().index;
   if (const Findings found = findings();
       !found.complete || chain.end.index < found.chain_end->index) {
     return fmt::format("log entry {} is not in the backup", chain.end.index + 1);
   }
   if (newest.at.index > applied) return "";
-  if (inventory.newest.key_id != archive.keys().id()) return "the key has changed";
+  if (inventory.newest.key_id != repository.keys().id()) return "the key has changed";
   if (ReplayTakesTooLong(chain, inventory.newest)) return "a restore would replay too many changes";
   const absl::Duration age = absl::AbsDuration(parts_.Now() - newest.created);
   // The store may move old objects to cold storage.
   if (age >= parts_.options.retention) return "the newest one is older than the retention";
   // Otherwise an idle cluster makes bases only until the older states have expired.
-  const bool is_old = age >= archive::BaseInterval(parts_.options.retention);
-  const bool is_only_state = std::ranges::all_of(bases, [&](const archive::Base& base) {
+  const bool is_old = age >= BaseInterval(parts_.options.retention);
+  const bool is_only_state = std::ranges::all_of(bases, [&](const Base& base) {
     const bool stays =
         verifications.empty()
             ? &base == &bases.front() && parts_.options.verify_interval != absl::ZeroDuration()
@@ -264,8 +262,7 @@ std::string Bases::WhyNewBase(const archive::Archive& archive,
   return is_old && !is_only_state ? "the newest one is old" : "";
 }
 
-absl::Status Bases::BeginBase(const archive::Archive& archive, std::vector<archive::Base> usable) {
-  using archive::BaseUpload;
+absl::Status Bases::BeginBase(const Repository& repository, std::vector<Base> usable) {
   const std::string path = CheckpointPath(parts_);
   upload_wanted_ = WhileHarmless();
   // A checkpoint flushes the state. On a full disk, that would end the member.
@@ -273,16 +270,16 @@ absl::Status Bases::BeginBase(const archive::Archive& archive, std::vector<archi
   upload_begun_ = parts_.runtime.Uptime();
   RETURN_IF_ERROR(RemoveDirectory(parts_.env, path));
   ASSIGN_OR_RETURN(const View view, parts_.machine.Checkpoint(path));
-  archive::Point at = parts_.PointOf(view.head());
+  Point at = parts_.PointOf(view.head());
   if (MUTANT("backup.base_has_time_of_upload")) at.time = parts_.Now();
   ASSIGN_OR_RETURN(const uint32_t hash,
                    view.WithCancel([this] { return IsOurTurn(); }).HashState());
   ASSIGN_OR_RETURN(const Lineage lineage, Lineage::Read(view));
-  std::erase_if(usable, [this](const archive::Base& base) {
+  std::erase_if(usable, [this](const Base& base) {
     return damaged_ || absl::AbsDuration(parts_.Now() - base.created) >= parts_.options.retention;
   });
   ASSIGN_OR_RETURN(upload_, BaseUpload::Begin(
-                                archive,
+                                repository,
                                 {parts_.env, path, at, hash, parts_.Now(), view.head().applied.term,
                                  parts_.machine.Ancestors(), lineage.LandmarkAt(at.index)},
                                 usable));
@@ -308,8 +305,8 @@ absl::Status Bases::ContinueBase() {
   // The next round is for the verification, even if another base is due by then.
   next_check_ = std::max(next_check_, newest_since_ + parts_.options.interval);
   upload_.reset();
-  ASSIGN_OR_RETURN(const archive::Archive archive, OpenArchive());
-  return Check(archive, /*scrubs=*/false).status();
+  ASSIGN_OR_RETURN(const Repository repository, OpenRepository());
+  return Check(repository, /*scrubs=*/false).status();
 }
 
 absl::Status Bases::RecordHash() {
@@ -324,7 +321,7 @@ absl::Status Bases::RecordHash() {
   return absl::OkStatus();
 }
 
-absl::Status Bases::Verify(const archive::Archive& archive) {
+absl::Status Bases::Verify(const Repository& repository) {
   const absl::Duration begun = parts_.runtime.Uptime();
   const absl::Duration interval = parts_.options.verify_interval;
   next_verification_ = begun + interval / kVerificationTries;
@@ -338,7 +335,7 @@ absl::Status Bases::Verify(const archive::Archive& archive) {
     return harmless() && !NeedsCheck() && parts_.runtime.Uptime() - begun < kVerificationMax;
   };
   const std::string path = parts_.directory + "/verification";
-  absl::Status status = parts_.options.verify(archive.cluster_id(), path, wanted);
+  absl::Status status = parts_.options.verify(repository.cluster_id(), path, wanted);
   RemoveDirectory(parts_.env, path).IgnoreError();
   next_check_ = begun;
   if (!status.ok() && NeedsCheck()) {  // A gap or the end of the turn may be the cause.
@@ -347,7 +344,7 @@ absl::Status Bases::Verify(const archive::Archive& archive) {
   }
   damaged_ = absl::IsDataLoss(status);
   if (damaged_) {
-    Report([&](Findings& found) { found.damaged.push_back(Culprit(archive, status, newest_)); });
+    Report([&](Findings& found) { found.damaged.push_back(Culprit(repository, status, newest_)); });
   }
   RETURN_IF_ERROR(status);
   Report([this](Findings& found) { found.verified = parts_.Now(); });

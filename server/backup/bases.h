@@ -27,17 +27,17 @@ class Bases {
 
   // Call it after each round of the Uploader, with the head if it is this member's turn. Begins the
   // work that is due. Without a head, it stops its work and forgets its findings.
-  void Follow(const std::optional<archive::ArchiveHead>& head, uint64_t timeline = 0);
+  void Follow(const std::optional<BackupHead>& head, uint64_t timeline = 0);
 
   struct Findings {
-    std::optional<archive::Point> chain_end;  // Of the newest base. Nothing: not checked yet.
-    bool complete = false;                    // That chain reached the head.
+    std::optional<Point> chain_end;  // Of the newest base. Nothing: not checked yet.
+    bool complete = false;           // That chain reached the head.
     EntryClaim suspect;  // An entry of another history in the archive, or else its last entry.
-    // The next five are for the fields of ArchiveHead.
-    archive::Point first;
+    // The next five are for the fields of BackupHead.
+    Point first;
     Index promised = 0;
     std::vector<std::string> damaged;
-    archive::RecordedHash hash;
+    RecordedHash hash;
     absl::Time verified = absl::UnixEpoch();
     std::string error;
   };
@@ -54,14 +54,14 @@ class Bases {
   void Work();
   absl::Status TryWork();
   void Finish(const absl::Status& status);
-  absl::StatusOr<archive::Archive> OpenArchive() const;
-  absl::StatusOr<archive::Inventory> Check(const archive::Archive& archive, bool scrubs);
-  std::string WhyNewBase(const archive::Archive& archive,
-                         const archive::Inventory& inventory);  // Empty: no reason.
-  absl::Status BeginBase(const archive::Archive& archive, std::vector<archive::Base> usable);
+  absl::StatusOr<Repository> OpenRepository() const;
+  absl::StatusOr<Inventory> Check(const Repository& repository, bool scrubs);
+  std::string WhyNewBase(const Repository& repository,
+                         const Inventory& inventory);  // Empty: no reason.
+  absl::Status BeginBase(const Repository& repository, std::vector<Base> usable);
   absl::Status ContinueBase();
   absl::Status RecordHash();
-  absl::Status Verify(const archive::Archive& archive);
+  absl::Status Verify(const Repository& repository);
 
   const Parts& parts_;
   const std::function<void()> changed_;
@@ -74,19 +74,19 @@ class Bases {
   absl::Duration backoff_;
   Index scrub_from_ = UINT64_MAX;
   std::vector<std::string> logged_damage_;
-  archive::Base newest_;  // The newest usable base, and since when this member knows it.
+  Base newest_;  // The newest usable base, and since when this member knows it.
   absl::Duration newest_since_;
   std::string checked_key_;    // The id of the key at the last check.
   absl::Status expired_;       // The result of the last retention,
   absl::Status verification_;  // and of the last verification.
   bool damaged_ = false;       // The next base must upload all its files.
-  std::optional<archive::BaseUpload> upload_;
+  std::optional<BaseUpload> upload_;
   std::function<bool()> upload_wanted_;
   absl::Duration upload_begun_;
   LogLimit error_limit_{.interval = absl::Minutes(10), .burst = 3};
 
   mutable Mutex mutex_;
-  std::optional<archive::ArchiveHead> head_ ABSL_GUARDED_BY(mutex_);
+  std::optional<BackupHead> head_ ABSL_GUARDED_BY(mutex_);
   uint64_t timeline_ ABSL_GUARDED_BY(mutex_) = 0;
   Findings findings_ ABSL_GUARDED_BY(mutex_);
   bool closed_ ABSL_GUARDED_BY(mutex_) = false;

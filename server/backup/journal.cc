@@ -16,7 +16,7 @@ constexpr uint64_t kShareOfSpareBytes = 4;
 void SkipThrough(Index index, Journal::Entries& entries) {
   std::string_view rest = entries.bytes;
   while (entries.segment.from.index < index) {
-    const archive::LoggedEntry skipped = *archive::TakeEntry(rest);
+    const LoggedEntry skipped = *TakeEntry(rest);
     entries.segment.from = skipped.at;
     entries.digest_before = skipped.digest;
   }
@@ -32,7 +32,7 @@ std::string Journal::PathOf(Index last) const {
 }
 
 void Journal::Append(const Head& before, std::span<const AppliedEntry> entries) {
-  archive::Point at{before.applied.index, before.revision};
+  Point at{before.applied.index, before.revision};
   uint64_t digest = before.digest;
   const MutexLock lock(mutex_);
   const bool follows_snapshot = !chunks_.empty() && chunks_.back().last() != at.index;
@@ -51,7 +51,7 @@ void Journal::Append(const Head& before, std::span<const AppliedEntry> entries) 
     Chunk& chunk = chunks_.back();
     chunk.range.segment.to = at = {entry.index, applied.revision, at.time};
     chunk.range.digest = digest = applied.digest;
-    archive::AppendEntry({at, digest, entry.term, entry.kind, entry.data}, *chunk.bytes);
+    AppendEntry({at, digest, entry.term, entry.kind, entry.data}, *chunk.bytes);
     if (chunk.bytes->size() >= parts_.options.segment_bytes) Close();
   }
 }

@@ -24,7 +24,7 @@ class Journal {
   void Append(const Head& before, std::span<const AppliedEntry> entries);  // On the apply loop.
 
   struct Entries {
-    archive::Segment segment;
+    Segment segment;
     uint64_t digest_before = 0;
     uint64_t digest = 0;  // After the last entry.
     std::string bytes = {};

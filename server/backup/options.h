@@ -9,7 +9,7 @@
 #include "base/status.h"
 #include "server/kv/kv_machine.h"
 #include "server/replica/replica.h"
-#include "storage/backup/archive.h"
+#include "storage/backup/repository.h"
 
 namespace kv::backup {
 
@@ -19,8 +19,8 @@ struct Options {
   // --backup-url and --backup-key-file, for the commands that a recovery plan prints.
   std::string url;
   std::string key_file;
-  std::function<absl::StatusOr<archive::Keyring>()> read_keys;  // For each round.
-  std::function<absl::Time()> now;                              // The time of day. It may jump.
+  std::function<absl::StatusOr<Keyring>()> read_keys;  // For each round.
+  std::function<absl::Time()> now;                     // The time of day. It may jump.
   // How much more the data directory may hold before the member must refuse writes. May block.
   std::function<uint64_t()> spare_bytes;
   // Restores the newest state of this cluster's archive in `directory`, verifies it, and records
@@ -55,12 +55,12 @@ struct Parts {
   absl::Time TimeOrNow(int64_t time_ms) const {
     return time_ms != 0 ? absl::FromUnixMillis(time_ms) : Now();
   }
-  archive::Point PointOf(const Head& state) const {
+  Point PointOf(const Head& state) const {
     return {state.applied.index, state.revision, TimeOrNow(state.time_ms)};
   }
-  absl::StatusOr<archive::Archive> OpenArchive(uint64_t timeline) const {
-    ASSIGN_OR_RETURN(archive::Keyring keys, options.read_keys());
-    return archive::Archive(options.store, timeline, std::move(keys));
+  absl::StatusOr<Repository> OpenRepository(uint64_t timeline) const {
+    ASSIGN_OR_RETURN(Keyring keys, options.read_keys());
+    return Repository(options.store, timeline, std::move(keys));
   }
 };
 

@@ -16,7 +16,7 @@ constexpr size_t kReplayBufferBytes = size_t{16} << 20;
 constexpr size_t kReplayBatchEntries = 1024;
 
 // The state machine ends the process at an entry that raises the cluster beyond `newest`.
-absl::Status CheckRaise(const archive::LoggedEntry& entry, uint32_t newest) {
+absl::Status CheckRaise(const LoggedEntry& entry, uint32_t newest) {
   if (entry.kind != EntryKind::kCommand) return absl::OkStatus();
   const std::optional<CommandView> command = ReadCommand(entry.data);
   if (!command || command->kind != kvd::internal::CLUSTER_VERSION) return absl::OkStatus();
@@ -33,22 +33,21 @@ struct Replay::Changes final : ApplyListener {
   bool WantsEvents() const override { return true; }
   void OnApplied(AppliedRevisions applied) override {
     for (const RevisionEvents& events : applied.events) {
-      const auto point =
-          std::ranges::lower_bound(points, events.revision, {}, &archive::Point::revision);
+      const auto point = std::ranges::lower_bound(points, events.revision, {}, &Point::revision);
       // A revision that no entry has recorded also shows in the digest.
       if (status.ok() && point != points.end()) status = visit(events, point->time);
     }
   }
 
   OnChanges visit;
-  std::vector<archive::Point> points;  // One for each entry of the current batch.
+  std::vector<Point> points;  // One for each entry of the current batch.
   absl::Status status;
 };
 
-absl::StatusOr<std::unique_ptr<Replay>> Replay::Run(archive::Planner& planner,
+absl::StatusOr<std::unique_ptr<Replay>> Replay::Run(Planner& planner,
                                                     const ReplayOptions& options) {
   while (true) {
-    absl::StatusOr<archive::Plan> plan = planner.Choose(options.target);
+    absl::StatusOr<Plan> plan = planner.Choose(options.target);
     const size_t damaged = planner.damage().size();
     if (options.verify && damaged > 0) {
       return absl::DataLossError(plan.ok() ? planner.damage().front() +
@@ -60,7 +59,7 @@ absl::StatusOr<std::unique_ptr<Replay>> Replay::Run(archive::Planner& planner,
     std::unique_ptr<Replay> replay(new Replay(planner, options, *std::move(plan)));
     absl::Status made = replay->Make();
     if (made.ok()) return replay;
-    if (options.verify && archive::NeedsOtherKey(made)) return made;  // The key may have changed.
+    if (options.verify && NeedsOtherKey(made)) return made;  // The key may have changed.
     if (planner.damage().size() == damaged) return made;
   }
 }
@@ -73,23 +72,23 @@ Replay::~Replay() {
 absl::Status Replay::Make() {
   RETURN_IF_ERROR(RemoveDirectory(options_.env, options_.directory));
   RETURN_IF_ERROR(planner_.Avoid(plan_.base.Name(), OpenBase()));
-  for (const archive::Segment& segment : plan_.segments) {
+  for (const Segment& segment : plan_.segments) {
     RETURN_IF_ERROR(planner_.Avoid(segment.Name(), ApplySegment(segment)));
   }
   if (machine_->head().revision != plan_.end.revision) {
     return MakeStatus(
         absl::StatusCode::kDataLoss,
         "a forged name under {} claims revision {}; \"kvctl backup list\" with the key finds it",
-        planner_.archive().UrlOf(""), plan_.end.revision);
+        planner_.repository().UrlOf(""), plan_.end.revision);
   }
   return options_.verify ? ReadValues() : absl::OkStatus();
 }
 
-absl::Status Replay::Continue(const std::vector<archive::Segment>& segments, OnChanges visit) {
+absl::Status Replay::Continue(const std::vector<Segment>& segments, OnChanges visit) {
   changes_ = std::make_shared<Changes>();
   changes_->visit = std::move(visit);
   machine_->SetApplyListener(changes_);
-  for (const archive::Segment& segment : segments) {
+  for (const Segment& segment : segments) {
     if (segment.to.index <= machine_->applied().index) continue;
     plan_.end = segments.back().to;
     RETURN_IF_ERROR(planner_.Avoid(segment.Name(), ApplySegment(segment)));
@@ -103,8 +102,8 @@ absl::Status Replay::Download(const std::string& path) {
   const uint64_t total = snapshot.TotalBytes();
   uint64_t done = 0;
   for (size_t i = 0; i < snapshot.files.size(); ++i) {
-    const SnapshotFile& expected = snapshot.files[i];
-    const std::string object = archive::kFilesFolder + plan_.manifest.objects[i];
+    const ManifestEntry& expected = snapshot.files[i];
+    const std::string object = kFilesFolder + plan_.manifest.objects[i];
     ASSIGN_OR_RETURN(OutputFile file, OutputFile::Create(options_.env, path + "/" + expected.name));
     uint32_t crc32c = 0;
     const auto append = [&](std::string_view piece) {
@@ -112,10 +111,10 @@ absl::Status Replay::Download(const std::string& path) {
       RETURN_IF_ERROR(file.Append(piece));
       return options_.progress("downloading the base", done += piece.size(), total);
     };
-    RETURN_IF_ERROR(planner_.archive().Get(object, append));
+    RETURN_IF_ERROR(planner_.repository().Get(object, append));
     if (crc32c != expected.crc32c) {
-      return archive::DamagedObject(planner_.archive().UrlOf(object),
-                                    "is not the file that its base lists");
+      return DamagedObject(planner_.repository().UrlOf(object),
+                           "is not the file that its base lists");
     }
     RETURN_IF_ERROR(file.Finish());
   }
@@ -128,9 +127,8 @@ absl::Status Replay::OpenBase() {
   RETURN_IF_ERROR(Download(snapshot.path));
   const absl::Status sound = VerifyAsWritten(options_.env, snapshot.path, snapshot.manifest);
   if (absl::IsDataLoss(sound)) {
-    return archive::DamagedObject(
-        planner_.archive().UrlOf(plan_.base.Name()),
-        fmt::format("was made from a damaged state ({})", Message(sound)));
+    return DamagedObject(planner_.repository().UrlOf(plan_.base.Name()),
+                         fmt::format("was made from a damaged state ({})", Message(sound)));
   }
   RETURN_IF_ERROR(sound);
   KvMachineOptions machine;
@@ -145,17 +143,17 @@ absl::Status Replay::OpenBase() {
   machine.open_database = options_.open_database;
   ASSIGN_OR_RETURN(machine_, KvMachine::OpenSnapshot(std::move(machine), snapshot));
   if (machine_->applied().index != plan_.base.at.index) {
-    return archive::DamagedObject(planner_.archive().UrlOf(plan_.base.Name()),
-                                  "does not have the state that its name promises");
+    return DamagedObject(planner_.repository().UrlOf(plan_.base.Name()),
+                         "does not have the state that its name promises");
   }
   return CompareHash(plan_.manifest.hash, plan_.base.Name());
 }
 
-absl::Status Replay::ApplySegment(const archive::Segment& segment) {
-  ASSIGN_OR_RETURN(const std::string bytes, planner_.archive().ReadSegment(segment));
+absl::Status Replay::ApplySegment(const Segment& segment) {
+  ASSIGN_OR_RETURN(const std::string bytes, planner_.repository().ReadSegment(segment));
   const auto mismatch = [&](Index index) {
-    return archive::DamagedObject(
-        planner_.archive().UrlOf(segment.Name()),
+    return DamagedObject(
+        planner_.repository().UrlOf(segment.Name()),
         fmt::format("does not continue the state before it: the digest differs at log entry {}",
                     index));
   };
@@ -164,7 +162,7 @@ absl::Status Replay::ApplySegment(const archive::Segment& segment) {
   Position at = machine_->applied();
   std::vector<Committed> batch;
   for (std::string_view rest = bytes; at.index < last;) {
-    const archive::LoggedEntry entry = *archive::TakeEntry(rest);
+    const LoggedEntry entry = *TakeEntry(rest);
     if (entry.at.index <= at.index) continue;
     if (entry.term < at.term) return mismatch(entry.at.index);
     RETURN_IF_ERROR(CheckRaise(entry, options_.machine_version));
@@ -196,8 +194,8 @@ absl::Status Replay::CompareHash(uint32_t recorded, const std::string& object) {
   ASSIGN_OR_RETURN(const uint32_t hash, view.HashState());
   hashed_revision_ = view.revision();
   if (hash == recorded) return absl::OkStatus();
-  return archive::DamagedObject(
-      planner_.archive().UrlOf(object),
+  return DamagedObject(
+      planner_.repository().UrlOf(object),
       fmt::format("leads to other keys, leases or users than the cluster had at revision {}: their "
                   "hash is {:08x} instead of {:08x}",
                   view.revision(), hash, recorded));
@@ -217,11 +215,11 @@ absl::Status Replay::ReadValues() {
 }
 
 absl::Status Replay::RecordVerification(absl::Time now) const {
-  const archive::Verification verification{.serial = plan_.base.serial,
-                                           .base = plan_.base.at.index,
-                                           .through = plan_.end.index,
-                                           .time = now};
-  return planner_.archive().Put(verification.Name(), std::string());
+  const Verification verification{.serial = plan_.base.serial,
+                                  .base = plan_.base.at.index,
+                                  .through = plan_.end.index,
+                                  .time = now};
+  return planner_.repository().Put(verification.Name(), std::string());
 }
 
 }  // namespace kv::backup

@@ -20,11 +20,11 @@ namespace kv::backup {
 struct ReplayOptions {
   rocksdb::Env* env = nullptr;
   std::string directory = {};  // Replay empties it first, and removes it at its end.
-  archive::Target target = {};
+  Target target = {};
   // Also compares the recorded hashes, and reads all values. Any damaged object on the way is then
   // an error. Otherwise the replay tries other objects, such as an older base.
   bool verify = false;
-  std::function<void(const archive::Plan&)> on_plan = [](const archive::Plan&) {};
+  std::function<void(const Plan&)> on_plan = [](const Plan&) {};
   OnProgress progress = IgnoreProgress;
   uint32_t machine_version = kMachineVersion;
   OpenDatabase open_database = {};  // Empty: RocksDB.
@@ -33,16 +33,16 @@ struct ReplayOptions {
 class Replay {
  public:
   // Blocks until the state is complete. `planner` must outlive the result.
-  static absl::StatusOr<std::unique_ptr<Replay>> Run(archive::Planner& planner,
+  static absl::StatusOr<std::unique_ptr<Replay>> Run(Planner& planner,
                                                      const ReplayOptions& options);
   ~Replay();
 
   // Applies the rest of these segments of a chain, and passes the changes of each further revision
   // to `visit`. An error of `visit` ends it. After any error, the state is of no use.
   using OnChanges = std::function<absl::Status(const RevisionEvents&, absl::Time)>;
-  absl::Status Continue(const std::vector<archive::Segment>& segments, OnChanges visit);
+  absl::Status Continue(const std::vector<Segment>& segments, OnChanges visit);
 
-  const archive::Plan& plan() const { return plan_; }
+  const Plan& plan() const { return plan_; }
   KvMachine& machine() { return *machine_; }
   Revision hashed_revision() const { return hashed_revision_; }  // Of the last compared hash.
   // Records in the archive that this replay has verified it.
@@ -51,19 +51,19 @@ class Replay {
  private:
   struct Changes;
 
-  Replay(archive::Planner& planner, const ReplayOptions& options, archive::Plan plan)
+  Replay(Planner& planner, const ReplayOptions& options, Plan plan)
       : planner_(planner), options_(options), plan_(std::move(plan)) {}
 
   absl::Status Make();
   absl::Status Download(const std::string& path);
   absl::Status OpenBase();
-  absl::Status ApplySegment(const archive::Segment& segment);
+  absl::Status ApplySegment(const Segment& segment);
   absl::Status CompareHash(uint32_t recorded, const std::string& object);
   absl::Status ReadValues();
 
-  archive::Planner& planner_;
+  Planner& planner_;
   const ReplayOptions options_;
-  archive::Plan plan_;
+  Plan plan_;
   std::shared_ptr<Changes> changes_;  // Null before Continue.
   Revision hashed_revision_ = 0;
   std::deque<absl::AnyInvocable<void() &&>> work_;  // The steps of the machine's compactions.

@@ -12,24 +12,24 @@ namespace {
 
 // The head may be missing or old, so the names of the objects count too. Nothing here needs to be
 // authentic, because it can only raise the revision.
-absl::Status RaiseToEndOf(const archive::Archive& archive, Revision& highest) {
-  ASSIGN_OR_RETURN(const archive::Archive::FoundHead found, archive.ReadHead());
-  const archive::Point last = found.head ? found.head->last : archive::Point();
+absl::Status RaiseToEndOf(const Repository& repository, Revision& highest) {
+  ASSIGN_OR_RETURN(const Repository::FoundHead found, repository.ReadHead());
+  const Point last = found.head ? found.head->last : Point();
   highest = std::max(highest, last.revision);
-  ASSIGN_OR_RETURN(const auto bases, archive.ListBases());
-  for (const archive::Base& base : bases) highest = std::max(highest, base.at.revision);
-  ASSIGN_OR_RETURN(const auto segments, archive.ListSegments(last.index));
-  for (const archive::Segment& segment : segments) highest = std::max(highest, segment.to.revision);
+  ASSIGN_OR_RETURN(const auto bases, repository.ListBases());
+  for (const Base& base : bases) highest = std::max(highest, base.at.revision);
+  ASSIGN_OR_RETURN(const auto segments, repository.ListSegments(last.index));
+  for (const Segment& segment : segments) highest = std::max(highest, segment.to.revision);
   return absl::OkStatus();
 }
 
 }  // namespace
 
 absl::Status BeginAboveClusters(ObjectStore& store, RestoreOrder& order) {
-  const absl::StatusOr<std::vector<uint64_t>> clusters = archive::ListClusters(store);
+  const absl::StatusOr<std::vector<uint64_t>> clusters = ListClusters(store);
   absl::Status status = absl::IsNotFound(clusters.status()) ? absl::OkStatus() : clusters.status();
   for (const uint64_t id : clusters.value_or(std::vector<uint64_t>())) {
-    status.Update(RaiseToEndOf({&store, id, archive::Keyring()}, order.above));
+    status.Update(RaiseToEndOf({&store, id, Keyring()}, order.above));
   }
   order.above = std::min(order.above, kRevisionMax / 2);  // A forged name must not stop a restore.
   if (status.ok()) return status;
@@ -38,12 +38,12 @@ absl::Status BeginAboveClusters(ObjectStore& store, RestoreOrder& order) {
                     store.UrlOf(""), Message(status));
 }
 
-BackupReader ReadArchive(archive::Planner& planner, ReplayOptions options) {
-  return [&planner, options](const std::string& target) mutable -> absl::StatusOr<Backup> {
-    Backup backup;
-    backup.header.cluster_id = planner.archive().cluster_id();
+SnapshotExtractor ReadRepository(Planner& planner, ReplayOptions options) {
+  return [&planner, options](const std::string& target) mutable -> absl::StatusOr<SnapshotInfo> {
+    SnapshotInfo backup;
+    backup.header.cluster_id = planner.repository().cluster_id();
     if (target.empty()) {
-      ASSIGN_OR_RETURN(const archive::Plan plan, planner.Choose(options.target));
+      ASSIGN_OR_RETURN(const Plan plan, planner.Choose(options.target));
       backup.header.revision = plan.end.revision;
       backup.extracted_bytes = plan.stored_bytes();
       return backup;
@@ -64,19 +64,20 @@ BackupReader ReadArchive(archive::Planner& planner, ReplayOptions options) {
   };
 }
 
-BackupReader WithVersionCheck(BackupReader read, uint32_t newest) {
-  return [read = std::move(read), newest](const std::string& target) -> absl::StatusOr<Backup> {
-    ASSIGN_OR_RETURN(Backup backup, read(target));
-    RETURN_IF_ERROR(CheckMachineVersion("the backup", backup.header.machine_version, newest));
-    return backup;
-  };
+SnapshotExtractor WithVersionCheck(SnapshotExtractor read, uint32_t newest) {
+  return
+      [read = std::move(read), newest](const std::string& target) -> absl::StatusOr<SnapshotInfo> {
+        ASSIGN_OR_RETURN(SnapshotInfo backup, read(target));
+        RETURN_IF_ERROR(CheckMachineVersion("the backup", backup.header.machine_version, newest));
+        return backup;
+      };
 }
 
-std::string DescribePlan(const archive::Archive& archive, const archive::Plan& plan) {
+std::string DescribePlan(const Repository& repository, const Plan& plan) {
   return fmt::format(
       "cluster {:x} up to {}, from the base at {} and {} log entries after it; {:.1f} MB to "
       "download",
-      archive.cluster_id(), PointText(plan.end), PointText(plan.base.at),
+      repository.cluster_id(), PointText(plan.end), PointText(plan.base.at),
       plan.end.index - plan.base.at.index, static_cast<double>(plan.stored_bytes()) / 1e6);
 }
 

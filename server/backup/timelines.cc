@@ -12,20 +12,19 @@ namespace kv::backup {
 namespace {
 
 // The end of an object after `end.last` that is sealed with an unknown key, or 0.
-absl::StatusOr<Index> FindLockedEntry(const archive::Archive& archive, const TimelineEnd& end) {
-  ASSIGN_OR_RETURN(const auto segments, archive.ListSegments(end.last.index));
-  ASSIGN_OR_RETURN(const auto bases, archive.ListBases());
+absl::StatusOr<Index> FindLockedEntry(const Repository& repository, const TimelineEnd& end) {
+  ASSIGN_OR_RETURN(const auto segments, repository.ListSegments(end.last.index));
+  ASSIGN_OR_RETURN(const auto bases, repository.ListBases());
   std::set<std::pair<Index, std::string>> later;
-  for (const archive::Segment& one : segments) {
-    if (one.stored_bytes > archive::Keyring::SealedBytes(0))
-      later.emplace(one.to.index, one.Name());
+  for (const Segment& one : segments) {
+    if (one.stored_bytes > Keyring::SealedBytes(0)) later.emplace(one.to.index, one.Name());
   }
-  for (const archive::Base& one : bases) {
+  for (const Base& one : bases) {
     if (end.found.head && one.at.index > end.last.index) later.emplace(one.at.index, one.Name());
   }
   for (const auto& [index, name] : later | std::views::reverse) {
-    const absl::Status read = archive.Authenticate(name);
-    if (archive::NeedsOtherKey(read)) return index;
+    const absl::Status read = repository.Authenticate(name);
+    if (NeedsOtherKey(read)) return index;
     if (read.ok()) break;
     if (!absl::IsDataLoss(read)) return read;
   }
@@ -34,10 +33,10 @@ absl::StatusOr<Index> FindLockedEntry(const archive::Archive& archive, const Tim
 
 }  // namespace
 
-absl::StatusOr<TimelineEnd> ReadTimelineEnd(const Parts& parts, const archive::Archive& archive) {
+absl::StatusOr<TimelineEnd> ReadTimelineEnd(const Parts& parts, const Repository& repository) {
   TimelineEnd end;
-  ASSIGN_OR_RETURN(end.found, archive.ReadHead());
-  const archive::ArchiveHead head = end.found.head.value_or(archive::ArchiveHead());
+  ASSIGN_OR_RETURN(end.found, repository.ReadHead());
+  const BackupHead head = end.found.head.value_or(BackupHead());
   // If nothing is authentic, or the newest objects are locked, a copy with another key may use the
   // folder. The head's claim is then good enough to stay away.
   const EntryClaim of_head{head.last.index, 0, head.digest, head.landmark};
@@ -45,18 +44,18 @@ absl::StatusOr<TimelineEnd> ReadTimelineEnd(const Parts& parts, const archive::A
   EntryClaim base;
   if (end.found.authentic.ok()) {
     end.last = head.last;
-  } else if (const auto objects = archive::FindRestorableEnd(archive); objects.ok()) {
+  } else if (const auto objects = FindRestorableEnd(repository); objects.ok()) {
     end.last = objects->at;
     end.claim = {objects->at.index, objects->term, objects->digest};
     end.digest = objects->digest;
     base = objects->base;
-  } else if (!archive::IsUnreadable(objects.status())) {
+  } else if (!IsUnreadable(objects.status())) {
     return objects.status();
   }
   ASSIGN_OR_RETURN(const Lineage lineage, Lineage::Read(parts.machine.Latest()));
   if (base.index != 0 && lineage.Compare(end.claim) == Lineage::Match::kUnknown) end.claim = base;
   if (!end.found.authentic.ok()) {
-    ASSIGN_OR_RETURN(const Index locked, FindLockedEntry(archive, end));
+    ASSIGN_OR_RETURN(const Index locked, FindLockedEntry(repository, end));
     end.locked = locked != 0;
     if (end.locked && lineage.Compare(end.claim) != Lineage::Match::kDiverged)
       end.claim = end.found.head ? of_head : EntryClaim{.index = locked};
@@ -67,7 +66,7 @@ absl::StatusOr<TimelineEnd> ReadTimelineEnd(const Parts& parts, const archive::A
 
 absl::StatusOr<Timelines> ListTimelines(const Parts& parts, uint64_t current) {
   const uint64_t cluster = parts.replica.cluster_id();
-  const auto ids = archive::ListClusters(*parts.options.store);
+  const auto ids = ListClusters(*parts.options.store);
   if (!absl::IsNotFound(ids.status())) RETURN_IF_ERROR(ids.status());
   std::set<uint64_t> numbers;
   for (const uint64_t id : ids.value_or(std::vector<uint64_t>())) {
@@ -75,8 +74,8 @@ absl::StatusOr<Timelines> ListTimelines(const Parts& parts, uint64_t current) {
   }
   Timelines timelines;
   for (const uint64_t number : numbers) {
-    ASSIGN_OR_RETURN(const auto archive, parts.OpenArchive(TimelineId(cluster, number)));
-    ASSIGN_OR_RETURN(const TimelineEnd end, ReadTimelineEnd(parts, archive));
+    ASSIGN_OR_RETURN(const auto repository, parts.OpenRepository(TimelineId(cluster, number)));
+    ASSIGN_OR_RETURN(const TimelineEnd end, ReadTimelineEnd(parts, repository));
     if (end.last.index == 0 && end.locked) timelines.locked.push_back(number);
     if (end.last.index == 0) continue;
     current = std::max(current, timelines.all.emplace_back(number));

@@ -11,14 +11,14 @@ namespace kv::backup {
 
 // Where a timeline ends: at its head if that is authentic, otherwise at its last authentic object.
 struct TimelineEnd {
-  archive::Archive::FoundHead found;
-  archive::Point last = {};  // The index is 0 if nothing is authentic.
-  uint64_t digest = 0;       // It is known only if the last object is a segment.
-  bool locked = false;       // Later objects need a key that this member lacks.
+  Repository::FoundHead found;
+  Point last = {};      // The index is 0 if nothing is authentic.
+  uint64_t digest = 0;  // It is known only if the last object is a segment.
+  bool locked = false;  // Later objects need a key that this member lacks.
   EntryClaim claim = {};
   Lineage::Match match = Lineage::Match::kUnknown;
 };
-absl::StatusOr<TimelineEnd> ReadTimelineEnd(const Parts& parts, const archive::Archive& archive);
+absl::StatusOr<TimelineEnd> ReadTimelineEnd(const Parts& parts, const Repository& repository);
 
 // The timelines of this cluster, by their numbers.
 struct Timelines {

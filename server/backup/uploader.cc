@@ -23,12 +23,12 @@ constexpr absl::Duration kQuorumDeadline = absl::Seconds(5);
 // The rest of the interval is for the upload.
 absl::Duration RoundPeriod(const Options& options) { return options.interval * 4 / 5; }
 
-bool IsRestorable(const Head& state, const archive::ArchiveHead& head) {
+bool IsRestorable(const Head& state, const BackupHead& head) {
   return state.applied.index == head.restorable.index && state.digest == head.digest;
 }
 
 // An entry that changes no key, such as that of an election, does not undo a sign of life.
-void SetLastPoint(archive::ArchiveHead& head, archive::Point to, uint64_t digest) {
+void SetLastPoint(BackupHead& head, Point to, uint64_t digest) {
   if (to.revision == head.last.revision) to.time = std::max(to.time, head.last.time);
   head.last = to;
   head.digest = digest;
@@ -113,16 +113,16 @@ absl::Status Uploader::TryRound() {
     if (absl::Status chosen = ChooseTimeline(); !chosen.ok() && head_.last.index == 0)
       return chosen;
   }
-  ASSIGN_OR_RETURN(const archive::Archive archive, parts_.OpenArchive(TimelineId()));
-  encrypts_ = archive.keys().encrypts();
-  ASSIGN_OR_RETURN(TimelineEnd end, ReadTimelineEnd(parts_, archive));
+  ASSIGN_OR_RETURN(const Repository repository, parts_.OpenRepository(TimelineId()));
+  encrypts_ = repository.keys().encrypts();
+  ASSIGN_OR_RETURN(TimelineEnd end, ReadTimelineEnd(parts_, repository));
   authentic_ = end.found.head ? end.found.authentic : absl::OkStatus();
   if (!encrypts_ && !authentic_.ok()) {
     uploads_ = false;
     return MakeStatus(absl::StatusCode::kFailedPrecondition,
                       "{} is encrypted, so this member uploads nothing without a key; set "
                       "--backup-key-file, or use a new --backup-url",
-                      archive.UrlOf(""));
+                      repository.UrlOf(""));
   }
   // The member's own head may be ahead of its machine, because the journal gets the entries first.
   const bool is_known = end.claim.index == head_.last.index && end.claim.digest == head_.digest;
@@ -133,9 +133,9 @@ absl::Status Uploader::TryRound() {
   const bool may_be_foreign =
       !other_timelines_.empty() || (end.locked && (end.last.index != 0 || !end.found.head));
   if (end.match == Lineage::Match::kUnknown && head_.last.index == 0 && may_be_foreign) {
-    return LeaveTimeline(archive, std::nullopt);
+    return LeaveTimeline(repository, std::nullopt);
   }
-  ASSIGN_OR_RETURN(const bool is_own, IsOwnHistory(archive, end.claim, end.match));
+  ASSIGN_OR_RETURN(const bool is_own, IsOwnHistory(repository, end.claim, end.match));
   if (!is_own) {
     uploads_ = false;
     waiting_since_ = parts_.runtime.Uptime();
@@ -144,13 +144,13 @@ absl::Status Uploader::TryRound() {
   // Another history may have written objects at the same time as this one.
   ASSIGN_OR_RETURN(const Lineage lineage, Lineage::Read(parts_.machine.Latest()));
   const EntryClaim suspect = bases_.findings().suspect;
-  RETURN_IF_ERROR(IsOwnHistory(archive, suspect, lineage.Compare(suspect)).status());
+  RETURN_IF_ERROR(IsOwnHistory(repository, suspect, lineage.Compare(suspect)).status());
   LearnHead(end);
-  RETURN_IF_ERROR(FillGap(archive));
+  RETURN_IF_ERROR(FillGap(repository));
   journal_.DropThrough(head_.last.index);
   // A follower does not replace a head that it cannot authenticate. It may only lack a new key.
   uploads_ = IsOurTurn() && (authentic_.ok() || parts_.replica.leading());
-  return uploads_ ? Upload(archive) : absl::OkStatus();
+  return uploads_ ? Upload(repository) : absl::OkStatus();
 }
 
 absl::Status Uploader::ChooseTimeline() {
@@ -182,20 +182,20 @@ absl::Status Uploader::ChooseTimeline() {
   return absl::OkStatus();
 }
 
-absl::StatusOr<bool> Uploader::IsOwnHistory(const archive::Archive& archive,
-                                            const EntryClaim& claim, Lineage::Match match) {
+absl::StatusOr<bool> Uploader::IsOwnHistory(const Repository& repository, const EntryClaim& claim,
+                                            Lineage::Match match) {
   const bool exceeds_log =
       parts_.replica.leading() && claim.index > parts_.replica.Status().last.index;
   if (match == Lineage::Match::kDiverged ||
       (match == Lineage::Match::kNotAppliedYet && exceeds_log)) {
-    return LeaveTimeline(archive, claim);
+    return LeaveTimeline(repository, claim);
   }
   return match != Lineage::Match::kNotAppliedYet;
 }
 
 // The leader first commits a landmark. After it, even a deposed leader has all entries that its own
 // cluster had uploaded. And the new timeline cannot end in the past of the other history.
-absl::Status Uploader::LeaveTimeline(const archive::Archive& archive,
+absl::Status Uploader::LeaveTimeline(const Repository& repository,
                                      std::optional<EntryClaim> claim) {
   uploads_ = false;
   next_choice_ = {};
@@ -221,14 +221,14 @@ absl::Status Uploader::LeaveTimeline(const archive::Archive& archive,
   return MakeStatus(absl::StatusCode::kFailedPrecondition,
                     "{} has log entries that this member does not have; if they come from a copy "
                     "of the cluster, the leader begins a new timeline",
-                    archive.UrlOf(""));
+                    repository.UrlOf(""));
 }
 
 void Uploader::LearnHead(const TimelineEnd& end) {
-  const archive::Archive::FoundHead& found = end.found;
+  const Repository::FoundHead& found = end.found;
   const bool believes =
       found.authentic.ok() || (found.head && MUTANT("backup.forged_head_believed"));
-  const archive::ArchiveHead read = believes ? *found.head : archive::ArchiveHead();
+  const BackupHead read = believes ? *found.head : BackupHead();
   if (!believes && head_.last.index == 0 && end.digest != 0) {
     SetLastPoint(head_, end.last, end.digest);
     head_.gap_through = end.last.index;
@@ -274,38 +274,38 @@ bool Uploader::IsOurTurn() {
 }
 
 // An uploader that was restarted may lack entries that this member still has.
-absl::Status Uploader::FillGap(const archive::Archive& archive) {
+absl::Status Uploader::FillGap(const Repository& repository) {
   filled_through_ = std::max(filled_through_, head_.gap_after);
   while (head_.gap_after != 0 && filled_through_ < head_.gap_through) {
     const std::optional<Journal::Entries> entries = journal_.ReadAfter(filled_through_);
     if (!entries || entries->segment.from.index != filled_through_) break;
     MARK("backup.gap_filled");
-    RETURN_IF_ERROR(archive.WriteSegment(entries->segment, entries->bytes));
+    RETURN_IF_ERROR(repository.WriteSegment(entries->segment, entries->bytes));
     filled_through_ = entries->segment.to.index;
   }
   filled_through_ = std::max(filled_through_, head_.gap_through);
   return absl::OkStatus();
 }
 
-absl::Status Uploader::Upload(const archive::Archive& archive) {
+absl::Status Uploader::Upload(const Repository& repository) {
   const Head applied = parts_.machine.head();  // The journal gets entries before the machine does.
-  const archive::Point state = parts_.PointOf(applied);
+  const Point state = parts_.PointOf(applied);
   // No restore needs the entries before the first base, and they may have no time.
-  if (head_.last.index == 0) RETURN_IF_ERROR(MoveHead(archive, state, applied.digest));
+  if (head_.last.index == 0) RETURN_IF_ERROR(MoveHead(repository, state, applied.digest));
   // The head is written at least once a period, so that the others see the progress.
   const absl::Duration until = parts_.runtime.Uptime() + RoundPeriod(parts_.options);
   while (head_.last.index < state.index) {
     const std::optional<Journal::Entries> entries = journal_.ReadAfter(head_.last.index);
     if (!entries) break;
-    RETURN_IF_ERROR(MoveHead(archive, entries->segment.from, entries->digest_before));
-    absl::Status written = archive.WriteSegment(entries->segment, entries->bytes);
+    RETURN_IF_ERROR(MoveHead(repository, entries->segment.from, entries->digest_before));
+    absl::Status written = repository.WriteSegment(entries->segment, entries->bytes);
     if (!written.ok() && !MUTANT("backup.failed_upload_counts")) return written;
     SetLastPoint(head_, entries->segment.to, entries->digest);
     journal_.DropThrough(head_.last.index);
-    if (parts_.runtime.Uptime() >= until) return WriteHead(archive);
+    if (parts_.runtime.Uptime() >= until) return WriteHead(repository);
   }
-  if (head_.last.index <= state.index) RETURN_IF_ERROR(MoveHead(archive, state, applied.digest));
-  RETURN_IF_ERROR(WriteHead(archive));
+  if (head_.last.index <= state.index) RETURN_IF_ERROR(MoveHead(repository, state, applied.digest));
+  RETURN_IF_ERROR(WriteHead(repository));
   if (!SignOfLifeIsDue()) return absl::OkStatus();
   // Only a quorum knows that the cluster is idle. This member may be cut off.
   parts_.replica.Read(kQuorumDeadline, [this, state, now = parts_.Now()](const ReadResult& result) {
@@ -321,10 +321,9 @@ absl::Status Uploader::Upload(const archive::Archive& archive) {
 }
 
 // Checks that `to` is the last point of the head. If it is a later one, records a gap.
-absl::Status Uploader::MoveHead(const archive::Archive& archive, const archive::Point& to,
-                                uint64_t digest) {
+absl::Status Uploader::MoveHead(const Repository& repository, const Point& to, uint64_t digest) {
   if (to.index == head_.last.index) {
-    return digest == head_.digest ? absl::OkStatus() : LeaveTimeline(archive, std::nullopt);
+    return digest == head_.digest ? absl::OkStatus() : LeaveTimeline(repository, std::nullopt);
   }
   if (head_.last.index != 0) {
     MARK("backup.gap");
@@ -339,7 +338,7 @@ absl::Status Uploader::MoveHead(const archive::Archive& archive, const archive::
   return absl::OkStatus();
 }
 
-absl::Status Uploader::WriteHead(const archive::Archive& archive) {
+absl::Status Uploader::WriteHead(const Repository& repository) {
   const Bases::Findings found = bases_.findings();
   if (found.chain_end) {
     const bool continues = found.complete && found.chain_end->index >= head_.gap_through;
@@ -359,9 +358,9 @@ absl::Status Uploader::WriteHead(const archive::Archive& archive) {
   ASSIGN_OR_RETURN(const Lineage lineage, Lineage::Read(parts_.machine.Latest()));
   head_.landmark = lineage.LandmarkAt(head_.last.index);
   if (head_ == stored_ && authentic_.ok()) return absl::OkStatus();
-  RETURN_IF_ERROR(archive.WriteHead(head_));
+  RETURN_IF_ERROR(repository.WriteHead(head_));
   if (stored_.uploader != head_.uploader) {
-    spdlog::info("backup: this member uploads now: url={}", archive.UrlOf(""));
+    spdlog::info("backup: this member uploads now: url={}", repository.UrlOf(""));
   }
   stored_ = head_;
   stored_since_ = parts_.runtime.Uptime();
@@ -373,7 +372,7 @@ void Uploader::Describe(kvd::v1::ContinuousBackup& status) const {
   const Head state = parts_.machine.head();
   const std::string error_of_bases = bases_.findings().error;
   const MutexLock lock(mutex_);
-  const archive::Point& restorable = published_.head.restorable;
+  const Point& restorable = published_.head.restorable;
   status.set_uploads(uploads_ && published_.head.uploader == parts_.replica.id());
   status.set_restorable_time(absl::ToUnixSeconds(restorable.time));
   status.set_restorable_revision(restorable.revision);

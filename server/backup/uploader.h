@@ -46,15 +46,15 @@ class Uploader {
   uint64_t TimelineId() const { return kv::TimelineId(parts_.replica.cluster_id(), timeline_); }
   absl::Status ChooseTimeline();
   // Returns false if this member must apply more entries to tell, and fails if it has diverged.
-  absl::StatusOr<bool> IsOwnHistory(const archive::Archive& archive, const EntryClaim& claim,
+  absl::StatusOr<bool> IsOwnHistory(const Repository& repository, const EntryClaim& claim,
                                     Lineage::Match match);
-  absl::Status LeaveTimeline(const archive::Archive& archive, std::optional<EntryClaim> claim);
+  absl::Status LeaveTimeline(const Repository& repository, std::optional<EntryClaim> claim);
   void LearnHead(const TimelineEnd& end);
   bool IsOurTurn();
-  absl::Status FillGap(const archive::Archive& archive);
-  absl::Status Upload(const archive::Archive& archive);
-  absl::Status MoveHead(const archive::Archive& archive, const archive::Point& to, uint64_t digest);
-  absl::Status WriteHead(const archive::Archive& archive);
+  absl::Status FillGap(const Repository& repository);
+  absl::Status Upload(const Repository& repository);
+  absl::Status MoveHead(const Repository& repository, const Point& to, uint64_t digest);
+  absl::Status WriteHead(const Repository& repository);
   bool SignOfLifeIsDue() const;
 
   const Parts parts_;
@@ -68,16 +68,16 @@ class Uploader {
   std::vector<uint64_t> other_timelines_;  // These are ids.
   absl::Duration next_choice_;
   enum class Fork { kNone, kProposed, kConfirmed } fork_ = Fork::kNone;
-  archive::ArchiveHead head_;    // The newest that this member knows to be true.
-  archive::ArchiveHead stored_;  // What it has last read or written.
-  absl::Status authentic_;       // Whether that has a known key.
+  BackupHead head_;         // The newest that this member knows to be true.
+  BackupHead stored_;       // What it has last read or written.
+  absl::Status authentic_;  // Whether that has a known key.
   absl::Duration stored_since_;
   absl::Duration waiting_since_;  // For another member to upload.
   Index filled_through_ = 0;      // This member has done what it can for the gaps up to here.
   LogLimit error_limit_{.interval = absl::Minutes(1)};
 
   struct Published {
-    archive::ArchiveHead head = {};
+    BackupHead head = {};
     absl::Time complete_at;  // The last round in which all applied entries were restorable.
     std::string error = {};
     uint64_t timeline = 0;

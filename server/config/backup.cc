@@ -9,7 +9,7 @@ constexpr std::string_view kBackupGroup = "Continuous backup";
 
 // "10m ago" would mean another time after each restart.
 absl::Status ReadRestoreTime(std::string_view text, std::optional<absl::Time>& target) {
-  target = archive::ParseTargetTime(std::string(text), absl::UnixEpoch());
+  target = backup::ParseTargetTime(std::string(text), absl::UnixEpoch());
   if (target && !text.ends_with("ago")) return absl::OkStatus();
   return Wrong("must be a time such as 2026-01-31T12:00:00Z (RFC 3339)");
 }
@@ -62,7 +62,7 @@ Flags BackupFlags(Config& config) {
 
 absl::Status CheckBackup(const ConfigSources& sources, Config& config) {
   const BackupConfig& backup = config.backup;
-  const archive::Target& target = backup.restore_target;
+  const backup::Target& target = backup.restore_target;
   const bool restores = IsObjectStoreUrl(config.node.restore_from);
   if (restores) {
     RETURN_IF_ERROR(CheckStoreUrl("--restore-from", config.node.restore_from, sources));

@@ -56,7 +56,7 @@ struct DiscoveryConfig {
 struct BackupConfig {
   std::string url;       // Empty: no continuous backup.
   std::string key_file;  // Also for a restore. Empty: no encryption.
-  archive::Target restore_target;
+  backup::Target restore_target;
   uint64_t restore_cluster_id = 0;
 };
 

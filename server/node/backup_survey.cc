@@ -14,7 +14,7 @@ namespace kv {
 namespace {
 
 cluster::BackupEnd ToBackupEnd(const backup::Options& options, uint64_t cluster_id,
-                               const absl::StatusOr<archive::RestorableEnd>& found) {
+                               const absl::StatusOr<backup::RestorableEnd>& found) {
   cluster::BackupEnd end{
       .url = options.url, .key_file = options.key_file, .cluster_id = cluster_id};
   if (!found.ok()) {
@@ -30,21 +30,21 @@ cluster::BackupEnd ToBackupEnd(const backup::Options& options, uint64_t cluster_
 }
 
 // Compares the head, the newest base, and the last segment that begins within the state of `own`.
-bool IsForeign(const archive::Archive& archive, const archive::RestorableEnd& end,
+bool IsForeign(const backup::Repository& repository, const backup::RestorableEnd& end,
                const Lineage& own) {
   const auto differs = [&own](const EntryClaim& claim) {
     return own.Compare(claim) == Lineage::Match::kDiverged;
   };
-  const auto found = archive.ReadHead();
-  const auto head = found.ok() && found->authentic.ok() ? *found->head : archive::ArchiveHead();
+  const auto found = repository.ReadHead();
+  const auto head = found.ok() && found->authentic.ok() ? *found->head : backup::BackupHead();
   if (differs(end.base) || differs({head.last.index, 0, head.digest, head.landmark})) return true;
-  auto segments = archive.ListSegments(0).value_or(std::vector<archive::Segment>());
-  std::erase_if(segments, [&own](const archive::Segment& one) {
+  auto segments = repository.ListSegments(0).value_or(std::vector<backup::Segment>());
+  std::erase_if(segments, [&own](const backup::Segment& one) {
     return own.LandmarkAt(one.from.index + 1) == 0;
   });
   const std::string bytes =
-      segments.empty() ? "" : archive.ReadSegment(segments.back()).value_or("");
-  for (std::string_view rest = bytes; const auto entry = archive::TakeEntry(rest);) {
+      segments.empty() ? "" : repository.ReadSegment(segments.back()).value_or("");
+  for (std::string_view rest = bytes; const auto entry = backup::TakeEntry(rest);) {
     if (differs({entry->at.index, entry->term, entry->digest})) return true;
   }
   return false;
@@ -88,9 +88,9 @@ void BackupSurvey::ReadStore(const std::shared_ptr<Request>& request, uint64_t f
   auto add = OnLoop(context_.handle,
                     [request](cluster::BackupEnd end) { request->ends.push_back(std::move(end)); });
   if (is_late()) return;
-  const absl::StatusOr<archive::Keyring> keys = options.read_keys();
+  const absl::StatusOr<backup::Keyring> keys = options.read_keys();
   absl::StatusOr<std::vector<uint64_t>> ids =
-      keys.ok() ? archive::ListClusters(*options.store) : keys.status();
+      keys.ok() ? backup::ListClusters(*options.store) : keys.status();
   if (!ids.ok()) {
     add(ToBackupEnd(options, 0, ids.status()));
   } else {
@@ -99,13 +99,13 @@ void BackupSurvey::ReadStore(const std::shared_ptr<Request>& request, uint64_t f
     std::ranges::sort(*ids, {}, [&](uint64_t id) { return std::pair(!is_first(id), id); });
     for (const uint64_t id : *ids) {
       if (is_late()) return;
-      const auto end = archive::FindRestorableEnd({options.store, id, *keys});
+      const auto end = backup::FindRestorableEnd({options.store, id, *keys});
       cluster::BackupEnd backup = ToBackupEnd(options, id, end);
       backup.foreign = end.ok() && is_first(id) && std::ranges::count_if(*ids, is_first) > 1 &&
                        IsForeign({options.store, id, *keys}, *end, request->own);
       add(std::move(backup));
       // Either the head is forged, or the newest objects need a key that this member lacks.
-      if (end.ok() && archive::NeedsOtherKey(end->head)) add(ToBackupEnd(options, 0, end->head));
+      if (end.ok() && backup::NeedsOtherKey(end->head)) add(ToBackupEnd(options, 0, end->head));
     }
   }
   RestoreOrder order;

@@ -71,7 +71,7 @@ struct NodeConfig {
   std::string restore_from;
   RestoreOrder restore_order;
   // Set if `restore_from` is the URL of a continuous backup. Does what AddRestore does for a file.
-  std::function<absl::StatusOr<Backup>(rocksdb::Env*, RestoreOrder)> restore_archive;
+  std::function<absl::StatusOr<SnapshotInfo>(rocksdb::Env*, RestoreOrder)> restore_archive;
   backup::Options backup;
 
   absl::Duration tick = absl::Milliseconds(100);

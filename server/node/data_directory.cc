@@ -517,14 +517,14 @@ absl::StatusOr<std::optional<PendingRestore>> DataDirectory::FirstBackup() {
     const absl::Status read = backup::BeginAboveClusters(*config_.backup.store, order);
     if (!read.ok()) context_.Warn(std::string(Message(read)));
   }
-  const absl::StatusOr<Backup> backup =
-      config_.restore_archive
-          ? config_.restore_archive(env_, order)
-          : AddRestore(env_,
-                       backup::WithVersionCheck(OpenBackup(env_, config_.restore_from,
-                                                           {.history = !order.mark_compacted}),
-                                                config_.machine_version),
-                       config_.data_dir, order);
+  const absl::StatusOr<SnapshotInfo> backup =
+      config_.restore_archive ? config_.restore_archive(env_, order)
+                              : AddRestore(env_,
+                                           backup::WithVersionCheck(
+                                               OpenSnapshotFile(env_, config_.restore_from,
+                                                                {.history = !order.mark_compacted}),
+                                               config_.machine_version),
+                                           config_.data_dir, order);
   // The process ends, so that its restart tries again. The store may be back by then.
   if (absl::IsUnavailable(backup.status())) return backup.status();
   if (!backup.ok()) {

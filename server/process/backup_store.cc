@@ -40,17 +40,17 @@ uint64_t SpareBytesOf(const std::string& data_dir) {
   return (disk.free - std::min(disk.free, disk.used)) / 2;
 }
 
-absl::StatusOr<archive::Planner> OpenPlanner(ObjectStore* store, const std::string& key_file,
-                                             uint64_t cluster_id) {
-  ASSIGN_OR_RETURN(const auto keys, archive::Keyring::Read(rocksdb::Env::Default(), key_file));
-  ASSIGN_OR_RETURN(const auto archive, archive::Archive::Find(store, cluster_id, keys, {}));
-  return archive::Planner::Open(archive);
+absl::StatusOr<backup::Planner> OpenPlanner(ObjectStore* store, const std::string& key_file,
+                                            uint64_t cluster_id) {
+  ASSIGN_OR_RETURN(const auto keys, backup::Keyring::Read(rocksdb::Env::Default(), key_file));
+  ASSIGN_OR_RETURN(const auto repository, backup::Repository::Find(store, cluster_id, keys, {}));
+  return backup::Planner::Open(repository);
 }
 
 absl::Status VerifyNewest(char** argv) {
   ASSIGN_OR_RETURN(const auto store, OpenObjectStore(argv[1], ProcessVariables(), nullptr));
   ASSIGN_OR_RETURN(
-      archive::Planner planner,
+      backup::Planner planner,
       OpenPlanner(store.get(), argv[2], ParseNumber<uint64_t>(argv[3], 16).value_or(0)));
   // The member reports what an inventory finds. A forged object must not fail each verification.
   RETURN_IF_ERROR(planner.Inspect().status());
@@ -134,20 +134,20 @@ void BackupStore::AddTo(NodeConfig& node) {
   std::error_code ignored;  // An empty path stays empty.
   node.backup.key_file = std::filesystem::absolute(config_.backup.key_file, ignored);
   node.backup.read_keys =
-      std::bind_front(archive::Keyring::Read, rocksdb::Env::Default(), config_.backup.key_file);
+      std::bind_front(backup::Keyring::Read, rocksdb::Env::Default(), config_.backup.key_file);
   node.backup.spare_bytes = std::bind_front(SpareBytesOf, config_.data_dir);
   node.backup.verify = std::bind_front(VerifyInChild, config_.backup);
 }
 
 absl::Status BackupStore::CheckKeys() const {
-  return archive::Keyring::Read(rocksdb::Env::Default(), config_.backup.key_file).status();
+  return backup::Keyring::Read(rocksdb::Env::Default(), config_.backup.key_file).status();
 }
 
-absl::StatusOr<Backup> BackupStore::Restore(rocksdb::Env* env, RestoreOrder order) const {
+absl::StatusOr<SnapshotInfo> BackupStore::Restore(rocksdb::Env* env, RestoreOrder order) const {
   ASSIGN_OR_RETURN(const auto store,
                    OpenObjectStore(config_.node.restore_from, ProcessVariables(), &cancelled_));
-  ASSIGN_OR_RETURN(archive::Planner planner, OpenPlanner(store.get(), config_.backup.key_file,
-                                                         config_.backup.restore_cluster_id));
+  ASSIGN_OR_RETURN(backup::Planner planner, OpenPlanner(store.get(), config_.backup.key_file,
+                                                        config_.backup.restore_cluster_id));
   if (const absl::Status read = backup::BeginAboveClusters(*store, order); !read.ok()) {
     if (order.bump == kRevisionBump) {
       return MakeStatus(
@@ -158,8 +158,8 @@ absl::StatusOr<Backup> BackupStore::Restore(rocksdb::Env* env, RestoreOrder orde
     spdlog::warn("{}", Message(read));
   }
   backup::ReplayOptions options{.env = env, .target = config_.backup.restore_target};
-  options.on_plan = [&planner](const archive::Plan& plan) {
-    spdlog::info("restoring {}", backup::DescribePlan(planner.archive(), plan));
+  options.on_plan = [&planner](const backup::Plan& plan) {
+    spdlog::info("restoring {}", backup::DescribePlan(planner.repository(), plan));
   };
   options.progress = [limit = LogLimit()](std::string_view step, uint64_t done,
                                           uint64_t total) mutable {
@@ -168,7 +168,7 @@ absl::StatusOr<Backup> BackupStore::Restore(rocksdb::Env* env, RestoreOrder orde
     }
     return absl::OkStatus();
   };
-  return AddRestore(env, backup::ReadArchive(planner, options), config_.data_dir, order);
+  return AddRestore(env, backup::ReadRepository(planner, options), config_.data_dir, order);
 }
 
 std::optional<int> RunIfVerification(int argc, char** argv) {

@@ -34,7 +34,7 @@ absl::Status SnapshotReceiver::Begin(std::string_view manifest) {
 
 absl::Status SnapshotReceiver::OpenNext() {
   while (file_ < manifest_.files.size()) {
-    const SnapshotFile& file = manifest_.files[file_];
+    const ManifestEntry& file = manifest_.files[file_];
     if (!open_) {
       ASSIGN_OR_RETURN(open_, OutputFile::Create(env_, path_ + "/" + file.name));
     }

@@ -7,31 +7,32 @@
 #include "base/status.h"
 #include "storage/disk/files.h"
 
-namespace kv::archive {
+namespace kv::backup {
 
 // Only the files of the newest base and of unfinished uploads are used again. Another member may be
 // about to delete older ones.
-absl::StatusOr<BaseUpload> BaseUpload::Begin(const Archive& archive, const Checkpoint& checkpoint,
+absl::StatusOr<BaseUpload> BaseUpload::Begin(const Repository& repository,
+                                             const Checkpoint& checkpoint,
                                              const std::vector<Base>& recent) {
-  BaseUpload upload(archive, checkpoint);
+  BaseUpload upload(repository, checkpoint);
   ASSIGN_OR_RETURN(const auto names, ListDirectory(checkpoint.env, checkpoint.path));
   ASSIGN_OR_RETURN(upload.files_, DescribeCopy(checkpoint.env, checkpoint.path, names));
-  ASSIGN_OR_RETURN(const std::vector<Base> bases, archive.ListBases());
+  ASSIGN_OR_RETURN(const std::vector<Base> bases, repository.ListBases());
   upload.base_ = {.serial = bases.empty() ? 1 : bases.back().serial + 1,
                   .at = checkpoint.at,
                   .created = checkpoint.created};
   upload.manifest_.snapshot.position = {.index = checkpoint.at.index, .term = checkpoint.term};
   upload.manifest_.hash = checkpoint.hash;
   upload.manifest_.ancestors = checkpoint.ancestors;
-  upload.manifest_.key_id = archive.keys().id();
+  upload.manifest_.key_id = repository.keys().id();
   upload.manifest_.landmark = checkpoint.landmark;
   const auto is_recent = [&recent](uint64_t serial) {
     return std::ranges::count(recent, serial, &Base::serial) > 0;
   };
   if (!bases.empty() && !is_recent(bases.back().serial)) return upload;
-  ASSIGN_OR_RETURN(upload.stored_, archive.ListFiles());
+  ASSIGN_OR_RETURN(upload.stored_, repository.ListFiles());
   if (bases.empty()) return upload;
-  if (const auto newest = archive.ReadManifest(bases.back()); newest.ok()) {
+  if (const auto newest = repository.ReadManifest(bases.back()); newest.ok()) {
     for (const std::string& object : newest->objects) {
       if (!is_recent(LeadingNumber(object).value_or(0))) continue;
       upload.reusable_[object.substr(object.find('_') + 1)] = object;
@@ -45,18 +46,18 @@ absl::StatusOr<bool> BaseUpload::Step() {
     RETURN_IF_ERROR(AddFile(files_[done]));
     return false;
   }
-  ASSIGN_OR_RETURN(const std::vector<Base> bases, archive_.ListBases());
+  ASSIGN_OR_RETURN(const std::vector<Base> bases, repository_.ListBases());
   if (!bases.empty() && bases.back().serial >= base_.serial) {
     return absl::AbortedError("another member has made a base meanwhile");
   }
-  RETURN_IF_ERROR(archive_.Put(base_.Name(), manifest_.Encode()));
+  RETURN_IF_ERROR(repository_.Put(base_.Name(), manifest_.Encode()));
   return true;
 }
 
 absl::Status BaseUpload::AddFile(const WrittenFile& written) {
   const std::string& name = written.name;
   const std::string path = checkpoint_.path + "/" + name;
-  SnapshotFile file{.name = name};
+  ManifestEntry file{.name = name};
   Sha256 sum;
   for (CheckedFile input(checkpoint_.env, checkpoint_.path, written);;) {
     ASSIGN_OR_RETURN(const std::string piece, input.Next());
@@ -65,7 +66,7 @@ absl::Status BaseUpload::AddFile(const WrittenFile& written) {
     file.bytes += piece.size();
     file.crc32c = Crc32c(piece, file.crc32c);
   }
-  const std::string content = archive_.keys().NameFor(sum.Finish());
+  const std::string content = repository_.keys().NameFor(sum.Finish());
   const auto is_stored = [&](const std::string& object) {
     return stored_[object] == Keyring::SealedBytes(file.bytes);
   };
@@ -73,9 +74,9 @@ absl::Status BaseUpload::AddFile(const WrittenFile& written) {
   const bool reuses = is_stored(object);
   if (!reuses) object = fmt::format("{}_{}", NumberName(base_.serial), content);
   // No manifest vouches for the file of an unfinished upload, and anybody can guess its name.
-  if (!reuses && !(is_stored(object) && archive_.Authenticate(kFilesFolder + object).ok())) {
+  if (!reuses && !(is_stored(object) && repository_.Authenticate(kFilesFolder + object).ok())) {
     CheckedFile input(checkpoint_.env, checkpoint_.path, {name, file.bytes, file.crc32c});
-    RETURN_IF_ERROR(archive_.Put(kFilesFolder + object, [&input] { return input.Next(); }));
+    RETURN_IF_ERROR(repository_.Put(kFilesFolder + object, [&input] { return input.Next(); }));
     uploaded_bytes_ += file.bytes;
   }
   manifest_.snapshot.files.push_back(std::move(file));
@@ -83,4 +84,4 @@ absl::Status BaseUpload::AddFile(const WrittenFile& written) {
   return RemoveFile(checkpoint_.env, path);
 }
 
-}  // namespace kv::archive
+}  // namespace kv::backup

@@ -7,10 +7,10 @@
 #include <string>
 #include <vector>
 
-#include "storage/backup/archive.h"
+#include "storage/backup/repository.h"
 #include "storage/disk/checked_file.h"
 
-namespace kv::archive {
+namespace kv::backup {
 
 class BaseUpload {
  public:
@@ -26,7 +26,8 @@ class BaseUpload {
   };
   // Reuses only files that were first uploaded for one of the `recent` bases, or since the newest
   // base if that is one of them.
-  static absl::StatusOr<BaseUpload> Begin(const Archive& archive, const Checkpoint& checkpoint,
+  static absl::StatusOr<BaseUpload> Begin(const Repository& repository,
+                                          const Checkpoint& checkpoint,
                                           const std::vector<Base>& recent);
 
   // Uploads one file, or the manifest. Returns whether the base is complete. After an error, a new
@@ -38,18 +39,18 @@ class BaseUpload {
   uint64_t uploaded_bytes() const { return uploaded_bytes_; }
 
  private:
-  BaseUpload(const Archive& archive, const Checkpoint& checkpoint)
-      : archive_(archive), checkpoint_(checkpoint) {}
+  BaseUpload(const Repository& repository, const Checkpoint& checkpoint)
+      : repository_(repository), checkpoint_(checkpoint) {}
   absl::Status AddFile(const WrittenFile& written);
 
-  Archive archive_;
+  Repository repository_;
   Checkpoint checkpoint_;
   std::vector<WrittenFile> files_;               // The files of the checkpoint.
   std::map<std::string, std::string> reusable_;  // Names of objects by the hash of their content.
-  Archive::Files stored_;
+  Repository::Files stored_;
   Base base_;
   BaseManifest manifest_;
   uint64_t uploaded_bytes_ = 0;
 };
 
-}  // namespace kv::archive
+}  // namespace kv::backup

@@ -5,7 +5,7 @@
 
 #include "base/mark.h"
 
-namespace kv::archive {
+namespace kv::backup {
 namespace {
 
 // Where segments overlap, the one with the first name is used.
@@ -45,4 +45,4 @@ absl::Time LastVerified(const Chain& chain, const std::vector<Verification>& ver
   return time;
 }
 
-}  // namespace kv::archive
+}  // namespace kv::backup

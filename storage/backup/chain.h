@@ -5,7 +5,7 @@
 
 #include "storage/backup/format.h"
 
-namespace kv::archive {
+namespace kv::backup {
 
 // A base and the segments that continue it without a gap. It can restore the state after each entry
 // from `begin` through `end`.
@@ -17,11 +17,11 @@ struct Chain {
 };
 
 // The chains, oldest first. `segments` are ordered by their end. If a chain ends at `head`, the
-// last point of ArchiveHead, it is known to be complete until that time.
+// last point of BackupHead, it is known to be complete until that time.
 std::vector<Chain> FindChains(std::vector<Base> bases, const std::vector<Segment>& segments,
                               const Point& head);
 
 // The time of the newest verification that lies within the chain, or 1970 if there is none.
 absl::Time LastVerified(const Chain& chain, const std::vector<Verification>& verifications);
 
-}  // namespace kv::archive
+}  // namespace kv::backup

@@ -9,7 +9,7 @@
 #include "base/text.h"
 #include "storage/disk/files.h"
 
-namespace kv::archive {
+namespace kv::backup {
 namespace {
 
 constexpr size_t kNumberDigits = 16;
@@ -108,7 +108,7 @@ std::optional<Verification> Verification::Parse(std::string_view name) {
       Verification{reader.Number(), reader.Number(), reader.Number(), reader.Time()});
 }
 
-std::string ArchiveHead::Encode() const {
+std::string BackupHead::Encode() const {
   std::string bytes;
   PutU64(bytes, uploader);
   PutPoint(bytes, last);
@@ -123,16 +123,16 @@ std::string ArchiveHead::Encode() const {
   PutBytes(bytes, fmt::format("{}", fmt::join(damaged, " ")));
   return bytes;
 }
-std::optional<ArchiveHead> ArchiveHead::Decode(std::string_view bytes) {
+std::optional<BackupHead> BackupHead::Decode(std::string_view bytes) {
   ByteReader reader(bytes);
-  ArchiveHead head{.uploader = reader.U64(),
-                   .last = ReadPoint(reader),
-                   .digest = reader.U64(),
-                   .gap_after = reader.U64(),
-                   .gap_through = reader.U64(),
-                   .restorable = ReadPoint(reader),
-                   .hash = {reader.U64(), reader.U32()},
-                   .verified = ReadTime(reader)};
+  BackupHead head{.uploader = reader.U64(),
+                  .last = ReadPoint(reader),
+                  .digest = reader.U64(),
+                  .gap_after = reader.U64(),
+                  .gap_through = reader.U64(),
+                  .restorable = ReadPoint(reader),
+                  .hash = {reader.U64(), reader.U32()},
+                  .verified = ReadTime(reader)};
   if (reader.AtEnd()) return head;
   head.landmark = reader.U64();
   head.first = ReadPoint(reader);
@@ -192,4 +192,4 @@ std::optional<LoggedEntry> TakeEntry(std::string_view& bytes) {
   return entry;
 }
 
-}  // namespace kv::archive
+}  // namespace kv::backup

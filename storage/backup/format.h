@@ -14,7 +14,7 @@
 #include "storage/mvcc/lineage.h"
 #include "storage/snapshot/snapshot.h"
 
-namespace kv::archive {
+namespace kv::backup {
 
 inline constexpr char kHeadObject[] = "head";
 inline constexpr char kBasesFolder[] = "bases/";
@@ -80,7 +80,7 @@ struct RecordedHash {
 
 // The newest facts about an archive. An uploader writes it after the objects that it describes. So
 // it is always true, but a late write may replace it by an older one.
-struct ArchiveHead {
+struct BackupHead {
   MemberId uploader = 0;
   Point last;           // The end of the segments. A sign of life advances its time.
   uint64_t digest = 0;  // Of the state at `last`.
@@ -99,8 +99,8 @@ struct ArchiveHead {
 
   bool HasHole() const { return first.index > promised; }
   std::string Encode() const;
-  static std::optional<ArchiveHead> Decode(std::string_view bytes);
-  friend bool operator==(const ArchiveHead&, const ArchiveHead&) = default;
+  static std::optional<BackupHead> Decode(std::string_view bytes);
+  friend bool operator==(const BackupHead&, const BackupHead&) = default;
 };
 
 struct BaseManifest {
@@ -127,4 +127,4 @@ void AppendEntry(const LoggedEntry& entry, std::string& bytes);
 // Removes the first entry from `bytes`. Returns nothing at the end, or if the entry is malformed.
 std::optional<LoggedEntry> TakeEntry(std::string_view& bytes);
 
-}  // namespace kv::archive
+}  // namespace kv::backup

@@ -7,7 +7,7 @@
 #include "base/status.h"
 #include "storage/disk/files.h"
 
-namespace kv::archive {
+namespace kv::backup {
 namespace {
 
 constexpr size_t kDamagedNamesMax = 16;  // They must fit into the head.
@@ -28,24 +28,24 @@ struct Inspector {
   absl::Status CheckNotDamaged(const std::string& name) {
     if (!IsKnownDamaged(name)) return absl::OkStatus();
     if (std::ranges::count(found.damaged, name) == 0) found.damaged.push_back(name);
-    return DamagedObject(archive.UrlOf(name), "has failed a verification");
+    return DamagedObject(repository.UrlOf(name), "has failed a verification");
   }
-  bool WasPutBack(const std::string& name, const SnapshotFile& file) const {
+  bool WasPutBack(const std::string& name, const ManifestEntry& file) const {
     if (!IsKnownDamaged(name) || std::ranges::count(found.damaged, name) > 0) return false;
     uint32_t crc32c = 0;
     const auto add = [&crc32c](std::string_view piece) {
       crc32c = Crc32c(piece, crc32c);
       return absl::OkStatus();
     };
-    return archive.Get(name, add).ok() && crc32c == file.crc32c;
+    return repository.Get(name, add).ok() && crc32c == file.crc32c;
   }
 
   absl::Status CheckBase(const Base& base) {
     RETURN_IF_ERROR(CheckNotDamaged(base.Name()));
-    ASSIGN_OR_RETURN(BaseManifest manifest, archive.ReadManifest(base));
+    ASSIGN_OR_RETURN(BaseManifest manifest, repository.ReadManifest(base));
     options.visit({base.at.index, manifest.snapshot.position.term, 0, manifest.landmark});
     if (!MUTANT("backup.lost_file_overlooked"))
-      RETURN_IF_ERROR(archive.CheckFiles(manifest, found.files));
+      RETURN_IF_ERROR(repository.CheckFiles(manifest, found.files));
     for (size_t i = 0; i < manifest.objects.size(); ++i) {
       const std::string name = kFilesFolder + manifest.objects[i];
       if (!WasPutBack(name, manifest.snapshot.files[i])) RETURN_IF_ERROR(CheckNotDamaged(name));
@@ -56,7 +56,7 @@ struct Inspector {
 
   absl::Status CheckSegment(const Segment& segment) {
     if (options.without_key) RETURN_IF_ERROR(CheckNotDamaged(segment.Name()));
-    ASSIGN_OR_RETURN(const std::string bytes, archive.ReadSegment(segment));
+    ASSIGN_OR_RETURN(const std::string bytes, repository.ReadSegment(segment));
     std::string_view rest = bytes;
     while (const auto entry = TakeEntry(rest))
       options.visit({entry->at.index, entry->term, entry->digest});
@@ -65,7 +65,7 @@ struct Inspector {
 
   // Goes backwards from the head, so that forged segments cannot vouch for each other.
   absl::Status AddSegments(Index after) {
-    ASSIGN_OR_RETURN(const std::vector<Segment> listed, archive.ListSegments(after));
+    ASSIGN_OR_RETURN(const std::vector<Segment> listed, repository.ListSegments(after));
     uint64_t scrubbed = 0;
     Index next = options.head.last.index;
     for (size_t i = listed.size(); i-- > 0;) {
@@ -92,9 +92,9 @@ struct Inspector {
 
   // Objects are written in the opposite order, so each list has what the one before refers to.
   absl::StatusOr<Inventory> Run() && {
-    ASSIGN_OR_RETURN(const auto verifications, archive.ListVerifications());
-    ASSIGN_OR_RETURN(found.listed_bases, archive.ListBases());
-    ASSIGN_OR_RETURN(found.files, archive.ListFiles());
+    ASSIGN_OR_RETURN(const auto verifications, repository.ListVerifications());
+    ASSIGN_OR_RETURN(found.listed_bases, repository.ListBases());
+    ASSIGN_OR_RETURN(found.files, repository.ListFiles());
     Index oldest = UINT64_MAX;
     for (const Base& base : found.listed_bases) {
       ASSIGN_OR_RETURN(const bool usable, IsUsable(CheckBase(base)));
@@ -103,7 +103,7 @@ struct Inspector {
     std::ranges::reverse(found.damaged);  // The newest ones matter most.
     for (const Verification& one : verifications) {
       if (std::ranges::none_of(found.bases, std::bind_front(&Verification::IsOf, one))) continue;
-      ASSIGN_OR_RETURN(const bool usable, IsUsable(archive.Authenticate(one.Name())));
+      ASSIGN_OR_RETURN(const bool usable, IsUsable(repository.Authenticate(one.Name())));
       if (usable || MUTANT("backup.forged_verification_believed"))
         found.verifications.push_back(one);
     }
@@ -112,15 +112,16 @@ struct Inspector {
     return std::move(found);
   }
 
-  const Archive& archive;
+  const Repository& repository;
   const InventoryOptions& options;
   Inventory found = {};
 };
 
 }  // namespace
 
-absl::StatusOr<Inventory> TakeInventory(const Archive& archive, const InventoryOptions& options) {
-  return Inspector{archive, options}.Run();
+absl::StatusOr<Inventory> TakeInventory(const Repository& repository,
+                                        const InventoryOptions& options) {
+  return Inspector{repository, options}.Run();
 }
 
-}  // namespace kv::archive
+}  // namespace kv::backup

@@ -9,13 +9,13 @@
 #include <string>
 #include <vector>
 
-#include "storage/backup/archive.h"
+#include "storage/backup/repository.h"
 
-namespace kv::archive {
+namespace kv::backup {
 
 struct Inventory {
   std::vector<Base> listed_bases;
-  Archive::Files files;
+  Repository::Files files;
   // The next three have only usable objects, in the order of their names.
   std::vector<Base> bases;
   std::vector<Segment> segments;
@@ -23,12 +23,12 @@ struct Inventory {
   BaseManifest newest;  // The manifest of the last usable base.
 
   std::vector<std::string> damage;   // A sentence for each of the first unusable objects.
-  std::vector<std::string> damaged;  // The new value of ArchiveHead::damaged.
+  std::vector<std::string> damaged;  // The new value of BackupHead::damaged.
   Index scrub_next = UINT64_MAX;     // The next value of InventoryOptions::scrub_from.
 };
 
 struct InventoryOptions {
-  ArchiveHead head;
+  BackupHead head;
   // Also reads up to 128 segments or 32 MiB, backwards from this entry.
   Index scrub_from = 0;
   bool without_key = false;  // Encrypted objects count as usable.
@@ -36,7 +36,7 @@ struct InventoryOptions {
   std::function<void(const EntryClaim&)> visit = [](const EntryClaim&) {};
 };
 
-absl::StatusOr<Inventory> TakeInventory(const Archive& archive,
+absl::StatusOr<Inventory> TakeInventory(const Repository& repository,
                                         const InventoryOptions& options);  // Blocks.
 
-}  // namespace kv::archive
+}  // namespace kv::backup

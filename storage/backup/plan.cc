@@ -9,7 +9,7 @@
 
 #include "base/status.h"
 
-namespace kv::archive {
+namespace kv::backup {
 namespace {
 
 // If a time occurs twice, a pause of this length between two writes is taken for a jump of the
@@ -79,17 +79,17 @@ uint64_t Plan::stored_bytes() const {
   return bytes;
 }
 
-absl::StatusOr<Planner> Planner::Open(const Archive& archive) {
-  Planner planner(archive);
+absl::StatusOr<Planner> Planner::Open(const Repository& repository) {
+  Planner planner(repository);
   // The head comes first, so that the lists have all that it describes.
-  ASSIGN_OR_RETURN(planner.found_, archive.ReadHead());
-  ASSIGN_OR_RETURN(planner.bases_, archive.ListBases());
-  ASSIGN_OR_RETURN(planner.segments_, archive.ListSegments(0));
+  ASSIGN_OR_RETURN(planner.found_, repository.ReadHead());
+  ASSIGN_OR_RETURN(planner.bases_, repository.ListBases());
+  ASSIGN_OR_RETURN(planner.segments_, repository.ListSegments(0));
   // If the keys open a base but not the head, the head may be forged. It then counts as damaged.
   Index vouched = planner.found_.authentic.ok() ? planner.found_.head->last.index : 0;
   const auto opens = [&](const Base& base) {
     vouched = base.at.index;
-    return archive.ReadManifest(base).ok();
+    return repository.ReadManifest(base).ok();
   };
   planner.has_key_ = planner.found_.authentic.ok() ||
                      std::ranges::any_of(planner.bases_ | std::views::reverse, opens);
@@ -102,7 +102,7 @@ absl::StatusOr<Planner> Planner::Open(const Archive& archive) {
 // object is unreadable, that is damage.
 void Planner::IgnoreForged(Index vouched) {
   const auto ignores = [this](const auto& object) {
-    const absl::Status read = archive_.Authenticate(object.Name());
+    const absl::Status read = repository_.Authenticate(object.Name());
     if (IsUnreadable(read) && ignored_.size() < kIgnoredNamed)
       ignored_.push_back(
           fmt::format("{}; it is ignored, with any writes that only it has", Message(read)));
@@ -119,9 +119,9 @@ void Planner::IgnoreForged(Index vouched) {
 
 absl::StatusOr<Inventory> Planner::Inspect(Index scrub_from) {
   ASSIGN_OR_RETURN(Inventory inventory,
-                   TakeInventory(archive_, {.head = found_.head.value_or(ArchiveHead()),
-                                            .scrub_from = has_key_ ? scrub_from : 0,
-                                            .without_key = !has_key_}));
+                   TakeInventory(repository_, {.head = found_.head.value_or(BackupHead()),
+                                               .scrub_from = has_key_ ? scrub_from : 0,
+                                               .without_key = !has_key_}));
   bases_ = inventory.bases;
   segments_ = inventory.segments;
   return inventory;
@@ -158,7 +158,7 @@ absl::Status Planner::Refuse(const std::string& why) const {
   if (chains.size() > kChainsNamed) ranges.emplace_back("in older ranges");
   parts.push_back(chains.empty()
                       ? fmt::format("{} has no usable base, so nothing can be restored",
-                                    archive_.UrlOf(kBasesFolder))
+                                    repository_.UrlOf(kBasesFolder))
                       : fmt::format("the backup is good {}", fmt::join(ranges, ", and ")));
   if (!chains.empty() && (!found_.head || chains.back().end.index < found_.head->last.index)) {
     parts.push_back(fmt::format("to restore its newest good state, use --to-revision={}",
@@ -178,12 +178,12 @@ absl::Status Planner::CheckComplete() const {
     if (segment.to.index > end) missing = std::min(missing, segment.from.index);
   }
   return Refuse(fmt::format("the object {}_* is missing: no object has the log entries {} to {}",
-                            archive_.UrlOf(kLogFolder + NumberName(missing)), end + 1, missing));
+                            repository_.UrlOf(kLogFolder + NumberName(missing)), end + 1, missing));
 }
 
 absl::StatusOr<Point> Planner::Search(const Segment& segment, Point start,
                                       const std::function<bool(const Point&)>& is_before) {
-  const absl::StatusOr<std::string> bytes = archive_.ReadSegment(segment);
+  const absl::StatusOr<std::string> bytes = repository_.ReadSegment(segment);
   RETURN_IF_ERROR(Avoid(segment.Name(), bytes.status()));
   std::string_view rest = *bytes;
   while (const std::optional<LoggedEntry> entry = TakeEntry(rest)) {
@@ -208,7 +208,7 @@ absl::StatusOr<Point> Planner::FindTime(const std::vector<Chain>& chains, absl::
     // A time that occurs twice is not ambiguous if the keys are the same.
     if (places.size() == 1 && points.front().revision == point.revision) continue;
     places.push_back(fmt::format("revision {} (object {})", point.revision,
-                                 archive_.UrlOf(segment ? segment->Name() : kHeadObject)));
+                                 repository_.UrlOf(segment ? segment->Name() : kHeadObject)));
   }
   if (points.empty()) return Refuse(fmt::format("{} cannot be restored", TimeText(time)));
   if (GoesBackTo(time, points.back(), chains)) {
@@ -255,7 +255,7 @@ absl::StatusOr<Plan> Planner::TryToChoose(const Target& target) {
   for (const Base& base : chain.bases) {
     if (base.at.index <= plan.end.index) plan.base = base;
   }
-  absl::StatusOr<BaseManifest> manifest = archive_.ReadManifest(plan.base);
+  absl::StatusOr<BaseManifest> manifest = repository_.ReadManifest(plan.base);
   RETURN_IF_ERROR(Avoid(plan.base.Name(), manifest.status()));
   plan.manifest = *std::move(manifest);
   Index at = plan.base.at.index;
@@ -290,4 +290,4 @@ absl::StatusOr<Plan> Planner::Choose(const Target& target) {
   }
 }
 
-}  // namespace kv::archive
+}  // namespace kv::backup

@@ -5,11 +5,11 @@
 #include <string>
 #include <vector>
 
-#include "storage/backup/archive.h"
 #include "storage/backup/chain.h"
 #include "storage/backup/inventory.h"
+#include "storage/backup/repository.h"
 
-namespace kv::archive {
+namespace kv::backup {
 
 // The state to restore. At most one field is set. None: the newest state that was uploaded.
 struct Target {
@@ -33,15 +33,15 @@ struct Plan {
 // Not thread-safe. Its functions block.
 class Planner {
  public:
-  static absl::StatusOr<Planner> Open(const Archive& archive);  // Lists the objects.
+  static absl::StatusOr<Planner> Open(const Repository& repository);  // Lists the objects.
 
   // Leaves out the objects that an inventory finds unusable. They do not count as
   // damage(). Without the key, it goes by names and sizes.
   absl::StatusOr<Inventory> Inspect(Index scrub_from = 0);
 
-  const std::optional<ArchiveHead>& head() const { return found_.head; }
+  const std::optional<BackupHead>& head() const { return found_.head; }
   bool has_key() const { return has_key_; }
-  const Archive& archive() const { return archive_; }
+  const Repository& repository() const { return repository_; }
   std::vector<Chain> Chains() const;
   // Fails if the chains end before the newest upload. The error names the missing objects.
   absl::Status CheckComplete() const;
@@ -57,7 +57,7 @@ class Planner {
   const std::vector<std::string>& ignored() const { return ignored_; }
 
  private:
-  explicit Planner(const Archive& archive) : archive_(archive) {}
+  explicit Planner(const Repository& repository) : repository_(repository) {}
 
   void IgnoreForged(Index vouched);
   absl::StatusOr<Plan> TryToChoose(const Target& target);
@@ -68,8 +68,8 @@ class Planner {
                                const std::function<bool(const Point&)>& is_before);
   absl::Status Refuse(const std::string& why) const;
 
-  Archive archive_;
-  Archive::FoundHead found_;
+  Repository repository_;
+  Repository::FoundHead found_;
   bool has_key_ = false;  // The keys open the head or a base.
   std::vector<Base> bases_;
   std::vector<Segment> segments_;
@@ -77,4 +77,4 @@ class Planner {
   std::vector<std::string> ignored_;
 };
 
-}  // namespace kv::archive
+}  // namespace kv::backup

@@ -7,18 +7,18 @@
 #include "base/status.h"
 #include "storage/backup/chain.h"
 
-namespace kv::archive {
+namespace kv::backup {
 namespace {
 
-absl::StatusOr<RestorableEnd> FindEndAfter(const Archive& archive, const Base& base,
-                                           const Archive::Files& files,
+absl::StatusOr<RestorableEnd> FindEndAfter(const Repository& repository, const Base& base,
+                                           const Repository::Files& files,
                                            const std::vector<std::string>& damaged) {
   if (std::ranges::count(damaged, base.Name()) > 0) {
-    return DamagedObject(archive.UrlOf(base.Name()), "has failed a verification");
+    return DamagedObject(repository.UrlOf(base.Name()), "has failed a verification");
   }
-  ASSIGN_OR_RETURN(const BaseManifest manifest, archive.ReadManifest(base));
-  RETURN_IF_ERROR(archive.CheckFiles(manifest, files));
-  ASSIGN_OR_RETURN(std::vector<Segment> segments, archive.ListSegments(base.at.index));
+  ASSIGN_OR_RETURN(const BaseManifest manifest, repository.ReadManifest(base));
+  RETURN_IF_ERROR(repository.CheckFiles(manifest, files));
+  ASSIGN_OR_RETURN(std::vector<Segment> segments, repository.ListSegments(base.at.index));
   RestorableEnd end{
       .at = base.at, .term = manifest.snapshot.position.term, .ancestors = manifest.ancestors};
   end.base = {base.at.index, end.term, 0, manifest.landmark};
@@ -30,7 +30,7 @@ absl::StatusOr<RestorableEnd> FindEndAfter(const Archive& archive, const Base& b
     const Chain chain = FindChains({base}, segments, Point()).front();
     if (chain.segments.empty()) return end;
     const Segment& last = chain.segments.back();
-    const absl::StatusOr<std::string> bytes = archive.ReadSegment(last);
+    const absl::StatusOr<std::string> bytes = repository.ReadSegment(last);
     if (IsUnreadable(bytes.status())) {
       segments.erase(std::ranges::find(segments, last.Name(), &Segment::Name));
       continue;
@@ -48,16 +48,16 @@ absl::StatusOr<RestorableEnd> FindEndAfter(const Archive& archive, const Base& b
 
 }  // namespace
 
-absl::StatusOr<RestorableEnd> FindRestorableEnd(const Archive& archive) {
+absl::StatusOr<RestorableEnd> FindRestorableEnd(const Repository& repository) {
   // The head comes first, so that the lists have all that it describes.
-  ASSIGN_OR_RETURN(const Archive::FoundHead found, archive.ReadHead());
-  ASSIGN_OR_RETURN(std::vector<Base> bases, archive.ListBases());
-  ASSIGN_OR_RETURN(const Archive::Files files, archive.ListFiles());
+  ASSIGN_OR_RETURN(const Repository::FoundHead found, repository.ReadHead());
+  ASSIGN_OR_RETURN(std::vector<Base> bases, repository.ListBases());
+  ASSIGN_OR_RETURN(const Repository::Files files, repository.ListFiles());
   std::ranges::sort(bases, std::greater(),
                     [](const Base& base) { return std::pair(base.at.index, base.serial); });
-  absl::StatusOr<RestorableEnd> end = DamagedObject(archive.UrlOf(kBasesFolder), "has no base");
+  absl::StatusOr<RestorableEnd> end = DamagedObject(repository.UrlOf(kBasesFolder), "has no base");
   for (const Base& base : bases) {
-    end = FindEndAfter(archive, base, files,
+    end = FindEndAfter(repository, base, files,
                        found.authentic.ok() ? found.head->damaged : std::vector<std::string>());
     if (!IsUnreadable(end.status())) break;
   }
@@ -68,4 +68,4 @@ absl::StatusOr<RestorableEnd> FindRestorableEnd(const Archive& archive) {
   return end;
 }
 
-}  // namespace kv::archive
+}  // namespace kv::backup

@@ -6,9 +6,9 @@
 
 #include <string>
 
-#include "storage/backup/archive.h"
+#include "storage/backup/repository.h"
 
-namespace kv::archive {
+namespace kv::backup {
 
 struct RestorableEnd {
   Point at;
@@ -17,10 +17,10 @@ struct RestorableEnd {
   std::string ancestors = {};  // As in BaseManifest.
   uint64_t digest = 0;         // It is 0 if only a base has the entry.
   EntryClaim base = {};
-  absl::Status head = {};  // Archive::FoundHead::authentic.
+  absl::Status head = {};  // Repository::FoundHead::authentic.
 };
 
-// Blocks. DataLoss: no state can be restored. Other errors are those of Archive.
-absl::StatusOr<RestorableEnd> FindRestorableEnd(const Archive& archive);
+// Blocks. DataLoss: no state can be restored. Other errors are those of Repository.
+absl::StatusOr<RestorableEnd> FindRestorableEnd(const Repository& repository);
 
-}  // namespace kv::archive
+}  // namespace kv::backup

@@ -7,7 +7,7 @@
 #include "base/mark.h"
 #include "base/status.h"
 
-namespace kv::archive {
+namespace kv::backup {
 namespace {
 
 // The serial of the oldest base that the retention needs. 0: it needs all.
@@ -27,7 +27,8 @@ uint64_t FindOldestNeeded(const std::vector<Base>& bases, absl::Duration retenti
   return 0;
 }
 
-absl::Status DeleteSegments(const Archive& archive, Index through, const Verification& verified) {
+absl::Status DeleteSegments(const Repository& repository, Index through,
+                            const Verification& verified) {
   const auto visit = [&](std::string_view listed, uint64_t) -> absl::StatusOr<bool> {
     if (LeadingNumber(listed) > through) return false;
     const std::string name = kLogFolder + std::string(listed);
@@ -35,13 +36,13 @@ absl::Status DeleteSegments(const Archive& archive, Index through, const Verific
     const bool expired =
         segment ? segment->to.index <= verified.base || segment->from.index >= verified.through
                 : LeadingNumber(listed) && name.ends_with(".tmp");
-    if (expired) RETURN_IF_ERROR(archive.Delete(name));
+    if (expired) RETURN_IF_ERROR(repository.Delete(name));
     return true;
   };
-  return archive.List(kLogFolder, "", visit);
+  return repository.List(kLogFolder, "", visit);
 }
 
-absl::Status DeleteFiles(const Archive& archive, Archive::Files files,
+absl::Status DeleteFiles(const Repository& repository, Repository::Files files,
                          const std::vector<Base>& kept, uint64_t oldest_serial) {
   // A base that is being uploaded has no manifest yet. Its files have a higher serial.
   if (!MUTANT("backup.unfinished_base_deleted")) {
@@ -49,13 +50,13 @@ absl::Status DeleteFiles(const Archive& archive, Archive::Files files,
   }
   for (const Base& base : kept) {
     if (files.empty() || MUTANT("backup.shared_files_deleted")) break;
-    const absl::StatusOr<BaseManifest> manifest = archive.ReadManifest(base);
+    const absl::StatusOr<BaseManifest> manifest = repository.ReadManifest(base);
     // An unreadable base may use any file. So no file is deleted until that base has expired.
     if (IsUnreadable(manifest.status())) return absl::OkStatus();
     RETURN_IF_ERROR(manifest.status());
     for (const std::string& object : manifest->objects) files.erase(object);
   }
-  for (const auto& [name, bytes] : files) RETURN_IF_ERROR(archive.Delete(kFilesFolder + name));
+  for (const auto& [name, bytes] : files) RETURN_IF_ERROR(repository.Delete(kFilesFolder + name));
   return absl::OkStatus();
 }
 
@@ -65,7 +66,7 @@ absl::Duration BaseInterval(absl::Duration retention) {
   return std::min(absl::Hours(24), retention / 4);
 }
 
-absl::Status DeleteExpired(const Archive& archive, const Inventory& inventory,
+absl::Status DeleteExpired(const Repository& repository, const Inventory& inventory,
                            absl::Duration retention, absl::Time now, absl::Duration watched,
                            bool verifies) {
   Verification verified;
@@ -73,7 +74,7 @@ absl::Status DeleteExpired(const Archive& archive, const Inventory& inventory,
     verified = {inventory.bases.front().serial, inventory.bases.front().at.index};
   }
   for (const Verification& one : inventory.verifications) {
-    if (&one != &inventory.verifications.back()) RETURN_IF_ERROR(archive.Delete(one.Name()));
+    if (&one != &inventory.verifications.back()) RETURN_IF_ERROR(repository.Delete(one.Name()));
     verified = one;
   }
   if (verifies && !MUTANT("backup.entries_after_verification_deleted"))
@@ -90,11 +91,11 @@ absl::Status DeleteExpired(const Archive& archive, const Inventory& inventory,
       kept.push_back(base);
     } else {
       MARK("backup.base_expires");
-      RETURN_IF_ERROR(archive.Delete(base.Name()));
+      RETURN_IF_ERROR(repository.Delete(base.Name()));
     }
   }
-  RETURN_IF_ERROR(DeleteSegments(archive, first_needed, verified));
-  return DeleteFiles(archive, inventory.files, kept, oldest);
+  RETURN_IF_ERROR(DeleteSegments(repository, first_needed, verified));
+  return DeleteFiles(repository, inventory.files, kept, oldest);
 }
 
-}  // namespace kv::archive
+}  // namespace kv::backup

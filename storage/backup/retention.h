@@ -4,7 +4,7 @@
 #include "absl/time/time.h"
 #include "storage/backup/inventory.h"
 
-namespace kv::archive {
+namespace kv::backup {
 
 // The longest time between two bases of a cluster that changes. Data expires base by base.
 absl::Duration BaseInterval(absl::Duration retention);
@@ -17,8 +17,8 @@ absl::Duration BaseInterval(absl::Duration retention);
 // It may be interrupted at any point, and several members may run it at once (README.md,
 // "Retention"). The caller has known the newest base for `watched`, by a clock that does not jump.
 // Blocks.
-absl::Status DeleteExpired(const Archive& archive, const Inventory& inventory,
+absl::Status DeleteExpired(const Repository& repository, const Inventory& inventory,
                            absl::Duration retention, absl::Time now, absl::Duration watched = {},
                            bool verifies = false);
 
-}  // namespace kv::archive
+}  // namespace kv::backup

@@ -12,7 +12,7 @@
 #include "base/status_tag.h"
 #include "storage/disk/files.h"
 
-namespace kv::archive {
+namespace kv::backup {
 namespace {
 
 using StreamState = crypto_secretstream_xchacha20poly1305_state;
@@ -173,4 +173,4 @@ absl::Status Keyring::Open(std::string_view name, std::string_view url, const Re
   return open_block(kLastBlock);
 }
 
-}  // namespace kv::archive
+}  // namespace kv::backup

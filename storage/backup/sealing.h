@@ -19,7 +19,7 @@ namespace rocksdb {
 class Env;
 }
 
-namespace kv::archive {
+namespace kv::backup {
 
 // The keys of a key file. The first one encrypts, and all decrypt. Thread-safe.
 class Keyring {
@@ -58,4 +58,4 @@ inline bool IsUnreadable(const absl::Status& status) {
 // DataLoss. `how` continues the sentence "the object URL …".
 absl::Status DamagedObject(std::string_view url, std::string_view how);
 
-}  // namespace kv::archive
+}  // namespace kv::backup

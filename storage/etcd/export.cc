@@ -99,11 +99,11 @@ absl::Status WriteEtcdFile(rocksdb::Env* env, const std::string& scratch,
   return writer.Finish(metadata);
 }
 
-absl::StatusOr<Backup> ConvertIn(rocksdb::Env* env, const std::string& scratch,
-                                 const std::string& path, const std::string& target,
-                                 const OnProgress& progress) {
-  ASSIGN_OR_RETURN(Backup backup,
-                   ReadBackup(env, path, SumCheck::kYes, scratch + "/state", progress));
+absl::StatusOr<SnapshotInfo> ConvertIn(rocksdb::Env* env, const std::string& scratch,
+                                       const std::string& path, const std::string& target,
+                                       const OnProgress& progress) {
+  ASSIGN_OR_RETURN(SnapshotInfo backup,
+                   ReadSnapshotFile(env, path, SumCheck::kYes, scratch + "/state", progress));
   if (backup.header.machine_version > kExportedMachineVersion) {
     return MakeStatus(
         absl::StatusCode::kFailedPrecondition,
@@ -118,8 +118,8 @@ absl::StatusOr<Backup> ConvertIn(rocksdb::Env* env, const std::string& scratch,
 
 }  // namespace
 
-absl::StatusOr<Backup> ConvertToEtcd(rocksdb::Env* env, const std::string& path,
-                                     const std::string& target, const OnProgress& progress) {
+absl::StatusOr<SnapshotInfo> ConvertToEtcd(rocksdb::Env* env, const std::string& path,
+                                           const std::string& target, const OnProgress& progress) {
   const std::string scratch = target + ".part";
   for (const std::string& name : {target, scratch}) {
     ASSIGN_OR_RETURN(const bool exists, FileExists(env, name));
@@ -129,7 +129,7 @@ absl::StatusOr<Backup> ConvertToEtcd(rocksdb::Env* env, const std::string& path,
                       name);
   }
   RETURN_IF_ERROR(CreateDirectory(env, scratch));
-  absl::StatusOr<Backup> backup = ConvertIn(env, scratch, path, target, progress);
+  absl::StatusOr<SnapshotInfo> backup = ConvertIn(env, scratch, path, target, progress);
   const absl::Status removed = RemoveDirectory(env, scratch);
   if (backup.ok() && !removed.ok()) backup->warnings.emplace_back(Message(removed));
   return backup;

@@ -12,7 +12,7 @@ namespace kv {
 // The file appears only when it is complete and durable. Meanwhile the directory `target`.part
 // holds the extracted backup, a sorted copy of its keys, and the new file. Memory is bounded.
 // Returns the description of the backup. Blocks.
-absl::StatusOr<Backup> ConvertToEtcd(rocksdb::Env* env, const std::string& path,
-                                     const std::string& target, const OnProgress& progress);
+absl::StatusOr<SnapshotInfo> ConvertToEtcd(rocksdb::Env* env, const std::string& path,
+                                           const std::string& target, const OnProgress& progress);
 
 }  // namespace kv

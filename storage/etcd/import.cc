@@ -30,7 +30,7 @@ class EtcdImport {
   EtcdImport(rocksdb::Env* env, std::string path, ImportOptions options)
       : env_(env), path_(std::move(path)), options_(std::move(options)) {}
 
-  absl::StatusOr<Backup> Read(const std::string& target) {
+  absl::StatusOr<SnapshotInfo> Read(const std::string& target) {
     if (!reader_) RETURN_IF_ERROR(Verify());
     return target.empty() ? backup_ : Extract(target);
   }
@@ -54,13 +54,13 @@ class EtcdImport {
 
   absl::Status VerifySum() {
     ASSIGN_OR_RETURN(const uint64_t size, FileBytes(env_, path_));
-    const bool has_sum = size % kBackupBlockBytes == Sha256::kBytes;
-    if (!has_sum && size % kBackupBlockBytes != 0) {
+    const bool has_sum = size % kSnapshotFileBlockBytes == Sha256::kBytes;
+    if (!has_sum && size % kSnapshotFileBlockBytes != 0) {
       return MakeStatus(absl::StatusCode::kDataLoss,
                         "{} is cut off: a file of etcd cannot have {} bytes; copy or save it again",
                         path_, size);
     }
-    backup_.bytes = size - size % kBackupBlockBytes;
+    backup_.bytes = size - size % kSnapshotFileBlockBytes;
     ASSIGN_OR_RETURN(backup_.sha256,
                      ComputeSum(env_, path_, backup_.bytes,
                                 has_sum ? options_.check : SumCheck::kNo, options_.progress));
@@ -126,7 +126,7 @@ class EtcdImport {
     return absl::OkStatus();
   }
 
-  absl::StatusOr<Backup> Extract(const std::string& target) {
+  absl::StatusOr<SnapshotInfo> Extract(const std::string& target) {
     ASSIGN_OR_RETURN(StateBuilder state, StateBuilder::Create(env_, target));
     state.SetCompacted(options_.history ? metadata_.compacted : metadata_.revision);
     const auto add = [&state](std::string_view key, KeyRecord& record) {
@@ -149,7 +149,7 @@ class EtcdImport {
   std::optional<EtcdReader> reader_;  // Set once the file is verified.
   uint64_t versions_bytes_ = 0;
   EtcdMetadata metadata_;
-  Backup backup_;
+  SnapshotInfo backup_;
 };
 
 // Returns the database file if `path` is a data directory of etcd, and else `path` itself.
@@ -173,22 +173,22 @@ absl::StatusOr<std::string> FileToRestore(rocksdb::Env* env, const std::string& 
 
 bool IsEtcdFile(rocksdb::Env* env, const std::string& path) {
   // A value in a backup of kvd could look like a meta page.
-  if (HasBackupHeader(env, path)) return false;
+  if (HasSnapshotFileHeader(env, path)) return false;
   const absl::StatusOr<std::optional<BoltReader>> bolt = BoltReader::Open(env, path);
   return bolt.ok() ? bolt->has_value() : absl::IsDataLoss(bolt.status());
 }
 
-BackupReader OpenBackup(rocksdb::Env* env, std::string path, ImportOptions options) {
+SnapshotExtractor OpenSnapshotFile(rocksdb::Env* env, std::string path, ImportOptions options) {
   std::shared_ptr<EtcdImport> etcd;
   return [env, path = std::move(path), options = std::move(options),
-          etcd](const std::string& target) mutable -> absl::StatusOr<Backup> {
+          etcd](const std::string& target) mutable -> absl::StatusOr<SnapshotInfo> {
     if (etcd == nullptr) {
       ASSIGN_OR_RETURN(path, FileToRestore(env, path));
       if (IsEtcdFile(env, path)) etcd = std::make_shared<EtcdImport>(env, path, options);
     }
     if (etcd != nullptr) return etcd->Read(target);
     const SumCheck check = target.empty() ? options.check : SumCheck::kNo;
-    return ReadBackup(env, path, check, target, options.progress);
+    return ReadSnapshotFile(env, path, check, target, options.progress);
   };
 }
 

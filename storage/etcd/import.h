@@ -22,7 +22,7 @@ struct ImportOptions {
 // `path` may also be the data directory of etcd. Nothing is read before the first call of the
 // result. From then on it keeps etcd from opening the file. It fails if an etcd has the file open.
 // For a file of etcd, the number of keys is known only after the extraction.
-BackupReader OpenBackup(rocksdb::Env* env, std::string path, ImportOptions options = {});
+SnapshotExtractor OpenSnapshotFile(rocksdb::Env* env, std::string path, ImportOptions options = {});
 
 // Whether the file is a bbolt file, which may be damaged.
 bool IsEtcdFile(rocksdb::Env* env, const std::string& path);

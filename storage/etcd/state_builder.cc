@@ -99,7 +99,7 @@ absl::Status StateBuilder::ReplaceLeases(const std::vector<Lease>& leases) {
 
 void StateBuilder::SetUsers(const Users& users) { batch_->SetMetadata(kUsersRow, Encode(users)); }
 
-absl::StatusOr<BackupHeader> StateBuilder::Finish(Checksums checksums) {
+absl::StatusOr<SnapshotFileHeader> StateBuilder::Finish(Checksums checksums) {
   RETURN_IF_ERROR(Commit());
   RETURN_IF_ERROR(store_->Flush());
   const Head head = store_->head();
@@ -107,10 +107,10 @@ absl::StatusOr<BackupHeader> StateBuilder::Finish(Checksums checksums) {
   store_.reset();  // Closes the database, so its files stay as they are.
   RETURN_IF_ERROR(RemoveFile(env_, path_ + "/LOCK"));  // A snapshot has none.
   ASSIGN_OR_RETURN(Snapshot snapshot, WriteManifest(env_, path_, head.applied, {}, checksums));
-  return BackupHeader{.revision = head.revision,
-                      .compacted = head.compacted,
-                      .keys = head.keys,
-                      .manifest = std::move(snapshot.manifest)};
+  return SnapshotFileHeader{.revision = head.revision,
+                            .compacted = head.compacted,
+                            .keys = head.keys,
+                            .manifest = std::move(snapshot.manifest)};
 }
 
 }  // namespace kv

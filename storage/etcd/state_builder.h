@@ -45,7 +45,7 @@ class StateBuilder {
   void SetUsers(const Users& users);
 
   // Makes the snapshot complete and durable. The builder must not be used afterwards.
-  absl::StatusOr<BackupHeader> Finish(Checksums checksums);
+  absl::StatusOr<SnapshotFileHeader> Finish(Checksums checksums);
 
  private:
   static absl::StatusOr<StateBuilder> Start(rocksdb::Env* env, const std::string& path,

@@ -74,9 +74,9 @@ absl::Status CheckFreeSpace(rocksdb::Env* env, const std::string& data_dir, uint
 }
 
 // Verifies the backup and unpacks it into restore.part. Completes `order`.
-absl::StatusOr<Backup> Unpack(rocksdb::Env* env, const BackupReader& read,
-                              const std::string& data_dir, RestoreOrder& order) {
-  ASSIGN_OR_RETURN(const Backup verified, read({}));
+absl::StatusOr<SnapshotInfo> Unpack(rocksdb::Env* env, const SnapshotExtractor& read,
+                                    const std::string& data_dir, RestoreOrder& order) {
+  ASSIGN_OR_RETURN(const SnapshotInfo verified, read({}));
   const Revision revision = verified.header.revision;
   if (order.BumpFor(revision) >
       static_cast<uint64_t>(kRevisionMax - std::min(kRevisionMax, revision))) {
@@ -91,7 +91,7 @@ absl::StatusOr<Backup> Unpack(rocksdb::Env* env, const BackupReader& read,
   RETURN_IF_ERROR(CheckFreeSpace(env, data_dir, verified.extracted_bytes));
   RETURN_IF_ERROR(CreateDirectories(env, data_dir));
   ASSIGN_OR_RETURN(const std::string snapshot, BeginRestore(env, data_dir));
-  ASSIGN_OR_RETURN(Backup backup, read(snapshot));
+  ASSIGN_OR_RETURN(SnapshotInfo backup, read(snapshot));
   if (backup.sha256.empty()) backup.sha256 = verified.sha256;
   order.cluster_id = backup.header.cluster_id;
   order.revision = backup.header.revision;
@@ -161,11 +161,11 @@ absl::StatusOr<bool> IsRestoreRequested(rocksdb::Env* env, const std::string& da
   return marked && !prepared && !has_data;
 }
 
-absl::StatusOr<Backup> PrepareRestore(rocksdb::Env* env, const BackupReader& read,
-                                      const std::string& data_dir, RestoreOrder order,
-                                      std::string_view initial_cluster) {
+absl::StatusOr<SnapshotInfo> PrepareRestore(rocksdb::Env* env, const SnapshotExtractor& read,
+                                            const std::string& data_dir, RestoreOrder order,
+                                            std::string_view initial_cluster) {
   RETURN_IF_ERROR(CheckRestoreTarget(env, data_dir));
-  ASSIGN_OR_RETURN(Backup backup, Unpack(env, read, data_dir, order));
+  ASSIGN_OR_RETURN(SnapshotInfo backup, Unpack(env, read, data_dir, order));
   // A kvd may have started there during the verification.
   RETURN_IF_ERROR(CheckRestoreTarget(env, data_dir));
   const std::string list = fmt::format("{}/{}", data_dir, kInitialClusterFile);
@@ -176,9 +176,9 @@ absl::StatusOr<Backup> PrepareRestore(rocksdb::Env* env, const BackupReader& rea
   return backup;
 }
 
-absl::StatusOr<Backup> AddRestore(rocksdb::Env* env, const BackupReader& read,
-                                  const std::string& data_dir, RestoreOrder order) {
-  ASSIGN_OR_RETURN(Backup backup, Unpack(env, read, data_dir, order));
+absl::StatusOr<SnapshotInfo> AddRestore(rocksdb::Env* env, const SnapshotExtractor& read,
+                                        const std::string& data_dir, RestoreOrder order) {
+  ASSIGN_OR_RETURN(SnapshotInfo backup, Unpack(env, read, data_dir, order));
   RETURN_IF_ERROR(FinishRestore(env, data_dir, order));
   return backup;
 }

@@ -40,7 +40,7 @@ struct RestoreOrder {
   // Of the backup. The functions that read a backup file set them.
   uint64_t cluster_id = 0;
   Revision revision = 1;
-  std::string sha256{};  // Backup::sha256. Empty if the data does not come from a file.
+  std::string sha256{};  // SnapshotInfo::sha256. Empty if the data does not come from a file.
   Checksums checksums = Checksums::kAllFiles;
   uint32_t machine_version = 1;
   // The first revision of the new cluster is `revision` + `bump`.
@@ -61,9 +61,10 @@ struct RestoreOrder {
   std::string Describe() const;
 };
 
-// Reads the data of a restore, as ReadBackup does. It is called twice: with an empty `target` to
-// verify, and then to extract. OpenBackup (etcd/import.h) makes one for a file of kvd or etcd.
-using BackupReader = std::function<absl::StatusOr<Backup>(const std::string& target)>;
+// Reads the data of a restore, as ReadSnapshotFile does. It is called twice: with an empty `target`
+// to verify, and then to extract. OpenSnapshotFile (etcd/import.h) makes one for a file of kvd or
+// etcd.
+using SnapshotExtractor = std::function<absl::StatusOr<SnapshotInfo>(const std::string& target)>;
 
 // Fails unless `data_dir` can take a restore. It must be missing or empty, except for the remains
 // of an interrupted restore, or belong to a member that waits for one.
@@ -72,13 +73,13 @@ absl::Status CheckRestoreTarget(rocksdb::Env* env, const std::string& data_dir);
 // Prepares a restore in `data_dir`, which is created if missing. Checks the directory, the whole
 // backup and the free space before it writes anything. `initial_cluster` is stored unless it is
 // empty. Returns the description of the backup.
-absl::StatusOr<Backup> PrepareRestore(rocksdb::Env* env, const BackupReader& read,
-                                      const std::string& data_dir, RestoreOrder order,
-                                      std::string_view initial_cluster = {});
+absl::StatusOr<SnapshotInfo> PrepareRestore(rocksdb::Env* env, const SnapshotExtractor& read,
+                                            const std::string& data_dir, RestoreOrder order,
+                                            std::string_view initial_cluster = {});
 
 // The same for a member that already uses the directory but has no data yet.
-absl::StatusOr<Backup> AddRestore(rocksdb::Env* env, const BackupReader& read,
-                                  const std::string& data_dir, RestoreOrder order);
+absl::StatusOr<SnapshotInfo> AddRestore(rocksdb::Env* env, const SnapshotExtractor& read,
+                                        const std::string& data_dir, RestoreOrder order);
 
 // For such a member: whether another process has prepared a restore. Until one has, the directory
 // is marked, so that CheckRestoreTarget accepts it.

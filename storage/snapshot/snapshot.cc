@@ -24,9 +24,9 @@ bool IsFileName(std::string_view name) {
   });
 }
 
-absl::StatusOr<SnapshotFile> Describe(rocksdb::Env* env, const std::string& directory,
-                                      const WrittenFile& file, Checksums checksums) {
-  SnapshotFile described{.name = file.name, .bytes = file.bytes, .crc32c = 0};
+absl::StatusOr<ManifestEntry> Describe(rocksdb::Env* env, const std::string& directory,
+                                       const WrittenFile& file, Checksums checksums) {
+  ManifestEntry described{.name = file.name, .bytes = file.bytes, .crc32c = 0};
   if (checksums == Checksums::kSmallFiles && IsDataFile(file.name)) return described;
   ASSIGN_OR_RETURN(described.crc32c, CheckedFile(env, directory, file).ReadAll());
   return described;
@@ -36,8 +36,9 @@ absl::Status CompareFiles(rocksdb::Env* env, const Snapshot& snapshot,
                           const std::vector<std::string>& names, Checksums checksums) {
   ASSIGN_OR_RETURN(const auto written, DescribeCopy(env, snapshot.path, names));
   for (size_t i = 0; i < names.size(); ++i) {
-    const SnapshotFile& expected = snapshot.manifest.files[i];
-    ASSIGN_OR_RETURN(const SnapshotFile found, Describe(env, snapshot.path, written[i], checksums));
+    const ManifestEntry& expected = snapshot.manifest.files[i];
+    ASSIGN_OR_RETURN(const ManifestEntry found,
+                     Describe(env, snapshot.path, written[i], checksums));
     if (found.bytes == expected.bytes && found.crc32c == expected.crc32c) continue;
     return DamagedFile(
         snapshot.path + "/" + names[i],
@@ -57,7 +58,7 @@ absl::StatusOr<std::vector<std::string>> DatabaseFiles(rocksdb::Env* env, const 
 
 uint64_t SnapshotManifest::TotalBytes() const {
   uint64_t total = 0;
-  for (const SnapshotFile& file : files) total += file.bytes;
+  for (const ManifestEntry& file : files) total += file.bytes;
   return total;
 }
 
@@ -67,7 +68,7 @@ std::string EncodeManifest(const SnapshotManifest& manifest) {
   PutU64(record.body, manifest.position.term);
   PutBytes(record.body, manifest.members);
   PutU32(record.body, static_cast<uint32_t>(manifest.files.size()));
-  for (const SnapshotFile& file : manifest.files) {
+  for (const ManifestEntry& file : manifest.files) {
     PutBytes(record.body, file.name);
     PutU64(record.body, file.bytes);
     PutU32(record.body, file.crc32c);
@@ -86,7 +87,7 @@ absl::StatusOr<SnapshotManifest> DecodeManifest(std::string_view bytes) {
   const uint32_t count = reader.U32();
   manifest.files.reserve(std::min<size_t>(count, reader.rest().size() / kFileBytesMin));
   for (uint32_t i = 0; i < count && reader.ok(); ++i) {
-    SnapshotFile file;
+    ManifestEntry file;
     file.name = std::string(reader.Bytes());
     file.bytes = reader.U64();
     file.crc32c = reader.U32();
@@ -117,7 +118,7 @@ absl::StatusOr<Snapshot> WriteManifest(rocksdb::Env* env, const std::string& pat
   ASSIGN_OR_RETURN(const std::vector<WrittenFile> files, DescribeCopy(env, path, names));
   for (const WrittenFile& written : files) {
     RETURN_IF_ERROR(SyncFile(env, path + "/" + written.name));
-    ASSIGN_OR_RETURN(SnapshotFile file, Describe(env, path, written, checksums));
+    ASSIGN_OR_RETURN(ManifestEntry file, Describe(env, path, written, checksums));
     snapshot.manifest.files.push_back(std::move(file));
   }
   RETURN_IF_ERROR(WriteFileAtomically(env, fmt::format("{}/{}", path, kManifestName),
@@ -137,10 +138,10 @@ absl::StatusOr<Snapshot> VerifySnapshot(rocksdb::Env* env, const std::string& pa
   Snapshot snapshot{.path = path, .manifest = {}};
   ASSIGN_OR_RETURN(snapshot.manifest, DecodeManifest(*bytes));
   ASSIGN_OR_RETURN(const std::vector<std::string> names, DatabaseFiles(env, path));
-  const std::vector<SnapshotFile>& files = snapshot.manifest.files;
+  const std::vector<ManifestEntry>& files = snapshot.manifest.files;
   const bool same_names = std::equal(
       files.begin(), files.end(), names.begin(), names.end(),
-      [](const SnapshotFile& file, const std::string& name) { return file.name == name; });
+      [](const ManifestEntry& file, const std::string& name) { return file.name == name; });
   if (!same_names) {
     return MakeStatus(absl::StatusCode::kDataLoss,
                       "the snapshot {} is damaged: its {} files do not match the {} files in its "
@@ -157,7 +158,7 @@ absl::StatusOr<Snapshot> VerifySnapshot(rocksdb::Env* env, const std::string& pa
 absl::Status VerifyAsWritten(rocksdb::Env* env, const std::string& path,
                              const SnapshotManifest& manifest) {
   std::vector<std::string> names;
-  for (const SnapshotFile& file : manifest.files) names.push_back(file.name);
+  for (const ManifestEntry& file : manifest.files) names.push_back(file.name);
   ASSIGN_OR_RETURN(const std::vector<WrittenFile> written, DescribeCopy(env, path, names));
   for (size_t i = 0; i < names.size(); ++i) {
     if (written[i].crc32c == manifest.files[i].crc32c) continue;
@@ -167,7 +168,7 @@ absl::Status VerifyAsWritten(rocksdb::Env* env, const std::string& path,
 }
 
 absl::Status PlaceSnapshot(rocksdb::Env* env, const Snapshot& snapshot, const std::string& target) {
-  for (const SnapshotFile& file : snapshot.manifest.files) {
+  for (const ManifestEntry& file : snapshot.manifest.files) {
     RETURN_IF_ERROR(SyncFile(env, snapshot.path + "/" + file.name));
   }
   RETURN_IF_ERROR(SyncDirectory(env, snapshot.path));
@@ -178,7 +179,7 @@ absl::Status PlaceSnapshot(rocksdb::Env* env, const Snapshot& snapshot, const st
 
 absl::Status LinkSnapshot(rocksdb::Env* env, const Snapshot& snapshot, const std::string& target) {
   RETURN_IF_ERROR(CreateDirectory(env, target));
-  for (const SnapshotFile& file : snapshot.manifest.files) {
+  for (const ManifestEntry& file : snapshot.manifest.files) {
     const std::string from = snapshot.path + "/" + file.name;
     const std::string to = target + "/" + file.name;
     // Files with data never change. The database may write to its other files.

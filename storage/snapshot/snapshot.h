@@ -23,7 +23,7 @@ class Env;
 
 namespace kv {
 
-struct SnapshotFile {
+struct ManifestEntry {
   std::string name;  // In the snapshot's directory. Letters, digits, '.', '-' and '_' only.
   uint64_t bytes = 0;
   uint32_t crc32c = 0;
@@ -32,7 +32,7 @@ struct SnapshotFile {
 struct SnapshotManifest {
   Position position;    // The last log entry that the state includes.
   std::string members;  // The configuration at `position` (raft::Members, encoded).
-  std::vector<SnapshotFile> files;
+  std::vector<ManifestEntry> files;
 
   uint64_t TotalBytes() const;
 };

@@ -42,16 +42,17 @@ absl::StatusOr<std::string> NextPiece(InputFile& input, uint64_t bytes) {
 absl::StatusOr<uint64_t> ContentBytes(rocksdb::Env* env, const std::string& path) {
   ASSIGN_OR_RETURN(const uint64_t size, FileBytes(env, path));
   if (size == 0) return NotABackup(path, "it is empty");
-  if (size % kBackupBlockBytes != Sha256::kBytes) {
+  if (size % kSnapshotFileBlockBytes != Sha256::kBytes) {
     return NotABackup(path, fmt::format("its size of {} bytes is impossible for a backup", size));
   }
   return size - Sha256::kBytes;
 }
 
-absl::StatusOr<BackupHeader> DecodeBackupHeader(std::string_view bytes, const std::string& path) {
+absl::StatusOr<SnapshotFileHeader> DecodeBackupHeader(std::string_view bytes,
+                                                      const std::string& path) {
   ASSIGN_OR_RETURN(const Record record, DecodeRecord(bytes, kBackupKind, path));
   ByteReader reader(record.body);
-  BackupHeader header;
+  SnapshotFileHeader header;
   header.cluster_id = reader.U64();
   header.machine_version = reader.U32();
   header.revision = static_cast<Revision>(reader.U64());
@@ -66,8 +67,8 @@ absl::StatusOr<BackupHeader> DecodeBackupHeader(std::string_view bytes, const st
 }
 
 // Returns the decoded header. Sets `bytes` to its encoding.
-absl::StatusOr<BackupHeader> TakeHeader(InputFile& input, const std::string& path,
-                                        uint64_t content_bytes, std::string& bytes) {
+absl::StatusOr<SnapshotFileHeader> TakeHeader(InputFile& input, const std::string& path,
+                                              uint64_t content_bytes, std::string& bytes) {
   ASSIGN_OR_RETURN(bytes, input.Take(std::min<uint64_t>(content_bytes, kRecordHeadBytes)));
   if (!bytes.starts_with(kBackupKind)) {
     return NotABackup(path, "it does not start with the header of a backup");
@@ -78,13 +79,13 @@ absl::StatusOr<BackupHeader> TakeHeader(InputFile& input, const std::string& pat
   }
   ASSIGN_OR_RETURN(const std::string rest, input.Take(length - bytes.size()));
   bytes += rest;
-  ASSIGN_OR_RETURN(BackupHeader header, DecodeBackupHeader(bytes, path));
+  ASSIGN_OR_RETURN(SnapshotFileHeader header, DecodeBackupHeader(bytes, path));
   uint64_t expected = bytes.size();
-  for (const SnapshotFile& file : header.manifest.files) {
+  for (const ManifestEntry& file : header.manifest.files) {
     if (file.bytes > content_bytes) return DamagedBackup(path, "files are missing at its end");
     expected += file.bytes;
   }
-  if (expected + BackupPadding(expected) != content_bytes) {
+  if (expected + SnapshotFilePadding(expected) != content_bytes) {
     return DamagedBackup(
         path, fmt::format("it has {} bytes, but its header announces {}", content_bytes, expected));
   }
@@ -92,7 +93,7 @@ absl::StatusOr<BackupHeader> TakeHeader(InputFile& input, const std::string& pat
 }
 
 // Reads one file of the backup and verifies it. Copies it into the directory `target`, if given.
-absl::Status TakeFile(InputFile& input, const SnapshotFile& file, rocksdb::Env* env,
+absl::Status TakeFile(InputFile& input, const ManifestEntry& file, rocksdb::Env* env,
                       const std::string& target, uint32_t& crc32c) {
   std::optional<OutputFile> copy;
   if (!target.empty()) {
@@ -122,7 +123,7 @@ class BackupAsDirectory final : public rocksdb::FileSystemWrapper {
   BackupAsDirectory(rocksdb::Env* env, const std::string& path, const SnapshotManifest& manifest,
                     uint64_t offset)
       : FileSystemWrapper(env->GetFileSystem()), path_(path) {
-    for (const SnapshotFile& file : manifest.files) {
+    for (const ManifestEntry& file : manifest.files) {
       extents_[file.name] = {std::exchange(offset, offset + file.bytes), file.bytes};
     }
   }
@@ -198,7 +199,7 @@ std::string OriginOf(uint64_t cluster_id) {
   return cluster_id == 0 ? "etcd" : fmt::format("cluster {:x}", cluster_id);
 }
 
-std::string EncodeBackupHeader(const BackupHeader& header) {
+std::string EncodeSnapshotFileHeader(const SnapshotFileHeader& header) {
   Record record{.kind = std::string(kBackupKind)};
   PutU64(record.body, header.cluster_id);
   PutU32(record.body, header.machine_version);
@@ -209,29 +210,31 @@ std::string EncodeBackupHeader(const BackupHeader& header) {
   return EncodeRecord(record);
 }
 
-bool HasBackupHeader(rocksdb::Env* env, const std::string& path) {
+bool HasSnapshotFileHeader(rocksdb::Env* env, const std::string& path) {
   return InputFile(env, path).Take(kBackupKind.size()).value_or("") == kBackupKind;
 }
 
-size_t BackupPadding(uint64_t bytes) {
-  return static_cast<size_t>((kBackupBlockBytes - bytes % kBackupBlockBytes) % kBackupBlockBytes);
+size_t SnapshotFilePadding(uint64_t bytes) {
+  return static_cast<size_t>((kSnapshotFileBlockBytes - bytes % kSnapshotFileBlockBytes) %
+                             kSnapshotFileBlockBytes);
 }
 
-BackupSource::BackupSource(rocksdb::Env* env, Snapshot snapshot, BackupHeader header)
+SnapshotFileSource::SnapshotFileSource(rocksdb::Env* env, Snapshot snapshot,
+                                       SnapshotFileHeader header)
     : env_(env),
       path_(snapshot.path),
-      header_(EncodeBackupHeader(header)),
+      header_(EncodeSnapshotFileHeader(header)),
       left_(header_.size() + snapshot.manifest.TotalBytes()),
       files_(env, std::move(snapshot)) {
-  left_ += BackupPadding(left_);
+  left_ += SnapshotFilePadding(left_);
 }
 
-BackupSource::~BackupSource() {
+SnapshotFileSource::~SnapshotFileSource() {
   // If this fails, the next start removes it.
   RemoveDirectory(env_, path_).IgnoreError();
 }
 
-absl::StatusOr<BackupSource::Piece> BackupSource::Next() {
+absl::StatusOr<SnapshotFileSource::Piece> SnapshotFileSource::Next() {
   if (left_ == 0) return Piece{.bytes = std::exchange(ended_, true) ? "" : sum_.Finish()};
   std::string bytes = std::exchange(header_, {});
   if (bytes.empty()) {
@@ -261,13 +264,14 @@ absl::StatusOr<std::string> ComputeSum(rocksdb::Env* env, const std::string& pat
       path, fmt::format("its SHA-256 is {} instead of {}", HexOf(computed), HexOf(stored)));
 }
 
-absl::StatusOr<Backup> ReadBackup(rocksdb::Env* env, const std::string& path, SumCheck check,
-                                  const std::string& target, const OnProgress& progress) {
+absl::StatusOr<SnapshotInfo> ReadSnapshotFile(rocksdb::Env* env, const std::string& path,
+                                              SumCheck check, const std::string& target,
+                                              const OnProgress& progress) {
   ASSIGN_OR_RETURN(const uint64_t content_bytes, ContentBytes(env, path));
   InputFile input(env, path);
   // Report a foreign file as such, not as a damaged backup.
   std::string header_bytes;
-  absl::StatusOr<BackupHeader> header = TakeHeader(input, path, content_bytes, header_bytes);
+  absl::StatusOr<SnapshotFileHeader> header = TakeHeader(input, path, content_bytes, header_bytes);
   if (absl::IsFailedPrecondition(header.status())) return header.status();
   std::string sha256;
   if (check == SumCheck::kYes || target.empty()) {
@@ -275,14 +279,14 @@ absl::StatusOr<Backup> ReadBackup(rocksdb::Env* env, const std::string& path, Su
   }
   if (!header.ok()) return header.status();
 
-  Backup backup{.header = *std::move(header),
-                .bytes = content_bytes,
-                .crc32c = Crc32c(header_bytes),
-                .sha256 = std::move(sha256),
-                .extracted_bytes = content_bytes};
+  SnapshotInfo backup{.header = *std::move(header),
+                      .bytes = content_bytes,
+                      .crc32c = Crc32c(header_bytes),
+                      .sha256 = std::move(sha256),
+                      .extracted_bytes = content_bytes};
   if (!target.empty()) RETURN_IF_ERROR(CreateDirectory(env, target));
   uint64_t done = 0;
-  for (const SnapshotFile& file : backup.header.manifest.files) {
+  for (const ManifestEntry& file : backup.header.manifest.files) {
     RETURN_IF_ERROR(TakeFile(input, file, env, target, backup.crc32c));
     done += file.bytes;
     RETURN_IF_ERROR(
@@ -304,7 +308,7 @@ absl::StatusOr<Backup> ReadBackup(rocksdb::Env* env, const std::string& path, Su
   return backup;
 }
 
-void BackupChecker::Append(std::string_view bytes) {
+void SnapshotFileChecker::Append(std::string_view bytes) {
   bytes_ += bytes.size();
   last_.append(bytes);
   const size_t settled = last_.size() - std::min(last_.size(), Sha256::kBytes);
@@ -312,8 +316,8 @@ void BackupChecker::Append(std::string_view bytes) {
   last_.erase(0, settled);
 }
 
-absl::Status BackupChecker::Finish() {
-  if (bytes_ % kBackupBlockBytes != Sha256::kBytes) {
+absl::Status SnapshotFileChecker::Finish() {
+  if (bytes_ % kSnapshotFileBlockBytes != Sha256::kBytes) {
     return MakeStatus(
         absl::StatusCode::kDataLoss,
         "the download of the backup was cut off after {} bytes; save the backup again", bytes_);
@@ -328,27 +332,28 @@ absl::Status BackupChecker::Finish() {
   return absl::OkStatus();
 }
 
-absl::StatusOr<BackupFile> BackupFile::Create(rocksdb::Env* env, const std::string& path) {
+absl::StatusOr<SnapshotFileWriter> SnapshotFileWriter::Create(rocksdb::Env* env,
+                                                              const std::string& path) {
   ASSIGN_OR_RETURN(OutputFile file, OutputFile::Create(env, path + ".part"));
-  return BackupFile(env, path, std::move(file));
+  return SnapshotFileWriter(env, path, std::move(file));
 }
 
-BackupFile::BackupFile(rocksdb::Env* env, std::string path, OutputFile file)
+SnapshotFileWriter::SnapshotFileWriter(rocksdb::Env* env, std::string path, OutputFile file)
     : env_(env), path_(std::move(path)), file_(std::make_unique<OutputFile>(std::move(file))) {}
 
-BackupFile::~BackupFile() {
+SnapshotFileWriter::~SnapshotFileWriter() {
   if (file_ == nullptr) return;
   file_.reset();
   RemoveFile(env_, PartPath()).IgnoreError();
 }
 
-absl::Status BackupFile::Append(std::string_view bytes) {
+absl::Status SnapshotFileWriter::Append(std::string_view bytes) {
   RETURN_IF_ERROR(file_->Append(bytes));
   checker_.Append(bytes);
   return absl::OkStatus();
 }
 
-absl::Status BackupFile::Finish() {
+absl::Status SnapshotFileWriter::Finish() {
   RETURN_IF_ERROR(checker_.Finish());
   RETURN_IF_ERROR(file_->Finish());
   RETURN_IF_ERROR(Rename(env_, PartPath(), path_));

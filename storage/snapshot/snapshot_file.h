@@ -23,7 +23,7 @@
 namespace kv {
 
 // Describes the state that a backup contains.
-struct BackupHeader {
+struct SnapshotFileHeader {
   uint64_t cluster_id = 0;       // That the backup was taken from. 0: etcd, whose files do not say.
   uint32_t machine_version = 1;  // The lowest machine version that can read the state.
   Revision revision = 1;
@@ -36,25 +36,25 @@ struct BackupHeader {
 std::string OriginOf(uint64_t cluster_id);
 
 // The first bytes of the stream. The files follow, in the order of the manifest.
-std::string EncodeBackupHeader(const BackupHeader& header);
+std::string EncodeSnapshotFileHeader(const SnapshotFileHeader& header);
 // Whether the file begins like a backup of kvd. It may still be damaged.
-bool HasBackupHeader(rocksdb::Env* env, const std::string& path);
+bool HasSnapshotFileHeader(rocksdb::Env* env, const std::string& path);
 // A backup consists of whole blocks and the checksum. By this size etcd's tools recognise that a
 // file ends with its checksum.
-inline constexpr uint64_t kBackupBlockBytes = 512;
+inline constexpr uint64_t kSnapshotFileBlockBytes = 512;
 // The number of zero bytes between the files and the checksum; `bytes` is the size of header and
 // files.
-size_t BackupPadding(uint64_t bytes);
+size_t SnapshotFilePadding(uint64_t bytes);
 // Names the format of the stream where etcd's API reports a storage version.
-inline constexpr std::string_view kBackupVersion = "kvd-1";
+inline constexpr std::string_view kSnapshotFileVersion = "kvd-1";
 
 // Produces the bytes of one backup. Owns the snapshot's directory and removes it when destroyed.
-class BackupSource {
+class SnapshotFileSource {
  public:
-  BackupSource(rocksdb::Env* env, Snapshot snapshot, BackupHeader header);
-  ~BackupSource();
-  BackupSource(const BackupSource&) = delete;
-  BackupSource& operator=(const BackupSource&) = delete;
+  SnapshotFileSource(rocksdb::Env* env, Snapshot snapshot, SnapshotFileHeader header);
+  ~SnapshotFileSource();
+  SnapshotFileSource(const SnapshotFileSource&) = delete;
+  SnapshotFileSource& operator=(const SnapshotFileSource&) = delete;
 
   struct Piece {
     std::string bytes;  // Empty: the end of the stream.
@@ -73,8 +73,8 @@ class BackupSource {
   bool ended_ = false;  // The checksum is returned.
 };
 
-struct Backup {
-  BackupHeader header;
+struct SnapshotInfo {
+  SnapshotFileHeader header;
   uint64_t bytes = 0;   // Size without the checksum.
   uint32_t crc32c = 0;  // Over header and files.
   // Computed over header, files and padding; 64 hexadecimal digits. Empty after an extraction with
@@ -106,12 +106,12 @@ absl::StatusOr<std::string> ComputeSum(rocksdb::Env* env, const std::string& pat
 // every file in it. If `target` is given, also extracts the files there as a complete, durable
 // snapshot; that directory must not exist yet. An error says what is wrong with the file and what
 // to do.
-absl::StatusOr<Backup> ReadBackup(rocksdb::Env* env, const std::string& path, SumCheck check,
-                                  const std::string& target = {},
-                                  const OnProgress& progress = IgnoreProgress);
+absl::StatusOr<SnapshotInfo> ReadSnapshotFile(rocksdb::Env* env, const std::string& path,
+                                              SumCheck check, const std::string& target = {},
+                                              const OnProgress& progress = IgnoreProgress);
 
 // Verifies the checksum at the end of a backup, kvd's or etcd's, while it is downloaded.
-class BackupChecker {
+class SnapshotFileChecker {
  public:
   void Append(std::string_view bytes);
   absl::Status Finish();
@@ -125,24 +125,24 @@ class BackupChecker {
 // Writes a backup, kvd's or etcd's, to the file `path`. The bytes go to `path`.part. Finish
 // verifies the checksum, makes the file durable and renames it. Without a successful Finish no file
 // remains.
-class BackupFile {
+class SnapshotFileWriter {
  public:
-  static absl::StatusOr<BackupFile> Create(rocksdb::Env* env, const std::string& path);
-  BackupFile(BackupFile&&) = default;
-  BackupFile& operator=(BackupFile&&) = delete;
-  ~BackupFile();
+  static absl::StatusOr<SnapshotFileWriter> Create(rocksdb::Env* env, const std::string& path);
+  SnapshotFileWriter(SnapshotFileWriter&&) = default;
+  SnapshotFileWriter& operator=(SnapshotFileWriter&&) = delete;
+  ~SnapshotFileWriter();
 
   absl::Status Append(std::string_view bytes);
   absl::Status Finish();
 
  private:
-  BackupFile(rocksdb::Env* env, std::string path, OutputFile file);
+  SnapshotFileWriter(rocksdb::Env* env, std::string path, OutputFile file);
   std::string PartPath() const { return path_ + ".part"; }
 
   rocksdb::Env* const env_;
   const std::string path_;
   std::unique_ptr<OutputFile> file_;  // Null after Finish or a move.
-  BackupChecker checker_;
+  SnapshotFileChecker checker_;
 };
 
 }  // namespace kv

@@ -4,7 +4,7 @@ namespace kv {
 
 absl::StatusOr<std::string> SnapshotReader::Next() {
   for (; file_ < snapshot_.manifest.files.size(); ++file_) {
-    const SnapshotFile& file = snapshot_.manifest.files[file_];
+    const ManifestEntry& file = snapshot_.manifest.files[file_];
     if (!open_)
       open_.emplace(env_, snapshot_.path, WrittenFile{file.name, file.bytes, file.crc32c});
     absl::StatusOr<std::string> piece = open_->Next();

@@ -186,11 +186,11 @@ void Backups(std::string_view input) {
            EncodeRecord({.kind = "kvd snapshot", .body = std::string(input.substr(0, cut))}));
   std::string framed =
       EncodeRecord({.kind = "kvd backup", .body = header}).append(input.substr(cut));
-  framed.append(BackupPadding(framed.size()) + Sha256::kBytes, '\0');
+  framed.append(SnapshotFilePadding(framed.size()) + Sha256::kBytes, '\0');
   const std::unique_ptr<rocksdb::Env> env(rocksdb::NewMemEnv(rocksdb::Env::Default()));
   for (const std::string_view file : {input, std::string_view(framed)}) {
     KV_CHECK(rocksdb::WriteStringToFile(env.get(), file, "/backup").ok(), "cannot write to memory");
-    ReadBackup(env.get(), "/backup", SumCheck::kNo, "/target").IgnoreError();
+    ReadSnapshotFile(env.get(), "/backup", SumCheck::kNo, "/target").IgnoreError();
   }
 }
 
@@ -198,10 +198,10 @@ void Backups(std::string_view input) {
 void EtcdFiles(std::string_view input) {
   std::string file(input);
   if (file.size() >= 80) file.replace(72, 8, EncodeU64(Fnv1a(file.substr(16, 56))));
-  file.append(BackupPadding(file.size()), '\0');
+  file.append(SnapshotFilePadding(file.size()), '\0');
   const std::unique_ptr<rocksdb::Env> env(rocksdb::NewMemEnv(rocksdb::Env::Default()));
   KV_CHECK(rocksdb::WriteStringToFile(env.get(), file, "/db").ok(), "cannot write to memory");
-  const BackupReader read = OpenBackup(env.get(), "/db");
+  const SnapshotExtractor read = OpenSnapshotFile(env.get(), "/db");
   if (!read({}).ok()) return;
   const absl::Status imported = read("/target").status();
   KV_CHECK(imported.ok(), "a verified file cannot be imported: " + Describe(imported));
@@ -209,19 +209,20 @@ void EtcdFiles(std::string_view input) {
 
 // The names of the objects of a continuous backup, one per line, and also the content of each.
 void Archives(std::string_view input) {
-  for (std::string_view rest = input; archive::TakeEntry(rest);) continue;
-  archive::BaseManifest::Decode(input);
+  for (std::string_view rest = input; backup::TakeEntry(rest);) continue;
+  backup::BaseManifest::Decode(input);
   MemoryStore store;
-  const archive::Archive archive(&store, 1, {});
+  const backup::Repository repository(&store, 1, {});
   store.objects["0000000000000001/head"] = input;
-  if (const auto head = archive::ArchiveHead::Decode(input)) archive.WriteHead(*head).IgnoreError();
+  if (const auto head = backup::BackupHead::Decode(input))
+    repository.WriteHead(*head).IgnoreError();
   for (const std::string& name : Split(input.substr(0, 2000), '\n')) {
-    archive.Put(name, std::string(input)).IgnoreError();
+    repository.Put(name, std::string(input)).IgnoreError();
   }
-  archive.ListVerifications().IgnoreError();
-  for (const archive::Target& target :
-       {archive::Target(), {.time = absl::FromUnixSeconds(5)}, {.revision = 5}}) {
-    archive::Planner::Open(archive)->Choose(target).IgnoreError();
+  repository.ListVerifications().IgnoreError();
+  for (const backup::Target& target :
+       {backup::Target(), {.time = absl::FromUnixSeconds(5)}, {.revision = 5}}) {
+    backup::Planner::Open(repository)->Choose(target).IgnoreError();
   }
 }
 

@@ -3,7 +3,7 @@ kv_module(sim SRCS
   scheduler.cc sim_disk.cc sim_network.cc sim_transport.cc history.cc search_order.cc invariants.cc cluster.cc client.cc
   swarm.cc run.cc run_faults.cc run_api.cc operators.cc member_port.cc platform.cc pods.cc pods_run.cc
   watchers.cc lockers.cc tenants.cc replayable_rocksdb.cc blocking_sequence.cc
-  archive_checker.cc backups.cc
+  backup_checker.cc backups.cc
   ALONE recovery_run.cc repair_run.cc
   DEPS kv_node kv_replay kv_peers kv_watch kv_services kv_fault_disk kv_describe)
 

@@ -84,7 +84,7 @@ class Backups::Access final : public ObjectStore {
         backups_.cluster_.Note(host_,
                                fmt::format("{}{} {}", bytes ? "puts" : "deletes", how, name));
       }
-      if (name.ends_with(archive::kHeadObject)) ++backups_.heads_;
+      if (name.ends_with(backup::kHeadObject)) ++backups_.heads_;
       backups_.checker_.Change(name, std::move(bytes));
     };
     absl::Status sent = Travel();
@@ -147,7 +147,7 @@ void Backups::Configure(const Host& host, NodeConfig& config) {
 }
 
 absl::Status Backups::Verify(Access& access, const std::function<bool()>& wanted) {
-  ASSIGN_OR_RETURN(auto planner, archive::Planner::Open({&access, cluster_.id(), keys_}));
+  ASSIGN_OR_RETURN(auto planner, backup::Planner::Open({&access, cluster_.id(), keys_}));
   RETURN_IF_ERROR(planner.Inspect().status());
   ScratchDisk scratch;
   backup::ReplayOptions options = scratch.ForReplay(cluster_);
@@ -162,7 +162,7 @@ absl::Status Backups::Verify(Access& access, const std::function<bool()>& wanted
 void Backups::AddKey() {
   key_file_.insert(0, "\n");
   for (int i = 0; i < 4; ++i) key_file_.insert(0, fmt::format("{:016x}", scheduler_.Draw()));
-  keys_ = archive::Keyring::Parse(key_file_).value();
+  keys_ = backup::Keyring::Parse(key_file_).value();
 }
 
 void Backups::Start() {

@@ -7,7 +7,7 @@
 #include <memory>
 #include <string>
 
-#include "tests/sim/archive_checker.h"
+#include "tests/sim/backup_checker.h"
 #include "tests/sim/swarm.h"
 
 namespace kv::sim {
@@ -25,7 +25,7 @@ class Backups {
   void AwaitVerified(const std::function<void()>& meanwhile);
   void CheckIdle(const std::function<void()>& meanwhile);  // The cluster must be idle.
   void CheckTampering();  // It must be the last check of the backup.
-  ArchiveChecker& checker() { return checker_; }
+  BackupChecker& checker() { return checker_; }
 
  private:
   class Access;
@@ -42,8 +42,8 @@ class Backups {
   Scheduler& scheduler_;
   const BackupsOptions options_;
   std::string key_file_;
-  archive::Keyring keys_;
-  ArchiveChecker checker_;
+  backup::Keyring keys_;
+  BackupChecker checker_;
   std::map<int, std::unique_ptr<Access>> accesses_;  // By the number of the host.
   bool faulty_ = false;
   Time full_until_ = 0;

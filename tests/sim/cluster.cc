@@ -329,16 +329,16 @@ void Cluster::ReplaceDisk(Host& host) {
 std::string Cluster::TakeBackup(Host& host) {
   auto copied = host.machine().Copy("/backup");
   KV_CHECK(copied.ok(), Describe(copied.status()));
-  BackupHeader header{.cluster_id = cluster_id_,
-                      .machine_version = copied->cluster_version,
-                      .revision = copied->head.revision,
-                      .compacted = copied->head.compacted,
-                      .keys = copied->head.keys,
-                      .manifest = copied->snapshot.manifest};
-  BackupSource source(host.disk->env(), std::move(copied->snapshot), std::move(header));
+  SnapshotFileHeader header{.cluster_id = cluster_id_,
+                            .machine_version = copied->cluster_version,
+                            .revision = copied->head.revision,
+                            .compacted = copied->head.compacted,
+                            .keys = copied->head.keys,
+                            .manifest = copied->snapshot.manifest};
+  SnapshotFileSource source(host.disk->env(), std::move(copied->snapshot), std::move(header));
   std::string bytes;
   while (true) {
-    const absl::StatusOr<BackupSource::Piece> piece = source.Next();
+    const absl::StatusOr<SnapshotFileSource::Piece> piece = source.Next();
     KV_CHECK(piece.ok(), Describe(piece.status()));
     if (piece->bytes.empty()) return bytes;
     bytes += piece->bytes;
@@ -350,8 +350,8 @@ void Cluster::Restore(Host& host, std::string_view backup, uint64_t bump) {
   if (tracing()) Note(&host, "restores a backup");
   SimDisk* const disk = host.disk.get();
   KV_CHECK(WriteFileAtomically(disk->env(), "/backup", backup).ok());
-  const absl::StatusOr<Backup> restored =
-      PrepareRestore(disk->env(), OpenBackup(disk->env(), "/backup"), kDataDir,
+  const absl::StatusOr<SnapshotInfo> restored =
+      PrepareRestore(disk->env(), OpenSnapshotFile(disk->env(), "/backup"), kDataDir,
                      {.bump = bump, .mark_compacted = bump > 0});
   KV_CHECK(restored.ok(), Describe(restored.status()));
   if (cluster_id_ == 0) invariants_.BeginsAt(cluster::kRestoredPosition);

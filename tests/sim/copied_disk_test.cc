@@ -12,7 +12,7 @@
 #include "proto/internal/command.pb.h"
 #include "proto/kvd/v1/admin.pb.h"
 #include "server/backup/uploader.h"
-#include "tests/sim/archive_checker.h"
+#include "tests/sim/backup_checker.h"
 #include "tests/support/seed.h"
 
 namespace kv::sim {
@@ -23,7 +23,7 @@ struct Twin final : ObjectStore {
     cluster.configure = [this](const Host& on, NodeConfig& config) {
       on.disk->AddLastingFile();
       config.backup.store = this;
-      config.backup.read_keys = [] { return archive::Keyring(); };
+      config.backup.read_keys = [] { return backup::Keyring(); };
       config.backup.now = [this] { return TimeOfDay(cluster.scheduler().now() + clock_error); };
       config.backup.spare_bytes = [] { return uint64_t{1} << 30; };
       config.backup.interval = absl::Milliseconds(200);
@@ -72,7 +72,7 @@ struct Twin final : ObjectStore {
     REQUIRE(status.restorable_revision() == host.machine().head().revision);
     REQUIRE(status.other_timelines_size() >= 2);
     for (Revision at = status.first_revision(); at <= status.restorable_revision(); ++at) {
-      archive::Planner planner = archive::Planner::Open({store, status.timeline(), {}}).value();
+      backup::Planner planner = backup::Planner::Open({store, status.timeline(), {}}).value();
       CAPTURE(at);
       ScratchDisk scratch;
       backup::ReplayOptions options = scratch.ForReplay(cluster);

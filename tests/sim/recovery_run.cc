@@ -13,7 +13,7 @@
 #include "proto/etcd/rpc.pb.h"
 #include "proto/internal/command.pb.h"
 #include "server/backup/restore.h"
-#include "tests/sim/archive_checker.h"
+#include "tests/sim/backup_checker.h"
 
 namespace kv::sim {
 namespace {
@@ -88,9 +88,9 @@ void RecoveryRun::Configure(const Host& host, NodeConfig& config) {
   if (!has_backup_) return;
   config.backup.store = &store_;
   config.backup.url = "mem";
-  config.backup.read_keys = [this]() -> absl::StatusOr<archive::Keyring> {
+  config.backup.read_keys = [this]() -> absl::StatusOr<backup::Keyring> {
     if (store_is_away_) return absl::UnavailableError("the store is away");
-    return archive::Keyring();
+    return backup::Keyring();
   };
   config.backup.now = [this] { return TimeOfDay(scheduler_.now()); };
   config.backup.spare_bytes = [] { return uint64_t{1} << 30; };
@@ -326,11 +326,11 @@ bool RecoveryRun::Force(Host& host, uint64_t given_up) {
   return false;
 }
 
-void RecoveryRun::Restore(uint64_t cluster_id, const archive::Target& target) {
+void RecoveryRun::Restore(uint64_t cluster_id, const backup::Target& target) {
   for (Host& host : cluster_.hosts()) Wipe(host);
   cluster_.wire().Heal();
   Host& first = DrawHost();
-  auto planner = archive::Planner::Open({&store_, cluster_id, {}}).value();
+  auto planner = backup::Planner::Open({&store_, cluster_id, {}}).value();
   const backup::ReplayOptions options{.env = first.disk->env(),
                                       .target = target,
                                       .machine_version = cluster_.options().machine_version,
@@ -338,7 +338,7 @@ void RecoveryRun::Restore(uint64_t cluster_id, const archive::Target& target) {
   RestoreOrder order{.bump = kRevisionBump, .mark_compacted = true};
   KV_CHECK(backup::BeginAboveClusters(store_, order).ok());
   const auto restored =
-      PrepareRestore(options.env, backup::ReadArchive(planner, options), "/data", order);
+      PrepareRestore(options.env, backup::ReadRepository(planner, options), "/data", order);
   if (!restored.ok())
     FailRun(fmt::format("the plan's restore fails: {}", Message(restored.status())));
   for (Host& host : cluster_.hosts()) cluster_.Start(host);
@@ -529,7 +529,7 @@ RecoveryRun::Keys RecoveryRun::Reachable(uint64_t cluster_id) {
     if (!SiteOf(host).cut_off && IdentityOf(host).cluster_id == cluster_id)
       keys.merge(OnDisk(host));
   }
-  auto planner = archive::Planner::Open({&store_, cluster_id, {}}).value();
+  auto planner = backup::Planner::Open({&store_, cluster_id, {}}).value();
   if (store_is_away_ || planner.Chains().empty()) return keys;
   ScratchDisk scratch;
   backup::ReplayOptions options = scratch.ForReplay(cluster_);

@@ -60,7 +60,7 @@ class RecoveryRun {
   cluster::RecoveryPlan AskForPlan();
   bool FollowCommands(const cluster::RecoveryPlan& plan, const Keys& wanted);
   bool Force(Host& host, uint64_t given_up);
-  void Restore(uint64_t cluster_id, const archive::Target& target);
+  void Restore(uint64_t cluster_id, const backup::Target& target);
   void ResolveFork();
   void LoseSuccessor(uint64_t old);
   void GiveUp(uint64_t cluster_id);

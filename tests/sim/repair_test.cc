@@ -3,7 +3,7 @@
 #include <catch2/catch_test_macros.hpp>
 #include <catch2/generators/catch_generators.hpp>
 
-#include "tests/sim/archive_checker.h"
+#include "tests/sim/backup_checker.h"
 #include "tests/sim/story.h"
 
 namespace kv::sim {

@@ -32,7 +32,7 @@ Row WithLog(Row row, const kvd::v1::Log& log, const std::string& remark) {
     row.push_back(fmt::format("{} of term {}", log.last_index(), log.last_term()));
     row.push_back(std::to_string(log.commit_index()));
     if (log.revision() != 0) row.push_back(std::to_string(log.revision()));
-    if (log.time_ms() != 0) row.push_back(archive::TimeText(absl::FromUnixMillis(log.time_ms())));
+    if (log.time_ms() != 0) row.push_back(backup::TimeText(absl::FromUnixMillis(log.time_ms())));
   }
   row.resize(kPlanHead.size() - 1, "-");
   row.push_back(remark);

@@ -85,7 +85,7 @@ class Revert {
     const uint64_t cluster = answer.response.header().cluster_id();
     const auto run = [&](ReplayJob& job) -> Outcome {
       if (arguments_.Given("rev")) job.options.target.revision = range_.revision();
-      const uint64_t origin = job.planner.archive().cluster_id();
+      const uint64_t origin = job.planner.repository().cluster_id();
       if (!IsSameCluster(origin, cluster) && !arguments_.Given("cluster-id")) {
         other_cluster_ = origin;
         Warn(fmt::format("the backup is of cluster {:x}, but kvctl is connected to cluster {:x}",

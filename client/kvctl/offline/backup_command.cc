@@ -16,11 +16,11 @@
 namespace kv::kvctl {
 namespace {
 
-using archive::Planner;
+using backup::Planner;
 
 Outcome ExitWith(const absl::Status& status) { return Fail(kError, Message(status)); }
 
-Outcome VerifyArchive(ReplayJob& job) {
+Outcome VerifyBackup(ReplayJob& job) {
   job.options.verify = true;
   const bool newest = !job.options.target.time && !job.options.target.revision;
   Outcome outcome = WithScratchState(job, [&job, newest](backup::Replay& replay) {
@@ -35,7 +35,7 @@ Outcome VerifyArchive(ReplayJob& job) {
          {"leases", state.lease_count()},
          {"users", state.users()->users.size()},
          {"revision", replay.plan().end.revision},
-         {"time", archive::TimeText(replay.plan().end.time)}});
+         {"time", backup::TimeText(replay.plan().end.time)}});
     if (!newest) return kOk;
     umask(S_IRWXO);  // The members may have access to the backup only through its group.
     if (const absl::Status recorded = replay.RecordVerification(absl::Now()); !recorded.ok()) {
@@ -51,7 +51,7 @@ Outcome VerifyArchive(ReplayJob& job) {
   return outcome;
 }
 
-Outcome ExportArchive(ReplayJob& job) {
+Outcome ExportBackup(ReplayJob& job) {
   const std::string& prefix = job.arguments.String("prefix");
   const KeyRange range = KeyRange::FromRequest(prefix, PrefixEnd(prefix));
   return WithScratchState(job, [&range](backup::Replay& replay) -> Outcome {
@@ -71,9 +71,9 @@ Outcome ExportArchive(ReplayJob& job) {
   });
 }
 
-Outcome RestoreArchive(ReplayJob& job) {
+Outcome RestoreBackup(ReplayJob& job) {
   const auto restore = [&job](const std::string& data_dir,
-                              RestoreOrder& order) -> absl::StatusOr<Backup> {
+                              RestoreOrder& order) -> absl::StatusOr<SnapshotInfo> {
     if (const absl::Status read = backup::BeginAboveClusters(job.store, order); !read.ok()) {
       if (!job.arguments.Given("bump-revision")) {
         return Refused(
@@ -82,57 +82,58 @@ Outcome RestoreArchive(ReplayJob& job) {
       }
       Warn(Text(read));
     }
-    return PrepareRestore(OwnerEnv(), backup::ReadArchive(job.planner, job.options), data_dir,
+    return PrepareRestore(OwnerEnv(), backup::ReadRepository(job.planner, job.options), data_dir,
                           order, job.arguments.String("initial-cluster"));
   };
-  return RunRestore(job.arguments, RestoreSource::kArchive, restore);
+  return RunRestore(job.arguments, RestoreSource::kBackup, restore);
 }
 
 // Adds a row for each chain of the archive.
-absl::Status AddChains(const archive::Archive& archive, std::vector<Row>& rows) {
-  ASSIGN_OR_RETURN(Planner planner, Planner::Open(archive));
-  ASSIGN_OR_RETURN(const archive::Inventory inventory, planner.Inspect(UINT64_MAX));
+absl::Status AddChains(const backup::Repository& repository, std::vector<Row>& rows) {
+  ASSIGN_OR_RETURN(Planner planner, Planner::Open(repository));
+  ASSIGN_OR_RETURN(const backup::Inventory inventory, planner.Inspect(UINT64_MAX));
   for (const std::string& ignored : planner.ignored()) Warn(ignored);
   for (const std::string& damage : inventory.damage) Warn(damage);
   if (const absl::Status complete = planner.CheckComplete(); !complete.ok()) Warn(Text(complete));
-  const archive::ArchiveHead head = planner.head().value_or(archive::ArchiveHead());
-  std::vector<archive::Chain> chains = planner.Chains();
+  const backup::BackupHead head = planner.head().value_or(backup::BackupHead());
+  std::vector<backup::Chain> chains = planner.Chains();
   if (!planner.has_key() && !chains.empty()) {
     Warn(fmt::format(
         "the backup of {:x} is listed by names and sizes only; add its --key-file to check it",
-        archive.cluster_id()));
+        repository.cluster_id()));
     // Only the cluster could tell that a base lacks files.
-    archive::Chain& last = chains.back();
+    backup::Chain& last = chains.back();
     if (head.HasHole() && last.begin.index < head.first.index && head.first.index <= last.end.index)
       last.begin = head.first;
   }
   if (head.promised != 0 && !chains.empty() && chains.back().begin.index > head.promised) {
-    Warn(fmt::format("the backup of {:x} has a hole before {}", archive.cluster_id(),
+    Warn(fmt::format("the backup of {:x} has a hole before {}", repository.cluster_id(),
                      PointText(chains.back().begin)));
   }
-  for (const archive::Chain& chain : chains) {
+  for (const backup::Chain& chain : chains) {
     const absl::Time verified = LastVerified(chain, inventory.verifications);
-    rows.push_back({fmt::format("{:x}", archive.cluster_id()), archive::TimeText(chain.begin.time),
-                    archive::TimeText(chain.end.time), std::to_string(chain.begin.revision),
-                    std::to_string(chain.end.revision), std::to_string(chain.bases.size()),
-                    verified == absl::UnixEpoch() ? "" : archive::TimeText(verified),
+    rows.push_back({fmt::format("{:x}", repository.cluster_id()),
+                    backup::TimeText(chain.begin.time), backup::TimeText(chain.end.time),
+                    std::to_string(chain.begin.revision), std::to_string(chain.end.revision),
+                    std::to_string(chain.bases.size()),
+                    verified == absl::UnixEpoch() ? "" : backup::TimeText(verified),
                     planner.has_key() ? "yes" : "no"});
   }
   return absl::OkStatus();
 }
 
-Outcome ListArchives(const Arguments& arguments) {
+Outcome ListBackups(const Arguments& arguments) {
   ASSIGN_OR_RETURN(const Session session, Session::OpenOffline(arguments));
   RETURN_IF_ERROR(session.RequireFormat({Format::kSimple, Format::kJson, Format::kTable}));
   ASSIGN_OR_RETURN(const auto store, StoreOf(arguments));
-  absl::StatusOr<std::vector<uint64_t>> clusters = archive::ListClusters(*store);
+  absl::StatusOr<std::vector<uint64_t>> clusters = backup::ListClusters(*store);
   if (!clusters.ok()) return ExitWith(clusters.status());
-  ASSIGN_OR_RETURN(const archive::Keyring keys, BackupKeysOf(arguments));
-  archive::DropForgedClusters(*store, keys, Warn, *clusters);
+  ASSIGN_OR_RETURN(const backup::Keyring keys, BackupKeysOf(arguments));
+  backup::DropForgedClusters(*store, keys, Warn, *clusters);
   std::vector<Row> rows;
   for (const uint64_t id : *clusters) {
     const uint64_t first = *std::ranges::find_if(*clusters, std::bind_front(IsSameCluster, id));
-    if (first != id) Warn(archive::DescribeFork({first, id}));
+    if (first != id) Warn(backup::DescribeFork({first, id}));
     const absl::Status added = AddChains({store.get(), id, keys, Warn}, rows);
     if (!added.ok()) return ExitWith(added);
   }
@@ -206,9 +207,9 @@ std::vector<Command> ReplayCommands() {
           "app.jsonl",
       .flags = {ScratchFlag(),
                 TextFlag("prefix", "export only the keys that begin with this text")}};
-  return {WithReplay("Verifying", VerifyArchive, verify),
-          WithReplay("Restoring", RestoreArchive, restore),
-          WithReplay("Reading", ExportArchive, part), BackupHistoryCommand()};
+  return {WithReplay("Verifying", VerifyBackup, verify),
+          WithReplay("Restoring", RestoreBackup, restore),
+          WithReplay("Reading", ExportBackup, part), BackupHistoryCommand()};
 }
 
 }  // namespace
@@ -235,7 +236,7 @@ Command BackupCommand() {
                "  kvctl backup list s3://bucket/prefix --key-file backup.key",
        .flags = {TextFlag("key-file",
                           "the --backup-key-file of kvd (default: $KVD_BACKUP_KEY_FILE)")},
-       .run = ListArchives,
+       .run = ListBackups,
        .offline = true});
   std::ranges::sort(children, {}, &Command::name);
   return {.name = "backup",

@@ -21,11 +21,11 @@ namespace {
 
 class BackupHistory {
  public:
-  BackupHistory(ReplayJob& job, const archive::Target& from)
+  BackupHistory(ReplayJob& job, const backup::Target& from)
       : job_(job), prefix_(job.arguments.String("prefix")), from_(from), to_(job.options.target) {}
 
   Outcome Run() {
-    const std::vector<archive::Chain> chains = job_.planner.Chains();
+    const std::vector<backup::Chain> chains = job_.planner.Chains();
     const absl::Status complete = job_.planner.CheckComplete();
     if (chains.empty()) return AsGeneralError(complete);
     for (size_t i = 0; i < chains.size(); ++i) {
@@ -49,7 +49,7 @@ class BackupHistory {
 
  private:
   // Whether the flags may select a change after `start` and up to `end`.
-  bool IsWanted(const archive::Point& start, const archive::Point& end) const {
+  bool IsWanted(const backup::Point& start, const backup::Point& end) const {
     return start.revision < std::min(end.revision, to_.revision.value_or(INT64_MAX)) &&
            end.revision >= from_.revision.value_or(0) &&
            start.time <= to_.time.value_or(absl::InfiniteFuture()) &&
@@ -58,18 +58,18 @@ class BackupHistory {
 
   // Begins at the last base before the wanted changes. If an object is unreadable, for example
   // because its key is gone, it continues at the next base.
-  absl::Status List(archive::Chain chain) {
-    const auto is_wanted = [this](const archive::Segment& one) {
+  absl::Status List(backup::Chain chain) {
+    const auto is_wanted = [this](const backup::Segment& one) {
       return IsWanted(one.from, one.to);
     };
-    std::vector<archive::Segment>& segments = chain.segments;
+    std::vector<backup::Segment>& segments = chain.segments;
     while (!segments.empty() && !is_wanted(segments.back())) segments.pop_back();
     if (segments.empty()) return absl::OkStatus();
     const Index first = std::ranges::find_if(segments, is_wanted)->from.index;
-    for (const archive::Base& base : chain.bases) {
+    for (const backup::Base& base : chain.bases) {
       if (base.at.index <= first) reached_ = base.at.revision;
     }
-    for (const archive::Base& base : chain.bases) {
+    for (const backup::Base& base : chain.bases) {
       if (base.at.revision < reached_ || base.at.revision >= segments.back().to.revision) continue;
       reached_ = base.at.revision;
       job_.options.target = {.revision = reached_};
@@ -77,7 +77,7 @@ class BackupHistory {
       absl::Status status = replay.status();
       if (status.ok())
         status = (*replay)->Continue(segments, std::bind_front(&BackupHistory::Add, this));
-      if (!archive::IsUnreadable(status) && !absl::IsOutOfRange(status)) return status;
+      if (!backup::IsUnreadable(status) && !absl::IsOutOfRange(status)) return status;
       ReportOmission(
           fmt::format("the changes after revision {} are left out, up to the next base: {}",
                       reached_, Text(status)));
@@ -89,7 +89,7 @@ class BackupHistory {
     reached_ = changes.revision;
     if (!IsWanted({0, reached_ - 1, time}, {0, reached_, time})) return absl::OkStatus();
     for (const KeyEvent& event : changes.events) {
-      if (event.key.starts_with(prefix_)) PrintChange(event, archive::TimeText(time));
+      if (event.key.starts_with(prefix_)) PrintChange(event, backup::TimeText(time));
     }
     return std::ferror(stdout) != 0 ? FlushOutput() : absl::OkStatus();
   }
@@ -123,8 +123,8 @@ class BackupHistory {
 
   ReplayJob& job_;
   const std::string prefix_;
-  const archive::Target from_;
-  const archive::Target to_;
+  const backup::Target from_;
+  const backup::Target to_;
   Revision reached_ = 0;  // The revision of the replayed state.
   int64_t changes_ = 0;
   bool complete_ = true;
@@ -133,9 +133,9 @@ class BackupHistory {
 Outcome ShowBackupHistory(const Arguments& arguments) {
   ASSIGN_OR_RETURN(const Session session, Session::OpenOffline(arguments));
   RETURN_IF_ERROR(session.RequireFormat({Format::kSimple, Format::kJson}));
-  ASSIGN_OR_RETURN(const archive::Target from, TargetOf(arguments, "from"));
+  ASSIGN_OR_RETURN(const backup::Target from, TargetOf(arguments, "from"));
   const auto list = [&from](ReplayJob& job) {
-    job.options.on_plan = [](const archive::Plan&) {};  // Its plans only lead to the first change.
+    job.options.on_plan = [](const backup::Plan&) {};  // Its plans only lead to the first change.
     return WithScratchDirectory(job, [&] { return BackupHistory(job, from).Run(); });
   };
   return RunReplayJob("", list, arguments);

@@ -18,7 +18,7 @@ class BackupOutput {
   absl::Status Finish() { return checker_.Finish(); }
 
  private:
-  BackupChecker checker_;
+  SnapshotFileChecker checker_;
 };
 
 absl::StatusOr<std::string> DownloadInto(auto file, client::Client& client, absl::Duration timeout,
@@ -43,7 +43,7 @@ absl::StatusOr<std::string> DownloadInto(auto file, client::Client& client, absl
 absl::StatusOr<std::string> DownloadBackup(client::Client& client, const std::string& path,
                                            absl::Duration timeout, const OnProgress& progress) {
   if (path == "-") return DownloadInto(BackupOutput(), client, timeout, progress);
-  ASSIGN_OR_RETURN(BackupFile file, BackupFile::Create(OwnerEnv(), path));
+  ASSIGN_OR_RETURN(SnapshotFileWriter file, SnapshotFileWriter::Create(OwnerEnv(), path));
   return DownloadInto(std::move(file), client, timeout, progress);
 }
 

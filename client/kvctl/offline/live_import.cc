@@ -62,20 +62,20 @@ class Follower {
   Follower(const Follower&) = delete;
   Follower& operator=(const Follower&) = delete;
 
-  absl::StatusOr<Backup> Read(const std::string& target) {  // A BackupReader.
+  absl::StatusOr<SnapshotInfo> Read(const std::string& target) {  // A SnapshotExtractor.
     return target.empty() ? Download() : Follow(target);
   }
 
  private:
-  absl::StatusOr<Backup> Download() {
+  absl::StatusOr<SnapshotInfo> Download() {
     ASSIGN_OR_RETURN(const Revision revision, source_.LatestRevision());
     RETURN_IF_ERROR(BeginRestore(env_, ParentDirectory(download_)).status());
     ASSIGN_OR_RETURN(feed_, ChangeFeed::Open(client_, revision + 1, download_));
     Say("Downloading a backup.");
     RETURN_IF_ERROR(DownloadTo(download_));
-    backup_ = backup::WithVersionCheck(
-        OpenBackup(env_, download_, {.checksums = Checksums::kSmallFiles, .progress = Reporter()}));
-    ASSIGN_OR_RETURN(Backup verified, backup_({}));
+    backup_ = backup::WithVersionCheck(OpenSnapshotFile(
+        env_, download_, {.checksums = Checksums::kSmallFiles, .progress = Reporter()}));
+    ASSIGN_OR_RETURN(SnapshotInfo verified, backup_({}));
     if (verified.header.revision >= revision) return verified;
     return absl::AbortedError("the backup came from a member that is behind");
   }
@@ -93,9 +93,9 @@ class Follower {
     return DownloadBackup(*client_, path, absl::InfiniteDuration(), progress).status();
   }
 
-  absl::StatusOr<Backup> Follow(const std::string& target) {
+  absl::StatusOr<SnapshotInfo> Follow(const std::string& target) {
     Say("Importing the backup.");
-    ASSIGN_OR_RETURN(Backup backup, std::exchange(backup_, nullptr)(target));
+    ASSIGN_OR_RETURN(SnapshotInfo backup, std::exchange(backup_, nullptr)(target));
     RETURN_IF_ERROR(RemoveFile(env_, download_));
     ASSIGN_OR_RETURN(state_, StateBuilder::Open(env_, target));
     ASSIGN_OR_RETURN(const Mvcc* store, state_->Read());
@@ -297,7 +297,7 @@ class Follower {
   const std::string download_;
   ProgressLine line_;
   std::unique_ptr<ChangeFeed> feed_;
-  BackupReader backup_;
+  SnapshotExtractor backup_;
   std::optional<StateBuilder> state_;
   Users users_;  // Of the backup.
   bool ending_ = false;
@@ -316,14 +316,14 @@ absl::StatusOr<std::unique_ptr<client::Client>> ConnectToOne(const Session& sess
 
 }  // namespace
 
-absl::StatusOr<Backup> FollowIntoRestore(const Session& session, const std::string& data_dir,
-                                         std::string_view initial_cluster) {
+absl::StatusOr<SnapshotInfo> FollowIntoRestore(const Session& session, const std::string& data_dir,
+                                               std::string_view initial_cluster) {
   for (int attempt = 1;; ++attempt) {
     const absl::StatusOr<std::unique_ptr<client::Client>> client = ConnectToOne(session);
     absl::Status why = client.status();
     if (client.ok()) {
       Follower follower(session, client->get(), data_dir);
-      absl::StatusOr<Backup> backup = PrepareRestore(
+      absl::StatusOr<SnapshotInfo> backup = PrepareRestore(
           OwnerEnv(), std::bind_front(&Follower::Read, &follower), data_dir, {}, initial_cluster);
       if (backup.ok()) return backup;
       why = backup.status();

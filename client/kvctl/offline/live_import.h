@@ -19,7 +19,7 @@ namespace kv::kvctl {
 // As PrepareRestore, without raising the revision. Runs until Interrupted() is true. Fails if that
 // happens before the backup is imported, and if users or roles change. Starts again, a few times at
 // most, if the watch ends. Prints its progress to standard error.
-absl::StatusOr<Backup> FollowIntoRestore(const Session& session, const std::string& data_dir,
-                                         std::string_view initial_cluster);
+absl::StatusOr<SnapshotInfo> FollowIntoRestore(const Session& session, const std::string& data_dir,
+                                               std::string_view initial_cluster);
 
 }  // namespace kv::kvctl

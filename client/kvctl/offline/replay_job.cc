@@ -51,22 +51,22 @@ absl::StatusOr<std::unique_ptr<ObjectStore>> StoreOf(const Arguments& arguments)
   return OpenObjectStore(url, ProcessVariables(), &InterruptFlag());
 }
 
-absl::StatusOr<archive::Keyring> BackupKeysOf(const Arguments& arguments) {
+absl::StatusOr<backup::Keyring> BackupKeysOf(const Arguments& arguments) {
   const std::string path = arguments.Given("key-file") ? arguments.String("key-file")
                                                        : EnvironmentVariable("KVD_BACKUP_KEY_FILE");
-  return archive::Keyring::Read(rocksdb::Env::Default(), path);
+  return backup::Keyring::Read(rocksdb::Env::Default(), path);
 }
 
-absl::StatusOr<archive::Target> TargetOf(const Arguments& arguments, const std::string& side) {
+absl::StatusOr<backup::Target> TargetOf(const Arguments& arguments, const std::string& side) {
   const std::string time = side + "-time";
   const std::string revision = side + "-revision";
-  archive::Target target;
+  backup::Target target;
   if (arguments.Given(revision)) target.revision = arguments.Int(revision);
   if (!arguments.Given(time)) return target;
   if (target.revision) {
     return Refused(fmt::format("--{} and --{} both choose a state; remove one", time, revision));
   }
-  target.time = archive::ParseTargetTime(arguments.String(time), absl::Now());
+  target.time = backup::ParseTargetTime(arguments.String(time), absl::Now());
   if (target.time) return target;
   return Refused(fmt::format(
       R"(--{}="{}" must be a time such as 2026-01-31T12:00:00Z (RFC 3339), or "10m ago")", time,
@@ -77,15 +77,15 @@ Outcome RunReplayJob(std::string_view verb, const std::function<Outcome(ReplayJo
                      const Arguments& arguments, uint64_t usual_cluster) {
   rocksdb::Env* const env = OwnerEnv();
   ASSIGN_OR_RETURN(const auto store, StoreOf(arguments));
-  ASSIGN_OR_RETURN(const archive::Target target, TargetOf(arguments, "to"));
-  ASSIGN_OR_RETURN(const archive::Keyring keys, BackupKeysOf(arguments));
+  ASSIGN_OR_RETURN(const backup::Target target, TargetOf(arguments, "to"));
+  ASSIGN_OR_RETURN(const backup::Keyring keys, BackupKeysOf(arguments));
   const uint64_t cluster_id = ParseNumber<uint64_t>(arguments.String("cluster-id"), 16).value_or(0);
   if (cluster_id == 0 && arguments.Given("cluster-id")) {
     return Refused("--cluster-id must be an id that \"kvctl backup list\" prints");
   }
-  const auto found = archive::Archive::Find(store.get(), cluster_id, keys, Warn, usual_cluster);
-  absl::StatusOr<archive::Planner> planner =
-      found.ok() ? archive::Planner::Open(*found) : found.status();
+  const auto found = backup::Repository::Find(store.get(), cluster_id, keys, Warn, usual_cluster);
+  absl::StatusOr<backup::Planner> planner =
+      found.ok() ? backup::Planner::Open(*found) : found.status();
   if (!planner.ok()) return AsGeneralError(planner.status());
 
   CreatePrivateFiles();
@@ -95,7 +95,7 @@ Outcome RunReplayJob(std::string_view verb, const std::function<Outcome(ReplayJo
   if (std::signal(SIGHUP, SIG_IGN) != SIG_IGN)
     std::signal(SIGHUP, [](int) { std::raise(SIGTERM); });
   ProgressLine line;
-  const auto announce = [&](const archive::Plan& plan) {
+  const auto announce = [&](const backup::Plan& plan) {
     ProgressLine::Clear();
     fmt::print(stderr, "{} {}.\n", verb, backup::DescribePlan(*found, plan));
   };

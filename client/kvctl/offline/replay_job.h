@@ -21,14 +21,14 @@ Flag ScratchFlag();
 
 // Opens the URL that is the only argument, or else $KVD_BACKUP_URL.
 absl::StatusOr<std::unique_ptr<ObjectStore>> StoreOf(const Arguments& arguments);
-absl::StatusOr<archive::Keyring> BackupKeysOf(const Arguments& arguments);
+absl::StatusOr<backup::Keyring> BackupKeysOf(const Arguments& arguments);
 // Reads the flags --SIDE-time and --SIDE-revision.
-absl::StatusOr<archive::Target> TargetOf(const Arguments& arguments, const std::string& side);
+absl::StatusOr<backup::Target> TargetOf(const Arguments& arguments, const std::string& side);
 
 struct ReplayJob {
   const Arguments& arguments;
   ObjectStore& store;
-  archive::Planner planner;
+  backup::Planner planner;
   backup::ReplayOptions options;
 };
 // Opens the backup that the arguments name, and calls `run`. `verb` begins the line that announces

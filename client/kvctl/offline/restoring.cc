@@ -108,10 +108,10 @@ Outcome RunRestore(const Arguments& arguments, RestoreSource source, const Resto
   if (!lock.ok()) return Fail(kError, Message(lock.status()));
   ClearUnfinishedRestore(data_dir);
   const bool awaited = IsRestoreRequested(OwnerEnv(), data_dir).value_or(false);
-  const absl::StatusOr<Backup> backup = restore(data_dir, order);
+  const absl::StatusOr<SnapshotInfo> backup = restore(data_dir, order);
   if (!backup.ok()) return Fail(kError, Message(backup.status()));
   for (const std::string& warning : backup->warnings) Warn(warning);
-  const BackupHeader& header = backup->header;
+  const SnapshotFileHeader& header = backup->header;
   const Revision next = header.revision + static_cast<Revision>(order.BumpFor(header.revision)) + 1;
   if (next <= order.above) {
     Warn(
@@ -126,7 +126,7 @@ Outcome RunRestore(const Arguments& arguments, RestoreSource source, const Resto
                        {"keys", header.keys},
                        {"revision", header.revision},
                        {"next_revision", next}};
-  if (!follows && source != RestoreSource::kArchive) {
+  if (!follows && source != RestoreSource::kBackup) {
     text += fmt::format("The backup has the SHA-256 {}.\n", backup->sha256);
     fields.emplace_back("sha256", backup->sha256);
     if (!arguments.Given("bump-revision")) {

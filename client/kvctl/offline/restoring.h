@@ -15,10 +15,10 @@ void CreatePrivateFiles();
 
 std::vector<Flag> RestoreFlags(std::vector<Flag> further);
 
-enum class RestoreSource { kFile, kStandardInput, kRunningEtcd, kArchive };
+enum class RestoreSource { kFile, kStandardInput, kRunningEtcd, kBackup };
 // It may set RestoreOrder::above.
 using Restore =
-    std::function<absl::StatusOr<Backup>(const std::string& data_dir, RestoreOrder& order)>;
+    std::function<absl::StatusOr<SnapshotInfo>(const std::string& data_dir, RestoreOrder& order)>;
 // Checks the flags, locks the data directory, calls `restore`, and prints the result.
 Outcome RunRestore(const Arguments& arguments, RestoreSource source, const Restore& restore);
 

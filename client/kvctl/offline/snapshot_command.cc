@@ -67,7 +67,7 @@ SnapshotSource ChooseSnapshotSource(const Session& session) {
         status.leader() == 0 ? "has no leader"
                              : fmt::format("could not confirm its state ({})", Message(confirmed)),
         status.header().revision(),
-        time_ms == 0 ? "an unknown time" : archive::TimeText(absl::FromUnixMillis(time_ms)));
+        time_ms == 0 ? "an unknown time" : backup::TimeText(absl::FromUnixMillis(time_ms)));
     best.client = *std::move(member);
   }
   return best;
@@ -109,13 +109,14 @@ Outcome ShowBackupStatus(const Arguments& arguments) {
                                     "it, and \"kvctl snapshot restore\" takes it",
                                     path));
   }
-  absl::StatusOr<Backup> backup = ReadBackup(rocksdb::Env::Default(), path, SumCheck::kYes);
+  absl::StatusOr<SnapshotInfo> backup =
+      ReadSnapshotFile(rocksdb::Env::Default(), path, SumCheck::kYes);
   if (!backup.ok()) return Fail(kError, Message(backup.status()));
   const BackupStatus status{.hash = backup->crc32c,
                             .revision = backup->header.revision,
                             .keys = backup->header.keys,
                             .bytes = backup->bytes,
-                            .version = std::string(kBackupVersion)};
+                            .version = std::string(kSnapshotFileVersion)};
   Print(*Show(status, session.style()));
   return kOk;
 }
@@ -141,8 +142,8 @@ absl::Status SpoolStandardInput(const std::string& path, ProgressLine& line) {
   }
 }
 
-absl::StatusOr<Backup> RestoreFile(const Arguments& arguments, const std::string& data_dir,
-                                   const RestoreOrder& order) {
+absl::StatusOr<SnapshotInfo> RestoreFile(const Arguments& arguments, const std::string& data_dir,
+                                         const RestoreOrder& order) {
   rocksdb::Env* const env = OwnerEnv();
   ProgressLine line;
   const auto restore = [&](const std::string& path) {
@@ -150,8 +151,8 @@ absl::StatusOr<Backup> RestoreFile(const Arguments& arguments, const std::string
         .check = arguments.Bool("skip-hash-check") ? SumCheck::kNo : SumCheck::kYes,
         .history = !order.mark_compacted,
         .progress = line.Reporter()};
-    return PrepareRestore(env, backup::WithVersionCheck(OpenBackup(env, path, options)), data_dir,
-                          order, arguments.String("initial-cluster"));
+    return PrepareRestore(env, backup::WithVersionCheck(OpenSnapshotFile(env, path, options)),
+                          data_dir, order, arguments.String("initial-cluster"));
   };
   if (arguments.rest.front() != "-") return restore(arguments.rest.front());
 
@@ -160,12 +161,12 @@ absl::StatusOr<Backup> RestoreFile(const Arguments& arguments, const std::string
   RETURN_IF_ERROR(BeginRestore(env, data_dir).status());
   const std::string spooled = fmt::format("{}/{}", data_dir, kRestoreDownloadFile);
   const absl::Status received = SpoolStandardInput(spooled, line);
-  absl::StatusOr<Backup> backup = received.ok() ? restore(spooled) : received;
+  absl::StatusOr<SnapshotInfo> backup = received.ok() ? restore(spooled) : received;
   RemoveFile(env, spooled).IgnoreError();
   return backup;
 }
 
-absl::StatusOr<Backup> RestoreFollowing(Arguments arguments, const std::string& data_dir) {
+absl::StatusOr<SnapshotInfo> RestoreFollowing(Arguments arguments, const std::string& data_dir) {
   // Only this form of the command connects.
   RETURN_IF_ERROR(AddKvctlVariables(arguments, Warn));
   ASSIGN_OR_RETURN(const Session session, Session::OpenAt(arguments, arguments.rest.front()));

@@ -56,8 +56,8 @@ absl::Status CheckAlarmAction(const AlarmRequest& request) {
                     static_cast<int>(request.action()));
 }
 
-absl::StatusOr<std::unique_ptr<BackupSource>> OpenBackup(const ServiceContext& context,
-                                                         uint64_t number) {
+absl::StatusOr<std::unique_ptr<SnapshotFileSource>> OpenSnapshotFile(const ServiceContext& context,
+                                                                     uint64_t number) {
   const KvMachineOptions& machine = context.machine().options();
   // In the directory of snapshots for other members, which is emptied at every start.
   const std::string path = fmt::format("{}/outgoing/backup-{}", machine.data_dir, number);
@@ -66,14 +66,14 @@ absl::StatusOr<std::unique_ptr<BackupSource>> OpenBackup(const ServiceContext& c
     RemoveDirectory(machine.env, path).IgnoreError();
     return copied.status();
   }
-  BackupHeader header{.cluster_id = context.replica().cluster_id(),
-                      .machine_version = copied->cluster_version,
-                      .revision = copied->head.revision,
-                      .compacted = copied->head.compacted,
-                      .keys = copied->head.keys,
-                      .manifest = copied->snapshot.manifest};
-  return std::make_unique<BackupSource>(machine.env, std::move(copied->snapshot),
-                                        std::move(header));
+  SnapshotFileHeader header{.cluster_id = context.replica().cluster_id(),
+                            .machine_version = copied->cluster_version,
+                            .revision = copied->head.revision,
+                            .compacted = copied->head.compacted,
+                            .keys = copied->head.keys,
+                            .manifest = copied->snapshot.manifest};
+  return std::make_unique<SnapshotFileSource>(machine.env, std::move(copied->snapshot),
+                                              std::move(header));
 }
 
 DowngradeResponse DowngradeAnswer(const ServiceContext& context) {
@@ -86,8 +86,9 @@ DowngradeResponse DowngradeAnswer(const ServiceContext& context) {
 }  // namespace
 
 MaintenanceService::MaintenanceService(ServiceContext* context)
-    : context_(context), backups_(&context->runtime(), [context, number = uint64_t{0}]() mutable {
-        return OpenBackup(*context, ++number);
+    : context_(context),
+      snapshot_streams_(&context->runtime(), [context, number = uint64_t{0}]() mutable {
+        return OpenSnapshotFile(*context, ++number);
       }) {}
 
 void MaintenanceService::Status(const Call&, StatusRequest, Done<StatusResponse> done) {
@@ -183,7 +184,7 @@ void MaintenanceService::Defragment(const Call&, DefragmentRequest, Done<Defragm
 
 void MaintenanceService::Snapshot(const Call& call, SnapshotRequest,
                                   Writer<SnapshotResponse>* writer) {
-  backups_.Send(writer, [context = context_, login = call.login] {
+  snapshot_streams_.Send(writer, [context = context_, login = call.login] {
     return context->RightsOf(login).CheckRoot();
   });
 }

@@ -12,7 +12,7 @@ namespace kv::api {
 class MaintenanceService {
  public:
   explicit MaintenanceService(ServiceContext* context);
-  void Stop() { backups_.Stop(); }  // Ends all Snapshot streams.
+  void Stop() { snapshot_streams_.Stop(); }  // Ends all Snapshot streams.
 
   void Status(const Call& call, etcdserverpb::StatusRequest request,
               Done<etcdserverpb::StatusResponse> done);
@@ -43,7 +43,7 @@ class MaintenanceService {
   void ListAlarms(const Call& call, int32_t type, Done<Encoded<etcdserverpb::AlarmResponse>> done);
 
   ServiceContext* const context_;
-  Backups backups_;
+  SnapshotStreams snapshot_streams_;
 };
 
 }  // namespace kv::api

@@ -10,7 +10,7 @@ namespace kv::api {
 using etcdserverpb::SnapshotResponse;
 
 // One call. Runs on the loop. The destructor ends the call if nothing else did.
-class Backups::Stream : public std::enable_shared_from_this<Stream> {
+class SnapshotStreams::Stream : public std::enable_shared_from_this<Stream> {
  public:
   // `slot` counts towards kStreamsMax until the copy is deleted.
   Stream(Loop* loop, Writer<SnapshotResponse>* writer, std::shared_ptr<void> slot)
@@ -18,7 +18,7 @@ class Backups::Stream : public std::enable_shared_from_this<Stream> {
   ~Stream() { End(ToStatus(Error::kStopped)); }
 
   void Begin(const Open& open, const Check& check) {
-    absl::StatusOr<std::unique_ptr<BackupSource>> source = open();
+    absl::StatusOr<std::unique_ptr<SnapshotFileSource>> source = open();
     if (!source.ok()) return End(source.status());
     source_ = *std::move(source);
     if (absl::Status allowed = check(); !allowed.ok()) return End(std::move(allowed));
@@ -29,13 +29,13 @@ class Backups::Stream : public std::enable_shared_from_this<Stream> {
  private:
   void SendNext() {
     if (writer_ == nullptr) return;
-    absl::StatusOr<BackupSource::Piece> piece = source_->Next();
+    absl::StatusOr<SnapshotFileSource::Piece> piece = source_->Next();
     if (!piece.ok()) return End(piece.status());
     if (piece->bytes.empty()) return End(absl::OkStatus());
     SnapshotResponse response;
     response.set_remaining_bytes(piece->left);
     response.set_blob(std::move(piece->bytes));
-    response.set_version(std::string(kBackupVersion));
+    response.set_version(std::string(kSnapshotFileVersion));
     writer_->Write(std::move(response), [self = shared_from_this()](bool taken) mutable {
       Loop* const loop = self->loop_;
       loop->Post([self = std::move(self), taken] {
@@ -70,16 +70,16 @@ class Backups::Stream : public std::enable_shared_from_this<Stream> {
   Loop* const loop_;
   Writer<SnapshotResponse>* writer_;  // Null: ended.
   std::shared_ptr<void> slot_;
-  std::unique_ptr<BackupSource> source_;
+  std::unique_ptr<SnapshotFileSource> source_;
   uint64_t taken_ = 0;
 };
 
-Backups::Backups(Runtime* runtime, Open open)
+SnapshotStreams::SnapshotStreams(Runtime* runtime, Open open)
     : open_(std::move(open)), loop_(runtime->NewSequence("backup")) {}
 
-Backups::~Backups() = default;
+SnapshotStreams::~SnapshotStreams() = default;
 
-void Backups::Send(Writer<SnapshotResponse>* writer, Check check) {
+void SnapshotStreams::Send(Writer<SnapshotResponse>* writer, Check check) {
   if (streams_->fetch_add(1) >= kStreamsMax) {
     --*streams_;
     writer->Finish(ToStatus(Error::kTooManyRequests));
@@ -92,6 +92,6 @@ void Backups::Send(Writer<SnapshotResponse>* writer, Check check) {
   });
 }
 
-void Backups::Stop() { loop_->Stop(); }
+void SnapshotStreams::Stop() { loop_->Stop(); }
 
 }  // namespace kv::api

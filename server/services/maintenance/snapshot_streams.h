@@ -23,15 +23,15 @@
 namespace kv::api {
 
 // Thread-safe.
-class Backups {
+class SnapshotStreams {
  public:
   static constexpr size_t kStreamsMax = 4;
   static constexpr absl::Duration kIdleTimeout = absl::Minutes(5);
 
   // Makes the copy. May block on the disk.
-  using Open = std::function<absl::StatusOr<std::unique_ptr<BackupSource>>()>;
-  Backups(Runtime* runtime, Open open);
-  ~Backups();
+  using Open = std::function<absl::StatusOr<std::unique_ptr<SnapshotFileSource>>()>;
+  SnapshotStreams(Runtime* runtime, Open open);
+  ~SnapshotStreams();
 
   // `check` may refuse the client after the copy is made. The copy can be newer than the rights
   // that admitted the call.

@@ -1,1 +1,1 @@
-kv_test(archive_test TIER unit SRCS archive_test.cc sealing_test.cc DEPS kv_archive kv_fault_disk)
+kv_test(archive_test TIER unit SRCS repository_test.cc sealing_test.cc DEPS kv_archive kv_fault_disk)

@@ -4,7 +4,7 @@
 
 #include "tests/support/memory_store.h"
 
-namespace kv::archive {
+namespace kv::backup {
 namespace {
 
 constexpr size_t kBlock = size_t{1} << 20;
@@ -95,4 +95,4 @@ TEST_CASE("the first key encrypts, all keys decrypt, and a missing key is no dam
 }
 
 }  // namespace
-}  // namespace kv::archive
+}  // namespace kv::backup

@@ -298,13 +298,13 @@ TEST_CASE("a cluster is founded with a backup by the first slot alone") {
 
   const auto copied = slots.process("kvd-1").node->machine().Copy("/copy");
   REQUIRE(copied.ok());
-  BackupSource source(slots.disk("kvd-1").env(), copied->snapshot,
-                      {.cluster_id = 7,
-                       .machine_version = copied->cluster_version,
-                       .revision = copied->head.revision,
-                       .compacted = copied->head.compacted,
-                       .keys = copied->head.keys,
-                       .manifest = copied->snapshot.manifest});
+  SnapshotFileSource source(slots.disk("kvd-1").env(), copied->snapshot,
+                            {.cluster_id = 7,
+                             .machine_version = copied->cluster_version,
+                             .revision = copied->head.revision,
+                             .compacted = copied->head.compacted,
+                             .keys = copied->head.keys,
+                             .manifest = copied->snapshot.manifest});
   std::string backup;
   for (auto piece = source.Next(); piece.ok() && !piece->bytes.empty(); piece = source.Next()) {
     backup += piece->bytes;

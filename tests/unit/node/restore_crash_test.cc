@@ -121,13 +121,13 @@ Taken TakeBackup() {
   auto copied = machine.Copy("/copy");
   Must(copied.status());
   Taken taken{.bytes = {}, .head = copied->head, .cluster_id = lone.node().identity().cluster_id};
-  BackupHeader header{.cluster_id = taken.cluster_id,
-                      .machine_version = copied->cluster_version,
-                      .revision = copied->head.revision,
-                      .compacted = copied->head.compacted,
-                      .keys = copied->head.keys,
-                      .manifest = copied->snapshot.manifest};
-  BackupSource source(disk.env(), std::move(copied->snapshot), std::move(header));
+  SnapshotFileHeader header{.cluster_id = taken.cluster_id,
+                            .machine_version = copied->cluster_version,
+                            .revision = copied->head.revision,
+                            .compacted = copied->head.compacted,
+                            .keys = copied->head.keys,
+                            .manifest = copied->snapshot.manifest};
+  SnapshotFileSource source(disk.env(), std::move(copied->snapshot), std::move(header));
   while (true) {
     const auto piece = source.Next();
     Must(piece.status());
@@ -138,7 +138,7 @@ Taken TakeBackup() {
 
 void Prepare(FaultDisk& disk, const Taken& taken) {
   Must(WriteFileAtomically(disk.env(), "/b", taken.bytes));
-  Must(PrepareRestore(disk.env(), OpenBackup(disk.env(), "/b"), std::string(kDataDir),
+  Must(PrepareRestore(disk.env(), OpenSnapshotFile(disk.env(), "/b"), std::string(kDataDir),
                       {.bump = kBump, .mark_compacted = true})
            .status());
 }

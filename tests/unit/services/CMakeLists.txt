@@ -11,7 +11,7 @@ if(NOT KVD_SANITIZE)
 endif()
 
 kv_test(service_parts_test TIER unit
-  SRCS auto_compactor_test.cc backups_test.cc member_changes_test.cc
+  SRCS auto_compactor_test.cc snapshot_streams_test.cc member_changes_test.cc
   DEPS kv_lone_member)
 kv_test(services_test TIER unit
   SRCS lock_test.cc services_test.cc small_kv_test.cc validate_test.cc watch_test.cc

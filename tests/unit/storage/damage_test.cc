@@ -298,10 +298,10 @@ TEST_CASE("flushes, compactions and new write-ahead logs are not taken for damag
 }
 
 absl::Status Save(const Snapshot& snapshot, const std::string& path) {
-  BackupSource source(WatchedDisk(), snapshot, {.manifest = snapshot.manifest});
-  ASSIGN_OR_RETURN(BackupFile file, BackupFile::Create(WatchedDisk(), path));
+  SnapshotFileSource source(WatchedDisk(), snapshot, {.manifest = snapshot.manifest});
+  ASSIGN_OR_RETURN(SnapshotFileWriter file, SnapshotFileWriter::Create(WatchedDisk(), path));
   while (true) {
-    ASSIGN_OR_RETURN(const BackupSource::Piece piece, source.Next());
+    ASSIGN_OR_RETURN(const SnapshotFileSource::Piece piece, source.Next());
     if (piece.bytes.empty()) return file.Finish();
     RETURN_IF_ERROR(file.Append(piece.bytes));
   }
@@ -356,7 +356,7 @@ TEST_CASE("damage is found in a snapshot and a backup whose manifest was made af
     const absl::Status received = VerifySnapshot(env, copy).status();
     const std::string backup = victim.directory.path("backup");
     Must(Save(snapshot, backup));
-    const absl::Status read = ReadBackup(env, backup, SumCheck::kYes).status();
+    const absl::Status read = ReadSnapshotFile(env, backup, SumCheck::kYes).status();
     CAPTURE(kind, harm, part, Describe(received), Describe(read));
     CHECK(received.code() == (part.empty() ? absl::StatusCode::kOk : absl::StatusCode::kDataLoss));
     CHECK(read.code() == received.code());

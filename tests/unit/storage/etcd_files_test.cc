@@ -117,15 +117,15 @@ TEST_CASE("import: a missing revision is refused only if the history is needed")
   EtcdWriter writer = EtcdWriter::Create(env, directory.path("db")).value();
   for (const Revision revision : {2, 4}) REQUIRE(writer.Add("a", ViewOf(PutAt(revision, 0))).ok());
   REQUIRE(writer.Finish({.revision = 4}).ok());
-  CHECK(Says(OpenBackup(env, directory.path("db"))({}).status(), "lacks revision 3"));
-  CHECK(OpenBackup(env, directory.path("db"), {.history = false})({}).ok());
+  CHECK(Says(OpenSnapshotFile(env, directory.path("db"))({}).status(), "lacks revision 3"));
+  CHECK(OpenSnapshotFile(env, directory.path("db"), {.history = false})({}).ok());
 }
 
 TEST_CASE("import: a directory without etcd's database is refused as such") {
   const TemporaryDirectory directory;
   rocksdb::Env* const env = rocksdb::Env::Default();
   REQUIRE(CreateDirectory(env, directory.path("data")).ok());
-  CHECK(Says(OpenBackup(env, directory.path("data"))({}).status(),
+  CHECK(Says(OpenSnapshotFile(env, directory.path("data"))({}).status(),
              "is a directory without etcd's file member/snap/db"));
 }
 

@@ -40,13 +40,13 @@ Snapshot MakeState(FaultDisk& disk) {
 
 std::string MakeBackup(FaultDisk& disk) {
   Snapshot snapshot = MakeState(disk);
-  BackupHeader header{.cluster_id = kClusterId,
-                      .machine_version = 2,
-                      .revision = 41,
-                      .compacted = 12,
-                      .keys = 100,
-                      .manifest = snapshot.manifest};
-  BackupSource source(disk.env(), std::move(snapshot), std::move(header));
+  SnapshotFileHeader header{.cluster_id = kClusterId,
+                            .machine_version = 2,
+                            .revision = 41,
+                            .compacted = 12,
+                            .keys = 100,
+                            .manifest = snapshot.manifest};
+  SnapshotFileSource source(disk.env(), std::move(snapshot), std::move(header));
   std::string bytes;
   uint64_t left = UINT64_MAX;
   while (true) {
@@ -75,7 +75,7 @@ TEST_CASE("a backup contains its snapshot and ends with the checksum that etcd's
   CHECK(!FileExists(disk.env(), "/snapshot").value());
 
   WriteFile(disk, "/b", bytes);
-  const auto backup = ReadBackup(disk.env(), "/b", SumCheck::kYes, "/out");
+  const auto backup = ReadSnapshotFile(disk.env(), "/b", SumCheck::kYes, "/out");
   Must(backup.status());
   CHECK(backup->bytes == bytes.size() - 32);
   CHECK(backup->header.cluster_id == kClusterId);
@@ -104,7 +104,8 @@ TEST_CASE("a backup with any changed byte is refused, and nothing is written") {
     std::string damaged = bytes;
     damaged[at] = static_cast<char>(damaged[at] ^ 0x10);
     WriteFile(disk, "/b", damaged);
-    const auto restored = PrepareRestore(disk.env(), OpenBackup(disk.env(), "/b"), "/data", {});
+    const auto restored =
+        PrepareRestore(disk.env(), OpenSnapshotFile(disk.env(), "/b"), "/data", {});
     REQUIRE(!restored.ok());
     CHECK(Says(restored.status(), at < 10 ? "not a backup of kvd" : "is damaged"));
     CHECK(!FileExists(disk.env(), "/data").value());
@@ -116,11 +117,11 @@ TEST_CASE("if the SHA-256 is not checked, the checksums of the files still are")
   std::string bytes = MakeBackup(disk);
   bytes.back() = static_cast<char>(bytes.back() ^ 1);
   WriteFile(disk, "/b", bytes);
-  CHECK(Says(ReadBackup(disk.env(), "/b", SumCheck::kYes).status(), "SHA-256"));
-  CHECK(ReadBackup(disk.env(), "/b", SumCheck::kNo).ok());
+  CHECK(Says(ReadSnapshotFile(disk.env(), "/b", SumCheck::kYes).status(), "SHA-256"));
+  CHECK(ReadSnapshotFile(disk.env(), "/b", SumCheck::kNo).ok());
   bytes[bytes.size() / 2] = static_cast<char>(bytes[bytes.size() / 2] ^ 1);
   WriteFile(disk, "/b", bytes);
-  CHECK(Says(ReadBackup(disk.env(), "/b", SumCheck::kNo).status(), "is damaged"));
+  CHECK(Says(ReadSnapshotFile(disk.env(), "/b", SumCheck::kNo).status(), "is damaged"));
 }
 
 TEST_CASE("truncated, extended, empty and foreign files are refused as backups") {
@@ -129,7 +130,7 @@ TEST_CASE("truncated, extended, empty and foreign files are refused as backups")
   const auto refused = [&](const std::string& content, std::string_view words) {
     CAPTURE(content.size());
     WriteFile(disk, "/b", content);
-    const absl::Status status = ReadBackup(disk.env(), "/b", SumCheck::kYes).status();
+    const absl::Status status = ReadSnapshotFile(disk.env(), "/b", SumCheck::kYes).status();
     CHECK(!status.ok());
     CHECK(Says(status, words));
   };
@@ -141,14 +142,14 @@ TEST_CASE("truncated, extended, empty and foreign files are refused as backups")
   refused(bytes.substr(0, bytes.size() - 32) + std::string(512, '\0') + bytes.substr(0, 32),
           "is damaged");
   refused(std::string(2048 + 32, 'x'), "not a backup of kvd");
-  CHECK(Says(ReadBackup(disk.env(), "/nowhere", SumCheck::kYes).status(), "/nowhere"));
+  CHECK(Says(ReadSnapshotFile(disk.env(), "/nowhere", SumCheck::kYes).status(), "/nowhere"));
 }
 
 TEST_CASE("a backup file appears only when it is complete and its checksum is right") {
   FaultDisk disk;
   const std::string bytes = MakeBackup(disk);
   const auto save = [&](const std::string& path, const std::string& content, size_t step) {
-    auto file = BackupFile::Create(disk.env(), path);
+    auto file = SnapshotFileWriter::Create(disk.env(), path);
     Must(file.status());
     for (size_t at = 0; at < content.size(); at += step)
       Must(file->Append(content.substr(at, step)));
@@ -162,7 +163,7 @@ TEST_CASE("a backup file appears only when it is complete and its checksum is ri
     CHECK(ReadFile(disk.env(), "/saved").value() == bytes);
   }
   FaultDisk after(disk.image().AfterPowerLoss(PowerLoss::kDropAll, 1));
-  CHECK(ReadBackup(after.env(), "/saved", SumCheck::kYes).ok());
+  CHECK(ReadSnapshotFile(after.env(), "/saved", SumCheck::kYes).ok());
 
   std::string flipped = bytes;
   flipped[bytes.size() / 3] = static_cast<char>(flipped[bytes.size() / 3] ^ 4);
@@ -177,7 +178,7 @@ TEST_CASE("a backup is only restored into an empty directory") {
   FaultDisk disk;
   WriteFile(disk, "/b", MakeBackup(disk));
   const auto restore = [&](uint64_t bump) {
-    return PrepareRestore(disk.env(), OpenBackup(disk.env(), "/b"), "/deep/data",
+    return PrepareRestore(disk.env(), OpenSnapshotFile(disk.env(), "/b"), "/deep/data",
                           {.bump = bump, .mark_compacted = bump > 0})
         .status();
   };
@@ -204,7 +205,7 @@ TEST_CASE("after a crash at any point a prepared restore is complete or must be 
   WriteFile(disk, "/b", MakeBackup(disk));
   Must(SyncDirectory(disk.env(), "/"));
   const size_t before = disk.operations();
-  Must(PrepareRestore(disk.env(), OpenBackup(disk.env(), "/b"), "/data",
+  Must(PrepareRestore(disk.env(), OpenSnapshotFile(disk.env(), "/b"), "/data",
                       {.bump = 5, .mark_compacted = true})
            .status());
   const std::vector<DiskOperation> trace = disk.trace();
@@ -220,7 +221,7 @@ TEST_CASE("after a crash at any point a prepared restore is complete or must be 
     if (!found.ok() && !Says(found.status(), "left by an interrupted restore")) {
       return {.failure = Describe(found.status()), .found = ""};
     }
-    const absl::Status repeated = PrepareRestore(after.env(), OpenBackup(after.env(), "/b"),
+    const absl::Status repeated = PrepareRestore(after.env(), OpenSnapshotFile(after.env(), "/b"),
                                                  "/data", {.bump = 5, .mark_compacted = true})
                                       .status();
     return {.failure = repeated.ok() ? "" : Describe(repeated), .found = "whole"};

@@ -26,11 +26,11 @@ struct ScratchDisk {
   SimDisk disk{&scheduler, /*real_rocksdb=*/false};
 };
 
-class ArchiveChecker {
+class BackupChecker {
  public:
   // The pointers outlive this object.
-  ArchiveChecker(Cluster* cluster, const Operations* history, const archive::Keyring* keys,
-                 absl::Duration retention)
+  BackupChecker(Cluster* cluster, const Operations* history, const backup::Keyring* keys,
+                absl::Duration retention)
       : cluster_(*cluster),
         log_(cluster->invariants()),
         history_(*history),
@@ -53,14 +53,14 @@ class ArchiveChecker {
   // Compares all uploaded entries and restored states with those that the committed log produces.
   void CompareWithLog();
 
-  const archive::ArchiveHead& head() const { return head_; }
+  const backup::BackupHead& head() const { return head_; }
   Index verified_through() const { return verified_.through; }
   Time last_upload() const { return last_upload_; }  // Of a segment or an early base.
 
  private:
   using Indexes = std::vector<bool>;  // A set of log indexes.
   struct StoredBase {
-    archive::Base base;
+    backup::Base base;
     std::vector<std::string> files;
     Time since = 0;
     bool overdue = false;  // It arrived later than the retention allows, and may lack files.
@@ -70,10 +70,10 @@ class ArchiveChecker {
     uint32_t hash = 0;
   };
 
-  archive::Archive Open() { return {&store_, cluster_.id(), keys_}; }
+  backup::Repository Open() { return {&store_, cluster_.id(), keys_}; }
   Time LastSent(Index index) const;
   void CheckComplete(Index index, absl::Time time, std::string_view what) const;
-  void CheckPoint(const archive::Point& point, std::optional<uint64_t> digest = {});
+  void CheckPoint(const backup::Point& point, std::optional<uint64_t> digest = {});
   void OnSegment(const std::string& name);
   void OnBase(const std::string& name);
   void OnVerification(const std::string& name);
@@ -81,12 +81,12 @@ class ArchiveChecker {
   void OnDeleted(const std::string& name);
   Indexes Restorable() const;
   bool IsExpired(Time time) const;
-  void Restore(archive::Planner planner, const archive::Target& target);
+  void Restore(backup::Planner planner, const backup::Target& target);
 
   Cluster& cluster_;
   const InvariantChecker& log_;
   const Operations& history_;
-  const archive::Keyring& keys_;
+  const backup::Keyring& keys_;
   const absl::Duration retention_;
   absl::Duration clock_error_;
   test::MemoryStore store_;
@@ -95,11 +95,11 @@ class ArchiveChecker {
   bool tampered_ = false;
 
   // The objects that exist.
-  archive::ArchiveHead head_;
+  backup::BackupHead head_;
   std::map<std::string, StoredBase> bases_;
-  std::map<std::string, archive::Segment> segments_;
-  archive::Verification verified_;  // The newest.
-  bool verified_in_time_ = false;   // No member could have decided to delete its base before.
+  std::map<std::string, backup::Segment> segments_;
+  backup::Verification verified_;  // The newest.
+  bool verified_in_time_ = false;  // No member could have decided to delete its base before.
 
   // What was ever uploaded or restored, by index.
   std::set<Index> entry_indexes_;

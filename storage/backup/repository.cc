@@ -1,4 +1,4 @@
-#include "storage/backup/archive.h"
+#include "storage/backup/repository.h"
 
 #include <fmt/ranges.h>
 #include <zstd.h>
@@ -13,7 +13,7 @@
 #include "base/status.h"
 #include "storage/disk/files.h"
 
-namespace kv::archive {
+namespace kv::backup {
 namespace {
 
 constexpr std::string_view kHeadKind = "kvd archive";
@@ -37,22 +37,23 @@ bool AgreeWithName(std::string_view entries, const Segment& segment) {
   return entries.empty() && at == segment.to;
 }
 
-bool IsForged(const Archive& archive) {
-  const auto are_damaged = [&archive](const auto& listed) {
+bool IsForged(const Repository& repository) {
+  const auto are_damaged = [&repository](const auto& listed) {
     constexpr int kObjectsRead = 64;
     return listed.ok() &&
-           std::ranges::all_of(
-               *listed | std::views::reverse | std::views::take(kObjectsRead),
-               [&](const auto& one) { return absl::IsDataLoss(archive.Authenticate(one.Name())); });
+           std::ranges::all_of(*listed | std::views::reverse | std::views::take(kObjectsRead),
+                               [&](const auto& one) {
+                                 return absl::IsDataLoss(repository.Authenticate(one.Name()));
+                               });
   };
-  const absl::StatusOr<Archive::FoundHead> found = archive.ReadHead();
-  return found.ok() && !found->head && are_damaged(archive.ListBases()) &&
-         are_damaged(archive.ListSegments(0));
+  const absl::StatusOr<Repository::FoundHead> found = repository.ReadHead();
+  return found.ok() && !found->head && are_damaged(repository.ListBases()) &&
+         are_damaged(repository.ListSegments(0));
 }
 
 }  // namespace
 
-void DropForgedClusters(ObjectStore& store, const Keyring& keys, const Archive::Warn& warn,
+void DropForgedClusters(ObjectStore& store, const Keyring& keys, const Repository::Warn& warn,
                         std::vector<uint64_t>& ids, uint64_t wanted) {
   const auto is_forged = [&](uint64_t id) { return id != wanted && IsForged({&store, id, keys}); };
   if (!warn || !keys.encrypts() || ids.size() == 1) return;
@@ -81,15 +82,15 @@ std::string DescribeFork(const std::vector<uint64_t>& timelines) {
                      fmt::join(timelines, " and "));
 }
 
-Archive::Archive(ObjectStore* store, uint64_t cluster_id, Keyring keys, Warn warn)
+Repository::Repository(ObjectStore* store, uint64_t cluster_id, Keyring keys, Warn warn)
     : store_(store),
       cluster_id_(cluster_id),
       folder_(FolderOf(cluster_id)),
       keys_(std::move(keys)),
       warn_(std::move(warn)) {}
 
-absl::StatusOr<Archive> Archive::Find(ObjectStore* store, uint64_t cluster_id, Keyring keys,
-                                      Warn warn, uint64_t usual) {
+absl::StatusOr<Repository> Repository::Find(ObjectStore* store, uint64_t cluster_id, Keyring keys,
+                                            Warn warn, uint64_t usual) {
   ASSIGN_OR_RETURN(std::vector<uint64_t> ids, ListClusters(*store));
   DropForgedClusters(*store, keys, warn, ids, cluster_id != 0 ? cluster_id : usual);
   const uint64_t wanted = cluster_id != 0 ? cluster_id : usual != 0 ? usual : ids.front();
@@ -99,7 +100,7 @@ absl::StatusOr<Archive> Archive::Find(ObjectStore* store, uint64_t cluster_id, K
   if (cluster_id == 0 && usual != 0 && timelines.size() == 1) cluster_id = timelines.front();
   if (cluster_id == 0 && ids.size() == 1) cluster_id = ids.front();
   if (std::ranges::count(ids, cluster_id) > 0) {
-    return Archive(store, cluster_id, std::move(keys), std::move(warn));
+    return Repository(store, cluster_id, std::move(keys), std::move(warn));
   }
   if (cluster_id != 0) {
     return MakeStatus(absl::StatusCode::kNotFound, "{} has no backup of cluster {:x}, only of {:x}",
@@ -112,14 +113,14 @@ absl::StatusOr<Archive> Archive::Find(ObjectStore* store, uint64_t cluster_id, K
                     store->UrlOf(""), fmt::join(ids, ", "));
 }
 
-absl::Status Archive::Put(const std::string& name, ObjectStore::Source content) const {
+absl::Status Repository::Put(const std::string& name, ObjectStore::Source content) const {
   return store_->Put(folder_ + name, keys_.Seal(folder_ + name, std::move(content)));
 }
-absl::Status Archive::Put(const std::string& name, std::string content) const {
+absl::Status Repository::Put(const std::string& name, std::string content) const {
   return Put(name, SourceOf(std::move(content)));
 }
 
-absl::Status Archive::GetStored(const std::string& name, const ObjectStore::Sink& sink) const {
+absl::Status Repository::GetStored(const std::string& name, const ObjectStore::Sink& sink) const {
   const absl::Status status = store_->Get(folder_ + name, sink);
   if (Message(status).find("InvalidObjectState") != std::string::npos) {
     return DamagedObject(UrlOf(name),
@@ -127,13 +128,13 @@ absl::Status Archive::GetStored(const std::string& name, const ObjectStore::Sink
   }
   return absl::IsNotFound(status) ? DamagedObject(UrlOf(name), "is missing") : status;
 }
-absl::Status Archive::Get(const std::string& name, const ObjectStore::Sink& content) const {
-  return keys_.Open(folder_ + name, UrlOf(name), std::bind_front(&Archive::GetStored, this, name),
-                    content);
+absl::Status Repository::Get(const std::string& name, const ObjectStore::Sink& content) const {
+  return keys_.Open(folder_ + name, UrlOf(name),
+                    std::bind_front(&Repository::GetStored, this, name), content);
 }
 
-ObjectStore::Sink Archive::Into(std::string& bytes, size_t bytes_max,
-                                const std::string& name) const {
+ObjectStore::Sink Repository::Into(std::string& bytes, size_t bytes_max,
+                                   const std::string& name) const {
   return [this, &bytes, bytes_max, name](std::string_view piece) {
     if (bytes.size() + piece.size() > bytes_max) return DamagedObject(UrlOf(name), "is too large");
     bytes += piece;
@@ -142,7 +143,7 @@ ObjectStore::Sink Archive::Into(std::string& bytes, size_t bytes_max,
 }
 
 // An empty sealed object follows the head. It is bound to the head's bytes instead of a name.
-absl::Status Archive::WriteHead(const ArchiveHead& head) const {
+absl::Status Repository::WriteHead(const BackupHead& head) const {
   std::string bytes = EncodeRecord(
       {.kind = std::string(kHeadKind), .body = EncodeU64(cluster_id_) + head.Encode()});
   const ObjectStore::Source seal = keys_.Seal(folder_ + bytes, SourceOf(""));
@@ -152,7 +153,7 @@ absl::Status Archive::WriteHead(const ArchiveHead& head) const {
   });
 }
 
-absl::StatusOr<Archive::FoundHead> Archive::ReadHead() const {
+absl::StatusOr<Repository::FoundHead> Repository::ReadHead() const {
   std::string bytes;
   const absl::Status read = GetStored(kHeadObject, Into(bytes, kHeadBytesMax, kHeadObject));
   if (absl::IsDataLoss(read)) return FoundHead{std::nullopt, read};
@@ -162,7 +163,7 @@ absl::StatusOr<Archive::FoundHead> Archive::ReadHead() const {
       bytes.substr(0, bytes.size() < kRecordHeadBytes ? 0 : RecordBytes(bytes));
   const absl::StatusOr<Record> record = DecodeRecord(plain, kHeadKind, url);
   ByteReader body(record.ok() ? std::string_view(record->body) : "");
-  const auto head = body.U64() == cluster_id_ ? ArchiveHead::Decode(body.rest()) : std::nullopt;
+  const auto head = body.U64() == cluster_id_ ? BackupHead::Decode(body.rest()) : std::nullopt;
   if (!head)
     return FoundHead{std::nullopt, DamagedObject(url, "is damaged, foreign, or of a newer kvd")};
   const absl::Status authentic = keys_.Open(
@@ -172,7 +173,7 @@ absl::StatusOr<Archive::FoundHead> Archive::ReadHead() const {
   return FoundHead{absl::IsDataLoss(authentic) ? std::nullopt : head, authentic};
 }
 
-absl::Status Archive::WriteSegment(const Segment& segment, std::string_view entries) const {
+absl::Status Repository::WriteSegment(const Segment& segment, std::string_view entries) const {
   std::string packed(ZSTD_compressBound(entries.size()), '\0');
   const size_t bytes = ZSTD_compress(packed.data(), packed.size(), entries.data(), entries.size(),
                                      kCompressionLevel);
@@ -181,7 +182,7 @@ absl::Status Archive::WriteSegment(const Segment& segment, std::string_view entr
   return Put(segment.Name(), std::move(packed));
 }
 
-absl::StatusOr<std::string> Archive::ReadSegment(const Segment& segment) const {
+absl::StatusOr<std::string> Repository::ReadSegment(const Segment& segment) const {
   const std::string name = segment.Name();
   std::string packed;
   RETURN_IF_ERROR(Get(name, Into(packed, kSegmentBytesMax, name)));
@@ -195,7 +196,7 @@ absl::StatusOr<std::string> Archive::ReadSegment(const Segment& segment) const {
   return entries;
 }
 
-absl::StatusOr<BaseManifest> Archive::ReadManifest(const Base& base) const {
+absl::StatusOr<BaseManifest> Repository::ReadManifest(const Base& base) const {
   const std::string name = base.Name();
   std::string bytes;
   RETURN_IF_ERROR(Get(name, Into(bytes, kManifestBytesMax, name)));
@@ -205,8 +206,8 @@ absl::StatusOr<BaseManifest> Archive::ReadManifest(const Base& base) const {
 }
 
 template <typename Object>
-absl::StatusOr<std::vector<Object>> Archive::ListAs(const std::string& folder,
-                                                    const std::string& after) const {
+absl::StatusOr<std::vector<Object>> Repository::ListAs(const std::string& folder,
+                                                       const std::string& after) const {
   std::vector<Object> objects;
   const auto add = [&](std::string_view name, [[maybe_unused]] uint64_t bytes) {
     if (std::optional<Object> object = Object::Parse(folder + std::string(name))) {
@@ -221,7 +222,7 @@ absl::StatusOr<std::vector<Object>> Archive::ListAs(const std::string& folder,
   return objects;
 }
 
-absl::StatusOr<std::vector<Base>> Archive::ListBases() const {
+absl::StatusOr<std::vector<Base>> Repository::ListBases() const {
   ASSIGN_OR_RETURN(const std::vector<Base> listed, ListAs<Base>(kBasesFolder, ""));
   // A forged name must not use up the serials, so only an authentic base may skip many.
   constexpr uint64_t kSerialStepMax = 10'000'000;
@@ -236,14 +237,14 @@ absl::StatusOr<std::vector<Base>> Archive::ListBases() const {
   }
   return bases;
 }
-absl::StatusOr<std::vector<Segment>> Archive::ListSegments(Index ending_after) const {
+absl::StatusOr<std::vector<Segment>> Repository::ListSegments(Index ending_after) const {
   return ListAs<Segment>(kLogFolder, NumberName(ending_after + 1));
 }
-absl::StatusOr<std::vector<Verification>> Archive::ListVerifications() const {
+absl::StatusOr<std::vector<Verification>> Repository::ListVerifications() const {
   return ListAs<Verification>(kVerifiedFolder, "");
 }
 
-absl::StatusOr<Archive::Files> Archive::ListFiles() const {
+absl::StatusOr<Repository::Files> Repository::ListFiles() const {
   Files files;
   RETURN_IF_ERROR(List(kFilesFolder, "", [&files](std::string_view name, uint64_t bytes) {
     if (LeadingNumber(name)) files.emplace(name, bytes);
@@ -252,7 +253,7 @@ absl::StatusOr<Archive::Files> Archive::ListFiles() const {
   return files;
 }
 
-absl::Status Archive::CheckFiles(const BaseManifest& manifest, const Files& files) const {
+absl::Status Repository::CheckFiles(const BaseManifest& manifest, const Files& files) const {
   for (size_t i = 0; i < manifest.objects.size(); ++i) {
     const auto file = files.find(manifest.objects[i]);
     const uint64_t bytes = Keyring::SealedBytes(manifest.snapshot.files[i].bytes);
@@ -265,4 +266,4 @@ absl::Status Archive::CheckFiles(const BaseManifest& manifest, const Files& file
   return absl::OkStatus();
 }
 
-}  // namespace kv::archive
+}  // namespace kv::backup

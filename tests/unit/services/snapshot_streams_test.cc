@@ -67,15 +67,15 @@ class SnapshotClient {
 // Creates snapshots with one file that is sent in three pieces.
 class Copies {
  public:
-  absl::StatusOr<std::unique_ptr<BackupSource>> Open() {
+  absl::StatusOr<std::unique_ptr<SnapshotFileSource>> Open() {
     rocksdb::Env* env = rocksdb::Env::Default();
     const std::string path = directory_.path(std::to_string(++made_));
     RETURN_IF_ERROR(CreateDirectory(env, path));
     RETURN_IF_ERROR(WriteFileAtomically(env, path + "/000001.sst",
                                         std::string(5 * kSnapshotPieceBytes / 2, 'x')));
     ASSIGN_OR_RETURN(Snapshot snapshot, WriteManifest(env, path, {.index = 3, .term = 1}, ""));
-    BackupHeader header{.manifest = snapshot.manifest};
-    return std::make_unique<BackupSource>(env, std::move(snapshot), std::move(header));
+    SnapshotFileHeader header{.manifest = snapshot.manifest};
+    return std::make_unique<SnapshotFileSource>(env, std::move(snapshot), std::move(header));
   }
   size_t there() const {
     return static_cast<size_t>(
@@ -90,13 +90,13 @@ class Copies {
 TEST_CASE("a backup's copy exists as long as its stream; the number of copies is limited") {
   test::FakeRuntime runtime;
   Copies copies;
-  Backups backups(&runtime, [&copies] { return copies.Open(); });
-  std::deque<SnapshotClient> clients(Backups::kStreamsMax + 2);
-  for (size_t i = 0; i <= Backups::kStreamsMax; ++i)
+  SnapshotStreams backups(&runtime, [&copies] { return copies.Open(); });
+  std::deque<SnapshotClient> clients(SnapshotStreams::kStreamsMax + 2);
+  for (size_t i = 0; i <= SnapshotStreams::kStreamsMax; ++i)
     backups.Send(clients[i].NewWriter(), absl::OkStatus);
   runtime.RunFor(absl::Seconds(1));
-  CHECK(copies.there() == Backups::kStreamsMax);
-  SnapshotClient& refused = clients[Backups::kStreamsMax];
+  CHECK(copies.there() == SnapshotStreams::kStreamsMax);
+  SnapshotClient& refused = clients[SnapshotStreams::kStreamsMax];
   REQUIRE(refused.end().has_value());
   CHECK(Describe(*refused.end()) == "RESOURCE_EXHAUSTED: etcdserver: too many requests");
 
@@ -113,14 +113,14 @@ TEST_CASE("a backup's copy exists as long as its stream; the number of copies is
   gone.Take(false);
   runtime.RunFor(absl::Seconds(1));
   CHECK(gone.end().has_value());
-  CHECK(copies.there() == Backups::kStreamsMax - 2);
+  CHECK(copies.there() == SnapshotStreams::kStreamsMax - 2);
 
   // The ended stream no longer counts towards the limit.
   SnapshotClient& later = clients.back();
   backups.Send(later.NewWriter(), absl::OkStatus);
   runtime.RunFor(absl::Seconds(1));
   CHECK(later.waits());
-  CHECK(copies.there() == Backups::kStreamsMax - 1);
+  CHECK(copies.there() == SnapshotStreams::kStreamsMax - 1);
   backups.Stop();
   for (SnapshotClient& client : clients) {
     if (client.waits()) client.Take(false);
@@ -132,13 +132,13 @@ TEST_CASE("a backup's copy exists as long as its stream; the number of copies is
 TEST_CASE("a client that takes no data loses its backup, a slow one does not") {
   test::FakeRuntime runtime;
   Copies copies;
-  Backups backups(&runtime, [&copies] { return copies.Open(); });
+  SnapshotStreams backups(&runtime, [&copies] { return copies.Open(); });
   SnapshotClient still;
   SnapshotClient slow;
   backups.Send(still.NewWriter(), absl::OkStatus);
   backups.Send(slow.NewWriter(), absl::OkStatus);
   for (int i = 0; i < 3; ++i) {
-    runtime.RunFor(Backups::kIdleTimeout * 0.8);
+    runtime.RunFor(SnapshotStreams::kIdleTimeout * 0.8);
     slow.Take(true);
     runtime.RunFor(absl::Seconds(1));
   }
@@ -156,7 +156,7 @@ TEST_CASE("a client that takes no data loses its backup, a slow one does not") {
 TEST_CASE("a client that loses its right while the copy is made gets nothing") {
   test::FakeRuntime runtime;
   Copies copies;
-  Backups backups(&runtime, [&copies] { return copies.Open(); });
+  SnapshotStreams backups(&runtime, [&copies] { return copies.Open(); });
   SnapshotClient client;
   backups.Send(client.NewWriter(), [&copies] {
     return copies.there() == 0 ? absl::OkStatus() : absl::PermissionDeniedError("no");
@@ -170,10 +170,10 @@ TEST_CASE("a client that loses its right while the copy is made gets nothing") {
 
 TEST_CASE("a failed copy ends its call and does not count towards the limit") {
   test::FakeRuntime runtime;
-  Backups backups(&runtime, []() -> absl::StatusOr<std::unique_ptr<BackupSource>> {
+  SnapshotStreams backups(&runtime, []() -> absl::StatusOr<std::unique_ptr<SnapshotFileSource>> {
     return absl::UnavailableError("no room");
   });
-  for (size_t i = 0; i < 2 * Backups::kStreamsMax; ++i) {
+  for (size_t i = 0; i < 2 * SnapshotStreams::kStreamsMax; ++i) {
     SnapshotClient client;
     backups.Send(client.NewWriter(), absl::OkStatus);
     runtime.RunFor(absl::Seconds(1));
@@ -220,7 +220,7 @@ TEST_CASE("a backup during writes has one revision and ends with its checksum") 
     uint64_t left = UINT64_MAX;
     std::string last;
     while (reader->Read(&response)) {
-      CHECK(response.version() == kBackupVersion);
+      CHECK(response.version() == kSnapshotFileVersion);
       CHECK(response.remaining_bytes() <= left);
       left = response.remaining_bytes();
       last = response.blob();
@@ -235,7 +235,7 @@ TEST_CASE("a backup during writes has one revision and ends with its checksum") 
 
     rocksdb::Env* env = rocksdb::Env::Default();
     const std::string target = path + ".out";
-    const auto backup = ReadBackup(env, path, SumCheck::kYes, target);
+    const auto backup = ReadSnapshotFile(env, path, SumCheck::kYes, target);
     INFO(Describe(backup.status()));
     REQUIRE(backup.ok());
     CHECK(backup->header.cluster_id == LoneMember::kClusterId);

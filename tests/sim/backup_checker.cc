@@ -1,4 +1,4 @@
-#include "tests/sim/archive_checker.h"
+#include "tests/sim/backup_checker.h"
 
 #include <fmt/format.h>
 
@@ -30,18 +30,18 @@ backup::ReplayOptions ScratchDisk::ForReplay(const Cluster& cluster) {
           .open_database = disk.opener()};
 }
 
-void ArchiveChecker::AllowClockError(absl::Duration error) {
+void BackupChecker::AllowClockError(absl::Duration error) {
   clock_error_ = std::max(clock_error_, absl::AbsDuration(error));
 }
 
-void ArchiveChecker::Change(const std::string& object, std::optional<std::string> bytes) {
+void BackupChecker::Change(const std::string& object, std::optional<std::string> bytes) {
   folder_ = fmt::format("{:016x}/", cluster_.id());
   if (!object.starts_with(folder_)) FailRun("a member changed the foreign object " + object);
   const std::string name = object.substr(folder_.size());
   if (tampered_) {
     if (bytes) store_.objects[object] = *std::move(bytes);
-    if (name != archive::kHeadObject) return;
-    const archive::ArchiveHead head = OrFailRun(Open().ReadHead()).head.value();
+    if (name != backup::kHeadObject) return;
+    const backup::BackupHead head = OrFailRun(Open().ReadHead()).head.value();
     const absl::Time latest = TimeOfDay(cluster_.scheduler().now() + kSecond) + clock_error_;
     if (std::max(head.verified, head.last.time) > latest) FailRun("a member sealed a forged time");
     return;
@@ -51,14 +51,14 @@ void ArchiveChecker::Change(const std::string& object, std::optional<std::string
     return;
   }
   store_.objects[object] = *std::move(bytes);
-  if (name == archive::kHeadObject) return OnHead();
-  if (name.starts_with(archive::kVerifiedFolder)) return OnVerification(name);
-  if (name.starts_with(archive::kLogFolder)) OnSegment(name);
-  if (name.starts_with(archive::kBasesFolder)) OnBase(name);
+  if (name == backup::kHeadObject) return OnHead();
+  if (name.starts_with(backup::kVerifiedFolder)) return OnVerification(name);
+  if (name.starts_with(backup::kLogFolder)) OnSegment(name);
+  if (name.starts_with(backup::kBasesFolder)) OnBase(name);
 }
 
 // When the client has sent the last write up to this entry.
-Time ArchiveChecker::LastSent(Index index) const {
+Time BackupChecker::LastSent(Index index) const {
   for (; index > cluster::kFoundingPosition.index; --index) {
     const Entry& entry = *log_.Committed(index);
     const OperationId id = entry.kind == EntryKind::kCommand ? OperationOf(entry.data) : 0;
@@ -67,7 +67,7 @@ Time ArchiveChecker::LastSent(Index index) const {
   return 0;
 }
 
-void ArchiveChecker::CheckComplete(Index index, absl::Time time, std::string_view what) const {
+void BackupChecker::CheckComplete(Index index, absl::Time time, std::string_view what) const {
   time -= clock_error_ + absl::Milliseconds(1);
   while (++index <= log_.last_committed()) {
     if (TimeOfDay(log_.CommittedAt(index)) >= time) return;
@@ -78,11 +78,11 @@ void ArchiveChecker::CheckComplete(Index index, absl::Time time, std::string_vie
       return;
     }
     FailRun(fmt::format("{} hides entry {}, which was applied before {}", what, index,
-                        archive::TimeText(time)));
+                        backup::TimeText(time)));
   }
 }
 
-void ArchiveChecker::CheckPoint(const archive::Point& point, std::optional<uint64_t> digest) {
+void BackupChecker::CheckPoint(const backup::Point& point, std::optional<uint64_t> digest) {
   if (point.index > log_.last_committed()) FailRun("the backup has an uncommitted entry");
   if (point.time + clock_error_ < TimeOfDay(LastSent(point.index))) {
     FailRun(fmt::format("the state after entry {} has a write that was sent after {}", point.index,
@@ -92,15 +92,15 @@ void ArchiveChecker::CheckPoint(const archive::Point& point, std::optional<uint6
   if (digest) digests_[point.index].insert(*digest);
 }
 
-void ArchiveChecker::OnSegment(const std::string& name) {
-  const archive::Segment& segment = segments_[name] = archive::Segment::Parse(name).value();
+void BackupChecker::OnSegment(const std::string& name) {
+  const backup::Segment& segment = segments_[name] = backup::Segment::Parse(name).value();
   const absl::StatusOr<std::string> bytes = Open().ReadSegment(segment);
   if (!bytes.ok()) FailRun("a member uploaded an invalid segment: " + kv::Describe(bytes.status()));
   last_upload_ = cluster_.scheduler().now();
   CheckPoint(segment.from);
   absl::Time time = segment.from.time;
   std::string_view rest = *bytes;
-  while (const std::optional<archive::LoggedEntry> entry = archive::TakeEntry(rest)) {
+  while (const std::optional<backup::LoggedEntry> entry = backup::TakeEntry(rest)) {
     CheckPoint(entry->at, entry->digest);
     const Entry& real = *log_.Committed(entry->at.index);
     if (entry->term != real.term || entry->kind != real.kind || entry->data != real.data) {
@@ -113,13 +113,13 @@ void ArchiveChecker::OnSegment(const std::string& name) {
   }
 }
 
-bool ArchiveChecker::IsExpired(Time time) const {
+bool BackupChecker::IsExpired(Time time) const {
   const absl::Duration slack = 2 * clock_error_ + absl::Milliseconds(1);
   return absl::Nanoseconds(cluster_.scheduler().now() - time) + slack >= retention_;
 }
 
-void ArchiveChecker::OnBase(const std::string& name) {
-  const archive::Base base = archive::Base::Parse(name).value();
+void BackupChecker::OnBase(const std::string& name) {
+  const backup::Base base = backup::Base::Parse(name).value();
   CheckPoint(base.at);
   CheckComplete(base.at.index, base.at.time, "the time of a base");
   // An idle cluster renews its base once in each retention.
@@ -136,20 +136,20 @@ void ArchiveChecker::OnBase(const std::string& name) {
                       .overdue = overdue};
   base_indexes_.insert(base.at.index);
   for (const std::string& file : stored.files) {
-    if (overdue || store_.objects.contains(folder_ + archive::kFilesFolder + file)) continue;
+    if (overdue || store_.objects.contains(folder_ + backup::kFilesFolder + file)) continue;
     FailRun(fmt::format("a new base lacks a file: {} lists {}", name, file));
   }
 }
 
-void ArchiveChecker::OnVerification(const std::string& name) {
+void BackupChecker::OnVerification(const std::string& name) {
   if (name < verified_.Name()) return;
-  verified_ = archive::Verification::Parse(name).value();
+  verified_ = backup::Verification::Parse(name).value();
   const StoredBase& newest = bases_.rbegin()->second;
   verified_in_time_ = verified_.IsOf(newest.base) && !newest.overdue;
 }
 
 // A head may arrive after its objects have expired. OnDeleted checks that they stay long enough.
-void ArchiveChecker::OnHead() {
+void BackupChecker::OnHead() {
   head_ = OrFailRun(Open().ReadHead()).head.value();
   const Index last = head_.last.index;
   if (cluster_.tracing()) {
@@ -169,7 +169,7 @@ void ArchiveChecker::OnHead() {
 }
 
 // Does not use FindChains, which it checks.
-ArchiveChecker::Indexes ArchiveChecker::Restorable() const {
+BackupChecker::Indexes BackupChecker::Restorable() const {
   Indexes logged(log_.last_committed() + 2);
   Indexes states(logged.size());
   for (const auto& [name, segment] : segments_) {
@@ -183,11 +183,11 @@ ArchiveChecker::Indexes ArchiveChecker::Restorable() const {
   return states;
 }
 
-void ArchiveChecker::OnDeleted(const std::string& name) {
+void BackupChecker::OnDeleted(const std::string& name) {
   const auto refuse = [&name](std::string_view what) {
     FailRun(fmt::format("the retention deleted {}: {}", what, name));
   };
-  if (name.starts_with(archive::kFilesFolder)) {
+  if (name.starts_with(backup::kFilesFolder)) {
     const std::string file = name.substr(name.find('/') + 1);
     for (const auto& [base, stored] : bases_) {
       if (!stored.overdue && std::ranges::count(stored.files, file) > 0) refuse("a listed file");
@@ -214,21 +214,21 @@ void ArchiveChecker::OnDeleted(const std::string& name) {
   }
 }
 
-void ArchiveChecker::Tamper() {
+void BackupChecker::Tamper() {
   tampered_ = true;
   Scheduler& chance = cluster_.scheduler();
-  const archive::Archive forger(&store_, cluster_.id(),
-                                archive::Keyring::Parse(NewSecretKey()).value());
-  const archive::Point last = head_.last;
-  const archive::Point future{last.index + chance.Below(2), last.revision + 1000,
-                              last.time + absl::Hours(9000)};
+  const backup::Repository forger(&store_, cluster_.id(),
+                                  backup::Keyring::Parse(NewSecretKey()).value());
+  const backup::Point last = head_.last;
+  const backup::Point future{last.index + chance.Below(2), last.revision + 1000,
+                             last.time + absl::Hours(9000)};
   for (uint64_t count = 1 + chance.Below(4); count > 0 && !store_.objects.empty(); --count) {
     const auto some = std::next(store_.objects.begin(),
                                 static_cast<ptrdiff_t>(chance.Below(store_.objects.size())));
-    const archive::Base& newest = bases_.rbegin()->second.base;
+    const backup::Base& newest = bases_.rbegin()->second.base;
     const std::vector<std::string> forged = {
-        archive::Verification{newest.serial, newest.at.index, newest.at.index, future.time}.Name(),
-        archive::Base{newest.serial + 1, future}.Name(), archive::Segment{last, future}.Name(),
+        backup::Verification{newest.serial, newest.at.index, newest.at.index, future.time}.Name(),
+        backup::Base{newest.serial + 1, future}.Name(), backup::Segment{last, future}.Name(),
         some->first.substr(folder_.size())};
     switch (chance.Below(6)) {
       case 0:
@@ -244,21 +244,21 @@ void ArchiveChecker::Tamper() {
         if (!keys_.encrypts()) break;
         forger.Put(forged[chance.Below(4)], std::string()).IgnoreError();
         if (chance.Below(2) == 0) break;
-        archive::ArchiveHead head = OrFailRun(Open().ReadHead()).head.value_or(head_);
+        backup::BackupHead head = OrFailRun(Open().ReadHead()).head.value_or(head_);
         head.last.time = future.time;
         forger.WriteHead(head).IgnoreError();
     }
   }
 }
 
-void ArchiveChecker::CheckStatus(const Host& host) {
+void BackupChecker::CheckStatus(const Host& host) {
   kvd::v1::ContinuousBackup status;
   host.process->node->uploader()->Describe(status);
   if (status.first_revision() == 0) FailRun("the status has no range: " + status.error());
   const Revision first = status.first_revision();
   const Revision last = status.restorable_revision();
   for (const Revision revision : {first, (first + last) / 2, last}) {
-    archive::Planner planner = OrFailRun(archive::Planner::Open(Open()));
+    backup::Planner planner = OrFailRun(backup::Planner::Open(Open()));
     ScratchDisk scratch;
     backup::ReplayOptions options = scratch.ForReplay(cluster_);
     options.target.revision = revision;
@@ -269,13 +269,13 @@ void ArchiveChecker::CheckStatus(const Host& host) {
   }
 }
 
-void ArchiveChecker::RestoreSomePoint() {
-  const archive::Planner planner = OrFailRun(archive::Planner::Open(Open()));
-  const std::vector<archive::Chain> chains = planner.Chains();
+void BackupChecker::RestoreSomePoint() {
+  const backup::Planner planner = OrFailRun(backup::Planner::Open(Open()));
+  const std::vector<backup::Chain> chains = planner.Chains();
   if (std::ranges::none_of(bases_, [](const auto& base) { return base.second.overdue; })) {
     const Indexes stored = Restorable();
     Indexes listed(stored.size());
-    for (const archive::Chain& chain : chains) {
+    for (const backup::Chain& chain : chains) {
       for (Index at = chain.begin.index; at <= chain.end.index; ++at) listed[at] = true;
     }
     if (listed != stored) FailRun("the chains have other states than the objects can restore");
@@ -290,16 +290,16 @@ void ArchiveChecker::RestoreSomePoint() {
   Restore(planner, {.revision = begin.revision + (end.revision - begin.revision) * percent / 100});
 }
 
-void ArchiveChecker::RestoreAllEnds() {
-  const archive::Planner planner = OrFailRun(archive::Planner::Open(Open()));
-  const std::vector<archive::Chain> chains = planner.Chains();
+void BackupChecker::RestoreAllEnds() {
+  const backup::Planner planner = OrFailRun(backup::Planner::Open(Open()));
+  const std::vector<backup::Chain> chains = planner.Chains();
   for (size_t i = 0; i + 1 < chains.size(); ++i) {
     Restore(planner, {.revision = chains[i].end.revision});
   }
   Restore(planner, {});
 }
 
-void ArchiveChecker::Restore(archive::Planner planner, const archive::Target& target) {
+void BackupChecker::Restore(backup::Planner planner, const backup::Target& target) {
   ScratchDisk scratch;
   backup::ReplayOptions options = scratch.ForReplay(cluster_);
   options.target = target;
@@ -331,7 +331,7 @@ void ArchiveChecker::Restore(archive::Planner planner, const archive::Target& ta
 
 // The model knows the keys. Digests, leases and users come from a machine that gets the whole log,
 // entry by entry, and never a snapshot.
-void ArchiveChecker::CompareWithLog() {
+void BackupChecker::CompareWithLog() {
   ScratchDisk scratch;
   KvMachineOptions options;
   options.env = scratch.disk.env();

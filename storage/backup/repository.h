@@ -17,21 +17,21 @@
 #include "storage/backup/sealing.h"
 #include "storage/objects/object_store.h"
 
-namespace kv::archive {
+namespace kv::backup {
 
 // The ids of the archives in the store. A cluster that has forked has one for each timeline.
 absl::StatusOr<std::vector<uint64_t>> ListClusters(ObjectStore& store);
 std::string DescribeFork(const std::vector<uint64_t>& timelines);
 
-class Archive {
+class Repository {
  public:
   using Warn = std::function<void(const std::string&)>;
   // `store` must outlive this object. `warn` is told about foreign objects, and may be empty.
-  Archive(ObjectStore* store, uint64_t cluster_id, Keyring keys, Warn warn = {});
+  Repository(ObjectStore* store, uint64_t cluster_id, Keyring keys, Warn warn = {});
   // An existing archive. `cluster_id` may be 0 if the store has only one, or if the cluster
   // `usual` has exactly one.
-  static absl::StatusOr<Archive> Find(ObjectStore* store, uint64_t cluster_id, Keyring keys,
-                                      Warn warn, uint64_t usual = 0);
+  static absl::StatusOr<Repository> Find(ObjectStore* store, uint64_t cluster_id, Keyring keys,
+                                         Warn warn, uint64_t usual = 0);
 
   uint64_t cluster_id() const { return cluster_id_; }
   const Keyring& keys() const { return keys_; }
@@ -39,11 +39,11 @@ class Archive {
 
   // The head is not encrypted, so it can be read without the key.
   struct FoundHead {
-    std::optional<ArchiveHead> head;  // Nothing: it is missing or damaged.
-    absl::Status authentic;           // OK if a key of this archive has sealed it.
+    std::optional<BackupHead> head;  // Nothing: it is missing or damaged.
+    absl::Status authentic;          // OK if a key of this archive has sealed it.
   };
   absl::StatusOr<FoundHead> ReadHead() const;
-  absl::Status WriteHead(const ArchiveHead& head) const;
+  absl::Status WriteHead(const BackupHead& head) const;
 
   // `entries` are those of AppendEntry. ReadSegment checks that they agree with the name.
   absl::Status WriteSegment(const Segment& segment, std::string_view entries) const;
@@ -88,7 +88,7 @@ class Archive {
 
 // Removes the ids whose head and newest objects no key can open, each with a warning. It keeps
 // `wanted`. It removes nothing without a key, or if nothing would be left.
-void DropForgedClusters(ObjectStore& store, const Keyring& keys, const Archive::Warn& warn,
+void DropForgedClusters(ObjectStore& store, const Keyring& keys, const Repository::Warn& warn,
                         std::vector<uint64_t>& ids, uint64_t wanted = 0);
 
-}  // namespace kv::archive
+}  // namespace kv::backup

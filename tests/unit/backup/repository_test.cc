@@ -12,7 +12,7 @@
 #include "tests/support/fault_disk.h"
 #include "tests/support/memory_store.h"
 
-namespace kv::archive {
+namespace kv::backup {
 namespace {
 
 using Catch::Matchers::ContainsSubstring;
@@ -21,7 +21,7 @@ absl::Time Second(int64_t second) { return absl::FromUnixSeconds(1'800'000'000 +
 // Entry N makes revision N at second N, by a clock that is `ahead`.
 Point At(int64_t n, int64_t ahead = 0) { return {static_cast<Index>(n), n, Second(n + ahead)}; }
 
-ArchiveHead HeadAt(const Point& last) { return {.last = last, .restorable = last, .hash = {}}; }
+BackupHead HeadAt(const Point& last) { return {.last = last, .restorable = last, .hash = {}}; }
 
 struct Objects {
   std::string AddLog(int64_t after, int64_t through, int64_t ahead = 0) const {
@@ -29,8 +29,8 @@ struct Objects {
     for (int64_t n = after + 1; n <= through; ++n)
       AppendEntry({.at = At(n, ahead), .data = {}}, entries);
     const Segment segment{At(after, ahead + 1), At(through, ahead)};
-    REQUIRE(archive.WriteSegment(segment, entries).ok());
-    REQUIRE(archive.WriteHead(HeadAt(segment.to)).ok());
+    REQUIRE(repository.WriteSegment(segment, entries).ok());
+    REQUIRE(repository.WriteHead(HeadAt(segment.to)).ok());
     return kFolder + segment.Name();
   }
   // Each letter of `files` is the content of one file.
@@ -41,9 +41,9 @@ struct Objects {
       const std::string name = fmt::format("{}/{}.sst", path, i);
       REQUIRE(WriteFileAtomically(disk.env(), name, files.substr(i, 1)).ok());
     }
-    std::vector<Base> recent = archive.ListBases().value();
+    std::vector<Base> recent = repository.ListBases().value();
     std::erase_if(recent, [&](const Base& base) { return base.serial < oldest_recent; });
-    return BaseUpload::Begin(archive, {disk.env(), path, At(n)}, recent).value();
+    return BaseUpload::Begin(repository, {disk.env(), path, At(n)}, recent).value();
   }
   static BaseUpload Finish(BaseUpload upload) {
     while (!upload.Step().value()) continue;
@@ -54,13 +54,13 @@ struct Objects {
   }
   std::string Chains() const {
     std::vector<std::string> ranges;
-    for (const Chain& chain : Planner::Open(archive)->Chains()) {
+    for (const Chain& chain : Planner::Open(repository)->Chains()) {
       ranges.push_back(fmt::format("{}..{}", chain.begin.index, chain.end.index));
     }
     return fmt::format("{}", fmt::join(ranges, " "));
   }
   std::string Choose(const Target& target = {}) const {  // "base..end", or the error.
-    const absl::StatusOr<Plan> plan = Planner::Open(archive)->Choose(target);
+    const absl::StatusOr<Plan> plan = Planner::Open(repository)->Choose(target);
     if (!plan.ok()) return std::string(Message(plan.status()));
     return fmt::format("{}..{}", plan->base.at.index, plan->end.index);
   }
@@ -68,16 +68,16 @@ struct Objects {
   static constexpr char kFolder[] = "0000000000000007/";
   test::FaultDisk disk{test::DiskImage(), test::FaultDisk::Trace::kNone};
   test::MemoryStore store;
-  Archive archive{&store, 7, Keyring::Parse(NewSecretKey()).value()};
+  Repository repository{&store, 7, Keyring::Parse(NewSecretKey()).value()};
 };
 
 TEST_CASE("the restorable end lies before a gap and before damaged objects") {
   Objects objects;
   const auto end = [&objects] {
-    const RestorableEnd found = FindRestorableEnd(objects.archive).value();
+    const RestorableEnd found = FindRestorableEnd(objects.repository).value();
     return fmt::format("{}{}", found.at.index, found.complete ? " complete" : "");
   };
-  CHECK(absl::IsDataLoss(FindRestorableEnd(objects.archive).status()));
+  CHECK(absl::IsDataLoss(FindRestorableEnd(objects.repository).status()));
   objects.AddBase(10);
   objects.AddLog(10, 15);
   const std::string last = objects.AddLog(15, 20);
@@ -134,9 +134,9 @@ TEST_CASE_METHOD(Objects, "a plan ends exactly at its target, or says what can b
     }
   }
   SECTION("only an authentic sign of life extends the time") {
-    REQUIRE(archive.WriteHead(HeadAt(At(40, 60))).ok());
+    REQUIRE(repository.WriteHead(HeadAt(At(40, 60))).ok());
     CHECK(Choose({.time = Second(100)}) == "35..40");
-    REQUIRE(Archive(&store, 7, {}).WriteHead(HeadAt(At(40, 60))).ok());
+    REQUIRE(Repository(&store, 7, {}).WriteHead(HeadAt(At(40, 60))).ok());
     CHECK_THAT(Choose({.time = Second(100)}), ContainsSubstring("head is not encrypted"));
   }
   SECTION("a gap, which segments that overlap can close") {
@@ -148,9 +148,9 @@ TEST_CASE_METHOD(Objects, "a plan ends exactly at its target, or says what can b
     CHECK(Chains() == "10..40");
   }
   SECTION("a gap within one millisecond") {
-    const BaseManifest manifest = archive.ReadManifest(archive.ListBases()->back()).value();
-    REQUIRE(archive.Put(Base{3, At(45, -5)}.Name(), manifest.Encode()).ok());
-    REQUIRE(archive.WriteHead(HeadAt(At(45, -5))).ok());
+    const BaseManifest manifest = repository.ReadManifest(repository.ListBases()->back()).value();
+    REQUIRE(repository.Put(Base{3, At(45, -5)}.Name(), manifest.Encode()).ok());
+    REQUIRE(repository.WriteHead(HeadAt(At(45, -5))).ok());
     CHECK(Choose({.time = Second(40)}) == "45..45");
   }
   SECTION("a missing tail") {
@@ -159,7 +159,7 @@ TEST_CASE_METHOD(Objects, "a plan ends exactly at its target, or says what can b
     CHECK(Choose({.revision = 35}) == "35..35");
   }
   SECTION("a missing head") {
-    REQUIRE(archive.Delete(kHeadObject).ok());
+    REQUIRE(repository.Delete(kHeadObject).ok());
     CHECK_THAT(Choose(), ContainsSubstring("head is missing"));
   }
   SECTION("a damaged base") {
@@ -206,7 +206,7 @@ TEST_CASE_METHOD(Objects, "a base uploads only the files that it cannot safely s
   CHECK_FALSE(overtaken.Step().value());
   CHECK(Finish(Begin(6, "e")).uploaded_bytes() == 0);
   CHECK(absl::IsAborted(overtaken.Step().status()));
-  archive = Archive(&store, 7, {});
+  repository = Repository(&store, 7, {});
   CHECK(Finish(Begin(7, "e")).uploaded_bytes() == 1);
   CHECK(Finish(Begin(8, "ef")).uploaded_bytes() == 1);
   CHECK(Finish(Begin(9, "ef", 7)).uploaded_bytes() == 1);  // "e" is too old.
@@ -219,8 +219,8 @@ TEST_CASE_METHOD(Objects, "the retention deletes only what no restore needs") {
     AddLog(n, n + 10);
   }
   const auto expire = [this](int64_t now, absl::Duration watched = {}, bool verifies = false) {
-    REQUIRE(DeleteExpired(archive, *TakeInventory(archive, {}), absl::Seconds(40), Second(now),
-                          watched, verifies)
+    REQUIRE(DeleteExpired(repository, *TakeInventory(repository, {}), absl::Seconds(40),
+                          Second(now), watched, verifies)
                 .ok());
     return Chains();
   };
@@ -228,8 +228,8 @@ TEST_CASE_METHOD(Objects, "the retention deletes only what no restore needs") {
     CHECK(Begin(100, "z").Step().ok());
     CHECK(expire(99) == "50..100");
     CHECK(expire(100) == "60..100");
-    CHECK(archive.ListSegments(0)->size() == 4);
-    CHECK(archive.ListFiles()->size() == 1 + 4 + 1);
+    CHECK(repository.ListSegments(0)->size() == 4);
+    CHECK(repository.ListFiles()->size() == 1 + 4 + 1);
   }
   SECTION("a clock jumps") {
     CHECK(expire(-100'000'000) == "10..100");
@@ -240,8 +240,8 @@ TEST_CASE_METHOD(Objects, "the retention deletes only what no restore needs") {
     CHECK(expire(200, absl::Seconds(100)) == "90..100");
   }
   SECTION("the newest verified chain stays") {
-    REQUIRE(archive.Put(Verification{1, 10, 15}.Name(), std::string()).ok());
-    REQUIRE(archive.Put(Verification{2, 20, 25}.Name(), std::string()).ok());
+    REQUIRE(repository.Put(Verification{1, 10, 15}.Name(), std::string()).ok());
+    REQUIRE(repository.Put(Verification{2, 20, 25}.Name(), std::string()).ok());
     CHECK(expire(100, {}, true) == "20..100");
     CHECK(expire(100) == "20..30 60..100");
   }
@@ -269,9 +269,9 @@ TEST_CASE_METHOD(Objects, "the retention deletes only what no restore needs") {
     for (const std::string& name : foreign) store.objects[name] = "x";
     CHECK(expire(100) == "60..100");
     for (const std::string& name : foreign) CHECK(store.objects.contains(name));
-    CHECK(absl::IsFailedPrecondition(Archive::Find(&store, 0, {}, {}).status()));
+    CHECK(absl::IsFailedPrecondition(Repository::Find(&store, 0, {}, {}).status()));
   }
 }
 
 }  // namespace
-}  // namespace kv::archive
+}  // namespace kv::backup
